@@ -3,11 +3,12 @@
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-use thetis_catalog::producers::{Checkpoints, Unsaved};
-use thetis_types::{jobs, thread};
+use thetis_catalog::producers::Unsaved;
+use thetis_meta::delete_under;
+use thetis_stream::Lifecycle;
+use thetis_types::{Offset, jobs, thread};
 
-use crate::dedup;
+use crate::dedup::{self, Sequences};
 use crate::error::Refused;
 use crate::front::Front;
 use crate::names::TopicName;
@@ -16,14 +17,6 @@ use crate::runtime;
 
 /// Partitions that are saved at once, and that are loaded at once.
 const THREADS_MAX: usize = 16;
-
-/// What a node keeps for both.
-#[derive(Default)]
-pub(crate) struct Progress {
-    checkpoints: Mutex<Checkpoints>,
-    /// Held while the partitions of a topic are loaded.
-    loading: Arc<tokio::sync::Mutex<()>>,
-}
 
 /// Saves the partitions whose turn it is. Blocks.
 pub(crate) fn save_due(front: &Front) {
@@ -37,11 +30,28 @@ pub(crate) fn save_due(front: &Front) {
     };
     let all = front.partitions.all().into_iter().filter_map(unsaved).collect();
     let now = front.catalog.environment().clock.monotonic();
-    let due = front.checkpoint.checkpoints.lock().due(all, now);
-    let failures = thread::each(&due, THREADS_MAX, |it| it.save_sequences().err());
+    let due = front.partitions.checkpoints.lock().due(all, now);
+    let failures = thread::each(&due, THREADS_MAX, |it| save(front, it).err());
     if let Some(refused) = failures.into_iter().flatten().next() {
         jobs::delayed("Pulsar's sequence numbers", &refused.message);
     }
+}
+
+/// Saves what the bucket has: a snapshot that is ahead of it would be of no use once the disks are lost.
+fn save(front: &Front, partition: &Partition) -> Result<(), Refused> {
+    let (stream, mut head) = (&partition.stream, partition.stream.head());
+    head.bytes = head.bytes.saturating_sub(stream.lag().map_or(0, |lag| lag.bytes));
+    let until = stream.materialized().unwrap_or(Offset(u64::MAX));
+    Sequences::catch_up_to(&*partition.meta, stream, until)?;
+    if let Some(saved) = &mut *partition.sequences_saved.lock() {
+        *saved = (partition.clock.wall_ms(), head);
+    }
+    // The deletion of its topic may have removed the snapshot before that write.
+    if stream.lifecycle() == Lifecycle::Deleting && !stream.has_left() {
+        let key = dedup::snapshots_key().number(stream.id().0);
+        delete_under(&*front.catalog.environment().meta, key, |_| true)?;
+    }
+    Ok(())
 }
 
 /// A producer is about to use `first`. If that needs a load, so will the other partitions of its topic, to which the client
@@ -53,7 +63,7 @@ pub(crate) fn load_ahead(front: &Arc<Front>, first: &Partition) {
     {
         return;
     }
-    let Ok(loading) = Arc::clone(&front.checkpoint.loading).try_lock_owned() else { return };
+    let Ok(loading) = Arc::clone(&front.partitions.loading).try_lock_owned() else { return };
     let (Some(topic), Some(name)) =
         (front.catalog.get(&first.topic), TopicName::of_stored(&first.topic))
     else {
