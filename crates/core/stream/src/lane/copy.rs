@@ -321,6 +321,19 @@ impl Stream {
         }
     }
 
+    /// The end of what consumers may see: the committed end, or under `WAL_SYNC_OBJECT`, the end of
+    /// what objects have. Later offsets are given out again if the disks are lost.
+    #[must_use]
+    pub fn visible_end(&self) -> Offset {
+        let end = self.committed_end();
+        if !self.lane.awaits_objects() {
+            return end;
+        }
+        let published =
+            self.lane.unpublished(&self.lane.open.lock(), end).map(|it| it.published.offset);
+        published.map_or(end, |it| it.max(self.trim_offset()))
+    }
+
     /// The `materialized` offset, below which everything is published in objects or trimmed. `None`
     /// for a stream that is not copied.
     #[must_use]

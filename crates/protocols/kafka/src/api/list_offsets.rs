@@ -162,7 +162,8 @@ impl Lookup<'_> {
                 true => broker.committed.stable_end(stream),
                 false => Ok(stream.committed_end()),
             };
-            let end = end.map_err(|_unknown| ErrorCode::KafkaStorageError)?;
+            let end =
+                end.map_err(|_unknown| ErrorCode::KafkaStorageError)?.min(stream.visible_end());
             let found = look_up(stream, partition, end, bytes_max)?;
             let old = (version == 0).then(|| old_style(stream, partition, found, end));
             Ok((found, old.unwrap_or_default()))

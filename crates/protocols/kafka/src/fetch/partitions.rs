@@ -222,7 +222,7 @@ impl Partitions {
         let Some(Partition { wanted, is_queued, .. }) = self.all.get_mut(key) else { return true };
         let (Ok(found), Ok(response)) = (&wanted.found, response) else { return false };
         let stream = found.stream();
-        let is_unchanged = stream.committed_end().0.cast_signed() == response.high_watermark
+        let is_unchanged = stream.visible_end().0.cast_signed() == response.high_watermark
             && stream.trim_offset().0.cast_signed() == response.log_start_offset
             // Otherwise it was not read, and has an error to tell.
             && wanted.asked.fetch_offset <= response.high_watermark

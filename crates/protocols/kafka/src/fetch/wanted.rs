@@ -133,7 +133,7 @@ impl WantedPartition {
             (Route::Relayed(relayed), _) => relayed.has_records(),
             (Route::Redirected(_), _) | (_, Err(_)) => false,
             (_, Ok(found)) => {
-                found.stream().committed_end().0.cast_signed() > self.asked.fetch_offset
+                found.stream().visible_end().0.cast_signed() > self.asked.fetch_offset
             }
         }
     }
@@ -158,6 +158,7 @@ impl WantedPartition {
             return (from == end).then_some(0);
         }
         let end = if is_committed { found.stable_end().ok()? } else { end };
+        let end = end.min(stream.visible_end());
         if from >= end || enough <= 1 {
             return Some(usize::from(from < end));
         }
@@ -201,7 +202,7 @@ impl WantedPartition {
     /// Brings the result of an earlier fetch's read up to date.
     pub(super) fn refresh(&self, fetched: &mut Fetched) {
         let (Ok(found), Ok(response)) = (&self.found, &mut fetched.result) else { return };
-        response.high_watermark = found.stream().committed_end().0.cast_signed();
+        response.high_watermark = found.stream().visible_end().0.cast_signed();
         response.log_start_offset = found.stream().trim_offset().0.cast_signed();
         if self.asked.fetch_offset < response.log_start_offset {
             *fetched = Err(ErrorCode::OffsetOutOfRange).into();
@@ -222,10 +223,10 @@ impl WantedPartition {
         let is_known =
             found.is_loaded() && committed.is_none_or(|it| it.pulsar().has_none_open(stream.id()));
         let stable_end = is_known.then(|| found.stable_end().ok()).flatten();
-        let end = stream.committed_end();
+        let end = stream.visible_end();
         Fetched::from(Ok(FetchPartitionResponse {
             // If it is not known, too high is harmless without records. Too low would tell a client that it has read all.
-            last_stable_offset: stable_end.unwrap_or(end).0.cast_signed(),
+            last_stable_offset: stable_end.unwrap_or(end).min(end).0.cast_signed(),
             high_watermark: end.0.cast_signed(),
             log_start_offset: stream.trim_offset().0.cast_signed(),
             ..FetchPartitionResponse::default()
@@ -287,8 +288,10 @@ impl WantedPartition {
             }
         }
         // After the read, so that what was read lies below.
-        response.high_watermark = stream.committed_end().0.cast_signed();
-        response.last_stable_offset = reading.stable_end.map_or(-1, |it| it.0.cast_signed());
+        let end = stream.visible_end();
+        response.high_watermark = end.0.cast_signed();
+        response.last_stable_offset =
+            reading.stable_end.map_or(-1, |it| it.min(end).0.cast_signed());
         response.log_start_offset = stream.trim_offset().0.cast_signed();
         let fetched = Fetched::of_entries(response, stream.id(), entries, from, bytes_max)?;
         Ok(Fetched { referred_bytes, ..fetched })
@@ -346,7 +349,8 @@ impl<'a> Reading<'a> {
         match read.map_err(|failed| damaged(stream, &failed))? {
             Read::Entries(mut entries) => {
                 // By their ends: a trim may have moved the stable end into a batch of an open transaction.
-                entries.truncate(entries.partition_point(|it| it.range().end <= self.until));
+                let until = self.until.min(stream.visible_end());
+                entries.truncate(entries.partition_point(|it| it.range().end <= until));
                 Ok(entries)
             }
             Read::End(end) if self.from <= end => Ok(Vec::new()),
@@ -396,7 +400,7 @@ impl<'a> Reading<'a> {
         response: &mut FetchPartitionResponse,
     ) -> Result<Option<Referred>, ErrorCode> {
         let stream = self.found.stream();
-        if !(stream.trim_offset()..self.until.min(stream.committed_end())).contains(&self.from) {
+        if !(stream.trim_offset()..self.until.min(stream.visible_end())).contains(&self.from) {
             // For its errors. What was appended just now is left to the next fetch.
             return self.stored().map(|_| None);
         }

@@ -191,7 +191,7 @@ impl Queue {
         deliveries: &mut Deliveries,
         budget: &mut Budget,
     ) -> Result<Option<(Records, Vec<AcquiredRecords>)>, ErrorCode> {
-        let Some(from) = deliveries.next(taker, self.stream.committed_end()) else {
+        let Some(from) = deliveries.next(taker, self.stream.visible_end()) else {
             return Ok(None);
         };
         let entries = block_in_place(|| self.read(member, from, budget.bytes))?;
@@ -252,6 +252,8 @@ impl Queue {
         else {
             return Ok(Vec::new());
         };
+        let visible_end = self.stream.visible_end();
+        entries.retain(|it| it.range().end <= visible_end);
         // The setting may have changed while the fetch waited, also through another node. To skip or to deliver a
         // transaction's record cannot be undone, so the cache is not good enough for that.
         let configs = &member.shares.configs;

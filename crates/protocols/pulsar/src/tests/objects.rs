@@ -114,6 +114,22 @@ async fn the_first_producer_has_the_whole_topic_loaded() {
     tokio::time::timeout(WAIT_MAX, loaded).await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_is_delivered_once_it_is_uploaded() {
+    let (cluster, objects) = start().await;
+    let (mut producer, mut consumer) = (cluster.producer(0).await, cluster.client(0).await);
+    let Command::Subscribe(asked) = subscribe("t") else { unreachable!() };
+    let flow = Command::Flow(wire::Flow { consumer_id: asked.consumer_id, permits: 1 });
+    consumer.ask(Command::Subscribe(asked)).await;
+    consumer.socket.write_all(&flow.frame(0)).await.unwrap();
+    objects.hold();
+    producer.send(0).await;
+    cluster.partition(0).stream.wait_beyond(Offset(0)).await;
+    assert_unanswered(&mut consumer).await;
+    objects.release();
+    assert!(matches!(consumer.receive().await, Command::Message(_)));
+}
+
 /// Metadata whose backup can be behind.
 struct BackedUp {
     meta: Arc<dyn MetaStore>,

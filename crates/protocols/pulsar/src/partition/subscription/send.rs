@@ -322,7 +322,7 @@ impl Subscription {
         due: Option<Duration>,
     ) -> Result<Step, Refused> {
         // The marker of a transaction that is found open lies behind this.
-        let end = self.stream.committed_end();
+        let end = self.stream.visible_end();
         let source = self.inner.lock().source.clone();
         let read_view = |_| tokio::task::block_in_place(|| source.read_view(at, VIEW_READ_BYTES));
         let in_view = source.view_at(at).and_then(read_view);
@@ -341,7 +341,9 @@ impl Subscription {
             }
             // Retention has just handed it to the view.
             Ok(Read::Trimmed(_)) if !is_in_view && source.view_at(at).is_some() => {}
-            Ok(Read::Entries(entries)) => {
+            Ok(Read::Entries(mut entries)) => {
+                let visible_end = self.stream.visible_end();
+                entries.retain(|it| it.range().end <= visible_end);
                 let (entries, open) = partition.committed_until_open(entries)?;
                 if entries.is_empty() {
                     return Ok(open.map_or(Step::WaitBeyond(end, due), |id| Step::WaitFor(id, due)));
@@ -492,13 +494,13 @@ impl Subscription {
     }
 }
 
-/// Waits for a record at `end`, or a moment if none will come. Without that pause:
+/// Waits for a visible record at `end`, or a moment if none will come. Without that pause:
 ///
 /// 1. The shard leaves this node and its store closes, so that every wait ends at once.
 /// 2. Subscriptions with consumers loop without yielding, one on each thread of the runtime.
 /// 3. The task that would dismiss those consumers never runs, and neither does any other.
 async fn wait_beyond(stream: &Stream, end: Offset) {
-    if stream.wait_beyond(end).await <= end {
+    if stream.wait_beyond(end).await <= end || !stream.published(end.plus(1)).await {
         runtime::sleep(ENDED_DELAY).await;
     }
 }
