@@ -108,11 +108,11 @@ class Run:
         disposable = [self.empty_disks] if self.options.etcd and self.cell.profile.startswith("OBJECT_WAL") else []
         return [self.load, self.hang, self.cost, self.kill, self.replay, self.cost, *disposable]
 
-    def write_to_all(self) -> None:
-        """With idempotence, so that each leader needs the state of its producers."""
+    def write_to_all(self, is_idempotent: bool = False) -> None:
+        """With idempotence, librdkafka has five partitions in flight to each node."""
         failures: list[object] = []
         # The default backoff of up to 10 s would hide when the nodes are back.
-        producer = Producer(self.cluster.client(enable_idempotence=True, reconnect_backoff_max_ms=500))
+        producer = Producer(self.cluster.client(enable_idempotence=is_idempotent, reconnect_backoff_max_ms=500))
         for partition in range(self.cell.partitions):
             producer.produce(TOPIC, b"one", partition=partition, on_delivery=lambda error, _: failures.append(error))
         producer.flush(PATIENCE_S)
@@ -208,9 +208,13 @@ class Run:
     def kill(self) -> Iterator[Figure]:
         self.cluster.nodes[0].kill()
         began, before = time.monotonic(), len(self.store.log)
-        self.write_to_all()
+        self.write_to_all(is_idempotent=True)
         yield Figure("after a kill, all partitions take writes", time.monotonic() - began, "s", 10)
         yield Figure("after a kill, GETs until then", sum(it.kind == "GET" for it in self.store.log[before:]), "")
+        began, before = time.monotonic(), len(self.store.log)
+        self.write_to_all(is_idempotent=True)
+        yield Figure("the same writes once more", time.monotonic() - began, "s")
+        yield Figure("the same writes once more, PUTs", sum(it.kind == "PUT" for it in self.store.log[before:]), "")
 
     def records_kept(self) -> int:
         admin = AdminClient(self.cluster.client())
@@ -274,7 +278,7 @@ class Run:
                 shutil.rmtree(node.data)
             began = time.monotonic()
             self.cluster.start()
-            self.write_to_all()
+            self.write_to_all(is_idempotent=True)
             yield Figure("empty disks, all partitions take writes", time.monotonic() - began, "s", 30)
             yield Figure("empty disks, records missing or repeated", abs(self.records_kept() - expected), "", 0)
             output = [int(it.value()) for it in self.read(OUTPUT, 1)]
