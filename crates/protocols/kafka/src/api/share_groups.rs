@@ -157,7 +157,7 @@ async fn lag(broker: &Broker, topic: &str, stored: &OffsetFetchPartitionResponse
     let (topic, partition_index) = (broker.cluster.topic(topic)?, stored.partition_index);
     let place = topic.place(partition_index)?;
     let end = if let Some(stream) = place.here() {
-        stream.committed_end()
+        stream.visible_end()
     } else {
         let partitions = vec![ListOffsetsPartition {
             partition_index,

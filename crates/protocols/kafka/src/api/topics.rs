@@ -391,7 +391,7 @@ fn cut(
     // Metadata fences a trim, but not the response that there is nothing to trim.
     broker.cluster.leadership.confirm_blocking(stream, since)?;
     let before = match partition.offset {
-        -1 => stream.committed_end(),
+        -1 => stream.visible_end(),
         offset => Offset(u64::try_from(offset).map_err(|_| ErrorCode::OffsetOutOfRange)?),
     };
     broker.catalog.delete_records(topic, stream, before).map_err(|failed| {

@@ -306,7 +306,11 @@ impl Queue {
             Ok(start) => Deliveries::decode(Offset(start), &stored.text).until(end),
             Err(_) => {
                 let config = block_in_place(|| shares.configs.read(member.group)).ok()?;
-                Deliveries::new(if config.starts_at_earliest { Offset(0) } else { end })
+                Deliveries::new(if config.starts_at_earliest {
+                    Offset(0)
+                } else {
+                    self.stream.visible_end()
+                })
             }
         };
         progress.deliveries = deliveries;

@@ -38,7 +38,7 @@ pub(super) async fn act(
     partition: &Arc<Partition>,
     asked: &AdminRequest<'_>,
 ) -> AdminResult {
-    let (stream, end) = (&partition.stream, partition.stream.committed_end());
+    let (stream, end) = (&partition.stream, partition.stream.visible_end());
     match (&asked.method, asked.path) {
         (&Method::GET, _) => return show(front, partition, asked),
         (&Method::PUT, ["backlogSize"]) => {
@@ -182,7 +182,7 @@ pub(super) async fn unsubscribe(
 
 /// Acknowledges everything in a subscription.
 pub(super) async fn clear_backlog(partition: &Arc<Partition>, of: &str) -> Result<(), Refused> {
-    let all = OffsetRange::new(Offset(0), partition.stream.committed_end());
+    let all = OffsetRange::new(Offset(0), partition.stream.visible_end());
     existing(partition, of).await?.finish(&[all]).await
 }
 
@@ -321,7 +321,7 @@ fn offset_of(partition: &Partition, id: &Value) -> Result<Offset, Refused> {
     let stream = &partition.stream;
     let field = |name: &str| id[name].as_i64().map(i64::cast_unsigned);
     let (Some(ledger), Some(entry)) = (field("ledgerId"), field("entryId")) else {
-        return Ok(if id == "latest" { stream.committed_end() } else { stream.trim_offset() });
+        return Ok(if id == "latest" { stream.visible_end() } else { stream.trim_offset() });
     };
     let batch_index = id["batchIndex"].as_u64().map(|_| 0);
     let named = MessageId { ledger, entry, batch_index, ..MessageId::default() };

@@ -50,7 +50,7 @@ impl Partition {
     pub(crate) fn offset_at(&self, source: &Source, ms: u64) -> Result<Offset, Refused> {
         let ms = i64::try_from(ms).unwrap_or(i64::MAX);
         let found = block_in_place(|| source.first_at_time(ms))?;
-        Ok(found.unwrap_or_else(|| self.stream.committed_end()))
+        Ok(found.unwrap_or_else(|| self.stream.visible_end()))
     }
 
     /// The entry that covers `at`; none if there is none, or it is malformed.
@@ -100,7 +100,7 @@ impl Partition {
             return Ok(Cursor::at(start));
         }
         if !is_here || id.entry >= end.0 {
-            return Ok(Cursor::at(end));
+            return Ok(Cursor::at(self.stream.visible_end()));
         }
         let (named, at) = (Offset(id.entry), Offset(id.entry).max(start));
         let stream = source.stream_at(at);

@@ -324,6 +324,6 @@ fn first_offset(
             Ok(partition.cursor_at(source, id, &Cuts { by_key, ..Cuts::default() })?.mark())
         }
         (None, None) if subscribe.initial_position == Some(EARLIEST_POSITION) => Ok(source.start()),
-        (None, None) => Ok(stream.committed_end()),
+        (None, None) => Ok(stream.visible_end()),
     }
 }

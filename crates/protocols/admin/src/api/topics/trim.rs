@@ -147,7 +147,7 @@ fn plan_here(backend: &Backend, wanted: Wanted) -> Result<Plan, Error> {
         backend.catalog.confirm(stream.id()).map_err(|_| no_leader(partition))?;
         let (start, end) = (stream.trim_offset().0, stream.committed_end().0);
         let before = match wanted.before {
-            Before::End => end,
+            Before::End => stream.visible_end().0,
             Before::Offset(offset) if offset > end => {
                 let why = format!(
                     "partition {partition} ends before offset {offset}; give at most {end}"

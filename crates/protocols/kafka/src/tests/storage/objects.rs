@@ -232,14 +232,16 @@ async fn a_checkpoint_is_written_when_objects_have_its_records() {
 async fn a_record_that_waits_for_its_upload_is_not_fetched() {
     let node = Node::new(Profile::WalSyncObject);
     let (topic, broker) = (node.create(TOPIC, &[]), node.broker.clone());
-    node.objects.hold();
     let produced = tokio::spawn(async move { _ = ask(&broker, 9, request(0..1, batch())).await });
     until(|| topic.partition(0).unwrap().committed_end() == Offset(1)).await;
     let (consumer, mut unread) = (api::Consumer::default(), vec![0]);
     fetch(&node, &consumer, &mut unread).await;
     assert_eq!(unread, [0]);
-    node.objects.release();
-    produced.await.unwrap();
+    let upload = || {
+        node.broker.catalog.store().materialize();
+        produced.is_finished()
+    };
+    until(upload).await;
     fetch(&node, &consumer, &mut unread).await;
     assert!(unread.is_empty());
 }

@@ -68,7 +68,7 @@ async fn apply_here(
 ) -> Result<(), Failure> {
     match action {
         Action::Unload(destination) => unload(front, partition, destination)?,
-        Action::ClearBacklogs => partition.expire(partition.stream.committed_end()).await?,
+        Action::ClearBacklogs => partition.expire(partition.stream.visible_end()).await?,
         Action::ClearBacklog(of) => partitions::clear_backlog(partition, of).await?,
         Action::Subscribe(of, properties) => {
             let start = partition.stream.trim_offset();
