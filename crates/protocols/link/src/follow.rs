@@ -85,6 +85,8 @@ struct Place {
     last_epoch: i32,
     /// The last record, until the source has shown that it still has it.
     unchecked: Option<Fingerprint>,
+    /// The rest of the present response is left to the next fetch.
+    fetches_again: bool,
 }
 
 impl Place {
@@ -176,8 +178,13 @@ impl Follower {
         let end = self.stream().committed_end();
         let last = self.read(Offset(end.0.saturating_sub(1)), 1)?.pop();
         let floor = self.tail.as_ref().map_or(0, Tail::start);
-        let mut place =
-            Place { end: end.0.cast_signed(), floor, last_epoch: NO_EPOCH, unchecked: None };
+        let mut place = Place {
+            end: end.0.cast_signed(),
+            floor,
+            last_epoch: NO_EPOCH,
+            unchecked: None,
+            fetches_again: false,
+        };
         let Some(last) = last.filter(|_| floor <= place.end) else { return Ok(place) };
         if last.format == EntryFormat::KafkaBatch {
             let header = BatchHeader::read(&last.payload);
@@ -290,6 +297,7 @@ impl Follower {
             let why = format!("the source ends at offset {theirs}, before the copy's end {ours}");
             return Err(Obstacle::passing(why));
         }
+        place.fetches_again = false;
         for batch in response.records.parts.iter().flat_map(|it| Batches::new(it.clone())) {
             match batch {
                 Ok(batch) => self.take_batch(place, batch, now_ms)?,
@@ -322,10 +330,17 @@ impl Follower {
         if base_offset < 0 || end <= place.wanted().offset {
             return Ok(());
         }
-        if let Some(last) = place.unchecked.take()
-            && !last.fits(base_offset, &entry, self.is_compacted)
-        {
-            return Err(diverged(format!("it has another record at offset {}", last.offset)));
+        if let Some(last) = place.unchecked.take() {
+            if !last.fits(base_offset, &entry, self.is_compacted) {
+                return Err(diverged(format!("it has another record at offset {}", last.offset)));
+            }
+            // A record that was truncated looks like one that was compacted away. The source tells them apart by the
+            // epoch, but only in a fetch from behind that record.
+            place.fetches_again =
+                !last.fits(base_offset, &entry, false) && place.last_epoch != NO_EPOCH;
+        }
+        if place.fetches_again {
+            return Ok(());
         }
         place.last_epoch = leader_epoch;
         if end <= place.end && !planted("link: a batch that is there is appended") {
