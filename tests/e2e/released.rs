@@ -13,6 +13,7 @@ use thetis::{AttemptId, Durability, Fate, Offset, OffsetRange, Options, Saves, T
 use thetis_e2e::builder::Listener::Text;
 use thetis_e2e::driver::Driver;
 use thetis_e2e::server::{self, Server, Stop};
+use thetis_e2e::wait::{eventually, such_that};
 use thetis_e2e::wire::code;
 use thetis_e2e::wire::requests::{LATEST, Produced};
 use thetis_e2e::{repository, say};
@@ -71,6 +72,10 @@ fn node(release: &str) {
     server.start_again();
     let acknowledged = data.with_file_name("acknowledged.json").display().to_string();
     for (round, stop) in [("0", Stop::Term), ("1", Stop::Kill), ("2", Stop::Term)] {
+        // The kill may have left unacknowledged records, which consumers see once they are uploaded.
+        eventually("the end of WAL_SYNC_OBJECT stands still", || {
+            such_that(unuploaded(&server, "WAL_SYNC_OBJECT"), |is_behind| !is_behind)
+        });
         for profile in PROFILES {
             repeat_last_batch(&server, profile);
         }
@@ -81,6 +86,15 @@ fn node(release: &str) {
         verify(&data, &objects);
         server.start_again();
     }
+}
+
+/// Whether the log goes on beyond the high watermark. Only a fetch beyond the log's end is refused.
+fn unuploaded(server: &Server, topic: &str) -> bool {
+    let mut connection = server.connect();
+    (0..2).any(|partition| {
+        let end = connection.list_offset(topic, partition, LATEST).offset;
+        connection.fetch_now(topic, partition, end + 1).code == code::NONE
+    })
 }
 
 /// A producer whose answer was lost sends its batch again: it is known, and not stored twice.

@@ -97,3 +97,17 @@ fn a_deleted_topic_gives_all_its_space_back_and_its_name_begins_anew() {
     let count = records.inspect(|value| assert_eq!(value, "little")).count();
     assert_eq!(count as u64, BATCHES * PROFILES.len() as u64);
 }
+
+#[test]
+fn a_trim_just_before_a_restart_frees_the_uploaded_records() {
+    let dir = tempfile::tempdir().unwrap();
+    let thetis = open(dir.path());
+    let orders = create(&thetis, "orders", "WAL_SYNC_OBJECT");
+    orders.append(vec![b'x'; 500_000]).unwrap();
+    orders.append("kept").unwrap();
+    orders.trim(Offset(1)).unwrap();
+    drop(orders);
+    thetis.close().unwrap();
+    open(dir.path()).reclaim().unwrap();
+    assert!(bytes_in(&dir.path().join("bucket")) < 100_000);
+}

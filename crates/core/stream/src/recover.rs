@@ -160,6 +160,10 @@ pub(crate) fn recover(
                 None if !shared.engines.has(Home::Object) => (start, forms.held_from),
                 None => (start, start),
             };
+            if copy.is_some() {
+                // The engine may not have stored the last trim, and must still erase its records.
+                target.trim(record.trim.min(log_end));
+            }
             let from = log_end.max(start).min(head.end);
             let to_come = match from < head.end {
                 true => log.bytes_between(from, head.end).unwrap_or(0),
