@@ -13,7 +13,7 @@ pub struct Fault {
     pub subject: String,
     /// A sentence for operators. Its wording may change.
     pub what: String,
-    /// How long it is known to have lasted; zero if whoever reports it does not know.
+    /// How long it is known to have lasted; zero if its start is unknown.
     pub age: Duration,
 }
 

@@ -178,7 +178,7 @@ impl Renewer {
         Ok(())
     }
 
-    /// SUBTLE: a write whose outcome was unknown may arrive late, and bind the key to a lease that nobody renews.
+    /// SUBTLE: a write whose outcome was unknown may arrive late, and bind the key to an abandoned lease.
     fn has_lost_key(&self) -> Result<bool, MetaError> {
         Ok(self.control.is_missed.load(Ordering::Relaxed)
             && self.meta.get(&alive_key(self.node))?.is_none())

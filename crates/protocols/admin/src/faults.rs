@@ -30,7 +30,7 @@ impl Backend {
     /// The time between two calls of [`Backend::watch_faults`].
     pub const WATCH_INTERVAL: Duration = Duration::from_secs(5);
 
-    /// Looks for faults, so that they get their start times and events although nobody asks.
+    /// Looks for faults, so that they get their start times and events without a request to `/health`.
     pub fn watch_faults(&self) {
         self.faults();
     }
@@ -116,7 +116,7 @@ fn log(Fault { code, subject, what, .. }: &Fault, age: Duration) -> bool {
     is_grave || has_lasted
 }
 
-/// Removes what may name a topic, for those who have not logged in.
+/// Removes what may name a topic, for clients that have not logged in.
 pub(crate) fn redact(fault: &mut Fault) {
     let what = match fault.code {
         FaultCode::JobOverdue | FaultCode::JobPanicked => {

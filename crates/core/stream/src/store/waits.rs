@@ -1,5 +1,5 @@
 //! Finds the appends and reads of a store that have waited too long, and the records that cannot be read. Appends do
-//! nothing for this, and a read only counts itself: whoever asks compares with what it found last time.
+//! nothing for this, and a read only counts itself: each health check compares with the one before.
 
 use std::collections::BTreeMap;
 use std::fmt;
