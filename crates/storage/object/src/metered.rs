@@ -1,6 +1,6 @@
 //! A store that is measured: requests, failures, bytes and times, by what they were made for. Owns
-//! the counting; what a request costs is the affair of whoever knows the prices. A call of a bucket
-//! counts with all requests that it took; any other call is one request.
+//! the counting; the caller applies the prices. A call of a bucket counts with all requests that it
+//! took; any other call is one request.
 
 use std::ops::Range;
 use std::sync::Arc;
