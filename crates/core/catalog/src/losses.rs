@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{
-    Component, Condition, Item, Key, KeyRange, MetaError, PAGE_ITEMS_MAX, Versioned, Write,
+    Component, Condition, Item, Key, KeyRange, MetaError, PAGE_ITEMS_MAX, Versioned, Write, pages,
     write_all,
 };
 use thetis_stream::{Medium, Stream};
@@ -287,14 +287,11 @@ impl Catalog {
             let recent = stored.losses.into_iter().filter(|it| now_ms - it.last_ms < KEPT_MS);
             Some(Vec::from_iter(recent.map(|it| (name.clone(), it))))
         };
-        let mut range = Some(KeyRange::under(under));
-        while let Some(part) = range {
-            let page = self.environment().meta.range(&part, PAGE_ITEMS_MAX)?;
-            for item in page.items {
+        for page in pages(&*self.environment().meta, KeyRange::under(under)) {
+            for item in page? {
                 let recent = recent(&item).unwrap_or_default();
                 show(item, recent);
             }
-            range = page.next;
         }
         Ok(())
     }

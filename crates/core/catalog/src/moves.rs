@@ -22,7 +22,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use thetis_meta::{Feed, Item, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, ScopedStore};
+use thetis_meta::{Feed, Item, Key, KeyRange, MetaError, MetaStore, ScopedStore, pages};
 use thetis_stream::{ShardCalls, Stream};
 use thetis_types::sync::{Mutex, quiet};
 use thetis_types::{ShardId, StreamId};
@@ -74,11 +74,8 @@ impl Catalog {
 
     fn read_under(&self, prefix: Key) -> Result<Vec<Item>, MetaError> {
         let mut items = Vec::new();
-        let mut range = Some(KeyRange::under(prefix));
-        while let Some(part) = range {
-            let page = self.environment().meta.range(&part, PAGE_ITEMS_MAX)?;
-            items.extend(page.items);
-            range = page.next;
+        for page in pages(&*self.environment().meta, KeyRange::under(prefix)) {
+            items.extend(page?);
         }
         Ok(items)
     }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use thetis_catalog::{Level, Node, Shard, View};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{
-    Component, Condition, Key, KeyRange, MetaStore, PAGE_ITEMS_MAX, Version, Versioned, Write,
+    Component, Condition, Key, KeyRange, MetaStore, Version, Versioned, Write, pages,
 };
 pub(crate) use thetis_replication::Floor;
 use thetis_types::ShardId;
@@ -399,10 +399,8 @@ impl State {
 
     pub(crate) fn read(meta: &dyn MetaStore) -> Result<State, Error> {
         let mut state = State::default();
-        let mut range = Some(KeyRange::under(all()));
-        while let Some(part) = range {
-            let page = meta.range(&part, PAGE_ITEMS_MAX)?;
-            for item in &page.items {
+        for page in pages(meta, KeyRange::under(all())) {
+            for item in &page? {
                 let (key, stored) = (&item.key, &item.stored);
                 let components = key.components();
                 let [_, Component::Word(what), Component::Number(number)] = &components[..] else {
@@ -437,7 +435,6 @@ impl State {
                     _ => {}
                 }
             }
-            range = page.next;
         }
         state.replicas.retain(|shard, _| !state.retired.contains_key(shard));
         Ok(state)

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use thetis_catalog::bucket::kept::recovered_shards_key;
-use thetis_meta::{Condition, Key, KeyRange, MetaStore, PAGE_ITEMS_MAX, Write};
+use thetis_meta::{Condition, Key, KeyRange, MetaStore, Write, pages};
 use thetis_types::ShardId;
 
 use crate::records::{Retirement, State, Term, open_term, seal_term, term_key};
@@ -26,10 +26,8 @@ impl Recovered {
     pub(crate) fn read(meta: &dyn MetaStore) -> Result<Recovered, Error> {
         let prefix = recovered_shards_key();
         let mut shards = BTreeMap::new();
-        let mut range = Some(KeyRange::under(prefix.clone()));
-        while let Some(part) = range {
-            let page = meta.range(&part, PAGE_ITEMS_MAX)?;
-            for item in &page.items {
+        for page in pages(meta, KeyRange::under(prefix.clone())) {
+            for item in &page? {
                 let number = item.key.number_under(&prefix).and_then(|it| u32::try_from(it).ok());
                 let last = match item.stored.value.is_empty() {
                     true => Term::new(0, None),
@@ -40,7 +38,6 @@ impl Recovered {
                 let first = Term { retired, ..Term::new(last.epoch + EPOCH_MARGIN, None) };
                 shards.extend(number.map(|number| (ShardId(number), first)));
             }
-            range = page.next;
         }
         Ok(Recovered(shards))
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use thetis_catalog::config::{Allowed, ConfigKey, ConfigType, check_all};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{
-    Component, Condition, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Refusal, Write,
+    Component, Condition, Key, KeyRange, MetaError, MetaStore, Refusal, Write, pages,
 };
 
 use crate::wire::ErrorCode;
@@ -197,15 +197,12 @@ impl Kind {
     /// The resources for which something is set.
     pub(crate) fn names(&self, meta: &dyn MetaStore) -> Result<Vec<String>, MetaError> {
         let mut names = Vec::new();
-        let mut range = Some(KeyRange::under(self.prefix()));
-        while let Some(part) = range {
-            let page = meta.range(&part, PAGE_ITEMS_MAX)?;
+        for page in pages(meta, KeyRange::under(self.prefix())) {
             let name = |key: &Key| match key.components().pop() {
                 Some(Component::Text(name)) => Some(name),
                 _ => None,
             };
-            names.extend(page.items.iter().filter_map(|item| name(&item.key)));
-            range = page.next;
+            names.extend(page?.iter().filter_map(|item| name(&item.key)));
         }
         Ok(names)
     }

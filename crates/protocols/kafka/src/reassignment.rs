@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap};
 use serde::{Deserialize, Serialize};
 use thetis_catalog::{AssignError, Catalog, CatalogError, MoveRequest, Topic};
 use thetis_meta::record::RecordKind;
-use thetis_meta::{Condition, Key, KeyRange, MetaError, PAGE_ITEMS_MAX, Refusal, Write, write_all};
+use thetis_meta::{Condition, Key, KeyRange, MetaError, Refusal, Write, pages, write_all};
 use thetis_types::{ShardId, StreamId};
 
 /// The envelope of a reassignment.
@@ -51,15 +51,12 @@ pub(crate) fn in_progress(
 ) -> Result<BTreeMap<StreamId, Reassignment>, CatalogError> {
     let meta = &*catalog.environment().meta;
     let mut stored = Vec::new();
-    let mut range = Some(KeyRange::under(prefix()));
-    while let Some(part) = range {
-        let page = meta.range(&part, PAGE_ITEMS_MAX)?;
+    for page in pages(meta, KeyRange::under(prefix())) {
         let of_stream = |item: thetis_meta::Item| {
             let id = StreamId(item.key.number_under(&prefix())?);
             wanted(id).then_some((id, item))
         };
-        stored.extend(page.items.into_iter().filter_map(of_stream));
-        range = page.next;
+        stored.extend(page?.into_iter().filter_map(of_stream));
     }
     if stored.is_empty() {
         return Ok(BTreeMap::new());

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use thetis_catalog::{Topic, TopicId};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{
-    Component, Condition, Feed, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Refusal,
-    Version, Versioned, Write, batches, write_all,
+    Component, Condition, Feed, Key, KeyRange, MetaError, MetaStore, Refusal, Version, Versioned,
+    Write, batches, pages, write_all,
 };
 use thetis_report::links::{AbortedAtFailover, LinkMechanism};
 
@@ -231,11 +231,8 @@ impl Records {
     pub(crate) fn delete(&self, link: &str) -> Result<(), MetaError> {
         let mut keys = vec![acls_key(link)];
         for prefix in [switches_key(link), secrets_key(link)] {
-            let mut range = Some(KeyRange::under(prefix));
-            while let Some(part) = range {
-                let page = self.meta.range(&part, PAGE_ITEMS_MAX)?;
-                keys.extend(page.items.into_iter().map(|it| it.key));
-                range = page.next;
+            for page in pages(&*self.meta, KeyRange::under(prefix)) {
+                keys.extend(page?.into_iter().map(|it| it.key));
             }
         }
         keys.push(definition_key(link));

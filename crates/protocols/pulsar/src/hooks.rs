@@ -8,7 +8,7 @@ use thetis_catalog::{
     CatalogError, Deletion, Format, HookError, Location, Node, RetentionPolicies, Topic,
     TopicHooks, TopicRecord, TopicSpec, split_partition_name,
 };
-use thetis_meta::{Component, KeyRange, MetaError, PAGE_ITEMS_MAX};
+use thetis_meta::{Component, KeyRange, MetaError, pages};
 use thetis_schema::topic::Schemas;
 use thetis_stream::Stream;
 use thetis_types::planted;
@@ -172,16 +172,13 @@ fn retain_named(front: &Front, topics: &mut Vec<&TopicRecord>) -> Result<(), Met
 /// The full names of the topics that have policies, or have a partition with some.
 fn names_with_policies(front: &Front) -> Result<HashSet<String>, MetaError> {
     let mut names = HashSet::new();
-    let mut range = Some(KeyRange::under(Kind::Topic.key()));
-    while let Some(part) = range {
-        let page = front.catalog.environment().meta.range(&part, PAGE_ITEMS_MAX)?;
-        for item in page.items {
+    for page in pages(&*front.catalog.environment().meta, KeyRange::under(Kind::Topic.key())) {
+        for item in page? {
             if let Some(Component::Text(name)) = item.key.components().pop() {
                 names.extend(split_partition_name(&name).map(|(topic, _)| topic.to_owned()));
                 names.insert(name);
             }
         }
-        range = page.next;
     }
     Ok(names)
 }

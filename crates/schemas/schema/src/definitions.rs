@@ -7,9 +7,7 @@ use bytes::Bytes;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use thetis_meta::record::{ENVELOPE_BYTES, RecordKind};
-use thetis_meta::{
-    Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Refusal, VALUE_BYTES_MAX, Write,
-};
+use thetis_meta::{Key, KeyRange, MetaError, MetaStore, Refusal, VALUE_BYTES_MAX, Write, pages};
 
 const DEFINITION: RecordKind = RecordKind { kind: 0x0a10, schema: 1 };
 
@@ -104,11 +102,8 @@ impl<'a> Definitions<'a> {
     /// Metadata failed.
     pub fn removal(&self) -> Result<Vec<Write>, MetaError> {
         let mut writes = Vec::new();
-        let mut range = Some(KeyRange::under(self.prefix.clone()));
-        while let Some(part) = range {
-            let page = self.meta.range(&part, PAGE_ITEMS_MAX)?;
-            writes.extend(page.items.into_iter().map(|item| Write::delete(item.key)));
-            range = page.next;
+        for page in pages(&*self.meta, KeyRange::under(self.prefix.clone())) {
+            writes.extend(page?.into_iter().map(|item| Write::delete(item.key)));
         }
         Ok(writes)
     }

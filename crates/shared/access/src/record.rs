@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use thetis_meta::record::RecordKind;
-use thetis_meta::{Component, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Refusal, Write};
+use thetis_meta::{Component, Key, KeyRange, MetaError, MetaStore, Refusal, Write, pages};
 
 use crate::{Credential, Entity, Limit, Mechanism, Pattern, Resource, Rule};
 
@@ -75,13 +75,10 @@ fn json(value: &impl serde::Serialize) -> Vec<u8> {
 /// All users, rules and quotas, as the changes that make them.
 pub(crate) fn read_all(meta: &dyn MetaStore) -> Result<Vec<Change>, MetaError> {
     let mut changes = Vec::new();
-    let mut range = Some(KeyRange::under(all()));
-    while let Some(next) = range {
-        let page = meta.range(&next, PAGE_ITEMS_MAX)?;
-        for item in page.items {
+    for page in pages(meta, KeyRange::under(all())) {
+        for item in page? {
             changes.extend(change_of(&item.key, Some(&item.stored.value))?);
         }
-        range = page.next;
     }
     Ok(changes)
 }

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 use thetis_catalog::shard_key;
 use thetis_meta::record::RecordKind;
-use thetis_meta::{
-    Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, ScopedStore, Write, write_all,
-};
+use thetis_meta::{Key, KeyRange, MetaError, MetaStore, ScopedStore, Write, pages, write_all};
 use thetis_stream::{Earlier, Stream};
 use thetis_types::{Offset, StreamId};
 
@@ -100,11 +98,8 @@ impl Progress {
     /// The parts that have a record, also deleted ones.
     pub(crate) fn streams(meta: &dyn MetaStore) -> Result<Vec<StreamId>, MetaError> {
         let mut streams = Vec::new();
-        let mut range = Some(KeyRange::under(all()));
-        while let Some(part) = range {
-            let page = meta.range(&part, PAGE_ITEMS_MAX)?;
-            streams.extend(page.items.iter().filter_map(|it| it.key.number_under(&all())));
-            range = page.next;
+        for page in pages(meta, KeyRange::under(all())) {
+            streams.extend(page?.iter().filter_map(|it| it.key.number_under(&all())));
         }
         Ok(streams.into_iter().map(StreamId).collect())
     }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thetis_meta::record::RecordKind;
-use thetis_meta::{Condition, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Refusal, Write};
+use thetis_meta::{Condition, Key, KeyRange, MetaError, MetaStore, Refusal, Write, pages};
 use thetis_records::pulsar::metadata_of;
 use thetis_stream::{Read, Stream};
 use thetis_types::clock::Clock;
@@ -271,17 +271,14 @@ impl Transactions {
 
     fn load_writers(&self) -> Result<Writers, MetaError> {
         let mut writers = Writers::new();
-        let mut range = Some(KeyRange::under(all_key()));
-        while let Some(rest) = range {
-            let page = self.meta.range(&rest, PAGE_ITEMS_MAX)?;
-            for item in page.items {
+        for page in pages(&*self.meta, KeyRange::under(all_key())) {
+            for item in page? {
                 if let Transaction { id, aborted_ms: None, parts, .. } = decode(&item.stored.value)?
                 {
                     let writer = |it: &Part| Some(((StreamId(it.stream), id), Offset(it.start?)));
                     writers.extend(parts.iter().filter_map(writer));
                 }
             }
-            range = page.next;
         }
         Ok(writers)
     }

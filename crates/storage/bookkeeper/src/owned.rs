@@ -12,9 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use thetis_meta::record::RecordKind;
-use thetis_meta::{
-    Condition, Key, KeyRange, MetaStore, PAGE_ITEMS_MAX, Version, Write, WriteOutcome,
-};
+use thetis_meta::{Condition, Key, KeyRange, MetaStore, Version, Write, WriteOutcome, pages};
 use thetis_types::ErrorKind;
 
 use crate::client::{Client, Error, Ledger, Purpose, Writer};
@@ -87,10 +85,8 @@ pub fn erase(client: &Arc<Client>, meta: Arc<dyn MetaStore>) -> io::Result<()> {
 impl Owned {
     pub(crate) fn load(client: &Arc<Client>, meta: Arc<dyn MetaStore>) -> io::Result<Owned> {
         let mut records = BTreeMap::new();
-        let mut range = Some(KeyRange::under(all()));
-        while let Some(part) = range {
-            let page = meta.range(&part, PAGE_ITEMS_MAX).map_err(io::Error::other)?;
-            for item in page.items {
+        for page in pages(&*meta, KeyRange::under(all())) {
+            for item in page.map_err(io::Error::other)? {
                 let Some(id) = item.key.number_under(&all()) else { continue };
                 let (_, json) = LEDGER.open(&item.stored.value).map_err(io::Error::other)?;
                 records.insert(
@@ -98,7 +94,6 @@ impl Owned {
                     (serde_json::from_slice(&json)?, item.stored.version),
                 );
             }
-            range = page.next;
         }
         let (in_use, acknowledged, collecting, deadline, awaited, failure) = Default::default();
         let (client, records) = (Arc::clone(client), Mutex::new(records));

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     BATCH_BYTES_MAX, BATCH_WRITES_MAX, Item, KEY_BYTES_MAX, Key, KeyRange, LeaseId, MetaError,
-    MetaStore, PAGE_ITEMS_MAX, Refusal, VALUE_BYTES_MAX, Version, Versioned,
+    MetaStore, Refusal, VALUE_BYTES_MAX, Version, Versioned, pages,
 };
 
 /// What must be so for a write to happen.
@@ -202,13 +202,10 @@ pub fn delete_under(
     prefix: Key,
     is_chosen: impl Fn(&Item) -> bool,
 ) -> Result<(), MetaError> {
-    let mut range = Some(KeyRange::under(prefix));
-    while let Some(part) = range {
-        let page = meta.range(&part, PAGE_ITEMS_MAX)?;
+    for page in pages(meta, KeyRange::under(prefix)) {
         let delete =
             |item: Item| Write::delete(item.key).only_if(Condition::Version(item.stored.version));
-        write_all(meta, page.items.into_iter().filter(&is_chosen).map(delete).collect())?;
-        range = page.next;
+        write_all(meta, page?.into_iter().filter(&is_chosen).map(delete).collect())?;
     }
     Ok(())
 }

@@ -7,9 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use thetis_meta::record::RecordKind;
-use thetis_meta::{
-    Component, EmbeddedStore, Key, KeyRange, MetaStore, PAGE_ITEMS_MAX, Write, WriteOutcome,
-};
+use thetis_meta::{Component, EmbeddedStore, Key, KeyRange, MetaStore, Write, WriteOutcome, pages};
 
 use super::settings::WalrusBuilder;
 use super::to_io;
@@ -48,14 +46,11 @@ impl WalIndex {
         let store = EmbeddedStore::open(&dir, Arc::new(SystemClock::default()));
         let store = store.map_err(|error| to_io(error.into()))?;
         let mut positions = HashMap::new();
-        let mut range = Some(KeyRange::under(Key::of("position")));
-        while let Some(part) = range {
-            let page = store.range(&part, PAGE_ITEMS_MAX).map_err(|error| to_io(error.into()))?;
-            for item in page.items {
+        for page in pages(&store, KeyRange::under(Key::of("position"))) {
+            for item in page.map_err(|error| to_io(error.into()))? {
                 let (key, position) = decode(&item.key, &item.stored.value).map_err(to_io)?;
                 positions.insert(key, position);
             }
-            range = page.next;
         }
         Ok(WalIndex { store, positions })
     }

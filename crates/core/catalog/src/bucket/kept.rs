@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use thetis_meta::{Change, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Write};
+use thetis_meta::{Change, Key, KeyRange, MetaError, MetaStore, Write, pages};
 use thetis_types::ShardId;
 
 use super::series::Scope;
@@ -161,11 +161,8 @@ impl Kept {
                 shards.extend(terms(&records).into_keys());
             }
             for shard in shards {
-                let mut range = Some(KeyRange::under(key_in(shard, words)));
-                while let Some(part) = range {
-                    let page = meta.range(&part, PAGE_ITEMS_MAX)?;
-                    records.extend(page.items.into_iter().map(|it| (it.key, it.stored.value)));
-                    range = page.next;
+                for page in pages(meta, KeyRange::under(key_in(shard, words))) {
+                    records.extend(page?.into_iter().map(|it| (it.key, it.stored.value)));
                 }
             }
         }

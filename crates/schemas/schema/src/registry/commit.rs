@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use thetis_meta::{Condition, Guard, KeyRange, MetaError, PAGE_ITEMS_MAX, Write, batches};
+use thetis_meta::{Condition, Guard, KeyRange, MetaError, Write, batches, pages};
 use thetis_types::{thread, turn};
 
 use super::index::{By, Size};
@@ -95,16 +95,13 @@ impl Registry {
     fn read_all(&self) -> Result<(), MetaError> {
         let mut unseen = self.index.read().records.clone();
         let mut changed = Vec::new();
-        let mut range = Some(KeyRange::under(Record::prefix()));
-        while let Some(part) = range {
-            let page = self.store().range(&part, PAGE_ITEMS_MAX)?;
-            for item in page.items {
+        for page in pages(&*self.store(), KeyRange::under(Record::prefix())) {
+            for item in page? {
                 let record = Record::decode(&item.key, &item.stored.value)?;
                 if unseen.remove(&record.subject).is_none_or(|known| *known != record) {
                     changed.push(record);
                 }
             }
-            range = page.next;
         }
         changed.extend(unseen.keys().map(Record::empty));
         self.learn(changed);

@@ -2,8 +2,7 @@
 
 use thetis_catalog::{Catalog, TopicId};
 use thetis_meta::{
-    Component, Condition, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Write, batches,
-    write_all,
+    Component, Condition, Key, KeyRange, MetaError, MetaStore, Write, batches, pages, write_all,
 };
 use thetis_types::clock::{Clock, Entropy};
 use thetis_types::turn;
@@ -69,16 +68,13 @@ impl<'a> Schemas<'a> {
         meta: &dyn MetaStore,
         mut visit: impl FnMut(&[u8], Vec<Listed>),
     ) -> Result<(), SchemaError> {
-        let mut range = Some(KeyRange::under(prefix()));
-        while let Some(part) = range {
-            let page = meta.range(&part, PAGE_ITEMS_MAX)?;
-            for item in page.items {
+        for page in pages(meta, KeyRange::under(prefix())) {
+            for item in page? {
                 if let Some(Component::Bytes(topic)) = item.key.components().last() {
                     let record = Record::decode(&item.stored.value)?;
                     visit(topic, record.versions.iter().map(|it| it.listed).collect());
                 }
             }
-            range = page.next;
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use thetis_meta::{Condition, Key, KeyRange, MetaStore, PAGE_ITEMS_MAX, Write};
+use thetis_meta::{Condition, Key, KeyRange, MetaStore, Write, pages};
 use thetis_types::jobs;
 
 use super::commit::{taken_over, untouched};
@@ -47,10 +47,8 @@ impl Recorded {
     /// after the heads have its pieces, so this order may see a piece twice but never misses one.
     pub(crate) fn read(meta: &dyn MetaStore) -> Result<Recorded, OpenError> {
         let mut recorded = Recorded::default();
-        let mut range = Some(KeyRange::under(record::commits()));
-        while let Some(part) = range {
-            let page = meta.range(&part, PAGE_ITEMS_MAX)?;
-            for item in page.items {
+        for page in pages(meta, KeyRange::under(record::commits())) {
+            for item in page? {
                 let pieces = record::commit::decode(&item.stored.value).map_err(|error| {
                     OpenError::Commit { key: item.key.to_string(), detail: error.to_string() }
                 })?;
@@ -59,7 +57,6 @@ impl Recorded {
                 }
                 recorded.keys.push(item.key);
             }
-            range = page.next;
         }
         Ok(recorded)
     }

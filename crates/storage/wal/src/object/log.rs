@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use thetis_meta::{KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX};
+use thetis_meta::{KeyRange, MetaError, MetaStore, pages};
 use thetis_types::sync::{Mutex, MutexGuard};
 use thetis_types::{Head, Offset, StoredEntry, StreamId};
 
@@ -258,15 +258,12 @@ pub(crate) fn load(meta: &dyn MetaStore, log: LogId, stream: StreamId) -> Result
         None => (None, Index::absent(stream).head),
     };
     let mut records = Vec::new();
-    let mut range = Some(KeyRange::under(record::records_of(log)));
-    while let Some(part) = range {
-        let page = meta.range(&part, PAGE_ITEMS_MAX).map_err(failed)?;
-        for item in page.items {
+    for page in pages(meta, KeyRange::under(record::records_of(log))) {
+        for item in page.map_err(failed)? {
             let (_, number) = record::numbers_in(&item.key).map_err(damaged)?;
             let record = IndexRecord::decode(&item.stored.value, log).map_err(damaged)?;
             records.push(Filed { number, record });
         }
-        range = page.next;
     }
     records.sort_by_key(|filed| filed.record.range().start);
     Ok(Index::new(version, head, records))

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use thetis_meta::{Condition, KeyRange, PAGE_ITEMS_MAX, Write};
+use thetis_meta::{Condition, KeyRange, Write, pages};
 use thetis_object::metered::Purpose;
 use thetis_object::{ObjectError, ObjectInfo, ObjectKey, PAGE_KEYS_MAX};
 
@@ -110,10 +110,8 @@ impl Shared {
         let old = self.clock.expiry_ms().saturating_sub(grace);
         let mut over = Vec::new();
         let mut runs = BTreeSet::new();
-        let mut range = Some(KeyRange::under(record::runs()));
-        while let Some(part) = range {
-            let page = self.meta.range(&part, PAGE_ITEMS_MAX).map_err(|error| refused(&error))?;
-            for item in page.items {
+        for page in pages(&*self.meta, KeyRange::under(record::runs())) {
+            for item in page.map_err(|error| refused(&error))? {
                 let (_, run) = record::numbers_in(&item.key).map_err(|error| refused(&error))?;
                 let known = RunRecord::decode(&item.stored.value).map_err(|e| refused(&e))?;
                 if run != self.run && !listing.runs.contains(&run) && known.since_ms < old {
@@ -122,7 +120,6 @@ impl Shared {
                     runs.insert(run);
                 }
             }
-            range = page.next;
         }
         self.delete_notes(&runs).map_err(|error| refused(&error))?;
         self.write(over).ok_or(AppendError::Closed)?;

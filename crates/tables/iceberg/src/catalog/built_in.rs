@@ -17,9 +17,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use thetis_meta::record::RecordKind;
-use thetis_meta::{
-    Component, Condition, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Version,
-};
+use thetis_meta::{Component, Condition, Key, KeyRange, MetaError, MetaStore, Version, pages};
 use thetis_object::{Cause, ObjectError};
 use thetis_types::clock::{Clock, Entropy};
 use thetis_types::{Outcome, planted, thread};
@@ -70,16 +68,13 @@ impl Pointer {
     /// The metadata store failed.
     pub fn all(meta: &dyn MetaStore) -> Result<Vec<(String, Pointer)>, Error> {
         let mut all = Vec::new();
-        let mut range = Some(KeyRange::under(prefix()));
-        while let Some(part) = range {
-            let page = meta.range(&part, PAGE_ITEMS_MAX)?;
-            for item in page.items {
+        for page in pages(meta, KeyRange::under(prefix())) {
+            for item in page? {
                 if let Some(Component::Text(name)) = item.key.components().pop() {
                     let pointer = Pointer::decode(&name, &item.stored.value)?;
                     all.push((name, pointer));
                 }
             }
-            range = page.next;
         }
         Ok(all)
     }
