@@ -43,6 +43,12 @@ pub(super) struct Shard {
 }
 
 impl Shard {
+    /// The unclaimed streams that are not known to be deleted, and so are never erased.
+    fn left_alone(&self) -> impl Iterator<Item = StreamId> {
+        let is_dead = |logs: &[SurveyedLog]| logs.iter().all(|it| self.survey.is_dead(it.log));
+        self.unclaimed.iter().filter(move |(_, logs)| !is_dead(logs)).map(|(stream, _)| *stream)
+    }
+
     /// What is left of the stream `id`.
     pub(super) fn claim(&mut self, id: StreamId, spec: StreamSpec) -> LostStream {
         let logs = self.unclaimed.remove(&id).unwrap_or_default();
@@ -92,8 +98,7 @@ impl<'a> RecoveryPlan<'a> {
         }
         plan.claim_partitions(&defaults, &places)?;
         plan.claim_own_streams(&defaults);
-        let unclaimed = plan.shards.values().flat_map(|shard| shard.unclaimed.keys());
-        plan.found.unclaimed = unclaimed.copied().collect();
+        plan.found.unclaimed = plan.shards.values().flat_map(Shard::left_alone).collect();
         if is_cluster {
             plan.found.shards = terms.keys().copied().collect();
             let key = |shard: ShardId| kept::recovered_shards_key().number(shard.0.into());

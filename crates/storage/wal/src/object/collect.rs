@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use thetis_meta::{Version, Write};
+use thetis_meta::Write;
 use thetis_types::{Offset, jobs};
 
 use super::Shared;
@@ -30,6 +30,7 @@ use super::piece::{ObjectId, Piece};
 use super::record::{self, IndexHead, ObjectState, Share};
 use super::regroup::Passes;
 use super::resend::ResolvedWrite;
+use super::tombstones::Tombstone;
 use super::trims::WrittenTrims;
 use crate::error::refused;
 use crate::{AppendError, LogId, Reclaimed};
@@ -47,14 +48,15 @@ const LOGS_AT_ONCE: usize = 256;
 pub(crate) struct Collector {
     /// Pieces and index records that were removed from an index. A reader may still hold them.
     pub(crate) retired: Vec<Retired>,
-    /// Heads of discarded logs, and when each may be deleted.
-    pub(crate) tombstones: Vec<(i64, LogId, Version)>,
+    pub(crate) tombstones: Vec<Tombstone>,
     /// Logs with merged pieces, and when the sources of the merge may be deleted.
     pub(crate) merged: Vec<(i64, LogId)>,
     /// The trim offsets of logs that were last written to the bucket.
     told: WrittenTrims,
     /// The trim offsets of streams that were last written to the bucket.
     pub(crate) told_starts: WrittenTrims,
+    /// The logs of deleted streams that were last written to the bucket.
+    pub(crate) told_deleted: WrittenTrims,
     /// Whether the object records were scanned for the unfinished work of earlier runs.
     has_looked: bool,
     /// The logs that released each object last. They are charged for its deletion.
@@ -144,6 +146,7 @@ impl Shared {
                 .inspect_err(retry)?;
         }
         self.tell_starts(&mut collector.told_starts)?;
+        self.tell_deleted(&mut collector)?;
         if !collector.retired.is_empty() {
             self.tell_trims(&mut collector.told)?;
         }
@@ -284,8 +287,13 @@ impl Shared {
                 }
             }
             if let (true, Some(version)) = (after.head.discarded_ms != 0, after.version) {
-                let until = after.head.discarded_ms.saturating_add(TOMBSTONE_KEPT_MS);
-                collector.tombstones.push((until, log.id, version));
+                let until_ms = after.head.discarded_ms.saturating_add(TOMBSTONE_KEPT_MS);
+                collector.tombstones.push(Tombstone {
+                    until_ms,
+                    log: log.id,
+                    stream: log.stream,
+                    version,
+                });
                 self.logs.write().remove(&log.id);
                 self.ledger.forget(log.id);
             }

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use thetis_meta::{KeyRange, MetaStore, PAGE_ITEMS_MAX, Write, write_all};
+use thetis_meta::{KeyRange, MetaStore, Write, pages, write_all};
 use thetis_object::{ObjectKey, ObjectStore};
 
 use super::piece::ObjectId;
@@ -13,8 +13,14 @@ use super::{record, uploads};
 /// Objects that are listed at once.
 const LISTED_MAX: usize = 1_000;
 
-fn prefixes() -> [ObjectKey; 4] {
-    [ObjectId::prefix(), Of::Logs.prefix(), Of::Streams.prefix(), uploads::prefix()]
+fn prefixes() -> [ObjectKey; 5] {
+    [
+        ObjectId::prefix(),
+        Of::Logs.prefix(),
+        Of::Streams.prefix(),
+        Of::Deleted.prefix(),
+        uploads::prefix(),
+    ]
 }
 
 /// Whether `objects` have anything for [`erase`].
@@ -55,12 +61,10 @@ pub fn erase(
         }
     }
     for prefix in [record::heads(), record::records(), record::objects()] {
-        let mut range = Some(KeyRange::under(prefix));
-        while let Some(part) = range {
-            let page = meta.range(&part, PAGE_ITEMS_MAX).map_err(io::Error::other)?;
-            let deletions = page.items.into_iter().map(|item| Write::delete(item.key));
+        for page in pages(meta, KeyRange::under(prefix)) {
+            let deletions =
+                page.map_err(io::Error::other)?.into_iter().map(|item| Write::delete(item.key));
             write_all(meta, deletions.collect()).map_err(io::Error::other)?;
-            range = page.next;
         }
     }
     Ok(())

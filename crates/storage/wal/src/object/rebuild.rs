@@ -19,7 +19,7 @@ use super::format::Flaw;
 use super::format::directory::{Directory, Listed};
 use super::piece::{ObjectId, Piece};
 use super::record::{self, IndexHead, IndexRecord, ObjectRecord, ObjectState, Share};
-use super::trims::{self, Of, Trim};
+use super::trims::{self, Of, Trim, Trims};
 use super::uploads;
 use crate::LogId;
 use chain::{Chain, Present, chain};
@@ -64,6 +64,7 @@ pub struct Survey {
     found: Vec<Found>,
     logs: BTreeMap<LogId, Surveyed>,
     starts: BTreeMap<StreamId, Head>,
+    deleted: Trims,
 }
 
 /// One log, as derived from its objects and from the trim offsets in the bucket.
@@ -117,7 +118,9 @@ pub fn survey(
     let (trims, flawed) = trims::load(objects, Of::Logs)?;
     let (starts, flawed_starts) = trims::load(objects, Of::Streams)?;
     survey.starts = starts.into_values().map(|trim| (trim.stream, trim.head)).collect();
-    for (key, flaw) in flawed.into_iter().chain(flawed_starts) {
+    let (deleted, flawed_deleted) = trims::load(objects, Of::Deleted)?;
+    survey.deleted = deleted;
+    for (key, flaw) in flawed.into_iter().chain(flawed_starts).chain(flawed_deleted) {
         survey.damaged.push(Finding::whole(key.to_string(), 0, flaw.to_string()));
     }
     let prefix = ObjectId::prefix();
@@ -229,17 +232,19 @@ impl Survey {
         }
     }
 
-    /// Whether all of `log` lies below the trim offset of its stream.
-    fn is_dead(&self, log: LogId) -> bool {
+    /// Whether `log` was deleted, or lies wholly below the trim offset of its stream.
+    #[must_use]
+    pub fn is_dead(&self, log: LogId) -> bool {
         self.logs.get(&log).is_some_and(|it| {
-            self.starts.get(&it.stream).is_some_and(|start| it.head.end <= start.end)
+            self.deleted.get(&log).is_some_and(|deleted| deleted.stream == it.stream)
+                || self.starts.get(&it.stream).is_some_and(|start| it.head.end <= start.end)
         })
     }
 
     /// Writes the metadata records of the `wanted` logs into `meta`, which must have no object logs
     /// yet. An object whose slices are all unused and all belong to these logs is deleted a day
     /// later, like an object of an interrupted writer. An unused object with a slice of any other
-    /// log is kept forever, unless that log is fully trimmed. So is a used object with a slice of
+    /// log is kept forever, unless that log is dead. So is a used object with a slice of
     /// another stream, because it may have the only copy of that stream.
     ///
     /// # Errors

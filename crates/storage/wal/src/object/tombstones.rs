@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use thetis_meta::{Condition, Version, Write};
+use thetis_types::StreamId;
 
 use super::Shared;
 use super::collect::Collector;
@@ -17,6 +18,15 @@ use super::record::{self, GONE_LOGS, GoneLogs};
 use super::resend::ResolvedWrite;
 use crate::error::refused;
 use crate::{AppendError, LogId};
+
+/// The index head of a discarded log.
+pub(crate) struct Tombstone {
+    /// When it may be deleted, in milliseconds since 1970.
+    pub(crate) until_ms: i64,
+    pub(crate) log: LogId,
+    pub(crate) stream: StreamId,
+    pub(crate) version: Version,
+}
 
 impl Shared {
     /// Which of `logs` are permanently deleted; `None` when the engine stops.
@@ -54,11 +64,11 @@ impl Shared {
         let now = self.clock.expiry_ms();
         let busy: BTreeSet<LogId> =
             collector.retired.iter().map(|retired| retired.log.id).collect();
-        let is_due = |(at, log, _): &(i64, LogId, Version)| *at <= now && !busy.contains(log);
+        let is_due = |it: &Tombstone| it.until_ms <= now && !busy.contains(&it.log);
         let (due, left): (Vec<_>, Vec<_>) =
             std::mem::take(&mut collector.tombstones).into_iter().partition(is_due);
         collector.tombstones = left;
-        let noted = match self.note_gone(due.iter().map(|(_, log, _)| *log)) {
+        let noted = match self.note_gone(due.iter().map(|it| it.log)) {
             Ok(noted) => noted,
             Err(error) => {
                 collector.tombstones.extend(due);
@@ -66,9 +76,9 @@ impl Shared {
             }
         };
         let (due, again): (Vec<_>, Vec<_>) =
-            due.into_iter().partition(|(_, log, _)| noted.contains(log));
+            due.into_iter().partition(|it| noted.contains(&it.log));
         collector.tombstones.extend(again);
-        let delete = |(_, log, version): &(i64, LogId, Version)| {
+        let delete = |Tombstone { log, version, .. }: &Tombstone| {
             Write::delete(record::head_key(*log)).only_if(Condition::Version(*version))
         };
         self.write(due.iter().map(delete).collect()).ok_or(AppendError::Closed).map(drop)

@@ -2,7 +2,7 @@
 //! (docs/formats/trims.md). This module encodes them, and writes them before any trimmed object is
 //! deleted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thetis_meta::Write;
@@ -12,6 +12,7 @@ use thetis_object::{ObjectError, ObjectKey, ObjectStore, pages};
 use thetis_types::{Head, Offset, StreamId};
 
 use super::Shared;
+use super::collect::Collector;
 use super::piece::ObjectId;
 use super::record::{self, put_head, take_head};
 use crate::error::refused;
@@ -50,6 +51,8 @@ pub(crate) struct WrittenTrims {
 pub(super) enum Of {
     Logs,
     Streams,
+    /// The logs of deleted streams, without offsets. They tell a recovery what it may erase.
+    Deleted,
 }
 
 impl Of {
@@ -57,6 +60,7 @@ impl Of {
         let word = match self {
             Of::Logs => "trims",
             Of::Streams => "starts",
+            Of::Deleted => "deleted",
         };
         ObjectKey::new(word).expect("one short segment")
     }
@@ -156,6 +160,18 @@ impl Shared {
     pub(crate) fn tell_starts(&self, told: &mut WrittenTrims) -> Result<(), AppendError> {
         let starts = self.starts.lock().clone();
         starts.map_or(Ok(()), |starts| self.replace_trims(Of::Streams, &starts, told))
+    }
+
+    /// Writes to the bucket which of the discarded logs belong to streams that have no other log.
+    pub(crate) fn tell_deleted(&self, collector: &mut Collector) -> Result<(), AppendError> {
+        if collector.tombstones.is_empty() {
+            return Ok(());
+        }
+        let live: BTreeSet<StreamId> = self.logs.read().values().map(|log| log.stream).collect();
+        let deleted = collector.tombstones.iter().filter(|it| !live.contains(&it.stream));
+        let row = |stream| Trim { stream, start: Offset(0), head: Head::default() };
+        let deleted = deleted.map(|it| (it.log, row(it.stream))).collect();
+        self.replace_trims(Of::Deleted, &deleted, &mut collector.told_deleted)
     }
 
     /// Writes the streams' trim offsets when the engine closes. It deletes no older object, because

@@ -100,9 +100,20 @@ fn a_damaged_index_holds_up_no_other_log() {
 }
 
 #[test]
-fn a_stream_that_a_recovery_has_left_out_is_not_erased() {
+fn a_stream_that_a_recovery_has_left_out_is_erased_only_if_it_was_deleted() {
+    assert_eq!([false, true].map(copies_after_recovery), [5, 1]);
+}
+
+/// Recovers only the first of five logs.
+fn copies_after_recovery(are_others_deleted: bool) -> usize {
     let world = World::new(1);
-    drop(filled(&world, 20));
+    let (wal, owners) = filled(&world, 20);
+    if are_others_deleted {
+        owners[1..].iter().for_each(|owner| owner.log.discard());
+        wal.reclaim().unwrap();
+    }
+    drop((wal, owners));
+    assert!(copies(&world, 100) >= 5);
     let meta = Arc::new(MemoryStore::new(world.clock.clone()));
     let survey = rebuild::survey(&*world.objects, |_, _| {}).unwrap();
     survey.write(&[LogId(1)].into(), &*meta, &*world.clock, &*world.entropy).unwrap();
@@ -115,5 +126,5 @@ fn a_stream_that_a_recovery_has_left_out_is_not_erased() {
     )
     .unwrap();
     world.collect_all(&wal.shared).unwrap();
-    assert_eq!(copies(&world, 100), 5);
+    copies(&world, 100)
 }
