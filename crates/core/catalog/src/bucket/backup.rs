@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use thetis_meta::record::RecordKind;
 use thetis_meta::{
     Key, KeyRange, LeaseId, MetaError, MetaStore, Page, Renewal, Version, Versioned, Watch, Write,
     WriteOutcome,
@@ -44,6 +45,14 @@ const CONFLICTS_MAX: usize = 32;
 /// The longest that an object with records waits for an attempt to end.
 const GATE_WAIT_MAX: Duration = Duration::from_secs(30);
 
+/// The envelope of the record at [`behind_key`], which has no payload.
+const BEHIND: RecordKind = RecordKind { kind: 0x0211, schema: 1 };
+
+/// Written by a node that acknowledges a change which the bucket may lack.
+fn behind_key() -> Key {
+    Key::of("backup").word("behind")
+}
+
 /// Records by key; `None` for one that is deleted.
 type Changes = Vec<(Key, Option<Bytes>)>;
 
@@ -64,6 +73,8 @@ pub(super) struct Shared {
     attempted: Condvar,
     /// The topics and places whose backup was requested, as of which [`Catalog::changes`].
     topics: Mutex<(Option<u64>, HashMap<Key, Version>)>,
+    /// The version of [`behind_key`] for which a full backup was requested.
+    behind: Mutex<Option<Version>>,
 }
 
 #[derive(Default)]
@@ -164,6 +175,7 @@ impl Backup {
             requested: Condvar::new(),
             attempted: Condvar::new(),
             topics: Mutex::default(),
+            behind: Mutex::default(),
         });
         // The series may be that of the founder when it ran alone, and lack the topics.
         shared.request(Pending { is_full: scope == Scope::Cluster, ..Pending::default() });
@@ -261,8 +273,20 @@ impl Shared {
 
     /// Waits until an object with records may be created.
     pub(super) fn await_written(&self) -> Result<(), Failure> {
+        if self.scope == Scope::Cluster {
+            self.request_for_others()?;
+        }
         self.flush(GATE_WAIT_MAX)?;
         self.check_not_replaced()
+    }
+
+    /// Backs up what another node could not: records that arrive here may need its changes, such as a schema.
+    fn request_for_others(&self) -> Result<(), Failure> {
+        let version = self.meta()?.get(&behind_key())?.map(|stored| stored.version);
+        let mut requested = self.behind.lock();
+        let is_full = std::mem::replace(&mut *requested, version) != version;
+        self.request(Pending { is_full, ..Pending::default() });
+        Ok(())
     }
 
     fn work(&self) {
@@ -446,9 +470,14 @@ impl MetaStore for Backup {
         if !matches!(outcomes, Err(MetaError::Refused(_))) {
             self.shared.request(pending);
         }
-        if waits && outcomes.is_ok() && !self.shared.state.lock().is_slow {
+        if waits && outcomes.is_ok() {
             // The change has happened either way, and its backup is retried.
-            let _ = self.shared.flush(TOLD_WAIT_MAX);
+            let is_slow = self.shared.state.lock().is_slow;
+            let is_behind = is_slow || self.shared.flush(TOLD_WAIT_MAX).is_err();
+            if is_behind && self.shared.scope == Scope::Cluster {
+                let told = self.meta.write(Write::put(behind_key(), BEHIND.seal(&[])));
+                let _ = told.map_err(|error| MetaError::Unknown { cause: Arc::new(error) })?;
+            }
         }
         outcomes
     }

@@ -196,3 +196,18 @@ fn an_idle_node_notices_its_replacement_before_it_changes_an_object() {
     change(&node(&recovered, &bucket), Write::put(user("bob"), "hash"));
     assert!(records.delete(&key).unwrap_err().to_string().contains("has taken it over"));
 }
+
+#[test]
+fn no_node_writes_records_before_the_change_of_one_that_is_cut_off() {
+    let (meta, bucket) = (meta(), bucket());
+    let other = Backup::start(meta.clone(), bucket.clone(), Scope::Cluster).unwrap();
+    assert!(other.shared.await_written().is_ok());
+    let ((arrived, has_arrived), (_resume, resumed)) = (mpsc::channel(), mpsc::channel());
+    let paused = Paused { bucket: bucket.clone(), arrived, resume: Mutex::new(resumed) };
+    let cut_off = Backup::start(meta, Arc::new(paused), Scope::Cluster).unwrap();
+    has_arrived.recv().unwrap();
+    cut_off.shared.state.lock().is_slow = true;
+    cut_off.write(Write::put(user("alice"), "hash")).unwrap().done().unwrap();
+    assert!(other.shared.await_written().is_ok());
+    assert_eq!(saved(&bucket), [(user("alice"), "hash".into())]);
+}
