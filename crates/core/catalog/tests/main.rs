@@ -11,4 +11,5 @@ mod races;
 mod retention;
 mod rig;
 mod shards;
+mod slices;
 mod topics;

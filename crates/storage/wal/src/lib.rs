@@ -320,6 +320,13 @@ pub trait Log: Send + Sync {
         Ok(self.headers(from, until, entries_max)?.into_iter().map(summary).collect())
     }
 
+    /// A time by which all entries of the [span](Log::span) at `at` had been stored, in milliseconds since 1970. Only an engine
+    /// whose reads cost money tells this, so that its entries can expire unread.
+    fn span_stored_ms(&self, at: Offset) -> Option<i64> {
+        let _ = at;
+        None
+    }
+
     /// The end and the largest timestamp of the entries that are stored together with the one at `at`. MUST NOT read them,
     /// so that damaged and missing entries can expire. `None` if that is not known.
     fn span(&self, at: Offset) -> Option<(Offset, i64)> {

@@ -69,7 +69,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use thetis_meta::{Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Write};
+use thetis_meta::{Key, KeyRange, MetaError, MetaStore, Write, pages};
 use thetis_object::ObjectStore;
 use thetis_object::metered::{MeteredObjects, Purpose};
 use thetis_types::clock::{Clock, Entropy, FixedHasher};
@@ -365,10 +365,10 @@ fn found(meta: &dyn MetaStore) -> Result<Found, OpenError> {
     let mut recorded = Recorded::read(meta)?;
     let mut logs = Logs::default();
     let mut wanted = BTreeSet::new();
-    let mut range = Some(KeyRange::under(record::heads()).starting_at(record::head_key(LogId(0))));
-    while let Some(part) = range {
-        let page = meta.range(&part, PAGE_ITEMS_MAX)?;
-        for item in page.items {
+    for page in
+        pages(meta, KeyRange::under(record::heads()).starting_at(record::head_key(LogId(0))))
+    {
+        for item in page? {
             let number = record::numbers_in(&item.key);
             let log = LogId(number.as_ref().map(|(_, last)| *last).unwrap_or_default());
             let head = number.and_then(|_| IndexHead::decode(&item.stored.value, log));
@@ -385,7 +385,6 @@ fn found(meta: &dyn MetaStore) -> Result<Found, OpenError> {
                 logs.insert(log, Arc::new(state));
             }
         }
-        range = page.next;
     }
     Ok(Found { logs, wanted, commit_records: recorded.keys })
 }

@@ -4,7 +4,7 @@
 //! be judged stays: an entry without a timestamp goes only with a later one that is old. What time it is, the store says: a
 //! system clock that jumps ahead makes no record old. An entry with a future timestamp counts from its arrival.
 
-use thetis_stream::{ReadError, Stream, StreamError};
+use thetis_stream::{EntrySummary, ReadError, Stream, StreamError};
 use thetis_types::{Offset, jobs};
 
 use crate::{CatalogError, HookError, Retention};
@@ -24,6 +24,12 @@ const SPANS_MAX: usize = 4_096;
 /// Entries without a timestamp that are passed in a row. The next call gets behind a longer run by a search.
 const UNDATED_ENTRIES_MAX: usize = PAGE_ENTRIES - 1;
 
+/// A slice of an object stays whole while its first record is overdue, or its last one is due, by less than half the age limit
+/// and less than this.
+const SLACK_MS_MAX: u64 = 60 * 60 * 1_000;
+/// For the same reason, the size limit may be exceeded by one part in so many.
+const SLACK_BYTES_PARTS: u64 = 4;
+
 /// What an entry must exceed to stay.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Limits {
@@ -33,6 +39,8 @@ pub(super) struct Limits {
     aged_until: Offset,
     /// Entries go while at least this many bytes remain after them.
     keep_bytes: Option<u64>,
+    /// See [`SLACK_MS_MAX`].
+    slack_ms: u64,
 }
 
 impl Limits {
@@ -46,6 +54,7 @@ impl Limits {
             keep_from_ms: retention.age_ms.map(|age_ms| now_ms.saturating_sub_unsigned(age_ms)),
             aged_until: Offset(0),
             keep_bytes: retention.bytes,
+            slack_ms: retention.age_ms.map_or(0, |age_ms| SLACK_MS_MAX.min(age_ms / 2)),
         }
     }
 
@@ -57,11 +66,7 @@ impl Limits {
 
     /// Whether they let the entry at `at` go.
     pub(super) fn reach(&self, stream: &Stream, at: Offset) -> Result<bool, ReadError> {
-        let entry = match at <= stream.trim_offset() {
-            true => stream.oldest()?,
-            false => stream.summaries(at, 1)?.pop(),
-        };
-        let Some(entry) = entry else { return Ok(false) };
+        let Some(entry) = entry_at(stream, at)? else { return Ok(false) };
         let bytes = self.keep_bytes.map(|_| stream.bytes_between(at, Offset(u64::MAX)));
         let bytes_after =
             bytes.transpose()?.unwrap_or(0).saturating_sub(entry.payload_bytes.into());
@@ -78,6 +83,13 @@ impl Limits {
         let by_age = self.keep_from_ms.map(|ms| self.first_young(stream, ms)).transpose()?;
         let by_size = self.keep_bytes.map(|bytes| start_of_last(stream, bytes)).transpose()?;
         Ok(by_age.map_or(start, |it| it.unwrap_or(end)).max(by_size.unwrap_or(start)))
+    }
+}
+
+fn entry_at(stream: &Stream, at: Offset) -> Result<Option<EntrySummary>, ReadError> {
+    match at <= stream.trim_offset() {
+        true => stream.oldest(),
+        false => Ok(stream.summaries(at, 1)?.pop()),
     }
 }
 
@@ -125,7 +137,7 @@ pub(super) fn cut_of(
     let start = stream.trim_offset();
     let mut judging = Judging { stream, limits, end, at: start, cut: start };
     if start < end
-        && let Err(error) = judging.by_entries()
+        && let Err(error) = judging.by_slices()
     {
         let passed = judging.by_spans(error);
         if judging.cut == start {
@@ -147,6 +159,40 @@ struct Judging<'a> {
 }
 
 impl Judging<'_> {
+    /// Lets whole slices of objects go. Judging their entries would download all of them, and some in every round.
+    fn by_slices(&mut self) -> Result<(), ReadError> {
+        let start = self.at;
+        while let Some((end, time_ms)) = self.stream.slice_at(self.cut) {
+            self.at = end;
+            let goes = self.bytes_left().map(|bytes| self.cuts_here(time_ms, bytes));
+            self.at = self.cut;
+            if goes? {
+                continue;
+            }
+            if self.can_wait_for_slice(time_ms)? {
+                return Ok(());
+            }
+            break;
+        }
+        if self.cut == start { self.by_entries() } else { self.by_further_entries() }
+    }
+
+    /// Whether the limits with their slack allow the slice at the cut, whose time is `time_ms`, to stay as it is.
+    fn can_wait_for_slice(&self, time_ms: i64) -> Result<bool, ReadError> {
+        let Limits { keep_from_ms, aged_until, keep_bytes, slack_ms } = self.limits;
+        let bytes_max = keep_bytes.map_or(0, |it| it.saturating_add(it / SLACK_BYTES_PARTS));
+        if self.cut < aged_until || self.bytes_left()? > bytes_max {
+            return Ok(false);
+        }
+        let Some(keep_from_ms) = keep_from_ms else { return Ok(true) };
+        // A slice that is old already is held by something else, such as a subscription.
+        if (keep_from_ms..keep_from_ms.saturating_add_unsigned(slack_ms)).contains(&time_ms) {
+            return Ok(true);
+        }
+        let overdue_ms = keep_from_ms.saturating_sub_unsigned(slack_ms).max(0);
+        Ok(entry_at(self.stream, self.cut)?.is_none_or(|it| it.max_timestamp >= overdue_ms))
+    }
+
     fn by_entries(&mut self) -> Result<(), ReadError> {
         let Judging { stream, limits, end, at: start, .. } = *self;
         if stream.oldest()?.is_some_and(|it| it.max_timestamp < 0) {

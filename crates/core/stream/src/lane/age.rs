@@ -3,9 +3,9 @@
 
 use std::sync::atomic::Ordering;
 
-use thetis_types::{Offset, planted};
+use thetis_types::{Home, Offset, planted};
 
-use super::Stream;
+use super::{Form, Stream};
 use crate::ReadError;
 use crate::store::arrivals::Arrival;
 
@@ -21,6 +21,19 @@ impl Stream {
     #[must_use]
     pub fn stamp_ms(&self) -> i64 {
         self.lane.shared.stamp_ms()
+    }
+
+    /// If the entry at `at` is in a slice of an object: the slice's end, and a time after which none of its entries was stamped
+    /// or stored. That time is negative if none has a timestamp. Reads no object.
+    #[must_use]
+    pub fn slice_at(&self, at: Offset) -> Option<(Offset, i64)> {
+        let has_it = |it: &&Form| it.held.home == Home::Object && it.held.range.contains(at);
+        self.view().forms().filter(has_it).find_map(|form| {
+            // In this order: a merge in between makes the slice longer and later.
+            let ((end, stamped_ms), stored_ms) = (form.log.span(at)?, form.log.span_stored_ms(at)?);
+            let time_ms = if stamped_ms < 0 { stamped_ms } else { stamped_ms.max(stored_ms) };
+            Some((end.min(form.held.range.end), time_ms))
+        })
     }
 
     /// The first entry that is no older than `age_ms`. Blocks.

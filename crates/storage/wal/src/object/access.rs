@@ -314,6 +314,11 @@ impl Log for ObjectLog {
         Ok(out)
     }
 
+    fn span_stored_ms(&self, at: Offset) -> Option<i64> {
+        let index = self.state.index(&*self.shared.meta).ok()?;
+        index.filed_ms(index.at(at)?)
+    }
+
     fn span(&self, at: Offset) -> Option<(Offset, i64)> {
         let index = self.state.index(&*self.shared.meta).ok()?;
         let piece = index.at(at).or_else(|| Some(index.another(at, &[])?.1))?;

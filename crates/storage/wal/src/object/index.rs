@@ -122,6 +122,12 @@ impl Index {
         left.max_by_key(|(generation, piece)| (!self.is_shunned(piece.object), *generation))
     }
 
+    /// When the index record with `piece` was written; `None` for a piece in the head.
+    pub(crate) fn filed_ms(&self, piece: &Arc<Piece>) -> Option<i64> {
+        let mut records = self.records.iter().map(|filed| &filed.record);
+        Some(records.find(|it| it.pieces.iter().any(|its| Arc::ptr_eq(its, piece)))?.since_ms)
+    }
+
     /// All pieces that cover `offset`, the best first, each with its generation.
     pub(crate) fn all_at(&self, offset: Offset) -> Vec<(u32, &Arc<Piece>)> {
         let mut tried = Vec::new();
