@@ -86,8 +86,9 @@ fn a_cluster_outlasts_all_kinds_of_faults() {
     let clients = some_of("clients", possible_clients);
     say(&format!(
         "to reproduce: cargo xtask experiment random-faults --seed {} --times {minutes} --nodes {nodes} \
-         --clients {clients} --faults {faults}{}",
+         --clients {clients} --faults {faults}{}{}",
         process_seed(),
+        option::<String>("profile").map_or_else(String::new, |it| format!(" --profile {it}")),
         if beside.is_some() { " --beside kafka" } else { "" }
     ));
     let test = "random_faults::a_cluster_outlasts_all_kinds_of_faults";

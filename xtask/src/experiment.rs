@@ -74,7 +74,7 @@ const EXPERIMENTS: &[Experiment] = &[
         words: &["random-faults"],
         tests: &["random_faults::a_cluster_outlasts_all_kinds_of_faults"],
         needs: &[Need::Root, Need::Java, Need::Pulsar, Need::Faketime],
-        options: &["--times", "--nodes", "--clients", "--faults", "--beside"],
+        options: &["--times", "--nodes", "--clients", "--faults", "--beside", "--profile"],
     },
     Experiment {
         words: &["moves"],

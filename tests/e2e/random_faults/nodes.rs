@@ -43,6 +43,7 @@ pub(super) struct Supervisor {
     exits: usize,
     /// The last one that was printed; a node that cannot start repeats it.
     last_exit: String,
+    _bucket: tempfile::TempDir,
 }
 
 /// The JSON at a path of the admin listener, whatever the status; `None` if the node does not respond.
@@ -139,7 +140,15 @@ impl Supervisor {
     /// Returns when the nodes are a whole cluster.
     pub(super) fn start(network: &Network, count: u32, has_conditions: bool) -> Supervisor {
         let mut hosts: Vec<Host> = (0..count).map(|number| network.host(number)).collect();
+        let bucket = tempfile::tempdir().expect("a directory can be made");
+        let in_objects = super::option::<String>("profile").map(|profile| {
+            [
+                format!("--topic-profile={profile}"),
+                format!("--objects=file://{}", bucket.path().display()),
+            ]
+        });
         let node = Server::builder().listen(&[Text, Pulsar, PulsarHttp]).flags(FLAGS);
+        let node = node.flags(in_objects.into_iter().flatten());
         let names = has_conditions.then(|| NameServer::start(network));
         let mut cluster = Cluster::start(match &names {
             Some(names) => members_for_conditions(&node, &mut hosts, names),
@@ -149,8 +158,15 @@ impl Supervisor {
         let second = cluster[1].address(Peer).to_owned();
         cluster[0].add_flags(["--join", &second]);
         let started = vec![Some(Instant::now()); hosts.len()];
-        let supervisor =
-            Supervisor { cluster, hosts, names, started, exits: 0, last_exit: String::new() };
+        let supervisor = Supervisor {
+            cluster,
+            hosts,
+            names,
+            started,
+            exits: 0,
+            last_exit: String::new(),
+            _bucket: bucket,
+        };
         eventually("the cluster has formed", || supervisor.defect().map_or(Ok(()), Err));
         supervisor
     }
