@@ -92,14 +92,14 @@ fn a_planted_fault_is_found_for_each_safeguard_of_empty_nodes() {
 
 #[test]
 fn empty_nodes_serve_what_the_bucket_has() {
-    let failures = play_many(play_empty_nodes, 2, seeds(0, 7), |_, _| {}).failures;
+    let failures = play_many(play_empty_nodes, 2, seeds(0, 8), |_, _| {}).failures;
     assert!(failures.is_empty(), "{failures:#?}");
 }
 
 #[test]
 #[ignore = "ci: nightly"]
 fn empty_nodes_lose_nothing_in_more_histories() {
-    let failures = play_many(play_empty_nodes, 2, seeds(7, 48), |_, _| {}).failures;
+    let failures = play_many(play_empty_nodes, 2, seeds(8, 48), |_, _| {}).failures;
     assert!(failures.is_empty(), "{failures:#?}");
 }
 

@@ -40,7 +40,9 @@ const MOVES: Kind = (cluster::play_moves, "moves");
 const TABLES: Kind = (tables::play, "tables");
 const LINKS: Kind = (links::play, "links");
 const REGROUPING: Kind = (play_regrouping, "regrouping");
-const KINDS: [Kind; 8] = [NODE, CLUSTER, COORDINATORS, PULSAR, MOVES, TABLES, LINKS, REGROUPING];
+const EMPTY_NODES: Kind = (cluster::play_empty_nodes, "empty-nodes");
+const KINDS: [Kind; 9] =
+    [NODE, CLUSTER, COORDINATORS, PULSAR, MOVES, TABLES, LINKS, REGROUPING, EMPTY_NODES];
 
 /// The kind that `THETIS_SIM_KIND` names; one node without it.
 fn chosen_kind() -> Kind {

@@ -36,7 +36,7 @@ usage: cargo xtask COMMAND
   site   build the manual as a site in target/site, and check its links
   spec   check the specification of the cluster's protocol, and that each of its rules is needed
   experiment NAME  a long run; CONTRIBUTING.md has the options
-         seeds node|cluster|coordinators|pulsar|moves|tables|links|regrouping  new seeds of the simulation
+         seeds node|cluster|coordinators|pulsar|moves|tables|links|regrouping|empty-nodes  new seeds of the simulation
          histories kafka|pulsar|mixed|schemas  new generated histories
          answers kafka|pulsar  the same requests to Thetis and to Apache Kafka or Apache Pulsar
          repeat FILTER...  tests of the suite, again and again with new seeds

@@ -126,6 +126,12 @@ impl Profile {
         matches!(self, Profile::WalSyncObject | Profile::BookKeeperWalSyncObject)
     }
 
+    /// Whether it acknowledges only what the object store has.
+    #[must_use]
+    pub const fn awaits_objects(self) -> bool {
+        self.awaits_copy() || matches!(self.home(), Home::Object)
+    }
+
     /// The profile that stores in the same places, but does not wait for a copy.
     #[must_use]
     pub const fn without_wait(self) -> Profile {

@@ -22,6 +22,7 @@ mod acts;
 mod age;
 mod appending;
 mod backoff;
+mod backup;
 mod bill;
 mod calls;
 mod copy;
@@ -450,11 +451,21 @@ impl Stream {
 
     /// Waits until a record at or above `offset` is committed, the stream stops accepting appends,
     /// or the store closes ([`crate::Store::close`]). Returns the committed end. Cancel safe.
+    pub async fn wait_committed(&self, offset: Offset) -> Offset {
+        self.wait_for(|| self.settled_beyond(offset)).await
+    }
+
+    /// [`Stream::wait_committed`] for readers: the record must be [visible](Stream::visible_end). Returns the visible end.
     pub async fn wait_beyond(&self, offset: Offset) -> Offset {
+        self.wait_for(|| self.visible_beyond(offset)).await
+    }
+
+    /// The first result of `check`, which is called after each change of the stream.
+    async fn wait_for<T>(&self, check: impl Fn() -> Option<T>) -> T {
         loop {
             let listener = self.listen();
-            match self.settled_beyond(offset) {
-                Some(end) => return end,
+            match check() {
+                Some(found) => return found,
                 None => listener.await,
             }
         }
@@ -467,7 +478,7 @@ impl Stream {
             timeout.map(|timeout| self.lane.shared.clock.monotonic().saturating_add(timeout));
         loop {
             let listener = self.listen();
-            if let Some(end) = self.settled_beyond(offset) {
+            if let Some(end) = self.visible_beyond(offset) {
                 return end;
             }
             let Some(deadline) = deadline else {
@@ -476,7 +487,7 @@ impl Stream {
             };
             let left = deadline.saturating_sub(self.lane.shared.clock.monotonic());
             if left.is_zero() || !appending::block_on(listener, Some(left)) {
-                return self.committed_end();
+                return self.visible_end();
             }
         }
     }
@@ -484,6 +495,12 @@ impl Stream {
     /// Wakes the stream's listeners.
     pub(crate) fn tell(&self) {
         self.lane.moved.raise();
+    }
+
+    fn visible_beyond(&self, offset: Offset) -> Option<Offset> {
+        let (committed, visible) = (self.settled_beyond(offset)?, self.visible_end());
+        let is_final = || visible >= committed || self.has_left() || self.lane.shared.is_ended();
+        (visible > offset || is_final()).then_some(visible)
     }
 
     fn settled_beyond(&self, offset: Offset) -> Option<Offset> {

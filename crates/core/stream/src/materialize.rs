@@ -139,6 +139,10 @@ pub(crate) struct Copying {
     pub(crate) unread: Option<(Point, Duration)>,
     /// Waits for the publication of offsets below this have timed out.
     pub(crate) late: Offset,
+    /// The offsets below this were acknowledged under a profile that does not wait for the copy, so they stay visible.
+    pub(crate) acknowledged: Offset,
+    /// A writer waits for the backup of the offsets below this.
+    pub(crate) awaited: Offset,
     /// Samples of the stream's end offset and time, oldest first. The first gives the age of the
     /// lag.
     seen: VecDeque<(Offset, Duration)>,
@@ -169,6 +173,8 @@ impl Copying {
             handed: from,
             unread: None,
             late: Offset(0),
+            acknowledged: Offset(0),
+            awaited: Offset(0),
             seen: VecDeque::new(),
             stepped_at: Duration::ZERO,
             retry_at: Duration::ZERO,
@@ -225,7 +231,8 @@ impl Copying {
         }
         let is_sync = profile.awaits_copy();
         let is_full = head.bytes.saturating_sub(self.handed.bytes) >= rules.step_bytes as u64;
-        let copies = self.may_step(head, rules).then(|| match is_sync || is_full {
+        let is_awaited = is_sync || self.handed.offset < self.awaited;
+        let copies = self.may_step(head, rules).then(|| match is_awaited || is_full {
             true => self.retry_at,
             false => self.retry_at.max(self.waits_since().saturating_add(rules.step_age)),
         });

@@ -134,7 +134,8 @@ pub(crate) fn recover(
     let start = record.trim.max(open.start);
     let is_behind = own.is_some_and(|own| own.head.end < head.end);
     // After a restart, the journal keeps the copied range until it is trimmed again.
-    let copied = copy.filter(|copy| copy.start <= start && is_copied(record.profile));
+    let gives_back = is_copied(record.profile) && !shared.keeps_copied(id, record.profile);
+    let copied = copy.filter(|copy| copy.start <= start && gives_back);
     let dead_below = match copied {
         _ if is_behind => head.end,
         Some(copy) => copy.head.end.max(record.trim),
@@ -170,7 +171,9 @@ pub(crate) fn recover(
                 false => 0,
             };
             let from = Point { offset: from, bytes: head.bytes.saturating_sub(to_come) };
-            Copying::new(open.log, target, held_from, log_end, from)
+            let mut copy = Copying::new(open.log, target, held_from, log_end, from);
+            copy.acknowledged = record.checkpoint.end.min(head.end);
+            copy
         });
         forms.unfinished = unfinished(shared, id, record, found);
         let own = sealed_forms(shared, id, &chain, record, &forms.unfinished, found);
@@ -291,7 +294,9 @@ fn sealed_forms(
             forms.push(Form::new(home, from.max(dead_below), until.min(end), log));
         };
         let copy = found.take(segment.log, Home::Object);
-        let copied = copy.filter(|copy| copy.start <= start).map_or(trim, |copy| copy.head.end);
+        let copied =
+            copy.filter(|it| it.start <= start && !shared.keeps_copied(id, record.profile));
+        let copied = copied.map_or(trim, |copy| copy.head.end);
         let journal = if segment.home.is_journal() { segment.home } else { Home::Journal };
         match found.take(segment.log, journal) {
             Some(own) => form(journal, own.start, own.head.end, copied.max(trim)),

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use thetis_meta::{
-    BATCH_WRITES_MAX, Condition, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Resolved,
-    Version, Write, WriteOutcome, resolve,
+    BATCH_WRITES_MAX, Condition, Key, KeyRange, MetaError, MetaStore, Resolved, Version, Write,
+    WriteOutcome, pages, resolve,
 };
 use thetis_types::clock::{Clock, Entropy};
 use thetis_types::sync::{Mutex, RwLock};
@@ -26,6 +26,7 @@ use crate::record::{INCARNATION, Segment, StreamRecord};
 use crate::recover::{self, FoundLogs};
 
 pub(crate) mod arrivals;
+mod backed_up;
 mod calendar;
 mod create;
 mod delete;
@@ -122,6 +123,7 @@ pub(crate) struct Shared {
     pub(crate) agenda: Arc<Agenda>,
     pub(crate) outcomes: Outcomes,
     pub(crate) waits: waits::Waits,
+    pub(crate) backed_up: backed_up::BackedUp,
     /// How earlier parts of streams are reached.
     pub(crate) calls: SharedCalls,
     calendar: Mutex<Calendar>,
@@ -304,6 +306,7 @@ impl Store {
             agenda: Arc::default(),
             outcomes: Outcomes::default(),
             waits: waits::Waits::default(),
+            backed_up: backed_up::BackedUp::default(),
             calls: SharedCalls::default(),
             calendar: Mutex::default(),
             stamp_floor_ms: AtomicI64::new(0),
@@ -316,6 +319,7 @@ impl Store {
             is_ended: AtomicBool::new(false),
         };
         shared.incarnation = next_incarnation(&shared)?;
+        shared.backed_up = backed_up::BackedUp::load(&*shared.meta)?;
         let logs = FoundLogs::of(&shared.engines);
         shared.above_logs = first.0.max(logs.last().map_or(0, |last| last.0.saturating_add(1)));
         let shared = Arc::new(shared);
@@ -354,10 +358,8 @@ impl Store {
     /// Metadata failed.
     pub fn labels(&self) -> Result<Vec<(StreamId, String)>, OpenError> {
         let mut labels = Vec::new();
-        let mut range = Some(KeyRange::under(streams_key()));
-        while let Some(part) = range {
-            let page = self.shared.meta.range(&part, PAGE_ITEMS_MAX)?;
-            for item in page.items {
+        for page in pages(&*self.shared.meta, KeyRange::under(streams_key())) {
+            for item in page? {
                 let id = id_in(&item.key)?;
                 if let (Ok(record), true) = (
                     StreamRecord::decode(&item.stored.value),
@@ -366,7 +368,6 @@ impl Store {
                     labels.push((id, record.label));
                 }
             }
-            range = page.next;
         }
         Ok(labels)
     }

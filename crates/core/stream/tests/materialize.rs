@@ -20,6 +20,8 @@ use thetis_types::{Durability, Entry, EntryFormat, ErrorKind, Offset, Outcome, P
 use thetis_wal::memory::MemoryWal;
 use thetis_wal::{LogId, Wal};
 
+mod lost_disks;
+
 /// A store whose copying is done by hand, at times set by hand.
 struct Place {
     journal: MemoryWal,
@@ -148,8 +150,7 @@ fn each_profile_keeps_its_promise_at_the_acknowledgement() {
         store.materialize();
         let mut answer = poll(&mut waiting);
         assert_eq!(answer.is_some(), in_objects.is_none(), "{profile}: answered too early or late");
-        // Whoever reads sees it as soon as it is committed.
-        assert_eq!(count(&stream) == 1, in_journal.is_some(), "{profile}");
+        assert_eq!(count(&stream) == 1, answer.is_some(), "{profile}");
         if answer.is_none() {
             place.objects.release();
             answer = poll(&mut waiting);
@@ -254,7 +255,7 @@ fn sync_tells_when_it_cannot_publish_in_time() {
     }
     let error = poll(&mut waiting).expect("told").unwrap_err();
     assert_eq!((error.outcome(), error.kind()), (Outcome::Committed, ErrorKind::Unavailable));
-    assert_eq!(count(&stream), 1);
+    assert_eq!((stream.committed_end(), count(&stream)), (Offset(1), 0));
     let mut patient = Box::pin(stream.published(Offset(1)));
     let mut context = Context::from_waker(Waker::noop());
     assert!(patient.as_mut().poll(&mut context).is_pending(), "late is not published");

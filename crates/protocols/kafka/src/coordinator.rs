@@ -6,6 +6,7 @@
 //! loads it anew. A node may not know yet that this has happened, so no response is given without a proof that the
 //! coordinator was still current when the request arrived: a commit in its log, or a confirmation of its leadership.
 
+pub(crate) mod backup;
 pub mod machine;
 pub(crate) mod memory;
 pub(crate) mod profile;
@@ -38,6 +39,8 @@ const LOADS_MAX: usize = 16;
 pub(crate) trait Machine: Sized + Send + 'static {
     /// The topic.
     const TOPIC: &'static str;
+    /// What waits for a batch that needs a backup.
+    const WAITS_FOR_BACKUP: backup::Waits;
     /// What can be asked.
     type Request: Clone + Send + 'static;
     /// What answers it.
@@ -64,6 +67,12 @@ pub(crate) trait Machine: Sized + Send + 'static {
     fn bytes(&self) -> usize;
     /// How much all machines of the node have, for the next event.
     fn set_room(&mut self, room: Room);
+    /// The topics that a record is about.
+    fn topics_of(record: &Record) -> Vec<String>;
+    /// Whether `request` may succeed without a write because an earlier attempt has made it.
+    fn may_repeat_write(_request: &Self::Request) -> bool {
+        false
+    }
     /// A request without what comes too late to be applied. No other request is applied between this and that one.
     fn without_outdated(_catalog: &Catalog, request: Self::Request) -> Self::Request {
         request

@@ -245,7 +245,7 @@ impl Partition {
                 }
                 Tried::InFlight(until) => {
                     before_wait();
-                    let settled = self.stream.wait_beyond(until);
+                    let settled = self.stream.wait_committed(until);
                     match tokio::time::timeout(IN_FLIGHT_WAIT_MAX, settled).await {
                         Ok(end) if end > until => {}
                         _ => return Err(Refused::InFlight),

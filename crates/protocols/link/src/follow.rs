@@ -168,7 +168,7 @@ impl Follower {
     }
 
     fn read(&self, from: Offset, bytes_max: usize) -> Result<Vec<StoredEntry>, Obstacle> {
-        Ok(match self.stream().read(from, bytes_max).map_err(Obstacle::passing)? {
+        Ok(match self.stream().scan(from, bytes_max).map_err(Obstacle::passing)? {
             Read::Entries(entries) => entries,
             Read::End(_) | Read::Trimmed(_) => Vec::new(),
         })

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use thetis_stream::{Append, AppendBackoff, AppendError, Appending, Stream};
-use thetis_types::{Offset, Profile};
+use thetis_types::Offset;
 
 use crate::error::Refused;
 use crate::runtime;
@@ -12,27 +12,25 @@ use crate::wire::ServerError;
 /// How long a response waits for the bucket to get what is committed already.
 pub(crate) const UPLOAD_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// Whether `profile` acknowledges only what the bucket has.
-pub(crate) fn awaits_objects(profile: Profile) -> bool {
-    profile.awaits_copy() || !profile.home().is_journal()
-}
-
 /// Waits until the entry that was placed `at` may be acknowledged.
 pub(crate) async fn until_safe(stream: &Stream, at: Offset) -> Result<(), Refused> {
     // The wait also ends if it is never committed, because another node has taken over.
-    if stream.wait_beyond(at).await <= at {
+    if stream.wait_committed(at).await <= at {
         return Err(Refused::elsewhere());
     }
-    if stream.profile().awaits_copy()
-        && !matches!(
-            runtime::timeout(UPLOAD_WAIT_MAX, stream.published(at.plus(1))).await,
-            Ok(true)
-        )
-    {
-        let message = "it is stored, but not yet in the object store; try again";
-        return Err(Refused::new(ServerError::PersistenceError, message));
+    match stream.profile().awaits_copy() {
+        true => until_uploaded(stream.published(at.plus(1))).await,
+        false => Ok(()),
     }
-    Ok(())
+}
+
+/// Waits a limited time for an `upload`, which tells whether it has succeeded.
+pub(crate) async fn until_uploaded(upload: impl Future<Output = bool>) -> Result<(), Refused> {
+    if matches!(runtime::timeout(UPLOAD_WAIT_MAX, upload).await, Ok(true)) {
+        return Ok(());
+    }
+    let message = "it is stored, but not yet in the object store; try again";
+    Err(Refused::new(ServerError::PersistenceError, message))
 }
 
 /// Hands an entry to a stream, and waits while there is no room for it. Cancel safe: it has its place or not.

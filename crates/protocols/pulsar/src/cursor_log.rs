@@ -2,8 +2,10 @@
 
 use thetis_cursor::{Cursors, Placed, Position};
 use thetis_stream::{Append, AppendBackoff, AppendError, Appending, Stream};
+use thetis_types::Offset;
+use tokio::task::block_in_place;
 
-use crate::append::{awaits_objects, place, until_safe};
+use crate::append::{place, until_safe, until_uploaded};
 use crate::error::Refused;
 use crate::moves;
 use crate::runtime;
@@ -19,22 +21,47 @@ pub(crate) async fn append(
 }
 
 /// Waits until it is durable that a cursor was created or set.
-pub(crate) async fn save(position: &Position) -> Result<(), Refused> {
+pub(crate) async fn save(position: &Position, partition: &Stream) -> Result<(), Refused> {
     let Some(log) = position.log() else { return Ok(()) };
-    until_durable(log, until_placed(|append| position.place(append)).await?).await
+    until_durable(log, until_placed(|append| position.place(append)).await?).await?;
+    backed_up(position.cursors(), partition, log.committed_end()).await
+}
+
+/// Waits until the change that is `appending` may be acknowledged.
+pub(crate) async fn committed(
+    position: &Position,
+    partition: &Stream,
+    appending: Option<Appending>,
+) -> Result<(), Refused> {
+    let Some(appending) = appending else { return Ok(()) };
+    let end = appending.committed().await?.range.end;
+    backed_up(position.cursors(), partition, end).await
+}
+
+/// Waits until the bucket has the changes before `end`, if the profile of `partition` promises more than that of the log.
+async fn backed_up(
+    cursors: Option<&Cursors>,
+    partition: &Stream,
+    end: Offset,
+) -> Result<(), Refused> {
+    let Some(cursors) = cursors.filter(|it| it.needs_backup(partition)) else { return Ok(()) };
+    let whole = cursors.backed_up_by().map_or_else(|| block_in_place(|| cursors.back_up()), Ok)?;
+    until_uploaded(cursors.log().backed_up(end.max(whole))).await
 }
 
 /// Whether a change waits for the object store. A client subscribes to many partitions at once, so its next command must not
 /// wait for that.
-pub(crate) fn is_slow(position: &Position) -> bool {
-    position.log().is_some_and(|log| awaits_objects(log.profile()))
+pub(crate) fn is_slow(position: &Position, partition: &Stream) -> bool {
+    position
+        .log()
+        .is_some_and(|log| [log, partition].iter().any(|it| it.profile().awaits_objects()))
 }
 
 /// [`save`] that does not wait if the log [`is_slow`].
-pub(crate) async fn begin_to_save(position: &Position) -> Result<(), Refused> {
-    match is_slow(position) {
+pub(crate) async fn begin_to_save(position: &Position, partition: &Stream) -> Result<(), Refused> {
+    match is_slow(position, partition) {
         true => Ok(until_placed(|append| position.place(append)).await.map(drop)?),
-        false => save(position).await,
+        false => save(position, partition).await,
     }
 }
 
@@ -43,7 +70,8 @@ pub(crate) async fn delete(cursors: &Cursors, stream: &Stream, name: &str) -> Re
     let held = moves::hold(stream).await?;
     let placed = until_placed(|append| cursors.delete(stream.part(), name, append)).await?;
     drop(held);
-    until_durable(cursors.log(), placed).await
+    until_durable(cursors.log(), placed).await?;
+    backed_up(Some(cursors), stream, cursors.log().committed_end()).await
 }
 
 type TryAppend<'a> = &'a mut dyn FnMut(&Stream, &Append) -> Result<Option<Appending>, AppendError>;

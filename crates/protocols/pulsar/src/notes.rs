@@ -96,9 +96,12 @@ impl SubscriptionNotes {
         let record = position.set_notes(notes);
         drop(held);
         let (Some(record), Some(log)) = (record, position.log()) else { return Ok(()) };
-        let written = match joined.filter(|_| cursor_log::is_slow(&position)) {
+        let written = match joined.filter(|_| cursor_log::is_slow(&position, &partition.stream)) {
             Some(subscription) => subscription.append(Some(record)).await.map(drop),
-            None => async { Ok(place(log, &record).await?.committed().await.map(drop)?) }.await,
+            None => match place(log, &record).await {
+                Ok(it) => cursor_log::committed(&position, &partition.stream, Some(it)).await,
+                Err(error) => Err(error.into()),
+            },
         };
         if written.is_err() {
             // Otherwise the next attempt would find nothing to write.

@@ -21,7 +21,7 @@ use thetis_types::{Offset, StreamId, planted};
 use tokio::sync::Notify;
 use tokio::task::block_in_place;
 
-use crate::append::{UPLOAD_WAIT_MAX, awaits_objects};
+use crate::append::UPLOAD_WAIT_MAX;
 use crate::bounds;
 use crate::error::Refused;
 use crate::names::TopicName;
@@ -249,7 +249,7 @@ impl Transactions {
         let Some(name) = TopicName::parse(&part.topic).map(|it| it.stored()) else { return false };
         let whole = || self.catalog.get(split_partition_name(&name)?.0);
         let profile = self.catalog.get(&name).or_else(whole).map(|topic| topic.config().profile);
-        awaits_objects(profile.unwrap_or(self.catalog.defaults().typed().profile))
+        profile.unwrap_or(self.catalog.defaults().typed().profile).awaits_objects()
     }
 
     /// A write waits for its backup only briefly, and not at all while this holds.

@@ -89,7 +89,7 @@ impl View {
         if until <= from.max(start) {
             return Ok(from);
         }
-        let until = until.min(transactions.needed_from(partition)?);
+        let until = until.min(transactions.needed_from(partition)?).min(partition.visible_end());
         if until <= from.max(start) {
             return Ok(from);
         }
@@ -271,7 +271,7 @@ impl Source {
     #[must_use]
     pub fn read_view(&self, at: Offset, bytes_max: usize) -> Option<Result<Read, ReadError>> {
         let (view, end) = self.view().filter(|(_, end)| at < *end)?;
-        Some(view.read(at, bytes_max).map(|read| match read {
+        Some(view.scan(at, bytes_max).map(|read| match read {
             Read::Entries(mut entries) => {
                 entries.retain(|entry| entry.base_offset < end);
                 entries.iter_mut().for_each(|entry| cut_gap(entry, end));

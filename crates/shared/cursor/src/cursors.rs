@@ -7,6 +7,7 @@
 //!
 //! Cursors are kept by [`Stream::part`], so a partition that moves away and comes back does not find its old ones.
 
+mod backup;
 mod handover;
 mod notes;
 mod position;
@@ -23,7 +24,9 @@ use thetis_stream::{
 };
 use thetis_types::account::{Account, Charge, Purpose};
 use thetis_types::sync::quiet::{Mutex, RwLock};
-use thetis_types::{Entry, Offset, OffsetRange, Profile, StreamId, planted, thread, within_reach};
+use thetis_types::{
+    Entry, Offset, OffsetRange, Profile, StreamId, planted, sync, thread, within_reach,
+};
 
 use crate::cursor::{Cursor, RANGE_BYTES};
 pub use notes::{Cutting, Notes};
@@ -87,6 +90,9 @@ pub enum CursorsError {
     /// It took no record.
     #[error("the cursors cannot be written: {0}")]
     Append(#[from] AppendError),
+    /// They are stored, but the bucket does not have them yet.
+    #[error("the cursors are not in the object store yet; try again")]
+    NotBackedUp,
     /// A newer release has written them.
     #[error("a cursor at {at}: {why}")]
     Record {
@@ -150,6 +156,8 @@ pub struct Cursors {
     written: AtomicU64,
     /// Where all cursors were written, until the log is trimmed before that.
     rewritten: Mutex<Option<OffsetRange>>,
+    /// See [`Cursors::back_up`], which holds this lock while it waits.
+    backed_up_by: sync::Mutex<Option<Offset>>,
     account: Account,
     /// For all of them, without their ranges. Locked last.
     charge: Mutex<Charge>,
@@ -185,7 +193,8 @@ impl Cursors {
         account: &Account,
     ) -> Result<Arc<Cursors>, CursorsError> {
         let log = store.own("cursors", profile)?;
-        if profile.needs_objects() {
+        // A backup ends if the node no longer has an object store.
+        if profile.needs_objects() || (log.profile().needs_objects() && !log.has_object_store()) {
             log.set_profile(profile)?;
         }
         let mut all = All::new();
@@ -214,11 +223,15 @@ impl Cursors {
             arrivals: handover::Arrivals::default(),
             written: AtomicU64::new(written),
             rewritten: Mutex::new(None),
+            backed_up_by: sync::Mutex::new(None),
             account: account.clone(),
             charge: Mutex::new(account.count(Purpose::Subscriptions, bytes)),
         };
         cursors.cut_back(store)?;
-        if cursors.has_earlier_profile() {
+        let needs_backup = |part| store.get(part).is_some_and(|it| cursors.needs_backup(&it));
+        if cursors.parts().into_iter().any(needs_backup) {
+            cursors.back_up()?;
+        } else if cursors.has_earlier_profile() {
             // Later records commit behind these. Waiting and trimming are left to `shorten`.
             drop(cursors.rewrite_all()?);
         }
@@ -466,7 +479,7 @@ fn replay(log: &Stream, all: &mut All) -> Result<u64, CursorsError> {
     let mut at = log.trim_offset();
     let mut count = 0;
     loop {
-        let entries = match log.read(at, LOAD_READ_BYTES) {
+        let entries = match log.scan(at, LOAD_READ_BYTES) {
             Ok(Read::Entries(entries)) => entries,
             Ok(Read::End(_)) => return Ok(count),
             Ok(Read::Trimmed(to)) => {

@@ -277,10 +277,12 @@ impl Slot {
     /// What a step that begins now is to read.
     pub(crate) fn spans(&mut self) -> BTreeMap<u32, Span> {
         let span = |(partition, lane): (&u32, &mut Lane)| {
-            let head = lane.stream.head();
-            lane.bytes = head.bytes;
+            lane.bytes = lane.stream.head().bytes;
             let start = lane.first_start.unwrap_or_else(|| lane.stream.trim_offset().0);
-            (*partition, Span { stream: lane.stream.clone(), start, end: head.end.0 })
+            (
+                *partition,
+                Span { stream: lane.stream.clone(), start, end: lane.stream.visible_end().0 },
+            )
         };
         self.lanes.iter_mut().map(span).collect()
     }

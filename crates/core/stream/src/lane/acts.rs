@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use thetis_meta::MetaError;
 use thetis_types::sync::MutexGuard;
-use thetis_types::{Durability, Offset, planted};
+use thetis_types::{Durability, Head, Offset, planted};
 
 use super::{Lane, Stream};
 use crate::error::{Refusal, StreamError};
@@ -33,12 +33,18 @@ impl Stream {
         if before <= trim {
             return Ok(trim);
         }
-        let record = self.update(|record| {
-            record.trim = record.trim.max(before);
-            record.checkpoint = head;
-        })?;
+        let record = self.update(|record| self.note_trim(record, before))?;
         self.follow_trim(record.trim);
         Ok(record.trim)
+    }
+
+    /// Writes a trim into `record`. Its checkpoint advances only over records that may have been acknowledged, because a
+    /// shard without its journal takes it as proof of that.
+    pub(super) fn note_trim(&self, record: &mut StreamRecord, before: Offset) {
+        record.trim = record.trim.max(before);
+        let head = self.head();
+        let end = self.visible_end().max(record.checkpoint.end).min(head.end).max(record.trim);
+        record.checkpoint = Head { end, ..head };
     }
 
     /// Applies a trim to the in-memory state and the logs. Metadata has already recorded the trim.

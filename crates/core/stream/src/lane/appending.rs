@@ -146,7 +146,7 @@ impl Appending {
     /// Whether its receipt waits for the object store.
     #[must_use]
     pub fn awaits_objects(&self) -> bool {
-        self.lane.awaits_objects() || !self.lane.profile().home().is_journal()
+        self.lane.profile().awaits_objects()
     }
 
     /// Blocks until the append is committed and safe, and published in objects if its profile

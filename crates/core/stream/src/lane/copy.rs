@@ -39,7 +39,8 @@ impl Lane {
         let Some(copy) = forms.copy.as_ref().filter(|_| is_copied(profile)) else { return Ok(()) };
         let max = self.shared.limits.materializing.lag_max;
         let lag = copy.lag(head, self.shared.clock.monotonic());
-        if lag.exceeds(&max) { Err(Refusal::Behind { lag, max }) } else { Ok(()) }
+        let is_behind = lag.exceeds(&max) && !self.is_backed_up();
+        if is_behind { Err(Refusal::Behind { lag, max }) } else { Ok(()) }
     }
 
     /// Schedules copying after the head has advanced from `before` to `head`.
@@ -99,7 +100,8 @@ impl Lane {
                 let given_back = copy.published.offset.min(point.offset);
                 copy.publish(point, head.end);
                 // The test fails for a sealed segment, which lies before the open one.
-                if is_copied(self.profile()) && given_back > forms.held_from {
+                if is_copied(self.profile()) && given_back > forms.held_from && !self.is_backed_up()
+                {
                     forms.held_from = given_back;
                     log.trim(given_back);
                 }
@@ -329,8 +331,10 @@ impl Stream {
         if !self.lane.awaits_objects() {
             return end;
         }
-        let published =
-            self.lane.unpublished(&self.lane.open.lock(), end).map(|it| it.published.offset);
+        let published = self
+            .lane
+            .unpublished(&self.lane.open.lock(), end)
+            .map(|it| it.published.offset.max(it.acknowledged));
         published.map_or(end, |it| it.max(self.trim_offset()))
     }
 

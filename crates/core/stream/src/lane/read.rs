@@ -21,7 +21,7 @@ const RECOVER_PAGE_ENTRIES: usize = 1_024;
 pub enum Read {
     /// Whole entries; the first covers the offset asked for.
     Entries(Vec<StoredEntry>),
-    /// Nothing is committed at the requested offset yet. The value is the committed end.
+    /// Nothing can be read at the requested offset yet. The value is that offset, or the committed end if that is lower.
     End(Offset),
     /// The range is trimmed; continue reading at this offset.
     Trimmed(Offset),
@@ -189,19 +189,27 @@ impl Stream {
 
     /// Reads whole entries, starting with the one that covers `from`. Returns at most `bytes_max`
     /// bytes of payload, unless the first entry alone is larger. The result may end early, where
-    /// another segment or stored copy begins.
+    /// another segment or stored copy begins. No entry reaches beyond [`Stream::visible_end`].
     ///
     /// # Errors
     /// The bytes are damaged or missing in every stored copy.
     pub fn read(&self, from: Offset, bytes_max: usize) -> Result<Read, ReadError> {
-        let read = self.scan(from, bytes_max)?;
-        if let Read::Entries(entries) = &read {
+        let mut read = self.scan(from, bytes_max)?;
+        if let Read::Entries(entries) = &mut read {
+            if self.lane.awaits_objects() {
+                let end = self.visible_end();
+                entries.truncate(entries.partition_point(|it| it.range().end <= end));
+                if entries.is_empty() {
+                    return Ok(Read::End(from));
+                }
+            }
             self.lane.traffic.read(from, entries);
         }
         Ok(read)
     }
 
-    /// [`Stream::read`] for the server's own work, such as compaction. It does not count as [traffic](Stream::take_traffic).
+    /// [`Stream::read`] for the server's own work, such as compaction. It sees all committed entries, and does not count as
+    /// [traffic](Stream::take_traffic).
     ///
     /// # Errors
     /// As [`Stream::read`].

@@ -36,6 +36,8 @@ const FRAGMENTED_SEGMENTS_MIN: usize = 8;
 pub struct Rewriting {
     stream: Stream,
     log: Arc<dyn Log>,
+    /// The same entries in objects, if the stream is [backed up](Stream::back_up), and the position of the last one.
+    backup: Option<(Arc<dyn Log>, Option<Position>)>,
     segment: Segment,
     /// The logs that it replaces.
     replaced: Vec<LogId>,
@@ -133,13 +135,16 @@ impl Stream {
         replaced: Vec<LogId>,
     ) -> Result<Rewriting, StreamError> {
         let (lane, profile) = (&self.lane, self.profile());
-        let home = if profile.needs_objects() { Home::Object } else { profile.home() };
+        let has_backup = lane.is_backed_up();
+        let home =
+            if profile.needs_objects() && !has_backup { Home::Object } else { profile.home() };
         let log = lane.shared.new_log();
         let log = log.map_err(|source| StreamError::Meta { stream: lane.id, source })?;
         REWRITTEN.add(&*lane.shared.meta, lane.id, replaced.iter().copied().chain([log]))?;
         Ok(Rewriting {
             stream: self.clone(),
             log: lane.shared.engines.log(home, log, lane.id),
+            backup: has_backup.then(|| (lane.shared.engines.log(Home::Object, log, lane.id), None)),
             segment: Segment { log, home, ..record.chain(lane.id)[0] },
             replaced,
             kept_below: Offset(0),
@@ -183,7 +188,10 @@ impl Rewriting {
     /// # Errors
     /// The WAL failed.
     pub fn flush(&self) -> Result<(), StreamError> {
-        let safe = self.at.map_or(Ok(()), |at| self.log.wait(at, Durability::Disk));
+        let mut safe = self.at.map_or(Ok(()), |at| self.log.wait(at, Durability::Disk));
+        if let Some((log, Some(at))) = &self.backup {
+            safe = safe.and_then(|()| log.wait(*at, Durability::Disk));
+        }
         safe.map_err(|source| StreamError::Flush { stream: self.stream.id(), source })
     }
 
@@ -207,6 +215,10 @@ impl Rewriting {
             self.segment.start = base;
         }
         let append = WalAppend { epoch, version: self.version, base_offset: base, attempt, entry };
+        if let Some((log, at)) = &mut self.backup {
+            lane.shared.engines.keep_pace(Home::Object, Durability::Disk).map_err(failed)?;
+            *at = Some(log.append(std::slice::from_ref(&append)).map_err(failed)?);
+        }
         self.at = Some(self.log.append(&[append]).map_err(failed)?);
         self.version = self.version.next();
         self.next = base.plus(entry.record_count.into());
@@ -248,15 +260,23 @@ impl Rewriting {
         forms.unfinished.retain(|it| it.head.end > self.until || it.head.end <= self.kept_below);
         let old = forms.take_below(self.until, |form| form.part.is_none() && !is_kept(form));
         let mut sealed = forms.sealed.to_vec();
-        let Segment { home, start, .. } = self.segment;
-        sealed.insert(0, Form::new(home, start.max(record.trim), self.until, self.log.clone()));
+        let start = self.segment.start.max(record.trim);
+        sealed.splice(
+            ..0,
+            self.logs().map(|(home, log)| Form::new(home, start, self.until, log.clone())),
+        );
         forms.sealed = sealed.into();
         lane.rewrites.fetch_add(1, Ordering::Release);
         drop(open);
         stream.follow_earlier(&record);
-        self.log.trim(record.trim);
+        self.logs().for_each(|(_, log)| log.trim(record.trim));
         old.iter().for_each(|form| form.log.discard());
         Ok(true)
+    }
+
+    fn logs(&self) -> impl Iterator<Item = (Home, &Arc<dyn Log>)> {
+        let backup = self.backup.iter().map(|(log, _)| (Home::Object, log));
+        [(self.segment.home, &self.log)].into_iter().chain(backup)
     }
 
     /// Puts the new log in `record` in place of the logs and earlier parts that it replaces.
@@ -280,7 +300,7 @@ impl Rewriting {
 impl Drop for Rewriting {
     fn drop(&mut self) {
         if !self.may_be_named {
-            self.log.discard();
+            self.logs().for_each(|(_, log)| log.discard());
         }
     }
 }

@@ -24,7 +24,7 @@ impl Stream {
     /// An append triggers such a retry too.
     pub fn set_profile(&self, profile: Profile) -> Result<(), StreamError> {
         let _act = self.lane.acts.lock();
-        self.change(self.lane.shared.usable(profile), false)
+        self.change(self.lane.shared.usable(self.lane.with_backup(profile)), false)
     }
 
     /// [`Stream::set_profile`] for a caller that already holds `acts`, the lock that serialises
@@ -35,7 +35,9 @@ impl Stream {
         let before = self.profile();
         // The old profile's engine is needed too: without it the end of the stream is unknown.
         lane.shared.engines.admit(profile).map_err(refuse)?;
-        lane.shared.engines.admit(before).map_err(refuse)?;
+        if !(lane.is_backed_up() && self.is_end_known()) {
+            lane.shared.engines.admit(before).map_err(refuse)?;
+        }
         let is_lost = lane.open.lock().state.is_lost();
         if profile == before && !is_lost && !begins_segment {
             return Ok(());
@@ -69,9 +71,6 @@ impl Stream {
             let log = lane.shared.new_log();
             let log = log.map_err(|source| StreamError::Meta { stream: lane.id, source })?;
             next = Some(Segment { log, home: profile.home(), start: head.end, bytes: head.bytes });
-        } else if let Some(log) = uncopied.filter(|_| !before.awaits_copy()) {
-            // The new profile suggests that objects have every acknowledged record, and they do not yet.
-            UNCOPIED.add(&*lane.shared.meta, lane.id, [log])?;
         }
         let written = self.update(|record| {
             // Roll over before changing the profile: a stream's only segment takes its home from
@@ -117,6 +116,7 @@ impl Stream {
         }
         lane.profile.store(profile as u8, Ordering::Relaxed);
         if let Some(forms) = forms {
+            forms.copy.iter_mut().for_each(|copy| copy.acknowledged = state.head.end);
             lane.put_on_agenda(forms, state.head);
         }
         drop(guard);

@@ -54,8 +54,7 @@ fn trim_batch(shared: &Shared, cuts: &[(&Stream, Offset)]) -> Result<(), MetaErr
         if !matches!(record.lifecycle, Lifecycle::Active | Lifecycle::Sealed) {
             continue;
         }
-        record.trim = record.trim.max(before);
-        record.checkpoint = stream.head();
+        stream.note_trim(&mut record, before);
         writes.push(Write::put(key, record.encode()).only_if(Condition::Version(stored.version)));
         records.push((stream, record));
     }

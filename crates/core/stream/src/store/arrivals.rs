@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf as _, BufMut as _};
 use thetis_meta::record::RecordKind;
-use thetis_meta::{Key, KeyRange, MetaError, PAGE_ITEMS_MAX, Write};
+use thetis_meta::{Key, KeyRange, MetaError, Write, pages};
 use thetis_types::{Epoch, Offset, StreamId};
 
 use super::calendar::JUMP_MS_MAX;
@@ -78,14 +78,11 @@ impl Shared {
             return Ok(());
         }
         let mut all = BTreeMap::new();
-        let mut range = Some(KeyRange::under(all_key()));
-        while let Some(rest) = range {
-            let page = self.meta.range(&rest, PAGE_ITEMS_MAX)?;
-            for item in page.items {
+        for page in pages(&*self.meta, KeyRange::under(all_key())) {
+            for item in page? {
                 let marks = ARRIVALS.open(&item.stored.value).ok().and_then(|it| decode(&it.1));
                 all.extend(item.key.number_under(&all_key()).map(StreamId).zip(marks));
             }
-            range = page.next;
         }
         self.arrivals.lock().get_or_insert(all);
         Ok(())

@@ -3,9 +3,7 @@
 
 use std::ops::Range;
 
-use thetis_meta::{
-    Condition, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Refusal, Write, batches,
-};
+use thetis_meta::{Condition, KeyRange, MetaError, MetaStore, Refusal, Write, batches, pages};
 use thetis_types::clock::Entropy;
 use thetis_types::{Durability, Head, Offset, Profile, ShardId, StreamId};
 use thetis_wal::LogId;
@@ -157,12 +155,10 @@ impl Shared {
 /// overwrite an existing stream.
 fn above_streams(meta: &dyn MetaStore, from: u64) -> Result<u64, MetaError> {
     let mut free = from;
-    let mut range = Some(KeyRange::under(streams_key()).starting_at(stream_key(StreamId(from))));
-    while let Some(part) = range {
-        let page = meta.range(&part, PAGE_ITEMS_MAX)?;
-        let last = page.items.last().and_then(|item| item.key.number_under(&streams_key()));
+    for page in pages(meta, KeyRange::under(streams_key()).starting_at(stream_key(StreamId(from))))
+    {
+        let last = page?.last().and_then(|item| item.key.number_under(&streams_key()));
         free = last.map_or(free, |last| last.saturating_add(1));
-        range = page.next;
     }
     Ok(free)
 }

@@ -2,7 +2,7 @@
 //! without an open store. This module decides which records can be deleted with the shard's
 //! journal.
 
-use thetis_meta::{Component, Item, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, delete_under};
+use thetis_meta::{Component, Item, KeyRange, MetaError, MetaStore, delete_under, pages};
 
 use super::log_list::{REWRITTEN, UNCOPIED};
 use super::{own, streams_key};
@@ -22,13 +22,10 @@ fn is_dispensable(item: &Item) -> bool {
 /// # Errors
 /// Metadata failed.
 pub fn has_streams(meta: &dyn MetaStore) -> Result<bool, MetaError> {
-    let mut range = Some(KeyRange::under(streams_key()));
-    while let Some(part) = range {
-        let page = meta.range(&part, PAGE_ITEMS_MAX)?;
-        if !page.items.iter().all(is_dispensable) {
+    for page in pages(meta, KeyRange::under(streams_key())) {
+        if !page?.iter().all(is_dispensable) {
             return Ok(true);
         }
-        range = page.next;
     }
     Ok(false)
 }
@@ -43,6 +40,7 @@ pub fn erase_streams(meta: &dyn MetaStore) -> Result<(), MetaError> {
     let is_named = |item: &Item| matches!(item.key.components()[..], [_, Component::Word(_)]);
     delete_under(meta, own::all(), is_named)?;
     delete_under(meta, REWRITTEN.all(), |_| true)?;
+    delete_under(meta, super::backed_up::all(), |_| true)?;
     delete_under(meta, UNCOPIED.all(), |_| true)?;
     delete_under(meta, streams_key(), is_dispensable)
 }

@@ -138,6 +138,7 @@ impl Store {
         let is_gone =
             |item: &Item| UNCOPIED.stream_of(&item.key).is_some_and(|id| self.get(id).is_none());
         delete_under(&*self.shared.meta, UNCOPIED.all(), is_gone)?;
+        self.shared.backed_up.forget(&*self.shared.meta, |part| self.get(part).is_none())?;
         Ok(report)
     }
 

@@ -5,7 +5,7 @@
 //! never received. Without the rollback the stream would be unreadable, and the logs that the
 //! compaction replaced would be deleted.
 
-use thetis_meta::{KeyRange, PAGE_ITEMS_MAX};
+use thetis_meta::{KeyRange, pages};
 use thetis_types::{Home, Offset, StreamId};
 use thetis_wal::{LogId, RecoveredLog};
 
@@ -25,10 +25,8 @@ impl Store {
     pub fn accept_older_journal(&self) -> Result<(), OpenError> {
         let unloaded = self.unloaded.lock();
         let Some(unloaded) = unloaded.as_ref() else { return Ok(()) };
-        let mut range = Some(KeyRange::under(streams_key()));
-        while let Some(part) = range {
-            let page = self.shared.meta.range(&part, PAGE_ITEMS_MAX)?;
-            for item in page.items {
+        for page in pages(&*self.shared.meta, KeyRange::under(streams_key())) {
+            for item in page? {
                 let id = id_in(&item.key)?;
                 // Loading reports a record that cannot be read.
                 let Ok(record) = StreamRecord::decode(&item.stored.value) else { continue };
@@ -37,7 +35,6 @@ impl Store {
                     error => OpenError::Record { what: id.to_string(), detail: error.to_string() },
                 })?;
             }
-            range = page.next;
         }
         Ok(())
     }

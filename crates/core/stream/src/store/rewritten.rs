@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use thetis_meta::{Condition, KeyRange, PAGE_ITEMS_MAX, Write, write_all};
+use thetis_meta::{Condition, KeyRange, Write, pages, write_all};
 use thetis_wal::LogId;
 
 use super::log_list::REWRITTEN;
@@ -14,11 +14,9 @@ impl Store {
     /// Discards the unreferenced `logs` that took part in a rewrite, and returns the others.
     pub(super) fn discard_rewritten(&self, logs: Vec<LogId>) -> Result<Vec<LogId>, OpenError> {
         let mut unknown: BTreeSet<LogId> = logs.into_iter().collect();
-        let mut range = Some(KeyRange::under(REWRITTEN.all()));
-        while let Some(part) = range {
-            let page = self.shared.meta.range(&part, PAGE_ITEMS_MAX)?;
+        for page in pages(&*self.shared.meta, KeyRange::under(REWRITTEN.all())) {
             let mut gone = Vec::new();
-            for item in page.items {
+            for item in page? {
                 let Some(stream) = REWRITTEN.stream_of(&item.key) else { continue };
                 let known = REWRITTEN.decode(&item.stored.value);
                 let dead: Vec<LogId> =
@@ -32,7 +30,6 @@ impl Store {
                 }
             }
             write_all(&*self.shared.meta, gone)?;
-            range = page.next;
         }
         Ok(unknown.into_iter().collect())
     }

@@ -3,7 +3,7 @@
 //! (docs/formats/stream-record.md), not their content. A view belongs to one part of its stream,
 //! and is looked up by that part.
 
-use thetis_meta::{Component, Key, KeyRange, MetaError, PAGE_ITEMS_MAX, Write, write_all};
+use thetis_meta::{Component, Key, KeyRange, MetaError, Write, pages, write_all};
 use thetis_types::{Durability, Profile, StreamId};
 
 use super::{Store, StreamSpec, own};
@@ -80,15 +80,12 @@ impl Store {
     /// Metadata failed.
     pub fn viewed(&self) -> Result<Vec<StreamId>, MetaError> {
         let mut sources = Vec::new();
-        let mut range = Some(KeyRange::under(own::all()));
-        while let Some(part) = range {
-            let page = self.shared.meta.range(&part, PAGE_ITEMS_MAX)?;
-            for item in page.items {
+        for page in pages(&*self.shared.meta, KeyRange::under(own::all())) {
+            for item in page? {
                 if let [_, Component::Number(source), _] = item.key.components()[..] {
                     sources.push(StreamId(source));
                 }
             }
-            range = page.next;
         }
         Ok(sources)
     }

@@ -3,11 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use thetis_meta::{KeyRange, PAGE_ITEMS_MAX, Write, write_all};
+use thetis_meta::{KeyRange, Write, pages, write_all};
 use thetis_types::{Head, Home, Offset, Profile, StreamId, planted};
 use thetis_wal::RecoveredLog;
 
-use super::log_list::UNCOPIED;
 use super::{OpenError, Shared, Store, id_in, stream_key, streams_key};
 use crate::error::{Refusal, StreamError};
 use crate::record::{Lifecycle, SEGMENTS_MAX, Segment, StreamRecord};
@@ -45,13 +44,8 @@ impl Shared {
             return lacks(record.checkpoint.end);
         }
         if record.profile.awaits_copy() {
-            // A change of the profile may leave acknowledged records before the checkpoint that are not uploaded. A trim
-            // moves the checkpoint too, but over records that are not acknowledged.
-            let is_of_trim = || {
-                record.trim > Offset(0)
-                    && UNCOPIED.read(&*self.meta, id).is_ok_and(|it| it.is_empty())
-            };
-            return lacks(Offset(0)) || (lacks(record.checkpoint.end) && !is_of_trim());
+            // A change of the profile may leave acknowledged records before the checkpoint that are not uploaded.
+            return lacks(record.checkpoint.end);
         }
         let stream = record.origin.as_ref().map_or(id, |origin| origin.stream);
         lacks(Offset(u64::MAX)) && left_end(id, stream).is_none_or(lacks)
@@ -115,17 +109,14 @@ impl Store {
 
     fn live_records(&self) -> Result<Vec<(StreamId, StreamRecord)>, OpenError> {
         let mut records = Vec::new();
-        let mut range = Some(KeyRange::under(streams_key()));
-        while let Some(part) = range {
-            let page = self.shared.meta.range(&part, PAGE_ITEMS_MAX)?;
-            for item in page.items {
+        for page in pages(&*self.shared.meta, KeyRange::under(streams_key())) {
+            for item in page? {
                 let id = id_in(&item.key)?;
                 let record = StreamRecord::decode(&item.stored.value).map_err(|error| {
                     OpenError::Record { what: id.to_string(), detail: error.to_string() }
                 })?;
                 records.extend((record.lifecycle != Lifecycle::Deleting).then_some((id, record)));
             }
-            range = page.next;
         }
         Ok(records)
     }

@@ -178,6 +178,7 @@ impl World {
                 assert_eq!(receipt.range.start, Offset(sent.base));
                 assert_eq!(receipt.range.count(), u64::from(sent.records));
                 assert!(receipt.durability >= self.level, "ACK-DURABLE");
+                assert!(receipt.range.end <= self.stream.visible_end(), "acknowledged, but hidden");
                 // One commit covers everything before it.
                 self.sent[..=index].iter_mut().for_each(|sent| sent.acknowledged = true);
             }
@@ -205,7 +206,10 @@ impl World {
             .map(|sent| sent.base + u64::from(sent.records))
             .max()
             .unwrap_or(0);
-        match self.stream.read(Offset(from), 64).expect("memory does not fail") {
+        // A record whose upload was late is committed, but only the server's own readers see it.
+        let is_visible = Offset(from) < self.stream.visible_end();
+        let read = if is_visible { Stream::read } else { Stream::scan };
+        match read(&self.stream, Offset(from), 64).expect("memory does not fail") {
             Read::Trimmed(trim) => {
                 assert!(from < self.trim);
                 assert_eq!(trim, Offset(self.trim));

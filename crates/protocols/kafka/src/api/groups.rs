@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::Client;
 use super::metadata::operations;
 use crate::broker::Broker;
+use crate::coordinator::backup::is_in_bucket;
 use crate::coordinator::partition_of;
 use crate::error_codes::abortable;
 use crate::group::OFFSETS_TOPIC;
@@ -15,7 +16,7 @@ use crate::group::message::{
     MemberIdentity, Protocol, State, Sync,
 };
 use crate::group::{Code, Request, Response};
-use crate::transaction::Producer;
+use crate::transaction::{Producer, TRANSACTIONS_TOPIC};
 use crate::wire::{
     DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroup, DescribeGroupsRequest,
     DescribeGroupsResponse, DescribedGroup, DescribedGroupMember, ErrorCode, HeartbeatRequest,
@@ -272,14 +273,24 @@ async fn ask_to_commit(
     let topic = topic.map_err(|_unavailable| ErrorCode::CoordinatorNotAvailable)?;
     let partition = partition_of(&commit.group_id, topic.partitions.len());
     let partition = i32::try_from(partition).unwrap_or(i32::MAX);
+    // The transaction must reach the bucket before these offsets, or nothing would end them after a recovery. Naming their
+    // topic in it has that effect.
+    let mut inputs = commit.topics.iter().map(|(name, _)| name);
+    let has_backups = !is_in_bucket(&broker.catalog, TRANSACTIONS_TOPIC);
+    let backed_up_input =
+        inputs.find(|it| has_backups && is_in_bucket(&broker.catalog, it)).cloned();
     loop {
         let count = Request::CountEnds { group_id: commit.group_id.clone() };
         let ends = asked!(broker, count, Response::Ends)?;
         let transactions = &broker.transactions;
-        let verified = match joins {
+        let mut verified = match joins {
             true => transactions.add(id, producer, OFFSETS_TOPIC, partition).await,
             false => transactions.verify(id, producer, OFFSETS_TOPIC, partition).await,
         };
+        if let Some(input) = backed_up_input.clone().filter(|_| verified.is_ok()) {
+            let both = [(OFFSETS_TOPIC.to_owned(), [partition].into()), (input, [].into())];
+            verified = transactions.add_all(id, producer, both.into()).await;
+        }
         verified.map_err(|code| match code {
             ErrorCode::NotEnoughReplicas => ErrorCode::CoordinatorLoadInProgress,
             code => code,

@@ -362,8 +362,10 @@ pub(super) async fn describe(
 }
 
 fn described(transactional_id: String, transaction: Transaction) -> DescribedTransaction {
-    let topics = transaction.partitions.into_iter().map(|(topic, partitions)| {
-        DescribedTransactionTopic { topic, partitions: partitions.into_iter().collect() }
+    let topics = transaction.partitions.into_iter().filter(|(_, it)| !it.is_empty());
+    let topics = topics.map(|(topic, partitions)| DescribedTransactionTopic {
+        topic,
+        partitions: partitions.into_iter().collect(),
     });
     DescribedTransaction {
         error_code: ErrorCode::None,

@@ -11,11 +11,12 @@ use parking_lot::{Mutex, MutexGuard};
 use thetis_catalog::{Catalog, CatalogError};
 use thetis_stream::{Append, AppendBackoff, AppendError, Appending, Read, Stream, StreamError};
 use thetis_types::clock::Clock;
-use thetis_types::{Durability, Entry, EntryFormat, Outcome};
+use thetis_types::{Durability, Entry, EntryFormat, Offset, Outcome};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Notify, oneshot};
 
 use super::Machine;
+use super::backup::{self, Waits};
 use super::machine::{Effect, Event, Now, Record, ReplyTo, Token, Written};
 use super::memory::CoordinatorMemory;
 use crate::cluster::leadership::is_served;
@@ -29,6 +30,9 @@ const LOAD_EXPANDED_BYTES_MAX: usize = 64 << 20;
 
 /// How long a request waits for a machine on its thread: longer than others need it who wait for no disk.
 const INNER_WAIT_MAX: Duration = Duration::from_millis(1);
+
+/// How long a response waits for the bucket: Kafka's `offsets.commit.timeout.ms`.
+const BACKUP_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Longest sleep of a machine's timer.
 const SLEEP_MAX: Duration = Duration::from_secs(3_600);
@@ -64,6 +68,8 @@ struct Inner<M: Machine> {
     memory: Arc<CoordinatorMemory>,
     /// What `memory` has counted of this machine.
     counted_bytes: usize,
+    /// The end of the last batch that needs a backup.
+    backup_end: Option<Offset>,
 }
 
 impl<M: Machine> Running<M> {
@@ -75,10 +81,21 @@ impl<M: Machine> Running<M> {
         tasks: UnboundedSender<Task<M>>,
         memory: Arc<CoordinatorMemory>,
     ) -> Result<Arc<Running<M>>, CatalogError> {
-        replay::<M>(&stream, &mut loading)?;
+        let mut needs_backup = false;
+        replay::<M>(&stream, |record| {
+            needs_backup = needs_backup
+                || backup::is_needed::<M>(&catalog, &stream, std::slice::from_ref(record));
+            M::replay(&mut loading, record)
+        })?;
+        // After a move or a recovery, the next compaction would take the records out of the bucket.
+        if needs_backup {
+            stream.back_up()?;
+        }
+        let backup_end = needs_backup.then(|| stream.committed_end());
         let clock = catalog.environment().clock.clone();
         let machine = Some(M::start(loading, now(&*clock, &stream)));
-        let mut inner = Inner { machine, waiting: HashMap::new(), memory, counted_bytes: 0 };
+        let mut inner =
+            Inner { machine, waiting: HashMap::new(), memory, counted_bytes: 0, backup_end };
         inner.count();
         let opening = i32::try_from(stream.epoch().0).unwrap_or(i32::MAX);
         let running = Arc::new(Running {
@@ -151,8 +168,17 @@ impl<M: Machine> Running<M> {
         let mut inner = self.inner().await;
         if inner.machine.is_some() {
             let request = M::without_outdated(&self.catalog, request);
+            let may_repeat = M::may_repeat_write(&request);
+            let (appended, backup_end) = (self.appended(), inner.backup_end);
             inner.waiting.insert(reply_to, send);
             self.apply(&mut inner, Event::Request { reply_to, request });
+            let waits =
+                inner.backup_end > backup_end || (may_repeat && self.appended() == appended);
+            if let Some(end) =
+                inner.backup_end.filter(|_| waits && M::WAITS_FOR_BACKUP == Waits::Response)
+            {
+                return self.after_backup(receive, end);
+            }
         }
         receive
     }
@@ -179,22 +205,68 @@ impl<M: Machine> Running<M> {
                     }
                     // Who would do it is gone when the node stops.
                     Effect::Do(task) => drop(self.tasks.send((Arc::downgrade(self), task))),
-                    Effect::Persist { token, records } => match self.append(&records) {
-                        Ok((number, appending)) => self.report(token, number, appending),
-                        // The next leader replays the log, and takes the request again.
-                        Err(_) if self.stream.has_left() => return inner.end(),
-                        Err(outcome) => match outcome {
-                            Outcome::NotCommitted => {
-                                events.push(Event::Persisted { token, written: Written::Not });
-                            }
-                            Outcome::MayHaveCommitted | Outcome::Committed => {
-                                return inner.give_up(&self.stream);
-                            }
-                        },
-                    },
+                    Effect::Persist { token, records } => {
+                        match self.persist(inner, token, &records) {
+                            Ok(()) => {}
+                            // The next leader replays the log, and takes the request again.
+                            Err(_) if self.stream.has_left() => return inner.end(),
+                            Err(outcome) => match outcome {
+                                Outcome::NotCommitted => {
+                                    events.push(Event::Persisted { token, written: Written::Not });
+                                }
+                                Outcome::MayHaveCommitted | Outcome::Committed => {
+                                    return inner.give_up(&self.stream);
+                                }
+                            },
+                        }
+                    }
                 }
             }
         }
+    }
+
+    /// Writes a batch, and has its outcome reported.
+    fn persist(
+        self: &Arc<Self>,
+        inner: &mut Inner<M>,
+        token: Token,
+        records: &[Record],
+    ) -> Result<(), Outcome> {
+        let needs_backup = backup::is_needed::<M>(&self.catalog, &self.stream, records);
+        if needs_backup && !self.stream.is_backed_up() {
+            tokio::task::block_in_place(|| self.stream.back_up()).map_err(|error| {
+                tracing::warn!(topic = M::TOPIC, %error, "records were not accepted: their backup cannot begin");
+                Outcome::NotCommitted
+            })?;
+        }
+        let (number, appending) = self.append(records)?;
+        if needs_backup {
+            inner.backup_end = Some(appending.range().end);
+        }
+        self.report(
+            token,
+            number,
+            appending,
+            needs_backup && M::WAITS_FOR_BACKUP == Waits::Machine,
+        );
+        Ok(())
+    }
+
+    /// Delays `response` until the bucket has the log up to `end`. If that takes too long, the request fails.
+    fn after_backup(
+        &self,
+        response: oneshot::Receiver<M::Response>,
+        end: Offset,
+    ) -> oneshot::Receiver<M::Response> {
+        let ((late, delayed), stream) = (oneshot::channel(), self.stream.clone());
+        tokio::spawn(async move {
+            if let Ok(response) = response.await
+                && tokio::time::timeout(BACKUP_WAIT_MAX, stream.backed_up(end)).await == Ok(true)
+            {
+                let _ = late.send(response);
+            }
+        });
+        delayed
     }
 
     /// Hands a batch to the log; returns it with its number.
@@ -232,7 +304,13 @@ impl<M: Machine> Running<M> {
     }
 
     /// Tells the machine what becomes of a batch.
-    fn report(self: &Arc<Self>, token: Token, number: u64, appending: Appending) {
+    fn report(
+        self: &Arc<Self>,
+        token: Token,
+        number: u64,
+        appending: Appending,
+        awaits_backup: bool,
+    ) {
         // At a weaker level a commit need not have reached a quorum.
         let is_proof = self.stream.durability() == Durability::Disk;
         let running = self.clone();
@@ -241,7 +319,15 @@ impl<M: Machine> Running<M> {
             let outcome =
                 appending.await.map_or_else(|error| error.outcome(), |_| Outcome::Committed);
             // The append's own wait for objects has a timeout.
-            if outcome == Outcome::Committed && !running.stream.published(end).await {
+            let is_safe = async {
+                let stream = &running.stream;
+                if awaits_backup {
+                    stream.backed_up(end).await
+                } else {
+                    stream.published(end).await
+                }
+            };
+            if outcome == Outcome::Committed && !is_safe.await {
                 return running.end().await;
             }
             if is_proof && outcome == Outcome::Committed {
@@ -313,7 +399,10 @@ async fn keep_time<M: Machine>(running: Weak<Running<M>>, moved: Arc<Notify>) {
 
 /// Reads a partition from its start. What is damaged for good is passed over: its keys
 /// are as they were before, all others are whole.
-fn replay<M: Machine>(stream: &Stream, loading: &mut M::Loading) -> Result<(), CatalogError> {
+fn replay<M: Machine>(
+    stream: &Stream,
+    mut take: impl FnMut(&Record) -> Result<(), String>,
+) -> Result<(), CatalogError> {
     let mut at = stream.trim_offset();
     loop {
         let entries = match stream.scan(at, LOAD_READ_BYTES) {
@@ -332,9 +421,8 @@ fn replay<M: Machine>(stream: &Stream, loading: &mut M::Loading) -> Result<(), C
         for entry in entries {
             at = entry.range().end;
             for record in records_of(entry.payload) {
-                let replayed = record
-                    .map_err(|error| error.to_string())
-                    .and_then(|record| M::replay(loading, &record));
+                let replayed =
+                    record.map_err(|error| error.to_string()).and_then(|record| take(&record));
                 if let Err(error) = replayed {
                     tracing::warn!(topic = M::TOPIC, stream = %stream.id(), before = %at, error, "a record was skipped");
                 }

@@ -223,10 +223,13 @@ impl WantedPartition {
         let is_known =
             found.is_loaded() && committed.is_none_or(|it| it.pulsar().has_none_open(stream.id()));
         let stable_end = is_known.then(|| found.stable_end().ok()).flatten();
+        // What Kafka responds while it loads a partition. Consumers of committed records would take any number for their end.
+        if committed.is_some() && stable_end.is_none() {
+            return Err(ErrorCode::NotLeaderOrFollower).into();
+        }
         let end = stream.visible_end();
         Fetched::from(Ok(FetchPartitionResponse {
-            // If it is not known, too high is harmless without records. Too low would tell a client that it has read all.
-            last_stable_offset: stable_end.unwrap_or(end).min(end).0.cast_signed(),
+            last_stable_offset: stable_end.map_or(-1, |it| it.min(end).0.cast_signed()),
             high_watermark: end.0.cast_signed(),
             log_start_offset: stream.trim_offset().0.cast_signed(),
             ..FetchPartitionResponse::default()
@@ -349,8 +352,7 @@ impl<'a> Reading<'a> {
         match read.map_err(|failed| damaged(stream, &failed))? {
             Read::Entries(mut entries) => {
                 // By their ends: a trim may have moved the stable end into a batch of an open transaction.
-                let until = self.until.min(stream.visible_end());
-                entries.truncate(entries.partition_point(|it| it.range().end <= until));
+                entries.truncate(entries.partition_point(|it| it.range().end <= self.until));
                 Ok(entries)
             }
             Read::End(end) if self.from <= end => Ok(Vec::new()),

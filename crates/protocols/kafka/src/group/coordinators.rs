@@ -11,11 +11,13 @@ use thetis_types::StreamId;
 use tokio::sync::mpsc::unbounded_channel;
 
 use super::message::TopicNames;
+use super::record::{Key, decode_key};
 use super::{
     Code, Coordinator, Effect, Event, Loading, Now, Record, Request, Response, Settings, Topics,
 };
 use crate::cluster::leadership::Leadership;
 use crate::configs::GroupConfigs;
+use crate::coordinator::backup::Waits;
 use crate::coordinator::memory::{CoordinatorMemory, Room};
 use crate::coordinator::{Coordinators, Machine, Unreachable};
 use crate::partition::{ActiveProducer, End};
@@ -26,6 +28,7 @@ pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 impl Machine for Coordinator {
     const TOPIC: &'static str = OFFSETS_TOPIC;
+    const WAITS_FOR_BACKUP: Waits = Waits::Response;
     type Request = Request;
     type Response = Response;
     type Task = Infallible;
@@ -64,6 +67,22 @@ impl Machine for Coordinator {
 
     fn set_room(&mut self, room: Room) {
         self.room = room;
+    }
+
+    fn topics_of(record: &Record) -> Vec<String> {
+        match decode_key(&record.key) {
+            Ok(Key::Offset { topic, .. } | Key::Pending { topic, .. }) => vec![topic],
+            _ => Vec::new(),
+        }
+    }
+
+    fn may_repeat_write(request: &Request) -> bool {
+        matches!(
+            request,
+            Request::EndTransaction(_)
+                | Request::DeleteOffsets { .. }
+                | Request::DeleteGroup { .. }
+        )
     }
 
     /// The node that deletes a topic may stall until another one has finished the deletion, and the name has a new topic.

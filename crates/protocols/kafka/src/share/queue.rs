@@ -252,8 +252,6 @@ impl Queue {
         else {
             return Ok(Vec::new());
         };
-        let visible_end = self.stream.visible_end();
-        entries.retain(|it| it.range().end <= visible_end);
         // The setting may have changed while the fetch waited, also through another node. To skip or to deliver a
         // transaction's record cannot be undone, so the cache is not good enough for that.
         let configs = &member.shares.configs;

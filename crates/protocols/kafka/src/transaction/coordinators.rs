@@ -8,10 +8,12 @@ use std::time::Duration;
 use thetis_catalog::{Catalog, CatalogError, Topic};
 use tokio::sync::mpsc::unbounded_channel;
 
+use super::record::decode_value;
 use super::{
     Coordinator, Loading, MarkerWriter, Markers, Partitions, Producer, Request, Response, Settings,
 };
 use crate::cluster::leadership::Leadership;
+use crate::coordinator::backup::Waits;
 use crate::coordinator::machine::{Effect, Event, Now, Record};
 use crate::coordinator::memory::{CoordinatorMemory, Room};
 use crate::coordinator::{Coordinators, Machine, Unreachable};
@@ -26,6 +28,7 @@ const VERIFY_VERSION: i16 = 5;
 
 impl Machine for Coordinator {
     const TOPIC: &'static str = TRANSACTIONS_TOPIC;
+    const WAITS_FOR_BACKUP: Waits = Waits::Machine;
     type Request = Request;
     type Response = Response;
     type Task = Markers;
@@ -58,6 +61,11 @@ impl Machine for Coordinator {
 
     fn set_room(&mut self, room: Room) {
         self.room = room;
+    }
+
+    fn topics_of(record: &Record) -> Vec<String> {
+        let transaction = record.value.iter().flat_map(decode_value);
+        transaction.flat_map(|it| it.partitions.into_keys()).collect()
     }
 }
 
@@ -145,14 +153,17 @@ impl Transactions {
         topic: &str,
         partition: i32,
     ) -> Result<(), ErrorCode> {
-        let named = with_partition(id, producer, topic, partition);
         let partitions = Partitions::from([(topic.to_owned(), BTreeSet::from([partition]))]);
-        let request = Request::Add { id: id.to_owned(), producer, partitions };
-        self.ask_of(request, named).await
+        self.add_all(id, producer, partitions).await
     }
 
-    /// Takes many partitions into a transaction with one write. [`Transactions::add`] follows for each, and tells of a refusal.
-    pub(crate) async fn add_ahead(&self, id: &str, producer: Producer, partitions: Partitions) {
+    /// [`Transactions::add`] for many partitions, with one write.
+    pub(crate) async fn add_all(
+        &self,
+        id: &str,
+        producer: Producer,
+        partitions: Partitions,
+    ) -> Result<(), ErrorCode> {
         let topic = |(name, indexes): (&String, &BTreeSet<i32>)| TxnTopic {
             name: name.clone(),
             partitions: indexes.iter().copied().collect(),
@@ -164,7 +175,7 @@ impl Transactions {
             verify_only: false,
             topics: partitions.iter().map(topic).collect(),
         };
-        let _ = self.ask_of(Request::Add { id: id.to_owned(), producer, partitions }, named).await;
+        self.ask_of(Request::Add { id: id.to_owned(), producer, partitions }, named).await
     }
 
     /// Asks the coordinator of a transaction, on another node in the form of `named`; the code for the producer if it refuses.

@@ -263,7 +263,7 @@ fn from_start(partition: &Partition, cursor: &Cursor, position: &str) -> Result<
 }
 
 fn from_end(partition: &Partition, position: &str) -> Result<Offset, Failure> {
-    let mut at = partition.stream.committed_end();
+    let mut at = partition.stream.visible_end();
     for _ in 0..steps(position)? {
         let before = at.0.checked_sub(1).ok_or_else(no_message)?;
         at = partition.part_at(Offset(before))?.start;

@@ -413,10 +413,8 @@ impl Subscription {
 
     /// Writes a record of the cursor, and waits until it is durable.
     async fn write(&self, record: Option<Append>) -> Result<(), Refused> {
-        if let Some(appending) = cursor_log::append(&self.position, record).await? {
-            let _ = appending.committed().await?;
-        }
-        Ok(())
+        let appending = cursor_log::append(&self.position, record).await?;
+        cursor_log::committed(&self.position, &self.stream, appending).await
     }
 
     /// Messages are finished. That is durable when the returned append is.
@@ -443,10 +441,7 @@ impl Subscription {
     /// a move takes along as many as it can.
     pub(crate) async fn until_safe(&self, appending: Option<Appending>) -> Result<(), Refused> {
         drop(moves::hold(&self.stream).await?);
-        if let Some(appending) = appending {
-            let _ = appending.committed().await?;
-        }
-        Ok(())
+        cursor_log::committed(&self.position, &self.stream, appending).await
     }
 
     /// Waits until all acknowledgements so far are durable, or nothing ever will be.
@@ -454,20 +449,22 @@ impl Subscription {
         if let Some(log) = self.position.log()
             && let Some(last) = self.noted_until.load(Ordering::Relaxed).checked_sub(1)
         {
-            log.wait_beyond(Offset(last)).await;
+            log.wait_committed(Offset(last)).await;
         }
     }
 
-    /// If its log [is slow](cursor_log::is_slow), waits until the cursor and its records so far may be acknowledged.
+    /// See [`cursor_log::is_slow`].
+    pub(crate) fn is_slow(&self) -> bool {
+        cursor_log::is_slow(&self.position, &self.stream)
+    }
+
+    /// If it [is slow](Self::is_slow), waits until the cursor and its records so far may be acknowledged.
     pub(crate) async fn saved(&self) -> Result<(), Refused> {
-        let log = self.position.log().filter(|_| cursor_log::is_slow(&self.position));
-        let Some(log) = log else { return Ok(()) };
-        let last = self.noted_until.load(Ordering::Relaxed).checked_sub(1);
-        cursor_log::save(&self.position).await?;
-        match last {
-            Some(last) => crate::append::until_safe(log, Offset(last)).await,
-            None => Ok(()),
+        let Some(log) = self.position.log().filter(|_| self.is_slow()) else { return Ok(()) };
+        if let Some(last) = self.noted_until.load(Ordering::Relaxed).checked_sub(1) {
+            crate::append::until_safe(log, Offset(last)).await?;
         }
+        cursor_log::save(&self.position, &self.stream).await
     }
 
     /// Messages are to come again: these, or all that the consumer has.
@@ -535,7 +532,7 @@ impl Subscription {
         if planted("subscriptions: a seek is not written") {
             return Ok(());
         }
-        cursor_log::save(&self.position).await
+        cursor_log::save(&self.position, &self.stream).await
     }
 
     /// What `ask` says of where it is.

@@ -8,7 +8,6 @@ use tokio::task::block_in_place;
 
 use super::Session;
 use crate::bounds;
-use crate::cursor_log;
 use crate::error::Refused;
 use crate::lookup;
 use crate::names::TopicName;
@@ -115,7 +114,7 @@ impl Session {
             }
         };
         match self.add_consumer(subscribe, caller).await.and_then(|()| self.consumer(consumer_id)) {
-            Ok((id, subscription)) if cursor_log::is_slow(&subscription.position()) => {
+            Ok((id, subscription)) if subscription.is_slow() => {
                 let catalog = self.front.catalog.clone();
                 let saved = async move {
                     // A move may have closed the consumer meanwhile.
@@ -140,7 +139,7 @@ impl Session {
         }
         self.close_consumer(close.id);
         let request_id = close.request_id;
-        let Some(slow) = subscription.filter(|it| cursor_log::is_slow(&it.position())) else {
+        let Some(slow) = subscription.filter(|it| it.is_slow()) else {
             return self.answer_later(async move { Some(success(request_id)) }).await;
         };
         let closed = async move {

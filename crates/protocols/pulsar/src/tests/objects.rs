@@ -14,19 +14,21 @@ use thetis_wal::memory::MemoryWal;
 use super::*;
 use crate::policies::{Kind, Policies};
 
+const SYNC: &str = "WAL_SYNC_OBJECT";
+
 /// A cluster whose node 0 is replaced by one that runs alone under `WAL_SYNC_OBJECT`, and its objects. The topics "t" and
 /// "many" have deduplication.
 async fn start() -> (Cluster, MemoryWal) {
-    start_on(nodes::environment().meta).await
+    start_on(nodes::environment().meta, SYNC).await
 }
 
-async fn start_on(meta: Arc<dyn MetaStore>) -> (Cluster, MemoryWal) {
+async fn start_on(meta: Arc<dyn MetaStore>, default_profile: &str) -> (Cluster, MemoryWal) {
     let (mut cluster, objects) = (Cluster::new().await, MemoryWal::default());
     let entropy = nodes::environment().entropy;
     let engines = Engines::new(Arc::new(MemoryWal::default()), Some(Arc::new(objects.clone())));
     let store =
         Store::open(engines, meta.clone(), cluster.clock.clone(), entropy, Limits::default());
-    let defaults = Defaults::new([("thetis.profile".into(), "WAL_SYNC_OBJECT".into())].into());
+    let defaults = Defaults::new([("thetis.profile".into(), default_profile.into())].into());
     let catalog = Arc::new(Catalog::open(Arc::new(store.unwrap().0), defaults.unwrap()).unwrap());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let advertised = Some(("127.0.0.1".to_owned(), listener.local_addr().unwrap().port()));
@@ -39,7 +41,7 @@ async fn start_on(meta: Arc<dyn MetaStore>) -> (Cluster, MemoryWal) {
             name: topic.into(),
             partitions,
             format: Format::Pulsar,
-            configs: [].into(),
+            configs: [("thetis.profile".into(), SYNC.into())].into(),
         };
         front.catalog.create(spec).unwrap();
         let enable =
@@ -76,15 +78,17 @@ async fn many_messages_are_in_flight_and_a_repeat_waits_for_objects_too() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_subscription_waits_for_objects_and_its_connection_does_not() {
-    let (cluster, objects) = start().await;
-    let mut client = cluster.client(0).await;
-    objects.hold();
-    client.socket.write_all(&subscribe("t").frame(0)).await.unwrap();
-    assert_unanswered(&mut client).await;
-    let later = Command::CloseProducer(wire::Close { request_id: 9, ..Default::default() });
-    assert!(matches!(client.ask(later).await, Command::Success(it) if it.request_id == 9));
-    objects.release();
-    assert!(matches!(client.receive().await, Command::Success(_)));
+    for default_profile in [SYNC, "WAL_ONLY"] {
+        let (cluster, objects) = start_on(nodes::environment().meta, default_profile).await;
+        let mut client = cluster.client(0).await;
+        objects.hold();
+        client.socket.write_all(&subscribe("t").frame(0)).await.unwrap();
+        assert_unanswered(&mut client).await;
+        let later = Command::CloseProducer(wire::Close { request_id: 9, ..Default::default() });
+        assert!(matches!(client.ask(later).await, Command::Success(it) if it.request_id == 9));
+        objects.release();
+        assert!(matches!(client.receive().await, Command::Success(_)));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -124,7 +128,7 @@ async fn a_message_is_delivered_once_it_is_uploaded() {
     consumer.socket.write_all(&flow.frame(0)).await.unwrap();
     objects.hold();
     producer.send(0).await;
-    cluster.partition(0).stream.wait_beyond(Offset(0)).await;
+    cluster.partition(0).stream.wait_committed(Offset(0)).await;
     assert_unanswered(&mut consumer).await;
     objects.release();
     assert!(matches!(consumer.receive().await, Command::Message(_)));
@@ -177,7 +181,7 @@ impl MetaStore for BackedUp {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_waits_for_a_backup_that_is_behind() {
     let meta = Arc::new(BackedUp { meta: nodes::environment().meta, is_behind: true.into() });
-    let (cluster, _) = start_on(meta.clone()).await;
+    let (cluster, _) = start_on(meta.clone(), SYNC).await;
     let mut client = cluster.client(0).await;
     let begun = client.ask(Command::NewTransaction(Default::default())).await;
     let Command::NewTransactionResponse(begun) = begun else { panic!("{begun:?}") };

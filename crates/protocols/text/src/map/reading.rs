@@ -144,7 +144,7 @@ impl Reader {
 
     fn read_within(&mut self, bytes_max: usize) -> Result<Reply, Error> {
         let bytes_max = bytes_max.min(self.bytes_max);
-        let end = self.stream.committed_end();
+        let end = self.stream.visible_end();
         self.not_before = None;
         let stored_bytes = bytes_max.min(self.stored_bytes_max);
         let entries = match self.committed.read_plain(&self.stream, self.at, stored_bytes)? {
@@ -198,7 +198,7 @@ pub(crate) fn get(front: &Front, topic: &str) -> Result<(Reply, Option<Handed>),
     let queue = front.queue(&stream, stream.committed_end())?;
     front.check_queue(&queue, &stream)?;
     loop {
-        let (start, end) = (stream.trim_offset(), stream.committed_end());
+        let (start, end) = (stream.trim_offset(), stream.visible_end());
         let Some(handed) = queue.take(start, end) else {
             return Ok((empty(front, &stream)?, None));
         };
@@ -240,7 +240,7 @@ pub(super) fn place_of(
 ) -> Result<Offset, Error> {
     match from {
         From::Start => Ok(stream.trim_offset()),
-        From::End => Ok(stream.committed_end()),
+        From::End => Ok(stream.visible_end()),
         From::At(at) => check_within(front, topic, stream, *at).map(|()| *at),
         From::Cursor(name) => {
             let (_, cursor) = front.cursor(topic, name)?;

@@ -66,6 +66,7 @@ impl Cursors {
         let mut is_taken = arrival.lock();
         if !*is_taken && let Some(handover) = read()? {
             self.adopt(part, decode(handover.into())?)?;
+            self.wait_backed_up(partition)?;
             // The shard's next leader would take it again, and undo all changes since.
             if !planted("move: cursors change before the handover is cleared") {
                 clear()?;

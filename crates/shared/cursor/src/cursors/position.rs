@@ -4,7 +4,7 @@ use thetis_stream::{Append, AppendError, Appending, Stream};
 use thetis_types::account::Account;
 use thetis_types::{Offset, OffsetRange, StreamId, planted};
 
-use super::{Change, Kept, Notes, Placed, Position, is, noted, subscription_bytes};
+use super::{Change, Cursors, Kept, Notes, Placed, Position, is, noted, subscription_bytes};
 use crate::cursor::Cursor;
 
 impl Position {
@@ -19,6 +19,12 @@ impl Position {
     #[must_use]
     pub fn is_durable(&self) -> bool {
         self.cursors.is_some()
+    }
+
+    /// Who keeps it.
+    #[must_use]
+    pub fn cursors(&self) -> Option<&Cursors> {
+        self.cursors.as_deref()
     }
 
     /// Where records of its changes go; nowhere if nobody keeps it.

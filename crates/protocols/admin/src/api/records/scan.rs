@@ -123,7 +123,7 @@ fn scan(backend: &Backend, Scan { topic, offsets, wanted }: Scan) -> Result<Foun
     Ok(all)
 }
 
-/// [`Stream::scan`] up to the first open transaction, with aborted entries emptied.
+/// [`Stream::scan`] up to the visible end and the first open transaction, with aborted entries emptied.
 pub(super) fn read_committed(
     backend: &Backend,
     stream: &Stream,
@@ -132,6 +132,8 @@ pub(super) fn read_committed(
 ) -> Result<Read, Error> {
     let mut read = stream.scan(Offset(from), bytes_max).map_err(|it| Error::new(it.kind(), it))?;
     if let Read::Entries(entries) = &mut read {
+        let end = stream.visible_end();
+        entries.retain(|it| it.range().end <= end);
         backend.committed.keep(stream, entries).map_err(|it| Error::new(it.kind(), it))?;
         if entries.is_empty() {
             read = Read::End(Offset(from));

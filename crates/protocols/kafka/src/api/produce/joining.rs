@@ -10,15 +10,14 @@ use crate::wire::ProduceTopic;
 /// Adds the partitions in which `topics` begin the transaction of `id`.
 pub(super) async fn add_all(broker: &Broker, id: &str, topics: &[ProduceTopic], version: i16) {
     let log = broker.catalog.get(TRANSACTIONS_TOPIC);
-    if !log.is_some_and(|it| it.config().profile.needs_objects()) {
-        return;
-    }
+    let is_slow = log.is_some_and(|it| it.config().profile.needs_objects());
     let (mut first, mut partitions) = (None, Partitions::new());
     for asked in topics {
         let found = match version < IDS_VERSION_MIN {
             true => broker.catalog.get(&asked.name),
             false => broker.cluster.topic_by_id(asked.topic_id),
         };
+        let found = found.filter(|it| is_slow || it.config().profile.awaits_objects());
         let Some(topic) = found.filter(|it| check_writable(it).is_ok()) else { continue };
         for partition in asked.partition_data.iter().filter(|it| topic.place(it.index).is_some()) {
             let header = partition.records.as_ref().and_then(|it| BatchHeader::read(it).ok());
@@ -33,6 +32,7 @@ pub(super) async fn add_all(broker: &Broker, id: &str, topics: &[ProduceTopic], 
         }
     }
     if let Some(producer) = first {
-        broker.transactions.add_ahead(id, producer, partitions).await;
+        // Each partition is added once more, and then learns of a refusal.
+        let _ = broker.transactions.add_all(id, producer, partitions).await;
     }
 }

@@ -245,3 +245,69 @@ async fn a_record_that_waits_for_its_upload_is_not_fetched() {
     fetch(&node, &consumer, &mut unread).await;
     assert!(unread.is_empty());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stable_offset_that_is_not_known_in_time_is_not_guessed() {
+    let node = restart(filled(1).await, OBJECTS);
+    append(&node.create("local", &[("thetis.profile", "WAL_ONLY")]), 10);
+    let _hanging = hang(&node);
+    let partitions = vec![FetchPartition { partition_max_bytes: 1 << 10, ..Default::default() }];
+    let topic = |name: &str| FetchTopic {
+        topic: name.into(),
+        partitions: partitions.clone(),
+        ..Default::default()
+    };
+    let topics = vec![topic(TOPIC), topic("local")];
+    let request = FetchRequest {
+        max_wait_ms: 500,
+        min_bytes: 1,
+        isolation_level: 1,
+        topics,
+        ..Default::default()
+    };
+    let response = tokio::spawn(async move { ask(&node.broker, 11, request).await }).await.unwrap();
+    let late = response.responses.iter().find(|it| it.topic == TOPIC).unwrap();
+    assert_eq!(late.partitions[0].error_code, ErrorCode::NotLeaderOrFollower);
+}
+
+/// What `request` returns. It must write to the coordinators' `topic`, and return only once that is uploaded.
+async fn after_upload<T: Send + 'static>(
+    node: &Node,
+    topic: &str,
+    request: impl Future<Output = T> + Send + 'static,
+) -> T {
+    let log = node.broker.catalog.get(topic).unwrap().partition(0).unwrap().clone();
+    let written = log.committed_end().plus(1);
+    let task = tokio::spawn(async move { (request.await, log.materialized()) });
+    let upload = || {
+        node.broker.catalog.store().materialize();
+        task.is_finished()
+    };
+    until(upload).await;
+    let (response, uploaded) = task.await.unwrap();
+    assert!(uploaded >= Some(written), "{topic}: {uploaded:?}");
+    response
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn offsets_and_transactions_wait_for_objects_only_if_their_topic_does() {
+    let node = Node::new(Profile::WalOnly);
+    let id = node.create(TOPIC, &[]).id;
+    let set = |it| node.broker.catalog.change_configs(id, &[("thetis.profile", it)]).unwrap();
+    let committed = node.commit(1).await;
+    let (producer, broker) = (transactions::begin(&node.broker).await, node.broker.clone());
+    set(Some(OBJECTS.name()));
+    assert_eq!(after_upload(&node, OFFSETS_TOPIC, node.commit(2)).await, committed);
+    let produce = async move { transactions::produce_as(&broker, 12, producer, 0, 0).await };
+    assert_eq!(after_upload(&node, TRANSACTIONS_TOPIC, produce).await.base_offset, 0);
+
+    let log = node.broker.catalog.get(OFFSETS_TOPIC).unwrap().partition(0).unwrap().clone();
+    let before = log.committed_end();
+    let waiting = tokio::spawn(node.commit(3));
+    log.wait_committed(before).await;
+    set(None);
+    for offset in 4..9 {
+        assert_eq!(node.commit(offset).await, committed);
+    }
+    waiting.abort();
+}

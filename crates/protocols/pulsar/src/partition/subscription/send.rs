@@ -341,9 +341,7 @@ impl Subscription {
             }
             // Retention has just handed it to the view.
             Ok(Read::Trimmed(_)) if !is_in_view && source.view_at(at).is_some() => {}
-            Ok(Read::Entries(mut entries)) => {
-                let visible_end = self.stream.visible_end();
-                entries.retain(|it| it.range().end <= visible_end);
+            Ok(Read::Entries(entries)) => {
                 let (entries, open) = partition.committed_until_open(entries)?;
                 if entries.is_empty() {
                     return Ok(open.map_or(Step::WaitBeyond(end, due), |id| Step::WaitFor(id, due)));
@@ -371,7 +369,9 @@ impl Subscription {
                 if is_unread {
                     self.inner.lock().unsent.drop_entries();
                 }
-                if self.stream.lifecycle() != Lifecycle::Active {
+                if self.stream.lifecycle() != Lifecycle::Active
+                    && end >= self.stream.committed_end()
+                {
                     if self.look(Cursor::mark) >= end {
                         self.inner.lock().tell_end();
                     }
@@ -500,7 +500,7 @@ impl Subscription {
 /// 2. Subscriptions with consumers loop without yielding, one on each thread of the runtime.
 /// 3. The task that would dismiss those consumers never runs, and neither does any other.
 async fn wait_beyond(stream: &Stream, end: Offset) {
-    if stream.wait_beyond(end).await <= end || !stream.published(end.plus(1)).await {
+    if stream.wait_beyond(end).await <= end {
         runtime::sleep(ENDED_DELAY).await;
     }
 }

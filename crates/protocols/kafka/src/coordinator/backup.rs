@@ -1,0 +1,34 @@
+//! Decides which batches of a coordinator must reach the bucket: those about a topic whose profile promises that of its
+//! records. It matters only if the coordinator's own topic has a weaker profile.
+
+use thetis_catalog::Catalog;
+use thetis_catalog::config::PROFILE;
+use thetis_stream::Stream;
+
+use super::Machine;
+use super::machine::Record;
+
+/// What waits until the bucket has such a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Waits {
+    /// The response to the request that wrote it. Later batches, which may be about local topics, do not wait.
+    Response,
+    /// The machine, and so all that follows from the batch.
+    Machine,
+}
+
+/// Whether the topic of this name acknowledges only what the bucket has.
+pub(crate) fn is_in_bucket(catalog: &Catalog, topic: &str) -> bool {
+    catalog.get(topic).is_some_and(|it| it.config().profile.awaits_objects())
+}
+
+/// Whether `records` need a backup of `log`, to which they are appended.
+pub(super) fn is_needed<M: Machine>(catalog: &Catalog, log: &Stream, records: &[Record]) -> bool {
+    // A profile that is set on the coordinators' topic is an operator's choice.
+    let is_chosen =
+        || catalog.get(M::TOPIC).is_some_and(|it| it.configs().set().contains_key(PROFILE));
+    log.has_object_store()
+        && !log.profile().awaits_objects()
+        && !is_chosen()
+        && records.iter().flat_map(M::topics_of).any(|topic| is_in_bucket(catalog, &topic))
+}
