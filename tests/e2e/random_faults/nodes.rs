@@ -16,6 +16,7 @@ use thetis_e2e::cluster::{Cluster, list};
 use thetis_e2e::disk::{self, volatile::Device};
 use thetis_e2e::names::NameServer;
 use thetis_e2e::network::{Host, Network};
+use thetis_e2e::s3::{CREDENTIALS, S3Server};
 use thetis_e2e::say;
 use thetis_e2e::server::Server;
 use thetis_e2e::wait::eventually;
@@ -43,7 +44,7 @@ pub(super) struct Supervisor {
     exits: usize,
     /// The last one that was printed; a node that cannot start repeats it.
     last_exit: String,
-    _bucket: tempfile::TempDir,
+    _bucket: Option<S3Server>,
 }
 
 /// The JSON at a path of the admin listener, whatever the status; `None` if the node does not respond.
@@ -140,15 +141,13 @@ impl Supervisor {
     /// Returns when the nodes are a whole cluster.
     pub(super) fn start(network: &Network, count: u32, has_conditions: bool) -> Supervisor {
         let mut hosts: Vec<Host> = (0..count).map(|number| network.host(number)).collect();
-        let bucket = tempfile::tempdir().expect("a directory can be made");
-        let in_objects = super::option::<String>("profile").map(|profile| {
-            [
-                format!("--topic-profile={profile}"),
-                format!("--objects=file://{}", bucket.path().display()),
-            ]
+        let mut node = Server::builder().listen(&[Text, Pulsar, PulsarHttp]).flags(FLAGS);
+        let bucket = super::option::<String>("profile").map(|profile| {
+            let bucket = S3Server::start();
+            let flags = ["--topic-profile", &profile, "--objects", &bucket.url("faults")];
+            node = node.clone().flags(flags).variables(&CREDENTIALS);
+            bucket
         });
-        let node = Server::builder().listen(&[Text, Pulsar, PulsarHttp]).flags(FLAGS);
-        let node = node.flags(in_objects.into_iter().flatten());
         let names = has_conditions.then(|| NameServer::start(network));
         let mut cluster = Cluster::start(match &names {
             Some(names) => members_for_conditions(&node, &mut hosts, names),
