@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use thetis_types::{Head, Home, Offset, StreamId};
-use thetis_wal::{LogId, RecoveredLog};
+use thetis_wal::{Log, LogId, RecoveredLog};
 
 use crate::engines::Engines;
 use crate::lane::{Form, Forms, Lane, Open, Stream, Unfinished, earlier_forms};
@@ -107,6 +107,15 @@ pub(crate) fn discard(
     held
 }
 
+/// The bytes of a segment, counted from its copy. The journal's own count is too low if a crash once
+/// left the journal behind the copy.
+fn bytes_by_copy(log: &dyn Log, own: RecoveredLog, copy: RecoveredLog) -> Option<u64> {
+    if !(own.start..own.head.end).contains(&copy.head.end) {
+        return None;
+    }
+    Some(copy.head.bytes.saturating_add(log.bytes_between(copy.head.end, own.head.end).ok()?))
+}
+
 /// Recovers the part `id` from its record and the engines' logs.
 pub(crate) fn recover(
     shared: &Arc<Shared>,
@@ -123,13 +132,8 @@ pub(crate) fn recover(
     };
     let mut head = head(shared, record, open, own, copy);
     let log = shared.engines.log(open.home, open.log, id);
-    if let (Some(own), Some(copy)) = (own, copy)
-        && (own.start..own.head.end).contains(&copy.head.end)
-        && let Ok(behind) = log.bytes_between(copy.head.end, own.head.end)
-    {
-        // Take the byte count from the copy. The journal's own count is too low if a crash once
-        // left the journal behind the copy.
-        head.bytes = copy.head.bytes.saturating_add(behind).saturating_add(open.bytes);
+    if let Some(bytes) = own.zip(copy).and_then(|(own, copy)| bytes_by_copy(&*log, own, copy)) {
+        head.bytes = bytes.saturating_add(open.bytes);
     }
     let start = record.trim.max(open.start);
     let is_behind = own.is_some_and(|own| own.head.end < head.end);

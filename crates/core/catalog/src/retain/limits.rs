@@ -161,8 +161,12 @@ struct Judging<'a> {
 impl Judging<'_> {
     /// Lets whole slices of objects go. Judging their entries would download all of them, and some in every round.
     fn by_slices(&mut self) -> Result<(), ReadError> {
-        let start = self.at;
+        let (start, mut judged) = (self.at, 0);
         while let Some((end, time_ms)) = self.stream.slice_at(self.cut) {
+            judged += 1;
+            if judged > SPANS_MAX || !jobs::advance() {
+                return Ok(());
+            }
             self.at = end;
             let goes = self.bytes_left().map(|bytes| self.cuts_here(time_ms, bytes));
             self.at = self.cut;

@@ -4,9 +4,12 @@
 //! Such a stream is copied as under `WAL_ASYNC_OBJECT`, but it never depends on the copy: the journal keeps all entries, and
 //! no lag refuses an append. Only a writer that asks for it waits for the object store.
 
+use std::time::Duration;
+
 use thetis_types::{Home, Offset, Profile, StreamId};
 
 use super::appending::block_on;
+use super::copy::PUBLISH_WAIT_MAX;
 use super::{Lane, Open, Stream};
 use crate::error::StreamError;
 use crate::record::Lifecycle;
@@ -73,8 +76,17 @@ impl Stream {
     /// [`Stream::backed_up`] for threads. Also false after the time for which an append waits for objects.
     #[must_use]
     pub fn wait_backed_up(&self, end: Offset) -> bool {
-        let Shared { clock, limits, .. } = &*self.lane.shared;
-        let deadline = clock.monotonic().saturating_add(limits.materializing.publish_timeout);
+        self.is_copied_within(end, self.lane.shared.limits.materializing.publish_timeout)
+    }
+
+    /// Waits briefly until objects have all committed entries, if the stream is backed up. The next part could not wait for them.
+    pub(super) fn is_backed_up_soon(&self) -> bool {
+        !self.lane.is_backed_up() || self.is_copied_within(self.committed_end(), PUBLISH_WAIT_MAX)
+    }
+
+    fn is_copied_within(&self, end: Offset, wait: Duration) -> bool {
+        let clock = &self.lane.shared.clock;
+        let deadline = clock.monotonic().saturating_add(wait);
         loop {
             let listener = self.listen();
             let left = deadline.saturating_sub(clock.monotonic());

@@ -15,7 +15,7 @@ use crate::record::Lifecycle;
 
 /// How long a new segment waits for the previous one to be published in objects, under a profile
 /// whose appends wait for publication.
-const PUBLISH_WAIT_MAX: Duration = Duration::from_secs(2);
+pub(super) const PUBLISH_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Pause between two tries to read back entries that were copied to objects.
 const READ_BACK_PAUSE: Duration = Duration::from_millis(500);

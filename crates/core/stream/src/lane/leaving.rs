@@ -149,7 +149,7 @@ impl Stream {
             self.flush()?;
         }
         // The next leader acknowledges a retried append as a duplicate, so publish it first.
-        if !self.is_published_soon() {
+        if !self.is_published_soon() || !self.is_backed_up_soon() {
             return Err(refuse(Refusal::Paused));
         }
         Ok(departure)

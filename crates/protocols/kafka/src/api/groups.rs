@@ -299,6 +299,10 @@ async fn ask_to_commit(
             Some(InTransaction { producer_id: producer.id, producer_epoch: producer.epoch, ends });
         match broker.groups.ask(Request::Commit(commit.clone())).await {
             Ok(Response::Commit(codes)) => return Ok(codes),
+            // The transaction has ended, and naming the input may have begun another, which would pass the verification.
+            Ok(_) if !joins && backed_up_input.is_some() => {
+                return Err(ErrorCode::CoordinatorLoadInProgress);
+            }
             Ok(_) => {}
             Err(why) => return Err(why.code()),
         }

@@ -32,3 +32,11 @@ pub(super) fn is_needed<M: Machine>(catalog: &Catalog, log: &Stream, records: &[
         && !is_chosen()
         && records.iter().flat_map(M::topics_of).any(|topic| is_in_bucket(catalog, &topic))
 }
+
+/// Whether `log` may have been backed up before it moved. Its records need not tell: a finished transaction names no topic.
+pub(super) fn may_have_had_one(catalog: &Catalog, log: &Stream) -> bool {
+    log.part() != log.id()
+        && log.committed_end().0 > 0
+        && !log.is_backed_up()
+        && catalog.list().iter().any(|topic| topic.config().profile.awaits_objects())
+}

@@ -46,6 +46,8 @@ pub(crate) type Task<M> = (Weak<Running<M>>, <M as Machine>::Task);
 /// One partition of the topic and its machine.
 pub(crate) struct Running<M: Machine> {
     stream: Stream,
+    /// The machine takes all that it has replayed for safe, so it gets no event until the bucket has the log up to here.
+    starts_after: Option<Offset>,
     catalog: Arc<Catalog>,
     clock: Arc<dyn Clock>,
     tasks: UnboundedSender<Task<M>>,
@@ -81,17 +83,18 @@ impl<M: Machine> Running<M> {
         tasks: UnboundedSender<Task<M>>,
         memory: Arc<CoordinatorMemory>,
     ) -> Result<Arc<Running<M>>, CatalogError> {
-        let mut needs_backup = false;
-        replay::<M>(&stream, |record| {
-            needs_backup = needs_backup
-                || backup::is_needed::<M>(&catalog, &stream, std::slice::from_ref(record));
+        let mut backup_end = None;
+        replay::<M>(&stream, |record, end| {
+            if backup::is_needed::<M>(&catalog, &stream, std::slice::from_ref(record)) {
+                backup_end = Some(end);
+            }
             M::replay(&mut loading, record)
         })?;
         // After a move or a recovery, the next compaction would take the records out of the bucket.
-        if needs_backup {
+        if backup_end.is_some() || backup::may_have_had_one(&catalog, &stream) {
             stream.back_up()?;
         }
-        let backup_end = needs_backup.then(|| stream.committed_end());
+        let starts_after = backup_end.filter(|_| M::WAITS_FOR_BACKUP == Waits::Machine);
         let clock = catalog.environment().clock.clone();
         let machine = Some(M::start(loading, now(&*clock, &stream)));
         let mut inner =
@@ -101,6 +104,7 @@ impl<M: Machine> Running<M> {
         let running = Arc::new(Running {
             epoch: AtomicI32::new(opening.saturating_mul(EPOCHS_PER_OPENING).max(1)),
             stream,
+            starts_after,
             catalog,
             clock,
             tasks,
@@ -158,12 +162,21 @@ impl<M: Machine> Running<M> {
         }
     }
 
+    /// Waits a limited time for [`Running::starts_after`].
+    async fn may_start(&self) -> bool {
+        let Some(end) = self.starts_after else { return true };
+        tokio::time::timeout(BACKUP_WAIT_MAX, self.stream.backed_up(end)).await == Ok(true)
+    }
+
     /// The response to come; an error when the machine is gone.
     pub(crate) async fn ask(
         self: &Arc<Self>,
         request: M::Request,
     ) -> oneshot::Receiver<M::Response> {
         let (send, receive) = oneshot::channel();
+        if !self.may_start().await {
+            return receive;
+        }
         let reply_to = ReplyTo(self.next_reply.fetch_add(1, Ordering::Relaxed));
         let mut inner = self.inner().await;
         if inner.machine.is_some() {
@@ -377,6 +390,12 @@ fn now(clock: &dyn Clock, stream: &Stream) -> Now {
 
 /// Ticks when the machine wants it, until the machine is gone.
 async fn keep_time<M: Machine>(running: Weak<Running<M>>, moved: Arc<Notify>) {
+    let start = running.upgrade().and_then(|it| Some((it.stream.clone(), it.starts_after?)));
+    if let Some((stream, end)) = start
+        && !stream.backed_up(end).await
+    {
+        return;
+    }
     loop {
         let wait = {
             let Some(running) = running.upgrade() else { return };
@@ -401,7 +420,7 @@ async fn keep_time<M: Machine>(running: Weak<Running<M>>, moved: Arc<Notify>) {
 /// are as they were before, all others are whole.
 fn replay<M: Machine>(
     stream: &Stream,
-    mut take: impl FnMut(&Record) -> Result<(), String>,
+    mut take: impl FnMut(&Record, Offset) -> Result<(), String>,
 ) -> Result<(), CatalogError> {
     let mut at = stream.trim_offset();
     loop {
@@ -422,7 +441,7 @@ fn replay<M: Machine>(
             at = entry.range().end;
             for record in records_of(entry.payload) {
                 let replayed =
-                    record.map_err(|error| error.to_string()).and_then(|record| take(&record));
+                    record.map_err(|error| error.to_string()).and_then(|record| take(&record, at));
                 if let Err(error) = replayed {
                     tracing::warn!(topic = M::TOPIC, stream = %stream.id(), before = %at, error, "a record was skipped");
                 }

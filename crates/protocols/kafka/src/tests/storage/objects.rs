@@ -311,3 +311,30 @@ async fn offsets_and_transactions_wait_for_objects_only_if_their_topic_does() {
     }
     waiting.abort();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reloaded_transaction_waits_for_the_upload_that_it_was_waiting_for() {
+    let node = Node::new(Profile::WalOnly);
+    node.create(TOPIC, &[("thetis.profile", OBJECTS.name())]);
+    let producer = transactions::begin(&node.broker).await;
+    let log = |it: &Node| {
+        it.broker.catalog.get(TRANSACTIONS_TOPIC).unwrap().partition(0).unwrap().clone()
+    };
+    let add = |it: &Node| {
+        let (broker, log) = (it.broker.clone(), log(it));
+        tokio::spawn(async move {
+            (broker.transactions.add(ID, producer, TOPIC, 0).await, log.materialized())
+        })
+    };
+    let (before, first) = (log(&node).committed_end(), add(&node));
+    let end = log(&node).wait_committed(before).await;
+    first.abort();
+    let node = restart(node, Profile::WalOnly);
+    let repeated = add(&node);
+    let upload = || {
+        node.broker.catalog.store().materialize();
+        repeated.is_finished()
+    };
+    until(upload).await;
+    assert_eq!(repeated.await.unwrap(), (Ok(()), Some(end)));
+}
