@@ -14,7 +14,7 @@ pub(crate) fn check(files: &[File]) -> Vec<String> {
     for lib in files.iter().filter(|file| file.path.ends_with("/src/lib.rs")) {
         let Some((_, text)) = lib.text.split_once(HEAD) else { continue };
         let rows = text.lines().filter_map(|line| line.strip_prefix("//! | `"));
-        let table: Vec<&str> = rows.map(word).collect();
+        let table: Vec<&str> = rows.map(module_path).collect();
         let folder = lib.path.trim_end_matches("lib.rs");
         let own = files.iter().filter(|file| file.path.starts_with(folder) && !file.is_test());
         let modules: Vec<Module> = own.filter(|it| it.path != lib.path).map(Module::new).collect();
@@ -35,7 +35,10 @@ impl Module<'_> {
 
     /// Its place in the table. A folder is one module with its file.
     fn place(&self, folder: &str, table: &[&str]) -> Option<usize> {
-        table.iter().position(|row| *row == word(&self.path[folder.len()..]))
+        let path = self.path[folder.len()..].replace('/', "::");
+        let path = module_path(&path);
+        // A file that only groups modules with rows of their own stands with the first of them.
+        table.iter().position(|row| is_within(path, row) || is_within(row, path))
     }
 
     fn check(&self, folder: &str, table: &[&str], modules: &[Module<'_>]) -> Vec<String> {
@@ -46,8 +49,8 @@ impl Module<'_> {
         // `crate` by another name.
         let root = "super::".repeat(path[folder.len()..].split('/').count());
         let text = self.text.replace(&root, "crate::");
-        let used = text.split("crate::").skip(1).map(word);
-        let wrong = used.filter(|used| !table[..=place].contains(used));
+        let used = text.split("crate::").skip(1).map(module_path);
+        let wrong = used.filter(|used| !table[..=place].iter().any(|row| is_within(used, row)));
         let mut findings: Vec<String> = wrong
             .map(|used| {
                 format!("{path}: `{used}` does not come before it in the table of {folder}lib.rs")
@@ -83,6 +86,16 @@ impl Module<'_> {
         }
         names
     }
+}
+
+/// The path at the beginning, such as `write::flush`.
+fn module_path(text: &str) -> &str {
+    let mut paths = text.split(|one: char| !one.is_alphanumeric() && !"_:".contains(one));
+    paths.next().unwrap_or_default().trim_end_matches(':')
+}
+
+fn is_within(path: &str, module: &str) -> bool {
+    path.strip_prefix(module).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
 }
 
 /// The word at the beginning.

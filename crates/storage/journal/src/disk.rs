@@ -22,9 +22,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-pub use crate::huge_page::ReadBuffer;
-pub use crate::mapping::Mapping;
-use crate::space::Space;
+pub use crate::memory::huge_page::ReadBuffer;
+pub use crate::memory::mapping::Mapping;
+use crate::space::reserve::Space;
 
 /// The I/O method that the operator has configured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -11,15 +11,15 @@ use bytes::Bytes;
 use thetis_types::sync::{Mutex, RwLock};
 use thetis_types::{Offset, StreamId};
 
-use crate::buffers::Buffers;
-use crate::chunk::{CHUNK, Chunk};
 use crate::disk::{Disk, File, Mapping};
 use crate::format::file::{self, FileHeader};
 use crate::format::footer::{Fence, ROW, Row, RunRecord, SealedRows};
 use crate::format::frame::{FrameHeader, Kind};
 use crate::format::mem;
-use crate::scan::scan;
-use crate::sections::Demand;
+use crate::memory::buffers::Buffers;
+use crate::memory::chunk::{CHUNK, Chunk};
+use crate::read::sections::Demand;
+use crate::recovery::scan::scan;
 
 /// Maximum number of sealed files that are open at once. Descriptors are scarce: a limit of 1024 per process is usual.
 const OPEN_FILES_MAX: usize = 256;

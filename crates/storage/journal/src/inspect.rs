@@ -6,11 +6,11 @@ use std::io;
 use thetis_types::{Epoch, OffsetRange, StreamId};
 
 use crate::disk::{Disk, read_vec};
-use crate::examine::{read_footer, read_header};
 use crate::format::Flaw;
 use crate::format::file;
 use crate::format::frame::{FrameHeader, HEADER};
-use crate::scan::{ScanError, scan};
+use crate::recovery::examine::{read_footer, read_header};
+use crate::recovery::scan::{ScanError, scan};
 
 /// A file of the journal.
 #[derive(Clone, Debug)]

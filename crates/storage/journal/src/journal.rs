@@ -13,21 +13,21 @@ use thetis_types::{AttemptId, Durability, Entry, Epoch, HeadVersion, Offset, Str
 
 use crate::disk::{Disk, IoPath, is_full};
 use crate::error::{AppendError, FlushError, OpenError};
-use crate::examine::Recovery;
 use crate::files::{Handles, JournalFile};
-use crate::flush::Leader;
 use crate::format::block_ceil;
 use crate::format::file::FileHeader;
-use crate::free_space::{Measured, Room};
 use crate::index::Stream;
 use crate::options::Options;
-use crate::prepare::{Pace, prepare};
-use crate::reclaim_policy::Garbage;
-use crate::recover;
+use crate::recovery::examine::Recovery;
+use crate::recovery::recover;
 use crate::shared::Shared;
-use crate::space::FILE_BYTES_MIN;
-use crate::watermarks::{Marks, Use};
-use crate::writer::{Then, Writer};
+use crate::space::free_space::{Measured, Room};
+use crate::space::reclaim_policy::Garbage;
+use crate::space::reserve::FILE_BYTES_MIN;
+use crate::write::flush::Leader;
+use crate::write::prepare::{Pace, prepare};
+use crate::write::watermarks::{Marks, Use};
+use crate::write::writer::{Then, Writer};
 
 /// A position in the journal, after everything appended before it. It grows with each append, also across reopens, and
 /// is unrelated to the offsets of any stream.

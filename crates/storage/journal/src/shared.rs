@@ -13,14 +13,14 @@ use thetis_types::sync::{Condvar, Mutex, RwLock};
 
 use crate::disk::{Disk, File, IoPath};
 use crate::files::{Handles, JournalFile};
-use crate::free_space::{Measured, Room};
 use crate::index::Streams;
 use crate::options::Options;
-use crate::reclaim_policy::Garbage;
-use crate::regroup_policy;
-use crate::space::Space;
-use crate::watermarks::Marks;
-use crate::writer::{Next, Writer};
+use crate::space::free_space::{Measured, Room};
+use crate::space::reclaim_policy::Garbage;
+use crate::space::regroup_policy;
+use crate::space::reserve::Space;
+use crate::write::watermarks::Marks;
+use crate::write::writer::{Next, Writer};
 
 /// What every handle shares.
 pub(crate) struct Shared {

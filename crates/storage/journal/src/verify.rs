@@ -6,19 +6,19 @@ use std::io;
 
 use thetis_types::{Epoch, Offset, OffsetRange, StreamId};
 
-use crate::classify::{Verdict, classify, scanned_entries};
 use crate::disk::{Disk, read_vec};
 use crate::error::OpenError;
-use crate::examine::{
-    Candidate, Content, Damage, Expected, RecoveredStream, Recovery, TornTail, examine,
-};
 use crate::format::file;
 use crate::format::footer::{self, Footer, Row, RunRecord, SealedRows};
 use crate::format::frame::{FrameHeader, Kind};
 use crate::format::{all_zero, block_ceil};
 use crate::index::{Index, Run};
-use crate::scan::{Scan, ScanError, scan};
-use crate::spare;
+use crate::recovery::classify::{Verdict, classify, scanned_entries};
+use crate::recovery::examine::{
+    Candidate, Content, Damage, Expected, RecoveredStream, Recovery, TornTail, examine,
+};
+use crate::recovery::scan::{Scan, ScanError, scan};
+use crate::recovery::spare;
 
 /// What is wrong.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -148,7 +148,7 @@ impl OsDisk {
         let outcome = (|| {
             fs::File::create(&path)?.set_len(BLOCK)?;
             let file = self.open_direct(NAME)?;
-            let block = crate::chunk::Block([0; 4096]);
+            let block = crate::memory::chunk::Block([0; 4096]);
             write_all(&file, &[IoSlice::new(&block.0)], 0, ReadWriteFlags::DSYNC)
         })();
         let _ = fs::remove_file(&path);

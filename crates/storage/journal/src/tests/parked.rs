@@ -2,7 +2,7 @@
 
 use std::cell::UnsafeCell;
 
-use crate::parked::{Parked, WakeReason};
+use crate::write::parked::{Parked, WakeReason};
 
 /// Written by the teller alone, before it tells; read by the sleeper alone, after it was told.
 struct Shared(UnsafeCell<u32>);

@@ -1,9 +1,9 @@
 //! Every order that memory and threads allow, of the pieces that work without the journal's lock.
 //! They are compiled here from their sources, with a model checker's primitives.
 
-#[path = "../../src/parked.rs"]
+#[path = "../../src/write/parked.rs"]
 mod parked;
-#[path = "../../src/watermarks.rs"]
+#[path = "../../src/write/watermarks.rs"]
 #[expect(dead_code, reason = "a piece of the crate, not all of it used here")]
 mod watermarks;
 

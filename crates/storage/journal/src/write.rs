@@ -1,0 +1,13 @@
+//! Writing: from an append to the flush that makes it durable, and from a prepared file to a sealed one.
+
+pub(crate) mod append;
+pub(crate) mod background_flush;
+pub(crate) mod backpressure;
+pub(crate) mod commit_delay;
+pub(crate) mod flush;
+pub(crate) mod parked;
+pub(crate) mod prepare;
+pub(crate) mod seal;
+pub(crate) mod try_append;
+pub(crate) mod watermarks;
+pub(crate) mod writer;

@@ -1,0 +1,312 @@
+//! Making the next file before the one in use is full, so that no append waits for it.
+//!
+//! The preparer and the sealer (`seal`) have separate threads. An append may wait for a file while it holds its
+//! stream's lock, and the sealer takes those locks, so a single thread could deadlock.
+
+use std::io::{self, IoSlice};
+use std::panic::resume_unwind;
+use std::sync::Arc;
+use std::time::Duration;
+
+use thetis_types::sync::MutexGuard;
+use thetis_types::thread;
+
+use crate::disk::{Disk, File, Promise, is_full};
+use crate::files::{Handles, JournalFile};
+use crate::format::file::{self, FRAMES_AT, FileHeader};
+use crate::format::{block_ceil, mem};
+use crate::memory::chunk::{CHUNK, Pen};
+use crate::shared::Shared;
+use crate::space::reserve::Space;
+use crate::write::watermarks::{Marks, Use};
+use crate::write::writer::{Next, Writer, file_bytes_for};
+
+/// Average flush size from which new files are no longer filled with zeros.
+const LARGE_FLUSH: u64 = 64 << 10;
+
+/// How long to observe the first flushes before choosing how to prepare a file.
+const LOOK: Duration = Duration::from_millis(2);
+
+/// A file for direct writes is at most this many times as large as the active file.
+const GROWTH_MAX: u64 = 4;
+
+/// Creates an empty file, durably and under its final name.
+///
+/// CRASH(@I): before the rename it has a temporary name and is never read. CRASH(@H): after it,
+/// it has a header and no frames, and is removed at the next open.
+pub(crate) fn prepare(
+    disk: &dyn Disk,
+    header: FileHeader,
+    made_for: Use,
+    pace: &Pace<'_>,
+) -> io::Result<JournalFile> {
+    let name = file::name(header.sequence);
+    let temporary = format!("{name}{}", file::TEMPORARY);
+    let fill = || {
+        let io = disk.create(&temporary, header.bytes)?;
+        io.write_at(&[IoSlice::new(&header.encode())], 0, Promise::Handed)?;
+        io.sync()?;
+        match made_for {
+            // PERF: write all zeros now and sync once. A durable write to a block that was never written commits the
+            // file system's journal, which takes as long as writing 1 MiB.
+            Use::Disk => write_zeros(&*io, header.bytes, Promise::Nothing, pace)?,
+            Use::Bulk => {}
+            // Put zeros in the page cache, so that it uses large folios and no page fault has to fill a hole.
+            Use::Weaker | Use::Both => write_zeros(&*io, header.bytes, Promise::Handed, pace)?,
+        }
+        if matches!(made_for, Use::Disk | Use::Both) {
+            io.sync()?;
+        }
+        let mapping = if made_for.is_direct() { None } else { io.map()? };
+        if made_for == Use::Weaker && mapping.is_none() {
+            // Sync before the direct writes begin: they must not run while the page cache holds unwritten bytes.
+            io.sync()?;
+        }
+        disk.rename(&temporary, &name)?;
+        disk.sync_dir()?;
+        Ok(JournalFile::fresh(header, io, mapping))
+    };
+    match fill() {
+        Ok(file) => Ok(file),
+        Err(error) => {
+            // Remove the partial file, so that its space is free for the next attempt.
+            let _ = disk.remove(&temporary);
+            let _ = disk.remove(&name);
+            Err(error)
+        }
+    }
+}
+
+/// Paces the preparation of a file to the rate at which the active file fills. This leaves the device to flushes while
+/// there is time.
+pub(crate) struct Pace<'a> {
+    marks: &'a Marks,
+    /// The durable position, and the free bytes of the active file, when the preparation began.
+    durable: u64,
+    room: u64,
+}
+
+impl Pace<'_> {
+    /// No pacing, for a file that the journal's open is waiting for.
+    pub(crate) fn at_once(marks: &Marks) -> Pace<'_> {
+        Pace { marks, durable: 0, room: 0 }
+    }
+
+    /// Bytes to write at once when `done` of `all` are written.
+    ///
+    /// PERF: a flush has to wait for the write in progress, which takes 0.9 ms for 1 MiB. But between flushes, small
+    /// writes reach only 300 MB/s and large ones 1 GB/s.
+    fn step(&self, done: u64, all: u64) -> u64 {
+        const SMALL: u64 = 128 << 10;
+        const LARGE: u64 = 1 << 20;
+        let filled = self.marks.durable().saturating_sub(self.durable);
+        let is_late =
+            u128::from(filled) * u128::from(all) >= u128::from(done) * u128::from(self.room);
+        if is_late { LARGE } else { SMALL }
+    }
+}
+
+fn write_zeros(io: &dyn File, until: u64, promise: Promise, pace: &Pace<'_>) -> io::Result<()> {
+    let mut zeros = Pen::new();
+    zeros.write(&vec![0; CHUNK]);
+    let mut at = FRAMES_AT;
+    // Stop early if the journal is closing: the close waits for this loop, and is unlikely to need the file.
+    while at < until && !pace.marks.is_closing() {
+        let now = (until - at).min(pace.step(at - FRAMES_AT, until - FRAMES_AT));
+        io.write_at(&[IoSlice::new(zeros.chunk().bytes(0..mem(now)))], at, promise)?;
+        at += now;
+    }
+    Ok(())
+}
+
+impl Shared {
+    /// Closes files if descriptors are scarce. Many files may be waiting for the sealer, and each holds two
+    /// descriptors.
+    fn free_descriptors(&self, unsealed: Vec<Arc<JournalFile>>) {
+        if self.disk.lacks_descriptors() {
+            unsealed.into_iter().for_each(|file| Handles::close_file(&file));
+            self.handles.close();
+        }
+    }
+
+    /// Prepares files as they are wanted until the journal stops.
+    pub(crate) fn prepare_files(&self) {
+        let mut writer = self.writer.lock();
+        // How many flushes had begun when a file was last prepared, and where the last of them ended.
+        let mut before = (0, writer.taken);
+        let mut has_looked = false;
+        let mut measured = None;
+        loop {
+            let space = measured.take();
+            if let Some(unwanted) = writer.unwanted.pop() {
+                drop(writer);
+                if let Err(error) = self.disk.remove(&unwanted.name()) {
+                    tracing::warn!(%error, file = unwanted.name(), "could not remove unused file");
+                }
+                writer = self.writer.lock();
+                continue;
+            }
+            if writer.stop {
+                return;
+            }
+            // Wait until a durability level was requested, because that determines how to prepare the file.
+            let (Some(bytes), Some(made_for), false) =
+                (writer.wanted(), self.marks.used(), writer.closed)
+            else {
+                writer.is_preparer_idle = true;
+                self.prepared.notify_all();
+                self.prepare.wait(&mut writer);
+                writer.is_preparer_idle = false;
+                continue;
+            };
+            if made_for == Use::Disk && !std::mem::replace(&mut has_looked, true) {
+                let _ = self.prepare.wait_for(&mut writer, LOOK);
+                continue;
+            }
+            let Some(bytes_max) = space.map(Space::file_bytes_max) else {
+                measured = Some(MutexGuard::unlocked(&mut writer, || self.measure()));
+                continue;
+            };
+            writer.ahead = writer.ahead.min(mem(bytes_max / self.options.file_bytes).max(1));
+            if writer.wanted().is_none() {
+                continue;
+            }
+            let made_for = match made_for {
+                // PERF: if files fill as fast as the device can write, syncing the zeros would halve the throughput.
+                // The few waiters for `disk` have to wait for the other writers' bytes anyway.
+                Use::Both if writer.ahead > 1 => Use::Weaker,
+                Use::Disk if is_in_bulk(&writer, before) => Use::Bulk,
+                asked => asked,
+            };
+            let first = self.next_header(&mut writer, bytes, bytes_max, made_for);
+            let others = 1..writer.missing();
+            let others = others
+                .map(|_| self.next_header(&mut writer, 0, bytes_max, made_for))
+                .collect::<Vec<_>>();
+            let is_asked = matches!(writer.next, Next::Wanted(_));
+            self.marks.forget_use();
+            before = (writer.flushes, writer.taken);
+            let pace = Pace {
+                marks: &self.marks,
+                durable: writer.durable,
+                room: writer.active.as_ref().map_or(0, |it| it.file.header.bytes - it.end),
+            };
+            let unsealed: Vec<_> = writer.unsealed.iter().cloned().collect();
+            drop(writer);
+            self.free_descriptors(unsealed);
+            self.prepare_all(first, others, made_for, &pace, is_asked);
+            writer = self.writer.lock();
+        }
+    }
+
+    /// Prepares the files and hands them over. `is_asked` says whether an append waits for the first.
+    fn prepare_all(
+        &self,
+        first: FileHeader,
+        others: Vec<FileHeader>,
+        made_for: Use,
+        pace: &Pace<'_>,
+        is_asked: bool,
+    ) {
+        let prepare = |header| prepare(&*self.disk, header, made_for, pace);
+        // PERF: preparing a file spends half its time waiting for the device, so several are prepared in parallel.
+        thread::scope(|scope| {
+            let start = |header| {
+                let thread = thread::Builder::new().name("journal-prepare".into());
+                thread.spawn_scoped(scope, move || prepare(header))
+            };
+            let others: Vec<_> = others.into_iter().map(start).collect();
+            self.hand_over(prepare(first), is_asked);
+            for other in others {
+                let joined = |it: thread::ScopedJoinHandle<'_, _>| it.join();
+                let outcome = other.map(joined);
+                let outcome = outcome.and_then(|it| it.unwrap_or_else(|it| resume_unwind(it)));
+                self.hand_over(outcome, false);
+            }
+        });
+    }
+
+    /// Passes a prepared file, or the error, to the appending threads. `is_asked` says whether an append was already
+    /// waiting when the preparation began. Files arrive in sequence order.
+    fn hand_over(&self, outcome: io::Result<JournalFile>, is_asked: bool) {
+        self.measure();
+        let mut writer = self.writer.lock();
+        let full = outcome.as_ref().err().filter(|error| is_full(error));
+        writer.full = full.map(|error| error.to_string().into());
+        let is_full = writer.full.is_some();
+        writer.next = match outcome {
+            // An append that needs a larger file will request one again.
+            Ok(file) => {
+                let is_needed = is_asked || !self.marks.is_closing();
+                match is_needed {
+                    true => writer.prepared.push_back(Arc::new(file)),
+                    false => writer.unwanted.push(Arc::new(file)),
+                }
+                Next::Idle
+            }
+            // A request arrived during this attempt, perhaps after space was freed. Try again for it.
+            Err(_) if !is_asked && matches!(writer.next, Next::Wanted(_)) => return,
+            Err(error) => {
+                tracing::warn!(%error, "could not prepare a journal file");
+                Next::Failed { full: is_full, reason: error.to_string().into() }
+            }
+        };
+        drop(writer);
+        if is_full {
+            self.garbage.lacks_room();
+        }
+        self.prepared.notify_all();
+    }
+
+    /// The header of the next file, which has room for frames of `bytes` bytes. It exceeds `bytes_max` only if they
+    /// need that.
+    fn next_header(
+        &self,
+        writer: &mut Writer,
+        bytes: u64,
+        bytes_max: u64,
+        made_for: Use,
+    ) -> FileHeader {
+        let usual = match &writer.active {
+            // PERF: the zeros are written while the active file fills, and they delay its flushes. The first file is
+            // small, so sizes grow gradually.
+            Some(active) if made_for.is_direct() => {
+                self.options.file_bytes.min(active.file.header.bytes.saturating_mul(GROWTH_MAX))
+            }
+            _ => self.options.file_bytes,
+        };
+        let bytes = block_ceil(file_bytes_for(bytes));
+        let header = FileHeader {
+            id: self.disk.random(),
+            sequence: writer.next_sequence,
+            base: writer.next_base,
+            bytes: bytes.max(block_ceil(usual.min(bytes_max))),
+        };
+        writer.next_sequence += 1;
+        writer.next_base += header.bytes;
+        header
+    }
+}
+
+/// Whether the flushes since the given flush count and position were large on average. Includes flushes in progress.
+fn is_in_bulk(writer: &Writer, (flushes, taken): (u64, u64)) -> bool {
+    let flushes = writer.flushes - flushes;
+    flushes > 0 && writer.taken - taken >= flushes * LARGE_FLUSH
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::options::Options;
+
+    /// Of a lone writer, one is nearly always under way. With only the bytes of those that ended, its flushes of 64 KiB
+    /// looked smaller, and the zeros of the second file held them up.
+    #[test]
+    fn flushes_under_way_count_with_their_bytes() {
+        let mut writer = Writer::new(1, 0, &Options::default(), Arc::default());
+        assert!(!is_in_bulk(&writer, (0, 0)));
+        (writer.flushes, writer.taken, writer.durable) = (3, 3 * LARGE_FLUSH, 2 * LARGE_FLUSH);
+        assert!(is_in_bulk(&writer, (0, 0)));
+        assert!(!is_in_bulk(&writer, (0, LARGE_FLUSH)));
+    }
+}
