@@ -36,6 +36,8 @@ pub(crate) struct JournalFile {
     mapped: bool,
     /// Chunks still in memory, by number; `None` where evicted.
     chunks: RwLock<Vec<Option<Arc<Chunk>>>>,
+    /// The number of the chunk that [`JournalFile::buffered`] used last, and the bytes that it had then.
+    last_shared: Mutex<(usize, Bytes)>,
     /// Streams with frames here; emptied by sealing.
     pub(crate) touched: Mutex<Vec<StreamId>>,
     /// Trim marks in the file.
@@ -63,6 +65,7 @@ impl JournalFile {
             mapping: Mutex::new(None),
             mapped: false,
             chunks: RwLock::default(),
+            last_shared: Mutex::default(),
             touched: Mutex::default(),
             trims: Mutex::default(),
             fences: Mutex::default(),
@@ -153,7 +156,10 @@ impl JournalFile {
     }
 
     pub(crate) fn evict_chunk(&self, number: usize) -> Option<Arc<Chunk>> {
-        self.chunks.write().get_mut(number)?.take()
+        let chunk = self.chunks.write().get_mut(number)?.take();
+        // A chunk that is still shared can be neither reused nor freed.
+        self.last_shared.lock().1 = Bytes::new();
+        chunk
     }
 
     pub(crate) fn chunk(&self, number: usize) -> Option<Arc<Chunk>> {
@@ -163,6 +169,22 @@ impl JournalFile {
     /// Chunk `number`, if readers are to use it instead of the file.
     pub(crate) fn chunk_to_read(&self, number: usize) -> Option<Arc<Chunk>> {
         self.chunk(number).filter(|chunk| !chunk.is_let_go())
+    }
+
+    /// The bytes of `range` without a copy, if they lie in one chunk that is not mapped.
+    ///
+    /// PERF: sharing a chunk allocates, and slicing does not. So the readers of one flush slice the same `Bytes`.
+    pub(crate) fn buffered(&self, range: Range<u64>) -> Option<Bytes> {
+        let (number, start) = (mem(range.start / CHUNK as u64), mem(range.start % CHUNK as u64));
+        let end = start + mem(range.end - range.start);
+        if self.mapped || end > CHUNK {
+            return None;
+        }
+        let (last_number, bytes) = &mut *self.last_shared.lock();
+        if *last_number != number || bytes.len() < end {
+            (*last_number, *bytes) = (number, self.chunk(number)?.share_published());
+        }
+        Some(bytes.slice(start..end))
     }
 
     /// The bytes of `range` from memory: a slice if they lie in one chunk, otherwise a copy. `None` if some were

@@ -183,6 +183,13 @@ impl Journal {
         Log { journal: self.clone(), stream: self.shared.streams.get_or_create(stream) }
     }
 
+    /// A number that is equal for the handles of one journal, whose positions can be compared. Once all of them are
+    /// dropped, another journal may get the same number.
+    #[must_use]
+    pub fn identity(&self) -> usize {
+        Arc::as_ptr(&self.shared).addr()
+    }
+
     /// Blocks until everything before `at` has reached `level`. If a flush can start, the calling thread runs it on
     /// behalf of all waiters.
     ///

@@ -67,6 +67,7 @@
 //! | `read::lost_file` | whether a file that cannot be opened was deleted |
 //! | `read::fetch` | the bytes of frames, from memory or file |
 //! | `read::entries` | reads of a stream |
+//! | `read::recent` | reads at the end of a stream, from the write buffer |
 //! | `read::lookup` | times and sizes, from the index alone |
 //! | `read::locate` | where entries lie, and reading them from a replica |
 //! | `space::reclaim_room` | room for a reclaim on a full disk |

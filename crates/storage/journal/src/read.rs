@@ -5,4 +5,5 @@ pub(crate) mod fetch;
 pub(crate) mod locate;
 pub(crate) mod lookup;
 pub(crate) mod lost_file;
+mod recent;
 pub(crate) mod sections;

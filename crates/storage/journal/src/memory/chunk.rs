@@ -80,6 +80,11 @@ impl Chunk {
         self.mapping.as_ref().is_some_and(|(mapping, at)| mapping.has_let_go(at + self.bytes))
     }
 
+    /// All bytes that are published now, without a copy.
+    pub(crate) fn share_published(self: &Arc<Self>) -> Bytes {
+        self.share(0..self.published.load(Ordering::Acquire))
+    }
+
     /// The bytes of `range` without a copy; they keep the chunk alive.
     pub(crate) fn share(self: &Arc<Self>, range: Range<usize>) -> Bytes {
         struct Slice(Arc<Chunk>, Range<usize>);

@@ -17,7 +17,7 @@ use crate::format::frame::{FrameHeader, HEADER, Kind, Salt};
 use crate::format::mem;
 use crate::index::{Index, Rows, Run};
 use crate::journal::Log;
-use crate::read::fetch::{Fetched, Part, has_sections, is_at_hand};
+use crate::read::fetch::{Fetched, Part, has_sections};
 use crate::read::sections::{self, Section, Want};
 use crate::recovery::sources::{LocalSource, Sources};
 
@@ -91,7 +91,7 @@ impl SeenRows {
 /// The index of the first row that ends after `from`.
 ///
 /// PERF: searches from the end, where most readers are. A binary search would miss the CPU cache at every step.
-fn seek(rows: &[Row], from: Offset) -> usize {
+pub(super) fn seek(rows: &[Row], from: Offset) -> usize {
     let mut behind = 1;
     while behind < rows.len() && rows[rows.len() - behind].base > from {
         behind *= 4;
@@ -128,17 +128,6 @@ impl Log {
             }
             other => other,
         }
-    }
-
-    /// Whether the entry at `from` is small, and the write buffer holds that entry and all later ones.
-    #[must_use]
-    pub fn is_at_hand(&self, from: Offset) -> bool {
-        let index = self.stream.index.lock();
-        let [Run { file, rows: Rows::Memory(rows), .. }] = &index.runs[index.seek(from)..] else {
-            return false;
-        };
-        let row = rows.get(seek(rows, from));
-        row.is_some_and(|row| is_at_hand(file, row))
     }
 
     fn read_once(
@@ -459,7 +448,7 @@ impl Log {
     /// Verifies the fetched frame of `row`: its header, and its payload if that was fetched too. The error says what is
     /// wrong.
     #[inline]
-    fn check(
+    pub(super) fn check(
         &self,
         file: &JournalFile,
         row: &Row,

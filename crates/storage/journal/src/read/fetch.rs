@@ -2,7 +2,7 @@
 //! adjacent ones in one read. When many streams are interleaved, the frames of one stream are far apart, so many reads
 //! are sent to the device at once. If many streams are being read, whole sections are read instead.
 //!
-//! This module verifies nothing; `read` does.
+//! This module verifies nothing; `entries` does.
 
 use std::io;
 use std::ops::Range;
@@ -185,14 +185,6 @@ impl Shared {
         })?;
         Some((bytes, places))
     }
-}
-
-/// Whether the frame of `row` can be read without blocking or a long copy. The pages of a mapped file may be on the
-/// device.
-pub(crate) fn is_at_hand(file: &JournalFile, row: &Row) -> bool {
-    const PAYLOAD_BYTES_MAX: u32 = 256 << 10;
-    let chunk = file.chunk(mem(row.at / CHUNK as u64));
-    row.payload_bytes <= PAYLOAD_BYTES_MAX && chunk.is_some_and(|chunk| !chunk.is_mapped())
 }
 
 fn is_in_memory(file: &JournalFile, row: &Row) -> bool {
