@@ -25,6 +25,7 @@
 //! | `memory::huge_page` | memory as large as a huge page |
 //! | `memory::mapping` | a file as memory |
 //! | `memory::chunk` | memory that one thread fills while others read |
+//! | `memory::prefetch` | loading memory into the CPU cache |
 //! | `disk` | the port to the disk, and the real one |
 //! | `space::pace` | the rate of a copy |
 //! | `recovery::sources` | the undamaged bytes among the replicas of a file |
@@ -64,7 +65,7 @@
 //! | `recovery::integrity` | checking one sealed file |
 //! | `recovery::repair` | repairing a file from its replicas |
 //! | `write::append` | appends to a stream |
-//! | `read::lost_file` | whether a file that cannot be opened was deleted |
+//! | `read::lost_file` | whether a file that cannot be opened was replaced or deleted |
 //! | `read::fetch` | the bytes of frames, from memory or file |
 //! | `read::entries` | reads of a stream |
 //! | `read::recent` | reads at the end of a stream, from the write buffer |

@@ -4,3 +4,4 @@ pub(crate) mod buffers;
 pub(crate) mod chunk;
 pub(crate) mod huge_page;
 pub(crate) mod mapping;
+pub(crate) mod prefetch;

@@ -277,7 +277,10 @@ pub(crate) struct Outgoing {
 impl Outgoing {
     pub(crate) fn new(message: &impl Serialize, data: &Data) -> io::Result<Outgoing> {
         thetis_net::peer::count_message();
-        let mut head = postcard::to_extend(message, vec![0; HEAD]).map_err(io::Error::other)?;
+        // Room for the fields of a write or of its acknowledgement.
+        let mut head = Vec::with_capacity(4 * HEAD);
+        head.resize(HEAD, 0);
+        let mut head = postcard::to_extend(message, head).map_err(io::Error::other)?;
         let length = |bytes: usize| u32::try_from(bytes).map_err(io::Error::other);
         let fields = &head[HEAD..];
         let words = [length(fields.len())?, crc32c(fields), length(data.len())?, data.crc];
@@ -298,6 +301,9 @@ impl Outgoing {
     }
 
     pub(crate) fn send(&self, out: &mut impl Write) -> io::Result<()> {
+        if self.parts.is_empty() {
+            return out.write_all(&self.head[self.sent..]).and_then(|()| out.flush());
+        }
         let mut rest = &mut self.slices()[..];
         IoSlice::advance_slices(&mut rest, self.sent);
         while !rest.is_empty() {

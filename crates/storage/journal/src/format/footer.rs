@@ -102,7 +102,19 @@ impl SealedRows {
 
     /// The index of the first row that ends after `offset`.
     pub(crate) fn seek(&self, offset: Offset) -> usize {
-        self.encoded().partition_point(|row| Row::decode(row).end() <= offset)
+        let search = || self.encoded().partition_point(|row| Row::decode(row).end() <= offset);
+        self.guess(offset).unwrap_or_else(search)
+    }
+
+    /// The index of the row that covers `offset`, if it is where equal record counts would put it.
+    ///
+    /// PERF: a binary search misses the CPU cache at every step.
+    fn guess(&self, offset: Offset) -> Option<usize> {
+        let first = Row::decode(self.encoded().first()?);
+        let place = offset.0.checked_sub(first.base.0)? / u64::from(first.record_count);
+        let place = usize::try_from(place).ok()?;
+        let row = Row::decode(self.encoded().get(place)?);
+        (row.base..row.end()).contains(&offset).then_some(place)
     }
 
     /// The size of the rows, which is the same in memory and on disk.

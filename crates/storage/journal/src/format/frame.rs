@@ -9,6 +9,8 @@ use crate::crc::crc32c;
 /// Bytes of a frame header.
 pub(crate) const HEADER: usize = 96;
 pub(crate) const MAGIC: u32 = u32::from_le_bytes(*b"ThFr");
+/// Padding is shorter than this.
+pub(crate) static ZEROS: [u8; 4096] = [0; 4096];
 const VERSION: u8 = 1;
 const CRC_AT: usize = HEADER - 4;
 
@@ -136,7 +138,7 @@ impl FrameHeader {
         let payload = bytes - HEADER as u64;
         FrameHeader {
             payload_bytes: u32::try_from(payload).expect("a pad is smaller than a block"),
-            payload_crc: crc32c::crc32c(&vec![0; mem(payload)]),
+            payload_crc: crc32c::crc32c(&ZEROS[..mem(payload)]),
             ..Self::bare(Kind::Pad)
         }
     }

@@ -17,12 +17,16 @@ use crate::format::frame::{FrameHeader, HEADER, Kind, Salt};
 use crate::format::mem;
 use crate::index::{Index, Rows, Run};
 use crate::journal::Log;
+use crate::memory::prefetch::prefetch;
 use crate::read::fetch::{Fetched, Part, has_sections};
+use crate::read::lost_file::retry_if_moved;
 use crate::read::sections::{self, Section, Want};
 use crate::recovery::sources::{LocalSource, Sources};
 
-/// Number of frames that are prefetched into the CPU cache before the first of them is checked.
-const TOUCHED: usize = 16;
+/// Frames that are on their way into the CPU cache while an earlier one is checked.
+///
+/// PERF: bytes from a device are in no CPU cache. Without this, a small frame's checksum waits for memory half of its time.
+const PREFETCHED_FRAMES: usize = 2;
 
 /// Rows copied out of the lock at once (128 KiB); a longer read goes on with the next ones.
 const ROWS_MAX: usize = 4096;
@@ -120,14 +124,8 @@ impl Log {
         until: Offset,
         bytes_max: usize,
     ) -> Result<Vec<StoredEntry>, ReadError> {
-        match self.read_once(from, until, bytes_max) {
-            // The file was evacuated after we found the entry and before we opened it. The index now has the copy.
-            Err(ReadError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
-                let read = self.read_once(from, until, bytes_max);
-                read.map_err(|error| self.in_lost_file(from, &error).unwrap_or(error))
-            }
-            other => other,
-        }
+        retry_if_moved(|| self.read_once(from, until, bytes_max))
+            .map_err(|error| self.in_lost_file(from, &error).unwrap_or(error))
     }
 
     fn read_once(
@@ -194,6 +192,15 @@ impl Log {
         until: Offset,
         max: usize,
     ) -> Result<Vec<EntryHeader>, ReadError> {
+        retry_if_moved(|| self.headers_once(from, until, max))
+    }
+
+    fn headers_once(
+        &self,
+        from: Offset,
+        until: Offset,
+        max: usize,
+    ) -> Result<Vec<EntryHeader>, ReadError> {
         let mut headers = Vec::new();
         let budget = Budget::of_entries(max);
         for Stretch { file, rows } in self.plan(from, until, budget)? {
@@ -218,6 +225,10 @@ impl Log {
     /// # Errors
     /// [`ReadError`] when there is none, or when its file cannot be read.
     pub fn place(&self, offset: Offset) -> Result<EntryPlace, ReadError> {
+        retry_if_moved(|| self.place_once(offset))
+    }
+
+    fn place_once(&self, offset: Offset) -> Result<EntryPlace, ReadError> {
         let budget = Budget::of_entries(1);
         let planned = self.plan(offset, Offset(u64::MAX), budget)?;
         let none = || ReadError::Missing { stream: self.stream.id, offset, next: None };
@@ -418,18 +429,17 @@ impl Log {
                 .fetch_first(file, rest, part)
                 .map_err(|error| self.short_or_io(file, first, error))?;
             let (group, behind) = rest.split_at(places.len());
-            for (rows, places) in group.chunks(TOUCHED).zip(places.chunks(TOUCHED)) {
-                touch(&bytes, places);
-                for (row, place) in rows.iter().zip(places) {
-                    let frame = *place..place + mem(part.len(row));
-                    let header = self
-                        .check(file, row, &bytes[frame.clone()], trust)
-                        .map_err(|why| self.damaged(file, row, why))?;
-                    let no_entry =
-                        || self.damaged(file, row, "the frame carries no entry".to_owned());
-                    let payload = bytes.slice(frame.start + HEADER..frame.end);
-                    take(header, payload).ok_or_else(no_entry)?;
-                }
+            let frames = group.iter().zip(&places).map(|(row, at)| *at..at + mem(part.len(row)));
+            let mut ahead = frames.clone().map(|frame| &bytes[frame]);
+            ahead.by_ref().take(PREFETCHED_FRAMES).for_each(prefetch);
+            for (row, frame) in group.iter().zip(frames) {
+                prefetch(ahead.next().unwrap_or_default());
+                let header = self
+                    .check(file, row, &bytes[frame.clone()], trust)
+                    .map_err(|why| self.damaged(file, row, why))?;
+                let no_entry = || self.damaged(file, row, "the frame carries no entry".to_owned());
+                let payload = bytes.slice(frame.start + HEADER..frame.end);
+                take(header, payload).ok_or_else(no_entry)?;
             }
             rest = behind;
         }
@@ -482,17 +492,6 @@ impl Log {
             why,
         }
     }
-}
-
-/// Reads the first bytes of the frames at `places` in `bytes`, to load them into the CPU cache.
-///
-/// PERF: when many streams are written, the frames of one stream are far apart in memory. Processing them in turn would
-/// stall on a cache miss for each frame, whereas these independent loads overlap.
-fn touch(bytes: &[u8], places: &[usize]) {
-    const LINE: usize = 64;
-    const LINES: usize = 4;
-    let lines = places.iter().flat_map(|place| bytes[*place..].iter().step_by(LINE).take(LINES));
-    std::hint::black_box(lines.fold(0, |sum, byte| sum ^ byte));
 }
 
 /// The limits on what one read may fetch.

@@ -169,6 +169,8 @@ impl Shared {
         let rows = &rows[..scattered(rows, part, APART_BYTES_MIN, |row| is_in_memory(file, row))?];
         let wanted: u64 = rows.iter().map(|row| part.len(row)).sum();
         let io = self.io(file).ok()?;
+        // PERF: try one byte first, so that no memory is cleared for a file that is not cached.
+        io.read_cached(&mut [0], rows[0].at).then_some(())?;
         let mut places = Vec::with_capacity(rows.len());
         let bytes = self.handles.buffers.fill(mem(wanted), |into| {
             let mut free = 0;
@@ -227,11 +229,13 @@ fn scattered(
     apart: u64,
     is_in_memory: impl Fn(&Row) -> bool,
 ) -> Option<usize> {
-    let mut bytes = 0;
+    let (mut bytes, mut last_chunk) = (0, None);
     let fitting = rows.iter().take_while(|row| {
         // A device reads whole blocks.
         bytes += block_ceil(part.end(row)) - block_floor(row.at);
-        bytes <= BUFFER_BYTES && !is_in_memory(row)
+        // PERF: asking takes a lock, and the answer holds for a whole chunk.
+        let chunk = row.at / CHUNK as u64;
+        bytes <= BUFFER_BYTES && (last_chunk.replace(chunk) == Some(chunk) || !is_in_memory(row))
     });
     let rows = &rows[..fitting.count()];
     let (first, last) = (rows.first()?, rows.last()?);
@@ -264,8 +268,8 @@ mod tests {
     fn only_frames_far_apart_and_not_in_memory_are_fetched_at_once() {
         const ALL: u64 = u64::MAX;
         assert_eq!(count(1_000, &[0, 50_000, 100_000], ALL), Some(3));
-        assert_eq!(count(1_000, &[0, 50_000, 100_000], 100_000), Some(2));
-        assert_eq!(count(1_000, &[0, 50_000], 50_000), None, "one by itself");
+        assert_eq!(count(1_000, &[0, 50_000, 2 << 20], 2 << 20), Some(2));
+        assert_eq!(count(1_000, &[0, 2 << 20], 2 << 20), None, "one by itself");
         assert_eq!(count(1_000, &[0, 2_000, 4_000], ALL), None, "close together");
         assert_eq!(count(1_000_000, &[0, 2 << 20, 4 << 20], ALL), Some(2), "no more than 2 MiB");
         assert_eq!(count(1_000, &[], ALL), None);

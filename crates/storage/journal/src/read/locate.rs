@@ -13,6 +13,7 @@ use crate::format::frame::{FrameHeader, HEADER, Salt};
 use crate::format::{file, mem};
 use crate::journal::Log;
 use crate::read::entries::{Budget, Stretch};
+use crate::read::lost_file::retry_if_moved;
 
 /// Frames at most this far apart are read at once.
 const GAP_BYTES_MAX: u64 = 256;
@@ -55,7 +56,7 @@ impl Log {
         bytes_max: usize,
     ) -> Result<(Vec<FrameList>, Offset), ReadError> {
         let budget = Budget::of_bytes(bytes_max);
-        let stretches = self.plan(from, until, budget)?;
+        let stretches = retry_if_moved(|| self.plan(from, until, budget))?;
         let last = stretches.last().and_then(|stretch| stretch.rows.last());
         let end = last.map_or(from, |row| row.end());
         let lists = stretches.into_iter().map(|Stretch { file, rows }| FrameList {

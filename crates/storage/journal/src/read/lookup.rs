@@ -10,6 +10,7 @@ use crate::format::footer::Row;
 use crate::index::{Rows, Run};
 use crate::journal::Log;
 use crate::read::entries::{Budget, view};
+use crate::read::lost_file::retry_if_moved;
 
 /// What an index knows of an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,8 +44,8 @@ impl Log {
         until: Offset,
         max: usize,
     ) -> Result<Vec<EntrySummary>, ReadError> {
-        let rows =
-            self.plan(from, until, Budget::of_entries(max))?.into_iter().flat_map(|it| it.rows);
+        let planned = retry_if_moved(|| self.plan(from, until, Budget::of_entries(max)))?;
+        let rows = planned.into_iter().flat_map(|it| it.rows);
         let summary = |Row { base, record_count, max_timestamp, payload_bytes, .. }| EntrySummary {
             base_offset: base,
             record_count,
@@ -68,6 +69,15 @@ impl Log {
     /// # Errors
     /// [`ReadError`] when the index of a file that may hold it cannot be read.
     pub fn first_at_time(
+        &self,
+        from: Offset,
+        until: Offset,
+        timestamp: i64,
+    ) -> Result<Option<Offset>, ReadError> {
+        retry_if_moved(|| self.first_at_time_once(from, until, timestamp))
+    }
+
+    fn first_at_time_once(
         &self,
         from: Offset,
         until: Offset,
@@ -97,6 +107,14 @@ impl Log {
     /// # Errors
     /// [`ReadError`] when the index of a file that may hold it cannot be read.
     pub fn max_time(
+        &self,
+        from: Offset,
+        until: Offset,
+    ) -> Result<Option<(Offset, i64)>, ReadError> {
+        retry_if_moved(|| self.max_time_once(from, until))
+    }
+
+    fn max_time_once(
         &self,
         from: Offset,
         until: Offset,
@@ -136,8 +154,8 @@ impl Log {
         if from >= until {
             return Ok(0);
         }
-        let before = self.bytes_before(from)?.0;
-        let (bytes, straddling) = self.bytes_before(until)?;
+        let before = retry_if_moved(|| self.bytes_before(from))?.0;
+        let (bytes, straddling) = retry_if_moved(|| self.bytes_before(until))?;
         Ok((bytes + straddling).saturating_sub(before))
     }
 

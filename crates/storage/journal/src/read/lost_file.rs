@@ -1,4 +1,4 @@
-//! Tells a file that someone has deleted from one that cannot be opened for now.
+//! Reads that find their file missing: the journal has moved its entries, or someone has deleted it.
 
 use std::io::ErrorKind;
 
@@ -7,6 +7,15 @@ use thetis_types::Offset;
 use crate::error::ReadError;
 use crate::format::file::spare_name;
 use crate::journal::Log;
+
+/// Runs `read`, and runs it again if its file is missing. A reclaim or a regrouping may remove a file after the read has
+/// found it in the index. The index has the copies by then.
+pub(crate) fn retry_if_moved<T>(read: impl Fn() -> Result<T, ReadError>) -> Result<T, ReadError> {
+    match read() {
+        Err(ReadError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => read(),
+        outcome => outcome,
+    }
+}
 
 impl Log {
     /// The damage that `error` stands for, if a read at `from` has met a file that is gone and has no replica.

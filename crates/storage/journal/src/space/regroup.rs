@@ -30,7 +30,7 @@ use crate::space::regroup_build::{Regrouped, build_regrouped};
 use crate::space::regroup_plan::{Plan, SEQUENCES, unfinished_name};
 use crate::space::regroup_policy::{
     BATCH_FILES_MAX, Batch, Due, LARGE_PIECE_BYTES, Live, Outlook, Regrouping, Seen, WAITS_MAX,
-    next_batch,
+    newest_batch, next_batch,
 };
 
 /// How often the other replicas are polled while the files are built.
@@ -41,6 +41,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 const SEAL_LOOKS_MAX: usize = 1_000;
 /// Number of runs sampled to decide whether a file is already in large pieces.
 const SAMPLE_RUNS: usize = 16;
+
+/// A file that is worth regrouping: sequence number, time waited, live bytes.
+type Candidate = (u64, Duration, u64);
 
 /// What a regrouping did.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -95,17 +98,14 @@ impl Journal {
             Some(_) if young.is_empty() => Outlook::MoreRecords,
             Some(_) => Outlook::MoreFiles,
         };
-        let live: BTreeMap<u64, u64> =
-            due.into_iter().take(BATCH_FILES_MAX).map(|it| (it.0, it.2)).collect();
-        let runs = self.runs_in(|sequence| live.contains_key(&sequence));
-        let due = runs.iter().map(|(sequence, runs)| Due {
-            live_bytes: live[sequence],
-            entries: runs.iter().map(|(_, run)| u64::from(run.record.rows)).sum(),
-            streams: runs.iter().map(|(stream, _)| stream.id).collect(),
-        });
         let file_bytes = shared.options.file_bytes;
         let room = shared.disk.free_bytes()?.saturating_sub(FREE_FILES_MIN * file_bytes) / 4;
-        let passed_over = match next_batch(&Vec::from_iter(due), room, outlook) {
+        let (due, outlook) = match self.newest_if_behind(&due, room) {
+            Some(newest) => (newest, Outlook::Nothing),
+            None => (&due[..due.len().min(BATCH_FILES_MAX)], outlook),
+        };
+        let (runs, due) = self.contents_of(due);
+        let passed_over = match next_batch(&due, room, outlook) {
             Batch::Wait => Vec::new(),
             Batch::PassOver(count) => runs.keys().take(count).collect(),
             Batch::Regroup(count) => {
@@ -119,6 +119,30 @@ impl Journal {
         };
         seen.since.extend(passed_over.into_iter().map(|sequence| (*sequence, None)));
         Ok(BTreeSet::new())
+    }
+
+    /// The newest full batch of the `due` files, if regrouping has fallen behind.
+    fn newest_if_behind<'a>(&self, due: &'a [Candidate], room: u64) -> Option<&'a [Candidate]> {
+        let (_, mut newest) = self.contents_of(due.rchunks(BATCH_FILES_MAX).next()?);
+        newest.reverse();
+        let Batch::Regroup(count) = next_batch(&newest, room, Outlook::MoreFiles) else {
+            return None;
+        };
+        let files = self.shared.files.read();
+        let positions = due.iter().map(|it| Some(files.get(&it.0)?.positions()));
+        newest_batch(&positions.collect::<Option<Vec<_>>>()?, count).map(|batch| &due[batch])
+    }
+
+    /// The runs in `files`, and a summary of each file that has any.
+    fn contents_of(&self, files: &[Candidate]) -> (FileRuns, Vec<Due>) {
+        let live: BTreeMap<u64, u64> = files.iter().map(|it| (it.0, it.2)).collect();
+        let runs = self.runs_in(|sequence| live.contains_key(&sequence));
+        let due = Vec::from_iter(runs.iter().map(|(sequence, runs)| Due {
+            live_bytes: live[sequence],
+            entries: runs.iter().map(|(_, run)| u64::from(run.record.rows)).sum(),
+            streams: runs.iter().map(|(stream, _)| stream.id).collect(),
+        }));
+        (runs, due)
     }
 
     /// Step 1: protects the chosen files from reclaiming, and makes the plan. `None` if a reclaim has taken one of them
@@ -246,14 +270,8 @@ impl Shared {
         refusal.map_err(|why| io::Error::new(io::ErrorKind::WouldBlock, why))
     }
 
-    /// The full files that are worth regrouping, oldest first: sequence number, time waited, live bytes. Empty unless
-    /// one is due.
-    fn worth_regrouping(
-        &self,
-        seen: &mut Seen,
-        now: Duration,
-        after: Duration,
-    ) -> Vec<(u64, Duration, u64)> {
+    /// The full files that are worth regrouping, oldest first. Empty unless one is due.
+    fn worth_regrouping(&self, seen: &mut Seen, now: Duration, after: Duration) -> Vec<Candidate> {
         let files = Vec::from_iter(self.files.read().values().cloned());
         let sound = files.iter().filter(|file| {
             file.sealed.load(Ordering::Acquire)

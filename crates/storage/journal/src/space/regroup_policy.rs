@@ -1,6 +1,7 @@
 //! Which files are worth regrouping, and when (`docs/design/regrouping.md`). Decides and remembers; does no I/O.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::ops::Range;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
@@ -140,7 +141,7 @@ pub(crate) enum Outlook {
     Nothing,
 }
 
-/// What to do with the oldest files. The variants hold the number of files.
+/// What to do with the first files. The variants hold the number of files.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Batch {
     Regroup(usize),
@@ -184,6 +185,19 @@ pub(crate) fn next_batch(files: &[Due], bytes_max: u64, outlook: Outlook) -> Bat
     }
 }
 
+/// The newest `count` of the due files, given their journal `positions`; `None` unless two such batches are due. Regrouping
+/// is behind then, and the newest files will be read longest.
+///
+/// A batch spans no large gap, because its oldest records keep their space until its newest expire.
+pub(crate) fn newest_batch(positions: &[Range<u64>], count: usize) -> Option<Range<usize>> {
+    let are_close = |files: &[Range<u64>]| {
+        let bytes: u64 = files.iter().map(|file| file.end - file.start).sum();
+        files[count - 1].end <= files[0].start + 2 * bytes
+    };
+    let start = positions.windows(count).rposition(are_close)?;
+    (positions.len() >= 2 * count).then_some(start..start + count)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -197,6 +211,17 @@ mod tests {
             streams: (0..streams).map(StreamId).collect(),
         };
         next_batch(&Vec::from_iter((0..files).map(due)), bytes_max, outlook)
+    }
+
+    #[test]
+    fn a_backlog_begins_with_the_newest_files_of_similar_age() {
+        let newest = |files: &[u64]| {
+            newest_batch(&Vec::from_iter(files.iter().map(|it| it * FILE..(it + 1) * FILE)), 2)
+        };
+        assert_eq!(newest(&[1, 2, 3]), None, "not behind");
+        assert_eq!(newest(&[1, 2, 3, 5]), Some(2..4));
+        assert_eq!(newest(&[1, 2, 3, 90]), Some(1..3));
+        assert_eq!(newest(&[10, 20, 30, 40]), None);
     }
 
     #[test]

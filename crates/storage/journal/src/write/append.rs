@@ -146,8 +146,8 @@ impl Shared {
         self.reserve(&mut writer, frames_bytes_max([payload.len() as u64].into_iter()) + marks)?;
         let at = writer.put(header, payload);
         let file = writer.active_file();
-        touch(index, &file, header.stream);
-        push_entry(&mut index.rare_mut().moving, &file, header, at);
+        touch(index, file, header.stream);
+        push_entry(&mut index.rare_mut().moving, file, header, at);
         Ok(self.appended(writer, false))
     }
 
@@ -362,8 +362,7 @@ impl Log {
 
     fn put(&self, index: &mut Index, writer: &mut Writer, entries: &[Append<'_>], crcs: &[u32]) {
         let mut stream_bytes = index.head().map_or(0, |head| head.bytes);
-        let file = writer.active_file();
-        touch(index, &file, self.stream.id);
+        touch(index, writer.active_file(), self.stream.id);
         for (append, crc) in entries.iter().zip(crcs) {
             let payload = &append.entry.payload;
             stream_bytes += payload.len() as u64;
@@ -383,7 +382,7 @@ impl Log {
                 stream_bytes,
             };
             let at = writer.put(&mut header, payload);
-            push_entry(&mut index.runs, &file, &header, at);
+            push_entry(&mut index.runs, writer.active_file(), &header, at);
         }
     }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 use thetis_types::Durability;
 use thetis_types::sync::MutexGuard;
 
-use crate::disk::{Mapping, Promise};
+use crate::disk::{Disk, Mapping, Promise};
 use crate::error::FlushError;
 use crate::files::JournalFile;
 use crate::format::file::FRAMES_AT;
@@ -115,10 +115,10 @@ impl Writer {
     }
 
     /// Records that a caller waits for `disk`, which gives it priority over weaker appends.
-    fn put_disk_first(&mut self, now: Duration) {
+    fn put_disk_first(&mut self, disk: &dyn Disk) {
         // Priority matters only if there are unsynced bytes in the page cache. Direct writes leave none.
         if self.handed > self.durable {
-            self.lag.put_disk_first(now);
+            self.lag.put_disk_first(disk.elapsed());
         }
     }
 
@@ -207,10 +207,9 @@ impl Writer {
     pub(crate) fn step_over_borders(&mut self) {
         let closing = self.closing.iter().map(|(file, end)| (file, *end));
         let active = self.active.iter().map(|active| (&active.file, self.end));
-        let files: Vec<_> = closing
+        let files = closing
             .chain(active)
-            .map(|(file, end)| (file.header.base + FRAMES_AT, end, file.is_mapped()))
-            .collect();
+            .map(|(file, end)| (file.header.base + FRAMES_AT, end, file.is_mapped()));
         let mut before = None;
         for (start, end, mapped) in files {
             for mark in [&mut self.taken, &mut self.handed, &mut self.durable] {
@@ -278,7 +277,7 @@ impl Shared {
         }
         let mut writer = self.writer.lock();
         if goes_first {
-            writer.put_disk_first(self.disk.elapsed());
+            writer.put_disk_first(&*self.disk);
         }
         loop {
             if writer.reached(at, level) {
@@ -412,33 +411,22 @@ impl Shared {
     pub(crate) fn tell(&self, mut writer: MutexGuard<'_, Writer>, leader: Leader, appends: usize) {
         let failure = writer.failure();
         let mut wake = Vec::new();
-        let mut left = std::mem::take(&mut writer.waiters);
-        let mut ready = std::mem::take(&mut writer.ready);
-        left = left
-            .into_iter()
-            .filter_map(|waiter| {
-                let reached = writer.reached(waiter.at, waiter.level);
-                if !reached && failure.is_none() {
-                    return Some(waiter);
+        for _ in 0..writer.waiters.len() {
+            let Some(waiter) = writer.waiters.pop_front() else { break };
+            let result = match (writer.reached(waiter.at, waiter.level), &failure) {
+                (true, _) => Ok(()),
+                (false, Some(failure)) => Err(failure.clone()),
+                (false, None) => {
+                    writer.waiters.push_back(waiter);
+                    continue;
                 }
-                match waiter.who {
-                    Who::Thread(parked) => wake.push((
-                        parked,
-                        if reached { WakeReason::Reached } else { WakeReason::Look },
-                    )),
-                    Who::Callback(then) => ready.push_back((
-                        then,
-                        match &failure {
-                            Some(failure) if !reached => Err(failure.clone()),
-                            _ => Ok(()),
-                        },
-                    )),
-                }
-                None
-            })
-            .collect();
-        writer.waiters = left;
-        writer.ready = ready;
+            };
+            match waiter.who {
+                Who::Thread(parked) if result.is_ok() => wake.push((parked, WakeReason::Reached)),
+                Who::Thread(parked) => wake.push((parked, WakeReason::Look)),
+                Who::Callback(then) => writer.ready.push_back((then, result)),
+            }
+        }
         let is_anyone_served =
             !wake.is_empty() || !writer.ready.is_empty() || leader != Leader::Serves;
         if is_anyone_served {
@@ -450,22 +438,21 @@ impl Shared {
         let (seal, tick) = (!writer.unsealed.is_empty(), writer.lag.has_steps());
         let is_behind = writer.is_behind() && failure.is_none();
         // PERF: wake threads outside the lock; `appended` explains why.
-        MutexGuard::unlocked(&mut writer, || {
-            // Wake the next leader first, to keep the device busy.
-            self.call(next);
-            for (parked, what) in wake {
-                parked.tell(what);
-            }
-            if !is_behind {
-                self.pace.notify_all();
-            }
-            if seal {
-                self.seal.notify_one();
-            }
-            if tick {
-                self.tick.notify_one();
-            }
-        });
+        drop(writer);
+        // Wake the next leader first, to keep the device busy.
+        self.call(next);
+        for (parked, what) in wake {
+            parked.tell(what);
+        }
+        if !is_behind {
+            self.pace.notify_all();
+        }
+        if seal {
+            self.seal.notify_one();
+        }
+        if tick {
+            self.tick.notify_one();
+        }
     }
 
     /// Chooses the leader of the next flush: a sleeping thread, which is removed from the queue, or one of the

@@ -24,7 +24,7 @@ use crate::disk::Mapping;
 use crate::error::{AppendError, FlushError};
 use crate::files::JournalFile;
 use crate::format::file::FRAMES_AT;
-use crate::format::frame::{self, FrameHeader, HEADER, Salt, frame_at};
+use crate::format::frame::{self, FrameHeader, HEADER, Salt, ZEROS, frame_at};
 use crate::format::{BLOCK, block_ceil, mem};
 use crate::memory::chunk::{CHUNK, Chunk, Pen};
 use crate::options::Options;
@@ -139,6 +139,8 @@ pub(crate) struct Writer {
     pub(crate) draining: bool,
     /// An event loop is to flush for the callbacks that wait for `disk`.
     pub(crate) is_in_loop: bool,
+    /// The thread whose turn that flush is waiting for, and since when.
+    pub(crate) loop_turn: Option<(std::thread::ThreadId, Duration)>,
     pub(crate) gather: Gather,
     /// The background flush thread sleeps until the next append.
     pub(crate) ticker_idle: bool,
@@ -196,6 +198,7 @@ impl Writer {
             ready: VecDeque::new(),
             draining: false,
             is_in_loop: false,
+            loop_turn: None,
             gather: Gather::default(),
             ticker_idle: false,
             poisoned: None,
@@ -294,7 +297,7 @@ impl Writer {
             Some(pen) => pen,
             None => {
                 let mut pen = self.fresh_pen();
-                pen.write(&[0; 4096]); // stands for the header block, not written from here
+                pen.write(&ZEROS); // stands for the header block, not written from here
                 pen
             }
         };
@@ -398,9 +401,8 @@ impl Writer {
     }
 
     /// The file being filled. The caller has made sure that there is one.
-    pub(crate) fn active_file(&self) -> Arc<JournalFile> {
-        let active = self.active.as_ref().map(|active| Arc::clone(&active.file));
-        active.expect("`fits` was asked before")
+    pub(crate) fn active_file(&self) -> &Arc<JournalFile> {
+        &self.active.as_ref().expect("`fits` was asked before").file
     }
 
     fn put_frame(&mut self, header: &FrameHeader, payload: &[u8]) -> u64 {
@@ -444,20 +446,13 @@ impl Writer {
         if gap == 0 {
             self.write_zeros(at - active.end);
         } else {
-            let mut pad = FrameHeader::pad(gap);
-            pad.durable = self.proven;
-            self.put_frame(&pad, &vec![0; mem(gap) - HEADER]);
+            self.put(&mut FrameHeader::pad(gap), &ZEROS[HEADER..mem(gap)]);
         }
     }
 
+    /// Appends at most a block of zeros.
     fn write_zeros(&mut self, bytes: u64) {
-        const ZEROS: [u8; 128] = [0; 128];
-        let mut left = mem(bytes);
-        while left > 0 {
-            let now = left.min(ZEROS.len());
-            self.write(&ZEROS[..now]);
-            left -= now;
-        }
+        self.write(&ZEROS[..mem(bytes)]);
     }
 
     fn write(&mut self, mut bytes: &[u8]) {

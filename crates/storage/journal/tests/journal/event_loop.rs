@@ -10,6 +10,8 @@ use thetis_journal::{Journal, Options};
 use thetis_types::event_loop::{self, EventLoop, Flush};
 use thetis_types::{Durability, StreamId};
 
+use crate::hooked_disk::HookedDisk;
+
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Keeps a flush until the test runs it.
@@ -28,6 +30,7 @@ impl EventLoop for Kept {
 
 struct Node {
     disk: SimDisk,
+    clock: Arc<HookedDisk>,
     journal: Journal,
     kept: Arc<Kept>,
 }
@@ -38,11 +41,12 @@ impl Node {
         let (disk, kept) = (SimDisk::new(1), Arc::new(Kept::default()));
         event_loop::enter(kept.clone());
         let options = Options { os_flush_interval: 60 * WAIT_MAX, ..Options::default() };
-        let journal = Journal::open(Arc::new(disk.clone()), options).unwrap().0;
+        let clock = HookedDisk::new(disk.clone());
+        let journal = Journal::open(clock.clone(), options).unwrap().0;
         // Until the first flush after an open, each append starts one in the background.
         let first = append_next(&journal.log(StreamId(9)), |_| Bytes::from_static(b"x")).unwrap();
         journal.wait(first, Durability::Disk).unwrap();
-        Node { disk, journal, kept }
+        Node { disk, clock, journal, kept }
     }
 
     /// Its callback sends whether it succeeded, and on which thread it ran.
@@ -108,4 +112,14 @@ fn a_flush_that_fails_in_the_loop_fails_its_appends() {
     node.disk.fail(Some(Fault { call: Call::Write, after: 0, sticky: true }));
     assert!(!node.take_flush().run());
     assert!(!append.recv_timeout(WAIT_MAX).unwrap().0);
+}
+
+#[test]
+fn an_append_on_another_thread_does_not_wait_for_a_long_turn() {
+    let node = Node::new();
+    let first = node.append(1, 100);
+    *node.clock.now.lock().unwrap() += Duration::from_millis(1);
+    let second = thread::scope(|scope| scope.spawn(|| node.append(2, 100)).join().unwrap());
+    assert!([first, second].iter().all(|it| it.recv_timeout(WAIT_MAX).unwrap().0));
+    assert!(!node.take_flush().run());
 }

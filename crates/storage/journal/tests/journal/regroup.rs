@@ -8,8 +8,12 @@ use bytes::Bytes;
 use thetis_journal::disk::Disk as _;
 use thetis_journal::sim::{Call, Fault, SimDisk, append_next};
 use thetis_journal::verify::verify;
-use thetis_journal::{Journal, Options, RegroupError, Regrouping, is_being_regrouped};
+use thetis_journal::{
+    Journal, Log, Options, RegroupError, Regrouping, SealedFile, is_being_regrouped,
+};
 use thetis_types::{Offset, StreamId};
+
+use crate::hooked_disk::HookedDisk;
 
 const AT_ONCE: Regrouping = Regrouping { after: Duration::ZERO, bytes_per_second: u64::MAX };
 
@@ -211,4 +215,51 @@ fn times_are_looked_up_without_reading_entries() {
     assert_eq!(disk.take_reads().count, 0);
     assert_eq!(log.first_at_time(Offset(3), end, 5).unwrap(), Some(Offset(3)));
     assert!(disk.take_reads().count <= 1, "only the rows of one run");
+}
+
+#[test]
+fn every_kind_of_read_survives_the_removal_of_its_file() {
+    const FROM: Offset = Offset(3);
+    const UNTIL: Offset = Offset(9);
+    let reads: [fn(&Log) -> bool; 8] = [
+        |log| log.read(FROM, UNTIL, 10_000).unwrap().len() == 6,
+        |log| log.headers(FROM, UNTIL, 9).unwrap().len() == 6,
+        |log| log.summaries(FROM, UNTIL, 9).unwrap().len() == 6,
+        |log| log.first_at_time(FROM, UNTIL, 5).unwrap() == Some(FROM),
+        |log| log.max_time(FROM, UNTIL).unwrap() == Some((FROM, 5)),
+        |log| log.bytes_between(FROM, Offset(4)).unwrap() == 503,
+        |log| log.locate(FROM, UNTIL, 10_000).unwrap().1 == UNTIL,
+        |log| log.place(FROM).unwrap().sound.is_some(),
+    ];
+    let written = SMALL.written();
+    for (number, is_right) in reads.into_iter().enumerate() {
+        let files = written.crash();
+        let disk = HookedDisk::new(files.clone());
+        let options = Options { file_bytes: SMALL.file_bytes, ..Options::default() };
+        let journal = Journal::open(disk.clone(), options).unwrap().0;
+        let log = journal.log(StreamId(1));
+        *disk.before_open.lock().unwrap() = Some(Box::new(move || {
+            journal.regroup(AT_ONCE).unwrap().unwrap();
+            // This closes the old file. An open descriptor would hide its removal.
+            journal.close().unwrap();
+            files.remove(&SealedFile::name_of(1)).unwrap();
+        }));
+        assert!(is_right(&log), "read {number}");
+        assert!(disk.before_open.lock().unwrap().is_none());
+    }
+}
+
+#[test]
+fn regrouping_that_is_behind_begins_with_the_newest_files() {
+    let data = Data { entries: 200, ..SMALL };
+    let disk = data.written();
+    let journal = data.open(&disk);
+    // Room for a batch of a few files.
+    disk.set_capacity(disk.used() + 20 * data.file_bytes);
+    journal.regroup(AT_ONCE).unwrap().unwrap();
+    let is_copy = |offset| journal.log(StreamId(1)).place(Offset(offset)).unwrap().sound.unwrap().1;
+    assert!(is_copy(190) && !is_copy(0));
+    regroup_all(&journal);
+    assert!(is_copy(0));
+    data.check(&data.open(&disk.crash()));
 }

@@ -53,7 +53,7 @@ impl Shared {
     fn queue(self: &Arc<Self>, mut writer: MutexGuard<'_, Writer>, waiter: Waiter) {
         let Waiter { at, level, .. } = waiter;
         if level == Durability::Disk {
-            writer.put_disk_first(self.disk.elapsed());
+            writer.put_disk_first(&*self.disk);
         }
         let max = self.options.flushes_in_flight_max;
         // PERF: wake only one thread. A request for many streams would otherwise wake a second one, which finds no work.
@@ -64,6 +64,9 @@ impl Shared {
             });
         let is_seen_to = is_called || writer.leaves_to_loop(&waiter);
         writer.waiters.push_back(waiter);
+        if writer.is_loop_late(&*self.disk) {
+            return self.take_from_loop(writer);
+        }
         if is_seen_to || !writer.may_start(at, level, max) {
             return;
         }
@@ -94,9 +97,9 @@ impl Shared {
         }
         writer.draining = true;
         while !writer.ready.is_empty() {
-            let ready = std::mem::take(&mut writer.ready);
+            let mut ready = std::mem::take(&mut writer.ready);
             drop(writer);
-            for (then, result) in ready {
+            for (then, result) in ready.drain(..) {
                 // An uncaught panic would prevent the remaining callbacks, and all later ones, from running.
                 let told = panic::catch_unwind(AssertUnwindSafe(|| then(result)));
                 if told.is_err() {
@@ -104,6 +107,10 @@ impl Shared {
                 }
             }
             writer = self.writer.lock();
+            if writer.ready.is_empty() {
+                // PERF: the next flush reuses the memory.
+                writer.ready = ready;
+            }
         }
         writer.draining = false;
         writer
