@@ -1,34 +1,37 @@
 //! The runtime of a node. While the load fits one thread, that thread receives, flushes and responds. Owns the flush at the
 //! end of a turn; `watchdog` decides when other threads help. The reasons are in `docs/design/event-loop.md`.
 
+mod slot;
 #[cfg(test)]
 mod tests;
 mod watchdog;
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::available_parallelism;
+use std::time::Duration;
 
-use parking_lot::Mutex;
-use thetis_types::event_loop::{self, EventLoop, Flush};
+use thetis_types::event_loop;
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::Notify;
 
+use self::slot::Slot;
 use self::watchdog::Watchdog;
 
 /// While one flushes, another must be able to serve.
 const WORKERS_MIN: usize = 2;
+
+/// The watchdog withdraws a flush that has waited this long for the end of a turn.
+const TURN_MAX: Duration = Duration::from_millis(5);
 
 /// Starts a runtime with a worker for each processor.
 ///
 /// # Errors
 /// No thread can be started.
 pub fn start() -> io::Result<Runtime> {
-    start_with(available_parallelism().map_or(1, usize::from).max(WORKERS_MIN))
+    start_with(available_parallelism().map_or(1, usize::from).max(WORKERS_MIN), TURN_MAX)
 }
 
-fn start_with(workers: usize) -> io::Result<Runtime> {
+fn start_with(workers: usize, turn_max: Duration) -> io::Result<Runtime> {
     let slot = Arc::new(Slot::default());
     let enter = {
         let slot = slot.clone();
@@ -36,33 +39,9 @@ fn start_with(workers: usize) -> io::Result<Runtime> {
     };
     let mut builder = Builder::new_multi_thread();
     let runtime = builder.worker_threads(workers).on_thread_start(enter).enable_all().build()?;
-    let watchdog = Watchdog::start(runtime.handle().clone())?;
+    let watchdog = Watchdog::start(runtime.handle().clone(), &slot, turn_max)?;
     runtime.spawn(Flusher { slot, watchdog }.run());
     Ok(runtime)
-}
-
-/// The one flush that the runtime has at a time.
-#[derive(Default)]
-struct Slot {
-    /// From the offer of a flush until it has nothing more to do.
-    is_taken: AtomicBool,
-    offered: Mutex<Option<Box<dyn Flush>>>,
-    is_offered: Notify,
-}
-
-impl EventLoop for Slot {
-    fn is_free(&self) -> bool {
-        !self.is_taken.load(Ordering::Relaxed)
-    }
-
-    fn offer(&self, flush: Box<dyn Flush>) {
-        let mut offered = self.offered.lock();
-        if !self.is_taken.swap(true, Ordering::Relaxed) {
-            *offered = Some(flush);
-            drop(offered);
-            self.is_offered.notify_one();
-        }
-    }
 }
 
 /// The task that flushes.
@@ -75,14 +54,18 @@ impl Flusher {
     async fn run(self) {
         loop {
             self.slot.is_offered.notified().await;
-            let Some(mut flush) = self.slot.offered.lock().take() else { continue };
-            let mut has_more = true;
-            while has_more {
+            let finished = loop {
                 // The tasks that are ready go first, so that one flush takes all their appends.
                 give_way().await;
-                has_more = self.watchdog.during_flush(|| flush.run());
-            }
-            self.slot.is_taken.store(false, Ordering::Relaxed);
+                let Some(mut flush) = self.slot.take() else { break None };
+                if !self.watchdog.during_flush(|| flush.run()) {
+                    break Some(flush);
+                }
+                self.slot.put_back(flush);
+            };
+            // In this order, or an append in between would find the loop taken, and wake a thread.
+            self.slot.release();
+            drop(finished);
         }
     }
 }
@@ -90,10 +73,7 @@ impl Flusher {
 impl Drop for Flusher {
     /// The runtime ends. Storage flushes on its own threads from now on.
     fn drop(&mut self) {
-        let mut offered = self.slot.offered.lock();
-        self.slot.is_taken.store(true, Ordering::Relaxed);
-        let flush = offered.take();
-        drop((offered, flush));
+        self.slot.close();
     }
 }
 

@@ -4,8 +4,8 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::sync::mpsc;
 use std::thread;
-use std::time::Duration;
 
+use thetis_types::event_loop::Flush;
 use thetis_types::testing::eventually;
 use tokio::net::TcpListener;
 
@@ -68,7 +68,7 @@ fn echo(runtime: &Runtime) -> impl FnMut() + use<> {
 
 #[test]
 fn a_flush_or_a_task_that_hangs_holds_up_no_other_client() {
-    let runtime = start_with(WORKERS).unwrap();
+    let runtime = start_with(WORKERS, WAIT_MAX).unwrap();
     let mut is_served = echo(&runtime);
     for (is_resting, is_flush) in [(false, true), (true, true), (true, false)] {
         if is_resting {
@@ -90,7 +90,7 @@ fn a_flush_or_a_task_that_hangs_holds_up_no_other_client() {
 
 #[test]
 fn one_flush_follows_all_tasks_of_a_turn_and_a_second_one_is_dropped() {
-    let runtime = start_with(1).unwrap();
+    let runtime = start_with(1, WAIT_MAX).unwrap();
     let (note, notes) = mpsc::channel();
     runtime.spawn(async move {
         for _ in 0..3 {
@@ -109,7 +109,7 @@ fn one_flush_follows_all_tasks_of_a_turn_and_a_second_one_is_dropped() {
 
 #[test]
 fn a_runtime_ends_while_its_workers_rest() {
-    let runtime = start_with(WORKERS).unwrap();
+    let runtime = start_with(WORKERS, WAIT_MAX).unwrap();
     flush_until_resting(&runtime);
     let event_loop = runtime.block_on(runtime.spawn(async {
         loop {
@@ -121,4 +121,19 @@ fn a_runtime_ends_while_its_workers_rest() {
     }));
     drop(runtime);
     assert!(!event_loop.unwrap().is_free(), "nothing would run a flush");
+}
+
+#[test]
+fn a_flush_that_waits_behind_a_long_task_is_withdrawn() {
+    let runtime = start_with(1, TURN_MAX).unwrap();
+    let long_task = runtime.spawn(async {
+        let (flushed, is_flushed) = mpsc::channel();
+        event_loop::if_free().unwrap().offer(Box::new(Calls(move || flushed.send(()).is_err())));
+        assert_eq!(is_flushed.recv_timeout(WAIT_MAX), Err(mpsc::RecvTimeoutError::Disconnected));
+        assert!(event_loop::if_free().is_none(), "the next flush would wait too");
+    });
+    runtime.block_on(long_task).unwrap();
+    eventually("the loop takes flushes again", || {
+        runtime.block_on(runtime.spawn(async { event_loop::if_free().is_some() })).unwrap()
+    });
 }

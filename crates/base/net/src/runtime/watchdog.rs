@@ -1,5 +1,5 @@
-//! A thread that looks at the runtime while it flushes. Owns two things: that a flush which hangs holds up no other client,
-//! and that all workers but one rest while one is enough.
+//! A thread that looks at the runtime while it flushes. Owns two things: that a flush or a task which hangs holds up no other
+//! client, and that all workers but one rest while one is enough.
 //!
 //! PERF: tokio wakes another worker whenever two tasks are ready, which costs more than a small task.
 
@@ -13,6 +13,8 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
+
+use super::slot::Slot;
 
 /// The time between two looks. A worker that is stuck holds up other clients for at most twice as long.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -42,10 +44,15 @@ struct Shared {
 }
 
 impl Watchdog {
-    pub(super) fn start(runtime: Handle) -> io::Result<Watchdog> {
+    pub(super) fn start(
+        runtime: Handle,
+        slot: &Arc<Slot>,
+        turn_max: Duration,
+    ) -> io::Result<Watchdog> {
         let shared = Arc::new(Shared::default());
-        let watch = Watch { shared: shared.clone(), runtime };
+        let watch = Watch { shared: shared.clone(), runtime, slot: slot.clone(), turn_max };
         let thread = thread::Builder::new().name("watchdog".into()).spawn(move || watch.run())?;
+        slot.watchdog.get_or_init(|| thread.thread().clone());
         Ok(Watchdog { shared, thread: thread.thread().clone() })
     }
 
@@ -53,7 +60,6 @@ impl Watchdog {
     pub(super) fn during_flush<T>(&self, flush: impl FnOnce() -> T) -> T {
         let began = Instant::now();
         self.shared.flush_steps.fetch_add(1, Ordering::Release);
-        self.thread.unpark();
         let outcome = flush();
         self.shared.flush_steps.fetch_add(1, Ordering::Release);
         let nanos = u64::try_from(began.elapsed().as_nanos()).unwrap_or(0);
@@ -99,6 +105,8 @@ impl Look {
 struct Watch {
     shared: Arc<Shared>,
     runtime: Handle,
+    slot: Arc<Slot>,
+    turn_max: Duration,
 }
 
 impl Watch {
@@ -131,6 +139,9 @@ impl Watch {
         let mut first = None;
         loop {
             thread::sleep(LOOK_EVERY);
+            if self.slot.withdraw_after(self.turn_max) {
+                self.wake_worker();
+            }
             let now = self.look();
             let first = *first.get_or_insert(now);
             let is_stuck = now.has_flush_of(&before) || (is_resting && now.is_awake_since(&before));
