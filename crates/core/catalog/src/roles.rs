@@ -8,7 +8,7 @@ use thetis_stream::Stream;
 use thetis_types::StreamId;
 
 use crate::held::HeldMeta;
-use crate::{Catalog, ReplicaError, Topic};
+use crate::{Catalog, REPLICAS_MAX, ReplicaError, Topic};
 
 impl Catalog {
     /// Whether `stream` is the handle by which this node serves it now, as far as it knows. Does not block.
@@ -78,6 +78,12 @@ impl MinInSync {
         let part = catalog.shards.places.part_of(stream);
         catalog.check_replicas_of(part, min)?;
         Ok(Some(MinInSync { catalog: catalog.clone(), part, min }))
+    }
+
+    /// Whether [`MinInSync::wait`] may block. It does not if the quorum that commits the append is enough.
+    #[must_use]
+    pub fn may_block(&self) -> bool {
+        self.min >= REPLICAS_MAX
     }
 
     /// Waits until enough replicas have the append, which is committed. May block for some seconds.

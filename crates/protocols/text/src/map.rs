@@ -83,7 +83,11 @@ impl Placed {
         let (appending, replicas) = self.appending?;
         let receipt = appending.committed().await?;
         if let Some(replicas) = replicas {
-            tokio::task::block_in_place(|| replicas.wait()).map_err(Error::Underreplicated)?;
+            let waited = match replicas.may_block() {
+                true => tokio::task::block_in_place(|| replicas.wait()),
+                false => replicas.wait(),
+            };
+            waited.map_err(Error::Underreplicated)?;
         }
         Ok(receipt)
     }
