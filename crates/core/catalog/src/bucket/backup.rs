@@ -39,8 +39,10 @@ const BACKOFF: Duration = Duration::from_secs(1);
 /// Failed attempts between two warnings. The first few are usual: a new cluster has no marker yet.
 const WARN_EVERY: u32 = 10;
 
-/// Times that one attempt may lose its number to other nodes.
-const CONFLICTS_MAX: usize = 32;
+/// Times that one attempt may lose its number to other nodes. By then one of them has written a full object.
+const CONFLICTS_MAX: usize = 66;
+/// Conflicts after which it lists the series again, instead of trying the next number.
+const LIST_EVERY: usize = 4;
 
 /// The longest that an object with records waits for an attempt to end.
 const GATE_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -355,9 +357,13 @@ impl Shared {
     /// Adds an object to the series. `seen` is the newest one that this node has listed or written.
     fn write(&self, pending: &Pending, seen: &mut Option<Name>) -> Result<(), Failure> {
         let generation = series::generation(&*self.meta()?)?;
-        let mut lost = None;
-        for _ in 0..CONFLICTS_MAX {
-            let names = series::list(&*self.objects)?;
+        let (mut lost, mut taken, mut first) = (None, None::<Name>, None);
+        for conflicts in 0..CONFLICTS_MAX {
+            // A node that writes without a pause is always a listing ahead of one that lists after each conflict.
+            let names = match taken.filter(|it| !(it.number + 1).is_multiple_of(FULL_EVERY)) {
+                Some(taken) if lost.is_none() && conflicts % LIST_EVERY != 0 => vec![taken],
+                _ => series::list(&*self.objects)?,
+            };
             let newest = names.last().copied();
             let is_replaced = newest.is_some_and(|it| it.generation > generation);
             self.state.lock().is_replaced = is_replaced;
@@ -375,6 +381,12 @@ impl Shared {
             }
             let own = newest.filter(|it| it.generation == generation);
             let name = Name { generation, number: own.map_or(0, |it| it.number.saturating_add(1)) };
+            // A full object that follows the first one tried was read after the pending changes.
+            if name.number.saturating_sub(1) / FULL_EVERY
+                > *first.get_or_insert(name.number) / FULL_EVERY
+            {
+                return Ok(());
+            }
             let is_due = name.number.is_multiple_of(FULL_EVERY);
             // SUBTLE: read after the listing, and again after each conflict. That is what orders the series.
             let is_full = pending.is_full || is_due;
@@ -386,6 +398,7 @@ impl Shared {
             let contents = Contents { is_full, scope: self.scope, changes };
             match self.objects.create(&name.key(), &[contents.encode()]) {
                 Err(ObjectError::Exists { .. }) => {
+                    taken = Some(name);
                     lost = is_full.then_some((name, contents.changes));
                     continue;
                 }

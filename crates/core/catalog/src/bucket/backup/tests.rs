@@ -211,3 +211,21 @@ fn no_node_writes_records_before_the_change_of_one_that_is_cut_off() {
     assert!(other.shared.await_written().is_ok());
     assert_eq!(saved(&bucket), [(user("alice"), "hash".into())]);
 }
+
+#[test]
+fn a_node_that_always_loses_its_number_is_covered_by_the_next_full_object() {
+    let (meta, bucket) = (meta(), bucket());
+    let ((arrived, has_arrived), (resume, resumed)) = (mpsc::channel(), mpsc::channel());
+    let paused = Paused { bucket: bucket.clone(), arrived, resume: Mutex::new(resumed) };
+    let slow = Backup::start(meta.clone(), Arc::new(paused), Scope::Node).unwrap();
+    let busy = node(&meta, &bucket);
+    slow.shared.state.lock().is_slow = true;
+    slow.write(Write::put(user("bob"), "hash")).unwrap().done().unwrap();
+    for number in 0..=FULL_EVERY {
+        has_arrived.recv().unwrap();
+        change(&busy, Write::put(user("alice"), number.to_string()));
+        resume.send(()).unwrap();
+    }
+    assert!(slow.shared.await_written().is_ok());
+    assert!(saved(&bucket).contains(&(user("bob"), "hash".into())));
+}
