@@ -73,7 +73,7 @@ const EXPERIMENTS: &[Experiment] = &[
     Experiment {
         words: &["random-faults"],
         tests: &["random_faults::a_cluster_outlasts_all_kinds_of_faults"],
-        needs: &[Need::Root, Need::Java, Need::Pulsar, Need::Faketime, Need::S3],
+        needs: &[Need::Root, Need::Java, Need::Pulsar, Need::Faketime, Need::Seaweedfs],
         options: &["--times", "--nodes", "--clients", "--faults", "--beside", "--profile"],
     },
     Experiment {

@@ -143,7 +143,8 @@ impl Supervisor {
         let mut hosts: Vec<Host> = (0..count).map(|number| network.host(number)).collect();
         let mut node = Server::builder().listen(&[Text, Pulsar, PulsarHttp]).flags(FLAGS);
         let bucket = super::option::<String>("profile").map(|profile| {
-            let bucket = S3Server::start();
+            // The other server reads its whole bucket for each listing.
+            let bucket = S3Server::start_seaweed();
             let flags = ["--topic-profile", &profile, "--objects", &bucket.url("faults")];
             node = node.clone().flags(flags).variables(&CREDENTIALS);
             bucket
