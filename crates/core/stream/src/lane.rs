@@ -9,12 +9,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use thetis_types::sync::Mutex;
-use thetis_types::{AttemptId, Durability, Entry, Epoch, Head, Offset, Profile, StreamId, planted};
+use thetis_types::{AttemptId, Durability, Entry, Head, Offset, Profile, StreamId, planted};
 use thetis_wal::{Append as WalAppend, EntrySummary, FlushError, Log, Position, Priority};
 
 use crate::error::{AppendError, Refusal, StreamError};
+use crate::follower::Changes;
 use crate::record::Lifecycle;
-use crate::signal::{Listener, Signal};
+use crate::signal::Listener;
 use crate::state::{Presence, Refused, Session, StreamState};
 use crate::store::Shared;
 
@@ -32,8 +33,10 @@ mod forms;
 mod leaving;
 mod locate;
 mod read;
+mod recent;
 mod rewrite;
 mod roll;
+mod status;
 mod trims;
 mod usage;
 
@@ -125,11 +128,12 @@ pub(crate) struct Lane {
     open: Mutex<Open>,
     /// `state.head.end`, for readers that only want to know whether to wait.
     committed: AtomicU64,
+    status: status::Status,
     durability: AtomicU8,
     profile: AtomicU8,
     /// Notified when the head advances or the lifecycle changes. It is an `Arc` so that the
     /// notifier can drop the lane first.
-    moved: Arc<Signal>,
+    changes: Arc<Changes>,
     /// Serialises the operations that write the stream's metadata record, such as trim and seal.
     acts: Mutex<()>,
     /// Tracks appends that wait for a callback. Created on first use, since most streams are idle.
@@ -163,10 +167,11 @@ impl Lane {
             id,
             shared,
             committed: AtomicU64::new(open.state.head.end.0),
+            status: status::Status::of(&open.state),
             open: Mutex::new(open),
             durability: AtomicU8::new(durability as u8),
             profile: AtomicU8::new(profile as u8),
-            moved: Arc::default(),
+            changes: Arc::default(),
             acts: Mutex::new(()),
             calls: OnceLock::new(),
             holds: AtomicU32::new(0),
@@ -195,7 +200,7 @@ impl Lane {
         let advances = state.safe(at, level);
         if advances {
             self.committed.store(state.head.end.0, Ordering::Release);
-            self.shared.landed(state.head.bytes - before.bytes);
+            self.shared.remove_in_flight(state.head.bytes - before.bytes);
             self.traffic.committed(before, state.head);
             if let Some(forms) = forms {
                 self.copy_later(forms, before, state.head);
@@ -209,7 +214,7 @@ impl Lane {
     fn settle(&self, mark: &Mark, result: Result<&(), &FlushError>) -> Head {
         let (head, advances) = self.settle_quietly(mark, result);
         if advances {
-            self.moved.raise();
+            self.changes.raise();
         }
         head
     }
@@ -257,12 +262,6 @@ impl Stream {
         self.lane.open.lock().state.head
     }
 
-    /// First offset that may be read.
-    #[must_use]
-    pub fn trim_offset(&self) -> Offset {
-        self.lane.open.lock().state.trim_for_clients()
-    }
-
     /// First offset not committed.
     #[must_use]
     pub fn committed_end(&self) -> Offset {
@@ -273,18 +272,6 @@ impl Stream {
     #[must_use]
     pub fn believed_ms(&self) -> i64 {
         self.lane.shared.believed_ms()
-    }
-
-    /// The epoch appends are made under.
-    #[must_use]
-    pub fn epoch(&self) -> Epoch {
-        self.lane.open.lock().state.epoch
-    }
-
-    /// What the stream allows.
-    #[must_use]
-    pub fn lifecycle(&self) -> Lifecycle {
-        self.lane.open.lock().state.lifecycle
     }
 
     /// What an acknowledged record survives.
@@ -376,7 +363,7 @@ impl Stream {
         if let Some(forms) = forms {
             lane.admit(forms, state.head).map_err(refuse)?;
         }
-        lane.shared.take_off(bytes).map_err(refuse)?;
+        lane.shared.add_in_flight(bytes).map_err(refuse)?;
         let wal_append = WalAppend {
             epoch: placement.head.epoch,
             version: placement.head.version,
@@ -392,7 +379,7 @@ impl Stream {
         let at = match taken {
             Ok(Some(at)) => at,
             not_taken => {
-                lane.shared.landed(bytes);
+                lane.shared.remove_in_flight(bytes);
                 let not_taken = not_taken.map(|_| None);
                 return not_taken.map_err(|source| AppendError::Wal { stream: lane.id, source });
             }
@@ -408,7 +395,7 @@ impl Stream {
         let head = guard.state.head;
         drop(guard);
         if advances {
-            lane.moved.raise();
+            lane.changes.raise();
         }
         Ok(Some(Appending::safe(lane.clone(), placement, level, asked, head)))
     }
@@ -446,7 +433,7 @@ impl Stream {
     /// stream is trimmed, sealed, deleted or moved. Create the listener, check
     /// [`Stream::committed_end`], then await the listener. Cancel safe.
     pub fn listen(&self) -> Listener {
-        self.lane.moved.listen()
+        self.lane.changes.listen()
     }
 
     /// Waits until a record at or above `offset` is committed, the stream stops accepting appends,
@@ -492,9 +479,13 @@ impl Stream {
         }
     }
 
+    pub(crate) fn changes(&self) -> &Arc<Changes> {
+        &self.lane.changes
+    }
+
     /// Wakes the stream's listeners.
     pub(crate) fn tell(&self) {
-        self.lane.moved.raise();
+        self.lane.changes.raise();
     }
 
     fn visible_beyond(&self, offset: Offset) -> Option<Offset> {

@@ -30,12 +30,14 @@
 //! | [`state`] | the state of a stream and all decisions about it |
 //! | [`invariants`] | the invariants as predicates |
 //! | [`record`] | the stream's record in the metadata store |
-//! | `signal` | waking the readers that wait for a change |
+//! | `follower` | telling a reader which of its streams have changed |
+//! | `signal` | waking those who wait for one change |
 //! | [`error`] | errors, each with its outcome |
 
 mod earlier;
 mod engines;
 pub mod error;
+mod follower;
 pub mod invariants;
 mod lane;
 mod materialize;
@@ -50,6 +52,7 @@ mod store;
 pub use earlier::{ShardCalls, answer_earlier, fuzz_earlier};
 pub use engines::Engines;
 pub use error::{AppendError, ExplainError, ReadError, StreamError};
+pub use follower::{Follower, Following};
 pub use lane::{
     Append, AppendBackoff, Appending, Departure, Explained, Extent, Fate, Hold, MOVE_WAIT_MAX,
     PAUSE_WAIT_MAX, Read, Rewriting, Stream, Traffic,

@@ -159,18 +159,18 @@ impl Shared {
     }
 
     /// Counts `bytes` as in flight (invariant BOUNDED).
-    pub(crate) fn take_off(&self, bytes: u64) -> Result<(), Refusal> {
+    pub(crate) fn add_in_flight(&self, bytes: u64) -> Result<(), Refusal> {
         let max = self.limits.in_flight_bytes_max;
         let before = self.in_flight_bytes.fetch_add(bytes, Ordering::Relaxed);
         if before > 0 && before + bytes > max && !planted("bytes in flight have no limit") {
-            self.landed(bytes);
+            self.remove_in_flight(bytes);
             return Err(Refusal::InFlightBytes { bytes: before + bytes, max });
         }
         Ok(())
     }
 
-    /// Removes `bytes` from the count in flight; the opposite of [`Shared::take_off`].
-    pub(crate) fn landed(&self, bytes: u64) {
+    /// Removes `bytes` from the count in flight; the opposite of [`Shared::add_in_flight`].
+    pub(crate) fn remove_in_flight(&self, bytes: u64) {
         self.in_flight_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 

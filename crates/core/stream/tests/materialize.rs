@@ -20,6 +20,7 @@ use thetis_types::{Durability, Entry, EntryFormat, ErrorKind, Offset, Outcome, P
 use thetis_wal::memory::MemoryWal;
 use thetis_wal::{LogId, Wal};
 
+mod following;
 mod lost_disks;
 
 /// A store whose copying is done by hand, at times set by hand.

@@ -230,6 +230,19 @@ impl Log for JournalLog {
         self.log.read(from, until, bytes_max).map_err(|error| self.read_error(from, error))
     }
 
+    fn read_recent(
+        &self,
+        from: Offset,
+        until: Offset,
+        bytes_max: usize,
+    ) -> Option<Vec<StoredEntry>> {
+        self.log.read_recent(from, until, bytes_max)
+    }
+
+    fn journal_identity(&self) -> Option<usize> {
+        Some(self.log.journal().identity())
+    }
+
     fn is_at_hand(&self, from: Offset) -> bool {
         self.log.is_at_hand(from)
     }

@@ -266,6 +266,23 @@ pub trait Log: Send + Sync {
         bytes_max: usize,
     ) -> Result<Vec<StoredEntry>, ReadError>;
 
+    /// What [`Log::read`] would return, or its first entries, if they are in the write buffer. MUST NOT block, and MAY always
+    /// return `None`.
+    fn read_recent(
+        &self,
+        from: Offset,
+        until: Offset,
+        bytes_max: usize,
+    ) -> Option<Vec<StoredEntry>> {
+        let _ = (from, until, bytes_max);
+        None
+    }
+
+    /// Equal for logs whose positions become safe in one order, so that a wait for the last covers all.
+    fn journal_identity(&self) -> Option<usize> {
+        None
+    }
+
     /// Whether [`Log::read`] at `from` would return without waiting. MUST NOT block, and MAY return
     /// false for data that is in memory.
     fn is_at_hand(&self, from: Offset) -> bool {

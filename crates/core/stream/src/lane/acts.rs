@@ -52,6 +52,7 @@ impl Stream {
         let (log, forms) = {
             let mut open = self.lane.open.lock();
             open.state.trimmed(trim);
+            self.lane.status.publish(&open.state);
             (open.log.clone(), open.forms.as_mut().map(|forms| forms.bury(trim)))
         };
         log.trim(trim);
@@ -92,7 +93,7 @@ impl Stream {
     /// Ends the stream: it refuses appends from now on, and waiting readers are woken. Writes nothing, because the
     /// caller has already made the deletion durable (invariant REFUSE-DURABLE).
     pub(crate) fn end(&self) {
-        self.lane.open.lock().state.moved_to(Lifecycle::Deleting);
+        self.lane.apply(|state| state.moved_to(Lifecycle::Deleting));
         self.tell();
     }
 
@@ -134,9 +135,9 @@ impl Stream {
             record.lifecycle = next;
             record.checkpoint = head;
         })?;
-        lane.open.lock().state.moved_to(next);
+        lane.apply(|state| state.moved_to(next));
         drop(paused);
-        lane.moved.raise();
+        lane.changes.raise();
         Ok(())
     }
 
@@ -181,7 +182,7 @@ impl Stream {
             token: lane.shared.entropy.next_u64(),
         };
         let lapses_at = lane.shared.clock.monotonic().saturating_add(lease);
-        lane.open.lock().state.taken_over(session.epoch, Some(Held { session, lapses_at }));
+        lane.apply(|state| state.taken_over(session.epoch, Some(Held { session, lapses_at })));
         drop(paused);
         Ok(session)
     }

@@ -40,6 +40,28 @@ enum Step {
     Done,
 }
 
+/// Appends to one journal that share a callback.
+struct Group {
+    /// See [`thetis_wal::Log::journal_identity`].
+    journal: usize,
+    last: Mark,
+    asks: Vec<(Arc<Lane>, Ask)>,
+}
+
+impl Group {
+    fn start(self) {
+        let Group { last: Mark { log, at, level }, asks, .. } = self;
+        let complete = move |result: Result<(), FlushError>| {
+            for (lane, ask) in asks {
+                // The failure may have been that of a later flush.
+                let is_safe = result.is_ok() || ask.mark.log.reached(ask.mark.at, level);
+                Lane::called(lane, ask, if is_safe { Ok(()) } else { result.clone() });
+            }
+        };
+        log.when(at, level, Box::new(complete));
+    }
+}
+
 /// Wakes a thread that blocks.
 struct Unpark(Thread);
 
@@ -82,16 +104,17 @@ impl Lane {
     fn called(lane: Arc<Lane>, ask: Ask, result: Result<(), FlushError>) {
         let Ask { mark, mut end } = ask;
         let (mut head, mut advances) = lane.settle_quietly(&mark, result.as_ref());
-        let (calls, moved) = (lane.calls().clone(), lane.moved.clone());
+        let (calls, changes) = (lane.calls().clone(), lane.changes.clone());
         // Register the next callback even if its position is already safe. The WAL runs callbacks
         // in order, so each append is completed by the last callback that holds the lane for it.
-        if let Some(next) = calls.called(end) {
+        let (next, first_owed) = calls.called(end);
+        if let Some(next) = next {
             lane.call(next);
         }
         // PERF: the next callback may need a later flush. Earlier appends have no callback of their
         // own, so complete the ones that this flush made safe now. The next callback's own append
         // is left to that callback, because it holds the lane.
-        if let Some(next) = calls.first_owed().filter(|next| result.is_ok() && *next > end) {
+        if let Some(next) = first_owed.filter(|next| result.is_ok() && *next > end) {
             if let Some(safe) = lane.last_safe_before(next) {
                 let settled = lane.settle_quietly(&safe, Ok(&()));
                 (head, advances) = (settled.0, advances || settled.1);
@@ -103,7 +126,7 @@ impl Lane {
         drop((lane, mark));
         calls.answer(head.end.min(end), result.err());
         if advances {
-            moved.raise();
+            changes.raise();
         }
     }
 
@@ -210,11 +233,45 @@ impl Appending {
     /// Makes the append commit in the background, even if no caller waits for it. Call this first
     /// if you will wait for appends later or out of order. Idempotent.
     pub fn start(&mut self) {
-        if let Step::Placed(mark) = &self.step {
-            let mark = mark.clone();
-            self.step = Step::Called(mark.clone());
-            if let Some(ask) = self.lane.calls().want(Ask { mark, end: self.placement.head.end }) {
-                self.lane.call(ask);
+        if let Some(ask) = self.want_callback() {
+            self.lane.call(ask);
+        }
+    }
+
+    /// [`Appending::start`] for many appends, with one callback for each journal.
+    pub fn start_all<'a>(all: impl IntoIterator<Item = &'a mut Appending>) {
+        let mut groups = Vec::new();
+        all.into_iter().for_each(|it| it.join(&mut groups));
+        groups.into_iter().for_each(Group::start);
+    }
+
+    fn join(&mut self, groups: &mut Vec<Group>) {
+        let Some(ask) = self.want_callback() else { return };
+        let Some(journal) = ask.mark.log.journal_identity() else { return self.lane.call(ask) };
+        let (at, level) = (ask.mark.at, ask.mark.level);
+        match groups.iter_mut().find(|it| it.journal == journal && it.last.level == level) {
+            Some(group) => {
+                group.last.at = group.last.at.max(at);
+                group.asks.push((self.lane.clone(), ask));
+            }
+            None => groups.push(Group {
+                journal,
+                last: ask.mark.clone(),
+                asks: vec![(self.lane.clone(), ask)],
+            }),
+        }
+    }
+
+    /// Returns the callback that the caller must register, if the append needs one of its own.
+    fn want_callback(&mut self) -> Option<Ask> {
+        match std::mem::replace(&mut self.step, Step::Done) {
+            Step::Placed(mark) => {
+                self.step = Step::Called(mark.clone());
+                self.lane.calls().want(Ask { mark, end: self.placement.head.end })
+            }
+            other => {
+                self.step = other;
+                None
             }
         }
     }
@@ -230,7 +287,7 @@ impl Appending {
         let receipt = match std::mem::replace(&mut self.step, Step::Done) {
             Step::Safe(head) => self.receipt(head),
             Step::Placed(mark) | Step::Called(mark) => {
-                let (calls, end) = (self.lane.calls().clone(), self.placement.head.end);
+                let (calls, end) = (self.lane.calls(), self.placement.head.end);
                 let result = poll_fn(|context| {
                     calls.poll(end, || context.waker().clone()).map_or(Poll::Pending, Poll::Ready)
                 });

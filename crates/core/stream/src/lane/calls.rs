@@ -73,16 +73,11 @@ impl Calls {
     }
 
     /// Notes that the callback for the append ending at `end` has run. Returns the next callback to
-    /// register, if any.
-    pub(super) fn called(&self, end: Offset) -> Option<Ask> {
+    /// register, if any, and the end of the first append that the WAL has yet to call back about.
+    pub(super) fn called(&self, end: Offset) -> (Option<Ask>, Option<Offset>) {
         let mut inner = self.inner.lock();
         inner.owed.retain(|owed| *owed != end);
-        inner.ask()
-    }
-
-    /// The end of the first append that the WAL has yet to call back about.
-    pub(super) fn first_owed(&self) -> Option<Offset> {
-        self.inner.lock().owed.first().copied()
+        (inner.ask(), inner.owed.first().copied())
     }
 
     /// Completes the appends up to `end` as committed. If `failed` is set, all later appends fail.
@@ -162,14 +157,13 @@ mod tests {
             let mark = Mark { log: log.clone(), at: Position(at), level: Durability::Disk };
             calls.want(Ask { mark, end: Offset(at) }).map(|ask| ask.end.0)
         };
-        let called = |at| calls.called(Offset(at)).map(|ask| ask.end.0);
+        let called = |at| calls.called(Offset(at)).0.map(|ask| ask.end.0);
         let asked: Vec<_> = (1..=10).filter_map(want).collect();
         assert_eq!(asked, [1, 2, 3]);
         assert_eq!(called(1), Some(10));
         assert_eq!(called(2), None);
         assert_eq!(want(4), None, "asked for with the tenth");
-        assert_eq!(called(3), None);
-        assert_eq!(calls.first_owed(), Some(Offset(10)));
+        assert!(matches!(calls.called(Offset(3)), (None, Some(Offset(10)))));
         assert_eq!(called(10), None);
         assert_eq!(want(11), Some(11));
     }

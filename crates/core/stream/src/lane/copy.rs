@@ -114,7 +114,7 @@ impl Lane {
         }
         self.put_on_agenda(forms, state.head);
         drop(open);
-        self.moved.raise();
+        self.changes.raise();
     }
 }
 
@@ -220,7 +220,7 @@ impl Stream {
         lane.put_on_agenda(forms, state.head);
         drop(open);
         if is_late {
-            lane.moved.raise();
+            lane.changes.raise();
         }
         steps
     }
@@ -379,7 +379,7 @@ impl Lane {
     #[cold]
     pub(super) fn wait_published(&self, receipt: Receipt) -> Result<Receipt, AppendError> {
         loop {
-            let listener = self.moved.listen();
+            let listener = self.changes.listen();
             match self.settled_in_objects(&receipt) {
                 Some(settled) => return settled.map(|()| receipt),
                 None => drop(block_on(listener, None)),
@@ -390,7 +390,7 @@ impl Lane {
     /// [`Lane::wait_published`] for tasks.
     pub(super) async fn published(&self, receipt: Receipt) -> Result<Receipt, AppendError> {
         loop {
-            let listener = self.moved.listen();
+            let listener = self.changes.listen();
             match self.settled_in_objects(&receipt) {
                 Some(settled) => return settled.map(|()| receipt),
                 None => listener.await,

@@ -54,12 +54,8 @@ impl Stream {
         matches!(self.presence(), Presence::Paused | Presence::Closed)
     }
 
-    fn presence(&self) -> Presence {
-        self.lane.open.lock().state.presence
-    }
-
     fn set_presence(&self, presence: Presence) {
-        self.lane.open.lock().state.present(presence);
+        self.lane.apply(|state| state.present(presence));
         self.tell();
     }
 

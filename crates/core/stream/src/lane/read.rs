@@ -176,7 +176,7 @@ impl Stream {
         at: Offset,
         found: Result<T, ReadError>,
     ) -> Result<T, ReadError> {
-        let is_moved = {
+        let is_moved = self.has_left() && {
             let state = &self.lane.open.lock().state;
             state.trim_when_left.is_some_and(|trim| found.is_err() || trim < state.trim)
         };
@@ -218,8 +218,7 @@ impl Stream {
             self.read_uncounted(from, bytes_max).inspect_err(|it| self.note_failure(from, it));
         let read = self.unless_moved(from, read)?;
         if let Read::Entries(entries) = &read {
-            let bytes: usize = entries.iter().map(|entry| entry.payload.len()).sum();
-            self.lane.bytes_read.fetch_add(bytes as u64, Ordering::Relaxed);
+            self.count_read(entries);
         }
         Ok(read)
     }
