@@ -17,13 +17,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
+use thetis_catalog::Topic;
 use thetis_isolation::Committed;
 use thetis_net::Clients;
 use thetis_net::memory::{Held, Pace};
 use thetis_readahead::{ReadAhead, Reads};
 use thetis_stream::Stream;
+use thetis_types::StoredEntry;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
@@ -43,7 +44,7 @@ use crate::cluster::{Cluster, arrivals};
 use crate::error_codes;
 use crate::partition::Registry;
 use crate::peers::Peers;
-use crate::records::{ATTRIBUTES_AT, Attributes, Codec, PATCHED_PREFIX_BYTES};
+use crate::records::{BatchHeader, Codec};
 use crate::wire::{
     DivergingEpoch, ErrorCode, FetchPartitionResponse, FetchRequest, FetchResponse,
     FetchTopicResponse, LeaderIdAndEpoch,
@@ -222,7 +223,11 @@ impl Fetcher {
             false => responses,
         };
         self.count(rack_of(&request).or(reader.zone()), &responses);
-        let told = session.settle(responses);
+        let are_news = session.settle(&responses);
+        let all = wanted.partitions.iter().zip(responses).enumerate();
+        let told = all
+            .filter(|(place, _)| are_news.as_ref().is_none_or(|it| it[*place]))
+            .map(|(_, it)| it);
         (respond(self, &request, reader, session.id, told), held)
     }
 
@@ -273,7 +278,7 @@ impl Fetcher {
             () = waited => {}
             () = woken.notified() => {}
         }
-        partitions.hear_changes(self);
+        partitions.queue_changed(self);
         let mut all = partitions.queued(self);
         all.iter_mut().for_each(|wanted| wanted.route = Route::ByReference);
         all
@@ -323,8 +328,8 @@ impl Session<'_> {
         Ok(session)
     }
 
-    /// Opens the session if the client asks for one and there is room. Returns what to answer.
-    fn settle(&mut self, responses: Vec<PartitionResult>) -> Vec<PartitionResponse> {
+    /// Opens the session if the client asks for one and there is room. Returns which responses to send, unless all.
+    fn settle(&mut self, responses: &[PartitionResult]) -> Option<Vec<bool>> {
         let environment = self.fetcher.cluster.catalog.environment();
         let count = self.partitions.len();
         if self.opens && count > 0 {
@@ -334,10 +339,7 @@ impl Session<'_> {
                 self.id = id;
             }
         }
-        match self.id {
-            NO_SESSION => self.partitions.name(responses),
-            _ => self.partitions.settle(responses, self.opens),
-        }
+        (self.id != NO_SESSION).then(|| self.partitions.settle(responses)).filter(|_| !self.opens)
     }
 }
 
@@ -441,7 +443,9 @@ impl Wanted {
                 }
             }
             let before = budget.read;
-            responses.push(budget.take(result.into()).result);
+            let mut fetched = Fetched::from(result);
+            budget.take(&mut fetched);
+            responses.push(fetched.result);
             // Otherwise each further partition might be converted in vain.
             is_full |= converts && !budget.takes_any && (budget.read == before || budget.left == 0);
         }
@@ -449,20 +453,27 @@ impl Wanted {
     }
 }
 
-/// A topic, the number of a partition, and what is answered about it.
-type PartitionResponse = ((Arc<TopicKey>, i32), PartitionResult);
-
-fn respond(
+fn respond<'a>(
     fetcher: &Fetcher,
     request: &FetchRequest,
     reader: Reader<'_>,
     session_id: i32,
-    results: Vec<PartitionResponse>,
+    results: impl Iterator<Item = (&'a WantedPartition, PartitionResult)>,
 ) -> FetchResponse {
     let mut responses: Vec<FetchTopicResponse> = Vec::new();
-    let mut last = None;
+    let (mut last, mut found) = (None, None);
     let mut leaders = Leaders::of(&fetcher.cluster);
-    for ((topic, partition_index), result) in results {
+    let is_clustered = fetcher.cluster.catalog.is_clustered();
+    let mut count = results.size_hint().1;
+    for (wanted, result) in results {
+        let (topic, partition_index) = (&wanted.topic, wanted.asked.partition);
+        if last.replace(topic) != Some(topic) {
+            // Most fetches are for one topic.
+            responses.push(topic.response(count.take().unwrap_or(1)));
+            // Only Metadata tells a client with a zone where to go.
+            let is_told = |it: &Arc<Topic>| reader.zone().is_none() || !fetcher.zones.is_zoned(it);
+            found = is_clustered.then(|| topic.topic(fetcher)).flatten().filter(is_told);
+        }
         let mut response = result.unwrap_or_else(|error_code| FetchPartitionResponse {
             error_code,
             high_watermark: -1,
@@ -472,10 +483,7 @@ fn respond(
         if request.isolation_level == READ_COMMITTED || response.error_code != ErrorCode::None {
             response.aborted_transactions.get_or_insert_default();
         }
-        if fetcher.cluster.catalog.is_clustered() {
-            let found = topic.topic(fetcher);
-            // Only Metadata tells a client with a zone where to go.
-            let found = found.filter(|it| reader.zone().is_none() || !fetcher.zones.is_zoned(it));
+        if is_clustered {
             let place = found.as_ref().and_then(|topic| topic.place(partition_index));
             // A consumer whose fetch was relayed is to stay.
             let is_ok = response.error_code == ErrorCode::None;
@@ -489,19 +497,7 @@ fn respond(
             let leader_id = fetcher.cluster.node_id;
             response.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch: -1 };
         }
-        match responses.last_mut().filter(|_| last.as_ref() == Some(&topic)) {
-            Some(same) => same.partitions.push(response),
-            None => {
-                let mut next =
-                    FetchTopicResponse { partitions: vec![response], ..Default::default() };
-                match &*topic {
-                    TopicKey::Name(name) => next.topic.clone_from(name),
-                    TopicKey::Id(id) => next.topic_id = *id,
-                }
-                responses.push(next);
-                last = Some(topic);
-            }
-        }
+        responses.last_mut().expect("pushed above").partitions.push(response);
     }
     let node_endpoints = leaders.endpoints();
     FetchResponse { session_id, responses, node_endpoints, ..FetchResponse::default() }
@@ -509,15 +505,14 @@ fn respond(
 
 type PartitionResult = Result<FetchPartitionResponse, ErrorCode>;
 
-/// Refuses records that an old client cannot read. Each batch stands as its prefix and the rest.
+/// Refuses records that an old client cannot read.
 fn without_zstd(result: PartitionResult) -> PartitionResult {
     let response = result?;
-    let is_zstd = |batch: &[Bytes]| {
-        let rest = batch.get(1).and_then(|rest| rest.get(ATTRIBUTES_AT - PATCHED_PREFIX_BYTES..));
-        let attributes = rest.and_then(|rest| rest.first_chunk().copied().map(i16::from_be_bytes));
-        attributes.is_some_and(|it| matches!(Attributes(it).codec(), Ok(Codec::Zstd)))
+    let is_zstd = |batch: &StoredEntry| {
+        BatchHeader::read(&batch.payload)
+            .is_ok_and(|it| matches!(it.attributes.codec(), Ok(Codec::Zstd)))
     };
-    match response.records.parts.chunks(2).any(is_zstd) {
+    match response.records.batches.iter().any(is_zstd) {
         true => Err(ErrorCode::UnsupportedCompressionType),
         false => Ok(response),
     }

@@ -7,6 +7,7 @@ mod direct;
 mod joining;
 mod schemas;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -97,7 +98,7 @@ struct PlacedPartition {
 }
 
 struct PlacedBatch {
-    stream: Stream,
+    partition: Arc<Partition>,
     placement: BatchPlacement,
     range: OffsetRange,
     log_append_time_ms: i64,
@@ -238,8 +239,11 @@ async fn place_one(
     let append = Append::of(entry);
     let (placement, range, log_append_time_ms) = loop {
         check_open(broker, topic, &kept, &header, max_timestamp)?;
-        let placed = kept.append(&header, &append, verified, now_ms, || before.start());
-        let placed = broker.cluster.leadership.while_leading(kept.stream(), placed).await;
+        let placed = {
+            // PERF: pinned here, so that this large future is not copied into the next.
+            let placed = pin!(kept.append(&header, &append, verified, now_ms, || before.start()));
+            broker.cluster.leadership.while_leading(kept.stream(), placed).await
+        };
         if !matches!(placed, Ok(Ok(_))) && kept.stream().has_left() {
             let next = Box::pin(arrivals::successor(&broker.cluster, kept.stream())).await;
             kept = broker.partitions.of(&next.ok_or(ErrorCode::NotLeaderOrFollower)?);
@@ -271,13 +275,14 @@ async fn place_one(
             }
         }
     };
+    let is_idempotent = header.producer_id >= 0;
     Ok(PlacedBatch {
-        stream: kept.stream().clone(),
+        partition: kept,
         placement,
         range,
         log_append_time_ms,
         replicas_min,
-        is_idempotent: header.producer_id >= 0,
+        is_idempotent,
     })
 }
 
@@ -410,7 +415,7 @@ impl PlacedProduce {
 
     /// Has the batches made durable whether they are waited for or not.
     pub(crate) fn start(&mut self) {
-        self.appendings().for_each(Appending::start);
+        Appending::start_all(self.appendings());
     }
 
     /// Waits until all batches are committed, or known not to be.
@@ -454,7 +459,8 @@ impl PlacedBatch {
     /// it again, which without idempotence would store it twice, unless it has fewer replicas than the topic asks for. Nor
     /// is it told that the batch is safe before it is as safe as its topic's profile promises.
     async fn settle(self, broker: &Broker, is_awaited: bool) -> Result<(i64, i64), Refused> {
-        let id = self.stream.id();
+        let stream = self.partition.stream();
+        let id = stream.id();
         let too_few =
             |error| Refused::from_replicas(&error, ErrorCode::NotEnoughReplicasAfterAppend);
         let is_published = match self.placement {
@@ -462,13 +468,13 @@ impl PlacedBatch {
                 let settled = if self.is_idempotent || self.replicas_min > 1 {
                     let leadership = &broker.cluster.leadership;
                     let settled =
-                        leadership.while_leading(&self.stream, appending.committed()).await;
+                        leadership.while_leading(stream, pin!(appending.committed())).await;
                     settled.map_err(|error| {
                         let enough = broker.catalog.check_replicas(id, self.replicas_min);
                         enough.map_or_else(too_few, |()| error.into())
                     })?
                 } else {
-                    appending.await
+                    appending.committed().await
                 };
                 match settled {
                     Ok(_receipt) => true,
@@ -478,8 +484,7 @@ impl PlacedBatch {
             }
             BatchPlacement::Duplicate => false,
         };
-        let replicated =
-            || broker.catalog.wait_for_replicas_of(self.stream.part(), self.replicas_min);
+        let replicated = || broker.catalog.wait_for_replicas_of(stream.part(), self.replicas_min);
         if self.replicas_min >= REPLICAS_MAX {
             blocking(replicated).map_err(too_few)?;
         } else if let Err(error @ ReplicaError::TooFew { .. }) = replicated() {
@@ -487,7 +492,7 @@ impl PlacedBatch {
             return Err(too_few(error));
         }
         if is_awaited && !is_published {
-            let published = self.stream.published(self.range.end);
+            let published = stream.published(self.range.end);
             if !matches!(tokio::time::timeout(PUBLISHED_WAIT_MAX, published).await, Ok(true)) {
                 let message = Some("the batch is stored, and not yet in objects".to_owned());
                 let code = ErrorCode::NotEnoughReplicasAfterAppend;

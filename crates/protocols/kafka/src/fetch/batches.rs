@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::Bytes;
 use thetis_catalog::{Catalog, Topic};
 use thetis_net::Clients;
 use thetis_net::memory::SMALL_BYTES;
@@ -12,8 +12,7 @@ use thetis_records::limits::USUAL_BYTES_MAX;
 use thetis_types::{EntryFormat, Offset, StoredEntry, StreamId};
 
 use super::PartitionResult;
-use crate::cluster::wire_epoch;
-use crate::records::{BatchHeader, PATCHED_PREFIX_BYTES};
+use crate::records::BatchHeader;
 use crate::wire::{ErrorCode, FetchPartitionResponse, Records};
 
 /// Work for each byte that a reader asks for, beyond which it gets fewer bytes.
@@ -42,22 +41,27 @@ impl Fetched {
         response.records.len_bytes().max(self.referred_bytes) + stored
     }
 
-    /// A response with these entries for a reader at `from`: at least one, and no more than have `bytes_max`.
+    /// A response with these entries: at least one, and no more than have `bytes_max`.
     pub(super) fn of_entries(
         mut response: FetchPartitionResponse,
         stream: StreamId,
-        entries: Vec<StoredEntry>,
-        from: Offset,
+        mut entries: Vec<StoredEntry>,
         bytes_max: usize,
     ) -> Result<Fetched, ErrorCode> {
         if entries.iter().any(|entry| entry.format != EntryFormat::KafkaBatch) {
             return Ok(Fetched { unconverted: entries, ..Ok(response).into() });
         }
-        if !entries.is_empty() {
-            let mut batches = Batches::default();
-            batches.add(&Source { stream, schemas: None }, &entries, from, bytes_max)?;
-            response.records = batches.records;
+        let (source, mut bytes, mut count) = (Source { stream, schemas: None }, 0, 0);
+        for entry in &entries {
+            bytes += entry.payload.len();
+            if count > 0 && bytes > bytes_max {
+                break;
+            }
+            BatchHeader::read(&entry.payload).map_err(|it| source.unreadable(entry, &it))?;
+            count += 1;
         }
+        entries.truncate(count);
+        response.records.batches = entries;
         Ok(Ok(response).into())
     }
 }
@@ -88,7 +92,7 @@ impl Budget {
     }
 
     /// Takes the records of a response out of the budget, or, if they do not fit, out of the response.
-    pub(super) fn take(&mut self, mut fetched: Fetched) -> Fetched {
+    pub(super) fn take(&mut self, fetched: &mut Fetched) {
         let bytes = fetched.bytes();
         if let Ok(response) = &mut fetched.result {
             if self.takes_any || bytes <= self.left {
@@ -102,7 +106,6 @@ impl Budget {
                 }
             }
         }
-        fetched
     }
 }
 
@@ -207,11 +210,9 @@ impl Batches {
         from: Offset,
         bytes_max: usize,
     ) -> Result<(), ErrorCode> {
-        self.records.parts.reserve(2 * entries.len());
-        // One allocation for all.
-        let mut prefixes = BytesMut::with_capacity(PATCHED_PREFIX_BYTES * entries.len());
+        self.records.batches.reserve(entries.len());
         for entry in entries {
-            let mut payload = source.batch(entry, from)?;
+            let payload = source.batch(entry, from)?;
             self.is_full = self.bytes > 0 && self.bytes + payload.len() > bytes_max;
             if self.is_full {
                 break;
@@ -219,11 +220,11 @@ impl Batches {
             self.bytes += payload.len();
             let header = BatchHeader::read(&payload).map_err(|it| source.unreadable(entry, &it))?;
             self.has_records |= header.record_count > 0;
-            let base_offset = entry.base_offset.0.cast_signed();
-            prefixes
-                .extend_from_slice(&header.patched_prefix(base_offset, wire_epoch(entry.epoch)));
-            payload.advance(PATCHED_PREFIX_BYTES);
-            self.records.parts.extend([prefixes.split().freeze(), payload]);
+            self.records.batches.push(StoredEntry {
+                payload,
+                format: EntryFormat::KafkaBatch,
+                ..*entry
+            });
             self.end =
                 entry.base_offset.plus(u64::from(header.last_offset_delta.unsigned_abs()) + 1);
             self.is_full = entry.format != EntryFormat::KafkaBatch && self.end < entry.range().end;

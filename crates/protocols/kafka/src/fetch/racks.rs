@@ -108,7 +108,7 @@ impl Detours {
         let is_relayed = |key: &Key| self.relayed.contains_key(key);
         let local = partitions.wait(fetcher, request.min_bytes, wait, bytes_max, &is_relayed);
         upstream::wait(&mut self.polls, local, deadline).await;
-        partitions.hear_changes(fetcher);
+        partitions.queue_changed(fetcher);
     }
 
     fn begin_polls(

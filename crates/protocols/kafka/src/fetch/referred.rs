@@ -164,7 +164,7 @@ impl Relayed {
         }
         let bytes_max = wanted.bytes_max().min(budget.left);
         match self.resolve(referred, from, bytes_max) {
-            Ok(entries) => Fetched::of_entries(response, self.stream, entries, from, bytes_max),
+            Ok(entries) => Fetched::of_entries(response, self.stream, entries, bytes_max),
             Err(error) => {
                 tracing::debug!(stream = %self.stream, %from, %error, "asking the leader for records");
                 Ok(self.ask_leader(&wanted.asked, bytes_max).into())

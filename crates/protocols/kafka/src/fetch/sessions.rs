@@ -12,6 +12,8 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
+use thetis_types::Offset;
+
 use crate::wire::{DivergingEpoch, ErrorCode, FetchPartitionResponse};
 
 #[cfg(test)]
@@ -163,8 +165,15 @@ impl ReportedOffsets {
     pub(crate) const NOTHING: ReportedOffsets =
         ReportedOffsets { high_watermark: -1, log_start_offset: -1 };
 
+    pub(crate) fn of(start: Offset, end: Offset) -> ReportedOffsets {
+        ReportedOffsets {
+            high_watermark: end.0.cast_signed(),
+            log_start_offset: start.0.cast_signed(),
+        }
+    }
+
     /// Decides what becomes of a response to a reader at `offset`; the client knows afterwards what it says.
-    pub(crate) fn hear(
+    pub(crate) fn update(
         &mut self,
         offset: i64,
         response: Result<&FetchPartitionResponse, ErrorCode>,

@@ -16,6 +16,10 @@ use crate::wire::ErrorCode;
 /// What takes longer to read was not in memory.
 const NEAR_MAX: Duration = Duration::from_millis(2);
 
+/// What is read from memory between two looks at the clock.
+const UNTIMED_BYTES_MAX: usize = 64 << 10;
+const UNTIMED_READS_MAX: usize = 32;
+
 /// A partition that is read in this time is not worth a thread.
 const QUICK_MAX: Duration = Duration::from_micros(200);
 
@@ -28,9 +32,7 @@ impl Wanted {
     pub(super) async fn read_stored(&self, mut budget: Budget, fetcher: &Fetcher) -> Vec<Fetched> {
         let mut responses = Vec::with_capacity(self.partitions.len());
         // PERF: handing this thread's tasks to another one costs more than reading from the write buffer.
-        turn::during((), || {
-            self.read_near(&mut responses, &mut budget, WantedPartition::is_at_hand)
-        });
+        turn::during((), || self.read_in_buffer(&mut responses, &mut budget));
         if self.partitions[responses.len()..].iter().any(WantedPartition::is_remote) {
             // Boxed: the future of every fetch would have room for it.
             Box::pin(self.read_mixed(&mut responses, budget, fetcher)).await;
@@ -38,6 +40,29 @@ impl Wanted {
             self.read_local(&mut responses, &mut budget, &fetcher.clients.turns).await;
         }
         responses
+    }
+
+    /// Reads the first partitions, as long as their records are in memory and that is quick.
+    fn read_in_buffer(&self, responses: &mut Vec<Fetched>, budget: &mut Budget) {
+        let (started, committed) = (Instant::now(), self.committed.as_deref());
+        let mut untimed_bytes = 0;
+        for partition in &self.partitions {
+            let mut fetched = match partition.read_recent(&self.reads, *budget, committed) {
+                Some(fetched) => fetched,
+                None if partition.is_at_hand() => partition.read(&self.reads, *budget, committed),
+                None => return,
+            };
+            let before = budget.read;
+            budget.take(&mut fetched);
+            responses.push(fetched);
+            untimed_bytes += (budget.read - before).max(UNTIMED_BYTES_MAX / UNTIMED_READS_MAX);
+            if untimed_bytes >= UNTIMED_BYTES_MAX && budget.left > 0 {
+                if started.elapsed() > NEAR_MAX {
+                    return;
+                }
+                untimed_bytes = 0;
+            }
+        }
     }
 
     /// Reads the remaining partitions, of which some are in objects. Those get at least half of the budget.
@@ -77,7 +102,7 @@ impl Wanted {
             is_near = if is_near {
                 let read = || {
                     std::mem::take(&mut unannounced).iter().for_each(WantedPartition::will_read);
-                    self.read_near(responses, budget, |_| true)
+                    self.read_near(responses, budget)
                 };
                 turns.read(read).await
             } else {
@@ -107,8 +132,10 @@ impl Wanted {
         let mut is_near = false;
         for read in reads {
             let failed = |_| (Err(ErrorCode::UnknownServerError).into(), Duration::MAX);
-            let ((fetched, took), read_before) = (read.await.unwrap_or_else(failed), budget.read);
-            responses.push(budget.take(fetched));
+            let ((mut fetched, took), read_before) =
+                (read.await.unwrap_or_else(failed), budget.read);
+            budget.take(&mut fetched);
+            responses.push(fetched);
             if budget.read > read_before {
                 is_near = took <= QUICK_MAX;
             }
@@ -116,19 +143,15 @@ impl Wanted {
         is_near || budget.left == 0
     }
 
-    /// Reads the next partitions one after the other, as long as `may_read` them and that is quick. Returns whether the
+    /// Reads the next partitions one after the other, as long as that is quick. Returns whether the
     /// last one was.
-    fn read_near(
-        &self,
-        responses: &mut Vec<Fetched>,
-        budget: &mut Budget,
-        may_read: fn(&WantedPartition) -> bool,
-    ) -> bool {
+    fn read_near(&self, responses: &mut Vec<Fetched>, budget: &mut Budget) -> bool {
         let started = Instant::now();
-        for partition in self.partitions[responses.len()..].iter().take_while(|it| may_read(it)) {
+        for partition in &self.partitions[responses.len()..] {
             let before = started.elapsed();
-            let fetched = partition.read(&self.reads, *budget, self.committed.as_deref());
-            responses.push(budget.take(fetched));
+            let mut fetched = partition.read(&self.reads, *budget, self.committed.as_deref());
+            budget.take(&mut fetched);
+            responses.push(fetched);
             if started.elapsed() > NEAR_MAX && budget.left > 0 {
                 return turn::lasts() && started.elapsed() - before <= QUICK_MAX;
             }

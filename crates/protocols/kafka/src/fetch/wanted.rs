@@ -22,7 +22,8 @@ use crate::partition::Partition;
 use crate::records::copied;
 use crate::relay::Referred;
 use crate::wire::{
-    AbortedTransaction, DivergingEpoch, ErrorCode, FetchPartition, FetchPartitionResponse, Uuid,
+    AbortedTransaction, DivergingEpoch, ErrorCode, FetchPartition, FetchPartitionResponse,
+    FetchTopicResponse, Uuid,
 };
 
 /// What a request calls a topic.
@@ -39,6 +40,16 @@ impl TopicKey {
         match by_topic_id {
             true => TopicKey::Id(id),
             false => TopicKey::Name(name.to_owned()),
+        }
+    }
+
+    /// Its part of a response, with room for so many partitions.
+    pub(super) fn response(&self, partitions: usize) -> FetchTopicResponse {
+        let empty =
+            FetchTopicResponse { partitions: Vec::with_capacity(partitions), ..Default::default() };
+        match self {
+            TopicKey::Name(name) => FetchTopicResponse { topic: name.clone(), ..empty },
+            TopicKey::Id(id) => FetchTopicResponse { topic_id: *id, ..empty },
         }
     }
 
@@ -260,6 +271,25 @@ impl WantedPartition {
         fetched.unwrap_or_else(|code| Fetched::from(Err(code)))
     }
 
+    /// [`WantedPartition::read`] for a consumer near the end of its partition; `None` in all other cases.
+    pub(super) fn read_recent(
+        &self,
+        reads: &Reads,
+        budget: Budget,
+        committed: Option<&Committed>,
+    ) -> Option<Fetched> {
+        let (Route::Direct, Ok(found)) = (&self.route, &self.found) else { return None };
+        let (from, bytes_max) = (self.start()?, self.bytes_max().min(budget.left));
+        if bytes_max == 0 || !found.is_loaded() || self.divergence(found.stream()).is_some() {
+            return None;
+        }
+        let mut reading = Reading::begin(found, reads, committed, from, bytes_max).ok()?;
+        let mut entries = reading.allowed(found.stream().read_recent(from, bytes_max)?).ok()?;
+        let mut response = FetchPartitionResponse::default();
+        reading.filter(&mut entries, &mut response).ok()?;
+        reading.finish(response, entries).ok()
+    }
+
     fn read_as_leader(
         &self,
         reads: &Reads,
@@ -290,14 +320,7 @@ impl WantedPartition {
                 reading.filter(&mut entries, &mut response)?;
             }
         }
-        // After the read, so that what was read lies below.
-        let end = stream.visible_end();
-        response.high_watermark = end.0.cast_signed();
-        response.last_stable_offset =
-            reading.stable_end.map_or(-1, |it| it.min(end).0.cast_signed());
-        response.log_start_offset = stream.trim_offset().0.cast_signed();
-        let fetched = Fetched::of_entries(response, stream.id(), entries, from, bytes_max)?;
-        Ok(Fetched { referred_bytes, ..fetched })
+        Ok(Fetched { referred_bytes, ..reading.finish(response, entries)? })
     }
 
     /// Where the reader's history parts from ours: it has read past the end of its last epoch.
@@ -345,11 +368,30 @@ impl<'a> Reading<'a> {
         Ok(Reading { found, reads, committed, from, until, bytes_max, stable_end })
     }
 
+    /// Adds the partition's offsets. They are taken after the read, so that the entries lie below.
+    fn finish(
+        &self,
+        mut response: FetchPartitionResponse,
+        entries: Vec<StoredEntry>,
+    ) -> Result<Fetched, ErrorCode> {
+        let stream = self.found.stream();
+        let end = stream.visible_end();
+        response.high_watermark = end.0.cast_signed();
+        response.last_stable_offset = self.stable_end.map_or(-1, |it| it.min(end).0.cast_signed());
+        response.log_start_offset = stream.trim_offset().0.cast_signed();
+        Fetched::of_entries(response, stream.id(), entries, self.bytes_max)
+    }
+
     /// The entries as they are stored.
     fn stored(&self) -> Result<Vec<StoredEntry>, ErrorCode> {
         let stream = self.found.stream();
         let read = self.reads.read(stream, self.from, self.bytes_max, self.bytes_max);
-        match read.map_err(|failed| damaged(stream, &failed))? {
+        self.allowed(read.map_err(|failed| damaged(stream, &failed))?)
+    }
+
+    /// The entries of `read` that lie below `until`.
+    fn allowed(&self, read: Read) -> Result<Vec<StoredEntry>, ErrorCode> {
+        match read {
             Read::Entries(mut entries) => {
                 // By their ends: a trim may have moved the stable end into a batch of an open transaction.
                 entries.truncate(entries.partition_point(|it| it.range().end <= self.until));

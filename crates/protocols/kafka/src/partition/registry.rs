@@ -6,9 +6,10 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use thetis_catalog::producers::{Checkpoints, IDLE_AFTER_MS, Unsaved};
 use thetis_catalog::{Catalog, Format, HookError, Topic};
 use thetis_isolation::CommittedError;
@@ -40,6 +41,8 @@ pub(crate) struct Registry {
     producer_expiration: Duration,
     account: Account,
     partitions: RwLock<ById>,
+    /// See [`Registry::removals`].
+    removals: AtomicU64,
     pub(super) loader: Arc<Mutex<Loader>>,
     checkpoints: Mutex<Checkpoints>,
     /// A checkpoint holds it alone. Its snapshot must not replace a later one after which records were removed.
@@ -59,6 +62,7 @@ impl Registry {
             producer_expiration,
             account: account.clone(),
             partitions: RwLock::default(),
+            removals: AtomicU64::new(0),
             loader: Arc::default(),
             checkpoints: Mutex::default(),
             saving: RwLock::default(),
@@ -85,10 +89,23 @@ impl Registry {
         // partition of the stream that is served now: two of those would not know each other's batches.
         let is_displacing =
             partitions.get(&stream.id()).is_some_and(|it| is_served(&self.catalog, it.stream()));
-        if stream.lifecycle() != Lifecycle::Deleting && !stream.has_left() && !is_displacing {
-            partitions.insert(stream.id(), made.clone());
+        let is_kept =
+            stream.lifecycle() != Lifecycle::Deleting && !stream.has_left() && !is_displacing;
+        if !is_kept || partitions.insert(stream.id(), made.clone()).is_some() {
+            self.removals.fetch_add(1, Ordering::AcqRel);
         }
         made
+    }
+
+    /// While this stays the same, [`Registry::of`] would return the same partitions again.
+    pub(crate) fn removals(&self) -> u64 {
+        self.removals.load(Ordering::Acquire)
+    }
+
+    fn lock_for_removal(&self) -> RwLockWriteGuard<'_, ById> {
+        let partitions = self.partitions.write();
+        self.removals.fetch_add(1, Ordering::AcqRel);
+        partitions
     }
 
     /// Metadata that takes writes only during the term in which `stream` was opened, and until it moves.
@@ -111,12 +128,12 @@ impl Registry {
     /// Drops the partitions that this node no longer serves.
     pub(crate) fn retain_served(&self) {
         self.loader.lock().follow_shards();
-        self.partitions.write().retain(|_, partition| is_served(&self.catalog, partition.stream()));
+        self.lock_for_removal().retain(|_, partition| is_served(&self.catalog, partition.stream()));
     }
 
     /// [`Registry::retain_served`] among these.
     pub(crate) fn remove_left(&self, streams: &[StreamId]) {
-        let mut partitions = self.partitions.write();
+        let mut partitions = self.lock_for_removal();
         for id in streams {
             if partitions.get(id).is_some_and(|it| !is_served(&self.catalog, it.stream())) {
                 partitions.remove(id);
@@ -152,7 +169,7 @@ impl Registry {
 
     /// Drops the partitions of deleted streams.
     pub(crate) fn remove(&self, streams: impl Iterator<Item = StreamId>) {
-        let mut partitions = self.partitions.write();
+        let mut partitions = self.lock_for_removal();
         streams.for_each(|id| drop(partitions.remove(&id)));
     }
 

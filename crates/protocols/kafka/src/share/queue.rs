@@ -231,7 +231,7 @@ impl Queue {
                 budget.records = budget.records.saturating_sub(count);
                 budget.bytes = budget.bytes.saturating_sub(bytes);
                 budget.taken_bytes += bytes;
-                records.parts.extend(batch.records.parts);
+                records.batches.extend(batch.records.batches);
             }
             if range.end < whole.end {
                 break;

@@ -5,6 +5,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use thetis_types::StoredEntry;
 
 use super::{DecodeError, DecodeFault, Reader, Writer};
 
@@ -205,19 +206,24 @@ nullable!([<T: Wire>] Vec<T>, 4, elements, |writer, value| {
 pub struct Records {
     /// The pieces; a batch may be cut anywhere.
     pub parts: Vec<Bytes>,
+    /// Whole batches that follow those. Each is sent with the base offset and the epoch of its entry. Decoding gives none.
+    pub batches: Vec<StoredEntry>,
 }
 
 impl Records {
-    /// Bytes of all parts.
+    /// Bytes of all parts and batches.
     #[must_use]
     pub fn len_bytes(&self) -> usize {
-        self.parts.iter().map(Bytes::len).sum()
+        self.parts.iter().chain(self.batches.iter().map(|it| &it.payload)).map(Bytes::len).sum()
     }
 }
 
 impl From<Bytes> for Records {
     fn from(bytes: Bytes) -> Records {
-        Records { parts: if bytes.is_empty() { Vec::new() } else { vec![bytes] } }
+        Records {
+            parts: if bytes.is_empty() { Vec::new() } else { vec![bytes] },
+            batches: Vec::new(),
+        }
     }
 }
 
@@ -228,6 +234,7 @@ impl Wire for Records {
     fn encode(&self, writer: &mut Writer, _nullable: bool) {
         writer.length(Some(self.len_bytes()), false);
         self.parts.iter().for_each(|part| writer.raw(part));
+        writer.batches(&self.batches);
     }
     fn bytes_min(version: i16, flexible: bool) -> usize {
         Bytes::bytes_min(version, flexible)
@@ -283,7 +290,8 @@ mod tests {
         let mut writer = Writer::framed(0, false);
         1i32.encode(&mut writer, false);
         let small = Bytes::from_static(b"prefix");
-        Records { parts: vec![small, large.clone()] }.encode(&mut writer, false);
+        Records { parts: vec![small, large.clone()], batches: Vec::new() }
+            .encode(&mut writer, false);
         2i16.encode(&mut writer, false);
         let segments = writer.frame().unwrap();
         assert_eq!(segments.len(), 3);

@@ -1,10 +1,11 @@
 //! [`Writer`]: collects one frame as segments, without copying large payloads.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use thetis_types::ErrorKind;
+use thetis_types::{ErrorKind, StoredEntry};
 
 use super::{STRING_BYTES_MAX, Wire};
-use crate::records::write_varint;
+use crate::cluster::wire_epoch;
+use crate::records::{PATCHED_PREFIX_BYTES, write_varint};
 
 /// Payloads up to this many bytes are copied next to their neighbours, because one more segment
 /// for the socket costs more than the copy.
@@ -124,8 +125,9 @@ impl Writer {
         self.error.get_or_insert(error);
     }
 
+    #[inline]
     pub(super) fn put(&mut self, bytes: &[u8]) {
-        self.buffer.put_slice(bytes);
+        self.buffer.extend_from_slice(bytes);
     }
 
     fn unsigned_varint(&mut self, value: u32) {
@@ -160,6 +162,26 @@ impl Writer {
             self.buffer.put_slice(payload);
         } else {
             self.payloads.push((self.buffer.len(), payload.clone()));
+        }
+    }
+
+    /// Writes batches whose headers were checked. Their checksums cover neither the base offset nor the epoch.
+    pub(super) fn batches(&mut self, batches: &[StoredEntry]) {
+        let is_copied =
+            |batch: &Bytes| batch.len() <= PATCHED_PREFIX_BYTES + PAYLOAD_COPY_BYTES_MAX;
+        for StoredEntry { base_offset, epoch, payload, .. } in batches {
+            let mut prefix =
+                *payload.first_chunk::<PATCHED_PREFIX_BYTES>().expect("it has a header");
+            prefix[..size_of::<u64>()].copy_from_slice(&base_offset.0.to_be_bytes());
+            prefix[PATCHED_PREFIX_BYTES - size_of::<i32>()..]
+                .copy_from_slice(&wire_epoch(*epoch).to_be_bytes());
+            self.put(&prefix);
+            match is_copied(payload) {
+                true => self.put(&payload[PATCHED_PREFIX_BYTES..]),
+                false => {
+                    self.payloads.push((self.buffer.len(), payload.slice(PATCHED_PREFIX_BYTES..)))
+                }
+            }
         }
     }
 

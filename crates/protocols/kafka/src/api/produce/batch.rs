@@ -79,6 +79,9 @@ struct Expansion {
 
 impl Expansion {
     fn records(&mut self) -> Result<RecordReader, BatchError> {
+        if self.batch.header.attributes.codec()? == Codec::None {
+            return self.batch.records(self.bytes_max);
+        }
         let records = self.records.take().map_or_else(|| self.batch.records(self.bytes_max), Ok)?;
         Ok(self.records.insert(records).clone())
     }

@@ -106,7 +106,7 @@ fn answer(
     records: &'static [u8],
 ) -> FetchPartitionResponse {
     let parts = if records.is_empty() { vec![] } else { vec![Bytes::from_static(records)] };
-    let records = Records { parts };
+    let records = Records { parts, ..Records::default() };
     FetchPartitionResponse { high_watermark, log_start_offset, records, ..Default::default() }
 }
 
@@ -114,7 +114,7 @@ fn answer(
 fn a_client_is_told_what_it_does_not_know() {
     let mut told = ReportedOffsets::NOTHING;
     let mut hear = |offset, answer: Result<FetchPartitionResponse, ErrorCode>| {
-        let Turn { is_news, next } = told.hear(offset, answer.as_ref().map_err(|code| *code));
+        let Turn { is_news, next } = told.update(offset, answer.as_ref().map_err(|code| *code));
         (is_news, next)
     };
     assert_eq!(hear(5, Ok(answer(5, 0, b""))), (true, Next::Rests), "it was never mentioned");
