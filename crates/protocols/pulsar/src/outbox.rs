@@ -1,16 +1,18 @@
 //! The way to a client: commands and messages leave in the order in which they are put here. Owns how much may wait.
 
+mod queue;
+
 use std::collections::HashSet;
-use std::io::IoSlice;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use parking_lot::Mutex;
 use thetis_net::memory::SMALL_BYTES;
-use tokio::io::{AsyncWrite, AsyncWriteExt};
-use tokio::sync::{Notify, mpsc};
+use tokio::io::AsyncWrite;
+use tokio::sync::Notify;
 
+use self::queue::{Batch, Queue, Size};
 use crate::allowance::Allowance;
 use crate::error::Refused;
 use crate::wire::{Command, Error};
@@ -21,15 +23,9 @@ const WAITING_BYTES_MAX: usize = 1 << 20;
 /// Bytes of responses that may wait for a client before no more of its requests are read.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-/// Bytes of memory for a frame that waits, besides its own.
-const PACKET_BYTES: usize = 96;
-
-/// Parts handed to the system in one write.
-const WRITE_PARTS_MAX: usize = 512;
-
 /// Where what is for a client goes.
 pub(crate) struct Outbox {
-    packets: mpsc::UnboundedSender<[Bytes; 2]>,
+    queue: Arc<Queue>,
     /// The node's, to which all that waits is charged.
     allowance: Allowance,
     waiting_bytes: AtomicUsize,
@@ -56,23 +52,24 @@ struct Listeners {
 impl Drop for Outbox {
     fn drop(&mut self) {
         self.allowance.remove(*self.waiting_bytes.get_mut());
+        self.queue.close();
     }
 }
 
-/// The memory that a packet takes, and how much of that counts as a response.
-fn bytes_of([command, message]: &[Bytes; 2]) -> (usize, usize) {
-    let bytes = PACKET_BYTES + command.len() + message.len();
-    (bytes, if message.is_empty() { bytes } else { 0 })
-}
-
 /// What waits for the client.
-pub(crate) struct Packets(mpsc::UnboundedReceiver<[Bytes; 2]>);
+pub(crate) struct Packets(Arc<Queue>);
+
+impl Drop for Packets {
+    fn drop(&mut self) {
+        self.0.discard();
+    }
+}
 
 impl Outbox {
     pub(crate) fn new(allowance: &Allowance) -> (Arc<Outbox>, Packets) {
-        let (packets, waiting) = mpsc::unbounded_channel();
+        let queue = Arc::new(Queue::default());
         let outbox = Outbox {
-            packets,
+            queue: queue.clone(),
             allowance: allowance.clone(),
             waiting_bytes: AtomicUsize::new(0),
             response_bytes: AtomicUsize::new(0),
@@ -81,7 +78,7 @@ impl Outbox {
             responded: Notify::new(),
             drained: Mutex::default(),
         };
-        (Arc::new(outbox), Packets(waiting))
+        (Arc::new(outbox), Packets(queue))
     }
 
     /// Sends a command.
@@ -106,13 +103,13 @@ impl Outbox {
 
     /// Sends a command and the message that belongs to it.
     pub(crate) fn send_with(&self, command: &Command, message: Bytes) {
-        let packet = [command.frame(message.len()), message];
-        let (bytes, response_bytes) = bytes_of(&packet);
-        self.allowance.add(bytes);
-        self.response_bytes.fetch_add(response_bytes, Ordering::Relaxed);
-        self.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
-        // A client that is gone needs nothing more.
-        let _ = self.packets.send(packet);
+        self.queue.push(command, message, |Size { bytes, response_bytes }| {
+            self.allowance.add(bytes);
+            if response_bytes > 0 {
+                self.response_bytes.fetch_add(response_bytes, Ordering::Relaxed);
+            }
+            self.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
+        });
     }
 
     /// Whether the client does not take what it has. Less may wait for it while the node is short of memory.
@@ -158,7 +155,7 @@ impl Outbox {
         }
     }
 
-    fn taken(&self, bytes: usize, response_bytes: usize) {
+    fn taken(&self, Size { bytes, response_bytes }: Size) {
         self.allowance.remove(bytes);
         self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
         if self.response_bytes.fetch_sub(response_bytes, Ordering::Relaxed) >= SMALL_BYTES {
@@ -181,50 +178,17 @@ impl Packets {
         outbox: &Weak<Outbox>,
         mut to: impl AsyncWrite + Unpin,
     ) -> std::io::Result<()> {
-        let mut parts: Vec<Bytes> = Vec::new();
-        while let Some(packet) = self.0.recv().await {
-            parts.extend(packet);
+        let mut batch = Batch::default();
+        while self.0.wait_for_frames().await {
             // PERF: the receipts and messages of one flush come from many tasks, and then leave in one write.
             tokio::task::yield_now().await;
-            while parts.len() < WRITE_PARTS_MAX
-                && let Ok(packet) = self.0.try_recv()
-            {
-                parts.extend(packet);
-            }
-            let sizes = parts.as_chunks().0.iter().map(bytes_of);
-            let (bytes, response_bytes) =
-                sizes.fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
-            write_all(&mut to, &mut parts).await?;
+            batch = self.0.exchange(batch);
+            batch.write(&mut to).await?;
+            let size = batch.clear();
             if let Some(outbox) = outbox.upgrade() {
-                outbox.taken(bytes, response_bytes);
+                outbox.taken(size);
             }
         }
         Ok(())
     }
-}
-
-/// Writes all of `parts`, without copying them together.
-async fn write_all(
-    to: &mut (impl AsyncWrite + Unpin),
-    parts: &mut Vec<Bytes>,
-) -> std::io::Result<()> {
-    parts.retain(|part| !part.is_empty());
-    let mut first = 0;
-    while first < parts.len() {
-        let slices: Vec<IoSlice<'_>> = parts[first..].iter().map(|it| IoSlice::new(it)).collect();
-        let mut written = to.write_vectored(&slices).await?;
-        if written == 0 {
-            return Err(std::io::ErrorKind::WriteZero.into());
-        }
-        while first < parts.len() && written >= parts[first].len() {
-            written -= parts[first].len();
-            first += 1;
-        }
-        if written > 0 {
-            parts[first].advance(written);
-        }
-    }
-    parts.clear();
-    // Encrypted bytes may wait behind the writer.
-    to.flush().await
 }

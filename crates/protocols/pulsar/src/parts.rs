@@ -191,10 +191,11 @@ impl Opened {
     }
 
     /// As [`Parts::messages`].
-    pub(crate) fn messages(&self, part: OffsetRange) -> Vec<Bytes> {
-        match self.sent_from(part) {
-            Some(parts) => converting(&self.entry, || parts.messages(part)),
-            None => vec![self.entry.payload.clone()],
-        }
+    pub(crate) fn messages(&self, part: OffsetRange) -> impl Iterator<Item = Bytes> {
+        let (stored, made) = match self.sent_from(part) {
+            Some(parts) => (None, converting(&self.entry, || parts.messages(part))),
+            None => (Some(self.entry.payload.clone()), Vec::new()),
+        };
+        stored.into_iter().chain(made)
     }
 }

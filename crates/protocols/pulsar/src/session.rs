@@ -1,8 +1,9 @@
 //! One connection: commands in, answers and messages out. Owns who the client is, and its producers and consumers; what
-//! the commands mean is in `requests`, `lookups`, `produce`, `consume`, `transact` and `watchers`. `input` reads them, and
-//! `metered` counts them.
+//! the commands mean is in `requests`, `lookups`, `produce`, `consume`, `transact` and `watchers`. `input` reads them,
+//! `deferred` batches their work, and `metered` counts them.
 
 mod consume;
+mod deferred;
 mod input;
 mod lookups;
 mod metered;
@@ -27,7 +28,7 @@ use thetis_access::{Caller, Operation};
 use thetis_cursor::ConsumerId;
 use thetis_net::memory::{STALL_MAX, TooSlow};
 use thetis_net::tls::Tls;
-use thetis_net::window::{REQUESTS_MAX, Slot, Window};
+use thetis_net::window::{Slot, Window};
 use thetis_net::{Connection, LOGIN_TIME_MAX, Newcomer, Serving};
 use thetis_records::pulsar::KeyValue;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -167,13 +168,14 @@ async fn run(
     let Origin { host, subject, user, newcomer } = origin;
     let (reader, writer) = tokio::io::split(connection);
     let (outbox, mut packets) = Outbox::new(&front.allowances.sending);
-    let (answers, unanswered) = mpsc::channel(REQUESTS_MAX);
+    let (answers, unanswered) = mpsc::unbounded_channel();
     let answering = runtime::spawn(answer_all(unanswered, outbox.clone()));
     let mut session = Session {
         window: Window::new(ASSURED_REQUESTS, &front.settings.clients.account),
         front,
         outbox: outbox.clone(),
         answers,
+        deferred: deferred::Deferred::default(),
         host,
         caller: None,
         rules_checked: 0,
@@ -205,6 +207,7 @@ async fn run(
         Either::Left(written) => {
             session.end();
             answering.abort();
+            session.submit().await;
             return Ok(written?);
         }
         Either::Right(read) => read,
@@ -225,7 +228,10 @@ async fn run(
 }
 
 /// Sends answers in the order of their requests.
-async fn answer_all(mut unanswered: mpsc::Receiver<(PendingResponse, Slot)>, outbox: Arc<Outbox>) {
+async fn answer_all(
+    mut unanswered: mpsc::UnboundedReceiver<(PendingResponse, Option<Slot>)>,
+    outbox: Arc<Outbox>,
+) {
     while let Some((answer, _slot)) = unanswered.recv().await {
         if let Some(command) = answer.await {
             outbox.send(&command);
@@ -248,8 +254,9 @@ struct Proof {
 struct Session {
     front: Arc<Front>,
     outbox: Arc<Outbox>,
-    /// Those that take a while.
-    answers: mpsc::Sender<(PendingResponse, Slot)>,
+    /// Those that take a while. `window` limits them.
+    answers: mpsc::UnboundedSender<(PendingResponse, Option<Slot>)>,
+    deferred: deferred::Deferred,
     window: Window,
     host: String,
     /// Who it is; none before it has said so.
@@ -282,15 +289,20 @@ impl Session {
         // A frame may have waited long since it arrived.
         self.check_rights();
         self.check_subscriptions();
-        match (command, self.caller.clone()) {
+        match (command, &self.caller) {
             (Some(Command::Connect(connect)), None) => self.connect(connect).await,
             (Some(Command::AuthResponse(said)), Some(_)) => {
                 self.renew(said.response.unwrap_or_default()).await
             }
             (Some(Command::Pong(_)), _) => Ok(()),
             (_, None) => Err(SessionError::Unconnected),
-            (Some(Command::Send(send)), Some(caller)) => self.send(send, message, &caller).await,
+            (Some(Command::Send(send)), Some(_)) => self.send(send, message).await,
+            (Some(Command::Ack(ack)), Some(_)) if deferred::can_defer(&ack) => {
+                self.defer_ack(&ack);
+                Ok(())
+            }
             (Some(command), Some(caller)) => {
+                let caller = caller.clone();
                 self.count_response(&command);
                 self.act(command, &caller).await;
                 Ok(())
@@ -436,7 +448,7 @@ impl Session {
 
     /// Has an answer sent behind those to all messages before.
     async fn answer_later(&self, answer: impl Future<Output = Option<Command>> + Send + 'static) {
-        self.answer_message(0, answer).await;
+        self.queue_response(answer, Some(self.window.admit(0).await));
     }
 
     /// [`Session::answer_later`] that holds up no later answer. It waits for the object store, which those may not need.
@@ -453,16 +465,15 @@ impl Session {
         .await;
     }
 
-    /// [`Session::answer_later`] for a message of `bytes`.
-    async fn answer_message(
+    /// Without a `slot`, the response has to hold its own.
+    fn queue_response(
         &self,
-        bytes: usize,
-        answer: impl Future<Output = Option<Command>> + Send + 'static,
+        response: impl Future<Output = Option<Command>> + Send + 'static,
+        slot: Option<Slot>,
     ) {
-        let answer = Box::pin(answer);
-        let slot = self.window.admit(bytes).await;
+        debug_assert!(!self.deferred.has_sends(), "a response would overtake receipts");
         // The task that sends them ends with the session.
-        let _ = self.answers.send((answer, slot)).await;
+        let _ = self.answers.send((Box::pin(response), slot));
     }
 
     fn end(&mut self) {

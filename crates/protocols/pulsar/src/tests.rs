@@ -23,6 +23,7 @@ use crate::{Front, PLAIN, Settings};
 mod bounds;
 mod compaction;
 mod deduplication;
+mod dispatch;
 mod expiry;
 mod fencing;
 mod lookups;
@@ -167,13 +168,17 @@ impl Client {
 
     /// Sends a message, and does not wait for its receipt.
     async fn send(&mut self, sequence_id: u64) {
+        self.socket.write_all(&Client::send_frame(sequence_id)).await.unwrap();
+    }
+
+    fn send_frame(sequence_id: u64) -> Vec<u8> {
         let metadata = metadata(sequence_id).encode_to_vec();
         let mut message = BytesMut::new();
         message.put_u32(metadata.len().try_into().unwrap());
         message.put_slice(&metadata);
         let send = Command::Send(wire::Send { sequence_id, ..Default::default() });
         let frame: [Bytes; 2] = [send.frame(message.len()), message.freeze()];
-        self.socket.write_all(&frame.concat()).await.unwrap();
+        frame.concat()
     }
 
     async fn receive(&mut self) -> Command {

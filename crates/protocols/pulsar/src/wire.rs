@@ -65,37 +65,43 @@ pub struct Frame {
 
 /// A frame whose command is not decoded yet.
 pub(crate) struct RawFrame {
-    command: Bytes,
-    message: Bytes,
+    /// The command, and the message behind it.
+    body: Bytes,
+    command_bytes: usize,
 }
 
 impl RawFrame {
     pub(crate) fn bytes(&self) -> usize {
-        self.command.len() + self.message.len()
+        self.body.len()
     }
 
     pub(crate) fn command_bytes(&self) -> usize {
-        self.command.len()
+        self.command_bytes
+    }
+
+    fn command(&self) -> &[u8] {
+        &self.body[..self.command_bytes]
     }
 
     /// Whether its command has at most so many texts and messages.
     pub(crate) fn has_parts_within(&self, max: usize) -> bool {
-        fields::count_parts(&self.command, max) <= max
+        fields::count_parts(self.command(), max) <= max
     }
 
     /// The most memory that its command may take.
     pub(crate) fn decoded_bytes(&self) -> Result<usize, FrameError> {
-        match fields::count_parts(&self.command, COMMAND_PARTS_MAX) {
+        match fields::count_parts(self.command(), COMMAND_PARTS_MAX) {
             parts @ ..=COMMAND_PARTS_MAX => {
-                Ok(parts * PART_BYTES + self.command.len() * BYTE_BYTES)
+                Ok(parts * PART_BYTES + self.command_bytes * BYTE_BYTES)
             }
             _ => Err(FrameError::TooManyParts),
         }
     }
 
-    pub(crate) fn decode(self) -> Result<Frame, FrameError> {
-        let BaseCommand { r#type, command } = BaseCommand::decode(self.command)?;
-        Ok(Frame { r#type, command, message: self.message })
+    pub(crate) fn decode(mut self) -> Result<Frame, FrameError> {
+        let BaseCommand { r#type, command } = BaseCommand::decode(self.command())?;
+        self.body.advance(self.command_bytes);
+        Ok(Frame { r#type, command, message: self.body })
     }
 }
 
@@ -136,7 +142,7 @@ pub(crate) fn cut(buffer: &mut BytesMut, bytes_max: usize) -> Result<Option<RawF
     if frame.len() < command_bytes {
         return Err(FrameError::Lengths);
     }
-    Ok(Some(RawFrame { command: frame.split_to(command_bytes), message: frame }))
+    Ok(Some(RawFrame { body: frame, command_bytes }))
 }
 
 /// How many bytes are missing of the frame that `buffer` begins with; 0 if that cannot be told.
@@ -153,20 +159,28 @@ impl Command {
     /// The frame of this command, up to where a message of `message_bytes` follows.
     #[must_use]
     pub fn frame(&self, message_bytes: usize) -> Bytes {
-        /// The key of the field that holds the type, and the type.
-        const TYPE_BYTES: usize = 2;
-        let command_bytes = TYPE_BYTES + self.encoded_len();
-        let length = |bytes: usize| u32::try_from(bytes).expect("frames are far below 4 GiB");
-        let mut frame = Vec::with_capacity(2 * LENGTH_BYTES + command_bytes);
-        frame.put_u32(length(LENGTH_BYTES + command_bytes + message_bytes));
-        frame.put_u32(length(command_bytes));
+        let mut frame = Vec::new();
+        self.put_frame(message_bytes, &mut frame);
+        frame.into()
+    }
+
+    /// Appends [`Command::frame`] to `frame`.
+    pub(crate) fn put_frame(&self, message_bytes: usize, frame: &mut Vec<u8>) {
+        // PERF: the lengths are filled in last, since measuring a command takes about as long as encoding it.
+        let lengths = frame.len()..frame.len() + 2 * LENGTH_BYTES;
+        frame.put_slice(&[0; 2 * LENGTH_BYTES]);
+        // The key of the field that holds the type, and the type.
         frame.put_slice(&[1 << 3, 0]);
         let start = frame.len();
-        self.encode(&mut frame);
+        self.encode(frame);
         // The number of the command's field is that of its type.
         let key = prost::encoding::decode_varint(&mut &frame[start..]).expect("written just now");
         frame[start - 1] = i8::try_from(key >> 3).expect("types are below 128").cast_unsigned();
-        frame.into()
+        let length = |bytes: usize| u32::try_from(bytes).expect("frames are far below 4 GiB");
+        let command_bytes = frame.len() - lengths.end;
+        let mut lengths = &mut frame[lengths];
+        lengths.put_u32(length(LENGTH_BYTES + command_bytes + message_bytes));
+        lengths.put_u32(length(command_bytes));
     }
 }
 

@@ -54,6 +54,11 @@ impl Cursor {
     /// Takes `range` as finished. Whether that changes anything.
     pub fn finish(&mut self, range: OffsetRange) -> bool {
         let (mut start, mut end) = (range.start, range.end);
+        // PERF: most consumers finish their messages in order.
+        if self.finished.is_empty() && range.contains(self.mark) {
+            self.mark = end;
+            return true;
+        }
         if end <= self.mark || start >= end || self.is_finished(range) {
             return false;
         }

@@ -30,6 +30,7 @@ use thetis_types::{
 
 use crate::cursor::{Cursor, RANGE_BYTES};
 pub use notes::{Cutting, Notes};
+pub use position::Unwritten;
 
 /// The envelope of a record of the log.
 const CHANGE: RecordKind = RecordKind { kind: 0x0301, schema: 3 };
@@ -469,8 +470,13 @@ fn noted<'a>(stream: StreamId, name: &'a str, kept: &Kept) -> Change<'a> {
 
 fn entry_of(change: &Change<'_>) -> Append {
     let envelope = if matches!(change, Change::Noted { .. }) { CHANGE } else { CHANGE_V1 };
-    let payload = postcard::to_allocvec(change).expect("numbers and text can always be written");
-    Append::bookkeeping(Entry::of_record(envelope.seal(&payload), -1))
+    // PERF: most changes are acknowledgements of a few ranges, and need no buffer on the heap.
+    let sealed = match postcard::to_slice(change, &mut [0; 128]) {
+        Ok(payload) => envelope.seal(payload),
+        Err(_) => envelope
+            .seal(&postcard::to_allocvec(change).expect("numbers and text can always be written")),
+    };
+    Append::bookkeeping(Entry::of_record(sealed, -1))
 }
 
 /// Reads the log from its start; returns the number of records. One that is damaged for good is passed over: its cursor is

@@ -260,6 +260,12 @@ impl Delivery {
         at >= self.next
     }
 
+    /// Whether entries that were read before wait for a consumer.
+    #[must_use]
+    pub fn has_waiting(&self) -> bool {
+        !self.again.is_empty()
+    }
+
     fn can_take_any(&self) -> bool {
         self.members.given_count() < self.unfinished_max && self.members.any_takes()
     }
@@ -441,8 +447,12 @@ impl Delivery {
     /// All entries that end at `end` or before are finished.
     pub fn finish_until(&mut self, end: Offset) {
         let is_finished = |_: &Offset, entry: &mut Unfinished| entry.end <= end;
-        self.again.extract_if(..end, is_finished).for_each(drop);
-        self.members.given_until(end).into_iter().for_each(|start| self.take_back(start));
+        if self.has_waiting() {
+            self.again.extract_if(..end, is_finished).for_each(drop);
+        }
+        while let Some(start) = self.members.first_given_until(end) {
+            self.take_back(start);
+        }
     }
 
     /// A consumer gives entries back: they are given out again, counted as refused once more. In [`Mode::One`] everything

@@ -20,5 +20,7 @@ mod delivery;
 mod tests;
 
 pub use cursor::{Cursor, RANGE_BYTES, RANGES_MAX};
-pub use cursors::{Cursors, CursorsError, Cutting, Notes, Placed, Position, subscription_bytes};
+pub use cursors::{
+    Cursors, CursorsError, Cutting, Notes, Placed, Position, Unwritten, subscription_bytes,
+};
 pub use delivery::{Consumer, ConsumerId, Delivery, Given, LOOK_AHEAD_MAX, Mode, UNFINISHED_MAX};

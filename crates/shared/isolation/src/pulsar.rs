@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Condition, Key, KeyRange, MetaError, MetaStore, Refusal, Write, pages};
-use thetis_records::pulsar::metadata_of;
+use thetis_records::pulsar;
 use thetis_stream::{Read, Stream};
 use thetis_types::clock::Clock;
 use thetis_types::sync::Mutex;
@@ -88,9 +88,7 @@ pub fn abort(record: &mut Option<Transaction>, now_ms: i64) {
 }
 
 pub(crate) fn transaction_of(entry: &StoredEntry) -> Option<TransactionId> {
-    let metadata =
-        (entry.format == EntryFormat::PulsarMessage).then(|| metadata_of(&entry.payload));
-    metadata?.ok()?.txnid_least_bits
+    (entry.format == EntryFormat::PulsarMessage).then(|| pulsar::transaction_of(&entry.payload))?
 }
 
 fn decode(value: &Bytes) -> Result<Transaction, MetaError> {

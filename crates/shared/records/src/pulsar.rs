@@ -15,7 +15,7 @@ pub use content::{ContentError, Single, check_count, payload, singles};
 pub(crate) use content::{expanded_bytes, next_single, stored_payload, unbatched};
 pub use message::{
     KeyValue, MessageError, Metadata, Parsed, SingleMetadata, build, in_transaction, metadata_of,
-    parse, schema_version, with_schema_version,
+    parse, schema_version, transaction_of, with_schema_version,
 };
 pub(crate) use message::{
     batched, join, key_bytes, next_field, placeholder, put_schema_version, put_single, split,

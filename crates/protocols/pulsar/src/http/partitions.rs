@@ -285,7 +285,7 @@ fn message_at(partition: &Partition, at: Offset) -> AdminResult {
     let opened = partition.open_entry(entry.clone(), usize::MAX)?.ok_or_else(no_message)?;
     let part = opened.part_at(at, &Cuts::default()).ok_or_else(no_message)?;
     let part = opened.narrowed(part, partition.part_at(at)?);
-    let parsed = opened.messages(part).first().and_then(|message| parse(message).ok());
+    let parsed = opened.messages(part).next().and_then(|message| parse(&message).ok());
     let Parsed { metadata, payload: stored } = parsed.as_ref().ok_or_else(no_message)?;
     // Only its reader can take an encrypted one apart.
     let body = parsed.as_ref().and_then(|parsed| payload(parsed).ok()).unwrap_or(stored.clone());

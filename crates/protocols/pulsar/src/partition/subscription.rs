@@ -1,5 +1,6 @@
-//! A subscription: its consumers, and what they acknowledge. `send` gives them their messages.
+//! A subscription: its consumers and its cursor. `task` and `send` give them their messages, and `acknowledge` takes their responses.
 
+mod acknowledge;
 mod ahead;
 mod consumers;
 mod ids;
@@ -9,6 +10,7 @@ mod metered;
 mod pending;
 mod report;
 mod send;
+mod task;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -25,8 +27,6 @@ use thetis_types::clock::Clock;
 use thetis_types::{Offset, OffsetRange, planted};
 use tokio::sync::Notify;
 
-use crate::acks;
-use crate::bounds;
 use crate::chunks;
 use crate::cursor_log;
 use crate::error::Refused;
@@ -38,7 +38,7 @@ use crate::parts::Cuts;
 use crate::runtime;
 use crate::settings::Urls;
 use crate::transactions::{PendingAcks, TransactionId, Transactions};
-use crate::wire::{Ack, MessageId, Redeliver, ServerError, SubscriptionType};
+use crate::wire::{MessageId, Redeliver, ServerError, SubscriptionType};
 
 /// Ranges of a cursor at which no acknowledgement is taken that adds one. Half of them stop the delivery, so only a client
 /// that acknowledges what it never got comes so far.
@@ -81,8 +81,10 @@ impl Link {
 
 struct Inner {
     delivery: Delivery,
-    /// For the entries of `delivery`, as of the last time that something was to be sent.
+    /// For the entries of `delivery`, as of the last time that something was to be sent or was acknowledged.
     charge: Charge,
+    /// Whether the task waits only for new entries, so that more room at a consumer changes nothing.
+    is_caught_up: bool,
     kind: SubscriptionType,
     /// Boxed, because a node of the map has room for eleven, and most subscriptions have one.
     links: BTreeMap<ConsumerId, Box<Link>>,
@@ -146,6 +148,7 @@ impl Subscription {
         let inner = Inner {
             delivery: Delivery::new(Mode::Any, next),
             charge: partition.account.count(Purpose::Deliveries, 0),
+            is_caught_up: false,
             kind: SubscriptionType::Shared,
             links: BTreeMap::new(),
             roster: consumers::Roster::default(),
@@ -178,7 +181,7 @@ impl Subscription {
         });
         subscription.restore(pending);
         let reader = ahead::Reader::new(partition.stream.clone(), partition.clients.clone());
-        runtime::spawn(send::run(Arc::downgrade(&subscription), subscription.wake.clone(), reader));
+        runtime::spawn(task::run(Arc::downgrade(&subscription), subscription.wake.clone(), reader));
         subscription
     }
 
@@ -291,78 +294,13 @@ impl Subscription {
         let mut inner = self.inner.lock();
         inner.delivery.permit(id, messages);
         inner.links.entry(id).and_modify(|link| link.asked_ms = self.clock.wall_ms());
-        self.wake.notify_one();
+        self.wake_unless_caught_up(&inner);
     }
 
-    /// What an acknowledgement says of each entry that it names, and all offsets that it covers.
-    fn meant_by(&self, ack: &Ack) -> Result<(Vec<acks::Finished>, Vec<OffsetRange>), Refused> {
-        self.acknowledged_ms.store(self.clock.wall_ms(), Ordering::Relaxed);
-        let is_cumulative = is_cumulative(ack);
-        if is_cumulative && !matches!(self.inner.lock().delivery.mode(), Mode::One(_)) {
-            // It would cover messages that other consumers have.
-            return Ok(Default::default());
+    fn wake_unless_caught_up(&self, inner: &Inner) {
+        if !inner.is_caught_up {
+            self.wake.notify_one();
         }
-        let end = self.stream.committed_end().0;
-        let is_ours = |id: &&MessageId| self.ledgers.contains(id.ledger) && id.entry < end;
-        let mut ids: Vec<&MessageId> = ack.message_id.iter().filter(is_ours).collect();
-        // So that each entry is read once at most.
-        ids.sort_by_key(|id| id.entry);
-        let (mut finished, mut count, mut opened) = (Vec::new(), 0, None);
-        for id in ids {
-            let of_entry = acks::finished(id, self.named_by(id, &mut opened)?);
-            count += of_entry.ranges.len();
-            bounds::at_most("ranges in an acknowledgement", count, RANGES_MAX)?;
-            finished.push(of_entry);
-        }
-        let mut ranges: Vec<OffsetRange> =
-            finished.iter().flat_map(|it| it.ranges.iter().copied()).collect();
-        // Mostly they follow each other, and the cursor and its log need only one.
-        ranges.dedup_by(|next, before| {
-            let follows = before.end == next.start;
-            if follows {
-                before.end = next.end;
-            }
-            follows
-        });
-        if is_cumulative {
-            let mark = self.position.look(Cursor::mark);
-            let before = finished.iter().map(|it| it.entry.start).max();
-            ranges.extend(before.filter(|it| *it > mark).map(|it| OffsetRange::new(mark, it)));
-        }
-        // A cumulative one adds ranges only with the bits of a batch, and otherwise frees them.
-        if !is_cumulative || ranges.len() > memory::ALWAYS_ALLOWED {
-            self.check_ranges(&ranges)?;
-        }
-        Ok((finished, ranges))
-    }
-
-    /// Finishes `ranges` in memory, and with them perhaps `entries`. Returns the record that makes it durable.
-    fn note(
-        &self,
-        inner: &mut Inner,
-        ranges: &[OffsetRange],
-        entries: &[OffsetRange],
-    ) -> Option<Append> {
-        let record = self.position.finish(ranges);
-        let mark = self.position.look(Cursor::mark);
-        if inner.delivery.delayed_count() > 0 {
-            // A client may acknowledge a message that it was never sent.
-            for entry in entries {
-                if inner.delivery.end_of(entry.start).is_none()
-                    && self.look(|cursor| cursor.is_finished(*entry))
-                {
-                    inner.delivery.finish_delayed(*entry);
-                }
-            }
-        }
-        inner.delivery.finish_until(mark);
-        for entry in entries.iter().filter(|entry| entry.start >= mark) {
-            if self.position.look(|cursor| cursor.is_finished(*entry)) {
-                inner.delivery.finish(entry.start);
-            }
-        }
-        self.wake.notify_one();
-        record
     }
 
     /// Finishes `ranges` in memory although no consumer has acknowledged them. Returns the record that makes it durable.
@@ -415,26 +353,6 @@ impl Subscription {
     async fn write(&self, record: Option<Append>) -> Result<(), Refused> {
         let appending = cursor_log::append(&self.position, record).await?;
         cursor_log::committed(&self.position, &self.stream, appending).await
-    }
-
-    /// Messages are finished. That is durable when the returned append is.
-    pub(crate) async fn acknowledge(&self, ack: &Ack) -> Result<Option<Appending>, Refused> {
-        let (finished, ranges) = self.meant_by(ack)?;
-        let entries: Vec<OffsetRange> = finished.iter().map(|it| it.entry).collect();
-        let record = {
-            let mut inner = self.inner.lock();
-            let for_receipt = ack.request_id.and_then(|_| {
-                // A cumulative one also covers what is below the mark, which may be finished in memory only.
-                let last = entries.iter().map(|it| it.start).max();
-                let below = last.filter(|_| is_cumulative(ack));
-                let below = below.map(|last| OffsetRange::new(Offset(0), last));
-                let all: Vec<_> = ranges.iter().copied().chain(below).collect();
-                self.position.finish_for_receipt(&all)
-            });
-            let of_new = self.note(&mut inner, &ranges, &entries);
-            for_receipt.or(of_new)
-        };
-        self.append(record).await
     }
 
     /// Waits until an acknowledgement is durable, and will go along if the partition moves. It was made without a hold, so that
@@ -578,9 +496,4 @@ impl Subscription {
     pub(crate) fn consumers(&self) -> Vec<ConsumerId> {
         self.inner.lock().links.keys().copied().collect()
     }
-}
-
-fn is_cumulative(ack: &Ack) -> bool {
-    ack.ack_type == acks::CUMULATIVE
-        && !planted("subscriptions: a cumulative acknowledgement is single")
 }

@@ -176,7 +176,7 @@ impl Session {
         partition.unsubscribe(&subscription.name).await
     }
 
-    /// Messages are finished. A client that asks for an answer gets it when that is durable.
+    /// An acknowledgement that cannot be deferred. A client that asks for an answer gets it when that is durable.
     pub(super) async fn acknowledge(&mut self, ack: Ack, caller: &Caller) {
         let Ack { consumer_id, request_id, txnid_least_bits, txnid_most_bits, .. } = ack;
         let Ok((_, subscription)) = self.consumer(consumer_id) else { return };
@@ -186,12 +186,6 @@ impl Session {
             subscription.acknowledge_in(id, &ack).await.map(|()| None)
         };
         let noted = noted.await;
-        if request_id.is_none() && txnid_least_bits.is_none() {
-            if let Err(refused) = noted {
-                tracing::debug!(why = refused.message, "an acknowledgement was not kept");
-            }
-            return;
-        }
         self.answer_later(async move {
             let durable = match (noted, txnid_least_bits) {
                 (Err(refused), _) => Err(refused),

@@ -43,6 +43,7 @@ impl Session {
         stop: watch::Receiver<bool>,
     ) -> Result<(), SessionError> {
         let served = self.take_all(&mut reader, stop).await;
+        self.submit().await;
         if let Err(SessionError::Frame(FrameError::TooLarge { bytes, .. })) = served {
             // A socket that is closed with bytes unread takes back the refusal.
             let (mut rest, mut sink) = (reader.take(bytes as u64), tokio::io::sink());
@@ -75,6 +76,7 @@ impl Session {
                     buffer = BytesMut::from(&buffer[..]);
                 }
             }
+            self.submit().await;
             let missing = missing(&buffer);
             // Not for a length alone, which costs the client nothing.
             if held.is_none() && missing > READ_BYTES && buffer.len() >= SMALL_BYTES {
@@ -171,6 +173,7 @@ impl Session {
         frame: RawFrame,
         stop: &mut watch::Receiver<bool>,
     ) -> Result<bool, SessionError> {
+        self.submit().await;
         let clients = self.front.settings.clients.clone();
         let bytes = clients.turns.long(|| frame.decoded_bytes()).await;
         let bytes = bytes.map_err(|error| self.refuse_frame(error))?;
@@ -187,6 +190,7 @@ impl Session {
         frame: Frame,
         stop: &mut watch::Receiver<bool>,
     ) -> Result<bool, SessionError> {
+        self.submit_before(frame.command.as_ref()).await;
         if let Some(Command::Send(send)) = &frame.command
             && !self.await_turn(send.producer_id, stop).await
         {
@@ -196,10 +200,14 @@ impl Session {
     }
 
     /// Waits while the client has not read the responses to its earlier requests. False if the server stops first.
-    async fn await_reader(&self, stop: &mut watch::Receiver<bool>) -> Result<bool, SessionError> {
+    async fn await_reader(
+        &mut self,
+        stop: &mut watch::Receiver<bool>,
+    ) -> Result<bool, SessionError> {
         if self.outbox.takes_responses() {
             return Ok(true);
         }
+        self.submit().await;
         tokio::select! {
             biased;
             () = told_to_stop(stop) => Ok(false),

@@ -31,12 +31,13 @@ impl Session {
     /// Waits until the limits allow a producer's next message; false if the server stops first. As in Pulsar, nothing else
     /// is read from the connection meanwhile.
     pub(super) async fn await_turn(
-        &self,
+        &mut self,
         producer_id: u64,
         stop: &mut watch::Receiver<bool>,
     ) -> bool {
         let mut silent = Duration::ZERO;
         while let Some(wait) = self.publish_wait(producer_id) {
+            self.submit_sends();
             tokio::select! {
                 () = told_to_stop(stop) => return false,
                 () = tokio::time::sleep(wait) => silent += wait,

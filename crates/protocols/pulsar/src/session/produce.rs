@@ -7,9 +7,10 @@ use thetis_access::Caller;
 use thetis_access::rights::pulsar;
 use thetis_catalog::{MinInSync, Named, Topic};
 use thetis_net::memory::SMALL_BYTES;
+use thetis_net::window::Slot;
 use thetis_records::convert::to_plain;
 use thetis_records::pulsar::{Metadata, Parsed, check_count, in_transaction, parse};
-use thetis_stream::{Append, Appending, Lifecycle};
+use thetis_stream::{Append, AppendBackoff, Appending, Lifecycle};
 use thetis_types::{Entry, EntryFormat, Offset};
 
 use super::requests::name_of;
@@ -160,7 +161,7 @@ impl Session {
         self.front.topics.confirm(&partition.stream)?;
         // One that was disconnected for too few replicas or a full disk backs off only if it is refused.
         if producer.epoch() > 0 {
-            self.min_in_sync(partition)?;
+            self.min_in_sync(self.front.catalog.get(&partition.topic).as_deref(), partition)?;
             partition.stream.check_space()?;
         }
         match producer.producer_access_mode() {
@@ -170,10 +171,14 @@ impl Session {
     }
 
     /// Refuses a message while fewer than `min.insync.replicas` are in sync. Returns what its receipt has to wait for.
-    fn min_in_sync(&self, partition: &Partition) -> Result<Option<MinInSync>, Refused> {
+    fn min_in_sync(
+        &self,
+        topic: Option<&Topic>,
+        partition: &Partition,
+    ) -> Result<Option<MinInSync>, Refused> {
         let catalog = &self.front.catalog;
-        match catalog.is_clustered().then(|| catalog.get(&partition.topic)).flatten() {
-            Some(topic) => Ok(MinInSync::check(catalog, &topic, partition.stream.id())?),
+        match topic.filter(|_| catalog.is_clustered()) {
+            Some(topic) => Ok(MinInSync::check(catalog, topic, partition.stream.id())?),
             None => Ok(None),
         }
     }
@@ -185,12 +190,7 @@ impl Session {
     }
 
     /// A message, or a batch, for a producer's topic.
-    pub(super) async fn send(
-        &mut self,
-        send: Send,
-        message: Bytes,
-        caller: &Caller,
-    ) -> Result<(), SessionError> {
+    pub(super) async fn send(&mut self, send: Send, message: Bytes) -> Result<(), SessionError> {
         let writer = self.producers.get(&send.producer_id).ok_or(SessionError::NoProducer)?;
         let partition = writer.partition.clone();
         let Some(receipts) = partition.receipts_of(&self.outbox, &writer.name) else {
@@ -199,10 +199,10 @@ impl Session {
         };
         let bytes = message.len();
         let placed = async {
-            let replicas = self.min_in_sync(&partition)?;
             let topic = self.front.catalog.get(&partition.topic);
+            let replicas = self.min_in_sync(topic.as_deref(), &partition)?;
             let (mut entry, metadata) =
-                self.entry_of(&send, message, topic.as_deref(), &partition, caller)?;
+                self.entry_of(&send, message, topic.as_deref(), &partition)?;
             if let Some(topic) = topic.filter(|it| validate::is_needed(it, &partition)) {
                 // A refusal would say that it is not stored.
                 if let Some(at) =
@@ -210,17 +210,19 @@ impl Session {
                 {
                     return Ok((Placed::Repeat(at), replicas));
                 }
+                self.submit_sends();
                 entry = Box::pin(self.checked(&topic, &partition, entry, &metadata)).await?;
             }
             self.count_published(send.producer_id, &entry);
-            Ok::<_, Refused>((write(&partition, entry, &metadata).await?, replicas))
+            Ok::<_, Refused>((self.write(&partition, entry, &metadata).await?, replicas))
         };
-        let placed = placed.await.map_err(|refused| self.as_understood(refused));
+        let mut placed = placed.await.map_err(|refused| self.as_understood(refused));
         if let Err(Refused {
             error: ServerError::ServiceNotReady | ServerError::PersistenceError,
             ..
         }) = placed
         {
+            self.submit_sends();
             if partition.stream.has_left() {
                 // An error would have most clients close their connection. This node sends them on once it knows where,
                 // and then they send the message again.
@@ -241,16 +243,51 @@ impl Session {
             self.answer_later(async move { error }).await;
             return Ok(());
         }
-        self.answer_message(bytes, async move {
-            let committed = match placed {
-                Ok((placed, replicas)) => settle(&partition, placed, replicas).await,
-                Err(refused) => Err(refused),
-            };
-            receipts.send(&answer(&send, committed, &partition));
-            None
-        })
-        .await;
+        let slot = match self.window.try_admit(bytes) {
+            Some(slot) => slot,
+            None => {
+                self.submit_sends();
+                if let Ok((Placed::New(appending), _)) = &mut placed {
+                    appending.start();
+                }
+                self.window.admit(bytes).await
+            }
+        };
+        self.defer_send(PendingReceipt { send, placed, partition, receipts, _slot: slot });
         Ok(())
+    }
+
+    /// Hands a message to the stream, unless the producer has sent it before and that matters.
+    async fn write(
+        &mut self,
+        partition: &Arc<Partition>,
+        entry: Entry,
+        metadata: &Metadata,
+    ) -> Result<Placed, Refused> {
+        if let Some(sequences) = &mut *partition.sequences.lock() {
+            if let Some(at) = sequences.repeats(metadata) {
+                return Ok(Placed::Repeat(at));
+            }
+            sequences.admit(&partition.stream, metadata)?;
+        }
+        if !partition.name.is_persistent && !partition.has_consumers() {
+            return Ok(Placed::Dropped);
+        }
+        let bytes = entry.payload.len() as u64;
+        let append = Append::of(entry);
+        let appending = match partition.stream.try_append(&append, &mut AppendBackoff::default())? {
+            Some(appending) => appending,
+            None => {
+                // The earlier sends may be what takes the room.
+                self.submit_sends();
+                place(&partition.stream, &append).await?
+            }
+        };
+        if let Some(sequences) = &mut *partition.sequences.lock() {
+            partition.count_for_snapshot(sequences.weight(metadata, bytes));
+            sequences.note(metadata, appending.range().start, partition.stream.stamp_ms());
+        }
+        Ok(Placed::New(appending))
     }
 
     /// The C++ client, which is also Python's and Node's, gives a message up only for a wrong checksum. After any other error it
@@ -272,7 +309,6 @@ impl Session {
         mut message: Bytes,
         topic: Option<&Topic>,
         partition: &Partition,
-        caller: &Caller,
     ) -> Result<(Entry, Metadata), Refused> {
         // Clients give up on the message, and keep their connection.
         let not_allowed = |why: String| Refused::new(ServerError::NotAllowedError, why);
@@ -283,7 +319,10 @@ impl Session {
         bounds::check_name("producer", &parsed.metadata.producer_name)?;
         partition.admission.check_message(&parsed.metadata)?;
         if let Some(id) = send.txnid_least_bits.or(parsed.metadata.txnid_least_bits) {
-            self.join(id, partition, None, caller).map_err(|refused| match refused.error {
+            // Joining may wait for metadata.
+            self.submit_sends();
+            let caller = self.caller.clone().expect("a client with a producer has connected");
+            self.join(id, partition, None, &caller).map_err(|refused| match refused.error {
                 ServerError::TransactionNotFound | ServerError::InvalidTxnStatus => {
                     not_allowed(refused.message)
                 }
@@ -363,28 +402,31 @@ enum Placed {
     Dropped,
 }
 
-/// Hands a message to the stream, unless the producer has sent it before and that matters.
-async fn write(
-    partition: &Arc<Partition>,
-    entry: Entry,
-    metadata: &Metadata,
-) -> Result<Placed, Refused> {
-    if let Some(sequences) = &mut *partition.sequences.lock() {
-        if let Some(at) = sequences.repeats(metadata) {
-            return Ok(Placed::Repeat(at));
+/// A send that has no response yet.
+pub(super) struct PendingReceipt {
+    send: Send,
+    placed: Result<(Placed, Option<MinInSync>), Refused>,
+    partition: Arc<Partition>,
+    receipts: Arc<Receipts>,
+    _slot: Slot,
+}
+
+impl PendingReceipt {
+    pub(super) fn appending(&mut self) -> Option<&mut Appending> {
+        match &mut self.placed {
+            Ok((Placed::New(appending), _)) => Some(appending),
+            _ => None,
         }
-        sequences.admit(&partition.stream, metadata)?;
     }
-    if !partition.name.is_persistent && !partition.has_consumers() {
-        return Ok(Placed::Dropped);
+
+    /// Sends the receipt once the message may be acknowledged, or else an error.
+    pub(super) async fn send_when_safe(self) {
+        let committed = match self.placed {
+            Ok((placed, replicas)) => settle(&self.partition, placed, replicas).await,
+            Err(refused) => Err(refused),
+        };
+        self.receipts.send(&answer(&self.send, committed, &self.partition));
     }
-    let bytes = entry.payload.len() as u64;
-    let appending = place(&partition.stream, &Append::of(entry)).await?;
-    if let Some(sequences) = &mut *partition.sequences.lock() {
-        partition.count_for_snapshot(sequences.weight(metadata, bytes));
-        sequences.note(metadata, appending.range().start, partition.stream.stamp_ms());
-    }
-    Ok(Placed::New(appending))
 }
 
 /// Waits until a message may be acknowledged. Returns its offset; none if it was there already.
@@ -400,7 +442,11 @@ async fn settle(
         Placed::Dropped => return Ok(Some(partition.stream.committed_end())),
     };
     if let Some(replicas) = replicas {
-        tokio::task::block_in_place(|| replicas.wait()).map_err(|error| {
+        let waited = match replicas.may_block() {
+            true => tokio::task::block_in_place(|| replicas.wait()),
+            false => replicas.wait(),
+        };
+        waited.map_err(|error| {
             let message = format!("the message is stored, but not acknowledged: {error}");
             Refused::new(ServerError::PersistenceError, message)
         })?;

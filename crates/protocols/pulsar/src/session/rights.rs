@@ -151,7 +151,7 @@ impl Session {
 
     /// Closes the consumers of subscriptions that their namespaces have come to reserve for others.
     pub(super) fn check_subscriptions(&mut self) {
-        let Some(caller) = self.caller.clone().filter(|it| !it.is_free()) else { return };
+        let Some(caller) = self.caller.as_ref().filter(|it| !it.is_free()).cloned() else { return };
         let changes = *self.front.namespace_changes.borrow();
         if std::mem::replace(&mut self.namespaces_checked, changes) == changes {
             return;

@@ -7,6 +7,14 @@ use thetis_types::{Offset, OffsetRange, StreamId, planted};
 use super::{Change, Cursors, Kept, Notes, Placed, Position, is, noted, subscription_bytes};
 use crate::cursor::Cursor;
 
+/// Ranges that one cursor has finished in memory, and that have no record yet.
+#[derive(Debug, Default)]
+pub struct Unwritten {
+    life: u32,
+    /// Starts and counts.
+    ranges: Vec<(u64, u64)>,
+}
+
 impl Position {
     /// A cursor that nobody keeps.
     #[must_use]
@@ -40,13 +48,34 @@ impl Position {
 
     /// Takes `ranges` as finished. Returns what makes that durable; nothing if it was so before, or nobody keeps it.
     pub fn finish(&self, ranges: &[OffsetRange]) -> Option<Append> {
+        let mut unwritten = Unwritten::default();
+        self.finish_into(ranges, &mut unwritten);
+        self.record_of(unwritten)
+    }
+
+    /// Takes `ranges` as finished, and adds the new ones to `unwritten`, so that several changes share one record. Returns the mark.
+    pub fn finish_into(&self, ranges: &[OffsetRange], unwritten: &mut Unwritten) -> Offset {
         let mut kept = self.kept.lock();
-        let new = ranges.iter().filter(|range| kept.cursor.finish(**range));
-        let ranges: Vec<(u64, u64)> = new.map(|it| (it.start.0, it.count())).collect();
+        // A seek has undone the earlier ones.
+        if std::mem::replace(&mut unwritten.life, kept.life) != kept.life {
+            unwritten.ranges.clear();
+        }
+        for range in ranges.iter().filter(|range| kept.cursor.finish(**range)) {
+            match unwritten.ranges.last_mut() {
+                Some((start, count)) if *start + *count == range.start.0 => *count += range.count(),
+                _ => unwritten.ranges.push((range.start.0, range.count())),
+            }
+        }
         kept.count_ranges();
-        let (life, is_gone) = (kept.life, kept.is_gone);
-        drop(kept);
-        let cursors = self.cursors.as_ref().filter(|_| !ranges.is_empty() && !is_gone)?;
+        kept.cursor.mark()
+    }
+
+    /// The record that makes `unwritten` durable; none if that is empty, or nobody keeps the cursor.
+    #[must_use]
+    pub fn record_of(&self, unwritten: Unwritten) -> Option<Append> {
+        let Unwritten { life, ranges } = unwritten;
+        let cursors =
+            self.cursors.as_ref().filter(|_| !ranges.is_empty() && !self.kept.lock().is_gone)?;
         let (stream, name) = (self.stream.0, &self.name[..]);
         Some(cursors.append_of(&Change::Finished { stream, name, life, ranges }))
     }

@@ -233,3 +233,23 @@ fn the_record_is_the_golden_one() {
     let (_, payload) = CHANGE.open(&Bytes::from_static(golden)).unwrap();
     assert_eq!(postcard::from_bytes::<Change<'_>>(&payload).unwrap(), change);
 }
+
+#[test]
+fn changes_share_a_record_that_leaves_out_those_before_a_seek() {
+    let meta = Arc::new(MemoryStore::new(Arc::new(ManualClock::default())));
+    let store = store(&meta, &MemoryWal::default());
+    let stream = store.create(&[StreamSpec::default()]).unwrap().remove(0);
+    fill(&stream, 6);
+    let open = || Cursors::open(&store, Profile::WalOnly).unwrap();
+    let cursors = open();
+    let (position, mut unwritten) = (make(&cursors, stream.id(), "s", 0), Unwritten::default());
+    position.finish_into(&[OffsetRange::at(Offset(0), 1)], &mut unwritten);
+    set(&position, 0);
+    for start in [1, 2, 4] {
+        position.finish_into(&[OffsetRange::at(Offset(start), 1)], &mut unwritten);
+    }
+    write(&cursors, position.record_of(unwritten));
+    let loaded = open().get(stream.id(), "s").unwrap().look(Cursor::clone);
+    assert_eq!((loaded.mark(), loaded.backlog(Offset(6))), (Offset(0), 3));
+    assert_eq!(loaded, position.look(Cursor::clone));
+}

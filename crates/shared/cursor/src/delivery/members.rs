@@ -145,10 +145,10 @@ impl Members {
         self.given.get(&start).copied()
     }
 
-    /// Where the entries begin that end at `end` or before.
-    pub(super) fn given_until(&self, end: Offset) -> Vec<Offset> {
-        let before = self.given.range(..end).filter(|(_, (_, entry))| entry.end <= end);
-        before.map(|(start, _)| *start).collect()
+    /// Where the first entry begins that ends at `end` or before.
+    pub(super) fn first_given_until(&self, end: Offset) -> Option<Offset> {
+        let mut before = self.given.iter().take_while(|(start, _)| **start < end);
+        before.find(|(_, (_, entry))| entry.end <= end).map(|(start, _)| *start)
     }
 
     /// Gives a consumer an entry that nobody has, for so many of its permits.

@@ -15,6 +15,9 @@ const CHECKSUM_MAGIC: [u8; 2] = [0x0e, 0x01];
 const REPEATED: [u32; 2] = [4, 13];
 pub(super) const SINGLE_REPEATED: [u32; 1] = [1];
 
+/// The number of [`Metadata::txnid_least_bits`].
+const TRANSACTION_FIELD: u32 = 22;
+
 /// A property.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct KeyValue {
@@ -122,8 +125,11 @@ pub enum MessageError {
 /// # Errors
 /// The bytes are no message.
 pub fn parse(message: &Bytes) -> Result<Parsed, MessageError> {
-    let (metadata, payload) = split(message, true)?;
-    Ok(Parsed { metadata: decode_bounded(metadata, &REPEATED)?, payload })
+    let (metadata, payload) = split_slice(message, true)?;
+    Ok(Parsed {
+        metadata: decode_bounded(metadata, &REPEATED)?,
+        payload: message.slice_ref(payload),
+    })
 }
 
 /// The metadata of a stored message. Its checksum was verified when it arrived, and is not computed again.
@@ -131,21 +137,33 @@ pub fn parse(message: &Bytes) -> Result<Parsed, MessageError> {
 /// # Errors
 /// The bytes are no message.
 pub fn metadata_of(message: &Bytes) -> Result<Metadata, MessageError> {
-    Ok(decode_bounded(split(message, false)?.0, &REPEATED)?)
+    Ok(decode_bounded(split_slice(message, false)?.0, &REPEATED)?)
+}
+
+/// The transaction of a stored message, if it has one. Most have none, and their metadata is not decoded.
+#[must_use]
+pub fn transaction_of(message: &Bytes) -> Option<u64> {
+    let (mut rest, _) = split_slice(message, false).ok()?;
+    while !rest.is_empty() {
+        if next_field(&mut rest).ok()?.0 == TRANSACTION_FIELD {
+            return metadata_of(message).ok()?.txnid_least_bits;
+        }
+    }
+    None
 }
 
 /// Decodes at most one value more than [`HEADERS_MAX`] of the `repeated` fields, whose values take 24 times the bytes of
 /// an empty one. That one tells that the limit is passed.
 pub(super) fn decode_bounded<M: prost::Message + Default>(
-    bytes: Bytes,
+    bytes: impl Buf + AsRef<[u8]>,
     repeated: &[u32],
 ) -> Result<M, prost::DecodeError> {
-    if bytes.len() <= 2 * HEADERS_MAX {
+    if bytes.remaining() <= 2 * HEADERS_MAX {
         return M::decode(bytes);
     }
     let mut message = M::default();
     let mut values = 0;
-    let mut rest = &bytes[..];
+    let mut rest = bytes.as_ref();
     while !rest.is_empty() {
         let (number, field) = next_field(&mut rest)?;
         let is_repeated = repeated.contains(&number);
@@ -177,7 +195,7 @@ pub fn in_transaction(message: &Bytes, id: u64) -> Result<Bytes, MessageError> {
     let (metadata, payload) = split(message, false)?;
     // Appended, so that fields unknown here stay. In protobuf the last value of a field counts.
     let mut metadata = metadata.to_vec();
-    encoding::uint64::encode(22, &id, &mut metadata);
+    encoding::uint64::encode(TRANSACTION_FIELD, &id, &mut metadata);
     encoding::uint64::encode(23, &0, &mut metadata);
     Ok(join(&metadata, &payload))
 }
@@ -215,19 +233,21 @@ pub(crate) fn put_schema_version(metadata: &mut Vec<u8>, version: u64) {
 
 /// The bytes of the metadata, and the payload.
 pub(crate) fn split(message: &Bytes, verifies: bool) -> Result<(Bytes, Bytes), MessageError> {
-    let mut rest = message.clone();
+    let (metadata, payload) = split_slice(message, verifies)?;
+    Ok((message.slice_ref(metadata), message.slice_ref(payload)))
+}
+
+fn split_slice(message: &[u8], verifies: bool) -> Result<(&[u8], &[u8]), MessageError> {
+    let mut rest = message;
     if rest.starts_with(&CHECKSUM_MAGIC) {
         rest.advance(CHECKSUM_MAGIC.len());
         let sum = rest.try_get_u32().map_err(|_| MessageError::Lengths)?;
-        if verifies && crc32c::crc32c(&rest) != sum {
+        if verifies && crc32c::crc32c(rest) != sum {
             return Err(MessageError::Checksum);
         }
     }
     let metadata_bytes = rest.try_get_u32().map_err(|_| MessageError::Lengths)? as usize;
-    if rest.len() < metadata_bytes {
-        return Err(MessageError::Lengths);
-    }
-    Ok((rest.split_to(metadata_bytes), rest))
+    rest.split_at_checked(metadata_bytes).ok_or(MessageError::Lengths)
 }
 
 impl Metadata {

@@ -12,7 +12,7 @@ use tokio::task::block_in_place;
 use tokio::time::Instant;
 
 /// Bytes of an ordinary read.
-const READ_BYTES: usize = 256 << 10;
+pub(super) const READ_BYTES: usize = 256 << 10;
 
 /// Bytes read ahead: enough for the journal's direct way from the device.
 const AHEAD_BYTES: usize = 1 << 20;
@@ -21,7 +21,7 @@ const AHEAD_BYTES: usize = 1 << 20;
 const NEAR_OFFSETS: u64 = 64;
 
 pub(super) struct Reader {
-    stream: Stream,
+    pub(super) stream: Stream,
     clients: Clients,
     ahead: ReadAhead,
     /// For the entries that were returned last, if they were read ahead, and since when.
@@ -37,7 +37,10 @@ impl Reader {
 
     /// As [`Stream::read`].
     pub(super) async fn read(&mut self, at: Offset) -> Result<Read, ReadError> {
-        self.held = None;
+        self.release();
+        if let Some(read) = self.stream.read_recent(at, READ_BYTES) {
+            return Ok(read);
+        }
         if self.stream.is_at_hand(at) {
             // PERF: handing this thread's tasks to another one costs more than the read.
             return self.stream.read(at, READ_BYTES);
@@ -62,6 +65,11 @@ impl Reader {
             }
         }
         Ok(read)
+    }
+
+    /// Gives back the memory of the entries that were returned last. The caller has dropped them.
+    pub(super) fn release(&mut self) {
+        self.held = None;
     }
 
     /// Within what time [`Reader::let_go`] has to be called.

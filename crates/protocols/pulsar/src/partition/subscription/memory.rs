@@ -11,15 +11,17 @@ use crate::error::Refused;
 /// Messages that are read and not finished, and likewise ranges, that a subscription may always have.
 pub(crate) const ALWAYS_ALLOWED: usize = 64;
 
-impl Subscription {
+impl Inner {
     /// Whether the unread message at `at` has to wait for room. One in a gap between ranges does not wait for the sake of those:
     /// its acknowledgement frees one.
-    pub(super) fn lacks_room_for(&self, inner: &Inner, at: Offset) -> bool {
-        let has_many = inner.delivery.count() >= ALWAYS_ALLOWED
-            || self.look(|cursor| cursor.ranges().len() >= ALWAYS_ALLOWED && !cursor.is_in_gap(at));
-        has_many && inner.charge.check_more(1).is_err()
+    pub(super) fn lacks_room_for(&self, cursor: &Cursor, at: Offset) -> bool {
+        let has_many = self.delivery.count() >= ALWAYS_ALLOWED
+            || (cursor.ranges().len() >= ALWAYS_ALLOWED && !cursor.is_in_gap(at));
+        has_many && self.charge.check_more(1).is_err()
     }
+}
 
+impl Subscription {
     /// Refuses ranges that would be new ones in a cursor that has too many, or on a node that has no room for them.
     pub(super) fn check_ranges(&self, ranges: &[OffsetRange]) -> Result<(), Refused> {
         let count = self.look(|cursor| cursor.ranges().len());

@@ -49,7 +49,7 @@ impl Subscription {
         for traffic in [&partition.traffic, &self.metered.traffic, &link.peer.traffic] {
             traffic.add(Counted::Sent, amount, now);
         }
-        if let Some(first) = left.first() {
+        if let Some(first) = left.first().filter(|_| partition.throttle.is_limited()) {
             partition.throttle.count_dispatched(&self.dispatcher(first.start), amount, now);
         }
     }
@@ -88,7 +88,7 @@ impl Subscription {
         self.look(|cursor| cursor.unfinished(range).map(|it| it.count()).sum())
     }
 
-    fn count(&self, inner: &Inner, id: ConsumerId, what: Counted, messages: u64) {
+    pub(super) fn count(&self, inner: &Inner, id: ConsumerId, what: Counted, messages: u64) {
         let (amount, now) = (Amount::new(messages, 0), self.clock.monotonic());
         self.metered.traffic.add(what, amount, now);
         if let Some(link) = inner.links.get(&id) {

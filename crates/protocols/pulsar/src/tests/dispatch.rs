@@ -1,0 +1,109 @@
+//! Commands that are read together, and the commands that have to wake a subscription.
+
+use thetis_cursor::Cursor;
+use thetis_types::Offset;
+
+use super::*;
+use crate::wire::SubscriptionType;
+
+fn flow(consumer_id: u64, permits: u32) -> Bytes {
+    Command::Flow(wire::Flow { consumer_id, permits }).frame(0)
+}
+
+/// An acknowledgement of consumer 0 that asks for no response.
+fn ack(partition: &Partition, entry: u64) -> Bytes {
+    let message_id = vec![partition.id_of(Offset(entry))];
+    Command::Ack(wire::Ack { message_id, ..Default::default() }).frame(0)
+}
+
+async fn join(client: &mut Client, consumer_id: u64, kind: SubscriptionType) {
+    let Command::Subscribe(base) = subscribe("t") else { unreachable!() };
+    let subscribe = wire::Subscribe { consumer_id, sub_type: kind.into(), ..base };
+    assert!(matches!(client.ask(Command::Subscribe(subscribe)).await, Command::Success(_)));
+}
+
+/// The consumer and the entry id of the next message.
+async fn delivered(client: &mut Client) -> (u64, u64) {
+    let Command::Message(message) = client.receive().await else { panic!("no message") };
+    (message.consumer_id, message.message_id.entry)
+}
+
+/// A client whose consumer 0 has received `count` messages.
+async fn consumer_with(cluster: &Cluster, count: u64) -> Client {
+    let (mut producer, mut consumer) = (cluster.producer(0).await, cluster.client(0).await);
+    join(&mut consumer, 0, SubscriptionType::Shared).await;
+    consumer.socket.write_all(&flow(0, 100)).await.unwrap();
+    for entry in 0..count {
+        producer.send(entry).await;
+        assert_eq!(delivered(&mut consumer).await, (0, entry));
+    }
+    consumer
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sends_of_one_write_get_their_receipts_in_order_and_before_the_close() {
+    let cluster = Cluster::new().await;
+    let mut client = cluster.producer(0).await;
+    let mut frames = Vec::from_iter((0..1_100).flat_map(Client::send_frame));
+    frames.extend(Command::CloseProducer(wire::Close::asked(0, 1)).frame(0));
+    client.socket.write_all(&frames).await.unwrap();
+    for sequence in 0..1_100 {
+        let Command::SendReceipt(receipt) = client.receive().await else { panic!("no receipt") };
+        assert_eq!((receipt.sequence_id, receipt.message_id.unwrap().entry), (sequence, sequence));
+    }
+    assert!(matches!(client.receive().await, Command::Success(_)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn acknowledgements_of_one_write_share_a_record_whatever_follows_them() {
+    let close = Command::CloseConsumer(wire::Close::asked(0, 1)).frame(0);
+    let malformed = Bytes::from_static(&[0, 0, 0, 1, 1]);
+    for last in [Bytes::new(), close.clone(), malformed] {
+        let mut cluster = Cluster::new().await;
+        let mut client = consumer_with(&cluster, 4).await;
+        let partition = cluster.partition(0);
+        let log = cluster.fronts[0].cursors.of(&partition.stream).unwrap().log().clone();
+        let before = log.committed_end();
+        let acks = [3, 0, 0, 1].map(|entry| ack(&partition, entry)).concat();
+        client.socket.write_all(&[&acks[..], &last].concat()).await.unwrap();
+        if last == close {
+            assert!(matches!(client.receive().await, Command::Success(_)));
+        } else {
+            tokio::time::timeout(WAIT_MAX, log.wait_committed(before)).await.unwrap();
+        }
+        assert_eq!(log.committed_end(), before.plus(1));
+        cluster.shards.serve(0, 1);
+        let loaded = cluster.partition(1).look("s", Cursor::clone).unwrap();
+        assert_eq!((loaded.mark(), loaded.backlog(Offset(4))), (Offset(2), 1));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn permits_wake_a_subscription_that_is_at_the_end_while_a_key_waits() {
+    let cluster = Cluster::new().await;
+    let (mut producer, mut client) = (cluster.producer(0).await, cluster.client(0).await);
+    for id in 0..2 {
+        join(&mut client, id, SubscriptionType::KeyShared).await;
+        client.socket.write_all(&flow(id, 1)).await.unwrap();
+    }
+    // All have the same key. The other consumer keeps its permit, so the subscription reads to the end.
+    for sequence in 0..3 {
+        producer.send(sequence).await;
+        producer.receive().await;
+    }
+    let (owner, _) = delivered(&mut client).await;
+    for entry in 1..3 {
+        client.socket.write_all(&flow(owner, 1)).await.unwrap();
+        assert_eq!(delivered(&mut client).await, (owner, entry));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_acknowledgement_of_a_terminated_topic_brings_its_end() {
+    let cluster = Cluster::new().await;
+    let mut client = consumer_with(&cluster, 1).await;
+    let partition = cluster.partition(0);
+    partition.terminate().unwrap();
+    client.socket.write_all(&ack(&partition, 0)).await.unwrap();
+    assert!(matches!(client.receive().await, Command::ReachedEnd(_)));
+}
