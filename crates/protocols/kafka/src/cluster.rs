@@ -19,6 +19,7 @@ use self::all_topics::AllTopics;
 use self::arrivals::Lookups;
 use self::epochs::{NO_EPOCH, Terms};
 use self::leadership::Leadership;
+pub(crate) use crate::wire::wire_epoch;
 use crate::wire::{ErrorCode, Uuid};
 
 pub(crate) use id::cluster_id;
@@ -81,11 +82,6 @@ impl Cluster {
 /// The stream's epoch, as clients know it.
 pub(crate) fn leader_epoch(stream: &Stream) -> i32 {
     wire_epoch(stream.epoch())
-}
-
-/// An epoch as clients know it.
-pub(crate) fn wire_epoch(epoch: thetis_types::Epoch) -> i32 {
-    i32::try_from(epoch.0).unwrap_or(i32::MAX)
 }
 
 /// A topic's id as clients know it.

@@ -67,6 +67,7 @@ pub use refused::*;
 pub use shares::*;
 pub use topics::*;
 pub use transactions::*;
+pub(crate) use writer::wire_epoch;
 pub use writer::{EncodeError, PAYLOAD_COPY_BYTES_MAX, Writer};
 
 /// Bytes of one frame after its length, unless the listener sets less.

@@ -87,6 +87,8 @@ pub(crate) struct PlacedProduce {
     acks: i16,
     /// The responses for topics, without those for their partitions.
     topics: Vec<(ProduceTopicResponse, Vec<PlacedPartition>)>,
+    /// See [`entry_of`].
+    expanded_bytes: usize,
 }
 
 struct PlacedPartition {
@@ -166,7 +168,7 @@ pub(crate) async fn place(
         Box::pin(joining::add_all(broker, id, &request.topic_data, version)).await;
     }
     let topics = Vec::with_capacity(request.topic_data.len());
-    let mut placed = PlacedProduce { broker: broker.clone(), acks, topics };
+    let mut placed = PlacedProduce { broker: broker.clone(), acks, topics, expanded_bytes: 0 };
     let mut record_errors_left = RECORD_ERRORS_MAX;
     for topic in request.topic_data {
         let (found, unknown) = match version < IDS_VERSION_MIN {
@@ -226,7 +228,8 @@ async fn place_one(
     let now_ms = stream.stamp_ms();
     let now = batch::Now::at(now_ms, broker);
     let (header, entry, log_append_time_ms) =
-        entry_of(topic, Batch { header, bytes }, now, &broker.settings).await?;
+        entry_of(topic, Batch { header, bytes }, now, &broker.settings, &mut before.expanded_bytes)
+            .await?;
     let Entry { record_count, max_timestamp, .. } = entry;
     let replicas_min = if before.acks == ACKS_ALL { topic.config().min_insync_replicas } else { 1 };
     let enough = broker.catalog.check_replicas(stream.id(), replicas_min);
@@ -260,12 +263,7 @@ async fn place_one(
             }
             Placed::New(appending) => {
                 let range = appending.range();
-                if is_outdated(topic, max_timestamp, now_ms)
-                    && is_outdated(topic, max_timestamp, stream.believed_ms())
-                    && kept.may_tell_of_outdated(now_ms)
-                {
-                    tell_of_outdated(topic, partition.index, range, max_timestamp);
-                }
+                warn_if_outdated(topic, (partition.index, &kept), range, max_timestamp, now_ms);
                 break (BatchPlacement::New(appending), range, log_append_time_ms);
             }
             Placed::Duplicate { base_offset, timestamp_ms } => {
@@ -392,7 +390,19 @@ fn check_writable(topic: &Topic) -> Result<(), Refused> {
     Ok(())
 }
 
-fn tell_of_outdated(topic: &Topic, partition: i32, offsets: OffsetRange, timestamp_ms: i64) {
+fn warn_if_outdated(
+    topic: &Topic,
+    (partition, kept): (i32, &Partition),
+    offsets: OffsetRange,
+    timestamp_ms: i64,
+    now_ms: i64,
+) {
+    if !is_outdated(topic, timestamp_ms, now_ms)
+        || !is_outdated(topic, timestamp_ms, kept.stream().believed_ms())
+        || !kept.may_tell_of_outdated(now_ms)
+    {
+        return;
+    }
     tracing::warn!(
         topic = topic.name,
         partition,

@@ -66,7 +66,8 @@ impl Worker {
         };
         self.epoch += 1;
         let reply = api::respond(self.broker.clone(), request.into(), 2, self.client.clone()).await;
-        let Response::ShareFetch(mut response) = reply.unwrap().unwrap().response else { panic!() };
+        let frame = sample::unframed(reply.unwrap().unwrap().response.encode(2, 1).unwrap());
+        let (_, mut response) = decode_response::<ShareFetchRequest>(2, frame).unwrap();
         Ok(response.responses.pop().ok_or(response.error_code)?.partitions.remove(0))
     }
 

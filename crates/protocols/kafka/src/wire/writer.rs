@@ -1,15 +1,19 @@
 //! [`Writer`]: collects one frame as segments, without copying large payloads.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use thetis_types::{ErrorKind, StoredEntry};
+use thetis_types::{Epoch, ErrorKind, StoredEntry};
 
 use super::{STRING_BYTES_MAX, Wire};
-use crate::cluster::wire_epoch;
 use crate::records::{PATCHED_PREFIX_BYTES, write_varint};
 
 /// Payloads up to this many bytes are copied next to their neighbours, because one more segment
 /// for the socket costs more than the copy.
 pub const PAYLOAD_COPY_BYTES_MAX: usize = 1024;
+
+/// An epoch as clients know it.
+pub(crate) fn wire_epoch(epoch: Epoch) -> i32 {
+    i32::try_from(epoch.0).unwrap_or(i32::MAX)
+}
 
 /// Why a message of ours cannot be written. A fault of the caller, never of the peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]

@@ -25,12 +25,14 @@ pub(super) const RECORD_ERRORS_MAX: usize = 10_000;
 /// The batch as the topic stores it, and the time of the append if that is the time of its records (else -1).
 type Prepared = (BatchHeader, Entry, i64);
 
-/// Checks and prepares a batch: at once if it expands little, otherwise within the node's memory for work.
+/// Checks and prepares a batch: at once if it expands little, otherwise within the node's memory for work. Adds to
+/// `expanded_bytes`, which the request has expanded since it last gave up its thread.
 pub(super) async fn entry_of(
     topic: &Topic,
     batch: Batch,
     now: Now,
     settings: &Settings,
+    expanded_bytes: &mut usize,
 ) -> Result<Prepared, Refused> {
     check_size(topic, &batch.bytes)?;
     let bytes_max = expanded_bytes_max(topic);
@@ -49,7 +51,9 @@ pub(super) async fn entry_of(
         }
         Some(_) => turns.read(|| attempt(usual_max)).await,
     };
-    if expanded > YIELD_BYTES && codec != Codec::None {
+    *expanded_bytes += expanded;
+    if *expanded_bytes > YIELD_BYTES {
+        *expanded_bytes = 0;
         tokio::task::yield_now().await;
     }
     match prepared {
