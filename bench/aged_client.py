@@ -51,9 +51,9 @@ class Client:
         self.responses = self.socket.makefile("rb")
         self.topic = struct.pack(">ih", 1, len(topic)) + topic.encode()
 
-    def request(self, kind: tuple[int, int], fields: bytes, partitions: list[bytes]) -> bytes:
+    def request(self, kind: tuple[int, int], fields: bytes, partitions: list[bytes], trailer: bytes = b"") -> bytes:
         header = struct.pack(">hhih", *kind, 0, -1)
-        body = b"".join([header, fields, self.topic, struct.pack(">i", len(partitions)), *partitions])
+        body = b"".join([header, fields, self.topic, struct.pack(">i", len(partitions)), *partitions, trailer])
         return struct.pack(">i", len(body)) + body
 
     def receive(self, field_bytes: int = 0) -> tuple[bytes, int, int]:

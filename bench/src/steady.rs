@@ -4,6 +4,8 @@
 mod clients;
 mod loads;
 pub(crate) mod minimal;
+mod production;
+mod relay;
 mod servers;
 
 use std::path::{Path, PathBuf};
@@ -15,7 +17,7 @@ use clap::{Args, ValueEnum};
 use crate::figures::median;
 use crate::report::{Bar, Better, Line, Subject};
 use clients::{Clients, Program, Response};
-use loads::{LOADS, Load};
+use loads::{LOADS, Load, PRODUCTION};
 use servers::{Role, Servers};
 
 const RECORD_BYTES: f64 = 1024.0;
@@ -52,6 +54,13 @@ pub(crate) struct SteadyArgs {
     /// Start neither Apache Kafka nor Apache Pulsar.
     #[arg(long)]
     alone: bool,
+    /// Run only the load of production: three nodes with packaging/production.toml, and 1 ms for each flush and each
+    /// round trip between them. Needs root.
+    #[arg(long, conflicts_with_all = ["nodes", "protocols", "only"])]
+    production: bool,
+    /// Measure this build of the server instead of a new one.
+    #[arg(long, value_name = "BINARY")]
+    server: Option<PathBuf>,
     /// Compare with this other build of the server, too.
     #[arg(long, value_name = "BINARY")]
     before: Option<PathBuf>,
@@ -78,7 +87,14 @@ struct Measured {
 pub(crate) fn run(args: &SteadyArgs) -> Result<()> {
     let base = crate::base_dir(args.dir.as_deref())?;
     let program = Program::compile(&base)?;
-    let binary = crate::brokers::our_binary()?;
+    let binary = args.server.clone().map_or_else(crate::brokers::our_binary, Ok)?;
+    if args.production {
+        let mut sides = vec![Servers::production(Role::Ours, &binary, &base)?];
+        if let Some(before) = &args.before {
+            sides.push(Servers::production(Role::Before, before, &base)?);
+        }
+        return compare(args, &program, &sides, production::NODES, &PRODUCTION);
+    }
     for &nodes in &args.nodes {
         for &protocol in &args.protocols {
             let sides = start_servers(args, &binary, &base, protocol, nodes)?;
@@ -86,18 +102,29 @@ pub(crate) fn run(args: &SteadyArgs) -> Result<()> {
                 args.only.iter().any(|it| load.name.ends_with(it)) && (nodes == 1 || !load.is_idle)
             };
             for load in LOADS.iter().filter(is_wanted) {
-                let work = format!("{protocol:?}, {nodes} nodes, {}", load.name);
-                let start = |servers| {
-                    Ok(Side { servers, clients: program.start(servers, load)?, reader: None })
-                };
-                let sides = sides.iter().filter(|it| it.role != Role::Minimal || load.is_plain());
-                let sides = sides.map(start).collect::<Result<_>>()?;
-                let mut comparison = Comparison { args, protocol, nodes, work, sides };
-                if load.is_idle { comparison.run_idle() } else { comparison.run(load, &program) }?;
+                compare(args, &program, &sides, nodes, load)?;
             }
         }
     }
     Ok(())
+}
+
+/// Runs one load on all sides that can carry it, and prints the results.
+fn compare(
+    args: &SteadyArgs,
+    program: &Program,
+    sides: &[Servers],
+    nodes: usize,
+    load: &Load,
+) -> Result<()> {
+    let protocol = sides[0].protocol;
+    let work = format!("{protocol:?}, {nodes} nodes, {}", load.name);
+    let start =
+        |servers| Ok(Side { servers, clients: program.start(servers, load)?, reader: None });
+    let sides = sides.iter().filter(|it| it.role != Role::Minimal || load.is_plain());
+    let sides = sides.map(start).collect::<Result<_>>()?;
+    let mut comparison = Comparison { args, protocol, nodes, work, sides };
+    if load.is_idle { comparison.run_idle() } else { comparison.run(load, program) }
 }
 
 /// Thetis, and then what it is compared with.

@@ -3,12 +3,14 @@
 import java.util.function.Consumer;
 
 interface Clients {
-    /** One load on one topic, as `bench/src/steady/loads.rs` describes it. Without TLS, `certificate` is empty. */
+    /** One load on one topic, as `bench/src/steady/loads.rs` describes it. `certificate` and `user` may be empty. */
     record Settings(
             String address,
             String topic,
             String certificate,
             String compression,
+            String user,
+            String password,
             int partitions,
             int rate,
             int batchBytes,

@@ -1,4 +1,4 @@
-// Apache Kafka's Java clients, with their defaults but for the size of batches, compression and TLS.
+// Apache Kafka's Java clients, with their defaults but for the size of batches, compression, TLS and the login.
 
 import java.time.Duration;
 import java.util.ArrayList;
@@ -42,6 +42,11 @@ final class KafkaClients implements Clients {
         all.putAll(Map.of("bootstrap.servers", settings.address(), "metric.reporters", ""));
         if (!settings.certificate().isEmpty()) {
             all.putAll(Map.of("security.protocol", "SSL", "ssl.truststore.type", "PEM", "ssl.truststore.location", settings.certificate()));
+        }
+        if (!settings.user().isEmpty()) {
+            String login = "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"%s\" password=\"%s\";";
+            all.putAll(Map.of("security.protocol", "SASL_SSL", "sasl.mechanism", "SCRAM-SHA-512"));
+            all.put("sasl.jaas.config", login.formatted(settings.user(), settings.password()));
         }
         return all;
     }

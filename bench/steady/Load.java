@@ -46,9 +46,9 @@ final class Load {
 
     public static void main(String[] arguments) throws Exception {
         Thread.setDefaultUncaughtExceptionHandler((thread, error) -> fail(error));
-        int[] numbers = Arrays.stream(arguments).skip(5).mapToInt(Integer::parseInt).toArray();
+        int[] numbers = Arrays.stream(arguments).skip(7).mapToInt(Integer::parseInt).toArray();
         var settings = new Clients.Settings(
-                arguments[1], arguments[2], arguments[3], arguments[4],
+                arguments[1], arguments[2], arguments[3], arguments[4], arguments[5], arguments[6],
                 numbers[0], numbers[1], numbers[2], numbers[3] != 0, numbers[4], numbers[5]);
         var load = new Load(settings, switch (arguments[0]) {
             case "Kafka" -> new KafkaClients(settings);

@@ -34,6 +34,11 @@ pub(crate) fn run(repository: &Path, arguments: &[&str]) -> Result<bool> {
         tools::java_program(repository, "mirror")?;
         return run_beside_kafka(repository, "bench/links.py", arguments);
     }
+    if let ["counts", arguments @ ..] = arguments {
+        tools::python_clients(repository)?;
+        let error = python(repository, "bench/counts.py", arguments)?.exec();
+        return Err(error).context("could not start bench/counts.py");
+    }
     if let ["tables", arguments @ ..] = arguments {
         return run_tables(repository, arguments);
     }
@@ -55,10 +60,12 @@ pub(crate) fn run(repository: &Path, arguments: &[&str]) -> Result<bool> {
         Some(&"steady") => {
             tools::kafka(repository)?;
             tools::pulsar(repository, "client")?;
-            if !arguments.iter().any(|it| matches!(*it, "--alone" | "--help")) {
+            if !arguments.iter().any(|it| matches!(*it, "--alone" | "--production" | "--help")) {
                 tools::pulsar(repository, "broker")?;
             }
-            build.args(SERVER);
+            if needs_server(arguments) {
+                build.args(SERVER);
+            }
         }
         _ => {}
     }
@@ -99,11 +106,15 @@ fn run_tables(repository: &Path, arguments: &[&str]) -> Result<bool> {
 fn python(repository: &Path, script: &str, arguments: &[&str]) -> Result<Command> {
     let mut python = Command::new(repository.join(".tools/python/bin/python"));
     python.arg("-B").arg(repository.join(script)).args(arguments);
-    if !arguments.iter().any(|it| it.starts_with("--server") || *it == "--help") {
+    if needs_server(arguments) {
         command::run(cargo_build(repository).args(SERVER))?;
         python.arg("--server").arg(built(repository, "thetis")?);
     }
     Ok(python)
+}
+
+fn needs_server(arguments: &[&str]) -> bool {
+    !arguments.iter().any(|it| it.starts_with("--server") || *it == "--help")
 }
 
 /// Builds the rivals of long build, or only those that `--beside` names; returns their program.

@@ -47,7 +47,7 @@ usage: cargo xtask COMMAND
   conformance pulsar  run the tests with Pulsar's clients for Python and Java
   conformance programs [NAME...]  run real programs on three nodes: quix, table-view, flink-kafka, flink-pulsar, flink-link,
          mirror-maker
-  bench NAME  measure beside rivals: steady, kafka, embedded, object, recovery, aged, move, link, tables; each takes --help.
+  bench NAME  measure beside rivals: steady, counts, kafka, embedded, object, recovery, aged, move, link, tables; each takes --help.
          `bench plot FILE` draws what was measured. With --rivals, builds RocksDB and raft-engine too";
 
 fn main() -> ExitCode {

@@ -13,6 +13,7 @@ use thetis_e2e::repository;
 
 use super::Protocol;
 use super::loads::Load;
+use super::production::{PASSWORD, USER};
 use super::servers::{Role, Servers};
 
 /// The clients share their processors with the servers. The second compiler would take them in the middle of a round.
@@ -82,6 +83,7 @@ impl Program {
         };
         java.args(["Load", &format!("{prefix}{:?}", servers.protocol), address, &load.topic()]);
         java.args([certificate, load.compression]);
+        java.args(if load.is_authenticated { [USER, PASSWORD] } else { [""; 2] });
         let Load { partitions, records_per_s, batch_bytes, is_keyed, producers, consumers, .. } =
             *load;
         let numbers =

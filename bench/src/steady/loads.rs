@@ -15,8 +15,10 @@ pub(super) struct Load {
     pub(super) producers: u64,
     /// Each gets all records.
     pub(super) consumers: u64,
-    /// Whether the clients use TLS. The nodes of a cluster do not use it between them.
+    /// Whether the clients use TLS. Only with [`PRODUCTION`] do the nodes use it between them.
     pub(super) is_encrypted: bool,
+    /// Whether the clients log in. Only Kafka's can.
+    pub(super) is_authenticated: bool,
     /// By the producers: `none`, `lz4` or `zstd`.
     pub(super) compression: &'static str,
     /// Whether a further consumer reads from the start: alone, and then beside the load.
@@ -60,6 +62,7 @@ const KEYED: Load = Load {
     producers: 1,
     consumers: 1,
     is_encrypted: false,
+    is_authenticated: false,
     compression: "none",
     is_read_again: false,
     is_idle: false,
@@ -73,6 +76,14 @@ const LARGE: Load = Load {
     batch_bytes: 128 << 10,
     is_keyed: false,
     consumers: 3,
+    ..KEYED
+};
+
+/// The load of `--production`.
+pub(super) const PRODUCTION: Load = Load {
+    name: "100 partitions in production",
+    is_encrypted: true,
+    is_authenticated: true,
     ..KEYED
 };
 

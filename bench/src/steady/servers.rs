@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use tempfile::TempDir;
+use thetis_e2e::disk::Disk;
 use thetis_e2e::pulsar;
 use thetis_e2e::server::free_address;
 
-use super::{Protocol, minimal};
+use super::{Protocol, minimal, production};
 use crate::brokers::{self, Broker};
 use crate::process::Process;
 use crate::tls::Tls;
@@ -43,6 +44,8 @@ pub(super) struct Servers {
     /// Where Pulsar's topics are created.
     http: Option<String>,
     processes: Vec<Process>,
+    /// Mounted in `dir`, so they are dropped after the processes and before it.
+    _disks: Vec<Disk>,
     dir: TempDir,
 }
 
@@ -86,6 +89,16 @@ impl Servers {
         })
     }
 
+    /// A build of Thetis as [`production`] sets it up.
+    pub(super) fn production(role: Role, binary: &Path, base: &Path) -> Result<Servers> {
+        let dir = tempfile::tempdir_in(base)?;
+        let tls = Tls::create(dir.path(), production::NODES)?;
+        let disks = production::mount_disks(dir.path())?;
+        let brokers = production::start(binary, dir.path(), &tls)?;
+        let name = if role == Role::Ours { "thetis" } else { "before" };
+        Ok(Servers { _disks: disks, ..Servers::of_kafka(role, name, brokers, tls, dir) })
+    }
+
     /// Apache Kafka, which does not flush, or Apache Pulsar, which does.
     pub(super) fn apache(base: &Path, protocol: Protocol, nodes: usize) -> Result<Servers> {
         let dir = tempfile::tempdir_in(base)?;
@@ -120,7 +133,17 @@ impl Servers {
     ) -> Servers {
         let address = brokers[0].address.clone();
         let processes = brokers.into_iter().map(|broker| broker.process).collect();
-        Servers { role, name, protocol: Protocol::Kafka, address, tls, http: None, processes, dir }
+        Servers {
+            role,
+            name,
+            protocol: Protocol::Kafka,
+            address,
+            tls,
+            http: None,
+            processes,
+            _disks: Vec::new(),
+            dir,
+        }
     }
 
     /// One process with one broker and a bookie for each node. That is lighter than a real cluster.
