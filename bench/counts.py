@@ -17,7 +17,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 import counts_kafka
 import counts_pulsar
 from aged_client import Refused
-from counts_callgrind import Callgrind, Counts, read_counts
+from counts_callgrind import Callgrind, Counts, count_calls, read_counts
 from moves import START_PATIENCE_S, accepts, start, wait_for
 from object_cluster import NODES, Node
 
@@ -50,8 +50,8 @@ class Run:
     def start_uncounted(self, stack: contextlib.ExitStack, node: Node, *flags: str) -> None:
         start(stack, ["env", "-i", "-C", self.home, *self.command(node, *flags)], node.data.with_suffix(".log"))
 
-    def start_counted(self, *flags: str) -> None:
-        self.callgrind = Callgrind(self.stack, self.command(self.node, *flags), self.home)
+    def start_counted(self, *flags: str, by_thread: bool = False) -> None:
+        self.callgrind = Callgrind(self.stack, self.command(self.node, *flags), self.home, by_thread)
         log, process = self.home / "counted.log", self.callgrind.process
         wait_for("the server is ready", lambda: "\nready\n" in log.read_text() or process.poll() is not None)
         if process.poll() is not None:
@@ -59,6 +59,8 @@ class Run:
 
     def count(self, name: str, work: Callable[[], None], rounds: int) -> Counts:
         profile = self.callgrind.profile(work).rename(self.home / f"{name}.callgrind")
+        if not count_calls(profile.read_text())["malloc"]:
+            raise SystemExit("callgrind saw no call of malloc; use a server that is linked dynamically with glibc")
         return {kind: total / rounds / len(PARTITIONS) for kind, total in read_counts(profile).items()}
 
     def count_rounds(self, name: str, one_round: Callable[[], object]) -> Counts:
@@ -132,6 +134,16 @@ def count_pulsar(run: Run) -> Rows:
     return {"Pulsar send": send, "Pulsar dispatch and acknowledgement": difference(both, send), "Pulsar, sum": both}
 
 
+def count_replication(profile: Path) -> Counts:
+    """Counts the thread that receives each round. The cluster's heartbeats cost more, and depend on the time taken."""
+    for file in profile.parent.glob(f"{profile.name}-*"):
+        calls = count_calls(file.read_text())
+        if calls["recv"] >= ROUNDS and not calls["epoll_wait"]:
+            totals = read_counts(file.rename(profile.with_name("follower.callgrind")))
+            return {kind: total / ROUNDS / len(PARTITIONS) for kind, total in totals.items()}
+    raise RuntimeError("no thread of the follower has received all rounds outside the event loop")
+
+
 def count_follower(run: Run) -> Rows:
     leader, other = Node(run.home / "leader"), Node(run.home / "other")
     # Each acknowledgement waits for the counted node, so that it never takes two rounds at once.
@@ -139,7 +151,7 @@ def count_follower(run: Run) -> Rows:
     run.start_uncounted(run.stack, leader, f"--cluster={leader.addresses['cluster']}", *flags)
     flags.append(f"--join={leader.addresses['cluster']}")
     run.start_uncounted(run.stack, other, f"--cluster={other.addresses['cluster']}", *flags)
-    run.start_counted(f"--cluster={run.node.addresses['cluster']}", *flags)
+    run.start_counted(f"--cluster={run.node.addresses['cluster']}", *flags, by_thread=True)
     nodes = [leader, other, run.node]
     await_whole = partial(wait_for, "each node leads a shard", lambda: all(it.leads_whole_shard() for it in nodes))
     await_whole()
@@ -148,9 +160,11 @@ def count_follower(run: Run) -> Rows:
         raise RuntimeError(f"the first node leads {len(partitions)} partitions instead of {len(PARTITIONS)}")
     producer = counts_kafka.Producer(leader.addresses["kafka"], TOPIC, partitions)
     fill(producer.send)
+    run.callgrind.control("instrumentation", "on")
     for _ in range(FOLLOWER_ATTEMPTS):
         try:
-            return {"Follower": run.count_rounds("follower", producer.send)}
+            fill(producer.send, WARM_UP_ROUNDS)
+            return {"Follower": count_replication(run.callgrind.profile(partial(fill, producer.send, ROUNDS)))}
         except Refused:
             # Valgrind has paused the follower until the leader dropped it. Catching up must not be counted.
             await_whole()
@@ -167,6 +181,10 @@ def count_replay(run: Run) -> Rows:
         fill(producer.send, REPLAY_ROUNDS)
     # The restart seals the last file, and empties the server's memory.
     run.start_counted()
+    # From the device, the work would depend on how far the kernel has read ahead.
+    for file in run.node.data.rglob("*"):
+        with contextlib.suppress(IsADirectoryError, FileNotFoundError):
+            file.read_bytes()
     consumer = counts_kafka.Consumer(address, TOPIC, PARTITIONS, 0)
 
     def replay() -> None:

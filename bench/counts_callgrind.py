@@ -19,10 +19,11 @@ FLAGS = ["--tool=callgrind", "--instr-atstart=no", "--collect-bus=yes", "--colle
 
 
 class Callgrind:
-    def __init__(self, stack: contextlib.ExitStack, command: list[str], home: Path) -> None:
+    def __init__(self, stack: contextlib.ExitStack, command: list[str], home: Path, by_thread: bool) -> None:
         self.home, self.dumps = home, 0
         self.pipes = f"--vgdb-prefix={home}/vgdb"
         valgrind = ["valgrind", *FLAGS, self.pipes, f"--callgrind-out-file={home}/profile"]
+        valgrind += ["--separate-threads=yes"] if by_thread else []
         with (home / "counted.log").open("w") as log:
             self.process = subprocess.Popen([*valgrind, *command], env=ENVIRONMENT, cwd=home, stdout=log, stderr=log)
         stack.callback(self.process.wait)
@@ -33,7 +34,7 @@ class Callgrind:
         subprocess.run(command, check=True, capture_output=True, timeout=PATIENCE_S)
 
     def profile(self, work: Callable[[], None]) -> Path:
-        """Returns the file with what the process did during `work`."""
+        """Returns the file with what the process did during `work`. By thread, it is the prefix of their files."""
         # The command `zero` would not reset the system calls.
         self.dump()
         work()
@@ -63,10 +64,11 @@ class Callgrind:
 def read_counts(profile: Path) -> Counts:
     text = profile.read_text()
     header = dict(re.findall(r"^(events|totals): (.*)", text, re.MULTILINE))
-    totals = dict(zip(header["events"].split(), map(int, header["totals"].split()), strict=False))
+    # Zeros at the end of the line are omitted.
+    totals = collections.defaultdict(
+        int, zip(header["events"].split(), map(int, header["totals"].split()), strict=False)
+    )
     calls = count_calls(text)
-    if not calls["malloc"]:
-        raise SystemExit("callgrind saw no call of malloc; use a server that is linked dynamically with glibc")
     return {
         "instructions": totals["Ir"],
         "allocations": sum(calls[it] for it in ALLOCATORS),
