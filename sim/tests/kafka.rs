@@ -26,6 +26,7 @@ fn a_seed_gives_the_same_transactions_twice() {
 }
 
 #[test]
+#[ignore = "ci: nightly"]
 fn every_fault_planted_in_them_is_found() {
     for planted in KAFKA_FAULTS {
         let broken = (0..HISTORIES_MAX).map(|it| it * KAFKA_EVERY).find_map(|seed| {

@@ -8,6 +8,7 @@ use thetis_sim::{FAULTS, Setting, play};
 const SEEDS_MAX: u64 = 200;
 
 #[test]
+#[ignore = "ci: nightly"]
 fn every_planted_fault_is_found() {
     let (next, found) = (AtomicUsize::new(0), AtomicUsize::new(0));
     std::thread::scope(|scope| {

@@ -46,6 +46,7 @@ fn a_planted_fault_is_found_for_each_rule() {
 }
 
 #[test]
+#[ignore = "ci: nightly"]
 fn a_planted_fault_is_found_for_each_incident() {
     assert_found(&INCIDENTS, INCIDENT_SEEDS_MAX);
 }
