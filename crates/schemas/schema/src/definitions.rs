@@ -102,7 +102,7 @@ impl<'a> Definitions<'a> {
     /// Metadata failed.
     pub fn removal(&self) -> Result<Vec<Write>, MetaError> {
         let mut writes = Vec::new();
-        for page in pages(&*self.meta, KeyRange::under(self.prefix.clone())) {
+        for page in pages(self.meta, KeyRange::under(self.prefix.clone())) {
             writes.extend(page?.into_iter().map(|item| Write::delete(item.key)));
         }
         Ok(writes)

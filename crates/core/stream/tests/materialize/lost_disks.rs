@@ -53,7 +53,7 @@ fn a_backup_is_made_on_request_and_the_stream_never_depends_on_it() {
     for (entries, end) in [(1, Offset(2)), (98, Offset(100))] {
         append(&stream, entries);
         assert_eq!(ready(stream.backed_up(end)), Poll::Pending);
-        (0..entries).for_each(|_| _ = store.materialize());
+        (0..entries).for_each(|_| store.materialize());
         assert_eq!(ready(stream.backed_up(end)), Poll::Ready(true));
     }
     let id = stream.id();

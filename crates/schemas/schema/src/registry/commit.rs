@@ -95,7 +95,7 @@ impl Registry {
     fn read_all(&self) -> Result<(), MetaError> {
         let mut unseen = self.index.read().records.clone();
         let mut changed = Vec::new();
-        for page in pages(&*self.store(), KeyRange::under(Record::prefix())) {
+        for page in pages(self.store(), KeyRange::under(Record::prefix())) {
             for item in page? {
                 let record = Record::decode(&item.key, &item.stored.value)?;
                 if unseen.remove(&record.subject).is_none_or(|known| *known != record) {
