@@ -6,7 +6,7 @@ use std::sync::Arc;
 use thetis_types::measure::Samples;
 use thetis_types::{Durability, Epoch, Fault, Offset, StoredEntry, StreamId, planted};
 use thetis_wal::{
-    Append, AppendError, Bill, Candidate, EntryHeader, FlushError, Form, Log, LogId, Position,
+    Append, AppendError, Bill, Candidate, CopyInfo, EntryHeader, FlushError, Log, LogId, Position,
     ReadError, Reclaimed, RecoveredLog, Then, Wal,
 };
 
@@ -142,7 +142,7 @@ impl Log for CrookedLog {
         self.0.bytes_between(from, until)
     }
 
-    fn forms(&self, offset: Offset) -> Vec<Form> {
+    fn forms(&self, offset: Offset) -> Vec<CopyInfo> {
         self.0.forms(offset)
     }
 

@@ -9,7 +9,8 @@ use std::sync::{Arc, OnceLock};
 use thetis_types::sync::Mutex;
 use thetis_types::{Durability, Epoch, Offset, OffsetRange, ShardId, StoredEntry, StreamId};
 use thetis_wal::{
-    Append, AppendError, EntryHeader, FlushError, Form, FormState, Log, Position, ReadError, Then,
+    Append, AppendError, CopyInfo, CopyState, EntryHeader, FlushError, Log, Position, ReadError,
+    Then,
 };
 
 use crate::lane::Stream;
@@ -238,10 +239,10 @@ impl Log for EarlierLog {
         Ok(bytes)
     }
 
-    fn forms(&self, _: Offset) -> Vec<Form> {
-        vec![Form {
+    fn forms(&self, _: Offset) -> Vec<CopyInfo> {
+        vec![CopyInfo {
             engine: "earlier part",
-            state: FormState::Read,
+            state: CopyState::Read,
             generation: 0,
             place: self.part.shard().to_string(),
             bytes: 0..0,

@@ -45,7 +45,7 @@ pub use backoff::AppendBackoff;
 use calls::Calls;
 pub(crate) use drain::earlier_forms;
 pub use explain::Explained;
-pub(crate) use forms::{Form, Forms, Unfinished};
+pub(crate) use forms::{StoredCopies, StoredCopy, Unfinished};
 pub use leaving::{Departure, Hold, MOVE_WAIT_MAX};
 pub use read::{Fate, Read};
 pub use rewrite::Rewriting;
@@ -102,7 +102,7 @@ pub(crate) struct Open {
     /// The log of the open segment. The positions in `state` refer to this log.
     pub(crate) log: Arc<dyn Log>,
     /// The stream's logs other than `log`. Boxed, because most streams have none.
-    pub(crate) forms: Option<Box<Forms>>,
+    pub(crate) forms: Option<Box<StoredCopies>>,
 }
 
 /// A position to wait for, together with its log. Positions of different logs cannot be compared.

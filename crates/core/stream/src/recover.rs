@@ -9,7 +9,7 @@ use thetis_types::{Head, Home, Offset, StreamId};
 use thetis_wal::{Log, LogId, RecoveredLog};
 
 use crate::engines::Engines;
-use crate::lane::{Form, Forms, Lane, Open, Stream, Unfinished, earlier_forms};
+use crate::lane::{Lane, Open, StoredCopies, StoredCopy, Stream, Unfinished, earlier_forms};
 use crate::materialize::{Copying, Point, is_copied};
 use crate::record::{Lifecycle, Segment, StreamRecord};
 use crate::state::StreamState;
@@ -92,10 +92,10 @@ pub(crate) fn discard(
     segments: &[Segment],
     found: &mut FoundLogs,
 ) -> Vec<LogId> {
-    let is_blind = record.in_objects && !shared.engines.has(Home::Object);
+    let lacks_object_store = record.in_objects && !shared.engines.has(Home::Object);
     let mut held = Vec::new();
     for segment in segments {
-        let mut is_held = is_blind || !shared.engines.has(segment.home);
+        let mut is_held = lacks_object_store || !shared.engines.has(segment.home);
         for (home, engine) in shared.engines.all() {
             if found.take(segment.log, home).is_some() {
                 engine.log(segment.log, id).discard();
@@ -150,7 +150,7 @@ pub(crate) fn recover(
     }
     let stream = record.origin.as_ref().map_or(id, |origin| origin.stream);
     let forms = (record.in_objects || !sealed.is_empty() || stream != id).then(|| {
-        let mut forms = Forms::from(open.start);
+        let mut forms = StoredCopies::from(open.start);
         forms.held_from = match own {
             Some(own) if !is_behind => own.start.max(dead_below),
             None if !shared.engines.has(open.home) => start.max(dead_below),
@@ -282,7 +282,7 @@ fn sealed_forms(
     record: &StreamRecord,
     unfinished: &[Unfinished],
     found: &mut FoundLogs,
-) -> Vec<Form> {
+) -> Vec<StoredCopy> {
     let (mut forms, trim) = (Vec::new(), record.trim);
     for (segment, next) in chain.iter().zip(chain.iter().skip(1)) {
         let (start, end) = (segment.start.max(trim), next.start);
@@ -295,7 +295,7 @@ fn sealed_forms(
                 return log.discard();
             }
             log.trim(dead_below);
-            forms.push(Form::new(home, from.max(dead_below), until.min(end), log));
+            forms.push(StoredCopy::new(home, from.max(dead_below), until.min(end), log));
         };
         let copy = found.take(segment.log, Home::Object);
         let copied =

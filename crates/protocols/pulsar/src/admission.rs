@@ -37,7 +37,7 @@ impl Admitter {
         partition: &Partition,
         name: &str,
     ) -> Result<(), Refused> {
-        if partition.look(name, |_| ()).is_some()
+        if partition.with_cursor(name, |_| ()).is_some()
             || self.configurations.of(&partition.name)?.get("allowAutoSubscriptionCreation")
         {
             return Ok(());
@@ -53,7 +53,7 @@ impl Admitter {
         name: &str,
         is_durable: bool,
     ) -> Result<(), Refused> {
-        if partition.look(name, |_| ()).is_some() {
+        if partition.with_cursor(name, |_| ()).is_some() {
             return Ok(());
         }
         bounds::check_name("subscription", name)?;

@@ -35,7 +35,7 @@ fn trim_delivered(front: &Front, stream: &Stream) -> Result<(), Refused> {
     let partition = front.partitions.get(stream.id());
     if let Some(partition) = partition {
         let names = partition.subscription_names();
-        let marks = names.iter().filter_map(|name| partition.look(name, Cursor::mark));
+        let marks = names.iter().filter_map(|name| partition.with_cursor(name, Cursor::mark));
         needed = marks.fold(needed, Ord::min);
     }
     stream.trim(needed.max(thetis_catalog::start_of_last(stream, BEHIND_BYTES_MAX)?))?;

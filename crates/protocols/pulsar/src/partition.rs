@@ -436,10 +436,10 @@ impl Partition {
     }
 
     /// What `ask` says of the cursor of a subscription, also of one that nobody uses.
-    pub(crate) fn look<T>(&self, name: &str, ask: impl FnOnce(&Cursor) -> T) -> Option<T> {
+    pub(crate) fn with_cursor<T>(&self, name: &str, ask: impl FnOnce(&Cursor) -> T) -> Option<T> {
         match self.subscription(name) {
-            Some(subscription) => Some(subscription.look(ask)),
-            None => Some(self.cursors.as_ref()?.get(self.stream.part(), name)?.look(ask)),
+            Some(subscription) => Some(subscription.with_cursor(ask)),
+            None => Some(self.cursors.as_ref()?.get(self.stream.part(), name)?.with_cursor(ask)),
         }
     }
 
@@ -468,7 +468,7 @@ impl Partition {
         name: &str,
         end: Offset,
     ) -> Result<(), Refused> {
-        let Some(mark) = self.look(name, Cursor::mark).filter(|mark| *mark < end) else {
+        let Some(mark) = self.with_cursor(name, Cursor::mark).filter(|mark| *mark < end) else {
             return Ok(());
         };
         let gone = || Err(Refused::new(ServerError::SubscriptionNotFound, "it was just deleted"));

@@ -83,8 +83,8 @@ impl Source for Front {
     fn unfinished(&self, stream: &Stream, name: &str, offsets: OffsetRange) -> u64 {
         let count = |cursor: &Cursor| cursor.unfinished(offsets).map(OffsetRange::count).sum();
         let durable = || self.cursors.if_any(stream).ok()??.get(stream.part(), name);
-        let open = self.partitions.get(stream.id()).and_then(|it| it.look(name, count));
-        open.or_else(|| Some(durable()?.look(count))).unwrap_or(offsets.count())
+        let open = self.partitions.get(stream.id()).and_then(|it| it.with_cursor(name, count));
+        open.or_else(|| Some(durable()?.with_cursor(count))).unwrap_or(offsets.count())
     }
 
     fn change(&self, change: Change) -> Result<(), Failure> {
@@ -128,10 +128,10 @@ fn report_subscriptions(
     };
     for name in names.into_iter().filter(|it| query.wants(ReaderKind::Subscription, it)) {
         let position = match &partition {
-            Some(partition) => partition.look(&name, locate),
-            None => {
-                cursors.as_ref().and_then(|it| Some(it.get(stream.part(), &name)?.look(locate)))
-            }
+            Some(partition) => partition.with_cursor(&name, locate),
+            None => cursors
+                .as_ref()
+                .and_then(|it| Some(it.get(stream.part(), &name)?.with_cursor(locate))),
         };
         let Some(mut position) = position else { continue };
         let mut reader = Reader::without_members(ReaderKind::Subscription, name, "Empty");
@@ -232,7 +232,7 @@ pub(crate) fn backlogs(front: &Front) -> BTreeMap<(String, String), u64> {
             let Some(cursor) = cursors.get(stream.part(), &name) else { continue };
             let stored = OffsetRange::new(stream.trim_offset(), stream.committed_end());
             *backlogs.entry((topic.name.clone(), name)).or_default() +=
-                cursor.look(|it| it.unfinished(stored).map(OffsetRange::count).sum::<u64>());
+                cursor.with_cursor(|it| it.unfinished(stored).map(OffsetRange::count).sum::<u64>());
         }
     }
     backlogs

@@ -98,7 +98,7 @@ impl RetentionPolicies for AllPolicies<'_> {
         let Some(cursors) = self.cursors(stream)? else { return Ok(Vec::new()) };
         let behind = cursors.names(stream.part()).into_iter().filter_map(|name| {
             let position = cursors.get(stream.part(), &name)?;
-            let first = position.look(|it| it.first_unfinished(stream.trim_offset()));
+            let first = position.with_cursor(|it| it.first_unfinished(stream.trim_offset()));
             (first < before).then_some((first, name))
         });
         Ok(BTreeSet::from_iter(behind).into_iter().map(|(_, name)| name).collect())

@@ -138,7 +138,7 @@ fn subscriptions(front: &Front, topic: &Topic) -> Result<SiteSubscriptions, Refu
         for name in cursors.names(stream.part()) {
             let Some(position) = cursors.get(stream.part(), &name) else { continue };
             let Notes { properties, cutting, .. } = position.notes();
-            let cursor = position.look(Cursor::clone);
+            let cursor = position.with_cursor(Cursor::clone);
             let finished = cursor.ranges().map(|it| (it.start.0, it.count())).collect();
             let mark = cursor.mark().0;
             its.insert(name, SiteSubscription { mark, finished, properties, cutting });
@@ -202,7 +202,7 @@ async fn import_subscription(
     if !subscription.is_idle() || !subscription.is_durable() {
         return Ok(());
     }
-    let own = subscription.look(Cursor::clone);
+    let own = subscription.with_cursor(Cursor::clone);
     let mut cursor = if was_set_back { Cursor::default() } else { own.clone() };
     cursor.finish(OffsetRange::new(Offset(0), mark));
     for (start, count) in wanted.finished.iter().filter(|it| it.0 < end.0) {

@@ -146,7 +146,7 @@ fn expire_unread(
     let topic = front.catalog.get(&partition.topic).ok_or_else(Refused::elsewhere)?;
     let mut losses = Vec::new();
     let expired = partition.durable_names().into_iter().try_for_each(|name| {
-        let first = partition.look(&name, |it| it.first_unfinished(stream.trim_offset()));
+        let first = partition.with_cursor(&name, |it| it.first_unfinished(stream.trim_offset()));
         let Some(first) = first else { return Ok(()) };
         // Markers and aborted messages are no loss.
         let first = front.transactions.committed.peek(stream, first).offset;

@@ -11,8 +11,9 @@ use thetis_types::{Durability, Epoch, Fault, FaultCode, Offset, StoredEntry, Str
 
 use crate::reference::{self, Reference};
 use crate::{
-    Append, AppendError, Backoff, Candidate, EntryHeader, EntrySummary, FlushError, Form,
-    FormState, Hold, Log, LogId, Position, Priority, ReadError, Reclaimed, RecoveredLog, Then, Wal,
+    Append, AppendError, Backoff, Candidate, CopyInfo, CopyState, EntryHeader, EntrySummary,
+    FlushError, Hold, Log, LogId, Position, Priority, ReadError, Reclaimed, RecoveredLog, Then,
+    Wal,
 };
 
 /// The storage that holds the journal's files.
@@ -301,14 +302,14 @@ impl Log for JournalLog {
         self.log.bytes_between(from, until).map_err(|error| self.read_error(from, error))
     }
 
-    fn forms(&self, offset: Offset) -> Vec<Form> {
+    fn forms(&self, offset: Offset) -> Vec<CopyInfo> {
         let Ok(place) = self.log.place(offset) else { return Vec::new() };
         let state = match place.sound {
-            None => FormState::Quarantined,
-            Some(_) if place.durable => FormState::Read,
-            Some(_) => FormState::Waiting,
+            None => CopyState::Quarantined,
+            Some(_) if place.durable => CopyState::Read,
+            Some(_) => CopyState::Waiting,
         };
-        vec![Form {
+        vec![CopyInfo {
             engine: self.medium.name,
             state,
             generation: place.sound.is_some_and(|(_, is_relocated)| is_relocated).into(),

@@ -164,11 +164,11 @@ pub struct Reclaimed {
 
 /// A stored copy of a range of a log, described for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Form {
+pub struct CopyInfo {
     /// The engine that has it.
     pub engine: &'static str,
     /// Its role in reads.
-    pub state: FormState,
+    pub state: CopyState,
     /// How many times the data was rewritten from earlier stored copies.
     pub generation: u32,
     /// Name of the file or object that holds it; empty in memory.
@@ -185,7 +185,7 @@ pub struct Form {
 
 /// The role of a stored copy in reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FormState {
+pub enum CopyState {
     /// It waits in memory to be made safe.
     Waiting,
     /// Reads are served from it.
@@ -382,7 +382,7 @@ pub trait Log: Send + Sync {
     /// The stored copies in this engine that hold the entry covering `offset`, in the order in
     /// which a read tries them. The result is a snapshot for operators, and MAY omit copies that
     /// are slow to find.
-    fn forms(&self, offset: Offset) -> Vec<Form>;
+    fn forms(&self, offset: Offset) -> Vec<CopyInfo>;
 
     /// Releases all offsets below `before`. The stream core calls this only after it has recorded
     /// the trim in metadata. If the log ends below `before`, the next append starts at `before`,

@@ -10,8 +10,8 @@ use thetis_types::sync::{Condvar, Mutex};
 use thetis_types::{Durability, Epoch, Fault, FaultCode, Head, Offset, StoredEntry, StreamId};
 
 use crate::{
-    Append, AppendError, Candidate, EntryHeader, FlushError, Form, FormState, Log, LogId, Position,
-    ReadError, Reclaimed, RecoveredLog, Then, Wal,
+    Append, AppendError, Candidate, CopyInfo, CopyState, EntryHeader, FlushError, Log, LogId,
+    Position, ReadError, Reclaimed, RecoveredLog, Then, Wal,
 };
 
 /// A WAL in memory. Clones share it.
@@ -381,10 +381,10 @@ impl Log for MemoryLog {
         Ok(self.between(from, until).iter().map(|entry| entry.payload.len() as u64).sum())
     }
 
-    fn forms(&self, offset: Offset) -> Vec<Form> {
-        let form = |entry: StoredEntry| Form {
+    fn forms(&self, offset: Offset) -> Vec<CopyInfo> {
+        let form = |entry: StoredEntry| CopyInfo {
             engine: "memory",
-            state: FormState::Read,
+            state: CopyState::Read,
             generation: 0,
             place: String::new(),
             bytes: 0..entry.payload.len() as u64,

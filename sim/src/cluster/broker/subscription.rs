@@ -88,7 +88,7 @@ impl Broker {
     /// What a consumer that subscribes now does not get.
     pub(in crate::cluster) fn cursor(&self) -> Option<Cursor> {
         let (stream, position) = self.subscribe()?;
-        let cursor = position.look(Cursor::clone);
+        let cursor = position.with_cursor(Cursor::clone);
         self.catalog.confirm_served(&stream).ok().map(|()| cursor)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use thetis_types::{Home, Offset, planted};
 
-use super::{Form, Stream};
+use super::{StoredCopy, Stream};
 use crate::ReadError;
 use crate::store::arrivals::Arrival;
 
@@ -27,7 +27,7 @@ impl Stream {
     /// or stored. That time is negative if none has a timestamp. Reads no object.
     #[must_use]
     pub fn slice_at(&self, at: Offset) -> Option<(Offset, i64)> {
-        let has_it = |it: &&Form| it.held.home == Home::Object && it.held.range.contains(at);
+        let has_it = |it: &&StoredCopy| it.held.home == Home::Object && it.held.range.contains(at);
         self.view().forms().filter(has_it).find_map(|form| {
             // In this order: a merge in between makes the slice longer and later.
             let ((end, stamped_ms), stored_ms) = (form.log.span(at)?, form.log.span_stored_ms(at)?);

@@ -8,7 +8,7 @@ use thetis_types::{Durability, Entry, Head, Home, Offset, Profile, Receipt, Stor
 use thetis_wal::{Append as WalAppend, FlushError, Log, LogId, Position};
 
 use super::appending::block_on;
-use super::{Forms, Lane, Open, Stream};
+use super::{Lane, Open, StoredCopies, Stream};
 use crate::error::{AppendError, Refusal};
 use crate::materialize::{Copying, Lag, Point, is_copied};
 use crate::record::Lifecycle;
@@ -33,7 +33,7 @@ struct Step {
 impl Lane {
     /// Checks, before any I/O, that the profile's engines exist and that the copy is not too far
     /// behind.
-    pub(super) fn admit(&self, forms: &Forms, head: Head) -> Result<(), Refusal> {
+    pub(super) fn admit(&self, forms: &StoredCopies, head: Head) -> Result<(), Refusal> {
         let profile = self.profile();
         self.shared.engines.admit(profile)?;
         let Some(copy) = forms.copy.as_ref().filter(|_| is_copied(profile)) else { return Ok(()) };
@@ -45,7 +45,7 @@ impl Lane {
 
     /// Schedules copying after the head has advanced from `before` to `head`.
     #[cold]
-    pub(super) fn copy_later(&self, forms: &mut Forms, before: Head, head: Head) {
+    pub(super) fn copy_later(&self, forms: &mut StoredCopies, before: Head, head: Head) {
         let Some(copy) = forms.copy.as_mut().filter(|_| is_copied(self.profile())) else { return };
         let now = self.shared.clock.monotonic();
         copy.see(if copy.is_behind() { head.end } else { before.end }, now);
@@ -63,7 +63,7 @@ impl Lane {
         self.put_on_agenda(forms, state.head);
     }
 
-    pub(super) fn put_on_agenda(&self, forms: &mut Forms, head: Head) {
+    pub(super) fn put_on_agenda(&self, forms: &mut StoredCopies, head: Head) {
         let rules = &self.shared.limits.materializing;
         let open = forms.copy.as_ref().and_then(|copy| copy.next_look(head, self.profile(), rules));
         // Copy one sealed segment at a time, to bound the bytes in flight.

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use thetis_types::{Home, Offset, OffsetRange, StreamId};
 
-use super::{Form, Read, Stream};
+use super::{Read, StoredCopy, Stream};
 use crate::earlier::EarlierLog;
 use crate::error::{Refusal, StreamError};
 use crate::record::{Earlier, SEGMENTS_MAX, StreamRecord};
@@ -20,11 +20,18 @@ const READ_BYTES: usize = 1 << 20;
 const UNFLUSHED_BYTES_MAX: usize = 32 << 20;
 
 /// The stored copies through which `stream` reads the earlier parts that `record` lists.
-pub(crate) fn earlier_forms(shared: &Shared, stream: StreamId, record: &StreamRecord) -> Vec<Form> {
+pub(crate) fn earlier_forms(
+    shared: &Shared,
+    stream: StreamId,
+    record: &StreamRecord,
+) -> Vec<StoredCopy> {
     let form = |Earlier { part, range }| {
         let log = Arc::new(EarlierLog::new(shared.calls.clone(), stream, part, range));
         // For read planning, an earlier part ranks like objects.
-        Form { part: Some(part), ..Form::new(Home::Object, range.start, range.end, log) }
+        StoredCopy {
+            part: Some(part),
+            ..StoredCopy::new(Home::Object, range.start, range.end, log)
+        }
     };
     record.earlier().map(form).collect()
 }
@@ -34,7 +41,7 @@ impl Stream {
     #[must_use]
     pub fn earlier(&self) -> Vec<Earlier> {
         let open = self.lane.open.lock();
-        let earlier = |form: &Form| {
+        let earlier = |form: &StoredCopy| {
             let range = form.held.range;
             let range =
                 OffsetRange::new(range.start.max(open.state.trim).min(range.end), range.end);
@@ -130,7 +137,7 @@ impl Stream {
             let is_read = own.iter().any(|form| form.held.range.contains(start));
             if start < until.min(next.start) && !is_read {
                 let log = lane.shared.engines.log(segment.home, segment.log, lane.id);
-                own.push(Form::new(segment.home, start, next.start, log));
+                own.push(StoredCopy::new(segment.home, start, next.start, log));
             }
         }
         forms.sealed =

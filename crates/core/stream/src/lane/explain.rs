@@ -2,7 +2,7 @@
 //! order in which [`plan`] tries them.
 
 use thetis_types::{Durability, Offset, Profile, StreamId};
-use thetis_wal::{EntryHeader, Form, FormState, LogId};
+use thetis_wal::{CopyInfo, CopyState, EntryHeader, LogId};
 
 use super::Stream;
 use crate::error::{ExplainError, ReadError};
@@ -26,7 +26,7 @@ pub struct Explained {
     /// readable.
     pub entry: Result<EntryHeader, ReadError>,
     /// The stored copies of the entry, in read order.
-    pub forms: Vec<Form>,
+    pub forms: Vec<CopyInfo>,
 }
 
 impl Stream {
@@ -40,7 +40,7 @@ impl Stream {
         if offset < view.trim {
             return Err(ExplainError::Trimmed { trim: view.trim });
         }
-        if offset >= view.end && !view.is_blind {
+        if offset >= view.end && !view.is_end_unknown {
             return Err(ExplainError::End { end: view.end });
         }
         let (stream, (record, _)) = (self.id(), self.lane.shared.record(self.part())?);
@@ -51,14 +51,14 @@ impl Stream {
         let behind = chain.partition_point(|segment| segment.start <= offset).max(1);
         let after = Offset(offset.0.saturating_add(1));
         let mut tried = Vec::new();
-        let mut forms: Vec<Form> = Vec::new();
+        let mut forms: Vec<CopyInfo> = Vec::new();
         let held = || view.forms().map(|form| form.held);
         while let Some(piece) = plan(offset, after, held(), &tried) {
             tried.push(piece.form);
             let form = view.forms().nth(piece.form).expect("the plan names one of them");
             for mut found in form.log.forms(offset) {
-                if !forms.is_empty() && found.state == FormState::Read {
-                    found.state = FormState::Spare;
+                if !forms.is_empty() && found.state == CopyState::Read {
+                    found.state = CopyState::Spare;
                 }
                 forms.push(found);
             }

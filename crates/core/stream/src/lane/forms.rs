@@ -11,27 +11,31 @@ use crate::plan::Held;
 
 /// A stored copy: a range of a stream in one engine.
 #[derive(Clone)]
-pub(crate) struct Form {
+pub(crate) struct StoredCopy {
     pub(crate) held: Held,
     pub(crate) log: Arc<dyn Log>,
     /// The earlier part that stores the range; `None` if the current part stores it.
     pub(crate) part: Option<StreamId>,
 }
 
-impl Form {
+impl StoredCopy {
     pub(super) fn medium(&self) -> crate::Medium {
         self.part.map_or(self.held.home.into(), |_| crate::Medium::OtherShard)
     }
 
     /// The range `[start, end)` in the engine `home`. The range is empty if `start` is past `end`.
-    pub(crate) fn new(home: Home, start: Offset, end: Offset, log: Arc<dyn Log>) -> Form {
-        Form { held: Held { home, range: OffsetRange::new(start.min(end), end) }, log, part: None }
+    pub(crate) fn new(home: Home, start: Offset, end: Offset, log: Arc<dyn Log>) -> StoredCopy {
+        StoredCopy {
+            held: Held { home, range: OffsetRange::new(start.min(end), end) },
+            log,
+            part: None,
+        }
     }
 
     /// The published range of `copy`.
-    fn of(copy: &Copying) -> Form {
+    fn of(copy: &Copying) -> StoredCopy {
         let end = copy.log_end.min(copy.published.offset);
-        Form::new(Home::Object, copy.held_from, end, copy.log.clone())
+        StoredCopy::new(Home::Object, copy.held_from, end, copy.log.clone())
     }
 }
 
@@ -45,14 +49,14 @@ pub(crate) struct Unfinished {
 }
 
 /// The stored copies of a stream that has more than one log.
-pub(crate) struct Forms {
+pub(crate) struct StoredCopies {
     /// Where the open segment begins.
     pub(crate) start: Offset,
     /// First offset that the open segment's own log still holds.
     pub(crate) held_from: Offset,
     /// The stored copies of sealed segments. Replaced as a whole, so that readers can share the
     /// list.
-    pub(crate) sealed: Arc<[Form]>,
+    pub(crate) sealed: Arc<[StoredCopy]>,
     /// The open segment's copy in objects, even if copying has stopped.
     pub(crate) copy: Option<Copying>,
     /// The sealed segments that are still being copied, oldest first. The copy of each is listed in
@@ -62,10 +66,10 @@ pub(crate) struct Forms {
     pub(super) due: Option<Duration>,
 }
 
-impl Forms {
+impl StoredCopies {
     /// The forms of a stream whose open segment begins at `start` and that has no other known log.
-    pub(crate) fn from(start: Offset) -> Forms {
-        Forms {
+    pub(crate) fn from(start: Offset) -> StoredCopies {
+        StoredCopies {
             start,
             held_from: start,
             sealed: Arc::new([]),
@@ -82,8 +86,8 @@ impl Forms {
         // A segment without committed entries is dropped.
         if self.start < head.end {
             let mut sealed = self.sealed.to_vec();
-            sealed.push(Form::new(profile.home(), self.held_from, head.end, log.clone()));
-            sealed.extend(copy.as_ref().map(Form::of));
+            sealed.push(StoredCopy::new(profile.home(), self.held_from, head.end, log.clone()));
+            sealed.extend(copy.as_ref().map(StoredCopy::of));
             self.sealed = sealed.into();
             if let Some(mut copy) = copy.filter(|_| is_copied(profile)) {
                 // No acknowledgement waits for a sealed segment, so it is not read back.
@@ -98,8 +102,8 @@ impl Forms {
     }
 
     /// The published range of the open segment's copy.
-    pub(super) fn copied(&self) -> Option<Form> {
-        self.copy.as_ref().map(Form::of)
+    pub(super) fn copied(&self) -> Option<StoredCopy> {
+        self.copy.as_ref().map(StoredCopy::of)
     }
 
     /// The copies in objects, oldest first, each with the head of its segment. `head` is the head
@@ -109,7 +113,7 @@ impl Forms {
         sealed.chain(self.copy.as_mut().map(|copy| (copy, head)))
     }
 
-    /// The one of [`Forms::copies`] that has the number `id`.
+    /// The one of [`StoredCopies::copies`] that has the number `id`.
     pub(super) fn copy_of(&mut self, id: LogId, head: Head) -> Option<(&mut Copying, Head)> {
         self.copies(head).find(|(copy, _)| copy.id == id)
     }
@@ -119,7 +123,7 @@ impl Forms {
     pub(crate) fn follow_unfinished(&mut self) {
         for Unfinished { copy, .. } in &self.unfinished {
             let others = self.sealed.iter().filter(|form| !Arc::ptr_eq(&form.log, &copy.log));
-            self.sealed = others.cloned().chain([Form::of(copy)]).collect();
+            self.sealed = others.cloned().chain([StoredCopy::of(copy)]).collect();
         }
         self.unfinished.retain(|it| it.copy.published.offset < it.head.end);
     }
@@ -129,12 +133,13 @@ impl Forms {
     pub(super) fn take_below(
         &mut self,
         before: Offset,
-        is_chosen: impl Fn(&Form) -> bool,
-    ) -> Vec<Form> {
-        let grows =
-            |form: &Form| self.unfinished.iter().any(|it| Arc::ptr_eq(&it.copy.log, &form.log));
+        is_chosen: impl Fn(&StoredCopy) -> bool,
+    ) -> Vec<StoredCopy> {
+        let grows = |form: &StoredCopy| {
+            self.unfinished.iter().any(|it| Arc::ptr_eq(&it.copy.log, &form.log))
+        };
         let is_taken =
-            |form: &Form| is_chosen(form) && form.held.range.end <= before && !grows(form);
+            |form: &StoredCopy| is_chosen(form) && form.held.range.end <= before && !grows(form);
         let (taken, left): (Vec<_>, Vec<_>) = self.sealed.iter().cloned().partition(is_taken);
         if !taken.is_empty() {
             self.sealed = left.into();
@@ -144,13 +149,13 @@ impl Forms {
 
     /// Removes the sealed forms that lie wholly below `before`. Returns them and the remaining
     /// forms.
-    pub(super) fn bury(&mut self, before: Offset) -> (Vec<Form>, Vec<Form>) {
+    pub(super) fn bury(&mut self, before: Offset) -> (Vec<StoredCopy>, Vec<StoredCopy>) {
         self.unfinished.retain(|it| it.head.end > before);
         (self.take_below(before, |_| true), self.all().collect())
     }
 
     /// All forms except the open segment's own log.
-    pub(super) fn all(&self) -> impl Iterator<Item = Form> {
+    pub(super) fn all(&self) -> impl Iterator<Item = StoredCopy> {
         self.sealed.iter().cloned().chain(self.copied())
     }
 }

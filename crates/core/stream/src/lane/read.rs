@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use thetis_types::{AttemptId, Epoch, Offset, OffsetRange, StoredEntry, StreamId};
 use thetis_wal::{EntryHeader, EntrySummary, Log};
 
-use super::{Form, Stream};
+use super::{StoredCopy, Stream};
 use crate::error::{ReadError, StreamError};
 use crate::plan::plan;
 use crate::state::StreamState;
@@ -44,15 +44,15 @@ pub(super) struct View {
     pub(super) trim: Offset,
     pub(super) end: Offset,
     epoch: Epoch,
-    open: Form,
-    copy: Option<Form>,
-    sealed: Option<Arc<[Form]>>,
+    open: StoredCopy,
+    copy: Option<StoredCopy>,
+    sealed: Option<Arc<[StoredCopy]>>,
     /// The engine of the open segment is unavailable, so the true end is unknown.
-    pub(super) is_blind: bool,
+    pub(super) is_end_unknown: bool,
 }
 
 impl View {
-    pub(super) fn forms(&self) -> impl Iterator<Item = &Form> + Clone {
+    pub(super) fn forms(&self) -> impl Iterator<Item = &StoredCopy> + Clone {
         std::iter::once(&self.open).chain(&self.copy).chain(self.sealed.iter().flat_map(|it| &**it))
     }
 
@@ -132,32 +132,35 @@ impl Stream {
         let (trim, end) = (open.state.trim, open.state.head.end);
         let home = self.profile().home();
         let forms = open.forms.as_ref();
-        let is_blind = !self.is_end_known();
+        let is_end_unknown = !self.is_end_known();
         let held_from = forms.map_or(Offset(0), |forms| forms.held_from);
-        let held_until = if is_blind { Offset(u64::MAX) } else { end };
+        let held_until = if is_end_unknown { Offset(u64::MAX) } else { end };
         View {
             stream: self.id(),
             trim,
             end,
             epoch: open.state.epoch,
-            open: Form::new(home, held_from, held_until, open.log.clone()),
+            open: StoredCopy::new(home, held_from, held_until, open.log.clone()),
             copy: forms.and_then(|forms| forms.copied()),
             sealed: forms.map(|forms| forms.sealed.clone()),
-            is_blind,
+            is_end_unknown,
         }
     }
 
-    /// Runs `look` on the current view, and retries if `look` lost this race:
+    /// Runs `read` on the current view, and retries if `look` lost this race:
     ///
     /// 1. The view says that the journal has the range.
     /// 2. The range is copied to objects, or trimmed, and the journal reclaims it.
     /// 3. The read from the journal fails.
     ///
     /// So an error is returned only if the trim offset and the stored copies have not changed.
-    fn look<T>(&self, mut look: impl FnMut(&View) -> Result<T, ReadError>) -> Result<T, ReadError> {
+    fn with_view<T>(
+        &self,
+        mut read: impl FnMut(&View) -> Result<T, ReadError>,
+    ) -> Result<T, ReadError> {
         loop {
             let view = self.view();
-            let found = look(&view);
+            let found = read(&view);
             if found.is_ok() {
                 return found;
             }
@@ -227,14 +230,16 @@ impl Stream {
     /// async task may call it.
     #[must_use]
     pub fn is_at_hand(&self, from: Offset) -> bool {
-        let View { end, open, is_blind, .. } = self.view();
-        !is_blind && (from >= end || (open.held.range.contains(from) && open.log.is_at_hand(from)))
+        let View { end, open, is_end_unknown, .. } = self.view();
+        !is_end_unknown
+            && (from >= end || (open.held.range.contains(from) && open.log.is_at_hand(from)))
     }
 
     /// Whether [`Stream::read`] at `from` may wait for the object store, also through another shard.
     #[must_use]
     pub fn reads_objects(&self, from: Offset) -> bool {
-        let is_local = |it: &Form| it.medium() == Medium::Disk && it.held.range.contains(from);
+        let is_local =
+            |it: &StoredCopy| it.medium() == Medium::Disk && it.held.range.contains(from);
         from < self.committed_end()
             && !self.view().forms().any(is_local)
             && self.medium() == Medium::Bucket
@@ -268,19 +273,19 @@ impl Stream {
         until: Offset,
         bytes_max: usize,
     ) -> Result<Vec<StoredEntry>, ReadError> {
-        self.look(|view| {
+        self.with_view(|view| {
             let read = |log: &dyn Log, at, until| view.some(log.read(at, until, bytes_max)?, at);
             Ok(view.ask(from, until, read)?.unwrap_or_default())
         })
     }
 
     pub(super) fn read_uncounted(&self, from: Offset, bytes_max: usize) -> Result<Read, ReadError> {
-        self.look(|view| {
+        self.with_view(|view| {
             let View { trim, end, .. } = *view;
             if from < trim {
                 return Ok(Read::Trimmed(trim));
             }
-            if from >= end && !view.is_blind {
+            if from >= end && !view.is_end_unknown {
                 return Ok(Read::End(end));
             }
             let read = |log: &dyn Log, at, until| view.some(log.read(at, until, bytes_max)?, at);
@@ -311,7 +316,7 @@ impl Stream {
         until: Offset,
         timestamp: i64,
     ) -> Result<Option<Offset>, ReadError> {
-        self.look(|view| {
+        self.with_view(|view| {
             view.ask(view.trim.max(from), view.end.min(until), |log, from, until| {
                 log.first_at_time(from, until, timestamp)
             })
@@ -339,7 +344,7 @@ impl Stream {
         from: Offset,
         until: Offset,
     ) -> Result<Option<(Offset, i64)>, ReadError> {
-        self.look(|view| {
+        self.with_view(|view| {
             let mut best: Option<(Offset, i64)> = None;
             view.ask::<()>(view.trim.max(from), view.end.min(until), |log, from, until| {
                 let found = log.max_time(from, until)?;
@@ -369,7 +374,7 @@ impl Stream {
         from: Offset,
         until: Offset,
     ) -> Result<Option<(Epoch, Offset)>, ReadError> {
-        self.look(|view| {
+        self.with_view(|view| {
             let mut last = None;
             // Epochs never decrease, so the last piece with a match has the largest one.
             view.ask::<()>(view.trim.max(from), view.end.min(until), |log, from, until| {
@@ -395,7 +400,7 @@ impl Stream {
         from: Offset,
         entries_max: usize,
     ) -> Result<Vec<EntryHeader>, ReadError> {
-        self.look(|view| {
+        self.with_view(|view| {
             let headers = view.ask(from.max(view.trim), view.end, |log, at, until| {
                 view.some(log.headers(at, until, entries_max)?, at)
             });
@@ -413,7 +418,7 @@ impl Stream {
         from: Offset,
         entries_max: usize,
     ) -> Result<Vec<EntrySummary>, ReadError> {
-        let found = self.look(|view| {
+        let found = self.with_view(|view| {
             let found = view.ask(from.max(view.trim), view.end, |log, at, until| {
                 view.some(log.summaries(at, until, entries_max)?, at)
             });
@@ -449,7 +454,7 @@ impl Stream {
         let view = self.view();
         let used =
             view.forms().filter(|it| it.held.range.end > view.trim && engines.has(it.held.home));
-        used.map(Form::medium).max().unwrap_or(Medium::Disk)
+        used.map(StoredCopy::medium).max().unwrap_or(Medium::Disk)
     }
 
     /// If an append is waiting: the part, the offset that has to advance, and the medium. Never blocks, so a lane that is
@@ -513,7 +518,7 @@ impl Stream {
     /// # Errors
     /// As [`Stream::read`].
     pub fn exact_bytes(&self, from: Offset, until: Offset) -> Result<u64, ReadError> {
-        self.look(|view| {
+        self.with_view(|view| {
             let mut bytes = 0;
             view.ask::<()>(from.max(view.trim), until.min(view.end), |log, from, until| {
                 bytes += log.bytes_between(from, until)?;

@@ -23,7 +23,7 @@ use thetis_types::{
 };
 use thetis_wal::{Append as WalAppend, Log, LogId, Position, Priority};
 
-use super::{Form, Stream, copy};
+use super::{StoredCopy, Stream, copy};
 use crate::error::StreamError;
 use crate::record::{Segment, StreamRecord};
 use crate::store::log_list::REWRITTEN;
@@ -255,15 +255,16 @@ impl Rewriting {
         }
         let mut open = lane.open.lock();
         let forms = open.forms.as_mut().expect("a stream with sealed segments has forms");
-        let is_kept =
-            |form: &Form| self.kept_below > Offset(0) && form.held.range.end <= self.kept_below;
+        let is_kept = |form: &StoredCopy| {
+            self.kept_below > Offset(0) && form.held.range.end <= self.kept_below
+        };
         forms.unfinished.retain(|it| it.head.end > self.until || it.head.end <= self.kept_below);
         let old = forms.take_below(self.until, |form| form.part.is_none() && !is_kept(form));
         let mut sealed = forms.sealed.to_vec();
         let start = self.segment.start.max(record.trim);
         sealed.splice(
             ..0,
-            self.logs().map(|(home, log)| Form::new(home, start, self.until, log.clone())),
+            self.logs().map(|(home, log)| StoredCopy::new(home, start, self.until, log.clone())),
         );
         forms.sealed = sealed.into();
         lane.rewrites.fetch_add(1, Ordering::Release);

@@ -8,7 +8,7 @@ use thetis_meta::MetaError;
 use thetis_types::{Durability, Home, Offset, Profile};
 
 use super::acts::Pause;
-use super::{Forms, Mark, Open, Stream};
+use super::{Mark, Open, StoredCopies, Stream};
 use crate::error::{Refusal, StreamError};
 use crate::materialize::{Copying, is_copied};
 use crate::record::{SEGMENTS_MAX, Segment};
@@ -105,7 +105,7 @@ impl Stream {
         if let Some(next) = next {
             let engines = &lane.shared.engines;
             let sealed = std::mem::replace(log, engines.log(next.home, next.log, lane.id));
-            let forms = forms.get_or_insert_with(|| Box::new(Forms::from(Offset(0))));
+            let forms = forms.get_or_insert_with(|| Box::new(StoredCopies::from(Offset(0))));
             forms.roll_over(before, sealed, state.head);
             if is_copied(profile) {
                 let log = engines.log(Home::Object, next.log, lane.id);

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use thetis_catalog::Topic;
 use thetis_stream::{ExplainError, Explained};
 use thetis_types::{Home, Offset, ShardId, StreamId};
-use thetis_wal::FormState;
+use thetis_wal::CopyState;
 
 use crate::parameters::Parameters;
 use crate::routes::{Error, Routes};
@@ -209,12 +209,12 @@ fn location(topic: &str, partition: u32, offset: u64, explained: Explained) -> R
     }
 }
 
-fn stored_copy(form: thetis_wal::Form) -> StoredCopy {
+fn stored_copy(form: thetis_wal::CopyInfo) -> StoredCopy {
     let state = match form.state {
-        FormState::Waiting => "waiting",
-        FormState::Read => "read",
-        FormState::Spare => "spare",
-        FormState::Quarantined => "quarantined",
+        CopyState::Waiting => "waiting",
+        CopyState::Read => "read",
+        CopyState::Spare => "spare",
+        CopyState::Quarantined => "quarantined",
     };
     StoredCopy {
         engine: form.engine.to_owned(),

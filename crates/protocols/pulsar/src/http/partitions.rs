@@ -63,7 +63,7 @@ pub(super) async fn act(
             partition.expire(younger_than(partition, number(seconds)?)?).await?;
         }
         (&Method::PUT, ["subscription", of]) => {
-            if partition.look(of, |_| ()).is_some() {
+            if partition.with_cursor(of, |_| ()).is_some() {
                 let reason = format!("there is a subscription {of} already");
                 return Err(Failure::new(StatusCode::CONFLICT, reason));
             }
@@ -79,7 +79,7 @@ pub(super) async fn act(
         }
         (&Method::POST, ["subscription", of, "analyzeBacklog"]) => {
             let cursor =
-                partition.look(of, Clone::clone).ok_or_else(|| Refused::subscription(of))?;
+                partition.with_cursor(of, Clone::clone).ok_or_else(|| Refused::subscription(of))?;
             let said = if asked.body.is_empty() { Value::Null } else { asked.read()? };
             let from = offset_of(partition, &said)?;
             return Ok(AdminResponse::Is(analyze::backlog(partition, &cursor, from)?));
@@ -116,7 +116,7 @@ fn show(front: &Front, partition: &Partition, asked: &AdminRequest<'_>) -> Admin
         ["ledger", _, "entry", _] => return Err(no_message()),
         ["subscription", of, "position", position] => {
             front.admitter.check_subscription(partition, of)?;
-            let cursor = partition.look(of, Clone::clone).unwrap_or_else(all);
+            let cursor = partition.with_cursor(of, Clone::clone).unwrap_or_else(all);
             return message_at(partition, from_start(partition, &cursor, position)?);
         }
         ["examinemessage"] => {
@@ -203,7 +203,7 @@ async fn change(
             return Ok(subscription.seek(Cursor::at(at)).await?);
         }
         (&Method::POST, ["skip", count]) => {
-            skipped(partition, &subscription.look(Clone::clone), number(count)?)
+            skipped(partition, &subscription.with_cursor(Clone::clone), number(count)?)
         }
         (&Method::POST, ["expireMessages"]) => {
             // Up to and including the entry.

@@ -80,7 +80,7 @@ fn of_subscription(
     asked: &AdminRequest<'_>,
 ) -> Value {
     let start = partition.stream.trim_offset();
-    let cursor = partition.look(name, |it| {
+    let cursor = partition.with_cursor(name, |it| {
         (it.first_unfinished(start), backlog_of(partition, it), it.ranges().len())
     });
     let (first, backlog, holes) = cursor.unwrap_or_default();
@@ -199,7 +199,7 @@ pub(super) fn of_transaction(
 pub(super) fn of_backlogs(partition: &Partition) -> Value {
     let stream = &partition.stream;
     let backlog = |name: String| {
-        let messages = partition.look(&name, |it| backlog_of(partition, it))?;
+        let messages = partition.with_cursor(&name, |it| backlog_of(partition, it))?;
         Some((name, messages))
     };
     let all: Vec<(String, u64)> =
@@ -237,7 +237,7 @@ pub(super) fn internal(partition: &Partition) -> Result<Value, Refused> {
     let bytes = stream.readable_bytes().unwrap_or_default();
     let before = |at: Offset| partition.position_text(at.0.wrapping_sub(1));
     let cursor = |name: String| {
-        let (mark, holes) = partition.look(&name, |it| (it.mark(), it.ranges().count()))?;
+        let (mark, holes) = partition.with_cursor(&name, |it| (it.mark(), it.ranges().count()))?;
         let figures = json!({
             "markDeletePosition": before(mark),
             "totalNonContiguousDeletedMessagesRange": holes,

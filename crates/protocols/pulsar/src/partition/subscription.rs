@@ -144,7 +144,7 @@ impl Subscription {
         position: Position,
         pending: Vec<PendingAcks>,
     ) -> Arc<Subscription> {
-        let next = position.look(Cursor::mark);
+        let next = position.with_cursor(Cursor::mark);
         let inner = Inner {
             delivery: Delivery::new(Mode::Any, next),
             charge: partition.account.count(Purpose::Deliveries, 0),
@@ -229,7 +229,7 @@ impl Subscription {
             };
             // To find millions of delayed messages again would hold up the others.
             if mode != inner.delivery.mode() || inner.delivery.delayed_count() == 0 {
-                inner.delivery.rewind(self.position.look(Cursor::mark));
+                inner.delivery.rewind(self.position.with_cursor(Cursor::mark));
             }
             // As in Pulsar, redelivery counts end with the last consumer, also where nothing is read again.
             inner.delivery.forget_refusals();
@@ -260,7 +260,7 @@ impl Subscription {
         let unacked_max = link.unacked_max;
         inner.links.insert(id, Box::new(link));
         let before = inner.delivery.active();
-        let mark = self.position.look(Cursor::mark);
+        let mark = self.position.with_cursor(Cursor::mark);
         inner.delivery.join(id, consumer, mark);
         inner.delivery.limit_consumer(id, unacked_max);
         inner.follow_source();
@@ -276,7 +276,7 @@ impl Subscription {
             return;
         }
         let before = inner.delivery.active();
-        let mark = self.position.look(Cursor::mark);
+        let mark = self.position.with_cursor(Cursor::mark);
         inner.delivery.leave(id, mark);
         inner.follow_source();
         inner.tell_active(before, None);
@@ -402,7 +402,7 @@ impl Subscription {
             link.epoch = redeliver.consumer_epoch;
         }
         let starts = (!redeliver.message_ids.is_empty()).then_some(&starts[..]);
-        let mark = self.position.look(Cursor::mark);
+        let mark = self.position.with_cursor(Cursor::mark);
         inner.delivery.refuse(id, starts, mark);
         drop(inner);
         self.wake.notify_one();
@@ -415,7 +415,7 @@ impl Subscription {
 
     /// The same, at these addresses if there are any.
     pub(crate) fn send_to(&self, urls: &Urls) {
-        let mark = self.position.look(Cursor::mark);
+        let mark = self.position.with_cursor(Cursor::mark);
         self.inner.lock().disconnect(mark, urls);
     }
 
@@ -454,8 +454,8 @@ impl Subscription {
     }
 
     /// What `ask` says of where it is.
-    pub(crate) fn look<T>(&self, ask: impl FnOnce(&Cursor) -> T) -> T {
-        self.position.look(ask)
+    pub(crate) fn with_cursor<T>(&self, ask: impl FnOnce(&Cursor) -> T) -> T {
+        self.position.with_cursor(ask)
     }
 
     /// Takes these messages as finished, also those that consumers have.

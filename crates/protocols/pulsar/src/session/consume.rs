@@ -61,7 +61,7 @@ impl Session {
         if is_durable {
             self.front.admitter.check_subscription(&partition, &subscribe.subscription)?;
         }
-        let is_new = partition.look(&subscribe.subscription, |_| ()).is_none();
+        let is_new = partition.with_cursor(&subscribe.subscription, |_| ()).is_none();
         let (now_ms, resumption) = (self.now_ms(), self.resumption(&partition, &subscribe)?);
         let start = || {
             let asked = first_offset(&partition, &source, &subscribe, now_ms)?;
@@ -232,7 +232,7 @@ impl Session {
         let (consumer, subscription) = self.consumer(id)?;
         let source = subscription.show(consumer, |link, _, _| link.source.clone());
         let partition = self.confirmed(&subscription)?;
-        let mark = subscription.look(Cursor::mark);
+        let mark = subscription.with_cursor(Cursor::mark);
         // In the middle of an entry: it is not finished.
         let begun = acks::entry_at(&partition.stream, mark)?.start.min(mark);
         // Clients compare the two entries, so the end of the last batch must not seem to lie behind it.
@@ -249,7 +249,7 @@ impl Session {
     pub(super) fn consumer_stats(&self, id: u64, request_id: u64) -> Result<Command, Refused> {
         let (consumer, subscription) = self.consumer(id)?;
         let end = self.confirmed(&subscription)?.stream.committed_end();
-        let backlog = subscription.look(|cursor| cursor.backlog(end));
+        let backlog = subscription.with_cursor(|cursor| cursor.backlog(end));
         let shown = subscription.show(consumer, |link, kind, (permits, unfinished)| {
             ConsumerStatsResponse {
                 request_id,

@@ -85,7 +85,7 @@ pub(super) async fn subscribe_for(
     is_durable: bool,
     start: impl FnOnce() -> Result<Offset, Refused>,
 ) -> Result<Arc<Subscription>, Refused> {
-    let entry = (is_durable && partition.look(name, |_| ()).is_none()).then(|| {
+    let entry = (is_durable && partition.with_cursor(name, |_| ()).is_none()).then(|| {
         let entry = attempt.change(Resource::Topic, &partition.name.stored());
         entry.detail(format_args!("create subscription {name}"))
     });

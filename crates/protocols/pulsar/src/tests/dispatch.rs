@@ -73,7 +73,7 @@ async fn acknowledgements_of_one_write_share_a_record_whatever_follows_them() {
         }
         assert_eq!(log.committed_end(), before.plus(1));
         cluster.shards.serve(0, 1);
-        let loaded = cluster.partition(1).look("s", Cursor::clone).unwrap();
+        let loaded = cluster.partition(1).with_cursor("s", Cursor::clone).unwrap();
         assert_eq!((loaded.mark(), loaded.backlog(Offset(4))), (Offset(2), 1));
     }
 }

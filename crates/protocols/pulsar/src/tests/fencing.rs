@@ -123,7 +123,7 @@ async fn the_receipt_for_a_repeated_acknowledgement_holds_if_the_first_was_never
         let _ = old.acknowledge(&ack).await.unwrap().unwrap().await.unwrap();
         cluster.shards.serve(0, 1);
         let new = cluster.partition(1).subscribe("s", true, || Ok(Offset(0))).await.unwrap();
-        assert_eq!(new.look(Cursor::mark), Offset(entry + 1));
+        assert_eq!(new.with_cursor(Cursor::mark), Offset(entry + 1));
     }
 }
 

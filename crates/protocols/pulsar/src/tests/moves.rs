@@ -32,7 +32,7 @@ impl Cluster {
     fn subscriptions(&self, node: usize) -> String {
         let partition = self.partition(node);
         let show = |name: String| {
-            let cursor = partition.look(&name, Cursor::clone).unwrap();
+            let cursor = partition.with_cursor(&name, Cursor::clone).unwrap();
             let ranges = cursor.ranges().map(|it| format!("+{}", it.start.0));
             format!("{name}={}{}", cursor.mark().0, ranges.collect::<String>())
         };

@@ -142,7 +142,7 @@ fn ids(partition: &Partition, entries: &[u64]) -> Vec<MessageId> {
 }
 
 fn backlog(partition: &Partition) -> u64 {
-    partition.look("s", |cursor| cursor.backlog(partition.stream.committed_end())).unwrap()
+    partition.with_cursor("s", |cursor| cursor.backlog(partition.stream.committed_end())).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

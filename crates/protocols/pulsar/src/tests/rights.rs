@@ -181,7 +181,7 @@ async fn check_consumer(cluster: &Cluster, row: &'static Row, command: Command) 
     assert_eq!(row_of(&command), Some(row));
     let mut client = cluster.user(row.name, row.needs, &[]).await;
     assert!(matches!(client.ask(Command::Subscribe(shared(row.name))).await, Command::Success(_)));
-    let mark = || cluster.partition(0).look(row.name, |cursor| cursor.mark());
+    let mark = || cluster.partition(0).with_cursor(row.name, |cursor| cursor.mark());
     let before = mark();
     cluster.allow(row.name, &[], row.needs);
     assert!(matches!(client.receive().await, Command::CloseConsumer(_)));
@@ -256,7 +256,7 @@ async fn an_initial_subscription_needs_the_rights_of_a_consumer() {
             Command::Producer(wire::Producer { initial_subscription_name, ..producer("p") });
         let response = cluster.user("alice", rights, &[]).await.ask(asked).await;
         assert_eq!(is_denial(&response), !is_made, "{response:?}");
-        assert_eq!(cluster.partition(0).look(subscription, |_| ()).is_some(), is_made);
+        assert_eq!(cluster.partition(0).with_cursor(subscription, |_| ()).is_some(), is_made);
     }
 }
 

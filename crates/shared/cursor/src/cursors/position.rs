@@ -42,7 +42,7 @@ impl Position {
     }
 
     /// What `ask` says of the cursor. It must be quick.
-    pub fn look<T>(&self, ask: impl FnOnce(&Cursor) -> T) -> T {
+    pub fn with_cursor<T>(&self, ask: impl FnOnce(&Cursor) -> T) -> T {
         ask(&self.kept.lock().cursor)
     }
 

@@ -57,7 +57,8 @@ fn a_cursor_skips_no_new_record_of_a_stream_that_has_lost_its_end() {
     write(&cursors, ranges.finish(&[2, 7].map(|start| OffsetRange::at(Offset(start), 4))));
     open();
     fill(&stream, 8);
-    let backlog = |name| open().get(stream.id(), name).unwrap().look(|it| it.backlog(Offset(12)));
+    let backlog =
+        |name| open().get(stream.id(), name).unwrap().with_cursor(|it| it.backlog(Offset(12)));
     assert_eq!(["mark", "ranges"].map(backlog), [8, 9]);
 }
 
@@ -91,7 +92,7 @@ fn cursors_are_found_again_as_they_were_left() {
     assert_eq!(cursors.names(stream), ["a", "b"]);
     assert!(cursors.names(StreamId(77)).is_empty());
     let a = cursors.get(stream, "a").unwrap();
-    assert_eq!(a.look(|cursor| (cursor.mark(), cursor.backlog(Offset(12)))), (Offset(7), 2));
+    assert_eq!(a.with_cursor(|cursor| (cursor.mark(), cursor.backlog(Offset(12)))), (Offset(7), 2));
     assert_eq!(cursors.needed_from(stream), Some(Offset(1)));
     // A long log is written anew, and says the same.
     cursors.written.store(u64::MAX, Ordering::Relaxed);
@@ -99,8 +100,9 @@ fn cursors_are_found_again_as_they_were_left() {
     let log = cursors.log().clone();
     assert_eq!(log.committed_end().since(log.trim_offset()), 2);
     let again = Cursors::open(&store, Profile::WalOnly).unwrap();
-    let look =
-        |cursors: &Arc<Cursors>| cursors.get(stream, "a").unwrap().look(|cursor| cursor.clone());
+    let look = |cursors: &Arc<Cursors>| {
+        cursors.get(stream, "a").unwrap().with_cursor(|cursor| cursor.clone())
+    };
     assert_eq!(look(&again), look(&cursors));
 }
 
@@ -154,7 +156,7 @@ fn what_has_no_place_in_the_log_is_tried_again() {
     let stream = store.create(&[StreamSpec::default()]).unwrap().remove(0);
     fill(&stream, 9);
     let open = || Cursors::open(&store, Profile::WalOnly).unwrap();
-    let saved_mark = || open().get(stream.id(), "a").map(|it| it.look(Cursor::mark).0);
+    let saved_mark = || open().get(stream.id(), "a").map(|it| it.with_cursor(Cursor::mark).0);
     let cursors = open();
     let position = cursors.get_or_make(stream.id(), "a", Offset(5));
     for mark in [5, 2] {
@@ -249,7 +251,7 @@ fn changes_share_a_record_that_leaves_out_those_before_a_seek() {
         position.finish_into(&[OffsetRange::at(Offset(start), 1)], &mut unwritten);
     }
     write(&cursors, position.record_of(unwritten));
-    let loaded = open().get(stream.id(), "s").unwrap().look(Cursor::clone);
+    let loaded = open().get(stream.id(), "s").unwrap().with_cursor(Cursor::clone);
     assert_eq!((loaded.mark(), loaded.backlog(Offset(6))), (Offset(0), 3));
-    assert_eq!(loaded, position.look(Cursor::clone));
+    assert_eq!(loaded, position.with_cursor(Cursor::clone));
 }

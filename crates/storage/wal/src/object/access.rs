@@ -16,7 +16,8 @@ use super::piece::Piece;
 use super::{APPEND_BYTES_MAX, Fetcher, Shared};
 use crate::reference::Reference;
 use crate::{
-    Append, AppendError, EntryHeader, FlushError, Form, FormState, Log, Position, ReadError, Then,
+    Append, AppendError, CopyInfo, CopyState, EntryHeader, FlushError, Log, Position, ReadError,
+    Then,
 };
 
 /// After this time, a read returns what it has instead of making another request.
@@ -410,15 +411,15 @@ impl Log for ObjectLog {
         Ok(bytes)
     }
 
-    fn forms(&self, offset: Offset) -> Vec<Form> {
+    fn forms(&self, offset: Offset) -> Vec<CopyInfo> {
         let waiting = self.in_tail(offset, offset.plus(1), |entries| {
             entries.next().map(|entry| (entry.range(), entry.payload.len() as u64))
         });
         let committed = self.state.lock().committed.end;
         if let Some((range, bytes)) = waiting.flatten().filter(|(range, _)| range.end > committed) {
-            return vec![Form {
+            return vec![CopyInfo {
                 engine: "object",
-                state: FormState::Waiting,
+                state: CopyState::Waiting,
                 generation: 0,
                 place: String::new(),
                 bytes: 0..bytes,
@@ -433,11 +434,11 @@ impl Log for ObjectLog {
         let forms =
             index.all_at(offset).into_iter().enumerate().map(|(place, (generation, piece))| {
                 let state = match place {
-                    _ if index.is_shunned(piece.object) => FormState::Quarantined,
-                    0 => FormState::Read,
-                    _ => FormState::Spare,
+                    _ if index.is_shunned(piece.object) => CopyState::Quarantined,
+                    0 => CopyState::Read,
+                    _ => CopyState::Spare,
                 };
-                Form {
+                CopyInfo {
                     engine: "object",
                     state,
                     generation,

@@ -12,7 +12,7 @@ use thetis_types::clock::{ManualClock, SeededEntropy};
 use thetis_types::{AttemptId, Durability, Entry, EntryFormat, Epoch, Head, HeadVersion, Offset};
 
 use super::*;
-use crate::{Append, FormState, ReadError};
+use crate::{Append, CopyState, ReadError};
 
 mod commits;
 mod crashes;

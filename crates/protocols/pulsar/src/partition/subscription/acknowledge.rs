@@ -85,7 +85,7 @@ impl Subscription {
         }
         entries.sort_unstable_by_key(|it| it.start);
         entries.dedup();
-        self.look(|cursor| {
+        self.with_cursor(|cursor| {
             let unfinished = entries.iter().flat_map(|it| cursor.unfinished(*it));
             (cursor.ranges().len() < ACKNOWLEDGED_RANGES_MAX)
                 .then(|| unfinished.map(OffsetRange::count).sum())
@@ -126,7 +126,7 @@ impl Subscription {
             follows
         });
         if is_cumulative {
-            let mark = self.position.look(Cursor::mark);
+            let mark = self.position.with_cursor(Cursor::mark);
             let before = finished.iter().map(|it| it.entry.start).max();
             ranges.extend(before.filter(|it| *it > mark).map(|it| OffsetRange::new(mark, it)));
         }
@@ -158,7 +158,8 @@ impl Subscription {
         unwritten: &mut Unwritten,
     ) {
         let mark = self.position.finish_into(ranges, unwritten);
-        let is_finished = |entry: &OffsetRange| self.look(|cursor| cursor.is_finished(*entry));
+        let is_finished =
+            |entry: &OffsetRange| self.with_cursor(|cursor| cursor.is_finished(*entry));
         if inner.delivery.delayed_count() > 0 {
             // A client may acknowledge a message that it was never sent.
             for entry in entries {

@@ -44,7 +44,7 @@ impl Subscription {
     pub(crate) fn resumption(&self) -> Option<Write> {
         let is_lost = !self.is_durable() && self.partition.upgrade()?.name.is_persistent;
         let (stream, now_ms) = (self.stream.id(), self.clock.wall_ms());
-        is_lost.then(|| resumption::put(stream, &self.name, self.look(Cursor::mark), now_ms))
+        is_lost.then(|| resumption::put(stream, &self.name, self.with_cursor(Cursor::mark), now_ms))
     }
 }
 

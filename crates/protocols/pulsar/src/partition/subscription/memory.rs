@@ -24,12 +24,12 @@ impl Inner {
 impl Subscription {
     /// Refuses ranges that would be new ones in a cursor that has too many, or on a node that has no room for them.
     pub(super) fn check_ranges(&self, ranges: &[OffsetRange]) -> Result<(), Refused> {
-        let count = self.look(|cursor| cursor.ranges().len());
+        let count = self.with_cursor(|cursor| cursor.ranges().len());
         if count + ranges.len() <= ALWAYS_ALLOWED {
             return Ok(());
         }
         let inner = self.inner.lock();
-        let new = self.look(|cursor| {
+        let new = self.with_cursor(|cursor| {
             Vec::from_iter(ranges.iter().filter(|it| is_apart(cursor, **it)).map(|it| it.start))
         });
         if count >= ACKNOWLEDGED_RANGES_MAX && !new.is_empty() {

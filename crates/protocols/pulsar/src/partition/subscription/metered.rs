@@ -85,7 +85,7 @@ impl Subscription {
     }
 
     fn unfinished_in(&self, range: OffsetRange) -> u64 {
-        self.look(|cursor| cursor.unfinished(range).map(|it| it.count()).sum())
+        self.with_cursor(|cursor| cursor.unfinished(range).map(|it| it.count()).sum())
     }
 
     pub(super) fn count(&self, inner: &Inner, id: ConsumerId, what: Counted, messages: u64) {

@@ -103,7 +103,7 @@ impl Subscription {
             }
         }
         // Two consumers have processed the same message, and only one of them may commit its results.
-        let is_done = |range: &OffsetRange| self.look(|cursor| cursor.is_finished(*range));
+        let is_done = |range: &OffsetRange| self.with_cursor(|cursor| cursor.is_finished(*range));
         if finished.iter().any(|it| it.ranges.iter().all(is_done)) {
             return conflict("the message is acknowledged already");
         }
@@ -159,7 +159,11 @@ impl Subscription {
             } else {
                 for start in pending.entries.into_keys() {
                     if let Some(consumer) = inner.delivery.consumer_of(start) {
-                        inner.delivery.refuse(consumer, Some(&[start]), self.look(Cursor::mark));
+                        inner.delivery.refuse(
+                            consumer,
+                            Some(&[start]),
+                            self.with_cursor(Cursor::mark),
+                        );
                     }
                 }
                 None

@@ -47,7 +47,7 @@ impl Subscription {
         reader.mode = Some(inner.kind.name().to_owned());
         reader.members = inner.members();
         let (end, delayed) = (self.stream.committed_end(), inner.delivery.delayed_count());
-        let limit = match self.look(|cursor| cursor.admits(end, delayed)) {
+        let limit = match self.with_cursor(|cursor| cursor.admits(end, delayed)) {
             true => inner.limit(&reader.members, unacked_max),
             false => Some((
                 StuckReason::UnackedLimit,

@@ -224,7 +224,7 @@ impl Subscription {
                 if at == end && is_active && self.stream.is_end_known() {
                     return Stop::AtEnd(due);
                 }
-                let (next, is_admitted, lacks_room) = self.look(|cursor| {
+                let (next, is_admitted, lacks_room) = self.with_cursor(|cursor| {
                     let is_admitted = cursor.admits(at, inner.delivery.delayed_count());
                     (cursor.first_unfinished(at), is_admitted, inner.lacks_room_for(cursor, at))
                 });
@@ -354,7 +354,7 @@ impl Subscription {
         }
         // Other consumers may have what lies behind a part that comes again.
         let end = inner.delivery.end_of_waiting(at).map_or(rest.end, |end| end.min(rest.end));
-        let first = self.look(|cursor| cursor.unfinished(OffsetRange::new(at, end)).next());
+        let first = self.with_cursor(|cursor| cursor.unfinished(OffsetRange::new(at, end)).next());
         let first = first.map_or(end, |it| it.start);
         let part = opened.part_at(first, &inner.cuts).filter(|_| first < end);
         let Some(part) = part.filter(|it| it.start <= at) else {
@@ -363,7 +363,7 @@ impl Subscription {
             return true;
         };
         let is_first = part.start == at
-            || self.look(|cursor| cursor.is_finished(OffsetRange::new(part.start, at)));
+            || self.with_cursor(|cursor| cursor.is_finished(OffsetRange::new(part.start, at)));
         let part =
             opened.narrowed(part, OffsetRange::new(if is_first { part.start } else { at }, end));
         if inner.holders(&[part]).next().is_none() {
@@ -386,7 +386,7 @@ impl Subscription {
 
     /// Gives a part to the consumer whose turn it is.
     fn give(&self, inner: &mut Inner, partition: &Partition, opened: &Opened, part: OffsetRange) {
-        let (mark, remainder) = self.look(|cursor| {
+        let (mark, remainder) = self.with_cursor(|cursor| {
             let is_whole = cursor.unfinished(part).next() == Some(part);
             (cursor.mark(), (!is_whole).then(|| Vec::from_iter(cursor.unfinished(part))))
         });

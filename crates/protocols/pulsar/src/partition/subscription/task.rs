@@ -186,7 +186,7 @@ impl Subscription {
                 if self.stream.lifecycle() != Lifecycle::Active
                     && end >= self.stream.committed_end()
                 {
-                    if self.look(Cursor::mark) >= end {
+                    if self.with_cursor(Cursor::mark) >= end {
                         self.inner.lock().tell_end();
                     }
                     return Ok(Step::Wait(due));

@@ -115,16 +115,16 @@ fn people_are_told_where_an_entry_lies() {
     let forms = |log: &Arc<dyn Log>, offset| -> Vec<_> {
         log.forms(Offset(offset)).iter().map(|form| (form.state, form.generation)).collect()
     };
-    assert_eq!(forms(&owner.log, 0), [(FormState::Read, 1), (FormState::Spare, 0)]);
+    assert_eq!(forms(&owner.log, 0), [(CopyState::Read, 1), (CopyState::Spare, 0)]);
     let best = &owner.log.forms(Offset(0))[0];
     assert!(world.stored().iter().any(|info| info.key.as_str() == best.place));
     assert_eq!(best.range.start, Offset(0));
     wal.shared.quarantine(&wal.shared.known(LogId(1)).unwrap(), merged_objects(&wal, &owner)[0]);
-    assert_eq!(forms(&owner.log, 0), [(FormState::Read, 0), (FormState::Quarantined, 1)]);
+    assert_eq!(forms(&owner.log, 0), [(CopyState::Read, 0), (CopyState::Quarantined, 1)]);
     world.faulty_objects.set_away(true);
     let end = owner.head.end.0;
     owner.put(1).unwrap();
-    assert_eq!(forms(&owner.log, end), [(FormState::Waiting, 0)]);
+    assert_eq!(forms(&owner.log, end), [(CopyState::Waiting, 0)]);
     assert_eq!(forms(&owner.log, end + 1), []);
 }
 
