@@ -163,7 +163,12 @@ impl Broker {
             let _ = tell.send(Change::Moved);
         }
         let (moved, routed) = (self.cluster.moved.clone(), self.cluster.routed.clone());
+        let partitions = Arc::downgrade(&self.partitions);
         self.catalog.listen(move |change| {
+            // The task below may be waiting for metadata, and fetch sessions must not read a stream that has left.
+            if let Some(partitions) = partitions.upgrade() {
+                partitions.invalidate_lookups();
+            }
             // The fetches that wait for a partition hear of its move from its stream. All others stay asleep.
             if !matches!(change, Change::PartitionsMoved(_)) {
                 moved.raise();

@@ -92,7 +92,7 @@ impl Registry {
         let is_kept =
             stream.lifecycle() != Lifecycle::Deleting && !stream.has_left() && !is_displacing;
         if !is_kept || partitions.insert(stream.id(), made.clone()).is_some() {
-            self.removals.fetch_add(1, Ordering::AcqRel);
+            self.invalidate_lookups();
         }
         made
     }
@@ -102,9 +102,14 @@ impl Registry {
         self.removals.load(Ordering::Acquire)
     }
 
+    /// Changes [`Registry::removals`].
+    pub(crate) fn invalidate_lookups(&self) {
+        self.removals.fetch_add(1, Ordering::AcqRel);
+    }
+
     fn lock_for_removal(&self) -> RwLockWriteGuard<'_, ById> {
         let partitions = self.partitions.write();
-        self.removals.fetch_add(1, Ordering::AcqRel);
+        self.invalidate_lookups();
         partitions
     }
 
