@@ -1,6 +1,6 @@
 //! Commands that are read together, and the commands that have to wake a subscription.
 
-use thetis_cursor::Cursor;
+use thetis_cursor::{ConsumerId, Cursor, Unwritten};
 use thetis_types::Offset;
 
 use super::*;
@@ -106,4 +106,22 @@ async fn the_last_acknowledgement_of_a_terminated_topic_brings_its_end() {
     partition.terminate().unwrap();
     client.socket.write_all(&ack(&partition, 0)).await.unwrap();
     assert!(matches!(client.receive().await, Command::ReachedEnd(_)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_writes_what_a_plain_acknowledgement_has_finished_in_memory_only() {
+    let mut cluster = Cluster::new().await;
+    let _client = consumer_with(&cluster, 1).await;
+    let (partition, transactions) = (cluster.partition(0), &cluster.fronts[0].transactions);
+    let subscription = partition.subscription("s").unwrap();
+    let ack = wire::Ack { message_id: vec![partition.id_of(Offset(0))], ..Default::default() };
+    let id = transactions.begin("alice", None).unwrap();
+    subscription.acknowledge_in(id, &ack).await.unwrap();
+    subscription.save_pending(id).await.unwrap();
+    let mut unwritten = Unwritten::default();
+    subscription.acknowledge_into(ConsumerId(0), &ack, &mut Vec::new(), &mut unwritten).unwrap();
+    transactions.end(id, "alice", false).unwrap();
+    subscription.drop_pending().await.unwrap();
+    cluster.shards.depose(0);
+    assert_eq!(cluster.partition(1).with_cursor("s", Cursor::mark), Some(Offset(1)));
 }

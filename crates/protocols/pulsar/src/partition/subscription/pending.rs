@@ -155,7 +155,11 @@ impl Subscription {
             let Some(pending) = inner.pending.remove(&id) else { return Ok(()) };
             if state == State::Committed {
                 let entries = Vec::from_iter(pending.entries.values().copied());
-                self.note(&mut inner, &pending.ranges(), &entries)
+                let ranges = pending.ranges();
+                // A plain acknowledgement may have finished them in memory only.
+                let of_all = self.position.finish_for_receipt(&ranges);
+                self.note(&mut inner, &ranges, &entries);
+                of_all
             } else {
                 for start in pending.entries.into_keys() {
                     if let Some(consumer) = inner.delivery.consumer_of(start) {
