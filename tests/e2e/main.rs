@@ -4,6 +4,7 @@
 
 mod admin;
 mod admin_tls;
+mod allocations;
 mod apache;
 mod apache_tools;
 mod api;
