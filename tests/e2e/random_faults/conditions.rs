@@ -188,7 +188,8 @@ impl Run<'_> {
     fn full_disks(&mut self, plan: &mut Plan, is_freed_by_retention: bool) -> u64 {
         let count = self.nodes.count();
         let topic = unique("flood");
-        self.nodes.create_topic(&topic, count, &json!({}));
+        // In another profile, the records would leave for the bucket.
+        self.nodes.create_topic(&topic, count, &json!({ "thetis.profile": "WAL_ONLY" }));
         self.note(plan.node, "a topic fills its disk, as on all nodes");
         let _ballast =
             Vec::from_iter((0..count).map(|it| full::ballast(self.nodes.data(it), &mut plan.dice)));
