@@ -62,7 +62,8 @@ pub fn target() -> std::path::PathBuf {
 }
 
 /// The directory of the profile that this test was built with.
-fn profile_directory() -> std::path::PathBuf {
+#[must_use]
+pub fn profile_directory() -> std::path::PathBuf {
     let test = std::env::current_exe().expect("a process knows its own path");
     // The test runs from `<target>/<profile>/deps`.
     test.ancestors().nth(2).expect("a test is built into a target directory").to_owned()
