@@ -170,14 +170,27 @@ impl Client {
     /// Reads once; where to go on, unless that is the end.
     fn read_at(&self, stream: &Stream, from: Offset) -> Option<Offset> {
         let oracle = &self.world.oracle;
-        let before = if self.rules.is_shared { (0, 0) } else { oracle.before_read(stream.id()) };
-        let read = stream.read(from, one_of(&[1, 1_000, 50_000]));
+        // The other half reads as the server's own work does, and must find all that is committed.
+        let is_consumer = from.0.is_multiple_of(2);
+        let before = match (self.rules.is_shared, is_consumer) {
+            (true, _) => (0, 0),
+            (false, true) => oracle.before_consuming(stream.id()),
+            (false, false) => oracle.before_read(stream.id()),
+        };
+        let read = if is_consumer { Stream::read } else { Stream::scan };
+        let read = read(stream, from, one_of(&[1, 1_000, 50_000]));
         if !self.hears() {
             return None;
         }
         self.world.tally.count("read");
         match read {
-            Ok(read) => oracle.read(stream.id(), from, before, &read),
+            Ok(read) => {
+                let next = oracle.read(stream.id(), from, before, &read);
+                if let Some(end) = next.filter(|_| is_consumer) {
+                    oracle.consumed(stream.id(), end);
+                }
+                next
+            }
             Err(error) => {
                 let is_away = matches!(error, ReadError::Io { .. });
                 let may_fail = is_away || !oracle.must_exist(stream.id());

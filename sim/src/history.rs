@@ -141,7 +141,7 @@ pub(crate) fn scan(world: &World, stream: &Stream) {
     let mut tries = 0;
     loop {
         let before = world.oracle.before_read(stream.id());
-        match stream.read(from, 10_000) {
+        match stream.scan(from, 10_000) {
             Ok(read) => match world.oracle.read(stream.id(), from, before, &read) {
                 Some(next) => from = next,
                 None => return,

@@ -131,6 +131,7 @@ impl Oracle {
             );
             if let Ok(receipt) = answer {
                 assert!(receipt.durability >= known.level, "ACK-DURABLE: a weaker promise");
+                known.visible = known.visible.max(range.end.0);
             }
             known.see(Place { base: range.start.0, records: count(range), value });
             known.witness(range.end.0);
@@ -145,6 +146,16 @@ impl Oracle {
     /// What a reader who asks now must get: the end and the trim offset that were told before.
     pub(crate) fn before_read(&self, stream: StreamId) -> (u64, u64) {
         self.with(stream, |known| (known.witnessed, known.trimmed))
+    }
+
+    /// [`Oracle::before_read`] for a consumer, who need not see what only a writer's error has named.
+    pub(crate) fn before_consuming(&self, stream: StreamId) -> (u64, u64) {
+        self.with(stream, |known| (known.visible, known.trimmed))
+    }
+
+    /// A consumer got the records up to `end`.
+    pub(crate) fn consumed(&self, stream: StreamId, end: Offset) {
+        self.with(stream, |known| known.visible = known.visible.max(end.0));
     }
 
     /// The answer to a read at `from` that was asked when `before_read` gave `(end, trim)`. Returns
@@ -245,6 +256,7 @@ impl Oracle {
                 known.witnessed
             );
             known.held = None;
+            known.visible = known.visible.min(end.0);
             known.forget_beyond(end.0);
         });
     }

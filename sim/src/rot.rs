@@ -83,7 +83,7 @@ fn read_around(world: &World, stream: &Stream) {
     let mut from = Offset(0);
     let before = world.oracle.before_read(stream.id());
     loop {
-        match stream.read(from, 10_000) {
+        match stream.scan(from, 10_000) {
             Ok(read) => match world.oracle.read(stream.id(), from, before, &read) {
                 Some(next) => from = next,
                 None => return,

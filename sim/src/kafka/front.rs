@@ -184,7 +184,10 @@ impl Front {
 
     /// Whether no transaction is open.
     pub(super) fn is_stable(&self) -> bool {
-        self.partitions.iter().all(|it| it.stable_end().ok() == Some(it.stream().committed_end()))
+        self.partitions.iter().all(|it| {
+            let end = it.stream().committed_end();
+            it.stable_end().ok() == Some(end) && it.stream().visible_end() == end
+        })
     }
 }
 
@@ -222,7 +225,7 @@ fn heard<T>(front: &Front, response: Option<T>) -> Option<T> {
 pub(crate) fn read_log(log: &Stream) -> Option<Vec<Record>> {
     let mut records = Vec::new();
     let mut at = Offset(0);
-    while let Read::Entries(entries) = log.read(at, 1 << 20).ok()? {
+    while let Read::Entries(entries) = log.scan(at, 1 << 20).ok()? {
         for entry in entries {
             at = entry.range().end;
             for record in records_of(&batch_of(entry.payload)) {

@@ -67,7 +67,7 @@ impl Ledger {
     ) -> Option<()> {
         let sees_deletions = is_alone || self.keeps_tombstones;
         let mut pass = Pass { index, end: Offset(0), found: Updates::new(), sees_deletions };
-        while let stable = partition.stable_end().ok()?
+        while let stable = partition.stable_end().ok()?.min(partition.stream().visible_end())
             && pass.end < stable
         {
             let read = partition.stream().read(pass.end, one_of(&[1, 500, 10_000])).ok()?;

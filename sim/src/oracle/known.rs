@@ -43,6 +43,8 @@ pub(super) struct Known {
     places: BTreeMap<u64, Place>,
     /// The largest end that anybody was told of.
     pub(super) witnessed: u64,
+    /// The end of what was acknowledged or given to a consumer. Under `WAL_SYNC_OBJECT`, more may be committed.
+    pub(super) visible: u64,
     /// The largest trim that was answered, and the largest that was asked for.
     pub(super) trimmed: u64,
     pub(super) trim_asked: u64,
@@ -61,6 +63,7 @@ impl Known {
             values: Vec::new(),
             places: BTreeMap::new(),
             witnessed: 0,
+            visible: 0,
             trimmed: 0,
             trim_asked: 0,
             held: None,
