@@ -91,8 +91,9 @@ fn the_metrics_are_current() {
     };
     command("topic create orders -p 1 --if-not-exists --set thetis.profile=OBJECT_WAL_SYNC_OBJECT");
     command("topic create sales -p 1 --if-not-exists --set thetis.table=raw");
-    command("group reset billing --topic orders --to beginning");
-    let subscription = "/admin/v2/persistent/public/default/orders/subscription/shipping";
+    // Positions in `orders` would be uploaded, and the store must stay empty for now.
+    command("group reset billing --topic sales --to beginning");
+    let subscription = "/admin/v2/persistent/public/default/sales/subscription/shipping";
     eventually("the subscription exists", || {
         matches!(send_empty(node.pulsar_http(), "PUT", subscription).0, 204 | 409)
     });
