@@ -250,6 +250,10 @@ impl<'a> Run<'a> {
             self.nodes.regroupings(),
             self.nodes.exits()
         ));
+        if option::<String>("profile").is_some_and(|it| it.starts_with("OBJECT_WAL")) {
+            // Records bypass the journal, so it may have no tail to tear.
+            self.effects.remove(&Condition::TornWrite);
+        }
         assert!(
             self.effects.values().all(|it| *it > 0),
             "a fault had no effect: {:?}",
