@@ -31,7 +31,7 @@
 //! | [`invariants`] | the invariants as predicates |
 //! | [`record`] | the stream's record in the metadata store |
 //! | `follower` | telling a reader which of its streams have changed |
-//! | `signal` | waking those who wait for one change |
+//! | `signal` | waking the tasks and threads that wait for one change |
 //! | [`error`] | errors, each with its outcome |
 
 mod earlier;

@@ -70,7 +70,7 @@ impl Position {
         kept.cursor.mark()
     }
 
-    /// The record that makes `unwritten` durable; none if that is empty, or nobody keeps the cursor.
+    /// The record that makes `unwritten` durable; `None` if it has no ranges, or the cursor is deleted or not durable.
     #[must_use]
     pub fn record_of(&self, unwritten: Unwritten) -> Option<Append> {
         let Unwritten { life, ranges } = unwritten;
