@@ -13,6 +13,7 @@
 
 pub mod account;
 pub mod clock;
+pub mod crc;
 mod durability;
 mod entry;
 mod error;

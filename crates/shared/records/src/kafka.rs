@@ -297,6 +297,7 @@ impl BatchHeader {
     ///
     /// # Errors
     /// [`BatchError::Truncated`], [`BatchError::Length`], [`BatchError::Magic`].
+    #[inline]
     pub fn read(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
         let have = bytes.len();
         // The magic stands at the same place in all formats, the other fields do not.
@@ -378,7 +379,7 @@ pub fn validate(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
     if have > need {
         return Err(BatchError::Trailing(have - need));
     }
-    let (stored, computed) = (header.crc, crc32c::crc32c(&bytes[ATTRIBUTES_AT..]));
+    let (stored, computed) = (header.crc, thetis_types::crc::crc32c(&bytes[ATTRIBUTES_AT..]));
     if stored != computed {
         return Err(BatchError::Crc { stored, computed });
     }

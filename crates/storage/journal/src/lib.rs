@@ -18,7 +18,6 @@
 //!
 //! | from bottom to top | owns |
 //! |---|---|
-//! | `crc` | checksums |
 //! | `format` | the bytes on disk, encoded and decoded |
 //! | `space::reserve` | the reserve of a disk |
 //! | `error` | what can go wrong |
@@ -79,7 +78,6 @@
 //! | `space::file_usage` | the live data that prevents each file's removal |
 //! | `sim` | a disk for simulations |
 
-mod crc;
 pub mod disk;
 mod error;
 mod files;

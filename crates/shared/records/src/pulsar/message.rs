@@ -242,7 +242,7 @@ fn split_slice(message: &[u8], verifies: bool) -> Result<(&[u8], &[u8]), Message
     if rest.starts_with(&CHECKSUM_MAGIC) {
         rest.advance(CHECKSUM_MAGIC.len());
         let sum = rest.try_get_u32().map_err(|_| MessageError::Lengths)?;
-        if verifies && crc32c::crc32c(rest) != sum {
+        if verifies && thetis_types::crc::crc32c(rest) != sum {
             return Err(MessageError::Checksum);
         }
     }

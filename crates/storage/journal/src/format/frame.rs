@@ -1,10 +1,10 @@
 //! Frames: one header and the bytes of one entry, or a pad, or a trim mark.
 
 use bytes::Bytes;
+use thetis_types::crc::crc32c;
 use thetis_types::{AttemptId, EntryFormat, Epoch, HeadVersion, Offset, StoredEntry, StreamId};
 
 use super::{BLOCK, Flaw, mem, put, u32_at, u64_at};
-use crate::crc::crc32c;
 
 /// Bytes of a frame header.
 pub(crate) const HEADER: usize = 96;

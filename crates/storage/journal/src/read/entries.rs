@@ -5,11 +5,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use thetis_types::crc::crc32c;
 use thetis_types::{
     AttemptId, Epoch, HeadVersion, Offset, OffsetRange, StoredEntry, StreamId, turn,
 };
 
-use crate::crc::crc32c;
 use crate::error::ReadError;
 use crate::files::{JournalFile, Trust};
 use crate::format::footer::{ROW, Row, SealedRows};

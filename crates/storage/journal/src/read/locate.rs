@@ -4,9 +4,9 @@
 
 use std::io;
 
+use thetis_types::crc::crc32c;
 use thetis_types::{Offset, StoredEntry, StreamId};
 
-use crate::crc::crc32c;
 use crate::disk::Disk;
 use crate::error::ReadError;
 use crate::format::frame::{FrameHeader, HEADER, Salt};

@@ -7,7 +7,8 @@
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
-use crate::crc::crc32c;
+use thetis_types::crc::crc32c;
+
 use crate::disk::{File, Promise, Source};
 use crate::format::file::{FRAMES_AT, FileHeader};
 use crate::format::footer::{self, Fence, ROW, SealedRows, TRAILER, Trailer};

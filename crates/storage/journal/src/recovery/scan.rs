@@ -4,7 +4,8 @@
 
 use std::io;
 
-use crate::crc::crc32c;
+use thetis_types::crc::crc32c;
+
 use crate::disk::File;
 use crate::format::file::FRAMES_AT;
 use crate::format::footer;

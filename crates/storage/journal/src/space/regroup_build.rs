@@ -7,9 +7,9 @@
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
+use thetis_types::crc::crc32c;
 use thetis_types::{HeadVersion, Offset, planted, within_reach};
 
-use crate::crc::crc32c;
 use crate::disk::{Disk, File, Promise, ReadBuffer, read_vec};
 use crate::error::RegroupError;
 use crate::format::file::{self, FRAMES_AT, FileHeader};

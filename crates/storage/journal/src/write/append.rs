@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use thetis_types::crc::crc32c;
 use thetis_types::sync::MutexGuard;
 use thetis_types::{Durability, Head, Offset, StreamId, limits, planted};
 
-use crate::crc::crc32c;
 use crate::error::{AppendError, FlushError};
 use crate::files::JournalFile;
 use crate::format::frame::{FrameHeader, HEADER, Kind};

@@ -1,0 +1,94 @@
+//! CRC32C on the path of a record. This module has a fast path for short input, and uses the `crc32c` crate for the rest.
+#![cfg_attr(
+    target_arch = "x86_64",
+    expect(unsafe_code, reason = "instructions of the processor, after it was asked for them")
+)]
+
+/// The CRC32C of `bytes`.
+#[inline]
+#[must_use]
+pub fn crc32c(bytes: &[u8]) -> u32 {
+    #[cfg(target_arch = "x86_64")]
+    if bytes.len() <= short::BYTES_MAX
+        && std::arch::is_x86_feature_detected!("sse4.2")
+        && std::arch::is_x86_feature_detected!("pclmulqdq")
+    {
+        // SAFETY: the processor has the instructions.
+        return unsafe { short::crc32c(bytes) };
+    }
+    crc32c::crc32c(bytes)
+}
+
+#[cfg(target_arch = "x86_64")]
+mod short {
+    use std::arch::x86_64::{
+        _mm_clmulepi64_si128, _mm_crc32_u8, _mm_crc32_u32, _mm_crc32_u64, _mm_cvtsi64_si128,
+        _mm_cvtsi128_si64,
+    };
+
+    /// PERF: up to this size, the crate spends most instructions on its setup, and its tables are rarely in the CPU cache.
+    pub(super) const BYTES_MAX: usize = 4 << 10;
+
+    /// Words of eight bytes in a part. The processor computes the sums of three parts at once.
+    const PART_WORDS: usize = 14;
+
+    /// With reversed bits, as in the sum.
+    const POLYNOMIAL: u64 = 0x82f6_3b78;
+
+    #[target_feature(enable = "sse4.2,pclmulqdq")]
+    pub(super) fn crc32c(bytes: &[u8]) -> u32 {
+        let add = |sum, word: &[u8; 8]| _mm_crc32_u64(sum, u64::from_le_bytes(*word));
+        let (words, rest) = bytes.as_chunks::<8>();
+        let (blocks, words) = words.as_chunks::<{ 3 * PART_WORDS }>();
+        let mut sum = u64::from(u32::MAX);
+        for block in blocks {
+            let (mut second, mut third) = (0, 0);
+            for index in 0..PART_WORDS {
+                sum = add(sum, &block[index]);
+                second = add(second, &block[PART_WORDS + index]);
+                third = add(third, &block[2 * PART_WORDS + index]);
+            }
+            let shifted = multiply(sum, const { shift_by(2 * PART_WORDS) })
+                ^ multiply(second, const { shift_by(PART_WORDS) });
+            sum = _mm_crc32_u64(0, shifted) ^ third;
+        }
+        let sum = u32::try_from(words.iter().fold(sum, add)).expect("the upper half is zero");
+        let (halves, rest) = rest.as_chunks::<4>();
+        let sum = halves.iter().fold(sum, |sum, it| _mm_crc32_u32(sum, u32::from_le_bytes(*it)));
+        !rest.iter().fold(sum, |sum, byte| _mm_crc32_u8(sum, *byte))
+    }
+
+    /// The product of two polynomials of 32 bits.
+    #[target_feature(enable = "pclmulqdq")]
+    fn multiply(left: u64, right: u64) -> u64 {
+        let widen = |factor: u64| _mm_cvtsi64_si128(factor.cast_signed());
+        _mm_cvtsi128_si64(_mm_clmulepi64_si128::<0>(widen(left), widen(right))).cast_unsigned()
+    }
+
+    /// The factor that changes a sum as `words` of zeros would: a power of x, modulo the polynomial. Multiplying and
+    /// reducing add 33 to its exponent.
+    const fn shift_by(words: usize) -> u64 {
+        let (mut power, mut exponent) = (1 << 31, 33);
+        while exponent < 64 * words {
+            power = (power >> 1) ^ ((power & 1) * POLYNOMIAL);
+            exponent += 1;
+        }
+        power
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn every_length_and_alignment_has_the_sum_of_the_crate() {
+        let noise = |at: u32| crc32c::crc32c(&at.to_le_bytes()).to_le_bytes()[0];
+        let bytes: Vec<u8> = (0..4_200).map(noise).collect();
+        for from in 0..8 {
+            for until in from..bytes.len() {
+                let bytes = &bytes[from..until];
+                assert_eq!(super::crc32c(bytes), crc32c::crc32c(bytes), "{from}..{until}");
+            }
+        }
+        assert_eq!(super::crc32c(b"123456789"), 0xe306_9283);
+    }
+}
