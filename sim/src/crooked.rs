@@ -142,8 +142,8 @@ impl Log for CrookedLog {
         self.0.bytes_between(from, until)
     }
 
-    fn forms(&self, offset: Offset) -> Vec<CopyInfo> {
-        self.0.forms(offset)
+    fn copies(&self, offset: Offset) -> Vec<CopyInfo> {
+        self.0.copies(offset)
     }
 
     fn trim(&self, before: Offset) {

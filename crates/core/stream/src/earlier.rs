@@ -239,7 +239,7 @@ impl Log for EarlierLog {
         Ok(bytes)
     }
 
-    fn forms(&self, _: Offset) -> Vec<CopyInfo> {
+    fn copies(&self, _: Offset) -> Vec<CopyInfo> {
         vec![CopyInfo {
             engine: "earlier part",
             state: CopyState::Read,

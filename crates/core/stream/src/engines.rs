@@ -153,7 +153,7 @@ impl Log for Absent {
         self.error(from)
     }
 
-    fn forms(&self, _: Offset) -> Vec<thetis_wal::CopyInfo> {
+    fn copies(&self, _: Offset) -> Vec<thetis_wal::CopyInfo> {
         Vec::new()
     }
 

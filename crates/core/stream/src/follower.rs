@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering, fence};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
 use std::task::{Poll, Waker};
 
 use thetis_types::sync::quiet::Mutex;
@@ -29,16 +29,22 @@ struct Marks {
 #[must_use = "dropping it ends the subscription"]
 pub struct Following {
     changes: Arc<Changes>,
-    follower: Follower,
-    slot: usize,
+    subscriber: Arc<Subscriber>,
 }
 
-/// Who is told when one stream changes.
+struct Subscriber {
+    follower: Follower,
+    slot: usize,
+    /// Its index in [`Changes::followers`], whose lock guards it.
+    index: AtomicUsize,
+}
+
+/// Who is told when one stream changes, or other state that its readers wait for.
 #[derive(Default)]
-pub(crate) struct Changes {
+pub struct Changes {
     /// For single waits.
     signal: Signal,
-    followers: Mutex<Vec<(Follower, usize)>>,
+    followers: Mutex<Vec<Arc<Subscriber>>>,
     /// These two spare locks. Both sides have a fence, so either a change sees a new reader, or the reader sees the change.
     had_listeners: AtomicBool,
     has_followers: AtomicBool,
@@ -48,13 +54,19 @@ impl Follower {
     /// Has `slot` marked whenever more of `stream` is committed or uploaded, or it is trimmed, sealed, deleted, moved or closed.
     /// Check the stream after this call: earlier changes mark nothing.
     pub fn follow(&self, stream: &Stream, slot: usize) -> Following {
-        let changes = Arc::clone(stream.changes());
+        self.follow_changes(stream.changes(), slot)
+    }
+
+    /// Has `slot` marked whenever `changes` is raised.
+    pub fn follow_changes(&self, changes: &Arc<Changes>, slot: usize) -> Following {
         let mut followers = changes.followers.lock();
-        followers.push((self.clone(), slot));
+        let index = AtomicUsize::new(followers.len());
+        let subscriber = Arc::new(Subscriber { follower: self.clone(), slot, index });
+        followers.push(Arc::clone(&subscriber));
         changes.has_followers.store(true, Ordering::Relaxed);
         drop(followers);
         fence(Ordering::SeqCst);
-        Following { changes, follower: self.clone(), slot }
+        Following { changes: Arc::clone(changes), subscriber }
     }
 
     /// Marks `slot` as if its stream had changed.
@@ -111,11 +123,10 @@ impl Marks {
 impl Drop for Following {
     fn drop(&mut self) {
         let mut followers = self.changes.followers.lock();
-        let is_it = |(follower, slot): &(Follower, usize)| {
-            *slot == self.slot && Arc::ptr_eq(&follower.0, &self.follower.0)
-        };
-        if let Some(place) = followers.iter().position(is_it) {
-            followers.swap_remove(place);
+        let index = self.subscriber.index.load(Ordering::Relaxed);
+        followers.swap_remove(index);
+        if let Some(moved) = followers.get(index) {
+            moved.index.store(index, Ordering::Relaxed);
         }
         if followers.is_empty() {
             followers.shrink_to(1);
@@ -132,13 +143,13 @@ impl Changes {
     }
 
     /// Call this after the change.
-    pub(crate) fn raise(&self) {
+    pub fn raise(&self) {
         fence(Ordering::SeqCst);
         if self.had_listeners.load(Ordering::Relaxed) {
             self.signal.raise();
         }
         if self.has_followers.load(Ordering::Relaxed) {
-            self.followers.lock().iter().for_each(|(follower, slot)| follower.mark(*slot));
+            self.followers.lock().iter().for_each(|it| it.follower.mark(it.slot));
         }
     }
 }

@@ -2,7 +2,7 @@
 //! state. Debug builds check them after every event. The predicates that guard an acknowledgement
 //! are checked in all builds.
 
-use thetis_types::{Durability, Head};
+use thetis_types::{Durability, Head, Offset};
 
 use crate::state::StreamState;
 
@@ -39,6 +39,6 @@ pub fn ruler(state: &StreamState) -> bool {
 /// ACK-DURABLE: a receipt is returned only when the head covers the receipt's range, at the
 /// requested durability or a stronger one.
 #[must_use]
-pub fn ack_durable(head: &Head, made: &Head, reached: Durability, asked: Durability) -> bool {
-    head.end >= made.end && head.version >= made.version && reached >= asked
+pub fn ack_durable(committed: Offset, made: &Head, reached: Durability, asked: Durability) -> bool {
+    committed >= made.end && reached >= asked
 }

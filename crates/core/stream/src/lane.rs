@@ -29,7 +29,6 @@ mod calls;
 mod copy;
 mod drain;
 mod explain;
-mod forms;
 mod leaving;
 mod locate;
 mod read;
@@ -37,18 +36,19 @@ mod recent;
 mod rewrite;
 mod roll;
 mod status;
+mod stored_copies;
 mod trims;
 mod usage;
 
 pub use appending::Appending;
 pub use backoff::AppendBackoff;
 use calls::Calls;
-pub(crate) use drain::earlier_forms;
+pub(crate) use drain::earlier_copies;
 pub use explain::Explained;
-pub(crate) use forms::{StoredCopies, StoredCopy, Unfinished};
 pub use leaving::{Departure, Hold, MOVE_WAIT_MAX};
 pub use read::{Fate, Read};
 pub use rewrite::Rewriting;
+pub(crate) use stored_copies::{StoredCopies, StoredCopy, Unfinished};
 pub use usage::{Extent, Traffic};
 
 /// How long an append waits for another operation on its stream, such as a change of profile,
@@ -102,7 +102,7 @@ pub(crate) struct Open {
     /// The log of the open segment. The positions in `state` refer to this log.
     pub(crate) log: Arc<dyn Log>,
     /// The stream's logs other than `log`. Boxed, because most streams have none.
-    pub(crate) forms: Option<Box<StoredCopies>>,
+    pub(crate) copies: Option<Box<StoredCopies>>,
 }
 
 /// A position to wait for, together with its log. Positions of different logs cannot be compared.
@@ -195,15 +195,15 @@ impl Lane {
     /// head moved; if so, the caller must wake the waiters.
     #[inline]
     fn advance(&self, open: &mut Open, at: Position, level: Durability) -> bool {
-        let Open { state, forms, .. } = open;
+        let Open { state, copies, .. } = open;
         let before = state.head;
         let advances = state.safe(at, level);
         if advances {
             self.committed.store(state.head.end.0, Ordering::Release);
             self.shared.remove_in_flight(state.head.bytes - before.bytes);
             self.traffic.committed(before, state.head);
-            if let Some(forms) = forms {
-                self.copy_later(forms, before, state.head);
+            if let Some(copies) = copies {
+                self.copy_later(copies, before, state.head);
             }
         }
         advances
@@ -211,15 +211,14 @@ impl Lane {
 
     /// Applies the WAL's result for `mark`: advances the head and wakes the waiters, or stops the
     /// stream on an error.
-    fn settle(&self, mark: &Mark, result: Result<&(), &FlushError>) -> Head {
-        let (head, advances) = self.settle_quietly(mark, result);
+    fn settle(&self, mark: &Mark, result: Result<&(), &FlushError>) {
+        let (_, advances) = self.settle_quietly(mark, result);
         if advances {
             self.changes.raise();
         }
-        head
     }
 
-    /// [`Lane::settle`] without waking the waiters. Also returns whether they must be woken.
+    /// [`Lane::settle`] without waking the waiters. Returns the head, and whether they must be woken.
     fn settle_quietly(&self, mark: &Mark, result: Result<&(), &FlushError>) -> (Head, bool) {
         let mut open = self.open.lock();
         let is_open = Arc::ptr_eq(&open.log, &mark.log);
@@ -343,7 +342,7 @@ impl Stream {
         let bytes = append.entry.payload.len() as u64;
         let refuse = |why| AppendError::Refused { stream: lane.id, why };
         let mut guard = lane.open.lock();
-        let Open { state, log, forms } = &mut *guard;
+        let Open { state, log, copies } = &mut *guard;
         let now = match append.session.is_some() || state.held.is_some() {
             true => lane.shared.clock.monotonic(),
             false => Duration::ZERO,
@@ -360,8 +359,8 @@ impl Stream {
                 return Err(refuse(self.refused(why, after)));
             }
         };
-        if let Some(forms) = forms {
-            lane.admit(forms, state.head).map_err(refuse)?;
+        if let Some(copies) = copies {
+            lane.admit(copies, state.head).map_err(refuse)?;
         }
         lane.shared.add_in_flight(bytes).map_err(refuse)?;
         let wal_append = WalAppend {
@@ -392,12 +391,11 @@ impl Stream {
         }
         // The entry is already safe, so commit it while we still hold the lock.
         let advances = lane.advance(&mut guard, at, level);
-        let head = guard.state.head;
         drop(guard);
         if advances {
             lane.changes.raise();
         }
-        Ok(Some(Appending::safe(lane.clone(), placement, level, asked, head)))
+        Ok(Some(Appending::safe(lane.clone(), placement, level, asked)))
     }
 
     /// Delays a refusal until the state that it reports is safe (invariant REFUSE-DURABLE).

@@ -52,7 +52,7 @@ mod store;
 pub use earlier::{ShardCalls, answer_earlier, fuzz_earlier};
 pub use engines::Engines;
 pub use error::{AppendError, ExplainError, ReadError, StreamError};
-pub use follower::{Follower, Following};
+pub use follower::{Changes, Follower, Following};
 pub use lane::{
     Append, AppendBackoff, Appending, Departure, Explained, Extent, Fate, Hold, MOVE_WAIT_MAX,
     PAUSE_WAIT_MAX, Read, Rewriting, Stream, Traffic,

@@ -1,4 +1,4 @@
-//! Read planning: a pure function that chooses among the stored copies (forms) of a stream. This
+//! Read planning: a pure function that chooses among the stored copies of a stream. This
 //! module defines the order of preference; `crate::lane` performs the reads and handles failures.
 //!
 //! ```text
@@ -23,7 +23,7 @@ pub(crate) struct Held {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Piece {
     /// The index of the chosen stored copy.
-    pub(crate) form: usize,
+    pub(crate) index: usize,
     /// Read only below this offset. At this offset, the chosen stored copy ends or a preferred one
     /// begins.
     pub(crate) until: Offset,
@@ -39,11 +39,11 @@ pub(crate) struct Piece {
 pub(crate) fn plan(
     at: Offset,
     until: Offset,
-    forms: impl Iterator<Item = Held> + Clone,
+    copies: impl Iterator<Item = Held> + Clone,
     failed: &[usize],
 ) -> Option<Piece> {
-    let usable = forms.enumerate().filter(|(form, _)| !failed.contains(form));
-    let (form, chosen) = usable
+    let usable = copies.enumerate().filter(|(index, _)| !failed.contains(index));
+    let (index, chosen) = usable
         .clone()
         .filter(|(_, held)| held.range.contains(at))
         .min_by_key(|(_, held)| (!held.home.is_journal(), std::cmp::Reverse(held.range.end)))?;
@@ -54,7 +54,7 @@ pub(crate) fn plan(
         .map(|(_, held)| held.range.start)
         .min();
     let until = until.min(chosen.range.end).min(nearer.unwrap_or(until));
-    Some(Piece { form, until })
+    Some(Piece { index, until })
 }
 
 #[cfg(test)]
@@ -65,13 +65,13 @@ mod tests {
         Held { home, range: OffsetRange::new(Offset(start), Offset(end)) }
     }
 
-    fn pieces(forms: &[Held], from: u64, until: u64, failed: &[usize]) -> Vec<(usize, u64)> {
+    fn pieces(copies: &[Held], from: u64, until: u64, failed: &[usize]) -> Vec<(usize, u64)> {
         let (mut at, until) = (Offset(from), Offset(until));
         let mut pieces = Vec::new();
         while at < until {
-            let Some(piece) = plan(at, until, forms.iter().copied(), failed) else { break };
+            let Some(piece) = plan(at, until, copies.iter().copied(), failed) else { break };
             assert!(piece.until > at, "no progress");
-            pieces.push((piece.form, piece.until.0));
+            pieces.push((piece.index, piece.until.0));
             at = piece.until;
         }
         pieces
@@ -79,23 +79,23 @@ mod tests {
 
     #[test]
     fn the_nearest_form_is_read_and_the_next_one_where_that_fails() {
-        let forms = [held(Home::Journal, 60, 140), held(Home::Object, 0, 120)];
-        assert_eq!(pieces(&forms, 0, 140, &[]), [(1, 60), (0, 140)]);
-        assert_eq!(pieces(&forms, 70, 90, &[]), [(0, 90)]);
-        assert_eq!(pieces(&forms, 70, 140, &[0]), [(1, 120)], "the rest is lost, not the end");
-        assert_eq!(pieces(&forms, 0, 140, &[1]), []);
+        let copies = [held(Home::Journal, 60, 140), held(Home::Object, 0, 120)];
+        assert_eq!(pieces(&copies, 0, 140, &[]), [(1, 60), (0, 140)]);
+        assert_eq!(pieces(&copies, 70, 90, &[]), [(0, 90)]);
+        assert_eq!(pieces(&copies, 70, 140, &[0]), [(1, 120)], "the rest is lost, not the end");
+        assert_eq!(pieces(&copies, 0, 140, &[1]), []);
     }
 
     #[test]
     fn segments_follow_one_another() {
-        let forms = [
+        let copies = [
             held(Home::Journal, 20, 25),
             held(Home::Journal, 0, 10),
             held(Home::Object, 10, 20),
             held(Home::Object, 0, 4),
         ];
-        assert_eq!(pieces(&forms, 0, 25, &[]), [(1, 10), (2, 20), (0, 25)]);
-        assert_eq!(pieces(&forms, 3, 12, &[1]), [(3, 4)]);
+        assert_eq!(pieces(&copies, 0, 25, &[]), [(1, 10), (2, 20), (0, 25)]);
+        assert_eq!(pieces(&copies, 3, 12, &[1]), [(3, 4)]);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use thetis_types::{Head, Home, Offset, StreamId};
 use thetis_wal::{Log, LogId, RecoveredLog};
 
 use crate::engines::Engines;
-use crate::lane::{Lane, Open, StoredCopies, StoredCopy, Stream, Unfinished, earlier_forms};
+use crate::lane::{Lane, Open, StoredCopies, StoredCopy, Stream, Unfinished, earlier_copies};
 use crate::materialize::{Copying, Point, is_copied};
 use crate::record::{Lifecycle, Segment, StreamRecord};
 use crate::state::StreamState;
@@ -149,20 +149,20 @@ pub(crate) fn recover(
         log.trim(dead_below);
     }
     let stream = record.origin.as_ref().map_or(id, |origin| origin.stream);
-    let forms = (record.in_objects || !sealed.is_empty() || stream != id).then(|| {
-        let mut forms = StoredCopies::from(open.start);
-        forms.held_from = match own {
+    let copies = (record.in_objects || !sealed.is_empty() || stream != id).then(|| {
+        let mut copies = StoredCopies::from(open.start);
+        copies.held_from = match own {
             Some(own) if !is_behind => own.start.max(dead_below),
             None if !shared.engines.has(open.home) => start.max(dead_below),
             _ => head.end,
         };
         let may_be_copied = open.home.is_journal() && record.in_objects;
-        forms.copy = may_be_copied.then(|| {
+        copies.copy = may_be_copied.then(|| {
             let target = shared.engines.log(Home::Object, open.log, id);
             let (held_from, log_end) = match copy {
                 Some(copy) => (copy.start, copy.head.end),
                 // The range that the journal has reclaimed is in objects, which are unavailable.
-                None if !shared.engines.has(Home::Object) => (start, forms.held_from),
+                None if !shared.engines.has(Home::Object) => (start, copies.held_from),
                 None => (start, start),
             };
             if copy.is_some() {
@@ -179,16 +179,16 @@ pub(crate) fn recover(
             copy.acknowledged = record.checkpoint.end.min(head.end);
             copy
         });
-        forms.unfinished = unfinished(shared, id, record, found);
-        let own = sealed_forms(shared, id, &chain, record, &forms.unfinished, found);
-        forms.sealed = earlier_forms(shared, stream, record).into_iter().chain(own).collect();
-        forms.follow_unfinished();
-        Box::new(forms)
+        copies.unfinished = unfinished(shared, id, record, found);
+        let own = sealed_copies(shared, id, &chain, record, &copies.unfinished, found);
+        copies.sealed = earlier_copies(shared, stream, record).into_iter().chain(own).collect();
+        copies.follow_unfinished();
+        Box::new(copies)
     });
     let epoch = shared.epoch(record.takeovers).max(head.epoch);
     let state = StreamState::recovered(record.lifecycle, epoch, record.trim, head);
     let durability = record.durability.unwrap_or(shared.limits.durability);
-    Lane::start(stream, id, shared.clone(), Open { state, log, forms }, durability, record.profile)
+    Lane::start(stream, id, shared.clone(), Open { state, log, copies }, durability, record.profile)
 }
 
 /// Where the stream ends: rows @A, @B, @H and @I of docs/formats/stream-record.md.
@@ -275,7 +275,7 @@ fn unfinished(
 
 /// The stored copies of the sealed segments of `chain` that are not fully trimmed. Also trims from
 /// the journal the ranges that objects hold.
-fn sealed_forms(
+fn sealed_copies(
     shared: &Shared,
     id: StreamId,
     chain: &[Segment],
@@ -283,19 +283,19 @@ fn sealed_forms(
     unfinished: &[Unfinished],
     found: &mut FoundLogs,
 ) -> Vec<StoredCopy> {
-    let (mut forms, trim) = (Vec::new(), record.trim);
+    let (mut copies, trim) = (Vec::new(), record.trim);
     for (segment, next) in chain.iter().zip(chain.iter().skip(1)) {
         let (start, end) = (segment.start.max(trim), next.start);
         if end <= trim {
             continue;
         }
-        let mut form = |home, from: Offset, until: Offset, dead_below: Offset| {
+        let mut stored = |home, from: Offset, until: Offset, dead_below: Offset| {
             let log = shared.engines.log(home, segment.log, id);
             if dead_below >= end {
                 return log.discard();
             }
             log.trim(dead_below);
-            forms.push(StoredCopy::new(home, from.max(dead_below), until.min(end), log));
+            copies.push(StoredCopy::new(home, from.max(dead_below), until.min(end), log));
         };
         let copy = found.take(segment.log, Home::Object);
         let copied =
@@ -303,25 +303,25 @@ fn sealed_forms(
         let copied = copied.map_or(trim, |copy| copy.head.end);
         let journal = if segment.home.is_journal() { segment.home } else { Home::Journal };
         match found.take(segment.log, journal) {
-            Some(own) => form(journal, own.start, own.head.end, copied.max(trim)),
+            Some(own) => stored(journal, own.start, own.head.end, copied.max(trim)),
             None if journal == segment.home && !shared.engines.has(journal) => {
-                form(journal, start, end, copied.max(trim))
+                stored(journal, start, end, copied.max(trim))
             }
             None => {}
         }
         match copy {
-            // `follow_unfinished` maintains the form of this copy.
+            // `follow_unfinished` maintains this copy.
             _ if unfinished.iter().any(|it| it.copy.id == segment.log) => {}
-            Some(copy) => form(Home::Object, copy.start, copy.head.end, trim),
+            Some(copy) => stored(Home::Object, copy.start, copy.head.end, trim),
             // The missing object store may hold the segment. Add a placeholder, so that reads
             // report the cause.
             None if record.in_objects && !shared.engines.has(Home::Object) => {
-                form(Home::Object, start, end, trim)
+                stored(Home::Object, start, end, trim)
             }
             None => {}
         }
     }
-    forms
+    copies
 }
 
 /// The segments of `record` that were trimmed whole.

@@ -136,11 +136,11 @@ fn a_record_is_explained_by_the_segment_that_has_it() {
     assert_eq!(before.segment.log, LogId(stream.id().0));
     let entry = before.entry.unwrap();
     assert_eq!((entry.base_offset, entry.version), (Offset(2), HeadVersion(2)));
-    assert_eq!(before.forms.len(), 1);
-    assert_eq!(before.forms[0].range, entry_range(2));
+    assert_eq!(before.copies.len(), 1);
+    assert_eq!(before.copies[0].range, entry_range(2));
     let after = stream.explain(Offset(8)).unwrap();
     assert_eq!((after.segment.home, after.segment.start), (Home::Object, Offset(6)));
-    assert_eq!((after.segment_end, after.forms[0].range), (None, entry_range(8)));
+    assert_eq!((after.segment_end, after.copies[0].range), (None, entry_range(8)));
 
     stream.trim(Offset(4)).unwrap();
     let trimmed = stream.explain(Offset(3));
@@ -151,7 +151,7 @@ fn a_record_is_explained_by_the_segment_that_has_it() {
     drop((stream, store));
     let blind = place.open_with(false).get(StreamId(1)).unwrap();
     let unread = blind.explain(Offset(u64::MAX)).unwrap();
-    assert!(unread.entry.is_err() && unread.forms.is_empty());
+    assert!(unread.entry.is_err() && unread.copies.is_empty());
 }
 
 fn entry_range(base: u64) -> OffsetRange {

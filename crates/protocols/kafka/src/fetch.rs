@@ -28,8 +28,8 @@ use thetis_types::StoredEntry;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
+use self::batches::Budget;
 pub(crate) use self::batches::{Batches, Source};
-use self::batches::{Budget, Fetched};
 use self::partitions::Partitions;
 use self::racks::Detours;
 pub(crate) use self::remote::GATHERING_MAX;
@@ -218,13 +218,12 @@ impl Fetcher {
         if is_held_up && held.is_none() && request.min_bytes > 0 {
             tokio::time::sleep_until(deadline.min(Instant::now() + OBSTACLE_PAUSE)).await;
         }
-        let responses = match version < ZSTD_VERSION_MIN {
-            true => responses.into_iter().map(without_zstd).collect(),
-            false => responses,
-        };
+        if version < ZSTD_VERSION_MIN {
+            responses.iter_mut().for_each(refuse_zstd);
+        }
         self.count(rack_of(&request).or(reader.zone()), &responses);
         let are_news = session.settle(&responses);
-        let all = wanted.partitions.iter().zip(responses).enumerate();
+        let all = wanted.partitions.iter().zip(&mut responses).enumerate();
         let told = all
             .filter(|(place, _)| are_news.as_ref().is_none_or(|it| it[*place]))
             .map(|(_, it)| it);
@@ -424,32 +423,31 @@ impl Wanted {
     async fn read(&self, bytes_max: usize, fetcher: &Fetcher) -> (Vec<PartitionResult>, usize) {
         let clients = &fetcher.clients;
         let mut budget = Budget::new(bytes_max, !self.is_over_quota);
-        let all = self.read_stored(budget, fetcher).await;
-        let mut responses = Vec::with_capacity(all.len());
+        let mut all = self.read_stored(budget, fetcher).await;
         let mut is_full = false;
-        for (partition, Fetched { mut result, unconverted, .. }) in self.partitions.iter().zip(all)
-        {
+        for (partition, fetched) in self.partitions.iter().zip(&mut all) {
+            let unconverted = std::mem::take(&mut fetched.unconverted);
             let converts = !unconverted.is_empty() && !is_full;
             if converts
                 && let (Ok(response), Some(stream), Some(from)) =
-                    (&mut result, partition.stream_id(), partition.start())
+                    (&mut fetched.result, partition.stream_id(), partition.start())
                 && let Some(topic) = partition.topic.topic(fetcher)
             {
                 let bytes_max = partition.bytes_max().min(budget.left);
                 let source = Source::of(&fetcher.cluster.catalog, topic, stream);
                 match Batches::converted(clients, &source, &unconverted, from, bytes_max).await {
                     Ok(batches) => response.records = batches.records,
-                    Err(code) => result = Err(code),
+                    Err(code) => fetched.result = Err(code),
                 }
             }
             let before = budget.read;
-            let mut fetched = Fetched::from(result);
-            budget.take(&mut fetched);
-            responses.push(fetched.result);
+            // References take only their own memory.
+            fetched.referred_bytes = 0;
+            budget.take(fetched);
             // Otherwise each further partition might be converted in vain.
             is_full |= converts && !budget.takes_any && (budget.read == before || budget.left == 0);
         }
-        (responses, budget.read)
+        (all.into_iter().map(|it| it.result).collect(), budget.read)
     }
 }
 
@@ -458,7 +456,7 @@ fn respond<'a>(
     request: &FetchRequest,
     reader: Reader<'_>,
     session_id: i32,
-    results: impl Iterator<Item = (&'a WantedPartition, PartitionResult)>,
+    results: impl Iterator<Item = (&'a WantedPartition, &'a mut PartitionResult)>,
 ) -> FetchResponse {
     let mut responses: Vec<FetchTopicResponse> = Vec::new();
     let (mut last, mut found) = (None, None);
@@ -474,11 +472,14 @@ fn respond<'a>(
             let is_told = |it: &Arc<Topic>| reader.zone().is_none() || !fetcher.zones.is_zoned(it);
             found = is_clustered.then(|| topic.topic(fetcher)).flatten().filter(is_told);
         }
-        let mut response = result.unwrap_or_else(|error_code| FetchPartitionResponse {
-            error_code,
-            high_watermark: -1,
-            ..FetchPartitionResponse::default()
-        });
+        let partitions = &mut responses.last_mut().expect("pushed above").partitions;
+        // PERF: it is large, so it moves once, and is completed in its place.
+        partitions.push(FetchPartitionResponse::default());
+        let response = partitions.last_mut().expect("pushed above");
+        match result {
+            Ok(read) => std::mem::swap(response, read),
+            Err(code) => (response.error_code, response.high_watermark) = (*code, -1),
+        }
         response.partition_index = partition_index;
         if request.isolation_level == READ_COMMITTED || response.error_code != ErrorCode::None {
             response.aborted_transactions.get_or_insert_default();
@@ -497,7 +498,6 @@ fn respond<'a>(
             let leader_id = fetcher.cluster.node_id;
             response.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch: -1 };
         }
-        responses.last_mut().expect("pushed above").partitions.push(response);
     }
     let node_endpoints = leaders.endpoints();
     FetchResponse { session_id, responses, node_endpoints, ..FetchResponse::default() }
@@ -506,15 +506,13 @@ fn respond<'a>(
 type PartitionResult = Result<FetchPartitionResponse, ErrorCode>;
 
 /// Refuses records that an old client cannot read.
-fn without_zstd(result: PartitionResult) -> PartitionResult {
-    let response = result?;
+fn refuse_zstd(result: &mut PartitionResult) {
     let is_zstd = |batch: &StoredEntry| {
         BatchHeader::read(&batch.payload)
             .is_ok_and(|it| matches!(it.attributes.codec(), Ok(Codec::Zstd)))
     };
-    match response.records.batches.iter().any(is_zstd) {
-        true => Err(ErrorCode::UnsupportedCompressionType),
-        false => Ok(response),
+    if result.as_ref().is_ok_and(|it| it.records.batches.iter().any(is_zstd)) {
+        *result = Err(ErrorCode::UnsupportedCompressionType);
     }
 }
 

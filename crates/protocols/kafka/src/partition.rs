@@ -221,30 +221,23 @@ impl Partition {
         self.outdated_told_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, is_due).is_ok()
     }
 
-    /// Hands a batch to the stream unless it is a repeat or out of order. Waits while there is no room for it, and while
-    /// a batch in flight decides, and calls `before_wait` each time: what it waits for may be what the caller has placed
-    /// and not started. A producer's batches keep their order if each is waited for before the next. `verified` is the
-    /// number of [`Placed::Unverified`], once that is done.
+    /// Repeats [`Partition::try_append`] while there is no room for the batch, and while a batch in flight decides. A
+    /// producer's batches keep their order if each is waited for before the next.
     ///
     /// Cancel safety: the batch is placed or not, and commits if it is.
-    pub(crate) async fn append(
+    pub(crate) async fn append_later(
         &self,
         header: &BatchHeader,
         append: &Append,
         verified: Option<u64>,
         now_ms: i64,
-        mut before_wait: impl FnMut(),
+        (mut tried, mut backoff): (Tried, AppendBackoff),
     ) -> Result<Placed, Refused> {
-        let mut backoff = AppendBackoff::default();
         loop {
-            match self.try_append(header, append, verified, &mut backoff, now_ms)? {
+            match tried {
                 Tried::Placed(placed) => return Ok(placed),
-                Tried::Later => {
-                    before_wait();
-                    tokio::time::sleep(backoff.pause()).await;
-                }
+                Tried::Later => tokio::time::sleep(backoff.pause()).await,
                 Tried::InFlight(until) => {
-                    before_wait();
                     let settled = self.stream.wait_committed(until);
                     match tokio::time::timeout(IN_FLIGHT_WAIT_MAX, settled).await {
                         Ok(end) if end > until => {}
@@ -252,10 +245,12 @@ impl Partition {
                     }
                 }
             }
+            tried = self.try_append(header, append, verified, &mut backoff, now_ms)?;
         }
     }
 
-    /// Places a batch if that can be done at once. Nothing is held when it returns.
+    /// Hands a batch to the stream if that can be done at once, unless it is a repeat or out of order. Nothing is held when it
+    /// returns. `verified` is the number of [`Placed::Unverified`], once that is done.
     ///
     /// # Errors
     /// Why it was not taken.

@@ -4,14 +4,13 @@
 //! A connection keeps its session alive, and sessions keep the queues of their partitions: what nobody reads takes no memory.
 
 pub(crate) mod deliveries;
+mod followed;
 pub(crate) mod progress;
 mod queue;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
-use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -24,6 +23,7 @@ use thetis_net::memory::{Held, Pace};
 use thetis_stream::Stream;
 use tokio::time::Instant;
 
+use self::followed::FollowedQueues;
 use self::progress::ProgressStore;
 use self::queue::{Budget, Member, Queue};
 use crate::charge::Current;
@@ -41,8 +41,8 @@ use crate::wire::{
 /// Partitions of one request whose acknowledgements are stored at once, so that they share a flush or an object.
 const ACKNOWLEDGED_AT_ONCE_MAX: usize = 16;
 
-/// How often a waiting fetch looks for locks that have ended.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// How often a waiting fetch checks all its partitions, for locks that have ended.
+const CHECK_ALL_EVERY: Duration = Duration::from_millis(500);
 
 /// Longest wait of a fetch. The records of a client that is gone are given back only after it.
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -134,9 +134,11 @@ struct State {
     epoch: Option<i32>,
     fetched: BTreeSet<Key>,
     /// Also of partitions that are not fetched any more: the member may still hold records there.
-    queues: BTreeMap<Key, Arc<Queue>>,
+    queues: FollowedQueues,
     /// How many it has ever had.
     queues_used: usize,
+    /// How often a client has opened it.
+    openings: u64,
 }
 
 impl Drop for Session {
@@ -164,8 +166,8 @@ fn sweep<K, V>(all: &mut HashMap<K, Weak<V>>, gone: &AtomicUsize, more: usize) {
     }
 }
 
-async fn release_all(member: &Member<'_>, queues: BTreeMap<Key, Arc<Queue>>) {
-    for queue in queues.into_values() {
+async fn release_all(member: &Member<'_>, queues: FollowedQueues) {
+    for queue in queues.into_queues() {
         queue.leave(member).await;
     }
 }
@@ -204,7 +206,10 @@ impl Session {
         drop(sessions);
         let mut state = session.state.lock();
         match state.epoch {
-            _ if epoch == OPENING_EPOCH => state.fetched.clear(),
+            _ if epoch == OPENING_EPOCH => {
+                state.fetched.clear();
+                state.openings += 1;
+            }
             None => return Err(ErrorCode::ShareSessionNotFound),
             Some(next) if [next, FINAL_EPOCH].contains(&epoch) => {}
             Some(_) => return Err(ErrorCode::InvalidShareSessionEpoch),
@@ -304,6 +309,12 @@ impl Session {
         keys
     }
 
+    /// The partitions that have changed. `None` if the member has reconnected since `openings`: they are for its new fetch.
+    fn take_changed(&self, openings: u64) -> Option<BTreeSet<Key>> {
+        let state = self.state.lock();
+        (state.openings == openings).then(|| state.queues.take_changed())
+    }
+
     /// Waits until there are records for the member or errors, and adds them to `responses`.
     async fn acquire(
         &self,
@@ -323,7 +334,13 @@ impl Session {
         let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
         let deadline = Instant::now() + wait.min(WAIT_MAX);
         let memory = &shares.clients.memory;
+        let (mut next_check, openings) = (Instant::now(), self.state.lock().openings);
         loop {
+            let (changed, began) = (self.take_changed(openings)?, Instant::now());
+            let checks_all = began >= next_check;
+            if checks_all {
+                next_check = deadline.min(began + CHECK_ALL_EVERY);
+            }
             let mut held = memory.some_answer(bytes, client.pace);
             let mut budget = Budget {
                 records: if bytes == 0 { 0 } else { records },
@@ -331,18 +348,14 @@ impl Session {
                 taken_bytes: 0,
                 cuts_batches: request.share_acquire_mode == RECORD_LIMIT,
             };
-            let (mut listeners, mut has_failed, began) = (Vec::new(), false, Instant::now());
-            for key in &keys {
+            let mut has_failed = false;
+            for key in keys.iter().filter(|key| checks_all || changed.contains(key)) {
                 // Each partition may wait for objects. The next request begins with another one.
                 if budget.taken_bytes > 0 && began.elapsed() >= crate::fetch::GATHERING_MAX {
                     break;
                 }
-                let acquired = async {
-                    let queue = self.queue(shares, client, *key)?;
-                    // Before the look, so that nothing is slept over.
-                    listeners.extend([queue.stream.listen(), queue.changed.listen()]);
-                    queue.acquire(member, &mut budget).await
-                };
+                let acquired =
+                    async { self.queue(shares, client, *key)?.acquire(member, &mut budget).await };
                 match acquired.await {
                     Ok(None) => {}
                     Ok(Some(acquired)) => {
@@ -368,13 +381,9 @@ impl Session {
             }
             // All of its partitions exist, and the session has them anyway.
             client.charge.release();
-            let any = std::future::poll_fn(|context| {
-                let is_any = listeners.iter_mut().any(|it| Pin::new(it).poll(context).is_ready());
-                if is_any { Poll::Ready(()) } else { Poll::Pending }
-            });
-            let looked = tokio::time::timeout_at(deadline.min(Instant::now() + LOOK_EVERY), any);
+            let follower = self.state.lock().queues.follower.clone();
             tokio::select! {
-                _ = looked => {}
+                _ = tokio::time::timeout_at(next_check, follower.changed()) => {}
                 // The node may be stopping.
                 () = shares.cluster.moved.listen() => return None,
             }

@@ -26,6 +26,7 @@ mod fetch;
 mod frame;
 mod group;
 mod offsets;
+mod outgoing;
 mod placement;
 mod primitives;
 mod produce;
@@ -57,6 +58,7 @@ pub use fetch::*;
 pub use frame::{FrameError, missing, split_frame};
 pub use group::*;
 pub use offsets::*;
+pub(crate) use outgoing::Outgoing;
 pub use placement::*;
 pub use primitives::{Double, Records, STRING_BYTES_MAX, Structure, Uuid, Wire};
 pub use produce::*;
@@ -234,14 +236,20 @@ fn encode_response<T: Wire>(
     correlation_id: i32,
     body: &T,
 ) -> Result<Vec<Bytes>, EncodeError> {
+    let mut writer = response_writer(api, version, correlation_id)?;
+    body.encode(&mut writer, false);
+    writer.frame()
+}
+
+/// A writer that has the header of a response.
+fn response_writer(api: ApiKey, version: i16, correlation_id: i32) -> Result<Writer, EncodeError> {
     let mut writer = body_writer(api, version)?;
     correlation_id.encode(&mut writer, false);
     writer.set_flexible(api.flexible(version));
     if api.response_header_flexible(version) {
         writer.tagged_fields(Vec::new());
     }
-    body.encode(&mut writer, false);
-    writer.frame()
+    Ok(writer)
 }
 
 /// Reads the response to a request of type `R`: correlation id and body.

@@ -244,8 +244,8 @@ impl Log for JournalLog {
         Some(self.log.journal().identity())
     }
 
-    fn is_at_hand(&self, from: Offset) -> bool {
-        self.log.is_at_hand(from)
+    fn is_in_memory(&self, from: Offset) -> bool {
+        self.log.is_in_memory(from)
     }
 
     fn will_read(&self, from: Offset) {
@@ -302,7 +302,7 @@ impl Log for JournalLog {
         self.log.bytes_between(from, until).map_err(|error| self.read_error(from, error))
     }
 
-    fn forms(&self, offset: Offset) -> Vec<CopyInfo> {
+    fn copies(&self, offset: Offset) -> Vec<CopyInfo> {
         let Ok(place) = self.log.place(offset) else { return Vec::new() };
         let state = match place.sound {
             None => CopyState::Quarantined,

@@ -285,7 +285,7 @@ pub trait Log: Send + Sync {
 
     /// Whether [`Log::read`] at `from` would return without waiting. MUST NOT block, and MAY return
     /// false for data that is in memory.
-    fn is_at_hand(&self, from: Offset) -> bool {
+    fn is_in_memory(&self, from: Offset) -> bool {
         let _ = from;
         false
     }
@@ -382,7 +382,7 @@ pub trait Log: Send + Sync {
     /// The stored copies in this engine that hold the entry covering `offset`, in the order in
     /// which a read tries them. The result is a snapshot for operators, and MAY omit copies that
     /// are slow to find.
-    fn forms(&self, offset: Offset) -> Vec<CopyInfo>;
+    fn copies(&self, offset: Offset) -> Vec<CopyInfo>;
 
     /// Releases all offsets below `before`. The stream core calls this only after it has recorded
     /// the trim in metadata. If the log ends below `before`, the next append starts at `before`,

@@ -381,7 +381,7 @@ impl Log for MemoryLog {
         Ok(self.between(from, until).iter().map(|entry| entry.payload.len() as u64).sum())
     }
 
-    fn forms(&self, offset: Offset) -> Vec<CopyInfo> {
+    fn copies(&self, offset: Offset) -> Vec<CopyInfo> {
         let form = |entry: StoredEntry| CopyInfo {
             engine: "memory",
             state: CopyState::Read,

@@ -49,18 +49,18 @@ impl Stream {
 
     /// Applies a trim to the in-memory state and the logs. Metadata has already recorded the trim.
     pub(super) fn follow_trim(&self, trim: Offset) {
-        let (log, forms) = {
+        let (log, copies) = {
             let mut open = self.lane.open.lock();
             open.state.trimmed(trim);
             self.lane.status.publish(&open.state);
-            (open.log.clone(), open.forms.as_mut().map(|forms| forms.bury(trim)))
+            (open.log.clone(), open.copies.as_mut().map(|copies| copies.bury(trim)))
         };
         log.trim(trim);
-        let (dead, live) = forms.unwrap_or_default();
-        dead.iter().for_each(|form| form.log.discard());
+        let (dead, live) = copies.unwrap_or_default();
+        dead.iter().for_each(|stored| stored.log.discard());
         // Do not trim a log past its end: its next entry is copied whole and may start below
         // `trim`.
-        live.iter().for_each(|form| form.log.trim(trim.min(form.held.range.end)));
+        live.iter().for_each(|stored| stored.log.trim(trim.min(stored.held.range.end)));
         self.skip_copying(trim);
         self.tell();
     }
@@ -114,7 +114,7 @@ impl Stream {
     pub(crate) fn discard(&self) {
         let open = self.lane.open.lock();
         open.log.discard();
-        open.forms.iter().flat_map(|forms| forms.all()).for_each(|form| form.log.discard());
+        open.copies.iter().flat_map(|copies| copies.all()).for_each(|stored| stored.log.discard());
     }
 
     /// Pauses appends, waits for the appends in flight, and makes the lifecycle state `next`

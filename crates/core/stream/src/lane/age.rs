@@ -28,11 +28,12 @@ impl Stream {
     #[must_use]
     pub fn slice_at(&self, at: Offset) -> Option<(Offset, i64)> {
         let has_it = |it: &&StoredCopy| it.held.home == Home::Object && it.held.range.contains(at);
-        self.view().forms().filter(has_it).find_map(|form| {
+        self.view().copies().filter(has_it).find_map(|stored| {
             // In this order: a merge in between makes the slice longer and later.
-            let ((end, stamped_ms), stored_ms) = (form.log.span(at)?, form.log.span_stored_ms(at)?);
+            let ((end, stamped_ms), stored_ms) =
+                (stored.log.span(at)?, stored.log.span_stored_ms(at)?);
             let time_ms = if stamped_ms < 0 { stamped_ms } else { stamped_ms.max(stored_ms) };
-            Some((end.min(form.held.range.end), time_ms))
+            Some((end.min(stored.held.range.end), time_ms))
         })
     }
 

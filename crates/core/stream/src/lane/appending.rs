@@ -3,11 +3,12 @@
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use thetis_types::thread::{self, Thread};
-use thetis_types::{Durability, Head, Offset, OffsetRange, Receipt};
+use thetis_types::{Durability, Offset, OffsetRange, Receipt};
 use thetis_wal::FlushError;
 
 use super::calls::{Ask, Calls};
@@ -32,13 +33,16 @@ pub struct Appending {
 enum Step {
     /// No wait or callback has been started yet.
     Placed(Mark),
-    /// The append was safe as soon as the WAL accepted it. Holds the resulting head.
-    Safe(Head),
+    /// The append was safe as soon as the WAL accepted it.
+    Safe,
     /// A WAL callback for this append, or for a later one, will complete it.
     Called(Mark),
     /// The result was taken.
     Done,
 }
+
+/// Appends that a new [`Group`] has room for.
+const GROUP_CAPACITY: usize = 16;
 
 /// Appends to one journal that share a callback.
 struct Group {
@@ -91,7 +95,7 @@ pub(super) fn block_on(mut listener: Listener, most: Option<Duration>) -> bool {
 
 impl Lane {
     fn calls(&self) -> &Arc<Calls> {
-        self.calls.get_or_init(Arc::default)
+        self.calls.get_or_init(|| Arc::new(Calls::new(self.changes.clone())))
     }
 
     /// Registers a callback with the WAL.
@@ -104,7 +108,7 @@ impl Lane {
     fn called(lane: Arc<Lane>, ask: Ask, result: Result<(), FlushError>) {
         let Ask { mark, mut end } = ask;
         let (mut head, mut advances) = lane.settle_quietly(&mark, result.as_ref());
-        let (calls, changes) = (lane.calls().clone(), lane.changes.clone());
+        let calls = lane.calls().clone();
         // Register the next callback even if its position is already safe. The WAL runs callbacks
         // in order, so each append is completed by the last callback that holds the lane for it.
         let (next, first_owed) = calls.called(end);
@@ -126,7 +130,7 @@ impl Lane {
         drop((lane, mark));
         calls.answer(head.end.min(end), result.err());
         if advances {
-            changes.raise();
+            calls.changes.raise();
         }
     }
 
@@ -155,9 +159,8 @@ impl Appending {
         placement: Placement,
         level: Durability,
         asked: Durability,
-        head: Head,
     ) -> Appending {
-        Appending { lane, placement, level, asked, step: Step::Safe(head) }
+        Appending { lane, placement, level, asked, step: Step::Safe }
     }
 
     /// The offsets the records get if the append commits.
@@ -180,7 +183,7 @@ impl Appending {
     /// not yet in objects.
     pub fn wait(mut self) -> Result<Receipt, AppendError> {
         let receipt = match std::mem::replace(&mut self.step, Step::Done) {
-            Step::Safe(head) => self.receipt(head),
+            Step::Safe => self.receipt(),
             Step::Called(mark) => loop {
                 let waker = || Waker::from(Arc::new(Unpark(thread::current())));
                 match self.lane.calls().poll(self.placement.head.end, waker) {
@@ -211,16 +214,18 @@ impl Appending {
         match result {
             // The failure may have been a later append's.
             Err(_) if mark.log.reached(mark.at, mark.level) => {
-                Ok(self.receipt(self.lane.settle(mark, Ok(&()))))
+                self.lane.settle(mark, Ok(&()));
+                Ok(self.receipt())
             }
             Err(source) => Err(AppendError::Unknown { stream: self.lane.id, source }),
-            Ok(()) => Ok(self.receipt(self.lane.open.lock().state.head)),
+            Ok(()) => Ok(self.receipt()),
         }
     }
 
-    fn receipt(&self, head: Head) -> Receipt {
+    fn receipt(&self) -> Receipt {
+        let committed = Offset(self.lane.committed.load(Ordering::Acquire));
         let made = self.placement.head;
-        assert!(invariants::ack_durable(&head, &made, self.level, self.asked), "ACK-DURABLE");
+        assert!(invariants::ack_durable(committed, &made, self.level, self.asked), "ACK-DURABLE");
         Receipt {
             stream: self.lane.id,
             range: self.range(),
@@ -232,8 +237,11 @@ impl Appending {
 
     /// Makes the append commit in the background, even if no caller waits for it. Call this first
     /// if you will wait for appends later or out of order. Idempotent.
+    #[inline]
     pub fn start(&mut self) {
-        if let Some(ask) = self.want_callback() {
+        if self.is_unstarted()
+            && let Some(ask) = self.want_callback()
+        {
             self.lane.call(ask);
         }
     }
@@ -241,8 +249,13 @@ impl Appending {
     /// [`Appending::start`] for many appends, with one callback for each journal.
     pub fn start_all<'a>(all: impl IntoIterator<Item = &'a mut Appending>) {
         let mut groups = Vec::new();
-        all.into_iter().for_each(|it| it.join(&mut groups));
+        all.into_iter().filter(|it| it.is_unstarted()).for_each(|it| it.join(&mut groups));
         groups.into_iter().for_each(Group::start);
+    }
+
+    #[inline]
+    fn is_unstarted(&self) -> bool {
+        matches!(self.step, Step::Placed(_))
     }
 
     fn join(&mut self, groups: &mut Vec<Group>) {
@@ -254,26 +267,20 @@ impl Appending {
                 group.last.at = group.last.at.max(at);
                 group.asks.push((self.lane.clone(), ask));
             }
-            None => groups.push(Group {
-                journal,
-                last: ask.mark.clone(),
-                asks: vec![(self.lane.clone(), ask)],
-            }),
+            None => {
+                let (last, mut asks) = (ask.mark.clone(), Vec::with_capacity(GROUP_CAPACITY));
+                asks.push((self.lane.clone(), ask));
+                groups.push(Group { journal, last, asks });
+            }
         }
     }
 
     /// Returns the callback that the caller must register, if the append needs one of its own.
     fn want_callback(&mut self) -> Option<Ask> {
-        match std::mem::replace(&mut self.step, Step::Done) {
-            Step::Placed(mark) => {
-                self.step = Step::Called(mark.clone());
-                self.lane.calls().want(Ask { mark, end: self.placement.head.end })
-            }
-            other => {
-                self.step = other;
-                None
-            }
-        }
+        let Step::Placed(mark) = &self.step else { return None };
+        let called = Step::Called(mark.clone());
+        let Step::Placed(mark) = std::mem::replace(&mut self.step, called) else { return None };
+        self.lane.calls().want(Ask { mark, end: self.placement.head.end })
     }
 
     /// [`Appending::wait`] for tasks.
@@ -285,7 +292,7 @@ impl Appending {
     pub async fn committed(mut self) -> Result<Receipt, AppendError> {
         self.start();
         let receipt = match std::mem::replace(&mut self.step, Step::Done) {
-            Step::Safe(head) => self.receipt(head),
+            Step::Safe => self.receipt(),
             Step::Placed(mark) | Step::Called(mark) => {
                 let (calls, end) = (self.lane.calls(), self.placement.head.end);
                 let result = poll_fn(|context| {
@@ -317,7 +324,7 @@ impl Drop for Appending {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::sync::atomic::AtomicUsize;
     use std::sync::{OnceLock, Weak};
 
     use bytes::Bytes;

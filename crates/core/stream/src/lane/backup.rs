@@ -100,15 +100,15 @@ impl Stream {
     /// Has the entries before `end` copied without delay. Returns whether they were copied, or `None` while that goes on.
     fn request_copy(&self, end: Offset) -> Option<bool> {
         let lane = &self.lane;
-        let Open { state, forms: Some(forms), .. } = &mut *lane.open.lock() else {
+        let Open { state, copies: Some(copies), .. } = &mut *lane.open.lock() else {
             return Some(true);
         };
         let is_copied = self.profile().needs_objects() && self.has_object_store();
-        if !is_copied || forms.copies(state.head).all(|(copy, _)| copy.published.offset >= end) {
+        if !is_copied || copies.uploads(state.head).all(|(copy, _)| copy.published.offset >= end) {
             return Some(true);
         }
-        forms.copy.iter_mut().for_each(|copy| copy.awaited = copy.awaited.max(end));
-        lane.put_on_agenda(forms, state.head);
+        copies.copy.iter_mut().for_each(|copy| copy.awaited = copy.awaited.max(end));
+        lane.put_on_agenda(copies, state.head);
         (lane.shared.is_ended() || state.lifecycle == Lifecycle::Deleting).then_some(false)
     }
 }

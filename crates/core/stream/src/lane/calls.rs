@@ -4,6 +4,7 @@
 //! This module only does the bookkeeping. `appending` calls the WAL and advances the head.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Waker;
 
@@ -12,6 +13,7 @@ use thetis_types::sync::Mutex;
 use thetis_wal::FlushError;
 
 use super::Mark;
+use crate::follower::Changes;
 
 /// Maximum pending callbacks for one stream: one for each concurrent flush, plus one, so that the
 /// next flush can start before the previous callback runs.
@@ -20,11 +22,12 @@ const OWED_MAX: usize = 3;
 /// The capacity that the queue of waiters keeps when it is empty.
 const WAITING_KEPT: usize = 64;
 
-#[derive(Default)]
 pub(super) struct Calls {
-    /// Appends that end at or before this offset are complete.
+    /// Appends that end at or before this offset are complete. It changes only under the lock.
     answered: AtomicU64,
     inner: Mutex<Inner>,
+    /// The lane's, for a callback that has let go of the lane.
+    pub(super) changes: Arc<Changes>,
 }
 
 /// A request for a WAL callback.
@@ -62,6 +65,10 @@ impl Inner {
 }
 
 impl Calls {
+    pub(super) fn new(changes: Arc<Changes>) -> Calls {
+        Calls { answered: AtomicU64::new(0), inner: Mutex::default(), changes }
+    }
+
     /// Notes that an append needs a callback. Returns the callback to register now, if any.
     pub(super) fn want(&self, ask: Ask) -> Option<Ask> {
         let mut inner = self.inner.lock();
@@ -83,9 +90,12 @@ impl Calls {
     /// Completes the appends up to `end` as committed. If `failed` is set, all later appends fail.
     pub(super) fn answer(&self, end: Offset, failed: Option<FlushError>) {
         let mut inner = self.inner.lock();
-        self.answered.fetch_max(end.0, Ordering::Release);
+        self.answered.store(end.0.max(self.answered.load(Ordering::Relaxed)), Ordering::Release);
         if inner.failed.is_none() {
             inner.failed = failed;
+        }
+        if inner.waiting.is_empty() {
+            return;
         }
         let passed = match inner.failed {
             Some(_) => inner.waiting.len(),
@@ -130,7 +140,6 @@ impl Calls {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::sync::atomic::AtomicUsize;
     use std::task::Wake;
 
@@ -151,7 +160,7 @@ mod tests {
 
     #[test]
     fn few_calls_answer_for_all_and_none_is_forgotten() {
-        let calls = Calls::default();
+        let calls = Calls::new(Arc::default());
         let log = MemoryWal::default().log(LogId(1), StreamId(1));
         let want = |at| {
             let mark = Mark { log: log.clone(), at: Position(at), level: Durability::Disk };
@@ -170,7 +179,7 @@ mod tests {
 
     #[test]
     fn those_the_head_passed_are_woken_and_a_failure_wakes_all() {
-        let calls = Calls::default();
+        let calls = Calls::new(Arc::default());
         let counts: Vec<_> = (0..4).map(|_| Arc::new(Count::default())).collect();
         let poll = |end: u64| {
             let count = &counts[usize::try_from(end).unwrap()];

@@ -33,10 +33,10 @@ struct Step {
 impl Lane {
     /// Checks, before any I/O, that the profile's engines exist and that the copy is not too far
     /// behind.
-    pub(super) fn admit(&self, forms: &StoredCopies, head: Head) -> Result<(), Refusal> {
+    pub(super) fn admit(&self, copies: &StoredCopies, head: Head) -> Result<(), Refusal> {
         let profile = self.profile();
         self.shared.engines.admit(profile)?;
-        let Some(copy) = forms.copy.as_ref().filter(|_| is_copied(profile)) else { return Ok(()) };
+        let Some(copy) = copies.copy.as_ref().filter(|_| is_copied(profile)) else { return Ok(()) };
         let max = self.shared.limits.materializing.lag_max;
         let lag = copy.lag(head, self.shared.clock.monotonic());
         let is_behind = lag.exceeds(&max) && !self.is_backed_up();
@@ -45,74 +45,77 @@ impl Lane {
 
     /// Schedules copying after the head has advanced from `before` to `head`.
     #[cold]
-    pub(super) fn copy_later(&self, forms: &mut StoredCopies, before: Head, head: Head) {
-        let Some(copy) = forms.copy.as_mut().filter(|_| is_copied(self.profile())) else { return };
+    pub(super) fn copy_later(&self, copies: &mut StoredCopies, before: Head, head: Head) {
+        let Some(copy) = copies.copy.as_mut().filter(|_| is_copied(self.profile())) else { return };
         let now = self.shared.clock.monotonic();
         copy.see(if copy.is_behind() { head.end } else { before.end }, now);
-        self.put_on_agenda(forms, head);
+        self.put_on_agenda(copies, head);
     }
 
     /// Resumes the copying that was unfinished when the stream was last open.
     pub(super) fn begin_copying(&self) {
-        let Open { state, forms: Some(forms), .. } = &mut *self.open.lock() else { return };
-        for (copy, head) in forms.copies(state.head) {
+        let Open { state, copies: Some(copies), .. } = &mut *self.open.lock() else { return };
+        for (copy, head) in copies.uploads(state.head) {
             if copy.published.offset < head.end {
                 copy.see(copy.published.offset, self.shared.clock.monotonic());
             }
         }
-        self.put_on_agenda(forms, state.head);
+        self.put_on_agenda(copies, state.head);
     }
 
-    pub(super) fn put_on_agenda(&self, forms: &mut StoredCopies, head: Head) {
+    pub(super) fn put_on_agenda(&self, copies: &mut StoredCopies, head: Head) {
         let rules = &self.shared.limits.materializing;
-        let open = forms.copy.as_ref().and_then(|copy| copy.next_look(head, self.profile(), rules));
+        let open =
+            copies.copy.as_ref().and_then(|copy| copy.next_look(head, self.profile(), rules));
         // Copy one sealed segment at a time, to bound the bytes in flight.
         let sealed =
-            forms.unfinished.first().and_then(|it| it.copy.next_step_of_sealed(it.head, rules));
+            copies.unfinished.first().and_then(|it| it.copy.next_step_of_sealed(it.head, rules));
         let due = open.into_iter().chain(sealed).min();
         let due = due.filter(|_| self.shared.engines.has(Home::Object));
-        self.shared.agenda.set(self.id, forms.due, due);
-        forms.due = due;
+        self.shared.agenda.set(self.id, copies.due, due);
+        copies.due = due;
     }
 
     /// Schedules a read-back of the copy `id` up to `point`, on a thread that may block.
     fn read_back_soon(&self, id: LogId, point: Point) {
         let mut open = self.open.lock();
-        let Open { state, forms: Some(forms), .. } = &mut *open else { return };
-        let Some(copy) = forms.copy.as_mut().filter(|copy| copy.id == id) else {
+        let Open { state, copies: Some(copies), .. } = &mut *open else { return };
+        let Some(copy) = copies.copy.as_mut().filter(|copy| copy.id == id) else {
             // No acknowledgement waits for a sealed segment.
             drop(open);
             return self.heard_of(id, point, Ok(()));
         };
         copy.unread = copy.unread.max(Some((point, Duration::ZERO)));
-        self.put_on_agenda(forms, state.head);
+        self.put_on_agenda(copies, state.head);
     }
 
     /// Handles the object engine's result for the copy `id` up to `point`.
     fn heard_of(&self, id: LogId, point: Point, result: Result<(), FlushError>) {
         let mut open = self.open.lock();
-        let Open { state, log, forms: Some(forms) } = &mut *open else { return };
+        let Open { state, log, copies: Some(copies) } = &mut *open else { return };
         // The segment may have been trimmed or rewritten meanwhile.
-        let Some((copy, head)) = forms.copy_of(id, state.head) else { return };
+        let Some((copy, head)) = copies.copy_of(id, state.head) else { return };
         match result {
             Ok(()) => {
                 // Trim the journal one step late, so that readers of the tail still find it there.
                 let given_back = copy.published.offset.min(point.offset);
                 copy.publish(point, head.end);
                 // The test fails for a sealed segment, which lies before the open one.
-                if is_copied(self.profile()) && given_back > forms.held_from && !self.is_backed_up()
+                if is_copied(self.profile())
+                    && given_back > copies.held_from
+                    && !self.is_backed_up()
                 {
-                    forms.held_from = given_back;
+                    copies.held_from = given_back;
                     log.trim(given_back);
                 }
-                forms.follow_unfinished();
+                copies.follow_unfinished();
             }
             Err(error) => {
                 tracing::warn!(stream = %self.id, %error, "a copy to objects is made again");
                 copy.lose(self.shared.clock.monotonic());
             }
         }
-        self.put_on_agenda(forms, state.head);
+        self.put_on_agenda(copies, state.head);
         drop(open);
         self.changes.raise();
     }
@@ -132,8 +135,8 @@ impl Stream {
         let lane = &self.lane;
         let handed = self.hand_over(step);
         let mut open = lane.open.lock();
-        let Open { state, forms: Some(forms), .. } = &mut *open else { return };
-        let Some((copy, _)) = forms.copy_of(step.id, state.head) else { return };
+        let Open { state, copies: Some(copies), .. } = &mut *open else { return };
+        let Some((copy, _)) = copies.copy_of(step.id, state.head) else { return };
         let handed = match handed {
             Ok((at, start, end, bytes)) => Some((at, copy.hand_over(step.from, start, end, bytes))),
             Err(error) => {
@@ -142,7 +145,7 @@ impl Stream {
                 None
             }
         };
-        lane.put_on_agenda(forms, state.head);
+        lane.put_on_agenda(copies, state.head);
         drop(open);
         let Some((at, point)) = handed else { return };
         // A weak reference, so that a slow upload does not keep the directory open.
@@ -160,7 +163,7 @@ impl Stream {
     /// The log of the open segment, if its copy is behind.
     pub(super) fn uncopied_log(&self) -> Option<LogId> {
         let open = self.lane.open.lock();
-        let copy = open.forms.as_ref()?.copy.as_ref().filter(|_| is_copied(self.profile()))?;
+        let copy = open.copies.as_ref()?.copy.as_ref().filter(|_| is_copied(self.profile()))?;
         (copy.published.offset < open.state.head.end).then_some(copy.id)
     }
 
@@ -168,7 +171,9 @@ impl Stream {
     fn read_back(&self) {
         let lane = &self.lane;
         let mut open = lane.open.lock();
-        let Some(copy) = open.forms.as_mut().and_then(|forms| forms.copy.as_mut()) else { return };
+        let Some(copy) = open.copies.as_mut().and_then(|copies| copies.copy.as_mut()) else {
+            return;
+        };
         let now = lane.shared.clock.monotonic();
         let Some((point, _)) = copy.unread.filter(|(_, at)| *at <= now) else { return };
         copy.unread = Some((point, now.saturating_add(READ_BACK_PAUSE)));
@@ -192,8 +197,8 @@ impl Stream {
         let lane = &self.lane;
         let rules = &lane.shared.limits.materializing;
         let mut open = lane.open.lock();
-        let Open { state, log, forms: Some(forms) } = &mut *open else { return Vec::new() };
-        forms.due = None;
+        let Open { state, log, copies: Some(copies) } = &mut *open else { return Vec::new() };
+        copies.due = None;
         let now = lane.shared.clock.monotonic();
         let begin = |copy: &mut Copying, source: &Arc<dyn Log>, head: Head| {
             copy.begin(head, now, rules).map(|from| Step {
@@ -205,19 +210,19 @@ impl Stream {
                 log_end: copy.log_end,
             })
         };
-        let sealed = forms.unfinished.first_mut();
+        let sealed = copies.unfinished.first_mut();
         let mut steps =
             Vec::from_iter(sealed.and_then(|it| begin(&mut it.copy, &it.source, it.head)));
         let mut is_late = false;
         let has_work = |copy: &&mut Copying| {
             is_copied(lane.profile()) && copy.published.offset < state.head.end
         };
-        if let Some(copy) = forms.copy.as_mut().filter(has_work) {
+        if let Some(copy) = copies.copy.as_mut().filter(has_work) {
             copy.see(state.head.end, now);
             is_late = copy.is_late(now, rules.publish_timeout);
             steps.extend(begin(copy, log, state.head));
         }
-        lane.put_on_agenda(forms, state.head);
+        lane.put_on_agenda(copies, state.head);
         drop(open);
         if is_late {
             lane.changes.raise();
@@ -248,11 +253,11 @@ impl Stream {
     /// Advances the copy to `start`, because the offsets below are trimmed and need not be copied.
     pub(super) fn skip_copying(&self, start: Offset) {
         let (id, log, head) = {
-            let Open { state, log, forms: Some(forms) } = &*self.lane.open.lock() else { return };
+            let Open { state, log, copies: Some(copies) } = &*self.lane.open.lock() else { return };
             // Segments that end at or before `start` are gone, so only the oldest copy can lag
             // `start`.
-            let sealed = forms.unfinished.first().map(|it| (&it.copy, &it.source, it.head));
-            match sealed.or(forms.copy.as_ref().map(|copy| (copy, log, state.head))) {
+            let sealed = copies.unfinished.first().map(|it| (&it.copy, &it.source, it.head));
+            match sealed.or(copies.copy.as_ref().map(|copy| (copy, log, state.head))) {
                 Some((copy, log, head)) if copy.published.offset < start => {
                     (copy.id, log.clone(), head)
                 }
@@ -261,17 +266,17 @@ impl Stream {
         };
         let left = log.bytes_between(start, head.end).unwrap_or(0);
         let point = Point { offset: start, bytes: head.bytes.saturating_sub(left) };
-        let Open { state, forms: Some(forms), .. } = &mut *self.lane.open.lock() else { return };
-        if let Some((copy, head)) = forms.copy_of(id, state.head) {
+        let Open { state, copies: Some(copies), .. } = &mut *self.lane.open.lock() else { return };
+        if let Some((copy, head)) = copies.copy_of(id, state.head) {
             copy.publish(point, head.end);
-            self.lane.put_on_agenda(forms, state.head);
+            self.lane.put_on_agenda(copies, state.head);
         }
     }
 
     /// A head that ends at the trim offset, if this part is trimmed and may have records in objects.
     pub(crate) fn start_for_bucket(&self) -> Option<Head> {
-        let Open { state, forms, .. } = &*self.lane.open.lock();
-        (forms.is_some() && state.trim > Offset(0))
+        let Open { state, copies, .. } = &*self.lane.open.lock();
+        (copies.is_some() && state.trim > Offset(0))
             .then_some(Head { end: state.trim, ..state.head })
     }
 
@@ -299,10 +304,10 @@ impl Stream {
     #[must_use]
     pub fn lag(&self) -> Option<Lag> {
         let open = self.lane.open.lock();
-        let forms = open.forms.as_ref()?;
+        let copies = open.copies.as_ref()?;
         let now = self.lane.shared.clock.monotonic();
-        let copy = forms.copy.as_ref().filter(|_| is_copied(self.profile()));
-        let sealed = forms.unfinished.iter().map(|it| it.copy.lag(it.head, now));
+        let copy = copies.copy.as_ref().filter(|_| is_copied(self.profile()));
+        let sealed = copies.unfinished.iter().map(|it| it.copy.lag(it.head, now));
         sealed.chain(copy.map(|copy| copy.lag(open.state.head, now))).reduce(Lag::and)
     }
 
@@ -326,11 +331,14 @@ impl Stream {
     /// The end of what consumers may see: the committed end, or under `WAL_SYNC_OBJECT`, the end of
     /// what objects have. Later offsets are given out again if the disks are lost.
     #[must_use]
+    #[inline]
     pub fn visible_end(&self) -> Offset {
         let end = self.committed_end();
-        if !self.lane.awaits_objects() {
-            return end;
-        }
+        if self.lane.awaits_objects() { self.uploaded_end(end) } else { end }
+    }
+
+    /// How far objects have the committed records, which end at `end`.
+    fn uploaded_end(&self, end: Offset) -> Offset {
         let published = self
             .lane
             .unpublished(&self.lane.open.lock(), end)
@@ -343,8 +351,8 @@ impl Stream {
     #[must_use]
     pub fn materialized(&self) -> Option<Offset> {
         let open = self.lane.open.lock();
-        let forms = open.forms.as_ref()?;
-        let oldest = forms.unfinished.first().map(|it| &it.copy).or(forms.copy.as_ref())?;
+        let copies = open.copies.as_ref()?;
+        let oldest = copies.unfinished.first().map(|it| &it.copy).or(copies.copy.as_ref())?;
         Some(oldest.published.offset)
     }
 }
@@ -352,7 +360,7 @@ impl Stream {
 impl Lane {
     /// The copy that must still reach `end` before those records may be acknowledged, if any.
     fn unpublished<'a>(&self, open: &'a Open, end: Offset) -> Option<&'a Copying> {
-        let copy = open.forms.as_ref()?.copy.as_ref();
+        let copy = open.copies.as_ref()?.copy.as_ref();
         // Stop waiting if the profile has changed, or if the stream is deleted and so no longer
         // copied.
         let awaits = self.awaits_objects() && open.state.lifecycle != Lifecycle::Deleting;

@@ -20,12 +20,12 @@ const READ_BYTES: usize = 1 << 20;
 const UNFLUSHED_BYTES_MAX: usize = 32 << 20;
 
 /// The stored copies through which `stream` reads the earlier parts that `record` lists.
-pub(crate) fn earlier_forms(
+pub(crate) fn earlier_copies(
     shared: &Shared,
     stream: StreamId,
     record: &StreamRecord,
 ) -> Vec<StoredCopy> {
-    let form = |Earlier { part, range }| {
+    let stored = |Earlier { part, range }| {
         let log = Arc::new(EarlierLog::new(shared.calls.clone(), stream, part, range));
         // For read planning, an earlier part ranks like objects.
         StoredCopy {
@@ -33,7 +33,7 @@ pub(crate) fn earlier_forms(
             ..StoredCopy::new(Home::Object, range.start, range.end, log)
         }
     };
-    record.earlier().map(form).collect()
+    record.earlier().map(stored).collect()
 }
 
 impl Stream {
@@ -41,13 +41,13 @@ impl Stream {
     #[must_use]
     pub fn earlier(&self) -> Vec<Earlier> {
         let open = self.lane.open.lock();
-        let earlier = |form: &StoredCopy| {
-            let range = form.held.range;
+        let earlier = |stored: &StoredCopy| {
+            let range = stored.held.range;
             let range =
                 OffsetRange::new(range.start.max(open.state.trim).min(range.end), range.end);
-            Some(Earlier { part: form.part?, range })
+            Some(Earlier { part: stored.part?, range })
         };
-        open.forms.iter().flat_map(|forms| forms.sealed.iter()).filter_map(earlier).collect()
+        open.copies.iter().flat_map(|copies| copies.sealed.iter()).filter_map(earlier).collect()
     }
 
     /// Copies about `step_bytes` from the earlier parts into the current part. Copies the newest
@@ -128,20 +128,20 @@ impl Stream {
     pub(super) fn follow_earlier(&self, record: &StreamRecord) {
         let lane = &self.lane;
         let mut open = lane.open.lock();
-        let Some(forms) = open.forms.as_mut() else { return };
+        let Some(copies) = open.copies.as_mut() else { return };
         let (before, mut own): (Vec<_>, Vec<_>) =
-            forms.sealed.iter().cloned().partition(|form| form.part.is_some());
-        let Some(until) = before.iter().map(|form| form.held.range.end).max() else { return };
+            copies.sealed.iter().cloned().partition(|stored| stored.part.is_some());
+        let Some(until) = before.iter().map(|stored| stored.held.range.end).max() else { return };
         for (segment, next) in record.segments.iter().zip(record.segments.iter().skip(1)) {
             let start = segment.start.max(record.trim);
-            let is_read = own.iter().any(|form| form.held.range.contains(start));
+            let is_read = own.iter().any(|stored| stored.held.range.contains(start));
             if start < until.min(next.start) && !is_read {
                 let log = lane.shared.engines.log(segment.home, segment.log, lane.id);
                 own.push(StoredCopy::new(segment.home, start, next.start, log));
             }
         }
-        forms.sealed =
-            earlier_forms(&lane.shared, self.id(), record).into_iter().chain(own).collect();
+        copies.sealed =
+            earlier_copies(&lane.shared, self.id(), record).into_iter().chain(own).collect();
     }
 
     /// The first offset that this part still has. Above [`Stream::trim_offset`] after [`Stream::trim_left`].

@@ -26,7 +26,7 @@ pub struct Explained {
     /// readable.
     pub entry: Result<EntryHeader, ReadError>,
     /// The stored copies of the entry, in read order.
-    pub forms: Vec<CopyInfo>,
+    pub copies: Vec<CopyInfo>,
 }
 
 impl Stream {
@@ -51,16 +51,16 @@ impl Stream {
         let behind = chain.partition_point(|segment| segment.start <= offset).max(1);
         let after = Offset(offset.0.saturating_add(1));
         let mut tried = Vec::new();
-        let mut forms: Vec<CopyInfo> = Vec::new();
-        let held = || view.forms().map(|form| form.held);
+        let mut copies: Vec<CopyInfo> = Vec::new();
+        let held = || view.copies().map(|stored| stored.held);
         while let Some(piece) = plan(offset, after, held(), &tried) {
-            tried.push(piece.form);
-            let form = view.forms().nth(piece.form).expect("the plan names one of them");
-            for mut found in form.log.forms(offset) {
-                if !forms.is_empty() && found.state == CopyState::Read {
+            tried.push(piece.index);
+            let stored = view.copies().nth(piece.index).expect("the plan names one of them");
+            for mut found in stored.log.copies(offset) {
+                if !copies.is_empty() && found.state == CopyState::Read {
                     found.state = CopyState::Spare;
                 }
-                forms.push(found);
+                copies.push(found);
             }
         }
         let missing = ReadError::missing(stream, offset);
@@ -72,7 +72,7 @@ impl Stream {
             segment: chain[behind - 1],
             segment_end: chain.get(behind).map(|next| next.start),
             entry,
-            forms,
+            copies,
         })
     }
 }

@@ -16,10 +16,11 @@ impl Stream {
         if !(view.trim..view.end).contains(&from) {
             return None;
         }
-        let piece = plan(from, view.end, view.forms().map(|form| form.held), &[])?;
+        let piece = plan(from, view.end, view.copies().map(|stored| stored.held), &[])?;
         // No node has a replica of a journal in BookKeeper.
-        let form = view.forms().nth(piece.form).filter(|it| it.held.home != Home::BookKeeper)?;
-        let reference = form.log.locate(from, piece.until, bytes_max)?;
+        let stored =
+            view.copies().nth(piece.index).filter(|it| it.held.home != Home::BookKeeper)?;
+        let reference = stored.log.locate(from, piece.until, bytes_max)?;
         Some((self.lane.shared.limits.shard, reference))
     }
 }

@@ -1,5 +1,5 @@
-//! Reading a stream from any of its stored copies, which the code calls forms. [`plan`] chooses a
-//! form and this module reads it. If the read fails, this module plans again without that form.
+//! Reading a stream from any of its stored copies. [`plan`] chooses a copy and this module reads it. If the read fails, this
+//! module plans again without that copy.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use thetis_types::{AttemptId, Epoch, Offset, OffsetRange, StoredEntry, StreamId};
 use thetis_wal::{EntryHeader, EntrySummary, Log};
 
+use super::usage::payload_bytes;
 use super::{StoredCopy, Stream};
 use crate::error::{ReadError, StreamError};
 use crate::plan::plan;
@@ -52,7 +53,7 @@ pub(super) struct View {
 }
 
 impl View {
-    pub(super) fn forms(&self) -> impl Iterator<Item = &StoredCopy> + Clone {
+    pub(super) fn copies(&self) -> impl Iterator<Item = &StoredCopy> + Clone {
         std::iter::once(&self.open).chain(&self.copy).chain(self.sealed.iter().flat_map(|it| &**it))
     }
 
@@ -72,9 +73,10 @@ impl View {
         let mut failed = Vec::new();
         let mut failure = None;
         while at < until {
-            let held = self.forms().map(|form| form.held);
+            let held = self.copies().map(|stored| stored.held);
             let Some(piece) = plan(at, until, held, &failed) else {
-                let starts = self.forms().map(|form| form.held.range.start).filter(|it| *it > at);
+                let starts =
+                    self.copies().map(|stored| stored.held.range.start).filter(|it| *it > at);
                 let next = starts.min().unwrap_or(until);
                 return Err(failure.unwrap_or(ReadError::Missing {
                     stream: self.stream,
@@ -82,8 +84,8 @@ impl View {
                     next,
                 }));
             };
-            let form = self.forms().nth(piece.form).expect("the plan names one of them");
-            match ask(&*form.log, at, piece.until) {
+            let stored = self.copies().nth(piece.index).expect("the plan names one of them");
+            match ask(&*stored.log, at, piece.until) {
                 Ok(Some(answer)) => return Ok(Some(answer)),
                 Ok(None) => {
                     at = piece.until;
@@ -91,10 +93,10 @@ impl View {
                     failure = None;
                 }
                 Err(error) => {
-                    failed.push(piece.form);
-                    tracing::debug!(stream = %self.stream, %error, "a read failed; trying another stored form of the records");
-                    // Keep the error that skips least: an unavailable form may recover, and one
-                    // form's damage may end earlier than another's.
+                    failed.push(piece.index);
+                    tracing::debug!(stream = %self.stream, %error, "a read failed; trying another stored copy of the records");
+                    // Keep the error that skips least: an unavailable copy may recover, and one
+                    // copy's damage may end earlier than another's.
                     failure = match failure {
                         Some(before) if before.behind() <= error.behind() => Some(before),
                         _ => Some(error),
@@ -107,7 +109,7 @@ impl View {
 
     /// The first offset and the log of each stored copy.
     fn places(&self) -> impl Iterator<Item = (Offset, *const ())> + '_ {
-        self.forms().map(|form| (form.held.range.start, Arc::as_ptr(&form.log).cast()))
+        self.copies().map(|stored| (stored.held.range.start, Arc::as_ptr(&stored.log).cast()))
     }
 
     /// Turns an empty result for a committed offset into an error (invariant SAME-VIEW).
@@ -131,9 +133,9 @@ impl Stream {
         let open = self.lane.open.lock();
         let (trim, end) = (open.state.trim, open.state.head.end);
         let home = self.profile().home();
-        let forms = open.forms.as_ref();
+        let copies = open.copies.as_ref();
         let is_end_unknown = !self.is_end_known();
-        let held_from = forms.map_or(Offset(0), |forms| forms.held_from);
+        let held_from = copies.map_or(Offset(0), |copies| copies.held_from);
         let held_until = if is_end_unknown { Offset(u64::MAX) } else { end };
         View {
             stream: self.id(),
@@ -141,13 +143,13 @@ impl Stream {
             end,
             epoch: open.state.epoch,
             open: StoredCopy::new(home, held_from, held_until, open.log.clone()),
-            copy: forms.and_then(|forms| forms.copied()),
-            sealed: forms.map(|forms| forms.sealed.clone()),
+            copy: copies.and_then(|copies| copies.copied()),
+            sealed: copies.map(|copies| copies.sealed.clone()),
             is_end_unknown,
         }
     }
 
-    /// Runs `read` on the current view, and retries if `look` lost this race:
+    /// Runs `read` on the current view, and retries if it lost this race:
     ///
     /// 1. The view says that the journal has the range.
     /// 2. The range is copied to objects, or trimmed, and the journal reclaims it.
@@ -197,6 +199,9 @@ impl Stream {
     /// # Errors
     /// The bytes are damaged or missing in every stored copy.
     pub fn read(&self, from: Offset, bytes_max: usize) -> Result<Read, ReadError> {
+        if let Some(read) = self.read_recent(from, bytes_max) {
+            return Ok(read);
+        }
         let mut read = self.scan(from, bytes_max)?;
         if let Read::Entries(entries) = &mut read {
             if self.lane.awaits_objects() {
@@ -206,7 +211,8 @@ impl Stream {
                     return Ok(Read::End(from));
                 }
             }
-            self.lane.traffic.read(from, entries);
+            let bytes = payload_bytes(entries);
+            self.lane.traffic.read(&self.lane.open.lock(), from, entries, bytes);
         }
         Ok(read)
     }
@@ -221,7 +227,7 @@ impl Stream {
             self.read_uncounted(from, bytes_max).inspect_err(|it| self.note_failure(from, it));
         let read = self.unless_moved(from, read)?;
         if let Read::Entries(entries) = &read {
-            self.count_read(entries);
+            self.lane.bytes_read.fetch_add(payload_bytes(entries), Ordering::Relaxed);
         }
         Ok(read)
     }
@@ -229,10 +235,10 @@ impl Stream {
     /// Whether [`Stream::read`] at `from` would return without disk or network I/O, so that an
     /// async task may call it.
     #[must_use]
-    pub fn is_at_hand(&self, from: Offset) -> bool {
+    pub fn is_in_memory(&self, from: Offset) -> bool {
         let View { end, open, is_end_unknown, .. } = self.view();
         !is_end_unknown
-            && (from >= end || (open.held.range.contains(from) && open.log.is_at_hand(from)))
+            && (from >= end || (open.held.range.contains(from) && open.log.is_in_memory(from)))
     }
 
     /// Whether [`Stream::read`] at `from` may wait for the object store, also through another shard.
@@ -241,7 +247,7 @@ impl Stream {
         let is_local =
             |it: &StoredCopy| it.medium() == Medium::Disk && it.held.range.contains(from);
         from < self.committed_end()
-            && !self.view().forms().any(is_local)
+            && !self.view().copies().any(is_local)
             && self.medium() == Medium::Bucket
     }
 
@@ -249,9 +255,9 @@ impl Stream {
     /// share large journal reads if they all give this hint first. May block to read an index.
     pub fn will_read(&self, from: Offset) {
         let view = self.view();
-        let form =
-            view.forms().find(|it| it.held.home.is_journal() && it.held.range.contains(from));
-        form.inspect(|form| form.log.will_read(from));
+        let stored =
+            view.copies().find(|it| it.held.home.is_journal() && it.held.range.contains(from));
+        stored.inspect(|stored| stored.log.will_read(from));
     }
 
     /// Bytes of payload that [`Stream::read`] has returned since the stream was opened here.
@@ -289,10 +295,10 @@ impl Stream {
                 return Ok(Read::End(end));
             }
             let read = |log: &dyn Log, at, until| view.some(log.read(at, until, bytes_max)?, at);
-            let form = view.forms().find(|form| form.held.range.contains(from));
+            let stored = view.copies().find(|stored| stored.held.range.contains(from));
             let read = || view.ask(from, end.max(Offset(from.0.saturating_add(1))), read);
             let entries =
-                self.lane.shared.waits.during_read(form.unwrap_or(&view.open).medium(), read)?;
+                self.lane.shared.waits.during_read(stored.unwrap_or(&view.open).medium(), read)?;
             Ok(Read::Entries(entries.unwrap_or_default()))
         })
     }
@@ -438,9 +444,9 @@ impl Stream {
     /// without reading them.
     #[must_use]
     pub fn span(&self, at: Offset) -> Option<(Offset, i64)> {
-        self.view().forms().filter(|form| form.held.range.contains(at)).find_map(|form| {
-            let (end, max_timestamp) = form.log.span(at)?;
-            Some((end.min(form.held.range.end), max_timestamp))
+        self.view().copies().filter(|stored| stored.held.range.contains(at)).find_map(|stored| {
+            let (end, max_timestamp) = stored.log.span(at)?;
+            Some((end.min(stored.held.range.end), max_timestamp))
         })
     }
 
@@ -453,7 +459,7 @@ impl Stream {
         }
         let view = self.view();
         let used =
-            view.forms().filter(|it| it.held.range.end > view.trim && engines.has(it.held.home));
+            view.copies().filter(|it| it.held.range.end > view.trim && engines.has(it.held.home));
         used.map(StoredCopy::medium).max().unwrap_or(Medium::Disk)
     }
 
@@ -465,7 +471,7 @@ impl Stream {
         let Some(open) = self.lane.open.try_lock().filter(|open| is_idle(&open.state)) else {
             return Some((self.part(), end, profile.home().into()));
         };
-        let published = open.forms.as_ref()?.copy.as_ref()?.published.offset;
+        let published = open.copies.as_ref()?.copy.as_ref()?.published.offset;
         (profile.awaits_copy() && published < end).then_some((
             self.part(),
             published,

@@ -2,8 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
-use thetis_types::{Offset, StoredEntry};
+use thetis_types::Offset;
 
+use super::usage::payload_bytes;
 use super::{Open, Read, Stream};
 
 impl Stream {
@@ -12,8 +13,8 @@ impl Stream {
     pub fn read_recent(&self, from: Offset, bytes_max: usize) -> Option<Read> {
         // An append that waits for a file holds the lock.
         let open = self.lane.open.try_lock()?;
-        let Open { state, log, forms } = &*open;
-        let is_in_open_log = forms.as_ref().is_none_or(|it| it.held_from <= from);
+        let Open { state, log, copies } = &*open;
+        let is_in_open_log = copies.as_ref().is_none_or(|it| it.held_from <= from);
         let is_plain = !self.has_left() && !self.lane.awaits_objects() && self.is_end_known();
         if from < state.trim || !is_in_open_log || !is_plain {
             return None;
@@ -22,14 +23,9 @@ impl Stream {
             return Some(Read::End(state.head.end));
         }
         let entries = log.read_recent(from, state.head.end, bytes_max)?;
-        drop(open);
-        self.count_read(&entries);
-        self.lane.traffic.read(from, &entries);
+        let bytes = payload_bytes(&entries);
+        self.lane.bytes_read.fetch_add(bytes, Ordering::Relaxed);
+        self.lane.traffic.read(&open, from, &entries, bytes);
         Some(Read::Entries(entries))
-    }
-
-    pub(super) fn count_read(&self, entries: &[StoredEntry]) {
-        let bytes: usize = entries.iter().map(|entry| entry.payload.len()).sum();
-        self.lane.bytes_read.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 }

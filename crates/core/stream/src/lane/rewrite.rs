@@ -57,7 +57,7 @@ impl Stream {
     /// appends last changed engines.
     #[must_use]
     pub fn open_from(&self) -> Offset {
-        self.lane.open.lock().forms.as_ref().map_or(Offset(0), |forms| forms.start)
+        self.lane.open.lock().copies.as_ref().map_or(Offset(0), |copies| copies.start)
     }
 
     /// Starts a rewrite of all committed records, and opens a new segment for later appends.
@@ -254,24 +254,24 @@ impl Rewriting {
             return Ok(false);
         }
         let mut open = lane.open.lock();
-        let forms = open.forms.as_mut().expect("a stream with sealed segments has forms");
-        let is_kept = |form: &StoredCopy| {
-            self.kept_below > Offset(0) && form.held.range.end <= self.kept_below
+        let copies = open.copies.as_mut().expect("a stream with sealed segments has copies");
+        let is_kept = |stored: &StoredCopy| {
+            self.kept_below > Offset(0) && stored.held.range.end <= self.kept_below
         };
-        forms.unfinished.retain(|it| it.head.end > self.until || it.head.end <= self.kept_below);
-        let old = forms.take_below(self.until, |form| form.part.is_none() && !is_kept(form));
-        let mut sealed = forms.sealed.to_vec();
+        copies.unfinished.retain(|it| it.head.end > self.until || it.head.end <= self.kept_below);
+        let old = copies.take_below(self.until, |stored| stored.part.is_none() && !is_kept(stored));
+        let mut sealed = copies.sealed.to_vec();
         let start = self.segment.start.max(record.trim);
         sealed.splice(
             ..0,
             self.logs().map(|(home, log)| StoredCopy::new(home, start, self.until, log.clone())),
         );
-        forms.sealed = sealed.into();
+        copies.sealed = sealed.into();
         lane.rewrites.fetch_add(1, Ordering::Release);
         drop(open);
         stream.follow_earlier(&record);
         self.logs().for_each(|(_, log)| log.trim(record.trim));
-        old.iter().for_each(|form| form.log.discard());
+        old.iter().for_each(|stored| stored.log.discard());
         Ok(true)
     }
 

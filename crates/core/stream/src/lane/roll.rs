@@ -101,23 +101,23 @@ impl Stream {
         let lane = &self.lane;
         let before = self.profile();
         let mut guard = lane.open.lock();
-        let Open { state, log, forms } = &mut *guard;
+        let Open { state, log, copies } = &mut *guard;
         if let Some(next) = next {
             let engines = &lane.shared.engines;
             let sealed = std::mem::replace(log, engines.log(next.home, next.log, lane.id));
-            let forms = forms.get_or_insert_with(|| Box::new(StoredCopies::from(Offset(0))));
-            forms.roll_over(before, sealed, state.head);
+            let copies = copies.get_or_insert_with(|| Box::new(StoredCopies::from(Offset(0))));
+            copies.roll_over(before, sealed, state.head);
             if is_copied(profile) {
                 let log = engines.log(Home::Object, next.log, lane.id);
-                forms.copy =
+                copies.copy =
                     Some(Copying::new(next.log, log, next.start, next.start, state.head.into()));
             }
             state.rolled_over();
         }
         lane.profile.store(profile as u8, Ordering::Relaxed);
-        if let Some(forms) = forms {
-            forms.copy.iter_mut().for_each(|copy| copy.acknowledged = state.head.end);
-            lane.put_on_agenda(forms, state.head);
+        if let Some(copies) = copies {
+            copies.copy.iter_mut().for_each(|copy| copy.acknowledged = state.head.end);
+            lane.put_on_agenda(copies, state.head);
         }
         drop(guard);
         // Appends that wait for publication may not need it under the new profile.

@@ -73,6 +73,7 @@ impl Stream {
 
     /// Whether this handle will never see another change: the stream is deleted or has moved, or its store has closed.
     #[must_use]
+    #[inline]
     pub fn is_gone(&self) -> bool {
         self.lifecycle() == Lifecycle::Deleting || self.has_left() || self.lane.shared.is_ended()
     }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use thetis_types::{Head, Home, Offset, OffsetRange, StoredEntry};
 use thetis_wal::Log;
 
-use super::Stream;
+use super::{Open, Stream};
 use crate::error::ReadError;
 
 /// What was appended to a stream and read from it.
@@ -32,20 +32,30 @@ pub(super) struct Counters {
     bytes_out: AtomicU64,
 }
 
+/// PERF: the caller holds the lane's lock, so this needs no atomic addition.
+#[inline]
+fn add(sum: &AtomicU64, more: u64) {
+    sum.store(sum.load(Relaxed).wrapping_add(more), Relaxed);
+}
+
 impl Counters {
-    /// PERF: the caller holds the lane's lock, so this needs no atomic addition.
+    /// The caller holds the lane's lock.
     #[inline]
     pub(super) fn committed(&self, before: Head, after: Head) {
-        let add = |sum: &AtomicU64, more| sum.store(sum.load(Relaxed).wrapping_add(more), Relaxed);
         add(&self.records_in, after.end.0 - before.end.0);
         add(&self.bytes_in, after.bytes - before.bytes);
     }
 
-    pub(super) fn read(&self, from: Offset, entries: &[StoredEntry]) {
+    /// `bytes` are those of the payloads.
+    pub(super) fn read(&self, _locked: &Open, from: Offset, entries: &[StoredEntry], bytes: u64) {
         let end = entries.last().map_or(from, |last| last.range().end);
-        self.records_out.fetch_add(end.0.saturating_sub(from.0), Relaxed);
-        self.bytes_out.fetch_add(entries.iter().map(|it| it.payload.len() as u64).sum(), Relaxed);
+        add(&self.records_out, end.0.saturating_sub(from.0));
+        add(&self.bytes_out, bytes);
     }
+}
+
+pub(super) fn payload_bytes(entries: &[StoredEntry]) -> u64 {
+    entries.iter().map(|entry| entry.payload.len() as u64).sum()
 }
 
 /// A range of readable offsets in one log.
@@ -90,13 +100,13 @@ impl Stream {
     #[must_use]
     pub fn extents(&self) -> Vec<Extent> {
         let view = self.view();
-        let mut extents = Vec::from_iter(view.forms().filter_map(|form| {
-            let held = form.held.range;
+        let mut extents = Vec::from_iter(view.copies().filter_map(|stored| {
+            let held = stored.held.range;
             let (start, end) = (held.start.max(view.trim), held.end.min(view.end));
             (start < end).then(|| Extent {
-                home: form.part.is_none().then_some(form.held.home),
+                home: stored.part.is_none().then_some(stored.held.home),
                 range: OffsetRange::new(start, end),
-                log: form.log.clone(),
+                log: stored.log.clone(),
             })
         }));
         extents.sort_by_key(|it| it.range.start);

@@ -29,3 +29,18 @@ fn each_change_marks_its_slot_once_until_the_subscription_ends() {
     store.close().unwrap();
     assert!(marked() == [2] && uploaded.is_gone());
 }
+
+#[test]
+fn subscriptions_of_one_stream_end_in_any_order() {
+    let (_store, stream) = Place::new().start(Profile::WalOnly, Durability::Disk);
+    let follower = Follower::default();
+    let mut left = Vec::from_iter((0..6).map(|slot| (slot, follower.follow(&stream, slot))));
+    for ended in [0, 5, 2, 4, 3, 1] {
+        left.retain(|(slot, _)| *slot != ended);
+        append(&stream, 1);
+        let mut marked = Vec::new();
+        follower.take_marked(&mut marked);
+        marked.sort_unstable();
+        assert_eq!(marked, Vec::from_iter(left.iter().map(|(slot, _)| *slot)));
+    }
+}

@@ -170,7 +170,7 @@ fn partition_of(topic: &Topic, named: Option<u32>) -> Result<u32, String> {
 }
 
 fn location(topic: &str, partition: u32, offset: u64, explained: Explained) -> RecordLocation {
-    let Explained { stream, profile, durability, segment, segment_end, entry, forms } = explained;
+    let Explained { stream, profile, durability, segment, segment_end, entry, copies } = explained;
     let home = match segment.home {
         Home::Journal => "journal",
         Home::Object => "object",
@@ -205,7 +205,7 @@ fn location(topic: &str, partition: u32, offset: u64, explained: Explained) -> R
         },
         entry,
         flaw,
-        forms: forms.into_iter().map(stored_copy).collect(),
+        forms: copies.into_iter().map(stored_copy).collect(),
     }
 }
 

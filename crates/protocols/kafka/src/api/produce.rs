@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_catalog::{REPLICAS_MAX, ReplicaError, Topic};
-use thetis_stream::{Append, Appending, Stream};
+use thetis_stream::{Append, AppendBackoff, Appending, Stream};
 use thetis_types::{Entry, OffsetRange, Outcome, StreamId};
 
 use self::batch::{RECORD_ERRORS_MAX, entry_of};
@@ -25,7 +25,7 @@ use crate::cluster::leadership::NotLeader;
 use crate::cluster::nodes::Leaders;
 use crate::error_codes::{self, abortable, stream_of};
 use crate::partition::producers::Refusal;
-use crate::partition::{Partition, Placed};
+use crate::partition::{Partition, Placed, Tried};
 use crate::records::{self, Batch, BatchError, BatchHeader, Codec};
 use crate::transaction::Producer;
 use crate::wire::{
@@ -89,6 +89,8 @@ pub(crate) struct PlacedProduce {
     topics: Vec<(ProduceTopicResponse, Vec<PlacedPartition>)>,
     /// See [`entry_of`].
     expanded_bytes: usize,
+    /// When the request was taken, in milliseconds since 1970.
+    clock_ms: i64,
 }
 
 struct PlacedPartition {
@@ -101,7 +103,8 @@ struct PlacedPartition {
 
 struct PlacedBatch {
     partition: Arc<Partition>,
-    placement: BatchPlacement,
+    /// `None` for a repeat of what is committed.
+    appending: Option<Appending>,
     range: OffsetRange,
     log_append_time_ms: i64,
     /// Replicas that must have it before it is acknowledged.
@@ -110,12 +113,7 @@ struct PlacedBatch {
     is_idempotent: bool,
 }
 
-enum BatchPlacement {
-    New(Appending),
-    /// A repeat of what is committed.
-    Duplicate,
-}
-
+#[derive(Default)]
 struct Refused {
     code: ErrorCode,
     message: Option<String>,
@@ -168,7 +166,9 @@ pub(crate) async fn place(
         Box::pin(joining::add_all(broker, id, &request.topic_data, version)).await;
     }
     let topics = Vec::with_capacity(request.topic_data.len());
-    let mut placed = PlacedProduce { broker: broker.clone(), acks, topics, expanded_bytes: 0 };
+    let clock_ms = broker.catalog.environment().clock.wall_ms();
+    let mut placed =
+        PlacedProduce { broker: broker.clone(), acks, topics, expanded_bytes: 0, clock_ms };
     let mut record_errors_left = RECORD_ERRORS_MAX;
     for topic in request.topic_data {
         let (found, unknown) = match version < IDS_VERSION_MIN {
@@ -226,7 +226,7 @@ async fn place_one(
     let header = records::validate(&bytes)?;
     check_fits_request(&header, version, transactional_id)?;
     let now_ms = stream.stamp_ms();
-    let now = batch::Now::at(now_ms, broker);
+    let now = batch::Now { stamp_ms: now_ms, clock_ms: before.clock_ms };
     let (header, entry, log_append_time_ms) =
         entry_of(topic, Batch { header, bytes }, now, &broker.settings, &mut before.expanded_bytes)
             .await?;
@@ -240,12 +240,20 @@ async fn place_one(
     }
     let mut verified = None;
     let append = Append::of(entry);
-    let (placement, range, log_append_time_ms) = loop {
+    let (appending, range, log_append_time_ms) = loop {
         check_open(broker, topic, &kept, &header, max_timestamp)?;
-        let placed = {
-            // PERF: pinned here, so that this large future is not copied into the next.
-            let placed = pin!(kept.append(&header, &append, verified, now_ms, || before.start()));
-            broker.cluster.leadership.while_leading(kept.stream(), placed).await
+        let mut backoff = AppendBackoff::default();
+        let placed = match kept.try_append(&header, &append, verified, &mut backoff, now_ms) {
+            Ok(Tried::Placed(placed)) => Ok(Ok(placed)),
+            Err(refused) => Ok(Err(refused)),
+            Ok(tried) => {
+                // It may have to wait for an earlier batch of this request.
+                before.start();
+                let placed =
+                    kept.append_later(&header, &append, verified, now_ms, (tried, backoff));
+                // Boxed: it is large, and few batches wait.
+                Box::pin(broker.cluster.leadership.while_leading(kept.stream(), placed)).await
+            }
         };
         if !matches!(placed, Ok(Ok(_))) && kept.stream().has_left() {
             let next = Box::pin(arrivals::successor(&broker.cluster, kept.stream())).await;
@@ -264,24 +272,17 @@ async fn place_one(
             Placed::New(appending) => {
                 let range = appending.range();
                 warn_if_outdated(topic, (partition.index, &kept), range, max_timestamp, now_ms);
-                break (BatchPlacement::New(appending), range, log_append_time_ms);
+                break (Some(appending), range, log_append_time_ms);
             }
             Placed::Duplicate { base_offset, timestamp_ms } => {
                 let range = OffsetRange::new(base_offset, base_offset.plus(record_count.into()));
                 let time_ms = if log_append_time_ms < 0 { -1 } else { timestamp_ms };
-                break (BatchPlacement::Duplicate, range, time_ms);
+                break (None, range, time_ms);
             }
         }
     };
-    let is_idempotent = header.producer_id >= 0;
-    Ok(PlacedBatch {
-        partition: kept,
-        placement,
-        range,
-        log_append_time_ms,
-        replicas_min,
-        is_idempotent,
-    })
+    let (partition, is_idempotent) = (kept, header.producer_id >= 0);
+    Ok(PlacedBatch { partition, appending, range, log_append_time_ms, replicas_min, is_idempotent })
 }
 
 /// Refuses a batch that cannot be in a request of this version and transactional id.
@@ -417,10 +418,7 @@ fn warn_if_outdated(
 impl PlacedProduce {
     fn appendings(&mut self) -> impl Iterator<Item = &mut Appending> {
         let partitions = self.topics.iter_mut().flat_map(|(_, partitions)| partitions);
-        partitions.filter_map(|partition| match &mut partition.outcome {
-            Ok(PlacedBatch { placement: BatchPlacement::New(appending), .. }) => Some(appending),
-            _ => None,
-        })
+        partitions.filter_map(|partition| partition.outcome.as_mut().ok()?.appending.as_mut())
     }
 
     /// Has the batches made durable whether they are waited for or not.
@@ -434,14 +432,14 @@ impl PlacedProduce {
         let mut responses = Vec::with_capacity(self.topics.len());
         let mut all_done = true;
         let mut leaders = Leaders::of(&self.broker.cluster);
-        for (mut topic, partitions) in self.topics {
+        for (mut topic, mut partitions) in self.topics {
             let mut partition_responses = Vec::with_capacity(partitions.len());
-            for partition in partitions {
+            for partition in &mut partitions {
                 // Also with acks=0: nobody waits for the response, but a request that comes later on
                 // the same connection sees what this one stored.
-                let settled = match partition.outcome {
+                let settled = match &mut partition.outcome {
                     Ok(placed) => placed.settle(&self.broker, self.acks != 0).await,
-                    Err(refused) => Err(refused),
+                    Err(refused) => Err(std::mem::take(refused)),
                 };
                 let mut response = respond(partition.index, settled, partition.log_start_offset);
                 if let Some(id) = partition.stream_id {
@@ -468,13 +466,13 @@ impl PlacedBatch {
     /// First offset and time of the append, once the producer may be told. One whose batch is committed is not told to send
     /// it again, which without idempotence would store it twice, unless it has fewer replicas than the topic asks for. Nor
     /// is it told that the batch is safe before it is as safe as its topic's profile promises.
-    async fn settle(self, broker: &Broker, is_awaited: bool) -> Result<(i64, i64), Refused> {
+    async fn settle(&mut self, broker: &Broker, is_awaited: bool) -> Result<(i64, i64), Refused> {
         let stream = self.partition.stream();
         let id = stream.id();
         let too_few =
             |error| Refused::from_replicas(&error, ErrorCode::NotEnoughReplicasAfterAppend);
-        let is_published = match self.placement {
-            BatchPlacement::New(appending) => {
+        let is_published = match self.appending.take() {
+            Some(appending) => {
                 let settled = if self.is_idempotent || self.replicas_min > 1 {
                     let leadership = &broker.cluster.leadership;
                     let settled =
@@ -492,7 +490,7 @@ impl PlacedBatch {
                     Err(failed) => return Err(Refused::from_partition(&failed.into())),
                 }
             }
-            BatchPlacement::Duplicate => false,
+            None => false,
         };
         let replicated = || broker.catalog.wait_for_replicas_of(stream.part(), self.replicas_min);
         if self.replicas_min >= REPLICAS_MAX {

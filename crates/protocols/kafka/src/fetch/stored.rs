@@ -49,7 +49,7 @@ impl Wanted {
         for partition in &self.partitions {
             let mut fetched = match partition.read_recent(&self.reads, *budget, committed) {
                 Some(fetched) => fetched,
-                None if partition.is_at_hand() => partition.read(&self.reads, *budget, committed),
+                None if partition.is_in_memory() => partition.read(&self.reads, *budget, committed),
                 None => return,
             };
             let before = budget.read;

@@ -174,15 +174,15 @@ impl WantedPartition {
             return Some(usize::from(from < end));
         }
         let count = || stream.bytes_between(from, end);
-        let bytes = if stream.is_at_hand(from) { count() } else { block_in_place(count) }.ok()?;
+        let bytes = if stream.is_in_memory(from) { count() } else { block_in_place(count) }.ok()?;
         Some(usize::try_from(bytes).unwrap_or(usize::MAX).min(self.bytes_max()))
     }
 
     /// Whether its records are in the write buffer, so that a task may read them.
-    pub(super) fn is_at_hand(&self) -> bool {
+    pub(super) fn is_in_memory(&self) -> bool {
         match (&self.route, &self.found, self.start()) {
             (Route::Direct | Route::Unconverted, Ok(found), Some(from)) => {
-                found.stream().is_at_hand(from) && !found.loads_from_objects()
+                found.stream().is_in_memory(from) && !found.loads_from_objects()
             }
             _ => false,
         }
@@ -257,7 +257,7 @@ impl WantedPartition {
         }
     }
 
-    /// `committed` is given only for a reader of what is committed. Blocks, unless [`WantedPartition::is_at_hand`].
+    /// `committed` is given only for a reader of what is committed. Blocks, unless [`WantedPartition::is_in_memory`].
     pub(super) fn read(
         &self,
         reads: &Reads,

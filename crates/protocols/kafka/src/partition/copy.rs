@@ -68,7 +68,7 @@ impl Partition {
     /// # Errors
     /// The state cannot be loaded.
     pub fn writers(&self) -> Result<Writers, Refused> {
-        self.look(|state| Writers {
+        self.with_state(|state| Writers {
             open: state.isolation.open().collect(),
             producer_id_max: state.producers.each().map(|(id, ..)| id).max(),
         })
@@ -79,7 +79,7 @@ impl Partition {
     /// # Errors
     /// The state cannot be loaded.
     pub fn abortion_of(&self, producer_id: i64) -> Result<End, Refused> {
-        self.look(|state| End {
+        self.with_state(|state| End {
             producer: Producer {
                 id: producer_id,
                 epoch: state.producers.epoch(producer_id).unwrap_or(0),

@@ -58,7 +58,8 @@ impl Partition {
     pub(crate) async fn end_transaction(&self, end: End, now_ms: i64) -> Result<(), Refused> {
         // A terminated partition takes no marker, and needs none for a transaction that has no records in it.
         if self.stream.lifecycle() == Lifecycle::Sealed
-            && !(end.commits && self.look(|state| state.isolation.has_open(end.producer.id))?)
+            && !(end.commits
+                && self.with_state(|state| state.isolation.has_open(end.producer.id))?)
         {
             return Ok(());
         }
@@ -168,7 +169,7 @@ impl Partition {
         if self.is_plain.load(Ordering::Acquire) {
             return Ok(end);
         }
-        self.look(|state| {
+        self.with_state(|state| {
             let end = self.stream.committed_end();
             state.confirm_copied(end);
             state.isolation.stable_end(end).max(self.stream.trim_offset())
@@ -183,17 +184,17 @@ impl Partition {
         if self.is_plain.load(Ordering::Acquire) {
             return Ok(Vec::new());
         }
-        self.look(|state| state.isolation.aborted_in(from, until))
+        self.with_state(|state| state.isolation.aborted_in(from, until))
     }
 
     /// Whether the partition remembers a producer.
     pub(crate) fn knows(&self, producer_id: i64) -> Result<bool, Refused> {
-        self.look(|state| state.producers.epoch(producer_id).is_some())
+        self.with_state(|state| state.producers.epoch(producer_id).is_some())
     }
 
     /// Keeps later batches of a new producer from overtaking this one, which is refused for the moment.
     pub(crate) fn expect_again(&self, header: &BatchHeader) -> Result<(), Refused> {
-        self.look(|state| {
+        self.with_state(|state| {
             if header.producer_id >= 0 && state.producers.epoch(header.producer_id).is_none() {
                 state.first_batches.see(&facts(header, header.max_timestamp));
             }
@@ -206,13 +207,14 @@ impl Partition {
         header: &BatchHeader,
         max_timestamp: i64,
     ) -> Result<bool, Refused> {
-        let verdict = self.look(|state| state.producers.check(&facts(header, max_timestamp)))?;
+        let verdict =
+            self.with_state(|state| state.producers.check(&facts(header, max_timestamp)))?;
         Ok(matches!(verdict, Verdict::Duplicate { .. } | Verdict::Wait { .. }))
     }
 
     /// Who writes here.
     pub(crate) fn active_producers(&self) -> Result<Vec<ActiveProducer>, Refused> {
-        self.look(|state| {
+        self.with_state(|state| {
             let active =
                 state.producers.each().map(|(id, epoch, last_sequence, last_append_ms)| {
                     ActiveProducer {
@@ -230,12 +232,12 @@ impl Partition {
         })
     }
 
-    pub(super) fn look<T>(&self, look: impl FnOnce(&mut State) -> T) -> Result<T, Refused> {
-        let look = |slot: &mut _| Ok(look(self.loaded(slot, self.stream.stamp_ms())?));
+    pub(super) fn with_state<T>(&self, act: impl FnOnce(&mut State) -> T) -> Result<T, Refused> {
+        let act = |slot: &mut _| Ok(act(self.loaded(slot, self.stream.stamp_ms())?));
         match self.state.try_lock() {
-            Some(mut slot) => look(&mut slot),
+            Some(mut slot) => act(&mut slot),
             // Perhaps it is loaded at this moment.
-            None => blocking(|| look(&mut self.state.lock())),
+            None => blocking(|| act(&mut self.state.lock())),
         }
     }
 }

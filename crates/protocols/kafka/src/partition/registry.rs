@@ -293,7 +293,7 @@ impl Registry {
         }
         let partition = self.of(stream);
         // Batches that were in flight at the last snapshot are not in it, and not counted since.
-        let has_producers = partition.look(|state| {
+        let has_producers = partition.with_state(|state| {
             let is_behind =
                 state.batches_since_snapshot > 0 || state.covered < stream.committed_end();
             (is_behind || state.unwritten.is_some()) && state.producers.count() > 0

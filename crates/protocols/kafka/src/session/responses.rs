@@ -1,15 +1,17 @@
 //! The way back to a client: responses leave in the order of the requests. Owns how they are written.
 
 use std::io::{self, IoSlice};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
+use futures_util::FutureExt as _;
 use thetis_net::Connection;
 use thetis_net::memory::{Held, PACE_INTERVAL, SMALL_BYTES, STALL_MAX};
 use thetis_net::window::Slot;
-use tokio::io::{AsyncWriteExt, WriteHalf};
+use tokio::io::{AsyncWrite, AsyncWriteExt, WriteHalf};
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::login::UNFRAMED;
@@ -19,10 +21,7 @@ use crate::api::Reply;
 use crate::broker::Broker;
 use crate::charge::{Current, Load};
 use crate::listener::Listener;
-use crate::wire::{ApiKey, ErrorCode, Response, SaslAuthenticateResponse};
-
-/// Segments handed to the system in one write.
-const WRITE_SEGMENTS_MAX: usize = 256;
+use crate::wire::{ApiKey, ErrorCode, Outgoing, Response, SaslAuthenticateResponse};
 
 /// The way back to the client.
 pub(super) struct Responses {
@@ -97,17 +96,17 @@ impl Responses {
             if let Some(other) = &self.listener.other {
                 other.readdress(&self.broker.cluster, &mut response);
             }
-            let segments = match &response {
-                Response::SaslAuthenticate(body) if version == UNFRAMED => unframed(body),
-                response => response.encode(version, correlation_id)?,
+            let outgoing = match response {
+                Response::SaslAuthenticate(body) if version == UNFRAMED => unframed(&body).into(),
+                Response::Fetch(body) => Outgoing::of_fetch(body, version, correlation_id)?,
+                response => response.encode(version, correlation_id)?.into(),
             };
-            drop(response);
             let held = match held {
-                None => self.room_for(segments.iter().map(Bytes::len).sum()).await?,
+                None => self.room_for(outgoing.len_bytes()).await?,
                 held => held,
             };
             self.current.release();
-            write_segments(self, writer, segments).await?;
+            write_frame(writer, outgoing, |stalled| self.is_in_the_way(stalled)).await?;
             drop(held);
         }
         self.current.release();
@@ -147,38 +146,57 @@ fn unframed(response: &SaslAuthenticateResponse) -> Vec<Bytes> {
     vec![Bytes::copy_from_slice(&length), token]
 }
 
-/// Writes segments without copying them together.
-async fn write_segments(
-    responses: &Responses,
-    writer: &mut WriteHalf<Connection>,
-    segments: Vec<Bytes>,
+async fn write_frame(
+    writer: &mut (impl AsyncWrite + Unpin),
+    mut outgoing: Outgoing,
+    is_in_the_way: impl Fn(Duration) -> bool + Copy,
 ) -> Result<(), SessionError> {
-    let mut segments = std::collections::VecDeque::from(segments);
-    while !segments.is_empty() {
-        let slices: Vec<IoSlice<'_>> =
-            segments.iter().take(WRITE_SEGMENTS_MAX).map(|segment| IoSlice::new(segment)).collect();
-        let mut stalled = Duration::ZERO;
-        let mut written = loop {
-            match tokio::time::timeout(PACE_INTERVAL, writer.write_vectored(&slices)).await {
-                Ok(written) => break written?,
-                Err(_elapsed) => stalled += PACE_INTERVAL,
+    while let Some(mut slices) = outgoing.next_write() {
+        let mut rest = &mut slices[..];
+        while !rest.is_empty() {
+            match unless_stalled(writer.write_vectored(rest), is_in_the_way).await? {
+                0 => return Err(io::Error::from(io::ErrorKind::WriteZero).into()),
+                written => IoSlice::advance_slices(&mut rest, written),
             }
-            if responses.is_in_the_way(stalled) {
-                return Err(SessionError::Stalled(stalled));
-            }
-        };
-        if written == 0 && segments.iter().any(|segment| !segment.is_empty()) {
-            return Err(io::Error::from(io::ErrorKind::WriteZero).into());
-        }
-        while let Some(first) = segments.front_mut() {
-            if written < first.len() {
-                first.advance(written);
-                break;
-            }
-            written -= first.len();
-            segments.pop_front();
         }
     }
     // Encrypted bytes may wait behind the writer.
-    Ok(writer.flush().await?)
+    unless_stalled(writer.flush(), is_in_the_way).await
+}
+
+/// Waits for `write`, as long as the client is in nobody's way.
+async fn unless_stalled<T>(
+    write: impl Future<Output = io::Result<T>>,
+    is_in_the_way: impl Fn(Duration) -> bool,
+) -> Result<T, SessionError> {
+    let (mut write, mut stalled) = (pin!(write), Duration::ZERO);
+    // PERF: most writes need no timer.
+    if let Some(done) = write.as_mut().now_or_never() {
+        return Ok(done?);
+    }
+    loop {
+        match tokio::time::timeout(PACE_INTERVAL, write.as_mut()).await {
+            Ok(done) => return Ok(done?),
+            Err(_elapsed) => stalled += PACE_INTERVAL,
+        }
+        if is_in_the_way(stalled) {
+            return Err(SessionError::Stalled(stalled));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use thetis_types::testing::WAIT_MAX;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_also_stalls_if_the_rest_waits_in_a_buffer_as_with_tls() {
+        let (socket, _client) = tokio::io::duplex(1);
+        let (mut writer, frame) = (tokio::io::BufWriter::new(socket), vec!["response".into()]);
+        let written =
+            tokio::time::timeout(WAIT_MAX, write_frame(&mut writer, frame.into(), |_| true));
+        assert!(matches!(written.await, Ok(Err(SessionError::Stalled(_)))));
+    }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use thetis_catalog::Consumers;
 use thetis_isolation::is_transactional;
-use thetis_stream::{Read, Signal, Stream};
+use thetis_stream::{Changes, Read, Stream};
 use thetis_types::account::{Account, Charge, Purpose};
 use thetis_types::{EntryFormat, Offset, OffsetRange, StoredEntry};
 use tokio::sync::MutexGuard;
@@ -78,7 +78,7 @@ pub(super) struct Queue {
     index: i32,
     pub(super) stream: Stream,
     /// Records may have become available.
-    pub(super) changed: Signal,
+    pub(super) changed: Arc<Changes>,
     is_doubted: AtomicBool,
     /// Whether members get nothing, because the partition is about to get another leader.
     is_held_back: AtomicBool,
@@ -131,7 +131,7 @@ impl Queue {
             topic: topic.to_owned(),
             index,
             stream: stream.clone(),
-            changed: Signal::default(),
+            changed: Arc::default(),
             is_doubted: AtomicBool::new(true),
             is_held_back: AtomicBool::new(false),
             unfinished_count: AtomicUsize::new(0),

@@ -7,7 +7,7 @@ use thetis_stream::Append;
 use thetis_types::clock::Clock as _;
 use thetis_types::{Entry, EntryFormat, Profile};
 
-use crate::partition::Placed;
+use crate::partition::{Placed, Tried};
 use crate::records::{Attributes, BatchBuilder, BatchHeader, Codec};
 use crate::tests::storage::Node;
 use crate::tests::transactions::{add, ask, begin, end, produce};
@@ -163,8 +163,8 @@ async fn an_idle_producer_is_forgotten_unless_its_transaction_is_open() {
     let entry =
         Entry { record_count: 1, max_timestamp: 0, format: EntryFormat::KafkaBatch, payload };
     let (append, now_ms) = (Append::of(entry), node.clock.wall_ms());
-    let Ok(Placed::New(appending)) =
-        partition.append(&header, &append, Some(1), now_ms, || {}).await
+    let Ok(Tried::Placed(Placed::New(appending))) =
+        partition.try_append(&header, &append, Some(1), &mut Default::default(), now_ms)
     else {
         panic!("not placed")
     };

@@ -332,3 +332,16 @@ async fn only_the_first_batch_may_exceed_the_bytes_asked_for() {
     a.max_bytes = 1;
     assert_eq!(a.fetch(9).await, [(0, 0, 1)]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_fetch_of_a_former_connection_takes_no_records() {
+    let (node, mut former, _) = group(1).await;
+    former.fetch(1).await;
+    let mut waiting = Box::pin(former.send(1, 30_000, Vec::new()));
+    assert!(futures_util::FutureExt::now_or_never(&mut waiting).is_none());
+    let mut reconnected = Worker::new(&node.broker, "a", 0);
+    assert_eq!(reconnected.fetch(1).await, []);
+    append(&node.broker, 0, 1);
+    assert_eq!(waiting.await.map(|it| it.acquired_records).unwrap_or_default(), []);
+    assert_eq!(reconnected.fetch(1).await, [(1, 1, 1)]);
+}

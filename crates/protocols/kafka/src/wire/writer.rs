@@ -10,6 +10,25 @@ use crate::records::{PATCHED_PREFIX_BYTES, write_varint};
 /// for the socket costs more than the copy.
 pub const PAYLOAD_COPY_BYTES_MAX: usize = 1024;
 
+/// Whether these batches stay as they were read until they are sent. Smaller ones are copied at once: for a slow client they
+/// would keep far more memory than they count as.
+pub(super) fn is_run(batches: &[StoredEntry]) -> bool {
+    bytes_of(batches) > PAYLOAD_COPY_BYTES_MAX * batches.len()
+}
+
+fn bytes_of(batches: &[StoredEntry]) -> usize {
+    batches.iter().map(|it| it.payload.len()).sum()
+}
+
+/// The first bytes of a batch whose header was checked, with its base offset and epoch. Its checksum covers neither.
+pub(super) fn patched_prefix(batch: &StoredEntry) -> [u8; PATCHED_PREFIX_BYTES] {
+    let mut prefix = *batch.payload.first_chunk().expect("it has a header");
+    prefix[..size_of::<u64>()].copy_from_slice(&batch.base_offset.0.to_be_bytes());
+    prefix[PATCHED_PREFIX_BYTES - size_of::<i32>()..]
+        .copy_from_slice(&wire_epoch(batch.epoch).to_be_bytes());
+    prefix
+}
+
 /// An epoch as clients know it.
 pub(crate) fn wire_epoch(epoch: Epoch) -> i32 {
     i32::try_from(epoch.0).unwrap_or(i32::MAX)
@@ -50,6 +69,9 @@ pub struct Writer {
     buffer: BytesMut,
     /// Payloads, each with the length of `buffer` at its place.
     payloads: Vec<(usize, Bytes)>,
+    /// Where runs were left out of `buffer`, if they are. All else is then copied.
+    run_positions: Option<Vec<usize>>,
+    run_bytes: usize,
     version: i16,
     flexible: bool,
     error: Option<EncodeError>,
@@ -60,7 +82,15 @@ impl Writer {
     #[must_use]
     pub fn new(version: i16, flexible: bool) -> Writer {
         let buffer = BytesMut::with_capacity(256);
-        Writer { buffer, payloads: Vec::new(), version, flexible, error: None }
+        Writer {
+            buffer,
+            payloads: Vec::new(),
+            run_positions: None,
+            run_bytes: 0,
+            version,
+            flexible,
+            error: None,
+        }
     }
 
     /// A writer that has left room for the length of the frame.
@@ -93,12 +123,26 @@ impl Writer {
     /// The first fault met while writing, or a frame above `i32::MAX` bytes.
     pub(crate) fn frame(mut self) -> Result<Vec<Bytes>, EncodeError> {
         let payload_bytes: usize = self.payloads.iter().map(|(_, payload)| payload.len()).sum();
-        let length = self.buffer.len() - size_of::<i32>() + payload_bytes;
+        let length = self.buffer.len() - size_of::<i32>() + payload_bytes + self.run_bytes;
         match i32::try_from(length) {
             Ok(length) => self.buffer[..4].copy_from_slice(&length.to_be_bytes()),
             Err(_) => self.fail(EncodeError::TooLong(length)),
         }
         self.segments()
+    }
+
+    /// From now on, [runs](is_run) of batches only count towards the lengths. Makes room for so many partitions.
+    pub(super) fn leave_out_runs(&mut self, partitions: usize) {
+        const PARTITION_BYTES: usize = 48;
+        self.buffer.reserve(partitions * PARTITION_BYTES);
+        self.run_positions = Some(Vec::with_capacity(partitions));
+    }
+
+    /// [`Writer::frame`] after [`Writer::leave_out_runs`], and the positions at which the runs belong.
+    pub(super) fn frame_without_runs(mut self) -> Result<(Bytes, Vec<usize>), EncodeError> {
+        let positions = self.run_positions.take().unwrap_or_default();
+        let [fields] = self.frame()?.try_into().expect("all payloads were copied");
+        Ok((fields, positions))
     }
 
     /// The segments written.
@@ -161,30 +205,31 @@ impl Writer {
         self.buffer.put_slice(bytes);
     }
 
+    fn copies(&self, payload: &[u8]) -> bool {
+        payload.len() <= PAYLOAD_COPY_BYTES_MAX || self.run_positions.is_some()
+    }
+
     pub(super) fn raw(&mut self, payload: &Bytes) {
-        if payload.len() <= PAYLOAD_COPY_BYTES_MAX {
+        if self.copies(payload) {
             self.buffer.put_slice(payload);
         } else {
             self.payloads.push((self.buffer.len(), payload.clone()));
         }
     }
 
-    /// Writes batches whose headers were checked. Their checksums cover neither the base offset nor the epoch.
+    /// Writes batches whose headers were checked.
     pub(super) fn batches(&mut self, batches: &[StoredEntry]) {
-        let is_copied =
-            |batch: &Bytes| batch.len() <= PATCHED_PREFIX_BYTES + PAYLOAD_COPY_BYTES_MAX;
-        for StoredEntry { base_offset, epoch, payload, .. } in batches {
-            let mut prefix =
-                *payload.first_chunk::<PATCHED_PREFIX_BYTES>().expect("it has a header");
-            prefix[..size_of::<u64>()].copy_from_slice(&base_offset.0.to_be_bytes());
-            prefix[PATCHED_PREFIX_BYTES - size_of::<i32>()..]
-                .copy_from_slice(&wire_epoch(*epoch).to_be_bytes());
-            self.put(&prefix);
-            match is_copied(payload) {
-                true => self.put(&payload[PATCHED_PREFIX_BYTES..]),
-                false => {
-                    self.payloads.push((self.buffer.len(), payload.slice(PATCHED_PREFIX_BYTES..)))
-                }
+        if let Some(positions) = self.run_positions.as_mut().filter(|_| is_run(batches)) {
+            positions.push(self.buffer.len());
+            self.run_bytes += bytes_of(batches);
+            return;
+        }
+        for batch in batches {
+            self.put(&patched_prefix(batch));
+            let rest = &batch.payload[PATCHED_PREFIX_BYTES..];
+            match self.copies(rest) {
+                true => self.put(rest),
+                false => self.payloads.push((self.buffer.len(), batch.payload.slice_ref(rest))),
             }
         }
     }

@@ -21,7 +21,7 @@ const ENTRIES_MAX: usize = 128;
 impl Log {
     /// Whether the entry at `from` is small, and the write buffer holds that entry and all later ones.
     #[must_use]
-    pub fn is_at_hand(&self, from: Offset) -> bool {
+    pub fn is_in_memory(&self, from: Offset) -> bool {
         let index = self.stream.index.lock();
         let Some((file, [row, ..])) = last_rows(&index, from) else { return false };
         // The pages of a mapped file may be on the device.

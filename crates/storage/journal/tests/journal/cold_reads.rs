@@ -43,10 +43,10 @@ fn only_small_entries_of_the_write_buffer_are_at_hand() {
     let log = journal.log(StreamId(1));
     append_next(&log, |_| vec![0; 300 << 10].into()).unwrap();
     journal.wait(append_round(&journal), Durability::Disk).unwrap();
-    assert_eq!([0, 1, 2].map(|at| log.is_at_hand(Offset(at))), [false, true, false]);
+    assert_eq!([0, 1, 2].map(|at| log.is_in_memory(Offset(at))), [false, true, false]);
     journal.close().unwrap();
     drop((log, journal));
-    assert!(!open(dir.path(), IoChoice::Auto).log(StreamId(1)).is_at_hand(Offset(1)));
+    assert!(!open(dir.path(), IoChoice::Auto).log(StreamId(1)).is_in_memory(Offset(1)));
 }
 
 /// Takes the files out of the page cache.

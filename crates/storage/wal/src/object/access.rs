@@ -279,7 +279,7 @@ impl Log for ObjectLog {
         Ok(out)
     }
 
-    fn is_at_hand(&self, from: Offset) -> bool {
+    fn is_in_memory(&self, from: Offset) -> bool {
         self.state.has_in_tail(from)
     }
 
@@ -411,7 +411,7 @@ impl Log for ObjectLog {
         Ok(bytes)
     }
 
-    fn forms(&self, offset: Offset) -> Vec<CopyInfo> {
+    fn copies(&self, offset: Offset) -> Vec<CopyInfo> {
         let waiting = self.in_tail(offset, offset.plus(1), |entries| {
             entries.next().map(|entry| (entry.range(), entry.payload.len() as u64))
         });

@@ -77,7 +77,7 @@ fn a_replica_gives_the_leaders_entries_or_none() {
     assert!(on(&other_disk).is_behind(SHARD, &last));
     assert!(on(&other_disk).read(SHARD, &last, Offset(38), 1).is_err());
 
-    let form = log.forms(Offset(38)).remove(0);
+    let form = log.copies(Offset(38)).remove(0);
     let damage = [io::IoSlice::new(b"x")];
     disk.open(&form.place).unwrap().write_at(&damage, form.bytes.end - 1, Promise::Handed).unwrap();
     assert!(on(&disk).read(SHARD, &last, Offset(38), 1).is_err());

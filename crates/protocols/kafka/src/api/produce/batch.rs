@@ -36,13 +36,14 @@ pub(super) async fn entry_of(
 ) -> Result<Prepared, Refused> {
     check_size(topic, &batch.bytes)?;
     let bytes_max = expanded_bytes_max(topic);
-    let attempt = |bytes_max| {
-        let mut expansion = Expansion { batch: batch.clone(), bytes_max, records: None };
+    let codec = batch.header.attributes.codec()?;
+    let mut expansion = Expansion { batch, bytes_max, records: None };
+    let mut attempt = |bytes_max| {
+        expansion.bytes_max = bytes_max;
         let prepared = prepare(topic, &mut expansion, now, settings);
-        (prepared, expansion.records.map_or(0, |it| it.len_bytes()))
+        (prepared, expansion.records.take().map_or(0, |it| it.len_bytes()))
     };
     let usual_max = bytes_max.min(USUAL_BYTES_MAX);
-    let codec = batch.header.attributes.codec()?;
     let turns = &settings.clients.turns;
     let (prepared, expanded) = match codec_of(topic).filter(|wanted| *wanted != codec) {
         None => attempt(usual_max),
@@ -154,12 +155,6 @@ pub(super) struct Now {
     pub(super) clock_ms: i64,
 }
 
-impl Now {
-    pub(super) fn at(stamp_ms: i64, broker: &crate::broker::Broker) -> Now {
-        Now { stamp_ms, clock_ms: broker.catalog.environment().clock.wall_ms() }
-    }
-}
-
 /// What the topic's configuration demands of a batch. Its timestamps are compared with `now`, if they are kept.
 fn check_topic_rules(
     topic: &Topic,
@@ -249,13 +244,13 @@ fn codec_of(topic: &Topic) -> Option<Codec> {
     })
 }
 
-/// The batch in that codec.
+/// The batch in that codec. After a success, `expansion` may no longer have its bytes.
 fn compressed(topic: &Topic, expansion: &mut Expansion) -> Result<(BatchHeader, Bytes), Refused> {
     let config = topic.config();
-    let batch = &expansion.batch;
+    let batch = &mut expansion.batch;
     let own = batch.header.attributes.codec()?;
     let Some(codec) = codec_of(topic).filter(|codec| *codec != own) else {
-        return Ok((batch.header, batch.bytes.clone()));
+        return Ok((batch.header, std::mem::take(&mut batch.bytes)));
     };
     expansion.records = None;
     let level = match codec {

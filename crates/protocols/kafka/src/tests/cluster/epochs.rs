@@ -1,6 +1,6 @@
 //! Leader epochs in requests and responses, while a partition moves.
 
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 
 use thetis_types::ShardId;
 use thetis_types::testing::Deadline;
@@ -166,4 +166,22 @@ async fn a_consumer_goes_on_where_its_partition_is() {
     cluster.shards.serve(0, 1);
     assert_eq!(cluster.fetch(0, index, 1, epoch).await, Err(ErrorCode::NotLeaderOrFollower));
     assert_eq!(cluster.fetch(1, index, 1, epoch).await, Ok(1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_session_stops_reading_a_lost_shard_before_the_brokers_task_runs() {
+    let cluster = Cluster::new();
+    let (partition, node) = (cluster.partition_in(0).await, &cluster.nodes[0]);
+    let (has_begun, (_release, released)) =
+        (tokio::sync::oneshot::channel(), mpsc::channel::<()>());
+    tokio::spawn(async move { (has_begun.0.send(()), released.recv()) });
+    has_begun.1.await.unwrap();
+    let partitions = vec![FetchPartition { partition, ..Default::default() }];
+    let topics = vec![FetchTopic { topic: TOPIC.into(), partitions, ..Default::default() }];
+    let request = FetchRequest { topics, session_epoch: 0, ..Default::default() };
+    let session_id = ask(node, 12, request.clone()).await.session_id;
+    // The store stays open, so its streams do not tell.
+    let _store = node.catalog.leave(ShardId(0));
+    let response = ask(node, 12, FetchRequest { session_id, session_epoch: 1, ..request }).await;
+    assert_eq!(response.responses[0].partitions[0].error_code, ErrorCode::NotLeaderOrFollower);
 }

@@ -41,7 +41,7 @@ impl Reader {
         if let Some(read) = self.stream.read_recent(at, READ_BYTES) {
             return Ok(read);
         }
-        if self.stream.is_at_hand(at) {
+        if self.stream.is_in_memory(at) {
             // PERF: handing this thread's tasks to another one costs more than the read.
             return self.stream.read(at, READ_BYTES);
         }

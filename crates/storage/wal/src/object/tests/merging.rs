@@ -113,10 +113,10 @@ fn people_are_told_where_an_entry_lies() {
     let world = World::new(1);
     let (wal, mut owner) = merged(&world, 20);
     let forms = |log: &Arc<dyn Log>, offset| -> Vec<_> {
-        log.forms(Offset(offset)).iter().map(|form| (form.state, form.generation)).collect()
+        log.copies(Offset(offset)).iter().map(|form| (form.state, form.generation)).collect()
     };
     assert_eq!(forms(&owner.log, 0), [(CopyState::Read, 1), (CopyState::Spare, 0)]);
-    let best = &owner.log.forms(Offset(0))[0];
+    let best = &owner.log.copies(Offset(0))[0];
     assert!(world.stored().iter().any(|info| info.key.as_str() == best.place));
     assert_eq!(best.range.start, Offset(0));
     wal.shared.quarantine(&wal.shared.known(LogId(1)).unwrap(), merged_objects(&wal, &owner)[0]);

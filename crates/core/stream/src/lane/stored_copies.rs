@@ -67,7 +67,7 @@ pub(crate) struct StoredCopies {
 }
 
 impl StoredCopies {
-    /// The forms of a stream whose open segment begins at `start` and that has no other known log.
+    /// The copies of a stream whose open segment begins at `start` and that has no other known log.
     pub(crate) fn from(start: Offset) -> StoredCopies {
         StoredCopies {
             start,
@@ -108,38 +108,39 @@ impl StoredCopies {
 
     /// The copies in objects, oldest first, each with the head of its segment. `head` is the head
     /// of the open segment.
-    pub(super) fn copies(&mut self, head: Head) -> impl Iterator<Item = (&mut Copying, Head)> {
+    pub(super) fn uploads(&mut self, head: Head) -> impl Iterator<Item = (&mut Copying, Head)> {
         let sealed = self.unfinished.iter_mut().map(|it| (&mut it.copy, it.head));
         sealed.chain(self.copy.as_mut().map(|copy| (copy, head)))
     }
 
     /// The one of [`StoredCopies::copies`] that has the number `id`.
     pub(super) fn copy_of(&mut self, id: LogId, head: Head) -> Option<(&mut Copying, Head)> {
-        self.copies(head).find(|(copy, _)| copy.id == id)
+        self.uploads(head).find(|(copy, _)| copy.id == id)
     }
 
     /// Updates `sealed` with the progress of the copies in `unfinished`, and drops the completed
     /// copies from `unfinished`.
     pub(crate) fn follow_unfinished(&mut self) {
         for Unfinished { copy, .. } in &self.unfinished {
-            let others = self.sealed.iter().filter(|form| !Arc::ptr_eq(&form.log, &copy.log));
+            let others = self.sealed.iter().filter(|stored| !Arc::ptr_eq(&stored.log, &copy.log));
             self.sealed = others.cloned().chain([StoredCopy::of(copy)]).collect();
         }
         self.unfinished.retain(|it| it.copy.published.offset < it.head.end);
     }
 
-    /// Removes and returns the chosen sealed forms that lie wholly below `before` and will not grow
+    /// Removes and returns the chosen sealed copies that lie wholly below `before` and will not grow
     /// past it.
     pub(super) fn take_below(
         &mut self,
         before: Offset,
         is_chosen: impl Fn(&StoredCopy) -> bool,
     ) -> Vec<StoredCopy> {
-        let grows = |form: &StoredCopy| {
-            self.unfinished.iter().any(|it| Arc::ptr_eq(&it.copy.log, &form.log))
+        let grows = |stored: &StoredCopy| {
+            self.unfinished.iter().any(|it| Arc::ptr_eq(&it.copy.log, &stored.log))
         };
-        let is_taken =
-            |form: &StoredCopy| is_chosen(form) && form.held.range.end <= before && !grows(form);
+        let is_taken = |stored: &StoredCopy| {
+            is_chosen(stored) && stored.held.range.end <= before && !grows(stored)
+        };
         let (taken, left): (Vec<_>, Vec<_>) = self.sealed.iter().cloned().partition(is_taken);
         if !taken.is_empty() {
             self.sealed = left.into();
@@ -147,14 +148,14 @@ impl StoredCopies {
         taken
     }
 
-    /// Removes the sealed forms that lie wholly below `before`. Returns them and the remaining
-    /// forms.
+    /// Removes the sealed copies that lie wholly below `before`. Returns them and the remaining
+    /// copies.
     pub(super) fn bury(&mut self, before: Offset) -> (Vec<StoredCopy>, Vec<StoredCopy>) {
         self.unfinished.retain(|it| it.head.end > before);
         (self.take_below(before, |_| true), self.all().collect())
     }
 
-    /// All forms except the open segment's own log.
+    /// All copies except the open segment's own log.
     pub(super) fn all(&self) -> impl Iterator<Item = StoredCopy> {
         self.sealed.iter().cloned().chain(self.copied())
     }
