@@ -173,17 +173,15 @@ fn nothing_is_lost_doubled_or_wrongly_visible() {
     let level = upgrade.nodes[0].status()["level"].as_u64().unwrap_or(0);
     upgrade.restart(0);
     upgrade.restart(1);
-    if upgrade.is_from_level_0 {
-        let early = upgrade.raise_level();
-        assert_eq!(early.status.code(), Some(1), "one node is still old: {early:?}");
-    }
+    let early = upgrade.raise_level();
+    assert_eq!(early.status.code(), Some(1), "one node is still old: {early:?}");
     assert_eq!(upgrade.nodes[0].status()["level"], level);
     upgrade.restart(2);
 
     let raised = upgrade.raise_level();
     assert!(raised.status.success(), "all nodes are new: {raised:?}");
     for node in upgrade.nodes.iter() {
-        eventually("each node has the new level", || node.status()["level"] == 2);
+        eventually("each node has the new level", || node.status()["level"] == 3);
     }
     upgrade.await_progress();
     if upgrade.is_from_level_0 {

@@ -64,7 +64,7 @@ impl Connection {
     pub(super) fn producing(mut self) -> io::Result<Connection> {
         let (topic, producer_name) = (self.topic.clone(), Some(self.name.clone()));
         let producer = wire::Producer { topic, producer_name, ..Default::default() };
-        self.ask(&Command::Producer(producer), &[])?;
+        self.ask(&Command::Producer(Box::new(producer)), &[])?;
         Ok(self)
     }
 
@@ -105,7 +105,7 @@ impl Connection {
             initial_position: Some(EARLIEST),
             ..Default::default()
         };
-        self.ask(&Command::Subscribe(subscribe), &[])?;
+        self.ask(&Command::Subscribe(Box::new(subscribe)), &[])?;
         self.permit(PERMITS)?;
         Ok(self)
     }

@@ -18,8 +18,10 @@ impl Level {
     pub const ONE_PORT: Level = Level(1);
     /// Topics may have the settings that 0.4.0 added.
     pub const NEW_SETTINGS: Level = Level(2);
+    /// One record of the cursor log may have the acknowledgements of many subscriptions.
+    pub const SHARED_ACKS: Level = Level(3);
     /// The highest level that this binary knows.
-    pub const NEWEST: Level = Level::NEW_SETTINGS;
+    pub const NEWEST: Level = Level::SHARED_ACKS;
 }
 
 /// A node as it presents itself to the others.

@@ -16,8 +16,13 @@ pub(crate) async fn append(
     record: Option<Append>,
 ) -> Result<Option<Appending>, Refused> {
     let (Some(record), Some(log)) = (record, position.log()) else { return Ok(None) };
-    drop(until_placed(|append| position.place(append)).await?);
+    place_cursor(position).await?;
     Ok(Some(place(log, &record).await?))
+}
+
+/// Appends the whole cursor, unless the log has it since it was created or set.
+pub(crate) async fn place_cursor(position: &Position) -> Result<(), Refused> {
+    Ok(until_placed(|append| position.place(append)).await.map(drop)?)
 }
 
 /// Waits until it is durable that a cursor was created or set.
@@ -60,7 +65,7 @@ pub(crate) fn is_slow(position: &Position, partition: &Stream) -> bool {
 /// [`save`] that does not wait if the log [`is_slow`].
 pub(crate) async fn begin_to_save(position: &Position, partition: &Stream) -> Result<(), Refused> {
     match is_slow(position, partition) {
-        true => Ok(until_placed(|append| position.place(append)).await.map(drop)?),
+        true => place_cursor(position).await,
         false => save(position, partition).await,
     }
 }

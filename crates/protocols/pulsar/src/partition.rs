@@ -48,7 +48,6 @@ pub(crate) struct Peer {
     /// When it connected, in milliseconds since 1970.
     pub(crate) since_ms: i64,
     pub(crate) metadata: Vec<KeyValue>,
-    pub(crate) traffic: Arc<Traffic>,
 }
 
 /// A producer that is connected.
@@ -59,6 +58,7 @@ pub(crate) struct Seat {
     pub(crate) name: String,
     pub(crate) mode: AccessMode,
     pub(crate) peer: Peer,
+    pub(crate) traffic: Arc<Traffic>,
     /// The epoch in which it had the topic for itself, if it comes back.
     pub(crate) epoch: Option<u64>,
     /// What tells it that it may write, if it has to wait for that.

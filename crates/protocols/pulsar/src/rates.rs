@@ -112,16 +112,30 @@ pub(crate) enum Counted {
 }
 
 /// A meter for each [`Counted`].
-#[derive(Default)]
-pub(crate) struct Traffic(Mutex<[Meter; 3]>);
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Meters([Meter; 3]);
 
-impl Traffic {
-    pub(crate) fn add(&self, what: Counted, amount: Amount, now: Duration) {
-        self.0.lock()[what as usize].add(amount, now);
+impl Meters {
+    pub(crate) fn add(&mut self, what: Counted, amount: Amount, now: Duration) {
+        self.0[what as usize].add(amount, now);
     }
 
     pub(crate) fn read(&self, what: Counted, now: Duration) -> Reading {
-        self.0.lock()[what as usize].read(now)
+        self.0[what as usize].read(now)
+    }
+}
+
+/// [`Meters`] that no other lock guards.
+#[derive(Default)]
+pub(crate) struct Traffic(Mutex<Meters>);
+
+impl Traffic {
+    pub(crate) fn add(&self, what: Counted, amount: Amount, now: Duration) {
+        self.0.lock().add(what, amount, now);
+    }
+
+    pub(crate) fn read(&self, what: Counted, now: Duration) -> Reading {
+        self.0.lock().read(what, now)
     }
 }
 

@@ -442,7 +442,6 @@ impl Session {
             version: self.version.clone(),
             since_ms: self.now_ms(),
             metadata,
-            traffic: Arc::default(),
         }
     }
 

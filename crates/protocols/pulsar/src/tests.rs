@@ -106,7 +106,7 @@ impl Cluster {
     /// A client with a producer of the topic "t".
     async fn producer(&self, node: usize) -> Client {
         let mut client = self.client(node).await;
-        let response = client.ask(Command::Producer(producer("p"))).await;
+        let response = client.ask(Command::Producer(Box::new(producer("p")))).await;
         assert!(matches!(response, Command::ProducerSuccess(_)));
         client
     }
@@ -127,12 +127,12 @@ fn producer(name: &str) -> wire::Producer {
 
 fn subscribe(topic: &str) -> Command {
     let subscription = "s".into();
-    Command::Subscribe(wire::Subscribe {
+    Command::Subscribe(Box::new(wire::Subscribe {
         topic: topic.into(),
         subscription,
         consumer_id: 7,
         ..Default::default()
-    })
+    }))
 }
 
 fn look_up(topic: &str) -> Command {

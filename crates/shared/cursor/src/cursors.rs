@@ -12,11 +12,11 @@ mod handover;
 mod notes;
 mod position;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thetis_meta::record::RecordKind;
 use thetis_stream::{
@@ -33,12 +33,13 @@ pub use notes::{Cutting, Notes};
 pub use position::Unwritten;
 
 /// The envelope of a record of the log.
-const CHANGE: RecordKind = RecordKind { kind: 0x0301, schema: 3 };
+const CHANGE: RecordKind = RecordKind { kind: 0x0301, schema: 4 };
 
-/// The envelope of the changes that schema 1 has, so that every release reads them.
+/// A change has the first schema that knew it, so that earlier releases read it.
 const CHANGE_V1: RecordKind = RecordKind { schema: 1, ..CHANGE };
+const CHANGE_V3: RecordKind = RecordKind { schema: 3, ..CHANGE };
 
-/// Records after which all cursors are written anew and the log before them is trimmed, unless there are more cursors.
+/// Changes after which all cursors are written anew and the log before them is trimmed, unless there are more cursors.
 const SHORTEN_AFTER: u64 = 50_000;
 const SHORTEN_AFTER_SIMULATED: u64 = 30;
 
@@ -69,14 +70,33 @@ enum Change<'a> {
         /// Starts and counts.
         finished: Vec<(u64, u64)>,
     },
-    /// More is finished. Counts for a cursor of the same life only: it may have been set to an older place since.
-    Finished { stream: u64, name: &'a str, life: u32, ranges: Vec<(u64, u64)> },
+    /// More is finished.
+    Finished(Finished<'a>),
     /// There is no such cursor any more.
     Gone { stream: u64, name: &'a str },
     /// `Noted` of schema 2. Only read.
     NotedV2 { stream: u64, name: &'a str, notes: notes::WithoutCutting },
     /// The cursor has these notes.
     Noted { stream: u64, name: &'a str, notes: Notes },
+    /// More is finished in several cursors.
+    FinishedMany(Vec<Finished<'a>>),
+}
+
+/// Counts for a cursor of the same life only: it may have been set to an older place since.
+#[derive(Serialize, Deserialize, Debug, PartialEq)]
+struct Finished<'a> {
+    stream: u64,
+    name: &'a str,
+    life: u32,
+    /// Starts and counts.
+    ranges: Cow<'a, [(u64, u64)]>,
+}
+
+impl Change<'_> {
+    /// How many changes it counts as towards shortening the log.
+    fn count(&self) -> u64 {
+        if let Change::FinishedMany(all) = self { all.len() as u64 } else { 1 }
+    }
 }
 
 /// Why the cursors cannot be used.
@@ -153,7 +173,7 @@ pub struct Cursors {
     log: Stream,
     all: RwLock<All>,
     arrivals: handover::Arrivals,
-    /// Records since all cursors were written.
+    /// Changes since all cursors were written.
     written: AtomicU64,
     /// Where all cursors were written, until the log is trimmed before that.
     rewritten: Mutex<Option<OffsetRange>>,
@@ -377,7 +397,7 @@ impl Cursors {
     }
 
     fn append_of(&self, change: &Change<'_>) -> Append {
-        self.written.fetch_add(1, Ordering::Relaxed);
+        self.written.fetch_add(change.count(), Ordering::Relaxed);
         entry_of(change)
     }
 
@@ -469,9 +489,13 @@ fn noted<'a>(stream: StreamId, name: &'a str, kept: &Kept) -> Change<'a> {
 }
 
 fn entry_of(change: &Change<'_>) -> Append {
-    let envelope = if matches!(change, Change::Noted { .. }) { CHANGE } else { CHANGE_V1 };
+    let envelope = match change {
+        Change::FinishedMany(_) => CHANGE,
+        Change::Noted { .. } => CHANGE_V3,
+        _ => CHANGE_V1,
+    };
     // PERF: most changes are acknowledgements of a few ranges, and need no buffer on the heap.
-    let sealed = match postcard::to_slice(change, &mut [0; 128]) {
+    let sealed = match postcard::to_slice(change, &mut [0; 1024]) {
         Ok(payload) => envelope.seal(payload),
         Err(_) => envelope
             .seal(&postcard::to_allocvec(change).expect("numbers and text can always be written")),
@@ -479,7 +503,7 @@ fn entry_of(change: &Change<'_>) -> Append {
     Append::bookkeeping(Entry::of_record(sealed, -1))
 }
 
-/// Reads the log from its start; returns the number of records. One that is damaged for good is passed over: its cursor is
+/// Reads the log from its start; returns the number of changes. A record that is damaged for good is passed over: its cursor is
 /// as it was before, so that some records are given out again.
 fn replay(log: &Stream, all: &mut All) -> Result<u64, CursorsError> {
     let mut at = log.trim_offset();
@@ -502,45 +526,48 @@ fn replay(log: &Stream, all: &mut All) -> Result<u64, CursorsError> {
             let record = |why: String| CursorsError::Record { at: entry.base_offset, why };
             let (_, payload) =
                 CHANGE.open(&entry.payload).map_err(|error| record(error.to_string()))?;
-            apply(all, &payload).map_err(|error| record(error.to_string()))?;
+            let change: Change<'_> =
+                postcard::from_bytes(&payload).map_err(|error| record(error.to_string()))?;
+            count += change.count();
+            apply(all, change);
             at = entry.range().end;
-            count += 1;
         }
     }
 }
 
-fn apply(all: &mut All, payload: &Bytes) -> Result<(), postcard::Error> {
-    let ranges = |parts: Vec<(u64, u64)>| {
-        parts.into_iter().map(|(start, count)| OffsetRange::at(Offset(start), count))
-    };
-    match postcard::from_bytes(payload)? {
+fn apply(all: &mut All, change: Change<'_>) {
+    match change {
         Change::Is { stream, name, life, mark, finished } => {
             let mut cursor = Cursor::at(Offset(mark));
-            for range in ranges(finished) {
-                cursor.finish(range);
-            }
+            finish_ranges(&mut cursor, &finished);
             let mut kept = all.entry((StreamId(stream), name.to_owned())).or_default().lock();
             kept.cursor = cursor;
             kept.life = life;
         }
-        Change::Finished { stream, name, life, ranges: new } => {
-            // One that is not known yet is written whole further on.
-            if let Some(kept) = all.get(&(StreamId(stream), name.to_owned())) {
-                let mut kept = kept.lock();
-                if kept.life == life {
-                    for range in ranges(new) {
-                        kept.cursor.finish(range);
-                    }
-                }
-            }
-        }
+        Change::Finished(one) => apply_finished(all, &one),
+        Change::FinishedMany(many) => many.iter().for_each(|one| apply_finished(all, one)),
         Change::Gone { stream, name } => {
             all.remove(&(StreamId(stream), name.to_owned()));
         }
         Change::NotedV2 { stream, name, notes } => set_notes(all, stream, name, notes.into()),
         Change::Noted { stream, name, notes } => set_notes(all, stream, name, notes),
     }
-    Ok(())
+}
+
+fn apply_finished(all: &All, Finished { stream, name, life, ranges }: &Finished<'_>) {
+    // One that is not known yet is written whole further on.
+    if let Some(kept) = all.get(&(StreamId(*stream), (*name).to_owned())) {
+        let mut kept = kept.lock();
+        if kept.life == *life {
+            finish_ranges(&mut kept.cursor, ranges);
+        }
+    }
+}
+
+fn finish_ranges(cursor: &mut Cursor, ranges: &[(u64, u64)]) {
+    for (start, count) in ranges {
+        cursor.finish(OffsetRange::at(Offset(*start), *count));
+    }
 }
 
 fn set_notes(all: &All, stream: u64, name: &str, notes: Notes) {

@@ -113,7 +113,7 @@ impl Consumer {
             initial_position: Some(EARLIEST),
             ..Subscribe::default()
         };
-        let Command::Success(_) = connection.ask(&Command::Subscribe(subscribe))? else {
+        let Command::Success(_) = connection.ask(&Command::Subscribe(Box::new(subscribe)))? else {
             return None;
         };
         schedule::note(format_args!("{}: subscribed", self.subscription));

@@ -99,7 +99,9 @@ impl Producer {
             producer_name: Some(self.name.to_owned()),
             ..wire::Producer::default()
         };
-        let Command::ProducerSuccess(success) = connection.ask(&Command::Producer(request))? else {
+        let Command::ProducerSuccess(success) =
+            connection.ask(&Command::Producer(Box::new(request)))?
+        else {
             return None;
         };
         let (name, confirmed) = (self.name, self.confirmed);

@@ -3,8 +3,8 @@
 use serde_json::{Number, Value};
 
 use crate::front::Front;
-use crate::partition::{Partition, Peer};
-use crate::rates::{Counted, Reading, Traffic};
+use crate::partition::{Partition, Seat};
+use crate::rates::{Counted, Meters, Reading};
 
 /// The path of the topic's policy that keeps the dispatch rate of one subscription, if `path` is about that.
 pub(super) fn subscription_limit<'a>(path: &[&'a str]) -> Option<[&'a str; 2]> {
@@ -26,22 +26,20 @@ pub(super) fn of_partition(front: &Front, partition: &Partition, mut stats: Valu
 }
 
 /// Of a producer.
-pub(super) fn of_publisher(partition: &Partition, publisher: &Peer, mut stats: Value) -> Value {
+pub(super) fn of_publisher(partition: &Partition, publisher: &Seat, mut stats: Value) -> Value {
     add_incoming(&mut stats, publisher.traffic.read(Counted::Sent, partition.clock.monotonic()));
     stats
 }
 
 /// Of a subscription, also of one that nobody has used.
 pub(super) fn of_subscription(partition: &Partition, name: &str, stats: Value) -> Value {
-    match partition.subscription(name) {
-        Some(subscription) => of_consumer(partition, &subscription.metered.traffic, stats),
-        None => of_consumer(partition, &Traffic::default(), stats),
-    }
+    let meters = partition.subscription(name).map(|it| it.meters()).unwrap_or_default();
+    of_consumer(partition, &meters, stats)
 }
 
 /// Of a consumer.
-pub(super) fn of_consumer(partition: &Partition, traffic: &Traffic, mut stats: Value) -> Value {
-    let read = |what| traffic.read(what, partition.clock.monotonic());
+pub(super) fn of_consumer(partition: &Partition, meters: &Meters, mut stats: Value) -> Value {
+    let read = |what| meters.read(what, partition.clock.monotonic());
     add_outgoing(&mut stats, read(Counted::Sent));
     stats["messageAckRate"] = read(Counted::Acknowledged).messages_per_second.into();
     stats["msgRateRedeliver"] = read(Counted::Redelivered).messages_per_second.into();

@@ -45,7 +45,7 @@ pub(super) fn of_partition(
     let mut publishers = partition.show_producers(|seat| {
         let mode = format!("{:?}", seat.mode);
         let own = json!({ "producerId": seat.id, "producerName": seat.name, "accessMode": mode });
-        with_peer(&seat.peer, rates::of_publisher(partition, &seat.peer, own))
+        with_peer(&seat.peer, rates::of_publisher(partition, seat, own))
     });
     publishers.retain(|_| !asked.says("excludePublishers"));
     let names = partition.subscription_names();
@@ -122,7 +122,7 @@ fn of_subscription(
                 "blockedConsumerOnUnackedMsgs": unfinished >= link.unacked_max,
                 "lastConsumedFlowTimestamp": link.asked_ms,
             });
-            let own = rates::of_consumer(partition, &link.peer.traffic, own);
+            let own = rates::of_consumer(partition, &link.meters, own);
             consumers.push(with_peer(&link.peer, own));
         });
     }

@@ -31,10 +31,12 @@ use crate::chunks;
 use crate::cursor_log;
 use crate::error::Refused;
 use crate::ledgers::Ledgers;
+use crate::limits::Usage;
 use crate::moves;
 use crate::outbox::Outbox;
 use crate::partition::{Partition, Peer};
 use crate::parts::Cuts;
+use crate::rates::Meters;
 use crate::runtime;
 use crate::settings::Urls;
 use crate::transactions::{PendingAcks, TransactionId, Transactions};
@@ -55,6 +57,7 @@ pub(crate) struct Link {
     /// The lowest number that no other consumer had when it joined.
     pub(crate) number: usize,
     pub(crate) peer: Peer,
+    pub(crate) meters: Meters,
     /// What it says of the subscription.
     pub(crate) properties: Vec<KeyValue>,
     /// When it last asked for messages, in milliseconds since 1970.
@@ -101,12 +104,14 @@ struct Inner {
     chunks: HashMap<String, ConsumerId>,
     pending: BTreeMap<TransactionId, pending::Pending>,
     attempts: report::Attempts,
+    meters: Meters,
 }
 
 /// A subscription of one partition.
 pub(crate) struct Subscription {
     pub(crate) name: String,
-    pub(crate) metered: metered::Metered,
+    /// For limits on its rate.
+    usage: parking_lot::Mutex<Usage>,
     partition: Weak<Partition>,
     stream: Stream,
     position: Position,
@@ -160,10 +165,11 @@ impl Subscription {
             chunks: HashMap::new(),
             pending: BTreeMap::new(),
             attempts: report::Attempts::default(),
+            meters: Meters::default(),
         };
         let subscription = Arc::new(Subscription {
             name: name.to_owned(),
-            metered: metered::Metered::default(),
+            usage: parking_lot::Mutex::default(),
             partition: Arc::downgrade(partition),
             stream: partition.stream.clone(),
             ledgers: partition.ledgers,

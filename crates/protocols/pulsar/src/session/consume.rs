@@ -42,8 +42,7 @@ impl Session {
         self.front.topics.allow(caller, attempt.row, &name)?;
         self.front.permissions.allow_subscription(attempt, &name, &subscribe.subscription)?;
         self.front.configurations.of(&name)?.check_type(subscribe.sub_type())?;
-        let is_shared =
-            matches!(subscribe.sub_type(), SubscriptionType::Shared | SubscriptionType::KeyShared);
+        let is_shared = subscribe.sub_type().is_shared();
         check_compacted(&subscribe, !is_shared && name.is_persistent)?;
         let unacked_max = self.unacked_max(&name)?;
         // It may have come back before the server noticed that it was gone.
@@ -84,6 +83,7 @@ impl Session {
             name: consumer.name.clone(),
             epoch: subscribe.consumer_epoch,
             peer: self.peer(subscribe.metadata),
+            meters: Default::default(),
             properties: subscribe.subscription_properties,
             asked_ms: 0,
             number: 0,
@@ -239,11 +239,11 @@ impl Session {
         let last = subscription.last_id(source.as_ref())?;
         let entry = begun.0.checked_sub(1).map_or(u64::MAX, |it| it.min(last.entry));
         let before = partition.id_of(Offset(entry));
-        Ok(Command::LastMessageIdResponse(LastMessageIdResponse {
+        Ok(Command::LastMessageIdResponse(Box::new(LastMessageIdResponse {
             last_message_id: last,
             request_id,
             consumer_mark_delete_position: Some(before),
-        }))
+        })))
     }
 
     pub(super) fn consumer_stats(&self, id: u64, request_id: u64) -> Result<Command, Refused> {
@@ -262,11 +262,11 @@ impl Session {
                 r#type: Some(kind.name().to_owned()),
                 backlog: Some(backlog),
                 rate_expired: Some(0.0),
-                ..self.rates_of(&link.peer)
+                ..self.rates_of(&link.meters)
             }
         });
         let gone = || Refused::new(ServerError::ConsumerNotFound, "the consumer was disconnected");
-        shown.map(Command::ConsumerStatsResponse).ok_or_else(gone)
+        shown.map(Box::new).map(Command::ConsumerStatsResponse).ok_or_else(gone)
     }
 }
 

@@ -1,11 +1,11 @@
-//! Work that commands share if they were read together: sends start their appends at once, and the acknowledgements of a consumer
-//! become one record. The session submits this work before it waits for anything, and before a command of another kind.
+//! Work that commands share if they were read together: sends start their appends at once, and acknowledgements become one
+//! record for each shard. The session submits this work before it waits for anything, and before a command of another kind.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use thetis_catalog::Level;
 use thetis_cursor::Unwritten;
-use thetis_stream::Appending;
+use thetis_stream::{Appending, Stream};
 use thetis_types::OffsetRange;
 
 use super::Session;
@@ -17,11 +17,15 @@ use crate::wire::{Ack, Command};
 /// Sends that start together.
 const SENDS_MAX: usize = 128;
 
+/// Changes of cursors that share a record.
+const CHANGES_MAX: usize = 128;
+
 #[derive(Default)]
 pub(super) struct Deferred {
     sends: Vec<PendingReceipt>,
-    /// By the client's number for the consumer. One read limits their size.
-    acks: BTreeMap<u64, (Arc<Subscription>, Unwritten)>,
+    /// The client's numbers for the consumers in `acks`, sorted. One read limits how many there are.
+    consumers: Vec<u64>,
+    acks: Vec<(Arc<Subscription>, Unwritten)>,
     /// A buffer for the entries of one acknowledgement.
     entries: Vec<OffsetRange>,
 }
@@ -48,9 +52,13 @@ impl Session {
     /// Applies an acknowledgement in memory.
     pub(super) fn defer_ack(&mut self, ack: &Ack) {
         let Some((id, subscription, _)) = self.consumers.get(&ack.consumer_id) else { return };
-        let Deferred { acks, entries, .. } = &mut self.deferred;
-        let first = || (subscription.clone(), Unwritten::default());
-        let (_, unwritten) = acks.entry(ack.consumer_id).or_insert_with(first);
+        let Deferred { consumers, acks, entries, .. } = &mut self.deferred;
+        let index = consumers.binary_search(&ack.consumer_id).unwrap_or_else(|index| {
+            consumers.insert(index, ack.consumer_id);
+            acks.insert(index, (subscription.clone(), Unwritten::default()));
+            index
+        });
+        let (_, unwritten) = &mut acks[index];
         if let Err(refused) = subscription.acknowledge_into(*id, ack, entries, unwritten) {
             log_lost_ack(&refused);
         }
@@ -89,13 +97,26 @@ impl Session {
         );
     }
 
+    /// Cancel safe: acknowledgements stay until their record is appended. A broken connection cancels this, and calls it again.
     async fn submit_acks(&mut self) {
-        while let Some((_, (subscription, unwritten))) = self.deferred.acks.pop_first() {
-            if let Err(refused) = subscription.append_unwritten(unwritten).await {
+        let acks = &mut self.deferred.acks;
+        if acks.is_empty() {
+            return;
+        }
+        self.deferred.consumers.clear();
+        let shares = acks.len() > 1 && self.front.catalog.view().level >= Level::SHARED_ACKS;
+        acks.retain(|(it, _)| it.is_durable());
+        acks.sort_by_key(|(it, _)| it.cursor_log().map(Stream::id));
+        while let Some(log) = acks.last().and_then(|(it, _)| it.cursor_log()) {
+            let last = acks.iter().rev().take(if shares { CHANGES_MAX } else { 1 });
+            let logs = last.filter_map(|(it, _)| it.cursor_log());
+            let start = acks.len() - logs.take_while(|it| it.is_same(log)).count();
+            if let Err(refused) = Subscription::append_unwritten(&acks[start..]).await {
                 log_lost_ack(&refused);
             }
+            acks.truncate(start);
         }
-        self.deferred.entries = Vec::new();
+        (self.deferred.acks, self.deferred.entries) = (Vec::new(), Vec::new());
     }
 }
 

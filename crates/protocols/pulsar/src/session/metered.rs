@@ -10,8 +10,8 @@ use tokio::sync::watch;
 use super::Session;
 use crate::error::Refused;
 use crate::limits::Subscriber;
-use crate::partition::{Partition, Peer};
-use crate::rates::{Amount, Counted};
+use crate::partition::Partition;
+use crate::rates::{Amount, Counted, Meters};
 use crate::reload;
 use crate::wire::{Command, ConsumerStatsResponse, Nothing, Subscribe};
 
@@ -88,9 +88,9 @@ impl Session {
     }
 
     /// Statistics that have only the rates of a consumer.
-    pub(super) fn rates_of(&self, consumer: &Peer) -> ConsumerStatsResponse {
-        let sent = consumer.traffic.read(Counted::Sent, self.now());
-        let redelivered = consumer.traffic.read(Counted::Redelivered, self.now());
+    pub(super) fn rates_of(&self, meters: &Meters) -> ConsumerStatsResponse {
+        let sent = meters.read(Counted::Sent, self.now());
+        let redelivered = meters.read(Counted::Redelivered, self.now());
         ConsumerStatsResponse {
             rate_out: Some(sent.messages_per_second),
             throughput_out: Some(sent.bytes_per_second),

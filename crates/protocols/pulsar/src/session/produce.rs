@@ -87,11 +87,11 @@ impl Session {
         self.close_producer(id);
         let (peer, epoch) = (self.peer(producer.metadata), producer.topic_epoch);
         // Before it is told that it may write.
-        let traffic = peer.traffic.clone();
+        let traffic = Arc::<crate::rates::Traffic>::default();
         let writer = Writer {
             partition: partition.clone(),
             name: producer_name.clone(),
-            traffic,
+            traffic: traffic.clone(),
             _charge: charge,
         };
         self.producers.insert(id, writer);
@@ -102,6 +102,7 @@ impl Session {
             name: producer_name,
             mode,
             peer,
+            traffic,
             epoch,
             success,
             receipts,

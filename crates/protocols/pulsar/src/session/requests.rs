@@ -30,10 +30,10 @@ impl Session {
         let (request_id, done) = match command {
             Command::Ping(_) => return self.outbox.send(&Command::Pong(Nothing {})),
             Command::Producer(producer) => {
-                (producer.request_id, self.add_producer(producer, caller).await.map(|()| None))
+                (producer.request_id, self.add_producer(*producer, caller).await.map(|()| None))
             }
             Command::Subscribe(subscribe) => {
-                return self.subscribe(subscribe, caller).await;
+                return self.subscribe(*subscribe, caller).await;
             }
             Command::Flow(flow) => {
                 if let Ok((id, subscription)) = self.consumer(flow.consumer_id) {

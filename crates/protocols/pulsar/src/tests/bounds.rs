@@ -35,16 +35,19 @@ async fn long_names_and_lists_are_refused_but_a_stored_name_stays_usable() {
     let metadata = vec![KeyValue::default(); 1_001];
     let pattern = format!("(?i){}", r"\p{Any}".repeat(1_000));
     for command in [
-        Command::Subscribe(consumer(&long, 1)),
-        Command::Subscribe(Subscribe { consumer_name: Some(long.clone()), ..consumer("s", 1) }),
-        Command::Subscribe(Subscribe { metadata, ..consumer("s", 1) }),
-        Command::Producer(producer(&long)),
+        Command::Subscribe(Box::new(consumer(&long, 1))),
+        Command::Subscribe(Box::new(Subscribe {
+            consumer_name: Some(long.clone()),
+            ..consumer("s", 1)
+        })),
+        Command::Subscribe(Box::new(Subscribe { metadata, ..consumer("s", 1) })),
+        Command::Producer(Box::new(producer(&long))),
         Command::WatchTopics(wire::WatchTopics { pattern, ..Default::default() }),
     ] {
         assert_limit(client.ask(command).await);
     }
     cluster.partition(0).subscribe(&long, true, || Ok(Offset(0))).await.unwrap();
-    assert_eq!(error_of(&client.ask(Command::Subscribe(consumer(&long, 1))).await), None);
+    assert_eq!(error_of(&client.ask(Command::Subscribe(Box::new(consumer(&long, 1)))).await), None);
     let message_id = vec![MessageId::default(); 100_001];
     assert_limit(client.ask(Command::Ack(wire::Ack { message_id, ..Default::default() })).await);
 }
@@ -63,11 +66,11 @@ async fn a_large_frame_before_the_login_is_refused_by_its_length() {
 async fn a_consumer_needs_room_in_the_node_and_gives_it_back() {
     let cluster = Cluster::new().await;
     let mut client = cluster.producer(0).await;
-    assert_eq!(error_of(&client.ask(Command::Subscribe(consumer("a", 1))).await), None);
+    assert_eq!(error_of(&client.ask(Command::Subscribe(Box::new(consumer("a", 1)))).await), None);
     let _rest = use_up(&cluster.fronts[0].allowances.clients);
-    assert_limit(client.ask(Command::Subscribe(consumer("b", 2))).await);
+    assert_limit(client.ask(Command::Subscribe(Box::new(consumer("b", 2)))).await);
     client.ask(Command::CloseConsumer(wire::Close::asked(1, 0))).await;
-    assert_eq!(error_of(&client.ask(Command::Subscribe(consumer("b", 2))).await), None);
+    assert_eq!(error_of(&client.ask(Command::Subscribe(Box::new(consumer("b", 2)))).await), None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -81,7 +84,7 @@ async fn all_messages_come_in_order_without_room_to_read_ahead() {
     let mut client = cluster.client(0).await;
     let sub_type = SubscriptionType::Shared.into();
     let earliest = Subscribe { sub_type, initial_position: Some(1), ..consumer("s", 1) };
-    client.ask(Command::Subscribe(earliest)).await;
+    client.ask(Command::Subscribe(Box::new(earliest))).await;
     for entry in 0..600 {
         if entry % 300 == 0 {
             let flow = Command::Flow(Flow { consumer_id: 1, permits: 300 });
@@ -98,7 +101,7 @@ async fn a_large_message_waits_for_room_in_the_node() {
     let mut writer = cluster.producer(0).await;
     let all = use_up(&cluster.fronts[0].allowances.sending);
     let mut client = cluster.client(0).await;
-    client.ask(Command::Subscribe(consumer("s", 1))).await;
+    client.ask(Command::Subscribe(Box::new(consumer("s", 1)))).await;
     let flow = Command::Flow(Flow { consumer_id: 1, permits: 1 });
     client.socket.write_all(&flow.frame(0)).await.unwrap();
     let metadata = metadata(0).encode_to_vec();
@@ -132,7 +135,7 @@ async fn a_failover_tells_only_the_consumers_that_it_concerns() {
     let cluster = Cluster::new().await;
     let mut client = cluster.client(0).await;
     let sub_type = SubscriptionType::Failover.into();
-    let join = |id| Command::Subscribe(Subscribe { sub_type, ..consumer("s", id) });
+    let join = |id| Command::Subscribe(Box::new(Subscribe { sub_type, ..consumer("s", id) }));
     let close = Command::CloseConsumer(wire::Close::asked(1, 0));
     let mut told = Vec::new();
     for command in [join(1), join(2), join(3), close] {

@@ -68,7 +68,10 @@ impl Cluster {
             }),
             ..Default::default()
         };
-        assert!(matches!(client.ask(Command::Subscribe(subscribe)).await, Command::Success(_)));
+        assert!(matches!(
+            client.ask(Command::Subscribe(Box::new(subscribe))).await,
+            Command::Success(_)
+        ));
         let last = client.ask(Command::GetLastMessageId(wire::OfConsumer::default())).await;
         let Command::LastMessageIdResponse(last) = last else { panic!("{last:?}") };
         let last = last.last_message_id.entry;

@@ -19,7 +19,7 @@ async fn the_next_leader_knows_the_sequence_numbers_of_deleted_messages() {
     cluster.shards.serve(0, 1);
 
     let mut client = cluster.client(1).await;
-    let response = client.ask(Command::Producer(producer("p"))).await;
+    let response = client.ask(Command::Producer(Box::new(producer("p")))).await;
     assert!(matches!(response, Command::ProducerSuccess(it) if it.last_sequence_id == Some(2)));
     for sequence in [2, 3] {
         client.send(sequence).await;

@@ -1,7 +1,9 @@
 //! Commands that are read together, and the commands that have to wake a subscription.
 
+use thetis_catalog::{Level, View};
 use thetis_cursor::{ConsumerId, Cursor, Unwritten};
 use thetis_types::Offset;
+use thetis_types::testing::eventually;
 
 use super::*;
 use crate::wire::SubscriptionType;
@@ -18,8 +20,11 @@ fn ack(partition: &Partition, entry: u64) -> Bytes {
 
 async fn join(client: &mut Client, consumer_id: u64, kind: SubscriptionType) {
     let Command::Subscribe(base) = subscribe("t") else { unreachable!() };
-    let subscribe = wire::Subscribe { consumer_id, sub_type: kind.into(), ..base };
-    assert!(matches!(client.ask(Command::Subscribe(subscribe)).await, Command::Success(_)));
+    let subscribe = wire::Subscribe { consumer_id, sub_type: kind.into(), ..*base };
+    assert!(matches!(
+        client.ask(Command::Subscribe(Box::new(subscribe))).await,
+        Command::Success(_)
+    ));
 }
 
 /// The consumer and the entry id of the next message.
@@ -76,6 +81,54 @@ async fn acknowledgements_of_one_write_share_a_record_whatever_follows_them() {
         let loaded = cluster.partition(1).with_cursor("s", Cursor::clone).unwrap();
         assert_eq!((loaded.mark(), loaded.backlog(Offset(4))), (Offset(2), 1));
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn subscriptions_share_a_record_only_if_all_nodes_can_read_it() {
+    for (level, records) in [(Level::NEW_SETTINGS, 130), (Level::SHARED_ACKS, 2)] {
+        let mut cluster = Cluster::new().await;
+        let catalog = &cluster.fronts[0].catalog;
+        catalog.set_view(View { level, ..View::clone(&catalog.view()) });
+        let (mut client, partition) = (cluster.producer(0).await, cluster.partition(0));
+        let mut acks = Vec::new();
+        for consumer_id in 0..130 {
+            let (topic, subscription) = ("t".into(), consumer_id.to_string());
+            let asked = wire::Subscribe { topic, subscription, consumer_id, ..Default::default() };
+            assert_eq!(error_of(&client.ask(Command::Subscribe(Box::new(asked))).await), None);
+            let message_id = vec![partition.id_of(Offset(0))];
+            let ack = wire::Ack { consumer_id, message_id, ..Default::default() };
+            acks.extend(Command::Ack(ack).frame(0));
+        }
+        client.send(0).await;
+        client.receive().await;
+        let log = partition.subscription("0").unwrap().cursor_log().unwrap().clone();
+        let end = log.committed_end().plus(records);
+        client.socket.write_all(&acks).await.unwrap();
+        client.ask(Command::CloseConsumer(wire::Close::asked(0, 1))).await;
+        assert_eq!(log.committed_end(), end);
+        cluster.shards.serve(0, 1);
+        let mark = |id: u64| cluster.partition(1).with_cursor(&id.to_string(), Cursor::mark);
+        assert!((0..130).all(|id| mark(id) == Some(Offset(1))));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_acknowledgement_that_waits_for_the_log_outlasts_its_connection() {
+    let cluster = Cluster::new().await;
+    let mut client = consumer_with(&cluster, 1).await;
+    let partition = cluster.partition(0);
+    let subscription = partition.subscription("s").unwrap();
+    let log = subscription.cursor_log().unwrap();
+    let (before, pause) = (log.committed_end(), log.depart().unwrap());
+    client.socket.write_all(&ack(&partition, 0)).await.unwrap();
+    eventually("it is applied", || subscription.with_cursor(Cursor::mark) == Offset(1));
+    drop(client);
+    let (id, ping) = (subscription.consumers()[0], Command::Ping(wire::Nothing {}));
+    eventually("a write finds the connection broken", || {
+        subscription.show(id, |link, _, _| link.outbox.send(&ping)).is_none()
+    });
+    drop(pause);
+    tokio::time::timeout(WAIT_MAX, log.wait_committed(before)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

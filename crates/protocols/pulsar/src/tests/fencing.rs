@@ -19,11 +19,11 @@ use crate::wire::AccessMode;
 const NOT_READY: Option<ServerError> = Some(ServerError::ServiceNotReady);
 
 fn exclusive(name: &str, mode: AccessMode, topic_epoch: Option<u64>) -> Command {
-    Command::Producer(wire::Producer {
+    Command::Producer(Box::new(wire::Producer {
         producer_access_mode: Some(mode.into()),
         topic_epoch,
         ..producer(name)
-    })
+    }))
 }
 
 /// Has a node store so many messages in the topic "t".
@@ -50,7 +50,7 @@ async fn a_deposed_leader_gives_no_response_from_memory() {
             ..Default::default()
         }),
         Command::Unsubscribe(wire::OfConsumer { consumer_id: 7, ..Default::default() }),
-        Command::Producer(producer("p")),
+        Command::Producer(Box::new(producer("p"))),
         look_up("t"),
         subscribe("t"),
     ];
@@ -217,7 +217,7 @@ async fn a_message_is_not_acknowledged_with_too_few_replicas() {
         assert!(refused.message.contains("3 replicas, and only 2"), "{}", refused.message);
         assert_eq!(cluster.partition(0).stream.committed_end(), Offset(2));
     }
-    let again = Command::Producer(wire::Producer { epoch: Some(1), ..producer("p") });
+    let again = Command::Producer(Box::new(wire::Producer { epoch: Some(1), ..producer("p") }));
     assert_eq!(error_of(&client.ask(again).await), NOT_READY);
 }
 

@@ -23,14 +23,14 @@ impl Cluster {
 }
 
 fn consumer(subscription: &str, consumer_id: u64) -> Command {
-    Command::Subscribe(Subscribe {
+    Command::Subscribe(Box::new(Subscribe {
         topic: "t".into(),
         subscription: subscription.into(),
         consumer_id,
         sub_type: SubscriptionType::Shared.into(),
         initial_position: Some(1),
         ..Default::default()
-    })
+    }))
 }
 
 fn names_memory(response: &Command) -> bool {

@@ -177,7 +177,7 @@ async fn clients_are_sent_to_the_target_behind_their_receipts() {
 
     // The target has not heard of the move.
     let mut writer = cluster.client(1).await;
-    let response = writer.ask(Command::Producer(producer("p"))).await;
+    let response = writer.ask(Command::Producer(Box::new(producer("p")))).await;
     assert!(matches!(response, Command::ProducerSuccess(it) if it.last_sequence_id == Some(0)));
     assert_eq!(cluster.partition(1).stream.bytes_read(), 0, "the snapshot has all numbers");
     writer.send(1).await;
@@ -227,7 +227,11 @@ async fn a_fenced_producer_stays_fenced_and_a_terminated_topic_terminated() {
     let cluster = Cluster::new().await;
     let exclusive = |name, topic_epoch| {
         let producer_access_mode = Some(wire::AccessMode::ExclusiveWithFencing.into());
-        Command::Producer(wire::Producer { producer_access_mode, topic_epoch, ..producer(name) })
+        Command::Producer(Box::new(wire::Producer {
+            producer_access_mode,
+            topic_epoch,
+            ..producer(name)
+        }))
     };
     for name in ["old", "new"] {
         cluster.client(0).await.ask(exclusive(name, None)).await;
@@ -237,6 +241,6 @@ async fn a_fenced_producer_stays_fenced_and_a_terminated_topic_terminated() {
     assert_eq!(error_of(&old), Some(ServerError::ProducerFenced));
     cluster.partition(1).terminate().unwrap();
     cluster.move_to(0);
-    let late = cluster.client(0).await.ask(Command::Producer(producer("p"))).await;
+    let late = cluster.client(0).await.ask(Command::Producer(Box::new(producer("p")))).await;
     assert_eq!(error_of(&late), Some(ServerError::TopicTerminatedError));
 }

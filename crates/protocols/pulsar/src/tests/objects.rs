@@ -63,7 +63,7 @@ async fn assert_unanswered(client: &mut Client) {
 async fn many_messages_are_in_flight_and_a_repeat_waits_for_objects_too() {
     let (cluster, objects) = start().await;
     let (mut first, mut second) = (cluster.producer(0).await, cluster.client(0).await);
-    second.ask(Command::Producer(producer("q"))).await;
+    second.ask(Command::Producer(Box::new(producer("q")))).await;
     objects.hold();
     for sequence in 0..1_200 {
         first.send(sequence).await;
@@ -108,7 +108,10 @@ async fn a_checkpoint_spares_the_next_leader_the_messages() {
 async fn the_first_producer_has_the_whole_topic_loaded() {
     let (cluster, _) = start().await;
     let first = wire::Producer { topic: "many-partition-0".into(), ..producer("p") };
-    assert_eq!(error_of(&cluster.client(0).await.ask(Command::Producer(first)).await), None);
+    assert_eq!(
+        error_of(&cluster.client(0).await.ask(Command::Producer(Box::new(first))).await),
+        None
+    );
     let is_loaded = |it: &&Arc<Partition>| it.sequences_saved.lock().is_some();
     let loaded = async {
         while cluster.fronts[0].partitions.all().iter().filter(is_loaded).count() < 20 {

@@ -64,7 +64,10 @@ impl Client {
             consumer_id,
             ..Default::default()
         };
-        assert!(matches!(self.request(Command::Subscribe(subscribe)).await, Command::Success(_)));
+        assert!(matches!(
+            self.request(Command::Subscribe(Box::new(subscribe))).await,
+            Command::Success(_)
+        ));
         self.permit(consumer_id).await;
     }
 
@@ -180,7 +183,13 @@ async fn an_id_from_before_a_failover_acknowledges_only_its_part() {
     let (partition, mut client) = (cluster.partition(1), cluster.client(1).await);
     let Command::Subscribe(subscribe) = subscribe("t") else { unreachable!() };
     let sub_type = SubscriptionType::KeyShared.into();
-    client.ask(Command::Subscribe(wire::Subscribe { sub_type, consumer_id: 0, ..subscribe })).await;
+    client
+        .ask(Command::Subscribe(Box::new(wire::Subscribe {
+            sub_type,
+            consumer_id: 0,
+            ..*subscribe
+        })))
+        .await;
     client.acknowledge(0, ids(&partition, &[1])).await;
     // As a release that sent the batch whole has it acknowledged: index 3 of 5.
     let of_whole = MessageId { ack_set: vec![0b10111], ..partition.id_of(Offset(0)) };
@@ -265,7 +274,9 @@ async fn no_part_grows_when_schemas_are_shared_or_no_longer() {
     cluster.shards.serve(0, 1);
     let (partition, mut client) = (cluster.partition(1), cluster.client(1).await);
     let Command::Subscribe(subscribe) = subscribe("t") else { unreachable!() };
-    client.ask(Command::Subscribe(wire::Subscribe { consumer_id: 0, ..subscribe })).await;
+    client
+        .ask(Command::Subscribe(Box::new(wire::Subscribe { consumer_id: 0, ..*subscribe })))
+        .await;
     client.acknowledge(CUMULATIVE, ids(&partition, &[0])).await;
     client.permit(0).await;
     client.expect(&parts[1..]).await;
@@ -331,8 +342,8 @@ async fn a_reader_gets_its_first_message_under_the_id_that_it_had_before_compact
     let Command::Subscribe(subscribe) = subscribe("t") else { unreachable!() };
     let start = MessageId { batch_index: Some(3), ..partition.id_of(Offset(0)) };
     let reader =
-        wire::Subscribe { durable: Some(false), start_message_id: Some(start), ..subscribe };
-    client.ask(Command::Subscribe(reader)).await;
+        wire::Subscribe { durable: Some(false), start_message_id: Some(start), ..*subscribe };
+    client.ask(Command::Subscribe(Box::new(reader))).await;
     client.permit(7).await;
     let Got { command, keys } = client.message().await;
     assert_eq!((command.message_id.entry, &keys[..], command.ack_set), (0, "  bcd", vec![0b11000]));

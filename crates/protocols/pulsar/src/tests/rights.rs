@@ -115,8 +115,8 @@ fn command(row: &Row) -> Option<Command> {
         "GetOrCreateSchema" => {
             Command::GetOrCreateSchema(wire::GetOrCreateSchema { topic, ..Default::default() })
         }
-        "Producer" => Command::Producer(producer("p")),
-        "Subscribe" => Command::Subscribe(shared("s")),
+        "Producer" => Command::Producer(Box::new(producer("p"))),
+        "Subscribe" => Command::Subscribe(Box::new(shared("s"))),
         "NewTxn" => Command::NewTransaction(wire::NewTransaction::default()),
         "AddPartitionToTxn" => Command::AddPartitions(wire::AddPartitions {
             partitions: vec![topic],
@@ -180,7 +180,10 @@ async fn check_command(cluster: &Cluster, row: &'static Row, command: Command) {
 async fn check_consumer(cluster: &Cluster, row: &'static Row, command: Command) {
     assert_eq!(row_of(&command), Some(row));
     let mut client = cluster.user(row.name, row.needs, &[]).await;
-    assert!(matches!(client.ask(Command::Subscribe(shared(row.name))).await, Command::Success(_)));
+    assert!(matches!(
+        client.ask(Command::Subscribe(Box::new(shared(row.name)))).await,
+        Command::Success(_)
+    ));
     let mark = || cluster.partition(0).with_cursor(row.name, |cursor| cursor.mark());
     let before = mark();
     cluster.allow(row.name, &[], row.needs);
@@ -197,7 +200,7 @@ async fn check_consumer(cluster: &Cluster, row: &'static Row, command: Command) 
 /// Leaves one message in the topic.
 async fn check_producer(cluster: &Cluster) {
     let mut client = cluster.user("writer", pulsar::SEND.needs, &[]).await;
-    client.ask(Command::Producer(producer("first"))).await;
+    client.ask(Command::Producer(Box::new(producer("first")))).await;
     client.send(0).await;
     assert!(matches!(client.receive().await, Command::SendReceipt(_)));
     cluster.allow("writer", &[], pulsar::SEND.needs);
@@ -252,8 +255,10 @@ async fn an_initial_subscription_needs_the_rights_of_a_consumer() {
         (&[WRITE, READ], "free", true),
     ] {
         let initial_subscription_name = Some(subscription.into());
-        let asked =
-            Command::Producer(wire::Producer { initial_subscription_name, ..producer("p") });
+        let asked = Command::Producer(Box::new(wire::Producer {
+            initial_subscription_name,
+            ..producer("p")
+        }));
         let response = cluster.user("alice", rights, &[]).await.ask(asked).await;
         assert_eq!(is_denial(&response), !is_made, "{response:?}");
         assert_eq!(cluster.partition(0).with_cursor(subscription, |_| ()).is_some(), is_made);
@@ -275,7 +280,7 @@ async fn the_schema_of_a_reader_is_checked_and_not_added() {
     ] {
         let asked = wire::Subscribe { schema: Some(schema(fields)), ..shared("s") };
         let response =
-            cluster.user("alice", rights, &[]).await.ask(Command::Subscribe(asked)).await;
+            cluster.user("alice", rights, &[]).await.ask(Command::Subscribe(Box::new(asked))).await;
         assert_eq!(
             (error_of(&response), front.schemas.versions(&name("t")).unwrap().len()),
             (error, versions)
@@ -291,7 +296,7 @@ async fn a_user_who_is_denied_create_creates_no_topic_by_using_it() {
     let topic = "new-partition-0".to_owned();
     for command in [
         subscribe("new"),
-        Command::Producer(wire::Producer { topic: "new".into(), ..producer("p") }),
+        Command::Producer(Box::new(wire::Producer { topic: "new".into(), ..producer("p") })),
         Command::PartitionMetadata(wire::PartitionMetadata { topic, ..Default::default() }),
     ] {
         assert!(is_denial(&client.ask(command).await));
@@ -344,7 +349,7 @@ async fn the_client_of_a_proxy_has_the_rights_that_both_have() {
     cluster.allow("alice", &[READ, delete], &[]);
     let mut client = cluster.connect("proxy", Some("alice")).await.0;
     assert!(matches!(client.ask(subscribe("t")).await, Command::Success(_)));
-    assert!(is_denial(&client.ask(Command::Producer(producer("p"))).await));
+    assert!(is_denial(&client.ask(Command::Producer(Box::new(producer("p")))).await));
     let (topic, stats) =
         ("/admin/v2/persistent/public/default/t", "/admin/v2/persistent/public/default/t/stats");
     assert_eq!(cluster.request("proxy", Some("alice"), "GET", stats).await.0, 200);

@@ -134,7 +134,7 @@ impl Consumer {
             Event::Opening(slot) => self.subscribe(slot),
             Event::Opened(slot, _) => self.opened(slot),
             Event::Lost(slot) => self.lost(slot),
-            Event::Frame(slot, Command::LastMessageIdResponse(it), _) => self.located(slot, it),
+            Event::Frame(slot, Command::LastMessageIdResponse(it), _) => self.located(slot, *it),
             Event::Frame(slot, Command::Message(message), bytes) => {
                 let epoch = self.partitions[slot].epoch;
                 let is_stale = message.consumer_epoch.is_some_and(|it| it < epoch);
@@ -167,7 +167,7 @@ impl Consumer {
             consumer_epoch: Some(progress.epoch),
             ..Subscribe::default()
         };
-        self.links.send(slot, &Command::Subscribe(subscribe));
+        self.links.send(slot, &Command::Subscribe(Box::new(subscribe)));
     }
 
     fn opened(&mut self, slot: usize) {

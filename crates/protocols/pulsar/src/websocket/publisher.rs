@@ -339,7 +339,7 @@ impl<T> Publisher<T> {
                     epoch: Some(self.queues[index].entries.len() as u64),
                     ..wire::Producer::default()
                 };
-                self.links.send(index, &Command::Producer(producer));
+                self.links.send(index, &Command::Producer(Box::new(producer)));
             }
             Event::Opened(index, response) => {
                 if let (Command::ProducerSuccess(it), None) =

@@ -70,6 +70,11 @@ pub enum SubscriptionType {
 }
 
 impl SubscriptionType {
+    /// Whether several consumers get messages at the same time.
+    pub(crate) fn is_shared(self) -> bool {
+        matches!(self, SubscriptionType::Shared | SubscriptionType::KeyShared)
+    }
+
     /// What statistics call it.
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -81,7 +86,7 @@ impl SubscriptionType {
     }
 }
 
-/// A command. The number of its field is that of its type.
+/// A command. The number of its field is that of its type. The largest are boxed, because each command is moved many times.
 #[derive(Clone, PartialEq, prost::Oneof)]
 #[expect(missing_docs, reason = "names of the protocol")]
 pub enum Command {
@@ -90,9 +95,9 @@ pub enum Command {
     #[prost(message, tag = "3")]
     Connected(Connected),
     #[prost(message, tag = "4")]
-    Subscribe(Subscribe),
+    Subscribe(Box<Subscribe>),
     #[prost(message, tag = "5")]
-    Producer(Producer),
+    Producer(Box<Producer>),
     #[prost(message, tag = "6")]
     Send(Send),
     #[prost(message, tag = "7")]
@@ -134,7 +139,7 @@ pub enum Command {
     #[prost(message, tag = "25")]
     ConsumerStats(ConsumerStats),
     #[prost(message, tag = "26")]
-    ConsumerStatsResponse(ConsumerStatsResponse),
+    ConsumerStatsResponse(Box<ConsumerStatsResponse>),
     #[prost(message, tag = "27")]
     ReachedEnd(ReachedEnd),
     #[prost(message, tag = "28")]
@@ -142,7 +147,7 @@ pub enum Command {
     #[prost(message, tag = "29")]
     GetLastMessageId(OfConsumer),
     #[prost(message, tag = "30")]
-    LastMessageIdResponse(LastMessageIdResponse),
+    LastMessageIdResponse(Box<LastMessageIdResponse>),
     #[prost(message, tag = "31")]
     ActiveConsumerChange(ActiveConsumerChange),
     #[prost(message, tag = "32")]

@@ -4,7 +4,9 @@ use thetis_stream::{Append, AppendError, Appending, Stream};
 use thetis_types::account::Account;
 use thetis_types::{Offset, OffsetRange, StreamId, planted};
 
-use super::{Change, Cursors, Kept, Notes, Placed, Position, is, noted, subscription_bytes};
+use super::{
+    Change, Cursors, Finished, Kept, Notes, Placed, Position, is, noted, subscription_bytes,
+};
 use crate::cursor::Cursor;
 
 /// Ranges that one cursor has finished in memory, and that have no record yet.
@@ -13,6 +15,30 @@ pub struct Unwritten {
     life: u32,
     /// Starts and counts.
     ranges: Vec<(u64, u64)>,
+    was_unplaced: bool,
+}
+
+impl Unwritten {
+    /// Whether [`Position::place`] has to come before its record.
+    #[must_use]
+    pub fn needs_place(&self) -> bool {
+        self.was_unplaced
+    }
+}
+
+impl Cursors {
+    /// One [`Position::record_of`] for several of these cursors. Pass more than one only if no node of 0.4.0 can load the log.
+    pub fn record_of_all<'a>(
+        &self,
+        all: impl ExactSizeIterator<Item = (&'a Position, &'a Unwritten)>,
+    ) -> Option<Append> {
+        let mut changes = Vec::with_capacity(all.len());
+        changes.extend(all.filter_map(|(position, unwritten)| position.change_of(unwritten)));
+        Some(self.append_of(&match changes.len() {
+            0 | 1 => Change::Finished(changes.pop()?),
+            _ => Change::FinishedMany(changes),
+        }))
+    }
 }
 
 impl Position {
@@ -50,7 +76,7 @@ impl Position {
     pub fn finish(&self, ranges: &[OffsetRange]) -> Option<Append> {
         let mut unwritten = Unwritten::default();
         self.finish_into(ranges, &mut unwritten);
-        self.record_of(unwritten)
+        self.record_of(&unwritten)
     }
 
     /// Takes `ranges` as finished, and adds the new ones to `unwritten`, so that several changes share one record. Returns the mark.
@@ -66,18 +92,26 @@ impl Position {
                 _ => unwritten.ranges.push((range.start.0, range.count())),
             }
         }
+        unwritten.was_unplaced = kept.is_unplaced;
         kept.count_ranges();
         kept.cursor.mark()
     }
 
     /// The record that makes `unwritten` durable; `None` if it has no ranges, or the cursor is deleted or not durable.
     #[must_use]
-    pub fn record_of(&self, unwritten: Unwritten) -> Option<Append> {
-        let Unwritten { life, ranges } = unwritten;
-        let cursors =
-            self.cursors.as_ref().filter(|_| !ranges.is_empty() && !self.kept.lock().is_gone)?;
+    pub fn record_of(&self, unwritten: &Unwritten) -> Option<Append> {
+        Some(self.cursors()?.append_of(&Change::Finished(self.change_of(unwritten)?)))
+    }
+
+    fn change_of<'a>(&'a self, unwritten: &'a Unwritten) -> Option<Finished<'a>> {
+        let Unwritten { life, ranges, .. } = unwritten;
         let (stream, name) = (self.stream.0, &self.name[..]);
-        Some(cursors.append_of(&Change::Finished { stream, name, life, ranges }))
+        (!ranges.is_empty() && !self.kept.lock().is_gone).then(|| Finished {
+            stream,
+            name,
+            life: *life,
+            ranges: ranges.into(),
+        })
     }
 
     /// [`Position::finish`] for a client that is told when `ranges` are durable. The record names all of them: what is
@@ -91,7 +125,7 @@ impl Position {
         kept.count_ranges();
         let (stream, name, life) = (self.stream.0, &self.name[..], kept.life);
         let cursors = self.cursors.as_ref().filter(|_| !kept.is_gone)?;
-        Some(cursors.append_of(&Change::Finished { stream, name, life, ranges }))
+        Some(cursors.append_of(&Change::Finished(Finished { stream, name, life, ranges })))
     }
 
     /// Sets the cursor to another place, which may be before the one where it is. That is in memory only until

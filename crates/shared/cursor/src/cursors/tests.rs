@@ -1,5 +1,6 @@
 //! Cursors are loaded as they were left, whatever was refused or has come late.
 
+use bytes::Bytes;
 use thetis_meta::{MemoryStore, MetaStore};
 use thetis_stream::{Engines, Limits, Materializing, StreamSpec};
 use thetis_types::clock::{ManualClock, SeededEntropy};
@@ -215,6 +216,44 @@ fn the_record_of_notes_is_the_golden_one() {
     assert_eq!(postcard::from_bytes::<Change<'_>>(&payload).unwrap(), change);
 }
 
+fn billing() -> Finished<'static> {
+    Finished { stream: 3, name: "billing", life: 1, ranges: vec![(300, 2), (5, 1)].into() }
+}
+
+#[test]
+fn the_record_of_many_cursors_is_the_golden_one() {
+    let audit = Finished { stream: 4, name: "audit", life: 0, ranges: vec![(7, 1)].into() };
+    let change = Change::FinishedMany(vec![billing(), audit]);
+    let golden: &[u8] = include_bytes!("../../golden/cursor-change-v4.bin");
+    assert_eq!(&entry_of(&change).entry.payload[..], golden);
+    let (_, payload) = CHANGE.open(&Bytes::from_static(golden)).unwrap();
+    assert_eq!(postcard::from_bytes::<Change<'_>>(&payload).unwrap(), change);
+}
+
+#[test]
+fn a_shared_record_leaves_out_cursors_that_were_set_or_replaced() {
+    let meta = Arc::new(MemoryStore::new(Arc::new(ManualClock::default())));
+    let store = store(&meta, &MemoryWal::default());
+    let stream = store.create(&[StreamSpec::default()]).unwrap().remove(0);
+    fill(&stream, 2);
+    let cursors = Cursors::open(&store, Profile::WalOnly).unwrap();
+    let names = ["first", "set", "replaced", "last"];
+    let all = names.map(|name| {
+        let (position, mut unwritten) =
+            (make(&cursors, stream.id(), name, 0), Unwritten::default());
+        position.finish_into(&[OffsetRange::at(Offset(0), 2)], &mut unwritten);
+        (position, unwritten)
+    });
+    set(&all[1].0, 1);
+    wait(cursors.delete(stream.id(), "replaced", append));
+    make(&cursors, stream.id(), "replaced", 0);
+    write(&cursors, cursors.record_of_all(all.iter().map(|(it, unwritten)| (it, unwritten))));
+    let loaded = Cursors::open(&store, Profile::WalOnly).unwrap();
+    let mark = |name| loaded.get(stream.id(), name).unwrap().with_cursor(Cursor::mark).0;
+    assert_eq!(names.map(mark), [2, 1, 0, 2]);
+    assert_eq!(loaded.written.load(Ordering::Relaxed), cursors.written.load(Ordering::Relaxed));
+}
+
 #[test]
 fn notes_of_schema_2_have_the_usual_cutting() {
     let golden = Bytes::from_static(include_bytes!("../../golden/cursor-change-v2.bin"));
@@ -228,8 +267,7 @@ fn notes_of_schema_2_have_the_usual_cutting() {
 
 #[test]
 fn the_record_is_the_golden_one() {
-    let change =
-        Change::Finished { stream: 3, name: "billing", life: 1, ranges: vec![(300, 2), (5, 1)] };
+    let change = Change::Finished(billing());
     let golden: &[u8] = include_bytes!("../../golden/cursor-change-v1.bin");
     assert_eq!(&entry_of(&change).entry.payload[..], golden);
     let (_, payload) = CHANGE.open(&Bytes::from_static(golden)).unwrap();
@@ -250,7 +288,7 @@ fn changes_share_a_record_that_leaves_out_those_before_a_seek() {
     for start in [1, 2, 4] {
         position.finish_into(&[OffsetRange::at(Offset(start), 1)], &mut unwritten);
     }
-    write(&cursors, position.record_of(unwritten));
+    write(&cursors, position.record_of(&unwritten));
     let loaded = open().get(stream.id(), "s").unwrap().with_cursor(Cursor::clone);
     assert_eq!((loaded.mark(), loaded.backlog(Offset(6))), (Offset(0), 3));
     assert_eq!(loaded, position.with_cursor(Cursor::clone));

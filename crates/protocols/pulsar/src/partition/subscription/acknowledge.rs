@@ -1,16 +1,19 @@
 //! Applies acknowledgements to the cursor and the delivery of a subscription. `pending` has those of open transactions.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use thetis_cursor::{ConsumerId, Cursor, Mode, RANGES_MAX, Unwritten};
-use thetis_stream::{Append, Appending};
+use thetis_stream::{Append, AppendBackoff, Appending, Stream};
 use thetis_types::{Offset, OffsetRange, planted};
 
 use super::{ACKNOWLEDGED_RANGES_MAX, Inner, Subscription, memory};
 use crate::acks;
 use crate::bounds;
+use crate::cursor_log;
 use crate::error::Refused;
 use crate::rates::Counted;
+use crate::runtime;
 use crate::wire::{Ack, MessageId};
 
 impl Subscription {
@@ -45,7 +48,7 @@ impl Subscription {
         let mut inner = self.inner.lock();
         if let Some(messages) = self.sent_entries(&inner, ack, buffer) {
             self.acknowledged_ms.store(self.clock.wall_ms(), Ordering::Relaxed);
-            self.count(&inner, consumer, Counted::Acknowledged, messages);
+            self.count(&mut inner, consumer, Counted::Acknowledged, messages);
             self.finish_into(&mut inner, buffer, buffer, unwritten);
             return Ok(());
         }
@@ -58,8 +61,38 @@ impl Subscription {
         Ok(())
     }
 
-    pub(crate) async fn append_unwritten(&self, unwritten: Unwritten) -> Result<(), Refused> {
-        self.append(self.position.record_of(unwritten)).await.map(drop)
+    /// Where the records of its cursor go, if it is durable.
+    pub(crate) fn cursor_log(&self) -> Option<&Stream> {
+        self.position.log()
+    }
+
+    /// Appends one record for acknowledgements whose subscriptions have the same [log](Self::cursor_log). Cancel safe: the
+    /// call can be repeated.
+    pub(crate) async fn append_unwritten(
+        all: &[(Arc<Subscription>, Unwritten)],
+    ) -> Result<(), Refused> {
+        let Some(cursors) = all.first().and_then(|(it, _)| it.position.cursors()) else {
+            return Ok(());
+        };
+        for (subscription, unwritten) in all {
+            if unwritten.needs_place() {
+                cursor_log::place_cursor(&subscription.position).await?;
+            }
+        }
+        let mut backoff = AppendBackoff::default();
+        let end = loop {
+            // Made anew after a wait, in which a subscription may have been replaced by another of its name.
+            let changes = all.iter().map(|(it, unwritten)| (&it.position, unwritten));
+            let Some(record) = cursors.record_of_all(changes) else { return Ok(()) };
+            if let Some(appending) = cursors.log().try_append(&record, &mut backoff)? {
+                break appending.range().end;
+            }
+            runtime::sleep(backoff.pause()).await;
+        };
+        for (subscription, _) in all {
+            subscription.noted_until.fetch_max(end.0, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     /// The usual case of [`Subscription::meant_by`]: `ack` names only whole entries that consumers have, and no limit applies.
@@ -146,7 +179,7 @@ impl Subscription {
     ) -> Option<Append> {
         let mut unwritten = Unwritten::default();
         self.finish_into(inner, ranges, entries, &mut unwritten);
-        self.position.record_of(unwritten)
+        self.position.record_of(&unwritten)
     }
 
     /// [`Subscription::note`] for a caller that makes the record later.

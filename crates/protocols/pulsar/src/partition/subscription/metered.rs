@@ -3,28 +3,24 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use thetis_cursor::ConsumerId;
 use thetis_types::{Offset, OffsetRange};
 
-use super::{Inner, Link, Subscription};
+use super::{Inner, Subscription};
 use crate::acks;
-use crate::limits::{Dispatcher, Usage};
+use crate::limits::Dispatcher;
 use crate::partition::Partition;
-use crate::rates::{Amount, Counted, Traffic};
+use crate::rates::{Amount, Counted, Meters};
 use crate::wire::{Ack, Redeliver};
 
-/// The meters of a subscription.
-#[derive(Default)]
-pub(crate) struct Metered {
-    pub(crate) traffic: Traffic,
-    usage: Mutex<Usage>,
-}
-
 impl Subscription {
+    pub(crate) fn meters(&self) -> Meters {
+        self.inner.lock().meters
+    }
+
     fn dispatcher(&self, at: Offset) -> Dispatcher<'_> {
         let behind = self.stream.committed_end().0.saturating_sub(at.0);
-        Dispatcher { name: &self.name, usage: &self.metered.usage, behind }
+        Dispatcher { name: &self.name, usage: &self.usage, behind }
     }
 
     /// How long the entry at this offset has to wait for a limit; none if it may be sent, or is not there yet.
@@ -39,16 +35,16 @@ impl Subscription {
     /// Counts an entry of so many bytes, of which the messages `left` go to a consumer.
     pub(super) fn count_sent(
         &self,
+        inner: &mut Inner,
         partition: &Partition,
-        link: &Link,
+        consumer: ConsumerId,
         left: &[OffsetRange],
         bytes: usize,
     ) {
         let amount = Amount::new(left.iter().map(|it| it.count()).sum(), bytes);
         let now = self.clock.monotonic();
-        for traffic in [&partition.traffic, &self.metered.traffic, &link.peer.traffic] {
-            traffic.add(Counted::Sent, amount, now);
-        }
+        partition.traffic.add(Counted::Sent, amount, now);
+        inner.count(consumer, Counted::Sent, amount, now);
         if let Some(first) = left.first().filter(|_| partition.throttle.is_limited()) {
             partition.throttle.count_dispatched(&self.dispatcher(first.start), amount, now);
         }
@@ -56,7 +52,7 @@ impl Subscription {
 
     /// Counts the messages of an acknowledgement that is about to be applied. Those that no consumer has do not count.
     pub(crate) fn count_acknowledged(&self, id: ConsumerId, ack: &Ack) {
-        let inner = self.inner.lock();
+        let mut inner = self.inner.lock();
         // One id says all of a cumulative one, and an entry counts once.
         let count = if ack.ack_type == acks::CUMULATIVE { 1 } else { usize::MAX };
         let mut seen = BTreeSet::new();
@@ -67,12 +63,13 @@ impl Subscription {
             let stay: u64 = it.ack_set.iter().map(|bits| u64::from(bits.count_ones())).sum();
             Some(self.unfinished_in(OffsetRange::new(start, end)).saturating_sub(stay))
         });
-        self.count(&inner, id, Counted::Acknowledged, messages.sum());
+        let messages = messages.sum();
+        self.count(&mut inner, id, Counted::Acknowledged, messages);
     }
 
     /// Counts the messages that a consumer is about to give back. Where it names none, each of its entries counts as one.
     pub(crate) fn count_redelivered(&self, id: ConsumerId, redeliver: &Redeliver) {
-        let inner = self.inner.lock();
+        let mut inner = self.inner.lock();
         let starts = BTreeSet::from_iter(redeliver.message_ids.iter().map(|it| Offset(it.entry)));
         let named = starts.into_iter().filter_map(|start| {
             Some(self.unfinished_in(OffsetRange::new(start, inner.delivery.end_of(start)?)))
@@ -81,18 +78,23 @@ impl Subscription {
             true => inner.delivery.figures(id).1 as u64,
             false => named.sum(),
         };
-        self.count(&inner, id, Counted::Redelivered, messages);
+        self.count(&mut inner, id, Counted::Redelivered, messages);
     }
 
     fn unfinished_in(&self, range: OffsetRange) -> u64 {
         self.with_cursor(|cursor| cursor.unfinished(range).map(|it| it.count()).sum())
     }
 
-    pub(super) fn count(&self, inner: &Inner, id: ConsumerId, what: Counted, messages: u64) {
-        let (amount, now) = (Amount::new(messages, 0), self.clock.monotonic());
-        self.metered.traffic.add(what, amount, now);
-        if let Some(link) = inner.links.get(&id) {
-            link.peer.traffic.add(what, amount, now);
+    pub(super) fn count(&self, inner: &mut Inner, id: ConsumerId, what: Counted, messages: u64) {
+        inner.count(id, what, Amount::new(messages, 0), self.clock.monotonic());
+    }
+}
+
+impl Inner {
+    fn count(&mut self, id: ConsumerId, what: Counted, amount: Amount, now: Duration) {
+        self.meters.add(what, amount, now);
+        if let Some(link) = self.links.get_mut(&id) {
+            link.meters.add(what, amount, now);
         }
     }
 }

@@ -427,7 +427,7 @@ impl Subscription {
             bytes += message.len();
             link.outbox.send_with(&command, message);
         }
-        self.count_sent(partition, link, left, bytes);
+        self.count_sent(inner, partition, given.to, left, bytes);
         inner.hold_if_slow(given.to);
         // Nothing of such a topic comes again, and some clients acknowledge nothing. Its cursors have no records.
         if !partition.name.is_persistent {
