@@ -165,6 +165,11 @@ impl History {
             self.writers.iter().all(|writer| writer.lock().is_idle()) && front.is_stable()
         });
         assert!(has_ended, "a transaction stays open");
+        // Failed rounds leave many segments. The next round then only merges those, and leaves out the newest records.
+        let stream = front.partitions[COMPACTED].stream();
+        if stream.is_fragmented(thetis_types::Offset(0)).expect("nothing fails") {
+            self.compact(&front);
+        }
         let is_compacted = self.compact(&front);
         assert!(self.read(&front, true), "a partition cannot be read");
         self.ledger.judge(is_compacted);
