@@ -45,7 +45,10 @@ mod slowness;
 mod storm;
 
 pub use clocks::WRONG_CLOCKS;
-pub use damage::{play_damage, play_damaged_tail, play_random_damage, play_unnoticed_loss};
+pub use damage::{
+    play_changed_last_record, play_damage, play_damaged_tail, play_random_damage,
+    play_unnoticed_loss,
+};
 pub use empty_nodes::{EMPTY_NODES, play_empty_nodes};
 pub use full_disks::FULL_DISKS;
 pub use identity::{IDENTITY_RULES, play_misnamed};

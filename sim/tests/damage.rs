@@ -1,6 +1,8 @@
 //! Damage on one node at a time loses nothing and is repaired, and the simulation finds when a rule for that is broken.
 
-use thetis_sim::cluster::{play_damaged_tail, play_random_damage, play_unnoticed_loss};
+use thetis_sim::cluster::{
+    play_changed_last_record, play_damaged_tail, play_random_damage, play_unnoticed_loss,
+};
 use thetis_sim::{Outcome, Setting, play_many, seeds};
 
 /// Seeds in which a fault must show.
@@ -19,6 +21,12 @@ fn random_damage_is_repaired() {
     assert!(failures.is_empty(), "{failures:#?}");
     assert_found(play_random_damage, "replica: nothing is scrubbed");
     assert_found(play_random_damage, "mirror: a leader reads only its own files");
+}
+
+#[test]
+fn damage_in_the_last_write_is_not_taken_for_a_torn_write() {
+    let failures = play_many(play_changed_last_record, 2, seeds(1, 4), |_, _| {}).failures;
+    assert!(failures.is_empty(), "{failures:#?}");
 }
 
 #[test]

@@ -57,6 +57,21 @@ pub fn play_random_damage(setting: Setting) -> Outcome {
     })
 }
 
+/// The last record of an idle shard changes on a running node. Most of it is zeros, so it looks like a torn write.
+#[must_use]
+pub fn play_changed_last_record(setting: Setting) -> Outcome {
+    play_steps(setting, |site| {
+        site.found(3);
+        write_everywhere(site);
+        let disk = site.machines[&one_of(&[A, B, C])].disk(SHARD);
+        let (file, end) = newest_frames(&disk);
+        let at = end - RECORD as u64 / 2;
+        (at..at + 4).try_for_each(|at| disk.flip(&file, at, 0)).expect("the file is there");
+        assert!(!are_replicas_sound(site));
+        assert!(site.wait(REPAIR_MAX, |_| are_replicas_sound(site)), "{:#?}", replica_states(site));
+    })
+}
+
 /// The only other replica of the last records has them in a damaged open file, and the leader fails.
 #[must_use]
 pub fn play_damaged_tail(setting: Setting) -> Outcome {
@@ -236,7 +251,7 @@ pub(super) fn damage_any_file(site: &mut Site) {
     thread::sleep(5 * SECOND);
     site.await_whole();
     let is_repaired = site.wait(REPAIR_MAX, |_| are_replicas_sound(site));
-    assert!(is_repaired, "{name} of node {victim} is not repaired");
+    assert!(is_repaired, "{name} of node {victim} is not repaired: {:#?}", replica_states(site));
     site.await_whole();
 }
 
@@ -255,6 +270,16 @@ fn are_replicas_sound(site: &Site) -> bool {
     };
     site.running().all(|node| node.damage().damaged.is_empty())
         && [A, B, C].into_iter().all(is_sound)
+}
+
+/// What [`are_replicas_sound`] checks, for the message of a failure.
+fn replica_states(site: &Site) -> Vec<String> {
+    let on_disk = [A, B, C].map(|node| {
+        let disk = site.machines[&node].disk(SHARD);
+        let findings = verify(&disk, |_| {}).map(|report| report.findings);
+        format!("node {node} has sealed {:?}; findings: {findings:?}", sealed_files(&disk))
+    });
+    site.running().map(|node| format!("{:?}", node.damage())).chain(on_disk).collect()
 }
 
 fn names(disk: &SimDisk, is_wanted: impl Fn(&str) -> bool) -> Vec<String> {

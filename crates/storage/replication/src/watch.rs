@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::sync::Arc;
 
 use thetis_journal::{Depth, Disk, SealedFile, check_open, is_damage};
@@ -33,6 +34,8 @@ pub(crate) struct Watched {
     pub(crate) len: u64,
     /// The end of the last non-zero byte written.
     pub(crate) written: u64,
+    /// The write that has that byte; empty if it was before the watch began.
+    last_write: Range<u64>,
     damage: Option<String>,
 }
 
@@ -61,7 +64,7 @@ impl Watched {
             }
             match depth {
                 Depth::Footer => Ok(None),
-                Depth::Whole => check_open(disk, self.sequence, self.written),
+                Depth::Whole => check_open(disk, self.sequence, self.written, &self.last_write),
             }
         };
         look().or_else(|it| if is_damage(&it) { Ok(Some(it.to_string())) } else { Err(it) })
@@ -79,15 +82,18 @@ impl Watch {
         if let Ok(len) = self.disk.open(name).and_then(|io| io.len())
             && written <= len
         {
-            let file = Watched { sequence, len, written, damage: None };
+            let file = Watched { sequence, len, written, last_write: 0..0, damage: None };
             self.state.lock().files.insert(number, file);
         }
     }
 
     /// Records a completed write.
     pub(crate) fn wrote(&self, number: u64, parts: &[IoSlice<'_>], at: u64) {
-        if let Some(file) = self.state.lock().files.get_mut(&number) {
-            file.written = file.written.max(written_end(parts, at).unwrap_or(0));
+        if let Some(file) = self.state.lock().files.get_mut(&number)
+            && let Some(end) = written_end(parts, at).filter(|end| *end > file.written)
+        {
+            file.written = end;
+            file.last_write = at..at + parts.iter().map(|part| part.len() as u64).sum::<u64>();
         }
     }
 

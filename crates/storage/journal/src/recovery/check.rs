@@ -84,7 +84,8 @@ impl Journal {
             })
         } else {
             let durable = self.shared.writer.lock().durable.saturating_sub(header.base);
-            check_open(disk, header.sequence, durable.min(header.bytes))
+            let written = durable.min(header.bytes);
+            check_open(disk, header.sequence, written, &(0..written))
         };
         found.or_else(
             |error| if is_damage(&error) { Ok(Some(error.to_string())) } else { Err(error) },

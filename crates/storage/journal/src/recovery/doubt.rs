@@ -3,6 +3,7 @@
 //! be truncated to match it.
 
 use std::io;
+use std::ops::Range;
 
 use crate::disk::{Disk, File, read_vec};
 use crate::format::frame::HEADER;
@@ -42,17 +43,22 @@ fn is_rotten(io: &dyn File, flaw: &ScanFlaw, file_bytes: u64) -> io::Result<bool
 }
 
 /// Looks for damage in the first `written` bytes of the file `sequence`. Appends to the file may continue meanwhile.
-/// Returns the location and the kind of the damage.
+/// Returns the location and the kind of the damage. The writes of the bytes `completed` have ended, so no frame there is torn.
 ///
 /// # Errors
 /// The disk failed.
-pub fn check_open(disk: &dyn Disk, sequence: u64, written: u64) -> io::Result<Option<String>> {
+pub fn check_open(
+    disk: &dyn Disk,
+    sequence: u64,
+    written: u64,
+    completed: &Range<u64>,
+) -> io::Result<Option<String>> {
     let io = disk.open(&file::name(sequence))?;
     let header = match read_header(&*io, io.len()?, sequence)? {
         Ok((header, None)) => header,
         Ok((_, Some(flaw))) | Err(flaw) => return Ok(Some(format!("header: {flaw}"))),
     };
-    let until = (block_ceil(written) + BLOCK).min(io.len()?);
+    let until = (block_ceil(written) + BLOCK).max(completed.end).min(io.len()?);
     let first_damage = || {
         let scan = match scan(&*io, header.id, Some(until)) {
             Ok(scan) => scan,
@@ -61,7 +67,10 @@ pub fn check_open(disk: &dyn Disk, sequence: u64, written: u64) -> io::Result<Op
         };
         let Some(flaw) = scan.flaws.first() else { return Ok(None) };
         let is_proven = scan.durable_behind(flaw.at) > header.base + flaw.at;
-        let is_damage = is_proven || flaw.one_bit || is_rotten(&*io, flaw, until)?;
+        // A write may end with zeros, in whose place the next frame is being written.
+        let was_whole = (completed.start..written).contains(&flaw.at)
+            && flaw.header.is_some_and(|it| flaw.at + it.bytes() <= completed.end);
+        let is_damage = is_proven || was_whole || flaw.one_bit || is_rotten(&*io, flaw, until)?;
         Ok(is_damage.then(|| format!("byte {}: {}", flaw.at, flaw.why)))
     };
     // SUBTLE: a scan may read a position just before it is written, and see a false flaw. A second scan rules that out.
