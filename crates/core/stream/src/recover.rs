@@ -289,7 +289,7 @@ fn sealed_copies(
         if end <= trim {
             continue;
         }
-        let mut stored = |home, from: Offset, until: Offset, dead_below: Offset| {
+        let mut add = |home, from: Offset, until: Offset, dead_below: Offset| {
             let log = shared.engines.log(home, segment.log, id);
             if dead_below >= end {
                 return log.discard();
@@ -303,20 +303,20 @@ fn sealed_copies(
         let copied = copied.map_or(trim, |copy| copy.head.end);
         let journal = if segment.home.is_journal() { segment.home } else { Home::Journal };
         match found.take(segment.log, journal) {
-            Some(own) => stored(journal, own.start, own.head.end, copied.max(trim)),
+            Some(own) => add(journal, own.start, own.head.end, copied.max(trim)),
             None if journal == segment.home && !shared.engines.has(journal) => {
-                stored(journal, start, end, copied.max(trim))
+                add(journal, start, end, copied.max(trim))
             }
             None => {}
         }
         match copy {
             // `follow_unfinished` maintains this copy.
             _ if unfinished.iter().any(|it| it.copy.id == segment.log) => {}
-            Some(copy) => stored(Home::Object, copy.start, copy.head.end, trim),
+            Some(copy) => add(Home::Object, copy.start, copy.head.end, trim),
             // The missing object store may hold the segment. Add a placeholder, so that reads
             // report the cause.
             None if record.in_objects && !shared.engines.has(Home::Object) => {
-                stored(Home::Object, start, end, trim)
+                add(Home::Object, start, end, trim)
             }
             None => {}
         }

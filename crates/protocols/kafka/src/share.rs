@@ -14,7 +14,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use thetis_access::{Caller, Operation, Resource};
 use thetis_catalog::{Consumers, TopicId};
 use thetis_isolation::Committed;
@@ -137,8 +137,8 @@ struct State {
     queues: FollowedQueues,
     /// How many it has ever had.
     queues_used: usize,
-    /// How often a client has opened it.
-    openings: u64,
+    /// How often a client has opened or closed it. A fetch of an earlier generation ends without records.
+    generation: u64,
 }
 
 impl Drop for Session {
@@ -173,12 +173,12 @@ async fn release_all(member: &Member<'_>, queues: FollowedQueues) {
 }
 
 impl Session {
-    /// The session of a request, which is then at the next epoch.
+    /// The session of a request, which is then at the next epoch, and its generation.
     fn of(
         shares: &Arc<Shares>,
         request: &ShareFetchRequest,
         client: &Client<'_>,
-    ) -> Result<Arc<Session>, ErrorCode> {
+    ) -> Result<(Arc<Session>, u64), ErrorCode> {
         let named = |id: &Option<String>| {
             id.clone().filter(|id| !id.is_empty()).ok_or(ErrorCode::InvalidRequest)
         };
@@ -206,18 +206,17 @@ impl Session {
         drop(sessions);
         let mut state = session.state.lock();
         match state.epoch {
-            _ if epoch == OPENING_EPOCH => {
-                state.fetched.clear();
-                state.openings += 1;
-            }
+            _ if epoch == OPENING_EPOCH => state.fetched.clear(),
             None => return Err(ErrorCode::ShareSessionNotFound),
             Some(next) if [next, FINAL_EPOCH].contains(&epoch) => {}
             Some(_) => return Err(ErrorCode::InvalidShareSessionEpoch),
         }
         state.epoch = (epoch != FINAL_EPOCH).then(|| epoch.checked_add(1).unwrap_or(1));
+        state.generation += u64::from([OPENING_EPOCH, FINAL_EPOCH].contains(&epoch));
+        let generation = state.generation;
         drop(state);
         *client.session.0.lock() = Some(session.clone());
-        Ok(session)
+        Ok((session, generation))
     }
 
     /// The queue of a partition, if this node serves it and the client may read it.
@@ -294,8 +293,8 @@ impl Session {
     }
 
     /// The partitions to fetch after this request. Each is the first in turn.
-    fn fetched(&self, request: &ShareFetchRequest) -> Vec<Key> {
-        let fetched = &mut self.state.lock().fetched;
+    fn fetched(&self, request: &ShareFetchRequest, generation: u64) -> Option<Vec<Key>> {
+        let fetched = &mut self.state_in(generation)?.fetched;
         fetched.extend(partitions(request).map(|(key, _)| key));
         for topic in &request.forgotten_topics_data {
             for index in &topic.partitions {
@@ -306,13 +305,12 @@ impl Session {
         keys.rotate_left(
             request.share_session_epoch.unsigned_abs() as usize % fetched.len().max(1),
         );
-        keys
+        Some(keys)
     }
 
-    /// The partitions that have changed. `None` if the member has reconnected since `openings`: they are for its new fetch.
-    fn take_changed(&self, openings: u64) -> Option<BTreeSet<Key>> {
-        let state = self.state.lock();
-        (state.openings == openings).then(|| state.queues.take_changed())
+    /// `None` if the member has reconnected or left since then.
+    fn state_in(&self, generation: u64) -> Option<MutexGuard<'_, State>> {
+        Some(self.state.lock()).filter(|state| state.generation == generation)
     }
 
     /// Waits until there are records for the member or errors, and adds them to `responses`.
@@ -321,10 +319,11 @@ impl Session {
         member: &Member<'_>,
         client: &Client<'_>,
         mut request: ShareFetchRequest,
+        generation: u64,
         responses: &mut Responses,
     ) -> Option<Held> {
         let shares = member.shares;
-        let keys = self.fetched(&request);
+        let keys = self.fetched(&request, generation)?;
         request.topics = Vec::new();
         request.forgotten_topics_data = Vec::new();
         let records = usize::try_from(request.max_records)
@@ -334,9 +333,10 @@ impl Session {
         let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
         let deadline = Instant::now() + wait.min(WAIT_MAX);
         let memory = &shares.clients.memory;
-        let (mut next_check, openings) = (Instant::now(), self.state.lock().openings);
+        let mut next_check = Instant::now();
         loop {
-            let (changed, began) = (self.take_changed(openings)?, Instant::now());
+            let (changed, began) =
+                (self.state_in(generation)?.queues.take_changed(), Instant::now());
             let checks_all = began >= next_check;
             if checks_all {
                 next_check = deadline.min(began + CHECK_ALL_EVERY);
@@ -469,14 +469,14 @@ async fn serve(
     client: &Client<'_>,
     acquires: bool,
 ) -> (ShareFetchResponse, Option<Held>) {
-    let session = match Session::of(shares, &request, client) {
-        Ok(session) => session,
+    let (session, generation) = match Session::of(shares, &request, client) {
+        Ok(found) => found,
         Err(error_code) => return (ShareFetchResponse { error_code, ..Default::default() }, None),
     };
     let member = Member::of(shares, &session.group, &session.member);
     let mut responses = session.acknowledge(&member, client, &request).await;
     let memory = if acquires {
-        session.acquire(&member, client, request, &mut responses).await
+        session.acquire(&member, client, request, generation, &mut responses).await
     } else {
         None
     };

@@ -130,7 +130,7 @@ pub enum CursorsError {
     },
 }
 
-/// A record that replaces or deletes a cursor has its place in the log.
+/// A record has its place in the log.
 #[must_use = "it may not be durable yet"]
 pub enum Placed {
     /// By this call.
@@ -151,6 +151,8 @@ struct Kept {
     is_unplaced: bool,
     /// Where that record is, if this process has appended it.
     placed_at: Option<Offset>,
+    /// See [`Position::note_refusal`].
+    was_refused: bool,
     /// For the ranges of the cursor.
     ranges: Charge,
 }

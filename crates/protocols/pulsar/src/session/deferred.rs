@@ -112,6 +112,7 @@ impl Session {
             let logs = last.filter_map(|(it, _)| it.cursor_log());
             let start = acks.len() - logs.take_while(|it| it.is_same(log)).count();
             if let Err(refused) = Subscription::append_unwritten(&acks[start..]).await {
+                acks[start..].iter().for_each(|(it, _)| it.position().note_refusal());
                 log_lost_ack(&refused);
             }
             acks.truncate(start);

@@ -113,13 +113,35 @@ async fn subscriptions_share_a_record_only_if_all_nodes_can_read_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_acknowledgement_is_written_with_the_next() {
+    let mut cluster = Cluster::new().await;
+    let mut client = consumer_with(&cluster, 2).await;
+    let partition = cluster.partition(0);
+    let pause = partition.subscription("s").unwrap().cursor_log().unwrap().depart().unwrap();
+    client.socket.write_all(&ack(&partition, 0)).await.unwrap();
+    client.ask(Command::Ping(wire::Nothing {})).await;
+    drop(pause);
+    client.socket.write_all(&ack(&partition, 1)).await.unwrap();
+    client.ask(Command::CloseConsumer(wire::Close::asked(0, 1))).await;
+    cluster.shards.depose(0);
+    assert_eq!(cluster.partition(1).with_cursor("s", Cursor::mark), Some(Offset(2)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_acknowledgement_that_waits_for_the_log_outlasts_its_connection() {
+    let tries = async { while !break_connection_during_wait().await {} };
+    tokio::time::timeout(WAIT_MAX, tries).await.unwrap();
+}
+
+/// False if the machine was so slow that the log may have refused the record.
+async fn break_connection_during_wait() -> bool {
     let cluster = Cluster::new().await;
     let mut client = consumer_with(&cluster, 1).await;
     let partition = cluster.partition(0);
     let subscription = partition.subscription("s").unwrap();
     let log = subscription.cursor_log().unwrap();
     let (before, pause) = (log.committed_end(), log.depart().unwrap());
+    let began = tokio::time::Instant::now();
     client.socket.write_all(&ack(&partition, 0)).await.unwrap();
     eventually("it is applied", || subscription.with_cursor(Cursor::mark) == Offset(1));
     drop(client);
@@ -128,7 +150,7 @@ async fn an_acknowledgement_that_waits_for_the_log_outlasts_its_connection() {
         subscription.show(id, |link, _, _| link.outbox.send(&ping)).is_none()
     });
     drop(pause);
-    tokio::time::timeout(WAIT_MAX, log.wait_committed(before)).await.unwrap();
+    began.elapsed() < thetis_stream::MOVE_WAIT_MAX && log.wait_committed(before).await > before
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

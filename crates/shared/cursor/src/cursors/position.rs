@@ -1,11 +1,14 @@
 //! Changing one cursor. Each change is made in memory, and gives the record that makes it durable.
 
-use thetis_stream::{Append, AppendError, Appending, Stream};
+use std::sync::atomic::Ordering;
+
+use thetis_stream::{Append, AppendBackoff, AppendError, Appending, Stream};
 use thetis_types::account::Account;
 use thetis_types::{Offset, OffsetRange, StreamId, planted};
 
 use super::{
-    Change, Cursors, Finished, Kept, Notes, Placed, Position, is, noted, subscription_bytes,
+    Change, Cursors, Finished, Kept, Notes, Placed, Position, entry_of, is, noted,
+    subscription_bytes,
 };
 use crate::cursor::Cursor;
 
@@ -27,17 +30,28 @@ impl Unwritten {
 }
 
 impl Cursors {
-    /// One [`Position::record_of`] for several of these cursors. Pass more than one only if no node of 0.4.0 can load the log.
-    pub fn record_of_all<'a>(
+    /// Tries to append one record for the changes of several of these cursors. `None` if the log has no room now. Pass more than
+    /// one only if no node of 0.4.0 can load the log.
+    ///
+    /// # Errors
+    /// As [`Stream::try_append`].
+    pub fn try_append_all<'a>(
         &self,
         all: impl ExactSizeIterator<Item = (&'a Position, &'a Unwritten)>,
-    ) -> Option<Append> {
+        backoff: &mut AppendBackoff,
+    ) -> Result<Option<Placed>, AppendError> {
         let mut changes = Vec::with_capacity(all.len());
         changes.extend(all.filter_map(|(position, unwritten)| position.change_of(unwritten)));
-        Some(self.append_of(&match changes.len() {
-            0 | 1 => Change::Finished(changes.pop()?),
+        let change = match changes.len() {
+            0 => return Ok(Some(Placed::Before(None))),
+            1 => Change::Finished(changes.remove(0)),
             _ => Change::FinishedMany(changes),
-        }))
+        };
+        let Some(appending) = self.log.try_append(&entry_of(&change), backoff)? else {
+            return Ok(None);
+        };
+        self.written.fetch_add(change.count(), Ordering::Relaxed);
+        Ok(Some(Placed::Now(appending)))
     }
 }
 
@@ -92,6 +106,10 @@ impl Position {
                 _ => unwritten.ranges.push((range.start.0, range.count())),
             }
         }
+        if std::mem::take(&mut kept.was_refused) {
+            let above = kept.cursor.ranges().map(|it| (it.start.0, it.count()));
+            unwritten.ranges = [(0, kept.cursor.mark().0)].into_iter().chain(above).collect();
+        }
         unwritten.was_unplaced = kept.is_unplaced;
         kept.count_ranges();
         kept.cursor.mark()
@@ -136,6 +154,11 @@ impl Position {
         kept.count_ranges();
         kept.life = kept.life.wrapping_add(1);
         kept.is_unplaced = true;
+    }
+
+    /// The log has refused a change. The next one then names all that is finished.
+    pub fn note_refusal(&self) {
+        self.kept.lock().was_refused = true;
     }
 
     /// Has `append` put the whole cursor into the log, unless it is there since it was created or set. None if `append` gives

@@ -247,7 +247,8 @@ fn a_shared_record_leaves_out_cursors_that_were_set_or_replaced() {
     set(&all[1].0, 1);
     wait(cursors.delete(stream.id(), "replaced", append));
     make(&cursors, stream.id(), "replaced", 0);
-    write(&cursors, cursors.record_of_all(all.iter().map(|(it, unwritten)| (it, unwritten))));
+    let changes = all.iter().map(|(it, unwritten)| (it, unwritten));
+    wait(cursors.try_append_all(changes, &mut AppendBackoff::default()));
     let loaded = Cursors::open(&store, Profile::WalOnly).unwrap();
     let mark = |name| loaded.get(stream.id(), name).unwrap().with_cursor(Cursor::mark).0;
     assert_eq!(names.map(mark), [2, 1, 0, 2]);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use thetis_cursor::{ConsumerId, Cursor, Mode, RANGES_MAX, Unwritten};
+use thetis_cursor::{ConsumerId, Cursor, Mode, Placed, RANGES_MAX, Unwritten};
 use thetis_stream::{Append, AppendBackoff, Appending, Stream};
 use thetis_types::{Offset, OffsetRange, planted};
 
@@ -83,11 +83,11 @@ impl Subscription {
         let end = loop {
             // Made anew after a wait, in which a subscription may have been replaced by another of its name.
             let changes = all.iter().map(|(it, unwritten)| (&it.position, unwritten));
-            let Some(record) = cursors.record_of_all(changes) else { return Ok(()) };
-            if let Some(appending) = cursors.log().try_append(&record, &mut backoff)? {
-                break appending.range().end;
+            match cursors.try_append_all(changes, &mut backoff)? {
+                Some(Placed::Now(appending)) => break appending.range().end,
+                Some(Placed::Before(_)) => return Ok(()),
+                None => runtime::sleep(backoff.pause()).await,
             }
-            runtime::sleep(backoff.pause()).await;
         };
         for (subscription, _) in all {
             subscription.noted_until.fetch_max(end.0, Ordering::Relaxed);
