@@ -1,6 +1,6 @@
 """`cargo xtask bench aged`: what a node costs that is full of old, small batches, beside a broker of Apache Kafka with
 the same records. Bytes and CPU are those of the server's process. Requests are those of the whole device, so the
-machine should be idle. Both servers listen on 127.0.0.1."""
+machine should be idle. All servers listen on 127.0.0.1."""
 
 import argparse
 import contextlib
@@ -50,6 +50,7 @@ def device_of(directory: Path) -> Path:
 class Server:
     def __init__(self, name: str, directory: Path, address: str, command: list[str]) -> None:
         self.name, self.directory, self.address, self.command = name, directory, address, command
+        self.admin = ""
         self.start()
 
     def start(self, *flags: str) -> None:
@@ -95,14 +96,21 @@ class Server:
         requests = (device_of(self.directory) / "stat").read_text().split()[0]
         return [time.monotonic(), cpu_s, *map(float, [io["read_bytes"], io["write_bytes"], requests])]
 
+    def metric(self, name: str) -> float:
+        with urllib.request.urlopen(f"http://{self.admin}/metrics") as response:
+            lines = response.read().decode().splitlines()
+        return sum(float(line.split()[-1]) for line in lines if line.startswith(f"thetis_journal_{name}"))
+
     def since(self, before: list[float]) -> Cost:
         return Cost(*(now - then for now, then in zip(self.counters(), before, strict=True)))
 
 
-def start_ours(directory: Path, server: Path, admin: str) -> Server:
-    address = free_address()
-    command = [str(server), "serve", f"--data={directory}", f"--kafka={address}", f"--admin={admin}"]
-    return Server(OURS, directory, address, command)
+def start_ours(directory: Path, program: Path) -> Server:
+    address, admin = free_address(), free_address()
+    command = [str(program), "serve", f"--data={directory}", f"--kafka={address}", f"--admin={admin}"]
+    server = Server(directory.name, directory, address, command)
+    server.admin = admin
+    return server
 
 
 def start_apache(directory: Path, jars: Path) -> Server:
@@ -136,8 +144,8 @@ def limited(servers: list[Server]) -> Iterator[None]:
 class Run:
     """One size and one number of partitions."""
 
-    def __init__(self, options: argparse.Namespace, gigabytes: float, partitions: int, admin: str) -> None:
-        self.options, self.partitions, self.admin = options, partitions, admin
+    def __init__(self, options: argparse.Namespace, gigabytes: float, partitions: int) -> None:
+        self.options, self.partitions = options, partitions
         self.batches = int(gigabytes * 1e9 / partitions / BATCH_BYTES)
         self.bytes = self.batches * partitions * BATCH_BYTES
         self.middle_ms: dict[str, int] = {}
@@ -202,11 +210,6 @@ class Run:
         cost = server.since(before)
         return [cost.seconds * 1000, cost.read_bytes / 1024]
 
-    def metric(self, name: str) -> float:
-        with urllib.request.urlopen(f"http://{self.admin}/metrics") as response:
-            lines = response.read().decode().splitlines()
-        return sum(float(line.split()[-1]) for line in lines if line.startswith(f"thetis_journal_{name}"))
-
     def producers_beside_regrouping(self, ours: Server) -> None:
         """Each restart ends the regrouping, so the next round finds the same work."""
         ours.create(LIVE_TOPIC, 1)
@@ -227,25 +230,26 @@ class Run:
         def has_ended() -> bool:
             time.sleep(3)
             last_written.append(ours.since(before).written_bytes)
-            return self.metric("regrouped_bytes") > 0 and last_written[-1] == last_written[-2]
+            return ours.metric("regrouped_bytes") > 0 and last_written[-1] == last_written[-2]
 
         wait_for("all is regrouped", has_ended, PATIENCE_S)
-        cost, left = ours.since(before), self.metric("regroup_due_bytes")
+        cost, left = ours.since(before), ours.metric("regroup_due_bytes")
         print(
-            f"{OURS}: regrouped in {cost.seconds:.0f} s with {cost.cpu_s / self.bytes * 1e9:.1f} CPU s/GB; "
+            f"{ours.name}: regrouped in {cost.seconds:.0f} s with {cost.cpu_s / self.bytes * 1e9:.1f} CPU s/GB; "
             f"{cost.written_bytes / self.bytes:.2f} written per byte; {left / 1e6:.0f} MB wait for more"
         )
 
     def play(self, servers: list[Server]) -> None:
-        ours = servers[0]
+        ours = [it for it in servers if it.name != APACHE]
         for server in servers:
             self.fill(server)
         self.idle(servers)
         print("before regrouping")
-        self.replays([ours])
-        self.producers_beside_regrouping(ours)
-        self.regroup(ours)
-        ours.restart(self.partitions)
+        self.replays(ours)
+        self.producers_beside_regrouping(ours[0])
+        for server in ours:
+            self.regroup(server)
+            server.restart(self.partitions)
         print("after regrouping")
         self.replays(servers)
         print(f"  {'':<36}{'ms':>10}{'KiB read':>10}")
@@ -256,6 +260,7 @@ class Run:
 def main() -> None:
     parser = argparse.ArgumentParser(prog="cargo xtask bench aged", description=__doc__)
     parser.add_argument("--server", type=Path, required=True, help="a program that is already built")
+    parser.add_argument("--before", type=Path, metavar="BINARY", help="another build to compare with")
     parser.add_argument("--jars", type=Path, required=True, help=argparse.SUPPRESS)
     parser.add_argument("--gigabytes", type=float, nargs="+", default=[2, 20], help="what each server stores")
     parser.add_argument("--partitions", type=int, nargs="+", default=[200, 2000])
@@ -274,13 +279,15 @@ def main() -> None:
             with contextlib.ExitStack() as stack:
                 directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=options.directory)))
                 device_of(directory)
-                admin = free_address()
-                servers = [start_ours(directory / OURS, options.server, admin)]
+                servers = [start_ours(directory / OURS, options.server)]
                 stack.callback(servers[0].kill)
+                if options.before:
+                    servers.append(start_ours(directory / "before", options.before))
+                    stack.callback(servers[-1].kill)
                 if not options.alone:
                     servers.append(start_apache(directory / APACHE, options.jars))
-                    stack.callback(servers[1].kill)
-                Run(options, gigabytes, partitions, admin).play(servers)
+                    stack.callback(servers[-1].kill)
+                Run(options, gigabytes, partitions).play(servers)
 
 
 if __name__ == "__main__":

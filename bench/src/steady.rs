@@ -210,7 +210,7 @@ impl Comparison<'_> {
         ];
         let memory = [(Role::Rival, Some(Bar::at_most(0.5)))];
         let (before, rival) =
-            ((Role::Before, Some(Bar::at_most(1.25))), (Role::Rival, Some(Bar::at_most(1.0))));
+            ((Role::Before, Some(Bar::at_most(1.1))), (Role::Rival, Some(Bar::at_most(1.0))));
         self.print("CPU", "s/GB", &cpu, &steady, |it| it.cpu_s_per_gb)?;
         self.print("memory", "MB", &memory, &steady, |it| it.memory_mb)?;
         self.print("p50", "ms", &[before], &steady, |it| it.latencies_ms[0])?;

@@ -47,6 +47,7 @@ impl Load {
     /// The bound on CPU time, as a share of the rival's.
     pub(super) fn rival_share_max(&self, protocol: Protocol, nodes: usize) -> Option<f64> {
         match protocol {
+            Protocol::Kafka if nodes == 1 && self.is_keyed && self.is_plain() => Some(0.2),
             Protocol::Kafka => (nodes > 1 || !self.is_plain()).then_some(0.25),
             Protocol::Pulsar => (nodes > 1).then_some(0.5),
         }
