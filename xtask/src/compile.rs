@@ -142,8 +142,16 @@ pub(crate) fn profile_directory(repository: &Path, profile: &str) -> Result<Path
 /// Builds the server as the packages hold it, and returns its path. It needs nothing of the system it runs on, not even the
 /// C library. The flags are given to the binary alone, so that its dependencies are those of `cargo build`.
 pub(crate) fn static_server(repository: &Path, usual_profile: &str) -> Result<PathBuf> {
+    static_server_with(command::cargo(repository), repository, usual_profile)
+}
+
+/// [`static_server`] with the caller's environment for `cargo`.
+pub(crate) fn static_server_with(
+    mut cargo: Command,
+    repository: &Path,
+    usual_profile: &str,
+) -> Result<PathBuf> {
     let profile = profile(usual_profile);
-    let mut cargo = command::cargo(repository);
     cargo.args(["rustc", "--profile", &profile, "--package", SERVER, "--bin", "thetis"]);
     command::run(cargo.args(["--", "-Ctarget-feature=+crt-static", "-Cstrip=symbols"]))?;
     // The next `cargo build` puts its own binary under the usual name.

@@ -31,7 +31,7 @@ usage: cargo xtask COMMAND
   ci [STAGE...]  run the other stages, or some of them: lint, e2e, packages, bench, sim, spec
   advisories  look our dependencies up in the list of known vulnerabilities; needs the internet
   install  install what all stages need, and nothing more
-  package  make a release archive, a Debian package and a container image in target/dist
+  package [--no-training]  make a release archive, a Debian package and a container image in target/dist
   tidy   check the project's rules that no compiler checks
   site   build the manual as a site in target/site, and check its links
   spec   check the specification of the cluster's protocol, and that each of its rules is needed
@@ -67,7 +67,10 @@ fn main() -> ExitCode {
         ["ci", stages @ ..] => ci::run(&repository(), stages),
         ["advisories"] => lint::advisories(&repository()).map(|()| true),
         ["install"] => needs::install_all(&repository()).map(|()| true),
-        ["package"] => package::build_and_pack(&repository()).map(|()| true),
+        ["package"] => package::build_and_pack(&repository(), true).map(|()| true),
+        ["package", "--no-training"] => {
+            package::build_and_pack(&repository(), false).map(|()| true)
+        }
         ["site"] => site::build(&repository()).map(|()| true),
         ["spec"] => spec::run(&repository(), spec::Extent::All),
         ["tidy"] => tidy::run(&repository()),

@@ -4,6 +4,7 @@
 mod debian;
 mod image;
 mod notices;
+mod training;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -35,13 +36,17 @@ struct Release<'a> {
     completions: PathBuf,
     /// Licences of all that the binary contains.
     notices: PathBuf,
-    /// Seconds since 1970 that all files are dated with, so that one commit makes one package.
+    /// Seconds since 1970 that all files are dated with, so that one binary makes one package.
     date: String,
 }
 
 /// Builds the server and packs it.
-pub(crate) fn build_and_pack(repository: &Path) -> Result<()> {
-    pack(repository, compile::static_server(repository, FULL)?)
+pub(crate) fn build_and_pack(repository: &Path, trains: bool) -> Result<()> {
+    let binary = match trains {
+        true => training::trained_server(repository)?,
+        false => compile::static_server(repository, FULL)?,
+    };
+    pack(repository, binary)
 }
 
 /// Packs a static server.

@@ -375,6 +375,18 @@ pub(crate) fn mdbook(repository: &Path) -> Result<PathBuf> {
     Ok(directory.join("mdbook"))
 }
 
+/// The `llvm-profdata` that matches the compiler, from conda-forge, unless it is there. Returns its path.
+pub(crate) fn llvm_profdata(repository: &Path) -> Result<PathBuf> {
+    const VARIABLE: &str = "XTASK_LLVM";
+    let rustc = command::output(Command::new("rustc").arg("-vV").current_dir(repository))?;
+    let version = rustc.lines().find_map(|line| line.strip_prefix("LLVM version: "));
+    let package = format!("llvm-tools={}", version.context("rustc names no version of LLVM")?);
+    let root = repository.join(".tools/llvm");
+    conda(&[&package], &root, VARIABLE)?;
+    let directory = std::env::var_os(VARIABLE).map_or_else(|| root.join("bin"), PathBuf::from);
+    Ok(directory.join("llvm-profdata"))
+}
+
 /// Installs packages of conda-forge into `root`. Does nothing if they are there, or if `variable` names another directory.
 fn conda(packages: &[&str], root: &Path, variable: &str) -> Result<()> {
     let mark = root.join("installed.txt");
