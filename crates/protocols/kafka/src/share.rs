@@ -330,13 +330,12 @@ impl Session {
             .ok()
             .filter(|it| *it > 0 && !request.is_renew_ack && !keys.is_empty())?;
         let bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(shares.bytes_max);
-        let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
-        let deadline = Instant::now() + wait.min(WAIT_MAX);
+        let deadline = deadline_of(&request);
         let memory = &shares.clients.memory;
         let mut next_check = Instant::now();
         loop {
-            let (changed, began) =
-                (self.state_in(generation)?.queues.take_changed(), Instant::now());
+            let changed = self.state_in(generation)?.queues.take_changed();
+            let began = Instant::now();
             let checks_all = began >= next_check;
             if checks_all {
                 next_check = deadline.min(began + CHECK_ALL_EVERY);
@@ -389,6 +388,11 @@ impl Session {
             }
         }
     }
+}
+
+fn deadline_of(request: &ShareFetchRequest) -> Instant {
+    let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+    Instant::now() + wait.min(WAIT_MAX)
 }
 
 fn partitions(request: &ShareFetchRequest) -> std::vec::IntoIter<(Key, &[AcknowledgementBatch])> {
