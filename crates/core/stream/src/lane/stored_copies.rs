@@ -113,7 +113,7 @@ impl StoredCopies {
         sealed.chain(self.copy.as_mut().map(|copy| (copy, head)))
     }
 
-    /// The one of [`StoredCopies::copies`] that has the number `id`.
+    /// The one of [`StoredCopies::uploads`] that has the number `id`.
     pub(super) fn copy_of(&mut self, id: LogId, head: Head) -> Option<(&mut Copying, Head)> {
         self.uploads(head).find(|(copy, _)| copy.id == id)
     }
