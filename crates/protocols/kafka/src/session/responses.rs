@@ -164,7 +164,7 @@ async fn write_frame(
     unless_stalled(writer.flush(), is_in_the_way).await
 }
 
-/// Waits for `write`, as long as the client is in nobody's way.
+/// Waits for `write`. Fails if the client stalls while it holds memory that other clients need.
 async fn unless_stalled<T>(
     write: impl Future<Output = io::Result<T>>,
     is_in_the_way: impl Fn(Duration) -> bool,
