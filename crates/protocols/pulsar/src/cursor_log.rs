@@ -16,8 +16,8 @@ pub(crate) async fn append(
     record: Option<Append>,
 ) -> Result<Option<Appending>, Refused> {
     let (Some(record), Some(log)) = (record, position.log()) else { return Ok(None) };
-    place_cursor(position).await?;
-    Ok(Some(place(log, &record).await?))
+    place_cursor(position).await.inspect_err(|_| position.note_refusal())?;
+    Ok(Some(place(log, &record).await.inspect_err(|_| position.note_refusal())?))
 }
 
 /// Appends the whole cursor, unless the log has it since it was created or set.

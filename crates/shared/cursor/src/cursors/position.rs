@@ -106,9 +106,8 @@ impl Position {
                 _ => unwritten.ranges.push((range.start.0, range.count())),
             }
         }
-        if std::mem::take(&mut kept.was_refused) {
-            let above = kept.cursor.ranges().map(|it| (it.start.0, it.count()));
-            unwritten.ranges = [(0, kept.cursor.mark().0)].into_iter().chain(above).collect();
+        if let Some(all) = all_after_refusal(&mut kept) {
+            unwritten.ranges = all;
         }
         unwritten.was_unplaced = kept.is_unplaced;
         kept.count_ranges();
@@ -139,7 +138,8 @@ impl Position {
         let named = ranges.iter().filter(|range| {
             kept.cursor.finish(**range) || !planted("cursors: a repeat is not written")
         });
-        let ranges = named.map(|it| (it.start.0, it.count())).collect();
+        let named = Vec::from_iter(named.map(|it| (it.start.0, it.count())));
+        let ranges = all_after_refusal(&mut kept).unwrap_or(named).into();
         kept.count_ranges();
         let (stream, name, life) = (self.stream.0, &self.name[..], kept.life);
         let cursors = self.cursors.as_ref().filter(|_| !kept.is_gone)?;
@@ -200,4 +200,12 @@ impl Position {
         cursors.recount(subscription_bytes(before.bytes()), subscription_bytes(kept.notes.bytes()));
         Some(cursors.append_of(&noted(self.stream, &self.name, &kept)))
     }
+}
+
+/// All that is finished, as pairs of start and count, once after each [`Position::note_refusal`].
+fn all_after_refusal(kept: &mut Kept) -> Option<Vec<(u64, u64)>> {
+    std::mem::take(&mut kept.was_refused).then(|| {
+        let above = kept.cursor.ranges().map(|it| (it.start.0, it.count()));
+        [(0, kept.cursor.mark().0)].into_iter().chain(above).collect()
+    })
 }

@@ -175,6 +175,26 @@ fn what_has_no_place_in_the_log_is_tried_again() {
     assert!(position.finish_for_receipt(&[OffsetRange::at(Offset(3), 1)]).is_none());
 }
 
+#[test]
+fn the_change_after_a_refused_one_makes_both_durable() {
+    let meta = Arc::new(MemoryStore::new(Arc::new(ManualClock::default())));
+    let store = store(&meta, &MemoryWal::default());
+    let stream = store.create(&[StreamSpec::default()]).unwrap().remove(0);
+    fill(&stream, 9);
+    let open = || Cursors::open(&store, Profile::WalOnly).unwrap();
+    let cursors = open();
+    let position = make(&cursors, stream.id(), "a", 0);
+    for (refused, finish) in
+        [0, 2].into_iter().zip([Position::finish, Position::finish_for_receipt])
+    {
+        position.finish(&[OffsetRange::at(Offset(refused), 1)]);
+        position.note_refusal();
+        write(&cursors, finish(&position, &[OffsetRange::at(Offset(refused + 1), 1)]));
+        let saved = open().get(stream.id(), "a").unwrap();
+        assert_eq!(saved.with_cursor(Cursor::mark), Offset(refused + 2));
+    }
+}
+
 fn notes() -> Notes {
     let cutting =
         Cutting { bytes_max: 4_096, smallest_bytes_max: 1_024, resized_until: 7, by_key_until: 9 };
