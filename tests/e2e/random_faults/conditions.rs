@@ -24,6 +24,8 @@ const FLUSH_DELAY_MS: std::ops::Range<u64> = 100..600;
 const CLOCK_ERRORS: [&str; 3] = ["9h", "30d", "365d"];
 /// How often the test looks for an open file that lasts long enough to be torn.
 const TEAR_ATTEMPTS_MAX: usize = 5;
+/// Each flush fills a block. At full speed, a file can be full before the floor has reached it.
+const TEAR_FLUSH_DELAY: Duration = Duration::from_millis(100);
 
 /// The random choices for one condition.
 struct Plan {
@@ -135,10 +137,11 @@ impl Run<'_> {
     }
 
     fn torn_write(&mut self, plan: &mut Plan) -> u64 {
-        let Some(tail) = (0..TEAR_ATTEMPTS_MAX).find_map(|_| self.tail_below_floor(plan.node))
-        else {
-            return 0;
-        };
+        let devices = Vec::from_iter((0..self.nodes.count()).map(|it| self.nodes.device(it)));
+        devices.iter().for_each(|it| it.delay_flushes(TEAR_FLUSH_DELAY));
+        let tail = (0..TEAR_ATTEMPTS_MAX).find_map(|_| self.tail_below_floor(plan.node));
+        devices.iter().for_each(|it| it.delay_flushes(Duration::ZERO));
+        let Some(tail) = tail else { return 0 };
         plan.node = tail.leader;
         let what = format!("starts last of all, with the only intact tail of shard {}", tail.shard);
         self.note(plan.node, &what);
