@@ -25,6 +25,8 @@ pub(crate) struct Sites {
     pub(crate) apache: Vec<String>,
     /// Its brokers, if the case kills them.
     brokers: Vec<Broker>,
+    /// Of a generated history.
+    pub(crate) seed: u64,
 }
 
 pub(crate) fn node() -> Builder {
@@ -62,10 +64,11 @@ impl Sites {
             "apache": self.apache,
             "thetis": server::program(),
             "directory": directory,
+            "seed": self.seed,
         });
         let mut driver = Driver::python("run_link.py", &[case, &setup.to_string()]);
         while let Some(line) = driver.next_line() {
-            say(&line);
+            say(&format!("[{}] {line}", self.seed));
             if let Some(order) = line.strip_prefix("servers: ") {
                 self.obey(&Vec::from_iter(order.split(' ')), directory);
                 driver.send("done");
@@ -91,6 +94,9 @@ impl Sites {
                 "start" => node.spawn_again(),
                 "save" => copy_directory(&node.data().expect("it runs here"), &saved),
                 "restore" => copy_directory(&saved, &node.data().expect("it runs here")),
+                "wipe" => {
+                    fs::remove_dir_all(node.data().expect("it runs here")).expect("it has stopped")
+                }
                 "log" => fs::write(directory.join("log"), node.log()).expect("there is room"),
                 _ => panic!("unknown order {order:?}"),
             }
@@ -170,6 +176,18 @@ fn a_link_logs_in_copies_acls_and_keeps_its_password() {
     ];
     let (east, west) = (secured.clone().flags(tls).start(), secured.start());
     Sites::of([("east", vec![east]), ("west", vec![west])]).run("secured", directory.path());
+}
+
+#[test]
+#[ignore = "ci: slow"]
+fn commands_say_what_a_lagging_copy_lacks() {
+    run("lagging", two_nodes());
+}
+
+#[test]
+#[ignore = "ci: slow"]
+fn other_registries_are_read_completely() {
+    run("registries", two_nodes());
 }
 
 #[test]

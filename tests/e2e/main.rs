@@ -48,6 +48,7 @@ mod kafka_moves;
 mod late_markers;
 mod ledgers;
 mod library;
+mod link_histories;
 mod links;
 mod log_file;
 mod lookups;

@@ -92,6 +92,16 @@ fn mirror_maker_copies_in_both_directions() {
 }
 
 #[test]
+#[ignore = "needs MirrorMaker 2: cargo xtask conformance programs mirror-maker"]
+fn mirror_maker_leads_back_to_kafka_after_a_promotion() {
+    let apache = Apache::start().expect("Apache Kafka is installed");
+    let mut sites = crate::links::Sites::default();
+    sites.thetis.insert("west", vec![crate::links::node().start()]);
+    sites.apache.push(apache.address.clone());
+    sites.run("back_to_kafka", tempfile::tempdir().expect("a directory can be made").path());
+}
+
+#[test]
 #[ignore = "needs Flink: cargo xtask conformance programs flink-link"]
 fn flink_link_moves_a_job_from_its_savepoint() {
     let apache = Apache::start().expect("Apache Kafka is installed");

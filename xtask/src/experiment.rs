@@ -71,6 +71,18 @@ const EXPERIMENTS: &[Experiment] = &[
         options: &["--times", "--nodes"],
     },
     Experiment {
+        words: &["histories", "links"],
+        tests: &["link_histories::fresh_histories_of_a_second_site"],
+        needs: &[],
+        options: &["--times", "--nodes"],
+    },
+    Experiment {
+        words: &["histories", "kafka-links"],
+        tests: &["link_histories::fresh_histories_of_a_move"],
+        needs: &[Need::Java],
+        options: &["--times", "--nodes"],
+    },
+    Experiment {
         words: &["random-faults"],
         tests: &["random_faults::a_cluster_outlasts_all_kinds_of_faults"],
         needs: &[Need::Root, Need::Java, Need::Pulsar, Need::Faketime, Need::Seaweedfs],

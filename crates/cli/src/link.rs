@@ -40,7 +40,7 @@ pub(crate) enum LinkCommand {
     Resume(ResumeArgs),
     /// Copy topics, settings, offsets, subscriptions, ACLs and schemas now, instead of within seconds.
     Sync(NamedArgs),
-    /// Compare every record of the copies with the source.
+    /// Compare records, keys, settings, positions, ACLs and schemas with the source.
     Verify(NamedArgs),
     /// Open the copies for writing, once writes to the source have stopped and all its records are here.
     Promote(PromoteArgs),

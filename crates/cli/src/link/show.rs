@@ -110,7 +110,7 @@ fn facts(link: &LinkStatus) -> Vec<(&'static str, String)> {
 pub(super) fn comparisons(all: &[LinkComparison]) -> io::Result<()> {
     let mut table =
         Table::new(&["TOPIC", "EQUAL", "COMPACTED", "NOT-COPIED", "DIFFERENT-PARTITIONS"]);
-    for its in all.chunk_by(|a, b| a.topic == b.topic) {
+    for its in all.chunk_by(|a, b| a.topic == b.topic).filter(|its| !its[0].topic.is_empty()) {
         let sum = |of: fn(&LinkComparison) -> u64| its.iter().map(of).sum::<u64>().to_string();
         let different = sum(|it| it.difference.is_some().into());
         table.row([
@@ -123,8 +123,12 @@ pub(super) fn comparisons(all: &[LinkComparison]) -> io::Result<()> {
     }
     output::text(&table.text())?;
     for it in all {
-        if let Some(difference) = &it.difference {
-            output::line(&format!("{}/{}: {difference}", it.topic, it.partition))?;
+        match &it.difference {
+            Some(difference) if it.topic.is_empty() => output::line(difference)?,
+            Some(difference) => {
+                output::line(&format!("{}/{}: {difference}", it.topic, it.partition))?
+            }
+            None => {}
         }
     }
     Ok(())

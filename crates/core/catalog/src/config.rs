@@ -13,9 +13,9 @@ use thetis_types::{Durability, Profile};
 
 use self::Allowed::{AProfile, AtLeast, Between, Fraction, OneOf, SomeOf};
 pub use self::table::{
-    ASSUME_LATEST, ASSUME_MESSAGE, CLEANUP_POLICY, DURABILITY, KEYS, LINK, PARTITIONED, PROFILE,
-    REPLICAS, RETENTION_BYTES, RETENTION_MS, SCHEMA_SHARED, SCHEMA_VALIDATION, SEGMENT_RECORDS,
-    TABLE, TopicConfig,
+    ASSUME_LATEST, ASSUME_MESSAGE, CLEANUP_POLICY, DURABILITY, KEYS, LINK, LINK_HOLD_BYTES,
+    PARTITIONED, PROFILE, REPLICAS, RETENTION_BYTES, RETENTION_MS, SCHEMA_SHARED,
+    SCHEMA_VALIDATION, SEGMENT_RECORDS, TABLE, TopicConfig,
 };
 pub use self::values::{Cleanup, Compression, TableMode, TimestampType, Validation};
 use crate::error::CatalogError;

@@ -4,10 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use serde_json::Value;
-use thetis_meta::{BATCH_WRITES_MAX, Condition};
-use thetis_stream::Stream;
-use thetis_types::Offset;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use thetis_meta::Condition;
 
 use crate::config::{
     CLEANUP_POLICY, LINK, PARTITIONED, RETENTION_BYTES, RETENTION_MS, SCHEMA_SHARED,
@@ -66,11 +65,25 @@ pub enum SitePart {
     Schemas,
     /// An object with a field for each partition that the node leads, named by its index.
     Subscriptions,
+    /// Sentences about what those partitions have that no link copies.
+    Remarks,
+}
+
+/// [`SitePart::Policies`].
+#[derive(Serialize, Deserialize)]
+pub struct SitePolicies {
+    /// Those of the topic's tenant.
+    pub tenant: Option<Map<String, Value>>,
+    /// Those of its namespace.
+    pub namespace: Option<Map<String, Value>>,
+    /// Its own, with the ledgers of its message ids.
+    pub topic: Map<String, Value>,
 }
 
 impl SitePart {
     /// All of them.
-    pub const ALL: [SitePart; 3] = [SitePart::Policies, SitePart::Schemas, SitePart::Subscriptions];
+    pub const ALL: [SitePart; 4] =
+        [SitePart::Policies, SitePart::Schemas, SitePart::Subscriptions, SitePart::Remarks];
 
     /// The name by which another site asks for it.
     #[must_use]
@@ -79,29 +92,55 @@ impl SitePart {
             SitePart::Policies => "thetis.site.policies",
             SitePart::Schemas => "thetis.site.schemas",
             SitePart::Subscriptions => "thetis.site.subscriptions",
+            SitePart::Remarks => "thetis.site.remarks",
         }
     }
 }
 
-/// A protocol whose state a second site needs (docs/formats/links.md). Both functions block.
+/// A protocol whose state a second site needs (docs/formats/links.md). It reads and writes; the link decides. A *space* is a
+/// tenant, or a namespace as `TENANT/NAMESPACE`. Each function that can fail blocks, and can be repeated.
+#[expect(clippy::missing_errors_doc, reason = "the trait says it once")]
 pub trait SiteState: Send + Sync {
-    /// A part as it is now.
-    ///
-    /// # Errors
-    /// It cannot be read.
+    /// A part as it is now; null if the protocol does not see the topic.
     fn export(&self, topic: &Topic, part: SitePart) -> Result<Value, HookError>;
 
-    /// Takes over a part for the copy of this name. `before` is what the last call got, if this process has made one.
-    ///
-    /// # Errors
-    /// Some of it was not taken. The call can be repeated.
-    fn import(
+    /// The policies of all spaces.
+    fn spaces(&self) -> Result<BTreeMap<String, Map<String, Value>>, HookError>;
+
+    /// The namespace of a topic.
+    fn namespace_of(&self, topic: &str) -> Option<String>;
+
+    /// Whether this policy of a namespace decides what its topics keep, or where.
+    fn decides_what_is_kept(&self, policy: &str) -> bool;
+
+    /// Sets or removes policies of a space, which is created if need be.
+    fn set_policies(
+        &self,
+        space: &str,
+        changes: &[(&str, Option<&Value>)],
+    ) -> Result<(), HookError>;
+
+    /// Gives a copy its source's policies, and those by which it keeps as much although its namespace differs here. With
+    /// `keeps_backlog`, its retention spares unacknowledged records. Returns whether it had others; only looks unless it `writes`.
+    fn import_policies(
         &self,
         name: &str,
-        part: SitePart,
-        now: &Value,
-        before: Option<&Value>,
-    ) -> Result<(), HookError>;
+        theirs: &SitePolicies,
+        keeps_backlog: bool,
+        writes: bool,
+    ) -> Result<bool, HookError>;
+
+    /// Takes over [`SitePart::Schemas`] for a copy.
+    fn import_schemas(&self, topic: &Topic, theirs: &Value) -> Result<(), HookError>;
+
+    /// Creates, changes or deletes a subscription of a partition. False if it has consumers, and stays as it is.
+    fn set_subscription(
+        &self,
+        topic: &Topic,
+        index: u32,
+        name: &str,
+        to: Option<&Value>,
+    ) -> Result<bool, HookError>;
 }
 
 fn set_by_links(value: &str) -> CatalogError {
@@ -178,20 +217,6 @@ impl Catalog {
         self.write_configs(topic, &self.check_values(topic, &configs)?)?;
         drop(act);
         self.announce(&[topic_key(&topic.name)]);
-        Ok(())
-    }
-
-    /// Moves the starts of copies to those of their sources. Blocks.
-    ///
-    /// # Errors
-    /// Some were not moved; call again.
-    pub fn trim_copies(&self, cuts: &[(&Topic, &Stream, Offset)]) -> Result<(), HookError> {
-        for cuts in cuts.chunks(BATCH_WRITES_MAX) {
-            let streams = Vec::from_iter(cuts.iter().map(|(topic, stream, _)| (*topic, *stream)));
-            self.hooks().iter().try_for_each(|hooks| hooks.removing_all(&streams))?;
-            let cuts = Vec::from_iter(cuts.iter().map(|(_, stream, before)| (*stream, *before)));
-            Stream::trim_all(&cuts).into_iter().try_for_each(|trimmed| trimmed.map(drop))?;
-        }
         Ok(())
     }
 

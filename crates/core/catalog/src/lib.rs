@@ -7,6 +7,7 @@
 //! | `closing` | how the leaders of a deleted topic confirm that it takes no more records |
 //! | `config`, `configure` | the table of settings; changing them |
 //! | `copies` | topics that a link copies from another cluster: what only the link may change |
+//! | `link_holds` | the records that stay until the link of another site has them |
 //! | `maintenance` | the background jobs of the stores, and their faults |
 //! | `retention`, `retain` | how long records stay; trimming |
 //! | `losses` | records that were deleted before a reader had them |
@@ -45,6 +46,7 @@ mod gate;
 mod grow;
 mod held;
 mod hooks;
+mod link_holds;
 mod load;
 mod locate;
 mod losses;
@@ -85,7 +87,7 @@ pub use assignment::{AssignError, Assigner};
 use bucket::Bucket;
 use config::PROFILE;
 pub use config::{ConfigKey, Configs, Defaults, TopicConfig};
-pub use copies::{FOLLOWED_SETTINGS, Origin, SitePart, SiteState};
+pub use copies::{FOLLOWED_SETTINGS, Origin, SitePart, SitePolicies, SiteState};
 pub use deletion::Deletion;
 pub use error::CatalogError;
 pub use follow::{Change, FOLLOWED_WITHIN};

@@ -1,9 +1,12 @@
 //! Applies retention: trims each stream as far as its topic's age and size limits allow. Nothing else trims by age or size.
 //! It only ever moves a trim offset.
 
+mod copies;
 mod limits;
 mod outlook;
 
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use thetis_meta::{BATCH_WRITES_MAX, Key, KeyRange, MetaError};
@@ -13,6 +16,7 @@ use thetis_types::{Offset, jobs};
 pub use self::limits::start_of_last;
 use self::limits::{Limits, beyond_hold, cut_of};
 pub use self::outlook::{Held, HeldRecords, Holder, Outlook, Threat};
+use crate::link_holds::{self, Holds};
 use crate::{
     Catalog, CatalogError, Cut, Format, HookError, Retention, RetentionPolicies, RetentionPolicy,
     Topic, TopicHooks,
@@ -87,6 +91,7 @@ impl Catalog {
         self.finish_deletions();
         let changed = self.stores().iter().filter(|store| store.delete_abandoned()).count();
         self.forget_old_losses();
+        self.expire_link_holds().unwrap_or_else(|error| jobs::delayed("the holds of links", error));
         changed > 0
     }
 
@@ -129,7 +134,7 @@ impl Catalog {
         for store in self.stores().iter().filter(|_| known.is_none()) {
             has_unread_subscriptions |= store.has_own("cursors")?;
         }
-        Ok(Policies { known, are_unread, has_unread_subscriptions })
+        Ok(Policies { known, are_unread, has_unread_subscriptions, link_holds: OnceCell::new() })
     }
 
     fn trim_all(&self, topics: &[Arc<Topic>], medium: Option<Medium>) -> Result<usize, HookError> {
@@ -259,6 +264,8 @@ pub(crate) struct Policies<'a> {
     /// A process without the Pulsar server cannot read its policies and subscriptions, which may keep more.
     are_unread: bool,
     has_unread_subscriptions: bool,
+    /// Read when the first record is due.
+    link_holds: OnceCell<BTreeMap<Key, Holds>>,
 }
 
 impl Policies<'_> {
@@ -298,13 +305,26 @@ impl Policies<'_> {
         Ok(needed.map_or(end, |needed| needed.min(end)))
     }
 
+    /// The first offset of `stream` that the link of another site lacks, and that link.
+    fn link_hold(
+        &self,
+        catalog: &Catalog,
+        topic: &Topic,
+        stream: &Stream,
+    ) -> Result<Option<(Offset, &str)>, MetaError> {
+        let read = self.link_holds.get().is_none().then(|| catalog.link_holds()).transpose()?;
+        let all = self.link_holds.get_or_init(|| read.unwrap_or_default());
+        Ok(all.get(&link_holds::key(topic)).and_then(|it| it.first(topic, stream)))
+    }
+
     /// The part of a cut that the protocol lets go now; none if that is nothing.
     fn released(
         &self,
         topic: &Topic,
         stream: &Stream,
-        cut: Option<Offset>,
+        cut: Offset,
     ) -> Result<Option<Offset>, HookError> {
+        let cut = Some(cut).filter(|cut| *cut > stream.trim_offset());
         let (Some(known), Some(cut)) = (&self.known, cut) else { return Ok(cut) };
         Ok(Some(known.release(topic, stream, cut)?).filter(|cut| *cut > stream.trim_offset()))
     }
@@ -347,7 +367,11 @@ impl Policies<'_> {
             true => None,
             false => cut_of(stream, limits, end.min(self.acknowledged_end(stream)?))?,
         };
-        let before = self.released(topic, stream, forced.max(acknowledged))?;
+        let Some(mut cut) = forced.max(acknowledged) else { return Ok(None) };
+        if let Some((needed, _)) = self.link_hold(catalog, topic, stream)?.filter(|it| it.0 < cut) {
+            cut = needed.max(beyond_hold(stream, limits, topic.link_hold_bytes(), cut)?);
+        }
+        let before = self.released(topic, stream, cut)?;
         let forced = forced.unwrap_or_default();
         Ok(before.map(|before| Trim { cut: Cut { topic, stream, before }, forced }))
     }

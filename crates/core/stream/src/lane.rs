@@ -316,6 +316,13 @@ impl Stream {
         checked.map_err(|source| AppendError::Wal { stream: self.lane.id, source })
     }
 
+    /// Whether so many bytes of records would fit on the stream's disks.
+    #[must_use]
+    pub fn has_room_for(&self, bytes: u64) -> bool {
+        let log = self.lane.open.lock().log.clone();
+        log.check_space(Priority::Records, bytes).is_ok()
+    }
+
     fn append_uncounted(&self, append: &Append) -> Result<Appending, AppendError> {
         let lane = &self.lane;
         // Throttle before taking the lock, so that a slow engine does not block readers.

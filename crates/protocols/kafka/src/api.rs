@@ -7,6 +7,7 @@ mod configs;
 mod consumer_groups;
 pub(crate) mod cost;
 mod groups;
+mod holds;
 mod list_offsets;
 mod metadata;
 mod placement;
@@ -29,7 +30,7 @@ use thetis_access::{Caller, Change, ChangeError, Limit, Operation, Resource};
 use thetis_net::memory::Held;
 
 pub use acls::acl_of;
-pub use configs::site::{SITE, Site};
+pub use configs::site::{SITE, SITE_SPACES, Site};
 pub use produce::Unacknowledged;
 pub(crate) use produce::{
     IDS_VERSION_MIN, place as place_produce, refuse as refuse_produce, too_large,
@@ -182,6 +183,7 @@ pub(crate) async fn respond(
             let placed = produce::place(broker, request, version, &client.consumer.behind).await;
             return placed.reply().await;
         }
+        Request::Fetch(it) if holds::is_hold(&it) => blocking(|| holds::hold(broker, &it)).into(),
         Request::Fetch(request) => {
             let (consumer, allowance) = (&client.consumer.fetches, client.allowance(broker));
             let (response, memory) =

@@ -28,6 +28,12 @@ impl Broker {
         self.producer_ids.pass(id)
     }
 
+    /// The transactions of all protocols, as readers see them.
+    #[must_use]
+    pub fn committed(&self) -> &thetis_isolation::Committed {
+        &self.committed
+    }
+
     /// Asks a node of this cluster, perhaps this one, with all rights.
     ///
     /// # Errors

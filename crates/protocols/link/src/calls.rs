@@ -13,8 +13,10 @@ use crate::fingerprint::Fingerprint;
 use crate::here::PartitionName;
 use crate::link::Run;
 use crate::partition::{CopiedPartition, millis};
+use crate::remarks::Outcome;
 use crate::rescue;
-use crate::site;
+use crate::state::{Purpose, Round, subscriptions};
+use crate::sync;
 use crate::verify;
 
 #[derive(Serialize, Deserialize)]
@@ -35,10 +37,15 @@ pub(crate) enum What {
     Resume { skips_trimmed: bool },
     /// Replies with the partitions of these topics as [`Halted`], once nothing more is appended to them.
     Halt { topics: BTreeSet<String> },
-    /// The same, after it has aborted their open transactions.
+    /// The same, after it has aborted their open transactions and made them ready for writing.
     Abort { topics: BTreeSet<String> },
-    /// Copies the subscriptions now.
-    Subscriptions { is_switching: bool },
+    /// Copies the subscriptions now, perhaps of some topics only. Replies with an [`Outcome`].
+    Subscriptions {
+        is_switching: bool,
+        #[serde(default)]
+        only_compares: bool,
+        only: Option<BTreeSet<String>>,
+    },
     /// Gives out only producer ids above this one.
     PassProducer { id: i64 },
     /// Replies with those that it has gone on with.
@@ -96,6 +103,21 @@ pub(crate) fn call<T: DeserializeOwned>(nodes: AllNodes<'_>, link: &str, what: W
     replies
 }
 
+/// Has each node copy the subscriptions of its partitions. Blocks.
+pub(crate) fn copy_subscriptions(nodes: AllNodes<'_>, round: &Round<'_>) -> Result<Outcome, Fault> {
+    let is_switching = round.purpose == Purpose::Switch;
+    let what = What::Subscriptions {
+        is_switching,
+        only_compares: !round.writes(),
+        only: round.only.cloned(),
+    };
+    // A node of 0.4.0 replies with nothing.
+    let replies = call::<Option<Outcome>>(nodes, &round.link.name, what);
+    let mut all = Outcome::default();
+    replies.all.into_iter().flatten().for_each(|it| all.add(it));
+    replies.failures.into_iter().next().map_or(Ok(all), |why| Err(why.into()))
+}
+
 /// Blocks.
 pub(crate) fn answer(run: &Run, what: What) -> Result<Value, Fault> {
     Ok(match what {
@@ -117,8 +139,14 @@ pub(crate) fn answer(run: &Run, what: What) -> Result<Value, Fault> {
         }
         What::Halt { topics } => to_value(halt(run, &topics, false)?)?,
         What::Abort { topics } => to_value(halt(run, &topics, true)?)?,
-        What::Subscriptions { is_switching } => {
-            to_value(site::copy_subscriptions(&run.link, &mut run.remote.source(), is_switching)?)?
+        What::Subscriptions { is_switching, only_compares, only } => {
+            let purpose = match () {
+                () if is_switching => Purpose::Switch,
+                () if only_compares => Purpose::Comparison,
+                () => Purpose::Command,
+            };
+            let round = Round { only: only.as_ref(), ..Round::of(run, purpose) };
+            to_value(sync::copy_now(&round, &mut run.remote.source(), &[sync::SUBSCRIPTIONS])?)?
         }
         What::PassProducer { id } => to_value(run.here().broker.pass_producer_id(id)?)?,
         What::Verify { partitions } => to_value(verify::compare(run, partitions)?)?,
@@ -147,7 +175,7 @@ fn halt(run: &Run, topics: &BTreeSet<String>, aborts: bool) -> Result<Vec<Halted
     here.catalog.refresh_topics(&Vec::from_iter(topics.iter().map(String::as_str)))?;
     run.link.find_partitions()?;
     // Waits for positions that are being written. Later writers see the switch.
-    drop(run.link.written.lock());
+    drop(run.link.writing.lock());
     let mut partitions = run.link.partitions();
     partitions.retain(|it| topics.contains(&it.topic));
     let halt = |partition: &CopiedPartition| {
@@ -169,6 +197,13 @@ fn halt(run: &Run, topics: &BTreeSet<String>, aborts: bool) -> Result<Vec<Halted
         })
     };
     let halted = partitions.iter().map(|it| halt(it)).collect::<Result<Vec<_>, _>>()?;
+    if aborts {
+        subscriptions::set_back(&Round::of(run, Purpose::Switch), topics)?;
+        // Records that the source has just deleted must not come back. No switch waits for that.
+        run.link
+            .trim(&partitions)
+            .unwrap_or_else(|why| tracing::warn!(%why, "a copy was not trimmed at its switch"));
+    }
     // Afterwards: a later leader has then begun after the switch was written.
     let shards = BTreeSet::from_iter(partitions.iter().map(|it| it.stream.part().shard()));
     shards.into_iter().try_for_each(|shard| here.catalog.confirm_shard(shard))?;

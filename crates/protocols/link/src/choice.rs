@@ -15,6 +15,20 @@ pub(crate) fn chooses(topics: &[String], exclude: &[String], name: &str) -> bool
         && !name.starts_with("non-persistent://")
 }
 
+/// Whether a link may copy some topic whose name begins with `prefix`.
+pub(crate) fn may_choose(topics: &[String], exclude: &[String], prefix: &str) -> bool {
+    let may_fit = |pattern: &String| match pattern.split_once('*') {
+        Some((first, _)) => first.starts_with(prefix) || prefix.starts_with(first),
+        None => pattern.starts_with(prefix),
+    };
+    topics.iter().any(may_fit) && !any_fits_all(exclude, prefix)
+}
+
+/// Whether one of `patterns` fits every name that begins with `prefix`.
+pub(crate) fn any_fits_all(patterns: &[String], prefix: &str) -> bool {
+    patterns.iter().any(|it| it.ends_with('*') && fits(it, prefix))
+}
+
 fn fits(pattern: &str, name: &str) -> bool {
     let Some((first, rest)) = pattern.split_once('*') else { return pattern == name };
     let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));

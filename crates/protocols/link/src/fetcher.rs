@@ -18,11 +18,12 @@ use thetis_types::{EntryFormat, jobs};
 
 use crate::fault::Fault;
 use crate::follow::{Follower, Obstacle, Wanted};
+use crate::gaps;
 use crate::here::Cluster as _;
 use crate::link::{Run, TICK};
 use crate::partition::CopiedPartition;
-use crate::site;
 use crate::source::Source;
+use crate::state::site;
 
 /// How long the source holds a fetch while it has no records.
 const WAIT: Duration = Duration::from_millis(400);
@@ -39,6 +40,8 @@ const VERSION_BY_NAME: i16 = 12;
 const VERSION_BY_ID: i16 = 13;
 /// Versions of Pulsar's schemas that a partition remembers to have imported.
 const SCHEMA_VERSIONS_MAX: usize = 16;
+/// The lag up to which records are searched for the ids of unknown schemas.
+const NEAR_END_RECORDS: i64 = 10_000;
 /// A [`Source::at`] takes any id for its broker.
 const BROKER: i32 = -1;
 
@@ -121,6 +124,46 @@ struct Seat {
     source_end: Option<i64>,
     /// The schemas of the records below this offset are here.
     covered_until: i64,
+    /// The monotonic time since which the source was fetched from without a break.
+    since: Duration,
+    was_empty: bool,
+}
+
+impl Seat {
+    /// Whether the source may have removed a tombstone or a marker from what a response covers.
+    fn has_gap(&self, run: &Run, is_site: bool, response: &FetchPartitionResponse) -> bool {
+        let Member { partition, topic_id, is_compacted, .. } = &self.member;
+        let Some(asked) = self.asked.filter(|_| partition.fixed_start.is_none()) else {
+            return false;
+        };
+        // Such a topic has gaps only for the transactions that Pulsar has aborted.
+        if (is_site && !is_compacted) || response.records.len_bytes() == 0 {
+            return false;
+        }
+        // Without an id, only its last record tells a topic from another one of its name.
+        let is_unknown = *topic_id == Uuid::ZERO
+            && *is_compacted
+            && self.source_end.is_none()
+            && !self.was_empty;
+        if is_unknown && asked.offset >= partition.end() {
+            return true;
+        }
+        let from = if is_unknown { asked.offset } else { asked.offset.max(partition.end()) };
+        // Thetis removes the marker of a commit at once.
+        gaps::is_among(batches(response), from) && (is_site || !self.is_recent(run))
+    }
+
+    /// Whether the copy lacked no tombstone so recently that the source must still have all later ones.
+    fn is_recent(&self, run: &Run) -> bool {
+        let (here, partition) = (run.here(), &self.member.partition);
+        let kept_ms =
+            here.catalog.get(&partition.topic).map_or(0, |it| it.config().delete_retention_ms);
+        let complete_at = partition.progress().complete_at.filter(|it| *it >= self.since);
+        let at = complete_at.or(self.was_empty.then_some(self.since));
+        at.is_some_and(|at| {
+            here.now().saturating_sub(at) < Duration::from_millis(kept_ms.unsigned_abs() / 2)
+        })
+    }
 }
 
 /// The topic as a response names it, by id or by name, and the index.
@@ -196,7 +239,8 @@ impl Fetcher {
                 follower.is_compacted = member.is_compacted;
                 follower.lose_place();
                 drop(follower);
-                Seat { member, asked: None, source_end: None, covered_until: 0 }
+                let (since, was_empty) = (self.run.here().now(), member.partition.end() == 0);
+                Seat { member, asked: None, source_end: None, covered_until: 0, since, was_empty }
             }));
         }
         self.session.1 = 0;
@@ -294,6 +338,7 @@ impl Fetcher {
         let last_with_records =
             responses.iter().rfind(|(_, it)| it.records.len_bytes() > 0).map(|it| it.0);
         self.cover_schemas(&responses)?;
+        self.note_gaps(&responses)?;
         self.take(responses)?;
         self.run.copied_bytes.fetch_add(bytes, Ordering::Relaxed);
         if sent_at >= self.swept_at + SWEEP_INTERVAL || request.session_epoch == 0 {
@@ -323,6 +368,21 @@ impl Fetcher {
         all
     }
 
+    fn note_gaps(&self, responses: &[(usize, FetchPartitionResponse)]) -> Result<(), Fault> {
+        let here = self.run.here();
+        let gaps = responses
+            .iter()
+            .filter(|(seat, it)| self.seats[*seat].has_gap(&self.run, self.is_site, it));
+        let new = gaps.filter_map(|(seat, response)| {
+            let (partition, last) = (&self.seats[*seat].member.partition, last_offset(response));
+            let is_known = partition
+                .gap(here)
+                .is_some_and(|(it, _)| it.difference.is_some() || last < it.until);
+            (!is_known).then(|| (partition.stream.id(), response.high_watermark))
+        });
+        Ok(here.records.add_gaps(&self.run.link.name, &Vec::from_iter(new))?)
+    }
+
     /// Returns when the schemas are here that the records of these responses may name.
     fn cover_schemas(
         &mut self,
@@ -330,18 +390,27 @@ impl Fetcher {
     ) -> Result<(), Fault> {
         let (run, now) = (self.run.clone(), self.run.here().now());
         let with_records = || responses.iter().filter(|(_, it)| it.records.len_bytes() > 0);
-        let is_new = |(seat, response): &(usize, FetchPartitionResponse)| {
-            let last = batches(response).last().map_or(0, |it| it.header.last_offset());
-            last >= self.seats[*seat].covered_until
-        };
-        if let Some(schemas) =
-            run.remote.schemas.as_ref().filter(|_| !run.remote.definition.is_finished)
-            && with_records().any(is_new)
-        {
-            schemas.cover(run.here(), now)?;
-            responses
-                .iter()
-                .for_each(|(seat, it)| self.seats[*seat].covered_until = it.high_watermark);
+        if let Some(schemas) = &run.remote.schemas {
+            let new = with_records()
+                .filter(|(seat, it)| last_offset(it) >= self.seats[*seat].covered_until);
+            let new = Vec::from_iter(new.map(|(_, it)| it));
+            // Behind a large lag, one listing costs less than looking into all records.
+            let is_near_end =
+                new.iter().all(|it| it.high_watermark - last_offset(it) <= NEAR_END_RECORDS);
+            let unknown = is_near_end
+                .then(|| schemas.unknown_ids(new.iter().flat_map(|it| batches(it))))
+                .flatten();
+            if !new.is_empty() && unknown.as_ref().is_none_or(|it| !it.is_empty()) {
+                let named = unknown.and_then(|mut it| it.pop_first());
+                let covered = schemas.cover(run.here(), run.remote.id(), now, named);
+                // Records are rescued although the registry is gone. The command has said so.
+                covered.or_else(|fault| {
+                    if run.remote.definition.is_finished { Ok(()) } else { Err(fault) }
+                })?;
+                responses
+                    .iter()
+                    .for_each(|(seat, it)| self.seats[*seat].covered_until = it.high_watermark);
+            }
         }
         for (seat, response) in with_records().filter(|_| self.is_site) {
             let partition = &self.seats[*seat].member.partition;
@@ -430,6 +499,10 @@ fn batches(
     response: &FetchPartitionResponse,
 ) -> impl Iterator<Item = thetis_records::kafka::Batch> {
     response.records.parts.iter().flat_map(|it| Batches::new(it.clone())).flatten()
+}
+
+fn last_offset(response: &FetchPartitionResponse) -> i64 {
+    batches(response).last().map_or(0, |it| it.header.last_offset())
 }
 
 /// Notes what a response that was taken says of the source. Returns its end.

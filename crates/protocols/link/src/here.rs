@@ -8,10 +8,13 @@ use thetis_access::Access;
 use thetis_catalog::{Catalog, Location, Topic};
 use thetis_kafka::Broker;
 use thetis_kafka::wire::{
-    ApiKey, Call, ErrorCode, LATEST_TIMESTAMP, ListOffsetsPartition, ListOffsetsRequest,
-    ListOffsetsTopic, Request,
+    ApiKey, Call, EARLIEST_TIMESTAMP, ErrorCode, LATEST_TIMESTAMP, ListOffsetsPartition,
+    ListOffsetsRequest, ListOffsetsTopic, Request,
 };
+use thetis_meta::MetaStore;
 use thetis_schema::registry::Registry;
+use thetis_stream::Stream;
+use thetis_types::Offset;
 use tokio::runtime::Handle;
 
 use crate::fault::Fault;
@@ -28,6 +31,8 @@ const LIST_OFFSETS_VERSION: i16 = 5;
 
 /// The name of a topic, and the index of a partition.
 pub(crate) type PartitionName = (String, i32);
+
+pub(crate) type Offsets = BTreeMap<PartitionName, i64>;
 
 /// Either cluster, for what is asked of both. Both functions block.
 pub(crate) trait Cluster {
@@ -95,6 +100,10 @@ impl Here {
         self.broker.settings().node_id
     }
 
+    pub(crate) fn meta(&self) -> &dyn MetaStore {
+        &*self.catalog.environment().meta
+    }
+
     /// Monotonic time.
     pub(crate) fn now(&self) -> Duration {
         self.catalog.environment().clock.monotonic()
@@ -118,14 +127,28 @@ impl Here {
     }
 
     /// The ends of the partitions of `topics`. One whose leader does not respond is left out.
-    pub(crate) fn ends(mut self: &Here, topics: &[Arc<Topic>]) -> BTreeMap<PartitionName, i64> {
-        let (mut ends, mut remote) = (BTreeMap::new(), BTreeMap::<i32, Vec<_>>::new());
+    pub(crate) fn ends(&self, topics: &[Arc<Topic>]) -> Offsets {
+        self.offsets(topics, LATEST_TIMESTAMP, Stream::committed_end)
+    }
+
+    /// The same for their starts.
+    pub(crate) fn starts(&self, topics: &[Arc<Topic>]) -> Offsets {
+        self.offsets(topics, EARLIEST_TIMESTAMP, Stream::trim_offset)
+    }
+
+    fn offsets(
+        mut self: &Here,
+        topics: &[Arc<Topic>],
+        timestamp: i64,
+        of_local: fn(&Stream) -> Offset,
+    ) -> Offsets {
+        let (mut all, mut remote) = (BTreeMap::new(), BTreeMap::<i32, Vec<_>>::new());
         for topic in topics {
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let name = (topic.name.clone(), index);
                 match self.catalog.locate(partition) {
                     Location::Local(it) => {
-                        ends.insert(name, it.committed_end().0.cast_signed());
+                        all.insert(name, of_local(&it).0.cast_signed());
                     }
                     Location::Remote(node) => {
                         remote.entry(node.id.cast_signed()).or_default().push(name)
@@ -135,11 +158,9 @@ impl Here {
             }
         }
         for (leader, partitions) in remote {
-            ends.extend(
-                self.offsets_on(leader, &partitions, LATEST_TIMESTAMP, false).unwrap_or_default(),
-            );
+            all.extend(self.offsets_on(leader, &partitions, timestamp, false).unwrap_or_default());
         }
-        ends
+        all
     }
 }
 
@@ -148,7 +169,7 @@ impl Cluster for &Here {
     where
         R: Call<Response: Default + Send> + Into<Request> + Send + Sync + 'static,
     {
-        // As a task, which ends without harm if the runtime does.
+        // As a task, which all without harm if the runtime does.
         let (tell, response) = mpsc::sync_channel(1);
         let asked = self.broker.clone().ask_node(node, version, request);
         self.runtime.spawn(async move { drop(tell.send(asked.await)) });

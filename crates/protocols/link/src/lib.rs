@@ -10,17 +10,21 @@
 //! | `fingerprint` | checksums of records, by which two logs are compared |
 //! | `follow` | one partition: what to fetch, what to append, when to stop |
 //! | `choice` | which topics a list of names chooses |
+//! | `remarks` | sentences about many things at once |
+//! | `reconcile` | the one rule by which state follows its source |
 //! | `records` | links and switches in metadata |
 //! | `here` | the cluster into which links copy |
 //! | `source` | the requests to the cluster that they copy from |
+//! | `side` | reading a partition there for a comparison |
+//! | `keys` | comparing the last value of each key |
+//! | `baseline` | the record of what a link has written |
 //! | `registry` | copying the schemas of a registry |
 //! | `remote` | the settings of a link, checked and ready for use |
+//! | `identity` | whether the source is still the same cluster |
 //! | `partition` | a copied partition on this node, with its lag and its fault |
 //! | `link` | a link on this node |
-//! | `topics` | copying topics and their settings |
-//! | `groups` | copying the offsets of groups |
-//! | `acls` | copying ACLs |
-//! | `site` | carrying Pulsar's schemas and subscriptions |
+//! | `state` | copying topics, settings, policies, ACLs and positions |
+//! | `gaps` | what the source has compacted before it was copied |
 //! | `fetcher` | the thread that fetches from one broker |
 //! | `router` | the job that gives each partition to its fetcher |
 //! | `verify` | comparing a copy with its source |
@@ -32,7 +36,7 @@
 //! | `switch` | promotion and failover |
 //! | `service` | all links of a node |
 
-mod acls;
+mod baseline;
 mod calls;
 mod choice;
 pub mod client;
@@ -40,23 +44,27 @@ mod fault;
 mod fetcher;
 mod fingerprint;
 pub mod follow;
-mod groups;
+mod gaps;
 mod here;
+mod identity;
+mod keys;
 mod link;
 mod partition;
 mod plan;
+mod reconcile;
 mod records;
 mod registry;
+mod remarks;
 mod remote;
 mod rescue;
 mod router;
 mod service;
-mod site;
+mod side;
 mod source;
+mod state;
 mod status;
 mod switch;
 mod sync;
-mod topics;
 mod verify;
 
 pub use here::Here;

@@ -7,24 +7,27 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use serde_json::Value;
-use thetis_catalog::Topic;
+use thetis_catalog::{Cut, Topic};
 use thetis_meta::{MetaError, Version};
-use thetis_types::StreamId;
 use thetis_types::jobs::{self, Jobs};
+use thetis_types::{Offset, StreamId};
 
 use crate::fault::Fault;
 use crate::here::{Here, PartitionName};
+use crate::identity::Foreign;
 use crate::partition::CopiedPartition;
 use crate::remote::Remote;
 
 /// Time between two looks of a waiting thread at whether it is to stop.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
 
+/// How long a fault that may pass has lasted when it becomes a warning.
+pub(crate) const WARNED_AFTER: Duration = Duration::from_secs(30);
+
 /// What the link has found, for operators. Each part of its work has a name.
 #[derive(Default)]
 pub(crate) struct Findings {
-    /// With the monotonic time since which the part has failed.
+    /// With the monotonic time from which on the failure is a warning.
     pub(crate) faults: BTreeMap<&'static str, (String, Duration)>,
     pub(crate) notes: BTreeMap<&'static str, Vec<String>>,
     /// When the last complete copy of the groups' offsets began.
@@ -35,22 +38,16 @@ pub(crate) struct Findings {
     pub(crate) stranded: BTreeMap<String, usize>,
 }
 
-/// The positions of readers that the link has last written. Locked while it writes them, so that a switch can wait for that.
-#[derive(Default)]
-pub(crate) struct Written {
-    /// By group.
-    pub(crate) offsets: BTreeMap<String, BTreeMap<PartitionName, i64>>,
-    /// By topic.
-    pub(crate) subscriptions: BTreeMap<String, Value>,
-}
-
 /// What lasts while the settings change.
 pub(crate) struct Link {
     pub(crate) name: String,
     pub(crate) here: Arc<Here>,
     partitions: Mutex<BTreeMap<StreamId, Arc<CopiedPartition>>>,
     pub(crate) findings: Mutex<Findings>,
-    pub(crate) written: Mutex<Written>,
+    /// Held while state is written, so that a switch can wait for that.
+    pub(crate) writing: Mutex<()>,
+    /// By topic, the offsets from which the source was last asked to hold records, and when.
+    pub(crate) holds: Mutex<BTreeMap<String, (Vec<i64>, Duration)>>,
 }
 
 impl Link {
@@ -60,7 +57,8 @@ impl Link {
             here,
             partitions: Mutex::default(),
             findings: Mutex::default(),
-            written: Mutex::default(),
+            writing: Mutex::default(),
+            holds: Mutex::default(),
         }
     }
 
@@ -109,14 +107,36 @@ impl Link {
         topics
     }
 
+    /// Deletes what the source has deleted of these partitions, once they have come that far. Blocks.
+    pub(crate) fn trim(&self, partitions: &[Arc<CopiedPartition>]) -> Result<(), Fault> {
+        let due = Vec::from_iter(partitions.iter().filter_map(|it| {
+            let start = it.fixed_start.unwrap_or_else(|| it.progress().source_start);
+            let start = Offset(u64::try_from(start).ok()?);
+            let is_due = it.stream.trim_offset() < start && start <= it.stream.committed_end();
+            (is_due && !it.stream.is_leaving()).then_some((
+                self.here.catalog.get(&it.topic)?,
+                it,
+                start,
+            ))
+        }));
+        let cuts = due.iter().map(|(topic, it, before)| {
+            (Cut { topic, stream: &it.stream, before: *before }, it.progress().unneeded_until)
+        });
+        self.here.catalog.trim_copies(&Vec::from_iter(cuts))
+    }
+
     /// Notes how a part of the work has ended.
-    pub(crate) fn note(&self, part: &'static str, outcome: &Result<(), Fault>) {
+    pub(crate) fn note(&self, part: &'static str, fault: Option<&Fault>) {
         let faults = &mut self.findings.lock().faults;
-        match outcome {
-            Ok(()) => drop(faults.remove(part)),
-            Err(fault) => {
-                let since = faults.get(part).map_or(self.here.now(), |(_, since)| *since);
-                if faults.insert(part, (fault.to_string(), since)).is_none() {
+        match fault {
+            None => drop(faults.remove(part)),
+            Some(fault) => {
+                let warns_at = match faults.get(part) {
+                    _ if fault.is::<Foreign>() => Duration::ZERO,
+                    Some((_, warns_at)) => *warns_at,
+                    None => self.here.now() + WARNED_AFTER,
+                };
+                if faults.insert(part, (fault.to_string(), warns_at)).is_none() {
                     tracing::warn!("the link {} cannot copy {part} for now: {fault}", self.name);
                 }
             }

@@ -7,10 +7,12 @@ use parking_lot::{Mutex, MutexGuard};
 use thetis_catalog::Topic;
 use thetis_report::links::{LinkLag, LinkPartition, LinkStop};
 use thetis_stream::Stream;
+use thetis_types::Offset;
 
 use crate::follow::{Follower, Obstacle, Tail};
 use crate::here::Here;
-use crate::records::Switches;
+use crate::keys::KeyComparison;
+use crate::records::{Gap, Stored, Switches};
 
 /// The pause after an obstacle is half of how long that has lasted, within these bounds.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -23,6 +25,8 @@ pub(crate) struct Progress {
     pub(crate) is_held: bool,
     pub(crate) source_start: i64,
     pub(crate) source_end: Option<i64>,
+    /// No subscription here needs the records below this offset, which the source has deleted.
+    pub(crate) unneeded_until: Offset,
     /// An end that the source had at a time, and that the copy had not reached.
     awaited: Option<(i64, Duration)>,
     /// The copy has all that the source had at this time.
@@ -57,6 +61,8 @@ pub(crate) struct CopiedPartition {
     pub(crate) began_at: Duration,
     /// Held during appends, which may wait. Locked first.
     pub(crate) follower: Mutex<Follower>,
+    /// The comparison that is under way, with the gap and the end that the copy had when it began.
+    pub(crate) keys: Mutex<Option<(KeyComparison, Option<Stored<Gap>>, i64)>>,
     progress: Mutex<Progress>,
 }
 
@@ -89,6 +95,7 @@ impl CopiedPartition {
             fixed_start: tail.as_ref().map(Tail::start),
             began_at: here.now(),
             follower: Mutex::new(Follower::new(here.broker.partition(stream), tail)),
+            keys: Mutex::default(),
             progress: Mutex::default(),
         }))
     }
@@ -139,6 +146,23 @@ impl CopiedPartition {
         format!("the link {link} {verb} {topic}/{index}: {}", self.with_remedy(obstacle))
     }
 
+    pub(crate) fn gap(&self, here: &Here) -> Option<Stored<Gap>> {
+        here.records.gap(&self.link, self.stream.id())
+    }
+
+    /// The same as [`CopiedPartition::sentence`] for the harm that a gap has done.
+    pub(crate) fn warning_of_gap(&self, difference: &str) -> String {
+        let CopiedPartition { link, topic, index, .. } = self;
+        format!(
+            "the link {link} has a wrong copy of {topic}/{index}: {}",
+            self.gap_with_remedy(difference)
+        )
+    }
+
+    pub(crate) fn gap_with_remedy(&self, difference: &str) -> String {
+        self.with_remedy(&Obstacle::stopping(LinkStop::Diverged, difference.to_owned()))
+    }
+
     fn with_remedy(&self, Obstacle { stop, message }: &Obstacle) -> String {
         let CopiedPartition { link, topic, .. } = self;
         let keep =
@@ -163,7 +187,11 @@ impl CopiedPartition {
     }
 
     pub(crate) fn report(&self, here: &Here) -> LinkPartition {
-        let (progress, end) = (self.progress(), self.end());
+        // The gap is read after the end, because it is recorded before the end passes it.
+        let (end, gap) = (self.end(), self.gap(here).map(|it| it.0));
+        let harm =
+            gap.as_ref().and_then(|it| it.difference.as_deref()).map(|it| self.gap_with_remedy(it));
+        let progress = self.progress();
         let known_ms = progress.complete_at.map(|at| millis(here.now().saturating_sub(at)));
         let age_ms = progress
             .last_record_ms
@@ -177,7 +205,8 @@ impl CopiedPartition {
             source_end: progress.source_end,
             lag: LinkLag { lag_records: records, lag_ms: known_ms.or(age_ms) },
             stopped: progress.stop(),
-            fault: progress.obstacle.as_ref().map(|(it, _)| self.with_remedy(it)),
+            is_unchecked: gap.is_some() && harm.is_none(),
+            fault: harm.or_else(|| progress.obstacle.as_ref().map(|(it, _)| self.with_remedy(it))),
         }
     }
 }

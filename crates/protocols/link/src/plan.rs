@@ -1,6 +1,7 @@
 //! The dry run of a link: what it would copy, which rights it lacks, and what has no counterpart here. Changes nothing.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use thetis_access::Operation;
 use thetis_catalog::Level;
@@ -10,17 +11,17 @@ use thetis_kafka::wire::{
 };
 use thetis_report::links::{LinkPlan, PlannedTopic};
 
-use crate::acls::{self, Acls};
 use crate::client::ClientError;
 use crate::fault::Fault;
-use crate::groups;
 use crate::here::Here;
+use crate::link::Link;
 use crate::remote::Remote;
 use crate::source::Source;
-use crate::topics::Survey;
+use crate::state::topics::Survey;
+use crate::state::{Purpose, Round, acls, groups};
 
 /// Blocks.
-pub(crate) fn make(here: &Here, remote: &Remote) -> LinkPlan {
+pub(crate) fn make(here: &Arc<Here>, remote: &Remote) -> LinkPlan {
     let mut plan = LinkPlan::default();
     if here.catalog.view().level < Level::NEW_SETTINGS {
         let why = "this cluster may have nodes that do not support links; finish its upgrade with `thetis cluster upgrade`";
@@ -37,7 +38,7 @@ pub(crate) fn make(here: &Here, remote: &Remote) -> LinkPlan {
                 0
             });
             plan.problems.extend(conflicts);
-            let note = "until the link has finished, the schema registry here is in the mode IMPORT, and accepts no new schemas";
+            let note = "until the link has finished, the schema registry here is in the mode IMPORT, and accepts no new schemas; the source's modes are not copied";
             plan.notes.push(note.to_owned());
         }
         None => plan.notes.push(
@@ -49,7 +50,7 @@ pub(crate) fn make(here: &Here, remote: &Remote) -> LinkPlan {
 }
 
 fn fill(
-    here: &Here,
+    here: &Arc<Here>,
     remote: &Remote,
     source: &mut Source,
     plan: &mut LinkPlan,
@@ -58,15 +59,17 @@ fn fill(
     if plan.source_cluster_id.as_deref() == Some(here.broker.cluster_id()) {
         return Err("the source is this cluster; name the brokers of another one".into());
     }
-    let mut survey = Survey::of(here, remote, source)?;
+    let link = Link::new(&remote.name, here.clone());
+    let round = Round { link: &link, remote, purpose: Purpose::Plan, only: None };
+    let (mut survey, outcome) = Survey::copy(&round, source)?;
     for chosen in survey.chosen.iter().filter(|it| it.is_new()) {
         if let Err(error) = here.catalog.check(&chosen.spec) {
             survey.problems.add(&chosen.spec.name, error);
         }
     }
     check_rights(remote, source, &mut survey)?;
-    plan.problems.extend(survey.problems.sentences());
-    plan.notes.extend(survey.notes.sentences());
+    plan.problems.extend(survey.problems.sentences("topic"));
+    plan.notes.extend(outcome.sentences());
     if survey.listing.topics.is_empty() {
         plan.notes
             .push("the source shows the link's user no topic that the link chooses".to_owned());
@@ -88,8 +91,11 @@ fn fill(
         });
     }
     let names = BTreeSet::from_iter(plan.topics.iter().map(|it| it.topic.clone()));
-    match groups::read(source, &|topic| names.contains(topic), false) {
-        Ok(groups) => plan.groups = groups.len(),
+    match groups::plan(source, &names) {
+        Ok((count, notes)) => {
+            plan.groups = count;
+            plan.notes.extend(notes);
+        }
         Err(fault) => plan.problems.push(fault.to_string()),
     }
     let request = DescribeClusterRequest {
@@ -104,12 +110,9 @@ fn fill(
         let note = "only the groups that the link's user may describe are copied; grant it Describe on all groups";
         plan.notes.push(note.to_owned());
     }
-    plan.notes.extend(acls::note_quotas(source));
-    if remote.definition.copies_acls {
-        let Acls { rules, notes } = Acls::read(here, source, &names)?;
-        plan.acls = rules.len();
-        plan.notes.extend(notes);
-    }
+    let (outcome, count) = acls::copy_and_count(&round, source)?;
+    plan.acls = count;
+    plan.notes.extend(outcome.sentences());
     Ok(())
 }
 

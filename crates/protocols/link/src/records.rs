@@ -14,6 +14,7 @@ use thetis_meta::{
     Write, batches, pages, write_all,
 };
 use thetis_report::links::{AbortedAtFailover, LinkMechanism};
+use thetis_types::StreamId;
 
 use crate::fingerprint::Fingerprint;
 
@@ -21,6 +22,8 @@ const DEFINITION: RecordKind = RecordKind { kind: 0x0c01, schema: 1 };
 const SECRETS: RecordKind = RecordKind { kind: 0x0c02, schema: 1 };
 const SWITCH: RecordKind = RecordKind { kind: 0x0c03, schema: 1 };
 const ACLS: RecordKind = RecordKind { kind: 0x0c04, schema: 1 };
+const IDENTITY: RecordKind = RecordKind { kind: 0x0c05, schema: 1 };
+const GAP: RecordKind = RecordKind { kind: 0x0c06, schema: 1 };
 
 /// What is added to the name of a topic for the records that are rescued from its source.
 pub(crate) const RESCUED: &str = ".rescued";
@@ -84,6 +87,23 @@ pub(crate) struct Cut {
     pub(crate) last: Option<Fingerprint>,
 }
 
+/// The cluster that a link copies.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Identity {
+    pub(crate) cluster_id: Option<String>,
+    /// Release 0.4.0 may have copied positions, of which it kept no record.
+    pub(crate) is_upgraded: bool,
+}
+
+/// The source has removed single records of a partition before they were copied.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Gap {
+    /// They lie below this offset.
+    pub(crate) until: i64,
+    /// The harm that it has done; `None` until both sides are compared.
+    pub(crate) difference: Option<String>,
+}
+
 /// A record with its version.
 pub(crate) type Stored<T> = (Arc<T>, Version);
 
@@ -92,6 +112,10 @@ struct Known {
     definitions: BTreeMap<String, Stored<Definition>>,
     /// By link and topic.
     switches: BTreeMap<(String, String), Stored<Switch>>,
+    /// By link and its id.
+    identities: BTreeMap<(String, u64), Stored<Identity>>,
+    /// By link and stream.
+    gaps: BTreeMap<(String, u64), Stored<Gap>>,
 }
 
 /// The records of all links. Functions that can fail block.
@@ -119,11 +143,14 @@ impl Records {
     fn keys(&self) -> Vec<Key> {
         let known = self.known.lock();
         let switches = known.switches.keys().map(|(link, topic)| switches_key(link).text(topic));
-        known.definitions.keys().map(|link| definition_key(link)).chain(switches).collect()
+        let identities = known.identities.keys().map(|(link, id)| identity_key(link).number(*id));
+        let gaps = known.gaps.keys().map(|(link, stream)| gaps_key(link).number(*stream));
+        let definitions = known.definitions.keys().map(|link| definition_key(link));
+        definitions.chain(switches).chain(identities).chain(gaps).collect()
     }
 
     fn apply(&self, key: &Key, stored: Option<Versioned>) -> Result<(), MetaError> {
-        use Component::{Text, Word};
+        use Component::{Number, Text, Word};
         let mut known = self.known.lock();
         match &key.components()[..] {
             [_, Word(word), Text(link)] if word == "definition" => {
@@ -131,6 +158,12 @@ impl Records {
             }
             [_, Word(word), Text(link), Text(topic)] if word == "switch" => {
                 set(&mut known.switches, (link.clone(), topic.clone()), SWITCH, stored)
+            }
+            [_, Word(word), Text(link), Number(id)] if word == "source" => {
+                set(&mut known.identities, (link.clone(), *id), IDENTITY, stored)
+            }
+            [_, Word(word), Text(link), Number(stream)] if word == "gap" => {
+                set(&mut known.gaps, (link.clone(), *stream), GAP, stored)
             }
             _ => Ok(()),
         }
@@ -208,29 +241,74 @@ impl Records {
         Ok(Some(Switches(written.collect())))
     }
 
-    /// The checksums of the ACLs that the link has added, and the condition that they are still so.
-    pub(crate) fn acls(&self, link: &str) -> Result<(BTreeSet<u64>, Condition), MetaError> {
-        Ok(match self.meta.get(&acls_key(link))? {
-            Some(stored) => (open(ACLS, &stored.value)?, Condition::Version(stored.version)),
-            None => (BTreeSet::new(), Condition::Absent),
-        })
+    pub(crate) fn identity(&self, (link, id): (&str, u64)) -> Option<Arc<Identity>> {
+        Some(self.known.lock().identities.get(&(link.to_owned(), id))?.0.clone())
     }
 
-    /// False if another change came first.
-    pub(crate) fn put_acls(
+    /// Only the first call for a link counts.
+    pub(crate) fn put_identity(
         &self,
-        link: &str,
-        added: &BTreeSet<u64>,
-        unchanged: Condition,
-    ) -> Result<bool, MetaError> {
-        let put = Write::put(acls_key(link), seal(ACLS, added));
-        Ok(self.meta.write(put.only_if(unchanged))?.done().is_some())
+        (link, id): (&str, u64),
+        identity: &Identity,
+    ) -> Result<(), MetaError> {
+        let put = Write::put(identity_key(link).number(id), seal(IDENTITY, identity));
+        write_all(&*self.meta, vec![put.only_if(Condition::Absent)])?;
+        self.catch_up()
+    }
+
+    pub(crate) fn gap(&self, link: &str, stream: StreamId) -> Option<Stored<Gap>> {
+        self.known.lock().gaps.get(&(link.to_owned(), stream.0)).cloned()
+    }
+
+    /// The streams that have one.
+    pub(crate) fn gaps(&self, link: &str) -> BTreeSet<StreamId> {
+        self.known.lock().gaps.keys().filter(|it| it.0 == link).map(|it| StreamId(it.1)).collect()
+    }
+
+    /// Notes a gap in each of these streams, below an offset.
+    pub(crate) fn add_gaps(&self, link: &str, gaps: &[(StreamId, i64)]) -> Result<(), MetaError> {
+        if gaps.is_empty() {
+            return Ok(());
+        }
+        let puts = gaps.iter().map(|&(stream, until)| {
+            Write::put(gaps_key(link).number(stream.0), seal(GAP, &Gap { until, difference: None }))
+        });
+        write_all(&*self.meta, puts.collect())?;
+        self.catch_up()
+    }
+
+    /// Replaces or deletes the record of a gap, if it is still as `before`.
+    pub(crate) fn put_gap(
+        &self,
+        (link, stream): (&str, StreamId),
+        before: Option<&Stored<Gap>>,
+        gap: Option<Gap>,
+    ) -> Result<(), MetaError> {
+        let key = gaps_key(link).number(stream.0);
+        let write = match gap {
+            Some(gap) => Write::put(key, seal(GAP, &gap)),
+            None if before.is_none() => return Ok(()),
+            None => Write::delete(key),
+        };
+        write_all(&*self.meta, vec![write.only_if(unchanged(before))])?;
+        self.catch_up()
+    }
+
+    /// The checksums of the ACLs that release 0.4.0 has added for the link.
+    pub(crate) fn old_acls(&self, link: &str) -> Result<Option<BTreeSet<u64>>, MetaError> {
+        self.meta.get(&acls_key(link))?.map(|it| open(ACLS, &it.value)).transpose()
+    }
+
+    pub(crate) fn delete_old_acls(&self, link: &str) -> Result<(), MetaError> {
+        write_all(&*self.meta, vec![Write::delete(acls_key(link))])
     }
 
     /// Deletes all records of a link, its definition last.
     pub(crate) fn delete(&self, link: &str) -> Result<(), MetaError> {
         let mut keys = vec![acls_key(link)];
-        for prefix in [switches_key(link), secrets_key(link)] {
+        for prefix in
+            [switches_key, secrets_key, gaps_key, state_key, identity_key].map(|it| it(link))
+        {
             for page in pages(&*self.meta, KeyRange::under(prefix)) {
                 keys.extend(page?.into_iter().map(|it| it.key));
             }
@@ -295,15 +373,28 @@ fn acls_key(link: &str) -> Key {
     Key::of("link").word("acls").text(link)
 }
 
+fn identity_key(link: &str) -> Key {
+    Key::of("link").word("source").text(link)
+}
+
+fn gaps_key(link: &str) -> Key {
+    Key::of("link").word("gap").text(link)
+}
+
+/// Not below `link`, which each node keeps in memory.
+pub(crate) fn state_key(link: &str) -> Key {
+    Key::of("link-state").text(link)
+}
+
 fn secrets_key(link: &str) -> Key {
     Key::of("link-secret").text(link)
 }
 
-fn seal(kind: RecordKind, record: &impl Serialize) -> Bytes {
+pub(crate) fn seal(kind: RecordKind, record: &impl Serialize) -> Bytes {
     kind.seal(&serde_json::to_vec(record).expect("text and numbers are always JSON"))
 }
 
-fn open<T: DeserializeOwned>(kind: RecordKind, value: &Bytes) -> Result<T, MetaError> {
+pub(crate) fn open<T: DeserializeOwned>(kind: RecordKind, value: &Bytes) -> Result<T, MetaError> {
     let corrupt = |what| MetaError::from(Refusal::Corrupt { what });
     let (_, json) = kind.open(value).map_err(|it| corrupt(format!("a link's record: {it}")))?;
     // The parser's message may quote a secret.
@@ -314,6 +405,8 @@ fn open<T: DeserializeOwned>(kind: RecordKind, value: &Bytes) -> Result<T, MetaE
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::baseline::BASELINE;
+    use crate::reconcile::Memo;
 
     fn is_golden<T: Serialize + DeserializeOwned>(name: &str, kind: RecordKind, record: &T) {
         let golden = Bytes::from(std::fs::read(format!("golden/{name}-v1.bin")).unwrap());
@@ -340,5 +433,14 @@ mod tests {
         };
         is_golden("switch", SWITCH, &switch);
         is_golden("acls", ACLS, &BTreeSet::from([3_u64, 5]));
+        is_golden(
+            "source",
+            IDENTITY,
+            &Identity { cluster_id: Some("east".into()), is_upgraded: false },
+        );
+        is_golden("gap", GAP, &Gap { until: 40, difference: None });
+        let own = Memo::Own { theirs: 21, ours: 81, resume_at: Some(20) };
+        let memos = BTreeMap::from([(0, Memo::Written(51)), (1, Memo::Writing), (2, own)]);
+        is_golden("baseline", BASELINE, &("scope".to_owned(), memos));
     }
 }

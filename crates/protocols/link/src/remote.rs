@@ -64,6 +64,11 @@ impl Remote {
         Ok(Remote { name: name.to_owned(), definition, target, schemas })
     }
 
+    /// What tells the link from all others, also from earlier ones of its name.
+    pub(crate) fn id(&self) -> (&str, u64) {
+        (&self.name, self.definition.id)
+    }
+
     pub(crate) fn source(&self) -> Source {
         Source::new(&self.target)
     }

@@ -13,9 +13,9 @@ use crate::fault::Fault;
 use crate::here::PartitionName;
 use crate::link::Run;
 use crate::records::{Cut, RESCUED, Switch};
+use crate::remarks::some_of;
+use crate::side::Side;
 use crate::source::{self, Source, told};
-use crate::topics::some_of;
-use crate::verify;
 
 /// A topic of the source that has records which are not here.
 pub(crate) struct Stranded {
@@ -58,7 +58,7 @@ pub(crate) fn find(run: &Run, source: &mut Source, compares: bool) -> Result<All
             let mut from = *start;
             if let Some((switch, Cut { end: cut, last, .. })) = switch.zip(switched.get(place)) {
                 let copy = run.here().catalog.get(name);
-                let how = verify::Side {
+                let how = Side {
                     leader: partition.leader_id,
                     is_site: source::is_site(&switch.source_id),
                     is_compacted: copy.is_some_and(|it| it.config().cleanup.compacts),
@@ -100,19 +100,27 @@ pub(crate) fn warning(run: &Run) -> Option<String> {
     ))
 }
 
-/// Creates or grows a topic for each stranded one. The link fills it. Returns a note for the operator. Blocks.
-pub(crate) fn begin(run: &Run) -> Result<String, Failure> {
+/// Creates or grows a topic for each stranded one. The link fills it. Returns notes for the operator. Blocks.
+pub(crate) fn begin(run: &Run) -> Result<Vec<String>, Failure> {
     let unreachable = |why| Failure::Unavailable(format!("nothing was rescued: {why}"));
     let mut source = run.remote.source();
     let stranded = find(run, &mut source, true).map_err(unreachable)?;
+    let schemas = run.remote.schemas.as_ref().filter(|_| run.remote.definition.is_finished);
+    let mut notes =
+        schemas.map_or(Ok(Vec::new()), |it| it.rescue(run.here())).unwrap_or_else(|why| {
+            vec![format!(
+                "schemas are not rescued, so repeat the command before you delete the link: {why}"
+            )]
+        });
     for (name, stranded) in &stranded {
         let failed = |why| Failure::unknown(format_args!("{name} was not rescued: {why}"));
         begin_topic(run, &mut source, name, stranded).map_err(failed)?;
     }
-    Ok(match some_of(stranded.into_keys().collect()) {
+    notes.push(match some_of(stranded.into_keys().collect()) {
         Some(topics) => format!("records of {topics} are rescued into NAME{RESCUED}"),
         None => "there is nothing to rescue: the source has no other records".to_owned(),
-    })
+    });
+    Ok(notes)
 }
 
 fn begin_topic(

@@ -10,12 +10,13 @@ use thetis_catalog::Topic;
 use thetis_kafka::wire::{ErrorCode, LATEST_TIMESTAMP, MetadataPartition, MetadataTopic, Uuid};
 use thetis_net::Address;
 use thetis_report::links::LinkStop;
-use thetis_types::{Offset, jobs};
+use thetis_types::jobs;
 
 use crate::fault::Fault;
 use crate::fetcher::{Assignment, Fetcher, Member, Throttle};
 use crate::follow::Obstacle;
 use crate::here::Cluster as _;
+use crate::identity;
 use crate::link::Run;
 use crate::partition::CopiedPartition;
 use crate::source::{self, Listing, Source};
@@ -54,7 +55,7 @@ pub(crate) fn step(run: Arc<Run>) -> impl FnMut() {
             if routed.is_err() {
                 run.route_by(began + RETRY_INTERVAL);
             }
-            run.link.note("records", &routed);
+            run.link.note("records", routed.as_ref().err());
         }
     }
 }
@@ -66,7 +67,7 @@ impl Router {
         let topics = BTreeMap::from_iter(topics.iter().map(|it| (&it.name[..], &**it)));
         let mut partitions = run.link.partitions();
         partitions.retain(|it| !it.progress().is_held && topics.contains_key(&it.topic[..]));
-        let trimmed = trim(&run, &topics, &partitions);
+        let trimmed = run.link.trim(&partitions);
         self.share_rate(&topics);
         let names = BTreeSet::from_iter(partitions.iter().map(|it| &it.source_topic[..]));
         let (mut assigned, mut idle) =
@@ -74,6 +75,12 @@ impl Router {
         if !names.is_empty() {
             let listing = self.source.list(Some(names.into_iter().collect()))?;
             let now = run.here().now();
+            // Records are rescued from whichever cluster has got them.
+            if !run.remote.definition.is_finished
+                && let Err(foreign) = identity::check_listing(run.here(), &run.remote, &listing)
+            {
+                return self.assign(assigned).and(Err(foreign.into()));
+            }
             for partition in &partitions {
                 let Some((topic, led)) = self.locate(partition, &listing, now) else { continue };
                 let is_stopped = partition.progress().stop().is_some();
@@ -214,19 +221,4 @@ impl Router {
         }
         Ok(())
     }
-}
-
-/// Deletes what the source has deleted, once the copy has come that far.
-fn trim(
-    run: &Run,
-    topics: &BTreeMap<&str, &Topic>,
-    partitions: &[Arc<CopiedPartition>],
-) -> Result<(), Fault> {
-    let cuts = partitions.iter().filter_map(|it| {
-        let start = it.fixed_start.unwrap_or_else(|| it.progress().source_start);
-        let start = Offset(u64::try_from(start).ok()?);
-        let is_due = it.stream.trim_offset() < start && start <= it.stream.committed_end();
-        (is_due && !it.stream.is_leaving()).then(|| (topics[&it.topic[..]], &it.stream, start))
-    });
-    run.here().catalog.trim_copies(&Vec::from_iter(cuts))
 }

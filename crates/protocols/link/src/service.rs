@@ -1,6 +1,6 @@
 //! All links of a node: runs those that metadata has, and carries out what operators ask.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -13,19 +13,22 @@ use thetis_report::links::{
     AllNodes, LinkChange, LinkComparison, LinkPlan, LinkSettings, LinkStatus, LinkTopic, Links,
 };
 use thetis_types::FaultCode;
-use thetis_types::jobs::{Job, Jobs};
+use thetis_types::jobs::{Job, Jobs, Next};
 use thetis_types::measure::Samples;
 
 use crate::calls::{self, Call, What, call};
 use crate::fault::Fault;
+use crate::gaps;
 use crate::here::Here;
 use crate::link::{Link, Run, TICK};
 use crate::plan;
 use crate::records::{Definition, RESCUED, Secrets};
-use crate::registry;
+use crate::registry::{self, SchemaCopier};
+use crate::remarks::Outcome;
 use crate::remote::{self, Remote};
 use crate::rescue;
 use crate::router;
+use crate::state::{Purpose, Round, holds};
 use crate::status;
 use crate::switch::{self, Switching};
 use crate::sync;
@@ -40,6 +43,8 @@ const COMPARED_MAX: usize = 2_000;
 const PLAN_WAIT_MAX: Duration = Duration::from_secs(20);
 /// A step may wait for several of the source's timeouts in a row.
 const STALL_MAX: Duration = Duration::from_secs(5 * 60);
+/// Time between two looks for gaps that are not checked yet.
+const GAPS_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a stop waits for threads. One that waits for a source is left behind, and appends nothing.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(2);
 
@@ -248,27 +253,41 @@ impl Service {
             Ok(None)
         })
     }
-
-    fn sync(&self, nodes: AllNodes<'_>, run: &Run) -> Result<(), Failure> {
-        let name = &run.link.name;
-        if run.remote.definition.is_finished {
-            return Err(Failure::Conflict(format!(
-                "the link {name} has finished, and copies nothing more"
-            )));
-        }
-        sync::copy_now(run, &mut run.remote.source()).map_err(Failure::unknown)?;
-        let missing =
-            call::<IgnoredAny>(nodes, name, What::Subscriptions { is_switching: false }).missing;
-        missing.first().map_or(Ok(()), |why| {
-            Err(Failure::unknown(format_args!("subscriptions cannot be copied: {why}")))
-        })
-    }
 }
 
 impl Drop for Service {
     fn drop(&mut self) {
         self.runs().values().for_each(|run| run.stop());
     }
+}
+
+/// Copies or compares all but the records. Blocks.
+fn sync(nodes: AllNodes<'_>, run: &Run, purpose: Purpose) -> Result<Outcome, Fault> {
+    let round = Round::of(run, purpose);
+    let outcome = sync::copy_now(&round, &mut run.remote.source(), sync::OF_CLUSTER);
+    let subscriptions = calls::copy_subscriptions(nodes, &round);
+    let mut outcome = outcome?;
+    outcome.add(subscriptions?);
+    Ok(outcome)
+}
+
+/// How all but the records differ. A link that copies does that first, because a source in use is always a moment ahead. Blocks.
+fn compare_state(nodes: AllNodes<'_>, run: &Run) -> Vec<LinkComparison> {
+    let link = &run.remote.definition;
+    if link.is_finished {
+        return Vec::new();
+    }
+    run.remote.schemas.iter().for_each(SchemaCopier::forget_versions);
+    let outcome =
+        sync(nodes, run, if link.is_paused { Purpose::Comparison } else { Purpose::Command });
+    let differences = outcome.map_or_else(|why| vec![why.to_string()], |it| it.differences);
+    let found = |it| LinkComparison {
+        partition: -1,
+        difference: Some(it),
+        is_done: true,
+        ..Default::default()
+    };
+    BTreeSet::from_iter(differences).into_iter().map(found).collect()
 }
 
 /// Says which records the deletion of a link would leave at its source. Blocks.
@@ -295,7 +314,13 @@ fn start_jobs(run: &Arc<Run>) -> std::io::Result<()> {
     let job =
         |name| Job { stall_max: STALL_MAX, stop_wait: STOP_WAIT_MAX, ..Job::every(name, TICK) };
     run.jobs.start(job("link-records"), router::step(run.clone()))?.wake();
-    run.jobs.start(job("link-state"), sync::step(run.clone()))?.wake();
+    run.jobs.start(job("link-state"), sync::step(run.clone(), sync::QUICK))?.wake();
+    run.jobs.start(job("link-schemas"), sync::step(run.clone(), &[sync::SCHEMAS]))?.wake();
+    let mut check = gaps::step(run.clone());
+    run.jobs.start(job("link-keys"), move || {
+        check();
+        Next::After(GAPS_INTERVAL)
+    })?;
     Ok(())
 }
 
@@ -385,7 +410,11 @@ impl Links for Service {
         registry::set_mode(&self.here, false).map_err(Failure::unknown)?;
         let run = self.current(name)?;
         // So that the topics exist when this returns. What fails is tried again, and is in the link's status.
-        let _ = sync::copy_now(&run, &mut run.remote.source());
+        let _ = sync::copy_now(
+            &Round::of(&run, Purpose::Background),
+            &mut run.remote.source(),
+            sync::OF_CLUSTER,
+        );
         call::<IgnoredAny>(nodes, name, What::Refresh);
         Ok(plan)
     }
@@ -405,7 +434,14 @@ impl Links for Service {
                 self.set_paused(nodes, name, false)?;
                 call::<IgnoredAny>(nodes, name, What::Resume { skips_trimmed });
             }
-            LinkChange::Sync => self.sync(nodes, &run)?,
+            LinkChange::Sync if run.remote.definition.is_finished => {
+                return Err(Failure::Conflict(format!(
+                    "the link {name} has finished, and copies nothing more"
+                )));
+            }
+            LinkChange::Sync => {
+                notes = sync(nodes, &run, Purpose::Command).map_err(Failure::unknown)?.sentences();
+            }
             LinkChange::Promote { topics, wait, is_dry_run } => {
                 notes =
                     Switching { run: &run, nodes, patterns: &topics }.promote(wait, is_dry_run)?;
@@ -414,17 +450,18 @@ impl Links for Service {
                 }
             }
             LinkChange::Failover { topics, is_dry_run: true } => {
-                Switching { run: &run, nodes, patterns: &topics }.topics()?;
+                notes = Switching { run: &run, nodes, patterns: &topics }.losses()?;
             }
             LinkChange::Failover { topics, is_dry_run: false } => {
+                notes = Switching { run: &run, nodes, patterns: &topics }.losses()?;
                 // First: the source may come back at any moment, and must not add topics then.
                 let run = if topics.is_empty() { self.finish(nodes, name)? } else { run };
                 Switching { run: &run, nodes, patterns: &topics }.fail_over()?;
             }
-            LinkChange::Rescue => notes.push(rescue::begin(&run)?),
+            LinkChange::Rescue => notes = rescue::begin(&run)?,
         }
         let mut status = status::gather(&*self.current(name)?, nodes);
-        status.notes.extend(notes);
+        status.notes = Vec::from_iter(BTreeSet::from_iter(status.notes.into_iter().chain(notes)));
         Ok(status)
     }
 
@@ -434,8 +471,9 @@ impl Links for Service {
         name: &str,
         mut all: Vec<LinkComparison>,
     ) -> Result<Vec<LinkComparison>, Failure> {
-        self.current(name)?;
+        let run = self.current(name)?;
         if all.is_empty() {
+            all = compare_state(nodes, &run);
             let switches = self.here.records.switches(name);
             let mut topics = self.here.catalog.list();
             topics.retain(|it| {
@@ -496,6 +534,7 @@ impl Links for Service {
         check()?;
         let run = self.current(name)?;
         Switching { run: &run, nodes, patterns: &[] }.release_rescued()?;
+        holds::release(&Round::of(&run, Purpose::Command), true);
         self.here.records.delete(name).map_err(Failure::unknown)?;
         tracing::info!(link = name, "a link is deleted");
         call::<IgnoredAny>(nodes, name, What::Refresh);

@@ -10,19 +10,17 @@ use thetis_report::links::{
 
 use crate::calls::{self, Report, What};
 use crate::here::PartitionName;
-use crate::link::Run;
+use crate::link::{Run, WARNED_AFTER};
 use crate::partition::CopiedPartition;
 use crate::records::{Cut, Switch};
 use crate::rescue;
+use crate::state::{Purpose, Round, outputs};
 
-/// How long a fault that may pass has lasted when it becomes a warning.
-const WARNED_AFTER: Duration = Duration::from_secs(30);
 /// Warnings about the partitions of one link.
 const WARNINGS_MAX: usize = 10;
 
-/// The link with all its topics. Blocks.
-pub(crate) fn gather(run: &Run, nodes: AllNodes<'_>) -> LinkStatus {
-    let (name, link) = (&run.link.name, &*run.remote.definition);
+/// The reports of all nodes as one, and the highest end that any has seen in each partition of the source.
+fn reports(nodes: AllNodes<'_>, name: &str) -> (Report, BTreeMap<PartitionName, i64>) {
     let replies = calls::call::<Report>(nodes, name, What::Report);
     let (mut all, mut ends) =
         (Report { faults: replies.missing, ..Report::default() }, BTreeMap::new());
@@ -37,6 +35,13 @@ pub(crate) fn gather(run: &Run, nodes: AllNodes<'_>) -> LinkStatus {
             ends.entry(partition).and_modify(|it| *it = end.max(*it)).or_insert(end);
         }
     }
+    (all, ends)
+}
+
+/// The link with all its topics. Blocks.
+pub(crate) fn gather(run: &Run, nodes: AllNodes<'_>) -> LinkStatus {
+    let (name, link) = (&run.link.name, &*run.remote.definition);
+    let (mut all, ends) = reports(nodes, name);
     let switches = run.here().records.switches(name);
     let switched = switches
         .decided()
@@ -64,6 +69,10 @@ pub(crate) fn gather(run: &Run, nodes: AllNodes<'_>) -> LinkStatus {
         };
         topics.insert(name, shown);
     }
+    all.notes.extend(ahead_of_output(
+        run,
+        topics.values().filter(|it| it.state == LinkTopicState::FailedOver),
+    ));
     let some = |text: &String| Some(text.clone()).filter(|it| !it.is_empty());
     let distinct = |all: Vec<String>| Vec::from_iter(BTreeSet::from_iter(all));
     LinkStatus {
@@ -92,6 +101,18 @@ pub(crate) fn gather(run: &Run, nodes: AllNodes<'_>) -> LinkStatus {
     }
 }
 
+/// Names the groups whose offsets are ahead of what these topics have. Blocks.
+pub(crate) fn ahead_of_output<'a>(
+    run: &Run,
+    topics: impl Iterator<Item = &'a LinkTopic>,
+) -> Option<String> {
+    let topics = Some(Vec::from_iter(topics)).filter(|it| !it.is_empty())?;
+    let warning = outputs::warning(&Round::of(run, Purpose::Comparison), &topics);
+    warning.unwrap_or_else(|why| {
+        Some(format!("whether offsets are ahead of their output is unknown: {why}"))
+    })
+}
+
 fn first_fault(topic: &LinkTopic) -> Option<String> {
     let faulty = topic.partitions.iter().filter(|it| it.fault.is_some());
     let worst = faulty.min_by_key(|it| it.stopped.is_none())?;
@@ -107,6 +128,7 @@ fn placed(topic: &Topic, reported: Vec<LinkPartition>) -> Vec<LinkPartition> {
         lag: LinkLag::default(),
         stopped: None,
         fault: None,
+        is_unchecked: false,
     };
     let mut all = Vec::from_iter((0..topic.partition_count().cast_signed()).map(unknown));
     for it in reported {
@@ -131,7 +153,15 @@ fn switched(
         let source_end = ends.get(&(name.to_owned(), partition)).copied().max(*seen);
         let lag_records = source_end.map(|it| u64::try_from(it - end).unwrap_or(0));
         let lag = LinkLag { lag_records, lag_ms: *lag_ms };
-        LinkPartition { partition, end: Some(*end), source_end, lag, stopped: None, fault: None }
+        LinkPartition {
+            partition,
+            end: Some(*end),
+            source_end,
+            lag,
+            stopped: None,
+            fault: None,
+            is_unchecked: false,
+        }
     }));
     LinkTopic {
         topic: name.to_owned(),
@@ -159,13 +189,17 @@ fn sum(lags: impl Iterator<Item = LinkLag>) -> LinkLag {
 pub(crate) fn warnings(run: &Run) -> Vec<String> {
     let (name, now) = (&run.link.name, run.here().now());
     // Its source may have been turned off on purpose.
-    let lasts = |since: Duration| now >= since + WARNED_AFTER && !run.remote.definition.is_paused;
+    let lasts = |until: Duration| now >= until && !run.remote.definition.is_paused;
     let mut by_topic = BTreeMap::new();
     for partition in run.link.partitions().iter().filter(|it| !it.progress().is_held) {
         let obstacle = partition.progress().obstacle.clone();
-        let obstacle = obstacle.filter(|(it, since)| it.stop.is_some() || lasts(*since));
+        let obstacle =
+            obstacle.filter(|(it, since)| it.stop.is_some() || lasts(*since + WARNED_AFTER));
         let warning = obstacle
             .map(|(it, _)| partition.sentence(&it))
+            .or_else(|| {
+                Some(partition.warning_of_gap(partition.gap(run.here())?.0.difference.as_ref()?))
+            })
             .or_else(|| tombstone_risk(run, partition));
         if let Some(warning) = warning {
             by_topic.entry(partition.topic.clone()).or_insert(warning);

@@ -11,18 +11,19 @@ use thetis_kafka::wire::LATEST_TIMESTAMP;
 use thetis_report::Failure;
 use thetis_report::links::{AbortedAtFailover, AllNodes, LinkPartition};
 
-use crate::calls::{Halted, What, call};
+use crate::calls::{self, Halted, What, call};
 use crate::choice;
 use crate::fault::Fault;
-use crate::groups;
 use crate::here::PartitionName;
 use crate::link::{Run, TICK};
 use crate::partition::millis;
 use crate::records::{Cut, Switch, Switches};
-use crate::site;
+use crate::registry::SchemaCopier;
+use crate::remarks::{Outcome, Remarks};
 use crate::source::Source;
+use crate::state::{Purpose, Round, groups, holds};
 use crate::status;
-use crate::topics::{Survey, some_of};
+use crate::sync::{self, ACLS, GROUPS, Part, SCHEMAS, TOPICS};
 
 /// How long the source's ends must stand still before a promotion.
 const QUIET_TIME: Duration = Duration::from_secs(2);
@@ -30,6 +31,8 @@ const QUIET_TIME: Duration = Duration::from_secs(2);
 const STEP_TIME_MAX: Duration = Duration::from_secs(20);
 /// Aborted transactions of one topic that a failover records.
 const ABORTED_MAX: usize = 5_000;
+/// Producer ids that a switch leaves to the source, which has given out some that no copied record has.
+const RESERVED_PRODUCER_IDS: i64 = 1 << 32;
 
 type Ends = BTreeMap<PartitionName, i64>;
 
@@ -88,18 +91,17 @@ impl Switching<'_> {
         if !is_dry_run {
             take_back(self.run, self.nodes, &self.undecided()?)?;
         }
-        if !self.run.remote.definition.is_finished {
-            self.copy_definitions(&mut source).map_err(refused)?;
-        }
+        self.copy(&mut source, Purpose::Command, &self.undecided()?, &[ACLS, TOPICS])
+            .map_err(refused)?;
         let topics = self.undecided()?;
         self.await_quiet(&mut source, &topics, deadline).map_err(refused)?;
         if is_dry_run {
-            return Ok(Vec::new());
+            return self.copy_all(&mut source, Purpose::Command, &topics).map_err(refused);
         }
         let begun = self.begin(&topics, false)?;
         let checked = self
             .halt(&topics, false)
-            .and_then(|halted| Ok((self.copy_positions(&mut source, &topics, &halted)?, halted)));
+            .and_then(|halted| Ok((self.copy_last(&mut source, &topics, &halted)?, halted)));
         let (notes, halted) = checked.map_err(|why| {
             // If this fails, `resume` or the next promotion takes it back.
             let undone = Vec::from_iter(topics.iter().map(|it| (&it.name[..], None)));
@@ -108,7 +110,38 @@ impl Switching<'_> {
             refused(why)
         })?;
         self.decide(&begun, &halted)?;
-        self.open().map(|()| notes)
+        self.open()?;
+        holds::release(&Round::of(self.run, Purpose::Switch), false);
+        Ok(notes)
+    }
+
+    /// What a failover would leave different from the source now, besides the lag.
+    pub(crate) fn losses(&self) -> Result<Vec<String>, Failure> {
+        let (names, status) = (names_of(&self.undecided()?), status::gather(self.run, self.nodes));
+        let topics = status.topics.iter().filter(|it| names.contains(&it.topic));
+        let mut remarks = Remarks::default();
+        for topic in topics.clone() {
+            if topic.partitions.iter().any(|it| it.is_unchecked) {
+                remarks.add(&topic.topic, "the source has compacted records before they were copied, so deleted keys may live on here");
+            }
+            if topic.partitions.iter().any(|it| it.lag.lag_records != Some(0)) {
+                let why = "new records get offsets that the source may have used; set back readers that store offsets or message ids themselves";
+                remarks.add(&topic.topic, why);
+            }
+            let faults =
+                topic.partitions.iter().filter_map(|it| it.fault.as_deref()?.split("; ").next());
+            faults.take(1).for_each(|it| remarks.add(&topic.topic, it));
+        }
+        let age = status
+            .groups_lag_ms
+            .map_or("before the last restart".to_owned(), |ms| format!("{} s ago", ms / 1_000));
+        let mut notes = remarks.sentences("topic");
+        notes.extend(
+            (!names.is_empty())
+                .then(|| format!("positions, ACLs and settings are as the source had them {age}")),
+        );
+        notes.extend(status::ahead_of_output(self.run, topics));
+        Ok(notes)
     }
 
     pub(crate) fn fail_over(&self) -> Result<(), Failure> {
@@ -129,23 +162,41 @@ impl Switching<'_> {
         self.open()
     }
 
-    /// Copies topics, settings, schemas and ACLs a last time.
-    fn copy_definitions(&self, source: &mut Source) -> Result<(), Fault> {
-        let Run { link, remote, .. } = self.run;
-        let mut survey = Survey::of(&link.here, remote, source)?;
-        survey.apply(&link.here, &link.name);
-        // The link would finish without a topic that it chooses.
-        if let Some(problem) =
-            survey.problems.sentences().pop().filter(|_| self.patterns.is_empty())
-        {
-            return Err(problem.into());
+    /// What fails for other topics than these counts only if the link would finish without them.
+    fn copy(
+        &self,
+        source: &mut Source,
+        purpose: Purpose,
+        topics: &[Arc<Topic>],
+        parts: &[Part],
+    ) -> Result<Outcome, Fault> {
+        let names = names_of(topics);
+        let round = Round {
+            only: (!self.patterns.is_empty()).then_some(&names),
+            ..Round::of(self.run, purpose)
+        };
+        let mut parts = parts.to_vec();
+        parts.retain(|it| {
+            !self.run.remote.definition.is_finished || (it.0 == GROUPS.0 && !topics.is_empty())
+        });
+        let mut outcome = sync::copy_now(&round, source, &parts)?;
+        if parts.iter().any(|it| it.0 == GROUPS.0) {
+            outcome.add(calls::copy_subscriptions(self.nodes, &round)?);
         }
-        site::copy_all_schemas(link, source)?;
-        remote.schemas.iter().try_for_each(|it| it.cover(&link.here, link.here.now()))?;
-        if remote.definition.copies_acls {
-            crate::acls::copy(&link.here, remote, source)?;
-        }
-        Ok(())
+        Ok(outcome)
+    }
+
+    /// Copies all but the records, what takes longest first. Returns notes.
+    fn copy_all(
+        &self,
+        source: &mut Source,
+        purpose: Purpose,
+        topics: &[Arc<Topic>],
+    ) -> Result<Vec<String>, Fault> {
+        self.run.remote.schemas.iter().for_each(SchemaCopier::forget_versions);
+        let mut outcome = self.copy(source, purpose, topics, &[SCHEMAS, ACLS, TOPICS])?;
+        outcome.add(self.repeat(|| self.copy(source, purpose, topics, &[GROUPS]))?);
+        Ok(outcome.sentences())
     }
 
     /// Waits until the source has stood still for a while, and all its records are here.
@@ -187,11 +238,14 @@ impl Switching<'_> {
     /// Whether each copy ends where its source does, and was compared with it within the time `recent`.
     fn check_copied(&self, ends: &Ends, recent: Duration) -> Result<(), Fault> {
         for topic in status::gather(self.run, self.nodes).topics {
-            for LinkPartition { partition, end, lag, stopped, fault, .. } in topic.partitions {
+            for LinkPartition { partition, end, lag, stopped, fault, is_unchecked, .. } in
+                topic.partitions
+            {
                 let Some(theirs) = ends.get(&(topic.topic.clone(), partition)) else { continue };
                 let name = format!("{}/{partition}", topic.topic);
                 match (fault, end) {
-                    (Some(fault), _) if stopped.is_some() => {
+                    // Waiting does not help a copy that keeps up and differs all the same.
+                    (Some(fault), _) if stopped.is_some() || self.has_harmful_gap(&topic.topic) => {
                         return Err(Stopped(format!("{name}: {fault}")).into());
                     }
                     (Some(fault), _) => return Err(format!("{name}: {fault}").into()),
@@ -202,6 +256,7 @@ impl Switching<'_> {
                         )
                         .into());
                     }
+                    _ if is_unchecked => return Err(unchecked(&name)),
                     (None, Some(end))
                         if end == *theirs && lag.lag_ms.is_some_and(|it| it <= millis(recent)) => {}
                     _ => {
@@ -215,27 +270,34 @@ impl Switching<'_> {
         Ok(())
     }
 
-    /// Copies the positions of readers a last time, and checks that the source has not moved on. Returns notes.
-    fn copy_positions(
+    fn has_harmful_gap(&self, topic: &str) -> bool {
+        let here = self.run.here();
+        let is_harmful =
+            |id| here.records.gap(self.link(), id).is_some_and(|it| it.0.difference.is_some());
+        here.catalog.get(topic).is_some_and(|it| it.partitions.iter().any(|it| is_harmful(it.id())))
+    }
+
+    /// Copies all but the records a last time, and checks that the source has not moved on. Returns notes.
+    fn copy_last(
         &self,
         source: &mut Source,
         topics: &[Arc<Topic>],
         halted: &[Halted],
     ) -> Result<Vec<String>, Fault> {
-        if topics.is_empty() {
-            return Ok(Vec::new());
+        let notes = self.copy_all(source, Purpose::Switch, topics)?;
+        let now = self.undecided().map_err(|_| "the topics cannot be read; try again")?;
+        if let Some(new) = names_of(&now).difference(&names_of(topics)).next() {
+            return Err(format!("the source has just got the topic {new}; try again").into());
         }
-        let names = names_of(topics);
-        let active = self.repeat(|| groups::copy(&self.run.link, source, Some(&names)))?;
-        self.repeat(|| {
-            let failures = call::<IgnoredAny>(
-                self.nodes,
-                self.link(),
-                What::Subscriptions { is_switching: true },
-            )
-            .failures;
-            failures.into_iter().next().map_or(Ok(()), |why| Err(why.into()))
-        })?;
+        let gaps = self.run.here().records.gaps(self.link());
+        if let Some(topic) =
+            topics.iter().find(|it| it.partitions.iter().any(|it| gaps.contains(&it.id())))
+        {
+            return Err(unchecked(&topic.name));
+        }
+        if topics.is_empty() {
+            return Ok(notes);
+        }
         let ends = source_ends(source, topics)?;
         for Halted { topic, state, open, .. } in halted {
             let name = format!("{topic}/{}", state.partition);
@@ -246,8 +308,7 @@ impl Switching<'_> {
                 return Err(format!("the copy of {name} has a transaction from offset {first} whose end the source has lost; use `thetis link failover LINK --topics {topic}`").into());
             }
         }
-        let active = some_of(active.into_iter().collect());
-        Ok(Vec::from_iter(active.map(|it| format!("the groups {it} still have members at the source; what those commit from now on is not copied"))))
+        Ok(notes)
     }
 
     fn repeat<T>(&self, mut step: impl FnMut() -> Result<T, Fault>) -> Result<T, Fault> {
@@ -358,13 +419,14 @@ impl Switching<'_> {
             let switches = here.records.switches(self.link());
             let mut topics = here.copies(self.link());
             topics.retain(|it| switches.of(it).is_some_and(|it| it.cuts.is_some()));
-            if let Some(id) =
-                self.halt(&topics, true)?.iter().filter_map(|it| it.producer_id_max).max()
-            {
+            let halted = self.halt(&topics, true)?;
+            if let Some(id) = halted.iter().map(|it| it.producer_id_max.unwrap_or(0)).max() {
+                let id = id.saturating_add(RESERVED_PRODUCER_IDS);
                 // A node that is away has no ids left when it comes back.
                 here.broker.pass_producer_id(id)?;
                 call::<IgnoredAny>(self.nodes, self.link(), What::PassProducer { id });
             }
+            groups::set_back(&Round::of(self.run, Purpose::Switch), &topics)?;
             here.catalog.open_copies(&topics)?;
             for (topic, switch) in topics.iter().filter_map(|it| Some((&it.name, switches.of(it)?)))
             {
@@ -421,6 +483,10 @@ fn source_ends(source: &mut Source, topics: &[Arc<Topic>]) -> Result<Ends, Fault
         }
     }
     Ok(ends)
+}
+
+fn unchecked(name: &str) -> Fault {
+    format!("the keys of {name} are being compared, because the source has compacted it; wait, or raise --wait").into()
 }
 
 fn still_written(partition: &str) -> Fault {

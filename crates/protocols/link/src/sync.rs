@@ -1,4 +1,4 @@
-//! The thread that copies all but the records, part by part. One node does that for the cluster; only subscriptions are each
+//! The jobs that copy all but the records, part by part. One node does that for the cluster; only subscriptions are each
 //! leader's own.
 
 use std::sync::Arc;
@@ -6,52 +6,57 @@ use std::time::Duration;
 
 use thetis_types::jobs::{self, Next};
 
-use crate::acls;
+use crate::baseline::Overtaken;
 use crate::fault::Fault;
-use crate::groups;
+use crate::identity;
 use crate::link::Run;
+use crate::remarks::Outcome;
 use crate::rescue;
-use crate::site;
 use crate::source::Source;
-use crate::topics::Survey;
+use crate::state::{Purpose, Round, acls, groups, holds, site, subscriptions, topics};
 
 /// The least time between two copies of a part.
 const INTERVAL_MIN: Duration = Duration::from_secs(2);
 /// That time as a multiple of how long the copy took, so that a large source is not kept busy.
 const INTERVAL_FACTOR: u32 = 10;
 const INTERVAL_MAX: Duration = Duration::from_secs(300);
+/// Times that a part is begun while other nodes overtake it.
+const ATTEMPTS_MAX: usize = 5;
 
-type Step = fn(&Run, &mut Source) -> Result<Vec<String>, Fault>;
+/// With the name that operators see.
+pub(crate) type Part = (&'static str, fn(&Round<'_>, &mut Source) -> Result<Outcome, Fault>);
 
-/// The parts that are copied for the cluster, by the names that operators see. Each returns what it does not copy.
-const PARTS: [(&str, Step); 4] = [
-    ("topics", copy_topics),
-    ("schemas", copy_schemas),
-    ("ACLs", copy_acls),
-    (GROUPS, copy_groups),
-];
-const GROUPS: &str = "the offsets of groups";
-const SUBSCRIPTIONS: &str = "subscriptions";
+pub(crate) const ACLS: Part = ("ACLs", acls::copy);
+pub(crate) const TOPICS: Part = ("topics", topics::copy);
+pub(crate) const SCHEMAS: Part = ("schemas", copy_schemas);
+pub(crate) const GROUPS: Part = ("the offsets of groups", copy_groups);
+pub(crate) const SUBSCRIPTIONS: Part = ("subscriptions", subscriptions::copy);
+const HOLDS: Part = ("its position to the source", holds::renew);
 
-pub(crate) fn step(run: Arc<Run>) -> impl FnMut() -> Next {
-    let mut source = run.remote.source();
-    let mut due = [Duration::ZERO; PARTS.len() + 2];
+/// What one node copies for the cluster. ACLs are first, so that a new topic is not readable without those that deny.
+pub(crate) const OF_CLUSTER: &[Part] = &[ACLS, TOPICS, HOLDS, SCHEMAS, GROUPS];
+/// Schemas have a job of their own, because a registry can take minutes.
+pub(crate) const QUICK: &[Part] = &[ACLS, TOPICS, HOLDS, GROUPS, SUBSCRIPTIONS];
+
+pub(crate) fn step(run: Arc<Run>, parts: &'static [Part]) -> impl FnMut() -> Next {
+    let (mut source, mut due) = (run.remote.source(), vec![Duration::ZERO; parts.len()]);
     move || {
         let (here, link) = (run.here(), &run.remote.definition);
-        let (copies, coordinates) = (!link.is_paused && !link.is_finished, here.is_coordinator());
-        let own: [(bool, (&str, Step)); 2] =
-            [(copies, (SUBSCRIPTIONS, copy_subscriptions)), (coordinates, ("", watch_switched))];
-        let parts = PARTS.map(|part| (copies && coordinates, part)).into_iter().chain(own);
-        for ((is_ours, part), due) in parts.zip(&mut due) {
+        for (part, due) in parts.iter().zip(&mut due) {
             let began = here.now();
             if *due > began || run.is_stopped() {
                 continue;
             }
             jobs::work_on(format_args!("the link {}", run.link.name));
-            let is_done = match is_ours {
-                true => copy(&run, &mut source, part).is_ok(),
-                false => forget(&run, part.0),
+            let is_ours = here.is_coordinator() || part.0 == SUBSCRIPTIONS.0;
+            let is_done = match is_ours && !link.is_paused && !link.is_finished {
+                true => copy(&Round::of(&run, Purpose::Background), &mut source, *part).is_ok(),
+                false => forget(&run, part.0, is_ours),
             };
+            // A source that is gone is no fault here: that may be why its topics were switched.
+            if is_ours && part.0 == TOPICS.0 {
+                let _ = rescue::find(&run, &mut source, false);
+            }
             // A failure has mostly waited.
             let took = if is_done { here.now().saturating_sub(began) } else { Duration::ZERO };
             *due = here.now() + (INTERVAL_FACTOR * took).clamp(INTERVAL_MIN, INTERVAL_MAX);
@@ -60,71 +65,65 @@ pub(crate) fn step(run: Arc<Run>) -> impl FnMut() -> Next {
     }
 }
 
-/// Copies the parts of the cluster now. Goes on after a failure, and returns the first.
-pub(crate) fn copy_now(run: &Run, source: &mut Source) -> Result<(), Fault> {
-    let outcomes = PARTS.map(|part| {
-        copy(run, source, part)
-            .map_err(|fault| format!("{} cannot be copied: {fault}", part.0).into())
-    });
-    outcomes.into_iter().collect()
+/// Copies these parts now. Goes on after a failure, and returns the first.
+pub(crate) fn copy_now(
+    round: &Round<'_>,
+    source: &mut Source,
+    parts: &[Part],
+) -> Result<Outcome, Fault> {
+    let (mut all, mut failure) = (Outcome::default(), None);
+    for part in parts {
+        match copy(round, source, *part) {
+            Ok(outcome) => all.add(outcome),
+            Err(fault) => {
+                failure = failure.or(Some(format!("{} cannot be copied: {fault}", part.0)))
+            }
+        }
+    }
+    failure.map_or(Ok(all), |why| Err(why.into()))
 }
 
-fn copy(run: &Run, source: &mut Source, (name, step): (&'static str, Step)) -> Result<(), Fault> {
-    let notes = step(run, source);
-    let outcome = notes.map(|notes| drop(run.link.findings.lock().notes.insert(name, notes)));
-    if !run.is_stopped() {
-        run.link.note(name, &outcome);
+fn copy(round: &Round<'_>, source: &mut Source, (name, step): Part) -> Result<Outcome, Fault> {
+    let mut outcome =
+        identity::check(round.here(), round.remote, source).and_then(|()| step(round, source));
+    for _ in 1..ATTEMPTS_MAX {
+        if outcome.as_ref().is_err_and(|it| it.is::<Overtaken>()) {
+            outcome = step(round, source);
+        }
+    }
+    if round.writes() && round.only.is_none() && round.is_current() {
+        round.link.note(name, outcome.as_ref().err());
+        let notes = outcome.as_ref().map(|it| (name, it.clone().sentences()));
+        round.link.findings.lock().notes.extend(notes);
     }
     outcome
 }
 
 /// Another node, or none, copies a part now.
-fn forget(run: &Run, name: &str) -> bool {
+fn forget(run: &Run, name: &str, is_ours: bool) -> bool {
     let mut findings = run.link.findings.lock();
     findings.faults.remove(name);
-    if !run.here().is_coordinator() {
+    if !is_ours {
         findings.notes.remove(name);
     }
     true
 }
 
-fn copy_topics(run: &Run, source: &mut Source) -> Result<Vec<String>, Fault> {
-    let mut survey = Survey::of(run.here(), &run.remote, source)?;
-    // The link may have been paused or deleted while the source was asked.
-    if !run.is_stopped() {
-        survey.apply(run.here(), &run.link.name);
+fn copy_schemas(round: &Round<'_>, source: &mut Source) -> Result<Outcome, Fault> {
+    if round.writes() {
+        site::copy_all_schemas(round, source)?;
     }
-    match survey.problems.sentences() {
-        problems if problems.is_empty() => Ok(survey.notes.sentences()),
-        problems => Err(problems.join("; ").into()),
+    let schemas = round.remote.schemas.as_ref();
+    schemas.map_or(Ok(Outcome::default()), |it| {
+        it.copy_all(round.here(), round.remote.id(), round.writes())
+    })
+}
+
+fn copy_groups(round: &Round<'_>, source: &mut Source) -> Result<Outcome, Fault> {
+    let began = round.here().now();
+    let outcome = groups::copy(round, source)?;
+    if round.writes() && round.only.is_none() {
+        round.link.findings.lock().groups_at = Some(began);
     }
-}
-
-fn copy_schemas(run: &Run, source: &mut Source) -> Result<Vec<String>, Fault> {
-    site::copy_all_schemas(&run.link, source)?;
-    run.remote.schemas.as_ref().map_or(Ok(Vec::new()), |it| it.copy_all(run.here()))
-}
-
-fn copy_acls(run: &Run, source: &mut Source) -> Result<Vec<String>, Fault> {
-    let copies = run.remote.definition.copies_acls;
-    let mut notes = if copies { acls::copy(run.here(), &run.remote, source)? } else { Vec::new() };
-    notes.extend(acls::note_quotas(source));
-    Ok(notes)
-}
-
-fn copy_groups(run: &Run, source: &mut Source) -> Result<Vec<String>, Fault> {
-    let began = run.here().now();
-    groups::copy(&run.link, source, None)?;
-    run.link.findings.lock().groups_at = Some(began);
-    Ok(Vec::new())
-}
-
-fn copy_subscriptions(run: &Run, source: &mut Source) -> Result<Vec<String>, Fault> {
-    site::copy_subscriptions(&run.link, source, false).map(|()| Vec::new())
-}
-
-/// A source that is gone is no fault here: that may be why its topics were switched.
-fn watch_switched(run: &Run, source: &mut Source) -> Result<Vec<String>, Fault> {
-    let _ = rescue::find(run, source, false);
-    Ok(Vec::new())
+    Ok(outcome)
 }

@@ -2,39 +2,29 @@
 //! works for a few seconds, and says where the next goes on.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_kafka::AS_STORED;
-use thetis_kafka::wire::{ErrorCode, FetchPartition, FetchRequest, FetchTopic, LATEST_TIMESTAMP};
-use thetis_records::kafka::{BatchError, Batches, PATCHED_PREFIX_BYTES, copied};
+use thetis_kafka::wire::LATEST_TIMESTAMP;
+use thetis_records::kafka::{BatchError, PATCHED_PREFIX_BYTES};
 use thetis_report::links::LinkComparison;
 use thetis_stream::{Read, Stream};
 use thetis_types::{Entry, EntryFormat, Offset};
 
 use crate::fault::Fault;
 use crate::fingerprint::{self, Fingerprint};
-use crate::here::{Cluster as _, PartitionName};
-use crate::link::Run;
+use crate::gaps;
+use crate::here::{Offsets, PartitionName};
+use crate::keys::Step;
+use crate::link::{Run, TICK};
+use crate::partition::CopiedPartition;
+use crate::side::{Entries, READ_BYTES, Side};
 use crate::source::{self, Source};
 
 /// How long one call begins further reads.
 const CALL_TIME: Duration = Duration::from_secs(4);
-/// Bytes of one read on either side.
-const READ_BYTES: i32 = 1 << 20;
-/// Empty responses after which the source counts as not having a record.
-const FETCH_ATTEMPTS_MAX: usize = 12;
-/// The last version of Fetch that names topics.
-const FETCH_VERSION: i16 = 12;
-
-/// Entries with their base offsets.
-type Entries = Vec<(i64, Entry)>;
-
-/// How the source's side of a partition is read.
-pub(crate) struct Side {
-    pub(crate) leader: i32,
-    pub(crate) is_site: bool,
-    pub(crate) is_compacted: bool,
-}
+/// A copy that had all records of its source so recently counts as keeping up.
+const LAG_MAX: Duration = Duration::from_secs(10);
 
 struct Pair<'a> {
     stream: &'a Stream,
@@ -59,6 +49,10 @@ pub(crate) fn compare(
     let listing = source.list(Some(names.into_iter().collect()))?;
     let ends = source.offsets(&listing, LATEST_TIMESTAMP, false)?;
     let switches = here.records.switches(&run.link.name);
+    let copied = BTreeMap::from_iter(
+        run.link.partitions().into_iter().map(|it| ((it.topic.clone(), it.index), it)),
+    );
+    await_records(run, &asked, &copied, &ends);
     for comparison in &mut asked {
         let Some(topic) = here.catalog.get(&comparison.topic) else { continue };
         let Some(stream) = topic.partition(comparison.partition) else { continue };
@@ -95,80 +89,69 @@ pub(crate) fn compare(
             pair.step(&mut source, comparison, until)?;
         }
         comparison.is_done = comparison.next >= until || comparison.difference.is_some();
+        if let Some(partition) = copied.get(&(topic.name.clone(), comparison.partition))
+            && comparison.is_done
+            && comparison.difference.is_none()
+        {
+            conclude(run, &mut source, partition, comparison, deadline)?;
+        }
     }
     Ok(asked)
 }
 
-impl Side {
-    /// Whether the source still has a record of the copy, as far as anyone can tell.
-    pub(crate) fn still_has(
-        &self,
-        source: &mut Source,
-        name: &PartitionName,
-        record: Fingerprint,
-    ) -> Result<bool, Fault> {
-        let Some(entries) = self.fetch(source, name, &mut { record.offset })? else {
-            return Ok(true);
-        };
-        let first =
-            entries.iter().find(|(base, it)| base + i64::from(it.record_count) > record.offset);
-        Ok(first.map_or(self.is_compacted, |(base, it)| record.fits(*base, it, self.is_compacted)))
+/// Gives the partitions whose comparison begins a moment to reach the source's `ends`.
+fn await_records(
+    run: &Run,
+    asked: &[LinkComparison],
+    copied: &BTreeMap<PartitionName, Arc<CopiedPartition>>,
+    ends: &Offsets,
+) {
+    let is_behind = |it: &LinkComparison| {
+        let name = (it.topic.clone(), it.partition);
+        it.until.is_none() && copied.get(&name).is_some_and(|it| Some(&it.end()) < ends.get(&name))
+    };
+    let deadline = run.here().now() + CALL_TIME / 2;
+    while asked.iter().any(is_behind) && run.here().now() < deadline {
+        std::thread::sleep(TICK);
     }
+}
 
-    /// `None` if the source begins later. Then `next` is its start.
-    fn fetch(
-        &self,
-        source: &mut Source,
-        name: &PartitionName,
-        next: &mut i64,
-    ) -> Result<Option<Entries>, Fault> {
-        let asked = FetchPartition {
-            partition: name.1,
-            fetch_offset: *next,
-            partition_max_bytes: READ_BYTES,
-            ..FetchPartition::default()
-        };
-        let topics = vec![FetchTopic {
-            topic: name.0.clone(),
-            partitions: vec![asked],
-            ..Default::default()
-        }];
-        let isolation_level = if self.is_site { AS_STORED } else { 0 };
-        let request = FetchRequest { topics, isolation_level, ..FetchRequest::default() };
-        let mut attempts = 0;
-        let response = loop {
-            let topics = source.ask(self.leader, FETCH_VERSION, request.clone())?.responses;
-            let it = topics.into_iter().flat_map(|it| it.partitions).next().unwrap_or_default();
-            attempts += 1;
-            // A source responds without the records that its object store has not given it in time.
-            let is_late =
-                it.records.parts.iter().all(|it| it.is_empty()) && it.high_watermark > *next;
-            if !is_late || attempts == FETCH_ATTEMPTS_MAX {
-                break it;
+/// Compares the keys of a copy whose records are compared, and says why it lacks records that the source has.
+fn conclude(
+    run: &Run,
+    source: &mut Source,
+    partition: &CopiedPartition,
+    at: &mut LinkComparison,
+    deadline: Duration,
+) -> Result<(), Fault> {
+    let here = run.here();
+    let is_open =
+        here.broker.committed().stable_end(&partition.stream)? < partition.stream.committed_end();
+    let is_compacted = here.catalog.get(&at.topic).is_some_and(|it| it.config().cleanup.compacts);
+    if at.compacted > 0 || (is_open && is_compacted) || partition.gap(here).is_some() {
+        match (here.now() < deadline)
+            .then(|| gaps::compare(run, source, partition, deadline))
+            .transpose()?
+        {
+            Some(Step::Done(difference)) => {
+                at.difference = difference.map(|it| partition.gap_with_remedy(&it))
             }
-        };
-        if response.error_code == ErrorCode::OffsetOutOfRange {
-            let earliest = thetis_kafka::wire::EARLIEST_TIMESTAMP;
-            let starts =
-                source.offsets_on(self.leader, std::slice::from_ref(name), earliest, false)?;
-            let start = starts.get(name).filter(|it| **it > *next);
-            *next = start.copied().unwrap_or(*next);
-            return Ok(start.is_none().then(Vec::new));
+            Some(Step::Behind) => {}
+            Some(Step::Read(_)) | None => at.is_done = false,
         }
-        crate::client::ClientError::check(response.error_code, None, || {
-            format!("read {}/{}", name.0, name.1)
-        })?;
-        let mut entries = Vec::new();
-        for batch in response.records.parts.into_iter().flat_map(Batches::new) {
-            match batch {
-                Err(BatchError::Truncated { .. }) => break,
-                batch => entries.push(
-                    batch.and_then(|it| Ok((it.header.base_offset, copied::entry_of(&it)?)))?,
-                ),
-            }
-        }
-        Ok(Some(entries))
     }
+    let state = partition.report(here);
+    let keeps_up = partition.progress().complete_at.is_some_and(|it| here.now() < it + LAG_MAX)
+        && !run.remote.definition.is_paused;
+    let lacks = at.until.unwrap_or(0).saturating_add_unsigned(at.not_copied) - partition.end();
+    if at.is_done
+        && at.difference.is_none()
+        && (state.stopped.is_some() || (lacks > 0 && !keeps_up))
+    {
+        let why = state.fault.unwrap_or("resume the link if it is paused, and wait".to_owned());
+        at.difference = Some(format!("{} offsets are not copied; {why}", lacks.max(0)));
+    }
+    Ok(())
 }
 
 impl Pair<'_> {

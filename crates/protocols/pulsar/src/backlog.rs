@@ -9,9 +9,9 @@ use crate::error::Refused;
 use crate::policies::{Policies, number};
 use crate::wire::ServerError;
 
-const TIME_TO_LIVE: &str = "messageTTL";
-const SIZE_QUOTA: &str = "backlogQuotaMap/destination_storage";
-const AGE_QUOTA: &str = "backlogQuotaMap/message_age";
+pub(crate) const TIME_TO_LIVE: &str = "messageTTL";
+pub(crate) const SIZE_QUOTA: &str = "backlogQuotaMap/destination_storage";
+pub(crate) const AGE_QUOTA: &str = "backlogQuotaMap/message_age";
 
 /// The first message that is within both limits. Blocks.
 fn first_within(stream: &Stream, limits: Retention) -> Result<Offset, Refused> {

@@ -25,7 +25,7 @@ use crate::topics::is_visible;
 pub(crate) const RETENTION: &str = "retention";
 
 /// The policy as it was last put into the topic's settings. One that differs from this was stored by an earlier release.
-const IN_SETTINGS: &str = "retentionInSettings";
+pub(crate) const IN_SETTINGS: &str = "retentionInSettings";
 
 const MINUTES: &str = "retentionTimeInMinutes";
 const MEGABYTES: &str = "retentionSizeInMB";

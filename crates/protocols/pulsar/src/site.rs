@@ -1,32 +1,41 @@
 //! What a second site needs besides the messages: policies, ledgers, schemas and subscriptions (docs/formats/links.md). Owns
-//! their form and how a copy takes them over. A link carries them, and does not look inside.
+//! their form, and reads and writes them for a link, which decides what is copied.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
-use thetis_catalog::{HookError, SitePart, SiteState, Topic};
-use thetis_cursor::{Cursor, Cutting, Notes};
+use serde_json::{Value, json};
+use thetis_catalog::{HookError, SitePart, SitePolicies, SiteState, Topic};
+use thetis_cursor::{Notes, SiteSubscription};
 use thetis_schema::topic::{Exported, Schemas};
 use thetis_schema_records::unlisted_id;
-use thetis_types::{Offset, OffsetRange};
+use thetis_stream::Lifecycle;
 
+use crate::backlog::{AGE_QUOTA, SIZE_QUOTA, TIME_TO_LIVE};
 use crate::error::Refused;
 use crate::front::Front;
 use crate::ledgers::{COPIED_LEDGERS, Numbering};
 use crate::names::TopicName;
 use crate::partition::Partition;
-use crate::policies::{Kind, Policies};
+use crate::policies::table::{INACTIVE_TOPICS, PERSISTENCE, SUBSCRIPTION_EXPIRY};
+use crate::policies::{CONFIRMED, Kind, Policies, merged, put};
 use crate::reload;
+use crate::retention::{IN_SETTINGS, RETENTION};
 use crate::topics::{is_visible, partition_count};
 
-#[derive(Serialize, Deserialize)]
-struct SitePolicies {
-    tenant: Option<Policies>,
-    namespace: Option<Policies>,
-    /// With the ledgers.
-    topic: Policies,
+/// The policies besides the retention by which a topic loses or keeps something, each with the value that turns it off.
+fn expiries() -> [(&'static str, Value); 6] {
+    let no_quota =
+        || json!({ "limitSize": -1, "limitTime": -1, "policy": "producer_request_hold" });
+    [
+        (TIME_TO_LIVE, json!(0)),
+        (SIZE_QUOTA, no_quota()),
+        (AGE_QUOTA, no_quota()),
+        (SUBSCRIPTION_EXPIRY, json!(0)),
+        (INACTIVE_TOPICS, json!({ "deleteWhileInactive": false })),
+        ("compactionThreshold", json!(0)),
+    ]
 }
 
 #[derive(Serialize, Deserialize)]
@@ -34,15 +43,6 @@ struct SiteSchemas {
     listed: Exported,
     /// Whether batches are cut where their schemas change.
     has_unlisted: bool,
-}
-
-#[derive(Serialize, Deserialize)]
-struct SiteSubscription {
-    mark: u64,
-    /// Starts and counts.
-    finished: Vec<(u64, u64)>,
-    properties: BTreeMap<String, String>,
-    cutting: Cutting,
 }
 
 /// By partition and name.
@@ -70,62 +70,111 @@ impl SiteState for Front {
                 has_unlisted: Schemas::of(&self.catalog, unlisted_id(topic.id)).exists()?,
             })?,
             SitePart::Subscriptions => serde_json::to_value(subscriptions(self, topic)?)?,
+            SitePart::Remarks => serde_json::to_value(remarks(self, topic)?)?,
         })
     }
 
-    fn import(
+    fn spaces(&self) -> Result<BTreeMap<String, Policies>, HookError> {
+        let mut all = self.policies.all(Kind::Tenant)?;
+        all.extend(self.policies.all(Kind::Namespace)?);
+        Ok(all)
+    }
+
+    fn namespace_of(&self, topic: &str) -> Option<String> {
+        TopicName::of_stored(topic).map(|it| it.namespace)
+    }
+
+    fn decides_what_is_kept(&self, policy: &str) -> bool {
+        let policy = policy.strip_prefix(CONFIRMED).unwrap_or(policy);
+        [RETENTION, PERSISTENCE].contains(&policy) || expiries().iter().any(|it| it.0 == policy)
+    }
+
+    fn set_policies(
+        &self,
+        space: &str,
+        changes: &[(&str, Option<&Value>)],
+    ) -> Result<(), HookError> {
+        let kind = if space.contains('/') { Kind::Namespace } else { Kind::Tenant };
+        self.policies.change(kind, space, |all| {
+            for &(name, value) in changes {
+                all.remove(name);
+                all.extend(value.map(|it| (name.to_owned(), it.clone())));
+            }
+        })?;
+        reload::announce(self, kind, space);
+        Ok(())
+    }
+
+    fn import_policies(
         &self,
         stored: &str,
-        part: SitePart,
-        now: &Value,
-        before: Option<&Value>,
-    ) -> Result<(), HookError> {
-        let Some(name) = TopicName::of_stored(stored).filter(|_| !now.is_null()) else {
+        theirs: &SitePolicies,
+        keeps_backlog: bool,
+        writes: bool,
+    ) -> Result<bool, HookError> {
+        let Some(name) = TopicName::of_stored(stored) else { return Ok(false) };
+        let mut wanted = theirs.topic.clone();
+        let at_source = merged(Some(wanted.clone()), theirs.namespace.clone());
+        let here =
+            merged(Some(wanted.clone()), self.policies.get(Kind::Namespace, &name.namespace)?);
+        for (policy, off) in expiries() {
+            if at_source.get(policy) != here.get(policy) {
+                let value = at_source.get(policy).filter(|it| !it.is_null());
+                put(&mut wanted, policy, Some(value.cloned().unwrap_or(off)));
+            }
+        }
+        if keeps_backlog {
+            wanted.entry(IN_SETTINGS).or_insert_with(|| json!({}));
+        }
+        let owner = name.to_string();
+        let differs = self.policies.get(Kind::Topic, &owner)?.as_ref() != Some(&wanted);
+        if differs && writes {
+            self.policies.change(Kind::Topic, &owner, |policies| policies.clone_from(&wanted))?;
+            reload::announce(self, Kind::Topic, &owner);
+        }
+        Ok(differs)
+    }
+
+    fn import_schemas(&self, topic: &Topic, theirs: &Value) -> Result<(), HookError> {
+        let Some(SiteSchemas { listed, has_unlisted }) = Deserialize::deserialize(theirs)? else {
             return Ok(());
         };
-        let copy = self.catalog.get(stored).filter(|topic| topic.origin().is_some());
-        match (part, copy) {
-            (SitePart::Policies, _) => {
-                import_policies(self, &name, Deserialize::deserialize(now)?)?
-            }
-            (_, None) => {}
-            (SitePart::Schemas, Some(topic)) => {
-                let SiteSchemas { listed, has_unlisted } = Deserialize::deserialize(now)?;
-                Schemas::of(&self.catalog, topic.id).import(&listed)?;
-                if has_unlisted {
-                    Schemas::of(&self.catalog, unlisted_id(topic.id)).create()?;
-                }
-            }
-            (SitePart::Subscriptions, Some(topic)) => {
-                let before = before.map(Option::<SiteSubscriptions>::deserialize).transpose()?;
-                let before = before.flatten().unwrap_or_default();
-                import_subscriptions(
-                    self,
-                    &topic,
-                    &name,
-                    &Deserialize::deserialize(now)?,
-                    &before,
-                )?;
-            }
+        Schemas::of(&self.catalog, topic.id).import(&listed)?;
+        if has_unlisted {
+            Schemas::of(&self.catalog, unlisted_id(topic.id)).create()?;
         }
         Ok(())
     }
+
+    fn set_subscription(
+        &self,
+        topic: &Topic,
+        index: u32,
+        name: &str,
+        to: Option<&Value>,
+    ) -> Result<bool, HookError> {
+        let of = TopicName::of_stored(&topic.name).ok_or("Pulsar has no name for the topic")?;
+        let of = if partition_count(topic) == 0 { of } else { of.with_partition(index) };
+        let partition = self.partitions.open(&of, false)?;
+        let to = to.map(SiteSubscription::deserialize).transpose()?;
+        Ok(self.runtime.block_on(set_subscription(self, &partition, name, to.as_ref()))?)
+    }
 }
 
-fn import_policies(front: &Front, name: &TopicName, all: SitePolicies) -> Result<(), Refused> {
-    let records = [
-        (Kind::Tenant, name.tenant(), all.tenant),
-        (Kind::Namespace, &name.namespace, all.namespace),
-        (Kind::Topic, &name.to_string(), Some(all.topic)),
-    ];
-    for (kind, owner, wanted) in records {
-        let Some(wanted) = wanted else { continue };
-        if front.policies.get(kind, owner)?.as_ref() != Some(&wanted) {
-            front.policies.change(kind, owner, |policies| policies.clone_from(&wanted))?;
-            reload::announce(front, kind, owner);
+fn remarks(front: &Front, topic: &Topic) -> Result<BTreeSet<&'static str>, HookError> {
+    let mut all = BTreeSet::new();
+    for stream in topic.here() {
+        if stream.lifecycle() == Lifecycle::Sealed {
+            all.insert("it is terminated at the source; terminate it here after the switch");
+        }
+        let start = stream.trim_offset();
+        if start.0 > 0 && front.compactor.compacted(stream)?.start() < start {
+            all.insert(
+                "the source's compacted view has messages from before the topic's start, which are not copied; publish those keys again",
+            );
         }
     }
-    Ok(())
+    Ok(all)
 }
 
 /// Those of the partitions that this node leads.
@@ -138,10 +187,9 @@ fn subscriptions(front: &Front, topic: &Topic) -> Result<SiteSubscriptions, Refu
         for name in cursors.names(stream.part()) {
             let Some(position) = cursors.get(stream.part(), &name) else { continue };
             let Notes { properties, cutting, .. } = position.notes();
-            let cursor = position.with_cursor(Cursor::clone);
-            let finished = cursor.ranges().map(|it| (it.start.0, it.count())).collect();
-            let mark = cursor.mark().0;
-            its.insert(name, SiteSubscription { mark, finished, properties, cutting });
+            let exported =
+                position.with_cursor(|it| SiteSubscription::new(it, properties, cutting));
+            its.insert(name, exported);
         }
         // Its cursors are forgotten when it leaves, and would seem to be deleted.
         if !front.catalog.serves(stream) || stream.has_left() {
@@ -151,70 +199,27 @@ fn subscriptions(front: &Front, topic: &Topic) -> Result<SiteSubscriptions, Refu
     Ok(all)
 }
 
-fn import_subscriptions(
-    front: &Front,
-    topic: &Topic,
-    name: &TopicName,
-    now: &SiteSubscriptions,
-    before: &SiteSubscriptions,
-) -> Result<(), Refused> {
-    let none = BTreeMap::new();
-    for (index, now) in now.iter().filter(|it| topic.partition(it.0.cast_signed()).is_some()) {
-        let before = before.get(index).unwrap_or(&none);
-        if now.is_empty() && before.is_empty() {
-            continue;
-        }
-        let name =
-            if partition_count(topic) == 0 { name.clone() } else { name.with_partition(*index) };
-        let partition = front.partitions.open(&name, false)?;
-        front.runtime.block_on(async {
-            for (name, wanted) in now {
-                let was_set_back = before.get(name).is_some_and(|it| wanted.mark < it.mark);
-                import_subscription(front, &partition, name, wanted, was_set_back).await?;
-            }
-            for name in before.keys().filter(|name| !now.contains_key(*name)) {
-                let _turn = partition.admission.turn().await;
-                if partition.subscription(name).is_some_and(|it| it.is_idle()) {
-                    partition.unsubscribe(name).await?;
-                }
-            }
-            Ok::<_, Refused>(())
-        })?;
-    }
-    Ok(())
-}
-
-/// A message counts as acknowledged if it is so at either site, unless the source's subscription `was_set_back`. One that has
-/// consumers here is left to them.
-async fn import_subscription(
+async fn set_subscription(
     front: &Front,
     partition: &Arc<Partition>,
     name: &str,
-    wanted: &SiteSubscription,
-    was_set_back: bool,
-) -> Result<(), Refused> {
+    to: Option<&SiteSubscription>,
+) -> Result<bool, Refused> {
     // No consumer joins meanwhile.
     let turn = partition.admission.turn().await;
-    let end = partition.stream.committed_end();
-    let mark = Offset(wanted.mark).min(end);
-    let start = || front.cursors.check_room(name.len()).map(|()| mark);
+    let cursor = to.map(|it| it.cursor_until(partition.stream.committed_end())).unwrap_or_default();
+    let start = || front.cursors.check_room(name.len()).map(|()| cursor.mark());
     let subscription = partition.subscribe(name, true, start).await?;
     if !subscription.is_idle() || !subscription.is_durable() {
-        return Ok(());
+        return Ok(false);
     }
-    let own = subscription.with_cursor(Cursor::clone);
-    let mut cursor = if was_set_back { Cursor::default() } else { own.clone() };
-    cursor.finish(OffsetRange::new(Offset(0), mark));
-    for (start, count) in wanted.finished.iter().filter(|it| it.0 < end.0) {
-        let until = Offset(start.saturating_add(*count)).min(end);
-        cursor.finish(OffsetRange::new(Offset(*start), until));
-    }
-    if cursor != own {
+    let Some(to) = to else { return partition.unsubscribe(name).await.map(|_| true) };
+    if subscription.with_cursor(|own| *own != cursor) {
         subscription.seek(cursor).await?;
     }
     let change = |notes: &mut Notes| {
-        notes.properties.clone_from(&wanted.properties);
-        notes.cutting = wanted.cutting;
+        notes.properties.clone_from(&to.properties);
+        notes.cutting = to.cutting;
     };
-    front.notes.change(partition, name, &turn, change).await
+    front.notes.change(partition, name, &turn, change).await.map(|()| true)
 }

@@ -115,7 +115,10 @@ pub(crate) fn enforce_backlog(
     partition: &Arc<Partition>,
     policies: &Policies,
 ) -> Result<(), Refused> {
-    if partition.needed_from().is_none_or(|it| it >= partition.stream.committed_end()) {
+    // The policies of a copy may be out of date. Its messages expire when its source deletes them.
+    if partition.needed_from().is_none_or(|it| it >= partition.stream.committed_end())
+        || partition.check_not_copy("expired").is_err()
+    {
         return Ok(());
     }
     let first = backlog::first_kept(&partition.stream, policies)?;

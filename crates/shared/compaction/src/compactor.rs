@@ -12,7 +12,7 @@ use thetis_types::{Offset, StreamId, jobs};
 
 use crate::error::CompactionError;
 use crate::progress::Progress;
-use crate::protocol::{Protocol, Protocols};
+use crate::protocol::{Links, Protocol, Protocols};
 use crate::round::{Policy, Round, Written};
 use crate::rules::Target;
 use crate::tombstones::{self, Hold, announce};
@@ -206,7 +206,7 @@ impl Compactor {
     /// One round for a partition, if it is due; true if the partition has a new form.
     fn compact(
         &self,
-        topic: &Topic,
+        topic: &Arc<Topic>,
         partition: &mut Compacted,
         protocol: &Protocols,
         goes_on: GoesOn<'_>,
@@ -221,6 +221,8 @@ impl Compactor {
         if topic.is_internal() && has_little_new(stream, progress) {
             return Ok(false);
         }
+        let links = Arc::new(Links { catalog: self.catalog.clone(), topic: topic.clone() });
+        let protocol = &Protocols(protocol.0.iter().cloned().chain([links as _]).collect());
         let hold = Hold::of(&self.catalog, topic, stream, progress.dropped_until);
         let round = Round {
             stream,

@@ -14,10 +14,21 @@ const UNDATED: i64 = -1;
 
 /// A record.
 #[derive(Debug)]
-pub(crate) struct Item {
-    pub(crate) offset: Offset,
-    pub(crate) key: Option<Bytes>,
-    pub(crate) is_tombstone: bool,
+pub struct Item {
+    /// Where it is.
+    pub offset: Offset,
+    /// As a reader of either protocol gets it.
+    pub key: Option<Bytes>,
+    /// Whether it deletes its key.
+    pub is_tombstone: bool,
+}
+
+/// The records of an entry that can replace others. A marker has none, nor has an entry that hides its keys.
+#[must_use]
+pub fn items(entry: &StoredEntry) -> Vec<Item> {
+    let content = Content::read(entry);
+    let content = content.filter(|it| it.aborts().is_none() && it.leading_chunk().is_none());
+    content.map(|it| it.items).unwrap_or_default()
 }
 
 /// A part of a large Pulsar message.

@@ -31,6 +31,7 @@ mod view;
 mod walk;
 
 pub use compactor::Compactor;
+pub use content::{Item, items};
 pub use error::CompactionError;
 pub use progress::Progress;
 pub use protocol::{LastBatch, Protocol};

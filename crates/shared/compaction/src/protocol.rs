@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use thetis_catalog::HookError;
+use thetis_catalog::{Catalog, HookError, Topic};
 use thetis_isolation::Committed;
 use thetis_stream::Stream;
 use thetis_types::{Offset, StoredEntry};
@@ -49,6 +49,18 @@ impl Protocol for Committed {
 
     fn aborted(&self, stream: &Stream, entries: &[StoredEntry]) -> Result<Vec<bool>, HookError> {
         Ok(self.aborted_among(stream, entries)?)
+    }
+}
+
+/// The links of other sites, which need each tombstone and each marker of a topic.
+pub(crate) struct Links {
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) topic: Arc<Topic>,
+}
+
+impl Protocol for Links {
+    fn needed_from(&self, stream: &Stream) -> Result<Offset, HookError> {
+        self.catalog.held_for_links(&self.topic, stream)
     }
 }
 

@@ -52,11 +52,7 @@ impl Latest {
 
     /// Takes note of an entry that is not aborted, in the order of the offsets. A large message counts from its last chunk.
     pub(crate) fn see(&mut self, entry: &StoredEntry) {
-        let Some(content) = Content::read(entry) else { return };
-        if content.aborts().is_some() || content.leading_chunk().is_some() {
-            return;
-        }
-        for Item { offset, key, .. } in &content.items {
+        for Item { offset, key, .. } in &content::items(entry) {
             self.offsets.extend(key.as_ref().map(|key| (hash(key), *offset)));
         }
     }

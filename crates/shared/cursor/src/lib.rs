@@ -16,6 +16,7 @@ mod cursor;
 mod cursors;
 mod delayed;
 mod delivery;
+mod exported;
 #[cfg(test)]
 mod tests;
 
@@ -24,3 +25,4 @@ pub use cursors::{
     Cursors, CursorsError, Cutting, Notes, Placed, Position, Unwritten, subscription_bytes,
 };
 pub use delivery::{Consumer, ConsumerId, Delivery, Given, LOOK_AHEAD_MAX, Mode, UNFINISHED_MAX};
+pub use exported::SiteSubscription;

@@ -127,7 +127,7 @@ pub struct LinkStatus {
     pub groups_lag_ms: Option<u64>,
     /// What is wrong now.
     pub faults: Vec<String>,
-    /// What is not copied, or has no counterpart here.
+    /// What is not copied, differs, or has no counterpart here.
     pub notes: Vec<String>,
     /// Its topics. The list of all links leaves them out.
     pub topics: Vec<LinkTopic>,
@@ -210,8 +210,11 @@ pub struct LinkPartition {
     pub lag: LinkLag,
     /// Why it has stopped, if it has.
     pub stopped: Option<LinkStop>,
-    /// What keeps it from being copied, with the remedy.
+    /// What keeps it from being copied or makes it differ, with the remedy.
     pub fault: Option<String>,
+    /// The source has compacted records before they were copied, and the keys of both sides are being compared.
+    #[serde(default)]
+    pub is_unchecked: bool,
 }
 
 /// Why a partition is not copied any further.
@@ -245,7 +248,7 @@ pub struct AbortedAtFailover {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct LinkComparison {
-    /// The topic.
+    /// The topic. It is empty for a difference in settings, ACLs, positions or schemas.
     #[schemars(length(max = 249))]
     pub topic: String,
     /// The partition.

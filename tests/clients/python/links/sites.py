@@ -39,7 +39,10 @@ class Site:
         self.name, self.nodes, self.program = name, nodes, program
         self.flags = []
         self.bootstrap = self.all("kafka")
-        self.registry = f"http://{nodes[0]['registry']}"
+
+    @property
+    def registry(self):
+        return f"http://{self.nodes[0]['registry']}"
 
     def all(self, listener):
         return ",".join(node[listener] for node in self.nodes)
@@ -92,7 +95,7 @@ class Site:
 class Sites:
     def __init__(self, setup):
         self.directory = Path(setup["directory"])
-        self.program = setup["thetis"]
+        self.program, self.seed = setup["thetis"], setup["seed"]
         self.east, self.west = (
             Site(name, setup["sites"][name], self.program) if name in setup["sites"] else None
             for name in ["east", "west"]

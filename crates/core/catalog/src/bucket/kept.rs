@@ -58,6 +58,7 @@ const TABLE: &[(&[&str], Found, Waits)] = &[
     (&["iceberg"], Found::Once, Waits::All),
     // Not `link-secret`: a bucket gets no passwords.
     (&["link"], Found::Once, Waits::All),
+    (&["link-state"], Found::Once, Waits::None),
     (&["tombstones"], Found::Once, Waits::None),
     (&["own"], Found::InEachShard, Waits::None),
     (&["store", "next-stream"], Found::InEachShard, Waits::None),

@@ -15,6 +15,8 @@ pub const CLEANUP_POLICY: &str = "cleanup.policy";
 pub const DURABILITY: &str = "thetis.durability";
 /// The key of the link that copies a topic, and of the topic that it copies.
 pub const LINK: &str = "thetis.link";
+/// The key of how much a partition keeps for the link of another site.
+pub const LINK_HOLD_BYTES: &str = "thetis.link.hold.bytes";
 /// The key of whether a topic of one partition has partitions for Pulsar clients.
 pub const PARTITIONED: &str = "thetis.partitioned";
 /// The key of where bytes live and when producers are acknowledged.
@@ -176,6 +178,9 @@ settings! {
     LINK: Text = "", Any,
         "of a read-only copy, its link and the id of the topic at the source, as LINK/ID; only `thetis link` sets it"
         => link: String;
+    LINK_HOLD_BYTES: Long = "1073741824", AtLeast(-1),
+        "bytes of each partition that retention and compaction leave while another site's link lacks them; -1 for no limit"
+        => link_hold_bytes: i64;
     PARTITIONED: Boolean = "false", BOOL,
         "whether a topic of one partition has partitions for Pulsar clients; chosen at its creation"
         => is_partitioned: bool;

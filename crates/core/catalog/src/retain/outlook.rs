@@ -8,7 +8,7 @@ use thetis_types::Offset;
 
 use super::limits::Limits;
 use super::{Policies, has_records};
-use crate::{Catalog, HookError, Retention, Topic};
+use crate::{Catalog, HookError, Level, Retention, Topic};
 
 /// Holds of one topic that are listed.
 const HELD_MAX: usize = 20;
@@ -30,6 +30,8 @@ pub enum Holder {
     Subscription,
     /// It does not have them yet.
     Table,
+    /// The link of another site does not have them yet.
+    Link,
     /// An earlier record has a later timestamp.
     Timestamp,
     /// It is open before them.
@@ -165,6 +167,17 @@ impl Outlook<'_> {
                     from.0
                 );
                 add(Holder::Table, from, until, why)?;
+            }
+            let link = self.policies.link_hold(self.catalog, topic, stream)?;
+            // A node of 0.4.0 cannot read this holder.
+            let is_known = self.catalog.view().level >= Level::SHARED_ACKS;
+            if let Some((from, link)) = link.filter(|it| it.0 < until && is_known) {
+                let why = format!(
+                    "the link {link:?} of another site lacks the records from offset {} on; let it catch up, or lower \
+                     thetis.link.hold.bytes",
+                    from.0
+                );
+                add(Holder::Link, from, until, why)?;
             }
             if compacts && let Some(from) = stable_end(stream).filter(|it| *it < end) {
                 let why = format!(

@@ -118,7 +118,8 @@ export function verify(link) {
     do {
       const { partitions = [] } = await send("post", "/links/{link}/verify", { link }, { partitions: left });
       const other = partitions.find((it) => it.difference);
-      if (other) throw new ApiError(`${other.topic}/${other.partition}: ${other.difference}.`, 0, "not_done");
+      const place = other?.topic ? `${other.topic}/${other.partition}: ` : "";
+      if (other) throw new ApiError(`${place}${other.difference}.`, 0, "not_done");
       equal += partitions.reduce((sum, it) => sum + (it.is_done ? Number(it.equal) : 0), 0);
       left = partitions.filter((it) => !it.is_done);
     } while (left.length > 0);

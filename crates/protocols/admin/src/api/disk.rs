@@ -66,6 +66,8 @@ pub enum SpaceHolder {
     Subscription,
     /// The topic's table does not have them yet.
     Table,
+    /// The link of another site does not have them yet.
+    Link,
     /// An earlier record has a later timestamp.
     Timestamp,
     /// An open transaction stops compaction.
@@ -186,6 +188,7 @@ fn hold(topic: &str, held: Held, transactions: &[Transaction]) -> SpaceHold {
     };
     let holder = match holder {
         Holder::Subscription => SpaceHolder::Subscription,
+        Holder::Link => SpaceHolder::Link,
         Holder::Table => SpaceHolder::Table,
         Holder::Timestamp => SpaceHolder::Timestamp,
         Holder::Transaction => SpaceHolder::Transaction,

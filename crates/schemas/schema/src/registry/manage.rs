@@ -140,6 +140,17 @@ impl View<'_> {
         })
     }
 
+    /// Has the context of `subject` give new schemas only ids above `id`. An import may still use the others. Blocks.
+    ///
+    /// # Errors
+    /// Metadata failed.
+    pub fn retire_ids(&self, subject: &Subject, id: u32) -> Result<(), Error> {
+        self.update(&subject.whole_context(), |record| {
+            record.retired_id = record.retired_id.max(id);
+            Ok(())
+        })
+    }
+
     pub(super) fn check_writable(&self, subject: &Subject) -> Result<(), Error> {
         match self.mode(subject) {
             Mode::ReadWrite | Mode::Import => Ok(()),

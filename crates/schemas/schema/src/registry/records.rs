@@ -23,7 +23,7 @@ pub(super) struct Record {
     pub(super) config: Option<Box<Config>>,
     #[serde(with = "as_json")]
     pub(super) mode: Option<Mode>,
-    /// Of a context: no permanently deleted version had a higher id.
+    /// Of a context: no permanently deleted version had a higher id, and neither has a schema of a link's former source.
     pub(super) retired_id: u32,
 }
 

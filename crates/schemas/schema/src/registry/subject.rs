@@ -84,7 +84,9 @@ impl Subject {
         Subject { context: "\0".into(), name: "".into() }
     }
 
-    pub(super) fn whole_context(&self) -> Subject {
+    /// The context that it is in.
+    #[must_use]
+    pub fn whole_context(&self) -> Subject {
         Subject { context: self.context.clone(), name: Arc::default() }
     }
 

@@ -210,7 +210,8 @@ impl<'a> Schemas<'a> {
                 let entry = old.versions.iter().find(|it| it.listed == *listed);
                 entry.is_some_and(|it| it.exact == Digest::of(&schema.definition))
             };
-            if exported.versions.iter().all(is_here) {
+            // A soft deletion adds no version, but takes a number.
+            if exported.versions.iter().all(is_here) && exported.next <= old.next {
                 return Ok(());
             }
             let entry = |(listed, schema): &(Listed, Schema)| Entry {

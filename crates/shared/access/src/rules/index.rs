@@ -80,6 +80,12 @@ impl Rules {
         self.kinds.values().filter_map(move |names| names.get(name)).flat_map(each)
     }
 
+    /// Whether everybody may do everything with what no rule is about.
+    #[must_use]
+    pub fn allows_without(&self) -> bool {
+        self.allows_without
+    }
+
     /// Whether this is one of them.
     #[must_use]
     pub fn contains(&self, rule: &Rule) -> bool {
@@ -191,6 +197,21 @@ impl Rules {
     ) -> impl Iterator<Item = &'a Named> {
         let lengths = self.prefix_lengths.range(..=name.len()).filter(|(length, _)| **length > 0);
         lengths.filter_map(move |(end, _)| self.get(resource, Pattern::Prefixed, name.get(..*end)?))
+    }
+}
+
+impl Rule {
+    /// Whether it is about the resource of its kind that has this name.
+    #[must_use]
+    pub fn covers(&self, name: &str) -> bool {
+        let is_space = self.resource == Resource::Topic && self.name.ends_with('/');
+        match self.pattern {
+            Pattern::Literal => self.name == name || self.name == ANY_NAME,
+            Pattern::Prefixed => {
+                name.starts_with(&self.name)
+                    || (is_space && hidden_path(name).starts_with(&self.name))
+            }
+        }
     }
 }
 

@@ -3,15 +3,18 @@
 import contextlib
 import json
 import socketserver
+import struct
 import threading
 from collections.abc import Iterator
 
+from kafka_wire import Client, array, code_at, string
 from node import MIB, Node, expect
 from web import at_once, call
 
 FRAME_BYTES_MAX = 100 * MIB
 CLIENTS = 12
 NAMES_MAX = 1_000
+POLICY_VIOLATION, INVALID_REQUEST = 44, 42
 
 
 @contextlib.contextmanager
@@ -49,6 +52,22 @@ def case_largest_responses(node: Node) -> None:
 
 def case_silent_source(node: Node) -> None:
     expect_refusals(node, b"")
+
+
+def case_holds(node: Node) -> None:
+    client = Client(node.address("kafka"))
+    client.create_topic("held", 1_000)
+
+    def hold(holder: str, topics: list[str], partitions: int) -> int:
+        offsets = array([struct.pack(">iiqqi", it, -1, 2**63 - 1, -1, 0) for it in range(partitions)])
+        head = struct.pack(">iiiibii", -1, 0, 0, 1, 2, 0, -1)
+        body = head + array([string(it) + offsets for it in topics]) + array([]) + string(holder)
+        return code_at(client.call(1, 11, body), 4)
+
+    expect(hold("a" * 129, ["held"], 1), POLICY_VIOLATION, "the code for a long name")
+    expect(hold("a", list(map(str, range(101))), 1), INVALID_REQUEST, "the code for many topics")
+    codes = [hold(str(it) * 128, ["held"], 10_000) for it in range(9)]
+    expect(codes, [0] * 8 + [POLICY_VIOLATION], "the codes of nine links")
 
 
 def case_settings(node: Node) -> None:

@@ -46,7 +46,7 @@ pub(super) fn describe(
         value: Some(value),
     });
     let changeable = match resource.resource_name.is_empty() {
-        true => Vec::new(),
+        true => super::site::spaces_if_asked(broker, resource)?,
         false => describe_resource(broker, &BROKER, resource, shown)?,
     };
     Ok(configs.chain(changeable).collect())

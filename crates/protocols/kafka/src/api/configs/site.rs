@@ -14,6 +14,9 @@ use crate::wire::{DescribeConfigsResource, DescribedConfig, ErrorCode, STRING_BY
 /// The name by which a link asks for a [`Site`].
 pub const SITE: &str = "thetis.site";
 
+/// The setting of a broker that has the policies of all tenants and namespaces.
+pub const SITE_SPACES: &str = "thetis.site.spaces";
+
 /// A topic as the catalog has it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Site {
@@ -44,6 +47,19 @@ pub(super) fn if_asked(
         configs.extend(pieces(part.key(), &exported));
     }
     Ok(configs)
+}
+
+/// Blocks.
+pub(super) fn spaces_if_asked(
+    broker: &Broker,
+    resource: &DescribeConfigsResource,
+) -> Result<Vec<DescribedConfig>, Fault> {
+    let is_asked = resource.configuration_keys.iter().flatten().any(|it| it == SITE_SPACES);
+    let Some(site) = broker.catalog.site_state().filter(|_| is_asked) else {
+        return Ok(Vec::new());
+    };
+    let spaces = site.spaces().map_err(|it| (ErrorCode::KafkaStorageError, it.to_string()))?;
+    Ok(pieces(SITE_SPACES, &spaces))
 }
 
 fn pieces(name: &str, value: &impl Serialize) -> Vec<DescribedConfig> {

@@ -1,19 +1,18 @@
-//! Copies the offsets of consumer groups and share groups. An offset never lies beyond what is copied, has no leader epoch,
-//! and never moves back one that a group has committed here.
+//! Reads and writes the offsets of consumer groups and share groups, at the source and here. Decides nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use thetis_kafka::wire::{
-    AlterShareGroupOffsetsRequest, ApiKey, DescribeShareGroupOffsetsRequest, ErrorCode,
-    FindCoordinatorRequest, ListGroupsRequest, OffsetCommitPartition, OffsetCommitRequest,
-    OffsetCommitTopic, OffsetFetchGroup, OffsetFetchRequest, OffsetFetchTopicResponse,
-    ShareOffsetsGroup, ShareStart, ShareStartTopic,
+    AlterShareGroupOffsetsRequest, ApiKey, DeleteShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsRequest, ErrorCode, FindCoordinatorRequest, ListGroupsRequest,
+    OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic, OffsetDeletePartition,
+    OffsetDeleteRequest, OffsetDeleteTopic, OffsetFetchGroup, OffsetFetchRequest,
+    OffsetFetchTopicResponse, ShareOffsetsGroup, ShareStart, ShareStartTopic, ShareTopicName,
 };
 
 use crate::client::ClientError;
 use crate::fault::Fault;
 use crate::here::{Cluster, Here, PartitionName};
-use crate::link::Link;
 use crate::source::Source;
 
 /// Groups in one request.
@@ -22,21 +21,24 @@ const GROUPS_MAX: usize = 100;
 const OFFSETS_VERSION: i16 = 8;
 /// The first version of FindCoordinator that takes several.
 const FIND_VERSION: i16 = 4;
+/// The first version of ListGroups that tells their types.
+const LIST_VERSION: i16 = 5;
 
 /// With the text that the group has committed.
-type Offsets = BTreeMap<PartitionName, (i64, Option<String>)>;
+pub(super) type Committed = BTreeMap<PartitionName, (i64, Option<String>)>;
 
 /// A group of the source.
-pub(crate) struct Group {
-    name: String,
-    is_share: bool,
-    has_members: bool,
-    offsets: Offsets,
+#[derive(Default)]
+pub(super) struct Group {
+    pub(super) name: String,
+    pub(super) is_share: bool,
+    pub(super) has_members: bool,
+    pub(super) offsets: Committed,
 }
 
 /// The source's groups that have offsets in the topics that `is_wanted`. With `is_stable`, it fails while a transaction is about to
 /// commit any. The source's metadata must have been read.
-pub(crate) fn read(
+pub(super) fn read(
     source: &mut Source,
     is_wanted: &dyn Fn(&str) -> bool,
     is_stable: bool,
@@ -67,19 +69,21 @@ pub(crate) fn read(
 }
 
 /// All offsets of groups that `node` coordinates.
-fn offsets_of(
+pub(super) fn offsets_of(
     cluster: &mut impl Cluster,
     node: i32,
     names: Vec<String>,
     is_share: bool,
     require_stable: bool,
-) -> Result<BTreeMap<String, Offsets>, Fault> {
+) -> Result<BTreeMap<String, Committed>, Fault> {
     let mut all = BTreeMap::new();
     if is_share {
         let groups = names.into_iter().map(|group_id| ShareOffsetsGroup { group_id, topics: None });
         let request = DescribeShareGroupOffsetsRequest { groups: groups.collect() };
         for group in cluster.ask(node, 0, request)?.groups {
             check(&group.group_id, group.error_code)?;
+            let mut partitions = group.topics.iter().flat_map(|it| &it.partitions);
+            partitions.try_for_each(|it| check(&group.group_id, it.error_code))?;
             let offsets = group.topics.iter().flat_map(|topic| {
                 let known = topic
                     .partitions
@@ -124,9 +128,9 @@ fn committed(
     group: &str,
     code: ErrorCode,
     topics: Vec<OffsetFetchTopicResponse>,
-) -> Result<Offsets, Fault> {
+) -> Result<Committed, Fault> {
     check(group, code)?;
-    let mut offsets = Offsets::new();
+    let mut offsets = Committed::new();
     for topic in topics {
         for it in topic.partitions {
             check(group, it.error_code)?;
@@ -145,7 +149,11 @@ fn committed(
 fn check(group: &str, code: ErrorCode) -> Result<(), ClientError> {
     use ErrorCode::{GroupIdNotFound, NonEmptyGroup, UnknownMemberId, UnknownTopicOrPartition};
     match code {
-        GroupIdNotFound | UnknownTopicOrPartition | UnknownMemberId | NonEmptyGroup => Ok(()),
+        GroupIdNotFound
+        | UnknownTopicOrPartition
+        | UnknownMemberId
+        | NonEmptyGroup
+        | ErrorCode::GroupSubscribedToTopic => Ok(()),
         code => {
             let remedy = "grant the link's user Describe on all groups at the source";
             let remedy = (code == ErrorCode::GroupAuthorizationFailed).then_some(remedy);
@@ -154,77 +162,22 @@ fn check(group: &str, code: ErrorCode) -> Result<(), ClientError> {
     }
 }
 
-/// Copies the offsets in the topics that the link follows. For a promotion, `switched` are its topics: then all must be copied.
-/// Returns the groups that have members at the source.
-pub(crate) fn copy(
-    link: &Link,
-    source: &mut Source,
-    switched: Option<&BTreeSet<String>>,
-) -> Result<Vec<String>, Fault> {
-    let mut here = &*link.here;
-    let followed = || {
-        let mut topics = link.followed(switched.is_some());
-        topics.retain(|it| switched.is_none_or(|names| names.contains(&it.name)));
-        topics
-    };
-    let topics = followed();
-    let listing = source.list(Some(topics.iter().map(|it| &it.name[..]).collect()))?;
-    let names = BTreeSet::from_iter(
-        topics.iter().filter(|it| listing.source_of(it).is_some()).map(|it| &it.name[..]),
-    );
-    let groups = read(source, &|topic| names.contains(topic), switched.is_some())?;
-    if groups.is_empty() {
-        return Ok(Vec::new());
-    }
-    // A switch may have begun while the source was asked.
-    let mut written = link.written.lock();
-    let topics = followed();
-    let ends = here.ends(&topics);
-    if switched.is_some() && ends.len() < topics.iter().map(|it| it.partitions.len()).sum() {
-        return Err("a partition has no leader here".into());
-    }
-    let (mut outcome, mut all) = (Ok(()), BTreeMap::new());
-    for ((node, is_share), groups) in by_coordinator(here, &groups)? {
+/// Each group with its coordinator here, and its offsets here.
+pub(super) fn read_here<'a>(
+    mut here: &Here,
+    groups: &'a [Group],
+) -> Result<Vec<(&'a Group, i32, Committed)>, Fault> {
+    let mut all = Vec::new();
+    for ((node, is_share), groups) in by_coordinator(here, groups)? {
         for groups in groups.chunks(GROUPS_MAX) {
             let names = groups.iter().map(|it| it.name.clone()).collect();
             let mut own = offsets_of(&mut here, node, names, is_share, false)?;
-            for group in groups {
-                let own = own.remove(&group.name).unwrap_or_default();
-                let mut last = written.offsets.get(&group.name).cloned().unwrap_or_default();
-                let changes = changes(group, &own, &mut last, &ends);
-                match commit(here, node, group, changes) {
-                    Ok(true) => drop(all.insert(group.name.clone(), last)),
-                    Ok(false) => {}
-                    Err(fault) => outcome = Err(fault),
-                }
-            }
+            all.extend(
+                groups.iter().map(|it| (*it, node, own.remove(&it.name).unwrap_or_default())),
+            );
         }
     }
-    match switched {
-        None => written.offsets = all,
-        Some(_) => written.offsets.extend(all),
-    }
-    outcome.map(|()| groups.into_iter().filter(|it| it.has_members).map(|it| it.name).collect())
-}
-
-/// The offsets to commit for a group that has `own` here. `last` are those that the link has wanted before, and is updated.
-fn changes(
-    group: &Group,
-    own: &Offsets,
-    last: &mut BTreeMap<PartitionName, i64>,
-    ends: &BTreeMap<PartitionName, i64>,
-) -> Offsets {
-    let change = |(partition, (offset, text)): (&PartitionName, &(i64, Option<String>))| {
-        let wanted = *offset.min(ends.get(partition)?);
-        let last = last.insert(partition.clone(), wanted);
-        let is_due = own.get(partition).is_none_or(|(own, _)| match last == Some(*own) {
-            true => *own != wanted,
-            // The group has moved here, or the link does not remember.
-            false => *own < wanted && last != Some(wanted),
-        });
-        is_due.then(|| (partition.clone(), (wanted, text.clone())))
-    };
-    group.offsets.iter().filter_map(change).collect()
+    Ok(all)
 }
 
 /// By their coordinator here, and by whether they are share groups.
@@ -247,7 +200,12 @@ fn by_coordinator<'a>(
 }
 
 /// False if the group has members here, which then are the only ones to commit.
-fn commit(mut here: &Here, node: i32, group: &Group, offsets: Offsets) -> Result<bool, Fault> {
+pub(super) fn commit(
+    mut here: &Here,
+    node: i32,
+    group: &Group,
+    offsets: Committed,
+) -> Result<bool, Fault> {
     let offsets = Vec::from_iter(offsets);
     let by_topic =
         offsets.chunk_by(|a, b| a.0.0 == b.0.0).map(|its| (its[0].0.0.clone(), its.iter()));
@@ -283,34 +241,51 @@ fn commit(mut here: &Here, node: i32, group: &Group, offsets: Offsets) -> Result
         let topics = here.ask(node, OFFSETS_VERSION, request)?.topics;
         topics.iter().flat_map(|it| &it.partitions).map(|it| it.error_code).collect()
     };
+    are_done(group, &codes)
+}
+
+/// False if the group has members here.
+pub(super) fn delete(
+    mut here: &Here,
+    node: i32,
+    group: &Group,
+    partitions: &[PartitionName],
+) -> Result<bool, Fault> {
+    let (group_id, by_topic) = (group.name.clone(), partitions.chunk_by(|a, b| a.0 == b.0));
+    let codes: Vec<ErrorCode> = if partitions.is_empty() {
+        Vec::new()
+    } else if group.is_share {
+        let topics = by_topic.map(|its| ShareTopicName { topic_name: its[0].0.clone() }).collect();
+        let response = here.ask(node, 0, DeleteShareGroupOffsetsRequest { group_id, topics })?;
+        response.responses.iter().map(|it| it.error_code).chain([response.error_code]).collect()
+    } else {
+        let topics = by_topic.map(|its| OffsetDeleteTopic {
+            name: its[0].0.clone(),
+            partitions: its
+                .iter()
+                .map(|it| OffsetDeletePartition { partition_index: it.1 })
+                .collect(),
+        });
+        let response =
+            here.ask(node, 0, OffsetDeleteRequest { group_id, topics: topics.collect() })?;
+        let partitions = response.topics.iter().flat_map(|it| &it.partitions);
+        partitions.map(|it| it.error_code).chain([response.error_code]).collect()
+    };
+    are_done(group, &codes)
+}
+
+fn are_done(group: &Group, codes: &[ErrorCode]) -> Result<bool, Fault> {
     codes.iter().try_for_each(|code| check(&group.name, *code))?;
     Ok(codes.iter().all(|code| *code == ErrorCode::None))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_offset_follows_the_source_until_the_group_commits_here() {
-        // At the source, here, last wanted; then what is committed in a copy that ends at 100.
-        for (theirs, own, last, committed) in [
-            (50, None, None, Some(50)),
-            (150, Some(50), Some(50), Some(100)),
-            (20, Some(50), Some(50), Some(20)),
-            (50, Some(50), Some(50), None),
-            (50, Some(80), Some(50), None),
-            (50, Some(10), Some(50), None),
-            (50, Some(80), None, None),
-            (50, Some(10), None, Some(50)),
-        ] {
-            let at = || ("orders".to_owned(), 0);
-            let offsets = Offsets::from([(at(), (theirs, None))]);
-            let group = Group { name: "g".into(), is_share: false, has_members: false, offsets };
-            let own = Offsets::from_iter(own.map(|it| (at(), (it, None))));
-            let mut remembered = BTreeMap::from_iter(last.map(|it| (at(), it)));
-            let changed = changes(&group, &own, &mut remembered, &[(at(), 100)].into());
-            assert_eq!(changed.get(&at()).map(|it| it.0), committed, "{theirs} {own:?} {last:?}");
-        }
-    }
+/// The groups of a node here that have members, and the consumer groups that have had any.
+pub(super) fn joined(mut here: &Here, node: i32) -> Result<BTreeSet<String>, Fault> {
+    let listed = here.ask(node, LIST_VERSION, ListGroupsRequest::default())?;
+    ClientError::check(listed.error_code, None, || "list the groups here".to_owned())?;
+    let joined = listed.groups.into_iter().filter(|it| match &it.group_type[..] {
+        "share" => it.group_state != "Empty",
+        _ => !it.protocol_type.is_empty(),
+    });
+    Ok(joined.map(|it| it.group_id).collect())
 }

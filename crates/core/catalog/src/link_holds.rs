@@ -1,0 +1,176 @@
+//! How far the links of other sites have copied each topic (docs/formats/links.md). Retention and compaction leave the records
+//! that a link lacks, within limits of bytes, time and disk space.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use thetis_meta::record::RecordKind;
+use thetis_meta::{
+    Condition, Key, KeyRange, MetaError, Versioned, Write, batches, pages, write_all,
+};
+use thetis_stream::Stream;
+use thetis_types::Offset;
+
+use crate::{Catalog, HookError, Topic, start_of_last};
+
+const HOLDS: RecordKind = RecordKind { kind: 0x0c10, schema: 1 };
+
+/// Links that hold the records of one topic.
+const HOLDERS_MAX: usize = 8;
+const HOLDER_BYTES_MAX: usize = 128;
+/// How long a hold outlasts the last word of its link.
+const AGE_MS_MAX: i64 = 7 * 24 * 60 * 60 * 1_000;
+/// With less room on the disk nothing is held, so that producers are not refused because of a link.
+const ROOM_BYTES_MIN: u64 = 1 << 30;
+
+#[derive(Serialize, Deserialize)]
+struct Hold {
+    /// By partition, the first offset that the link lacks.
+    offsets: Vec<u64>,
+    at_ms: i64,
+}
+
+/// Those of one topic, by holder.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Holds(BTreeMap<String, Hold>);
+
+fn all_key() -> Key {
+    Key::of("link-hold")
+}
+
+pub(crate) fn key(topic: &Topic) -> Key {
+    all_key().text(&topic.id.0.simple().to_string())
+}
+
+impl Holds {
+    /// A damaged record holds nothing, and the link's next word replaces it.
+    fn decode(stored: &Versioned) -> Holds {
+        let json = HOLDS.open(&stored.value).ok();
+        json.and_then(|(_, json)| serde_json::from_slice(&json).ok()).unwrap_or_default()
+    }
+
+    fn encode(&self) -> Bytes {
+        HOLDS.seal(&serde_json::to_vec(self).expect("text and numbers are always JSON"))
+    }
+
+    fn write(&self, key: Key, before: Option<&Versioned>) -> Write {
+        let write =
+            if self.0.is_empty() { Write::delete(key) } else { Write::put(key, self.encode()) };
+        write.only_if(before.map_or(Condition::Absent, |it| Condition::Version(it.version)))
+    }
+
+    /// The first offset of `stream` that a link lacks, and that link. `None` if nothing is held.
+    pub(crate) fn first(&self, topic: &Topic, stream: &Stream) -> Option<(Offset, &str)> {
+        let index = topic.partitions.iter().position(|it| it.id() == stream.id())?;
+        let all = self.0.iter().map(|(holder, hold)| {
+            // The link may not know of the partition yet.
+            let offset = Offset(hold.offsets.get(index).copied().unwrap_or(0));
+            (offset.max(stream.trim_offset()), holder.as_str())
+        });
+        all.min().filter(|(offset, _)| {
+            *offset < stream.committed_end()
+                && topic.link_hold_bytes() > 0
+                && stream.has_room_for(ROOM_BYTES_MIN)
+        })
+    }
+}
+
+impl Topic {
+    pub(crate) fn link_hold_bytes(&self) -> u64 {
+        u64::try_from(self.config().link_hold_bytes).unwrap_or(u64::MAX)
+    }
+}
+
+impl Catalog {
+    /// Notes for each topic the first offsets that the link `holder` lacks, by partition. Without offsets, its hold ends. Blocks.
+    ///
+    /// # Errors
+    /// Some were not noted: a limit was reached, another link came first, or metadata failed.
+    pub fn hold_for_link(
+        &self,
+        holder: &str,
+        topics: Vec<(Arc<Topic>, Vec<u64>)>,
+    ) -> Result<(), HookError> {
+        if holder.len() > HOLDER_BYTES_MAX {
+            return Err(format!("the link's name has more than {HOLDER_BYTES_MAX} bytes").into());
+        }
+        let (meta, at_ms) = (&self.environment().meta, self.stamp_ms());
+        let (mut writes, mut outcome) = (Vec::new(), Ok(()));
+        let keys = Vec::from_iter(topics.iter().map(|(topic, _)| key(topic)));
+        for ((topic, mut offsets), stored) in topics.into_iter().zip(meta.get_all(&keys)?) {
+            let mut holds = stored.as_ref().map(Holds::decode).unwrap_or_default();
+            let was_held = holds.0.remove(holder).is_some();
+            offsets.truncate(topic.partitions.len());
+            match offsets.is_empty() {
+                true if !was_held => continue,
+                true => {}
+                false if holds.0.len() >= HOLDERS_MAX => {
+                    outcome = Err(format!("{HOLDERS_MAX} other links hold {}", topic.name).into());
+                    continue;
+                }
+                false => drop(holds.0.insert(holder.to_owned(), Hold { offsets, at_ms })),
+            }
+            writes.push(holds.write(key(&topic), stored.as_ref()));
+        }
+        for batch in batches(writes) {
+            if meta.batch(batch)?.iter().any(|it| it.done().is_none()) {
+                outcome = Err("another link came first".into());
+            }
+        }
+        outcome
+    }
+
+    /// The offset from which compaction leaves the records of `stream` for links. Blocks.
+    ///
+    /// # Errors
+    /// Metadata or the stream cannot be read.
+    pub fn held_for_links(&self, topic: &Topic, stream: &Stream) -> Result<Offset, HookError> {
+        let holds = self.environment().meta.get(&key(topic))?.as_ref().map(Holds::decode);
+        Ok(match holds.as_ref().and_then(|it| it.first(topic, stream)) {
+            Some((first, _)) => first.max(start_of_last(stream, topic.link_hold_bytes())?),
+            None => stream.committed_end(),
+        })
+    }
+
+    /// By the [`key`] of their topics.
+    pub(crate) fn link_holds(&self) -> Result<BTreeMap<Key, Holds>, MetaError> {
+        let mut all = BTreeMap::new();
+        for page in pages(&*self.environment().meta, KeyRange::under(all_key())) {
+            all.extend(page?.into_iter().map(|it| (it.key, Holds::decode(&it.stored))));
+        }
+        Ok(all)
+    }
+
+    /// Ends the holds whose links have been silent for too long. Those of deleted topics end so too.
+    pub(crate) fn expire_link_holds(&self) -> Result<(), MetaError> {
+        let meta = &*self.environment().meta;
+        let Some(now_ms) = self.stores().iter().map(|it| it.believed_ms()).min() else {
+            return Ok(());
+        };
+        let mut writes = Vec::new();
+        for page in pages(meta, KeyRange::under(all_key())) {
+            for item in page? {
+                let mut holds = Holds::decode(&item.stored);
+                let is_old = |_: &_, it: &mut Hold| now_ms.saturating_sub(it.at_ms) > AGE_MS_MAX;
+                if holds.0.extract_if(.., is_old).count() > 0 {
+                    writes.push(holds.write(item.key, Some(&item.stored)));
+                }
+            }
+        }
+        write_all(meta, writes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_record_is_that_of_the_example() {
+        let holds = Holds([("up@west".into(), Hold { offsets: vec![40, 7], at_ms: 1_000 })].into());
+        let json = br#"{"up@west":{"offsets":[40,7],"at_ms":1000}}"#;
+        assert_eq!(holds.encode(), [&[0x10, 0x0c, 1, 0], &json[..]].concat());
+    }
+}

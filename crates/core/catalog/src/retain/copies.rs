@@ -1,0 +1,62 @@
+//! The retention of a topic that a link copies: it deletes what its source has deleted, once nothing here needs that.
+
+use thetis_meta::BATCH_WRITES_MAX;
+use thetis_types::Offset;
+
+use super::limits::{Limits, beyond_hold, cut_of};
+use super::{Policies, Trim};
+use crate::{Catalog, Cut, HookError, Retention};
+
+impl Catalog {
+    /// Moves the starts of copies towards those of their sources. What a subscription, a table or a further site lacks stays, as
+    /// it would in any topic with these settings. Each cut comes with an offset before which no subscription counts. Blocks.
+    ///
+    /// # Errors
+    /// Some were not moved; call again.
+    pub fn trim_copies(&self, cuts: &[(Cut<'_>, Offset)]) -> Result<(), HookError> {
+        let hooks = self.hooks();
+        for cuts in cuts.chunks(BATCH_WRITES_MAX) {
+            let policies = self.policies(&hooks)?;
+            let mut due = Vec::new();
+            for &(cut, forced) in cuts {
+                due.extend(policies.trim_of_copy(self, cut, forced)?);
+            }
+            for due in due.chunk_by(|a, b| a.cut.stream.medium() == b.cut.stream.medium()) {
+                let _trimming = self.trimming[due[0].cut.stream.medium() as usize].lock();
+                self.trim_batch(due, &policies, &hooks);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Policies<'_> {
+    fn trim_of_copy<'t>(
+        &self,
+        catalog: &Catalog,
+        Cut { topic, stream, before: start }: Cut<'t>,
+        mut forced: Offset,
+    ) -> Result<Option<Trim<'t>>, HookError> {
+        let table_bytes = u64::try_from(topic.config().table_hold_bytes).unwrap_or(u64::MAX);
+        let table = catalog.table_offset(topic, stream).map(|it| (it, table_bytes));
+        let link =
+            self.link_hold(catalog, topic, stream)?.map(|it| (it.0, topic.link_hold_bytes()));
+        let mut end = start;
+        for (needed, hold_bytes) in table.into_iter().chain(link).filter(|it| it.0 < start) {
+            let bytes = Some(stream.bytes_between(start, stream.committed_end())?);
+            let kept = Limits::now(Retention { age_ms: None, bytes }, stream);
+            end = end.min(needed.max(beyond_hold(stream, kept, hold_bytes, start)?));
+        }
+        let acknowledged = self.acknowledged_end(stream)?;
+        if acknowledged.max(forced) < end {
+            let policy = self.known.as_ref().map(|it| it.of(topic)).unwrap_or_default();
+            let expiry = self.known.as_ref().map(|it| it.expiry(topic));
+            for retention in expiry.into_iter().chain([topic.backlog_retention(&policy)]) {
+                let cut = cut_of(stream, Limits::now(retention, stream), end)?;
+                forced = forced.max(cut.unwrap_or_default());
+            }
+        }
+        let before = self.released(topic, stream, end.min(acknowledged.max(forced)))?;
+        Ok(before.map(|before| Trim { cut: Cut { topic, stream, before }, forced }))
+    }
+}

@@ -1,0 +1,355 @@
+//! Copies the ACLs of the chosen topics, and those of groups and transactional ids. No ACL makes anyone an administrator here, or
+//! opens a topic of this cluster's own. Where the two sides disagree, the one that allows less applies.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use thetis_access::{ANY_NAME, Change, Operation, Pattern, Permission, Resource, Rule, Rules};
+use thetis_catalog::Level;
+use thetis_kafka::wire::{
+    AclCreation, DescribeAclsRequest, DescribeClientQuotasRequest, ErrorCode,
+};
+
+use super::{Purpose, Round};
+use crate::baseline::{Baseline, Named, Written};
+use crate::client::ClientError;
+use crate::fault::Fault;
+use crate::here::Here;
+use crate::reconcile::{self, ABSENT, Item, Mark, Memo, Verdict};
+use crate::records::Definition;
+use crate::remarks::{Outcome, Remarks, some_of};
+use crate::source::Source;
+use crate::{choice, identity};
+
+/// ACLs that one link copies.
+const ACLS_MAX: usize = 40_000;
+/// Records among which their memos are spread, so that each fits a metadata value.
+const SCOPES: u64 = 16;
+const PRESENT: Mark = 1;
+/// In a filter: whatever it is.
+const ANY: i8 = 1;
+/// What applications need of the cluster.
+const OF_CLUSTER: [Operation; 2] = [Operation::IdempotentWrite, Operation::Describe];
+
+pub(crate) fn copy(round: &Round<'_>, source: &mut Source) -> Result<Outcome, Fault> {
+    copy_and_count(round, source).map(|(outcome, _)| outcome)
+}
+
+/// Also returns how many ACLs the link copies.
+pub(crate) fn copy_and_count(
+    round: &Round<'_>,
+    source: &mut Source,
+) -> Result<(Outcome, usize), Fault> {
+    let (here, link) = (round.here(), &round.link.name);
+    let mut outcome = Outcome { notes: Vec::from_iter(note_quotas(source)), ..Outcome::default() };
+    if !round.remote.definition.copies_acls {
+        return Ok((outcome, 0));
+    }
+    let (mut baseline, old) = (round.baseline("acls")?, here.records.old_acls(link)?);
+    let Some(theirs) = read(source, &mut outcome)? else {
+        let note = "the source has no ACLs, but this cluster enforces its own; create them with `thetis acl add`";
+        outcome.notes.extend(here.access.obeys_rules().then(|| note.to_owned()));
+        return Ok((outcome, 0));
+    };
+    let reach = Reach::of(round, source)?;
+    if round.purpose != Purpose::Plan {
+        identity::check(here, round.remote, source)?;
+    }
+    let _writing = round.lock()?;
+    catch_up(here, &baseline)?;
+    let (state, mut differences) = (here.access.state(), Remarks::default());
+    let wanted = reach.select(&theirs, &state.rules, &mut outcome, &mut differences);
+    if wanted.len() > ACLS_MAX {
+        return Err(format!(
+            "the source has more than {ACLS_MAX} ACLs for this link; use --acls off"
+        )
+        .into());
+    }
+    let all =
+        BTreeMap::from_iter(wanted.iter().chain(state.rules.iter()).map(|it| (checksum(it), it)));
+    baseline.retain(|_, name| name.parse().is_ok_and(|it| all.contains_key(&it)));
+    let items = Vec::from_iter(all.into_iter().map(|(checksum, rule)| {
+        let (is_wanted, is_here) = (wanted.contains(rule), state.rules.contains(rule));
+        let (scope, name) = ((checksum % SCOPES).to_string(), checksum.to_string());
+        if is_here && old.as_ref().is_some_and(|it| it.contains(&checksum)) {
+            baseline.set(&scope, &name, reconcile::written(PRESENT));
+        }
+        Named { scope, name, item: item(rule, is_wanted, is_here), value: (rule, is_wanted) }
+    }));
+    for ((rule, is_wanted), verdict) in baseline.reconcile(items, |due| write(round, due))? {
+        let how = match (verdict, is_wanted) {
+            (Verdict::Write, _) if round.purpose == Purpose::Plan => continue,
+            (Verdict::Write, true) => "only the source has it",
+            (Verdict::Write, false) => "the source has revoked it",
+            (_, true) => "it was deleted here, and is not copied again",
+            (_, false) if theirs.contains(rule) || !reach.concerns(rule) => continue,
+            (_, false) => "only this cluster has it; delete it here if the source has revoked it",
+        };
+        differences.add(&format!("({rule})"), how);
+    }
+    if old.is_some() && round.writes() && here.catalog.view().level >= Level::SHARED_ACKS {
+        here.records.delete_old_acls(link)?;
+    }
+    outcome.differences.extend(differences.sentences("ACL"));
+    note_what_lacks(here, &wanted, &mut outcome);
+    Ok((outcome, wanted.len()))
+}
+
+/// Another node may have just written ACLs, which would seem to be deleted here.
+fn catch_up(here: &Here, baseline: &Baseline<'_>) -> Result<(), Fault> {
+    let known =
+        BTreeSet::from_iter(here.access.state().rules.iter().map(|it| checksum(it).to_string()));
+    let mut memos = baseline.scopes().flat_map(|it| baseline.memos(it));
+    if memos.any(|(name, memo)| !matches!(memo, Memo::Own { .. }) && !known.contains(name)) {
+        here.access.read()?;
+    }
+    Ok(())
+}
+
+fn item(rule: &Rule, is_wanted: bool, is_here: bool) -> Item {
+    let [theirs, ours] = [is_wanted, is_here].map(|it| if it { PRESENT } else { ABSENT });
+    let allows = rule.permission == Permission::Allow;
+    Item {
+        theirs,
+        wanted: theirs,
+        ours,
+        yields: is_wanted && !allows,
+        is_adoptable: allows,
+        behind_at: None,
+    }
+}
+
+/// What allows less is written first, so that no crash leaves more rights than either state has.
+fn write(round: &Round<'_>, due: &[&(&Rule, bool)]) -> Result<Vec<Written>, Fault> {
+    use Permission::{Allow, Deny};
+    for (permission, adds) in [(Deny, true), (Allow, false), (Allow, true), (Deny, false)] {
+        let change = if adds { Change::AddRule } else { Change::RemoveRule };
+        let its = due.iter().filter(|it| (it.0.permission, it.1) == (permission, adds));
+        round.here().access.change(its.map(|it| change(it.0.clone())).collect())?;
+    }
+    let added = due.iter().filter(|it| it.1).count();
+    tracing::info!(
+        link = round.link.name,
+        added,
+        removed = due.len() - added,
+        "a link has copied ACLs"
+    );
+    Ok(vec![Written::Yes; due.len()])
+}
+
+/// `None` if the source has no authorizer.
+fn read(source: &mut Source, outcome: &mut Outcome) -> Result<Option<BTreeSet<Rule>>, Fault> {
+    let response = source.client.ask(&DescribeAclsRequest {
+        resource_type_filter: ANY,
+        resource_name_filter: None,
+        pattern_type_filter: ANY,
+        principal_filter: None,
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+    })?;
+    match response.error_code {
+        ErrorCode::SecurityDisabled => return Ok(None),
+        ErrorCode::ClusterAuthorizationFailed => {
+            return Err("the link's user lacks the right Describe on the source's cluster; grant it, or use --acls off".into());
+        }
+        code => {
+            ClientError::check(code, response.error_message.as_deref(), || "read the ACLs".into())?
+        }
+    }
+    let (mut all, mut left_out) = (BTreeSet::new(), BTreeSet::new());
+    for resource in &response.resources {
+        for acl in &resource.acls {
+            let rule = thetis_kafka::acl_of(AclCreation {
+                resource_type: resource.resource_type,
+                resource_name: resource.resource_name.clone(),
+                resource_pattern_type: resource.pattern_type,
+                principal: acl.principal.clone(),
+                host: acl.host.clone(),
+                operation: acl.operation,
+                permission_type: acl.permission_type,
+            });
+            match rule {
+                Ok(rule) => drop(all.insert(rule)),
+                Err((_, why)) => drop(left_out.insert(format!("{} ({why})", acl.principal))),
+            }
+        }
+    }
+    outcome.notes.extend(some_of(left_out).map(|it| format!("ACLs are not copied for {it}")));
+    Ok(Some(all))
+}
+
+/// The topics to which the link's ACLs may apply.
+struct Reach<'a> {
+    link: &'a Definition,
+    /// Those that it copies, has copied, or is about to.
+    topics: BTreeSet<String>,
+    /// The other topics here.
+    own: Vec<String>,
+}
+
+impl<'a> Reach<'a> {
+    fn of(round: &Round<'a>, source: &mut Source) -> Result<Reach<'a>, Fault> {
+        let (here, name) = (round.here(), &round.link.name);
+        let mut topics = BTreeSet::from_iter(source.list(None)?.topics.into_keys());
+        topics.retain(|it| round.remote.chooses(it) && here.catalog.get(it).is_none());
+        topics.extend(here.copies(name).iter().map(|it| it.name.clone()));
+        topics.extend(here.records.switches(name).0.into_keys());
+        let all = here.catalog.list();
+        let own = all.iter().filter(|it| !it.is_internal() && !topics.contains(&it.name));
+        let own = own.map(|it| it.name.clone()).collect();
+        Ok(Reach { link: &round.remote.definition, topics, own })
+    }
+
+    /// Whether a rule is about the link's topics, also future ones, or about what their clients need.
+    fn concerns(&self, rule: &Rule) -> bool {
+        let Definition { topics, exclude, .. } = self.link;
+        match (rule.resource, prefix(rule)) {
+            (Resource::Topic, Some(prefix)) => {
+                choice::may_choose(topics, exclude, prefix)
+                    || self.topics.iter().any(|it| rule.covers(it))
+            }
+            (Resource::Topic, None) => {
+                self.topics.contains(&rule.name)
+                    || (choice::chooses(topics, exclude, &rule.name)
+                        && !self.own.contains(&rule.name))
+            }
+            (Resource::Group | Resource::TransactionalId, _) => true,
+            _ => false,
+        }
+    }
+
+    /// Whether a rule is also about topics that are not the link's.
+    fn is_exceeded_by(&self, rule: &Rule) -> bool {
+        let prefix = prefix(rule).filter(|_| rule.resource == Resource::Topic);
+        prefix.is_some_and(|prefix| {
+            !choice::any_fits_all(&self.link.topics, prefix)
+                || self.own.iter().any(|it| rule.covers(it))
+        })
+    }
+
+    /// The parts of such a rule that are about the link's topics.
+    fn narrowed(&self, rule: &Rule, ours: &Rules) -> Vec<Rule> {
+        let part = |pattern, name: &str| Rule { pattern, name: name.to_owned(), ..rule.clone() };
+        let prefixes = self.link.topics.iter().filter_map(|it| it.strip_suffix('*'));
+        let prefixes = prefixes.filter(|it| {
+            !it.is_empty()
+                && !it.contains('*')
+                && prefix(rule).is_some_and(|all| it.starts_with(all))
+        });
+        let mut parts = Vec::from_iter(prefixes.map(|it| part(Pattern::Prefixed, it)));
+        parts.retain(|it| ours.contains(it) || !self.is_exceeded_by(it));
+        let is_left = |name: &&String| {
+            *name != ANY_NAME && rule.covers(name) && !parts.iter().any(|it| it.covers(name))
+        };
+        let literals =
+            Vec::from_iter(self.topics.iter().filter(is_left).map(|it| part(Pattern::Literal, it)));
+        [parts, literals].concat()
+    }
+
+    /// The ACLs that this cluster is to have of the source's.
+    fn select(
+        &self,
+        theirs: &BTreeSet<Rule>,
+        ours: &Rules,
+        outcome: &mut Outcome,
+        differences: &mut Remarks,
+    ) -> BTreeSet<Rule> {
+        let (allowing, denying): (Vec<_>, Vec<_>) =
+            theirs.iter().partition(|it| it.permission == Permission::Allow);
+        let idle = Vec::from_iter(
+            denying.iter().filter(|it| !it.principal.starts_with("User:") || it.host.contains('/')),
+        );
+        let (mut wanted, mut left_out, mut notes) =
+            (BTreeSet::new(), BTreeSet::new(), Remarks::default());
+        for rule in allowing {
+            let is_of_clients =
+                rule.resource == Resource::Cluster && OF_CLUSTER.contains(&rule.operation);
+            // One that is here stays, although applications create topics under it after their switch.
+            let is_here = ours.contains(rule);
+            let stays = is_here
+                && rule.resource == Resource::Topic
+                && choice::chooses(&self.link.topics, &self.link.exclude, &rule.name);
+            if !(self.concerns(rule) || is_of_clients || stays) {
+                let is_noted = rule.resource != Resource::Topic;
+                left_out.extend(
+                    is_noted.then(|| format!("{} on the {}", rule.principal, rule.resource.name())),
+                );
+            } else if let Some(idle) = idle.iter().find(|it| overlap(it, rule)) {
+                differences.add(
+                    &format!("({rule})"),
+                    format_args!("it is not copied, because ({idle}) would deny nobody here"),
+                );
+            } else if !is_here && self.is_exceeded_by(rule) {
+                notes.add(
+                    &format!("({rule})"),
+                    "it is copied only for the link's topics; add it here to extend it to others",
+                );
+                wanted.extend(self.narrowed(rule, ours));
+            } else {
+                wanted.insert(rule.clone());
+            }
+        }
+        let mut needed = Vec::new();
+        for rule in denying {
+            if rule.resource == Resource::Cluster {
+                let denied = OF_CLUSTER
+                    .into_iter()
+                    .filter(|it| [*it, Operation::All].contains(&rule.operation));
+                needed.extend(denied.map(|operation| Rule { operation, ..rule.clone() }));
+            } else if ours.contains(rule)
+                || self.concerns(rule)
+                || wanted.iter().any(|it| overlap(it, rule))
+            {
+                needed.push(rule.clone());
+            }
+        }
+        wanted.extend(needed);
+        outcome.notes.extend(notes.sentences("ACL"));
+        outcome.notes.extend(some_of(left_out).map(|it| format!("ACLs are not copied for {it}")));
+        wanted
+    }
+}
+
+/// How the names begin that a rule is about; `None` if it is about one name.
+fn prefix(rule: &Rule) -> Option<&str> {
+    match rule.pattern {
+        Pattern::Prefixed => Some(&rule.name),
+        Pattern::Literal => (rule.name == ANY_NAME).then_some(""),
+    }
+}
+
+fn overlap(one: &Rule, other: &Rule) -> bool {
+    one.resource == other.resource && (one.covers(&other.name) || other.covers(&one.name))
+}
+
+fn note_what_lacks(here: &Here, wanted: &BTreeSet<Rule>, outcome: &mut Outcome) {
+    let state = here.access.state();
+    let users = wanted.iter().filter_map(|it| it.principal.strip_prefix("User:"));
+    let is_unknown =
+        |it: &&str| *it != ANY_NAME && !state.users.contains_key(*it) && !here.access.is_admin(it);
+    let unknown = some_of(users.filter(is_unknown).map(str::to_owned).collect());
+    outcome.notes.extend(
+        unknown.map(|it| format!("passwords cannot be copied; use `thetis user add` for {it}")),
+    );
+    if !wanted.is_empty() && !here.access.obeys_rules() {
+        let why = "the copied ACLs have no effect until access.enforce_acls is set";
+        outcome.differences.push(why.to_owned());
+    } else if here.access.obeys_rules() && state.rules.allows_without() {
+        let why = "everybody may use a copy that no ACL covers; unset access.allow_without_acls unless the source allows that too";
+        outcome.notes.push(why.to_owned());
+    }
+}
+
+/// Notes the quotas of the source, if it shows any.
+fn note_quotas(source: &mut Source) -> Option<String> {
+    let count = source.client.ask(&DescribeClientQuotasRequest::default()).ok()?.entries?.len();
+    (count > 0).then(|| {
+        format!(
+            "the source's quotas for {count} users or clients are not copied; see `thetis quota`"
+        )
+    })
+}
+
+fn checksum(rule: &Rule) -> u64 {
+    reconcile::checksum(Change::AddRule(rule.clone()).into_write().key.as_bytes())
+}

@@ -1,0 +1,99 @@
+//! Tells a source that is a Thetis how far its topics are copied, so that it keeps the rest (docs/formats/links.md).
+
+use std::time::Duration;
+
+use thetis_kafka::AS_STORED;
+use thetis_kafka::wire::{ErrorCode, FetchPartition, FetchRequest, FetchTopic};
+
+use super::Round;
+use crate::fault::Fault;
+use crate::here::Cluster as _;
+use crate::remarks::Outcome;
+use crate::source::{self, Source};
+
+/// How often the source is told although nothing was copied. It ends a hold after a week of silence.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(60 * 60);
+/// Topics in one request.
+const TOPICS_MAX: usize = 100;
+/// A version of Fetch that names topics, and has a rack.
+const VERSION: i16 = 12;
+/// No broker has this id, so any is asked.
+const ANY_BROKER: i32 = -1;
+
+pub(crate) fn renew(round: &Round<'_>, source: &mut Source) -> Result<Outcome, Fault> {
+    let (here, mut outcome) = (round.here(), Outcome::default());
+    let mut told = round.link.holds.lock();
+    let mut topics = round.link.followed(false);
+    topics
+        .retain(|it| round.writes() && it.origin().is_some_and(|it| source::is_site(it.source_id)));
+    let (ends, now) = (here.ends(&topics), here.now());
+    // A topic that has failed over stays held, for a rescue.
+    let gone = told.keys().filter(|it| here.catalog.get(it).is_none());
+    let mut due = Vec::from_iter(gone.map(|it| (it.clone(), Vec::new())));
+    for topic in &topics {
+        let end = |index| ends.get(&(topic.name.clone(), index)).copied();
+        let ends: Option<Vec<i64>> = (0..topic.partition_count().cast_signed()).map(end).collect();
+        let last = told.get(&topic.name).filter(|(_, at)| now < *at + RENEWAL_INTERVAL);
+        let ends = ends.filter(|ends| last.is_none_or(|it| it.0 != *ends));
+        due.extend(ends.map(|ends| (topic.name.clone(), ends)));
+    }
+    if send(round, source, &due)? {
+        told.extend(due.into_iter().map(|(topic, ends)| (topic, (ends, now))));
+        told.retain(|_, (ends, _)| !ends.is_empty());
+    } else {
+        outcome
+            .notes
+            .push("the source does not hold all records for this link; its log says why".into());
+    }
+    Ok(outcome)
+}
+
+/// Ends the holds of the topics that were promoted, or of all. One that this misses ends by itself.
+pub(crate) fn release(round: &Round<'_>, is_of_all: bool) {
+    let switches = round.here().records.switches(&round.link.name);
+    let switched = switches
+        .decided()
+        .filter(|(_, it, _)| source::is_site(&it.source_id) && (is_of_all || !it.is_failover));
+    let mut names = Vec::from_iter(switched.map(|(name, ..)| name.to_owned()));
+    // Locked in any case: a renewal must not come afterwards.
+    let told = round.link.holds.lock();
+    names.extend(told.keys().filter(|it| is_of_all && !switches.is_decided(it)).cloned());
+    let topics = Vec::from_iter(names.into_iter().map(|it| (it, Vec::new())));
+    let mut source = round.remote.source();
+    if !topics.is_empty() && source.list(Some(Vec::new())).is_ok() {
+        let _ = send(round, &mut source, &topics);
+    }
+}
+
+/// False if the source has refused some.
+fn send(
+    round: &Round<'_>,
+    source: &mut Source,
+    topics: &[(String, Vec<i64>)],
+) -> Result<bool, Fault> {
+    let mut is_held = true;
+    for topics in topics.chunks(TOPICS_MAX) {
+        let topics = topics.iter().map(|(name, ends)| {
+            let partitions = (0..).zip(ends).map(|(partition, &fetch_offset)| FetchPartition {
+                partition,
+                fetch_offset,
+                ..FetchPartition::default()
+            });
+            FetchTopic {
+                topic: name.clone(),
+                partitions: partitions.collect(),
+                ..Default::default()
+            }
+        });
+        let request = FetchRequest {
+            isolation_level: AS_STORED,
+            rack_id: format!("{}@{}", round.link.name, round.here().broker.cluster_id()),
+            // Release 0.4.0 takes it for an ordinary fetch.
+            max_bytes: 1,
+            topics: topics.collect(),
+            ..FetchRequest::default()
+        };
+        is_held &= source.ask(ANY_BROKER, VERSION, request)?.error_code == ErrorCode::None;
+    }
+    Ok(is_held)
+}

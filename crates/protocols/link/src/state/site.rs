@@ -1,0 +1,74 @@
+//! Asks a source that is a Thetis for the parts of Pulsar's state, and copies its schemas. A copy has no schemas of its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::de::DeserializeOwned;
+use thetis_catalog::{SitePart, Topic};
+
+use super::Round;
+use crate::fault::Fault;
+use crate::here::Here;
+use crate::source::{self, Listing, Source, told};
+
+/// Copies the schemas of the source's topics. `copies` has the name of the copy of each. Any node is asked, unless one is named.
+pub(crate) fn copy_schemas(
+    here: &Here,
+    source: &mut Source,
+    node: Option<i32>,
+    copies: &BTreeMap<&str, &str>,
+) -> Result<(), Fault> {
+    let (Some(site), part) = (here.catalog.site_state(), SitePart::Schemas) else { return Ok(()) };
+    let names = Vec::from_iter(copies.keys().copied());
+    source.describe(node, &names, Some(&[part.key()]), |result| {
+        let schemas = told(&result, part.key())?.ok_or("the source reports no schemas")?;
+        let copy = copies.get(&result.resource_name[..]).and_then(|it| here.catalog.get(it));
+        copy.filter(|it| it.origin().is_some())
+            .map_or(Ok(()), |it| site.import_schemas(&it, &schemas))
+    })
+}
+
+/// Those of `topics` that come from a second site, which still has them.
+pub(super) fn of_site(
+    source: &mut Source,
+    mut topics: Vec<Arc<Topic>>,
+) -> Result<(Vec<Arc<Topic>>, Listing), Fault> {
+    topics.retain(|topic| topic.origin().is_some_and(|it| source::is_site(it.source_id)));
+    let listing = match topics.is_empty() {
+        true => Listing { cluster_id: None, topics: BTreeMap::new() },
+        false => source.list(Some(topics.iter().map(|it| &it.name[..]).collect()))?,
+    };
+    topics.retain(|topic| listing.source_of(topic).is_some());
+    Ok((topics, listing))
+}
+
+/// Copies the schemas of all topics that the link follows, also those that no message has used yet.
+pub(crate) fn copy_all_schemas(round: &Round<'_>, source: &mut Source) -> Result<(), Fault> {
+    let (topics, _) = of_site(source, round.followed())?;
+    copy_schemas(
+        round.here(),
+        source,
+        None,
+        &topics.iter().map(|it| (&it.name[..], &it.name[..])).collect(),
+    )
+}
+
+/// What the source's leaders tell of a part, with the topic of each. Only those of the partitions that `is_wanted` are asked.
+pub(super) fn ask_leaders<T: DeserializeOwned>(
+    source: &mut Source,
+    listing: &Listing,
+    part: SitePart,
+    is_wanted: impl Fn(&str, i32) -> bool,
+) -> Result<Vec<(String, T)>, Fault> {
+    let mut all = Vec::new();
+    for (leader, partitions) in listing.by_leader() {
+        let wanted = partitions.iter().filter(|(topic, index)| is_wanted(topic, *index));
+        let names = BTreeSet::from_iter(wanted.map(|(topic, _)| &topic[..]));
+        source.describe(Some(leader), &Vec::from_iter(names), Some(&[part.key()]), |result| {
+            let told = told::<T>(&result, part.key())?;
+            all.extend(told.map(|it| (result.resource_name, it)));
+            Ok(())
+        })?;
+    }
+    Ok(all)
+}
