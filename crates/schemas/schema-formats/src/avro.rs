@@ -217,6 +217,17 @@ impl Schema {
         encode::write(self, self.root, value, &mut payload)?;
         Ok(payload)
     }
+
+    fn encode_shown(&self, text: &str, budget: &mut Budget) -> Result<Vec<u8>, ValueError> {
+        let steps_before = budget.steps();
+        let value = Input::read_all(text.as_bytes(), budget, |input| {
+            input.budget.allow(Steps::new(STEPS_MAX));
+            from_json::Reader::new(self, input).value(self.root(), from_json::Dialect::Shown)
+        })?;
+        // Each part of the payload was a step to read, and the buffer doubles.
+        budget.allocate(2 * BYTES_PER_STEP * (budget.steps() - steps_before))?;
+        self.encode_value(&value)
+    }
 }
 
 impl Codec for Schema {
@@ -238,15 +249,11 @@ impl Codec for Schema {
     }
 
     fn encode(&self, json: &serde_json::Value, budget: &mut Budget) -> Result<Vec<u8>, ValueError> {
-        let text = budget.print(json)?;
-        let steps_before = budget.steps();
-        let value = Input::read_all(text.as_bytes(), budget, |input| {
-            input.budget.allow(Steps::new(STEPS_MAX));
-            from_json::Reader::new(self, input).value(self.root(), from_json::Dialect::Shown)
-        })?;
-        // Each part of the payload was a step to read, and the buffer doubles.
-        budget.allocate(2 * BYTES_PER_STEP * (budget.steps() - steps_before))?;
-        self.encode_value(&value)
+        self.encode_shown(&budget.print(json)?, budget)
+    }
+
+    fn encode_text(&self, text: &[u8], budget: &mut Budget) -> Result<Vec<u8>, ValueError> {
+        self.encode_shown(&Json::sorted_text(text, budget)?, budget)
     }
 }
 

@@ -62,6 +62,8 @@ pub struct Budget {
     /// Whether the value is only checked, so that its lists and maps stay empty.
     discards: bool,
     pub(crate) rigor: Rigor,
+    /// Whether the value is only shown. A timestamp with nanoseconds is then decoded as text, which can hold them.
+    pub(crate) shows: bool,
     interruption: Option<String>,
 }
 
@@ -87,6 +89,7 @@ impl Budget {
             granted_steps: 0,
             discards: false,
             rigor: Rigor::Usual,
+            shows: false,
             interruption: None,
         }
     }

@@ -159,6 +159,12 @@ impl Codec for Schema {
         self.validate(&payload, budget)?;
         Ok(payload)
     }
+
+    fn encode_text(&self, text: &[u8], budget: &mut Budget) -> Result<Vec<u8>, ValueError> {
+        let payload = Json::sorted_text(text, budget)?.into_bytes();
+        self.validate(&payload, budget)?;
+        Ok(payload)
+    }
 }
 
 fn memory_bytes(node: &graph::Node) -> usize {

@@ -7,12 +7,13 @@
 //! | [`connect`] | the JSON of Kafka Connect that carries its own schema |
 //! | [`shape`] | what values look like, in the same terms for all languages |
 //! | [`value`] | a decoded value |
+//! | [`calendar`] | dates and times as text |
 //! | [`limits`] | what schemas and values may cost |
 //! | `budget` | the memory and the work that decoding takes |
 
 pub mod avro;
 mod budget;
-mod calendar;
+pub mod calendar;
 mod comparison;
 pub mod connect;
 pub mod json;
@@ -169,7 +170,10 @@ pub trait Codec: Send + Sync {
     /// It does not fit the schema.
     fn to_json(&self, payload: &[u8], budget: &mut Budget) -> Result<String, ValueError> {
         let shape = self.shape();
-        self.decode(payload, budget)?.to_json(shape, shape.root, budget)
+        budget.shows = true;
+        let value = self.decode(payload, budget);
+        budget.shows = false;
+        value?.to_json(shape, shape.root, budget)
     }
 
     /// The payload for a value that is written as [`Codec::to_json`] does.
@@ -177,6 +181,17 @@ pub trait Codec: Send + Sync {
     /// # Errors
     /// It does not fit the schema.
     fn encode(&self, json: &serde_json::Value, budget: &mut Budget) -> Result<Vec<u8>, ValueError>;
+
+    /// [`Codec::encode`] for JSON as text. The registry's three languages keep all digits of its numbers, which a
+    /// `serde_json::Value` rounds to 64 bits.
+    ///
+    /// # Errors
+    /// It is not JSON, or does not fit the schema.
+    fn encode_text(&self, text: &[u8], budget: &mut Budget) -> Result<Vec<u8>, ValueError> {
+        budget.take(json::tree_bytes(text))?;
+        let json = serde_json::from_slice(text).map_err(|why| ValueError(why.to_string()))?;
+        self.encode(&json, budget)
+    }
 }
 
 /// A parsed schema with all that it refers to. Cheap to clone.

@@ -293,4 +293,8 @@ impl Codec for Layout {
         encode::message(self, &self.messages[0], json, 0, budget)
             .map_err(|misfit| self.error(misfit))
     }
+
+    fn encode_text(&self, text: &[u8], budget: &mut Budget) -> Result<Vec<u8>, ValueError> {
+        self.encode(&encode::read_json(text, budget)?, budget)
+    }
 }

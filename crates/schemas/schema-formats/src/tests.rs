@@ -6,6 +6,7 @@ mod charges;
 mod java;
 mod json;
 mod limits;
+mod typed;
 
 use std::fmt::Display;
 

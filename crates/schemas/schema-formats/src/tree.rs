@@ -114,6 +114,29 @@ impl<'a> Json<'a> {
         }
     }
 
+    /// The tree of `serde_json`, if `number` converts each number.
+    pub(crate) fn to_value(
+        &self,
+        number: fn(&str) -> Option<serde_json::Value>,
+    ) -> Option<serde_json::Value> {
+        Some(match self {
+            Json::Null => serde_json::Value::Null,
+            Json::Bool(value) => (*value).into(),
+            Json::Number(digits) => number(digits)?,
+            Json::String(text) => text.to_string().into(),
+            Json::Array(items) => {
+                items.iter().map(|it| it.to_value(number)).collect::<Option<Vec<_>>>()?.into()
+            }
+            Json::Object(members) => {
+                let mut object = serde_json::Map::new();
+                for (key, json) in members {
+                    object.insert(key.to_string(), json.to_value(number)?);
+                }
+                object.into()
+            }
+        })
+    }
+
     /// Sorts the keys of all objects in it.
     pub(crate) fn sort(&mut self) {
         match self {

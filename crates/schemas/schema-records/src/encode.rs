@@ -63,10 +63,15 @@ impl Encoder {
     /// What is wrong with `json`, as the rest of a sentence about it.
     pub fn encode(&self, json: &[u8], budget: &mut Budget) -> Result<Vec<u8>, String> {
         let Schema { codec, name, .. } = &*self.schema;
-        budget.take(tree_bytes(json)).map_err(|why| format!("is too large: {why}"))?;
-        let json = serde_json::from_slice(json).map_err(|why| format!("is not JSON: {why}"))?;
-        let payload =
-            codec.encode(&json, budget).map_err(|why| format!("does not fit {name}: {why}"))?;
+        let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
+        let payload = codec.encode_text(json, budget).map_err(|why| {
+            // The syntax errors of this parser name line and column.
+            let has_room = budget.take(tree_bytes(json)).is_ok();
+            match has_room.then(|| serde_json::from_slice::<serde_json::Value>(json)) {
+                Some(Err(why)) => format!("is not JSON: {why}"),
+                _ => format!("does not fit {name}: {why}"),
+            }
+        })?;
         Ok([&self.prefix[..], &payload].concat())
     }
 }

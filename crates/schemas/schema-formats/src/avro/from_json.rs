@@ -280,6 +280,11 @@ impl<'a, 'b, 'i> Reader<'a, 'b, 'i> {
         let node = &self.schema.nodes[id];
         let r#type = &self.schema.shape.types[id];
         if let (Kind::Int | Kind::Long, Some(value)) = (&node.kind, json.number()) {
+            // As days since 1970, 20260131 is in the year 57440.
+            let is_typed_date = dialect == Dialect::Shown && *r#type == Type::Date;
+            if is_typed_date && calendar::COMPACT_DATES.contains(&value) {
+                return Err(Mismatch::expected(&scalar::describe(r#type), json));
+            }
             return logical::integer(node, r#type, value);
         }
         let value = match (&node.kind, json, dialect) {

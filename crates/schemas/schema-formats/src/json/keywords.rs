@@ -262,18 +262,5 @@ pub(super) fn to_number(json: &Json<'_>) -> Option<Number> {
 
 /// The form that the validator needs. None if a number is beyond floating point.
 pub(super) fn to_value(json: &Json<'_>) -> Option<Value> {
-    Some(match json {
-        Json::Null => Value::Null,
-        Json::Bool(value) => Value::Bool(*value),
-        Json::Number(_) => Value::Number(to_number(json)?),
-        Json::String(text) => Value::String(text.to_string()),
-        Json::Array(items) => Value::Array(items.iter().map(to_value).collect::<Option<_>>()?),
-        Json::Object(members) => {
-            let mut object = serde_json::Map::new();
-            for (key, json) in members {
-                object.insert(key.to_string(), to_value(json)?);
-            }
-            Value::Object(object)
-        }
-    })
+    json.to_value(|digits| to_number(&Json::Number(digits.into())).map(Value::Number))
 }

@@ -9,13 +9,32 @@ use serde_json::{Value as Json, json};
 use super::layout::{Field, Form, Layout, Message, Misfit};
 use super::well_known::{WellKnown, text_of};
 use super::wire;
-use crate::json::copy_bytes;
+use crate::json::{copy_bytes, tree_bytes};
 use crate::limits::VALUE_DEPTH_MAX;
+use crate::shape::Type;
+use crate::tree::Input;
 use crate::value::Value;
-use crate::{Budget, scalar};
+use crate::{Budget, ValueError, scalar};
 
 /// The most that the tags and the length around a value take.
 const FRAMING_BYTES: usize = 15;
+
+/// Begins a string that stands for a number. Only its field can tell whether the number may be rounded to a float.
+const NUMBER_MARK: &str = "\0number ";
+
+/// JSON in which each number that is not an integer of 64 bits keeps its digits, after [`NUMBER_MARK`].
+pub(super) fn read_json(text: &[u8], budget: &mut Budget) -> Result<Json, ValueError> {
+    budget.take(tree_bytes(text))?;
+    let json = Input::read_all(text, budget, Input::tree)?.to_value(|digits| {
+        let number: Json = digits.parse().ok()?;
+        Some(if number.is_f64() { [NUMBER_MARK, digits].concat().into() } else { number })
+    });
+    json.ok_or_else(|| ValueError("a number is beyond 1e308: write it as a string".into()))
+}
+
+fn marked_number(json: &Json) -> Option<&str> {
+    json.as_str()?.strip_prefix(NUMBER_MARK)
+}
 
 /// The payload of a message.
 pub(super) fn message(
@@ -64,7 +83,12 @@ pub(super) fn message(
 
 /// The error for JSON of the wrong kind.
 pub(super) fn expected(what: &str, json: &Json) -> Misfit {
-    format!("expected {what}, found {:.64}", json.to_string()).into()
+    let found = match json {
+        Json::Array(_) => "an array".to_owned(),
+        Json::Object(_) => "an object".to_owned(),
+        _ => marked_number(json).map_or_else(|| json.to_string(), str::to_owned),
+    };
+    format!("expected {what}, found {found:.64}").into()
 }
 
 /// Writes the fields of one message.
@@ -148,7 +172,18 @@ impl Encoder<'_> {
 
     /// One value, without tag and length.
     fn content(&mut self, field: &Field, json: &Json) -> Result<Vec<u8>, Misfit> {
-        let misfit = || expected(&format!("{:?}", field.kind), json);
+        let misfit = || match field.well_known {
+            Some(WellKnown::Timestamp) => expected(&scalar::describe(&Type::Timestamp), json),
+            Some(WellKnown::Decimal { precision, scale }) => {
+                expected(&scalar::describe(&Type::Decimal { precision, scale }), json)
+            }
+            _ => expected(&format!("{:?}", field.kind), json),
+        };
+        let number = marked_number(json).and_then(|digits| match field.well_known {
+            Some(WellKnown::Decimal { .. } | WellKnown::DecimalText) => Some(digits.into()),
+            _ => digits.parse::<f64>().ok().map(Json::from),
+        });
+        let json = number.as_ref().unwrap_or(json);
         match &field.kind {
             Kind::Message(_) => {
                 if field.well_known.is_some() {

@@ -8,6 +8,7 @@ use prost_reflect::{FieldDescriptor, Kind, MapKey, MessageDescriptor};
 use serde_json::{Value as Json, json};
 
 use super::layout::{Misfit, scalar_type};
+use crate::calendar::{self, ParsedTime, SECOND_NANOS};
 use crate::number::{self, with_point};
 use crate::shape::{Label, Type};
 use crate::tree::{quote, sequence};
@@ -81,9 +82,13 @@ impl WellKnown {
                         format!("{seconds} seconds are not within the years 1 to 9999").into()
                     );
                 }
-                return Ok(Value::Long(
-                    seconds * MICROS_PER_SECOND + i64::from(*nanos) / NANOS_PER_MICRO,
-                ));
+                let nanos = i64::from(*nanos);
+                let has_nanos = nanos % NANOS_PER_MICRO > 0 && i128::from(nanos) < SECOND_NANOS;
+                if !(has_nanos && budget.shows) {
+                    return Ok(Value::Long(seconds * MICROS_PER_SECOND + nanos / NANOS_PER_MICRO));
+                }
+                let second = calendar::local(seconds * MICROS_PER_SECOND);
+                budget.print(&format_args!("{second}.{nanos:09}Z"))?
             }
             (
                 WellKnown::Decimal { precision, scale },
@@ -133,12 +138,10 @@ impl WellKnown {
         Some(match self {
             WellKnown::Wrapper => json!({ "value": json }),
             WellKnown::Timestamp => {
-                let Value::Long(micros) = scalar::from_json(&Type::Timestamp, json)? else {
-                    return None;
-                };
-                let seconds =
-                    Some(micros.div_euclid(MICROS_PER_SECOND)).filter(|it| SECONDS.contains(it))?;
-                json!({ "seconds": seconds, "nanos": micros.rem_euclid(MICROS_PER_SECOND) * NANOS_PER_MICRO })
+                let nanos = ParsedTime::parse(json.as_str()?)?.instant()?;
+                let seconds = i64::try_from(nanos.div_euclid(SECOND_NANOS)).ok();
+                let seconds = seconds.filter(|it| SECONDS.contains(it))?;
+                json!({ "seconds": seconds, "nanos": nanos.rem_euclid(SECOND_NANOS) })
             }
             WellKnown::Decimal { precision, scale } => {
                 let Value::Decimal(digits) =

@@ -18,6 +18,13 @@ const REREAD_BYTES_PER_PART: usize = 16;
 type Result<T, E = Mismatch> = std::result::Result<T, E>;
 
 impl<'a> Json<'a> {
+    /// A value without white space and with sorted keys, so that equal keys of records get equal bytes.
+    pub(crate) fn sorted_text(text: &[u8], budget: &mut Budget) -> Result<String, ValueError> {
+        let mut json = Input::read_all(text, budget, Input::tree)?;
+        json.sort();
+        budget.print(&json)
+    }
+
     /// Reads a schema. It may have comments, which Java's Avro allows.
     pub(crate) fn of_schema(text: &'a str) -> Result<Json<'a>, ParseError> {
         let budget = &mut Budget::default();
