@@ -6,7 +6,7 @@
 //! | `append`, `read`, `follow`, `download` | the routes; a search is a read with a filter |
 //! | `leaders` | which node is asked for which partition |
 //! | `bounds`, `scan` | a leader's part of reading |
-//! | `filter`, `conditions`, `fields` | which records a search returns |
+//! | `filter`, `conditions`, `fields`, `literal` | which records a search returns |
 //! | `found`, `cursor`, `preview` | pages, positions, and how a record is shown |
 //! | `decode`, `encode` | between JSON and the bytes of a schema |
 //! | `budget`, `pace` | what requests may take of connections, memory, quotas and time |
@@ -26,6 +26,7 @@ mod follow;
 mod found;
 mod kept;
 mod leaders;
+mod literal;
 mod pace;
 mod preview;
 mod read;

@@ -1,7 +1,8 @@
 //! The language of a search's `where`, such as `value.total > 100 and headers.source = web`
 //! (docs/protocols/api-records.md). Owns its syntax and its limits. `fields` evaluates one condition.
 
-use super::fields::{Literal, Operator, Test};
+use super::fields::{Operator, Test, Verdict};
+use super::literal::Literal;
 
 /// Conditions of one search. Each one reads a key or value once.
 const CONDITIONS_MAX: usize = 16;
@@ -20,6 +21,9 @@ const OPERATORS: [(&str, Operator); 8] = [
     ("<", Operator::Less),
     (">", Operator::Greater),
 ];
+
+/// What word processors, chats and other languages put around a text.
+const OTHER_QUOTES: [char; 10] = ['“', '”', '„', '‘', '’', '‚', '«', '»', '`', '´'];
 
 /// Characters of the text that an error repeats.
 const SHOWN_CHARS_MAX: usize = 30;
@@ -57,7 +61,9 @@ impl Conditions {
             }
             let is_or = parser.take_word("or");
             if !is_or && !parser.take_word("and") {
-                return Err(parser.expected("`and` or `or`; put a text with spaces in quotes"));
+                return Err(
+                    parser.expected("`and` or `or`; put a text or time with spaces in quotes")
+                );
             }
             all.push(parser.condition(is_or)?);
         }
@@ -69,16 +75,23 @@ impl Conditions {
         self.0.iter().enumerate().filter(move |(_, it)| it.part == part)
     }
 
-    /// Whether a record matches if the conditions at the positions `met` hold. `and` binds more tightly than `or`.
-    pub(super) fn hold(&self, met: &[usize]) -> bool {
-        let mut holds = true;
-        for (position, condition) in self.0.iter().enumerate() {
-            if condition.begins_alternative && holds {
-                return true;
+    pub(super) fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether a record matches, from a verdict for each condition. `and` binds more tightly than `or`. A refusal counts only
+    /// if the result depends on it.
+    pub(super) fn hold(&self, mut verdicts: &[Verdict]) -> Verdict {
+        let mut result = Ok(false);
+        for alternative in self.0.chunk_by(|_, next| !next.begins_alternative) {
+            let (own, rest) = verdicts.split_at(alternative.len());
+            verdicts = rest;
+            if !own.contains(&Ok(false)) {
+                let Some(refusal) = own.iter().find(|it| it.is_err()) else { return Ok(true) };
+                result.clone_from(refusal);
             }
-            holds = (holds || condition.begins_alternative) && met.contains(&position);
         }
-        holds
+        result
     }
 }
 
@@ -117,24 +130,34 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn literal(&mut self, operator: Operator) -> Result<Literal, String> {
+    /// None for null.
+    fn literal(&mut self, operator: Operator) -> Result<Option<Literal>, String> {
         self.rest = self.rest.trim_start();
         if let Some(text) = self.quoted()? {
-            return Ok(Literal::Text(text));
+            return Ok(Some(Literal::new(text, true, operator.is_ordering())));
         }
-        let start = self.rest;
+        let start = Parser { rest: self.rest };
         let word = self.bare(|it| !it.is_whitespace() && !"=<>()\"".contains(it));
-        match word.map(Literal::of_word) {
-            // A mistyped number would be compared as a text, with a result that looks plausible.
-            Some(Literal::Text(text)) if operator.is_ordering() && !is_like_time(&text) => {
-                self.rest = start;
-                Err(self.expected("a number, a date, or a text in quotes"))
-            }
-            literal => literal.ok_or_else(|| self.expected("a number, a text or null")),
+        let word = word.ok_or_else(|| start.expected("a number, a text or null"))?;
+        // `contains NULL` looks for that text.
+        if word == "null" || (word.eq_ignore_ascii_case("null") && operator != Operator::Contains) {
+            return Ok(None);
         }
+        let literal = Literal::new(word.to_owned(), false, operator.is_ordering());
+        // Each of these would be compared as a text, with a result that looks plausible.
+        Err(start.expected(match word {
+            _ if word.starts_with(OTHER_QUOTES) => "straight quotes, \" or '",
+            _ if operator == Operator::Contains => return Ok(Some(literal)),
+            _ if operator.is_ordering() && literal.is_only_text() => {
+                "a number, a date such as 2026-01-31, a time such as 2026-01-31T23:59:00Z, or a text in quotes"
+            }
+            "None" | "nil" | "undefined" => "null, or a text in quotes",
+            _ if is_like_syntax(word) && word.contains(char::is_alphanumeric) => "one value, not a field, list or pattern; put a text in quotes",
+            _ => return Ok(Some(literal)),
+        }))
     }
 
-    /// A text in single or double quotes, in which a backslash protects the next character.
+    /// A text in single or double quotes, in which a backslash protects a quote, a slash or a backslash.
     fn quoted(&mut self) -> Result<Option<String>, String> {
         let mut chars = self.rest.chars();
         let Some(quote @ ('"' | '\'')) = chars.next() else { return Ok(None) };
@@ -143,6 +166,10 @@ impl<'a> Parser<'a> {
             if char == quote {
                 self.rest = chars.as_str();
                 return Ok(Some(text));
+            }
+            // `\n` could be a line break, or part of a Windows path.
+            if char == '\\' && !chars.as_str().starts_with(['\\', '"', '\'', '/']) {
+                return Err(self.expected(r"\\ for a backslash; there are no escapes such as \n"));
             }
             text.extend(if char == '\\' { chars.next() } else { Some(char) });
         }
@@ -177,8 +204,11 @@ impl<'a> Parser<'a> {
     }
 }
 
-fn is_like_time(text: &str) -> bool {
-    text.starts_with(|it: char| it.is_ascii_digit()) && text.contains(['-', ':'])
+/// Such as `value.other`, `[a,b]`, `~^a`, `pai*` or `paid;`.
+fn is_like_syntax(word: &str) -> bool {
+    matches!(word.split_once('.'), Some(("key" | "value" | "headers", _)))
+        || word.starts_with(['[', '~', '*'])
+        || word.ends_with([';', ',', '*', '\''])
 }
 
 fn is_in_name(char: char) -> bool {
@@ -194,11 +224,87 @@ mod tests {
         "customer": {"city": "New York", "zip": "01067"}, "tags": ["new", 7],
         "items": [{"sku": "tea", "count": 2}, 5, {"sku": "cup", "count": 10}]}"#;
 
-    fn holds(text: &str, json: &str) -> bool {
+    fn verdict(text: &str, json: &str) -> Verdict {
         let conditions = Conditions::parse(text).unwrap();
-        let met = conditions.on(Part::Value);
-        let met = met.filter(|(_, it)| it.test.holds_for_json(json.as_bytes(), &it.path));
-        conditions.hold(&Vec::from_iter(met.map(|(position, _)| position)))
+        let all = conditions.0.iter().map(|it| it.test.holds_for_json(json.as_bytes(), &it.path));
+        conditions.hold(&Vec::from_iter(all))
+    }
+
+    fn holds(text: &str, json: &str) -> bool {
+        verdict(text, json).unwrap()
+    }
+
+    #[test]
+    fn times_and_numbers_are_ordered_by_meaning() {
+        for (json, relation, literal) in [
+            (r#""2024-05-04T08:00:00.000000001Z""#, ">", "2024-05-04T08:00:00Z"),
+            (r#""2024-05-04T08:00:00.0Z""#, "=", "2024-05-04T13:30+0530"),
+            (r#""2024-05-04T07:00:00+00:00""#, "<", "'2024-05-04 08:00:00'"),
+            (r#""2024-05-04 09:00:00""#, ">", "2024-05-04T08:00:00Z"),
+            (r#""2024-05-04T00:30:00+02:00""#, "<", "2024-05-04"),
+            (r#""2024-10-04""#, ">", "2024-5-4"),
+            (r#""2024-10-04""#, ">", "2024-10"),
+            (r#""2024-10-04""#, ">", "'2024'"),
+            (r#""2024-09""#, "<", "2024-10"),
+            (r#""10:00:00""#, ">", "9:30"),
+            (r#""2024-05-04T08:00:00Z""#, "=", "1714809600000"),
+            ("1714809600.5", "=", "2024-05-04T08:00:00.5Z"),
+            ("1714809600000", ">", "2021-01-01"),
+            ("1714809600000000001", ">", "2024-05-04T08:00:00Z"),
+            (r#""3.000000000000000001""#, ">", "3"),
+            ("9007199254740993", ">", "9007199254740992.0"),
+            ("-0.05", ">", "-.5"),
+            ("-0.0", "=", "0"),
+            ("1.2e3", "=", "1200"),
+            ("99", "<", "'100'"),
+            ("7", "=", "07"),
+            (r#""Infinity""#, ">", "1e300"),
+        ] {
+            for operator in ["<", "=", ">"] {
+                let text = format!("value {operator} {literal}");
+                assert_eq!(verdict(&text, json), Ok(operator == relation), "{json}: {text}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_word_without_quotes_means_what_it_says() {
+        for (json, test, expected) in [
+            (r#""7""#, "= 007", false),
+            (r#""007""#, "= 007", true),
+            (r#""007""#, "= 7", false),
+            (r#""4930""#, "= +4930", false),
+            (r#""*/*""#, "= */*", true),
+            ("null", "= NULL", true),
+            ("true", "= True", true),
+            (r#""D:\\new""#, r"= D:\new", true),
+            (r#""D:\\new""#, r"= 'D:\\new'", true),
+            (r#""unknown""#, "> 2024-05-04", false),
+            ("\u{feff}1", "= 1", true),
+        ] {
+            assert_eq!(holds(&format!("value {test}"), json), expected, "{json} {test}");
+        }
+    }
+
+    #[test]
+    fn a_guess_is_refused_if_the_result_depends_on_it() {
+        let morning = r#""2024-05-04T08:00:00""#;
+        for (json, test, remedy) in [
+            (morning, "> '04.05.2024'", "write a time"),
+            (morning, "!= 05/04/24", "write a time"),
+            (morning, "> 20240504", "write a time"),
+            (morning, "> 07:00", "has a date"),
+            (morning, "= 2024-05-04", "whole day"),
+            (morning, "> 2024-05-04T09:00+02:00", "no time zone"),
+            ("19847", "= 2024-05-04", "the field's unit"),
+            (r#""4 May 2024""#, "> 2024-05-04", "not an ISO 8601 time"),
+            ("1000", "= 1,000", "write a number"),
+        ] {
+            let error = verdict(&format!("value {test}"), json).unwrap_err();
+            assert!(error.contains(remedy) && error.contains(json.trim_matches('"')), "{error}");
+            assert!(holds(&format!("value {test} or value != null"), json));
+            assert!(!holds(&format!("value {test} and value = null"), json));
+        }
     }
 
     #[test]
@@ -216,7 +322,7 @@ mod tests {
             ("value.total > 9", true),
             ("value.total<=1e1", false),
             ("value.price < 10", true),
-            ("value.price < '10'", false),
+            ("value.price < '10'", true),
             ("value.gift = true", true),
             ("value.at >= 2026-01-31", true),
             ("value.at < 2026-01-31T12:00:00Z", false),
@@ -294,6 +400,12 @@ mod tests {
             ("value.a = New York", "at `York`: expected `and` or `or`"),
             ("value.a = 1 and", "ends too early"),
             ("value.a < null", "only = and != work with null"),
+            ("value.a > 04-05-24", "a date such as"),
+            ("value.a > 2023-02-29", "a date such as"),
+            ("value.a = None", "expected null"),
+            ("value.a = “b”", "straight quotes"),
+            (r"value.a = 'D:\new'", "for a backslash"),
+            ("value.a != value.b", "not a field"),
             ("€", "at `€`"),
             (&many, "over 16 conditions"),
             (&deep, "over 16 names"),

@@ -1,12 +1,15 @@
 //! Evaluates one condition of a search: finds a field in JSON, and compares it with a literal. The JSON is read once, and no
 //! tree is built, so a large value needs little memory.
 
+use std::cell::OnceCell;
 use std::cmp::Ordering;
 use std::fmt;
 
 use serde::Deserialize as _;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
+
+use super::literal::Literal;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Operator {
@@ -25,100 +28,81 @@ impl Operator {
     }
 }
 
-#[derive(Debug)]
-pub(super) enum Literal {
-    Null,
-    /// With its text as it was written.
-    Number(Number, String),
-    Text(String),
-}
-
-impl Literal {
-    /// A literal without quotes.
-    pub(super) fn of_word(word: &str) -> Literal {
-        match Number::parse(word) {
-            Some(number) => Literal::Number(number, word.to_owned()),
-            None if word == "null" => Literal::Null,
-            None => Literal::Text(word.to_owned()),
-        }
-    }
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Number {
-    /// Ids of 64 bits do not fit a float.
-    whole: Option<i128>,
-    float: f64,
-}
-
-impl Number {
-    fn parse(text: &str) -> Option<Number> {
-        let float = text.parse().ok().filter(|it: &f64| it.is_finite())?;
-        Some(Number { whole: text.parse().ok(), float })
-    }
-
-    fn compare(self, other: Number) -> Option<Ordering> {
-        match self.whole.zip(other.whole) {
-            Some((own, other)) => Some(own.cmp(&other)),
-            None => self.float.partial_cmp(&other.float),
-        }
-    }
-}
+/// Whether a condition holds, or why that cannot be told.
+pub(super) type Verdict = Result<bool, String>;
 
 /// What a condition asks of its field.
 #[derive(Debug)]
 pub(super) struct Test {
     operator: Operator,
-    literal: Literal,
+    /// None for null.
+    literal: Option<Literal>,
 }
 
 impl Test {
-    pub(super) fn new(operator: Operator, literal: Literal) -> Result<Test, String> {
+    pub(super) fn new(operator: Operator, literal: Option<Literal>) -> Result<Test, String> {
         let is_equality = matches!(operator, Operator::Equal | Operator::NotEqual);
-        if matches!(literal, Literal::Null) && !is_equality {
+        if literal.is_none() && !is_equality {
             return Err(
-                "only = and != work with null; put the word in quotes to mean a text".into()
+                "in a filter, only = and != work with null; put the word in quotes to mean a text"
+                    .into(),
             );
         }
         Ok(Test { operator, literal })
     }
 
     /// For a field with these values, which are not JSON. A missing field has none.
-    pub(super) fn holds_for_bytes<'a>(&self, values: impl IntoIterator<Item = &'a [u8]>) -> bool {
+    pub(super) fn holds_for_bytes<'a>(
+        &self,
+        values: impl IntoIterator<Item = &'a [u8]>,
+    ) -> Verdict {
+        let refusal = OnceCell::new();
+        let text_fits = |text: &str| self.fits(text, true, &refusal);
         let fits = |bytes: &[u8]| match (self.operator, &self.literal) {
-            (_, Literal::Null) => true,
-            (Operator::Contains, _) => bytes.utf8_chunks().any(|it| self.fits(it.valid())),
-            _ => str::from_utf8(bytes).is_ok_and(|it| self.fits(it)),
+            (_, None) => true,
+            (Operator::Contains, _) => bytes.utf8_chunks().any(|it| text_fits(it.valid())),
+            _ => str::from_utf8(bytes).is_ok_and(text_fits),
         };
-        self.holds(values.into_iter().any(fits))
+        let any_fits = values.into_iter().any(fits);
+        self.holds(any_fits, refusal.into_inner())
     }
 
     /// For the field at `path`. Bytes that are not JSON have no fields.
-    pub(super) fn holds_for_json(&self, json: &[u8], path: &[String]) -> bool {
+    pub(super) fn holds_for_json(&self, json: &[u8], path: &[String]) -> Verdict {
+        let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
         let mut json = serde_json::Deserializer::from_slice(json);
-        let found = Search { test: self, path, is_element: false }.deserialize(&mut json);
-        self.holds(matches!(found, Ok(true)) && json.end().is_ok())
+        let refusal = OnceCell::new();
+        let search = Search { test: self, refusal: &refusal, path, is_element: false };
+        match search.deserialize(&mut json) {
+            Ok(any_fits) if json.end().is_ok() => self.holds(any_fits, refusal.into_inner()),
+            _ => self.holds(false, None),
+        }
     }
 
     /// `!= x` holds if no value equals `x`, and `= null` if there is no value.
-    fn holds(&self, any_fits: bool) -> bool {
+    fn holds(&self, any_fits: bool, refusal: Option<String>) -> Verdict {
         let is_negated = self.operator == Operator::NotEqual;
-        any_fits != (is_negated != matches!(self.literal, Literal::Null))
+        match refusal {
+            Some(why) if !any_fits => Err(why),
+            _ => Ok(any_fits != (is_negated != self.literal.is_none())),
+        }
     }
 
-    /// Compares one value. `!=` compares as `=` does, and every value fits null: [`Test::holds`] negates both.
-    fn fits(&self, value: &str) -> bool {
-        let order = match (self.operator, &self.literal) {
-            (_, Literal::Null) => return true,
-            (Operator::Contains, Literal::Number(_, text) | Literal::Text(text)) => {
-                return value.contains(text.as_str());
-            }
-            // Also a number in a string: decimals and Protobuf's 64-bit integers are shown so.
-            (_, Literal::Number(number, _)) => {
-                Number::parse(value).and_then(|it| it.compare(*number))
-            }
-            (_, Literal::Text(text)) => Some(value.cmp(text)),
-        };
+    /// Compares one value. `!=` compares as `=` does, and every value fits null: [`Test::holds`] negates both. The first value
+    /// that cannot be compared sets `refusal`.
+    fn fits(&self, value: &str, is_text: bool, refusal: &OnceCell<String>) -> bool {
+        let Some(literal @ Literal { text, .. }) = &self.literal else { return true };
+        if self.operator == Operator::Contains {
+            return value.contains(text.as_str());
+        }
+        let order = literal.compare(value, is_text).unwrap_or_else(|remedy| {
+            refusal.get_or_init(|| {
+                format!(
+                    "the filter cannot compare `{text:.64}` with a record's `{value:.64}`: {remedy}"
+                )
+            });
+            None
+        });
         order.is_some_and(match self.operator {
             Operator::Equal | Operator::NotEqual | Operator::Contains => Ordering::is_eq,
             Operator::Less => Ordering::is_lt,
@@ -133,6 +117,7 @@ impl Test {
 #[derive(Clone, Copy)]
 struct Search<'a> {
     test: &'a Test,
+    refusal: &'a OnceCell<String>,
     path: &'a [String],
     /// Whether the field itself is an array, and this is one of its elements. Arrays in it are not opened: each level would
     /// read the text again.
@@ -141,13 +126,15 @@ struct Search<'a> {
 
 impl Search<'_> {
     fn fits(self, json: &str) -> serde_json::Result<bool> {
-        let opens_array = !self.is_element && !matches!(self.test.literal, Literal::Null);
+        let opens_array = !self.is_element && self.test.literal.is_some();
         match json.as_bytes().first() {
             Some(b'n') => Ok(false),
-            Some(b'"') => Ok(self.test.fits(&serde_json::from_str::<String>(json)?)),
+            Some(b'"') => {
+                Ok(self.test.fits(&serde_json::from_str::<String>(json)?, true, self.refusal))
+            }
             Some(b'[') if opens_array => serde_json::Deserializer::from_str(json)
                 .deserialize_seq(Search { is_element: true, ..self }),
-            _ => Ok(self.test.fits(json)),
+            _ => Ok(self.test.fits(json, false, self.refusal)),
         }
     }
 }

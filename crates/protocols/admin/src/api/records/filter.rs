@@ -7,6 +7,7 @@ use thetis_schema_records::{Record, Side};
 
 use super::conditions::{Condition, Conditions, Part};
 use super::decode::Decoder;
+use super::fields::Verdict;
 use super::{Decoded, SearchField};
 use crate::api::Error;
 
@@ -81,9 +82,11 @@ fn meets(
     conditions: &Conditions,
     decoder: &mut Decoder<'_>,
 ) -> Result<bool, Error> {
-    let mut met = Vec::new();
-    let mut check = |part, holds: &dyn Fn(&Condition) -> bool| {
-        met.extend(conditions.on(part).filter(|(_, it)| holds(it)).map(|(position, _)| position));
+    let mut verdicts = vec![Ok(false); conditions.count()];
+    let mut check = |part, holds: &dyn Fn(&Condition) -> Verdict| {
+        for (position, condition) in conditions.on(part) {
+            verdicts[position] = holds(condition);
+        }
     };
     check(Part::Headers, &|Condition { path, test, .. }| {
         let named = record.headers.iter().filter(|it| it.key == path[0].as_bytes());
@@ -104,7 +107,7 @@ fn meets(
             });
         }
     }
-    Ok(conditions.hold(&met))
+    conditions.hold(&verdicts).map_err(Error::invalid)
 }
 
 /// The text of a search, and where it is looked for.
