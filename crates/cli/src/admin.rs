@@ -116,7 +116,9 @@ struct Request<'a> {
 
 impl Request<'_> {
     fn is_change(&self) -> bool {
-        self.method != Method::GET
+        let in_topic = self.path.split_once("/topics/").and_then(|(_, rest)| rest.split_once('/'));
+        // That route is a POST only because it needs a body.
+        self.method != Method::GET && !matches!(in_topic, Some((_, "encode")))
     }
 
     /// The failure of a change without a response. Commands on the routes outside the API keep their `released` exit code.

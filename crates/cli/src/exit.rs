@@ -78,6 +78,11 @@ impl Failure {
         Failure { message: change(&self.message), ..self }
     }
 
+    /// Whether records may have been written without an acknowledgement.
+    pub(crate) fn is_uncertain(&self) -> bool {
+        self.exit == Exit::Uncertain
+    }
+
     /// What went wrong, without the hint.
     pub(crate) fn into_message(self) -> String {
         self.message

@@ -28,7 +28,7 @@ use crate::place;
 use crate::server::ServerArgs;
 use encode::Encoder;
 pub(crate) use input::separator;
-use input::{Input, LineEnd, Split};
+use input::{Input, Item, LineEnd, Split};
 use thetis::SystemClock;
 use thetis_link::client::{Client, ClientError, NewRecord, Producer, ProducerOptions, Written};
 
@@ -42,6 +42,7 @@ Every record is acknowledged before the summary is printed. Batches carry a prod
 sequence, so a batch whose response was lost is never written twice.
 Lines in UTF-16, as Windows saves them, are written in UTF-8, and a byte-order mark is not part \
 of the first line. --raw keeps every byte but the LF that ends a line; --whole and --length-prefixed keep all.
+--encode skips blank lines, and reads text also with --whole.
 
 Examples:
   echo hello | thetis produce greetings
@@ -144,6 +145,10 @@ impl ProduceArgs {
     fn topic(&self) -> Option<&str> {
         self.topic.as_deref().or(self.named_topic.as_deref())
     }
+
+    fn has_lines(&self) -> bool {
+        !self.whole && !self.length_prefixed
+    }
 }
 
 /// A producer for each topic that is written to.
@@ -152,6 +157,11 @@ struct Producers<'a> {
     client: Client,
     by_topic: BTreeMap<String, Producer>,
     encoder: Option<Encoder>,
+    /// The number of the last line or record that was read.
+    read: u64,
+    /// The same at the last flush, and how many records were written by then.
+    flushed: u64,
+    flushed_records: u64,
 }
 
 impl Producers<'_> {
@@ -176,7 +186,7 @@ impl Producers<'_> {
         record.timestamp = self.args.timestamp.unwrap_or(record.timestamp);
         record.value.take_if(|value| self.args.tombstone && value.is_empty());
         let Some(encoder) = &mut self.encoder else { return self.add_encoded(topic, record) };
-        if encoder.add(record) { self.flush() } else { Ok(()) }
+        if encoder.add(record, self.read) { self.flush() } else { Ok(()) }
     }
 
     fn add_encoded(&mut self, topic: &str, record: NewRecord) -> Result<(), Failure> {
@@ -191,7 +201,36 @@ impl Producers<'_> {
         for record in self.encoder.as_mut().map_or(Ok(Vec::new()), Encoder::take)? {
             self.add_encoded(self.args.topic().unwrap_or_default(), record)?;
         }
-        Ok(self.by_topic.values_mut().try_for_each(Producer::flush)?)
+        self.by_topic.values_mut().try_for_each(Producer::flush)?;
+        self.flushed = self.read;
+        self.flushed_records = self.written_records();
+        Ok(())
+    }
+
+    /// Adds which part of the input is stored, so that the rest can be sent without duplicates.
+    fn with_progress(&self, failure: Failure) -> Failure {
+        let count = self.written_records();
+        let records =
+            if count == 1 { "1 record was".to_owned() } else { format!("{count} records were") };
+        let next = format!(
+            "{} {}",
+            if self.args.has_lines() { "line" } else { "record" },
+            self.flushed + 1
+        );
+        let progress = match count {
+            0 => return failure,
+            _ if failure.is_uncertain() => format!("at least {records} written"),
+            _ if count == self.flushed_records => format!("{records} written, none from {next} on"),
+            _ => format!(
+                "{records} written, {} of them from {next} on",
+                count - self.flushed_records
+            ),
+        };
+        failure.reworded(|message| format!("{message}; {progress}"))
+    }
+
+    fn written_records(&self) -> u64 {
+        self.written().iter().map(|(_, it)| it.records).sum()
     }
 
     fn written(&self) -> Vec<(&str, Written)> {
@@ -204,17 +243,25 @@ impl Producers<'_> {
 pub(crate) fn run(config: Option<&Path>, args: &ProduceArgs) -> Result<Exit, Failure> {
     let source = open(args)?;
     let client = args.server.connect(config)?;
-    let mut producers = Producers { args, client, by_topic: BTreeMap::new(), encoder: None };
+    let mut producers = Producers {
+        args,
+        client,
+        by_topic: BTreeMap::new(),
+        encoder: None,
+        read: 0,
+        flushed: 0,
+        flushed_records: 0,
+    };
     // Before the input is waited for, so that a wrong topic or partition is told at once.
     args.topic().map(|topic| producers.of(topic).map(drop)).transpose()?;
     if let Some(topic) = args.topic().filter(|_| args.encode) {
         let node = args.server.admin(args.admin.as_ref()).node(config)?;
         let how = Encode { key: args.encode_key, message: args.message_type.clone() };
-        producers.encoder = Some(Encoder::new(node, topic, how)?);
+        producers.encoder = Some(Encoder::new(node, topic, how, args.has_lines())?);
     }
-    let sent = send(source, args, &mut producers);
+    let sent = send(source, args, &mut producers).map_err(|it| producers.with_progress(it));
     // What was acknowledged is told also when something failed after it.
-    let told = summary(args, &producers.written());
+    let told = summary(args, &producers.written(), sent.as_ref().is_err_and(Failure::is_uncertain));
     sent?;
     told?;
     Ok(Exit::Done)
@@ -249,16 +296,23 @@ fn send(
         (None, false, false) => Split::Lines,
     };
     let clock = SystemClock::default();
-    let is_text = matches!(split, Split::Lines | Split::KeyedLines(_));
+    let is_text = args.has_lines() || (args.whole && args.encode);
     let source = if is_text && !args.raw { Box::new(Decoded::new(source)) } else { source };
     let fixed_key = args.key.as_ref().map(|key| Bytes::from(key.clone()));
     let mut input =
         Input::new(source, split, if args.raw { LineEnd::Lf } else { LineEnd::LfOrCrLf });
     while let Some(item) = input.next()? {
         let line = input.count();
-        if args.from_json {
-            let added = add_json(args, &item.value, clock.wall_ms(), producers);
-            added.map_err(|failure| failure.within(&format!("line {line}")))?;
+        producers.read = line;
+        if is_skipped(args, &item) {
+            // The records before it may still need their flush.
+        } else if args.from_json {
+            let at_line = |failure: Failure| failure.within(&format!("line {line}"));
+            let (topic, record) = of_json(args, &item.value, clock.wall_ms()).map_err(at_line)?;
+            // The encoder works on earlier lines too, and names the line itself.
+            producers
+                .add(&topic, record)
+                .map_err(|it| if args.encode { it } else { at_line(it) })?;
         } else {
             if line == 1 && json::is_consumed(&item.value) {
                 output::note(
@@ -282,15 +336,15 @@ fn send(
     Ok(())
 }
 
-fn add_json(
-    args: &ProduceArgs,
-    line: &[u8],
-    now_ms: i64,
-    producers: &mut Producers<'_>,
-) -> Result<(), Failure> {
-    if line.trim_ascii().is_empty() {
-        return Ok(());
-    }
+/// Whether it is a blank line where JSON is expected. Under `--tombstone`, an empty line is a record.
+fn is_skipped(args: &ProduceArgs, item: &Item) -> bool {
+    let is_blank = args.has_lines() && item.key.is_none() && item.value.trim_ascii().is_empty();
+    let is_tombstone = args.tombstone && item.value.is_empty();
+    is_blank && (args.from_json || (args.encode && !is_tombstone))
+}
+
+/// The topic and the record of a line under `--from-json`.
+fn of_json(args: &ProduceArgs, line: &[u8], now_ms: i64) -> Result<(String, NewRecord), Failure> {
     let mut record = json::record(line, now_ms).map_err(|why| {
         Failure::new(Exit::Failed, why)
             .hint("write lines as `thetis consume --json` does; without --from-json, each line is one value")
@@ -301,10 +355,14 @@ fn add_json(
     let topic = args.topic().map(str::to_owned).or_else(|| json::topic(line)).ok_or_else(|| {
         Failure::new(Exit::Failed, "topic is missing").hint("name one in place of --keep-topics")
     })?;
-    producers.add(&topic, record)
+    Ok((topic, record))
 }
 
-fn summary(args: &ProduceArgs, written: &[(&str, Written)]) -> Result<(), Failure> {
+fn summary(
+    args: &ProduceArgs,
+    written: &[(&str, Written)],
+    is_uncertain: bool,
+) -> Result<(), Failure> {
     let known = |offset: i64| Some(offset).filter(|offset| *offset >= 0);
     if args.json {
         return Ok(output::json(written.iter().map(|(topic, written)| SummaryLine {
@@ -317,7 +375,8 @@ fn summary(args: &ProduceArgs, written: &[(&str, Written)]) -> Result<(), Failur
         }))?);
     }
     if written.is_empty() {
-        output::note(&format!("nothing was written to {}", args.topic().unwrap_or("any topic")));
+        let verb = if is_uncertain { "acknowledged for" } else { "written to" };
+        output::note(&format!("nothing was {verb} {}", args.topic().unwrap_or("any topic")));
         return Ok(());
     }
     let text = |offset: i64| known(offset).map_or("-".to_owned(), |offset| offset.to_string());

@@ -18,21 +18,37 @@ pub(super) struct Encoder {
     how: Encode,
     waiting: Vec<NewRecord>,
     waiting_bytes: usize,
-    /// Records before those.
-    done: usize,
+    /// The number in the input of each waiting record.
+    numbers: Vec<u64>,
+    /// Whether those numbers count lines.
+    has_lines: bool,
 }
 
 impl Encoder {
     /// Fails at once if the topic has no schema.
-    pub(super) fn new(node: Node, topic: &str, how: Encode) -> Result<Encoder, Failure> {
+    pub(super) fn new(
+        node: Node,
+        topic: &str,
+        how: Encode,
+        has_lines: bool,
+    ) -> Result<Encoder, Failure> {
         let path = format!("/topics/{}/encode", segment(topic));
-        let encoder = Encoder { node, path, how, waiting: Vec::new(), waiting_bytes: 0, done: 0 };
+        let encoder = Encoder {
+            node,
+            path,
+            how,
+            waiting: Vec::new(),
+            waiting_bytes: 0,
+            numbers: Vec::new(),
+            has_lines,
+        };
         encoder.ask(&[])?;
         Ok(encoder)
     }
 
     /// Returns whether it is time for [`Encoder::take`].
-    pub(super) fn add(&mut self, record: NewRecord) -> bool {
+    pub(super) fn add(&mut self, record: NewRecord, number: u64) -> bool {
+        self.numbers.push(number);
         self.waiting_bytes += record.key.iter().chain(&record.value).map(Bytes::len).sum::<usize>();
         self.waiting.push(record);
         self.waiting.len() >= RECORDS_MAX || self.waiting_bytes >= BYTES_MAX
@@ -44,21 +60,48 @@ impl Encoder {
         if records.is_empty() {
             return Ok(records);
         }
-        let lost = format!("nothing was written from record {} of the input on", self.done + 1);
-        let encoded = self.ask(&records).map_err(|failure| failure.within(&lost))?;
+        let encoded = self.ask(&records).map_err(|failure| self.locate(failure, &records))?;
         for (record, KeyAndValue { key, value }) in records.iter_mut().zip(encoded) {
             record.key = bytes_of(key)?.or(record.key.take());
             record.value = bytes_of(value)?;
         }
-        self.done += records.len();
+        self.numbers.clear();
         self.waiting_bytes = 0;
         Ok(records)
     }
 
+    /// Names the place in the input, where the node names a place in the request: `the value of records[7] is not JSON`.
+    fn locate(&self, failure: Failure, records: &[NewRecord]) -> Failure {
+        let unit = if self.has_lines { "line" } else { "record" };
+        let mut blamed = None;
+        let failure = failure.reworded(|message| {
+            let located = message.split_once("records[").and_then(|(before, rest)| {
+                let (index, why) = rest.split_once(']')?;
+                let index: usize = index.parse().ok()?;
+                let number = self.numbers.get(index)?;
+                blamed = records.get(index);
+                let why = why.replace("at line 1 column", "at column");
+                Some(format!("{before}{unit} {number}{why}"))
+            });
+            located.unwrap_or_else(|| match self.numbers.last() {
+                // A request that is too large names no record. The last one has made it so.
+                Some(number) if self.waiting_bytes > 2 * BYTES_MAX => {
+                    blamed = records.last();
+                    format!("{unit} {number}: {message}")
+                }
+                _ => message.to_owned(),
+            })
+        });
+        match blamed.and_then(|it| layout_hint(it.value.as_ref()?)) {
+            Some(hint) if self.has_lines => failure.hint(hint),
+            _ => failure,
+        }
+    }
+
     fn ask(&self, records: &[NewRecord]) -> Result<Vec<KeyAndValue>, Failure> {
-        let texts = records.iter().map(|record| {
-            let key = text_of(record.key.as_ref().filter(|_| self.how.key))?;
-            Ok(KeyAndValue { key, value: text_of(record.value.as_ref())? })
+        let texts = records.iter().enumerate().map(|(index, record)| {
+            let key = text_of(record.key.as_ref().filter(|_| self.how.key), index)?;
+            Ok(KeyAndValue { key, value: text_of(record.value.as_ref(), index)? })
         });
         let records = texts.collect::<Result<_, Failure>>()?;
         let body = json!(JsonRecords { records, encode: self.how.clone() });
@@ -68,10 +111,24 @@ impl Encoder {
     }
 }
 
-fn text_of(bytes: Option<&Bytes>) -> Result<Option<String>, Failure> {
+/// The remedy for a line that is not one record in JSON.
+fn layout_hint(line: &[u8]) -> Option<&'static str> {
+    if line.trim_ascii_start().starts_with(b"[") {
+        return Some("each line is one record; `jq -c '.[]'` turns an array of records into lines");
+    }
+    let error = serde_json::from_str::<serde::de::IgnoredAny>(str::from_utf8(line).ok()?).err()?;
+    Some(if error.is_eof() {
+        "each line is one record; join indented JSON with `jq -c .`, or use --whole for a single record"
+    } else {
+        "write one JSON value on each line, with straight double quotes and no comma after it"
+    })
+}
+
+fn text_of(bytes: Option<&Bytes>, index: usize) -> Result<Option<String>, Failure> {
     bytes.map(|it| String::from_utf8(it.to_vec())).transpose().map_err(|error| {
-        Failure::new(Exit::Failed, format!("a record is not JSON: {error}"))
-            .hint("leave out --encode for bytes that are encoded already")
+        Failure::new(Exit::Failed, format!("records[{index}] is not UTF-8: {error}")).hint(
+            "save the input as UTF-8, or leave out --encode for bytes that are encoded already",
+        )
     })
 }
 

@@ -4,6 +4,7 @@ import base64
 import json
 import socket
 import struct
+import tempfile
 
 import clients as c
 import kafka
@@ -127,4 +128,28 @@ def commands_and_api() -> None:
     same((shown["json"], shown["is_cut"]), ('{"note":"', True))
 
 
-CASES = [kafka_producers_go_on, pulsar_producers_go_on, topic_of_plain_records, commands_and_api]
+def saved_files() -> None:
+    topic = c.create("saved")
+    c.http("POST", "registry", f"/subjects/{topic}-value/versions", {"schema": json.dumps(OLD)})
+
+    def load(content: bytes, *flags: str, fails: bool = False) -> str:
+        with tempfile.NamedTemporaryFile(buffering=0) as file:
+            file.write(content)
+            return c.thetis("produce", topic, "--encode", "--file", file.name, *flags, fails=fails)
+
+    load('\r\n{"id": 1}\r\n \r\n\ufeff{"id": 2}\r\n\r\n'.encode("utf-16"))
+    load('{\n  "id": 3\n}\n'.encode("utf-16"), "--whole")
+    for content, parts in [
+        (b'{\n  "id": 4\n}\n', ["line 1 is not JSON", "--whole"]),
+        (b'[{"id": 4}]', ["line 1 does not fit", "jq -c '.[]'"]),
+        (b'{"id": 4}\n"caf\xe9"\n', ["line 2 is not UTF-8", "nothing was written"]),
+        (b'\n{"id": 5}\n' * 1_100 + b"?\n", ["line 2201 is", "1000 records were written, none from line 2001 on"]),
+    ]:
+        why = load(content, fails=True)
+        assert all(it in why for it in parts), why
+        assert "nothing was changed" not in why, why
+    same([it["id"] for it in decoded(topic)], [1, 2, 3] + [5] * 1_000)
+    assert "cannot compare" in c.thetis("search", topic, "--where", "value.id > 2024-05-04", fails=True)
+
+
+CASES = [kafka_producers_go_on, pulsar_producers_go_on, topic_of_plain_records, commands_and_api, saved_files]
