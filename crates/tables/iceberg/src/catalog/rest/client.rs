@@ -48,12 +48,16 @@ impl From<Failure> for Error {
     }
 }
 
+const THROTTLED: &str =
+    "it limits the rate of requests, so raise its quota or thetis.table.interval.ms";
+
 pub(super) struct Reply {
     /// The method and the URL.
     request: String,
     pub(super) status: u16,
     body: Vec<u8>,
     is_signed: bool,
+    is_throttled: bool,
 }
 
 impl Reply {
@@ -66,7 +70,9 @@ impl Reply {
             }
             401 | 419 => "check table.catalog_token_file or table.catalog_credentials_file",
             403 => "give this client the right in the catalog",
-            429 | 500.. => "check the catalog's log",
+            429 => THROTTLED,
+            400 if self.is_throttled => THROTTLED,
+            500.. => "check the catalog's log",
             _ => "check the settings table.catalog*",
         };
         let body: Value = serde_json::from_slice(&self.body).unwrap_or_default();
@@ -285,7 +291,13 @@ async fn exchange(
         status: response.status().as_u16(),
         body,
         is_signed: signer.is_some(),
+        is_throttled: is_throttled(response.headers()),
     })
+}
+
+/// Glue throttles with the status 400.
+fn is_throttled(headers: &reqwest::header::HeaderMap) -> bool {
+    headers.get("x-amzn-errortype").is_some_and(|it| it.as_bytes().starts_with(b"Throttling"))
 }
 
 fn http(options: &RestOptions) -> Result<reqwest::Client, Box<dyn std::error::Error>> {
@@ -318,4 +330,27 @@ fn causes(error: reqwest::Error) -> String {
     let error = error.without_url();
     let causes = std::iter::successors(error.source(), |cause| (*cause).source());
     causes.fold(error.to_string(), |words, cause| format!("{words}: {cause}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn throttling_is_not_blamed_on_the_settings() {
+        for (kind, remedy) in
+            [("ThrottlingException:", "quota"), ("InvalidInputException", "settings")]
+        {
+            let mut headers = reqwest::header::HeaderMap::new();
+            headers.insert("x-amzn-errortype", kind.parse().unwrap());
+            let reply = Reply {
+                request: String::new(),
+                status: 400,
+                body: Vec::new(),
+                is_signed: true,
+                is_throttled: is_throttled(&headers),
+            };
+            assert!(reply.check().unwrap_err().to_string().contains(remedy));
+        }
+    }
 }
