@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use thetis_catalog::Topic;
-use thetis_catalog::config::{Compression, TimestampType};
+use thetis_catalog::config::{Compression, TableMode, TimestampType};
 use thetis_records::limits::{
     EXPANDED_BYTES_MAX, NEW_EXPANDED_BYTES_MAX, RECORDS_MAX, USUAL_BYTES_MAX,
 };
@@ -190,7 +190,8 @@ fn check_topic_rules(
         expansion.records()?;
     }
     if config.cleanup.compacts {
-        check_keys(expansion)?;
+        // Debezium's event for TRUNCATE has no key. Compaction keeps such records.
+        check_keys(expansion, config.table != TableMode::Cdc)?;
     }
     Ok(())
 }
@@ -206,7 +207,7 @@ fn check_size(topic: &Topic, batch: &Bytes) -> Result<(), Refused> {
 
 /// A compacted topic is nothing without keys. The records at fault are named, so that a producer can
 /// tell them from the ones that only shared their batch.
-fn check_keys(expansion: &mut Expansion) -> Result<(), Refused> {
+fn check_keys(expansion: &mut Expansion, are_required: bool) -> Result<(), Refused> {
     let count = expansion.batch.header.record_count;
     if count.unsigned_abs() > RECORDS_MAX {
         let why = format!(
@@ -221,7 +222,7 @@ fn check_keys(expansion: &mut Expansion) -> Result<(), Refused> {
     let why = "a record of a compacted topic needs a key".to_owned();
     let mut records = Vec::new();
     for (batch_index, record) in (0..).zip(expansion.records()?.raw()) {
-        if record?.key.is_none() && records.len() < RECORD_ERRORS_MAX {
+        if record?.key.is_none() && are_required && records.len() < RECORD_ERRORS_MAX {
             let batch_index_error_message = Some(why.clone());
             records.push(RecordError { batch_index, batch_index_error_message });
         }
