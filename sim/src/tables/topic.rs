@@ -69,6 +69,7 @@ impl Topic {
                 timestamp_ms: Time::default().wall_ms(),
                 key: Some(format!("{index}-{}", below(KEYS)).into()),
                 decoded_key: None,
+                has_null_in_key: false,
                 value,
                 headers: Vec::new(),
                 encoding,

@@ -350,3 +350,40 @@ fn a_cluster_needs_a_place_that_its_nodes_share() {
         assert!(!home.path().join("thetis").exists());
     }
 }
+
+#[test]
+fn a_compacted_copy_reports_a_value_that_it_missed_until_it_is_truncated() {
+    const OMITTED: &str = "__debezium_unavailable_value";
+    let change = |node: &Server, operation: &str, text: &str| {
+        let string = |name| json!({ "field": name, "type": "string" });
+        let after = json!({ "field": "after", "type": "struct", "fields": [string("text")] });
+        let value = json!({
+            "schema": { "type": "struct", "fields": [after, string("op")] },
+            "payload": { "op": operation, "after": { "text": text } },
+        });
+        let key = (operation != "t").then(|| b"k".to_vec());
+        let record =
+            Record { timestamp: batch::now_ms(), key, value: Some(value.to_string().into()) };
+        let batch = batch::encode(&[record], Codec::None, Producer::ANONYMOUS);
+        assert_eq!(node.connect().produce("t", 0, &batch).expect("a response").code, 0);
+    };
+    let mut node = node().start();
+    let copy = [("thetis.table", "cdc"), RAW[1]];
+    node.connect().create_topic("t", 1, &[&copy[..], &COMPACTED].concat());
+    for text in ["first", OMITTED] {
+        change(&node, "u", text);
+        assert_eq!(status_when(&node, "t", |it| it["lag_records"] == 0)["bad_records"], 0);
+    }
+
+    switch_off(&node, "t");
+    change(&node, "u", "second");
+    change(&node, "u", OMITTED);
+    await_compacted(&node, "t", 1);
+    set(&node, "t", &copy);
+    await_text(&node, "/health", "REPLICA IDENTITY FULL");
+    node.restart(Stop::Kill);
+    status_when(&node, "t", |it| it["faults"].to_string().contains("differs from its source"));
+
+    change(&node, "t", "");
+    status_when(&node, "t", |it| it["contents"]["rows"] == 0 && it["faults"] == json!([]));
+}

@@ -131,6 +131,8 @@ pub struct Field {
     pub aliases: Vec<String>,
     /// Its number in Protobuf.
     pub number: Option<u32>,
+    /// Whether it has a default in Avro.
+    pub has_default: bool,
     /// Its description.
     pub doc: Option<String>,
     /// Its type.

@@ -8,7 +8,7 @@ use thetis_iceberg::Schema;
 use thetis_schema_formats::shape::{self, Shape};
 
 use crate::shred::Source;
-use crate::{Error, envelope, evolve};
+use crate::{Error, Extra, envelope, evolve};
 
 /// The table property that has [`Columns::property`].
 pub const PROPERTY: &str = "thetis.columns";
@@ -51,6 +51,12 @@ pub(crate) struct Origin {
     /// Its number, for each Protobuf message at the root that has it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) numbers: BTreeMap<String, u32>,
+    /// The names that it was renamed from.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) former: BTreeSet<String>,
+    /// Set if it took the former name of another field: its signature, or empty if both have the same.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) reuses: Option<String>,
 }
 
 /// How the values of one schema become rows. It serves until the table's schema changes.
@@ -59,17 +65,6 @@ pub struct Plan {
     /// One for each column at the top level.
     pub(crate) sources: Vec<Source>,
     pub(crate) fingerprint: u64,
-}
-
-impl Plan {
-    /// The column that takes this field of the root as it is.
-    #[must_use]
-    pub fn column_of(&self, columns: &Columns, field: usize) -> Option<i32> {
-        let place = self.sources.iter().position(|it| {
-            matches!(it, Source::Field(index, source) if *index == field && matches!(**source, Source::Scalar))
-        })?;
-        Some(columns.schema.fields[place].id)
-    }
 }
 
 impl Default for Columns {
@@ -129,15 +124,15 @@ impl Columns {
         self.mapping.units.get_or_insert_default();
     }
 
-    /// The id of `_thetis.decoded_key`, if the table has that.
+    /// The id of an optional member of `_thetis`, if the table has it.
     #[must_use]
-    pub fn decoded_key_id(&self) -> Option<i32> {
-        envelope::decoded_key_id(&self.schema)
+    pub fn extra_id(&self, extra: Extra) -> Option<i32> {
+        extra.id(&self.schema)
     }
 
-    /// Adds `_thetis.decoded_key`. Returns whether it was missing.
-    pub fn add_decoded_key(&mut self) -> bool {
-        envelope::add_decoded_key(&mut self.schema, &mut self.last_id)
+    /// Adds an optional member to `_thetis`. Returns whether it was missing.
+    pub fn add_extra(&mut self, extra: Extra) -> bool {
+        extra.add(&mut self.schema, &mut self.last_id)
     }
 
     /// Where a field has columns of several types, gives its name to the one for `shape`, unless another has had it since a

@@ -17,8 +17,19 @@ const PARTITION_ID: i32 = 2;
 const OFFSET_ID: i32 = 3;
 pub(crate) const TIMESTAMP_ID: i32 = 4;
 const KEY_ID: i32 = 5;
-/// The member that a table gets with its first key that has a schema. It has the next free id.
-const DECODED_KEY: &str = "decoded_key";
+/// The id of `_thetis.error`.
+pub const ERROR_ID: i32 = 7;
+
+/// A member of `_thetis` that a table gets when it needs it, with the next free id. All are strings.
+#[derive(Clone, Copy, Debug)]
+pub enum Extra {
+    /// See [`Row::decoded_key`].
+    DecodedKey,
+    /// See [`Row::source`].
+    Source,
+    /// See [`Row::note`].
+    Note,
+}
 
 pub(crate) fn field() -> Field {
     let header =
@@ -30,32 +41,50 @@ pub(crate) fn field() -> Field {
         Field::required(TIMESTAMP_ID, "timestamp", Type::Timestamptz),
         Field::optional(KEY_ID, "key", Type::Binary),
         Field::optional(6, "headers", Type::List(Box::new(header))),
-        Field::optional(7, "error", Type::String),
+        Field::optional(ERROR_ID, "error", Type::String),
         Field::optional(8, "raw", Type::Binary),
     ];
     Field::required(ID, "_thetis", Type::Struct(members))
 }
 
-pub(crate) fn decoded_key_id(schema: &Schema) -> Option<i32> {
-    let column = schema.fields.iter().find(|it| it.id == ID)?;
-    let is_it = |it: &&Field| it.name == DECODED_KEY && it.r#type == Type::String;
-    children(&column.r#type).into_iter().find(is_it).map(|it| it.id)
-}
+impl Extra {
+    /// In the order of [`value`].
+    const ALL: [Extra; 3] = [Extra::DecodedKey, Extra::Source, Extra::Note];
 
-pub(crate) fn add_decoded_key(schema: &mut Schema, last_id: &mut i32) -> bool {
-    let column = schema.fields.iter_mut().find(|it| it.id == ID);
-    let Some(Type::Struct(members)) = column.map(|it| &mut it.r#type) else { return false };
-    if members.iter().any(|it| it.name == DECODED_KEY) {
-        return false;
+    fn name(self) -> &'static str {
+        match self {
+            Extra::DecodedKey => "decoded_key",
+            Extra::Source => "source",
+            Extra::Note => "note",
+        }
     }
-    *last_id = last_id.saturating_add(1);
-    // Beside the key, because both are read together.
-    let place = members.iter().position(|it| it.id == KEY_ID).map_or(0, |it| it + 1);
-    members.insert(place, Field::optional(*last_id, DECODED_KEY, Type::String));
-    true
+
+    pub(crate) fn id(self, schema: &Schema) -> Option<i32> {
+        let column = schema.fields.iter().find(|it| it.id == ID)?;
+        let is_it = |it: &&Field| it.name == self.name() && it.r#type == Type::String;
+        children(&column.r#type).into_iter().find(is_it).map(|it| it.id)
+    }
+
+    pub(crate) fn add(self, schema: &mut Schema, last_id: &mut i32) -> bool {
+        let column = schema.fields.iter_mut().find(|it| it.id == ID);
+        let Some(Type::Struct(members)) = column.map(|it| &mut it.r#type) else { return false };
+        if members.iter().any(|it| it.name == self.name()) {
+            return false;
+        }
+        *last_id = last_id.saturating_add(1);
+        let place = match self {
+            // Beside the key, because both are read together.
+            Extra::DecodedKey => {
+                members.iter().position(|it| it.id == KEY_ID).map_or(0, |it| it + 1)
+            }
+            Extra::Source | Extra::Note => members.len(),
+        };
+        members.insert(place, Field::optional(*last_id, self.name(), Type::String));
+        true
+    }
 }
 
-/// The value of [`field`] for a row, and then its decoded key.
+/// The value of [`field`] for a row, and then each [`Extra`].
 pub(crate) fn value<'a>(row: &Row<'a>, error: Option<&'a str>) -> Value<'a> {
     let text = |text: Option<&'a str>| text.map_or(Value::Null, |it| Value::String(it.into()));
     let binary = |bytes: Option<&'a [u8]>| bytes.map_or(Value::Null, |it| Value::Bytes(it.into()));
@@ -72,6 +101,8 @@ pub(crate) fn value<'a>(row: &Row<'a>, error: Option<&'a str>) -> Value<'a> {
         text(error),
         binary(error.map(|_| row.stored)),
         text(row.decoded_key),
+        text(row.source),
+        text(row.note),
     ])
 }
 
@@ -87,11 +118,18 @@ fn header_name(name: &[u8]) -> Cow<'_, str> {
 /// How a [`value`] goes into the table's column, whose members another program may have renamed, reordered or added to.
 pub(crate) fn source(schema: &Schema) -> Result<Source, Error> {
     let column = schema.fields.iter().find(|it| it.id == ID);
-    let mut original = field().r#type;
-    if let (Type::Struct(members), Some(id)) = (&mut original, decoded_key_id(schema)) {
-        members.push(Field::optional(id, DECODED_KEY, Type::String));
-    }
-    column.and_then(|it| by_ids(&it.r#type, &original)).ok_or_else(|| {
+    let original = field().r#type;
+    let with_extras = |column: &Field| {
+        let Source::Nested(mut sources) = by_ids(&column.r#type, &original)? else { return None };
+        for (index, extra) in (children(&original).len()..).zip(Extra::ALL) {
+            let id = extra.id(schema);
+            if let Some(place) = children(&column.r#type).iter().position(|it| Some(it.id) == id) {
+                sources[place] = Source::Field(index, Box::new(Source::Scalar));
+            }
+        }
+        Some(Source::Nested(sources))
+    };
+    column.and_then(with_extras).ok_or_else(|| {
         let why = "a part of the column _thetis is missing or has another type; \
                    restore the table's schema, or begin a new table with `thetis table drop`";
         Error::Schema(why.to_owned())

@@ -13,7 +13,7 @@ use crate::envelope;
 use crate::layout::children;
 use crate::meaning::Meaning;
 use crate::shred::Source;
-use matching::{Likeness, Matcher};
+use matching::{Likeness, Matcher, aliases, signature};
 use names::Names;
 pub(crate) use names::make_current;
 
@@ -118,11 +118,42 @@ impl Binder<'_> {
             if !has_column[index]
                 && let Some(mut column) = self.add(&matcher, columns, &mut names, member)
             {
+                self.note_reuse(&matcher, columns, &mut names, &mut column, members, member);
                 sources.push(pick(index, Box::new(self.bind_member(&mut column, member))));
                 columns.push(column);
             }
         }
         sources
+    }
+
+    /// If the field of the new `column` has the former name of another field, records that. The column of the other field
+    /// takes that field's new name, so that a query for a field never finds the values of a different one.
+    fn note_reuse(
+        &mut self,
+        matcher: &Matcher<'_>,
+        siblings: &mut [Field],
+        names: &mut Names,
+        column: &mut Field,
+        members: &[Member],
+        member: &Member,
+    ) {
+        let mut renamed = members.iter().find(|it| aliases(it).any(|name| *name == member.name));
+        for sibling in siblings {
+            let Some(heir) = matcher.renamed_from(self.mapping, sibling, member) else {
+                continue;
+            };
+            renamed = Some(heir);
+            self.mapping.origins.entry(sibling.id).or_default().former.insert(member.name.clone());
+            if sibling.name == member.name {
+                let name = names.take(&heir.name);
+                column.name = std::mem::replace(&mut sibling.name, name);
+            }
+        }
+        if let Some(renamed) = renamed {
+            let distinct = Some(signature(member)).filter(|it| *it != signature(renamed));
+            self.mapping.origins.entry(column.id).or_default().reuses =
+                Some(distinct.unwrap_or_default());
+        }
     }
 
     /// For each column, the index of the member that it takes: a member goes to its oldest column that fits.
@@ -136,7 +167,7 @@ impl Binder<'_> {
         let mut free = Vec::from_iter(0..columns.len());
         free.sort_by_key(|place| columns[*place].id);
         let mut waiting = Vec::from_iter(members.iter().enumerate());
-        for likeness in [Likeness::Name, Likeness::Renamed, Likeness::Foreign] {
+        for likeness in [Likeness::Former, Likeness::Name, Likeness::Renamed, Likeness::Foreign] {
             waiting.retain(|&(index, member)| {
                 let found = free.iter().map(|place| &columns[*place]).position(|column| {
                     matcher.likeness(self.mapping, column, member) == Some(likeness)
@@ -213,7 +244,12 @@ impl Binder<'_> {
                 origin.names.push(name.clone());
             }
         }
+        origin.former.extend(aliases(member).cloned());
         if let Some(number) = member.number {
+            let parent = self.path.last().copied().unwrap_or_default();
+            let is_reserved =
+                |name: &&String| self.shape.reserved.contains(&(parent, (*name).clone()));
+            origin.former.extend(origin.names.iter().filter(is_reserved).cloned());
             // Versions come in any order, so the latest number is unknown. One that has changed proves no rename.
             let known = origin.numbers.entry(self.shape.name.clone()).or_insert(number);
             *known = if *known == number { number } else { 0 };

@@ -1,6 +1,5 @@
 //! Reads Parquet files by field id, with one read for the footer and one for each row group.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -112,7 +111,7 @@ pub(crate) fn id_of(node: &BasicTypeInfo) -> Option<i32> {
 pub(crate) struct Reader<'a> {
     input: &'a dyn Input,
     tail: Window,
-    metadata: ParquetMetaData,
+    pub(crate) metadata: ParquetMetaData,
 }
 
 impl<'a> Reader<'a> {
@@ -144,7 +143,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads from the first to the last of the columns whose ids are wanted.
-    fn group<'g>(
+    pub(crate) fn group<'g>(
         &self,
         metadata: &'g RowGroupMetaData,
         is_wanted: &dyn Fn(i32) -> bool,
@@ -162,27 +161,28 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Calls `each` with the values of a column of text or bytes at these positions, unless they are null.
+/// Calls `each` with the position and the value of each row that is not null in a column of text.
 ///
 /// # Errors
 /// The file cannot be read.
-pub fn read_cells(
+pub fn read_texts(
     input: impl Input,
     id: i32,
-    positions: &BTreeSet<u64>,
-    mut each: impl FnMut(u64, &[u8]),
+    mut each: impl FnMut(u64, &str),
 ) -> Result<(), Error> {
     let reader = Reader::open(&input)?;
-    let mut end = 0_u64;
-    for metadata in reader.metadata.row_groups().iter().filter(|_| reader.has_column(id)) {
-        let start = end;
-        end = start.saturating_add(metadata.num_rows().try_into().map_err(|_| damaged())?);
-        let Some(last) = positions.range(start..end).next_back() else { continue };
-        let mut cursor = reader.group(metadata, &|it| it == id)?.cursor::<ByteArrayType>(id)?;
-        for position in start..=*last {
-            if let Some(value) = cursor.optional()?.filter(|_| positions.contains(&position)) {
-                each(position, value.data());
+    if !reader.has_column(id) {
+        return Ok(());
+    }
+    let mut position = 0;
+    for group in reader.groups(|it| it == id) {
+        let group = group?;
+        let mut cursor = group.cursor::<ByteArrayType>(id)?;
+        for _ in 0..group.rows {
+            if let Some(value) = cursor.optional()? {
+                each(position, &String::from_utf8_lossy(value.data()));
             }
+            position += 1;
         }
     }
     Ok(())

@@ -3,7 +3,7 @@
 
 use std::mem::take;
 
-use bytes::Bytes;
+use bytes::{Buf as _, BufMut as _, Bytes};
 use parquet::column::writer::{ColumnWriter, ColumnWriterImpl};
 use parquet::data_type::{ByteArray, DataType};
 use parquet::errors::Result;
@@ -127,6 +127,45 @@ impl Leaf {
         };
         self.data.extend_from_slice(&digits.to_le_bytes()[..width]);
         Some(())
+    }
+
+    /// Removes all rows, and returns each as a cell: the levels of its entries, each followed by the length and the bytes of
+    /// its value. The cell is empty if the column at the top level is null.
+    pub(crate) fn take_cells(&mut self) -> Vec<Vec<u8>> {
+        let mut cells = Vec::<Vec<u8>>::with_capacity(take(&mut self.rows));
+        let data = take(&mut self.data);
+        let mut rest = &data[..];
+        let mut lengths = take(&mut self.lengths).into_iter();
+        let runs = take(&mut self.runs).into_iter();
+        for levels in runs.flat_map(|(levels, count)| std::iter::repeat_n(levels, count.into())) {
+            cells.extend((levels.repetition == 0).then(Vec::new));
+            let Some(cell) = cells.last_mut().filter(|_| levels.definition > 0) else { continue };
+            cell.put_i16(levels.definition);
+            cell.put_i16(levels.repetition);
+            if levels.definition == self.present {
+                let length = lengths.next().inspect(|it| cell.put_u32(*it));
+                let bytes = self.width.unwrap_or(length.unwrap_or(0) as usize);
+                cell.put((&mut rest).take(bytes));
+            }
+        }
+        cells
+    }
+
+    /// Adds a row that [`Leaf::take_cells`] has returned for the same column.
+    pub(crate) fn push_cell(&mut self, mut cell: &[u8]) {
+        if cell.is_empty() {
+            self.push_levels(Levels::default());
+        }
+        while !cell.is_empty() {
+            let levels = Levels { definition: cell.get_i16(), repetition: cell.get_i16() };
+            self.push_levels(levels);
+            if levels.definition == self.present {
+                let length = self.width.is_none().then(|| cell.get_u32());
+                self.lengths.extend(length);
+                let bytes = self.width.unwrap_or(length.unwrap_or(0) as usize);
+                self.data.put((&mut cell).take(bytes));
+            }
+        }
     }
 
     /// Keeps only so many rows.

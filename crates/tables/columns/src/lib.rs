@@ -6,6 +6,7 @@
 //! | `columns` | a table's schema, and which field each column has |
 //! | `evolve` | which column a field goes to, and the columns that a new schema adds |
 //! | `meaning` | logical types, and the conversion of their values |
+//! | `placeholder` | what Debezium sends for a value that it does not have |
 //! | `key` | the text by which decoded keys are compared |
 //! | `envelope` | the column `_thetis` |
 //! | `writer` | the writer of data files |
@@ -24,6 +25,7 @@ mod leaf;
 mod meaning;
 mod merge;
 mod output;
+mod placeholder;
 mod shred;
 mod statistics;
 #[cfg(test)]
@@ -32,11 +34,13 @@ mod writer;
 
 pub use columns::{Columns, PROPERTY, Plan};
 pub use deletes::{read_deletes, write_deletes};
-pub use envelope::{Keyed, read_keys};
-pub use input::{Input, Ranged, read_cells};
+pub use envelope::{ERROR_ID, Extra, Keyed, read_keys};
+pub use input::{Input, Ranged, read_texts};
 pub use key::{DECODED_KEY_BYTES_MAX, json_key_text, key_text};
 pub use output::File;
-pub use writer::{Content, Row, Writer};
+pub use placeholder::is_placeholder;
+pub use statistics::is_all_null;
+pub use writer::{Cells, Content, Row, Splitter, Writer};
 
 /// Why a row or a file was not written or read.
 #[derive(Debug, thiserror::Error)]

@@ -92,6 +92,46 @@ pub(crate) fn append(
     Ok(())
 }
 
+/// Adds the rows at these sorted positions to the leaves that are wanted. False if they take more than `room` bytes.
+pub(crate) fn pick(
+    output: &mut Output,
+    last_id: i32,
+    input: &dyn Input,
+    positions: &[u64],
+    is_wanted: impl Fn(usize) -> bool,
+    mut room: usize,
+) -> Result<bool, Error> {
+    let reader = Reader::open(input)?;
+    let routes = routes(reader.schema(), &output.schema, last_id)?;
+    let mut end = 0_u64;
+    for metadata in reader.metadata.row_groups() {
+        let start = end;
+        end = start.saturating_add(metadata.num_rows().try_into().map_err(|_| damaged())?);
+        let [from, to] = [start, end].map(|bound| positions.partition_point(|it| *it < bound));
+        let picked = &positions[from..to];
+        let Some((&first, &last)) = picked.first().zip(picked.last()) else { continue };
+        let row = |position| usize::try_from(position - start).map_err(|_| damaged());
+        let slice = &Slice {
+            group: &reader.group(metadata, &|_| true)?,
+            rows: row(first)?..row(last + 1)?,
+            position: first,
+            deleted: &Vec::from_iter((first..last).filter(|it| picked.binary_search(it).is_err())),
+        };
+        for (index, leaf) in output.leaves.iter_mut().enumerate().filter(|it| is_wanted(it.0)) {
+            let route = &routes[index];
+            let Some(column) = route.column else { continue };
+            let bytes_max = leaf.bytes().saturating_add(room);
+            Transfer { slice, route, column, leaf, bytes_max }.run()?;
+            let Some(left) = bytes_max.checked_sub(leaf.bytes()) else { return Ok(false) };
+            room = left;
+            if leaf.rows() != to {
+                return Err(damaged());
+            }
+        }
+    }
+    Ok(true)
+}
+
 fn paths(schema: &SchemaDescriptor) -> Vec<Path> {
     fn walk(node: &Node, path: &Path, all: &mut Vec<Path>) {
         if node.is_primitive() {

@@ -47,7 +47,7 @@ pub(crate) struct Node {
     pub(crate) id: i32,
     name: String,
     is_required: bool,
-    leaves: Range<usize>,
+    pub(crate) leaves: Range<usize>,
     children: Vec<Node>,
 }
 

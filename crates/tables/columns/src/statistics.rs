@@ -13,6 +13,19 @@ use crate::leaf::Leaf;
 /// Columns with statistics in a manifest: the oldest ones outside lists and maps.
 const STATISTICS_COLUMNS_MAX: usize = 100;
 
+/// Whether the statistics of a file prove that it has no value in a column outside lists and maps.
+#[must_use]
+pub fn is_all_null(statistics: &[ColumnStatistics], id: i32) -> bool {
+    match statistics.iter().find(|it| it.id == id) {
+        Some(it) => it.nulls.is_some() && it.nulls == it.values,
+        // The file is older than the column.
+        None => {
+            (1..STATISTICS_COLUMNS_MAX).contains(&statistics.len())
+                && statistics.iter().all(|it| it.id < id)
+        }
+    }
+}
+
 /// A bound in a form that can be compared.
 #[derive(PartialEq, PartialOrd)]
 enum Bound<'a> {

@@ -50,6 +50,8 @@ fn row(offset: i64, content: Content<'_>) -> Row<'_> {
         timestamp_micros: 0,
         key,
         decoded_key: None,
+        source: None,
+        note: None,
         headers: &[],
         content,
         error: None,

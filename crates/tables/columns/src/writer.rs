@@ -1,5 +1,7 @@
 //! The writer of a data file. Rows keep the order in which they come.
 
+mod cells;
+
 use thetis_schema_formats::Budget;
 use thetis_schema_formats::shape::Shape;
 use thetis_schema_formats::value::Value;
@@ -8,6 +10,7 @@ use crate::leaf::Levels;
 use crate::output::Output;
 use crate::shred::{Node, ROW_BYTES_MAX, Shredder, Source};
 use crate::{Columns, Error, File, Input, Plan, envelope, merge};
+pub use cells::{Cells, Splitter};
 
 /// Bytes of the bound of a string or binary column.
 const BOUND_BYTES_MAX: usize = 32;
@@ -28,6 +31,10 @@ pub struct Row<'a> {
     pub key: Option<&'a [u8]>,
     /// That as [text](crate::key_text), if it has a schema.
     pub decoded_key: Option<&'a str>,
+    /// In a copy, the database table that it comes from.
+    pub source: Option<&'a str>,
+    /// In a copy, what later changes must know about it.
+    pub note: Option<&'a str>,
     /// The keys and values of its headers.
     pub headers: &'a [(&'a [u8], Option<&'a [u8]>)],
     /// Its value.
@@ -47,6 +54,8 @@ pub enum Content<'a> {
     Value(&'a Plan, &'a Shape, &'a Value<'a>),
     /// Bytes, with the plan for no shape.
     Raw(&'a Plan, &'a [u8]),
+    /// The content of each column, from a [`Splitter`] for the same columns.
+    Cells(&'a Cells),
 }
 
 /// Writes one file into memory. After any error but [`Error::Row`] it must be dropped.
@@ -104,7 +113,7 @@ impl Writer {
         let (plan, shape, value) = match row.content {
             Content::Value(plan, shape, value) => (Some(plan), Some(shape), value),
             Content::Raw(plan, bytes) => (Some(plan), None, &Value::Bytes(bytes.into())),
-            Content::Null => (None, None, &Value::Null),
+            Content::Null | Content::Cells(_) => (None, None, &Value::Null),
         };
         if plan.is_some_and(|it| it.fingerprint != self.fingerprint) {
             return Err(Error::Schema("a row was planned for other columns".to_owned()));
@@ -114,6 +123,10 @@ impl Writer {
         let mut shredder = Shredder { leaves, shape, room_bytes, budget, flaw: None };
         let top = Levels::default();
         for (index, node) in self.nodes.iter().enumerate().filter(|it| it.1.id != envelope::ID) {
+            if let Content::Cells(cells) = row.content {
+                node.leaves.clone().for_each(|it| shredder.leaves[it].push_cell(&cells.0[it]));
+                continue;
+            }
             let source = plan.map_or(&Source::Absent, |it| &it.sources[index]);
             shredder.write(node, source, value, top, 0).map_err(Error::Row)?;
         }

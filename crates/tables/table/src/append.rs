@@ -13,12 +13,15 @@ use thetis_types::planted;
 use crate::batch::{BATCH_DIVISOR_MAX, FIRST_BATCH_DIVISOR, Form};
 use crate::begin::{begin, columns_of, continued, create, misses_tombstones, with_columns};
 use crate::convert::{Converted, convert};
+use crate::differences::Auditor;
 use crate::draft::Draft;
 use crate::index::{Index, Keying, Search};
-use crate::latest::{Removals, keep_latest, note_key_fields};
-use crate::progress::{Moment, Progress};
+use crate::latest::{Removals, keep_latest, keep_rows, key_fields};
+use crate::progress::Progress;
 use crate::recover::recover;
-use crate::{Batch, Context, Error, Origin, Position, Source, unchanged};
+use crate::replay::{StoredRows, replay};
+use crate::truncations::Truncator;
+use crate::{Batch, Context, Error, Origin, Position, Source};
 
 /// Offsets before its position among which a table of 0.3.0 looks for the schema that it has last written.
 const ADOPTED_OFFSETS_MAX: u64 = 32;
@@ -29,6 +32,9 @@ const BEGUN_AGAIN: &str = "; the table now has only the keys that are still in t
     thetis-until-N, so have the source send all rows again";
 /// Steps of a record above which operators are told if the table falls behind. An ordinary one takes some hundred.
 const COSTLY_STEPS: usize = 10_000;
+
+/// Steps for which a copy waits for the first half of a change of key. Two nodes may be waiting for each other.
+const WAITS_MAX: u32 = 2;
 
 /// What a step has left to do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,6 +54,11 @@ pub struct Appender {
     pub(crate) positions: BTreeMap<u32, Position>,
     /// The last loss that a commit has recorded.
     pub(crate) loss: Option<String>,
+    /// How a copy differs from its source, if the last step could tell.
+    pub(crate) differences: Option<Vec<String>>,
+    auditor: Auditor,
+    /// The steps since the last commit that have waited for another partition.
+    waits: u32,
     index: Index,
     /// Which fraction of a whole batch the next one is.
     divisor: usize,
@@ -78,6 +89,9 @@ impl Appender {
             table,
             positions,
             loss: None,
+            differences: None,
+            auditor: Auditor::default(),
+            waits: 0,
             index,
             divisor: FIRST_BATCH_DIVISOR,
             steps_per_record: 0,
@@ -98,7 +112,14 @@ impl Appender {
             None if source.is_current()? => create(&context, &self.topic)?,
             None => return Ok(Step::Done),
         };
-        let step = self.append(&mut Draft::new(&context, &mut table), source);
+        let mut step = self.append(&mut Draft::new(&context, &mut table), source);
+        if source.origin().is_copy {
+            let led = source.led().iter().map(|it| it.0).collect();
+            match self.auditor.differences(&Draft::new(&context, &mut table), led) {
+                Ok(all) => self.differences = Some(all),
+                Err(error) => step = step.and(Err(error)),
+            }
+        }
         self.table = Some(table);
         step
     }
@@ -213,8 +234,8 @@ impl Appender {
         Ok(())
     }
 
-    /// Commits a batch that was read at `read_at` and ends at `moved`. False if the table has moved on, or the batch is
-    /// too much work.
+    /// Commits a batch that was read at `read_at` and ends at `moved`. False if it is to be read again at once: the
+    /// table has moved on, or the batch is too much work.
     fn commit(
         &mut self,
         draft: &mut Draft<'_>,
@@ -226,10 +247,11 @@ impl Appender {
         draft.table.check_stored()?;
         let Origin { is_keyed, is_copy, .. } = read_at.origin;
         let keying = Keying { seed: self.context.seed, is_copy };
-        let mut key_fields = read_at.key_fields.clone();
-        let new_key = is_copy.then(|| note_key_fields(&batch, &mut key_fields)).flatten();
+        let key_fields = key_fields(&batch, read_at.key_fields.clone());
+        let may_wait = source.partitions() > 1 && !batch.is_full();
+        let truncator = Truncator::new(&self.topic, draft.table, read_at)?;
         let removals = match is_keyed {
-            true => keep_latest(&mut batch, keying, read_at.truncated, source)?,
+            true => keep_latest(&mut batch, keying, truncator, source)?,
             false => Ok(Removals::default()),
         };
         let Ok(removals) = removals.map_err(|steps| self.steps_per_record = steps) else {
@@ -238,15 +260,19 @@ impl Appender {
         let Some(columns) = commit_columns(draft, source, read_at, &batch, &moved)? else {
             return Ok(false);
         };
-        let (truncation, key_id) = (removals.truncation, columns.decoded_key_id());
-        let mut search = Search::new(&self.context, &mut self.index, keying, key_id, removals);
+        let mut search = Search::new(&self.context, &mut self.index, keying, &columns, removals);
         // It may take long, and files that are written already would become orphans meanwhile.
         let files = search.update(draft)?;
-        for records in batch.days.values_mut().filter(|_| !search.outdated.is_empty()) {
-            records
-                .retain(|it| !search.outdated.contains(&(it.record.partition, it.record.offset)));
+        if is_copy {
+            let stored =
+                StoredRows { draft, files: &files, replaced: search.replaced_rows(&batch) };
+            let is_complete = replay(&mut batch, &columns, &stored, &moved, &mut source.budget())?;
+            if !is_complete && may_wait && self.waits < WAITS_MAX {
+                self.waits += 1;
+                return Ok(true);
+            }
         }
-        unchanged::take_from_rows(&mut batch, &columns, &search, &files, draft)?;
+        keep_rows(&mut batch, &search.outdated, source);
         drop(files);
         let converted = convert(batch, is_keyed, &columns, draft, &mut source.budget())?;
         self.steps_per_record = converted.steps_per_record;
@@ -259,14 +285,14 @@ impl Appender {
                 position.bad += count;
             }
         }
-        let rows = Rows { read_at, moved: &moved, converted: &converted, truncation, key_fields };
+        let rows = Rows { read_at, moved: &moved, converted: &converted, key_fields };
         let is_done = rows.commit(draft, source, &mut search)?;
         if is_done {
             let markers: usize = converted.markers.iter().map(Vec::len).sum();
             let rows = converted.files.iter().map(|it| it.rows).sum::<u64>() - markers as u64;
             self.context.counters.rows.fetch_add(rows, Ordering::Relaxed);
             self.note_losses(read_at, &moved);
-            new_key.iter().for_each(|fields| self.note_new_key(fields));
+            self.waits = 0;
             self.positions.extend(moved);
         }
         Ok(is_done)
@@ -287,15 +313,6 @@ impl Appender {
         if let Some(loss) = self.loss.as_mut().filter(|_| all_lost > 0 && read_at.origin.is_keyed) {
             loss.push_str(BEGUN_AGAIN);
         }
-    }
-
-    fn note_new_key(&mut self, fields: &str) {
-        let what = format!(
-            "its keys now have other fields ({fields:.200}), so earlier rows are not replaced or deleted; \
-             if the primary key has changed, rebuild it as docs/operations/cdc.md says"
-        );
-        tracing::error!(topic = self.topic, "{what}");
-        self.loss = Some(what);
     }
 }
 
@@ -358,7 +375,6 @@ struct Rows<'a> {
     read_at: &'a Progress,
     moved: &'a BTreeMap<u32, Position>,
     converted: &'a Converted,
-    truncation: Option<Moment>,
     key_fields: BTreeSet<u32>,
 }
 
@@ -384,10 +400,14 @@ impl Rows<'_> {
                 progress.keep_segments(&segments);
             }
             progress.key_fields.extend(&self.key_fields);
-            progress.truncated = self.truncation.or(progress.truncated);
-            let mut change =
-                Change { progress: progress.encode(), added: files.clone(), ..Change::default() };
+            let mut change = Change { added: files.clone(), ..Change::default() };
             search.delete_rows(draft, &mut change)?;
+            let Some(properties) = search.removals.truncator.finish(draft.table, &mut progress)?
+            else {
+                return Ok(None);
+            };
+            change.properties = properties;
+            change.progress = progress.encode();
             let markers = files.iter().zip(markers.iter().cloned()).filter(|it| !it.1.is_empty());
             change.added.extend(draft.write_deletes(markers.collect())?);
             // Otherwise another node has meanwhile committed a later row for a key that the files have.

@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use thetis_columns::Columns;
+use thetis_columns::{Columns, Extra};
 use thetis_schema_formats::Codec;
 use thetis_schema_formats::shape::Shape;
 
-use crate::changes::Envelope;
+use crate::changes::{Envelope, Event};
+use crate::index::Digest;
 use crate::progress::{Moment, Progress};
-use crate::unchanged::Unchanged;
+use crate::replay::Image;
 use crate::{Encoding, Record};
 
 /// A table that has kept up begins with this fraction of a batch, so that it soon shows if it has much to do.
@@ -33,6 +34,8 @@ pub(crate) const DAY_MS: i64 = 86_400_000;
 /// The records of one commit.
 pub struct Batch {
     pub(crate) days: BTreeMap<i32, Vec<Pending>>,
+    /// In a copy, the records that give no row because a later one has their key.
+    pub(crate) superseded: Vec<Pending>,
     pub(crate) forms: Vec<Form>,
     /// Whether JSON that carries its schema is decoded.
     pub(crate) reads_embedded: bool,
@@ -44,7 +47,7 @@ pub struct Batch {
     divisor: usize,
     days_max: usize,
     schema_bytes: usize,
-    records: usize,
+    pub(crate) records: usize,
     records_max: usize,
     pub(crate) steps_max: usize,
 }
@@ -56,8 +59,12 @@ pub(crate) struct Pending {
     pub(crate) micros: i64,
     /// Whether it removes the row of its key.
     pub(crate) deletes: bool,
-    /// The fields that it has left out.
-    pub(crate) unchanged: Vec<Unchanged>,
+    /// Of its key, in a table with keys.
+    pub(crate) digest: Option<Digest>,
+    /// In a copy, unless it is a tombstone or cannot be decoded.
+    pub(crate) event: Option<Box<Event>>,
+    /// Its row, if that depends on earlier ones.
+    pub(crate) image: Option<Arc<Image>>,
 }
 
 /// The schema of some records.
@@ -72,6 +79,14 @@ pub(crate) struct Form {
 impl Pending {
     pub(crate) fn moment(&self) -> Moment {
         Moment { micros: self.micros, partition: self.record.partition, offset: self.record.offset }
+    }
+
+    pub(crate) fn source(&self) -> Option<&str> {
+        self.event.as_ref()?.source.as_deref()
+    }
+
+    pub(crate) fn omits(&self) -> bool {
+        self.event.as_ref().is_some_and(|it| !it.omitted.is_empty())
     }
 
     pub(crate) fn day(&self) -> i32 {
@@ -108,6 +123,7 @@ impl Batch {
             records_max: (steps_max / 4 * 3 / steps_per_record.max(1)).max(1),
             steps_max,
             days: BTreeMap::new(),
+            superseded: Vec::new(),
             forms: Vec::new(),
             reads_embedded: progress.reads_embedded,
             is_copy: progress.origin.is_copy,
@@ -160,10 +176,11 @@ impl Batch {
         let bytes: usize = headers.chain(&record.key).chain(&record.value).map(|it| it.len()).sum();
         let bytes = bytes + record.decoded_key.as_ref().map_or(0, String::len);
         self.charge(size_of::<Pending>() + size_of_val(&record.headers[..]) + bytes);
+        self.charge(usize::from(self.is_copy) * size_of::<Event>());
         self.records += 1;
         self.has_decoded_keys |= record.decoded_key.is_some();
         let (micros, deletes) = (record.timestamp_ms * 1_000, record.value.is_none());
-        self.put(Pending { record, micros, deletes, unchanged: Vec::new() });
+        self.put(Pending { record, micros, deletes, digest: None, event: None, image: None });
     }
 
     pub(crate) fn put(&mut self, pending: Pending) {
@@ -190,7 +207,10 @@ impl Batch {
 
     /// Adds the columns that the records need, and says whether anything has changed.
     pub(crate) fn evolve(&self, columns: &mut Columns) -> bool {
-        let mut has_changed = self.has_decoded_keys && columns.add_decoded_key();
+        let mut has_changed = self.has_decoded_keys && columns.add_extra(Extra::DecodedKey);
+        if self.is_copy {
+            has_changed |= columns.add_extra(Extra::Source) | columns.add_extra(Extra::Note);
+        }
         let mut forms = Vec::from_iter(&self.forms);
         forms.sort_by_key(|it| it.last_micros);
         for form in forms {

@@ -10,7 +10,7 @@ use thetis_schema_formats::Budget;
 
 use crate::batch::{Form, Pending};
 use crate::draft::Draft;
-use crate::{Batch, Encoding, Error, unchanged};
+use crate::{Batch, Encoding, Error};
 
 /// Finished files are stored when they have this fraction of the bytes of a batch.
 const UNSTORED_DIVISOR: usize = 8;
@@ -98,19 +98,23 @@ impl Plans<'_> {
     ) -> Result<bool, Error> {
         let record = &pending.record;
         let headers = Vec::from_iter(record.headers.iter().map(|it| (&it.0[..], it.1.as_deref())));
+        let image = pending.image.as_deref();
+        let note = image.and_then(|it| serde_json::to_string(it.note.as_ref()?).ok());
         let row = Row {
             partition: record.partition,
             offset: record.offset.cast_signed(),
             timestamp_micros: pending.micros,
             key: record.key.as_deref(),
             decoded_key: record.decoded_key.as_deref(),
+            source: image.map_or(pending.source(), |it| it.source.as_deref()),
+            note: note.as_deref(),
             headers: &headers,
-            content: Content::Null,
-            error: None,
+            content: image.map_or(Content::Null, |it| Content::Cells(&it.cells)),
+            error: image.and_then(|it| it.error.as_deref()),
             stored: record.value.as_deref().unwrap_or_default(),
         };
         let pushed = match (&record.encoding, &record.value) {
-            _ if self.is_marker(pending) => writer.push(&row, budget),
+            _ if image.is_some() || self.is_marker(pending) => writer.push(&row, budget),
             (Encoding::Bad(reason), _) => Err(Unfit(reason.clone())),
             (Encoding::Raw, None) | (Encoding::Null, _) => writer.push(&row, budget),
             (Encoding::Raw, Some(value)) => {
@@ -138,8 +142,7 @@ impl Plans<'_> {
         if let Some(envelope) = &form.envelope {
             value = envelope.after(value);
         }
-        let missing = unchanged::fill(&mut value, form.shape(), &pending.unchanged);
-        let error = flaw.map(String::from).or(missing);
+        let error = flaw.map(String::from);
         let content = Content::Value(plan, form.shape(), &value);
         writer.push(&Row { content, error: error.as_deref(), ..*row }, budget)
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use thetis_columns::{Input, Keyed, Ranged, read_deletes, read_keys};
+use thetis_columns::{Input, Keyed, Ranged, is_all_null, read_deletes, read_keys, read_texts};
 use thetis_iceberg::{Content, DELETE_PATH_ID, DataFile, LiveFile, Table};
 
 use crate::Error;
@@ -45,6 +45,11 @@ impl Files {
     /// All delete files that may apply to `data`.
     pub(crate) fn deletes<'a>(&'a self, data: &'a LiveFile) -> impl Iterator<Item = &'a LiveFile> {
         self.own_deletes(data).iter().chain(&self.wide).filter(|it| it.may_delete_from(data))
+    }
+
+    /// The deleted positions of `data`, sorted.
+    pub(crate) fn deleted(&self, draft: &Draft<'_>, data: &LiveFile) -> Result<Vec<u64>, Error> {
+        deleted(draft, &data.file, self.deletes(data).filter(|it| has_positions(it)))
     }
 
     /// Whether a merge understands `data` and all that deletes from it.
@@ -99,6 +104,17 @@ pub(crate) fn rows(
     each: impl FnMut(Keyed<'_>),
 ) -> Result<(), Error> {
     read_keys(read(draft, data), decoded_key_id, each).map_err(|error| unusable(data, error))
+}
+
+/// Calls `each` with the position and the text of every row that has a value in the column `id`.
+pub(crate) fn texts(
+    draft: &Draft<'_>,
+    data: &DataFile,
+    id: Option<i32>,
+    each: impl FnMut(u64, &str),
+) -> Result<(), Error> {
+    let Some(id) = id.filter(|it| !is_all_null(&data.columns, *it)) else { return Ok(()) };
+    read_texts(read(draft, data), id, each).map_err(|error| unusable(data, error))
 }
 
 /// Names the file and the remedy, unless only the storage has failed.

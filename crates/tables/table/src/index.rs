@@ -8,14 +8,15 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use thetis_columns::{Keyed, read_deletes};
-use thetis_iceberg::{Change, Content, DataFile};
+use thetis_columns::{Columns, Extra, Keyed, read_deletes};
+use thetis_iceberg::{Change, Content, DataFile, LiveFile};
 
+use crate::batch::Pending;
 use crate::draft::Draft;
 use crate::files::{self, Files, has_positions};
 use crate::latest::Removals;
 use crate::progress::Moment;
-use crate::{Context, Error};
+use crate::{Batch, Context, Error};
 
 /// Bytes that a cached file takes besides its rows.
 const FILE_OVERHEAD_BYTES: usize = 256;
@@ -101,7 +102,8 @@ pub(crate) struct Search<'a> {
     index: &'a mut Index,
     keying: Keying,
     decoded_key_id: Option<i32>,
-    removals: Removals,
+    source_id: Option<i32>,
+    pub(crate) removals: Removals,
     /// By the path of a data file.
     found: BTreeMap<String, Found>,
     /// The records whose keys have a later row in another partition, even a deleted one.
@@ -135,11 +137,20 @@ impl<'a> Search<'a> {
         context: &'a Arc<Context>,
         index: &'a mut Index,
         keying: Keying,
-        decoded_key_id: Option<i32>,
+        columns: &Columns,
         removals: Removals,
     ) -> Search<'a> {
         let (found, outdated) = Default::default();
-        Search { context, index, keying, decoded_key_id, removals, found, outdated }
+        Search {
+            context,
+            index,
+            keying,
+            decoded_key_id: columns.extra_id(Extra::DecodedKey),
+            source_id: columns.extra_id(Extra::Source),
+            removals,
+            found,
+            outdated,
+        }
     }
 
     /// Adds to `change` the removal of all rows that were found.
@@ -165,21 +176,24 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// For each record that replaces a row of its partition, the path of the file and the position. A row of another
-    /// partition may not be the last before it.
-    pub(crate) fn replaced_rows(&self) -> BTreeMap<RecordId, (&String, u64)> {
-        let mut all = BTreeMap::new();
-        for (path, found) in &self.found {
-            all.extend(
-                found.rows.iter().filter_map(|(at, by)| Some(((*by)?, (path, u64::from(*at))))),
-            );
-        }
-        all
+    /// By file and position, the key and the partition of each row that a record of the same partition replaces.
+    pub(crate) fn replaced_rows(
+        &self,
+        batch: &Batch,
+    ) -> BTreeMap<&String, BTreeMap<u64, (Digest, i32)>> {
+        let key = |it: &Pending| Some(((it.record.partition, it.record.offset), it.digest?));
+        let keys = BTreeMap::from_iter(batch.records().filter_map(key));
+        let files = self.found.iter().filter(|it| !it.1.rows.is_empty());
+        let row = |(at, by): (&u32, &Option<RecordId>)| {
+            let by = by.as_ref()?;
+            Some((u64::from(*at), (*keys.get(by)?, by.0)))
+        };
+        files.map(|(path, found)| (path, found.rows.iter().filter_map(row).collect())).collect()
     }
 
     /// Searches the files that were not searched yet, and returns all that count.
     pub(crate) fn update(&mut self, draft: &Draft<'_>) -> Result<Files, Error> {
-        if self.removals.keys.is_empty() && self.removals.truncation.is_none() {
+        if self.removals.keys.is_empty() && !self.removals.truncator.has_new() {
             return Ok(Files::default());
         }
         let files = Files::of(draft.table)?;
@@ -197,7 +211,10 @@ impl<'a> Search<'a> {
             };
             let mut found = match self.found.remove(path).filter(is_valid) {
                 Some(found) => found,
-                None => self.find(draft, &data.file)?,
+                None => {
+                    let found = self.find(draft, &data.file)?;
+                    self.truncate(draft, &files, data, found)?
+                }
             };
             for deletes in files.deletes(data).filter(|it| has_positions(it)) {
                 if !found.rows.is_empty() && found.applied.insert(deletes.file.path.clone()) {
@@ -234,12 +251,10 @@ impl<'a> Search<'a> {
                 }
             }
         }
-        let truncation = self.removals.truncation;
-        if rivals.is_empty() && truncation.is_none() {
+        if rivals.is_empty() {
             return Ok(found);
         }
         // Times and bytes are needed too seldom for a place in the index.
-        let mut truncated = Vec::new();
         files::rows(draft, data, None, |row| {
             let position = narrow(row.position);
             for key in rivals.get(&position).into_iter().flatten() {
@@ -252,10 +267,46 @@ impl<'a> Search<'a> {
                     false => {}
                 }
             }
-            truncated
-                .extend(truncation.filter(|it| moment_of(&row).is_before(*it)).map(|_| position));
         })?;
-        if truncated.len() as u64 == data.rows {
+        Ok(found)
+    }
+
+    /// Adds to `found` the rows that the truncations of the batch remove.
+    fn truncate(
+        &mut self,
+        draft: &Draft<'_>,
+        files: &Files,
+        data: &LiveFile,
+        mut found: Found,
+    ) -> Result<Found, Error> {
+        let truncator = &mut self.removals.truncator;
+        if !truncator.has_new() {
+            return Ok(found);
+        }
+        let mut names = BTreeSet::<Arc<str>>::new();
+        let mut sources = Vec::new();
+        files::texts(draft, &data.file, self.source_id, |position, name| {
+            let name = names.get(name).cloned().unwrap_or_else(|| name.into());
+            names.insert(name.clone());
+            sources.resize(narrow(position) as usize, None);
+            sources.push(Some(name));
+        })?;
+        let deleted = files.deleted(draft, data)?;
+        let mut sources = sources.into_iter();
+        let mut truncated = Vec::new();
+        let mut is_needed = false;
+        files::rows(draft, &data.file, None, |row| {
+            let source = sources.next().flatten();
+            if deleted.binary_search(&row.position).is_ok() {
+                // It may still have to suppress an older record of its key.
+                is_needed |= !truncator.covers(source.as_deref(), moment_of(&row));
+            } else if truncator.removes_row(source.as_deref(), moment_of(&row)) {
+                truncated.push(narrow(row.position));
+            } else {
+                is_needed = true;
+            }
+        })?;
+        if !is_needed {
             return Ok(Found { is_truncated: true, ..Found::default() });
         }
         found.rows.extend(truncated.into_iter().map(|position| (position, None)));

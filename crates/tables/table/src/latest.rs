@@ -6,14 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::IgnoredAny;
-use thetis_schema_formats::Budget;
 
 use crate::batch::Pending;
+use crate::changes::{Event, Operation};
 use crate::index::{Digest, Keying};
 use crate::progress::Moment;
-use crate::{Batch, Error, Source, changes, unchanged};
+use crate::truncations::Truncator;
+use crate::{Batch, Error, Source, changes};
 
-/// Sets of fields in the keys of a copy that are told apart. A null field makes another set.
+/// Sets of fields in the keys of a copy that are told apart.
 const KEY_FORMS_MAX: usize = 16;
 
 /// A key whose earlier rows go.
@@ -38,90 +39,116 @@ impl Key {
 pub(crate) struct Removals {
     /// Sorted by digest.
     pub(crate) keys: Vec<Key>,
-    /// A record that empties the table, if it is the latest such.
-    pub(crate) truncation: Option<Moment>,
+    pub(crate) truncator: Truncator,
 }
 
 /// Fails with the steps for each record if the batch is too much work.
 pub(crate) fn keep_latest(
     batch: &mut Batch,
     keying: Keying,
-    truncated: Option<Moment>,
+    mut truncator: Truncator,
     source: &dyn Source,
 ) -> Result<Result<Removals, usize>, Error> {
-    let digest = |it: &Pending| {
-        let record = &it.record;
-        Some(keying.digest(
-            record.partition,
-            record.key.as_ref()?,
-            record.decoded_key.as_deref().map(str::as_bytes),
-        ))
-    };
-    let records = std::mem::take(&mut batch.days).into_values().flatten();
-    let mut records = Vec::from_iter(records.map(|it| (digest(&it), it)));
-    records.sort_unstable_by_key(|(digest, it)| (*digest, it.record.partition, it.record.offset));
-    let (mut removals, mut kept) = (Removals::default(), Vec::new());
+    let mut records = Vec::from_iter(std::mem::take(&mut batch.days).into_values().flatten());
     let budget = &mut source.budget();
-    while let Some((digest, mut pending)) = records.pop() {
-        let partition = pending.record.partition;
-        let is_earlier = |it: &&(_, Pending)| {
-            digest.is_some() && it.0 == digest && it.1.record.partition == partition
-        };
-        let count = records.iter().rev().take_while(is_earlier).count();
-        let mut earlier = records.split_off(records.len() - count);
-        if keying.is_copy && examine(batch, &mut pending, &mut earlier, source, budget)? {
-            let moment = pending.moment();
-            if removals.truncation.or(truncated).is_none_or(|it| it.is_before(moment)) {
-                removals.truncation = Some(moment);
+    for (count, pending) in records.iter_mut().enumerate() {
+        let record = &pending.record;
+        let text = record.decoded_key.as_deref().map(str::as_bytes);
+        pending.digest = record.key.as_ref().map(|it| keying.digest(record.partition, it, text));
+        if keying.is_copy {
+            if budget.steps() > batch.steps_max {
+                return Ok(Err(budget.steps().div_ceil(count)));
             }
-        } else if digest.is_some() || !(keying.is_copy && pending.deletes) {
-            kept.push((digest, pending));
-        }
-        if budget.steps() > batch.steps_max && !records.is_empty() {
-            return Ok(Err(budget.steps().div_ceil(kept.len().max(1))));
+            changes::examine(&mut batch.forms, pending, budget);
+            budget.end_value().map_err(Error::Unavailable)?;
         }
     }
-    let truncated = removals.truncation.or(truncated);
-    let marks_deletions = batch.has_shared_keys() && source.partitions() > 1;
+    if keying.is_copy {
+        truncate(&mut records, &mut truncator);
+    }
+    records.sort_unstable_by_key(|it| (it.digest, it.record.partition, it.record.offset));
+    let mut kept = Vec::<Pending>::new();
+    for mut pending in records {
+        let is_earlier = |it: &mut Pending| {
+            it.digest.is_some()
+                && it.digest == pending.digest
+                && it.record.partition == pending.record.partition
+        };
+        if let Some(earlier) = kept.pop_if(is_earlier).filter(|_| keying.is_copy) {
+            // The tombstone after a deletion has only the time of its record, which may be after that of the next change.
+            if earlier.deletes && pending.record.value.is_none() {
+                pending.micros = earlier.micros;
+            }
+            batch.superseded.push(earlier);
+        }
+        kept.push(pending);
+    }
+    let mut removals = Removals { keys: Vec::new(), truncator };
     let mut outdated = BTreeSet::new();
-    for same in kept.chunk_by(|a, b| a.0 == b.0) {
-        let keys =
-            Vec::from_iter(same.iter().filter_map(|(digest, it)| key(keying, (*digest)?, it)));
+    for same in kept.chunk_by(|a, b| a.digest == b.digest) {
+        let keys = Vec::from_iter(same.iter().filter_map(|it| key(keying, it.digest?, it)));
         outdated.extend(beaten(&keys, keying).map(|it| (it.partition, it.offset)));
         removals.keys.extend(keys);
     }
     // In the order of the log, which compresses better.
-    kept.sort_unstable_by_key(|(_, it)| (it.record.partition, it.record.offset));
-    for (digest, pending) in kept {
+    kept.sort_unstable_by_key(|it| (it.record.partition, it.record.offset));
+    for pending in kept {
         let record = &pending.record;
         if let (Some(bytes), Some(_)) = (&record.key, &record.decoded_key) {
             // Rows that were written without the key's schema.
             let digest = keying.digest(record.partition, bytes, None);
             removals.keys.extend(key(keying, digest, &pending));
         }
-        let is_gone = outdated.contains(&(record.partition, record.offset))
-            || truncated.is_some_and(|it| pending.moment().is_before(it))
-            || (digest.is_some() && pending.deletes && !marks_deletions);
-        if !is_gone {
+        if !outdated.contains(&(record.partition, record.offset)) {
             batch.put(pending);
+        } else if keying.is_copy {
+            batch.superseded.push(pending);
         }
     }
     removals.keys.sort_unstable_by_key(|it| it.digest);
     Ok(Ok(removals))
 }
 
-/// Adds to `known` a checksum for each set of fields that the keys of `batch` have. Returns the names in one that is new, and
-/// not the first.
-pub(crate) fn note_key_fields(batch: &Batch, known: &mut BTreeSet<u32>) -> Option<String> {
-    let mut changed = None;
-    for text in batch.records().filter_map(|it| it.record.decoded_key.as_ref()) {
-        let fields: BTreeMap<&str, IgnoredAny> = serde_json::from_str(text).unwrap_or_default();
-        let sum = fields.keys().fold(0, |sum, it| sum ^ crc32c::crc32c(it.as_bytes()));
-        if known.len() < KEY_FORMS_MAX && known.insert(sum) && known.len() > 1 {
-            changed = Some(Vec::from_iter(fields.into_keys()).join(", "));
+/// Takes the truncations out of `records`, and turns the records that they remove into deletions.
+fn truncate(records: &mut Vec<Pending>, truncator: &mut Truncator) {
+    records.iter().filter_map(Pending::source).for_each(|it| truncator.see(it));
+    let is_truncation =
+        |it: &mut Pending| it.event.as_ref().is_some_and(|it| it.operation == Operation::Truncate);
+    for it in records.extract_if(.., is_truncation) {
+        truncator.add(it.source(), it.moment());
+    }
+    for it in records.iter_mut() {
+        if !it.deletes && truncator.removes_record(it.source(), it.moment()) {
+            it.deletes = true;
+            it.event = Some(Box::new(Event { operation: Operation::Truncate, ..Event::default() }));
         }
     }
-    changed
+    records.retain(|it| it.digest.is_some() || !it.deletes);
+}
+
+/// Leaves the records that get a row. A deletion gets one only if another record may need it.
+pub(crate) fn keep_rows(batch: &mut Batch, outdated: &BTreeSet<(i32, u64)>, source: &dyn Source) {
+    let marks_deletions = batch.has_shared_keys() && source.partitions() > 1;
+    for records in batch.days.values_mut() {
+        records.retain(|it| {
+            let has_row =
+                it.digest.is_none() || !it.deletes || marks_deletions || it.image.is_some();
+            has_row && !outdated.contains(&(it.record.partition, it.record.offset))
+        });
+    }
+}
+
+/// `known`, and a checksum for each set of fields that the keys of `batch` have.
+pub(crate) fn key_fields(batch: &Batch, mut known: BTreeSet<u32>) -> BTreeSet<u32> {
+    let whole = batch.records().filter(|it| !it.record.has_null_in_key);
+    for text in whole.filter_map(|it| it.record.decoded_key.as_ref()) {
+        if !batch.is_copy || known.len() >= KEY_FORMS_MAX {
+            break;
+        }
+        let fields: BTreeMap<&str, IgnoredAny> = serde_json::from_str(text).unwrap_or_default();
+        known.insert(fields.keys().fold(0, |sum, it| sum ^ crc32c::crc32c(it.as_bytes())));
+    }
+    known
 }
 
 /// Of one key's last records in several partitions, those that a later one replaces.
@@ -136,34 +163,4 @@ fn beaten(keys: &[Key], keying: Keying) -> impl Iterator<Item = Moment> {
 fn key(keying: Keying, digest: Digest, pending: &Pending) -> Option<Key> {
     let encoding = keying.encoding(pending.record.key.as_ref()?);
     Some(Key { digest, encoding, moment: pending.moment() })
-}
-
-/// [`changes::examine`] for the last record of a key.
-fn examine(
-    batch: &mut Batch,
-    pending: &mut Pending,
-    earlier: &mut [(Option<Digest>, Pending)],
-    source: &dyn Source,
-    budget: &mut Budget,
-) -> Result<bool, Error> {
-    if let Some((_, deletion)) = earlier.last_mut().filter(|_| pending.deletes) {
-        // The tombstone after a deletion has only the time of its record, which may be after that of the next change.
-        changes::examine(&mut batch.forms, deletion, budget);
-        if deletion.deletes {
-            pending.micros = deletion.micros;
-        }
-    }
-    let is_truncation = changes::examine(&mut batch.forms, pending, budget);
-    budget.end_value().map_err(Error::Unavailable)?;
-    // Compaction may have removed the record that has the value, and an older one would be taken for it.
-    if source.is_compacted() {
-        unchanged::give_up(pending);
-    }
-    unchanged::take_from_records(
-        &batch.forms,
-        pending,
-        earlier.iter().rev().map(|it| &it.1),
-        budget,
-    )?;
-    Ok(is_truncation)
 }

@@ -10,7 +10,8 @@
 //! | `begin`, `recover` | a new table, one that begins again, and one that another program has changed |
 //! | `batch`, `convert`, `draft` | the records, the files and the attempts of one commit |
 //! | `latest`, `index`, `files` | the last record of each key, and the rows that it replaces |
-//! | `changes`, `unchanged` | Debezium's envelope, and the values that it leaves out |
+//! | `changes`, `replay`, `truncations` | a copy: Debezium's envelope, changes that depend on the previous row, and `TRUNCATE` |
+//! | `differences` | how a copy differs from its source |
 //! | `upkeep`, `merge` | keeping files and snapshots few |
 
 mod append;
@@ -19,6 +20,7 @@ mod begin;
 mod changes;
 mod context;
 mod convert;
+mod differences;
 mod draft;
 mod error;
 mod files;
@@ -29,11 +31,12 @@ mod place;
 mod progress;
 mod record;
 mod recover;
+mod replay;
 mod service;
 mod slot;
 mod source;
 mod topic;
-mod unchanged;
+mod truncations;
 mod upkeep;
 
 pub use append::{Appender, Step};

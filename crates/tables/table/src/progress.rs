@@ -38,6 +38,9 @@ pub struct Position {
     /// How far tombstones were gone when the table began, or when the log last lost records.
     #[serde(skip_serializing_if = "is_default")]
     pub compacted: u64,
+    /// In a copy: a record before this offset may follow one of its key that compaction removed before it was read.
+    #[serde(skip_serializing_if = "is_default")]
+    pub thinned: u64,
     /// Records with an error.
     #[serde(skip_serializing_if = "is_default")]
     pub bad: u64,
@@ -115,7 +118,7 @@ pub(crate) struct Progress {
     /// Whether JSON that carries its schema gets columns. A table that 0.3.0 began goes on keeping it as bytes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) reads_embedded: bool,
-    /// The last record that has emptied the database table.
+    /// The last record that has emptied the whole copy.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) truncated: Option<Moment>,
     /// In a copy, a checksum for each set of fields that its keys have had.

@@ -1,12 +1,15 @@
 //! Makes the [`Record`] of a table from one of its topic: finds the schema of its value, and decodes its key.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::de::IgnoredAny;
 use thetis_catalog::Topic;
 use thetis_catalog::config::TableMode;
 use thetis_columns::{DECODED_KEY_BYTES_MAX, json_key_text, key_text};
-use thetis_schema_formats::shape::Type;
+use thetis_schema_formats::shape::{Shape, Type};
+use thetis_schema_formats::value::Value;
 use thetis_schema_formats::{Budget, Codec};
 use thetis_schema_records::{
     Embedded, Field, Reader, Record as Found, Resolver, Side, Unavailable,
@@ -95,12 +98,14 @@ impl<'a> RecordReader<'a> {
             },
         };
         let has_key = is_keyed && is_decoded && found.key.is_some();
+        let decoded_key = if has_key { self.decoded_key(&found)? } else { None };
         Ok(Record {
             partition: if self.topic.segments().is_some() { 0 } else { partition.cast_signed() },
             offset: found.offset.0,
             timestamp_ms: found.timestamp,
             key: found.key.as_ref().map(copy),
-            decoded_key: if has_key { self.decoded_key(&found)? } else { None },
+            has_null_in_key: decoded_key.as_ref().is_some_and(|it| it.1),
+            decoded_key: decoded_key.map(|it| it.0),
             headers: found
                 .headers
                 .iter()
@@ -133,8 +138,8 @@ impl<'a> RecordReader<'a> {
         })
     }
 
-    /// None if the key is compared as it is stored.
-    fn decoded_key(&mut self, found: &Found) -> Result<Option<String>, Unavailable> {
+    /// The text, and whether a field is null. None if the key is compared as it is stored.
+    fn decoded_key(&mut self, found: &Found) -> Result<Option<(String, bool)>, Unavailable> {
         let is_copy = self.origin.is_copy;
         // The key in such a payload is not the one that compaction goes by.
         if !is_copy && self.reader.has_inline_key(found)? {
@@ -145,14 +150,24 @@ impl<'a> RecordReader<'a> {
                 // Keys that differ in a part which is left out would become one.
                 let key =
                     codec.salvage(&payload, &mut self.budget).ok().filter(|it| it.1.is_none());
-                key.and_then(|(key, _)| key_text(codec.shape(), &key, !is_copy))
+                key.and_then(|(key, _)| {
+let has_null = matches!(&key, Value::Struct(fields) if declared(codec.shape()).any(|it| fields[it] == Value::Null));
+Some((key_text(codec.shape(), &key, !is_copy)?, has_null))})
             }
             Content::Plain(bytes) if is_copy && bytes.len() <= DECODED_KEY_BYTES_MAX => {
-                json_key_text(&bytes)
+                let fields: BTreeMap<String, Option<IgnoredAny>> =
+                    serde_json::from_slice(&bytes).unwrap_or_default();
+                json_key_text(&bytes).map(|it| (it, fields.values().any(Option::is_none)))
             }
             _ => None,
         };
         self.budget.end_value().map_err(Unavailable)?;
         Ok(text)
     }
+}
+
+/// The fields of the root, without the one for the properties that a JSON Schema does not declare.
+fn declared(shape: &Shape) -> impl Iterator<Item = usize> {
+    let fields = if let Type::Struct(it) = &shape.types[shape.root] { &it[..] } else { &[] };
+    (0..fields.len()).filter(|it| shape.types[fields[*it].r#type] != Type::Json)
 }

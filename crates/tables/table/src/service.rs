@@ -200,7 +200,10 @@ impl Tables {
             let Some(slot) = state.ended(&topic, serial, &(begun..self.now()), table) else {
                 return;
             };
-            if let Some(Appender { positions, loss, is_slowed, .. }) = &mut appender {
+            if let Some(Appender { positions, loss, is_slowed, differences, .. }) = &mut appender {
+                if let Some(all) = differences.take() {
+                    slot.set_differences(all, self.now());
+                }
                 slot.is_slowed = *is_slowed;
                 slot.advance(&spans, std::mem::take(positions), &self.topics.catalog);
                 slot.loss = loss.take().map(|it| (self.now(), it)).or(slot.loss.take());

@@ -40,6 +40,8 @@ pub(crate) struct Slot {
     pub(crate) seen: Seen,
     /// The last loss of records, and when it was found.
     pub(crate) loss: Option<(Duration, String)>,
+    /// How a copy differs from its source, and since when this node knows of a difference.
+    differences: (Duration, Vec<String>),
     /// Whether it is behind because its records are costly.
     pub(crate) is_slowed: bool,
     /// Since when a step is due, and other tables have all the turns.
@@ -209,6 +211,7 @@ impl Slot {
             upkeep,
             seen: Seen::default(),
             loss: None,
+            differences: Default::default(),
             is_slowed: false,
             queued_since: None,
         }
@@ -312,10 +315,24 @@ impl Slot {
         }
     }
 
+    pub(crate) fn set_differences(&mut self, all: Vec<String>, now: Duration) {
+        let (since, known) = &mut self.differences;
+        if all.len() > known.len() {
+            tracing::error!(topic = self.topic.name, "{}", all.join(". "));
+        }
+        if known.is_empty() {
+            *since = now;
+        }
+        *known = all;
+    }
+
     fn faults(&self) -> impl Iterator<Item = (Duration, String)> {
         let append = self.append.fault().map(|it| (it.since, it.message.clone()));
         let upkeep = self.upkeep.fault().filter(|_| self.does_upkeep());
-        append.or(upkeep.map(|it| (it.since, format!("upkeep: {}", it.message)))).into_iter()
+        let failure = append.or(upkeep.map(|it| (it.since, format!("upkeep: {}", it.message))));
+        let (since, differences) = &self.differences;
+        let differences = differences.iter().filter(|_| !self.lanes.is_empty());
+        failure.into_iter().chain(differences.map(|it| (*since, it.clone())))
     }
 
     pub(crate) fn status(

@@ -20,6 +20,8 @@ pub struct Record {
     pub key: Option<Bytes>,
     /// The [text](thetis_columns::key_text) of that, if it has a schema and the table has a row for each key.
     pub decoded_key: Option<String>,
+    /// Whether that text omits a field because it is null.
+    pub has_null_in_key: bool,
     /// Its value as the producer sent it; none for a null value or a tombstone.
     pub value: Option<Bytes>,
     /// The name and the value of each header.
@@ -85,11 +87,6 @@ pub trait Source {
     /// How many partitions it has on all nodes.
     fn partitions(&self) -> u32 {
         1
-    }
-
-    /// Whether compaction may remove records that the table has not read.
-    fn is_compacted(&self) -> bool {
-        false
     }
 
     /// The offset from which on neither compaction nor a trim has removed a tombstone.

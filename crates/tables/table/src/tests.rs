@@ -52,6 +52,7 @@ impl Log {
             // Each key is in both partitions.
             key: Some((key / 2).to_string().into()),
             decoded_key: None,
+            has_null_in_key: false,
             value: has_value.then_some(Bytes::from_static(b"value")),
             headers: Vec::new(),
             encoding: Encoding::Raw,

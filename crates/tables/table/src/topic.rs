@@ -8,7 +8,7 @@ use thetis_catalog::config::TableMode;
 use thetis_catalog::{Catalog, Topic};
 use thetis_compaction::Compactor;
 use thetis_isolation::Committed;
-use thetis_records::kafka::empty;
+use thetis_records::kafka::{BatchHeader, empty};
 use thetis_records::pulsar::metadata_of;
 use thetis_schema_formats::Budget;
 use thetis_schema_records::{Resolver, Unavailable, visit};
@@ -117,7 +117,21 @@ impl Source for TopicSource<'_> {
             if batch.is_full() {
                 return Ok(true);
             }
-            self.add(partition, entry, &mut reader, position, batch).map_err(|it| failed(&it))?;
+            let from = position.next;
+            let records = batch.records;
+            let added = self.add(partition, entry, &mut reader, position, batch);
+            let has_gap = from + ((batch.records - records) as u64) < position.next;
+            let is_aborted = stored_bytes != entry.payload.len();
+            if has_gap
+                && batch.is_copy
+                && self.topic.config().cleanup.compacts
+                && !is_aborted
+                && !is_marker(entry)
+            {
+                // The records that made compaction remove these are in the log by now.
+                position.thinned = stream.committed_end().0;
+            }
+            added.map_err(|it| failed(&it))?;
             // A long aborted transaction gives no rows, and must not make a step endless.
             batch.charge(stored_bytes.saturating_sub(entry.payload.len()));
         }
@@ -130,10 +144,6 @@ impl Source for TopicSource<'_> {
 
     fn partitions(&self) -> u32 {
         self.topic.partition_count()
-    }
-
-    fn is_compacted(&self) -> bool {
-        self.topic.config().cleanup.compacts
     }
 
     fn is_current(&self) -> Result<bool, Error> {
@@ -245,6 +255,11 @@ impl TopicSource<'_> {
             chunked.push(Chunked { id, offset, until_ms: now_ms.saturating_add(CHUNK_WAIT_MS) });
         }
     }
+}
+
+fn is_marker(entry: &StoredEntry) -> bool {
+    entry.format == EntryFormat::KafkaBatch
+        && BatchHeader::read(&entry.payload).is_ok_and(|it| it.attributes.is_control())
 }
 
 /// Whether the log still has the last entry that the table has read, as far as that can be told.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use thetis_columns::Extra;
 use thetis_iceberg::{Change, LiveFile, Retention, Table, Upkeep};
 
 use crate::begin::columns_of;
@@ -80,7 +81,7 @@ impl Keeper {
     /// deliver, from bringing the key back.
     fn held_from_ms(&self, table: &Table, progress: &Progress) -> Result<i64, Error> {
         let has_shared_keys =
-            progress.origin.is_copy || columns_of(table)?.decoded_key_id().is_some();
+            progress.origin.is_copy || columns_of(table)?.extra_id(Extra::DecodedKey).is_some();
         let Some((now_ms, wait_ms)) = self.waits.filter(|_| has_shared_keys) else {
             return Ok(i64::MAX);
         };

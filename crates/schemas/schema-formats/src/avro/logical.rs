@@ -82,6 +82,7 @@ fn type_of(nodes: &[Node], node: &Node) -> Type {
             let fields = fields.iter().map(|field| Field {
                 name: field.name.clone(),
                 aliases: field.aliases.clone(),
+                has_default: field.default.is_some(),
                 number: None,
                 doc: field.doc.clone(),
                 r#type: shown(nodes, field.r#type),

@@ -224,6 +224,7 @@ impl Builder<'_> {
         shape::Field {
             name: field.descriptor.name().to_owned(),
             aliases: Vec::new(),
+            has_default: false,
             number: Some(field.descriptor.number()),
             doc: doc.and_then(|doc| doc.as_str().map(str::to_owned)),
             r#type,

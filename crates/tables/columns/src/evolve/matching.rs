@@ -4,10 +4,10 @@
 //! Protobuf's numbers alone prove nothing: Kafka Connect numbers fields by their places, so a new field can get the number of
 //! one that was dropped.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use thetis_iceberg::Field;
-use thetis_schema_formats::shape::{Field as Member, Shape, TypeId};
+use thetis_schema_formats::shape::{Field as Member, Shape, Type as Kind, TypeId};
 
 use crate::columns::{Mapping, Origin};
 use crate::envelope;
@@ -15,6 +15,8 @@ use crate::envelope;
 /// How closely a field is the one that a column was made for.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Likeness {
+    /// A schema from before a rename, whose name another field has taken since.
+    Former,
     Name,
     Renamed,
     /// Another program has added the column under the field's name.
@@ -27,7 +29,12 @@ pub(super) struct Matcher<'a> {
     parent: Option<TypeId>,
     /// The names of the fields that the columns were made for, and of the columns of other programs.
     of_columns: BTreeSet<String>,
-    of_members: BTreeSet<&'a str>,
+    /// All names that the fields of the columns have had.
+    known: BTreeSet<String>,
+    /// [`Origin::reuses`], by the name of the field.
+    reused: BTreeMap<String, String>,
+    /// By column, the field with the best claim to it.
+    heirs: BTreeMap<i32, &'a Member>,
 }
 
 impl<'a> Matcher<'a> {
@@ -42,12 +49,50 @@ impl<'a> Matcher<'a> {
             Some(origin) => origin.names.first().cloned(),
             None => is_foreign(mapping, column).then(|| column.name.clone()),
         };
-        Matcher {
+        let origins = columns.iter().filter_map(|it| Some((it.id, mapping.origins.get(&it.id)?)));
+        let reused = |(_, it): (i32, &Origin)| {
+            it.reuses.clone().and_then(|signature| Some((it.names.first()?.clone(), signature)))
+        };
+        let mut matcher = Matcher {
             shape,
             parent,
             of_columns: columns.iter().filter_map(name).collect(),
-            of_members: members.iter().map(|it| it.name.as_str()).collect(),
-        }
+            known: origins.clone().flat_map(|it| it.1.names.clone()).collect(),
+            reused: origins.clone().filter_map(reused).collect(),
+            heirs: BTreeMap::new(),
+        };
+        matcher.heirs =
+            origins.filter_map(|(id, it)| Some((id, matcher.heir(it, members)?))).collect();
+        matcher
+    }
+
+    /// A renamed field has a better claim to its column than a field with its former name.
+    fn heir(&self, origin: &Origin, members: &'a [Member]) -> Option<&'a Member> {
+        let claims = Vec::from_iter(members.iter().filter(|it| {
+            origin.names.contains(&it.name)
+                || (self.is_renamed(origin, it)
+                    && !self.known.contains(&it.name)
+                    && !self.has_column(it)
+                    && self.shape.types[it.r#type] != Kind::Null)
+        }));
+        let aliases = BTreeSet::from_iter(claims.iter().flat_map(|it| aliases(it)));
+        claims.into_iter().min_by_key(|it| {
+            let is_former = origin.former.contains(&it.name) || aliases.contains(&it.name);
+            let is_first = origin.names.first() == Some(&it.name);
+            let yields = !is_first && (is_former || self.has_column(it));
+            (is_former, yields, !origin.names.contains(&it.name))
+        })
+    }
+
+    /// The field that has taken `column` with it when it gave up the name of `member`.
+    pub(super) fn renamed_from(
+        &self,
+        mapping: &Mapping,
+        column: &Field,
+        member: &Member,
+    ) -> Option<&'a Member> {
+        let had_name = mapping.origins.get(&column.id)?.names.contains(&member.name);
+        self.heirs.get(&column.id).copied().filter(|it| had_name && it.name != member.name)
     }
 
     /// Whether a column of some type is there for the name of `member`.
@@ -65,14 +110,19 @@ impl<'a> Matcher<'a> {
             let is_named = column.name == member.name && is_foreign(mapping, column);
             return is_named.then_some(Likeness::Foreign);
         };
-        let first = origin.names.first()?;
-        if *first == member.name {
+        if self.heirs.get(&column.id)?.name != member.name {
+            return None;
+        }
+        if let Some(new) = self.reused.get(&member.name)
+            && origin.former.contains(&member.name)
+            && origin.reuses.is_none()
+        {
+            return (*new != signature(member)).then_some(Likeness::Former);
+        }
+        if origin.names.first() == Some(&member.name) {
             return Some(Likeness::Name);
         }
-        let is_renamed = self.is_renamed(origin, member)
-            && !self.has_column(member)
-            && !self.of_members.contains(first.as_str());
-        is_renamed.then_some(Likeness::Renamed)
+        (!self.has_column(member)).then_some(Likeness::Renamed)
     }
 
     /// Avro declares that with an alias. Protobuf keeps the number and reserves the old name; to drop a field, it would also
@@ -85,6 +135,16 @@ impl<'a> Matcher<'a> {
         member.aliases.iter().chain([&member.name]).any(|name| origin.names.contains(name))
             || (member.number.is_some_and(has_number) && origin.names.iter().any(is_reserved))
     }
+}
+
+pub(super) fn aliases(member: &Member) -> impl Iterator<Item = &String> {
+    member.aliases.iter().filter(|it| **it != member.name)
+}
+
+/// What can tell two fields of one name apart.
+pub(super) fn signature(member: &Member) -> String {
+    let presence = if member.has_default { "default" } else { "required" };
+    member.number.map_or_else(|| presence.to_owned(), |it| it.to_string())
 }
 
 fn is_foreign(mapping: &Mapping, column: &Field) -> bool {

@@ -1,4 +1,4 @@
-//! The names of new columns, and the two cases in which a column gives up its name.
+//! The names of new columns, and the cases in which a column gives up its name.
 
 use std::collections::BTreeSet;
 
@@ -108,7 +108,8 @@ pub(crate) fn make_current(columns: &mut Columns, sources: &[Source], micros: i6
         let name = plain(&field);
         let holder = fields.iter().position(|it| it.name == name);
         let holder = holder.filter(|it| first_name(mapping, &fields[*it]) == Some(&field));
-        let Some(holder) = holder else { continue };
+        let reuses = |at: usize| mapping.origins[&fields[at].id].reuses.is_some();
+        let Some(holder) = holder.filter(|it| reuses(*it) == reuses(place)) else { continue };
         let since = mapping.named_since.get(&fields[holder].id).copied();
         if holder != place && matches!(sources[holder], Source::Absent) && since < Some(micros) {
             let suffix = suffix(mapping, &fields[holder]);

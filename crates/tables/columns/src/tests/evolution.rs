@@ -159,3 +159,35 @@ fn another_program_may_rename_drop_and_add_columns() {
     schema.fields[0].required = true;
     assert!(Columns::load(&schema, 30, None).unwrap_err().to_string().contains("theirs"));
 }
+
+#[test]
+fn a_field_with_the_former_name_of_another_gets_a_column_of_its_own() {
+    let root = |fields| json!({ "type": "record", "name": "Inner", "fields": fields });
+    let old = json!({ "name": "a", "type": "int" });
+    let renamed = json!({ "name": "b", "type": "int", "aliases": ["a"] });
+    let again = json!({ "name": "a", "type": "int", "default": 0 });
+    let versions = [
+        (json!([old]), json!({ "a": 1 }), "b=1", "x={b: 1, a: null}"),
+        (json!([renamed]), json!({ "b": 2 }), "b=2", "x={b: 2, a: null}"),
+        (
+            json!([again, { "name": "b", "type": "int" }]),
+            json!({ "b": 3, "a": 4 }),
+            "b=3 a=4",
+            "x={b: 3, a: 4}",
+        ),
+        (json!([again]), json!({ "a": 5 }), "a=5", "x={b: null, a: 5}"),
+        (json!([renamed, again]), json!({ "b": 6, "a": 7 }), "b=6 a=7", "x={b: 6, a: 7}"),
+    ];
+    for order in [[0, 1, 2, 3, 4], [1, 2, 0, 3, 4], [0, 4, 3, 2, 1], [4, 0, 1, 2, 3]] {
+        let versions = order.map(|it| versions[it].clone());
+        check(&versions.clone().map(|it| (codec(Format::Avro, root(it.0)), it.1, it.2)));
+        check(&versions.map(|it| (avro(&[("x", root(it.0))]), json!({ "x": it.1 }), it.3)));
+    }
+    let columns = check(&[
+        (proto("A { int32 a = 1; }"), json!({ "a": 1 }), "b=1"),
+        (proto("A { int32 b = 1; reserved \"a\"; }"), json!({ "b": 2 }), "b=2"),
+        (proto("A { int32 a = 2; int32 b = 1; }"), json!({ "b": 3, "a": 4 }), "b=3 a=4"),
+        (proto("A { int32 a = 2; }"), json!({ "a": 5 }), "a=5"),
+    ]);
+    assert_eq!(columns.property(), include_str!("../../golden/columns-v1-reuse.json").trim_end());
+}

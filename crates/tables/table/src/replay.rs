@@ -1,0 +1,318 @@
+//! Applies the changes of a key one by one, where its last record alone does not give its row (docs/design/tables.md, "Copies"):
+//!
+//! - An update omits a large value that it has not changed. The previous row has it, maybe under another key.
+//! - With a deferrable key, a row can take a key before another row gives it up. The delete then means the older row.
+
+mod stored;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use thetis_columns::{Cells, Columns, Plan, Splitter};
+use thetis_schema_formats::Budget;
+use thetis_schema_formats::shape::{Shape, Type};
+use thetis_schema_formats::value::Value;
+
+use crate::batch::{Form, Pending};
+use crate::changes::{Event, Operation};
+use crate::index::Digest;
+use crate::{Batch, Error, Position};
+pub(crate) use stored::StoredRows;
+
+/// Bytes of a value from which on PostgreSQL may omit it.
+const LARGE_BYTES: usize = 2_000;
+const NO_DOCUMENT: &str = "the update does not contain its document, so the row has an earlier one or none; \
+    set capture.mode=change_streams_update_full";
+const SHARED_KEY: &str = "two rows had this key within a transaction, and the events do not show that this is the one that \
+    remained; use a key that is not deferrable";
+
+/// A row.
+#[derive(Clone)]
+pub(crate) struct Image {
+    pub(crate) cells: Cells,
+    pub(crate) error: Option<String>,
+    pub(crate) source: Option<String>,
+    pub(crate) note: Option<Note>,
+}
+
+/// The column `_thetis.note` (docs/formats/table-columns.md). With it, the next commit can be another node's.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Note {
+    /// The row was inserted while its key had a row with this checksum.
+    Displaced { checksum: u32, transaction: Option<String>, is_moved: bool },
+    /// It has outlasted a delete, whose tombstone may follow.
+    Spared,
+    /// It is deleted, and an insert under another key may need its values.
+    Moved { key: String, lsn: Option<String>, micros: i64 },
+}
+
+impl Image {
+    fn is_live(&self) -> bool {
+        !matches!(self.note, Some(Note::Moved { .. }))
+    }
+}
+
+/// The old key, and the position of the change in the database's log.
+type KeyChange = (String, Option<String>);
+
+struct Replay<'a> {
+    forms: &'a [Form],
+    plans: Vec<Option<Plan>>,
+    splitter: Splitter,
+    budget: &'a mut Budget,
+    /// The current row of each key, with its partition.
+    rows: BTreeMap<Digest, (i32, Arc<Image>)>,
+    /// For the changes of keys that omit values, the old row once it is known.
+    moved: BTreeMap<KeyChange, Option<Arc<Image>>>,
+    /// Bytes that further rows may take.
+    room: usize,
+    is_complete: bool,
+}
+
+/// Gives an [`Image`] to the records of `batch` that need one. False if the first half of a change of key is missing, which
+/// another partition may yet deliver.
+pub(crate) fn replay(
+    batch: &mut Batch,
+    columns: &Columns,
+    stored: &StoredRows<'_>,
+    positions: &BTreeMap<u32, Position>,
+    budget: &mut Budget,
+) -> Result<bool, Error> {
+    let room = if batch.is_smallest() { usize::MAX } else { batch.bytes_max };
+    let mut superseded = std::mem::take(&mut batch.superseded);
+    let last = batch.days.values_mut().flatten().map(|it| (true, it));
+    let mut records = Vec::from_iter(last.chain(superseded.iter_mut().map(|it| (false, it))));
+    sort_by_time(&mut records);
+    let events = records.iter().filter_map(|it| it.1.event.as_ref());
+    let moved =
+        BTreeMap::from_iter(events.filter_map(|it| Some((key_change(it.needed_key()?, it), None))));
+    let notes = stored.notes(columns, &moved)?;
+    let mut keys = BTreeSet::from_iter(stored.noted_keys(&notes));
+    let mut live = BTreeSet::from_iter(stored.keys());
+    for (_, it) in &records {
+        let Some(digest) = it.digest else { continue };
+        let had_row = if it.deletes { live.remove(&digest) } else { !live.insert(digest) };
+        let needs_row = |event: &Event| match event.operation {
+            Operation::Insert if had_row => true,
+            Operation::Delete => moving_key(it, event, &moved).is_some(),
+            _ => event.may_omit(),
+        };
+        keys.extend(it.event.as_deref().is_some_and(needs_row).then_some(digest));
+    }
+    records.retain(|(_, it)| it.omits() || it.digest.is_some_and(|it| keys.contains(&it)));
+    if records.is_empty() {
+        return Ok(true);
+    }
+    let mut replay = Replay {
+        forms: &batch.forms,
+        plans: batch.forms.iter().map(|it| columns.plan(Some(it.shape()))).collect(),
+        splitter: Splitter::new(columns)?,
+        budget,
+        rows: BTreeMap::new(),
+        moved,
+        room,
+        is_complete: true,
+    };
+    stored.load(columns, &keys, &notes, &mut replay)?;
+    for (is_last, pending) in records {
+        stored.draft.context.check_running()?;
+        let position = positions.get(&pending.record.partition.cast_unsigned());
+        let follows_gap = position.is_some_and(|it| pending.record.offset < it.thinned);
+        if let Some(image) = replay.apply(pending, follows_gap)?.filter(|_| is_last) {
+            pending.deletes = !image.is_live();
+            pending.image = Some(image);
+        }
+    }
+    Ok(replay.is_complete)
+}
+
+/// Keeps the order of each partition. At equal times, the second half of a change of key comes last.
+fn sort_by_time(records: &mut Vec<(bool, &mut Pending)>) {
+    records.sort_unstable_by_key(|(_, it)| (it.record.partition, it.record.offset));
+    let mut latest = (i32::MIN, 0, false);
+    let mut timed = Vec::from_iter(records.drain(..).map(|(is_last, it)| {
+        let waits = it.event.as_ref().is_some_and(|it| it.needed_key().is_some());
+        latest = latest.max((it.record.partition, it.micros, waits));
+        ((latest.1, latest.2), (is_last, it))
+    }));
+    timed.sort_by_key(|it| it.0);
+    records.extend(timed.into_iter().map(|it| it.1));
+}
+
+fn key_change(old_key: &str, event: &Event) -> KeyChange {
+    (old_key.to_owned(), event.lsn.clone())
+}
+
+/// The key of a delete, if its row goes on under another one.
+fn moving_key<'a, T>(
+    pending: &'a Pending,
+    event: &Event,
+    moved: &BTreeMap<KeyChange, T>,
+) -> Option<&'a String> {
+    let key = pending.record.decoded_key.as_ref();
+    key.filter(|it| event.other_key.is_some() || moved.contains_key(&key_change(it, event)))
+}
+
+fn checksum(cells: &Cells) -> u32 {
+    cells.values().fold(0, |sum, (index, bytes)| crc32c::crc32c_append(sum ^ index, bytes))
+}
+
+/// The next batch is smaller.
+fn no_room() -> Error {
+    Error::unavailable(
+        "the rows from which updates take their unchanged values do not fit into one commit; raise table.memory",
+    )
+}
+
+fn omission(shape: &Shape, field: usize, what: &str) -> String {
+    let name = if let Type::Struct(all) = &shape.types[shape.root] { &all[field].name } else { "" };
+    format!("field {name}: {what}; set REPLICA IDENTITY FULL on the source table")
+}
+
+impl Replay<'_> {
+    fn charge(&mut self, image: Image) -> Result<Arc<Image>, Error> {
+        self.room = self.room.checked_sub(image.cells.memory_bytes()).ok_or_else(no_room)?;
+        Ok(Arc::new(image))
+    }
+
+    /// The row that a record leaves.
+    fn apply(&mut self, pending: &Pending, follows_gap: bool) -> Result<Option<Arc<Image>>, Error> {
+        let partition = pending.record.partition;
+        let previous = pending.digest.and_then(|it| self.rows.remove(&it));
+        if let Some((_, freed)) = previous.as_ref().filter(|it| Arc::strong_count(&it.1) == 1) {
+            self.room += freed.cells.memory_bytes();
+        }
+        // Other changes may lie between this record and a row of another partition, or a row from before a gap.
+        let previous = previous.filter(|it| it.0 == partition && !follows_gap);
+        let previous = previous.map(|it| Arc::unwrap_or_clone(it.1));
+        let image = match pending.event.as_deref() {
+            Some(event) if event.operation == Operation::Truncate => None,
+            Some(event) if pending.deletes => {
+                previous.and_then(|it| self.delete(pending, event, it))
+            }
+            Some(event) => self.write(pending, event, previous.as_ref().filter(|it| it.is_live())),
+            None => previous.filter(|_| pending.deletes).and_then(|it| match it.note {
+                Some(Note::Spared) => Some(Image { note: None, ..it }),
+                _ => Some(it).filter(|it| !it.is_live()),
+            }),
+        };
+        self.budget.end_value().map_err(Error::Unavailable)?;
+        let Some(image) = image else { return Ok(None) };
+        let image = self.charge(image)?;
+        self.remember_move(&image);
+        self.rows.extend(pending.digest.map(|it| (it, (partition, image.clone()))));
+        Ok(Some(image))
+    }
+
+    fn remember_move(&mut self, image: &Arc<Image>) {
+        let Some(Note::Moved { key, lsn, micros }) = &image.note else { return };
+        let is_later =
+            |it: &Image| matches!(it.note, Some(Note::Moved { micros: at, .. }) if at > *micros);
+        if let Some(known) = self.moved.get_mut(&(key.clone(), lsn.clone()))
+            && !known.as_deref().is_some_and(is_later)
+        {
+            *known = Some(image.clone());
+        }
+    }
+
+    /// The row of an event without the omitted values, and its error. For a delete, the row that it found.
+    fn split(&mut self, pending: &Pending, event: &Event) -> Option<(Cells, Option<String>)> {
+        let (place, payload) = Form::of(self.forms, &pending.record)?;
+        let form = &self.forms[place];
+        let (mut row, flaw) = form.codec.salvage(payload, self.budget).ok()?;
+        if let Some(envelope) = &form.envelope {
+            row = if pending.deletes { envelope.before(row) } else { envelope.after(row) };
+        }
+        if let Value::Struct(values) = &mut row {
+            event.omitted.iter().for_each(|it| values[*it] = Value::Null);
+        }
+        let plan = self.plans[place].as_ref()?;
+        let (cells, unfit) = self.splitter.split(plan, form.shape(), &row, self.budget)?;
+        Some((cells, flaw.map(String::from).or(unfit)))
+    }
+
+    fn write(
+        &mut self,
+        pending: &Pending,
+        event: &Event,
+        previous: Option<&Image>,
+    ) -> Option<Image> {
+        let (mut cells, mut error) = self.split(pending, event)?;
+        let (place, _) = Form::of(self.forms, &pending.record)?;
+        let plan = self.plans[place].as_ref()?;
+        let old = event.needed_key().map(|it| self.moved[&key_change(it, event)].as_deref());
+        self.is_complete &= !matches!(old, Some(None));
+        // If Debezium repeats a change of key, the old key may have another row by now. The new key then has a row too.
+        let restored = |from: &Image| {
+            let mut trial = cells.clone();
+            for field in &event.omitted {
+                self.splitter.copy(plan, *field, 1, &from.cells, &mut trial);
+            }
+            checksum(&trial)
+        };
+        let donor = match old {
+            Some(old) => old.filter(|old| previous.is_none_or(|it| restored(it) == restored(old))),
+            None => previous.filter(|_| event.operation != Operation::Insert),
+        };
+        let mut copy = |field, bytes_min| {
+            donor
+                .is_some_and(|it| self.splitter.copy(plan, field, bytes_min, &it.cells, &mut cells))
+        };
+        let shape = self.forms[place].shape();
+        for field in event.omitted.iter().filter(|it| !copy(**it, 1)) {
+            error = Some(omission(
+                shape,
+                *field,
+                "the database has left out its large value, which has not changed",
+            ));
+        }
+        for field in event.doubtful.iter().filter(|it| copy(**it, LARGE_BYTES)) {
+            error = Some(omission(
+                shape,
+                *field,
+                "its large array is kept, but the event does not show whether it is unchanged or null",
+            ));
+        }
+        if event.lacks_document {
+            error = Some(NO_DOCUMENT.to_owned());
+        }
+        let note = previous.and_then(|previous| match (event.operation, &previous.note) {
+            (Operation::Insert, _) => Some(Note::Displaced {
+                checksum: checksum(&previous.cells),
+                transaction: event.transaction.clone(),
+                is_moved: event.other_key.is_some(),
+            }),
+            (Operation::Update, Some(Note::Displaced { transaction: same @ Some(_), .. }))
+                if *same == event.transaction =>
+            {
+                previous.note.clone()
+            }
+            _ => None,
+        });
+        Some(Image { cells, error, source: event.source.clone(), note })
+    }
+
+    fn delete(&mut self, pending: &Pending, event: &Event, row: Image) -> Option<Image> {
+        // An insert also finds a row if Debezium repeats events after a restart. So a row stays only with more evidence.
+        if let Some(Note::Displaced { checksum: older, transaction, is_moved }) = &row.note
+            && *transaction == event.transaction
+        {
+            let differs = *older != checksum(&row.cells);
+            if differs && self.split(pending, event).is_some_and(|it| checksum(&it.0) == *older) {
+                return Some(Image { note: Some(Note::Spared), ..row });
+            }
+            if (differs && transaction.is_some()) || (*is_moved && event.other_key.is_some()) {
+                return Some(Image {
+                    note: Some(Note::Spared),
+                    error: Some(SHARED_KEY.to_owned()),
+                    ..row
+                });
+            }
+        }
+        let key = moving_key(pending, event, &self.moved).filter(|_| row.is_live())?.clone();
+        let note = Note::Moved { key, lsn: event.lsn.clone(), micros: pending.micros };
+        Some(Image { note: Some(note), error: None, ..row })
+    }
+}
