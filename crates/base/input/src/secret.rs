@@ -15,6 +15,25 @@ const COMMENT_MARKS: [&str; 3] = ["#", ";", "//"];
 const QUOTES: [(char, char); 4] =
     [('"', '"'), ('\'', '\''), ('\u{201c}', '\u{201d}'), ('\u{2018}', '\u{2019}')];
 
+/// Parts of the keys in the configuration of a Kafka client.
+const CLIENT_KEYS: [&str; 15] = [
+    "bootstrap.servers",
+    "metadata.broker.list",
+    "security.protocol",
+    "sasl.jaas",
+    "sasl.mechanism",
+    "sasl.username",
+    "sasl.password",
+    "sasl.oauthbearer.",
+    "ssl.truststore.",
+    "ssl.keystore.",
+    "ssl.key.password",
+    "ssl.ca.location",
+    "basic.auth.user.info",
+    "schema.registry.url",
+    "loginmodule ",
+];
+
 /// Why a file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretError {
@@ -33,6 +52,15 @@ pub enum SecretError {
         path: PathBuf,
         /// What it should have.
         wanted: &'static str,
+    },
+    /// It has settings in place of a login.
+    #[error(
+        "{} has settings, as a client.properties does; here, name a file with only the line NAME:PASSWORD",
+        path.display()
+    )]
+    Settings {
+        /// The file.
+        path: PathBuf,
     },
     /// Its line has another form.
     #[error("line {line} of {} is not {wanted}", path.display())]
@@ -65,11 +93,43 @@ impl fmt::Debug for Login {
 ///
 /// # Errors
 /// It has no such line.
-pub fn login(path: &Path, mut warn: impl FnMut(String)) -> Result<Login, SecretError> {
+pub fn login(path: &Path, warn: impl FnMut(String)) -> Result<Login, SecretError> {
+    login_of(path, &read(path)?, warn)
+}
+
+/// Whether a text has settings, such as those of a Kafka client. What stands before its first colon may be part of a secret.
+#[must_use]
+pub fn has_settings(text: &str) -> bool {
+    let lines = lines(text).filter(|(_, line)| after_comment_mark(line).is_none());
+    let names = lines.filter_map(|(_, line)| trim(line).split(':').next());
+    let names = Vec::from_iter(names.map(str::to_lowercase));
+    // A user's name may have dots, or an equals sign as in CN=alice.
+    let is_setting = |name: &String| {
+        // An id in base64 may end with one.
+        let pair = name.split_once('=').filter(|(_, value)| !matches!(*value, "" | "="));
+        let Some((key, _)) = pair else { return name.starts_with('{') };
+        key.contains(['.', '_']) || ["passw", "secret"].iter().any(|it| name.contains(it))
+    };
+    names.first().is_some_and(is_setting)
+        || names.iter().filter(|name| name.contains('=')).count() > 1
+        || names.iter().any(|name| CLIENT_KEYS.iter().any(|key| name.contains(key)))
+}
+
+/// [`login`] for the text of the file.
+///
+/// # Errors
+/// It has no such line.
+pub fn login_of(
+    path: &Path,
+    text: &str,
+    mut warn: impl FnMut(String),
+) -> Result<Login, SecretError> {
     const WANTED: &str = "NAME:PASSWORD";
-    let text = read(path)?;
+    if has_settings(text) {
+        return Err(SecretError::Settings { path: path.to_owned() });
+    }
     // No name begins like a comment, so a login that was commented out stays out.
-    let lines = lines(&text).filter(|(_, line)| after_comment_mark(line).is_none());
+    let lines = lines(text).filter(|(_, line)| after_comment_mark(line).is_none());
     let (number, line) = first(path, lines, WANTED, &mut warn)?;
     // `echo "NAME:PASSWORD"` keeps the quotes on Windows.
     let whole = unquoted(trim(line)).filter(|inner| !inner.contains(['"', '\'']));
@@ -125,7 +185,11 @@ pub fn shared_in(text: &str) -> String {
     unquoted(&secret).unwrap_or(&secret).to_owned()
 }
 
-fn read(path: &Path) -> Result<String, SecretError> {
+/// The text of a file.
+///
+/// # Errors
+/// It cannot be read.
+pub fn read(path: &Path) -> Result<String, SecretError> {
     encoding::read(path).map_err(|error| SecretError::Unreadable { path: path.to_owned(), error })
 }
 
@@ -261,6 +325,26 @@ mod tests {
         ] {
             let error = login_in(text).0.unwrap_err();
             assert!(error.contains(cause) && !error.contains("s3cret"), "{error}");
+        }
+    }
+
+    #[test]
+    fn settings_are_not_taken_for_a_login() {
+        for text in [
+            "bootstrap.servers=kafka:9092",
+            "! made at 12:00\nsasl.password: s3cret",
+            "sasl.jaas.config a.PlainLoginModule required password='s3cret:1';",
+            "export KAFKA_KEY=s3cret:1",
+            "user=a password=s3cret:1",
+            "key=s3cret:1\nuser=a",
+            "{\"s3cret\": 1}",
+        ] {
+            let error = login_in(text).0.unwrap_err();
+            assert!(error.contains("has settings") && !error.contains("s3cret"), "{error}");
+        }
+        for user in ["ann.lee", "CN=a.example,O=b", "sasl.user", "a_b=="] {
+            let read = login_in(&format!("{user}:sasl.password=1")).0;
+            assert_eq!(read, Ok(format!("{user}/sasl.password=1")));
         }
     }
 
