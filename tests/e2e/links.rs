@@ -142,7 +142,21 @@ fn a_partition_stops_where_the_link_would_have_to_guess() {
 }
 
 #[test]
+fn old_message_formats_are_converted() {
+    run("old_formats", Sites::of([("west", vec![node().start()])]));
+}
+
+#[test]
 fn a_link_logs_in_copies_acls_and_keeps_its_password() {
+    run_secured("secured");
+}
+
+#[test]
+fn a_link_logs_in_with_a_clients_properties() {
+    run_secured("logins");
+}
+
+fn run_secured(case: &str) {
     let directory = tempfile::tempdir().expect("a directory can be made");
     let file = |name: &str| directory.path().join(name).display().to_string();
     fs::write(file("admin"), "admin:root-secret\n").expect("there is room");
@@ -153,6 +167,8 @@ fn a_link_logs_in_copies_acls_and_keeps_its_password() {
     openssl.args([
         "-addext",
         "subjectAltName=IP:127.0.0.1",
+        "-addext",
+        "basicConstraints=CA:FALSE",
         "-keyout",
         &file("key"),
         "-out",
@@ -168,8 +184,37 @@ fn a_link_logs_in_copies_acls_and_keeps_its_password() {
         format!("--kafka-tls-certificate-file={}", file("ca")),
         format!("--kafka-tls-key-file={}", file("key")),
     ];
-    let (east, west) = (secured.clone().flags(tls).start(), secured.start());
-    Sites::of([("east", vec![east]), ("west", vec![west])]).run("secured", directory.path());
+    let keys = format!("--access-token-keys-file={}", file("ca"));
+    let tokens = [&keys, "--access-token-issuer=idp", "--access-token-audience=east"];
+    let east = secured.clone().flags(tls).flags(tokens).start();
+    let west = secured.variables(&[
+        ("SSL_CERT_FILE", &file("ca")),
+        ("AWS_REGION", "eu-west-1"),
+        ("AWS_ACCESS_KEY_ID", "dummy"),
+        ("AWS_SECRET_ACCESS_KEY", "dummy-secret"),
+        ("AWS_SESSION_TOKEN", "dummy/session+token=="),
+        ("AWS_ENDPOINT_URL", "http://127.0.0.1:1"),
+        ("AWS_EC2_METADATA_SERVICE_ENDPOINT", "http://127.0.0.1:1"),
+    ]);
+    Sites::of([("east", vec![east]), ("west", vec![west.start()])]).run(case, directory.path());
+}
+
+#[test]
+#[ignore = "ci: java, nightly"]
+fn a_link_logs_in_to_apache_kafka_with_oauth() {
+    let settings = "\
+listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT
+inter.broker.listener.name=PLAINTEXT
+sasl.enabled.mechanisms=OAUTHBEARER
+sasl.mechanism.inter.broker.protocol=OAUTHBEARER
+listener.name.plaintext.oauthbearer.sasl.jaas.config=\
+org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required unsecuredLoginStringClaim_sub=broker;
+connections.max.reauth.ms=3600000
+auto.create.topics.enable=true
+";
+    let apache = Apache::start_with(settings).expect("Apache Kafka is installed");
+    let sites = Sites::of([("west", vec![node().start()])]);
+    run("oauth_at_kafka", Sites { apache: vec![apache.address.clone()], ..sites });
 }
 
 #[test]

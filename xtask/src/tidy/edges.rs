@@ -52,6 +52,8 @@ const TABLE: &[(&str, &[&str])] = &[
     ("thetis-kafka", &["thetis-pattern", "thetis-readahead"]),
     ("thetis-link", PROTOCOL),
     ("thetis-link", &["thetis-input", "thetis-kafka"]),
+    // Only for the signatures of AWS.
+    ("thetis-link", &["thetis-object"]),
     ("thetis-pulsar", PROTOCOL),
     ("thetis-pulsar", &["thetis-pattern", "thetis-readahead"]),
     ("thetis-text", PROTOCOL),

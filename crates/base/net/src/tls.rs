@@ -266,10 +266,11 @@ impl std::fmt::Debug for Tls {
 /// # Errors
 /// The file cannot be read or does not serve; the message names it.
 pub fn client(authorities: &Path) -> Result<Arc<ClientConfig>, TlsError> {
-    trusting(authorities, &files::authorities(authorities)?)
+    trusting(authorities, &files::authorities(authorities)?, false)
 }
 
-/// [`client`] from the contents of files, each with the name that errors call it. `own` is a certificate and its key.
+/// [`client`] from the contents of files, each with the name that errors call it. `own` is a certificate and its key. Like
+/// Kafka's clients, it accepts a server whose certificate names it only in its common name.
 ///
 /// # Errors
 /// A text does not serve.
@@ -277,14 +278,34 @@ pub fn client_of_texts(
     authorities: (&str, &str),
     own: Option<[(&str, &str); 2]>,
 ) -> Result<Arc<ClientConfig>, TlsError> {
-    fn file<'a>((name, text): (&'a str, &str)) -> Result<files::File<'a>, TlsError> {
-        files::File::of(Path::new(name), text.as_bytes())
-    }
-    let trusted = files::authorities_in(&file(authorities)?)?;
-    let mut config = Arc::unwrap_or_clone(trusting(Path::new(authorities.0), &trusted)?);
+    let trusted = files::authorities_in(&file_of(authorities)?)?;
+    showing(Arc::unwrap_or_clone(trusting(Path::new(authorities.0), &trusted, true)?), own)
+}
+
+/// A client that trusts the authorities of the system, and so no server if the system has none. Blocks.
+///
+/// # Errors
+/// A text of `own` does not serve.
+pub fn client_of_system(own: Option<[(&str, &str); 2]>) -> Result<Arc<ClientConfig>, TlsError> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    let builder = ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .map_err(|error| TlsError::Useless { path: "the system".into(), error })?;
+    showing(builder.with_root_certificates(roots).with_no_client_auth(), own)
+}
+
+fn file_of<'a>((name, text): (&'a str, &str)) -> Result<files::File<'a>, TlsError> {
+    files::File::of(Path::new(name), text.as_bytes())
+}
+
+fn showing(
+    mut config: ClientConfig,
+    own: Option<[(&str, &str); 2]>,
+) -> Result<Arc<ClientConfig>, TlsError> {
     if let Some([certificate, key]) = own {
-        let identity = files::identity_in(&file(certificate)?, &file(key)?)?;
-        config.client_auth_cert_resolver = Arc::new(rustls::sign::SingleCertAndKey::from(identity));
+        let identity = files::identity_in(&file_of(certificate)?, &file_of(key)?)?;
+        config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity));
     }
     Ok(Arc::new(config))
 }
@@ -292,9 +313,10 @@ pub fn client_of_texts(
 fn trusting(
     path: &Path,
     trusted: &[CertificateDer<'static>],
+    reads_common_name: bool,
 ) -> Result<Arc<ClientConfig>, TlsError> {
     let useless = |error| TlsError::Useless { path: path.to_owned(), error };
-    let trust = trust(trusted).map_err(useless)?;
+    let trust = Trust { reads_common_name, ..trust(trusted).map_err(useless)? };
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(useless)?;
@@ -327,7 +349,7 @@ fn trust(trusted: &[CertificateDer<'static>]) -> Result<Trust, Error> {
         VerifierBuilderError::NoRootAnchors => Error::NoCertificatesPresented,
         error => Error::General(error.to_string()),
     })?;
-    Ok(Trust { usual, trusted: trusted.to_vec() })
+    Ok(Trust { usual, trusted: trusted.to_vec(), reads_common_name: false })
 }
 
 fn provider() -> Arc<CryptoProvider> {

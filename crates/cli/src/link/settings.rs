@@ -1,12 +1,16 @@
 //! The flags that say where a link copies from, and what. Files are read here, and their contents go to the node.
 
+mod client_file;
+mod properties;
+
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use thetis_admin::api::links::{LinkMechanism, LinkSettings};
 use thetis_admin::api::topics::stored_name;
-use thetis_input::encoding;
+use thetis_input::{encoding, secret};
+use thetis_link::SYSTEM_AUTHORITIES;
 use thetis_net::tls;
 use thetis_node::config::seeds::Seeds;
 use thetis_types::quantity;
@@ -20,6 +24,10 @@ enum Mechanism {
     Scram,
     /// PLAIN, which sends the password itself.
     Plain,
+    /// OAUTHBEARER, with the token endpoint in --source-login.
+    Oauthbearer,
+    /// IAM of Amazon MSK, with the AWS credentials of each node.
+    AwsMskIam,
 }
 
 /// The settings of a link.
@@ -40,13 +48,13 @@ pub(super) struct SettingArgs {
     /// Whether ACLs are copied [default: on].
     #[arg(long, value_name = "on|off", value_parser = quantity::switch)]
     acls: Option<bool>,
-    /// File with the line NAME:PASSWORD of a user at the source.
+    /// File with the line NAME:PASSWORD of a user at the source, or the client.properties of a Kafka client.
     #[arg(long, value_name = "FILE")]
     source_login: Option<PathBuf>,
-    /// How that user logs in [default: scram].
+    /// How the link logs in [default: scram].
     #[arg(long, value_name = "NAME", ignore_case = true)]
     source_mechanism: Option<Mechanism>,
-    /// Use TLS to the source, and trust the certificates in this PEM file.
+    /// Use TLS to the source, and trust the certificates in this PEM file; "system" for those of the nodes' systems.
     #[arg(long, value_name = "FILE")]
     source_tls_ca: Option<PathBuf>,
     /// PEM file with the link's own certificate, if the source asks for one.
@@ -58,7 +66,7 @@ pub(super) struct SettingArgs {
     /// The source's schema registry, whose schemas are copied with their ids; "" for none.
     #[arg(long, value_name = "URL")]
     registry: Option<String>,
-    /// File with the line NAME:PASSWORD of a user of that registry.
+    /// File with the line NAME:PASSWORD of a user of that registry, or a client.properties with basic.auth.user.info.
     #[arg(long, value_name = "FILE")]
     registry_login: Option<PathBuf>,
     /// PEM file with the certificates to trust for that registry [default: those of the system].
@@ -69,13 +77,11 @@ pub(super) struct SettingArgs {
 impl SettingArgs {
     /// Those that are given, as the API takes them.
     pub(super) fn body(&self) -> Result<Value, Failure> {
-        let read_login = |file: &Option<PathBuf>| {
-            Ok::<_, Failure>(login::read(file.as_deref())?.map(|it| (it.user, it.password)).unzip())
-        };
-        let (user, password) = read_login(&self.source_login)?;
-        let (registry_user, registry_password) = read_login(&self.registry_login)?;
+        let is_system = |file: &&Path| *file == Path::new(SYSTEM_AUTHORITIES) && !file.is_file();
+        let system = self.source_tls_ca.as_deref().filter(is_system);
+        let authorities = self.source_tls_ca.as_deref().filter(|_| system.is_none());
         // Here, so that an error names the file.
-        for file in self.source_tls_ca.iter().chain(&self.registry_tls_ca) {
+        for file in authorities.into_iter().chain(self.registry_tls_ca.as_deref()) {
             tls::client(file).map_err(|error| Failure::new(Exit::Usage, error.to_string()))?;
         }
         let names = |all: &Vec<String>| {
@@ -83,28 +89,62 @@ impl SettingArgs {
                 all.iter().map(|it| stored_name(it.trim()).to_owned()).filter(|it| !it.is_empty()),
             )
         };
-        let mut body = json!(LinkSettings {
+        let mut link = LinkSettings {
             source: self.source.as_ref().map(|it| it.0.iter().map(ToString::to_string).collect()),
-            user,
-            password,
             mechanism: self.source_mechanism.map(|it| match it {
                 Mechanism::Scram => LinkMechanism::Scram,
                 Mechanism::Plain => LinkMechanism::Plain,
+                Mechanism::Oauthbearer => LinkMechanism::Oauthbearer,
+                Mechanism::AwsMskIam => LinkMechanism::AwsMskIam,
             }),
-            tls_authorities: text(self.source_tls_ca.as_deref())?,
+            tls_authorities: text(authorities)?.or(system.map(|_| SYSTEM_AUTHORITIES.to_owned())),
             tls_certificate: text(self.source_tls_certificate.as_deref())?,
             tls_key: text(self.source_tls_key.as_deref())?,
             registry_url: self.registry.clone(),
-            registry_user,
-            registry_password,
             registry_tls_authorities: text(self.registry_tls_ca.as_deref())?,
             topics: self.topics.as_ref().map(names),
             exclude: self.exclude.as_ref().map(names),
             bytes_per_second: self.rate,
             copies_acls: self.acls,
-        });
+            ..LinkSettings::default()
+        };
+        self.read_logins(&mut link)?;
+        let mut body = json!(link);
         body.as_object_mut().into_iter().for_each(|fields| fields.retain(|_, it| !it.is_null()));
         Ok(body)
+    }
+
+    /// Each file is read once, since it may be a pipe.
+    fn read_logins(&self, link: &mut LinkSettings) -> Result<(), Failure> {
+        let unusable =
+            |file: &Path, why| Failure::new(Exit::Usage, format!("{}: {why}", file.display()));
+        if let Some(file) = &self.registry_login {
+            let text = secret::read(file)?;
+            if secret::has_settings(&text) {
+                client_file::registry(&text, link).map_err(|why| unusable(file, why))?;
+            } else {
+                let login = secret::login_of(file, &text, login::warn)?;
+                link.registry_user = Some(login.user);
+                link.registry_password = Some(login.password);
+            }
+        }
+        let Some(file) = &self.source_login else { return Ok(()) };
+        let text = secret::read(file)?;
+        if secret::has_settings(&text) {
+            let ignored = client_file::source(&text, link).map_err(|why| unusable(file, why))?;
+            if !ignored.is_empty() {
+                let lines = Vec::from_iter(ignored.iter().map(usize::to_string)).join(", ");
+                login::warn(format!(
+                    "the link does not use these lines of {}: {lines}",
+                    file.display()
+                ));
+            }
+        } else {
+            let login = secret::login_of(file, &text, login::warn)?;
+            link.user = Some(login.user);
+            link.password = Some(login.password);
+        }
+        Ok(())
     }
 }
 

@@ -25,11 +25,12 @@ use thetis_input::secret::Login;
 use thetis_kafka::wire::{ApiKey, Call};
 use thetis_net::Address;
 use thetis_net::tls::ClientConfig;
-use thetis_types::clock::Entropy;
+use thetis_types::clock::{Clock, Entropy};
 
 use connection::Connection;
 
 pub use batches::NewRecord;
+pub use connection::{SaslToken, TokenSource};
 pub use consumer::{Consumer, ConsumerOptions, Fetched, Position, Start};
 pub use error::ClientError;
 pub use groups::{Group, Member, Offsets};
@@ -57,6 +58,10 @@ pub struct Target {
     pub login: Option<Login>,
     /// How it logs in; without one, by whichever SCRAM works.
     pub mechanism: Option<Sasl>,
+    /// With one, it logs in with tokens in place of `login`.
+    pub tokens: Option<Arc<dyn TokenSource>>,
+    /// With one, it logs in again before the server ends a session.
+    pub clock: Option<Arc<dyn Clock>>,
     /// What the client calls itself.
     pub client_id: String,
     /// How long a server may take to answer, beyond the time a request itself allows it to wait.
@@ -87,6 +92,8 @@ impl Target {
             tls: None,
             login: None,
             mechanism: None,
+            tokens: None,
+            clock: None,
             client_id: "thetis-cli".to_owned(),
             answer_wait,
             entropy,
@@ -201,34 +208,19 @@ impl Client {
 
     fn connection(&mut self, address: &Address) -> Result<&mut Connection, ClientError> {
         if !self.connections.contains_key(address) {
-            let connection = self.open(address).map_err(|error| match error {
-                ClientError::Unreachable { address, error, .. } if address != self.bootstrap => {
-                    let named_by = Some(self.bootstrap.clone());
-                    ClientError::Unreachable { address, error, named_by }
-                }
-                other => other,
-            })?;
+            let connection =
+                Connection::open(address, &self.target).map_err(|error| match error {
+                    ClientError::Unreachable { address, error, .. }
+                        if address != self.bootstrap =>
+                    {
+                        let named_by = Some(self.bootstrap.clone());
+                        ClientError::Unreachable { address, error, named_by }
+                    }
+                    other => other,
+                })?;
             self.connections.insert(address.clone(), connection);
         }
         Ok(self.connections.get_mut(address).expect("inserted above when it was missing"))
-    }
-
-    /// Connects, as the user if there is one. Not every user has a credential for each mechanism.
-    fn open(&self, address: &Address) -> Result<Connection, ClientError> {
-        let open = || Connection::open(address, &self.target);
-        let Some(login) = &self.target.login else { return open() };
-        let log_in = |mechanism| {
-            let mut connection = open()?;
-            connection.log_in(login, mechanism, &*self.target.entropy)?;
-            Ok(connection)
-        };
-        if let Some(mechanism) = self.target.mechanism {
-            return log_in(mechanism);
-        }
-        match log_in(Sasl::Scram(Mechanism::Sha512)) {
-            Err(ClientError::Refused { .. }) => log_in(Sasl::Scram(Mechanism::Sha256)),
-            done => done,
-        }
     }
 
     /// Tries until it works, fails for good, or the attempts are used up. `act` must be safe to

@@ -19,6 +19,7 @@ use thetis_types::{EntryFormat, jobs};
 use crate::fault::Fault;
 use crate::follow::{Follower, Obstacle, Wanted};
 use crate::here::Cluster as _;
+use crate::legacy;
 use crate::link::{Run, TICK};
 use crate::partition::CopiedPartition;
 use crate::site;
@@ -332,6 +333,11 @@ impl Fetcher {
         let with_records = || responses.iter().filter(|(_, it)| it.records.len_bytes() > 0);
         let is_new = |(seat, response): &(usize, FetchPartitionResponse)| {
             let last = batches(response).last().map_or(0, |it| it.header.last_offset());
+            let last = if legacy::is_in(&response.records) {
+                response.high_watermark.saturating_sub(1)
+            } else {
+                last
+            };
             last >= self.seats[*seat].covered_until
         };
         if let Some(schemas) =
@@ -361,10 +367,12 @@ impl Fetcher {
     fn take(&mut self, responses: Vec<(usize, FetchPartitionResponse)>) -> Result<(), Fault> {
         let mut out_of_range = Vec::new();
         let now_ms = self.run.here().now_ms();
-        for (seat, response) in responses {
+        for (seat, mut response) in responses {
             match response.error_code {
                 ErrorCode::None => self.follow(seat, |follower, partition, asked| {
+                    let converted = legacy::convert(&mut response.records);
                     follower.take(asked, &response, now_ms)?;
+                    converted?;
                     Ok(follower.is_in_step().then(|| note_response(partition, &response)))
                 }),
                 ErrorCode::OffsetOutOfRange => out_of_range.push(seat),

@@ -9,6 +9,10 @@
 //! | `fault` | why something was not done |
 //! | `fingerprint` | checksums of records, by which two logs are compared |
 //! | `follow` | one partition: what to fetch, what to append, when to stop |
+//! | `legacy` | converting the message formats 0 and 1 |
+//! | `blocking` | waiting for HTTP requests |
+//! | `oauth` | the login with OAUTHBEARER |
+//! | `msk` | the login to Amazon MSK with IAM |
 //! | `choice` | which topics a list of names chooses |
 //! | `records` | links and switches in metadata |
 //! | `here` | the cluster into which links copy |
@@ -33,6 +37,7 @@
 //! | `service` | all links of a node |
 
 mod acls;
+mod blocking;
 mod calls;
 mod choice;
 pub mod client;
@@ -42,7 +47,10 @@ mod fingerprint;
 pub mod follow;
 mod groups;
 mod here;
+mod legacy;
 mod link;
+mod msk;
+mod oauth;
 mod partition;
 mod plan;
 mod records;
@@ -60,4 +68,5 @@ mod topics;
 mod verify;
 
 pub use here::Here;
+pub use remote::SYSTEM_AUTHORITIES;
 pub use service::Service;

@@ -141,7 +141,7 @@ fn lacks(operations: i32, operation: Operation) -> bool {
 }
 
 fn with_remedy(remote: &Remote, fault: &Fault) -> String {
-    let (has_tls, has_login) = (remote.target.tls.is_some(), remote.target.login.is_some());
+    let (has_tls, has_login) = (remote.target.tls.is_some(), remote.has_login());
     let remedy = match fault.downcast_ref::<ClientError>() {
         Some(ClientError::Unreachable { named_by: Some(_), .. }) => {
             "the source advertises this address, so all nodes here must reach it"
@@ -158,7 +158,7 @@ fn with_remedy(remote: &Remote, fault: &Fault) -> String {
             "if the source asks for a user, give --source-login"
         }
         Some(ClientError::Refused { code: ErrorCode::UnsupportedSaslMechanism, .. }) => {
-            "choose scram or plain with --source-mechanism"
+            "choose one with --source-mechanism, or with sasl.mechanism in --source-login"
         }
         Some(ClientError::Refused { code: ErrorCode::SaslAuthenticationFailed, .. }) => {
             "check --source-login"

@@ -13,7 +13,7 @@ use thetis_meta::{
     Component, Condition, Feed, Key, KeyRange, MetaError, MetaStore, Refusal, Version, Versioned,
     Write, batches, pages, write_all,
 };
-use thetis_report::links::{AbortedAtFailover, LinkMechanism};
+use thetis_report::links::{AbortedAtFailover, LinkMechanism, LinkOauth};
 
 use crate::fingerprint::Fingerprint;
 
@@ -34,6 +34,8 @@ pub(crate) struct Definition {
     pub(crate) source: Vec<String>,
     pub(crate) user: String,
     pub(crate) mechanism: LinkMechanism,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) oauth: Option<LinkOauth>,
     pub(crate) tls_authorities: String,
     pub(crate) registry_url: String,
     pub(crate) registry_user: String,
@@ -327,6 +329,9 @@ mod tests {
         let user = "copier".into();
         let link = Definition { id: 1, source, user, secrets: 2, topics, ..Default::default() };
         is_golden("definition", DEFINITION, &link);
+        let oauth = Some(LinkOauth { token_url: "https://a/t".into(), ..LinkOauth::default() });
+        let link = Definition { mechanism: LinkMechanism::Oauthbearer, oauth, ..link };
+        is_golden("definition-oauth", DEFINITION, &link);
         is_golden("secrets", SECRETS, &Secrets { password: "pw".into(), ..Secrets::default() });
         let last = Some(Fingerprint { offset: 39, checksum: 9 });
         let switch = Switch {

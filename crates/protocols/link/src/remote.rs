@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use thetis_catalog::Level;
 use thetis_input::secret::Login;
 use thetis_net::{Address, tls};
 use thetis_report::links::{LinkMechanism, LinkSettings};
@@ -10,6 +11,8 @@ use thetis_report::links::{LinkMechanism, LinkSettings};
 use crate::client::{Sasl, Target};
 use crate::fault::Fault;
 use crate::here::Here;
+use crate::msk::{self, MskIam};
+use crate::oauth::Oauth;
 use crate::records::{Definition, Secrets};
 use crate::registry::SchemaCopier;
 use crate::source::Source;
@@ -19,6 +22,9 @@ const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// The lowest limit on the rate.
 const BYTES_PER_SECOND_MIN: u64 = 1_000;
+
+/// In place of the certificates to trust: those of each node's system.
+pub const SYSTEM_AUTHORITIES: &str = "system";
 
 /// A source, ready to be asked.
 pub(crate) struct Remote {
@@ -47,21 +53,36 @@ impl Remote {
         let entropy = here.catalog.environment().entropy.clone();
         let mut target = Target::new(addresses, RESPONSE_WAIT_MAX, entropy);
         target.client_id = format!("thetis-link-{name}");
-        if !definition.user.is_empty() {
-            let (user, password) = (definition.user.clone(), secrets.password.clone());
-            target.login = Some(Login { user, password });
+        let own =
+            [("tls_certificate", &secrets.tls_certificate[..]), ("tls_key", &secrets.tls_key)];
+        let own = Some(own).filter(|_| !secrets.tls_key.is_empty());
+        target.tls = match &definition.tls_authorities[..] {
+            "" => None,
+            SYSTEM_AUTHORITIES => Some(tls::client_of_system(own)?),
+            text => Some(tls::client_of_texts(("tls_authorities", text), own)?),
+        };
+        let clock = here.catalog.environment().clock.clone();
+        target.clock = Some(clock.clone());
+        let login = Login { user: definition.user.clone(), password: secrets.password.clone() };
+        if let Some(oauth) = &definition.oauth {
+            target.tokens = Some(Arc::new(Oauth::new(oauth, login, clock)?));
+        } else if definition.mechanism == LinkMechanism::AwsMskIam {
+            let has_tls = target.tls.is_some();
+            for address in &target.addresses {
+                msk::region_of(&address.host, has_tls)?;
+            }
+            target.tokens = Some(Arc::new(MskIam::new(has_tls, clock)?));
+        } else if !login.user.is_empty() {
+            target.login = Some(login);
             target.mechanism =
                 (definition.mechanism == LinkMechanism::Plain).then_some(Sasl::Plain);
         }
-        if !definition.tls_authorities.is_empty() {
-            let own =
-                [("tls_certificate", &secrets.tls_certificate[..]), ("tls_key", &secrets.tls_key)];
-            let own = Some(own).filter(|_| !secrets.tls_key.is_empty());
-            target.tls =
-                Some(tls::client_of_texts(("tls_authorities", &definition.tls_authorities), own)?);
-        }
         let schemas = SchemaCopier::new(&definition, secrets)?;
         Ok(Remote { name: name.to_owned(), definition, target, schemas })
+    }
+
+    pub(crate) fn has_login(&self) -> bool {
+        self.target.login.is_some() || self.target.tokens.is_some()
     }
 
     pub(crate) fn source(&self) -> Source {
@@ -79,6 +100,7 @@ pub(crate) fn merge(
     link: &mut Definition,
     secrets: &mut Secrets,
     to: LinkSettings,
+    level: Level,
 ) -> Result<(), Fault> {
     fn changes<T: PartialEq>(to: Option<&T>, from: &T) -> bool {
         to.is_some_and(|to| to != from)
@@ -89,6 +111,7 @@ pub(crate) fn merge(
     // Otherwise a change could have the password sent to a server of one's own.
     let is_elsewhere = changes(to.source.as_ref(), &link.source)
         || changes(to.mechanism.as_ref(), &link.mechanism)
+        || (to.oauth.is_some() && to.oauth != link.oauth)
         || changes(to.tls_authorities.as_ref(), &link.tls_authorities);
     if is_elsewhere && to.password.is_none() {
         secrets.password.clear();
@@ -100,6 +123,13 @@ pub(crate) fn merge(
             link.registry_tls_authorities.clear();
         }
     }
+    if changes(to.mechanism.as_ref(), &link.mechanism) {
+        link.oauth = None;
+    }
+    if to.mechanism == Some(LinkMechanism::AwsMskIam) {
+        link.user.clear();
+    }
+    set(&mut link.oauth, to.oauth.map(Some));
     set(&mut link.source, to.source);
     set(&mut link.user, to.user);
     set(&mut link.mechanism, to.mechanism);
@@ -115,15 +145,42 @@ pub(crate) fn merge(
     set(&mut secrets.tls_certificate, to.tls_certificate);
     set(&mut secrets.tls_key, to.tls_key);
     set(&mut secrets.registry_password, to.registry_password);
+    check_login(link, level)?;
     check(link, secrets)
 }
 
+fn check_login(link: &Definition, level: Level) -> Result<(), &'static str> {
+    let is_oauth = link.mechanism == LinkMechanism::Oauthbearer;
+    let is_iam = link.mechanism == LinkMechanism::AwsMskIam;
+    if level < Level::SHARED_ACKS
+        && (is_oauth || is_iam || link.tls_authorities == SYSTEM_AUTHORITIES)
+    {
+        return Err(
+            "this cluster may have nodes that do not support OAuth, IAM or the system's authorities in a link; finish its \
+            upgrade with `thetis cluster upgrade`",
+        );
+    }
+    if is_oauth != link.oauth.is_some() {
+        return Err(
+            "the mechanism oauthbearer and a token endpoint (oauth) need each other; give both, as in a client.properties \
+            for --source-login",
+        );
+    }
+    if is_iam && !link.user.is_empty() {
+        return Err(
+            "the mechanism aws-msk-iam uses the AWS credentials of the nodes; give no user, or choose another mechanism",
+        );
+    }
+    Ok(())
+}
+
 fn check(link: &Definition, secrets: &Secrets) -> Result<(), Fault> {
-    let plain = if link.mechanism == LinkMechanism::Plain { "plain" } else { "" };
+    let needs_user = matches!(link.mechanism, LinkMechanism::Plain | LinkMechanism::Oauthbearer);
+    let mechanism = if needs_user { "given" } else { "" };
     let needs: [(&str, &str, &str, &str); 10] = [
         ("user", &link.user, "password", &secrets.password),
         ("password", &secrets.password, "user", &link.user),
-        ("mechanism", plain, "user", &link.user),
+        ("mechanism", mechanism, "user", &link.user),
         ("tls_key", &secrets.tls_key, "tls_certificate", &secrets.tls_certificate),
         ("tls_certificate", &secrets.tls_certificate, "tls_key", &secrets.tls_key),
         ("tls_certificate", &secrets.tls_certificate, "tls_authorities", &link.tls_authorities),
@@ -158,4 +215,27 @@ fn check(link: &Definition, secrets: &Secrets) -> Result<(), Fault> {
         return Err(why.into());
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn settings_that_older_nodes_cannot_read_wait_for_the_upgrade() {
+        for settings in [
+            json!({"mechanism": "oauthbearer", "oauth": {}, "user": "a", "password": "b"}),
+            json!({"mechanism": "aws-msk-iam"}),
+            json!({"tls_authorities": "system"}),
+        ] {
+            let merged = |level| {
+                let to = serde_json::from_value(settings.clone()).unwrap();
+                merge(&mut Definition::default(), &mut Secrets::default(), to, level)
+            };
+            assert!(merged(Level::NEW_SETTINGS).unwrap_err().to_string().contains("upgrade"));
+            merged(Level::SHARED_ACKS).unwrap();
+        }
+    }
 }

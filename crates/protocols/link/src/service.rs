@@ -209,7 +209,7 @@ impl Service {
         settings: LinkSettings,
     ) -> Result<Remote, Failure> {
         definition.secrets = self.here.catalog.environment().entropy.next_u64();
-        let remote = remote::merge(definition, secrets, settings)
+        let remote = remote::merge(definition, secrets, settings, self.here.catalog.view().level)
             .and_then(|()| Remote::new(&self.here, name, Arc::new(definition.clone()), secrets));
         remote.map_err(|why| Failure::Invalid(why.to_string()))
     }

@@ -136,7 +136,7 @@ impl Side {
         let isolation_level = if self.is_site { AS_STORED } else { 0 };
         let request = FetchRequest { topics, isolation_level, ..FetchRequest::default() };
         let mut attempts = 0;
-        let response = loop {
+        let mut response = loop {
             let topics = source.ask(self.leader, FETCH_VERSION, request.clone())?.responses;
             let it = topics.into_iter().flat_map(|it| it.partitions).next().unwrap_or_default();
             attempts += 1;
@@ -158,6 +158,11 @@ impl Side {
         crate::client::ClientError::check(response.error_code, None, || {
             format!("read {}/{}", name.0, name.1)
         })?;
+        let converted = crate::legacy::convert(&mut response.records);
+        // A faulty message further on may be beyond what is compared.
+        if response.records.parts.is_empty() {
+            converted?;
+        }
         let mut entries = Vec::new();
         for batch in response.records.parts.into_iter().flat_map(Batches::new) {
             match batch {

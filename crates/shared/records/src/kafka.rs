@@ -35,6 +35,7 @@ use thetis_types::ErrorKind;
 use crate::limits::{EXPANDED_BYTES_MAX, HEADERS_MAX, Large, USUAL_BYTES_MAX};
 
 pub use build::{BatchBuilder, recompress};
+pub use compression::decompress;
 pub use control::{empty, end_marker, gap};
 pub use partitioner::partition_of;
 pub use read::{Header, RawHeaders, RawRecord, Record, RecordReader};

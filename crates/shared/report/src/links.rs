@@ -23,7 +23,10 @@ pub struct LinkSettings {
     pub password: Option<String>,
     /// How it logs in.
     pub mechanism: Option<LinkMechanism>,
-    /// The certificates to trust, in PEM. With them the link uses TLS.
+    /// Where the mechanism `oauthbearer` gets its tokens. It is replaced as a whole.
+    #[schemars(extend("writeOnly" = true))]
+    pub oauth: Option<LinkOauth>,
+    /// The certificates to trust, in PEM, or `system` for those of each node's system. With them the link uses TLS.
     #[schemars(length(max = 400_000))]
     pub tls_authorities: Option<String>,
     /// The link's own certificate, in PEM, if the source asks for one.
@@ -65,6 +68,28 @@ pub enum LinkMechanism {
     Scram,
     /// PLAIN, which sends the password itself.
     Plain,
+    /// OAUTHBEARER. The user and the password are a client's id and secret at the token endpoint.
+    Oauthbearer,
+    /// IAM of Amazon MSK, with the AWS credentials of each node.
+    AwsMskIam,
+}
+
+/// How a link gets OAuth tokens with client credentials.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct LinkOauth {
+    /// The URL of the token endpoint.
+    #[schemars(length(max = 2048))]
+    pub token_url: String,
+    /// The scope to ask for.
+    #[schemars(length(max = 2048))]
+    pub scope: String,
+    /// SASL extensions for the brokers, each as NAME=VALUE.
+    #[schemars(length(max = 16), inner(length(max = 1024)))]
+    pub extensions: Vec<String>,
+    /// The certificates to trust for the token endpoint, in PEM; by default those of the system.
+    #[schemars(length(max = 65_536))]
+    pub tls_authorities: String,
 }
 
 /// What a link would copy.

@@ -28,6 +28,8 @@ TOLD = ("together.", "decoding.", "routes.")
 
 
 def all_cases() -> dict[str, Case]:
+    # For the stand-ins of other tests.
+    sys.path.append(str(Path(__file__).resolve().parents[1]))
     found = {}
     for module in pkgutil.iter_modules(cases.__path__):
         for name, case in vars(importlib.import_module(f"cases.{module.name}")).items():

@@ -168,7 +168,7 @@ fn unsupported(key: &[u8]) -> Option<&'static str> {
     UNSUPPORTED.iter().find(|(identifier, _)| contains(key, identifier)).map(|(_, kind)| *kind)
 }
 
-fn contains(bytes: &[u8], part: &[u8]) -> bool {
+pub(super) fn contains(bytes: &[u8], part: &[u8]) -> bool {
     bytes.windows(part.len()).any(|window| window == part)
 }
 

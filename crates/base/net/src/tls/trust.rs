@@ -9,6 +9,13 @@ use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
+use thetis_input::x509::Certificate;
+
+use super::files::contains;
+
+const COMMON_NAME: &str = "2.5.4.3";
+/// The identifier of the extension by which an authority is limited to some names, in DER.
+const NAME_CONSTRAINTS: &[u8] = b"\x06\x03\x55\x1D\x1E";
 
 /// The usual checks, with one exception: a certificate that is itself trusted may be marked as one of
 /// an authority. `openssl req -x509` marks every certificate so, and most people make theirs with it.
@@ -16,6 +23,21 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 pub(super) struct Trust {
     pub(super) usual: Arc<WebPkiServerVerifier>,
     pub(super) trusted: Vec<CertificateDer<'static>>,
+    /// Whether a certificate without alternative names is for the host in its common name (RFC 6125, section 6.4.4).
+    pub(super) reads_common_name: bool,
+}
+
+fn is_subject_for(certificate: &[u8], server: &ServerName<'_>) -> bool {
+    let units = Certificate::parse(certificate).and_then(|it| it.subject.units());
+    let last = units.into_iter().flatten().flatten().rfind(|it| it.kind == COMMON_NAME);
+    let Some(name) = last.and_then(|it| it.text) else { return false };
+    let host = server.to_str();
+    match (name.strip_prefix("*."), host.split_once('.'), server) {
+        (Some(domain), Some((_, its)), ServerName::DnsName(_)) => {
+            domain.contains('.') && domain.eq_ignore_ascii_case(its)
+        }
+        _ => name.eq_ignore_ascii_case(&host),
+    }
 }
 
 impl ServerCertVerifier for Trust {
@@ -34,12 +56,28 @@ impl ServerCertVerifier for Trust {
             ocsp_response,
             now,
         );
-        match checked {
+        let checked = match checked {
             // The time is checked before the mark, which has no variant of its own.
             Err(Error::InvalidCertificate(CertificateError::Other(_)))
                 if self.trusted.contains(end_entity) =>
             {
-                verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
+                verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)
+                    .map(|()| ServerCertVerified::assertion())
+            }
+            checked => checked,
+        };
+        // Constraints on names are checked only against alternative names.
+        let mut authorities = intermediates.iter().chain(&self.trusted);
+        match checked {
+            // The name is checked last, so the chain is valid.
+            Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext {
+                presented,
+                ..
+            })) if self.reads_common_name
+                && presented.is_empty()
+                && is_subject_for(end_entity, server_name)
+                && !authorities.any(|it| contains(it, NAME_CONSTRAINTS)) =>
+            {
                 Ok(ServerCertVerified::assertion())
             }
             checked => checked,

@@ -21,15 +21,50 @@ function topicsField() {
   return field("Topics, with commas between them", "topics", { placeholder: "All" });
 }
 
+/** @param {string} user the label @param {string} password the label */
+function secretFields(user, password) {
+  const hidden = field(password, "password", { required: true, type: "password", autocomplete: "new-password" });
+  return h("div", "contents", field(user, "user", { required: true }), hidden);
+}
+
+const MECHANISMS = {
+  "": "None",
+  scram: "SCRAM",
+  plain: "PLAIN",
+  oauthbearer: "OAuth",
+  "aws-msk-iam": "IAM of Amazon MSK",
+};
+
 function loginFields() {
-  const password = field("Password", "password", { required: true, type: "password", autocomplete: "new-password" });
-  const login = h("div", "contents", field("User", "user", { required: true }), password);
-  const choice = choiceField("Login at the source", "mechanism", { "": "None", scram: "SCRAM", plain: "PLAIN" });
-  return withFields(choice, { scram: login, plain: login });
+  const login = secretFields("User", "Password");
+  const oauthbearer = h(
+    "div",
+    "contents",
+    field("Token endpoint", "token_url", { required: true, placeholder: "https://login.example/token" }),
+    secretFields("Client id", "Client secret"),
+    field("Scope", "scope", { placeholder: "None" }),
+    field("SASL extensions, as NAME=VALUE with commas between them", "extensions", { placeholder: "None" }),
+  );
+  return withFields(choiceField("Login at the source", "mechanism", MECHANISMS), {
+    scram: login,
+    plain: login,
+    oauthbearer,
+  });
+}
+
+function tlsFields() {
+  const choice = choiceField("TLS", "tls", {
+    "": "None",
+    system: "Trust the system's authorities",
+    FILE: "Trust these certificates",
+  });
+  return withFields(choice, { FILE: textField("Certificates, in PEM", "authorities", { required: true }) });
 }
 
 /** @param {Values} values @param {boolean} dry_run */
-function plan({ name, source, topics, mechanism, user, password, authorities, registry, rate }, dry_run) {
+function plan(values, dry_run) {
+  const { name, source, topics, mechanism, user, password, tls, authorities, registry, rate } = values;
+  const { token_url, scope, extensions } = values;
   return send(
     "post",
     "/links",
@@ -39,10 +74,11 @@ function plan({ name, source, topics, mechanism, user, password, authorities, re
       dry_run,
       source: names(source),
       topics: names(topics),
-      mechanism: mechanism === "plain" ? "plain" : undefined,
+      mechanism: /** @type {keyof typeof MECHANISMS} */ (mechanism) || undefined,
+      oauth: token_url ? { token_url, scope, extensions: names(extensions) } : undefined,
       user,
       password,
-      tls_authorities: authorities,
+      tls_authorities: authorities || tls,
       registry_url: registry,
       bytes_per_second: optionalNumber(rate),
     },
@@ -58,17 +94,17 @@ export function createLink() {
       field("Brokers of the source", "source", { required: true, placeholder: "kafka.example:9092" }),
       topicsField(),
       loginFields(),
-      textField("For TLS, the certificates to trust, in PEM", "authorities"),
+      tlsFields(),
       field("Schema registry of the source", "registry", { placeholder: "None" }),
       numberField("Bytes a second", "rate", { placeholder: "No limit" }),
     ],
-    command: ({ name, source, topics, mechanism, authorities, registry, rate }) =>
+    command: ({ name, source, topics, mechanism, tls, registry, rate }) =>
       command("link create", [name || "NAME"], {
         source,
         topics,
-        "source-login": mechanism && "FILE",
-        "source-mechanism": mechanism === "plain" && mechanism,
-        "source-tls-ca": authorities && "FILE",
+        "source-login": mechanism !== "aws-msk-iam" && mechanism && "FILE",
+        "source-mechanism": mechanism !== "scram" && mechanism,
+        "source-tls-ca": tls,
         registry,
         rate,
       }),

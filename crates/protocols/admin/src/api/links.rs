@@ -8,8 +8,8 @@ use serde_json::Value;
 use thetis_access::{CLUSTER, Resource};
 use thetis_net::peer::Service;
 pub use thetis_report::links::{
-    AbortedAtFailover, LinkComparison, LinkLag, LinkMechanism, LinkPlan, LinkSettings, LinkState,
-    LinkStatus, LinkTopic, LinkTopicState,
+    AbortedAtFailover, LinkComparison, LinkLag, LinkMechanism, LinkOauth, LinkPlan, LinkSettings,
+    LinkState, LinkStatus, LinkTopic, LinkTopicState,
 };
 use thetis_report::links::{AllNodes, LinkChange, Links, NoReply};
 

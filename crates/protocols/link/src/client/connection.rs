@@ -1,12 +1,13 @@
 //! One connection: opened, told what the server speaks, then one request and one answer at a time.
-//! Owns sockets, deadlines and the choice of versions. Never retries.
+//! Owns sockets, deadlines, the login and the choice of versions. Never retries.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
+use thetis_access::Mechanism;
 use thetis_access::scram::{self, ScramError};
 use thetis_input::secret::Login;
 use thetis_kafka::wire::{
@@ -15,7 +16,6 @@ use thetis_kafka::wire::{
 };
 use thetis_net::Address;
 use thetis_net::Socket;
-use thetis_types::clock::Entropy;
 
 use super::error::ClientError;
 use super::{Sasl, Target};
@@ -23,21 +23,76 @@ use super::{Sasl, Target};
 /// Bytes that are reserved for a response before they have come.
 const RESERVED_BYTES_MAX: usize = 16 << 20;
 
+/// Apache Kafka refuses to renew a session sooner.
+const RENEWAL_PAUSE_MIN: Duration = Duration::from_secs(1);
+/// A server's words are not shown if they have so many consecutive bytes of a secret.
+const QUOTED_BYTES_MIN: usize = 16;
+/// Bytes of a server's reason for refusing a login that are shown.
+const REASON_BYTES_MAX: usize = 1_000;
+
+/// Gives the only message of a SASL mechanism whose credentials expire.
+pub trait TokenSource: Send + Sync {
+    /// The mechanism's name.
+    fn mechanism(&self) -> &'static str;
+
+    /// The message for a broker. Blocks.
+    fn token(&self, host: &str) -> Result<SaslToken, String>;
+
+    /// Whether a response without an error code means success.
+    fn is_accepted(&self, _response: &[u8]) -> bool {
+        true
+    }
+
+    /// Event: a broker has refused the token.
+    fn note_refusal(&self) {}
+}
+
+/// A message of a login.
+pub struct SaslToken {
+    /// All of it.
+    pub message: String,
+    /// The part that must never be shown.
+    pub secret: String,
+}
+
 /// A connection on which nothing is under way.
 pub(super) struct Connection {
     address: Address,
     stream: Socket,
-    client_id: String,
-    /// How long an answer may take beyond what its request allows.
-    answer_wait: Duration,
+    target: Target,
+    /// When it has to log in again, by the target's monotonic clock.
+    renew_at: Option<Duration>,
     correlation_id: i32,
     /// Versions the server speaks, by API number.
     versions: BTreeMap<i16, RangeInclusive<i16>>,
 }
 
 impl Connection {
-    /// Connects and asks what the server speaks.
+    /// Connects, as the user if there is one. Not every user has a credential for each SCRAM.
     pub(super) fn open(address: &Address, target: &Target) -> Result<Connection, ClientError> {
+        let open = |mechanism| {
+            let mut connection =
+                Connection::connect(address, Target { mechanism, ..target.clone() })?;
+            connection.log_in()?;
+            Ok(connection)
+        };
+        if target.login.is_none() || target.mechanism.is_some() {
+            return open(target.mechanism);
+        }
+        let first = match open(Some(Sasl::Scram(Mechanism::Sha512))) {
+            Err(error @ ClientError::Refused { .. }) => error,
+            done => return done,
+        };
+        match open(Some(Sasl::Scram(Mechanism::Sha256))) {
+            Err(ClientError::Refused { code: ErrorCode::UnsupportedSaslMechanism, .. }) => {
+                Err(first)
+            }
+            done => done,
+        }
+    }
+
+    /// Connects and asks what the server speaks.
+    fn connect(address: &Address, target: Target) -> Result<Connection, ClientError> {
         let unreachable =
             |error| ClientError::Unreachable { address: address.clone(), error, named_by: None };
         let stream = Socket::connect(&address.host, address.port, target.tls.as_ref())
@@ -45,8 +100,8 @@ impl Connection {
         let mut connection = Connection {
             address: address.clone(),
             stream,
-            client_id: target.client_id.clone(),
-            answer_wait: target.answer_wait,
+            target,
+            renew_at: None,
             correlation_id: 0,
             versions: BTreeMap::new(),
         };
@@ -68,46 +123,78 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Proves to be a user.
-    ///
-    /// # Errors
-    /// [`ClientError::Refused`], also if the server does not know the mechanism. The connection must be dropped then.
-    pub(super) fn log_in(
-        &mut self,
-        login: &Login,
-        mechanism: Sasl,
-        entropy: &dyn Entropy,
-    ) -> Result<(), ClientError> {
-        let what = || format!("log in as {}", login.user);
-        let refused = |error: ScramError| ClientError::Refused {
-            what: what(),
-            code: ErrorCode::SaslAuthenticationFailed,
-            message: Some(error.to_string()),
+    fn log_in(&mut self) -> Result<(), ClientError> {
+        match self.target.clone() {
+            Target { tokens: Some(tokens), .. } => self.show_token(&*tokens),
+            Target { login: Some(login), mechanism: Some(sasl), .. } => {
+                self.prove_password(&login, sasl)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// On the same connection: with a new one, the caller would not notice that the server has restarted.
+    fn renew_session(&mut self, api: ApiKey) -> Result<(), ClientError> {
+        let Some(clock) = &self.target.clock else { return Ok(()) };
+        if self.renew_at.take_if(|at| *at <= clock.monotonic()).is_none() {
+            return Ok(());
+        }
+        self.log_in().map_err(|error| self.lost(api, io::Error::other(error)))
+    }
+
+    fn show_token(&mut self, tokens: &dyn TokenSource) -> Result<(), ClientError> {
+        let what = format!("log in with {}", tokens.mechanism());
+        self.choose(tokens.mechanism(), &what)?;
+        let token = tokens.token(&self.address.host).map_err(|why| refused(&what, why))?;
+        let shown =
+            self.say(&token, &what).and_then(|response| match tokens.is_accepted(&response) {
+                true => Ok(()),
+                false => Err(refused(&what, reason(&response, &token.secret))),
+            });
+        shown.inspect_err(|_| tokens.note_refusal())
+    }
+
+    fn prove_password(&mut self, login: &Login, mechanism: Sasl) -> Result<(), ClientError> {
+        let Login { user, password } = login;
+        let what = format!("log in as {user}");
+        let Sasl::Scram(mechanism) = mechanism else {
+            self.choose("PLAIN", &what)?;
+            let token =
+                SaslToken { message: format!("\0{user}\0{password}"), secret: password.clone() };
+            return self.say(&token, &what).map(drop);
         };
-        let name = match mechanism {
-            Sasl::Plain => "PLAIN",
-            Sasl::Scram(mechanism) => mechanism.name(),
-        };
-        let chosen = SaslHandshakeRequest { mechanism: name.to_owned() };
-        let answer = self.call(&chosen, i16::MAX, Duration::ZERO)?;
+        self.choose(mechanism.name(), &what)?;
+        let entropy = &self.target.entropy;
+        let nonce = format!("{:016x}{:016x}", entropy.next_u64(), entropy.next_u64());
+        let mut say = |message| self.say(&SaslToken { message, secret: String::new() }, &what);
+        let failed = |error: ScramError| refused(&what, error.to_string());
+        let (client, first) = scram::Client::new(mechanism, user, password, &nonce);
+        let (proof, last) = client.prove(&say(first)?).map_err(failed)?;
+        proof.check(&say(last)?).map_err(failed)
+    }
+
+    fn choose(&mut self, mechanism: &str, what: &str) -> Result<(), ClientError> {
+        let chosen = SaslHandshakeRequest { mechanism: mechanism.to_owned() };
+        let answer = self.send(&chosen, i16::MAX, Duration::ZERO)?;
         let why = match answer.error_code {
             ErrorCode::IllegalSaslState => "this listener asks for no login".to_owned(),
             _ => format!("the server offers {}", answer.mechanisms.join(", ")),
         };
-        ClientError::check(answer.error_code, Some(&why), what)?;
-        let mut say = |token: String| {
-            let request = SaslAuthenticateRequest { auth_bytes: token.into() };
-            let answer = self.call(&request, i16::MAX, Duration::ZERO)?;
-            ClientError::check(answer.error_code, answer.error_message.as_deref(), what)?;
-            Ok::<_, ClientError>(answer.auth_bytes)
-        };
-        let Sasl::Scram(mechanism) = mechanism else {
-            return say(format!("\0{}\0{}", login.user, login.password)).map(drop);
-        };
-        let nonce = format!("{:016x}{:016x}", entropy.next_u64(), entropy.next_u64());
-        let (client, first) = scram::Client::new(mechanism, &login.user, &login.password, &nonce);
-        let (proof, last) = client.prove(&say(first)?).map_err(refused)?;
-        proof.check(&say(last)?).map_err(refused)
+        ClientError::check(answer.error_code, Some(&why), || what.to_owned())
+    }
+
+    fn say(&mut self, token: &SaslToken, what: &str) -> Result<Bytes, ClientError> {
+        let request = SaslAuthenticateRequest { auth_bytes: token.message.clone().into() };
+        let answer = self.send(&request, i16::MAX, Duration::ZERO)?;
+        let why = answer.error_message.map(|it| reason(it.as_bytes(), &token.secret));
+        ClientError::check(answer.error_code, why.as_deref(), || what.to_owned())?;
+        if let (Some(clock), Ok(ms @ 1..)) =
+            (&self.target.clock, u64::try_from(answer.session_lifetime_ms))
+        {
+            let pause = (Duration::from_millis(ms) * 3 / 4).max(RENEWAL_PAUSE_MIN);
+            self.renew_at = Some(clock.monotonic() + pause);
+        }
+        Ok(answer.auth_bytes)
     }
 
     pub(super) fn speaks(&self, api: ApiKey, version: i16) -> bool {
@@ -120,6 +207,16 @@ impl Connection {
     /// # Errors
     /// After one that [`ClientError::ends_connection`] the connection must be dropped.
     pub(super) fn call<R: Call>(
+        &mut self,
+        request: &R,
+        version_max: i16,
+        wait: Duration,
+    ) -> Result<R::Response, ClientError> {
+        self.renew_session(R::API)?;
+        self.send(request, version_max, wait)
+    }
+
+    fn send<R: Call>(
         &mut self,
         request: &R,
         version_max: i16,
@@ -151,10 +248,12 @@ impl Connection {
         wait: Duration,
     ) -> Result<R::Response, ClientError> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
-        let segments = encode_request(version, self.correlation_id, Some(&self.client_id), request)
-            .map_err(|error| ClientError::Encode { api: R::API, error })?;
-        let deadline =
-            self.stream.set_timeouts(Some(self.answer_wait + wait), Some(self.answer_wait));
+        let segments =
+            encode_request(version, self.correlation_id, Some(&self.target.client_id), request)
+                .map_err(|error| ClientError::Encode { api: R::API, error })?;
+        let deadline = self
+            .stream
+            .set_timeouts(Some(self.target.answer_wait + wait), Some(self.target.answer_wait));
         deadline.map_err(|error| self.lost(R::API, error))?;
         let sent = segments.iter().try_for_each(|segment| self.stream.write_all(segment));
         sent.map_err(|error| self.lost(R::API, error))?;
@@ -194,7 +293,7 @@ impl Connection {
             // What a socket says when its read timeout is over.
             io::ErrorKind::WouldBlock => io::Error::new(
                 io::ErrorKind::TimedOut,
-                format!("no response within {:?}", self.answer_wait),
+                format!("no response within {:?}", self.target.answer_wait),
             ),
             io::ErrorKind::UnexpectedEof => {
                 io::Error::new(io::ErrorKind::UnexpectedEof, "the connection was closed")
@@ -202,5 +301,21 @@ impl Connection {
             _ => error,
         };
         ClientError::Lost { address: self.address.clone(), api, error }
+    }
+}
+
+fn refused(what: &str, why: String) -> ClientError {
+    let code = ErrorCode::SaslAuthenticationFailed;
+    ClientError::Refused { what: what.to_owned(), code, message: Some(why) }
+}
+
+/// A server's reason for refusing a login, unless it quotes the secret.
+fn reason(words: &[u8], secret: &str) -> String {
+    let words = &words[..words.len().min(REASON_BYTES_MAX)];
+    let length = secret.len().clamp(1, QUOTED_BYTES_MIN);
+    let parts = BTreeSet::from_iter(words.windows(length));
+    match secret.as_bytes().windows(length).any(|it| parts.contains(it)) {
+        true => "the server refuses these credentials".to_owned(),
+        false => String::from_utf8_lossy(words).into_owned(),
     }
 }

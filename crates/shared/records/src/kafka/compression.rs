@@ -31,7 +31,10 @@ const ZSTD_LEVEL: i32 = 3;
 
 /// Expands `body` to at most `bytes_max` bytes. Not compressed records are passed on, whatever
 /// their size: they take no new memory.
-pub(super) fn decompress(codec: Codec, body: Bytes, bytes_max: usize) -> Result<Bytes, BatchError> {
+///
+/// # Errors
+/// [`BatchError::Compression`], [`BatchError::TooLarge`].
+pub fn decompress(codec: Codec, body: Bytes, bytes_max: usize) -> Result<Bytes, BatchError> {
     if let Some(expanded) = small::decompress(codec, &body, bytes_max) {
         return Ok(expanded);
     }

@@ -1,17 +1,24 @@
 """Links to a source that responds with the worst, and settings at their limits."""
 
 import contextlib
+import gzip
 import json
 import socketserver
+import struct
 import threading
+import zlib
 from collections.abc import Iterator
 
 from node import MIB, Node, expect
 from web import at_once, call
 
+from links.stand_ins import Broker
+from programs.waiting import eventually
+
 FRAME_BYTES_MAX = 100 * MIB
 CLIENTS = 12
 NAMES_MAX = 1_000
+EXPANDED_BYTES_MAX = 64 * MIB
 
 
 @contextlib.contextmanager
@@ -51,6 +58,39 @@ def case_silent_source(node: Node) -> None:
     expect_refusals(node, b"")
 
 
+def oauth(endpoint: str, **more: object) -> dict[str, object]:
+    return {
+        "mechanism": "oauthbearer",
+        "user": "a",
+        "password": "b",
+        "oauth": {"token_url": f"http://{endpoint}", **more},
+    }
+
+
+def case_token_endpoint(node: Node) -> None:
+    for response in [b"HTTP/1.1 200 OK\r\n\r\n" + b"[" * FRAME_BYTES_MAX, b""]:
+        with source(response) as endpoint:
+            expect(create(node, Broker().address, **oauth(endpoint)), 409, "the status")
+
+
+def case_old_messages_that_expand(node: Node) -> None:
+    def message(offset: int, codec: int, value: bytes) -> bytes:
+        body = struct.pack(">bbii", 0, codec, -1, len(value)) + value
+        return struct.pack(">qiI", offset, len(body) + 4, zlib.crc32(body)) + body
+
+    broker = Broker(fetch_bytes=8 * MIB)
+    most = EXPANDED_BYTES_MAX - len(message(0, 0, b""))
+    for offset, size in enumerate([most, most, most + 1]):
+        broker.log.append((offset, message(offset, 1, gzip.compress(message(offset, 0, bytes(size))))))
+    expect(create(node, broker.address, copies_acls=False) < 300, True, "whether the link is created")
+
+    def states() -> list[tuple[int, str]]:
+        topics = json.loads(call(node, "admin", "GET", "/api/v1/links/a")[1])["topics"]
+        return [(it["end"], it["stopped"]) for topic in topics for it in topic["partitions"]]
+
+    eventually("the partition stops", states, [(2, "unsupported")])
+
+
 def case_settings(node: Node) -> None:
     with source(b"\xff" * 4) as address:
         expect(create(node, address, topics=["*a" * 124] * NAMES_MAX), 409, "the status with the most names")
@@ -60,5 +100,8 @@ def case_settings(node: Node) -> None:
             {"name": "a" * 65},
             {"bytes_per_second": 999},
             {"tls_authorities": "a" * 400_001},
+            oauth(address, scope="a" * 2_049),
+            oauth(address, extensions=["a=b"] * 17),
+            oauth(address, extensions=["a=b\x01auth=c"]),
         ]:
             expect(create(node, address, **beyond) in (400, 422), True, f"whether {next(iter(beyond))} is refused")

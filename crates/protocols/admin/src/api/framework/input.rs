@@ -124,7 +124,7 @@ fn check_fields(schema: &Value, fields: &Map<String, Value>, name: &str) -> Resu
         // An error must not repeat a password.
         let hide = |why| {
             if own["writeOnly"] == true {
-                format!("{field} is empty, too long or no string")
+                format!("{field} is empty, too long or malformed")
             } else {
                 why
             }
