@@ -20,6 +20,7 @@ use crate::fault::Fault;
 use crate::follow::{Follower, Obstacle, Wanted};
 use crate::gaps;
 use crate::here::Cluster as _;
+use crate::legacy;
 use crate::link::{Run, TICK};
 use crate::partition::CopiedPartition;
 use crate::source::Source;
@@ -150,7 +151,13 @@ impl Seat {
         }
         let from = if is_unknown { asked.offset } else { asked.offset.max(partition.end()) };
         // Thetis removes the marker of a commit at once.
-        gaps::is_among(batches(response), from) && (is_site || !self.is_recent(run))
+        if !is_site && self.is_recent(run) {
+            return false;
+        }
+        let mut converted = response.clone();
+        // The follower reports a message that cannot be converted.
+        let _ = legacy::convert(&mut converted.records);
+        gaps::is_among(batches(&converted), from)
     }
 
     /// Whether the copy lacked no tombstone so recently that the source must still have all later ones.
@@ -333,6 +340,9 @@ impl Fetcher {
             response.session_id,
             if has_session { request.session_epoch.checked_add(1).unwrap_or(1) } else { 0 },
         );
+        if self.run.is_stopped() {
+            return Ok(());
+        }
         let responses = self.by_seat(response);
         let bytes = responses.iter().map(|(_, it)| it.records.len_bytes() as u64).sum();
         let last_with_records =
@@ -395,8 +405,10 @@ impl Fetcher {
                 .filter(|(seat, it)| last_offset(it) >= self.seats[*seat].covered_until);
             let new = Vec::from_iter(new.map(|(_, it)| it));
             // Behind a large lag, one listing costs less than looking into all records.
-            let is_near_end =
-                new.iter().all(|it| it.high_watermark - last_offset(it) <= NEAR_END_RECORDS);
+            let is_near_end = new.iter().all(|it| {
+                it.high_watermark - last_offset(it) <= NEAR_END_RECORDS
+                    && !legacy::is_in(&it.records)
+            });
             let unknown = is_near_end
                 .then(|| schemas.unknown_ids(new.iter().flat_map(|it| batches(it))))
                 .flatten();
@@ -430,10 +442,12 @@ impl Fetcher {
     fn take(&mut self, responses: Vec<(usize, FetchPartitionResponse)>) -> Result<(), Fault> {
         let mut out_of_range = Vec::new();
         let now_ms = self.run.here().now_ms();
-        for (seat, response) in responses {
+        for (seat, mut response) in responses {
             match response.error_code {
                 ErrorCode::None => self.follow(seat, |follower, partition, asked| {
+                    let converted = legacy::convert(&mut response.records);
                     follower.take(asked, &response, now_ms)?;
+                    converted?;
                     Ok(follower.is_in_step().then(|| note_response(partition, &response)))
                 }),
                 ErrorCode::OffsetOutOfRange => out_of_range.push(seat),
@@ -501,7 +515,11 @@ fn batches(
     response.records.parts.iter().flat_map(|it| Batches::new(it.clone())).flatten()
 }
 
+/// For messages of an old format, an upper bound.
 fn last_offset(response: &FetchPartitionResponse) -> i64 {
+    if legacy::is_in(&response.records) {
+        return response.high_watermark.saturating_sub(1);
+    }
     batches(response).last().map_or(0, |it| it.header.last_offset())
 }
 

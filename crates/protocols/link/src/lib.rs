@@ -9,6 +9,10 @@
 //! | `fault` | why something was not done |
 //! | `fingerprint` | checksums of records, by which two logs are compared |
 //! | `follow` | one partition: what to fetch, what to append, when to stop |
+//! | `legacy` | converting the message formats 0 and 1 |
+//! | `blocking` | waiting for HTTP requests |
+//! | `oauth` | the login with OAUTHBEARER |
+//! | `msk` | the login to Amazon MSK with IAM |
 //! | `choice` | which topics a list of names chooses |
 //! | `remarks` | sentences about many things at once |
 //! | `reconcile` | the one rule by which state follows its source |
@@ -37,6 +41,7 @@
 //! | `service` | all links of a node |
 
 mod baseline;
+mod blocking;
 mod calls;
 mod choice;
 pub mod client;
@@ -48,7 +53,10 @@ mod gaps;
 mod here;
 mod identity;
 mod keys;
+mod legacy;
 mod link;
+mod msk;
+mod oauth;
 mod partition;
 mod plan;
 mod reconcile;
@@ -68,4 +76,5 @@ mod sync;
 mod verify;
 
 pub use here::Here;
+pub use remote::SYSTEM_AUTHORITIES;
 pub use service::Service;

@@ -31,6 +31,9 @@ const PAUSE_MIN: Duration = Duration::from_millis(200);
 /// That time as a multiple of how long a listing takes, so that a large registry is not kept busy.
 const PAUSE_FACTOR: u32 = 4;
 
+/// So many versions are listed for all new records, which also covers those that name a schema in an unknown way.
+const CHEAP_VERSIONS_MAX: usize = 100;
+
 /// A link's name and id.
 type LinkId<'a> = (&'a str, u64);
 
@@ -46,7 +49,9 @@ struct Progress {
 pub(crate) struct SchemaCopier {
     lister: Lister,
     progress: Mutex<Progress>,
-    /// The ids of the last listing. None if the source has contexts, in each of which an id means another schema.
+    /// The link has finished, so schemas are only rescued.
+    rescues: bool,
+    /// The ids of the last listing, if that was costly. None if the source has contexts, which each have their own ids.
     ids: Mutex<Option<BTreeSet<u32>>>,
 }
 
@@ -57,7 +62,12 @@ impl SchemaCopier {
             return Ok(None);
         }
         let lister = Lister { http: Http::new(link, secrets)?, known: Mutex::default() };
-        Ok(Some(SchemaCopier { lister, progress: Mutex::default(), ids: Mutex::default() }))
+        Ok(Some(SchemaCopier {
+            lister,
+            progress: Mutex::default(),
+            rescues: link.is_finished,
+            ids: Mutex::default(),
+        }))
     }
 
     /// How many versions the source has. Adds those that cannot be imported to `problems`.
@@ -81,6 +91,7 @@ impl SchemaCopier {
         &self,
         batches: impl Iterator<Item = Batch>,
     ) -> Option<BTreeSet<u32>> {
+        self.ids.lock().as_ref()?;
         let mut ids = BTreeSet::new();
         for batch in batches.filter(|it| it.ends_transaction().is_none()) {
             // It wraps a message of Pulsar.
@@ -161,11 +172,14 @@ impl SchemaCopier {
             )
         };
         let imported = match is_finished(here, link)? {
+            true if !self.rescues => Err("the link has finished".into()),
             true => import::rescue(&view, &listing.all).map(drop),
             false => progress.imported.import(&view, &listing.all, &was_copied),
         };
         let has_contexts = listing.all.keys().any(|(subject, _)| subject.starts_with(":."));
-        *self.ids.lock() = (imported.is_ok() && !has_contexts)
+        let is_costly =
+            listing.all.len() > CHEAP_VERSIONS_MAX || !self.lister.known.lock().is_empty();
+        *self.ids.lock() = (imported.is_ok() && is_costly && !has_contexts)
             .then(|| listing.all.values().map(|it| it.id).collect());
         imported?;
         progress.covered = Some(began);

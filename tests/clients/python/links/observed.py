@@ -1,6 +1,8 @@
 """What applications see at a site, found with ordinary clients and without any command of a link."""
 
+import contextlib
 import itertools
+import time
 
 import pulsar
 from confluent_kafka import ConsumerGroupTopicPartitions
@@ -71,7 +73,12 @@ def receive(site, topic, name, acknowledges=lambda: False):
     consumer = client.subscribe(
         topic, name, pulsar.ConsumerType.Shared, initial_position=pulsar.InitialPosition.Earliest
     )
-    messages = [consumer.receive(PATIENCE_S * 1_000) for _ in range(backlog_sizes(site, topic)[name])]
+    messages, deadline = [], time.monotonic() + PATIENCE_S
+    # The backlog counts offsets without messages too, until the subscription has passed them.
+    while count := max(0, backlog_sizes(site, topic)[name] - len(messages)):
+        assert time.monotonic() < deadline, f"{count} messages of {name} do not come"
+        with contextlib.suppress(pulsar.Timeout):
+            messages.extend(consumer.receive(500) for _ in range(count))
     left = set()
     for message in messages:
         if acknowledges():

@@ -1,6 +1,5 @@
 //! Requests to a registry with Confluent's REST API, at a rate that it allows.
 
-use std::error::Error as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,8 +8,8 @@ use reqwest::header::RETRY_AFTER;
 use reqwest::{Client, Response, StatusCode, Url, redirect};
 use serde::de::DeserializeOwned;
 use thetis_types::jobs;
-use tokio::runtime::Runtime;
 
+use crate::blocking::{Blocking, causes};
 use crate::fault::Fault;
 use crate::records::{Definition, Secrets};
 
@@ -27,8 +26,7 @@ pub(super) struct Http {
     pub(super) url: Url,
     login: Option<(String, String)>,
     client: Client,
-    /// Its own, because the node's may end during a request.
-    runtime: Option<Runtime>,
+    blocking: Blocking,
     /// Locked during a pause, so that all threads share the rate.
     has_limit: Mutex<bool>,
 }
@@ -47,8 +45,7 @@ impl Http {
                     .into(),
             );
         }
-        // Fails where a provider is installed already, which is as good.
-        let _installed = rustls::crypto::ring::default_provider().install_default();
+        let blocking = Blocking::new()?;
         let http = Client::builder().user_agent("thetis").timeout(RESPONSE_WAIT_MAX);
         let http = http.redirect(redirect::Policy::none()).no_proxy();
         let http = match &link.registry_tls_authorities[..] {
@@ -67,7 +64,7 @@ impl Http {
             url,
             login: user.map(|user| (user, secrets.registry_password.clone())),
             client: http.build().map_err(causes)?,
-            runtime: Some(tokio::runtime::Builder::new_current_thread().enable_all().build()?),
+            blocking,
         })
     }
 
@@ -88,7 +85,6 @@ impl Http {
     }
 
     fn fetch(&self, url: &Url) -> Result<Option<Vec<u8>>, String> {
-        let runtime = self.runtime.as_ref().expect("taken only when it is dropped");
         for _ in 0..ATTEMPTS_MAX {
             if !jobs::advance() {
                 return Err("the link has stopped".to_owned());
@@ -98,11 +94,13 @@ impl Http {
             if let Some((user, password)) = &self.login {
                 request = request.basic_auth(user, Some(password));
             }
-            let response = runtime.block_on(async { request.send().await }).map_err(causes)?;
+            let response = self.blocking.wait(async { request.send().await }).map_err(causes)?;
             match response.status() {
                 StatusCode::NOT_FOUND => return Ok(None),
                 StatusCode::TOO_MANY_REQUESTS => self.back_off(&response),
-                status if status.is_success() => return runtime.block_on(body(response)).map(Some),
+                status if status.is_success() => {
+                    return self.blocking.wait(body(response)).map(Some);
+                }
                 status => return Err(format!("the response is {status}")),
             }
         }
@@ -125,13 +123,6 @@ impl Http {
     }
 }
 
-impl Drop for Http {
-    fn drop(&mut self) {
-        // The lookup of a name may still hang.
-        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
-    }
-}
-
 async fn body(mut response: Response) -> Result<Vec<u8>, String> {
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(causes)? {
@@ -141,11 +132,4 @@ async fn body(mut response: Response) -> Result<Vec<u8>, String> {
         }
     }
     Ok(body)
-}
-
-/// The error with its causes, which alone say what happened.
-fn causes(error: reqwest::Error) -> String {
-    let error = error.without_url();
-    let causes = std::iter::successors(error.source(), |cause| (*cause).source());
-    causes.fold(error.to_string(), |words, cause| format!("{words}: {cause}"))
 }

@@ -88,7 +88,8 @@ fn versions(
     let ours = BTreeMap::from_iter(ours.into_iter().map(|it| (it.number, it)));
     let mut live = Vec::from_iter(listing.live.range(all()).map(|(name, _)| name.1));
     // A listing can miss a version that is new, or that has moved to another page.
-    if ours.values().any(|it| !it.is_deleted && !live.contains(&it.number)) {
+    let is_untold = listing.live.is_empty() && listing.all.range(all()).next().is_some();
+    if is_untold || ours.values().any(|it| !it.is_deleted && !live.contains(&it.number)) {
         live = lister.numbers(name, false)?;
     }
     let theirs = BTreeMap::from_iter(listing.all.range(all()).map(|(name, it)| (name.1, it)));
