@@ -231,6 +231,12 @@ fn commands_say_what_a_lagging_copy_lacks() {
 
 #[test]
 #[ignore = "ci: slow"]
+fn a_subscription_that_has_moved_stays_in_all_partitions() {
+    run("moved_readers", Sites::of([("east", vec![node().start()]), ("west", three(node()))]));
+}
+
+#[test]
+#[ignore = "ci: slow"]
 fn other_registries_are_read_completely() {
     run("registries", two_nodes());
 }

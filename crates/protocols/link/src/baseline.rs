@@ -8,7 +8,7 @@ use thetis_meta::{Condition, Key, KeyRange, MetaStore, Version, Write, batches, 
 
 use crate::fault::Fault;
 use crate::here::Here;
-use crate::reconcile::{self, Item, Memo, Verdict};
+use crate::reconcile::{self, ABSENT, Item, Memo, Verdict};
 use crate::records::{open, seal, state_key};
 
 pub(crate) const BASELINE: RecordKind = RecordKind { kind: 0x0c07, schema: 1 };
@@ -144,7 +144,9 @@ impl<'a> Baseline<'a> {
                     written.push((scope, name));
                 }
                 Written::No => {
-                    self.set(&scope, &name, memo);
+                    // What is in use here does not go later either.
+                    let own = Memo::Own { theirs: ABSENT, ours: item.ours, resume_at: None };
+                    self.set(&scope, &name, if item.theirs == ABSENT { Some(own) } else { memo });
                     different.push((value, Verdict::Write));
                 }
                 Written::Unknown => written.push((scope, name)),
@@ -164,7 +166,7 @@ impl<'a> Baseline<'a> {
         now.save()
     }
 
-    fn save(&mut self) -> Result<(), Fault> {
+    pub(crate) fn save(&mut self) -> Result<(), Fault> {
         let none = BTreeMap::new();
         let is_new =
             |(scope, its): &(&String, &_)| *its != self.stored.get(*scope).unwrap_or(&none);

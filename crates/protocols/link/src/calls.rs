@@ -15,6 +15,7 @@ use crate::link::Run;
 use crate::partition::{CopiedPartition, millis};
 use crate::remarks::Outcome;
 use crate::rescue;
+use crate::source;
 use crate::state::{Purpose, Round, subscriptions};
 use crate::sync;
 use crate::verify;
@@ -39,7 +40,7 @@ pub(crate) enum What {
     Halt { topics: BTreeSet<String> },
     /// The same, after it has aborted their open transactions and made them ready for writing.
     Abort { topics: BTreeSet<String> },
-    /// Copies the subscriptions now, perhaps of some topics only. Replies with an [`Outcome`].
+    /// Copies the subscriptions now, perhaps of some topics only. Replies with what it has [`Copied`].
     Subscriptions {
         is_switching: bool,
         #[serde(default)]
@@ -74,6 +75,13 @@ pub(crate) struct Halted {
     pub(crate) last: Option<Fingerprint>,
 }
 
+/// The subscriptions of the streams that a node has led all the while.
+#[derive(Serialize, Deserialize)]
+struct Copied {
+    outcome: Outcome,
+    streams: Vec<u64>,
+}
+
 /// The replies of the nodes, and why the others have given none.
 pub(crate) struct Replies<T> {
     pub(crate) all: Vec<T>,
@@ -105,17 +113,49 @@ pub(crate) fn call<T: DeserializeOwned>(nodes: AllNodes<'_>, link: &str, what: W
 
 /// Has each node copy the subscriptions of its partitions. Blocks.
 pub(crate) fn copy_subscriptions(nodes: AllNodes<'_>, round: &Round<'_>) -> Result<Outcome, Fault> {
-    let is_switching = round.purpose == Purpose::Switch;
-    let what = What::Subscriptions {
-        is_switching,
+    let mut topics = round.followed();
+    topics.retain(|it| it.origin().is_some_and(|it| source::is_site(it.source_id)));
+    let what = || What::Subscriptions {
+        is_switching: round.purpose == Purpose::Switch,
         only_compares: !round.writes(),
         only: round.only.cloned(),
     };
+    let ask = || call::<Option<Copied>>(nodes, &round.link.name, what());
+    let mut replies = ask();
+    // A deletion waits until all leaders have seen it.
+    if replies.all.len() > 1 && replies.failures.is_empty() && !topics.is_empty() {
+        replies = ask();
+    }
+    replies.failures.into_iter().next().map_or(Ok(()), Err)?;
     // A node of 0.4.0 replies with nothing.
-    let replies = call::<Option<Outcome>>(nodes, &round.link.name, what);
-    let mut all = Outcome::default();
-    replies.all.into_iter().flatten().for_each(|it| all.add(it));
-    replies.failures.into_iter().next().map_or(Ok(all), |why| Err(why.into()))
+    let is_told = replies.all.iter().all(Option::is_some);
+    let (mut all, mut covered) = (Outcome::default(), BTreeSet::new());
+    for Copied { outcome, streams } in replies.all.into_iter().flatten() {
+        all.add(outcome);
+        covered.extend(streams);
+    }
+    match topics
+        .iter()
+        .find(|it| is_told && it.partitions.iter().any(|it| !covered.contains(&it.id().0)))
+    {
+        Some(topic) => Err(format!(
+            "subscriptions cannot be copied: a partition of {} has no leader here; try again",
+            topic.name
+        )
+        .into()),
+        None => Ok(all),
+    }
+}
+
+/// This node's part of [`copy_subscriptions`].
+fn copy_own_subscriptions(round: &Round<'_>) -> Result<Copied, Fault> {
+    let catalog = &round.here().catalog;
+    catalog.refresh()?;
+    let topics = round.followed();
+    let outcome = sync::copy_now(round, &mut round.remote.source(), &[sync::SUBSCRIPTIONS])?;
+    let led =
+        topics.iter().flat_map(|it| it.here()).filter(|it| catalog.serves(it) && !it.is_leaving());
+    Ok(Copied { outcome, streams: led.map(|it| it.id().0).collect() })
 }
 
 /// Blocks.
@@ -146,7 +186,7 @@ pub(crate) fn answer(run: &Run, what: What) -> Result<Value, Fault> {
                 () => Purpose::Command,
             };
             let round = Round { only: only.as_ref(), ..Round::of(run, purpose) };
-            to_value(sync::copy_now(&round, &mut run.remote.source(), &[sync::SUBSCRIPTIONS])?)?
+            to_value(copy_own_subscriptions(&round)?)?
         }
         What::PassProducer { id } => to_value(run.here().broker.pass_producer_id(id)?)?,
         What::Verify { partitions } => to_value(verify::compare(run, partitions)?)?,

@@ -8,7 +8,7 @@ use crate::fault::Fault;
 use crate::here::Here;
 use crate::records::Identity;
 use crate::remote::Remote;
-use crate::source::{Listing, Source};
+use crate::source::{self, Listing, Source};
 
 /// What responds at the source's address is not the source.
 #[derive(Debug, thiserror::Error)]
@@ -38,14 +38,17 @@ pub(crate) fn check(here: &Here, remote: &Remote, source: &mut Source) -> Result
     let mut copies = here.copies(&remote.name);
     copies.retain(|it| switches.rescued_in(&it.name).is_none());
     let has_any = |listing: &Listing| {
-        copies.is_empty()
+        (copies.is_empty() && switches.0.is_empty())
             || copies.iter().any(|it| listing.source_of(it).is_some())
             || switches.decided().any(|(name, it, _)| listing.same(name, &it.source_id).is_some())
     };
     let listing = source.list(Some(copies.iter().take(1).map(|it| &it.name[..]).collect()))?;
     check_listing(here, remote, &listing)?;
     // Apache Kafka takes its id from its configuration, so it keeps that when it loses its disks.
-    if !has_any(&listing) && !has_any(&source.list(None)?) {
+    let kept = copies.iter().filter_map(|it| Some(it.origin()?.source_id));
+    let mut kept = kept.chain(switches.decided().map(|(_, it, _)| &it.source_id[..]));
+    let is_proved = kept.any(source::is_site) && here.records.identity(remote.id()).is_some();
+    if !is_proved && !has_any(&listing) && !has_any(&source.list(None)?) {
         return Err(Foreign(format!(
             "the source shows none of the copied topics and may have lost its disks, so nothing is copied; keep the copies \
              with `thetis link failover {}`, or delete them here if they were deleted on purpose",

@@ -46,6 +46,9 @@ impl Progress {
     }
 }
 
+/// A comparison that is under way, with the gap and the end that the copy had when it began.
+type Comparing = (KeyComparison, Option<Stored<Gap>>, i64);
+
 /// See the top of the file.
 pub(crate) struct CopiedPartition {
     link: String,
@@ -61,8 +64,7 @@ pub(crate) struct CopiedPartition {
     pub(crate) began_at: Duration,
     /// Held during appends, which may wait. Locked first.
     pub(crate) follower: Mutex<Follower>,
-    /// The comparison that is under way, with the gap and the end that the copy had when it began.
-    pub(crate) keys: Mutex<Option<(KeyComparison, Option<Stored<Gap>>, i64)>>,
+    pub(crate) keys: Mutex<Option<Comparing>>,
     progress: Mutex<Progress>,
 }
 

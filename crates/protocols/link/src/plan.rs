@@ -5,10 +5,7 @@ use std::sync::Arc;
 
 use thetis_access::Operation;
 use thetis_catalog::Level;
-use thetis_kafka::wire::{
-    AUTHORIZED_OPERATIONS_UNKNOWN, DescribeClusterRequest, EARLIEST_TIMESTAMP, ErrorCode,
-    LATEST_TIMESTAMP,
-};
+use thetis_kafka::wire::{EARLIEST_TIMESTAMP, ErrorCode, LATEST_TIMESTAMP};
 use thetis_report::links::{LinkPlan, PlannedTopic};
 
 use crate::client::ClientError;
@@ -16,7 +13,7 @@ use crate::fault::Fault;
 use crate::here::Here;
 use crate::link::Link;
 use crate::remote::Remote;
-use crate::source::Source;
+use crate::source::{Source, lacks};
 use crate::state::topics::Survey;
 use crate::state::{Purpose, Round, acls, groups};
 
@@ -98,18 +95,6 @@ fn fill(
         }
         Err(fault) => plan.problems.push(fault.to_string()),
     }
-    let request = DescribeClusterRequest {
-        include_cluster_authorized_operations: true,
-        ..Default::default()
-    };
-    if source
-        .client
-        .ask(&request)
-        .is_ok_and(|it| lacks(it.cluster_authorized_operations, Operation::Describe))
-    {
-        let note = "only the groups that the link's user may describe are copied; grant it Describe on all groups";
-        plan.notes.push(note.to_owned());
-    }
     let (outcome, count) = acls::copy_and_count(&round, source)?;
     plan.acls = count;
     plan.notes.extend(outcome.sentences());
@@ -137,10 +122,6 @@ fn check_rights(remote: &Remote, source: &mut Source, survey: &mut Survey) -> Re
         survey.problems.add(&name, problem);
     }
     Ok(())
-}
-
-fn lacks(operations: i32, operation: Operation) -> bool {
-    operations != AUTHORIZED_OPERATIONS_UNKNOWN && operations & (1 << operation as i32) == 0
 }
 
 fn with_remedy(remote: &Remote, fault: &Fault) -> String {

@@ -50,6 +50,8 @@ impl Item {
 pub(crate) enum Memo {
     /// The link has written this value.
     Written(Mark),
+    /// The same, but the source has deleted it. It goes here once all its parts are known to be the link's.
+    Deleted(Mark),
     /// The link has begun a write, so any value here is its own.
     Writing,
     /// The value was set here. These were last seen.
@@ -84,7 +86,8 @@ pub(crate) enum Verdict {
 pub(crate) fn is_links(ours: Mark, memo: Option<Memo>) -> bool {
     match memo {
         None => ours == ABSENT,
-        Some(memo) => memo == Memo::Written(ours) || memo == Memo::Writing,
+        Some(Memo::Written(it) | Memo::Deleted(it)) => it == ours,
+        Some(memo) => memo == Memo::Writing,
     }
 }
 
@@ -113,7 +116,8 @@ pub(crate) fn decide(item: &Item, memo: Option<Memo>) -> (Verdict, Option<Memo>)
         None => !item.is_adoptable,
     };
     let resume_at = item.behind_at.filter(|_| has_source_moved_last);
-    (verdict, (theirs != ABSENT).then_some(Memo::Own { theirs, ours, resume_at }))
+    let is_remembered = theirs != ABSENT || (ours != ABSENT && memo.is_some());
+    (verdict, is_remembered.then_some(Memo::Own { theirs, ours, resume_at }))
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use thetis_catalog::Level;
 use thetis_input::secret::Login;
 use thetis_net::{Address, tls};
@@ -32,6 +33,8 @@ pub(crate) struct Remote {
     pub(crate) definition: Arc<Definition>,
     pub(crate) target: Target,
     pub(crate) schemas: Option<SchemaCopier>,
+    /// As last seen. They are asked if those of the settings are down.
+    pub(crate) brokers: Mutex<Vec<Address>>,
 }
 
 impl Remote {
@@ -78,7 +81,7 @@ impl Remote {
                 (definition.mechanism == LinkMechanism::Plain).then_some(Sasl::Plain);
         }
         let schemas = SchemaCopier::new(&definition, secrets)?;
-        Ok(Remote { name: name.to_owned(), definition, target, schemas })
+        Ok(Remote { name: name.to_owned(), definition, target, schemas, brokers: Mutex::default() })
     }
 
     /// What tells the link from all others, also from earlier ones of its name.
@@ -91,7 +94,9 @@ impl Remote {
     }
 
     pub(crate) fn source(&self) -> Source {
-        Source::new(&self.target)
+        let mut target = self.target.clone();
+        target.addresses.extend_from_slice(&self.brokers.lock());
+        Source::new(&target)
     }
 
     /// Whether it copies the source's topic `name`.

@@ -81,6 +81,7 @@ impl Router {
             {
                 return self.assign(assigned).and(Err(foreign.into()));
             }
+            *run.remote.brokers.lock() = self.source.client.nodes().values().cloned().collect();
             for partition in &partitions {
                 let Some((topic, led)) = self.locate(partition, &listing, now) else { continue };
                 let is_stopped = partition.progress().stop().is_some();

@@ -453,7 +453,9 @@ impl Links for Service {
                 notes = Switching { run: &run, nodes, patterns: &topics }.losses()?;
             }
             LinkChange::Failover { topics, is_dry_run: false } => {
-                notes = Switching { run: &run, nodes, patterns: &topics }.losses()?;
+                let switching = Switching { run: &run, nodes, patterns: &topics };
+                notes = switching.losses()?;
+                switching.stop_copying()?;
                 // First: the source may come back at any moment, and must not add topics then.
                 let run = if topics.is_empty() { self.finish(nodes, name)? } else { run };
                 Switching { run: &run, nodes, patterns: &topics }.fail_over()?;
@@ -534,7 +536,7 @@ impl Links for Service {
         check()?;
         let run = self.current(name)?;
         Switching { run: &run, nodes, patterns: &[] }.release_rescued()?;
-        holds::release(&Round::of(&run, Purpose::Command), true);
+        holds::release(&Round::of(&run, Purpose::Command));
         self.here.records.delete(name).map_err(Failure::unknown)?;
         tracing::info!(link = name, "a link is deleted");
         call::<IgnoredAny>(nodes, name, What::Refresh);

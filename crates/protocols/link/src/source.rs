@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
+use thetis_access::Operation;
 use thetis_catalog::Origin;
 use thetis_kafka::wire::{
-    ApiKey, Call, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResult,
-    ErrorCode, MetadataRequest, MetadataRequestTopic, MetadataTopic, Request, Uuid,
+    AUTHORIZED_OPERATIONS_UNKNOWN, ApiKey, Call, DescribeConfigsRequest, DescribeConfigsResource,
+    DescribeConfigsResult, ErrorCode, MetadataRequest, MetadataRequestTopic, MetadataTopic,
+    Request, Uuid,
 };
 use thetis_net::Address;
 
@@ -29,6 +31,11 @@ pub(crate) fn source_id(id: Uuid, is_site: bool) -> String {
 /// Whether a kept id is that of a topic at a second site.
 pub(crate) fn is_site(source_id: &str) -> bool {
     source_id.ends_with(SITE_MARK)
+}
+
+/// Whether the source has told that the link may not do this.
+pub(crate) fn lacks(operations: i32, operation: Operation) -> bool {
+    operations != AUTHORIZED_OPERATIONS_UNKNOWN && operations & (1 << operation as i32) == 0
 }
 
 /// The source's topics, by name.

@@ -11,6 +11,7 @@ mod settings;
 pub(crate) mod site;
 pub(crate) mod subscriptions;
 pub(crate) mod topics;
+mod uncopied;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -75,7 +76,7 @@ impl<'a> Round<'a> {
     }
 
     /// The copies whose readers follow those of the source.
-    fn followed(&self) -> Vec<Arc<Topic>> {
+    pub(crate) fn followed(&self) -> Vec<Arc<Topic>> {
         let mut topics = self.link.followed(self.purpose == Purpose::Switch);
         topics.retain(|it| self.is_about(&it.name));
         topics

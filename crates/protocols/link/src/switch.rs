@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::de::IgnoredAny;
-use thetis_catalog::Topic;
+use thetis_catalog::{Level, Topic};
 use thetis_kafka::wire::LATEST_TIMESTAMP;
 use thetis_report::Failure;
 use thetis_report::links::{AbortedAtFailover, AllNodes, LinkPartition};
@@ -111,7 +111,8 @@ impl Switching<'_> {
         })?;
         self.decide(&begun, &halted)?;
         self.open()?;
-        holds::release(&Round::of(self.run, Purpose::Switch), false);
+        let promoted = names_of(&topics);
+        holds::release(&Round { only: Some(&promoted), ..Round::of(self.run, Purpose::Switch) });
         Ok(notes)
     }
 
@@ -142,6 +143,12 @@ impl Switching<'_> {
         );
         notes.extend(status::ahead_of_output(self.run, topics));
         Ok(notes)
+    }
+
+    /// Begins a failover, so that nothing more is copied when the link finishes and so ends its pause.
+    pub(crate) fn stop_copying(&self) -> Result<(), Failure> {
+        self.begin(&self.undecided()?, true)?;
+        self.run.here().records.catch_up().map_err(Failure::unknown)
     }
 
     pub(crate) fn fail_over(&self) -> Result<(), Failure> {
@@ -196,6 +203,18 @@ impl Switching<'_> {
         self.run.remote.schemas.iter().for_each(SchemaCopier::forget_versions);
         let mut outcome = self.copy(source, purpose, topics, &[SCHEMAS, ACLS, TOPICS])?;
         outcome.add(self.repeat(|| self.copy(source, purpose, topics, &[GROUPS]))?);
+        let gaps = self.run.here().records.gaps(self.link());
+        if let Some(topic) =
+            topics.iter().find(|it| it.partitions.iter().any(|it| gaps.contains(&it.id())))
+        {
+            let has_old_nodes = self.run.here().catalog.view().level < Level::SHARED_ACKS;
+            let hint = if has_old_nodes {
+                ". A node of 0.4.0 never does that, so upgrade all nodes first"
+            } else {
+                ""
+            };
+            return Err(format!("{}{hint}", unchecked(&topic.name)).into());
+        }
         Ok(outcome.sentences())
     }
 
@@ -288,12 +307,6 @@ impl Switching<'_> {
         let now = self.undecided().map_err(|_| "the topics cannot be read; try again")?;
         if let Some(new) = names_of(&now).difference(&names_of(topics)).next() {
             return Err(format!("the source has just got the topic {new}; try again").into());
-        }
-        let gaps = self.run.here().records.gaps(self.link());
-        if let Some(topic) =
-            topics.iter().find(|it| it.partitions.iter().any(|it| gaps.contains(&it.id())))
-        {
-            return Err(unchecked(&topic.name));
         }
         if topics.is_empty() {
             return Ok(notes);

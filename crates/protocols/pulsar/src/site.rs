@@ -165,13 +165,11 @@ fn remarks(front: &Front, topic: &Topic) -> Result<BTreeSet<&'static str>, HookE
     let mut all = BTreeSet::new();
     for stream in topic.here() {
         if stream.lifecycle() == Lifecycle::Sealed {
-            all.insert("it is terminated at the source; terminate it here after the switch");
+            all.insert("terminated");
         }
         let start = stream.trim_offset();
         if start.0 > 0 && front.compactor.compacted(stream)?.start() < start {
-            all.insert(
-                "the source's compacted view has messages from before the topic's start, which are not copied; publish those keys again",
-            );
+            all.insert("older-view");
         }
     }
     Ok(all)

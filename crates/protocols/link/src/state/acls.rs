@@ -11,14 +11,15 @@ use thetis_kafka::wire::{
 
 use super::{Purpose, Round};
 use crate::baseline::{Baseline, Named, Written};
+use crate::choice;
 use crate::client::ClientError;
 use crate::fault::Fault;
 use crate::here::Here;
+use crate::identity;
 use crate::reconcile::{self, ABSENT, Item, Mark, Memo, Verdict};
 use crate::records::Definition;
 use crate::remarks::{Outcome, Remarks, some_of};
 use crate::source::Source;
-use crate::{choice, identity};
 
 /// ACLs that one link copies.
 const ACLS_MAX: usize = 40_000;
@@ -286,6 +287,13 @@ impl<'a> Reach<'a> {
                 );
                 wanted.extend(self.narrowed(rule, ours));
             } else {
+                let of_topics = prefix(rule).filter(|_| rule.resource == Resource::Topic);
+                if of_topics.is_some_and(|it| choice::may_choose(&self.link.exclude, &[], it)) {
+                    notes.add(
+                        &format!("({rule})"),
+                        "it also covers excluded names, if such topics are created here",
+                    );
+                }
                 wanted.insert(rule.clone());
             }
         }

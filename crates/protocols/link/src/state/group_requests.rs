@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use thetis_kafka::wire::{
-    AlterShareGroupOffsetsRequest, ApiKey, DeleteShareGroupOffsetsRequest,
+    AlterShareGroupOffsetsRequest, ApiKey, DeleteGroupsRequest, DeleteShareGroupOffsetsRequest,
     DescribeShareGroupOffsetsRequest, ErrorCode, FindCoordinatorRequest, ListGroupsRequest,
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic, OffsetDeletePartition,
     OffsetDeleteRequest, OffsetDeleteTopic, OffsetFetchGroup, OffsetFetchRequest,
@@ -271,7 +271,18 @@ pub(super) fn delete(
         let partitions = response.topics.iter().flat_map(|it| &it.partitions);
         partitions.map(|it| it.error_code).chain([response.error_code]).collect()
     };
-    are_done(group, &codes)
+    let is_done = are_done(group, &codes)?;
+    let groups_names = vec![group.name.clone()];
+    // An empty group would keep its name from a group of the other type.
+    if is_done
+        && !partitions.is_empty()
+        && offsets_of(&mut here, node, groups_names.clone(), group.is_share, false)?
+            .values()
+            .all(Committed::is_empty)
+    {
+        here.ask(node, 0, DeleteGroupsRequest { groups_names })?;
+    }
+    Ok(is_done)
 }
 
 fn are_done(group: &Group, codes: &[ErrorCode]) -> Result<bool, Fault> {

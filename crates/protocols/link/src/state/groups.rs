@@ -4,18 +4,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use thetis_access::Operation;
 use thetis_catalog::Topic;
-use thetis_kafka::wire::LATEST_TIMESTAMP;
+use thetis_kafka::wire::{DescribeClusterRequest, ErrorCode, LATEST_TIMESTAMP};
 
 use super::group_requests::{self as requests, Committed, Group};
 use super::positions::{BEHIND, topic_scope};
 use super::{Purpose, Round, outputs};
 use crate::baseline::{Baseline, Named, Written};
+use crate::client::ClientError;
 use crate::fault::Fault;
 use crate::here::{Here, Offsets, PartitionName};
-use crate::reconcile::{ABSENT, Item, Mark, Memo, is_links};
+use crate::reconcile::{self, ABSENT, Item, Mark, Memo, is_links};
 use crate::remarks::{Outcome, Remarks, some_of};
-use crate::source::Source;
+use crate::source::{Source, lacks};
 
 const KIND: &str = "groups";
 
@@ -30,6 +32,7 @@ struct Position<'a> {
     topic: &'a Topic,
     index: i32,
     wanted: Option<(i64, Option<String>)>,
+    is_ahead: bool,
 }
 
 fn scope(topic: &Topic, group: &Group) -> String {
@@ -41,8 +44,11 @@ fn scope(topic: &Topic, group: &Group) -> String {
     )
 }
 
-fn mark(offset: Option<i64>) -> Mark {
-    offset.map_or(ABSENT, |it| it.unsigned_abs() + 1)
+fn mark(committed: Option<&(i64, Option<String>)>) -> Mark {
+    match committed {
+        Some((_, Some(text))) if !text.is_empty() => reconcile::mark(committed),
+        _ => committed.map_or(ABSENT, |(offset, _)| offset.unsigned_abs() + 1),
+    }
 }
 
 fn remembered(baseline: &Baseline<'_>, topics: &[Arc<Topic>]) -> Remembered {
@@ -67,16 +73,29 @@ pub(crate) fn plan(
     topics: &BTreeSet<String>,
 ) -> Result<(usize, Vec<String>), Fault> {
     let groups = requests::read(source, &|topic| topics.contains(topic), false)?;
-    Ok((groups.len(), notes(&groups)))
+    Ok((groups.len(), notes(source, &groups)))
 }
 
-fn notes(groups: &[Group]) -> Vec<String> {
+fn notes(source: &mut Source, groups: &[Group]) -> Vec<String> {
     let mut notes = Remarks::default();
     for group in groups.iter().filter(|it| it.is_share) {
         let note = "only start offsets are copied, and neither later acknowledgements nor settings such as share.auto.offset.reset";
         notes.add(&group.name, note);
     }
-    notes.sentences("share group")
+    let mut notes = notes.sentences("share group");
+    let request = DescribeClusterRequest {
+        include_cluster_authorized_operations: true,
+        ..Default::default()
+    };
+    if source
+        .client
+        .ask(&request)
+        .is_ok_and(|it| lacks(it.cluster_authorized_operations, Operation::Describe))
+    {
+        let note = "only the groups that the link's user may describe are copied; grant it Describe on all groups";
+        notes.push(note.to_owned());
+    }
+    notes
 }
 
 /// The source's groups, and those that it no longer has.
@@ -85,6 +104,7 @@ fn read(
     source: &mut Source,
     topics: &[Arc<Topic>],
     remembered: &Remembered,
+    differences: &mut Remarks,
 ) -> Result<Vec<Group>, Fault> {
     let names = BTreeSet::from_iter(topics.iter().map(|it| &it.name[..]));
     let is_stable = round.purpose == Purpose::Switch;
@@ -92,7 +112,21 @@ fn read(
     let listed = BTreeSet::from_iter(groups.iter().map(|it| (it.name.clone(), it.is_share)));
     // A group is also missing from the lists if its coordinator is down, or the link has lost a right.
     for (name, is_share) in remembered.keys().filter(|it| !listed.contains(it)).cloned() {
-        let node = source.client.coordinator_of(&name)?;
+        let node = match source.client.coordinator_of(&name) {
+            Err(ClientError::Refused { code: ErrorCode::GroupAuthorizationFailed, .. }) => {
+                let hidden = [Group { name, is_share, ..Group::default() }];
+                if requests::read_here(round.here(), &hidden)?.iter().all(|it| it.2.is_empty()) {
+                    groups.extend(hidden);
+                } else {
+                    differences.add(
+                        &hidden[0].name,
+                        "the link's user may no longer describe it; grant that, or delete it here",
+                    );
+                }
+                continue;
+            }
+            node => node?,
+        };
         let mut all = requests::offsets_of(source, node, vec![name.clone()], is_share, is_stable)?;
         let mut offsets = all.remove(&name).unwrap_or_default();
         offsets.retain(|(topic, _), _| names.contains(&topic[..]));
@@ -108,9 +142,11 @@ pub(crate) fn copy(round: &Round<'_>, source: &mut Source) -> Result<Outcome, Fa
     let listing = source.list(Some(topics.iter().map(|it| &it.name[..]).collect()))?;
     topics.retain(|it| listing.source_of(it).is_some());
     let remembered = remembered(&baseline, &topics);
-    let groups = read(round, source, &topics, &remembered)?;
+    let mut differences = Remarks::default();
+    let groups = read(round, source, &topics, &remembered, &mut differences)?;
+    let mut notes = notes(source, &groups);
     if groups.is_empty() && baseline.scopes().next().is_none() {
-        return Ok(Outcome::default());
+        return Ok(Outcome { notes, ..Outcome::default() });
     }
     let source_ends = source.offsets(&listing, LATEST_TIMESTAMP, false)?;
     let behind = |ends: &Offsets| {
@@ -139,13 +175,12 @@ pub(crate) fn copy(round: &Round<'_>, source: &mut Source) -> Result<Outcome, Fa
     let behind = behind(&ends).filter(|_| round.must_finish());
     failure.or(behind.map(Fault::from)).map_or(Ok(()), Err)?;
 
-    let mut differences = Remarks::default();
     for (it, verdict) in different {
+        round.check_set_back(&it.group.name, verdict, it.is_ahead)?;
         let memo = baseline.get(&scope(it.topic, it.group), &it.index.to_string());
         differences.add(&it.group.name, round.why_different(verdict, memo));
     }
     let active = groups.iter().filter(|it| it.has_members && round.purpose == Purpose::Switch);
-    let mut notes = notes(&groups);
     notes.extend(some_of(active.map(|it| it.name.clone()).collect()).map(|it| {
         format!("the groups {it} still have members at the source; what those commit from now on is not copied")
     }));
@@ -173,9 +208,9 @@ fn items<'a>(
             let [theirs, ours] = [&group.offsets, &own].map(|all| all.get(at).map(|it| it.0));
             let memo = memos.get(at).copied();
             let item = Item {
-                theirs: mark(theirs),
-                wanted: mark(wanted.as_ref().map(|it| it.0)),
-                ours: mark(ours),
+                theirs: mark(group.offsets.get(at)),
+                wanted: mark(wanted.as_ref()),
+                ours: mark(own.get(at)),
                 // A trim moves a share group, too.
                 yields: group.is_share
                     && matches!(memo, Some(Memo::Written(_)))
@@ -185,10 +220,19 @@ fn items<'a>(
             };
             let mut item = rule(item, memo);
             item.is_adoptable |= item.yields;
-            let value = Position { group, node, topic, index: at.1, wanted };
+            let value = Position {
+                group,
+                node,
+                topic,
+                index: at.1,
+                wanted,
+                is_ahead: item.behind_at.is_some(),
+            };
             items.push(Named { scope: scope(topic, group), name: at.1.to_string(), item, value });
         }
     }
+    // Deleted groups first: another may need the name.
+    items.sort_by_key(|it| !it.value.group.offsets.is_empty());
     Ok(items)
 }
 
@@ -243,8 +287,8 @@ pub(crate) fn set_back(round: &Round<'_>, topics: &[Arc<Topic>]) -> Result<(), F
         }
         let groups = [Group { name, is_share, ..Group::default() }];
         for (group, node, own) in requests::read_here(round.here(), &groups)? {
-            let offsets = own.into_iter().filter_map(|(at, (offset, _))| {
-                let resume_at = memos.get(&at)?.resume_at(mark(Some(offset)))?;
+            let offsets = own.into_iter().filter_map(|(at, ours)| {
+                let resume_at = memos.get(&at)?.resume_at(mark(Some(&ours)))?;
                 Some((at, (resume_at, None)))
             });
             requests::commit(round.here(), node, group, Committed::from_iter(offsets))?;

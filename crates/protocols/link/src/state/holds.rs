@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use thetis_kafka::AS_STORED;
 use thetis_kafka::wire::{ErrorCode, FetchPartition, FetchRequest, FetchTopic};
+use thetis_kafka::{AS_STORED, SITE};
 
 use super::Round;
 use crate::fault::Fault;
@@ -48,21 +48,27 @@ pub(crate) fn renew(round: &Round<'_>, source: &mut Source) -> Result<Outcome, F
     Ok(outcome)
 }
 
-/// Ends the holds of the topics that were promoted, or of all. One that this misses ends by itself.
-pub(crate) fn release(round: &Round<'_>, is_of_all: bool) {
-    let switches = round.here().records.switches(&round.link.name);
-    let switched = switches
-        .decided()
-        .filter(|(_, it, _)| source::is_site(&it.source_id) && (is_of_all || !it.is_failover));
-    let mut names = Vec::from_iter(switched.map(|(name, ..)| name.to_owned()));
-    // Locked in any case: a renewal must not come afterwards.
-    let told = round.link.holds.lock();
-    names.extend(told.keys().filter(|it| is_of_all && !switches.is_decided(it)).cloned());
-    let topics = Vec::from_iter(names.into_iter().map(|it| (it, Vec::new())));
-    let mut source = round.remote.source();
-    if !topics.is_empty() && source.list(Some(Vec::new())).is_ok() {
-        let _ = send(round, &mut source, &topics);
+/// Ends the holds of the topics that a round is about. One that this misses ends by itself.
+pub(crate) fn release(round: &Round<'_>) {
+    if let Err(why) = try_release(round, &mut round.remote.source()) {
+        tracing::info!(link = round.link.name, %why, "the source was not told that it need not hold records");
     }
+}
+
+fn try_release(round: &Round<'_>, source: &mut Source) -> Result<(), Fault> {
+    let mut names = Vec::from_iter(source.list(None)?.topics.into_keys());
+    names.retain(|it| round.is_about(it));
+    let any =
+        Vec::from_iter(names.iter().map(String::as_str).max_by_key(|it| round.remote.chooses(it)));
+    let mut is_site = false;
+    source.describe(None, &any, Some(&[SITE]), |result| {
+        is_site = result.configs.iter().any(|it| it.name == SITE);
+        Ok(())
+    })?;
+    // A renewal must not come afterwards.
+    let _told = round.link.holds.lock();
+    let topics = names.into_iter().filter(|_| is_site).map(|it| (it, Vec::new()));
+    send(round, source, &Vec::from_iter(topics)).map(drop)
 }
 
 /// False if the source has refused some.

@@ -67,6 +67,21 @@ impl<'a> Round<'a> {
         }
     }
 
+    /// Fails a command if the source has set a reader back, and its consumers here keep the link from doing the same.
+    pub(super) fn check_set_back(
+        &self,
+        reader: &str,
+        verdict: Verdict,
+        is_ahead: bool,
+    ) -> Result<(), String> {
+        match self.must_finish() && verdict == Verdict::Write && is_ahead {
+            true => Err(format!(
+                "the source has set {reader} back, and it would skip records here; stop its consumers here, and try again"
+            )),
+            false => Ok(()),
+        }
+    }
+
     /// Why a position differs from the source's. `memo` is what the link remembers of it now.
     pub(super) fn why_different(&self, verdict: Verdict, memo: Option<Memo>) -> &'static str {
         match (verdict, memo) {

@@ -53,16 +53,16 @@ pub(crate) fn copy_all_schemas(round: &Round<'_>, source: &mut Source) -> Result
     )
 }
 
-/// What the source's leaders tell of a part, with the topic of each. Only those of the partitions that `is_wanted` are asked.
+/// What the source's leaders tell of a part, with the topic of each. Only those of the topics that `is_wanted` are asked.
 pub(super) fn ask_leaders<T: DeserializeOwned>(
     source: &mut Source,
     listing: &Listing,
     part: SitePart,
-    is_wanted: impl Fn(&str, i32) -> bool,
+    is_wanted: impl Fn(&str) -> bool,
 ) -> Result<Vec<(String, T)>, Fault> {
     let mut all = Vec::new();
     for (leader, partitions) in listing.by_leader() {
-        let wanted = partitions.iter().filter(|(topic, index)| is_wanted(topic, *index));
+        let wanted = partitions.iter().filter(|(topic, _)| is_wanted(topic));
         let names = BTreeSet::from_iter(wanted.map(|(topic, _)| &topic[..]));
         source.describe(Some(leader), &Vec::from_iter(names), Some(&[part.key()]), |result| {
             let told = told::<T>(&result, part.key())?;

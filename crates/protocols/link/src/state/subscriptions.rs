@@ -12,7 +12,7 @@ use super::positions::{BEHIND, topic_scope};
 use super::{Round, site};
 use crate::baseline::{Baseline, Named, Written};
 use crate::fault::Fault;
-use crate::reconcile::{self, Item, Mark};
+use crate::reconcile::{self, ABSENT, Item, Mark, Memo, Verdict};
 use crate::remarks::{Outcome, Remarks};
 use crate::source::Source;
 
@@ -29,6 +29,7 @@ struct Position<'a> {
     wanted: Option<SiteSubscription>,
     /// Its mark here.
     mark: Option<u64>,
+    is_ahead: bool,
 }
 
 fn scope(topic: &Topic, index: u32) -> String {
@@ -54,8 +55,7 @@ fn read(round: &Round<'_>, source: &mut Source) -> Result<Vec<(Arc<Topic>, Subsc
     let mut all = BTreeMap::from_iter(
         topics.into_iter().map(|it| (it.name.clone(), (it, Subscriptions::new()))),
     );
-    let is_led =
-        |name: &str, index| all.get(name).is_some_and(|it| it.0.partition(index).is_some());
+    let is_led = |name: &str| all.get(name).is_some_and(|it| it.0.here().next().is_some());
     for (name, told) in site::ask_leaders::<Option<Subscriptions>>(
         source,
         &listing,
@@ -100,13 +100,14 @@ pub(crate) fn copy(round: &Round<'_>, source: &mut Source) -> Result<Outcome, Fa
     let _writing = round.lock()?;
     let followed = BTreeSet::from_iter(round.followed().iter().map(|it| it.id));
     all.retain(|(topic, _)| followed.contains(&topic.id));
-    let mut items = Vec::new();
+    let (mut items, mut needed_from) = (Vec::new(), BTreeMap::new());
     for (topic, theirs) in &all {
-        items.extend(items_of(round, &baseline, topic, theirs, &own(&*site, topic)?)?);
+        let mut its = items_of(round, &baseline, topic, theirs, &own(&*site, topic)?)?;
+        let is_settled = !round.writes() || spare_moved(&mut baseline, (topic, theirs), &mut its);
+        let partitions = its.iter().filter(|_| is_settled);
+        needed_from.extend(partitions.map(|it| ((&topic.name, it.value.index), u64::MAX)));
+        items.extend(its);
     }
-    let mut needed_from = BTreeMap::from_iter(
-        items.iter().map(|it| ((&it.value.topic.name, it.value.index), u64::MAX)),
-    );
     let different = baseline.reconcile(items, |due| {
         let set = |it: &Position<'_>| {
             site.set_subscription(
@@ -122,6 +123,7 @@ pub(crate) fn copy(round: &Round<'_>, source: &mut Source) -> Result<Outcome, Fa
 
     let mut differences = Remarks::default();
     for (it, verdict) in different {
+        round.check_set_back(&it.name, verdict, it.is_ahead)?;
         let needed = needed_from.entry((&it.topic.name, it.index));
         needed.and_modify(|from| *from = it.mark.unwrap_or(u64::MAX).min(*from));
         // Without a memo, only this site has it.
@@ -178,8 +180,14 @@ fn items_of<'a>(
                     .and_then(|(theirs, ours)| first_skipped(theirs, ours, end)),
                 ..Item::default()
             };
-            let value =
-                Position { topic, index, name: name.clone(), wanted, mark: ours.map(|it| it.mark) };
+            let value = Position {
+                topic,
+                index,
+                name: name.clone(),
+                wanted,
+                mark: ours.map(|it| it.mark),
+                is_ahead: item.behind_at.is_some(),
+            };
             items.push(Named {
                 scope: scope.clone(),
                 name: name.clone(),
@@ -189,6 +197,42 @@ fn items_of<'a>(
         }
     }
     Ok(items)
+}
+
+/// A subscription that the source has deleted stays in all partitions if it has read in any here. Takes out the items whose
+/// deletion waits for other leaders to tell, and returns whether there are none.
+fn spare_moved(
+    baseline: &mut Baseline<'_>,
+    (topic, theirs): (&Topic, &Subscriptions),
+    items: &mut Vec<Named<Position<'_>>>,
+) -> bool {
+    let is_deleted = |it: &Named<_>| it.item.theirs == ABSENT && it.item.ours != ABSENT;
+    let mut names = BTreeSet::new();
+    for it in items.iter().filter(|it| is_deleted(it)) {
+        match reconcile::decide(&it.item, baseline.get(&it.scope, &it.name)) {
+            (Verdict::Write, _) => {
+                names.insert(it.name.clone());
+                baseline.set(&it.scope, &it.name, Some(Memo::Deleted(it.item.ours)));
+            }
+            (_, memo) => baseline.set(&it.scope, &it.name, memo),
+        }
+    }
+    let count = items.len();
+    for name in names {
+        let gone = (0..topic.partition_count())
+            .filter(|it| theirs.get(it).is_none_or(|it| !it.contains_key(&name)));
+        let memos = Vec::from_iter(gone.filter_map(|it| baseline.get(&scope(topic, it), &name)));
+        let is_its = |it: &Named<_>| it.name == name && is_deleted(it);
+        if memos.iter().any(|it| matches!(it, Memo::Own { .. })) {
+            for it in items.iter().filter(|it| is_its(it)) {
+                let own = Memo::Own { theirs: ABSENT, ours: it.item.ours, resume_at: None };
+                baseline.set(&it.scope, &name, Some(own));
+            }
+        } else if memos.iter().any(|it| matches!(it, Memo::Written(_))) {
+            items.retain(|it| !is_its(it));
+        }
+    }
+    items.len() == count
 }
 
 /// The first offset that is acknowledged here, and not at the source.

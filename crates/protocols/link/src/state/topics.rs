@@ -11,7 +11,7 @@ use thetis_kafka::wire::{DescribeConfigsResult, ErrorCode};
 use thetis_kafka::{SITE, Site};
 
 use super::policies::{self, Spaces};
-use super::{Purpose, Round, settings, site};
+use super::{Purpose, Round, settings, uncopied};
 use crate::choice;
 use crate::fault::Fault;
 use crate::here::Here;
@@ -81,6 +81,10 @@ impl Survey {
         let baseline = round.baseline(policies::KIND)?;
         let mut survey = Survey::of(here, round.remote, source)?;
         let spaces = survey.spaces(round, source, &mut outcome)?;
+        let of_pulsar = survey.chosen.iter().filter(|it| it.policies.is_some());
+        let new = of_pulsar.clone().filter(|it| it.is_new()).map(|it| &it.spec.name[..]).collect();
+        let names = [of_pulsar.map(|it| &it.spec.name[..]).collect(), new];
+        outcome.differences = uncopied::differences(round, source, &survey.listing, names)?;
         let _writing = round.lock()?;
         let mut own_spaces = Spaces::new();
         if let Some(site) = here.catalog.site_state() {
@@ -125,17 +129,6 @@ impl Survey {
         let keys = [SITE, SitePart::Policies.key()];
         source.describe(None, &names, Some(&keys), |result| survey.add_site(&result))?;
         survey.chosen.retain(|it| it.spec.partitions > 0);
-        // A leader that is down must not keep the other topics from being copied.
-        let is_site = |name: &str, _| of_thetis.contains(name);
-        let remarks = site::ask_leaders::<Option<Vec<String>>>(
-            source,
-            &survey.listing,
-            SitePart::Remarks,
-            is_site,
-        );
-        for (name, remarks) in remarks.unwrap_or_default() {
-            remarks.iter().flatten().for_each(|it| survey.notes.add(&name, it));
-        }
         Ok(survey)
     }
 

@@ -1,0 +1,53 @@
+//! Reports what a Pulsar topic has at its source and no link can copy: its termination, and the messages that were only in its
+//! compacted view when the copy began.
+
+use std::collections::BTreeSet;
+
+use thetis_catalog::SitePart;
+
+use super::{Round, site};
+use crate::fault::Fault;
+use crate::reconcile::Memo;
+use crate::remarks::Remarks;
+use crate::source::{Listing, Source};
+
+const OLDER_VIEW: &str = "older-view";
+
+/// `topics` come from a Thetis, and the `new` ones are about to be created.
+pub(super) fn differences(
+    round: &Round<'_>,
+    source: &mut Source,
+    listing: &Listing,
+    [topics, new]: [BTreeSet<&str>; 2],
+) -> Result<Vec<String>, Fault> {
+    let mut baseline = round.baseline("views")?;
+    let is_wanted = |name: &str| topics.contains(name);
+    let told = match site::ask_leaders::<Option<Vec<String>>>(
+        source,
+        listing,
+        SitePart::Remarks,
+        is_wanted,
+    ) {
+        // A leader that is down must not keep settings from being copied.
+        Err(_) if new.is_empty() && !round.must_finish() => Vec::new(),
+        told => told?,
+    };
+    baseline.retain(|topic, _| !new.contains(topic) && round.here().catalog.get(topic).is_some());
+    let mut differences = Remarks::default();
+    for (topic, remarks) in told {
+        let has = |remark: &str| remarks.iter().flatten().any(|it| it == remark);
+        if has("terminated") {
+            differences
+                .add(&topic, "it is terminated at the source; terminate it here after the switch");
+        }
+        if has(OLDER_VIEW)
+            && (new.contains(&topic[..]) || baseline.get(&topic, OLDER_VIEW).is_some())
+        {
+            baseline.set(&topic, OLDER_VIEW, Some(Memo::Written(1)));
+            let why = "the source's compacted view has messages from before the copy began; publish those keys again";
+            differences.add(&topic, why);
+        }
+    }
+    baseline.save()?;
+    Ok(differences.sentences("topic"))
+}
