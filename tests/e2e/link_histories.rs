@@ -37,7 +37,7 @@ fn play(seed: u64, apache: Option<&Apache>, has_clusters: bool) {
         if has_clusters { three(node) } else { vec![node.start()] }
     };
     let mut sites = Sites::default();
-    sites.seed = seed;
+    sites.seed = Some(seed);
     sites.thetis.insert("west", start(node()));
     match apache {
         Some(apache) => sites.apache.push(apache.address.clone()),

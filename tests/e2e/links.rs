@@ -26,7 +26,7 @@ pub(crate) struct Sites {
     /// Its brokers, if the case kills them.
     brokers: Vec<Broker>,
     /// Of a generated history.
-    pub(crate) seed: u64,
+    pub(crate) seed: Option<u64>,
 }
 
 pub(crate) fn node() -> Builder {
@@ -68,7 +68,8 @@ impl Sites {
         });
         let mut driver = Driver::python("run_link.py", &[case, &setup.to_string()]);
         while let Some(line) = driver.next_line() {
-            say(&format!("[{}] {line}", self.seed));
+            // Histories run side by side.
+            say(&self.seed.map_or(line.clone(), |seed| format!("[{seed}] {line}")));
             if let Some(order) = line.strip_prefix("servers: ") {
                 self.obey(&Vec::from_iter(order.split(' ')), directory);
                 driver.send("done");

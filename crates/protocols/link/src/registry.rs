@@ -23,7 +23,7 @@ use crate::fault::Fault;
 use crate::here::Here;
 use crate::reconcile::Memo;
 use crate::records::{Definition, Secrets};
-use crate::remarks::Outcome;
+use crate::remarks::{Outcome, some_of};
 
 const KIND: &str = "schemas";
 /// The least time between two listings for records.
@@ -206,7 +206,15 @@ impl SchemaCopier {
             || if is_finished(here, link)? { Err("the link has finished".into()) } else { Ok(()) };
         let mut differences = subjects::copy(&view, &self.lister, baseline, &listing, &may_write)?;
         differences.extend(self.progress.lock().imported.refused.values().cloned());
-        Ok(Outcome { notes: Vec::new(), differences })
+        let listed = BTreeSet::from_iter(listing.all.keys().map(|(subject, _)| subject));
+        let own = view
+            .subjects(false)
+            .into_iter()
+            .map(|it| it.to_string())
+            .filter(|it| !listed.contains(it));
+        let note =
+            some_of(own.collect()).map(|it| format!("only this cluster has the subjects {it}"));
+        Ok(Outcome { notes: Vec::from_iter(note), differences })
     }
 
     /// The source may have given out higher ids than it lists, or have left a gap at a switch of its own.
