@@ -65,6 +65,8 @@ pub struct Plan {
     /// One for each column at the top level.
     pub(crate) sources: Vec<Source>,
     pub(crate) fingerprint: u64,
+    /// The error of each row, if a field may belong to another column.
+    pub(crate) doubt: Option<String>,
 }
 
 impl Default for Columns {
@@ -138,7 +140,7 @@ impl Columns {
     /// Where a field has columns of several types, gives its name to the one for `shape`, unless another has had it since a
     /// later time. Returns whether anything has changed.
     pub fn make_current(&mut self, shape: &Shape, micros: i64) -> bool {
-        let Ok(sources) = self.pass(Some(shape)) else { return false };
+        let Ok((sources, _)) = self.pass(Some(shape)) else { return false };
         evolve::make_current(self, &sources, micros)
     }
 
@@ -180,15 +182,16 @@ impl Columns {
     /// The plan for values of `shape`, or for raw ones; `None` if they need [`Columns::evolve`] first.
     #[must_use]
     pub fn plan(&self, shape: Option<&Shape>) -> Option<Plan> {
-        Some(Plan { sources: self.pass(shape).ok()?, fingerprint: self.fingerprint() })
+        let (sources, doubt) = self.pass(shape).ok()?;
+        Some(Plan { sources, fingerprint: self.fingerprint(), doubt })
     }
 
-    /// The sources of these columns, or else other columns that come closer to `shape`.
-    fn pass(&self, shape: Option<&Shape>) -> Result<Vec<Source>, Box<Columns>> {
+    /// The sources of these columns and any doubt about them, or else other columns that come closer to `shape`.
+    fn pass(&self, shape: Option<&Shape>) -> Result<(Vec<Source>, Option<String>), Box<Columns>> {
         let raw = Shape { types: vec![shape::Type::Bytes], ..Shape::default() };
         let mut evolved = self.clone();
-        let sources = evolve::bind(&mut evolved, shape.unwrap_or(&raw), false);
-        if evolved == *self { Ok(sources) } else { Err(Box::new(evolved)) }
+        let bound = evolve::bind(&mut evolved, shape.unwrap_or(&raw), false);
+        if evolved == *self { Ok(bound) } else { Err(Box::new(evolved)) }
     }
 
     pub(crate) fn fingerprint(&self) -> u64 {

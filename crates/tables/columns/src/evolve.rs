@@ -38,16 +38,30 @@ struct Binder<'a> {
     is_copy: bool,
     /// Whether a column without a unit takes that of its field.
     adopts: bool,
+    doubt: Option<String>,
 }
 
-/// The source of each column at the top level, after the changes that `shape` needs.
-pub(crate) fn bind(columns: &mut Columns, shape: &Shape, adopts: bool) -> Vec<Source> {
+/// The source of each column at the top level, after the changes that `shape` needs, and why one may be wrong.
+pub(crate) fn bind(
+    columns: &mut Columns,
+    shape: &Shape,
+    adopts: bool,
+) -> (Vec<Source>, Option<String>) {
     let Columns { schema, last_id, mapping, is_copy } = columns;
     let fields = &mut schema.fields;
     let columns = fields.iter().map(count).sum();
     let (path, is_copy) = (Vec::new(), *is_copy);
-    let mut binder =
-        Binder { shape, mapping, last_id, columns, path, overflows: false, is_copy, adopts };
+    let mut binder = Binder {
+        shape,
+        mapping,
+        last_id,
+        columns,
+        path,
+        overflows: false,
+        is_copy,
+        adopts,
+        doubt: None,
+    };
     // It stays the last column.
     let envelope = fields.pop_if(|it| it.id == envelope::ID && it.name == "_thetis");
     let mut sources = if let Kind::Struct(members) = &shape.types[shape.root] {
@@ -70,7 +84,7 @@ pub(crate) fn bind(columns: &mut Columns, shape: &Shape, adopts: bool) -> Vec<So
     }
     fields.extend(envelope);
     sources.resize(fields.len(), Source::Absent);
-    sources
+    (sources, binder.doubt)
 }
 
 fn count(column: &Field) -> usize {
@@ -93,6 +107,9 @@ impl Binder<'_> {
         for (column, owner) in columns.iter_mut().zip(&owners) {
             sources.push(owner.map_or(Source::Absent, |index| {
                 has_column[index] = true;
+                if self.doubt.is_none() {
+                    self.doubt = matcher.doubt(self.mapping, column, &members[index]);
+                }
                 pick(index, Box::new(self.bind_member(column, &members[index])))
             }));
         }

@@ -131,7 +131,7 @@ impl Writer {
             shredder.write(node, source, value, top, 0).map_err(Error::Row)?;
         }
         let flaw = shredder.flaw.take();
-        let error = row.error.or(flaw.as_deref());
+        let error = row.error.or(flaw.as_deref()).or(plan.and_then(|it| it.doubt.as_deref()));
         shredder.room_bytes = usize::MAX;
         if let Some(node) = self.nodes.iter().rfind(|it| it.id == envelope::ID) {
             let value = envelope::value(row, error);

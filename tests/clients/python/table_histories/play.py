@@ -149,7 +149,8 @@ class History:
         owners = {}
         for (fields, decoded), row in zip(self.records, rows, strict=True):
             where = f"{self.topic}: {fields} has {decoded}, and the table {row}"
-            assert row.pop("_thetis")["error"] is None, where
+            error = row.pop("_thetis")["error"]
+            assert error is None or error.endswith("a name that no other has had"), where
             found, expected = list(cells(row)), list(self.leaves(fields, decoded))
             assert Counter(it[0] for it in found) == Counter(it[0] for it in expected), where
             for value, path, unit in expected:

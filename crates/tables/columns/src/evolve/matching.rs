@@ -5,12 +5,16 @@
 //! one that was dropped.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::{repeat, successors};
 
 use thetis_iceberg::Field;
 use thetis_schema_formats::shape::{Field as Member, Shape, Type as Kind, TypeId};
 
 use crate::columns::{Mapping, Origin};
 use crate::envelope;
+
+/// Fields in a cycle of aliases up to which it is found.
+const CYCLE_FIELDS_MAX: usize = 16;
 
 /// How closely a field is the one that a column was made for.
 #[derive(Clone, Copy, PartialEq)]
@@ -35,6 +39,8 @@ pub(super) struct Matcher<'a> {
     reused: BTreeMap<String, String>,
     /// By column, the field with the best claim to it.
     heirs: BTreeMap<i32, &'a Member>,
+    /// By alias, the name of the field that has it.
+    new_names: BTreeMap<&'a String, &'a String>,
 }
 
 impl<'a> Matcher<'a> {
@@ -60,6 +66,7 @@ impl<'a> Matcher<'a> {
             known: origins.clone().flat_map(|it| it.1.names.clone()).collect(),
             reused: origins.clone().filter_map(reused).collect(),
             heirs: BTreeMap::new(),
+            new_names: members.iter().flat_map(|it| aliases(it).zip(repeat(&it.name))).collect(),
         };
         matcher.heirs =
             origins.filter_map(|(id, it)| Some((id, matcher.heir(it, members)?))).collect();
@@ -123,6 +130,28 @@ impl<'a> Matcher<'a> {
             return Some(Likeness::Name);
         }
         (!self.has_column(member)).then_some(Likeness::Renamed)
+    }
+
+    /// Why `column`, which takes `member`, may have the values of another field. Nothing shows whether a schema without
+    /// aliases is from before a rename or after it.
+    pub(super) fn doubt(
+        &self,
+        mapping: &Mapping,
+        column: &Field,
+        member: &Member,
+    ) -> Option<String> {
+        let name = &member.name;
+        let renames = successors(Some(name), |it| self.new_names.get(it).copied());
+        let why = if renames.skip(1).take(CYCLE_FIELDS_MAX).any(|it| it == name) {
+            "aliases swap its name with another field's, and its column may have the values of both"
+        } else if self.reused.get(name).is_some_and(String::is_empty)
+            && self.likeness(mapping, column, member) == Some(Likeness::Former)
+        {
+            "two fields have had this name, and the value is in the column of the earlier one"
+        } else {
+            return None;
+        };
+        Some(format!("field {name}: {why}; give the field a name that no other has had"))
     }
 
     /// Avro declares that with an alias. Protobuf keeps the number and reserves the old name; to drop a field, it would also

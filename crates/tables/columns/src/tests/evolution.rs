@@ -191,3 +191,27 @@ fn a_field_with_the_former_name_of_another_gets_a_column_of_its_own() {
     ]);
     assert_eq!(columns.property(), include_str!("../../golden/columns-v1-reuse.json").trim_end());
 }
+
+#[test]
+fn a_row_has_an_error_if_its_field_may_belong_to_another_column() {
+    let version = |fields: &[(&str, &[&str])]| {
+        let fields =
+            fields.iter().map(|it| json!({ "name": it.0, "type": "int", "aliases": it.1 }));
+        let fields = Vec::from_iter(fields);
+        codec(Format::Avro, json!({ "type": "record", "name": "R", "fields": fields }))
+    };
+    let swapped = [version(&[("a", &[]), ("b", &[])]), version(&[("b", &["a"]), ("a", &["b"])])];
+    let reused = [version(&[("b", &["a"]), ("a", &[])]), version(&[("a", &[])])];
+    for (versions, last) in [(swapped, &[2, 4][..]), (reused, &[2])] {
+        let columns = evolved(versions.iter());
+        let is_whole = |codec: &Arc<dyn Codec>, payload| {
+            let budget = &mut Budget::default();
+            let plan = columns.plan(Some(codec.shape())).unwrap();
+            let value = codec.decode(payload, budget).unwrap();
+            let row = row(0, Content::Value(&plan, codec.shape(), &value));
+            Writer::new(&columns).unwrap().push(&row, budget).unwrap()
+        };
+        assert!(is_whole(&versions[0], &[2, 4][..]));
+        assert!(!is_whole(&versions[1], last));
+    }
+}

@@ -53,7 +53,7 @@ impl Splitter {
         let fits = columns.all(|(node, source)| {
             shredder.write(node, source, value, Levels::default(), 0).is_ok()
         });
-        let flaw = shredder.flaw;
+        let flaw = shredder.flaw.or_else(|| plan.doubt.clone());
         self.take(1).pop().filter(|_| fits).map(|it| (it, flaw))
     }
 
