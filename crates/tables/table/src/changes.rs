@@ -10,6 +10,8 @@ use crate::{Encoding, Record};
 
 /// The fields of `source` that say where a database table is.
 const SCOPES: [&str; 5] = ["name", "db", "keyspace", "shard", "schema"];
+/// The connectors whose databases have no deferrable keys.
+const IMMEDIATE: [&str; 3] = ["mysql", "mariadb", "sqlserver"];
 /// Characters that count of each field of `source`.
 const SOURCE_CHARS_MAX: usize = 128;
 
@@ -37,7 +39,7 @@ pub(crate) enum Operation {
     Update,
     Delete,
     Truncate,
-    /// A row of a snapshot, or one without an envelope.
+    /// A row of a snapshot, one without an envelope, or an insert whose key cannot be deferrable.
     #[default]
     Read,
 }
@@ -64,6 +66,11 @@ pub(crate) struct Event {
 impl Event {
     pub(crate) fn may_omit(&self) -> bool {
         !(self.omitted.is_empty() && self.doubtful.is_empty())
+    }
+
+    /// Whether it is the second half of a change of a key that may be deferrable.
+    pub(crate) fn changes_key(&self) -> bool {
+        self.operation == Operation::Insert && self.other_key.is_some()
     }
 
     /// The former key of the row, if that row has values which this event needs.
@@ -157,6 +164,9 @@ impl Envelope {
         (event.operation, event.other_key) = match code {
             "u" | "d" if record.key.is_none() => {
                 return Err("it changes a row that has no key; give the source table a primary key, or set message.key.columns".to_owned());
+            }
+            "c" if of_source("connector").is_some_and(|it| IMMEDIATE.contains(&&*it)) => {
+                (Operation::Read, header_key(record, "__debezium.oldkey"))
             }
             "c" => (Operation::Insert, header_key(record, "__debezium.oldkey")),
             "d" => (Operation::Delete, header_key(record, "__debezium.newkey")),

@@ -151,8 +151,8 @@ impl<'a> RecordReader<'a> {
                 let key =
                     codec.salvage(&payload, &mut self.budget).ok().filter(|it| it.1.is_none());
                 key.and_then(|(key, _)| {
-let has_null = matches!(&key, Value::Struct(fields) if declared(codec.shape()).any(|it| fields[it] == Value::Null));
-Some((key_text(codec.shape(), &key, !is_copy)?, has_null))})
+                    Some((key_text(codec.shape(), &key, !is_copy)?, has_null(codec.shape(), &key)))
+                })
             }
             Content::Plain(bytes) if is_copy && bytes.len() <= DECODED_KEY_BYTES_MAX => {
                 let fields: BTreeMap<String, Option<IgnoredAny>> =
@@ -166,8 +166,13 @@ Some((key_text(codec.shape(), &key, !is_copy)?, has_null))})
     }
 }
 
-/// The fields of the root, without the one for the properties that a JSON Schema does not declare.
-fn declared(shape: &Shape) -> impl Iterator<Item = usize> {
-    let fields = if let Type::Struct(it) = &shape.types[shape.root] { &it[..] } else { &[] };
-    (0..fields.len()).filter(|it| shape.types[fields[*it].r#type] != Type::Json)
+/// Whether a field of a key is null, apart from the one for the properties that a JSON Schema does not declare.
+fn has_null(shape: &Shape, key: &Value<'_>) -> bool {
+    let (Type::Struct(fields), Value::Struct(values)) = (&shape.types[shape.root], key) else {
+        return false;
+    };
+    fields
+        .iter()
+        .zip(values)
+        .any(|it| *it.1 == Value::Null && shape.types[it.0.r#type] != Type::Json)
 }

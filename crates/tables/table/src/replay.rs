@@ -26,6 +26,8 @@ const NO_DOCUMENT: &str = "the update does not contain its document, so the row 
     set capture.mode=change_streams_update_full";
 const SHARED_KEY: &str = "two rows had this key within a transaction, and the events do not show that this is the one that \
     remained; use a key that is not deferrable";
+const THINNED: &str = "compaction has removed unread records near a change of this key, so a row may be missing if the key is \
+    deferrable; set min.compaction.lag.ms well above the commit interval";
 
 /// A row.
 #[derive(Clone)]
@@ -89,13 +91,17 @@ pub(crate) fn replay(
     let moved =
         BTreeMap::from_iter(events.filter_map(|it| Some((key_change(it.needed_key()?, it), None))));
     let notes = stored.notes(columns, &moved)?;
+    let follows_gap = |it: &Pending| {
+        let position = positions.get(&it.record.partition.cast_unsigned());
+        position.is_some_and(|position| it.record.offset < position.thinned)
+    };
     let mut keys = BTreeSet::from_iter(stored.noted_keys(&notes));
     let mut live = BTreeSet::from_iter(stored.keys());
     for (_, it) in &records {
         let Some(digest) = it.digest else { continue };
         let had_row = if it.deletes { live.remove(&digest) } else { !live.insert(digest) };
         let needs_row = |event: &Event| match event.operation {
-            Operation::Insert if had_row => true,
+            Operation::Insert if had_row || (event.changes_key() && follows_gap(it)) => true,
             Operation::Delete => moving_key(it, event, &moved).is_some(),
             _ => event.may_omit(),
         };
@@ -118,9 +124,7 @@ pub(crate) fn replay(
     stored.load(columns, &keys, &notes, &mut replay)?;
     for (is_last, pending) in records {
         stored.draft.context.check_running()?;
-        let position = positions.get(&pending.record.partition.cast_unsigned());
-        let follows_gap = position.is_some_and(|it| pending.record.offset < it.thinned);
-        if let Some(image) = replay.apply(pending, follows_gap)?.filter(|_| is_last) {
+        if let Some(image) = replay.apply(pending, follows_gap(pending))?.filter(|_| is_last) {
             pending.deletes = !image.is_live();
             pending.image = Some(image);
         }
@@ -159,6 +163,23 @@ fn checksum(cells: &Cells) -> u32 {
     cells.values().fold(0, |sum, (index, bytes)| crc32c::crc32c_append(sum ^ index, bytes))
 }
 
+/// The note of the row `cells` that `event` writes over `previous`, if the key may now have two rows.
+fn displacement(event: &Event, previous: &Image, cells: &Cells) -> Option<Note> {
+    let (older, is_moved) = match (event.operation, &previous.note) {
+        (Operation::Insert, _) => (checksum(&previous.cells), event.changes_key()),
+        (Operation::Update, Some(Note::Displaced { checksum, transaction, is_moved }))
+            if transaction.is_some() && *transaction == event.transaction =>
+        {
+            (*checksum, *is_moved)
+        }
+        _ => return None,
+    };
+    // Events that Debezium repeats after a restart lead to the displaced row again.
+    let is_repeated = !is_moved && older == checksum(cells);
+    let transaction = event.transaction.clone();
+    (!is_repeated).then_some(Note::Displaced { checksum: older, transaction, is_moved })
+}
+
 /// The next batch is smaller.
 fn no_room() -> Error {
     Error::unavailable(
@@ -177,23 +198,29 @@ impl Replay<'_> {
         Ok(Arc::new(image))
     }
 
-    /// The row that a record leaves.
+    /// The row that a record leaves. After a gap, the previous row shows that the key was taken, but its values may be outdated.
     fn apply(&mut self, pending: &Pending, follows_gap: bool) -> Result<Option<Arc<Image>>, Error> {
         let partition = pending.record.partition;
         let previous = pending.digest.and_then(|it| self.rows.remove(&it));
         if let Some((_, freed)) = previous.as_ref().filter(|it| Arc::strong_count(&it.1) == 1) {
             self.room += freed.cells.memory_bytes();
         }
-        // Other changes may lie between this record and a row of another partition, or a row from before a gap.
-        let previous = previous.filter(|it| it.0 == partition && !follows_gap);
+        // Other changes may lie between this record and a row of another partition.
+        let previous = previous.filter(|it| it.0 == partition);
         let previous = previous.map(|it| Arc::unwrap_or_clone(it.1));
         let image = match pending.event.as_deref() {
             Some(event) if event.operation == Operation::Truncate => None,
             Some(event) if pending.deletes => {
-                previous.and_then(|it| self.delete(pending, event, it))
+                let left = previous.and_then(|it| self.delete(pending, event, it));
+                left.filter(|it| it.is_live() || !follows_gap)
             }
-            Some(event) => self.write(pending, event, previous.as_ref().filter(|it| it.is_live())),
+            Some(event) => {
+                self.write(pending, event, previous.as_ref().filter(|it| it.is_live()), follows_gap)
+            }
             None => previous.filter(|_| pending.deletes).and_then(|it| match it.note {
+                Some(Note::Spared) if follows_gap => {
+                    Some(Image { note: None, error: Some(THINNED.to_owned()), ..it })
+                }
                 Some(Note::Spared) => Some(Image { note: None, ..it }),
                 _ => Some(it).filter(|it| !it.is_live()),
             }),
@@ -238,6 +265,7 @@ impl Replay<'_> {
         pending: &Pending,
         event: &Event,
         previous: Option<&Image>,
+        follows_gap: bool,
     ) -> Option<Image> {
         let (mut cells, mut error) = self.split(pending, event)?;
         let (place, _) = Form::of(self.forms, &pending.record)?;
@@ -252,16 +280,17 @@ impl Replay<'_> {
             }
             checksum(&trial)
         };
-        let donor = match old {
-            Some(old) => old.filter(|old| previous.is_none_or(|it| restored(it) == restored(old))),
-            None => previous.filter(|_| event.operation != Operation::Insert),
+        let donor = old.unwrap_or(previous.filter(|_| event.operation != Operation::Insert));
+        let is_current = match old.flatten() {
+            Some(old) => previous.is_none_or(|it| restored(it) == restored(old)),
+            None => !follows_gap,
         };
         let mut copy = |field, bytes_min| {
             donor
                 .is_some_and(|it| self.splitter.copy(plan, field, bytes_min, &it.cells, &mut cells))
         };
         let shape = self.forms[place].shape();
-        for field in event.omitted.iter().filter(|it| !copy(**it, 1)) {
+        for field in event.omitted.iter().filter(|it| !(is_current && copy(**it, 1))) {
             error = Some(omission(
                 shape,
                 *field,
@@ -277,20 +306,10 @@ impl Replay<'_> {
         }
         if event.lacks_document {
             error = Some(NO_DOCUMENT.to_owned());
+        } else if follows_gap && event.changes_key() {
+            error = Some(THINNED.to_owned());
         }
-        let note = previous.and_then(|previous| match (event.operation, &previous.note) {
-            (Operation::Insert, _) => Some(Note::Displaced {
-                checksum: checksum(&previous.cells),
-                transaction: event.transaction.clone(),
-                is_moved: event.other_key.is_some(),
-            }),
-            (Operation::Update, Some(Note::Displaced { transaction: same @ Some(_), .. }))
-                if *same == event.transaction =>
-            {
-                previous.note.clone()
-            }
-            _ => None,
-        });
+        let note = previous.and_then(|it| displacement(event, it, &cells));
         Some(Image { cells, error, source: event.source.clone(), note })
     }
 

@@ -35,6 +35,8 @@ struct Log {
     is_outdated: bool,
     /// A partition that another node leads.
     elsewhere: Option<u32>,
+    /// See [`Position::thinned`].
+    thinned: u64,
 }
 
 impl Log {
@@ -91,6 +93,7 @@ impl Source for Log {
         self.was_read.iter().for_each(|it| it.set(true));
         batch.push(record.clone());
         at.next += 1;
+        at.thinned = self.thinned;
         Ok(true)
     }
 

@@ -35,7 +35,10 @@ impl Changes {
 
     fn with_after(after: Json) -> Changes {
         let before = group("before", &[field("text", "string")]);
-        let source = group("source", &[field("table", "string"), field("txId", "int64")]);
+        let source = group(
+            "source",
+            &[field("connector", "string"), field("table", "string"), field("txId", "int64")],
+        );
         let fields = [after, before, source, field("op", "string"), field("ts_us", "int64")];
         let origin = Origin { is_keyed: true, is_copy: true, ..Origin::default() };
         Changes {
@@ -301,6 +304,30 @@ fn shifting_a_deferrable_key_keeps_all_rows() {
 }
 
 #[test]
+fn a_change_of_key_that_compaction_may_have_cut_is_reported() {
+    let mut changes = Changes::new();
+    changes.push(1, "c", 1, "a");
+    changes.push(0, "c", 2, "b");
+    changes.log.thinned = u64::MAX;
+    changes.change_key(1, 2, "a", "a");
+    changes.change_key(2, 3, "b", "b");
+    changes.check(&["a", "b"], "min.compaction.lag.ms");
+    changes.push(0, "r", 2, "a");
+    changes.push(1, "r", 3, "b");
+    changes.check(&["a", "b"], "");
+}
+
+#[test]
+fn a_repeated_change_of_key_in_mysql_is_not_a_second_row() {
+    let mut changes = Changes::new();
+    changes.more["source"] = json!({ "connector": "mysql" });
+    for (old, new) in [(1, 2), (1, 2), (2, 3)] {
+        changes.change_key(old, new, "a", "a");
+    }
+    changes.check(&["a"], "");
+}
+
+#[test]
 fn a_repeated_insert_is_not_a_second_row() {
     let mut changes = Changes::new();
     for (operation, key, text, transaction) in [
@@ -310,6 +337,10 @@ fn a_repeated_insert_is_not_a_second_row() {
         ("r", 2, "a", 2),
         ("c", 2, "b", 3),
         ("d", 2, "", 4),
+        ("c", 3, "a", 5),
+        ("c", 3, "a", 5),
+        ("u", 3, "b", 5),
+        ("d", 3, "", 5),
     ] {
         changes.more["source"] = json!({ "txId": transaction });
         changes.push(0, operation, key, text);
@@ -364,9 +395,10 @@ fn keys_with_other_fields_are_reported_unless_a_field_is_null() {
 fn null_after_a_large_array_of_doubles_is_reported() {
     let array =
         json!({ "field": "x", "type": "array", "optional": true, "items": { "type": "double" } });
-    for (length, is_reported) in [(3, false), (500, true)] {
+    for (length, thinned, is_reported) in [(3, 0, false), (500, 0, true), (500, 9, true)] {
         let lake = Lake::new(0);
         let mut changes = Changes::with_after(group("after", std::slice::from_ref(&array)));
+        changes.log.thinned = thinned;
         for value in [json!(vec![0.5; length]), Json::Null, Json::Null] {
             changes.more["after"] = json!({ "x": value });
             changes.push(0, "u", 1, "");
