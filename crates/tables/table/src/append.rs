@@ -15,6 +15,7 @@ use crate::begin::{begin, columns_of, continued, create, misses_tombstones, with
 use crate::convert::{Converted, convert};
 use crate::differences::Auditor;
 use crate::draft::Draft;
+use crate::files::Files;
 use crate::index::{Index, Keying, Search};
 use crate::latest::{Removals, keep_latest, keep_rows, key_fields};
 use crate::progress::Progress;
@@ -33,8 +34,8 @@ const BEGUN_AGAIN: &str = "; the table now has only the keys that are still in t
 /// Steps of a record above which operators are told if the table falls behind. An ordinary one takes some hundred.
 const COSTLY_STEPS: usize = 10_000;
 
-/// Steps for which a copy waits for the first half of a change of key. Two nodes may be waiting for each other.
-const WAITS_MAX: u32 = 2;
+/// Steps for which a copy waits for the first half of a change of key. That may never come.
+pub(crate) const WAITS_MAX: u32 = 2;
 
 /// What a step has left to do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -269,6 +270,7 @@ impl Appender {
             let is_complete = replay(&mut batch, &columns, &stored, &moved, &mut source.budget())?;
             if !is_complete && may_wait && self.waits < WAITS_MAX {
                 self.waits += 1;
+                commit_moved_rows(draft, source, read_at, batch, &columns)?;
                 return Ok(true);
             }
         }
@@ -345,6 +347,38 @@ fn commit_columns(
     })?;
     let mut columns = load(draft.table)?;
     Ok((!columns.lacks_units() && !batch.evolve(&mut columns)).then_some(columns))
+}
+
+/// Commits only the deleted rows that changes of keys leave, because the node that `batch` waits for may be waiting for them.
+/// Readers see no change, and the batch is read again.
+fn commit_moved_rows(
+    draft: &mut Draft<'_>,
+    source: &dyn Source,
+    read_at: &Progress,
+    mut batch: Batch,
+    columns: &Columns,
+) -> Result<(), Error> {
+    batch.days.values_mut().for_each(|day| day.retain(|it| it.deletes && it.image.is_some()));
+    let Converted { files, markers, .. } =
+        convert(batch, true, columns, draft, &mut source.budget())?;
+    if files.is_empty() {
+        return Ok(());
+    }
+    draft.reload()?;
+    draft.commit(|draft| {
+        let Some(progress) = advance(draft.table, read_at, &BTreeMap::new())? else {
+            return Ok(None);
+        };
+        // The offsets do not show whether an attempt without a response has landed.
+        if Files::of(draft.table)?.data.contains_key(&files[0].path) {
+            return Ok(None);
+        }
+        let mut added = files.clone();
+        added.extend(draft.write_deletes(files.iter().zip(markers.clone()).collect())?);
+        let change = Change { added, progress: progress.encode(), ..Change::default() };
+        Ok((!draft.table.partition_fields().is_empty()).then_some(change))
+    })?;
+    Ok(())
 }
 
 /// The schema of the last record that the table has from this node's partitions, if that can still be read.

@@ -70,7 +70,8 @@ struct Replay<'a> {
     moved: BTreeMap<KeyChange, Option<Arc<Image>>>,
     /// Bytes that further rows may take.
     room: usize,
-    is_complete: bool,
+    /// The new keys whose old rows are missing.
+    waiting: BTreeSet<Digest>,
 }
 
 /// Gives an [`Image`] to the records of `batch` that need one. False if the first half of a change of key is missing, which
@@ -119,7 +120,7 @@ pub(crate) fn replay(
         rows: BTreeMap::new(),
         moved,
         room,
-        is_complete: true,
+        waiting: BTreeSet::new(),
     };
     stored.load(columns, &keys, &notes, &mut replay)?;
     for (is_last, pending) in records {
@@ -129,7 +130,7 @@ pub(crate) fn replay(
             pending.image = Some(image);
         }
     }
-    Ok(replay.is_complete)
+    Ok(replay.waiting.is_empty())
 }
 
 /// Keeps the order of each partition. At equal times, the second half of a change of key comes last.
@@ -212,7 +213,8 @@ impl Replay<'_> {
             Some(event) if event.operation == Operation::Truncate => None,
             Some(event) if pending.deletes => {
                 let left = previous.and_then(|it| self.delete(pending, event, it));
-                left.filter(|it| it.is_live() || !follows_gap)
+                let waits = pending.digest.is_some_and(|it| self.waiting.contains(&it));
+                left.filter(|it| it.is_live() || !(follows_gap || waits))
             }
             Some(event) => {
                 self.write(pending, event, previous.as_ref().filter(|it| it.is_live()), follows_gap)
@@ -271,7 +273,7 @@ impl Replay<'_> {
         let (place, _) = Form::of(self.forms, &pending.record)?;
         let plan = self.plans[place].as_ref()?;
         let old = event.needed_key().map(|it| self.moved[&key_change(it, event)].as_deref());
-        self.is_complete &= !matches!(old, Some(None));
+        self.waiting.extend(pending.digest.filter(|_| matches!(old, Some(None))));
         // If Debezium repeats a change of key, the old key may have another row by now. The new key then has a row too.
         let restored = |from: &Image| {
             let mut trial = cells.clone();

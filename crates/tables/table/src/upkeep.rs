@@ -6,6 +6,7 @@ use std::sync::Arc;
 use thetis_columns::Extra;
 use thetis_iceberg::{Change, LiveFile, Retention, Table, Upkeep};
 
+use crate::append::WAITS_MAX;
 use crate::begin::columns_of;
 use crate::draft::Draft;
 use crate::files::{Files, deleted};
@@ -85,8 +86,9 @@ impl Keeper {
         let Some((now_ms, wait_ms)) = self.waits.filter(|_| has_shared_keys) else {
             return Ok(i64::MAX);
         };
+        let intervals = 2 + if progress.origin.is_copy { i64::from(WAITS_MAX) } else { 0 };
         let behind = progress.partitions.values().filter_map(|it| it.behind_ms);
-        Ok(behind.fold(now_ms.saturating_sub(wait_ms.saturating_mul(2)), i64::min))
+        Ok(behind.fold(now_ms.saturating_sub(wait_ms.saturating_mul(intervals)), i64::min))
     }
 
     /// The step of a table without upkeep: it only repairs the version hint, which a crash can leave behind.

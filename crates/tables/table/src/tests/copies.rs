@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value as Json, json};
 use thetis_columns::Splitter;
 use thetis_schema_formats::{Budget, Codec, Format, Parsed, connect};
+use thetis_types::clock::Clock as _;
 
 use super::*;
 
@@ -287,6 +288,27 @@ fn an_unchanged_value_follows_its_row_to_another_key_and_node() {
     changes.check(&["large", "other"], "");
     changes.change_key(2, 4, "", PLACEHOLDER);
     changes.check(&[], "REPLICA IDENTITY");
+}
+
+#[test]
+fn nodes_that_wait_for_each_other_get_the_unchanged_values() {
+    let mut changes = Changes::new();
+    changes.push(1, "c", 1, "a");
+    changes.push(0, "c", 2, "b");
+    for (old, new) in [(1, 4), (2, 3), (4, 5), (3, 6)] {
+        changes.change_key(old, new, "", PLACEHOLDER);
+    }
+    let lake = Lake::new(0);
+    let mut nodes = [lake.appender(), lake.appender()];
+    let mut keeper = lake.keeper();
+    keeper.waits = Some((lake.clock.wall_ms() + 3_000, 1_000));
+    for node in [0, 1].repeat(3) {
+        let log = Log { elsewhere: Some(1 - node), ..changes.log.clone() };
+        catch_up(&mut nodes[node as usize], &log);
+        keeper.step().unwrap();
+    }
+    assert_eq!(lake.texts(), ["a", "b"]);
+    assert_eq!(lake.rows().len(), 2);
 }
 
 #[test]
