@@ -12,7 +12,7 @@ use thetis_types::{Offset, StreamId, jobs};
 
 use crate::error::CompactionError;
 use crate::progress::Progress;
-use crate::protocol::{Links, Protocol, Protocols};
+use crate::protocol::{Copies, Protocol, Protocols};
 use crate::round::{Policy, Round, Written};
 use crate::rules::Target;
 use crate::tombstones::{self, Hold, announce};
@@ -221,8 +221,8 @@ impl Compactor {
         if topic.is_internal() && has_little_new(stream, progress) {
             return Ok(false);
         }
-        let links = Arc::new(Links { catalog: self.catalog.clone(), topic: topic.clone() });
-        let protocol = &Protocols(protocol.0.iter().cloned().chain([links as _]).collect());
+        let copies = Arc::new(Copies { catalog: self.catalog.clone(), topic: topic.clone() });
+        let protocol = &Protocols(protocol.0.iter().cloned().chain([copies as _]).collect());
         let hold = Hold::of(&self.catalog, topic, stream, progress.dropped_until);
         let round = Round {
             stream,

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use thetis_catalog::{Catalog, HookError, Topic};
+use thetis_catalog::config::TableMode;
+use thetis_catalog::{Catalog, HookError, Topic, start_of_last};
 use thetis_isolation::Committed;
 use thetis_stream::Stream;
 use thetis_types::{Offset, StoredEntry};
@@ -52,15 +53,21 @@ impl Protocol for Committed {
     }
 }
 
-/// The links of other sites, which need each tombstone and each marker of a topic.
-pub(crate) struct Links {
+/// The copies that need each record of a topic: those of other sites, and a `cdc` table.
+pub(crate) struct Copies {
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) topic: Arc<Topic>,
 }
 
-impl Protocol for Links {
+impl Protocol for Copies {
     fn needed_from(&self, stream: &Stream) -> Result<Offset, HookError> {
-        self.catalog.held_for_links(&self.topic, stream)
+        let Copies { catalog, topic } = self;
+        let for_links = catalog.held_for_links(topic, stream)?;
+        let unread =
+            catalog.table_offset(topic, stream).filter(|_| topic.config().table == TableMode::Cdc);
+        let Some(unread) = unread.filter(|it| *it < for_links) else { return Ok(for_links) };
+        let hold_bytes = u64::try_from(topic.config().table_hold_bytes).unwrap_or(u64::MAX);
+        Ok(unread.max(start_of_last(stream, hold_bytes)?).min(for_links))
     }
 }
 

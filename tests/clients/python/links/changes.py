@@ -119,10 +119,11 @@ class Changes:
             results(kafka.admin.create_partitions([NewPartitions(topic, count)]))
             eventually("it has grown", lambda: len(kafka.partitions(topic)), count)
         else:
-            kafka.create(topic, 1, -1)
+            count = 1
+            kafka.create(topic, count, -1)
             self.topics.append(topic)
         kafka.producer = Producer(kafka.settings)
-        kafka.send(topic, self.values(2), kafka.partitions(topic)[-1])
+        kafka.send(topic, self.values(2), count - 1)
 
     def commit(self, site=None):
         site = site or self.source

@@ -239,6 +239,19 @@ fn only_tombstones_wait_for_a_table_and_make_no_round_due_meanwhile() {
 }
 
 #[test]
+fn all_records_wait_for_a_cdc_table_and_for_a_link() {
+    let node = Node::new(&[EAGER[0], EAGER[1], ("thetis.table", "cdc")]);
+    let (topic, stream) = (node.catalog.get("t").unwrap(), node.stream());
+    (0..4).for_each(|_| node.kafka(&["a=1"]));
+    for (table, link, left) in [(2, 3, "1a 2a 3a"), (4, 3, "2a 3a"), (4, 4, "3a")] {
+        node.catalog.set_table_offset(stream.id(), Some(Offset(table)));
+        node.catalog.hold_for_link("up", vec![(topic.clone(), vec![link])]).unwrap();
+        node.compact();
+        assert_eq!(node.left(), left);
+    }
+}
+
+#[test]
 fn records_behind_lost_ones_are_compacted_and_keep_their_tombstones() {
     let mut node = Node::new(&EAGER);
     node.kafka(&["a=1"]);
