@@ -64,6 +64,11 @@ pub(crate) struct Event {
 }
 
 impl Event {
+    /// [`Event::lsn`], if it is a number.
+    pub(crate) fn position(&self) -> Option<u64> {
+        self.lsn.as_ref()?.parse().ok()
+    }
+
     pub(crate) fn may_omit(&self) -> bool {
         !(self.omitted.is_empty() && self.doubtful.is_empty())
     }

@@ -111,7 +111,9 @@ pub(crate) fn keep_latest(
 
 /// Takes the truncations out of `records`, and turns the records that they remove into deletions.
 fn truncate(records: &mut Vec<Pending>, truncator: &mut Truncator) {
-    records.iter().filter_map(Pending::source).for_each(|it| truncator.see(it));
+    for (source, micros) in records.iter().filter_map(|it| Some((it.source()?, it.micros))) {
+        truncator.see(source, micros);
+    }
     let is_truncation =
         |it: &mut Pending| it.event.as_ref().is_some_and(|it| it.operation == Operation::Truncate);
     for it in records.extract_if(.., is_truncation) {

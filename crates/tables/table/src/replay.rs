@@ -28,6 +28,8 @@ const SHARED_KEY: &str = "two rows had this key within a transaction, and the ev
     remained; use a key that is not deferrable";
 const THINNED: &str = "compaction has removed unread records near a change of this key, so a row may be missing if the key is \
     deferrable; set min.compaction.lag.ms well above the commit interval";
+/// Stored rows are recognised by this text.
+const UNKNOWN_ARRAY: &str = "null may stand for a large array, and the earlier row was not found";
 
 /// A row.
 #[derive(Clone)]
@@ -42,15 +44,46 @@ pub(crate) struct Image {
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Note {
-    /// The row was inserted while its key had a row with this checksum.
-    Displaced { checksum: u32, transaction: Option<String>, is_moved: bool },
-    /// It has outlasted a delete, whose tombstone may follow.
-    Spared,
+    /// The row was inserted while its key had another.
+    Displaced(Overlap),
+    /// The same, and it has just outlasted a delete, whose tombstone may follow.
+    Spared(Overlap),
     /// It is deleted, and an insert under another key may need its values.
     Moved { key: String, lsn: Option<String>, micros: i64 },
 }
 
+/// Two rows under one key. It is kept after its end, because Debezium may repeat the delete without the insert.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Overlap {
+    /// Of the older row.
+    checksum: u32,
+    transaction: Option<String>,
+    is_moved: bool,
+    /// Of the key's latest event, in the database's log.
+    position: Option<u64>,
+    /// Whether the older row is deleted.
+    #[serde(default)]
+    has_ended: bool,
+}
+
+impl Overlap {
+    fn has_seen(&self, event: &Event) -> bool {
+        event.position().is_some_and(|it| Some(it) <= self.position)
+    }
+}
+
 impl Image {
+    fn overlap(&self) -> Option<&Overlap> {
+        match &self.note {
+            Some(Note::Displaced(it) | Note::Spared(it)) => Some(it),
+            _ => None,
+        }
+    }
+
+    fn may_lack_array(&self) -> bool {
+        self.error.as_ref().is_some_and(|it| it.contains(UNKNOWN_ARRAY))
+    }
+
     fn is_live(&self) -> bool {
         !matches!(self.note, Some(Note::Moved { .. }))
     }
@@ -166,19 +199,28 @@ fn checksum(cells: &Cells) -> u32 {
 
 /// The note of the row `cells` that `event` writes over `previous`, if the key may now have two rows.
 fn displacement(event: &Event, previous: &Image, cells: &Cells) -> Option<Note> {
-    let (older, is_moved) = match (event.operation, &previous.note) {
+    let (older, is_moved) = match (event.operation, previous.overlap()) {
+        (Operation::Insert | Operation::Update, Some(it)) if it.has_seen(event) => {
+            return Some(Note::Displaced(it.clone()));
+        }
         (Operation::Insert, _) => (checksum(&previous.cells), event.changes_key()),
-        (Operation::Update, Some(Note::Displaced { checksum, transaction, is_moved }))
-            if transaction.is_some() && *transaction == event.transaction =>
+        (Operation::Update, Some(it))
+            if !it.has_ended && it.transaction.is_some() && it.transaction == event.transaction =>
         {
-            (*checksum, *is_moved)
+            (it.checksum, it.is_moved)
         }
         _ => return None,
     };
     // Events that Debezium repeats after a restart lead to the displaced row again.
     let is_repeated = !is_moved && older == checksum(cells);
     let transaction = event.transaction.clone();
-    (!is_repeated).then_some(Note::Displaced { checksum: older, transaction, is_moved })
+    (!is_repeated).then_some(Note::Displaced(Overlap {
+        checksum: older,
+        transaction,
+        is_moved,
+        position: event.position(),
+        has_ended: false,
+    }))
 }
 
 /// The next batch is smaller.
@@ -220,10 +262,10 @@ impl Replay<'_> {
                 self.write(pending, event, previous.as_ref().filter(|it| it.is_live()), follows_gap)
             }
             None => previous.filter(|_| pending.deletes).and_then(|it| match it.note {
-                Some(Note::Spared) if follows_gap => {
-                    Some(Image { note: None, error: Some(THINNED.to_owned()), ..it })
+                Some(Note::Spared(overlap)) => {
+                    let error = follows_gap.then(|| THINNED.to_owned()).or(it.error);
+                    Some(Image { note: Some(Note::Displaced(overlap)), error, ..it })
                 }
-                Some(Note::Spared) => Some(Image { note: None, ..it }),
                 _ => Some(it).filter(|it| !it.is_live()),
             }),
         };
@@ -273,12 +315,14 @@ impl Replay<'_> {
         let (place, _) = Form::of(self.forms, &pending.record)?;
         let plan = self.plans[place].as_ref()?;
         let old = event.needed_key().map(|it| self.moved[&key_change(it, event)].as_deref());
-        self.waiting.extend(pending.digest.filter(|_| matches!(old, Some(None))));
         // If Debezium repeats a change of key, the old key may have another row by now. The new key then has a row too.
         let restored = |from: &Image| {
             let mut trial = cells.clone();
             for field in &event.omitted {
                 self.splitter.copy(plan, *field, 1, &from.cells, &mut trial);
+            }
+            for field in &event.doubtful {
+                self.splitter.copy(plan, *field, LARGE_BYTES, &from.cells, &mut trial);
             }
             checksum(&trial)
         };
@@ -287,6 +331,12 @@ impl Replay<'_> {
             Some(old) => previous.is_none_or(|it| restored(it) == restored(old)),
             None => !follows_gap,
         };
+        // A repeated change of key may find its own result in place of the old row.
+        let witness = donor.filter(|_| is_current || old.is_none());
+        let witness =
+            witness.or_else(|| previous.filter(|it| checksum(&it.cells) == checksum(&cells)));
+        let needs_old = witness.is_none() || !event.omitted.is_empty();
+        self.waiting.extend(pending.digest.filter(|_| needs_old && matches!(old, Some(None))));
         let mut copy = |field, bytes_min| {
             donor
                 .is_some_and(|it| self.splitter.copy(plan, field, bytes_min, &it.cells, &mut cells))
@@ -306,7 +356,12 @@ impl Replay<'_> {
                 "its large array is kept, but the event does not show whether it is unchanged or null",
             ));
         }
-        if event.lacks_document {
+        if let Some(field) = event.doubtful.first()
+            && (witness.is_none_or(Image::may_lack_array)
+                || previous.is_some_and(Image::may_lack_array))
+        {
+            error = Some(omission(shape, *field, UNKNOWN_ARRAY));
+        } else if event.lacks_document {
             error = Some(NO_DOCUMENT.to_owned());
         } else if follows_gap && event.changes_key() {
             error = Some(THINNED.to_owned());
@@ -317,22 +372,34 @@ impl Replay<'_> {
 
     fn delete(&mut self, pending: &Pending, event: &Event, row: Image) -> Option<Image> {
         // An insert also finds a row if Debezium repeats events after a restart. So a row stays only with more evidence.
-        if let Some(Note::Displaced { checksum: older, transaction, is_moved }) = &row.note
-            && *transaction == event.transaction
-        {
-            let differs = *older != checksum(&row.cells);
-            if differs && self.split(pending, event).is_some_and(|it| checksum(&it.0) == *older) {
-                return Some(Image { note: Some(Note::Spared), ..row });
-            }
-            if (differs && transaction.is_some()) || (*is_moved && event.other_key.is_some()) {
+        if let Some(mut overlap) = row.overlap().cloned() {
+            let is_earlier = overlap.has_seen(event) && event.position() != overlap.position;
+            let differs = overlap.checksum != checksum(&row.cells);
+            let before = self.split(pending, event);
+            let means_older =
+                differs && before.is_some_and(|it| checksum(&it.0) == overlap.checksum);
+            let may_mean_older = if overlap.has_ended {
+                overlap.has_seen(event)
+            } else {
+                (differs && overlap.transaction.is_some())
+                    || (overlap.is_moved && event.other_key.is_some())
+            };
+            if is_earlier
+                || (overlap.transaction == event.transaction && (means_older || may_mean_older))
+            {
+                overlap.has_ended |= !is_earlier;
+                overlap.position = overlap.position.max(event.position());
+                // After an earlier delete, the repeated insert clears the error. If the log has begun anew, it stays.
+                let doubt = (is_earlier || !means_older).then(|| SHARED_KEY.to_owned());
                 return Some(Image {
-                    note: Some(Note::Spared),
-                    error: Some(SHARED_KEY.to_owned()),
+                    note: Some(Note::Spared(overlap)),
+                    error: row.error.or(doubt),
                     ..row
                 });
             }
         }
-        let key = moving_key(pending, event, &self.moved).filter(|_| row.is_live())?.clone();
+        let can_give = row.is_live() && !row.may_lack_array();
+        let key = moving_key(pending, event, &self.moved).filter(|_| can_give)?.clone();
         let note = Note::Moved { key, lsn: event.lsn.clone(), micros: pending.micros };
         Some(Image { note: Some(note), error: None, ..row })
     }

@@ -11,7 +11,7 @@ use crate::progress::{Moment, Progress};
 
 /// A property of its own, because a node of 0.4.0 drops unknown fields from the record of progress.
 const PROPERTY: &str = "thetis.truncations";
-/// Database tables whose last truncation is remembered.
+/// Database tables whose last truncation, and whose span, is remembered.
 const REMEMBERED_MAX: usize = 256;
 /// In place of the name of a database table.
 const ALL: &str = "";
@@ -28,6 +28,12 @@ pub(crate) struct Truncations {
     announced: Option<Moment>,
     /// For each reason, the database table whose truncation may have left rows.
     doubts: BTreeMap<Doubt, String>,
+    /// The times of the first and the last event of each database table.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    spans: BTreeMap<String, (i64, i64)>,
+    /// Database tables whose rows have outlasted a truncation, with the truncated table that may be the same one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    renames: BTreeMap<String, String>,
 }
 
 /// Why a truncation may have left rows.
@@ -51,7 +57,12 @@ impl Truncations {
 
     /// What operators are told.
     pub(crate) fn differences(&self) -> impl Iterator<Item = String> {
-        self.doubts.iter().map(|(doubt, source)| {
+        let renames = self.renames.iter().take(1).map(|(old, new)| {
+            format!(
+                "a truncation of {new} has left the rows of {old}, which may be its former name"
+            )
+        });
+        let doubts = self.doubts.iter().map(|(doubt, source)| {
             let why = match doubt {
                 Doubt::Time => "that have the truncation's time in another partition; use one partition, or a Debezium that sends ts_us",
                 Doubt::Source => "that do not name their database table in _thetis.source",
@@ -59,7 +70,26 @@ impl Truncations {
             };
             let source = if source == ALL { "the source" } else { source };
             format!("a truncation of {source} may have left rows {why}")
-        })
+        });
+        doubts.chain(renames)
+    }
+
+    fn widen(&mut self, source: &str, (first, last): (i64, i64)) {
+        if let Some(span) = self.spans.get_mut(source) {
+            *span = (span.0.min(first), span.1.max(last));
+        } else if self.spans.len() < REMEMBERED_MAX {
+            self.spans.insert(source.to_owned(), (first, last));
+        }
+    }
+
+    /// Events have only the name of their table. Shards have events side by side, while a new name follows the old one. So do
+    /// partitions by time, but their names differ from each other and from the topic's.
+    fn may_be_renamed(&self, old: &str, new: &str, topic: &str) -> bool {
+        let [from, to, topic] = [old, new, topic].map(|it| it.rsplit(['.', '/']).next());
+        let spans = self.spans.get(old).zip(self.spans.get(new));
+        old != new
+            && (from == to || from == topic || to == topic)
+            && spans.is_some_and(|(old, new)| old.1 <= new.0)
     }
 
     fn see(&mut self, source: &str) {
@@ -86,6 +116,8 @@ pub(crate) struct Truncator {
     legacy: Option<Moment>,
     new: BTreeMap<String, Moment>,
     doubts: BTreeSet<(Doubt, String)>,
+    /// The database tables of the rows that stay.
+    kept: BTreeSet<String>,
 }
 
 impl Truncator {
@@ -96,8 +128,14 @@ impl Truncator {
     }
 
     /// Notes that a database table has an event.
-    pub(crate) fn see(&mut self, source: &str) {
+    pub(crate) fn see(&mut self, source: &str, micros: i64) {
         self.stored.see(source);
+        self.stored.widen(source, (micros, micros));
+    }
+
+    fn keep(&mut self, source: Option<&str>) {
+        let unknown = source.filter(|it| !self.kept.contains(*it));
+        self.kept.extend(unknown.map(str::to_owned));
     }
 
     /// Adds a truncation of the batch.
@@ -115,12 +153,14 @@ impl Truncator {
         // A stored truncation of the record's own partition precedes it, or is read again.
         let stored =
             concerning(&self.stored.last, source).filter(|it| it.1.partition != moment.partition);
-        let is_removed = self.legacy.is_some_and(|it| moment.is_before(it))
-            || self.judge(stored.chain(concerning(&self.new, source)), source, moment, &mut doubts);
+        let is_removed =
+            self.judge(stored.chain(concerning(&self.new, source)), source, moment, &mut doubts)
+                || self.legacy.is_some_and(|it| moment.is_before(it));
         if !is_removed {
             let is_late = Some(moment.micros) < self.stored.forgotten;
             self.doubts.extend(is_late.then(|| (Doubt::Forgotten, ALL.to_owned())));
             self.doubts.extend(doubts);
+            self.keep(source);
         }
         is_removed
     }
@@ -129,7 +169,10 @@ impl Truncator {
     pub(crate) fn removes_row(&mut self, source: Option<&str>, moment: Moment) -> bool {
         let mut doubts = Vec::new();
         let is_removed = self.judge(concerning(&self.new, source), source, moment, &mut doubts);
-        self.doubts.extend(doubts.into_iter().filter(|_| !is_removed));
+        if !is_removed {
+            self.doubts.extend(doubts);
+            self.keep(source);
+        }
         is_removed
     }
 
@@ -169,6 +212,7 @@ impl Truncator {
         }
         let mut now = before.clone();
         self.stored.sources.iter().for_each(|it| now.see(it));
+        self.stored.spans.iter().for_each(|(source, span)| now.widen(source, *span));
         for (source, moment) in &self.new {
             if keep_later(&mut now.last, source, *moment) {
                 now.doubts.retain(|_, it| it != source && source != ALL);
@@ -186,6 +230,14 @@ impl Truncator {
                 ALL.clone_into(known);
             }
         }
+        let suspects = BTreeSet::from_iter(self.kept.iter().chain(before.renames.keys()));
+        now.renames = BTreeMap::from_iter(suspects.into_iter().filter_map(|old| {
+            let mut truncated = before.renames.get(old).into_iter().chain(now.last.keys());
+            Some((
+                old.clone(),
+                truncated.find(|new| now.may_be_renamed(old, new, &self.topic))?.clone(),
+            ))
+        }));
         let mut times = Vec::from_iter(now.last.values().map(|it| it.micros));
         times.sort_unstable();
         now.forgotten = now.forgotten.max(times.into_iter().nth_back(REMEMBERED_MAX));

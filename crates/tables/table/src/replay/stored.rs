@@ -88,8 +88,8 @@ impl StoredRows<'_> {
                 })
                 .map(|()| found)
             };
+            let mut errors = texts(Some(ERROR_ID))?;
             // Only a row with a note can outlast its next change.
-            let mut errors = texts(notes.get(path).and(Some(ERROR_ID)))?;
             let mut sources = texts(notes.get(path).and(columns.extra_id(Extra::Source)))?;
             let positions = Vec::from_iter(positions);
             let rows =

@@ -38,7 +38,13 @@ impl Changes {
         let before = group("before", &[field("text", "string")]);
         let source = group(
             "source",
-            &[field("connector", "string"), field("table", "string"), field("txId", "int64")],
+            &[
+                field("connector", "string"),
+                field("table", "string"),
+                field("txId", "int64"),
+                field("db", "string"),
+                field("lsn", "int64"),
+            ],
         );
         let fields = [after, before, source, field("op", "string"), field("ts_us", "int64")];
         let origin = Origin { is_keyed: true, is_copy: true, ..Origin::default() };
@@ -100,8 +106,11 @@ impl Changes {
     fn check(&self, expected: &[&str], report: &str) {
         for (cut, earlier) in self.history.iter().enumerate() {
             let lake = Lake::new(0);
-            catch_up(&mut lake.appender(), earlier);
-            catch_up(&mut lake.appender(), &self.log);
+            for log in [earlier, &self.log] {
+                let mut appender = lake.appender();
+                // It waits a few times for the row of an old key.
+                (0..=crate::append::WAITS_MAX).for_each(|_| catch_up(&mut appender, log));
+            }
             assert_eq!(lake.texts(), expected, "cut {cut}");
             let found = lake.report(&self.log);
             assert!(
@@ -429,5 +438,67 @@ fn null_after_a_large_array_of_doubles_is_reported() {
                 is_reported && value.is_null()
             );
         }
+    }
+}
+
+#[test]
+fn repeated_shifts_of_a_deferrable_key_keep_its_row() {
+    let events = [("c", "b"), ("d", "a"), ("c", "c"), ("d", "b")];
+    for (stop, resume) in [(1, 0), (2, 1), (3, 1), (4, 0)] {
+        let mut changes = Changes::new();
+        changes.push(0, "r", 1, "a");
+        for at in (0..stop).chain(resume..4) {
+            let (operation, text) = events[at];
+            changes.more["source"] = json!({ "txId": 1 + at / 2, "lsn": 8 + at });
+            changes.push(0, operation, 1, text);
+            if operation == "d" {
+                changes.add(0, Some(1), None);
+            }
+        }
+        changes.check(&["c"], "");
+        changes.more["source"]["lsn"] = 12.into();
+        changes.push(0, "d", 1, "c");
+        changes.check(&[], "");
+    }
+}
+
+#[test]
+fn a_truncation_reports_the_rows_of_what_may_be_a_former_name() {
+    for (old, new, report) in [
+        (("a", "t_1"), ("b", "t_1"), "former name"),
+        (("a", TOPIC), ("a", "t_2"), "former name"),
+        (("a", "t_1"), ("a", "t_2"), ""),
+    ] {
+        let [old, new] = [old, new].map(|(db, table)| json!({ "db": db, "table": table }));
+        let mut changes = Changes::new();
+        changes.more["source"] = old.clone();
+        changes.push(1, "c", 1, "old");
+        changes.more["source"] = new;
+        changes.push(0, "c", 2, "new");
+        changes.push(0, "t", 0, "");
+        changes.check(&["old"], report);
+        changes.more["source"] = old;
+        changes.push(1, "c", 3, "shard");
+        changes.check(&["old", "shard"], "");
+    }
+}
+
+#[test]
+fn a_null_array_without_the_row_of_the_old_key_is_reported_until_a_snapshot() {
+    let array =
+        json!({ "field": "x", "type": "array", "optional": true, "items": { "type": "double" } });
+    for (is_found, report) in [(true, ""), (false, "field x")] {
+        let mut changes =
+            Changes::with_after(group("after", &[field("text", "string"), array.clone()]));
+        if is_found {
+            changes.push(1, "c", 1, "a");
+        }
+        changes.change_key(1, 2, "", "a");
+        changes.change_key(1, 2, "", "a");
+        changes.push(0, "u", 2, "b");
+        changes.change_key(2, 3, "", "b");
+        changes.check(&["b"], report);
+        changes.push(1, "r", 3, "b");
+        changes.check(&["b"], "");
     }
 }
