@@ -238,6 +238,18 @@ fn a_subscription_that_has_moved_stays_in_all_partitions() {
 
 #[test]
 #[ignore = "ci: slow"]
+fn a_gap_that_has_changed_a_key_is_reported() {
+    run("gaps", two_nodes());
+}
+
+#[test]
+#[ignore = "ci: slow"]
+fn the_schemas_of_a_lost_site_keep_their_ids() {
+    run("rescued_schemas", two_nodes());
+}
+
+#[test]
+#[ignore = "ci: slow"]
 fn other_registries_are_read_completely() {
     run("registries", two_nodes());
 }

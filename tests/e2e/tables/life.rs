@@ -369,11 +369,7 @@ fn a_compacted_copy_reports_a_value_that_it_missed_until_it_is_truncated() {
     };
     let mut node = node().start();
     let copy = [("thetis.table", "cdc"), RAW[1]];
-    node.connect().create_topic(
-        "t",
-        1,
-        &[&copy[..], &COMPACTED, &[("thetis.table.hold.bytes", "0")]].concat(),
-    );
+    node.connect().create_topic("t", 1, &[&copy[..], &COMPACTED].concat());
     for text in ["first", OMITTED] {
         change(&node, "u", text);
         assert_eq!(status_when(&node, "t", |it| it["lag_records"] == 0)["bad_records"], 0);

@@ -130,8 +130,13 @@ pub trait SiteState: Send + Sync {
         writes: bool,
     ) -> Result<bool, HookError>;
 
-    /// Takes over [`SitePart::Schemas`] for a copy.
-    fn import_schemas(&self, topic: &Topic, theirs: &Value) -> Result<(), HookError>;
+    /// Takes over [`SitePart::Schemas`] for a copy. If that `may_be_stale`, a copy that has more keeps it.
+    fn import_schemas(
+        &self,
+        topic: &Topic,
+        theirs: &Value,
+        may_be_stale: bool,
+    ) -> Result<(), HookError>;
 
     /// Creates, changes or deletes a subscription of a partition. False if it has consumers, and stays as it is.
     fn set_subscription(

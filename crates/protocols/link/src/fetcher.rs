@@ -137,8 +137,7 @@ impl Seat {
         let Some(asked) = self.asked.filter(|_| partition.fixed_start.is_none()) else {
             return false;
         };
-        // Such a topic has gaps only for the transactions that Pulsar has aborted.
-        if (is_site && !is_compacted) || response.records.len_bytes() == 0 {
+        if response.records.len_bytes() == 0 {
             return false;
         }
         // Without an id, only its last record tells a topic from another one of its name.
@@ -151,7 +150,7 @@ impl Seat {
         }
         let from = if is_unknown { asked.offset } else { asked.offset.max(partition.end()) };
         // Thetis removes the marker of a commit at once.
-        if !is_site && self.is_recent(run) {
+        if !(is_site && *is_compacted) && self.is_recent(run) {
             return false;
         }
         let mut converted = response.clone();
@@ -412,7 +411,11 @@ impl Fetcher {
             let unknown = is_near_end
                 .then(|| schemas.unknown_ids(new.iter().flat_map(|it| batches(it))))
                 .flatten();
-            if !new.is_empty() && unknown.as_ref().is_none_or(|it| !it.is_empty()) {
+            if !new.is_empty()
+                && unknown
+                    .as_ref()
+                    .is_none_or(|it| !it.is_empty() || !schemas.confirms_ids(run.here(), now))
+            {
                 let named = unknown.and_then(|mut it| it.pop_first());
                 let covered = schemas.cover(run.here(), run.remote.id(), now, named);
                 // Records are rescued although the registry is gone. The command has said so.

@@ -38,20 +38,20 @@ pub(crate) fn check(here: &Here, remote: &Remote, source: &mut Source) -> Result
     let mut copies = here.copies(&remote.name);
     copies.retain(|it| switches.rescued_in(&it.name).is_none());
     let has_any = |listing: &Listing| {
-        (copies.is_empty() && switches.0.is_empty())
+        copies.is_empty()
             || copies.iter().any(|it| listing.source_of(it).is_some())
             || switches.decided().any(|(name, it, _)| listing.same(name, &it.source_id).is_some())
     };
     let listing = source.list(Some(copies.iter().take(1).map(|it| &it.name[..]).collect()))?;
     check_listing(here, remote, &listing)?;
     // Apache Kafka takes its id from its configuration, so it keeps that when it loses its disks.
-    let kept = copies.iter().filter_map(|it| Some(it.origin()?.source_id));
-    let mut kept = kept.chain(switches.decided().map(|(_, it, _)| &it.source_id[..]));
-    let is_proved = kept.any(source::is_site) && here.records.identity(remote.id()).is_some();
+    let is_site =
+        copies.iter().filter_map(|it| it.origin()).any(|it| source::is_site(it.source_id));
+    let is_proved = is_site && here.records.identity(remote.id()).is_some();
     if !is_proved && !has_any(&listing) && !has_any(&source.list(None)?) {
         return Err(Foreign(format!(
             "the source shows none of the copied topics and may have lost its disks, so nothing is copied; keep the copies \
-             with `thetis link failover {}`, or delete them here if they were deleted on purpose",
+             with `thetis link failover {}`, or delete the read-only ones if they were deleted on purpose",
             remote.name
         ))
         .into());
@@ -63,6 +63,21 @@ pub(crate) fn check(here: &Here, remote: &Remote, source: &mut Source) -> Result
         bind(here, remote, listing.cluster_id, &copies)?;
     }
     Ok(())
+}
+
+/// Whether a source that is no Thetis has none of the topics that were switched. They are often deleted on purpose, so this
+/// alone stops nothing. Blocks.
+pub(crate) fn lacks_switched(
+    here: &Here,
+    remote: &Remote,
+    source: &mut Source,
+) -> Result<bool, Fault> {
+    let switches = here.records.switches(&remote.name);
+    if switches.decided().all(|(_, it, _)| source::is_site(&it.source_id)) {
+        return Ok(false);
+    }
+    let listing = source.list(None)?;
+    Ok(switches.decided().all(|(name, it, _)| listing.same(name, &it.source_id).is_none()))
 }
 
 fn bind(

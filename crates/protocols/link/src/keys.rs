@@ -61,6 +61,10 @@ pub(crate) struct KeyComparison {
     is_until_current: bool,
     /// By the hash of the key: the offset, and whether the copy has it.
     orphans: HashMap<u64, (i64, bool)>,
+    /// The same for the tombstones that only the copy has. The source must have no value of their keys either.
+    tombstones: HashMap<u64, i64>,
+    /// How far the source was searched for those.
+    searched: i64,
     /// This pass is about the keys whose hashes have the number `pass` in their lowest `bits`.
     pass: u64,
     bits: u32,
@@ -97,8 +101,27 @@ impl KeyComparison {
             self.orphans.remove(&key);
             return Ok(Step::Read(0));
         }
-        (self.pass, self.next) = (self.pass + 1, 0);
+        if self.tombstones.values().any(|it| *it > self.searched) {
+            return self.search_deleted(logs);
+        }
+        self.tombstones.clear();
+        (self.pass, self.next, self.searched) = (self.pass + 1, 0, 0);
         Ok(if self.pass >> self.bits == 0 { Step::Read(0) } else { Step::Done(None) })
+    }
+
+    /// Without its marker, an aborted tombstone counts here as part of its producer's next transaction.
+    fn search_deleted(&mut self, logs: &mut Logs<'_>) -> Result<Step, Fault> {
+        let Some(theirs) = logs.theirs(&mut self.searched)? else { return Ok(Step::Read(0)) };
+        self.searched = end_of(&theirs, self.searched)?;
+        let alive = self.records(&theirs)?.into_iter().find(|(offset, it)| {
+            !it.is_tombstone && it.key.and_then(|it| self.tombstones.get(&it)) > Some(offset)
+        });
+        Ok(match alive {
+            Some((offset, _)) => {
+                Step::Done(Some(format!("only the copy has deleted the key at offset {offset}")))
+            }
+            None => Step::Read(bytes_of(&theirs)),
+        })
     }
 
     fn is_orphan(&self, logs: &mut Logs<'_>, offset: i64, is_ours: bool) -> Result<bool, Fault> {
@@ -112,16 +135,13 @@ impl KeyComparison {
             self.orphans.clear();
             return Ok(Step::Read(0));
         };
-        let mut end = theirs.last().map_or(0, |it| it.range().end.0.cast_signed());
-        if end <= self.next {
-            return Err(format!("the source gives no record at offset {}", self.next).into());
-        }
+        let mut end = end_of(&theirs, self.next)?;
         let (ours, our_end) = logs.ours(self.next)?;
         let is_copied = our_end > self.next;
         if is_copied {
             end = end.min(our_end);
         }
-        let bytes = theirs.iter().map(|it| it.payload.len() as u64).sum();
+        let bytes = bytes_of(&theirs);
         let (ours, theirs) = (self.records(&ours)?, self.records(&theirs)?);
         let offsets = ours.range(self.next..end).chain(theirs.range(self.next..end));
         for offset in BTreeSet::from_iter(offsets.map(|(offset, _)| *offset)) {
@@ -142,7 +162,7 @@ impl KeyComparison {
             return Ok(Step::Done(Some(format!("at offset {offset}, {difference}"))));
         }
         self.next = end;
-        if self.orphans.len() > ORPHANS_MAX {
+        if self.orphans.len() + self.tombstones.len() > ORPHANS_MAX {
             *self = KeyComparison { bits: self.bits + 1, ..KeyComparison::default() };
         }
         Ok(Step::Read(bytes))
@@ -157,6 +177,11 @@ impl KeyComparison {
     ) {
         let Some(record) = ours.or(theirs) else { return };
         let Some(key) = record.key.filter(|it| it % (1 << self.bits) == self.pass) else { return };
+        match (ours, theirs) {
+            (Some(it), None) if it.is_tombstone => self.tombstones.insert(key, offset),
+            (Some(_), _) => self.tombstones.remove(&key),
+            (None, _) => None,
+        };
         let may_be_aborted = is_copied && ours.is_none() && record.is_transactional;
         let is_orphan = is_copied && ours.is_some() != theirs.is_some() && !record.is_tombstone;
         // A later record that only the source has does not make up for a value that the copy still has.
@@ -193,6 +218,17 @@ impl KeyComparison {
         }
         Ok(all)
     }
+}
+
+/// That of entries which the source has given for an offset.
+fn end_of(theirs: &[StoredEntry], from: i64) -> Result<i64, String> {
+    let end = theirs.last().map(|it| it.range().end.0.cast_signed());
+    end.filter(|it| *it > from)
+        .ok_or_else(|| format!("the source gives no record at offset {from}"))
+}
+
+fn bytes_of(entries: &[StoredEntry]) -> u64 {
+    entries.iter().map(|it| it.payload.len() as u64).sum()
 }
 
 impl Logs<'_> {

@@ -141,6 +141,14 @@ impl CopiedPartition {
         progress.retry_at
     }
 
+    /// A last record that is missing at the source is no divergence if the source has begun to compact meanwhile.
+    pub(crate) fn reconsider(&self, is_compacted: bool) {
+        let has_diverged = self.progress().stop() == Some(LinkStop::Diverged);
+        if has_diverged && is_compacted && !self.follower.lock().is_compacted {
+            self.progress().obstacle = None;
+        }
+    }
+
     /// Says what has happened to which partition, and the remedy.
     pub(crate) fn sentence(&self, obstacle: &Obstacle) -> String {
         let CopiedPartition { link, topic, index, .. } = self;

@@ -35,7 +35,7 @@ pub(crate) fn make(here: &Arc<Here>, remote: &Remote) -> LinkPlan {
                 0
             });
             plan.problems.extend(conflicts);
-            let note = "until the link has finished, the schema registry here is in the mode IMPORT, and accepts no new schemas; the source's modes are not copied";
+            let note = "until the link has finished, the schema registry here is in the mode IMPORT, and accepts no new schemas; the source's modes, and the settings of subjects without versions, are not copied";
             plan.notes.push(note.to_owned());
         }
         None => plan.notes.push(

@@ -129,7 +129,7 @@ mod tests {
         let (mut ours, mut memo) = (ABSENT, None);
         for &(theirs, moved) in rounds {
             ours = moved.unwrap_or(ours);
-            let behind_at = (theirs < ours).then_some(theirs.cast_signed());
+            let behind_at = (theirs != ABSENT && theirs < ours).then_some(theirs.cast_signed());
             let yields = ours == ABSENT;
             let item =
                 Item { theirs, wanted: theirs, ours, yields, is_adoptable: false, behind_at };

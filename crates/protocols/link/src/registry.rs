@@ -12,12 +12,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde_json::Value;
 use thetis_records::kafka::Batch;
-use thetis_schema::registry::{Subject, View};
+use thetis_schema::registry::{Subject, Version};
 
 use self::http::Http;
 use self::import::Imported;
 pub(crate) use self::import::set_mode;
-use self::listing::{Lister, Listing, SourceSchema};
+use self::listing::{Lister, Listing};
 use crate::baseline::Baseline;
 use crate::fault::Fault;
 use crate::here::Here;
@@ -53,6 +53,8 @@ pub(crate) struct SchemaCopier {
     rescues: bool,
     /// The ids of the last listing, if that was costly. None if the source has contexts, which each have their own ids.
     ids: Mutex<Option<BTreeSet<u32>>>,
+    /// When the source last had the highest of them.
+    confirmed_at: Mutex<Duration>,
 }
 
 impl SchemaCopier {
@@ -67,13 +69,16 @@ impl SchemaCopier {
             progress: Mutex::default(),
             rescues: link.is_finished,
             ids: Mutex::default(),
+            confirmed_at: Mutex::default(),
         }))
     }
 
     /// How many versions the source has. Adds those that cannot be imported to `problems`.
     pub(crate) fn plan(&self, here: &Here, problems: &mut Vec<String>) -> Result<usize, Fault> {
         let (all, view) = (self.lister.list()?.all, here.registry.view()?);
-        let mut conflicts = all.values().filter(|it| {
+        let rescued = import::rescued_originals(&view, &all);
+        let others = all.values().filter(|it| !rescued.iter().any(|ours| it.has_id_of(ours)));
+        let mut conflicts = others.filter(|it| {
             it.has_same_id(&view) == Some(false) || it.obstacle(&view, &all).is_some()
         });
         if let Some(first) = conflicts.next() {
@@ -119,6 +124,29 @@ impl SchemaCopier {
         Some(ids.difference(self.ids.lock().as_ref()?).copied().filter(|it| *it > 0).collect())
     }
 
+    /// Whether the source still had the ids of the last listing at the time `since`. An emptied one gives them out again.
+    pub(crate) fn confirms_ids(&self, here: &Here, since: Duration) -> bool {
+        let mut confirmed_at = self.confirmed_at.lock();
+        if *confirmed_at < since {
+            std::thread::sleep((*confirmed_at + PAUSE_MIN).saturating_sub(here.now()));
+            let (began, highest) =
+                (here.now(), self.ids.lock().as_ref().and_then(|it| it.last().copied()));
+            if !highest.is_some_and(|id| self.has_id(id)) {
+                self.forget_versions();
+                return false;
+            }
+            *confirmed_at = began;
+        }
+        true
+    }
+
+    fn has_id(&self, id: u32) -> bool {
+        self.lister
+            .http
+            .get::<Value>(&["schemas", "ids", &id.to_string()], "")
+            .is_ok_and(|it| it.is_some())
+    }
+
     /// Returns when all schemas are here that the source had at the time `since`. A record that was at the source by then
     /// names no others. `named` is an id that one may name.
     pub(crate) fn cover(
@@ -128,9 +156,7 @@ impl SchemaCopier {
         since: Duration,
         named: Option<u32>,
     ) -> Result<(), Fault> {
-        let exists =
-            |id: u32| self.lister.http.get::<Value>(&["schemas", "ids", &id.to_string()], "");
-        let named = named.filter(|id| exists(*id).is_ok_and(|it| it.is_some()));
+        let named = named.filter(|id| self.has_id(*id));
         let mut progress = self.progress.lock();
         if progress.covered.is_none_or(|it| it < since) {
             // A new schema is rare, and worth a listing at once.
@@ -164,12 +190,8 @@ impl SchemaCopier {
         progress.next_at =
             here.now() + PAUSE_MIN.max(PAUSE_FACTOR * here.now().saturating_sub(began));
         let (listing, view) = (listing?, here.registry.view()?);
-        let was_copied = |told: &SourceSchema| {
-            let baseline = Baseline::read(here, link, KIND, false).ok();
-            matches!(
-                baseline.and_then(|it| it.get(&told.subject, &told.version.to_string())),
-                Some(Memo::Written(_))
-            )
+        let was_copied = |it: &Version| {
+            Baseline::read(here, link, KIND, false).is_ok_and(|all| is_copied(&all, it))
         };
         let imported = match is_finished(here, link)? {
             true if !self.rescues => Err("the link has finished".into()),
@@ -199,8 +221,22 @@ impl SchemaCopier {
             false => self.lister.list()?,
         };
         let view = here.registry.view()?;
-        if writes {
-            self.copy_highest_id(&view, &listing)?;
+        let highest = self.highest_id(&listing);
+        let subjects = baseline
+            .scopes()
+            .filter_map(|it| Subject::parse(it).ok())
+            .filter(|it| it.context().is_empty());
+        let mut ours = subjects.flat_map(|it| view.versions(&it, true).unwrap_or_default());
+        if ours
+            .any(|it| is_copied(&baseline, &it) && highest.is_some_and(|highest| highest < it.id))
+        {
+            let why = "the source's registry has lost schemas; its deletions and settings are no longer copied";
+            return Ok(Outcome { notes: Vec::new(), differences: vec![why.to_owned()] });
+        }
+        drop(ours);
+        let all = Subject::default();
+        if let Some(id) = highest.filter(|it| writes && *it > view.highest_id(&all)) {
+            view.retire_ids(&all, id)?;
         }
         let may_write =
             || if is_finished(here, link)? { Err("the link has finished".into()) } else { Ok(()) };
@@ -218,22 +254,16 @@ impl SchemaCopier {
     }
 
     /// The source may have given out higher ids than it lists, or have left a gap at a switch of its own.
-    fn copy_highest_id(&self, view: &View<'_>, listing: &Listing) -> Result<(), Fault> {
-        let Some(any) = listing.all.values().find(|it| !it.subject.starts_with(":.")) else {
-            return Ok(());
-        };
+    fn highest_id(&self, listing: &Listing) -> Option<u32> {
+        let any = listing.all.values().find(|it| !it.subject.starts_with(":."))?;
         // Not every registry tells.
         let told = self
             .lister
             .http
             .get::<Value>(&["schemas", "ids", &any.id.to_string()], "fetchMaxId=true");
-        let highest = told.ok().flatten().and_then(|it| u32::try_from(it["maxId"].as_u64()?).ok());
-        let is_higher = |id: &u32| {
-            (view.highest_id(&Subject::default()) + 1..i32::MAX.unsigned_abs()).contains(id)
-        };
-        Ok(highest
-            .filter(is_higher)
-            .map_or(Ok(()), |id| view.retire_ids(&Subject::default(), id))?)
+        u32::try_from(told.ok()??["maxId"].as_u64()?)
+            .ok()
+            .filter(|it| *it < i32::MAX.unsigned_abs())
     }
 
     /// Saves the schemas that the source has beyond a finished link. Returns what is not rescued.
@@ -242,6 +272,13 @@ impl SchemaCopier {
         let _importing = self.progress.lock();
         import::rescue(&here.registry.view()?, &self.lister.list()?.all)
     }
+}
+
+fn is_copied(baseline: &Baseline<'_>, version: &Version) -> bool {
+    matches!(
+        baseline.get(&version.subject.to_string(), &version.number.to_string()),
+        Some(Memo::Written(_))
+    )
 }
 
 fn is_finished(here: &Here, (link, _): LinkId<'_>) -> Result<bool, Fault> {

@@ -118,7 +118,9 @@ pub(crate) fn begin(run: &Run) -> Result<Vec<String>, Failure> {
     }
     notes.push(match some_of(stranded.into_keys().collect()) {
         Some(topics) => format!("records of {topics} are rescued into NAME{RESCUED}"),
-        None => "there is nothing to rescue: the source has no other records".to_owned(),
+        None => {
+            "there is nothing to rescue of the topics: the source has no other records".to_owned()
+        }
     });
     Ok(notes)
 }

@@ -84,6 +84,15 @@ impl Router {
             *run.remote.brokers.lock() = self.source.client.nodes().values().cloned().collect();
             for partition in &partitions {
                 let Some((topic, led)) = self.locate(partition, &listing, now) else { continue };
+                // The rescued part of a compacted topic is not compacted here.
+                let original = run.here().catalog.get(&partition.source_topic);
+                let is_compacted = original
+                    .as_deref()
+                    .unwrap_or(topics[&partition.topic[..]])
+                    .config()
+                    .cleanup
+                    .compacts;
+                partition.reconsider(is_compacted);
                 let is_stopped = partition.progress().stop().is_some();
                 let retry_at = partition.progress().retry_at;
                 if is_stopped || run.remote.definition.is_paused {
@@ -97,19 +106,11 @@ impl Router {
                         source::is_site(&partition.source_id),
                         partition.fixed_start.is_some(),
                     );
-                    // The rescued part of a compacted topic is not compacted here.
-                    let copied = topics[&partition.topic[..]];
-                    let original = run.here().catalog.get(&partition.source_topic);
                     assigned.entry(key).or_default().push(Member {
                         partition: partition.clone(),
                         topic_id: topic.topic_id,
                         leader_epoch: led.leader_epoch,
-                        is_compacted: original
-                            .as_deref()
-                            .unwrap_or(copied)
-                            .config()
-                            .cleanup
-                            .compacts,
+                        is_compacted,
                     });
                 }
             }

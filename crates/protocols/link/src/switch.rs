@@ -142,6 +142,7 @@ impl Switching<'_> {
                 .then(|| format!("positions, ACLs and settings are as the source had them {age}")),
         );
         notes.extend(status::ahead_of_output(self.run, topics));
+        notes.extend(status.faults.into_iter().filter(|it| it.starts_with(SCHEMAS.0)));
         Ok(notes)
     }
 

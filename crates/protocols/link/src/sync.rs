@@ -110,13 +110,11 @@ fn forget(run: &Run, name: &str, is_ours: bool) -> bool {
 }
 
 fn copy_schemas(round: &Round<'_>, source: &mut Source) -> Result<Outcome, Fault> {
-    if round.writes() {
-        site::copy_all_schemas(round, source)?;
+    let mut outcome = site::copy_all_schemas(round, source)?;
+    if let Some(schemas) = &round.remote.schemas {
+        outcome.add(schemas.copy_all(round.here(), round.remote.id(), round.writes())?);
     }
-    let schemas = round.remote.schemas.as_ref();
-    schemas.map_or(Ok(Outcome::default()), |it| {
-        it.copy_all(round.here(), round.remote.id(), round.writes())
-    })
+    Ok(outcome)
 }
 
 fn copy_groups(round: &Round<'_>, source: &mut Source) -> Result<Outcome, Fault> {

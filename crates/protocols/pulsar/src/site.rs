@@ -135,11 +135,16 @@ impl SiteState for Front {
         Ok(differs)
     }
 
-    fn import_schemas(&self, topic: &Topic, theirs: &Value) -> Result<(), HookError> {
+    fn import_schemas(
+        &self,
+        topic: &Topic,
+        theirs: &Value,
+        may_be_stale: bool,
+    ) -> Result<(), HookError> {
         let Some(SiteSchemas { listed, has_unlisted }) = Deserialize::deserialize(theirs)? else {
             return Ok(());
         };
-        Schemas::of(&self.catalog, topic.id).import(&listed)?;
+        Schemas::of(&self.catalog, topic.id).import(&listed, may_be_stale)?;
         if has_unlisted {
             Schemas::of(&self.catalog, unlisted_id(topic.id)).create()?;
         }

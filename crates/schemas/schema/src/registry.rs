@@ -41,6 +41,7 @@ use thetis_types::measure::Samples;
 use thetis_types::sync::{Mutex, RwLock};
 use thetis_types::turn;
 
+pub use self::limits::RESERVED_IDS;
 use crate::Definitions;
 pub use config::{CompatibilityPolicy, Config, Mode};
 pub use error::Error;

@@ -27,7 +27,7 @@ const NO_DOCUMENT: &str = "the update does not contain its document, so the row 
 const SHARED_KEY: &str = "two rows had this key within a transaction, and the events do not show that this is the one that \
     remained; use a key that is not deferrable";
 const THINNED: &str = "compaction has removed unread records near a change of this key, so a row may be missing if the key is \
-    deferrable; set min.compaction.lag.ms well above the commit interval";
+    deferrable; keep the table on, and raise thetis.table.hold.bytes";
 /// Stored rows are recognised by this text.
 const UNKNOWN_ARRAY: &str = "null may stand for a large array, and the earlier row was not found";
 

@@ -14,6 +14,8 @@ use crate::fault::Fault;
 use crate::records::{Definition, Secrets};
 
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(20);
+/// Nothing notices that an idle connection was closed.
+const IDLE_MAX: Duration = Duration::from_millis(500);
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// The pause before each request to a registry with a limit. Confluent Cloud allows 75 a second for all its clients together.
 const PAUSE: Duration = Duration::from_millis(40);
@@ -46,7 +48,10 @@ impl Http {
             );
         }
         let blocking = Blocking::new()?;
-        let http = Client::builder().user_agent("thetis").timeout(RESPONSE_WAIT_MAX);
+        let http = Client::builder()
+            .user_agent("thetis")
+            .pool_idle_timeout(IDLE_MAX)
+            .timeout(RESPONSE_WAIT_MAX);
         let http = http.redirect(redirect::Policy::none()).no_proxy();
         let http = match &link.registry_tls_authorities[..] {
             "" if url.scheme() == "https" => http,

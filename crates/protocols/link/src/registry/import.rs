@@ -2,16 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use thetis_schema::registry::{Draft, Error, Mode, Subject, Version, View, Which};
+use thetis_schema::registry::{Draft, Error, Mode, RESERVED_IDS, Subject, Version, View, Which};
 
 use super::listing::{SourceSchema, Versions};
 use crate::fault::Fault;
 use crate::here::Here;
 use crate::reconcile::checksum;
 use crate::records::RESCUED;
-
-/// Ids that a switch leaves to the source, which may have given them out unseen.
-const RESERVED_IDS: u32 = 100_000;
 
 /// What this process has imported.
 #[derive(Default)]
@@ -43,29 +40,92 @@ impl SourceSchema {
     /// The version here that has its number with another id, unless the source has that id too, as after a rescue.
     pub(super) fn obstacle(&self, view: &View<'_>, all: &Versions) -> Option<Version> {
         self.namesake(view)
-            .filter(|ours| ours.id != self.id && !all.values().any(|it| it.id == ours.id))
+            .filter(|ours| ours.id != self.id && !all.values().any(|it| it.has_id_of(ours)))
     }
 
-    /// Imports it in place of the version that has its number here.
-    pub(super) fn replace(&self, view: &View<'_>, ours: &Version) -> Result<Version, Error> {
-        let ((subject, draft), which) = (self.draft()?, Some(Which::Number(ours.number)));
-        if !ours.is_deleted {
-            view.delete(&subject, which, false)?;
-        }
-        view.delete(&subject, which, true)?;
-        view.register(&subject, &draft)
+    pub(super) fn has_id_of(&self, ours: &Version) -> bool {
+        self.id == ours.id
+            && Subject::parse(&self.subject).is_ok_and(|it| it.context() == ours.subject.context())
+    }
+
+    pub(super) fn register(&self, view: &View<'_>) -> Result<Version, Error> {
+        self.draft().and_then(|(subject, draft)| view.register(&subject, &draft))
     }
 }
 
+/// Deletes a version permanently, and first those that refer to it and `may_go`.
+pub(super) fn remove(
+    view: &View<'_>,
+    ours: &Version,
+    may_go: &dyn Fn(&Version) -> bool,
+) -> Result<(), Error> {
+    for referrer in view.referrers(ours, true).iter().filter(|it| may_go(it)) {
+        remove(view, referrer, may_go)?;
+    }
+    let which = Which::Number(ours.number);
+    // It may have gone as a referrer.
+    let Ok(ours) = view.version(&ours.subject, which, true) else { return Ok(()) };
+    if !ours.is_deleted {
+        view.delete(&ours.subject, Some(which), false)?;
+    }
+    view.delete(&ours.subject, Some(which), true).map(drop)
+}
+
+fn rescued_subject(subject: &Subject) -> Result<Subject, Error> {
+    let (topic, ending) = subject.name().split_at(subject.topic().len());
+    subject.resolve(&format!("{topic}{RESCUED}{ending}"))
+}
+
+/// The versions here that the source has only as rescued ones, as on the way back after a failover.
+pub(super) fn rescued_originals(view: &View<'_>, all: &Versions) -> Vec<Version> {
+    let originals = |told: &SourceSchema| {
+        let subject = Subject::parse(&told.subject).ok()?;
+        let holders = view.holders(&view.by_id(told.id, &subject.whole_context()).ok()?);
+        holders
+            .iter()
+            .any(|it| rescued_subject(&it.subject).is_ok_and(|it| it == subject))
+            .then_some(holders)
+    };
+    let rescued = all.values().filter(|it| it.subject.contains(RESCUED));
+    let is_listed = |ours: &Version| {
+        all.get(&(ours.subject.to_string(), ours.number)).is_some_and(|it| it.id == ours.id)
+    };
+    rescued.filter_map(|it| originals(it)).flatten().filter(|it| !is_listed(it)).collect()
+}
+
 impl Imported {
-    /// Fails if a record could be decoded with the wrong schema. `was_copied` says whether an earlier process has copied a
-    /// version. If the source has given the number of such a one to another schema, it has deleted the first permanently.
+    /// Removes the versions that the source has rescued, or has deleted permanently and given their numbers to others.
+    fn make_room(
+        &self,
+        view: &View<'_>,
+        all: &Versions,
+        was_copied: &dyn Fn(&Version) -> bool,
+    ) -> Result<(), Error> {
+        let may_go = |ours: &Version| {
+            self.done.contains_key(&(ours.subject.to_string(), ours.number))
+                || all.values().any(|it| it.has_id_of(ours))
+                || was_copied(ours)
+        };
+        let replaced = all.values().filter_map(|told| {
+            // An emptied registry gives out ids again, which no deletion does.
+            told.namesake(view).filter(|ours| {
+                ours.id != told.id && told.has_same_id(view) != Some(false) && may_go(ours)
+            })
+        });
+        rescued_originals(view, all)
+            .into_iter()
+            .chain(replaced)
+            .try_for_each(|it| remove(view, &it, &may_go))
+    }
+
+    /// Fails if a record could be decoded with the wrong schema. `was_copied` says whether an earlier process has copied a version.
     pub(super) fn import(
         &mut self,
         view: &View<'_>,
         all: &Versions,
-        was_copied: &dyn Fn(&SourceSchema) -> bool,
+        was_copied: &dyn Fn(&Version) -> bool,
     ) -> Result<(), Fault> {
+        self.make_room(view, all, was_copied)?;
         let mut left = Vec::from_iter(all.values().filter(|it| {
             let is_here = it.namesake(view).is_some() || self.refused.contains_key(&it.name());
             !is_here || self.done.get(&it.name()) != Some(&it.content())
@@ -75,20 +135,7 @@ impl Imported {
         loop {
             let (count, mut invalid) = (left.len(), Vec::new());
             for told in left {
-                let replaced = told.namesake(view).filter(|ours| {
-                    ours.id != told.id
-                        && told.has_same_id(view) != Some(false)
-                        && (told.obstacle(view, all).is_none()
-                            || self.done.contains_key(&told.name())
-                            || was_copied(told))
-                });
-                let imported = match replaced {
-                    Some(ours) => told.replace(view, &ours),
-                    None => {
-                        told.draft().and_then(|(subject, draft)| view.register(&subject, &draft))
-                    }
-                };
-                match imported {
+                match told.register(view) {
                     Ok(_) => drop(self.refused.remove(&told.name())),
                     Err(
                         why @ (Error::Invalid(_) | Error::InvalidSubject(_) | Error::TooLarge(_)),
@@ -144,6 +191,8 @@ fn rescue_one(view: &View<'_>, told: &SourceSchema, all: &Versions) -> Result<()
             theirs.filter(|it| it.namesake(view).is_none_or(|ours| ours.id != it.id))
         {
             let ours = view.by_id(theirs.id, &target)?;
+            // It covers the references.
+            draft.guid = None;
             (reference.subject, reference.version) =
                 (ours.subject.to_string(), ours.number.cast_signed());
         }
@@ -158,8 +207,7 @@ fn rescue_one(view: &View<'_>, told: &SourceSchema, all: &Versions) -> Result<()
             .map(drop)
             .map_err(|_| Error::NotPermitted("its id means another schema here".to_owned()));
     }
-    let (topic, ending) = subject.name().split_at(subject.topic().len());
-    let rescued = subject.resolve(&format!("{topic}{RESCUED}{ending}"))?;
+    let rescued = rescued_subject(&subject)?;
     view.set_mode(&rescued, Some(Mode::Import), true)?;
     let registered = view.register(&rescued, &Draft { version: None, ..draft });
     view.set_mode(&rescued, None, true).and(registered.map(drop))

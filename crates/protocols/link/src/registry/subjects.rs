@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde_json::Value;
 use thetis_schema::registry::{Config, Error, Subject, Version, View, Which};
 
+use super::import;
 use super::listing::{Lister, Listing, SourceSchema};
 use crate::baseline::{Baseline, Named, Written};
 use crate::fault::Fault;
@@ -31,7 +32,11 @@ pub(super) fn copy(
     listing: &Listing,
     may_write: &dyn Fn() -> Result<(), Fault>,
 ) -> Result<Vec<String>, Fault> {
-    let listed = BTreeSet::from_iter(listing.all.keys().map(|(name, _)| &name[..]));
+    let names = listing.all.keys().map(|(name, _)| &name[..]);
+    // As in `:.context:`.
+    let contexts =
+        names.clone().filter_map(|it| Some(&it[..it.strip_prefix(":.")?.find(':')? + ":.:".len()]));
+    let listed = BTreeSet::from_iter(names.chain(contexts));
     if listed.is_empty() && baseline.scopes().any(|it| !it.is_empty()) {
         return Ok(vec![
             "the source's registry has no schemas any more; the copied ones stay".to_owned(),
@@ -119,7 +124,9 @@ fn write(view: &View<'_>, subject: &Subject, change: &Change) -> Result<Written,
             view.delete(subject, Some(Which::Number(ours.number)), false).map(drop)
         }
         Change::Restore(told) => match told.namesake(view).filter(|it| it.id == told.id) {
-            Some(ours) => told.replace(view, &ours).map(drop),
+            Some(ours) => {
+                import::remove(view, &ours, &|_| false).and_then(|()| told.register(view)).map(drop)
+            }
             None => return Ok(Written::No),
         },
         // Otherwise the two would be merged.

@@ -52,8 +52,10 @@ pub(crate) fn copy_and_count(
         return Ok((outcome, 0));
     };
     let reach = Reach::of(round, source)?;
-    if round.purpose != Purpose::Plan {
-        identity::check(here, round.remote, source)?;
+    if may_be_emptied(round, source, &baseline, &theirs)? {
+        let why = "the source has neither the switched topics nor the copied ACLs, and may have lost its disks; ACLs are no longer copied";
+        outcome.differences.push(why.to_owned());
+        return Ok((outcome, 0));
     }
     let _writing = round.lock()?;
     catch_up(here, &baseline)?;
@@ -77,15 +79,13 @@ pub(crate) fn copy_and_count(
         Named { scope, name, item: item(rule, is_wanted, is_here), value: (rule, is_wanted) }
     }));
     for ((rule, is_wanted), verdict) in baseline.reconcile(items, |due| write(round, due))? {
-        let how = match (verdict, is_wanted) {
-            (Verdict::Write, _) if round.purpose == Purpose::Plan => continue,
-            (Verdict::Write, true) => "only the source has it",
-            (Verdict::Write, false) => "the source has revoked it",
-            (_, true) => "it was deleted here, and is not copied again",
-            (_, false) if theirs.contains(rule) || !reach.concerns(rule) => continue,
-            (_, false) => "only this cluster has it; delete it here if the source has revoked it",
+        let is_told = match verdict {
+            Verdict::Write => round.purpose != Purpose::Plan,
+            _ => is_wanted || (!theirs.contains(rule) && reach.concerns(rule)),
         };
-        differences.add(&format!("({rule})"), how);
+        if is_told {
+            differences.add(&format!("({rule})"), how_it_differs(verdict, is_wanted));
+        }
     }
     if old.is_some() && round.writes() && here.catalog.view().level >= Level::SHARED_ACKS {
         here.records.delete_old_acls(link)?;
@@ -93,6 +93,23 @@ pub(crate) fn copy_and_count(
     outcome.differences.extend(differences.sentences("ACL"));
     note_what_lacks(here, &wanted, &mut outcome);
     Ok((outcome, wanted.len()))
+}
+
+/// Asks after the ACLs were read, because the source may have been replaced just before.
+fn may_be_emptied(
+    round: &Round<'_>,
+    source: &mut Source,
+    baseline: &Baseline<'_>,
+    theirs: &BTreeSet<Rule>,
+) -> Result<bool, Fault> {
+    if round.purpose == Purpose::Plan {
+        return Ok(false);
+    }
+    identity::check(round.here(), round.remote, source)?;
+    let is_known = |it: u64| baseline.get(&(it % SCOPES).to_string(), &it.to_string()).is_some();
+    let has_lost_all =
+        baseline.scopes().next().is_some() && !theirs.iter().map(checksum).any(is_known);
+    Ok(has_lost_all && identity::lacks_switched(round.here(), round.remote, source)?)
 }
 
 /// Another node may have just written ACLs, which would seem to be deleted here.
@@ -104,6 +121,15 @@ fn catch_up(here: &Here, baseline: &Baseline<'_>) -> Result<(), Fault> {
         here.access.read()?;
     }
     Ok(())
+}
+
+fn how_it_differs(verdict: Verdict, is_wanted: bool) -> &'static str {
+    match (verdict, is_wanted) {
+        (Verdict::Write, true) => "only the source has it",
+        (Verdict::Write, false) => "the source has revoked it",
+        (_, true) => "it was deleted here, and is not copied again",
+        (_, false) => "only this cluster has it; delete it here if the source has revoked it",
+    }
 }
 
 fn item(rule: &Rule, is_wanted: bool, is_here: bool) -> Item {

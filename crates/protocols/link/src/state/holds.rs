@@ -37,7 +37,8 @@ pub(crate) fn renew(round: &Round<'_>, source: &mut Source) -> Result<Outcome, F
         let ends = ends.filter(|ends| last.is_none_or(|it| it.0 != *ends));
         due.extend(ends.map(|ends| (topic.name.clone(), ends)));
     }
-    if send(round, source, &due)? {
+    // Another node or link may have come first.
+    if send(round, source, &due)? || send(round, source, &due)? {
         told.extend(due.into_iter().map(|(topic, ends)| (topic, (ends, now))));
         told.retain(|_, (ends, _)| !ends.is_empty());
     } else {

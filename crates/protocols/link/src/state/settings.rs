@@ -46,6 +46,12 @@ pub(super) fn retention(result: &DescribeConfigsResult) -> [String; 2] {
     LIMITS.map(|name| all[name].0.to_owned())
 }
 
+/// Whether `configs` have a limit that is only a default at the source.
+pub(super) fn inherits_limit(result: &DescribeConfigsResult, configs: &Settings) -> bool {
+    let all = at_source(result);
+    LIMITS.iter().any(|name| !all[name].1 && configs.get(*name).is_some_and(|it| it != "-1"))
+}
+
 /// The settings that a copy follows. A default of the source is set, too, if this cluster has another.
 pub(super) fn of(here: &Here, result: &DescribeConfigsResult, notes: &mut Remarks) -> Settings {
     let (topic, mut configs) = (&result.resource_name, BTreeMap::new());

@@ -4,12 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use thetis_catalog::{SitePart, Topic};
 
 use super::Round;
 use crate::fault::Fault;
 use crate::here::Here;
+use crate::remarks::{Outcome, Remarks};
 use crate::source::{self, Listing, Source, told};
+
+/// Topics whose schemas are in memory at once.
+const TOPICS_MAX: usize = 100;
 
 /// Copies the schemas of the source's topics. `copies` has the name of the copy of each. Any node is asked, unless one is named.
 pub(crate) fn copy_schemas(
@@ -24,7 +29,7 @@ pub(crate) fn copy_schemas(
         let schemas = told(&result, part.key())?.ok_or("the source reports no schemas")?;
         let copy = copies.get(&result.resource_name[..]).and_then(|it| here.catalog.get(it));
         copy.filter(|it| it.origin().is_some())
-            .map_or(Ok(()), |it| site.import_schemas(&it, &schemas))
+            .map_or(Ok(()), |it| site.import_schemas(&it, &schemas, true))
     })
 }
 
@@ -43,14 +48,47 @@ pub(super) fn of_site(
 }
 
 /// Copies the schemas of all topics that the link follows, also those that no message has used yet.
-pub(crate) fn copy_all_schemas(round: &Round<'_>, source: &mut Source) -> Result<(), Fault> {
+pub(crate) fn copy_all_schemas(round: &Round<'_>, source: &mut Source) -> Result<Outcome, Fault> {
+    let (Some(site), part) = (round.here().catalog.site_state(), SitePart::Schemas) else {
+        return Ok(Outcome::default());
+    };
     let (topics, _) = of_site(source, round.followed())?;
-    copy_schemas(
-        round.here(),
-        source,
-        None,
-        &topics.iter().map(|it| (&it.name[..], &it.name[..])).collect(),
-    )
+    let mut differences = Remarks::default();
+    for topics in topics.chunks(TOPICS_MAX) {
+        // First: what a fetcher imports while the source is asked is newer than its response.
+        let own = topics.iter().map(|it| Ok((&it.name[..], (it, site.export(it, part)?))));
+        let own = own.collect::<Result<BTreeMap<_, _>, Fault>>()?;
+        source.describe(
+            None,
+            &Vec::from_iter(own.keys().copied()),
+            Some(&[part.key()]),
+            |result| {
+                let theirs: Value =
+                    told(&result, part.key())?.ok_or("the source reports no schemas")?;
+                let Some((topic, ours)) = own
+                    .get(&result.resource_name[..])
+                    .filter(|it| !theirs.is_null() && it.1 != theirs)
+                else {
+                    return Ok(());
+                };
+                let differs = ours["listed"] != theirs["listed"];
+                let _writing = round.lock()?;
+                if !round.writes() && differs {
+                    differences.add(&topic.name, "it has other Pulsar schemas at the source");
+                } else if round.writes()
+                    && round.here().catalog.get(&topic.name).is_some_and(|it| it.origin().is_some())
+                {
+                    site.import_schemas(
+                        topic,
+                        &theirs,
+                        !differs || site.export(topic, part)? != *ours,
+                    )?;
+                }
+                Ok(())
+            },
+        )?;
+    }
+    Ok(Outcome { notes: Vec::new(), differences: differences.sentences("topic") })
 }
 
 /// What the source's leaders tell of a part, with the topic of each. Only those of the topics that `is_wanted` are asked.

@@ -27,6 +27,7 @@ pub(crate) struct Chosen {
     source_id: String,
     /// As it holds at the source.
     retention: [String; 2],
+    inherits_limit: bool,
     /// From a source that is a Thetis.
     site: Option<Site>,
     policies: Option<SitePolicies>,
@@ -200,6 +201,7 @@ impl Survey {
                 let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
                 let kept = copy.as_ref().and_then(|it| Some(it.origin()?.source_id.to_owned()));
                 self.chosen.push(Chosen {
+                    inherits_limit: settings::inherits_limit(result, &configs),
                     spec: TopicSpec {
                         name: name.clone(),
                         partitions,
@@ -291,9 +293,20 @@ impl Chosen {
         spec
     }
 
+    /// A default of Kafka's becomes a setting here, and must spare unacknowledged messages as any default does.
+    fn spare_backlog(&self, round: &Round<'_>) -> Result<(), Fault> {
+        if let Some(pulsar) = round.here().catalog.site_state().filter(|_| self.inherits_limit)
+            && let Some(copy) = &self.copy
+            && let Some(own) = serde_json::from_value(pulsar.export(copy, SitePart::Policies)?)?
+        {
+            pulsar.import_policies(&copy.name, &own, true, round.writes())?;
+        }
+        Ok(())
+    }
+
     /// Returns whether the copy had other policies.
     fn follow_policies(&mut self, round: &Round<'_>, own_spaces: &Spaces) -> Result<bool, Fault> {
-        let Some(site) = &self.site else { return Ok(false) };
+        let Some(site) = &self.site else { return self.spare_backlog(round).map(|()| false) };
         let (pulsar, name) = (round.here().catalog.site_state(), &self.spec.name);
         let theirs = self.policies.as_ref().and_then(|it| it.namespace.as_ref());
         let ours = pulsar.as_ref().and_then(|it| own_spaces.get(&it.namespace_of(name)?));

@@ -34,3 +34,6 @@ pub(super) const PARALLEL_PARSE_BYTES_MAX: usize = 64 << 10;
 
 /// The highest id and version: clients have signed 32-bit numbers.
 pub(super) const NUMBER_MAX: u32 = i32::MAX.unsigned_abs();
+
+/// Ids that the switch of a link leaves to its source, which may have given them out unseen.
+pub const RESERVED_IDS: u32 = 100_000;

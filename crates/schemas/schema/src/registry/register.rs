@@ -2,6 +2,7 @@
 
 use md5::{Digest as _, Md5};
 
+use super::RESERVED_IDS;
 use super::candidate::{Annotations, Candidate};
 use super::commit::{Change, Decision};
 use super::index::By;
@@ -70,7 +71,12 @@ impl View<'_> {
         if let Some(twin) = index.find(By::Identity(new.identity)).find(is_twin) {
             return added(record, sharing(twin, new), None);
         }
-        new.id = index.highest_id(subject) + 1;
+        let retired_id = index.record(&Subject::default()).retired_id;
+        new.id = match index.highest_id(subject) {
+            // The former source of a link may have begun this context too.
+            0 if retired_id >= RESERVED_IDS => retired_id + 1,
+            highest => highest + 1,
+        };
         // The same text can be another schema: in another language, or with the references of another context.
         while index.find(By::Guid(new.guid)).any(|it| !is_same(it, &new)) {
             new.guid = Guid::from_bytes(Md5::digest(encode(&(new.guid, new.identity))).into());

@@ -202,8 +202,8 @@ impl<'a> Schemas<'a> {
         Ok(Exported { next: record.next, versions: versions.collect::<Result<_, SchemaError>>()? })
     }
 
-    /// Replaces the versions by those of another site, unless all of them are here. Copied messages name their numbers.
-    pub fn import(&self, exported: &Exported) -> Result<(), SchemaError> {
+    /// Replaces the versions by those of another site, unless all of them are here and it `may_be_stale`. Copied messages name their numbers.
+    pub fn import(&self, exported: &Exported, may_be_stale: bool) -> Result<(), SchemaError> {
         for _ in 0..ATTEMPTS_MAX {
             let (old, unchanged) = self.read()?;
             let is_here = |(listed, schema): &(Listed, Schema)| {
@@ -211,7 +211,7 @@ impl<'a> Schemas<'a> {
                 entry.is_some_and(|it| it.exact == Digest::of(&schema.definition))
             };
             // A soft deletion adds no version, but takes a number.
-            if exported.versions.iter().all(is_here) && exported.next <= old.next {
+            if may_be_stale && exported.versions.iter().all(is_here) && exported.next <= old.next {
                 return Ok(());
             }
             let entry = |(listed, schema): &(Listed, Schema)| Entry {

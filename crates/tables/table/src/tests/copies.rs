@@ -342,7 +342,7 @@ fn a_change_of_key_that_compaction_may_have_cut_is_reported() {
     changes.log.thinned = u64::MAX;
     changes.change_key(1, 2, "a", "a");
     changes.change_key(2, 3, "b", "b");
-    changes.check(&["a", "b"], "min.compaction.lag.ms");
+    changes.check(&["a", "b"], "thetis.table.hold.bytes");
     changes.push(0, "r", 2, "a");
     changes.push(1, "r", 3, "b");
     changes.check(&["a", "b"], "");
