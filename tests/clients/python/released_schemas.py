@@ -225,4 +225,8 @@ def write_cdc(node):
 def check_cdc(node, wanted, round_):
     # Each replaces or deletes a row in a file of the release.
     table = change_customers(node, [("u", 10 + round_), ("d", 2 + round_)])
+    # `_thetis` gains two optional members at its end.
+    members, before = (it["columns"][-1]["type"]["fields"] for it in [table, wanted])
+    expect([(it["name"], it["required"]) for it in members[-2:]], [("source", False), ("note", False)], "_thetis")
+    del members[len(before) :]
     expect_part(table, wanted | {"rows": wanted["rows"] - round_ - 1}, "the table of customers")

@@ -42,8 +42,17 @@ def transact(producer, topics, label, commits=None):
 
 def offsets(kafka, topic, spec):
     asked = {TopicPartition(topic, it): spec for it in kafka.partitions(topic)}
-    found = {at.partition: it.result(PATIENCE_S).offset for at, it in kafka.admin.list_offsets(asked).items()}
-    return [found[it] for it in sorted(found)]
+    deadline = time.monotonic() + PATIENCE_S
+    while True:
+        responses = {at.partition: it for at, it in kafka.admin.list_offsets(asked).items()}
+        # The client does not try again when a leader has just changed.
+        if time.monotonic() > deadline or not any(has_moved(it.exception(PATIENCE_S)) for it in responses.values()):
+            return [responses[it].result(PATIENCE_S).offset for it in sorted(responses)]
+        time.sleep(0.2)
+
+
+def has_moved(error):
+    return error and error.args[0].code() in (KafkaError.NOT_LEADER_FOR_PARTITION, KafkaError.LEADER_NOT_AVAILABLE)
 
 
 def ends(kafka, *topics):
