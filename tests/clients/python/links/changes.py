@@ -131,7 +131,9 @@ class Changes:
 
         def error():
             asked = ConsumerGroupTopicPartitions(group, [TopicPartition(self.log, 0, offset)])
-            return results(site.kafka.admin.alter_consumer_group_offsets([asked]))[0].topic_partitions[0].error
+            # The client can wait in vain for the coordinator of a broker that has just started.
+            (response,) = site.kafka.admin.alter_consumer_group_offsets([asked], request_timeout=15).values()
+            return response.exception(PATIENCE_S) or response.result().topic_partitions[0].error
 
         eventually("the offset is committed", lambda: error() is None)
         return group, offset
