@@ -24,8 +24,9 @@ const FLUSH_DELAY_MS: std::ops::Range<u64> = 100..600;
 const CLOCK_ERRORS: [&str; 3] = ["9h", "30d", "365d"];
 /// How often the test looks for an open file that lasts long enough to be torn.
 const TEAR_ATTEMPTS_MAX: usize = 5;
-/// Each flush fills a block. At full speed, a file can be full before the floor has reached it.
-const TEAR_FLUSH_DELAY: Duration = Duration::from_millis(100);
+/// Each flush fills a block. At full speed, a file can be full before the floor has reached it. The device serves one request at
+/// a time, so the delays of all files add up.
+const TEAR_FLUSH_DELAY: Duration = Duration::from_millis(15);
 
 /// The random choices for one condition.
 struct Plan {
