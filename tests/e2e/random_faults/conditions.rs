@@ -26,7 +26,7 @@ const CLOCK_ERRORS: [&str; 3] = ["9h", "30d", "365d"];
 const TEAR_ATTEMPTS_MAX: usize = 5;
 /// Each flush fills a block. At full speed, a file can be full before the floor has reached it. The device serves one request at
 /// a time, so the delays of all files add up.
-const TEAR_FLUSH_DELAY: Duration = Duration::from_millis(15);
+const TEAR_FLUSH_DELAY: Duration = Duration::from_millis(60);
 
 /// The random choices for one condition.
 struct Plan {
@@ -138,10 +138,7 @@ impl Run<'_> {
     }
 
     fn torn_write(&mut self, plan: &mut Plan) -> u64 {
-        let devices = Vec::from_iter((0..self.nodes.count()).map(|it| self.nodes.device(it)));
-        devices.iter().for_each(|it| it.delay_flushes(TEAR_FLUSH_DELAY));
         let tail = (0..TEAR_ATTEMPTS_MAX).find_map(|_| self.tail_below_floor(plan.node));
-        devices.iter().for_each(|it| it.delay_flushes(Duration::ZERO));
         let Some(tail) = tail else { return 0 };
         plan.node = tail.leader;
         let what = format!("starts last of all, with the only intact tail of shard {}", tail.shard);
@@ -158,8 +155,11 @@ impl Run<'_> {
     /// Prefers a shard that `node` leads.
     fn tail_below_floor(&mut self, node: usize) -> Option<Tail> {
         self.await_clients();
+        let devices = Vec::from_iter((0..self.nodes.count()).map(|it| self.nodes.device(it)));
+        devices.iter().for_each(|it| it.delay_flushes(TEAR_FLUSH_DELAY));
         let mut tails = Tail::all(&self.nodes);
         self.wait(FLOOR_AGE_MAX);
+        devices.iter().for_each(|it| it.delay_flushes(Duration::ZERO));
         let is_whole = self.nodes.defect().is_none();
         let later = Tail::all(&self.nodes);
         tails.retain(|tail| is_whole && later.iter().any(|it| tail.is_continued_by(it)));
