@@ -1,5 +1,5 @@
 //! Which groups' offsets may be ahead of their output. An application writes its output before it commits its input, but the
-//! offset can reach the copy first. A failover then loses output that nobody writes again, and has to say so.
+//! offset can reach the copy first. A failover then loses output that no client writes again, and has to say so.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The settings by which a copy behaves as its source does, wherever the source has them from. Nobody can change them here, so
+//! The settings by which a copy behaves as its source does, wherever the source has them from. No user can change them here, so
 //! the source's always apply.
 
 use std::collections::BTreeMap;
