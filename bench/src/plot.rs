@@ -1,4 +1,4 @@
-//! `bench plot`: pictures and tables out of the lines that `bench embedded --json` or `bench steady --json` printed.
+//! `bench plot`: charts and a CSV file out of the lines that `bench embedded --json` or `bench steady --json` printed.
 //! Owns which charts there are; how one is drawn is in `plot/chart.rs`.
 
 mod chart;
@@ -26,12 +26,9 @@ const WRITERS_OF_COSTS: u64 = 8;
 pub(crate) struct PlotArgs {
     /// What `bench embedded --json` or `bench steady --json` printed.
     file: PathBuf,
-    /// Where pictures and tables go.
+    /// Where the charts and the CSV file go.
     #[arg(long, default_value = "docs/benchmarks")]
     plots: PathBuf,
-    /// A sentence for the head of the tables: which machine, which load.
-    #[arg(long, default_value = "")]
-    note: String,
 }
 
 /// Draws a file.
@@ -44,13 +41,13 @@ pub(crate) fn run(args: &PlotArgs) -> Result<()> {
             serde_json::from_str(line).with_context(|| format!("{name}:{}: not JSON", at + 1))
         })
         .collect();
-    draw(&lines?, &args.note, &args.plots)
+    draw(&lines?, &args.plots)
 }
 
 /// Draws lines; a chart that none of them belongs to is not drawn.
-pub(crate) fn draw(lines: &[Value], note: &str, dir: &Path) -> Result<()> {
+pub(crate) fn draw(lines: &[Value], dir: &Path) -> Result<()> {
     fs::create_dir_all(dir).with_context(|| format!("could not make {}", dir.display()))?;
-    for (name, text) in pages(lines, note)? {
+    for (name, text) in pages(lines)? {
         let path = dir.join(name);
         fs::write(&path, text).with_context(|| format!("could not write {}", path.display()))?;
     }
@@ -58,12 +55,12 @@ pub(crate) fn draw(lines: &[Value], note: &str, dir: &Path) -> Result<()> {
 }
 
 /// Every file and what is in it.
-fn pages(lines: &[Value], note: &str) -> Result<Vec<(String, String)>> {
+fn pages(lines: &[Value]) -> Result<Vec<(String, String)>> {
     let steady = steady(lines)?;
     if !steady.is_empty() {
         return Ok(steady);
     }
-    let mut pages = vec![("embedded.md".to_owned(), table::markdown(lines, note))];
+    let mut pages = vec![("embedded.csv".to_owned(), table::csv(lines))];
     for level in LEVELS {
         let rates = rate_by_writers(lines, level).map(|chart| chart.draw()).transpose()?;
         pages.extend(rates.map(|chart| (format!("rate-{level}.svg"), chart)));
@@ -285,7 +282,7 @@ mod tests {
         let work = "Kafka, 3 nodes, large batches: CPU";
         let line =
             json!({"work": work, "unit": "s/GB", "ours": 2, "rival": 7, "rival_name": "other"});
-        let pages = pages(&[line], "").unwrap();
+        let pages = pages(&[line]).unwrap();
         let [(name, chart)] = &pages[..] else { panic!("{} pages", pages.len()) };
         assert_eq!(name, "steady-kafka-3.svg");
         assert!(chart.contains("large batches") && chart.contains("other"));
@@ -331,17 +328,17 @@ mod tests {
             lines.push(sustained);
         }
         let dir = tempfile::tempdir().unwrap();
-        draw(&lines, "a note", dir.path()).unwrap();
-        let pages = pages(&lines, "a note").unwrap();
+        draw(&lines, dir.path()).unwrap();
+        let pages = pages(&lines).unwrap();
         assert_eq!(pages.len(), 1 + 3 * 4 + 2);
         for (name, text) in pages {
             assert_eq!(fs::read_to_string(dir.path().join(&name)).unwrap(), text);
-            assert!(name.ends_with(".md") || text.ends_with("</svg>\n"), "{name}");
+            assert!(name == "embedded.csv" || text.ends_with("</svg>\n"), "{name}");
         }
     }
 
     #[test]
     fn nothing_is_drawn_of_nothing() {
-        assert_eq!(pages(&[], "").unwrap().len(), 1, "the table");
+        assert_eq!(pages(&[]).unwrap().len(), 1, "the table");
     }
 }

@@ -5,17 +5,14 @@ use crate::wire::ApiKey;
 const DOCUMENT: &str = include_str!("../../../../../../docs/protocols/kafka.md");
 
 fn table() -> String {
-    let mut table = String::from("| key | API | served | advertised | flexible from |\n");
-    table.push_str("|---|---|---|---|---|\n");
+    let mut table = String::from("| key | API | versions | flexible from |\n");
+    table.push_str("|---|---|---|---|\n");
     for api in ApiKey::ALL {
         let (min, max) = (api.version_min(), api.version_max());
-        let advertised = api.version_advertised_min();
+        let versions = if min == max { min.to_string() } else { format!("{min} to {max}") };
         let flexible = (min..=max).find(|version| api.flexible(*version));
         let flexible = flexible.map_or("never".to_owned(), |version| version.to_string());
-        table.push_str(&format!(
-            "| {} | {api} | {min} to {max} | {advertised} to {max} | {flexible} |\n",
-            api.key()
-        ));
+        table.push_str(&format!("| {} | {api} | {versions} | {flexible} |\n", api.key()));
     }
     table
 }
@@ -24,4 +21,8 @@ fn table() -> String {
 fn the_document_lists_what_is_served() {
     let table = table();
     assert!(DOCUMENT.contains(&table), "docs/protocols/kafka.md needs this table:\n{table}");
+    for api in ApiKey::ALL.iter().filter(|api| api.version_advertised_min() != api.version_min()) {
+        let sentence = format!("{api} is advertised from {}", api.version_advertised_min());
+        assert!(DOCUMENT.contains(&sentence), "docs/protocols/kafka.md must say: {sentence}");
+    }
 }
