@@ -317,7 +317,7 @@ fn readers_go_when_dropped_and_with_their_stream() {
     assert!(open(&dir).stream("orders").unwrap().readers().is_empty());
 }
 
-/// Rows @C and @D of docs/formats/reader-position.md. Without @C, records appended after the loss
+/// Rows @C and @D of docs/formats/positions.md. Without @C, records appended after the loss
 /// would be skipped.
 #[test]
 fn positions_beyond_the_end_are_set_back_for_good_and_orphans_go() {

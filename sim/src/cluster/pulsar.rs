@@ -138,7 +138,7 @@ pub(super) fn play_failovers(site: &mut Site, settings: TopicSettings) {
     clients.finish_and_check(site);
 }
 
-/// Creates the topic, with deduplication (docs/formats/pulsar-policies.md).
+/// Creates the topic, with deduplication (docs/formats/pulsar.md).
 fn create_topic(site: &Site, settings: TopicSettings) {
     let catalog = site.node(1).expect("it runs").catalog();
     let configs: BTreeMap<_, _> =

@@ -1,9 +1,9 @@
 //! Topics as the bucket knows them, beside the objects with their records: names and configurations are
-//! there when the machine is lost that had the metadata (docs/formats/topic-object.md). Owns these
+//! there when the machine is lost that had the metadata (docs/formats/bucket.md). Owns these
 //! objects and their writer. What is done about a topic waits for them a little, and never for a store
 //! that is away.
 //!
-//! Other metadata, and the topics of a cluster, are in a series of objects (docs/formats/metadata-backup.md):
+//! Other metadata, and the topics of a cluster, are in a series of objects (docs/formats/bucket.md):
 //!
 //! | module | owns |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! How a cluster makes sure that a deleted topic takes no more records (docs/formats/topic-deletion.md). Otherwise:
+//! How a cluster makes sure that a deleted topic takes no more records (docs/formats/topics.md). Otherwise:
 //!
 //! 1. A client deletes a topic through node A, and creates it again at once.
 //! 2. It sends a record to node B, which has not heard of that, and so appends it to the old topic.

@@ -1,5 +1,5 @@
 //! The defaults of topics: those of the node's settings, and above them those that are set for the running cluster
-//! (docs/formats/resource-settings.md).
+//! (docs/formats/kafka.md).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

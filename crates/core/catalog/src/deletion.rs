@@ -1,4 +1,4 @@
-//! The record of a deletion that protocols have not finished (docs/formats/topic-deletion.md), and what they see of it.
+//! The record of a deletion that protocols have not finished (docs/formats/topics.md), and what they see of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

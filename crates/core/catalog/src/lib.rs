@@ -25,7 +25,7 @@
 //! | `roles`, `held` | what protocols build on that: fenced metadata, `min.insync.replicas` of one append |
 //! | `load`, `follow`, `bucket` | the copies of topic records in memory and in the object store |
 //!
-//! A topic exists once its record is written (docs/formats/topic-record.md), by a write on condition that the
+//! A topic exists once its record is written (docs/formats/topics.md), by a write on condition that the
 //! name is free. The streams of a topic are created before. Streams whose topic is deleted, or whose record was
 //! not written, are closed at once and deleted later ([`Store::abandon`]). After a crash the next open
 //! recognises them by their label.

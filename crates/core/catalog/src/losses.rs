@@ -1,4 +1,4 @@
-//! Records that were deleted before a reader had them (docs/formats/losses.md). Owns the event, the count and the record of
+//! Records that were deleted before a reader had them (docs/formats/topics.md). Owns the event, the count and the record of
 //! each loss. The readers are found by the layers above.
 
 use std::cmp::Reverse;

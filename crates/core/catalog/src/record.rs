@@ -1,4 +1,4 @@
-//! The topic record: docs/formats/topic-record.md.
+//! The topic record: docs/formats/topics.md.
 
 use std::collections::BTreeMap;
 use std::fmt;

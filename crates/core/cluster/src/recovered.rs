@@ -1,4 +1,4 @@
-//! The shards of a cluster that `thetis recover` has rebuilt from its bucket (docs/formats/metadata-backup.md). They have
+//! The shards of a cluster that `thetis recover` has rebuilt from its bucket (docs/formats/bucket.md). They have
 //! streams and objects, but no journal and no leader. The founder brings all of them up, and the nodes that join get the
 //! numbers of the lost ones, so each shard moves home again. Retired shards stay retired.
 

@@ -1,5 +1,5 @@
 //! Settings of groups, brokers and client metrics, which tools set through the Kafka API. They are kept in metadata
-//! (docs/formats/resource-settings.md).
+//! (docs/formats/kafka.md).
 
 mod group;
 

@@ -1,6 +1,6 @@
 //! Reassignments: moves that a tool asks for by naming the replicas of a partition. The cluster finds a shard with those
 //! replicas, and the catalog moves and drains the partition. This file remembers which reassignments are in progress and
-//! what cancelling them restores (docs/formats/reassignments.md).
+//! what cancelling them restores (docs/formats/kafka.md).
 
 pub(crate) mod throttle;
 
@@ -222,7 +222,7 @@ mod tests {
 
     #[test]
     fn the_record_has_the_bytes_of_the_format_page() {
-        let page = include_str!("../../../../docs/formats/reassignments.md");
+        let page = include_str!("../../../../docs/formats/kafka.md");
         let example = page.lines().find(|line| line.starts_with('{')).unwrap();
         let stored = REASSIGNMENT.seal(example.as_bytes());
         let reassignment = decode(&stored).unwrap();

@@ -1,5 +1,5 @@
 //! Messages that a producer sends twice, where a namespace or a topic is told to drop them: the highest sequence number of
-//! each producer. They are found in a snapshot (docs/formats/pulsar-sequences.md), and in the messages behind it.
+//! each producer. They are found in a snapshot (docs/formats/pulsar.md), and in the messages behind it.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! What administrators have said about brokers, clusters, tenants, namespaces and topics: a JSON object for each, in metadata
-//! (docs/formats/pulsar-policies.md). `table` says which policies there are.
+//! (docs/formats/pulsar.md). `table` says which policies there are.
 
 pub(crate) mod form;
 mod kind;

@@ -1,4 +1,4 @@
-//! Where a subscription that is not durable goes on after this node has sent its consumers away (docs/formats/pulsar-readers.md).
+//! Where a subscription that is not durable goes on after this node has sent its consumers away (docs/formats/pulsar.md).
 //! Its client comes back with the last message that it got. Without one it asks for "the end" again, which has moved meanwhile.
 
 use std::sync::Arc;

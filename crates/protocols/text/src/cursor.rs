@@ -1,4 +1,4 @@
-//! The cursors of a node by stream and name: their keys (docs/formats/text-cursor.md), their limit, and which are loaded.
+//! The cursors of a node by stream and name: their keys (docs/formats/positions.md), their limit, and which are loaded.
 //! Each is a bookmark of `thetis_cursor`, which saves it.
 
 use std::collections::{BTreeMap, HashMap};

@@ -1,4 +1,4 @@
-//! The definitions of schemas, each in a metadata record under its digest (docs/formats/schema-registry.md). Their owner
+//! The definitions of schemas, each in a metadata record under its digest (docs/formats/schemas.md). Their owner
 //! decides what the bytes mean and when they are deleted.
 
 use std::fmt;

@@ -1,4 +1,4 @@
-//! The schema registry: subjects, their versions, and the ids of their schemas (docs/formats/schema-registry.md). Every
+//! The schema registry: subjects, their versions, and the ids of their schemas (docs/formats/schemas.md). Every
 //! node reads and changes it in metadata; none leads.
 //!
 //! | module | owns |

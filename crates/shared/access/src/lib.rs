@@ -10,7 +10,7 @@
 //! A connection has one [`Caller`], which remembers what it was told until a rule changes. So a request costs a look
 //! into a map, and nothing where there are no rules to obey.
 //!
-//! The records are described in docs/formats/access-records.md.
+//! The records are described in docs/formats/access.md.
 
 mod attempt;
 pub mod audit;

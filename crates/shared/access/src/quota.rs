@@ -17,7 +17,7 @@ const REQUEST_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Microseconds in one percent of a second.
 const MICROS_PER_PERCENT: f64 = 10_000.0;
 
-/// Clients that are counted at a time; more than that, and those that owe nothing are forgotten.
+/// At this many meters, those that no connection holds are dropped, even if their clients still owe a wait.
 const METERS_MAX: usize = 10_000;
 
 /// What is limited. The names are those of Apache Kafka.

@@ -1,4 +1,4 @@
-//! The records in metadata (docs/formats/access-records.md): their keys, reading them, and the writes of a change.
+//! The records in metadata (docs/formats/access.md): their keys, reading them, and the writes of a change.
 
 use std::fmt::Display;
 

@@ -280,7 +280,7 @@ fn the_user_of_the_settings_can_be_replaced() {
     assert!(logs_in(&access, "other", "new"));
 }
 
-/// The bytes in docs/formats/access-records.md.
+/// The bytes in docs/formats/access.md.
 #[test]
 fn records_are_as_documented() {
     let text = |bytes: &[u8]| bytes.escape_ascii().to_string();

@@ -1,6 +1,6 @@
 //! Named offsets in metadata, for readers that finish records in order: the library's readers
-//! (docs/formats/reader-position.md) and the text protocol's cursors and queue (docs/formats/text-cursor.md). Owns the record
-//! and the order of its writes. The caller decides when to save.
+//! and the text protocol's cursors and queue (docs/formats/positions.md). Owns the record and the order of its writes.
+//! The caller decides when to save.
 //!
 //! Only the process that serves a stream moves its bookmarks, so writes need no condition. If another node has taken the
 //! stream over meanwhile, a late write moves a bookmark back, and some records are given out again.

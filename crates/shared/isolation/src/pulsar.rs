@@ -1,4 +1,4 @@
-//! How Pulsar's transactions stand. One record in metadata decides each (docs/formats/pulsar-transactions.md): a
+//! How Pulsar's transactions stand. One record in metadata decides each (docs/formats/pulsar.md): a
 //! transaction without a record is committed.
 
 use std::collections::{BTreeMap, HashMap};

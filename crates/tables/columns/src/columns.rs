@@ -1,4 +1,4 @@
-//! A table's schema together with its stored mapping from columns to fields (docs/formats/table-columns.md).
+//! A table's schema together with its stored mapping from columns to fields (docs/formats/tables.md).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hasher as _};

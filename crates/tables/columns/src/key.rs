@@ -1,5 +1,5 @@
 //! A decoded key as JSON text that is the same for the same key in all schema languages and versions: fields are sorted,
-//! null ones are left out, and times and decimals have one unit (docs/formats/table-columns.md).
+//! null ones are left out, and times and decimals have one unit (docs/formats/tables.md).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;

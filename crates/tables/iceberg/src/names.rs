@@ -1,4 +1,4 @@
-//! The names of tables and of their files (docs/formats/iceberg.md). A file's name says which table wrote it, and until
+//! The names of tables and of their files (docs/formats/tables.md). A file's name says which table wrote it, and until
 //! when it can still be committed.
 
 use thetis_types::clock::Entropy;

@@ -1,4 +1,4 @@
-//! Finds the record of progress that belongs to the current snapshot (docs/formats/table-progress.md).
+//! Finds the record of progress that belongs to the current snapshot (docs/formats/tables.md).
 //!
 //! Each of our snapshots has it, so it follows a rollback. The snapshots of other programs lack it. Once our ancestors of them
 //! have expired, the earlier metadata files may still list those. The table's property is the record of our last commit, which

@@ -1,4 +1,4 @@
-//! The record of progress that each commit stores in the table (docs/formats/table-progress.md). There is no other.
+//! The record of progress that each commit stores in the table (docs/formats/tables.md). There is no other.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -46,7 +46,7 @@ pub(crate) struct Image {
     pub(crate) note: Option<Note>,
 }
 
-/// The column `_thetis.note` (docs/formats/table-columns.md). With it, the next commit can be another node's.
+/// The column `_thetis.note` (docs/formats/tables.md). With it, the next commit can be another node's.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Note {

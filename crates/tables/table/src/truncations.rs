@@ -1,4 +1,4 @@
-//! Which rows of a copy a truncation removes (docs/formats/table-progress.md). Several database tables may share a topic, so
+//! Which rows of a copy a truncation removes (docs/formats/tables.md). Several database tables may share a topic, so
 //! it removes only the rows of its own. A row that cannot be judged stays, and is reported.
 
 use std::collections::{BTreeMap, BTreeSet};

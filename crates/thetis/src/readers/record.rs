@@ -1,4 +1,4 @@
-//! The records of readers in metadata: docs/formats/reader-position.md. Owns their keys and bytes;
+//! The records of readers in metadata: docs/formats/positions.md. Owns their keys and bytes;
 //! not when they are written.
 
 use bytes::Bytes;

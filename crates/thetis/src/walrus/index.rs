@@ -1,5 +1,5 @@
 //! The engine's public index: positions by key, kept beside the log for a program's own use. Owns their
-//! records (docs/formats/walrus-index.md); nothing of the log reads them.
+//! records (docs/formats/positions.md); nothing of the log reads them.
 
 use std::collections::HashMap;
 use std::io;

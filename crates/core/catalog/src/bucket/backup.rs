@@ -1,4 +1,4 @@
-//! Backs metadata up to the bucket as it changes (docs/formats/metadata-backup.md). Owns the thread that writes the
+//! Backs metadata up to the bucket as it changes (docs/formats/bucket.md). Owns the thread that writes the
 //! series, and the callers that wait for it. Every node of a cluster writes; the order of the series needs no leader.
 
 use std::collections::{BTreeSet, HashMap};

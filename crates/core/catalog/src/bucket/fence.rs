@@ -1,4 +1,4 @@
-//! The fence by which a restored cluster takes a bucket from the old one (docs/formats/bucket-fence.md). Owns its
+//! The fence by which a restored cluster takes a bucket from the old one (docs/formats/bucket.md). Owns its
 //! objects, and the check that stands between an upload and its commit.
 
 use std::ops::Range;

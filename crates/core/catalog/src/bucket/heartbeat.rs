@@ -1,5 +1,5 @@
 //! When a node of a cluster shows in the bucket that it runs, and looks whether a recovery has replaced it
-//! (docs/formats/metadata-backup.md). Owns the schedule and the probe object; `backup` lists and writes the series.
+//! (docs/formats/bucket.md). Owns the schedule and the probe object; `backup` lists and writes the series.
 //!
 //! A listing or a write costs as much as twelve reads. So a node that changes no objects only reads the probe, by which a
 //! recovery asks for a heartbeat.

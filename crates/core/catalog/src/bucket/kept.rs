@@ -1,4 +1,4 @@
-//! Which metadata records the bucket keeps (docs/formats/metadata-backup.md): those that objects with records cannot
+//! Which metadata records the bucket keeps (docs/formats/bucket.md): those that objects with records cannot
 //! replace. This table is the one place that names them; their values are copied without being read.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! The series of objects that back up metadata (docs/formats/metadata-backup.md). Owns their names and bytes, and reading
+//! The series of objects that back up metadata (docs/formats/bucket.md). Owns their names and bytes, and reading
 //! the state that they add up to. When they are written is decided in `backup`.
 
 use bytes::{Buf, BufMut, Bytes};

@@ -1,4 +1,4 @@
-//! State that a protocol keeps in a partition's shard, on its way to the next one (docs/formats/places.md). Owns how it lies
+//! State that a protocol keeps in a partition's shard, on its way to the next one (docs/formats/topics.md). Owns how it lies
 //! in metadata, and that each part gets it at most once. Does not read it.
 
 use std::collections::BTreeMap;

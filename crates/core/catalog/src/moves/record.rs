@@ -1,4 +1,4 @@
-//! The place of a partition in metadata (docs/formats/places.md). Owns its key and its bytes.
+//! The place of a partition in metadata (docs/formats/topics.md). Owns its key and its bytes.
 
 use bytes::{Buf, BufMut, Bytes};
 use thetis_meta::record::RecordKind;

@@ -1,4 +1,4 @@
-//! Requests to move partitions (docs/formats/places.md). Any node writes one, and the partition's leader carries it out. A
+//! Requests to move partitions (docs/formats/topics.md). Any node writes one, and the partition's leader carries it out. A
 //! request has no authority: losing or repeating one harms no record.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,7 +6,7 @@
 //! | the epoch of a stream | records, ListOffsets | rises with each opening of the shard and each move; always lower |
 //!
 //! A shard is opened at most once in a term. To find where a term ended, the leader counts the openings since, in a list that
-//! it keeps in metadata (docs/formats/leader-epochs.md). An opening that is missing there moves the end back in no case, so
+//! it keeps in metadata (docs/formats/kafka.md). An opening that is missing there moves the end back in no case, so
 //! no consumer is wrongly told that its records were truncated. For the same reason, all terms before a partition's last move
 //! end where it moved.
 

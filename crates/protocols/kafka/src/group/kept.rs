@@ -1,4 +1,4 @@
-//! The offsets of groups in a deleted topic that can be restored (docs/formats/kept-topics.md). They wait in metadata, because
+//! The offsets of groups in a deleted topic that can be restored (docs/formats/topics.md). They wait in metadata, because
 //! the offsets topic knows topics only by their names, and the name is free.
 
 use std::collections::BTreeSet;

@@ -11,7 +11,7 @@
 //! marker. The epoch rises with each new coordinator, and whenever a coordinator gives up waiting for a response. When a
 //! transaction completes, all of its markers that are still under way therefore have a lower epoch than the one written.
 //!
-//! Pure. Partitions save their fences in metadata (docs/formats/coordinator-epochs.md), group coordinators in their log.
+//! Pure. Partitions save their fences in metadata (docs/formats/kafka.md), group coordinators in their log.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
 //! What the log says of a transactional id, and how: keys and values of `__transaction_state`, which have Kafka's own
-//! schemas (`docs/formats/transaction-state.md`).
+//! schemas (`docs/formats/kafka.md`).
 
 use bytes::{Buf, Bytes};
 

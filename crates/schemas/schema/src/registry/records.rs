@@ -1,4 +1,4 @@
-//! The keys and encodings of the registry's records (docs/formats/schema-registry.md).
+//! The keys and encodings of the registry's records (docs/formats/schemas.md).
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;

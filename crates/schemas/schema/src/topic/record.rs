@@ -1,4 +1,4 @@
-//! The list of a topic's versions as metadata has it, in both encodings, and its limits (docs/formats/pulsar-schemas.md).
+//! The list of a topic's versions as metadata has it, in both encodings, and its limits (docs/formats/schemas.md).
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

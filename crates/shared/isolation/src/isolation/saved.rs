@@ -1,4 +1,4 @@
-//! What metadata has of a partition's transactions (docs/formats/partition-transactions.md), so that the first reader
+//! What metadata has of a partition's transactions (docs/formats/kafka.md), so that the first reader
 //! after a start does not have to wait until the whole partition was looked at.
 //!
 //! Open transactions stand in one record, which is replaced; aborted ones in pages, which are added. So

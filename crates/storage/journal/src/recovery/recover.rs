@@ -1,7 +1,7 @@
 //! Recovery of an existing journal: reads the footers, scans files that have none, truncates a torn tail, and fences
 //! off and keeps damaged ranges.
 //!
-//! `@A` and the like name rows of the crash table in `docs/formats/journal.md`, section 7. `examine`, `classify` and
+//! `@A` and the like name rows of the crash table in `docs/formats/journal.md`. `examine`, `classify` and
 //! this module decide which rows apply; [`Recovery::rows`] reports them.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,5 @@
 //! The marker object by which a data directory recognises its object store
-//! (docs/formats/store-marker.md). Without it, an unmounted file system or a wrong bucket would
+//! (docs/formats/bucket.md). Without it, an unmounted file system or a wrong bucket would
 //! look like an empty store. This module has the marker, its metadata record, and a wrapper that
 //! refuses requests until the store is verified.
 
@@ -281,7 +281,7 @@ struct Marked {
 }
 
 impl Marked {
-    /// Verifies that this is the right store, following the table in docs/formats/store-marker.md.
+    /// Verifies that this is the right store, following the table in docs/formats/bucket.md.
     fn look(&self) -> Result<(), StoreError> {
         let _alone = self.looking.lock();
         if self.is_known.get().is_some() {

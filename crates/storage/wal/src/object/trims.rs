@@ -1,5 +1,5 @@
 //! The trim offsets of logs and streams, stored in the bucket for a recovery without metadata
-//! (docs/formats/trims.md). This module encodes them, and writes them before any trimmed object is
+//! (docs/formats/bucket.md). This module encodes them, and writes them before any trimmed object is
 //! deleted.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! The built-in catalog: one record in the metadata store points to each table's metadata file (docs/formats/iceberg.md).
+//! The built-in catalog: one record in the metadata store points to each table's metadata file (docs/formats/tables.md).
 //!
 //! 1. The next metadata file is written under a new name.
 //! 2. The pointer is replaced if it is unchanged. This is the commit.

@@ -1,4 +1,4 @@
-//! The tokens of sessions (docs/formats/sessions.md). A token is signed with its user's key in metadata and with the user's
+//! The tokens of sessions (docs/formats/access.md). A token is signed with its user's key in metadata and with the user's
 //! password, so every node accepts it, also after a restart. Only the sessions that were ended are stored.
 
 use std::collections::{BTreeMap, HashMap};
