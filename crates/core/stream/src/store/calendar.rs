@@ -13,6 +13,7 @@
 //! Two times result. Deadlines are checked against the earliest plausible time, `believed_ms`, and
 //! ages count from the latest, `stamp_ms`. So nothing expires early, whichever of them is right.
 
+use std::sync::LazyLock;
 use std::sync::atomic::Ordering;
 
 use thetis_meta::record::RecordKind;
@@ -38,6 +39,11 @@ pub(super) const JUMP_MS_MAX: i64 = 60_000;
 
 /// Stamps follow a clock that is set back by no more than this.
 const SET_BACK_MS_MAX: i64 = 1000;
+
+/// Whether every jump is trusted at once. It lets a test play a year in an hour, and is no setting
+/// because a wrong clock would then delete records.
+static TRUSTS_JUMPS: LazyLock<bool> =
+    LazyLock::new(|| std::env::var_os("TEST_THETIS_TRUSTS_CLOCK").is_some());
 
 /// What the store's metadata says about time, in milliseconds since 1970.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -230,6 +236,9 @@ impl Shared {
 
     /// Returns the trusted time, and renews the floor of stamps.
     fn read_calendar(&self, calendar: &mut Calendar) -> i64 {
+        if *TRUSTS_JUMPS && !lacks_agreement(&*self.clock) {
+            calendar.believed = Some(read(&*self.clock).1);
+        }
         let now_ms = calendar.now_ms(&*self.clock);
         let floor_ms = calendar.believed.map_or(0, |it| it.saturating_add(read(&*self.clock).0));
         self.stamp_floor_ms.store(floor_ms, Ordering::Relaxed);
