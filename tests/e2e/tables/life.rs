@@ -368,16 +368,16 @@ fn a_compacted_copy_reports_a_value_that_it_missed_until_it_is_truncated() {
         assert_eq!(node.connect().produce("t", 0, &batch).expect("a response").code, 0);
     };
     let mut node = node().start();
-    let copy = [("thetis.table", "cdc"), RAW[1]];
+    let copy = [("thetis.table", "cdc"), ("thetis.table.placeholder", "hex:3c73616D653e"), RAW[1]];
     node.connect().create_topic("t", 1, &[&copy[..], &COMPACTED].concat());
-    for text in ["first", OMITTED] {
+    for text in ["first", OMITTED, "<same>"] {
         change(&node, "u", text);
         assert_eq!(status_when(&node, "t", |it| it["lag_records"] == 0)["bad_records"], 0);
     }
 
     switch_off(&node, "t");
     change(&node, "u", "second");
-    change(&node, "u", OMITTED);
+    change(&node, "u", "<same>");
     await_compacted(&node, "t", 1);
     set(&node, "t", &copy);
     await_text(&node, "/health", "REPLICA IDENTITY FULL");

@@ -11,11 +11,11 @@ use std::sync::Arc;
 use thetis_types::spelling::nearest;
 use thetis_types::{Durability, Profile};
 
-use self::Allowed::{AProfile, AtLeast, Between, Fraction, OneOf, SomeOf};
+use self::Allowed::{APlaceholder, AProfile, AtLeast, Between, Fraction, OneOf, SomeOf};
 pub use self::table::{
     ASSUME_LATEST, ASSUME_MESSAGE, CLEANUP_POLICY, DURABILITY, KEYS, LINK, LINK_HOLD_BYTES,
-    PARTITIONED, PROFILE, PROTECTED, REPLICAS, RETENTION_BYTES, RETENTION_MS, SCHEMA_SHARED,
-    SCHEMA_VALIDATION, SEGMENT_RECORDS, TABLE, TopicConfig, UNDO_MS,
+    PARTITIONED, PLACEHOLDER, PROFILE, PROTECTED, REPLICAS, RETENTION_BYTES, RETENTION_MS,
+    SCHEMA_SHARED, SCHEMA_VALIDATION, SEGMENT_RECORDS, TABLE, TopicConfig, UNDO_MS,
 };
 pub use self::values::{Cleanup, Compression, TableMode, TimestampType, Validation};
 use crate::error::CatalogError;
@@ -52,6 +52,8 @@ pub enum Allowed {
     OneOf(&'static [&'static str]),
     /// The name of a profile.
     AProfile,
+    /// Text, or bytes after `hex:`.
+    APlaceholder,
     /// A list of these words, which may be empty.
     SomeOf(&'static [&'static str]),
 }
@@ -128,6 +130,7 @@ impl ConfigKey {
                 let named: Vec<_> = words.iter().filter(|word| !word.is_empty()).copied().collect();
                 Some(format!("expected one of {}", named.join(", ")))
             }
+            APlaceholder => values::placeholder(value).err(),
             AProfile => value.parse::<Profile>().err().map(|error| error.to_string()),
             SomeOf(_) if value.trim().is_empty() => None,
             SomeOf(words) if !value.split(',').all(|part| words.contains(&part.trim())) => {

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use thetis_types::sync::RwLock;
 
-use crate::config::{ASSUME_MESSAGE, KEYS, LINK, LINK_HOLD_BYTES, PROTECTED, TABLE, UNDO_MS};
+use crate::config::{
+    ASSUME_MESSAGE, KEYS, LINK, LINK_HOLD_BYTES, PLACEHOLDER, PROTECTED, TABLE, UNDO_MS,
+};
 use crate::{Catalog, CatalogError, ConfigKey, Configs, Level, Topic, is_internal};
 
 /// Prefixes of the keys that 0.2.0 does not know. It cannot read a topic that sets one.
@@ -29,7 +31,7 @@ fn is_of_level_one(key: &str) -> bool {
 fn level_of(key: &str, value: &str) -> Level {
     match (key, value) {
         (ASSUME_MESSAGE | LINK, _) | (TABLE, "cdc") => Level::NEW_SETTINGS,
-        (LINK_HOLD_BYTES | PROTECTED | UNDO_MS, _) => Level::SHARED_ACKS,
+        (LINK_HOLD_BYTES | PLACEHOLDER | PROTECTED | UNDO_MS, _) => Level::SHARED_ACKS,
         _ if is_of_level_one(key) => Level::ONE_PORT,
         _ => Level::default(),
     }

@@ -38,7 +38,7 @@ pub use envelope::{ERROR_ID, Extra, Keyed, read_keys};
 pub use input::{Input, Ranged, read_texts};
 pub use key::{DECODED_KEY_BYTES_MAX, json_key_text, key_text};
 pub use output::File;
-pub use placeholder::is_placeholder;
+pub use placeholder::Placeholder;
 pub use statistics::is_all_null;
 pub use writer::{Cells, Content, Row, Splitter, Writer};
 

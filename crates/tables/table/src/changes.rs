@@ -1,6 +1,6 @@
 //! Debezium's envelope: which change a record is, where and when it happened, and the row that it leaves.
 
-use thetis_columns::{DECODED_KEY_BYTES_MAX, is_placeholder, json_key_text};
+use thetis_columns::{DECODED_KEY_BYTES_MAX, Placeholder, json_key_text};
 use thetis_schema_formats::Budget;
 use thetis_schema_formats::shape::{Field, Shape, Type};
 use thetis_schema_formats::value::Value;
@@ -161,6 +161,7 @@ impl Envelope {
         &self,
         fields: &[Value<'_>],
         record: &Record,
+        placeholders: &[Placeholder],
         event: &mut Event,
     ) -> Result<(), String> {
         let of_source = |name| self.of_source(fields, name);
@@ -188,7 +189,7 @@ impl Envelope {
         match &fields[self.after] {
             _ if matches!(event.operation, Operation::Delete | Operation::Truncate) => {}
             Value::Struct(row) => {
-                event.omitted = omitted(row);
+                event.omitted = omitted(row, placeholders);
                 // With REPLICA IDENTITY FULL, an update has the previous row and omits nothing.
                 let is_partial = event.operation == Operation::Update
                     && self.before.is_none_or(|it| fields[it] == Value::Null);
@@ -231,8 +232,8 @@ fn unmarked(row: &Shape) -> Vec<usize> {
     (0..fields.len()).filter(is_unmarked).collect()
 }
 
-fn omitted(row: &[Value<'_>]) -> Vec<usize> {
-    (0..row.len()).filter(|it| is_placeholder(&row[*it])).collect()
+fn omitted(row: &[Value<'_>], placeholders: &[Placeholder]) -> Vec<usize> {
+    (0..row.len()).filter(|field| placeholders.iter().any(|it| it.matches(&row[*field]))).collect()
 }
 
 /// Connect writes a key into a header as JSON, with or without its schema.
@@ -249,7 +250,12 @@ fn header_key(record: &Record, name: &str) -> Option<String> {
 
 /// Notes in a record of a copy what it does to the row of its key. A record that cannot be decoded stays as it is, and its
 /// row gets the error.
-pub(crate) fn examine(forms: &mut [Form], pending: &mut Pending, budget: &mut Budget) {
+pub(crate) fn examine(
+    forms: &mut [Form],
+    pending: &mut Pending,
+    placeholders: &[Placeholder],
+    budget: &mut Budget,
+) {
     let Some((place, payload)) = Form::of(forms, &pending.record) else { return };
     let form = &forms[place];
     let Ok((Value::Struct(fields), _)) = form.codec.salvage(payload, budget) else { return };
@@ -262,9 +268,9 @@ pub(crate) fn examine(forms: &mut [Form], pending: &mut Pending, budget: &mut Bu
                 && (0..TIMESTAMP_MS_MAX * 1_000).contains(it)
         };
         pending.micros = envelope.micros(&fields).filter(is_near).unwrap_or(pending.micros);
-        applies = envelope.event(&fields, &pending.record, event);
+        applies = envelope.event(&fields, &pending.record, placeholders, event);
     } else {
-        event.omitted = omitted(&fields);
+        event.omitted = omitted(&fields, placeholders);
     }
     drop(fields);
     match (applies, event.operation) {

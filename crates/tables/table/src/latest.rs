@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::IgnoredAny;
+use thetis_columns::Placeholder;
 
 use crate::batch::Pending;
 use crate::changes::{Event, Operation};
@@ -51,6 +52,9 @@ pub(crate) fn keep_latest(
 ) -> Result<Result<Removals, usize>, Error> {
     let mut records = Vec::from_iter(std::mem::take(&mut batch.days).into_values().flatten());
     let budget = &mut source.budget();
+    // Records from before the connector got its own have the default.
+    let mut placeholders = vec![Placeholder::default()];
+    placeholders.extend(source.placeholder().map(Placeholder::new));
     for (count, pending) in records.iter_mut().enumerate() {
         let record = &pending.record;
         let text = record.decoded_key.as_deref().map(str::as_bytes);
@@ -59,7 +63,7 @@ pub(crate) fn keep_latest(
             if budget.steps() > batch.steps_max {
                 return Ok(Err(budget.steps().div_ceil(count)));
             }
-            changes::examine(&mut batch.forms, pending, budget);
+            changes::examine(&mut batch.forms, pending, &placeholders, budget);
             budget.end_value().map_err(Error::Unavailable)?;
         }
     }

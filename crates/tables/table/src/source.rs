@@ -63,6 +63,11 @@ pub trait Source {
         batch: &mut Batch,
     ) -> Result<bool, Error>;
 
+    /// What the connector of a copy sends for an omitted value, unless that is Debezium's default.
+    fn placeholder(&self) -> Option<&[u8]> {
+        None
+    }
+
     /// What decoding one batch is charged to.
     fn budget(&self) -> Budget {
         Budget::default()

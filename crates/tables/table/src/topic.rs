@@ -76,6 +76,10 @@ impl Source for TopicSource<'_> {
         origin_of(self.topic)
     }
 
+    fn placeholder(&self) -> Option<&[u8]> {
+        self.topic.config().table_placeholder.as_deref()
+    }
+
     fn led(&self) -> Vec<(u32, u64)> {
         self.spans.iter().map(|(partition, span)| (*partition, span.start)).collect()
     }

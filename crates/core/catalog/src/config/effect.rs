@@ -1,7 +1,9 @@
 //! A setting takes effect or is refused. Owns the refusals, the list of those that only tune parts of Apache Kafka that Thetis
 //! does not have, and which setting wins where two speak of the same thing.
 
-use super::{ASSUME_LATEST, ASSUME_MESSAGE, Configs, PROFILE, SEGMENT_RECORDS};
+use super::{
+    ASSUME_LATEST, ASSUME_MESSAGE, Configs, PLACEHOLDER, PROFILE, SEGMENT_RECORDS, TABLE, TableMode,
+};
 use crate::{CatalogError, Topic};
 
 const TIERED: &str = "remote.storage.enable";
@@ -77,6 +79,10 @@ impl Configs {
         let is_idle = !config.table_assumed_message.is_empty() && !config.table_assumes_latest;
         if is_new(ASSUME_MESSAGE) && is_idle {
             return refuse(ASSUME_MESSAGE, format!("also set {ASSUME_LATEST}=true"));
+        }
+        let is_idle = config.table_placeholder.is_some() && config.table != TableMode::Cdc;
+        if is_new(PLACEHOLDER) && is_idle {
+            return refuse(PLACEHOLDER, format!("also set {TABLE}=cdc"));
         }
         let has_no_segments = topic.is_some_and(|it| it.segments().is_none());
         if is_new(SEGMENT_RECORDS) && self.typed().segment_records > 0 && has_no_segments {

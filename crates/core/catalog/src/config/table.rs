@@ -4,7 +4,7 @@
 
 use thetis_types::{Durability, Profile};
 
-use super::Allowed::{self, AProfile, Any, AtLeast, Fraction, OneOf, SomeOf};
+use super::Allowed::{self, APlaceholder, AProfile, Any, AtLeast, Fraction, OneOf, SomeOf};
 use super::ConfigKey;
 use super::ConfigType::{Boolean, Double, Int, List, Long, String as Text};
 use super::values::{Cleanup, Compression, Setting, TableMode, TimestampType, Validation};
@@ -39,6 +39,8 @@ pub const TABLE: &str = "thetis.table";
 pub const ASSUME_LATEST: &str = "thetis.table.assume.latest";
 /// The key of the Protobuf message of such values.
 pub const ASSUME_MESSAGE: &str = "thetis.table.assume.message";
+/// The key of what a connector sends for a value that it omits.
+pub const PLACEHOLDER: &str = "thetis.table.placeholder";
 /// The key of the age at which records go; -1 keeps them.
 pub const RETENTION_MS: &str = "retention.ms";
 /// The key of the bytes a partition keeps; -1 keeps all.
@@ -220,6 +222,9 @@ settings! {
     "thetis.table.interval.ms": Long = "60000", AtLeast(100),
         "how long a record waits for its commit to the table"
         => table_interval_ms: i64;
+    PLACEHOLDER: Text = "", APlaceholder,
+        "with thetis.table=cdc, the connector's unavailable.value.placeholder, unless that is the default"
+        => table_placeholder: Option<Vec<u8>>;
     "thetis.table.upkeep": Boolean = "true", BOOL,
         "whether the server merges the table's files, expires its snapshots and deletes its orphan files"
         => table_upkeep: bool;

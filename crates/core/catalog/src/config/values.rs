@@ -134,3 +134,33 @@ impl Setting for Validation {
         }
     }
 }
+
+/// A shorter placeholder could not be told from data.
+const PLACEHOLDER_BYTES_MIN: usize = 4;
+const PLACEHOLDER_BYTES_MAX: usize = 256;
+
+/// Reads a placeholder as Debezium does.
+pub(super) fn placeholder(text: &str) -> Result<Option<Vec<u8>>, String> {
+    let byte = |pair: &[u8]| {
+        let digit = |place: usize| char::from(*pair.get(place)?).to_digit(16);
+        u8::try_from(digit(0)? * 16 + digit(1)?).ok()
+    };
+    let bytes = match text.strip_prefix("hex:") {
+        Some(digits) => Option::from_iter(digits.as_bytes().chunks(2).map(byte))
+            .ok_or("expected pairs of hexadecimal digits after hex:")?,
+        None if text.is_empty() => return Ok(None),
+        None => text.as_bytes().to_vec(),
+    };
+    if !(PLACEHOLDER_BYTES_MIN..=PLACEHOLDER_BYTES_MAX).contains(&bytes.len()) {
+        return Err(format!(
+            "expected {PLACEHOLDER_BYTES_MIN} to {PLACEHOLDER_BYTES_MAX} bytes; give the connector such a placeholder"
+        ));
+    }
+    Ok(Some(bytes))
+}
+
+impl Setting for Option<Vec<u8>> {
+    fn of(checked: &str) -> Option<Vec<u8>> {
+        placeholder(checked).expect("checked when it was set")
+    }
+}

@@ -249,3 +249,14 @@ def case_producers_that_leave(node: Node) -> None:
     eventually("the work ends", is_idle)
     stored = api(node, "GET", "/topics/t/records?from=earliest&limit=1")["progress"]["total"]
     expect(stored < 100 * 1_500, True, f"whether most batches were given up, with {stored} records stored")
+
+
+def case_placeholders_of_a_copy(node: Node) -> None:
+    def create(placeholder: str, mode: str = "cdc") -> int:
+        settings = {"thetis.table": mode, "thetis.table.placeholder": placeholder}
+        return call(node, "admin", "POST", "/api/v1/topics", {"name": "t", "settings": settings})[0]
+
+    for bad in ["abc", "x" * 257, "hex:", "hex:" + "ff" * 257, "hex:123456789", "hex:+1+2+3+4", "hex:éééé"]:
+        expect(create(bad), 400, f"the status for {bad}")
+    expect(create("omitted", "raw"), 400, "the status for another mode")
+    expect(create("hex:" + "ff" * 256), 201, "the status for the longest")
