@@ -5,7 +5,7 @@ import time
 from collections.abc import Sequence
 
 from kafka.record.util import calc_crc32c
-from node import MIB, PASSWORD, USER, Address, connect, expect, receive
+from node import MIB, PASSWORD, USER, Address, connect, expect, receive, transmit
 
 PRODUCE, FETCH, LIST_OFFSETS, METADATA = range(4)
 OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR, JOIN_GROUP = range(8, 12)
@@ -85,7 +85,7 @@ class Client:
         expect(code_at(response, 0), 0, "the error of a login")
 
     def call(self, api: int, version: int, body: bytes) -> bytes:
-        self.socket.sendall(frame(api, version, body))
+        transmit(self.socket, frame(api, version, body))
         return self.response()
 
     def response(self) -> bytes:

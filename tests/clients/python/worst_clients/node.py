@@ -2,6 +2,7 @@
 
 import os
 import socket
+import struct
 import subprocess
 import tempfile
 import threading
@@ -121,6 +122,21 @@ def connect(address: Address) -> socket.socket:
     connection = socket.create_connection(address, WAIT_SECONDS)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return connection
+
+
+def transmit(connection: socket.socket, data: bytes) -> None:
+    """In one system call. With a timeout, Python needs its global lock for each piece. While other threads copy large
+    requests, the pieces would come seconds apart, and the node would close the connection as too slow."""
+    if len(data) < 64 * KIB:
+        connection.sendall(data)
+        return
+    timeout = connection.gettimeout()
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("ll", WAIT_SECONDS, 0))
+    connection.settimeout(None)
+    try:
+        connection.sendall(data)
+    finally:
+        connection.settimeout(timeout)
 
 
 def receive(connection: socket.socket, count: int) -> bytes:

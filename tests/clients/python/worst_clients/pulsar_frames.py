@@ -7,7 +7,7 @@ import socket
 import struct
 import time
 
-from node import PASSWORD, USER, WAIT_SECONDS, Node, expect, receive
+from node import PASSWORD, USER, WAIT_SECONDS, Node, expect, receive, transmit
 
 CONNECT, CONNECTED, SUBSCRIBE, PRODUCER, SEND, SEND_RECEIPT, SEND_ERROR, MESSAGE, ACK, FLOW = range(2, 12)
 SUCCESS, ERROR, CLOSE_PRODUCER, CLOSE_CONSUMER, PRODUCER_SUCCESS, PING, PONG, REDELIVER = range(13, 21)
@@ -106,7 +106,7 @@ class Client:
                 return command[1], decode(command.get(command[1], b""))
 
     def call(self, request: bytes) -> Response:
-        self.socket.sendall(request)
+        transmit(self.socket, request)
         return self.response()
 
     def accepted(self, request: bytes, kind: int = SUCCESS) -> dict:
