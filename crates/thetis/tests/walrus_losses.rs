@@ -1,6 +1,5 @@
 //! Every way in which the Walrus engine is known to lose, repeat, invent or leak: one test for each,
-//! named by what holds here, with the engine's probe and the stimulus in its first line. In the
-//! order of docs/reference/walrus.md, where they are listed.
+//! named by what holds here, with the engine's probe and the stimulus in its first line.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! How much memory the node has, and how that is divided (docs/reference/memory.md). Owns reading the limits of the
+//! How much memory the node has, and how that is divided (docs/operations/memory.md). Owns reading the limits of the
 //! process's cgroups.
 
 use std::path::Path;

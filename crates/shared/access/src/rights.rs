@@ -215,20 +215,33 @@ mod tests {
         Protocol::Registry,
     ];
 
-    fn line(row: &Row) -> String {
+    /// The cells that follow the name.
+    fn cells(row: &Row) -> String {
         let needs = row.needs_text();
         let effect = match row.effect {
             Effect::Uses => "",
             Effect::Lists => "list",
             Effect::Changes => "change",
         };
-        format!("| `{}` | {needs} | {effect} | {} |\n", row.name, row.note).replace("  ", " ")
+        format!("| {needs} | {effect} | {} |\n", row.note).replace("  ", " ")
+    }
+
+    /// Operations with the same cells share a line, so that it shows what a right allows.
+    fn lines(rows: &[Row]) -> String {
+        let mut seen = BTreeSet::new();
+        let mut lines = String::new();
+        for shared in rows.iter().map(cells).filter(|it| seen.insert(it.clone())) {
+            let alike = rows.iter().filter(|row| cells(row) == shared);
+            let names = Vec::from_iter(alike.map(|row| format!("`{}`", row.name)));
+            lines += &format!("| {} {shared}", names.join(", "));
+        }
+        lines
     }
 
     #[test]
     fn the_document_shows_the_table() {
         let tables = PROTOCOLS.map(|protocol| {
-            let lines: String = protocol.rows().iter().map(line).collect();
+            let lines = lines(protocol.rows());
             format!("| operation | needs | kind | note |\n|---|---|---|---|\n{lines}\n")
         });
         let missing: Vec<_> = tables.into_iter().filter(|it| !DOCUMENT.contains(it)).collect();

@@ -74,9 +74,9 @@ def logins_are_checked() -> None:
 def no_route_is_open_to_others() -> None:
     version = root("GET /subjects/orders-key/versions/1")
     page = (Path(__file__).parents[4] / "docs/reference/rights.md").read_text()
-    rows = re.findall(
-        r"^\| `(.*)` \| (.*?) \| (list)?", page.split("## The schema registry")[1].split("##")[0], re.MULTILINE
-    )
+    section = page.split("## The schema registry")[1].split("##")[0]
+    lines = re.findall(r"^\| `(.*?)` \| (.*?) \| (list)?", section, re.MULTILINE)
+    rows = [(route, needs, is_list) for routes, needs, is_list in lines for route in routes.split("`, `")]
     assert len(rows) > 30
     for route, needs, is_list in rows:
         body = None if route.startswith("GET") else record() | {"compatibility": "BACKWARD", "mode": "READONLY"}

@@ -1,4 +1,4 @@
-//! The address of a BookKeeper cluster with the client's options, as docs/reference/bookkeeper.md lists them. Secrets
+//! The address of a BookKeeper cluster with the client's options, as docs/operations/bookkeeper.md lists them. Secrets
 //! are in files that it names, so it may be shown.
 
 use std::fmt;

@@ -19,7 +19,7 @@ OBJECTS = b'{"schema":"{}","metadata":{"a":[' + b'{"":0},' * (MIB // 7 - 10) + b
 def routes(heading: str) -> list[tuple[str, str]]:
     """Those that delete come last."""
     section = next(it for it in RIGHTS.read_text().split("\n## ") if heading in it.splitlines()[0])
-    rows = re.findall(r"^\| `([A-Z,]+) (/\S*)`", section, re.MULTILINE)
+    rows = re.findall(r"[|,] `([A-Z,]+) (/\S*)`", section)
     expect(len(rows) > 1, True, f"whether {heading} has routes")
     filled = [(methods, re.sub(r"\{(\w+)\}", lambda it: NAMES.get(it[1], "1"), path)) for methods, path in rows]
     return sorted(
