@@ -1,5 +1,6 @@
 //! The binary as a client and as a demo. Each test has a home directory of its own, so none sees the user's profiles.
 
+mod addresses;
 mod connecting;
 mod demo;
 mod records;

@@ -1,4 +1,4 @@
-//! `thetis demo`: nodes on loopback with all protocols, the console and sample traffic. Owns the order of start and stop,
+//! `thetis demo`: local nodes with all protocols, the console and sample traffic. Owns the order of start and stop,
 //! and what is printed. The nodes are `thetis serve` processes (`demo/nodes.rs`), and the traffic comes from clients like
 //! any others (`demo/traffic.rs`).
 
@@ -22,7 +22,7 @@ use traffic::Traffic;
 /// Arguments of `thetis demo`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-The demo listens on 127.0.0.1 only and asks for no login. It takes the usual ports (console 9600, Kafka 9092, Pulsar 6650 and \
+The demo listens on 127.0.0.1 by default, and asks for no login. It takes the usual ports (console 9600, Kafka 9092, Pulsar 6650 and \
 8080, text 9091, schema registry 8081), or free ones where those are taken. It reads neither a configuration file nor THETIS_ variables.
 A small shop writes and reads through Kafka and Pulsar until Ctrl-C or SIGTERM.
 
@@ -40,6 +40,9 @@ pub(crate) struct DemoArgs {
     /// Take free ports instead of the usual ones.
     #[arg(long)]
     free_ports: bool,
+    /// Listen on 0.0.0.0, for a container's published ports. Anyone who reaches them can read and change everything.
+    #[arg(long)]
+    all_interfaces: bool,
     /// Print one line of JSON with all addresses when the demo is ready.
     #[arg(long)]
     json: bool,

@@ -1,6 +1,7 @@
 //! `thetis serve`: configuration, node, banner, `ready`, orderly stop. Owns the order of these and the output. The node
 //! itself is `thetis_node`.
 
+mod address_file;
 mod banner;
 mod logging;
 mod reload;
@@ -9,7 +10,7 @@ mod trust;
 pub(crate) mod walrus;
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use rustix::process::{Signal, set_parent_process_death_signal};
@@ -41,6 +42,9 @@ pub(crate) struct ServeArgs {
     /// Print the ready line as JSON, with the addresses that were bound.
     #[arg(long)]
     json: bool,
+    /// Wait until this file contains HOST:PORT, and take that as kafka.advertised. For a container with a random port.
+    #[arg(long, value_name = "FILE", conflicts_with = "kafka.advertised")]
+    advertised_from: Option<PathBuf>,
     /// Stop when the parent process ends, as the nodes of `thetis demo` do.
     #[arg(long, hide = true)]
     end_with_parent: bool,
@@ -74,7 +78,11 @@ pub(crate) fn run(file: Option<&Path>, args: &ServeArgs) -> Result<Exit, Failure
     if args.end_with_parent {
         set_parent_process_death_signal(Some(Signal::TERM)).expect("SIGTERM is a valid signal");
     }
-    let (file, flags) = (file.map(Path::to_owned), args.settings.given.clone());
+    let (file, mut flags) = (file.map(Path::to_owned), args.settings.given.clone());
+    if let Some(path) = &args.advertised_from {
+        let Some(address) = address_file::wait_for(path)? else { return Ok(Exit::Done) };
+        flags.push(("kafka.advertised", address.to_string()));
+    }
     run_with(Box::new(move || Config::load(file.as_deref(), &flags)), args.json, &[])
 }
 

@@ -88,7 +88,7 @@ impl ServerArgs {
         };
         let target = plain_target(addresses, self.timeout);
         let client_id = self.client_id.clone().unwrap_or(target.client_id);
-        Ok(Target { tls: trust, login, client_id, ..target })
+        Ok(Target { tls: trust, login, client_id, keeps_address: true, ..target })
     }
 }
 

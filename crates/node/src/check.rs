@@ -48,7 +48,7 @@ pub fn check(config: &Config) -> Vec<Error> {
 /// A node creates the directory, and those above it.
 pub(crate) fn directory(key: &str, path: &Path) -> Result<(), Error> {
     let existing = path.ancestors().find(|it| it.exists()).unwrap_or(Path::new("."));
-    writable_directory(existing).map_err(|error| unwritable(key, path, &error))
+    writable_directory(existing).map_err(|error| unwritable(key, path, &error).explain_access())
 }
 
 /// A node creates the file, but not its directory.

@@ -1,5 +1,8 @@
 //! Why a node did not start, ended, or did not stop cleanly.
 
+use rustix::io::Errno;
+use rustix::process::{getegid, geteuid};
+
 /// What the operator has to look at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -34,6 +37,12 @@ impl Error {
         Error { hint: Some(hint.into()), ..self }
     }
 
+    /// Adds the remedy if the file system has refused access.
+    #[must_use]
+    pub(crate) fn explain_access(self) -> Error {
+        Error { hint: access_remedy(&self.message).or(self.hint), ..self }
+    }
+
     /// What the operator has to look at.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
@@ -45,4 +54,20 @@ impl Error {
     pub fn remedy(&self) -> Option<&str> {
         self.hint.as_deref()
     }
+}
+
+/// What to do if `message` says that a directory may not be written. The storage layers keep only the text of such errors.
+#[must_use]
+pub fn access_remedy(message: &str) -> Option<String> {
+    let says = |errno: Errno| message.contains(&errno.to_string());
+    let (user, group) = (geteuid().as_raw(), getegid().as_raw());
+    if says(Errno::ROFS) {
+        return Some(format!("mount a volume there that user {user} can write to"));
+    }
+    says(Errno::ACCESS).then(|| {
+        format!(
+            "Thetis runs as user {user}: give it the directory with `chown -R {user}:{group} DIR`, or run it as the \
+             directory's owner (in a container, with --user; in Kubernetes, set fsGroup)"
+        )
+    })
 }

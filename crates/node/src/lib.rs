@@ -28,7 +28,7 @@ mod supervisor;
 mod table_catalog;
 
 pub use check::check;
-pub use error::{Error, ErrorKind};
+pub use error::{Error, ErrorKind, access_remedy};
 pub use node::Node;
 pub use process::Process;
 pub use service::{Listening, Protocol};

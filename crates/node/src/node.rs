@@ -105,7 +105,7 @@ impl Node {
         resolve(settings, &startup, &other_listeners(settings)).await;
         let kafka = kafka::Sockets::bind(settings, &reloads).await?;
         let text = text::Sockets::bind(settings, &reloads).await?;
-        let pulsar = pulsar::Sockets::bind(settings, &reloads).await?;
+        let pulsar = pulsar::Sockets::bind(settings, &kafka.advertised, &reloads).await?;
         let registry = registry::Sockets::bind(settings, &process, &reloads).await?;
         let port = NodePort::open(settings, &reloads, is_clustered(settings)).await?;
 
@@ -370,6 +370,7 @@ async fn open_storage(
         Ok((storage, port))
     })
     .await
+    .map_err(Error::explain_access)
 }
 
 /// The filter of transactions. It forgets what it knows of streams when they move between nodes.

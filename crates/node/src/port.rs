@@ -15,7 +15,7 @@ use crate::Error;
 use crate::config::settings::Settings;
 use crate::config::value::{Address, Advertised, Listen};
 use crate::reload::Reloads;
-use crate::socket::bind;
+use crate::socket::{advertisable, bind};
 
 /// The name under which a node publishes its port. A node of 0.2.0 has none.
 pub(crate) const PUBLISHED_AS: &str = "peer://";
@@ -55,7 +55,8 @@ impl NodePort {
         }
         let (socket, bound) = bind(&wanted, "cluster").await?;
         let port = if advertised.port == 0 { bound.port() } else { advertised.port };
-        let address = Address { port, ..advertised };
+        let host = advertisable("cluster.advertised", &advertised.host, "localhost");
+        let address = Address { host, port };
         let port = socket.into_std().and_then(|socket| Port::open(socket, &peers));
         let port =
             port.map_err(|error| Error::failed(format!("could not listen on {bound}: {error}")))?;

@@ -8,15 +8,18 @@ use thetis_kafka::{Loggers, ROOT_LOGGER};
 
 use crate::config::{Chosen, Config, Origin};
 
+/// `THETIS_KAFKA_LISTEN` in the container image.
+const IMAGE_KAFKA_LISTEN: &str = "0.0.0.0:9092";
+
 /// The program that a node runs in. Clones share it. The default has neither settings nor events to show.
 #[derive(Clone, Default)]
 pub struct Process {
     settings: Arc<Mutex<Vec<NodeSetting>>>,
     pub(crate) events: Events,
     pub(crate) loggers: Option<Arc<dyn Loggers>>,
-    /// Whether nobody has chosen an address for Kafka's listener or the admin listener.
-    pub(crate) has_default_addresses: bool,
-    /// Whether `registry.listen` is not set, not even to nothing.
+    /// Whether the admin listener may take its default address.
+    pub(crate) has_default_admin: bool,
+    /// The same for the schema registry.
     #[cfg(feature = "registry")]
     pub(crate) has_default_registry: bool,
 }
@@ -25,22 +28,22 @@ impl Process {
     /// A program with this configuration, whose log adds to `events`.
     #[must_use]
     pub fn of(config: &Config, events: Events) -> Process {
-        let is_address =
-            |it: &&Chosen| matches!(it.setting.name.key, "kafka.listen" | "admin.listen");
+        let chosen = |key: &str| config.chosen.iter().find(|it| it.setting.name.key == key);
+        let is_unset = |key| chosen(key).is_none_or(|it| it.origin == Origin::Default);
+        // The image cannot set `admin.listen` too: its variable would override a mounted configuration file.
+        let is_from_image = chosen("kafka.listen").is_some_and(|it| {
+            matches!(it.origin, Origin::Env { .. }) && it.text == IMAGE_KAFKA_LISTEN
+        });
         Process {
             settings: Arc::new(Mutex::new(config.chosen.iter().map(shown).collect())),
             events,
             loggers: None,
             #[cfg(feature = "registry")]
-            has_default_registry: config
-                .chosen
-                .iter()
-                .any(|it| it.setting.name.key == "registry.listen" && it.origin == Origin::Default),
-            has_default_addresses: config
-                .chosen
-                .iter()
-                .filter(is_address)
-                .all(|it| it.origin == Origin::Default),
+            has_default_registry: ["kafka.listen", "admin.listen", "registry.listen"]
+                .into_iter()
+                .all(is_unset),
+            has_default_admin: is_unset("admin.listen")
+                && (is_unset("kafka.listen") || is_from_image),
         }
     }
 

@@ -1,6 +1,6 @@
-//! Binds listeners and reads their certificates, with errors that name the setting to change.
+//! Binds listeners, chooses the hosts that they advertise and reads their certificates, with errors that name the setting to change.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use thetis::SystemClock;
@@ -39,6 +39,30 @@ pub(crate) async fn bind(listen: &Address, flag: &str) -> Result<(TcpListener, S
             _ => format!("choose an address of this machine with --{flag} HOST:PORT"),
         })
     })
+}
+
+/// The host at which clients reach a listener. For one on all interfaces, that is the host of `kafka.advertised`.
+pub(crate) fn host_of(bound: SocketAddr, kafka_host: &str) -> String {
+    let host = bound.ip().to_string();
+    if is_wildcard(&host) { kafka_host.to_owned() } else { host }
+}
+
+/// The `host` that the setting `key` advertises, or `other` if it stands for all interfaces. That is not refused, because
+/// earlier releases start with it.
+pub(crate) fn advertisable(key: &str, host: &str, other: &str) -> String {
+    if !is_wildcard(host) {
+        return host.to_owned();
+    }
+    tracing::warn!(
+        "{key}: {host} is no address to connect to, so {other} is advertised; name a host that can be reached"
+    );
+    other.to_owned()
+}
+
+/// Resolvers also read `0` and `::ffff:0.0.0.0` as all interfaces.
+fn is_wildcard(host: &str) -> bool {
+    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    host.split('.').all(|it| it == "0") || ip.is_ok_and(|it| it.to_canonical().is_unspecified())
 }
 
 /// Which certificates a listener asks of its clients.

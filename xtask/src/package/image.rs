@@ -75,8 +75,12 @@ fn layer(release: &Release<'_>) -> Result<PathBuf> {
         fs::write(path, text)?;
     }
     fs::create_dir_all(root.join("data"))?;
+    fs::create_dir_all(root.join("tmp"))?;
     let made = release.dist.join("parts/layer.tar");
     command::run(tar(release).arg("-cf").arg(&made).arg("-C").arg(&root).args(["etc", "usr"]))?;
+    command::run(
+        tar(release).args(["--mode=1777", "-rf"]).arg(&made).arg("-C").arg(&root).arg("tmp"),
+    )?;
     // The last of two owners counts.
     let owner = [format!("--owner={USER}"), format!("--group={USER}")];
     command::run(tar(release).args(owner).arg("-rf").arg(&made).arg("-C").arg(&root).arg("data"))?;
@@ -107,6 +111,7 @@ fn config(release: &Release<'_>, layer: &(String, u64)) -> Result<Value> {
             "Env": [
                 "PATH=/usr/bin",
                 "THETIS_DATA_DIR=/data",
+                // With exactly this value, a node keeps its default admin listener on loopback.
                 "THETIS_KAFKA_LISTEN=0.0.0.0:9092",
                 "THETIS_KAFKA_ADVERTISED=localhost:9092",
             ],

@@ -15,6 +15,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
 use tempfile::TempDir;
 use thetis::SystemEntropy;
+use thetis_node::access_remedy;
 use thetis_types::clock::Entropy as _;
 use tokio::net::TcpSocket;
 
@@ -55,20 +56,22 @@ pub(super) struct Nodes {
 struct Ports {
     reserved: Vec<TcpSocket>,
     wants_usual: bool,
+    /// Where the listeners for clients are bound.
+    interface: Ipv4Addr,
 }
 
 impl Ports {
-    /// The port `usual` if it is wanted and free, or else any.
+    /// The port `usual` if it is wanted and free, or else any, as an address on loopback.
     fn reserve(&mut self, usual: u16) -> io::Result<SocketAddr> {
         let socket = TcpSocket::new_v4()?;
         socket.set_reuseaddr(true)?;
-        let bind = |port| socket.bind((Ipv4Addr::LOCALHOST, port).into());
+        let bind = |port| socket.bind((self.interface, port).into());
         if !self.wants_usual || bind(usual).is_err() {
             bind(0)?;
         }
-        let address = socket.local_addr();
+        let port = socket.local_addr()?.port();
         self.reserved.push(socket);
-        address
+        Ok((Ipv4Addr::LOCALHOST, port).into())
     }
 }
 
@@ -78,7 +81,10 @@ impl Nodes {
         let place = args.data.clone().unwrap_or_else(std::env::temp_dir);
         let failed = |error: io::Error| {
             let why = format!("could not start the demo in {}: {error}", place.display());
-            Failure::new(Exit::Failed, why).hint("name another directory with --data DIR")
+            let other = "name another directory with --data DIR";
+            let hint =
+                access_remedy(&why).map_or(other.to_owned(), |it| format!("{it}; or {other}"));
+            Failure::new(Exit::Failed, why).hint(hint)
         };
         let temporary = args.data.is_none().then(|| TempDir::with_prefix("thetis-demo-"));
         let temporary = temporary.transpose().map_err(failed)?;
@@ -92,7 +98,9 @@ impl Nodes {
             let hint = format!("continue with --nodes {found}, or name another directory");
             return Err(Failure::new(Exit::Usage, why).hint(hint));
         }
-        let ports = Ports { reserved: Vec::new(), wants_usual: !args.free_ports };
+        let interface =
+            if args.all_interfaces { Ipv4Addr::UNSPECIFIED } else { Ipv4Addr::LOCALHOST };
+        let ports = Ports { reserved: Vec::new(), wants_usual: !args.free_ports, interface };
         let mut nodes = Nodes { all: Vec::new(), directory, running: Vec::new(), temporary, ports };
         nodes.spawn(args.nodes).map_err(failed)?;
         Ok(nodes)
@@ -106,7 +114,7 @@ impl Nodes {
             let mut command = self.serve(node)?;
             let mut listen = |flag: &str, usual: u16| {
                 self.ports.reserve(usual).inspect(|address| {
-                    command.arg(flag).arg(address.to_string());
+                    command.arg(flag).arg(format!("{}:{}", self.ports.interface, address.port()));
                 })
             };
             // The ports next to these are known for other things.
@@ -119,6 +127,7 @@ impl Nodes {
             let registry =
                 cfg!(feature = "registry").then(|| listen("--registry", first_only(8081)));
             let registry = registry.transpose()?;
+            command.args(["--kafka-advertised", &kafka.to_string()]);
             if count > 1 {
                 command.args(["--cluster", &peer.to_string(), "--join", &seeds]);
                 command.args(["--cluster-node-id", &node.to_string()]);

@@ -88,10 +88,14 @@ thetis {version}
         text = facts.text.map_or_else(String::new, |at| {
             format!("  text        {at}, such as {}\n", repl(settings, facts, at))
         }),
-        pulsar =
-            Vec::from_iter(facts.pulsar.iter().map(|at| format!("  pulsar      {at}\n"))).concat(),
-        registry =
-            facts.registry.as_ref().map_or_else(String::new, |at| format!("  registry    {at}\n")),
+        pulsar = Vec::from_iter(
+            facts.pulsar.iter().map(|at| format!("  pulsar      {}\n", link(at, facts)))
+        )
+        .concat(),
+        registry = facts
+            .registry
+            .as_ref()
+            .map_or_else(String::new, |at| format!("  registry    {}\n", link(at, facts))),
         admin = facts.admin.map_or_else(String::new, |at| {
             format!("  admin       {at}, such as {}\n", curl(settings, facts, at))
         }),
@@ -132,6 +136,24 @@ fn host<'a>(listen: &'a Listen, facts: &'a Facts) -> &'a String {
     }
 }
 
+/// An address at which clients reach the listener that is bound to `at`.
+fn reachable(at: SocketAddr, facts: &Facts) -> String {
+    match at.ip().is_unspecified() {
+        true => Address { port: at.port(), ..facts.advertised.clone() }.to_string(),
+        false => at.to_string(),
+    }
+}
+
+/// The URL of a bound address. For all interfaces, the address and a URL that can be opened.
+fn link(url: &str, facts: &Facts) -> String {
+    match url.split_once("://").map(|(scheme, at)| (scheme, at.parse::<SocketAddr>())) {
+        Some((scheme, Ok(at))) if at.ip().is_unspecified() => {
+            format!("{at}, such as {scheme}://{}", reachable(at, facts))
+        }
+        _ => url.to_owned(),
+    }
+}
+
 /// The command that asks the admin listener, which is bound to `at`, for the node's health.
 fn curl(settings: &Settings, facts: &Facts, at: SocketAddr) -> String {
     let host = host(&settings.admin_listen, facts);
@@ -140,7 +162,7 @@ fn curl(settings: &Settings, facts: &Facts, at: SocketAddr) -> String {
             let address = Address { host: host.clone(), port: at.port() };
             format!("curl --cacert {} https://{address}/health", quoted(&authority))
         }
-        None => format!("curl http://{at}/health"),
+        None => format!("curl http://{}/health", reachable(at, facts)),
     }
 }
 

@@ -61,7 +61,8 @@ impl Admin {
                 let (socket, bound) = bind(listen, "admin").await?;
                 (socket, bound, listen.host.clone())
             }
-            Listen::Off => match bind_default(settings, process, "admin", DEFAULT_ADDRESS).await {
+            Listen::Off if !process.has_default_admin => return Ok(None),
+            Listen::Off => match bind_default(settings, "admin", DEFAULT_ADDRESS).await {
                 Some((socket, bound)) => (socket, bound, bound.ip().to_string()),
                 None => return Ok(None),
             },
@@ -84,7 +85,7 @@ impl Admin {
 
     pub(crate) fn publish(&self, endpoints: &mut Endpoints) {
         let host = match self.bound.ip() {
-            ip if ip.is_unspecified() => endpoints.kafka.host.clone(),
+            ip if ip.to_canonical().is_unspecified() => endpoints.kafka.host.clone(),
             // The certificate may name the host and not its address.
             _ if self.has_tls => self.host.clone(),
             ip => ip.to_string(),
@@ -173,12 +174,10 @@ impl Admin {
 /// The listener of a node that was started with defaults. A node that asks any client who it is opens no port unasked.
 pub(super) async fn bind_default(
     settings: &Settings,
-    process: &Process,
     flag: &str,
     address: &str,
 ) -> Option<(TcpListener, SocketAddr)> {
-    if !process.has_default_addresses || authenticates_anywhere(settings) || is_clustered(settings)
-    {
+    if authenticates_anywhere(settings) || is_clustered(settings) {
         return None;
     }
     let socket = TcpListener::bind(address).await.inspect_err(|error| {

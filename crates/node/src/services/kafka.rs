@@ -14,7 +14,7 @@ use crate::config::settings::Settings;
 use crate::config::value::{Address, Advertised, ByteSize, OptionalFile};
 use crate::reload::Reloads;
 use crate::service::{Context, Listening, Protocol, Service};
-use crate::socket::{ClientCertificates, bind, tls};
+use crate::socket::{ClientCertificates, advertisable, bind, host_of, tls};
 use crate::storage::clustered::{self, Endpoints};
 use crate::storage::{Storage, quorum};
 use crate::supervisor::Tasks;
@@ -34,15 +34,20 @@ pub(crate) struct Sockets {
 impl Sockets {
     pub(crate) async fn bind(settings: &Settings, reloads: &Reloads) -> Result<Sockets, Error> {
         let (socket, bound) = bind(&settings.kafka_listen, "kafka").await?;
-        let advertised = match &settings.kafka_advertised {
+        let mut advertised = match &settings.kafka_advertised {
             Advertised::At(address) => address.clone(),
             Advertised::Listen => Address { port: bound.port(), ..settings.kafka_listen.clone() },
         };
+        advertised.host =
+            advertisable("kafka.advertised", &advertised.host, &host_of(bound, "localhost"));
         let mut all = vec![(kafka_listener(settings, reloads)?, socket, bound)];
         for further in &settings.kafka_listeners.0 {
             let (socket, bound) = bind(&further.listen, "kafka-listeners").await?;
-            let here = || Address { port: bound.port(), ..further.listen.clone() };
-            let advertised = further.advertised.clone().unwrap_or_else(here);
+            let Address { host, port } = further.advertised.as_ref().unwrap_or(&further.listen);
+            let advertised = Address {
+                host: advertisable("kafka.listeners", host, &host_of(bound, &advertised.host)),
+                port: if *port == 0 { bound.port() } else { *port },
+            };
             all.push((further_listener(settings, further, &advertised, reloads)?, socket, bound));
         }
         Ok(Sockets { advertised, all })

@@ -19,7 +19,7 @@ use crate::config::sites::sites;
 use crate::config::value::{Address, Listen};
 use crate::reload::Reloads;
 use crate::service::{Context, Listening, Protocol, Service};
-use crate::socket::{ClientCertificates, bind_if, tls};
+use crate::socket::{ClientCertificates, advertisable, bind_if, host_of, tls};
 use crate::storage::clustered::Endpoints;
 use crate::supervisor::Tasks;
 
@@ -57,12 +57,18 @@ impl Scheme {
 /// The listeners, bound.
 pub(crate) struct Sockets {
     all: Vec<(Scheme, TcpListener, SocketAddr)>,
+    /// The host of `kafka.advertised`.
+    kafka_host: String,
     tls: Option<Tls>,
     sites: Sites,
 }
 
 impl Sockets {
-    pub(crate) async fn bind(settings: &Settings, reloads: &Reloads) -> Result<Sockets, Error> {
+    pub(crate) async fn bind(
+        settings: &Settings,
+        kafka: &Address,
+        reloads: &Reloads,
+    ) -> Result<Sockets, Error> {
         check_cluster_name(settings)?;
         let wanted: [(Scheme, &Listen, &str); 4] = [
             (Scheme::Plain, &settings.pulsar_listen, "pulsar"),
@@ -77,7 +83,7 @@ impl Sockets {
             }
         }
         let tls = certificate(settings, reloads)?;
-        Ok(Sockets { all, tls, sites: sites(settings) })
+        Ok(Sockets { all, kafka_host: kafka.host.clone(), tls, sites: sites(settings) })
     }
 
     pub(crate) fn has_listeners(&self) -> bool {
@@ -95,9 +101,10 @@ impl Sockets {
     /// Where clients of this listener are told to connect.
     fn advertised(&self, settings: &Settings, of: Scheme) -> Option<(String, u16)> {
         let (_, _, bound) = self.all.iter().find(|(scheme, ..)| *scheme == of)?;
+        let own = host_of(*bound, &self.kafka_host);
         let host = match &settings.pulsar_advertised_host[..] {
-            "" => bound.ip().to_string(),
-            host => host.to_owned(),
+            "" => own,
+            host => advertisable("pulsar.advertised_host", host, &own),
         };
         Some((host, bound.port()))
     }
@@ -105,11 +112,16 @@ impl Sockets {
     pub(crate) fn open(self, context: &Context<'_>) -> Result<Pulsar, Error> {
         let settings = context.settings;
         let clock = context.storage.catalog().environment().clock.clone();
+        // Such a node cannot know under which address and port its clients reach it.
+        let keeps_service_url = !context.storage.catalog().is_clustered()
+            && settings.pulsar_advertised_host.is_empty()
+            && self.all.iter().any(|(.., bound)| bound.ip().is_unspecified());
         let server = Front::new(
             context.storage.catalog().clone(),
             thetis_pulsar::Settings {
                 advertised: self.advertised(settings, Scheme::Plain),
                 advertised_tls: self.advertised(settings, Scheme::Tls),
+                keeps_service_url,
                 cluster: settings.pulsar_cluster.clone(),
                 peers: context.peers.clone(),
                 access: context.access.clone(),

@@ -38,7 +38,7 @@ impl Sockets {
     ) -> Result<Option<Sockets>, Error> {
         let tls = certificate(settings, reloads)?;
         let listener = match process.has_default_registry {
-            true => bind_default(settings, process, "registry", DEFAULT_ADDRESS).await,
+            true => bind_default(settings, "registry", DEFAULT_ADDRESS).await,
             false => bind_if(&settings.registry_listen, "registry").await?,
         };
         let Some((socket, bound)) = listener else { return Ok(None) };

@@ -52,6 +52,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 pub struct Target {
     /// At least one.
     pub addresses: Vec<Address>,
+    /// Whether a cluster's only node is used at the address that worked. Behind a mapped port or a tunnel, the address that
+    /// it advertises may lead nowhere, or to another server.
+    pub keeps_address: bool,
     /// Set when the nodes are spoken to in TLS.
     pub tls: Option<Arc<ClientConfig>>,
     /// As whom, where the nodes ask.
@@ -89,6 +92,7 @@ impl Target {
     ) -> Target {
         Target {
             addresses,
+            keeps_address: false,
             tls: None,
             login: None,
             mechanism: None,

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use thetis_access::{Access, TokenSecret};
 use thetis_catalog::Node;
-use thetis_net::Clients;
 use thetis_net::peer::Peers;
+use thetis_net::{Address, Clients};
 
 /// What addresses of clients begin with.
 pub const PLAIN: &str = "pulsar://";
@@ -21,6 +21,8 @@ pub struct Settings {
     pub advertised: Option<(String, u16)>,
     /// Where they are told to connect if they want TLS.
     pub advertised_tls: Option<(String, u16)>,
+    /// Whether lookups tell clients to stay at the address that they were given. Only for a node that runs alone.
+    pub keeps_service_url: bool,
     /// The name of its cluster in the admin API.
     pub cluster: String,
     /// The other nodes of its cluster.
@@ -48,7 +50,7 @@ impl Settings {
     /// Where clients connect: in the clear, and encrypted.
     pub(crate) fn service_urls(&self) -> Urls {
         let url = |scheme, place: &Option<(String, u16)>| {
-            place.as_ref().map(|(host, port)| format!("{scheme}{host}:{port}"))
+            place.as_ref().map(|place| format!("{scheme}{}", address(place)))
         };
         let Settings { advertised, advertised_tls, .. } = self;
         (url(PLAIN, advertised), url(ENCRYPTED, advertised_tls))
@@ -58,9 +60,14 @@ impl Settings {
 /// Where clients connect to a node: in the clear, and encrypted.
 pub(crate) type Urls = (Option<String>, Option<String>);
 
+/// For URLs, in which an IPv6 host needs brackets. Earlier releases publish it with them if their setting has them.
+pub(crate) fn address((host, port): &(String, u16)) -> Address {
+    Address { host: host.trim_matches(['[', ']']).to_owned(), port: *port }
+}
+
 pub(crate) fn urls_of(node: &Node) -> Urls {
     let url = |scheme: &str| {
-        node.listeners.get(scheme).map(|(host, port)| format!("{scheme}{host}:{port}"))
+        node.listeners.get(scheme).map(|place| format!("{scheme}{}", address(place)))
     };
     (url(PLAIN), url(ENCRYPTED))
 }

@@ -74,6 +74,7 @@ impl Cluster {
             let settings = Settings {
                 advertised: Some(address),
                 advertised_tls: None,
+                keeps_service_url: false,
                 peers: thetis_net::peer::Peers::default(),
                 access: Access::open(meta.clone(), entropy.clone(), access.clone()).unwrap(),
                 authenticates: false,

@@ -104,6 +104,7 @@ impl Servers {
         let settings = Settings {
             advertised: None,
             advertised_tls: None,
+            keeps_service_url: false,
             peers: thetis_net::peer::Peers::default(),
             access: self.access.clone(),
             authenticates: false,

@@ -49,7 +49,7 @@ macro_rules! rows {
         /// The same over HTTPS.
         pulsar_https_listen: Listen { key: "pulsar.https_listen", flag: "pulsar-https", default: "" }
 
-        /// Host that the node advertises to Pulsar clients; empty for the one in the address of their listener.
+        /// Host that the node advertises to Pulsar clients; empty for that of their listener, or of kafka.advertised if theirs is 0.0.0.0.
         pulsar_advertised_host: String {
             key: "pulsar.advertised_host", flag: "pulsar-advertised-host", default: "",
         }

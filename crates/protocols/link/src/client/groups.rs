@@ -7,9 +7,9 @@ use std::time::Duration;
 use thetis_kafka::group::record::assigned_partitions;
 use thetis_kafka::wire::{
     COORDINATOR_GROUP, ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest,
-    ErrorCode, FindCoordinatorRequest, ListGroupsRequest, ListedGroup, OffsetCommitPartition,
-    OffsetCommitRequest, OffsetCommitTopic, OffsetDeletePartition, OffsetDeleteRequest,
-    OffsetDeleteTopic, OffsetFetchRequest, ShareGroupDescribeRequest,
+    ErrorCode, FindCoordinatorRequest, ListGroupsRequest, ListedGroup, MetadataRequest,
+    OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic, OffsetDeletePartition,
+    OffsetDeleteRequest, OffsetDeleteTopic, OffsetFetchRequest, ShareGroupDescribeRequest,
 };
 use thetis_net::Address;
 use thetis_types::spelling::nearest;
@@ -249,6 +249,13 @@ impl Client {
         ClientError::check(found.error_code, found.error_message.as_deref(), || {
             format!("find the coordinator of group {group}")
         })?;
+        if self.target.keeps_address && self.nodes.len() <= 1 {
+            // Only metadata tells whether the coordinator is the only node.
+            self.ask_metadata(&MetadataRequest { topics: Some(Vec::new()), ..Default::default() })?;
+            if self.nodes.contains_key(&found.node_id) {
+                return Ok(found.node_id);
+            }
+        }
         if let Ok(port) = u16::try_from(found.port) {
             self.nodes.insert(found.node_id, Address { host: found.host, port });
         }

@@ -172,6 +172,9 @@ impl Client {
                 Some((broker.node_id, Address { host: broker.host.clone(), port }))
             })
             .collect();
+        if let ([only], true) = (&answer.brokers[..], self.target.keeps_address) {
+            self.nodes.insert(only.node_id, self.bootstrap.clone());
+        }
         Ok(answer)
     }
 

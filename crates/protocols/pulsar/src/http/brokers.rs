@@ -78,9 +78,9 @@ pub(super) struct Broker {
 pub(super) fn all(front: &Front) -> Vec<Broker> {
     type Place<'a> = Option<&'a (String, u16)>;
     let broker = |node, plain: Place<'_>, encrypted: Place<'_>| {
-        let (host, port) = plain.or(encrypted)?;
+        let address = crate::settings::address(plain.or(encrypted)?).to_string();
         let scheme = if plain.is_some() { PLAIN } else { ENCRYPTED };
-        Some(Broker { node, scheme, address: format!("{host}:{port}") })
+        Some(Broker { node, scheme, address })
     };
     if !front.catalog.is_clustered() {
         let Settings { advertised, advertised_tls, .. } = &front.settings;

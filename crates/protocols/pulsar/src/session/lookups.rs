@@ -80,7 +80,7 @@ impl Session {
             Ok((name, place)) => block_in_place(|| lookup::urls_at(front, &name, place.as_ref())),
             Err(refused) => Err(refused),
         };
-        outbox.send(&response(request_id, urls));
+        outbox.send(&response(front, request_id, urls));
     }
 }
 
@@ -116,7 +116,7 @@ async fn respond_to_all(
         let urls = block_in_place(|| {
             lookup::urls_at(&front, &name, front.topics.place_of(&name)?.as_ref())
         });
-        outbox.send(&response(request_id, urls));
+        outbox.send(&response(&front, request_id, urls));
     }
 }
 
@@ -137,7 +137,7 @@ fn now(front: &Front) -> Duration {
     front.catalog.environment().clock.monotonic()
 }
 
-fn response(request_id: u64, urls: Result<Urls, Refused>) -> Command {
+fn response(front: &Front, request_id: u64, urls: Result<Urls, Refused>) -> Command {
     Command::LookupTopicResponse(match urls {
         Ok((plain, tls)) => LookupTopicResponse {
             broker_service_url: plain,
@@ -145,7 +145,7 @@ fn response(request_id: u64, urls: Result<Urls, Refused>) -> Command {
             response: Some(CONNECT),
             request_id,
             authoritative: Some(true),
-            proxy_through_service_url: Some(false),
+            proxy_through_service_url: Some(front.settings.keeps_service_url),
             ..LookupTopicResponse::default()
         },
         Err(Refused { error, message }) => LookupTopicResponse {
