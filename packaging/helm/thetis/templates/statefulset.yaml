@@ -15,6 +15,10 @@ spec:
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
+    {{- if include "thetis.isDown" . }}
+    # Without this, a pod that is deleted before its turn may return with the former values.
+    rollingUpdate: {partition: 0}
+    {{- end }}
   minReadySeconds: {{ .Values.rollout.minReadySeconds }}
   selector:
     matchLabels: {{- include "thetis.selector" . | nindent 6 }}
