@@ -1,5 +1,5 @@
-//! What `packaging/` has for clusters: the Helm chart and the probe that it relies on, the Compose file, the alert rules
-//! and the dashboard. The programs are in `clients/python/deployment`.
+//! What `packaging/` has for clusters: the resources of the Helm chart and the probe that it relies on, the alert rules and
+//! the dashboard. The programs are in `clients/python/deployment`. `containers.rs` runs the chart's pods.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -18,7 +18,7 @@ use crate::tls::thetis;
 const NAMESPACES: [&str; 6] =
     ["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
-/// Runs a program in namespaces of its own. Its arguments are a directory to work in, the server, and `tools`.
+/// Runs a program in namespaces of its own. Its argument is the server, and `tools` are on its `PATH`.
 fn run_apart(script: &str, tools: &[PathBuf]) {
     let trial = Command::new("unshare").args(NAMESPACES).arg("true").output();
     if !trial.is_ok_and(|trial| trial.status.success()) {
@@ -28,23 +28,17 @@ fn run_apart(script: &str, tools: &[PathBuf]) {
     let mut command = Command::new("unshare");
     command.args(NAMESPACES).arg(tool("python/bin/python", "THETIS_E2E_PYTHON")).arg("-u");
     command.arg(repository().join("tests/clients/python/deployment").join(script));
-    Driver::spawn(command.arg(home.path()).arg(program()).args(tools)).finish();
-}
-
-fn kubernetes() -> PathBuf {
-    tool("kubernetes/bin", "THETIS_E2E_KUBERNETES")
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let path = std::env::join_paths(tools.iter().cloned().chain(std::env::split_paths(&path)));
+    command.env("PATH", path.expect("no directory has a colon in its name"));
+    Driver::spawn(command.arg(program()).current_dir(home.path())).finish();
 }
 
 #[test]
 #[ignore = "ci: root, etcd, kubernetes"]
-fn the_chart_installs_and_upgrades_under_load() {
-    run_apart("chart.py", &[kubernetes(), tool("etcd/usr/bin", "THETIS_E2E_ETCD")]);
-}
-
-#[test]
-#[ignore = "ci: root, kubernetes"]
-fn the_compose_file_forms_a_cluster() {
-    run_apart("compose.py", &[kubernetes()]);
+fn the_values_of_the_chart_give_valid_resources() {
+    let kubernetes = tool("kubernetes/bin", "THETIS_E2E_KUBERNETES");
+    run_apart("values.py", &[kubernetes, tool("etcd/usr/bin", "THETIS_E2E_ETCD")]);
 }
 
 #[test]

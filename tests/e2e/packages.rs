@@ -2,13 +2,13 @@
 
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixDatagram;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 
-use serde_json::Value;
 use tempfile::TempDir;
 use thetis_e2e::machine::run_apart;
 use thetis_e2e::{skip, target};
+
+use crate::containers;
 
 /// Functions for the scripts.
 const FUNCTIONS: &str = r#"
@@ -101,57 +101,11 @@ fn debian_package() {
     assert_eq!(&message[..bytes], b"READY=1\n");
 }
 
-/// The image's files are all there is in the server's root directory; it is started as the image says.
+/// The manual's commands under Podman.
 #[test]
-#[ignore = "ci: packages, root, kcat"]
+#[ignore = "ci: packages, root, podman"]
 fn container_image() {
-    let home = shared_directory();
-    let image = home.path().join("image");
-    std::fs::create_dir(&image).expect("a directory can be made");
-    let archive = package("-image.tar.gz");
-    let unpacked = Command::new("tar").arg("-C").arg(&image).arg("-xzf").arg(archive).status();
-    assert!(unpacked.expect("tar can be started").success());
-
-    let blob = |descriptor: &Value| {
-        let digest = descriptor["digest"].as_str().expect("a descriptor has a digest");
-        image.join("blobs").join(digest.replace(':', "/"))
-    };
-    let manifest = json(&blob(&json(&image.join("index.json"))["manifests"][0]));
-    let (config, layer) = (blob(&manifest["config"]), blob(&manifest["layers"][0]));
-    // Docker reads another manifest than Podman; both lead to the same image.
-    let docker = json(&image.join("manifest.json"));
-    assert_eq!(image.join(docker[0]["Config"].as_str().expect("a path")), config);
-    assert_eq!(image.join(docker[0]["Layers"][0].as_str().expect("a path")), layer);
-
-    let config = &json(&config)["config"];
-    let words = |value: &Value| {
-        let words = value.as_array().expect("a list").iter();
-        let words = words.map(|word| format!("'{}'", word.as_str().expect("a word")));
-        words.collect::<Vec<_>>().join(" ")
-    };
-    let script = format!(
-        r#"{FUNCTIONS}
-        mkdir /image
-        tar -C /image -xf {layer}
-        # Container engines write this file.
-        echo '127.0.0.1 localhost broker.test' > /image/etc/hosts
-        chroot=$(type -P chroot)
-        inside() {{ env -i {variables} $chroot --userspec={user} /image {program} "$@"; }}
-        inside {arguments} > /tmp/out &
-        server=$!
-        await_ready $server /tmp/out
-        use_kafka
-        # Another container finds it by name.
-        inside consume --server broker.test:9092 greetings | grep "hello, Kafka"
-        kill $server
-        "#,
-        layer = layer.display(),
-        variables = words(&config["Env"]),
-        user = config["User"].as_str().expect("a user"),
-        program = words(&config["Entrypoint"]),
-        arguments = words(&config["Cmd"]),
-    );
-    let _said = run_apart(home.path(), &script);
+    containers::run(&mut containers::with_podman(&["image.py"]));
 }
 
 /// A directory that every user may enter.
@@ -163,16 +117,11 @@ fn shared_directory() -> TempDir {
 }
 
 /// The package whose name ends like this.
-fn package(end: &str) -> PathBuf {
+pub(crate) fn package(end: &str) -> PathBuf {
     let packages = target().join("dist");
     let missing = || format!("no *{end} in {}: run `cargo xtask package`", packages.display());
     let files = std::fs::read_dir(&packages).unwrap_or_else(|_| panic!("{}", missing()));
     let mut paths = files.map(|file| file.expect("a directory can be read").path());
     let found = paths.find(|path| path.to_string_lossy().ends_with(end));
     found.unwrap_or_else(|| panic!("{}", missing()))
-}
-
-fn json(path: &Path) -> Value {
-    let text = std::fs::read_to_string(path).expect("the image names files that it has");
-    serde_json::from_str(&text).expect("the image's descriptions are JSON")
 }

@@ -33,6 +33,8 @@ pub(crate) enum Need {
     Azurite,
     Schemathesis,
     Kubernetes,
+    Podman,
+    Containers,
     Prometheus,
     Browser,
     Avro,
@@ -42,7 +44,7 @@ pub(crate) enum Need {
     Postgres,
 }
 
-const WORDS: [(&str, Need); 26] = [
+const WORDS: [(&str, Need); 28] = [
     ("slow", Need::Slow),
     ("nightly", Need::Nightly),
     ("alone", Need::Alone),
@@ -62,6 +64,8 @@ const WORDS: [(&str, Need); 26] = [
     ("azurite", Need::Azurite),
     ("schemathesis", Need::Schemathesis),
     ("kubernetes", Need::Kubernetes),
+    ("podman", Need::Podman),
+    ("containers", Need::Containers),
     ("prometheus", Need::Prometheus),
     ("browser", Need::Browser),
     ("avro", Need::Avro),
@@ -104,6 +108,8 @@ pub(crate) fn install(repository: &Path, needs: &BTreeSet<Need>) -> Result<()> {
         Need::Schemathesis => tools::schemathesis(repository),
         Need::Azurite => tools::azurite(repository),
         Need::Kubernetes => tools::kubernetes(repository),
+        Need::Podman => tools::podman(repository),
+        Need::Containers => tools::containers(repository),
         Need::Prometheus => tools::prometheus(repository),
         Need::Browser => tools::browser(repository),
         Need::Avro => tools::avro(repository),

@@ -327,6 +327,7 @@ pub(crate) fn prometheus(repository: &Path) -> Result<()> {
 fn unpack(packages: &[&str], root: &Path, variable: &str) -> Result<()> {
     let mark = root.join("installed.txt");
     let installed = fs::read_to_string(&mark).unwrap_or_default();
+    let installed: Vec<&str> = installed.split(' ').collect();
     if packages.iter().all(|it| installed.contains(it)) || std::env::var_os(variable).is_some() {
         return Ok(());
     }
@@ -334,15 +335,7 @@ fn unpack(packages: &[&str], root: &Path, variable: &str) -> Result<()> {
         bail!("missing: {}; name the directory of the programs in {variable}", packages.join(", "));
     }
     fs::create_dir_all(root).with_context(|| format!("could not create {}", root.display()))?;
-    let download =
-        || command::run(Command::new("apt-get").arg("download").args(packages).current_dir(root));
-    if download().is_err() {
-        // The lists of packages are missing or old.
-        let update =
-            [privileges(packages)?, vec!["apt-get", "-o", APT_LOCK_WAIT, "update"]].concat();
-        command::run(Command::new(update[0]).args(&update[1..]))?;
-        download()?;
-    }
+    ask_apt(packages, Command::new("apt-get").arg("download").current_dir(root))?;
     for entry in fs::read_dir(root)? {
         let package = entry?.path();
         if package.extension().is_some_and(|it| it == "deb") {
@@ -354,11 +347,50 @@ fn unpack(packages: &[&str], root: &Path, variable: &str) -> Result<()> {
         .with_context(|| format!("could not write {}", mark.display()))
 }
 
-/// Helm, the control plane of Kubernetes and Docker Compose from conda-forge, unless they are there. Debian lacks them.
+/// Like [`unpack`], together with the packages that they depend on and this machine lacks.
+fn unpack_with_dependencies(packages: &[&str], root: &Path, variable: &str) -> Result<()> {
+    let mut plan = String::new();
+    if command::exists("apt-get") && std::env::var_os(variable).is_none() {
+        let simulate = ["install", "--simulate", "--no-install-recommends"];
+        plan = ask_apt(packages, Command::new("apt-get").args(simulate))?;
+    }
+    let missing = plan.lines().filter_map(|line| line.strip_prefix("Inst ")?.split(' ').next());
+    let dependencies: Vec<&str> = missing.filter(|it| !packages.contains(it)).collect();
+    unpack(&[packages, &dependencies].concat(), root, variable)
+}
+
+/// Runs a command of apt that needs no root on `packages`, and returns its output.
+fn ask_apt(packages: &[&str], apt: &mut Command) -> Result<String> {
+    command::output(apt.args(packages)).or_else(|_| {
+        // The lists of packages are missing or old.
+        let update =
+            [privileges(packages)?, vec!["apt-get", "-o", APT_LOCK_WAIT, "update"]].concat();
+        command::run(Command::new(update[0]).args(&update[1..]))?;
+        command::output(apt)
+    })
+}
+
+/// Helm and the servers of Kubernetes from conda-forge, unless they are there. Debian lacks them.
 pub(crate) fn kubernetes(repository: &Path) -> Result<()> {
-    const PACKAGES: [&str; 3] =
-        ["kubernetes-helm=4.2.0", "kubernetes-server=1.34.3", "docker-compose=5.5.1"];
+    const PACKAGES: [&str; 2] = ["kubernetes-helm=4.2.0", "kubernetes-server=1.34.3"];
     conda(&PACKAGES, &repository.join(".tools/kubernetes"), "THETIS_E2E_KUBERNETES")
+}
+
+/// Debian's Podman, unless it is there.
+pub(crate) fn podman(repository: &Path) -> Result<()> {
+    const PACKAGES: [&str; 6] =
+        ["podman", "runc", "netavark", "aardvark-dns", "iptables", "catatonit"];
+    unpack_with_dependencies(&PACKAGES, &repository.join(".tools/podman"), "THETIS_E2E_PODMAN")
+}
+
+/// All that runs the Compose file and the pods of the chart, unless it is there.
+pub(crate) fn containers(repository: &Path) -> Result<()> {
+    const DEBIAN: [&str; 2] = ["containerd", "containernetworking-plugins"];
+    const CONDA: [&str; 3] = ["kubernetes-client=1.34.3", "coredns=1.8.4", "docker-compose=5.5.1"];
+    [podman, kubernetes, etcd, seaweedfs].iter().try_for_each(|install| install(repository))?;
+    let tools = repository.join(".tools");
+    unpack_with_dependencies(&DEBIAN, &tools.join("containerd"), "THETIS_E2E_CONTAINERD")?;
+    conda(&CONDA, &tools.join("containers"), "THETIS_E2E_CONTAINERS")
 }
 
 /// SeaweedFS from conda-forge, unless it is there.

@@ -1,17 +1,18 @@
 """As much of S3 as a node needs, in memory. Its token expires when the test says so."""
 
-import ctypes
 import re
+import socket
 import threading
 import time
 import urllib.parse
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+from sandbox import IPV6
+
 PORT = 9000
-URL = f"s3://bucket/streams?endpoint=http://127.0.0.1:{PORT}&region=test"
-CREDENTIALS = {"AWS_ACCESS_KEY_ID": "dummy", "AWS_SECRET_ACCESS_KEY": "dummy", "AWS_SESSION_TOKEN": "dummy"}
+URL = f"s3://bucket/streams?endpoint=http://[{IPV6.machine}]:{PORT}&region=test"
+CREDENTIALS = {"AWS_ACCESS_KEY_ID": "dummy", "AWS_SECRET_ACCESS_KEY": "dummy"}
 
 has_expired = threading.Event()
 refused_writes: Counter[str] = Counter()
@@ -76,15 +77,9 @@ class Handler(BaseHTTPRequestHandler):
         pass
 
 
-def serve_in(network: str) -> None:
-    """Serves the bucket on the loopback address of a container's network namespace."""
+class Server(ThreadingHTTPServer):
+    address_family = socket.AF_INET6
 
-    def listen() -> ThreadingHTTPServer:
-        with open(f"/run/netns/{network}") as namespace:
-            assert ctypes.CDLL(None).setns(namespace.fileno(), 0) == 0
-        return ThreadingHTTPServer(("127.0.0.1", PORT), Handler)
 
-    # Only this short-lived thread enters the namespace. The socket stays in it.
-    with ThreadPoolExecutor(1) as thread:
-        server = thread.submit(listen).result()
-    threading.Thread(target=server.serve_forever, daemon=True).start()
+def serve() -> None:
+    threading.Thread(target=Server((IPV6.machine, PORT), Handler).serve_forever, daemon=True).start()

@@ -1,165 +1,223 @@
-"""Installs and upgrades the Helm chart. The real controllers decide when a pod stops, from the chart's own probes."""
+"""Follows the Kubernetes guide under a real kubelet, with faults and under load. The argument names the case."""
 
 import json
-import re
-import shlex
-import shutil
+import os
+import signal
+import sys
+import time
+from collections.abc import Callable
 from pathlib import Path
 
-import pulsar
-from clients import Load, subscribe
-from control_plane import CORE, NAMESPACE, api, request, start_control_plane
-from kubelet import DOMAIN, Kubelet
-from sandbox import CHART, SERVER, basic, http, make_certificate, refused, run, sandbox, until
-from subchart import run_subchart
-from values import SETS, check_resources, make_parent_chart
+from bucket import CREDENTIALS
+from clients import TOPIC, Load, PulsarLoad
+from control_plane import CORE, api, start_etcd
+from engine import IMAGE, make_image
+from kubelet import DOMAIN, load_image, place, resolve, start_kubernetes
+from release import (
+    GUIDE,
+    UPGRADE,
+    await_rolling_update,
+    await_whole,
+    identities,
+    is_ready,
+    is_rolled_out,
+    lose,
+    node_numbers,
+    pods,
+    restarts,
+    status,
+    write_trial_values,
+)
+from sandbox import IPV4, http, manual, refused, run, sandbox, start, until
 
-HOST = f"thetis.{DOMAIN}"
-USER, PASSWORD = "admin", "a-password-for-tests"
-KAFKA = {
-    "bootstrap.servers": ",".join(f"thetis-{number}.thetis-nodes.{DOMAIN}:9092" for number in range(3)),
-    "security.protocol": "SASL_SSL",
-    "sasl.mechanism": "PLAIN",
-    "sasl.username": USER,
-    "sasl.password": PASSWORD,
-    "ssl.ca.location": "ca.crt",
-}
-VALUES = {
-    "auth": {"secret": "login"},
-    "tls": {"secret": "tls"},
-    "cluster": {"tlsSecret": "tls"},
-    "external": {"domain": "streams.example"},
-    "monitoring": {"podMonitor": True, "rules": True, "dashboard": True, "loginSecret": "scrape", "caSecret": "tls"},
-    "podLabels": {"topology.kubernetes.io/zone": "north"},
-    "settings": {"durability": "disk", "topic": {"partitions_total_max": 1_000_000, "auto_create": False}},
-    # The probe alone must make the restart safe.
-    "rollout": {"minReadySeconds": 0},
-}
-UPGRADE = "helm upgrade thetis chart --values values.json"
+INSTALL = UPGRADE.replace("upgrade", "install")
+# As long as CoreDNS caches.
+STALE_SECONDS = 30
+SEAWEEDFS = f"""weed -logtostderr server -dir=. -ip={IPV4.machine} -master.peers=none -master.telemetry=false
+    -volume.max=100 -s3 -s3.port.iceberg=0"""
 
 
-def is_rolled_out(name: str) -> bool:
-    found = api("GET", f"{SETS}/{name}")
-    status = found["status"]
-    is_current = status.get("observedGeneration") == found["metadata"]["generation"]
-    is_updated = status.get("currentRevision") == status.get("updateRevision")
-    return is_current and is_updated and status.get("readyReplicas") == found["spec"]["replicas"]
+class Clients:
+    """Producers of both protocols, a committed offset and a schema."""
+
+    SUBJECT = "http://thetis:8081/subjects/notes/versions"
+
+    def __init__(self) -> None:
+        self.kafka = Load({"bootstrap.servers": "thetis:9092"})
+        self.pulsar = PulsarLoad("pulsar://thetis:6650")
+        schema, headers = {"schema": '"string"'}, {"Content-Type": "application/json"}
+        until("a schema is registered", lambda: http(self.SUBJECT, "POST", schema, headers)[0] == 200)
+        self.await_progress()
+        until("an offset is committed", self.kafka.commit)
+
+    def await_progress(self) -> None:
+        self.kafka.await_progress()
+        self.pulsar.await_progress()
+
+    def check(self) -> None:
+        self.kafka.finish()
+        self.kafka.check("thetis:9092")
+        self.pulsar.check()
+        until("the schema is there", lambda: http(self.SUBJECT) == (200, "[1]"))
 
 
-def may_evict(pod: str) -> bool:
-    eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}}
-    status, text = request("POST", f"{CORE}/pods/{pod}/eviction?dryRun=All", eviction)
-    assert status in (201, 429), text
-    return status == 201
+def under_load(*steps: Callable[[Clients], None]) -> None:
+    await_whole()
+    clients = Clients()
+    for step in steps:
+        print(f"== {step.__name__}")
+        step(clients)
+        await_whole()
+        clients.await_progress()
+        assert not any(map(restarts, pods().values())), "a node has exited"
+    clients.check()
 
 
-def check_values() -> None:
-    run("helm lint --strict chart")
-    version = run(shlex.join([str(SERVER), "--version"])).split()[1]
-    assert f'image: "thetis:{version}"' in run("helm template chart"), "appVersion is not the server's version"
-    refused("helm template chart --set replicas=2", "replicas")
-    refused("helm template chart --set storage.sise=1Gi", "sise")
-    refused("helm template chart --set settings.data.dir=/tmp", "settings.data.dir would have no effect")
-    refused("helm template chart --set auth.secret=login,monitoring.podMonitor=true", "monitoring.loginSecret")
+def addresses() -> dict[str, str]:
+    return {f"{name}.thetis-nodes.{DOMAIN}": pod["status"]["podIP"] for name, pod in pods().items()}
 
 
-def install_with_defaults() -> None:
-    kubelet = Kubelet("plain")
-    run("helm install plain chart")
-    kubelet.run_until("the pods with default values are ready", lambda: is_rolled_out("plain-thetis"))
-    for command in ("thetis cluster status", "thetis topic list"):
-        done = kubelet.pods["plain-thetis-0"].container.execute(command.split())
-        assert done.returncode == 0, done.stderr
-    run("helm uninstall plain")
-    for pod in kubelet.pods.values():
-        pod.container.process.kill()
+def swap_addresses(_clients: Clients) -> None:
+    """Each pod returns at the address of another, while DNS still has the former addresses."""
+    former, names = addresses(), list(pods())
+    first, second, third = former.values()
+    DNS.restart(former)
+    run("kubectl cordon machine")
+    lose(*names)
+    until("new pods are pending", lambda: len(pods()) == 3)
+    for name, address in zip(names, (third, first, second), strict=True):
+        place(name, address)
+    run("kubectl uncordon machine")
+    until("the nodes run", lambda: all(http(f"http://{it}:9600/ready")[0] for it in former.values()))
+    time.sleep(STALE_SECONDS)
+    assert all(resolve(name) == former[name] != address for name, address in addresses().items())
+    DNS.restart({})
 
 
-def install(kubelet: Kubelet) -> None:
-    make_certificate([HOST, f"*.thetis-nodes.{DOMAIN}", "*.streams.example"])
-    files = {name: Path(name).read_text() for name in ("tls.crt", "tls.key", "ca.crt")}
-    for name, content in {"tls": files, "login": {"login": f"{USER}:{PASSWORD}"}}.items():
-        api("POST", f"{CORE}/secrets", {"metadata": {"name": name}, "stringData": content})
-    Path("values.json").write_text(json.dumps(VALUES))
-    run("helm install thetis chart --values values.json")
-    kubelet.run_until("the pods are ready", lambda: is_rolled_out("thetis"))
-    # This load is too small to tell it from /ready; deployment.rs tests what it waits for.
-    assert kubelet.pods["thetis-0"].container_spec["readinessProbe"]["httpGet"]["path"] == "/caught-up"
-    for path in ("/metrics", "/cluster", "/api/v1/users"):
-        assert http(f"https://{HOST}:9600{path}")[0] == 401, path
-    command = f"thetis cluster status --admin https://{HOST}:9600 --tls-ca /etc/thetis/tls/ca.crt --json"
-    done = kubelet.pods["thetis-0"].container.execute(command.split())
-    assert '"north"' in done.stdout, done
-    until("the budget allows an eviction", lambda: may_evict("thetis-0"))
+def lose_dns(clients: Clients) -> None:
+    """Two nodes take over from the third while no lookup gets a response. Only the clients still know the names."""
+    hosts = Path("/etc/hosts")
+    usual = hosts.read_text()
+    known = addresses() | {"thetis": resolve(f"thetis.{DOMAIN}")}
+    hosts.write_text(usual + "".join(f"{address} {name}\n" for name, address in known.items()))
+    leader = clients.kafka.leaders()[0]
+    (name,) = (name for name, number in node_numbers().items() if number == leader)
+    DNS.process.send_signal(signal.SIGSTOP)
+    assert resolve(f"thetis.{DOMAIN}") is None
+    clients.await_progress()
+    lose(name)
+    clients.await_progress()
+    assert not is_ready(pods()[name]), "the new pod has found the others without DNS"
+    DNS.process.send_signal(signal.SIGCONT)
+    hosts.write_text(usual)
 
 
-def check_monitoring() -> None:
-    group = f"/apis/monitoring.coreos.com/v1/namespaces/{NAMESPACE}"
-    (endpoint,) = api("GET", f"{group}/podmonitors/thetis")["spec"]["podMetricsEndpoints"]
-    job = endpoint["relabelings"][0]["replacement"]
-    for rules in api("GET", f"{group}/prometheusrules/thetis")["spec"]["groups"]:
-        assert all(f'job="{job}"' in rule["expr"] for rule in rules["rules"]), rules
-    dashboard = api("GET", f"{CORE}/configmaps/thetis-dashboard")["data"]["thetis.json"]
-    assert dashboard == (CHART / "monitoring/dashboard.json").read_text()
+def lose_all_pods(_clients: Clients) -> None:
+    numbers = node_numbers()
+    lose(*pods())
+    await_whole()
+    assert node_numbers() == numbers
 
 
-def upgrade_with_a_wrong_setting(kubelet: Kubelet) -> None:
-    """It takes one pod down, and nothing else may stop another."""
-    run(f"{UPGRADE} --set settings.topic.retension=3d")
-    kubelet.run_until("a node refuses the setting", lambda: "retension" in Path("thetis-2.log").read_text())
-    until("the pod is missed", lambda: api("GET", f"{SETS}/thetis")["status"]["readyReplicas"] == 2)
-    until("the budget allows no eviction", lambda: not may_evict("thetis-0"))
-    refused(UPGRADE, "only 2 of 3 pods are ready")
-    assert kubelet.stopped == ["thetis-2"], kubelet.stopped
+def faults() -> None:
+    run(manual(GUIDE, "onePodPerMachine"))
+    run("kubectl exec thetis-0 -- thetis topic list")
+    start("port-forward", ["kubectl", "port-forward", "service/thetis", "9600"])
+    until(
+        "the console is forwarded", lambda: "<html" in http("http://localhost:9600", headers={"Accept": "text/html"})[1]
+    )
+    under_load(swap_addresses, lose_dns, lose_all_pods)
 
 
-def upgrade(kubelet: Kubelet) -> None:
-    def is_done() -> bool:
-        assert len(kubelet.ready()) >= 2, "two pods are down at once"
-        return is_rolled_out("thetis")
-
-    # A new version of the chart must change no immutable field.
-    chart = Path("chart/Chart.yaml")
-    chart.write_text(re.sub(r"(?m)^(version|appVersion): .*", r"\1: 99.0.0", chart.read_text()))
-    run(f"{UPGRADE} --set settings.topic.retention=3d,rollout.allowUnready=true")
-    kubelet.run_until("all pods are replaced", is_done)
-    assert kubelet.stopped == ["thetis-2", "thetis-2", "thetis-1", "thetis-0"], kubelet.stopped
-    _, settings = http(f"https://{HOST}:9600/api/v1/settings?limit=1000", headers=basic(f"{USER}:{PASSWORD}"))
-    assert '"3d"' in settings, settings
+def grow(clients: Clients) -> None:
+    before = identities()
+    run(f"{UPGRADE} --set replicas=4")
+    await_whole()
+    assert before < identities(), "a pod was replaced"
+    run("kubectl exec thetis-0 -- thetis cluster balance")
+    new = node_numbers()["thetis-3"]
+    run(f"kubectl exec thetis-0 -- thetis cluster move {TOPIC}/0 --to {new}")
+    until("the new node leads a partition", lambda: new in clients.kafka.leaders())
 
 
-def restart_all(kubelet: Kubelet) -> None:
-    kubelet.stopped.clear()
-    api("DELETE", kubelet.path)
-    kubelet.run_until("all pods are back", lambda: len(kubelet.stopped) == len(kubelet.ready()) == 3)
+def shrink(_clients: Clients) -> None:
+    run(f"kubectl exec thetis-0 -- thetis cluster decommission {node_numbers()['thetis-3']}")
+    run(UPGRADE)
+    run("kubectl delete pvc/data-thetis-3")
+    until("the node is removed", lambda: "thetis-3" not in node_numbers())
 
 
-def main() -> None:
-    shutil.copytree(CHART, "chart")
-    check_values()
-    start_control_plane()
-    make_parent_chart()
-    check_resources()
-    install_with_defaults()
-    run_subchart()
-    kubelet = Kubelet("thetis")
-    install(kubelet)
-    check_monitoring()
-    load = Load(KAFKA)
-    until("records are acknowledged", lambda: load.acknowledged)
-    upgrade_with_a_wrong_setting(kubelet)
-    upgrade(kubelet)
-    load.finish()
-    restart_all(kubelet)
-    load.check("thetis-0.streams.example:9094")
-    subjects = f"https://{HOST}:8081/subjects"
-    until("the registry responds", lambda: http(subjects, headers=basic(f"{USER}:{PASSWORD}")) == (200, "[]"))
-    assert http(subjects)[0] == 401
-    login = pulsar.AuthenticationBasic(USER, PASSWORD)
-    subscribe(f"pulsar+ssl://{HOST}:6651", authentication=login, tls_trust_certs_file_path="ca.crt")
-    run(f"{UPGRADE} --set replicas=5,rollout.allowUnready=true")
-    refused(f"{UPGRADE} --set rollout.allowUnready=true", "going from 5 to 3 replicas")
+def lose_disk(_clients: Clients) -> None:
+    claim = f"{CORE}/persistentvolumeclaims/data-thetis-1"
+    volume = api("GET", claim)["spec"]["volumeName"]
+    run("kubectl delete pvc/data-thetis-1 pod/thetis-1")
+    until("the replicas are rebuilt", is_rolled_out)
+    assert api("GET", claim)["spec"]["volumeName"] != volume
+
+
+def reinstall(_clients: Clients) -> None:
+    run("helm uninstall thetis")
+    until("the pods are gone", lambda: not pods())
+    run(INSTALL)
+
+
+def changes() -> None:
+    """In the first install, two pods refuse a setting and the third finds no room."""
+    write_trial_values()
+    wrong = "settings.topic.retension=3d,resources.requests.cpu=500m"
+    refused(f"{INSTALL} --set {wrong} --wait --timeout 10s", "INSTALLATION FAILED")
+    until("two pods keep failing", lambda: sum(restarts(pod) > 0 for pod in pods().values()) == 2)
+    until("the third is pending", lambda: "Insufficient cpu" in json.dumps(pods()))
+    assert "unknown setting topic.retension" in run("kubectl describe pods")
+    assert "No pod is ready" in run(manual(GUIDE, "kubectl delete pod"))
+    under_load(grow, shrink, lose_disk, reinstall)
+
+
+def replace_release(clients: Clients) -> None:
+    assert "0.4.0" in run("kubectl exec thetis-0 -- thetis --version")
+    level = status()["level"]
+    helm = start("helm", ["sh", "-c", manual(GUIDE, "--timeout 1h")])
+    until("the rollout begins", lambda: not is_rolled_out())
+    await_rolling_update()
+    assert helm.wait() == 0
+    assert {pod["spec"]["containers"][0]["image"] for pod in pods().values()} == {IMAGE}
+    clients.await_progress()
+    run("kubectl exec thetis-0 -- thetis cluster upgrade")
+    until("the level is raised", lambda: status()["level"] > level)
+
+
+def upgrade() -> None:
+    load_image(make_image("thetis:0.4.0", Path("released/thetis")))
+    write_trial_values()
+    run("helm install thetis released/chart.tgz --values values.yaml --wait")
+    under_load(replace_release, lose_all_pods)
+
+
+def lose_all_pods_and_files(_clients: Clients) -> None:
+    numbers = set(node_numbers().values())
+    lose(*pods())
+    await_whole()
+    assert numbers.isdisjoint(node_numbers().values()), "a node has kept its directory"
+
+
+def without_volumes() -> None:
+    os.environ.update(CREDENTIALS)
+    start("seaweedfs", SEAWEEDFS.split())
+    start_etcd("metadata", IPV4.machine)
+    DNS.restart({f"etcd.{DOMAIN}": IPV4.machine})
+    until("there is a bucket", lambda: http(f"http://{IPV4.machine}:8888/buckets/streams/first", "PUT", 1)[0] == 201)
+    api("POST", f"{CORE}/secrets", {"metadata": {"name": "s3"}, "stringData": CREDENTIALS})
+    objects = {"url": f"s3://streams/production?endpoint=http://{IPV4.machine}:8333&region=test"}
+    store = {"settings": {"objects": objects}, "envFrom": [{"secretRef": {"name": "s3"}}]}
+    write_trial_values()
+    Path("guide.yaml").write_text(manual(GUIDE, "persistent: false"))
+    Path("store.json").write_text(json.dumps(store))
+    run(f"{INSTALL} --values guide.yaml --values store.json --wait")
+    assert not api("GET", f"{CORE}/persistentvolumeclaims")["items"]
+    # The second loss hits nodes that have only taken over what they serve.
+    under_load(lose_all_pods_and_files, lose_all_pods_and_files)
 
 
 with sandbox():
-    main()
+    DNS = start_kubernetes()
+    {case.__name__: case for case in (faults, changes, upgrade, without_volumes)}[sys.argv[1]]()

@@ -1,57 +1,78 @@
-"""Runs the services of the Compose file, as Docker Compose reads it, until their health checks pass; then uses them."""
+"""Follows the guide to the Compose file with Docker Compose on Podman, and kills the nodes under load."""
 
 import json
-import secrets
-import shutil
+import os
+import threading
+import time
 from pathlib import Path
-from typing import Any
 
-from clients import Load, subscribe
-from confluent_kafka import KafkaException
-from confluent_kafka.admin import AdminClient
-from sandbox import REPOSITORY, Container, http, publish, run, sandbox, until, volume
+from clients import TOPIC, Load, is_whole, subscribe
+from engine import ARCHIVE, SOCKET, inspect, set_up_podman
+from sandbox import attempt, http, manual, run, sandbox, start, until
 
-
-def start_service(project: dict[str, Any], name: str) -> Container:
-    service = project["services"][name]
-    mounts = {it["target"]: volume(it["source"]) for it in service["volumes"]}
-    mounts |= {it["target"]: Path(project["secrets"][it["source"]]["file"]) for it in service["secrets"]}
-    return Container(name, service["command"], service["environment"], mounts)
+CONTAINERS = {f"thetis-{number}": f"thetis-thetis-{number}-1" for number in (1, 2, 3)}
+ADMINS = [f"127.0.0.1:{port}" for port in (9600, 9601, 9602)]
 
 
-def await_service(name: str, service: dict[str, Any], container: Container) -> None:
-    form, *command = service["healthcheck"]["test"]
-    assert form == "CMD", "the image has no shell"
-    until(f"{name} is healthy", lambda: container.execute(command).returncode == 0)
-    kafka, admin, registry = service["ports"]
-    until(f"{name} has caught up", lambda: http(f"http://{name}:{admin['target']}/caught-up")[0] == 200)
-    until(f"{name} serves schemas", lambda: http(f"http://{name}:{registry['target']}/subjects") == (200, "[]"))
+def trigger_health_checks() -> None:
+    """Podman leaves this timer to systemd."""
+    while True:
+        time.sleep(5)
+        for container in CONTAINERS.values():
+            attempt(f"podman healthcheck run {container}")
 
-    def advertises_published_port() -> bool:
-        client = AdminClient({"bootstrap.servers": f"{name}:{kafka['target']}", "log_level": 0})
-        try:
-            brokers = [(it.host, str(it.port)) for it in client.list_topics(timeout=5).brokers.values()]
-        except KafkaException:
-            # It may have turned to the advertised ports, which nothing forwards here.
-            return False
-        return len(brokers) == 3 and (kafka["host_ip"], kafka["published"]) in brokers
 
-    until(f"{name} advertises its published port", advertises_published_port)
+def await_whole(load: Load) -> None:
+    until("the cluster is whole", lambda: is_whole(ADMINS))
+    load.await_progress()
+
+
+def kill(*services: str) -> None:
+    run(f"docker compose stop --timeout 0 {' '.join(services)}")
+    assert all(inspect(CONTAINERS[service])["State"]["ExitCode"] == 137 for service in services)
+
+
+def use_inner_network(load: Load) -> None:
+    run(f"docker compose exec thetis-1 thetis topic list --server thetis-2:9092 | grep {TOPIC}")
+    with Path("/etc/hosts").open("a") as hosts:
+        for service, container in CONTAINERS.items():
+            print(inspect(container)["NetworkSettings"]["Networks"]["thetis_default"]["IPAddress"], service, file=hosts)
+    load.check("thetis-2:9092")
+    subscribe("pulsar://thetis-3:6650")
 
 
 def main() -> None:
-    shutil.copy(REPOSITORY / "packaging/compose/compose.yaml", ".")
-    Path("cluster.secret").write_text(secrets.token_hex(32))
-    project = json.loads(run("docker-compose config --format json"))
-    containers = {name: start_service(project, name) for name in project["services"]}
-    publish({name: container.address for name, container in containers.items()})
-    for name, container in containers.items():
-        await_service(name, project["services"][name], container)
-    load = Load({"bootstrap.servers": "thetis-1:9092"})
-    until("records are acknowledged", lambda: load.acknowledged)
+    set_up_podman()
+    start("podman", ["podman", "system", "service", "--time=0", f"unix://{SOCKET}"])
+    until("Podman serves Docker's API", SOCKET.exists)
+    run(f"docker load --input {ARCHIVE}")
+    threading.Thread(target=trigger_health_checks, daemon=True).start()
+    run(manual("operations/kubernetes.md", "docker compose up"))
+    os.chdir("packaging/compose")
+    until("the cluster has formed", lambda: is_whole(ADMINS))
+    load = Load({"bootstrap.servers": "127.0.0.1:9092"})
+    load.await_progress()
+    for port in (8081, 8082, 8083):
+        until("the registry responds", lambda port=port: http(f"http://127.0.0.1:{port}/subjects") == (200, "[]"))
+
+    nodes = json.loads(http(f"http://{ADMINS[0]}/cluster")[1])["nodes"]
+    leader = next(node["kafka"].split(":")[0] for node in nodes if node["node"] in load.leaders())
+    kill(leader)
+    load.await_progress()
+    run(f"docker compose start {leader}")
+    await_whole(load)
+
+    kill(*CONTAINERS)
+    run("docker compose down")
+    assert not run("docker ps --all --quiet")
+    run("openssl rand -hex 32 > cluster.secret && docker compose up --wait")
+    await_whole(load)
+
     load.finish()
-    load.check("thetis-2:9092")
-    subscribe("pulsar://thetis-3:6650")
+    load.check("127.0.0.1:9094")
+    use_inner_network(load)
+    run("docker compose down --volumes")
+    assert not run("docker volume ls --quiet")
 
 
 with sandbox():

@@ -1,33 +1,26 @@
-"""A real API server of Kubernetes with its etcd, and the real controllers of StatefulSets and disruption budgets."""
+"""A real API server of Kubernetes with its etcd. `kubelet.py` adds what runs pods."""
 
 import json
 import secrets
-import shlex
 from pathlib import Path
-from typing import Any
 
-from sandbox import HOME, http, run, start, until
-
-Json = dict[str, Any]
+from sandbox import HOME, IPV4, Json, Network, http, run, start, until
 
 URL = "https://127.0.0.1:6443"
 TOKEN = secrets.token_hex(16)
 NAMESPACE = "streams"
 CORE = f"/api/v1/namespaces/{NAMESPACE}"
+SETS = f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets"
 
-ETCD = """etcd --data-dir /run/etcd --listen-client-urls http://127.0.0.1:2379
-    --advertise-client-urls http://127.0.0.1:2379 --listen-peer-urls http://127.0.0.1:2380"""
+# Debian's etcd is too old to keep the API server's cache current.
 API_SERVER = """kube-apiserver --etcd-servers http://127.0.0.1:2379 --bind-address 127.0.0.1
-    --advertise-address 127.0.0.1 --endpoint-reconciler-type none --cert-dir certificates --token-auth-file tokens.csv
+    --endpoint-reconciler-type none --cert-dir certificates --token-auth-file tokens.csv
     --service-account-key-file accounts.key --service-account-signing-key-file accounts.key
-    --service-account-issuer test --service-cluster-ip-range 198.51.100.0/24"""
-CONTROLLERS = """kube-controller-manager --kubeconfig .kube/config --leader-elect=false --secure-port 0
-    --controllers statefulset,disruption,serviceaccount"""
+    --service-account-issuer test --kubelet-preferred-address-types InternalIP --watch-cache=false"""
 
 
 def request(method: str, path: str, body: Json | None = None) -> tuple[int, str]:
-    kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
-    return http(URL + path, method, body, {"Authorization": f"Bearer {TOKEN}", "Content-Type": kind})
+    return http(URL + path, method, body, {"Authorization": f"Bearer {TOKEN}", "Content-Type": "application/json"})
 
 
 def api(method: str, path: str, body: Json | None = None) -> Json:
@@ -36,7 +29,14 @@ def api(method: str, path: str, body: Json | None = None) -> Json:
     return json.loads(text)
 
 
-def start_control_plane() -> None:
+def start_etcd(name: str, address: str) -> None:
+    url = f"http://{address}:2379"
+    flags = f"--listen-client-urls {url} --advertise-client-urls {url} --listen-peer-urls http://{address}:2380"
+    start(name, ["etcd", f"--data-dir={name}", "--unsafe-no-fsync", *flags.split()])
+    until("etcd is ready", lambda: http(f"{url}/health")[0] == 200)
+
+
+def start_control_plane(network: Network = IPV4) -> None:
     """Returns when there is a namespace that enforces the restricted profile."""
     run("openssl ecparam -genkey -name prime256v1 -noout -out accounts.key")
     Path("tokens.csv").write_text(f"{TOKEN},admin,1,system:masters\n")
@@ -49,16 +49,14 @@ def start_control_plane() -> None:
     }
     Path(".kube").mkdir()
     Path(".kube/config").write_text(json.dumps(config))
-    start("etcd", shlex.split(ETCD))
-    until("etcd is ready", lambda: http("http://127.0.0.1:2379/health")[0] == 200)
-    start("api-server", shlex.split(API_SERVER))
+    start_etcd("etcd", "127.0.0.1")
+    addresses = [f"--advertise-address={network.machine}", f"--service-cluster-ip-range={network.services}"]
+    start("api-server", API_SERVER.split() + addresses)
     until("the API server is ready", lambda: request("GET", "/readyz")[0] == 200)
-    start("controllers", shlex.split(CONTROLLERS))
     labels = {"pod-security.kubernetes.io/enforce": "restricted"}
     api("POST", "/api/v1/namespaces", {"metadata": {"name": NAMESPACE, "labels": labels}})
     for kind in ("PodMonitor", "PrometheusRule"):
         define_kind(kind)
-    until("the controllers run", lambda: request("GET", f"{CORE}/serviceaccounts/default")[0] == 200)
 
 
 def define_kind(kind: str) -> None:

@@ -1,127 +1,157 @@
-"""Stands in for scheduler, kubelet and DNS: runs the pods that the controllers create, and reports what their probes
-say. It knows nothing of the chart, and never decides to stop a pod."""
+"""Completes the control plane to a Kubernetes of one machine: containerd, kubelet, scheduler, kube-proxy, CoreDNS and
+local volumes. It runs under `machine.py`, and knows nothing of the chart."""
 
-import base64
+import ipaddress
+import json
 import os
-import re
-import time
-from collections.abc import Callable
+import socket
 from pathlib import Path
 
-from control_plane import CORE, NAMESPACE, Json, api
-from sandbox import HOME, IPV4, Container, Network, T, http, publish, until, volume
+from control_plane import CORE, NAMESPACE, api, start_control_plane
+from engine import ARCHIVE, FILES_MAX, make_image, set_up_podman
+from sandbox import HOME, IPV4, Json, Network, attempt, run, start, until
 
 DOMAIN = f"{NAMESPACE}.svc.cluster.local"
+CONFIG = f"--kubeconfig {HOME}/.kube/config"
+CTR = "ctr --namespace k8s.io"
+VOLUMES = 8
+# What is left of two cores beside the pods of Kubernetes itself, which do not run as pods here.
+FREE_MILLICORES = 1000
+
+CONTAINERD = """version = 2
+[plugins."io.containerd.grpc.v1.cri"]
+sandbox_image = "docker.io/library/pause:0"
+cni.bin_dir = "/usr/lib/cni"
+# The root of a user namespace lacks these rights.
+disable_apparmor = true
+restrict_oom_score_adj = true
+"""
+# For the same reason, it must leave the kernel's settings alone.
+PROXY = f"""kube-proxy {CONFIG} --oom-score-adj 0 --conntrack-max-per-core 0
+    --conntrack-tcp-timeout-close-wait 0 --conntrack-tcp-timeout-established 0"""
 
 
-class Pod:
-    def __init__(self, pod: Json, network: Network) -> None:
-        self.metadata, self.spec = pod["metadata"], pod["spec"]
-        (self.container_spec,) = self.spec["containers"]
-        self.name = self.metadata["name"]
-        self.path = f"{CORE}/pods/{self.name}"
-        self.is_ready = self.is_stopping = False
-        api("POST", f"{self.path}/binding", {"metadata": {"name": self.name}, "target": {"name": "machine"}})
-        volumes = {source["name"]: self.directory(source) for source in self.spec["volumes"]}
-        mounts = {mount["mountPath"]: volumes[mount["name"]] for mount in self.container_spec["volumeMounts"]}
-        self.container = Container(self.name, self.container_spec["args"], self.environment(), mounts, network)
-        self.report()
+class NameServer:
+    """CoreDNS, which caches for 30 s as in most clusters. The test's own clients use it too."""
 
-    def field(self, source: Json) -> str:
-        name, _, key = source["fieldRef"]["fieldPath"].removeprefix("metadata.").partition("['")
-        return self.metadata[name].get(key.removesuffix("']"), "") if key else self.metadata[name]
+    def __init__(self, address: str) -> None:
+        self.address = address
+        Path("/etc/resolv.conf").write_text(f"nameserver {address}\nsearch {DOMAIN}\n")
+        self.start({})
 
-    def environment(self) -> dict[str, str]:
-        values: dict[str, str] = {}
-        for variable in self.container_spec["env"]:
-            text = self.field(variable["valueFrom"]) if "valueFrom" in variable else variable["value"]
-            values[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda reference: values[reference[1]], text)
-        return values
+    def start(self, fixed: dict[str, str]) -> None:
+        Path("fixed-names").write_text("".join(f"{address} {name}\n" for name, address in fixed.items()))
+        Path("Corefile").write_text(f""". {{
+            bind {self.address}
+            cache 30
+            hosts fixed-names {{
+                fallthrough
+            }}
+            kubernetes cluster.local {{
+                kubeconfig .kube/config test
+                ttl 30
+            }}
+        }}""")
+        self.process = start("coredns", ["coredns"])
+        until("DNS works", lambda: resolve("kubernetes.default.svc.cluster.local"))
 
-    def directory(self, source: Json) -> Path:
-        if claim := source.get("persistentVolumeClaim"):
-            return volume(claim["claimName"])
-        if options := source.get("secret"):
-            secret = api("GET", f"{CORE}/secrets/{options['secretName']}")
-            files = {name: base64.b64decode(content) for name, content in secret["data"].items()}
-        else:
-            options = source["downwardAPI"]
-            files = {item["path"]: self.field(item).encode() for item in options["items"]}
-        directory = HOME / self.metadata["uid"] / source["name"]
-        directory.mkdir(parents=True)
-        for name, content in files.items():
-            (directory / name).write_bytes(content)
-            (directory / name).chmod(options["defaultMode"])
-            os.chown(directory / name, 0, self.spec["securityContext"]["fsGroup"])
-        return directory
-
-    def probe(self, kind: str) -> int:
-        get = self.container_spec[kind]["httpGet"]
-        ports = {port["name"]: port["containerPort"] for port in self.container_spec["ports"]}
-        return http(f"{get['scheme']}://{self.container.host}:{ports[get['port']]}{get['path']}")[0]
-
-    def report(self) -> None:
-        now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
-        ready = {"type": "Ready", "status": str(self.is_ready), "lastTransitionTime": now}
-        api("PATCH", f"{self.path}/status", {"status": {"phase": "Running", "conditions": [ready]}})
-
-    def check(self) -> None:
-        """Stricter than a kubelet: all probes must succeed, and then the readiness probe may never fail."""
-        kinds = ["readinessProbe"] if self.is_ready else ["startupProbe", "livenessProbe", "readinessProbe"]
-        is_ready = all(self.probe(kind) == 200 for kind in kinds)
-        assert is_ready or not self.is_ready, f"{self.name} is no longer ready"
-        if is_ready and not self.is_ready:
-            self.is_ready = True
-            self.report()
-
-    def stop(self) -> bool:
-        """Returns whether the pod is gone."""
-        process = self.container.process
-        if not self.is_stopping:
-            self.is_stopping = True
-            process.terminate()
-        if process.poll() is None:
-            return False
-        api("DELETE", f"{self.path}?gracePeriodSeconds=0")
-        return True
+    def restart(self, fixed: dict[str, str]) -> None:
+        """Afterwards these names have these addresses, whatever Kubernetes says."""
+        self.process.kill()
+        self.process.wait()
+        self.start(fixed)
 
 
-class Kubelet:
-    def __init__(self, release: str, network: Network = IPV4) -> None:
-        self.network = network
-        self.path = f"{CORE}/pods?labelSelector=app.kubernetes.io/instance={release}"
-        self.pods: dict[str, Pod] = {}
-        self.stopped: list[str] = []
+def resolve(name: str) -> str | None:
+    try:
+        return socket.getaddrinfo(f"{name}.", None)[0][4][0]
+    except socket.gaierror:
+        return None
 
-    def ready(self) -> list[Pod]:
-        return [pod for pod in self.pods.values() if pod.is_ready and not pod.is_stopping]
 
-    def run_until(self, what: str, ask: Callable[[], T]) -> T:
-        def step() -> T:
-            self.sync_pods()
-            self.sync_names()
-            return ask()
+def load_image(archive: Path) -> None:
+    run(f"zcat --force {archive} | {CTR} images import -")
 
-        return until(what, step)
 
-    def sync_pods(self) -> None:
-        for found in api("GET", self.path)["items"]:
-            name = found["metadata"]["name"]
-            if name not in self.pods:
-                self.pods[name] = Pod(found, self.network)
-            elif "deletionTimestamp" not in found["metadata"]:
-                self.pods[name].check()
-            elif self.pods[name].stop():
-                del self.pods[name]
-                self.stopped.append(name)
+def start_containerd(network: Network) -> None:
+    addresses = {"type": "host-local", "subnet": network.pods}
+    bridge = {"type": "bridge", "isDefaultGateway": True, "hairpinMode": True, "ipam": addresses}
+    plugins = Path("/etc/cni/net.d/pods.conflist")
+    plugins.parent.mkdir(parents=True)
+    plugins.write_text(json.dumps({"cniVersion": "1.0.0", "name": "pods", "plugins": [bridge]}))
+    # Without an address of its own, a bridge changes its address when pods come and go.
+    run("ip link add name cni0 address 02:00:00:00:00:01 type bridge")
+    Path("containerd.toml").write_text(CONTAINERD)
+    start("containerd", ["containerd", "--config=containerd.toml"])
+    until("containerd runs", lambda: attempt("ctr version").returncode == 0)
+    load_image(make_image("pause:0", Path("/usr/bin/catatonit"), "-P"))
+    load_image(ARCHIVE)
 
-    def sync_names(self) -> None:
-        addresses = {}
-        for service in api("GET", f"{CORE}/services")["items"]:
-            metadata, spec = service["metadata"], service["spec"]
-            external = metadata["annotations"].get("external-dns.alpha.kubernetes.io/hostname")
-            for pod in self.pods.values() if spec.get("publishNotReadyAddresses") else self.ready():
-                if spec["selector"].items() <= pod.metadata["labels"].items():
-                    prefix = f"{pod.name}." if pod.spec["subdomain"] == metadata["name"] else ""
-                    addresses[external or f"{prefix}{metadata['name']}.{DOMAIN}"] = pod.container.address
-        publish(addresses)
+
+def start_kubelet(network: Network) -> None:
+    settings = {
+        "apiVersion": "kubelet.config.k8s.io/v1beta1",
+        "kind": "KubeletConfiguration",
+        "clusterDNS": [network.machine],
+        "clusterDomain": "cluster.local",
+        "resolvConf": "",
+        "systemReserved": {"cpu": f"{os.cpu_count() * 1000 - FREE_MILLICORES}m"},
+        # For `kubectl exec`: the API server has no client certificate.
+        "authentication": {"anonymous": {"enabled": True}},
+        "authorization": {"mode": "AlwaysAllow"},
+        "featureGates": {"KubeletInUserNamespace": True},
+        "maxOpenFiles": FILES_MAX,
+        "oomScoreAdj": 0,
+        # The swap and the free disk space of the real machine must not matter.
+        "failSwapOn": False,
+        "evictionHard": {"nodefs.available": "0%"},
+        "imageGCHighThresholdPercent": 100,
+        "localStorageCapacityIsolation": False,
+        "volumePluginDir": "/run/volume-plugins",
+    }
+    Path("kubelet.json").write_text(json.dumps(settings))
+    start("kubelet", f"kubelet {CONFIG} --config kubelet.json --node-ip {network.machine}".split())
+
+
+def make_volumes() -> None:
+    """Each begins like a new file system, and serves one claim."""
+    anywhere = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}
+    for number in range(VOLUMES):
+        path = Path(f"/var/volumes/{number}")
+        (path / "lost+found").mkdir(mode=0o700, parents=True)
+        spec = {
+            "local": {"path": str(path)},
+            "capacity": {"storage": "100Gi"},
+            "accessModes": ["ReadWriteOnce"],
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [anywhere]}},
+        }
+        api("POST", "/api/v1/persistentvolumes", {"metadata": {"name": f"volume-{number}"}, "spec": spec})
+
+
+def start_kubernetes(network: Network = IPV4) -> NameServer:
+    set_up_podman()
+    start_containerd(network)
+    start_control_plane(network)
+    alone = f"{CONFIG} --leader-elect=false --secure-port 0"
+    start("controllers", f"kube-controller-manager {alone} --flex-volume-plugin-dir /run/volume-plugins".split())
+    start("scheduler", f"kube-scheduler {alone}".split())
+    start_kubelet(network)
+    make_volumes()
+    until(
+        "the machine takes pods", lambda: any("taints" not in it["spec"] for it in api("GET", "/api/v1/nodes")["items"])
+    )
+    run(f"ip route add {network.services} dev machine")
+    start("proxy", [*PROXY.split(), f"--cluster-cidr={network.pods}"])
+    return NameServer(network.machine)
+
+
+def send_signal(pod: Json, name: str) -> None:
+    container = pod["status"]["containerStatuses"][0]["containerID"].removeprefix("containerd://")
+    run(f"{CTR} tasks kill --signal {name} {container}")
+
+
+def place(pod: str, address: str) -> None:
+    """Starts a pod that the scheduler has left pending, at a free address. The network plugin takes them in order."""
+    Path("/var/lib/cni/networks/pods/last_reserved_ip.0").write_text(str(ipaddress.ip_address(address) - 1))
+    api("POST", f"{CORE}/pods/{pod}/binding", {"metadata": {"name": pod}, "target": {"name": "machine"}})
+    until(f"{pod} has {address}", lambda: api("GET", f"{CORE}/pods/{pod}")["status"].get("podIP") == address)

@@ -3,15 +3,15 @@ that scrapes three nodes under load."""
 
 import json
 import re
+import sys
 import urllib.parse
 from pathlib import Path
 from typing import Any
 
 from clients import TOPIC, Load, subscribe
-from confluent_kafka import ConsumerGroupTopicPartitions, TopicPartition
-from confluent_kafka.admin import AdminClient
-from sandbox import CHART, HOME, REPOSITORY, SERVER, http, make_certificate, run, sandbox, start, until
+from sandbox import CHART, HOME, REPOSITORY, http, make_certificate, run, sandbox, start, until
 
+SERVER = sys.argv[1]
 FILES = CHART / "monitoring"
 PROMETHEUS = "127.0.0.1:9090"
 KAFKA = {"bootstrap.servers": "127.0.0.1:9200"}
@@ -26,7 +26,7 @@ def start_nodes() -> None:
             --cluster 127.0.0.1:930{number} --join 127.0.0.1:9300,127.0.0.1:9301,127.0.0.1:9302
             --admin 127.0.0.1:960{number} --admin-tls-certificate-file tls.crt --admin-tls-key-file tls.key
             --topic-profile WAL_SYNC_OBJECT --kafka-internal-partitions 1"""
-        start(f"node{number}", [str(SERVER), "serve", *flags.split(), f"--objects=file://{HOME}/objects"])
+        start(f"node{number}", [SERVER, "serve", *flags.split(), f"--objects=file://{HOME}/objects"])
     until("the nodes are ready", lambda: all(http(f"https://{admin}/caught-up")[0] == 200 for admin in ADMINS))
 
 
@@ -42,12 +42,6 @@ def start_prometheus() -> None:
     flags = ["--config.file=prometheus.yml", "--storage.tsdb.path=series", f"--web.listen-address={PROMETHEUS}"]
     start("prometheus", ["prometheus", *flags])
     until("Prometheus is ready", lambda: http(f"http://{PROMETHEUS}/-/ready")[0] == 200)
-
-
-def commit_offset(admin: AdminClient) -> bool:
-    offsets = ConsumerGroupTopicPartitions("billing", [TopicPartition(TOPIC, 0, 0)])
-    outcome = admin.alter_consumer_group_offsets([offsets])["billing"]
-    return not outcome.exception() and not outcome.result().topic_partitions[0].error
 
 
 def ask(path: str, **parameters: str) -> dict[str, Any]:
@@ -99,12 +93,11 @@ def main() -> None:
     table = {"settings": {"thetis.table": "raw"}}
     url, headers = f"https://{ADMINS[0]}/api/v1/topics/{TOPIC}", {"content-type": "application/json"}
     until("the topic has a table", lambda: http(url, "PATCH", table, headers)[0] == 200)
-    start("source", [str(SERVER), "serve", "--data=source", "--kafka=127.0.0.1:9210", "--admin=127.0.0.1:9610"])
+    start("source", [SERVER, "serve", "--data=source", "--kafka=127.0.0.1:9210", "--admin=127.0.0.1:9610"])
     link, url = {"name": "up", "source": ["127.0.0.1:9210"]}, f"https://{ADMINS[0]}/api/v1/links"
     until("there is a link", lambda: http(url, "POST", link, headers)[0] == 200)
     subscribe("pulsar://127.0.0.1:6651")
-    admin = AdminClient(KAFKA)
-    until("a group has an offset", lambda: commit_offset(admin))
+    until("a group has an offset", load.commit)
     await_data("sum(up) == 3", [])
     check_alerts()
     check_dashboard()

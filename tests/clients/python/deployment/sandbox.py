@@ -1,44 +1,60 @@
-"""Stands in for a container engine. The program that uses it is the first process of new namespaces, so its ports and
-mounts are its own, and all that it starts ends with it. Each container has its own address on a bridge."""
+"""What the programs of this directory share: commands, waits and HTTP. They run in namespaces of their own, so they can
+use fixed ports and addresses, and all that they start ends with them."""
 
 import base64
-import itertools
 import json
 import os
-import shlex
+import re
+import shutil
 import ssl
 import subprocess
 import sys
 import time
+import traceback
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar
 
 T = TypeVar("T")
+Json = dict[str, Any]
 
 HERE = Path(__file__).resolve().parent
 REPOSITORY = HERE.parents[3]
 CHART = REPOSITORY / "packaging/helm/thetis"
-HOME, SERVER, *TOOLS = (Path(argument).resolve() for argument in sys.argv[1:])
-WAIT_SECONDS = 150
+HOME = Path.cwd()
+WAIT_SECONDS = 300
 LOG_LINES_SHOWN = 25
+CONTAINER_LOGS = ["log/pods/*/*/*.log", "lib/containers/overlay-containers/*/userdata/ctr.log"]
 
-# As xtask/src/package/image.rs makes the image.
-IMAGE_USER = 65532
-IMAGE_ENVIRONMENT = {
-    "PATH": "/usr/bin",
-    "THETIS_DATA_DIR": "/data",
-    "THETIS_KAFKA_LISTEN": "0.0.0.0:9092",
-    "THETIS_KAFKA_ADVERTISED": "localhost:9092",
-}
+
+@dataclass(frozen=True)
+class Network:
+    """The address of the machine, and the ranges of Kubernetes. All are reserved for documentation."""
+
+    machine: str
+    pods: str
+    services: str
+
+
+IPV4 = Network("192.0.2.1", "203.0.113.0/24", "198.51.100.0/24")
+IPV6 = Network("2001:db8::1", "2001:db8:1::/64", "2001:db8:2::/112")
+
+
+def manual(page: str, text: str) -> str:
+    """The first code block of a page that contains the text."""
+    blocks = re.findall(r"(?ms)^```\w+\n(.*?)^```", (REPOSITORY / "docs" / page).read_text())
+    found = [block for block in blocks if text in block]
+    assert found, f"no block of {page} contains {text!r}"
+    return found[0]
 
 
 def attempt(line: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(shlex.split(line), capture_output=True, text=True, check=False)
+    command = ["bash", "-e", "-o", "pipefail", "-c", line]
+    return subprocess.run(command, input="", capture_output=True, text=True, check=False, timeout=WAIT_SECONDS)
 
 
 def run(line: str) -> str:
@@ -61,13 +77,13 @@ def until(what: str, ask: Callable[[], T]) -> T:
     began = time.monotonic()
     while not (answer := ask()):
         assert time.monotonic() - began < WAIT_SECONDS, f"waited in vain until {what}"
-        time.sleep(0.2)
+        time.sleep(0.5)
     print(f"{what}: after {time.monotonic() - began:.1f} s")
     return answer
 
 
 def http(url: str, method: str = "GET", body: object = None, headers: dict[str, str] | None = None) -> tuple[int, str]:
-    """Returns the status 0 if there is no response. Like a kubelet's probe, it does not verify certificates."""
+    """Returns the status 0 if there is no response. It does not verify certificates."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
@@ -95,92 +111,43 @@ def make_certificate(names: list[str]) -> None:
     run("openssl x509 -req -in tls.csr -CA ca.crt -CAkey ca.key -days 30 -extfile extensions -out tls.crt")
 
 
-def publish(addresses: dict[str, str]) -> None:
-    """Replaces the host names that resolve. The file is mounted and in use, so it is overwritten and never empty."""
-    lines = "".join(f"{address} {name}\n" for name, address in ({"localhost": "127.0.0.1"} | addresses).items())
-    with open("hosts", "r+") as hosts:
-        hosts.write(lines.ljust(4000))
+def make_parent_chart() -> None:
+    """Writes the chart `parent`, which has this chart twice: as `thetis` and as `second`."""
+    shutil.copytree(CHART, "parent/charts/thetis")
+    dependency = {"name": "thetis", "version": "*"}
+    second = dependency | {"alias": "second", "condition": "second.enabled"}
+    dependencies = [dependency | {"condition": "thetis.enabled"}, second]
+    chart = {"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": dependencies}
+    Path("parent/Chart.yaml").write_text(json.dumps(chart))
+    Path("parent/values.yaml").write_text(json.dumps({"global": {"team": "sales"}, "second": {"enabled": False}}))
+
+
+def show_logs() -> None:
+    logs = list(HOME.glob("*.log"))
+    # Only under machine.py is /var the test's own.
+    if os.getppid() == 1:
+        logs += [log for pattern in CONTAINER_LOGS for log in Path("/var").glob(pattern)]
+    for log in sorted(logs):
+        print(f"--- {log}", *log.read_text().splitlines()[-LOG_LINES_SHOWN:], sep="\n", file=sys.stderr)
 
 
 @contextmanager
 def sandbox() -> Iterator[None]:
     """Sets up the network. Ends the program afterwards; after a failure, with the ends of all logs."""
-    assert os.getpid() == 1, "start this through tests/e2e/deployment.rs, which makes the namespaces"
-    path = ":".join([*map(str, TOOLS), os.environ["PATH"]])
+    assert not run("ip route show table all"), "start this through its test in tests/e2e, which makes the namespaces"
+    path = os.environ["PATH"]
     os.environ.clear()
     os.environ.update(PATH=path, HOME=str(HOME))
     os.umask(0o022)
-    os.chdir(HOME)
-    Path("hosts").touch()
-    publish({})
-    Path("nsswitch.conf").write_text("hosts: files\n")
-    run("mount --bind hosts /etc/hosts")
-    run("mount --bind nsswitch.conf /etc/nsswitch.conf")
-    run("mount -t tmpfs tmpfs /run")
     run("ip link set lo up")
-    # Without an address of its own, a bridge changes its address when containers come and go.
-    run("ip link add name bridge0 address 02:00:00:00:00:01 up type bridge")
-    run("ip address add 192.0.2.1/24 dev bridge0")
-    run("ip address add 2001:db8::1/64 dev bridge0 nodad")
+    run("ip link add name machine up type bridge")
+    run(f"ip address add {IPV4.machine} dev machine")
+    run(f"ip address add {IPV6.machine} dev machine nodad")
+    # The threads of client libraries may still run, and must not meet an interpreter that shuts down.
     try:
         yield
-    except BaseException:
-        for log in sorted(HOME.glob("*.log")):
-            print(f"--- {log.name}", *log.read_text().splitlines()[-LOG_LINES_SHOWN:], sep="\n", file=sys.stderr)
-        raise
-    # The threads of client libraries may still run, and must not meet an interpreter that shuts down.
-    os._exit(0)
-
-
-def volume(name: str) -> Path:
-    """A directory that outlives containers, and begins like a new file system."""
-    path = HOME / "volumes" / name
-    (path / "lost+found").mkdir(mode=0o700, parents=True, exist_ok=True)
-    os.chown(path, 0, IMAGE_USER)
-    path.chmod(0o2775)
-    return path
-
-
-@dataclass(frozen=True)
-class Network:
-    """A container has either an IPv4 or an IPv6 address. `prepare` gets the name of its namespace before it starts."""
-
-    is_ipv6: bool = False
-    prepare: Callable[[str], None] | None = None
-
-
-IPV4 = Network()
-
-
-class Container:
-    """The server as the image runs it, at an address that no container had before."""
-
-    numbers = itertools.count(2)
-
-    def __init__(
-        self,
-        name: str,
-        arguments: list[str],
-        environment: dict[str, str],
-        mounts: dict[str, Path],
-        kind: Network = IPV4,
-    ) -> None:
-        number = next(self.numbers)
-        self.address = f"2001:db8::{number}" if kind.is_ipv6 else f"192.0.2.{number}"
-        self.host = f"[{self.address}]" if kind.is_ipv6 else self.address
-        subnet = f"{self.address}/64 nodad" if kind.is_ipv6 else f"{self.address}/24"
-        network = f"container{number}"
-        run(f"ip netns add {network}")
-        run(f"ip link add name {network} master bridge0 up type veth peer name eth0 netns {network}")
-        for step in (f"address add {subnet} dev eth0", "link set eth0 up", "link set lo up"):
-            run(f"ip -netns {network} {step}")
-        if kind.prepare:
-            kind.prepare(network)
-        mounts = mounts | {"/usr/bin/thetis": SERVER}
-        plan = {"user": IMAGE_USER, "environment": IMAGE_ENVIRONMENT | environment, "mounts": mounts}
-        self.enter = ["nsenter", f"--net=/run/netns/{network}", "unshare", "--mount"]
-        self.enter += [sys.executable, str(HERE / "enter.py"), json.dumps(plan, default=str)]
-        self.process = start(name, [*self.enter, "thetis", *arguments])
-
-    def execute(self, command: list[str]) -> subprocess.CompletedProcess[str]:
-        return attempt(shlex.join(self.enter + command))
+        os._exit(0)
+    finally:
+        show_logs()
+        traceback.print_exc()
+        os._exit(1)

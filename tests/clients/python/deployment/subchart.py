@@ -5,13 +5,16 @@ from pathlib import Path
 
 import bucket
 from clients import Load, subscribe
-from kubelet import DOMAIN, Kubelet, Pod
-from sandbox import Network, http, run, until
+from kubelet import DOMAIN, start_kubernetes
+from release import is_rolled_out, pods, publish_external_names
+from sandbox import IPV6, Json, http, make_parent_chart, run, sandbox, until
 
 HOST = f"events.{DOMAIN}"
 CONSOLE = "console.example"
 VALUES = {
     "fullnameOverride": "events",
+    "onePodPerMachine": False,
+    "resources": {"requests": {"cpu": "250m", "memory": "512Mi"}},
     "ipv6": True,
     "external": {"domain": "streams.example"},
     "ingress": {"enabled": True, "host": CONSOLE, "allowAnonymous": True},
@@ -28,29 +31,35 @@ def check_host_names() -> None:
         assert http(f"http://{HOST}:9600/api/v1/topics", headers=browser | {"Host": name})[0] == status, name
 
 
-def is_failing(pod: Pod) -> bool:
-    status, text = http(f"http://{pod.container.host}:9600/health")
+def get(pod: Json, path: str) -> tuple[int, str]:
+    return http(f"http://[{pod['status']['podIP']}]:9600{path}")
+
+
+def is_failing(pod: Json) -> bool:
+    status, text = get(pod, "/health")
     return status == 503 and "expired" in text
 
 
-def expire_token(kubelet: Kubelet) -> None:
+def expire_token() -> None:
     """Neither a restart nor a failover would help, so the nodes stay alive and keep their shards."""
     bucket.has_expired.set()
     # A node that closed its shard would give up the object earlier.
     until("a node keeps retrying one object", lambda: max(bucket.refused_writes.copy().values(), default=0) >= 7)
-    failing = until("a node reports the expired token", lambda: list(filter(is_failing, kubelet.pods.values())))
-    assert all(pod.probe("livenessProbe") == 200 for pod in failing)
+    failing = until("a node reports the expired token", lambda: list(filter(is_failing, pods().values())))
+    assert all(get(pod, pod["spec"]["containers"][0]["livenessProbe"]["httpGet"]["path"])[0] == 200 for pod in failing)
     bucket.has_expired.clear()
 
 
-def run_subchart() -> None:
+def main() -> None:
+    dns = start_kubernetes(IPV6)
+    bucket.serve()
+    make_parent_chart()
     Path("shop.json").write_text(json.dumps({"thetis": VALUES}))
     run("helm install shop parent --values shop.json")
-    kubelet = Kubelet("shop", Network(is_ipv6=True, prepare=bucket.serve_in))
-    kubelet.run_until("the pods are ready on IPv6", lambda: len(kubelet.ready()) == 3)
+    publish_external_names(dns)
+    until("the pods are ready on IPv6", is_rolled_out)
     for command in ("thetis cluster status", "thetis topic list"):
-        done = kubelet.pods["events-0"].container.execute(command.split())
-        assert done.returncode == 0, done.stderr
+        run(f"kubectl exec events-0 -- {command}")
     assert len(json.loads(http(f"http://{HOST}:9600/cluster")[1])["nodes"]) == 3
     check_host_names()
     load = Load({"bootstrap.servers": f"{HOST}:9092"})
@@ -58,9 +67,10 @@ def run_subchart() -> None:
     subscribe(f"pulsar://{HOST}:6650")
     until("the registry responds", lambda: http(f"http://{HOST}:8081/subjects") == (200, "[]"))
     assert http(f"http://{HOST}:8080/admin/v2/clusters")[0] == 200
-    expire_token(kubelet)
+    expire_token()
     load.finish()
     load.check("events-0.streams.example:9094")
-    run("helm uninstall shop")
-    for pod in kubelet.pods.values():
-        pod.container.process.kill()
+
+
+with sandbox():
+    main()

@@ -1,15 +1,16 @@
 """Checks the resources that the chart's values produce. The API server validates them, but no pod runs."""
 
 import json
+import shlex
 import shutil
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from control_plane import CORE, NAMESPACE, Json, api
-from sandbox import CHART, refused, run
+from control_plane import CORE, NAMESPACE, SETS, api, start_control_plane
+from sandbox import CHART, REPOSITORY, Json, make_parent_chart, refused, run, sandbox
 
-SETS = f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets"
 NETWORKING = f"/apis/networking.k8s.io/v1/namespaces/{NAMESPACE}"
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 KINDS = {
@@ -50,15 +51,15 @@ def machine_rule(release: str) -> Json:
     return {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": selector(release)}}
 
 
-def make_parent_chart() -> None:
-    """Writes the chart `parent`, which has this chart twice: as `thetis` and as `second`."""
-    shutil.copytree(CHART, "parent/charts/thetis")
-    dependency = {"name": "thetis", "version": "*"}
-    second = dependency | {"alias": "second", "condition": "second.enabled"}
-    dependencies = [dependency | {"condition": "thetis.enabled"}, second]
-    chart = {"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": dependencies}
-    Path("parent/Chart.yaml").write_text(json.dumps(chart))
-    Path("parent/values.yaml").write_text(json.dumps({"global": {"team": "sales"}, "second": {"enabled": False}}))
+def check_values() -> None:
+    run("helm lint --strict chart")
+    version = run(shlex.join([sys.argv[1], "--version"])).split()[1]
+    assert f'image: "thetis:{version}"' in run("helm template chart"), "appVersion is not the server's version"
+    assert f"image: thetis:{version}\n" in (REPOSITORY / "packaging/compose/compose.yaml").read_text()
+    refused("helm template chart --set replicas=2", "replicas")
+    refused("helm template chart --set storage.sise=1Gi", "sise")
+    refused("helm template chart --set settings.data.dir=/tmp", "settings.data.dir would have no effect")
+    refused("helm template chart --set auth.secret=login,monitoring.podMonitor=true", "monitoring.loginSecret")
 
 
 def check_defaults() -> None:
@@ -70,6 +71,10 @@ def check_defaults() -> None:
         assert nodes["spec"]["selector"] == {"matchLabels": selector("old")}
         assert pod_spec(nodes)["affinity"] == {"podAntiAffinity": {REQUIRED: [machine_rule("old")]}}
         assert variable(nodes, "THETIS_CLUSTER_LISTEN") == "0.0.0.0:9300"
+        # The namespace admits only pods of the restricted profile.
+        api("POST", f"{CORE}/serviceaccounts", {"metadata": {"name": "default"}})
+        pod = pod_spec(nodes) | {"volumes": [*pod_spec(nodes)["volumes"], {"name": "data"}]}
+        api("POST", f"{CORE}/pods?dryRun=All", {"metadata": {"name": "old"}, "spec": pod})
         refused("helm upgrade old chart --set fullnameOverride=new", "set fullnameOverride=old-thetis")
         run("helm upgrade old chart --set fullnameOverride=old-thetis")
         # As with `--reuse-values` after a version of the chart that lacked these sections.
@@ -161,6 +166,7 @@ def check_liveness() -> None:
     for release, restarts, path in (("keep", False, "/ready"), ("restart", True, "/health")):
         with installed(release, {"liveness": {"restartFailing": restarts}}) as found:
             (container,) = pod_spec(found["sets"][f"{release}-thetis"])["containers"]
+            assert container["readinessProbe"]["httpGet"]["path"] == "/caught-up"
             startup = container["startupProbe"]
             assert startup["httpGet"]["path"] == container["livenessProbe"]["httpGet"]["path"] == path
             # /ready fails during a recovery, so its startup probe must not give up.
@@ -178,7 +184,46 @@ def check_without_volumes() -> None:
         assert {"name": "data", "emptyDir": {"sizeLimit": "100Gi"}} in pod_spec(nodes)["volumes"]
 
 
-def check_resources() -> None:
+def check_monitoring() -> None:
+    monitoring = {"podMonitor": True, "rules": True, "dashboard": True, "loginSecret": "scrape", "caSecret": "tls"}
+    values = {"monitoring": monitoring, "auth": {"secret": "login"}, "tls": {"secret": "tls"}}
+    Path("monitored.json").write_text(json.dumps(values))
+    run("helm install thetis chart --values monitored.json")
+    group = f"/apis/monitoring.coreos.com/v1/namespaces/{NAMESPACE}"
+    (endpoint,) = api("GET", f"{group}/podmonitors/thetis")["spec"]["podMetricsEndpoints"]
+    job = endpoint["relabelings"][0]["replacement"]
+    for rules in api("GET", f"{group}/prometheusrules/thetis")["spec"]["groups"]:
+        assert all(f'job="{job}"' in rule["expr"] for rule in rules["rules"]), rules
+    dashboard = api("GET", f"{CORE}/configmaps/thetis-dashboard")["data"]["thetis.json"]
+    assert dashboard == (CHART / "monitoring/dashboard.json").read_text()
+
+
+def check_upgrades() -> None:
+    """No controller runs, so the test says how many pods are ready."""
+
+    def set_ready(count: int) -> None:
+        status = {"replicas": 5, "readyReplicas": count}
+        api("PUT", f"{path}/status", api("GET", path) | {"status": status})
+
+    path, upgrade = f"{SETS}/five-thetis", "helm upgrade five chart --values five.json"
+    with installed("five", {"replicas": 5}):
+        assert "kubectl -n streams delete pod" in run(upgrade)
+        assert api("GET", path)["spec"]["updateStrategy"]["rollingUpdate"] == {"partition": 0}
+        set_ready(4)
+        refused(upgrade, "only 4 of 5 pods are ready")
+        assert "delete pod" not in run(f"{upgrade} --set rollout.allowUnready=true")
+        assert "rollingUpdate" not in api("GET", path)["spec"]["updateStrategy"]
+        set_ready(5)
+        refused(f"{upgrade} --set replicas=3", "going from 5 to 3 replicas")
+
+
+with sandbox():
+    shutil.copytree(CHART, "chart")
+    make_parent_chart()
+    check_values()
+    start_control_plane()
+    check_monitoring()
+    check_upgrades()
     check_defaults()
     check_subchart()
     check_affinity()
