@@ -26,6 +26,10 @@ impl Wal for Crooked {
         found
     }
 
+    fn may_have(&self, log: LogId) -> bool {
+        self.0.may_have(log)
+    }
+
     fn log(&self, log: LogId, stream: StreamId) -> Arc<dyn Log> {
         Arc::new(CrookedLog(self.0.log(log, stream)))
     }

@@ -133,6 +133,17 @@ impl Catalog {
         jobs::each(self.stores().into_iter().map(part));
     }
 
+    /// Skips a shard while a replica is away. If that one came to lead, it would keep the files of deleted streams for ever.
+    pub(crate) fn remove_tombstones(&self) {
+        let view = self.view();
+        for store in self.stores() {
+            let shard = store.limits().shard;
+            if view.shards.get(&shard).is_none_or(|it| it.in_sync.len() >= it.replicas.len()) {
+                store.remove_tombstones().unwrap_or_else(|error| jobs::delayed(shard, error));
+            }
+        }
+    }
+
     fn check_uploads(&self) {
         for store in self.stores() {
             store.unresumed_uploads().inspect(|why| jobs::failed(store.limits().shard, why));

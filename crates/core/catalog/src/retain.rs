@@ -172,6 +172,7 @@ impl Catalog {
         self.purge_expired();
         self.finish_deletions();
         let changed = self.stores().iter().filter(|store| store.delete_abandoned()).count();
+        self.remove_tombstones();
         self.forget_old_losses();
         self.expire_link_holds().unwrap_or_else(|error| jobs::delayed("the holds of links", error));
         changed > 0
@@ -200,7 +201,7 @@ impl Catalog {
         trimmed
     }
 
-    /// Whether metadata has any of Pulsar's policies (docs/formats/pulsar-policies.md).
+    /// Whether metadata has any of Pulsar's policies (docs/formats/pulsar.md).
     fn has_policies(&self) -> Result<bool, MetaError> {
         let all = KeyRange::under(Key::of("pulsar").word("policies"));
         Ok(!self.environment().meta.range(&all, 1)?.items.is_empty())

@@ -40,6 +40,7 @@ mod own;
 mod parts;
 mod rewritten;
 mod space;
+mod tombstones;
 mod views;
 mod waits;
 mod without_journal;
@@ -105,6 +106,7 @@ pub struct Store {
     /// The ids of abandoned streams, so that [`Store::find`] does not load them again. The flag
     /// says whether the deletion has been written.
     unfindable: Mutex<HashMap<StreamId, bool>>,
+    tombstones: Mutex<tombstones::Tombstones>,
     /// See [`Store::withheld`]. They are not in `streams`.
     withheld: Mutex<BTreeMap<StreamId, (Stream, String)>>,
     materializers: Vec<JoinHandle<()>>,
@@ -333,6 +335,7 @@ impl Store {
             unloaded,
             abandoned: Mutex::default(),
             unfindable: Mutex::default(),
+            tombstones: Mutex::default(),
             withheld: Mutex::default(),
             materializers,
         })

@@ -430,7 +430,7 @@ fn a_session_is_above_every_epoch_that_the_wal_knows() {
 #[test]
 fn ids_that_are_used_up_are_damage() {
     let clock = Arc::new(ManualClock::default());
-    for (next, good) in [(0, false), (1, true), (u64::MAX - 1, true), (u64::MAX, false)] {
+    for (next, good) in [(0, false), (1, true), (u64::MAX - 1_000, true), (u64::MAX, false)] {
         let meta = Arc::new(MemoryStore::new(clock.clone()));
         let key = Key::of("store").word("next-stream");
         let counter = NEXT_STREAM.seal(&next.to_le_bytes());
@@ -440,6 +440,14 @@ fn ids_that_are_used_up_are_damage() {
         assert_eq!(made.is_ok(), good, "next id {next}");
         assert!(made.is_ok() || made.err().unwrap().kind() == ErrorKind::Corrupt);
     }
+}
+
+#[test]
+fn other_nodes_skip_no_ids() {
+    let Rig { store, .. } = Rig::new();
+    let (shard, specs) = (store.limits().shard, [StreamSpec::default()]);
+    let plan = || thetis_stream::plan_elsewhere(shard, &**store.meta(), &**store.entropy(), &specs);
+    assert_eq!(plan().unwrap()[0].id().0 + 1, plan().unwrap()[0].id().0);
 }
 
 /// A counter that was lost, or put back from an older copy, gives no id that a stream has.

@@ -3,6 +3,7 @@
 
 mod deaf;
 mod rewritten;
+mod tombstones;
 
 use std::sync::Arc;
 use std::thread;

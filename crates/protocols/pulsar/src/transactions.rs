@@ -1,4 +1,4 @@
-//! Transactions: one record in metadata decides each of them (docs/formats/pulsar-transactions.md).
+//! Transactions: one record in metadata decides each of them (docs/formats/pulsar.md).
 //!
 //! Messages and pending acknowledgements carry the id of their transaction, and their reader looks up its state. So
 //! partitions need no markers and no recovery, and any node can coordinate any transaction. A commit deletes the record:
@@ -318,7 +318,6 @@ impl Transactions {
 
     /// Takes deleted streams out of all transactions. An aborted one without other parts goes: nothing carries its id.
     pub(crate) fn forget_streams(&self, streams: &BTreeSet<StreamId>) -> Result<(), Refused> {
-        self.compacted_until.lock().retain(|stream, _| !streams.contains(stream));
         let is_gone = |part: &Part| streams.contains(&StreamId(part.stream));
         self.records().each(all_key(), |key, seen: Transaction| {
             if !seen.parts.iter().any(is_gone) {

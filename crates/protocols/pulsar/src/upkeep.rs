@@ -25,6 +25,7 @@ use crate::transactions::Part;
 pub(crate) fn keep_up(front: &Front) {
     front.partitions.let_go();
     front.cursors.forget_former_parts();
+    front.transactions.compacted_until.lock().retain(|it, _| front.catalog.stream(*it).is_some());
     non_persistent::trim_non_persistent(front);
     if let Err(refused) = apply_policies(front) {
         jobs::failed("policies", &refused.message);

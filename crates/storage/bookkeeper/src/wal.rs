@@ -65,6 +65,10 @@ impl Wal for LedgerWal {
         self.journal.recovered()
     }
 
+    fn may_have(&self, log: LogId) -> bool {
+        self.journal.may_have(log)
+    }
+
     fn log(&self, log: LogId, stream: StreamId) -> Arc<dyn Log> {
         self.journal.log(log, stream)
     }

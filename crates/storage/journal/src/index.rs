@@ -113,12 +113,12 @@ impl Streams {
         all
     }
 
-    /// Removes the streams that have no entries and no other reference.
+    /// Removes the streams that have no entries, not even duplicates, and no other reference.
     pub(crate) fn forget_empty(&self) {
         self.0.write().retain(|_, stream| {
             Arc::strong_count(stream) > 1 || {
                 let index = stream.index.lock();
-                !index.runs.is_empty()
+                !index.runs.is_empty() || index.rare().shadowed
             }
         });
     }

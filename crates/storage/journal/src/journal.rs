@@ -183,6 +183,13 @@ impl Journal {
         Log { journal: self.clone(), stream: self.shared.streams.get_or_create(stream) }
     }
 
+    /// Whether a file may have entries of `stream`, even dead ones, or may have them again after a crash.
+    #[must_use]
+    pub fn may_have(&self, stream: StreamId) -> bool {
+        // A file whose removal is not durable yet keeps references to its streams, so they are not forgotten.
+        self.shared.streams.get(stream).is_some()
+    }
+
     /// A number that is equal for the handles of one journal, whose positions can be compared. Once all of them are
     /// dropped, another journal may get the same number.
     #[must_use]

@@ -104,7 +104,9 @@ pub(crate) async fn maintain(run: &Run, directory: &Path, findings: &Findings) -
         if run.log.grown_bytes() > CUT_AFTER_BYTES || applied - cut > CUT_AFTER_ENTRIES {
             let trigger = run.leader.raft.trigger();
             trigger.snapshot().await.map_err(io::Error::other)?;
-            trigger.purge_log(cut).await.map_err(io::Error::other)?;
+            // A restart forgets the last cut, and the next restart may come before the second one.
+            let until = cut.max(applied.saturating_sub(CUT_AFTER_ENTRIES));
+            trigger.purge_log(until).await.map_err(io::Error::other)?;
             run.log.begin_to_grow();
             cut = applied;
         }

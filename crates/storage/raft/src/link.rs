@@ -204,6 +204,11 @@ impl Links {
     /// Keeps a connection on which everything was answered.
     pub(crate) fn put_back(&self, address: &str, link: Link) {
         let mut idle = self.idle.lock();
+        if !idle.contains_key(address) {
+            // It may replace an address that is never called again.
+            idle.values_mut().for_each(|links| links.retain_mut(Link::is_open));
+            idle.retain(|_, links| !links.is_empty());
+        }
         let links = idle.entry(address.to_owned()).or_default();
         if links.len() < IDLE_LINKS_MAX {
             links.push(link);

@@ -77,6 +77,10 @@ impl Calls {
             }
         };
         let mut idle = self.idle.lock();
+        if !idle.contains_key(peer) {
+            // It may replace a peer that is never called again. The others connect anew.
+            idle.values_mut().for_each(Vec::clear);
+        }
         let its = idle.entry(peer.clone()).or_default();
         if its.len() < IDLE_MAX {
             its.push(socket);

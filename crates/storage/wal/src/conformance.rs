@@ -112,6 +112,7 @@ fn trims_and_discards(wal: &dyn Wal) {
     wal.reclaim().expect("the device works");
     let kept = log.read(Offset(9), Offset(10), 100).expect("readable");
     assert_eq!(kept[0].version, HeadVersion(12));
+    assert!(wal.may_have(LogId(1)));
     log.discard();
     wal.reclaim().expect("the device works");
 }

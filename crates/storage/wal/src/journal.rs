@@ -79,6 +79,10 @@ impl Wal for JournalWal {
         std::mem::take(&mut *self.recovered.lock())
     }
 
+    fn may_have(&self, log: LogId) -> bool {
+        self.journal.may_have(StreamId(log.0))
+    }
+
     fn log(&self, log: LogId, stream: StreamId) -> Arc<dyn Log> {
         // The journal uses the word "stream" for what this crate calls a log.
         Arc::new(JournalLog { log: self.journal.log(StreamId(log.0)), stream, medium: self.medium })

@@ -65,6 +65,13 @@ pub trait Wal: Send + Sync {
     /// once, when it opens, so an engine need not keep the list afterwards.
     fn recovered(&self) -> Vec<RecoveredLog>;
 
+    /// Whether the next open may find `log`. After [`Log::discard`], it stays true until
+    /// [`Wal::reclaim`] has made the deletion durable. Does no I/O.
+    fn may_have(&self, log: LogId) -> bool {
+        let _ = log;
+        true
+    }
+
     /// The log `log`, which holds a segment of `stream`. Cheap; it need not exist yet.
     fn log(&self, log: LogId, stream: StreamId) -> Arc<dyn Log>;
 

@@ -178,6 +178,10 @@ impl Wal for MemoryWal {
         found.collect()
     }
 
+    fn may_have(&self, log: LogId) -> bool {
+        self.inner.lock().logs.contains_key(&log)
+    }
+
     fn log(&self, log: LogId, stream: StreamId) -> Arc<dyn Log> {
         Arc::new(MemoryLog { wal: self.clone(), log, stream })
     }

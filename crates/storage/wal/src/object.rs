@@ -424,6 +424,10 @@ impl Wal for ObjectWal {
         self.recovered.clone()
     }
 
+    fn may_have(&self, log: LogId) -> bool {
+        self.shared.known(log).is_some()
+    }
+
     fn log(&self, log: LogId, stream: StreamId) -> Arc<dyn Log> {
         let new = || Arc::new(LogState::new(log, stream, None));
         let state = Arc::clone(self.shared.logs.write().entry(log).or_insert_with(new));

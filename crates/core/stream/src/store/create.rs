@@ -13,8 +13,9 @@ use crate::lane::Stream;
 use crate::record::{LABEL_BYTES_MAX, Lifecycle, NEXT_STREAM, Segment, StreamRecord};
 use crate::recover::{FoundLogs, recover};
 
-/// Ids reserved by one metadata write. Any that are unused when the store closes are never
-/// assigned.
+/// Ids that a store reserves by one metadata write. Any that are unused when it closes are never
+/// assigned. Other nodes reserve only what they use, because the object engine keeps a bit for
+/// each id.
 const IDS_AT_ONCE: u64 = 1_000;
 
 /// The settings of a new stream.
@@ -144,7 +145,7 @@ impl Shared {
     pub(super) fn reserve_ids(&self, count: u64) -> Result<u64, MetaError> {
         let mut free = self.free_ids.lock();
         if free.end - free.start < count {
-            *free = reserve(&*self.meta, &*self.entropy, self.above_logs, count)?;
+            *free = reserve(&*self.meta, &*self.entropy, self.above_logs, count.max(IDS_AT_ONCE))?;
         }
         let first = free.start;
         free.start += count;
@@ -164,7 +165,7 @@ fn above_streams(meta: &dyn MetaStore, from: u64) -> Result<u64, MetaError> {
     Ok(free)
 }
 
-/// Reserves at least `count` unused ids, none below `above`. The counter in metadata is not enough:
+/// Reserves `count` unused ids, none below `above`. The counter in metadata is not enough:
 /// metadata may have been restored from a backup, and a new stream would then find another stream's
 /// records in its log.
 pub(super) fn reserve(
@@ -192,7 +193,7 @@ pub(super) fn reserve(
             0 => 0,
             next => above_streams(meta, next.max(above))?,
         };
-        let after = next.saturating_add(count.max(IDS_AT_ONCE));
+        let after = next.saturating_add(count);
         if next == 0 || after - next < count {
             let what = format!("the record store/next-stream holds {next}");
             return Err(Refusal::Corrupt { what }.into());

@@ -24,6 +24,10 @@ impl Store {
         let stream = self.find(id)?.ok_or(StreamError::NotFound { stream: id })?;
         stream.delete()?;
         self.forget(&[id]);
+        // Otherwise the next open notes it.
+        if let Ok((record, _)) = self.shared.record(id) {
+            self.note_tombstone(id, &record);
+        }
         Ok(())
     }
 
@@ -114,7 +118,7 @@ impl Store {
                     let record = stream.deleted(record);
                     let write = Write::put(stream_key(stream.part()), record.encode());
                     writes.push(write.only_if(Condition::Version(version)));
-                    deleted.push((stream, act));
+                    deleted.push((stream, record, act));
                 }
                 // The stream's record was never created.
                 Err(StreamError::NotFound { .. }) => self.note_written(stream),
@@ -129,10 +133,11 @@ impl Store {
             return Ok(contended);
         }
         let outcomes = self.shared.meta.batch(writes)?;
-        for ((stream, _act), outcome) in deleted.into_iter().zip(outcomes) {
+        for ((stream, record, _act), outcome) in deleted.into_iter().zip(outcomes) {
             match outcome.done() {
                 Some(_) => {
                     stream.discard();
+                    self.note_tombstone(stream.part(), &record);
                     self.note_written(stream);
                 }
                 None => contended.push(stream.clone()),

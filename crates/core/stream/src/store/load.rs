@@ -175,6 +175,7 @@ impl Store {
                 let its = Condition::Version(item.stored.version);
                 gone.push(Write::delete(item.key).only_if(its));
             } else {
+                self.note_tombstone(id, &record);
                 report.deleting += 1;
             }
         }

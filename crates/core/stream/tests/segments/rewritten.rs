@@ -4,7 +4,7 @@
 use super::*;
 
 /// Writes the stream anew, with one entry for each two. What is left unfinished changes nothing.
-fn rewrite(stream: &Stream) -> thetis_stream::Rewriting {
+pub(super) fn rewrite(stream: &Stream) -> thetis_stream::Rewriting {
     let mut rewriting = stream.rewrite().unwrap().unwrap();
     let left = rewriting.left();
     let mut at = left.start;

@@ -257,7 +257,9 @@ impl Journal {
         if readable.is_err() {
             // Abandon the copies made so far. Their file can be removed like any other dead file.
             for (stream, _) in runs {
-                stream.index.lock().rare_mut().moving.clear();
+                let mut index = stream.index.lock();
+                let rare = index.rare_mut();
+                rare.shadowed |= !std::mem::take(&mut rare.moving).is_empty();
             }
         }
         let readable = readable?;

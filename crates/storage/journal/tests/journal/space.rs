@@ -99,6 +99,24 @@ fn one_reclaim_empties_all_files_in_which_little_lives() {
     assert_eq!(read.len() as u64, FILES);
 }
 
+/// Until then, the owner must remember that the stream is deleted.
+#[test]
+fn a_discarded_stream_is_forgotten_with_its_last_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let journal = open(directory.path());
+    append(&journal, &journal.log(StreamId(1)), ENTRY);
+    journal.log(StreamId(1)).discard();
+    journal.reclaim().unwrap();
+    assert!(journal.may_have(StreamId(1)), "its file is still open");
+    (0..2 * ENTRIES_A_FILE).for_each(|_| append(&journal, &journal.log(StreamId(2)), ENTRY));
+    journal.close().unwrap();
+    let journal = open(directory.path());
+    journal.log(StreamId(1)).discard();
+    journal.log(StreamId(2)).discard();
+    journal.reclaim().unwrap();
+    assert!(!journal.may_have(StreamId(1)));
+}
+
 /// Operators compare the two.
 #[test]
 fn no_file_has_more_live_bytes_than_bytes() {

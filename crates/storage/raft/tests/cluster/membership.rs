@@ -91,6 +91,17 @@ fn a_member_that_was_away_while_the_log_was_cut_gets_a_snapshot() {
 }
 
 #[test]
+fn restarts_do_not_keep_the_log_from_being_cut() {
+    let mut nodes = cluster(1, &World::default());
+    for _ in 0..2 {
+        (0..4_200).for_each(|_| put(nodes[0].member(), 1, "value"));
+        nodes[0].stop();
+        nodes[0].restart();
+    }
+    eventually("the log to be cut", || (nodes[0].member().status().cut > 200).then_some(()));
+}
+
+#[test]
 fn a_member_that_lost_its_disk_comes_back_as_another() {
     let mut nodes = cluster(3, &World::default());
     put(nodes[0].member(), 1, "kept");
