@@ -26,7 +26,7 @@ A node leaves out the metrics of what it does not have, such as a cluster, a rac
 appear only after their first event.
 ";
 
-const COLUMNS: &str = "| name | type | labels | meaning |\n|---|---|---|---|\n";
+const COLUMNS: &str = "| name and labels | type | meaning |\n|---|---|---|\n";
 
 /// The page's headings, with the beginnings of the names under each.
 const SECTIONS: [(&str, &[&str]); 11] = [
@@ -148,9 +148,10 @@ impl Families {
             let section = SECTIONS.iter().position(|(_, words)| words.iter().any(begins));
             let section = section.unwrap_or_else(|| panic!("{name} needs a place in SECTIONS"));
             let suffix = if kind == "counter" { "_total" } else { "" };
-            let labels = Vec::from_iter(labels.iter().map(|it| format!("`{it}`"))).join(", ");
+            let labels = Vec::from_iter(labels.iter().map(String::as_str)).join(", ");
+            let labels = if labels.is_empty() { labels } else { format!("{{{labels}}}") };
             sections[section] +=
-                &format!("| `{name}{suffix}` | {kind} | {labels} | {} |\n", cell(help));
+                &format!("| `{name}{suffix}{labels}` | {kind} | {} |\n", cell(help));
         }
         HEAD.to_owned() + &sections.concat()
     }

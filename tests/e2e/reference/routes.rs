@@ -1,7 +1,5 @@
 //! docs/reference/openapi.json as a node serves it, and routes.md, which is made from it.
 
-use std::collections::BTreeMap;
-
 use serde_json::Value;
 use thetis_e2e::api::get;
 use thetis_e2e::builder::Listener::Admin;
@@ -33,11 +31,11 @@ fn the_routes_are_current() {
 }
 
 fn page(document: &Value) -> String {
-    let mut rows_by_tag = BTreeMap::<&str, String>::new();
+    let mut page = format!("{HEAD}\n{COLUMNS}");
     for (path, operations) in document["paths"].as_object().expect("it has paths") {
         for method in METHODS {
             let Some(operation) = operations.get(method) else { continue };
-            *rows_by_tag.entry(text(&operation["tags"][0])).or_default() += &format!(
+            page += &format!(
                 "| `{} {}` | {} | {} |\n",
                 method.to_uppercase(),
                 path.trim_start_matches("/api/v1"),
@@ -46,8 +44,6 @@ fn page(document: &Value) -> String {
             );
         }
     }
-    let mut page = HEAD.to_owned();
-    page.extend(rows_by_tag.iter().map(|(tag, rows)| format!("\n## {tag}\n\n{COLUMNS}{rows}")));
     page
 }
 

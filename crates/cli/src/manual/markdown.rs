@@ -10,35 +10,46 @@ const HEAD: &str = "\
 <!-- Generated from the help texts by `THETIS_RECORD=1 cargo xtask test reference::`. -->
 
 `thetis COMMAND --help` prints the same. [Values](values.md) says how sizes, durations and times are written.
+An argument such as `<NAME>` is required, and `[NAME]` is optional.
 ";
-
-const COLUMNS: &str = "| argument | meaning |\n|---|---|\n";
 
 /// The heading of the flags that are settings of the node. They have a page of their own.
 const SETTINGS: &str = "Settings";
 
-/// An option that so many commands have, with the same meaning, is described once.
-const SHARING_COMMANDS_MIN: usize = 10;
+/// Each listener, and a command that has only `--json` and the options to connect to it.
+const LISTENERS: [(&str, &str); 2] =
+    [("Kafka", "thetis group list"), ("Admin", "thetis link list")];
 
-/// The rows of the options that are described once, by their long names.
-type SharedRows = BTreeMap<String, String>;
+/// An entry in a command's list of arguments.
+#[derive(Clone, PartialEq)]
+struct Entry {
+    name: String,
+    line: String,
+}
+
+/// The options to connect to a listener, and the entry that stands for them.
+struct Connection {
+    options: Vec<Entry>,
+    link: Entry,
+}
 
 /// The whole page.
 pub(super) fn page(tree: Command) -> String {
     let mut tree = tree.disable_help_subcommand(true);
     tree.build();
-    let commands = descendants(&tree);
-    let shared = shared_rows(&commands);
-    let mut page = format!("{HEAD}\n| command | does |\n|---|---|\n");
-    for command in visible(&tree) {
-        let name = command.get_name();
-        let about = cell(&text(command.get_about()));
-        page += &format!("| [`{name}`](#thetis-{name}) | {about} |\n");
-    }
-    page += &notes(&tree);
-    page += &format!("\n## Shared options\n\n{COLUMNS}");
-    page.extend(shared.values().map(String::as_str));
-    page.extend(commands.iter().map(|command| section(command, &shared)));
+    let index = visible(&tree).map(|it| format!("[`{0}`](#thetis-{0})", it.get_name()));
+    let mut page = format!("{HEAD}\nThe commands are {}.\n", Vec::from_iter(index).join(", "));
+    let global = shared_entries(&descendants(&tree), &[]);
+    page += &format!("{}\nAll commands take:\n\n{}", notes(&tree), lines(&global));
+    let connections = LISTENERS.map(|(listener, sample)| {
+        let sample = descendants(&tree).into_iter().find(|it| it.get_bin_name() == Some(sample));
+        let mut options = entries(sample.expect("the command exists"), &[]);
+        options.retain(|it| it.name != "`--json`" && !global.contains(it));
+        page += &format!("\n## {listener} options\n\n{}", lines(&options));
+        let name = format!("[{listener} options](#{}-options)", listener.to_lowercase());
+        Connection { options, link: Entry { line: format!("- {name}.\n"), name } }
+    });
+    page.extend(visible(&tree).map(|command| chapter(command, &global, &connections)));
     page
 }
 
@@ -55,66 +66,79 @@ fn is_setting(argument: &Arg) -> bool {
     argument.get_help_heading() == Some(SETTINGS)
 }
 
-/// The arguments that a command's section names.
-fn arguments(command: &Command) -> impl Iterator<Item = &Arg> {
-    command
-        .get_arguments()
-        .filter(|it| !it.is_hide_set() && !is_setting(it) && it.get_id() != "help")
-}
-
-/// Of an option with several meanings, the most frequent one is shared.
-fn shared_rows(commands: &[&Command]) -> SharedRows {
-    let mut counts = BTreeMap::<(String, String), usize>::new();
-    for argument in commands.iter().flat_map(|it| arguments(it)) {
-        if let Some(long) = argument.get_long() {
-            *counts.entry((long.to_owned(), row(argument))).or_default() += 1;
+/// A command's arguments, with a link in place of each connection's options.
+fn entries(command: &Command, connections: &[Connection]) -> Vec<Entry> {
+    let mut arguments = Vec::from_iter(command.get_arguments());
+    arguments.retain(|it| !it.is_hide_set() && !is_setting(it) && it.get_id() != "help");
+    arguments.sort_by_key(|argument| !argument.is_positional());
+    let mut entries = Vec::from_iter(arguments.into_iter().map(entry));
+    for Connection { options, link } in connections {
+        if options.iter().all(|it| entries.contains(it)) {
+            entries.retain(|it| !options.contains(it));
+            entries.push(link.clone());
         }
     }
-    counts.retain(|_, count| *count >= SHARING_COMMANDS_MIN);
-    let mut rarest_first = Vec::from_iter(counts);
-    rarest_first.sort_by_key(|(_, count)| *count);
-    rarest_first.into_iter().map(|(option, _)| option).collect()
+    entries
 }
 
-fn section(command: &Command, shared: &SharedRows) -> String {
+/// The entries that all of these commands have.
+fn shared_entries(commands: &[&Command], connections: &[Connection]) -> Vec<Entry> {
+    let each = commands.iter().map(|it| entries(it, connections));
+    each.reduce(|all, next| all.into_iter().filter(|it| next.contains(it)).collect())
+        .unwrap_or_default()
+}
+
+/// A command and its subcommands. An argument is described again only if its meaning changes.
+fn chapter(parent: &Command, global: &[Entry], connections: &[Connection]) -> String {
+    let mut described = BTreeMap::new();
+    let mut section = |command: &Command, left_out: &[Entry]| {
+        let mut own = entries(command, connections);
+        own.retain(|it| !global.contains(it) && !left_out.contains(it));
+        let (repeated, new): (Vec<_>, Vec<_>) = own.into_iter().partition(|it| {
+            described.insert(it.name.clone(), it.line.clone()).as_ref() == Some(&it.line)
+        });
+        let mut list = lines(&new);
+        if !repeated.is_empty() {
+            let names = Vec::from_iter(repeated.into_iter().map(|it| it.name));
+            list += &format!("- As above: {}.\n", names.join(", "));
+        }
+        if command.get_arguments().any(is_setting) {
+            list += "- Each [setting](settings.md) is a flag, too.\n";
+        }
+        let gap = if list.is_empty() { "" } else { "\n" };
+        format!("{}{gap}{list}{}", opening(command), notes(command))
+    };
+    let subcommands = descendants(parent);
+    let mut shared = shared_entries(&subcommands, connections);
+    shared.retain(|it| !global.contains(it));
+    let mut chapter =
+        section(parent, if parent.is_subcommand_required_set() { &shared } else { &[] });
+    if !shared.is_empty() {
+        chapter += &format!("\nAll subcommands take:\n\n{}", lines(&shared));
+    }
+    chapter.extend(subcommands.iter().map(|it| section(it, &shared)));
+    chapter
+}
+
+/// A command's heading and purpose. Its command line is shown only if an option is required, which the list does not say.
+fn opening(command: &Command) -> String {
     let name = command.get_bin_name().unwrap_or_default();
     let level = "#".repeat(name.split(' ').count());
     let about = text(command.get_long_about().or(command.get_about()));
-    let mut section = format!("\n{level} {name}\n\n{}.", about.trim_end_matches('.'));
-    section += &listed("Also called", command.get_visible_aliases());
-    section += "\n";
-    if !command.is_subcommand_required_set() {
-        section += &usage(command, shared);
+    let aliases = listed("Also called", command.get_visible_aliases());
+    let mut opening = format!("\n{level} {name}\n\n{}.{aliases}\n", about.trim_end_matches('.'));
+    let usage = command.clone().render_usage().to_string();
+    if usage.contains("--") {
+        opening += &format!("\n```text\n{}\n```\n", usage.trim_start_matches("Usage: "));
     }
-    section + &notes(command)
+    opening
 }
 
-/// The command line, and what its arguments mean.
-fn usage(command: &Command, shared: &SharedRows) -> String {
-    let line = command.clone().render_usage().to_string();
-    let mut usage = format!("\n```text\n{}\n```\n", line.trim_start_matches("Usage: "));
-    let mut own = String::new();
-    let mut others = Vec::new();
-    let mut arguments = Vec::from_iter(arguments(command));
-    arguments.sort_by_key(|argument| !argument.is_positional());
-    for argument in arguments {
-        let row = row(argument);
-        match argument.get_long() {
-            Some(long) if shared.get(long) == Some(&row) => others.push(format!("`--{long}`")),
-            _ => own += &row,
-        }
-    }
-    if !own.is_empty() {
-        usage += &format!("\n{COLUMNS}{own}");
-    }
-    usage += &format!("\n[Shared options](#shared-options): {}.", others.join(", "));
-    if command.get_arguments().any(is_setting) {
-        usage += " Each [setting](settings.md) is a flag, too.";
-    }
-    usage + "\n"
+fn lines(entries: &[Entry]) -> String {
+    entries.iter().map(|it| it.line.as_str()).collect()
 }
 
-fn row(argument: &Arg) -> String {
+fn entry(argument: &Arg) -> Entry {
     let short = argument.get_long().and(argument.get_short());
     let short = short.map(|letter| format!("`-{letter}`, ")).unwrap_or_default();
     let help = text(argument.get_long_help().or(argument.get_help()));
@@ -127,7 +151,9 @@ fn row(argument: &Arg) -> String {
     }
     let aliases = argument.get_visible_aliases().unwrap_or_default();
     meaning += &listed("Also called", aliases.iter().map(|alias| format!("--{alias}")));
-    format!("| {short}`{}` | {} |\n", cell(&argument.to_string()), cell(&meaning))
+    let name = argument.get_long().map_or_else(|| argument.to_string(), |it| format!("--{it}"));
+    let line = format!("- {short}`{argument}`: {}\n", meaning.replace('\n', " "));
+    Entry { name: format!("`{name}`"), line }
 }
 
 /// What `--help` prints below the options, such as examples.
@@ -144,8 +170,4 @@ fn listed(opening: &str, words: impl Iterator<Item = impl std::fmt::Display>) ->
 
 fn text(styled: Option<&clap::builder::StyledStr>) -> String {
     styled.map(ToString::to_string).unwrap_or_default()
-}
-
-fn cell(text: &str) -> String {
-    text.replace('\n', " ").replace('|', "\\|")
 }
