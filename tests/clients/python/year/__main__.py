@@ -28,8 +28,8 @@ TURNS_MAX = 91
 # The turns of a quarter in which something happens.
 REPLACEMENT, FULL_DISKS, RENEWAL, LAPSE = 1, 3, 6, 7
 RESTARTS = {2, 5, 8, *range(15, TURNS_MAX, 8)}
-# What the ballast leaves of a disk: the node's reserve of 8 MiB, and room for a topic.
-ROOM_BYTES = 16 << 20
+# What is free on a disk before a topic fills it.
+ROOM_BYTES = 32 << 20
 
 
 class Year:
@@ -62,13 +62,12 @@ class Year:
         self.sites.three.start()
 
     def fill_disks(self):
-        """A topic fills what a ballast leaves of each disk. Deleting the topic has to make room."""
+        """The disks shrink, and a topic fills them. Deleting the topic has to make room."""
         # The link leaves out a name that begins with an underscore.
         one, topic = self.sites.one, "_flood"
         one.api("POST", "topics", {"name": topic, "partitions": 1})
         for node in self.sites.east:
-            with open(node.data / "ballast", "w") as file:
-                os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(node.data).free - ROOM_BYTES)
+            node.resize_disk(shutil.disk_usage(node.data).used + ROOM_BYTES)
         producer, errors = Producer(login(self.sites.east) | {"retries": 0}), []
         while not any(it and it.name() == "KAFKA_STORAGE_ERROR" for it in errors):
             options = {"timestamp": self.sites.now_ms(), "on_delivery": lambda error, _: errors.append(error)}
@@ -78,7 +77,7 @@ class Year:
         one.api("DELETE", f"topics/{topic}")
         self.sites.await_whole()
         for node in self.sites.east:
-            (node.data / "ballast").unlink()
+            node.resize_disk()
 
     def begin_day(self, turn):
         """Sets the clock. Certificates are renewed when their node warns, except that those of one node lapse first."""
@@ -120,6 +119,8 @@ class Year:
             self.work_during(turn, self.restart, OF_A_RESTART)
         else:
             self.residents.work(turn)
+        # The step of the clock would turn a moment of lag into days.
+        sites.await_copy()
         if within % 3 == 1:
             until("all nodes list what they have", self.expiry.look)
 
@@ -143,7 +144,7 @@ def main(server, faketime, tables_python, directory, minutes):
     shutil.rmtree(directory, ignore_errors=True)
     os.makedirs(directory)
     os.chdir(directory)
-    print(f"logs, buckets and samples are in {directory}")
+    print(f"logs and samples are in {directory}")
     logging.basicConfig(filename="clients.log", format="%(asctime)s %(message)s")
     failures = Year(Sites(server, faketime, Path(directory)), tables_python, int(minutes)).play()
     assert not failures, "\n".join(failures)

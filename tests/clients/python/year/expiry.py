@@ -3,7 +3,6 @@
 import json
 from collections import Counter
 
-from confluent_kafka import TopicPartition
 from kafka import KafkaAdminClient
 
 from .residents import PROFILES
@@ -20,7 +19,7 @@ class Expiry:
         self.first_seen, self.kinds = {}, set()
 
     def days_with_records(self, topic):
-        start, _ = self.residents.scanner.get_watermark_offsets(TopicPartition(topic, 0))
+        start = self.sites.one.logs(topic)[0]["start"]
         offsets = self.residents.offsets[topic]
         if early := [day for day, it in offsets.items() if it < start and self.sites.day - day < RETENTION_DAYS]:
             raise RuntimeError(f"{topic} has lost the records of the days {early}")

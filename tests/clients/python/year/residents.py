@@ -1,4 +1,4 @@
-"""The topics and clients that stay all year. Every record is read back at both sites, once and in order."""
+"""The topics and clients that stay all year. Every record is read back, once and in order."""
 
 import json
 import logging
@@ -90,6 +90,8 @@ class Residents:
         one, west = self.sites.one, self.sites.west
         for name, profile in PROFILES.items():
             one.api("POST", "topics", {"name": name, "partitions": PARTITIONS, "settings": {"thetis.profile": profile}})
+        # Pulsar's client dates its messages by the real clock, so they would expire at once.
+        one.api("PATCH", "topics/messages", {"settings": {"retention.ms": "-1", "retention.bytes": "50000"}})
         self.schema = one.api("POST", "subjects/accounts-value/versions", {"schema": json.dumps(ACCOUNT)})["id"]
         # Only a table with keys can level off: any other keeps every record.
         table = {"cleanup.policy": "compact", "thetis.table": "schema", "thetis.table.interval.ms": "2000"}

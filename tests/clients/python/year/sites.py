@@ -7,6 +7,7 @@ import ssl
 import subprocess
 import time
 from http.client import HTTPException, HTTPSConnection
+from urllib.parse import quote
 
 from programs.process import REPOSITORY
 from programs.waiting import PATIENCE_S
@@ -14,6 +15,8 @@ from programs.waiting import PATIENCE_S
 PASSWORD = "a-year-in-an-hour"
 TOKEN_SECRET = "s" * 32
 DAY_MS = 86_400_000
+# With less than 1 GiB free, a node holds no records for a link.
+DISK_BYTES = 2 << 30
 EAST = {"one": "127.0.0.1", "two": "127.0.0.2", "three": "127.0.0.3"}
 NEW_KEY = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
 
@@ -28,7 +31,7 @@ SHORTER = {
     "group.rebalance_delay": "0ms",
 }
 # A light load would need most of the year to fill these once.
-SMALLER = {"journal.file_bytes": "1MiB", "objects.cache": "1MiB"}
+SMALLER = {"journal.file_bytes": "1MiB", "objects.cache": "1MiB", "kafka.internal_partitions": 6}
 
 
 class Unavailable(Exception):
@@ -64,7 +67,10 @@ class Node:
     def new_disk(self):
         if self.data.is_mount():
             run(f"umount {self.name}")
-        run(f"mount -t tmpfs -o size=256m tmpfs {self.name}")
+        run(f"mount -t tmpfs -o size={DISK_BYTES} tmpfs {self.name}")
+
+    def resize_disk(self, size=DISK_BYTES):
+        run(f"mount -o remount,size={size} {self.name}")
 
     def certify(self, lapse_day):
         for file, ca in [(self.name, "ca"), (f"{self.name}-server", "server-ca")]:
@@ -149,6 +155,11 @@ class Node:
         assert not page["next_cursor"], f"{self.name} has over 1000 {path}"
         return page["items"]
 
+    def logs(self, topic):
+        logs = [it.get("log") for it in self.items(f"topics/{quote(topic, '')}/partitions")]
+        assert all(logs), f"a partition of {topic} has no leader"
+        return logs
+
     def problems(self):
         return json.loads(self.request("GET", "/health")[1]).get("problems", [])
 
@@ -164,6 +175,8 @@ class Sites:
         run("ip link set lo up")
         # A killed process leaves libfaketime's files there.
         run("mount -t tmpfs tmpfs /dev/shm")
+        os.mkdir("buckets")
+        run("mount -t tmpfs tmpfs buckets")
         (directory / "admin.txt").write_text(f"admin:{PASSWORD}")
         (directory / "token-secret").write_text(TOKEN_SECRET)
         for ca in ["ca", "server-ca"]:
@@ -188,11 +201,23 @@ class Sites:
         for node in self.nodes:
             until("the day has begun", lambda it=node: it.api("POST", "session")["expires_ms"] > self.now_ms())
 
+    def await_copy(self):
+        def ends(node, topic):
+            return [it["end"] for it in node.logs(topic)]
+
+        # On a busy machine the link may pause for minutes before it looks for new topics.
+        until("the link has copied the topics", lambda: self.west.api("POST", "links/east/sync") is not None)
+        for topic in [it["name"] for it in self.one.items("topics") if it["name"][0] != "_"]:
+            until(f"{topic} is copied", lambda it=topic: ends(self.west, it) == ends(self.one, it))
+
     def await_whole(self):
         def is_whole():
             cluster = self.one.api("GET", "cluster")
-            assert len(cluster["nodes"]) == 3, cluster
-            assert all(it["owner"] == it["home"] and len(it["copies"]) == 3 for it in cluster["shards"]), cluster
+            assert len(cluster["nodes"]) == 3 and not cluster["moves_pending"], cluster
+            for shard in cluster["shards"]:
+                # That of a replaced node may stay for days, so it is left to the sizes.
+                assert shard["owner"] == shard["home"] or shard["purpose"] == "closed", shard
+                assert len(shard["copies"]) == 3, shard
             # Only now, because a shard that has just returned home is not open yet.
             faults = [it for node in self.nodes for it in node.problems() if it["severity"] != "warning"]
             assert not faults, faults

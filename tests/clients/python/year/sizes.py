@@ -62,6 +62,7 @@ class Sizes:
             found = {
                 "memory, KiB": of_process(node, "status", "RssAnon"),
                 "memory kept for clients, bytes": {purpose: int(it) for purpose, it in kept},
+                "shards": len(node.api("GET", "cluster")["shards"]),
                 "threads": of_process(node, "status", "Threads"),
                 "open files and sockets": len(os.listdir(f"/proc/{node.process.pid}/fd")),
                 "lines of metrics": metrics.count("\n"),

@@ -13,7 +13,7 @@ import pulsar_wire as wire
 from programs.waiting import PATIENCE_S, same
 
 from .residents import ACCOUNT, PARTITIONS, PROFILES, consumer, expect, login
-from .sites import EAST, PASSWORD, TOKEN_SECRET, until
+from .sites import EAST, PASSWORD, TOKEN_SECRET
 
 # Turns for which topics, users and schemas stay: one for each profile, so that the mix is always the same.
 STAY = len(PROFILES)
@@ -64,7 +64,6 @@ def arrive(sites, turn):
 def leave(sites, turn):
     name, api = name_of(turn), sites.one.api
     for topic in [name, f"{name}-p"]:
-        until(f"{topic} is copied", lambda it=topic: sites.west.api("GET", f"topics/{it}"))
         api("DELETE", f"topics/{topic}")
         # A link never deletes a copy.
         sites.west.api("DELETE", f"topics/{topic}")
