@@ -4,17 +4,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use thetis_meta::{Condition, MetaError, Write};
-use thetis_types::StreamId;
 use thetis_types::account::{Account, Purpose};
 
 use crate::collision::{Claims, spelling};
 use crate::copies::check_no_link;
 use crate::names::{Claimed, check_name};
-use crate::shards::Placement;
+use crate::shards::{Placement, Planned};
 use crate::topics::bytes_of;
 use crate::{
     CHANGE_TRIES_MAX, Catalog, CatalogError, Configs, Format, PARTITIONS_MAX, Topic, TopicId,
-    TopicRecord, TopicSpec, admit, is_internal, segments, stream_spec,
+    TopicRecord, TopicSpec, Written, admit, is_internal, segments, stream_spec,
 };
 
 type Created = Result<Arc<Topic>, CatalogError>;
@@ -209,6 +208,46 @@ impl Catalog {
         checked.into_iter().map(|spec| spec.and_then(|_| made.next().expect("bound"))).collect()
     }
 
+    /// Makes `streams`, then writes `records`, each of which names so many of them, in order. They go in one batch where
+    /// they fit, so that a topic costs one flush. Returns what became of the records.
+    pub(crate) fn make(&self, streams: Vec<Planned>, records: Vec<(Write, usize)>) -> Vec<Written> {
+        let (records, counts): (Vec<_>, Vec<_>) = records.into_iter().unzip();
+        let puts = streams.iter().map(|stream| stream.write().with_token(self.token()));
+        let mut written = self.write_all(puts.chain(records).collect());
+        let records = written.split_off(streams.len());
+        // After an unknown outcome a record may name its streams, so they stay.
+        let has_failed = |it: &Written| matches!(it, Ok(None) | Err(MetaError::Refused(_)));
+        let are_unnamed = records
+            .iter()
+            .zip(counts)
+            .flat_map(|(it, count)| std::iter::repeat_n(has_failed(it), count));
+        let (mut served, mut abandoned, mut deletes) = (Vec::new(), Vec::new(), Vec::new());
+        for ((stream, written), is_unnamed) in streams.into_iter().zip(written).zip(are_unnamed) {
+            match written {
+                Err(MetaError::Refused(_)) => {}
+                // The leader of that shard hears of a stream only through its topic.
+                Ok(Some(version))
+                    if is_unnamed && self.shards.store(stream.id().shard()).is_none() =>
+                {
+                    deletes.push(
+                        Write::delete(stream.write().key).only_if(Condition::Version(version)),
+                    );
+                }
+                _ => {
+                    abandoned.extend(is_unnamed.then_some(stream.id()));
+                    served.push(stream);
+                }
+            }
+        }
+        self.shards.begin(served);
+        if !abandoned.is_empty() {
+            self.shards.abandon(&abandoned);
+        }
+        // What a failure leaves is deleted when its shard opens again.
+        self.write_all(deletes);
+        records
+    }
+
     /// Makes the streams of `specs` and binds the names. Streams whose topic certainly has not got its
     /// name are abandoned.
     fn bind(
@@ -239,16 +278,11 @@ impl Catalog {
         let records: Vec<TopicRecord> = specs.iter().zip(ids).map(record).collect();
         let puts = specs.iter().zip(&records).map(|(spec, record)| {
             let guard = spelling(spec).and_then(|it| claims.get(&it).cloned());
-            Write { guard, ..self.put(record, Condition::Absent) }
+            (Write { guard, ..self.put(record, Condition::Absent) }, record.partitions.len())
         });
         let puts = puts.collect();
         let written = self.make(streams, puts);
         let bound = records.into_iter().zip(written).map(|(record, written)| {
-            // After an unknown outcome the name may be bound to the streams, so they stay.
-            if matches!(written, Ok(None) | Err(MetaError::Refused(_))) {
-                let streams: Vec<_> = record.partitions.iter().copied().map(StreamId).collect();
-                self.shards.abandon(&streams);
-            }
             let Some(version) = written? else {
                 return Err(match self.look_again(&record.name)? {
                     None if !claims.is_empty() => CatalogError::Contended { name: record.name },

@@ -381,19 +381,6 @@ impl Catalog {
         self.topics.read().iter_from(first).take(count).cloned().collect()
     }
 
-    /// Makes `streams`, then writes `records`, which may name them: behind them in one batch, where they
-    /// fit, so that a topic costs one flush. Returns what became of the records.
-    fn make(&self, streams: Vec<Planned>, records: Vec<Write>) -> Vec<Written> {
-        let puts = streams.iter().map(|stream| stream.write().with_token(self.token()));
-        let mut written = self.write_all(puts.chain(records).collect());
-        let records = written.split_off(streams.len());
-        // Where a record may name it, a stream that may exist is served.
-        let may_exist = |written: &Written| !matches!(written, Err(MetaError::Refused(_)));
-        let streams = streams.into_iter().zip(&written);
-        self.shards.begin(streams.filter(|(_, written)| may_exist(written)).map(|(it, _)| it));
-        records
-    }
-
     /// Takes over what metadata holds under `name`.
     ///
     /// A node that runs alone is the only writer, so if a write loses there, an earlier one of its own has won:
@@ -435,11 +422,8 @@ impl Catalog {
         added: Vec<Planned>,
     ) -> Result<Arc<Topic>, CatalogError> {
         let put = self.put(&record, Condition::Version(topic.version));
-        let added_ids: Vec<StreamId> = added.iter().map(Planned::id).collect();
-        let written = self.make(added, vec![put]).pop().expect("one outcome for each write");
-        if matches!(written, Ok(None) | Err(MetaError::Refused(_))) {
-            self.shards.abandon(&added_ids);
-        }
+        let records = vec![(put, added.len())];
+        let written = self.make(added, records).pop().expect("one outcome for each write");
         let Some(version) = written? else {
             self.look_again(&record.name)?;
             return Err(CatalogError::Contended { name: record.name });
@@ -499,9 +483,9 @@ impl Catalog {
         let resolved = batch.iter().map(|write| match resolve(&**meta, write) {
             Ok(Resolved::Done { version }) => Ok(Some(version)),
             Ok(Resolved::Gone) => Ok(Some(Version::default())),
-            Ok(Resolved::Overtaken { .. }) => Ok(None),
-            // That a read was refused says nothing of the write (invariant CERTAIN).
-            Ok(Resolved::NotDone { .. }) | Err(_) => {
+            // A refused read says nothing of the write (invariant CERTAIN). Nor does another node's record: that may be a
+            // change of the one just written, and name its streams.
+            Ok(Resolved::NotDone { .. } | Resolved::Overtaken { .. }) | Err(_) => {
                 Err(MetaError::Unknown { cause: cause.clone() })
             }
         });

@@ -103,6 +103,21 @@ impl KeptTopic {
         states_key(self.topic.id).number(self.deletion).word(word)
     }
 
+    /// Writes records under [`KeptTopic::state_key`]. Blocks.
+    ///
+    /// # Errors
+    /// Metadata failed.
+    pub fn save(&self, meta: &dyn MetaStore, puts: Vec<Write>) -> Result<(), CatalogError> {
+        let deletes = Vec::from_iter(puts.iter().map(|it| Write::delete(it.key.clone())));
+        write_all(meta, puts)?;
+        // A purge that has begun meanwhile may have missed them.
+        let now = meta.get(&self.key())?.map(|it| open_json::<KeptTopic>(KEPT, &it.value));
+        if now.transpose()?.is_none_or(|it| it.until_ms == 0) {
+            write_all(meta, deletes)?;
+        }
+        Ok(())
+    }
+
     /// Saves the records of these keys for a restore.
     pub(crate) fn save_keys(
         &self,

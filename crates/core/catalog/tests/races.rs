@@ -5,11 +5,12 @@ use std::sync::{Arc, Barrier, mpsc};
 use std::thread;
 
 use thetis_catalog::{
-    Catalog, CatalogError, Consumers, Deletion, HookError, Topic, TopicHooks, TopicSpec,
+    Catalog, CatalogError, Consumers, Deletion, HookError, Topic, TopicHooks, TopicSpec, shard_key,
 };
+use thetis_meta::{Key, KeyRange, MetaStore as _, Write};
 use thetis_stream::Stream;
-use thetis_types::Offset;
 use thetis_types::sync::Mutex;
+use thetis_types::{Offset, ShardId};
 
 use crate::rig::{Rig, append, configs, spec};
 use crate::shards::cluster;
@@ -95,6 +96,44 @@ fn of_two_nodes_that_create_two_spellings_one_succeeds() {
         };
         assert!(matches!(error, CatalogError::Name { .. }), "{error}");
     }
+}
+
+#[test]
+fn the_loser_of_a_name_leaves_no_stream_in_the_other_shard() {
+    let (nodes, _shards) = cluster();
+    nodes[1].create(spec("orders", 2)).unwrap();
+    assert!(matches!(nodes[0].create(spec("orders", 2)), Err(CatalogError::Exists { .. })));
+    let streams = KeyRange::under(shard_key(ShardId(1)).word("stream"));
+    assert_eq!(nodes[0].environment().meta.range(&streams, 9).unwrap().items.len(), 1);
+}
+
+#[test]
+fn a_topic_that_is_changed_before_its_creator_hears_of_it_keeps_its_streams() {
+    let rig = Rig::new();
+    let catalog = rig.open();
+    rig.meta.overtake_under("topic");
+    catalog.create(spec("orders", 1)).unwrap_err();
+    rig.meta.heal();
+    catalog.retain();
+    let catalog = rig.open();
+    append(catalog.get("orders").unwrap().partition(0).unwrap(), 0, 0);
+}
+
+#[test]
+fn state_that_is_saved_after_the_purge_of_its_topic_does_not_stay() {
+    let rig = Rig::new();
+    let catalog = rig.open();
+    let configs = configs(&[("thetis.undo.ms", "60000")]);
+    catalog.create(TopicSpec { configs, ..spec("orders", 1) }).unwrap();
+    catalog.delete("orders").unwrap();
+    let kept = catalog.kept_topics().remove(0);
+    let stays = |key: Key| {
+        kept.save(&*rig.meta, vec![Write::put(key.clone(), bytes::Bytes::new())]).unwrap();
+        rig.meta.get(&key).unwrap().is_some()
+    };
+    assert!(stays(kept.state_key("early")));
+    catalog.purge(&kept).unwrap();
+    assert!(!stays(kept.state_key("late")));
 }
 
 #[test]

@@ -116,6 +116,7 @@ enum Fault {
     /// Writes are performed and their answers lost; from the first on, the reads that would tell are
     /// refused.
     LoseAnswers,
+    Overtake,
 }
 
 /// The model of metadata, with one fault that strikes keys under one word.
@@ -149,6 +150,11 @@ impl FaultyMeta {
 
     pub(crate) fn lose_answers_under(&self, word: &'static str) {
         *self.fault.lock() = Some((word, Fault::LoseAnswers));
+    }
+
+    /// Loses the response to a write, and has another node write the record again before it is read back.
+    pub(crate) fn overtake_under(&self, word: &'static str) {
+        *self.fault.lock() = Some((word, Fault::Overtake));
     }
 
     pub(crate) fn heal(&self) {
@@ -210,6 +216,11 @@ impl MetaStore for FaultyMeta {
             Some((_, Fault::LoseAnswers)) => {
                 self.has_lost.store(true, Ordering::Relaxed);
                 self.store.batch(writes)?;
+                Err(MetaError::Unknown { cause: cause() })
+            }
+            Some((write, Fault::Overtake)) => {
+                let other = write.clone().only_if(thetis_meta::Condition::Any).with_token(1);
+                self.store.batch([writes, vec![other]].concat())?;
                 Err(MetaError::Unknown { cause: cause() })
             }
             _ => self.store.batch(writes),

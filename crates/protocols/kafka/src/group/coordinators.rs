@@ -251,7 +251,7 @@ impl Groups {
             .await?;
         let log =
             self.catalog.get(OFFSETS_TOPIC).and_then(|it| Some(it.partitions.get(index)?.id()));
-        let (mut writes, mut looks) = (Vec::new(), 0..SETTLE_LOOKS_MAX);
+        let mut looks = 0..SETTLE_LOOKS_MAX;
         for topic in kept {
             let offsets = loop {
                 let mut found = None;
@@ -269,12 +269,11 @@ impl Groups {
             if !offsets.is_empty()
                 && let Some(kept) = tokio::task::block_in_place(|| self.catalog.being_kept(topic))?
             {
-                writes.extend(offsets.iter().map(|it| it.put(&kept)));
+                let puts = offsets.iter().map(|it| it.put(&kept)).collect();
+                tokio::task::block_in_place(|| kept.save(&*self.catalog.environment().meta, puts))?;
             }
         }
-        Ok(tokio::task::block_in_place(|| {
-            thetis_meta::write_all(&*self.catalog.environment().meta, writes)
-        })?)
+        Ok(())
     }
 
     /// Adds the reports of this node's groups.
