@@ -10,6 +10,8 @@ use crate::layout::decimal_from;
 
 /// The most JSON text that one byte of a placeholder becomes. Longer text is not parsed.
 const JSON_BYTES_PER_BYTE: usize = 16;
+/// Fewer integers could be a multiple of the placeholder by chance.
+const SCALED_INTEGERS_MIN: usize = 16;
 
 /// What stands for a value that the database has left out.
 #[derive(Debug)]
@@ -96,7 +98,9 @@ impl Placeholder {
         let pairs = || items.iter().map(digits).zip(self.numbers::<i128>());
         let first = pairs().find(|(_, byte)| *byte != 0);
         let factor = first.map_or(1, |(item, byte)| item.unwrap_or(0).saturating_div(byte));
-        let is_scale = factor == 1 || (factor > 0 && factor % 10 == 0);
+        let is_integer = matches!(items, [Value::Int(_) | Value::Long(_), ..]);
+        let may_scale = !is_integer || items.len() >= SCALED_INTEGERS_MIN;
+        let is_scale = factor == 1 || (may_scale && factor > 0 && factor % 10 == 0);
         is_scale && pairs().all(|(item, byte)| item == Some(factor.saturating_mul(byte)))
     }
 
@@ -140,7 +144,7 @@ mod tests {
             assert!(placeholder.matches(&Value::String(text.into())), "{text}");
         }
         assert!(placeholder.matches(&numbers([0, -1, -2, 2])));
-        assert!(!placeholder.matches(&numbers([0, -2, -4, 4])));
+        assert!(!placeholder.matches(&numbers([0, -20, -40, 40])));
         assert!(!placeholder.matches(&numbers([0; 4])));
         assert!(!Placeholder::new(b"toast").matches(&Value::String(r#"{"toast":1}"#.into())));
         assert!(Placeholder::default().matches_text("b68a35a7-17ad-35b3-af2a-ae46edb4545a"));

@@ -84,6 +84,11 @@ impl Configs {
         if is_new(PLACEHOLDER) && is_idle {
             return refuse(PLACEHOLDER, format!("also set {TABLE}=cdc"));
         }
+        let former = topic.and_then(|it| it.config().table_placeholder.as_ref());
+        if former.zip(config.table_placeholder.as_ref()).is_some_and(|(old, new)| old != new) {
+            let fault = "a table would take the former placeholder for data; if no record has it, unset the setting first";
+            return refuse(PLACEHOLDER, fault.to_owned());
+        }
         let has_no_segments = topic.is_some_and(|it| it.segments().is_none());
         if is_new(SEGMENT_RECORDS) && self.typed().segment_records > 0 && has_no_segments {
             let fault = "the topic was created without segments; create another one with them";

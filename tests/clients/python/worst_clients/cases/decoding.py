@@ -260,3 +260,5 @@ def case_placeholders_of_a_copy(node: Node) -> None:
         expect(create(bad), 400, f"the status for {bad}")
     expect(create("omitted", "raw"), 400, "the status for another mode")
     expect(create("hex:" + "ff" * 256), 201, "the status for the longest")
+    other = {"settings": {"thetis.table.placeholder": "other"}}
+    expect(call(node, "admin", "PATCH", "/api/v1/topics/t", other)[0], 400, "the status for a change")
