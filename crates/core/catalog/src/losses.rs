@@ -126,9 +126,11 @@ impl Stored {
 
     fn add(&mut self, new: &[&Loss]) {
         let key = |it: &Loss| (it.kind.clone(), it.name.clone());
+        let newest_ms = new.iter().map(|it| it.last_ms).max().unwrap_or(0);
+        self.losses.retain(|it| newest_ms - it.last_ms < KEPT_MS);
         let mut all = BTreeMap::from_iter(self.losses.drain(..).map(|it| (key(&it), it)));
         for &loss in new {
-            let before = all.get(&key(loss)).filter(|it| loss.last_ms - it.last_ms < KEPT_MS);
+            let before = all.get(&key(loss));
             let records = loss.records + before.map_or(0, |it| it.records);
             all.insert(key(loss), Loss { records, ..loss.clone() });
         }
@@ -318,7 +320,7 @@ mod tests {
     #[test]
     fn losses_add_up_to_the_golden_record() {
         let mut stored = empty();
-        stored.add(&[&loss("billing", 9, -KEPT_MS)]);
+        stored.add(&[&loss("billing", 9, -KEPT_MS), &loss("expired", 9, -KEPT_MS)]);
         stored.add(&[&loss("billing", 3, 1_000)]);
         stored.add(&[&loss("billing", 4, 2_000)]);
         assert_eq!(stored.encode(), &include_bytes!("../golden/losses-v1.bin")[..]);
