@@ -25,6 +25,9 @@ const SEQUENCES: RecordKind = RecordKind { kind: 0x0a05, schema: 1 };
 /// Producers that a partition keeps for ever. More are kept only until they are idle.
 const IDLE_PRODUCERS_MAX: usize = 10_000;
 
+/// How long a silent producer is kept whose name the server has made up. No later program continues its numbers.
+const UNNAMED_KEPT_MS: i64 = 7 * 86_400_000;
+
 /// Bytes of memory for a producer, besides its name.
 const PRODUCER_BYTES: usize = 192;
 
@@ -68,7 +71,7 @@ struct Snapshot {
     covered: u64,
     /// Name, highest number and the offset of its message; the latest first.
     producers: Vec<(String, u64, u64)>,
-    /// When each was last seen. Only in a snapshot of several parts.
+    /// When each was last seen. Only in a snapshot that has several parts or generated names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     seen_ms: Vec<i64>,
 }
@@ -157,6 +160,7 @@ impl Sequences {
         sequences.replay(stream, from, end)?;
         let idle_ms = stream.believed_ms().saturating_sub(IDLE_AFTER_MS);
         sequences.producers.forget_silent(idle_ms, IDLE_PRODUCERS_MAX);
+        sequences.producers.forget_unnamed(stream.believed_ms());
         sequences.charge.set(sequences.producers.bytes());
         let snapshot = sequences.snapshot(end);
         let sealed: Vec<_> = snapshot[1..].iter().map(|part| stored.seal(part)).collect();
@@ -235,7 +239,7 @@ impl Sequences {
             part.producers.push(producer);
             part.seen_ms.push(last.seen_ms);
         }
-        if parts.is_empty() {
+        if parts.is_empty() && !part.producers.iter().any(|it| is_generated(&it.0)) {
             part.seen_ms.clear();
         }
         parts.push(part);
@@ -288,6 +292,8 @@ impl Sequences {
             let admitted = self.admission.admit(stream, count, count_max, &self.charge, forget);
             self.charge.set(self.producers.bytes());
             admitted.map_err(|it| Refused::new(ServerError::ServiceNotReady, it.to_string()))?;
+        } else if is_generated(&metadata.producer_name) {
+            self.producers.forget_unnamed(stream.believed_ms());
         }
         Ok(self.charge.check_more(PRODUCER_BYTES + json_bytes(&metadata.producer_name))?)
     }
@@ -328,10 +334,31 @@ impl Producers {
         self.highest.len() < before
     }
 
+    fn forget_unnamed(&mut self, now_ms: i64) {
+        let since_ms = now_ms.saturating_sub(UNNAMED_KEPT_MS);
+        let unnamed = self.by_age.iter().filter(|(_, name)| is_generated(name));
+        let silent = unnamed.take_while(|(_, name)| self.highest[name].seen_ms <= since_ms);
+        for (at, name) in Vec::from_iter(silent.cloned()) {
+            self.highest.remove(&name);
+            self.names_bytes -= json_bytes(&name);
+            self.by_age.remove(&(at, name));
+        }
+    }
+
     /// Their memory.
     fn bytes(&self) -> usize {
         self.highest.len() * PRODUCER_BYTES + self.names_bytes
     }
+}
+
+/// Whether `name` has the form that a producer gets if it chooses none.
+fn is_generated(name: &str) -> bool {
+    let parts = name.strip_prefix("thetis-").and_then(|it| it.split_once('-'));
+    parts.is_some_and(|(random, number)| {
+        random.len() >= 6
+            && u32::from_str_radix(random, 16).is_ok()
+            && number.parse::<u64>().is_ok()
+    })
 }
 
 /// The length of `name` with JSON's escapes, without the quotes.
@@ -391,5 +418,18 @@ mod tests {
             Vec::from_iter(sequences.snapshot(Offset(3)).iter().map(offsets)),
             [vec![2, 1], vec![0]]
         );
+    }
+
+    #[test]
+    fn only_generated_names_expire_and_a_snapshot_keeps_their_age() {
+        let mut saved = Sequences::default();
+        let names = ["thetis-1-1", "thetis-0a1b2c3d-1", "thetis-0a1b2c3d-2"];
+        for (at, name) in (0_u8..).zip(names) {
+            saved.insert(name, Last { number: 7, at: Offset(at.into()), seen_ms: at.into() });
+        }
+        let mut loaded = Sequences::default();
+        loaded.absorb(&saved.snapshot(Offset(3))[0], UNNAMED_KEPT_MS);
+        loaded.producers.forget_unnamed(UNNAMED_KEPT_MS + 1);
+        assert_eq!(names.map(|it| loaded.last(it)), [Some(7), None, Some(7)]);
     }
 }

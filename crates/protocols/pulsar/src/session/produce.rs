@@ -142,7 +142,7 @@ impl Session {
 
     fn new_producer_name(&self) -> String {
         let entropy = &self.front.catalog.environment().entropy;
-        format!("thetis-{:x}-{}", entropy.next_u64() >> 32, self.front.number())
+        format!("thetis-{:08x}-{}", entropy.next_u64() >> 32, self.front.number())
     }
 
     /// The name that a producer writes to. One that reconnects never asks again whether its topic has got partitions, so it
