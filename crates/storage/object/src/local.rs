@@ -25,6 +25,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use rustix::io::Errno;
+use tempfile::{NamedTempFile, PersistError};
 use thetis_types::clock::Clock;
 use thetis_types::sync::Mutex;
 
@@ -38,6 +39,8 @@ const UNFINISHED: &str = "~unfinished";
 /// How old an unfinished file is when it is taken for what a crash left: another process may be
 /// writing a younger one.
 const UNFINISHED_AGE_MIN: Duration = Duration::from_secs(24 * 60 * 60);
+/// Tries to put a file into a directory that deletions keep removing.
+const NAMING_TRIES_MAX: usize = 16;
 
 /// What the system says where it does not know a call, or the file system does not.
 const UNSUPPORTED: [Option<i32>; 4] = [
@@ -96,9 +99,13 @@ impl LocalObjects {
     /// all directories above it are.
     fn sync_names(&self, path: &Path) -> io::Result<()> {
         for directory in path.ancestors().skip(1) {
-            File::open(directory)?.sync_all()?;
             if directory == self.root {
-                break;
+                return File::open(directory)?.sync_all();
+            }
+            match found(File::open(directory))? {
+                Some(directory) => directory.sync_all()?,
+                // It has gone with its last object.
+                None => self.must_be_there()?,
             }
         }
         Ok(())
@@ -128,7 +135,7 @@ impl LocalObjects {
     }
 
     /// Step 1.
-    fn prepare(&self, path: &Path, parts: &[Bytes]) -> io::Result<tempfile::NamedTempFile> {
+    fn prepare(&self, parts: &[Bytes]) -> io::Result<NamedTempFile> {
         self.make()?;
         let mut file = tempfile::Builder::new()
             .permissions(fs::Permissions::from_mode(self.mode))
@@ -137,18 +144,44 @@ impl LocalObjects {
             file.write_all(part)?;
         }
         file.as_file().sync_all()?;
-        if let Some(directory) = path.parent() {
-            fs::create_dir_all(directory)?;
-        }
         Ok(file)
+    }
+
+    /// Step 2. A deletion may remove the empty directory at any moment until the file is in it.
+    fn name(
+        &self,
+        mut file: NamedTempFile,
+        path: &Path,
+        rename: impl Fn(NamedTempFile) -> Result<File, PersistError>,
+    ) -> io::Result<()> {
+        let mut tries = 1..NAMING_TRIES_MAX;
+        loop {
+            let made = path.parent().map_or(Ok(()), fs::create_dir_all);
+            let Err(failure) = rename(file) else { return Ok(()) };
+            if failure.error.kind() != io::ErrorKind::NotFound {
+                return Err(failure.error);
+            }
+            if tries.next().is_none() {
+                let cause = made.err().filter(|it| it.kind() != io::ErrorKind::AlreadyExists);
+                return Err(cause.unwrap_or(failure.error));
+            }
+            self.must_be_there()?;
+            file = failure.file;
+        }
+    }
+
+    /// Removes the directories above `path` that are empty. Nothing depends on it.
+    fn prune(&self, path: &Path) {
+        let mut above = path.ancestors().skip(1).take_while(|it| *it != self.root);
+        let _first_in_use = above.try_for_each(fs::remove_dir);
     }
 
     /// Steps 1 and 2; whether the name was free.
     fn write(&self, path: &Path, parts: &[Bytes]) -> io::Result<bool> {
-        match self.prepare(path, parts)?.persist_noclobber(path) {
-            Ok(_) => Ok(true),
-            Err(failure) if failure.error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
-            Err(failure) => Err(failure.error),
+        match self.name(self.prepare(parts)?, path, |it| it.persist_noclobber(path)) {
+            Ok(()) => Ok(true),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
+            Err(error) => Err(error),
         }
     }
 
@@ -179,8 +212,8 @@ impl ObjectStore for LocalObjects {
 
     fn overwrite(&self, key: &ObjectKey, bytes: Bytes) -> Result<(), ObjectError> {
         let path = self.path(key);
-        self.prepare(&path, &[bytes])
-            .and_then(|file| Ok(file.persist(&path)?))
+        self.prepare(&[bytes])
+            .and_then(|file| self.name(file, &path, |it| it.persist(&path)))
             .map_err(|error| refused(Request::Create, key, &error))?;
         self.sync_names(&path).map_err(|error| {
             ObjectError::unknown(Request::Create, key, cause(&error), error.to_string())
@@ -254,7 +287,7 @@ impl ObjectStore for LocalObjects {
     fn delete(&self, key: &ObjectKey) -> Result<(), ObjectError> {
         let path = self.path(key);
         match fs::remove_file(&path) {
-            Ok(()) => self.sync_names(&path).map_err(|error| {
+            Ok(()) => self.sync_names(&path).map(|()| self.prune(&path)).map_err(|error| {
                 ObjectError::unknown(Request::Delete, key, cause(&error), error.to_string())
             }),
             Err(error) if is_missing(&error) => {
@@ -381,6 +414,23 @@ mod tests {
             next.set(next.get() + 1);
             Arc::new(open(&home.path().join(next.get().to_string())))
         });
+    }
+
+    #[test]
+    fn a_directory_goes_with_its_last_object_and_fails_no_other_writer() {
+        let home = tempfile::tempdir().unwrap();
+        let store = &open(home.path());
+        std::thread::scope(|scope| {
+            for name in ["log/run/a", "log/run/b"] {
+                scope.spawn(move || {
+                    for _ in 0..30 {
+                        store.create(&key(name), &[Bytes::from_static(b"x")]).unwrap();
+                        store.delete(&key(name)).unwrap();
+                    }
+                });
+            }
+        });
+        assert!(!home.path().join("log").exists());
     }
 
     #[test]
