@@ -296,6 +296,10 @@ impl Running {
                 .map_err(std::io::Error::other)?;
         }
         let report = store.load().map_err(std::io::Error::other)?;
+        if !report.unknown.is_empty() {
+            let count = report.unknown.len();
+            tracing::warn!(%shard, count, "the shard holds streams that metadata does not know; they are kept");
+        }
         let store = Arc::new(store);
         *served.store.lock() = Some(Arc::clone(&store));
         let replicas = served.replicas(&self.environment.meta, self.bookkeeper.is_some());

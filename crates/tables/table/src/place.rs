@@ -63,20 +63,35 @@ impl Place {
 
     /// It passes once for the life of the process: a node that joins with another directory stops only its own commits.
     pub(crate) fn check_shared(&self, catalog: &Catalog, node: u32) -> Result<(), Error> {
-        let is_open = catalog.is_clustered() && !self.is_shared.load(Ordering::Relaxed);
-        let Some(directory) = self.directory.as_ref().filter(|_| is_open) else { return Ok(()) };
+        let directory = self.directory.as_ref().filter(|_| catalog.is_clustered());
+        let Some(directory) = directory else { return Ok(()) };
         let (marks, shown) = (directory.join("nodes"), directory.display());
-        std::fs::create_dir_all(&marks)
-            .and_then(|()| std::fs::write(marks.join(node.to_string()), []))
-            .map_err(|error| Error::Unavailable(format!("cannot write to {shown}: {error}")))?;
-        if let Some(other) =
-            catalog.view().nodes.keys().find(|it| !marks.join(it.to_string()).exists())
-        {
+        let mark = |node: u32| marks.join(node.to_string());
+        // Another node may have removed it while this one was away.
+        if !mark(node).exists() {
+            std::fs::create_dir_all(&marks)
+                .and_then(|()| std::fs::write(mark(node), []))
+                .map_err(|error| Error::Unavailable(format!("cannot write to {shown}: {error}")))?;
+        }
+        if self.is_shared.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let view = catalog.view();
+        if let Some(other) = view.nodes.keys().find(|it| !mark(**it).exists()) {
             return Err(Error::Unavailable(format!(
                 "node {other} has not written to {shown}; set table.location to a bucket, or to a directory that all nodes share"
             )));
         }
         self.is_shared.store(true, Ordering::Relaxed);
+        let has_left = |it: &u32| {
+            !view.nodes.contains_key(it)
+                && !view.shards.values().any(|shard| shard.replicas.contains(it))
+        };
+        let all = std::fs::read_dir(&marks).into_iter().flatten().flatten();
+        for former in all.filter_map(|it| it.file_name().to_str()?.parse().ok()).filter(has_left) {
+            // The next node that starts tries again.
+            let _ = std::fs::remove_file(mark(former));
+        }
         Ok(())
     }
 }

@@ -71,6 +71,8 @@ impl Name {
         let is_late = self.looking_since.is_some_and(|it| it.elapsed() >= SLOW_LOOKUP);
         let is_recent = self.looked_at.is_some_and(|it| it.elapsed() < REPORTED_FOR);
         match &self.error {
+            // A removed node has no address.
+            _ if name.is_empty() => None,
             Some(error) if is_recent => Some(format!("DNS does not resolve {name}: {error}")),
             _ => (is_late || (is_recent && self.was_slow))
                 .then(|| format!("DNS is slow to resolve {name}")),

@@ -76,6 +76,7 @@ async fn a_proven_address_outlasts_any_answer() {
         assert_eq!(dns.call(&nodes).await, Ok(2), "{answer:?}");
     }
     assert!(dns.call(&[]).await.unwrap_err().contains("DNS does not resolve two.test"));
+    assert_eq!(dns.names.refresh(NAME).borrow().trouble(""), None);
     assert_eq!(dns.names.troubles().len(), 1);
     dns.hang();
     assert_eq!(dns.call(&nodes).await, Ok(2));
