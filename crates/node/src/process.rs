@@ -34,6 +34,8 @@ impl Process {
         let is_from_image = chosen("kafka.listen").is_some_and(|it| {
             matches!(it.origin, Origin::Env { .. }) && it.text == IMAGE_KAFKA_LISTEN
         });
+        let takes_port =
+            |it: &Chosen| it.setting.name.key.contains("listen") && it.text.contains(":9600");
         Process {
             settings: Arc::new(Mutex::new(config.chosen.iter().map(shown).collect())),
             events,
@@ -43,6 +45,7 @@ impl Process {
                 .into_iter()
                 .all(is_unset),
             has_default_admin: is_unset("admin.listen")
+                && !config.chosen.iter().any(takes_port)
                 && (is_unset("kafka.listen") || is_from_image),
         }
     }

@@ -22,7 +22,7 @@ fn serve(shell: &Shell, flags: &str) -> Driver {
 
 /// What a running node has written to stderr, which is a file.
 fn log(node: &Driver) -> String {
-    fs::read_to_string(format!("/proc/{}/fd/2", node.process())).unwrap()
+    fs::read_to_string(format!("/proc/{}/fd/2", node.process())).expect("the node runs")
 }
 
 /// Runs `test` in a network of its own, where the usual ports are free and nobody else reaches 0.0.0.0.
