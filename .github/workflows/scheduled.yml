@@ -28,7 +28,6 @@ jobs:
           - experiment seeds pulsar --times 60
           - experiment seeds tables --times 60
           - experiment seeds links --times 20
-          - experiment upgrade
           - experiment upgrade --from 0.3.0
           - conformance pulsar
     steps:
@@ -51,8 +50,11 @@ jobs:
         command:
           - test
           - ci e2e packages
-          - ci nightly
-          - experiment random-faults --times 30
+          - release nightly
+          - release worst-clients seeds upgrade
+          - release faults
+          - release containers
+          - release year
     env:
       # The stages run on the binary of the packages, and `cargo install` optimises.
       XTASK_PROFILE: full
@@ -61,6 +63,8 @@ jobs:
       THETIS_E2E_SEED: ${{ github.run_id }}
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
       - uses: ./.github/actions/setup
         with:
           cache: fresh-inputs-${{ strategy.job-index }}

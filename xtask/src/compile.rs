@@ -21,7 +21,7 @@ pub(crate) const END_TO_END: &str = "e2e";
 /// Names the server for these tests. Without it they start the one of `cargo run`.
 pub(crate) const SERVER_ENV: &str = "THETIS_E2E_BINARY";
 /// Names another profile for the server that a command builds.
-const PROFILE_ENV: &str = "XTASK_PROFILE";
+pub(crate) const PROFILE_ENV: &str = "XTASK_PROFILE";
 /// Set when cargo calls this program in place of the compiler. Its value is the user's own wrapper, or empty.
 pub(crate) const WRAPPING_ENV: &str = "XTASK_WRAPS_RUSTC";
 

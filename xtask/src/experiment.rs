@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::compile::{self, BENCH, END_TO_END, SERVER_ENV, SIMULATION};
 use crate::needs::{self, Need};
-use crate::{command, runner, spec, tools};
+use crate::{command, package, runner, spec, tools};
 
 /// The versions from which a cluster can be upgraded, and their commits. The last one is the default.
 const RELEASES: [(&str, &str); 3] =
@@ -129,6 +129,12 @@ const EXPERIMENTS: &[Experiment] = &[
         options: &[],
     },
     Experiment {
+        words: &["year"],
+        tests: &["year::"],
+        needs: &[Need::Root, Need::Faketime, Need::Tables],
+        options: &["--times"],
+    },
+    Experiment {
         words: &["soak"],
         tests: &["soak::", "neighbours::"],
         needs: &[],
@@ -152,6 +158,7 @@ pub(crate) fn run(repository: &Path, arguments: &[&str]) -> Result<bool> {
         (["answers", "kafka"], _) => kafka_answers(repository, options),
         (["answers", "pulsar"], []) => crate::pulsar::answers(repository),
         (["upgrade"], _) => upgrade(repository, options),
+        (["containers"], []) => containers(repository),
         (["worst-clients", cases @ ..], []) => worst_clients(repository, cases),
         (["three-nodes"], []) => three_nodes(repository),
         (["spec"], []) => spec::run_large(repository),
@@ -280,16 +287,27 @@ fn upgrade(repository: &Path, options: &[&str]) -> Result<bool> {
     let Some((_, commit)) = RELEASES.iter().find(|(known, _)| *known == version) else {
         bail!("no upgrade from {version}; choose from {}", RELEASES.map(|(it, _)| it).join(", "));
     };
-    let released = match std::env::var_os(RELEASED_ENV) {
-        Some(path) => std::path::absolute(path)?,
-        None => build_released(repository, commit)?,
-    };
+    let released = released_server(repository, commit)?;
     run_tests(end_to_end_tests(repository)?.env(RELEASED_ENV, released).arg("upgrade::"))
 }
 
-/// Builds a release from the history of this repository, and returns its binary. The test needs no speed of it, and
-/// a build without optimisation is several times quicker.
-fn build_released(repository: &Path, commit: &str) -> Result<PathBuf> {
+/// Packs the server, and runs its image under Compose and under a kubelet.
+fn containers(repository: &Path) -> Result<bool> {
+    needs::install(repository, &[Need::Root, Need::Containers].into())?;
+    let [.., (_, commit)] = RELEASES;
+    let released = released_server(repository, commit)?;
+    let server = compile::server(repository)?;
+    package::pack(repository, server.clone())?;
+    let mut tests = end_to_end_tests_on(repository, &server)?;
+    run_tests(tests.env(RELEASED_ENV, released).arg("containers::"))
+}
+
+/// Builds a release from the history of this repository, unless the environment names its binary. The tests need no speed
+/// of it, and a build without optimisation is several times quicker.
+fn released_server(repository: &Path, commit: &str) -> Result<PathBuf> {
+    if let Some(path) = std::env::var_os(RELEASED_ENV) {
+        return Ok(std::path::absolute(path)?);
+    }
     let home = compile::target_directory(repository)?.join("released").join(commit);
     fs::create_dir_all(&home).with_context(|| format!("could not create {}", home.display()))?;
     let archive = home.join("source.tar");

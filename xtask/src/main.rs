@@ -13,6 +13,7 @@ mod package;
 mod programs;
 mod pulsar;
 mod quick;
+mod release;
 mod report;
 mod runner;
 mod site;
@@ -29,6 +30,7 @@ usage: cargo xtask COMMAND
   test   run tidy, fmt and the tests that need no root and no other servers
   test FILTER...  run only the tests, of any stage, whose names contain a filter
   ci [STAGE...]  run the other stages, or some of them: lint, e2e, packages, bench, sim, spec
+  release [PART...]  say whether this commit is fit to release: nightly, worst-clients, seeds, faults, upgrade, containers, year
   advisories  look our dependencies up in the list of known vulnerabilities; needs the internet
   install  install what all stages need, and nothing more
   package [--no-training]  make a release archive, a Debian package and a container image in target/dist
@@ -41,7 +43,7 @@ usage: cargo xtask COMMAND
          answers kafka|pulsar  the same requests to Thetis and to Apache Kafka or Apache Pulsar
          repeat FILTER...  tests of the suite, again and again with new seeds
          random-faults, moves, table-faults  faults under load
-         upgrade [--from VERSION], worst-clients [WORD...], balancing, soak, many-delayed, three-nodes, spec
+         upgrade [--from VERSION], worst-clients [WORD...], containers, year, balancing, soak, many-delayed, three-nodes, spec
   conformance kafka [--nodes 1|3] [SUITE...]  run the test suites of Kafka's clients on one node and on a cluster, and
          write docs/conformance/kafka.md
   conformance pulsar  run the tests with Pulsar's clients for Python and Java
@@ -65,6 +67,7 @@ fn main() -> ExitCode {
             Ok(quick::run_some(&repository(), filters))
         }
         ["ci", stages @ ..] => ci::run(&repository(), stages),
+        ["release", parts @ ..] => release::run(&repository(), parts),
         ["advisories"] => lint::advisories(&repository()).map(|()| true),
         ["install"] => needs::install_all(&repository()).map(|()| true),
         ["package"] => package::build_and_pack(&repository(), true).map(|()| true),

@@ -130,7 +130,7 @@ pub(crate) fn now() -> Instant {
 }
 
 /// Minutes and seconds.
-fn clock_time(duration: Duration) -> String {
+pub(crate) fn clock_time(duration: Duration) -> String {
     format!("{}:{:02}", duration.as_secs() / 60, duration.as_secs() % 60)
 }
 
