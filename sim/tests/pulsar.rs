@@ -51,6 +51,7 @@ fn a_seed_gives_the_same_history_of_pulsar_twice() {
 }
 
 #[test]
+#[ignore = "ci: nightly"]
 fn every_fault_planted_in_pulsar_is_found() {
     // One node with a topic that keeps everything: it has all kinds of clients.
     let seeds = || (0..HISTORIES_MAX).map(|it| it * PULSAR_KINDS);

@@ -40,6 +40,15 @@ fn first_column<'a>(page: &'a str, header: &str) -> Vec<&'a str> {
     rows.map_while(|row| Some(row.split('|').nth(1)?.trim())).collect()
 }
 
+/// The stage `nightly` shows that these scenarios can fail.
+#[test]
+fn moves_wrong_clocks_and_full_disks_lose_nothing() {
+    for scenario in MOVE_RULES.iter().chain(&WRONG_CLOCKS).chain(&FULL_DISKS) {
+        let failure = scenario.play(Setting { seed: 1, ..Setting::default() }).failure;
+        assert_eq!(failure, None, "{}", scenario.rule);
+    }
+}
+
 #[test]
 fn a_planted_fault_is_found_for_each_rule() {
     assert_found(&SCENARIOS, SEEDS_MAX);
@@ -52,6 +61,7 @@ fn a_planted_fault_is_found_for_each_incident() {
 }
 
 #[test]
+#[ignore = "ci: nightly"]
 fn a_planted_fault_is_found_for_each_rule_of_moves() {
     assert_found(&MOVE_RULES, SEEDS_MAX);
 }
@@ -75,6 +85,7 @@ fn every_record_that_misnames_replicas_is_repaired() {
 }
 
 #[test]
+#[ignore = "ci: nightly"]
 fn a_planted_fault_is_found_for_each_wrong_clock() {
     assert_found(&WRONG_CLOCKS, INCIDENT_SEEDS_MAX);
     let listed = first_column(include_str!("../README.md"), "| wrong clock |");
@@ -82,6 +93,7 @@ fn a_planted_fault_is_found_for_each_wrong_clock() {
 }
 
 #[test]
+#[ignore = "ci: nightly"]
 fn a_planted_fault_is_found_for_each_safeguard_of_full_disks() {
     assert_found(&FULL_DISKS, INCIDENT_SEEDS_MAX);
 }

@@ -80,7 +80,7 @@ fn play_all((play, kind): Kind, next: impl Fn() -> Option<u64> + Sync) {
 fn no_seed_breaks_an_invariant() {
     let kept = KEPT.iter().map(|(seed, _)| *seed);
     kept.for_each(|seed| assert_eq!(play(recorded(seed)).failure, None, "seed {seed}"));
-    play_all(NODE, seeds(1, 16));
+    play_all(NODE, seeds(1, 4));
 }
 
 #[test]
@@ -91,13 +91,14 @@ fn no_seed_breaks_an_invariant_in_a_cluster() {
 #[test]
 #[ignore = "ci: nightly"]
 fn no_further_seed_breaks_an_invariant() {
-    play_all(NODE, seeds(16, 61));
+    play_all(NODE, seeds(4, 61));
+    play_all(COORDINATORS, seeds(7, 13));
     play_all(CLUSTER, seeds(11, 31));
 }
 
 #[test]
 fn no_seed_breaks_a_promise_of_coordinators() {
-    play_all(COORDINATORS, seeds(1, 13));
+    play_all(COORDINATORS, seeds(1, 7));
 }
 
 #[test]
@@ -141,6 +142,7 @@ fn no_seed_breaks_a_promise_of_links() {
 }
 
 #[test]
+#[ignore = "ci: nightly"]
 fn every_fault_planted_in_links_is_found() {
     for planted in links::FAULTS {
         let play = |seed, planted| links::play(Setting { seed, planted, ..Setting::default() });
@@ -161,6 +163,7 @@ fn no_seed_breaks_a_promise_of_tables() {
 }
 
 #[test]
+#[ignore = "ci: nightly"]
 fn every_fault_planted_in_tables_is_found() {
     let mut passed = BTreeSet::new();
     for planted in tables::FAULTS {
@@ -177,6 +180,7 @@ fn every_fault_planted_in_tables_is_found() {
 
 /// With an odd `THETIS_SIM_SEED` the topic is compacted.
 #[test]
+#[ignore = "ci: nightly"]
 fn the_files_of_tables_stay_bounded_for_a_day() {
     let seed = number("THETIS_SIM_SEED").unwrap_or(0);
     assert_eq!(tables::play_day(Setting { seed, ..Setting::default() }).failure, None);

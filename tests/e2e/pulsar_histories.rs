@@ -8,7 +8,7 @@ const FLAGS: [&str; 1] = ["--maintenance-interval=500ms"];
 const LIKE_PULSAR: [&str; 2] = [FLAGS[0], "--topic-retention=1m"];
 
 #[test]
-#[ignore = "ci: pulsar-broker"]
+#[ignore = "ci: nightly, pulsar-broker"]
 fn fixed_histories_agree_with_pulsar_and_planted_faults_are_found() {
     let (_broker, apache) = apache_pulsar();
     Histories { nodes: 1, seed: 1, times: 40 }

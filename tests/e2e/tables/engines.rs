@@ -76,7 +76,7 @@ fn a_copy_equals_its_source_after_faults_and_new_definitions() {
 }
 
 #[test]
-#[ignore = "ci: tables, iceberg, spark"]
+#[ignore = "ci: nightly, tables, iceberg, spark"]
 fn a_table_goes_on_or_shows_a_fault_after_what_spark_does() {
     let _slots = slots::take(WEIGHT);
     let lake = tempfile::tempdir().expect("a directory can be made");
