@@ -22,7 +22,7 @@ use std::sync::atomic::Ordering;
 use thetis_types::{Durability, Offset, StreamId, jobs};
 
 use crate::error::{AppendError, ReclaimError};
-use crate::files::JournalFile;
+use crate::files::{Handles, JournalFile};
 use crate::format::file;
 use crate::format::footer::Row;
 use crate::format::frame::{FrameHeader, Kind};
@@ -491,7 +491,10 @@ impl Journal {
         };
         // Drop the chunks outside the lock, because the last one unmaps the file.
         drop(chunks);
-        if self.remove_name(file.name())? {
+        let is_removed = self.remove_name(file.name());
+        // An open file keeps its space. `going` would hold it until the last removal, and for ever if the term ends before.
+        Handles::close_file(file);
+        if is_removed? {
             report.removed_files += 1;
             report.freed_bytes += file.disk_bytes();
         }

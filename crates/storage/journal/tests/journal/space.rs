@@ -144,3 +144,20 @@ fn a_closed_journal_holds_no_removed_file() {
     }
     assert_eq!(taken(directory.path()), (0, 0));
 }
+
+#[test]
+fn a_reclaim_that_fails_halfway_holds_no_removed_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let journal = open(directory.path());
+    append_next(&journal.log(StreamId(1)), |_| Bytes::from_static(b"entry")).unwrap();
+    journal.close().unwrap();
+    let journal = open(directory.path());
+    let log = journal.log(StreamId(1));
+    log.read(Offset(0), Offset(1), 100).unwrap();
+    let spare = directory.path().join("0000000000000001.spare");
+    std::fs::remove_file(&spare).unwrap();
+    std::fs::create_dir(&spare).unwrap();
+    log.discard();
+    journal.reclaim().unwrap_err();
+    assert_eq!(taken(directory.path()).1, 0);
+}
