@@ -2,8 +2,8 @@
 //! [`producers`], [`fence`] and [`crate::isolation`] decide. This file loads their state, consults it under the same lock
 //! under which a batch gets its offsets, and saves it from time to time.
 //!
-//! The state is what was saved in metadata (docs/formats/producer-snapshot.md, partition-transactions.md,
-//! coordinator-epochs.md) and a replay of the batches behind it, done at the first append or read after a start.
+//! The state is what was saved in metadata (docs/formats/producer-snapshot.md, docs/formats/kafka.md)
+//! and a replay of the batches behind it, done at the first append or read after a start.
 
 mod compaction;
 mod copy;
