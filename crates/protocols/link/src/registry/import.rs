@@ -126,6 +126,11 @@ impl Imported {
         was_copied: &dyn Fn(&Version) -> bool,
     ) -> Result<(), Fault> {
         self.make_room(view, all, was_copied)?;
+        self.done.retain(|name, _| {
+            let versions = |subject| view.versions(&subject, true).unwrap_or_default();
+            let is_here = |subject| versions(subject).iter().any(|it| it.number == name.1);
+            all.contains_key(name) || Subject::parse(&name.0).is_ok_and(is_here)
+        });
         let mut left = Vec::from_iter(all.values().filter(|it| {
             let is_here = it.namesake(view).is_some() || self.refused.contains_key(&it.name());
             !is_here || self.done.get(&it.name()) != Some(&it.content())

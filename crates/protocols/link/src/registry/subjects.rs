@@ -59,6 +59,9 @@ pub(super) fn copy(
             Named { scope: name.to_owned(), name: number, item, value: (subject.clone(), change) }
         }));
     }
+    // Forgets the subjects that both sites have deleted permanently.
+    let known = BTreeSet::from_iter(items.iter().map(|it| (&it.scope[..], &it.name[..])));
+    baseline.retain(|scope, name| listed.contains(scope) || known.contains(&(scope, name)));
     // Those that refer to others go first.
     items.sort_by_key(|it| match &it.value.1 {
         Change::Delete(version) => Reverse(version.id),
