@@ -20,7 +20,7 @@ from .expiry import Expiry
 from .health import OF_A_RESTART, Oracle
 from .residents import Residents, login
 from .sites import Sites, until
-from .sizes import Sizes
+from .sizes import Sizes, files
 
 MINUTES_MIN, MINUTES_DAILY = 6, 60
 # A quarter has at most one turn for each day.
@@ -75,7 +75,10 @@ class Year:
             producer.flush()
         until("a disk is full", lambda: any(it["code"] == "disk_full" for it in one.api("GET", "health")["problems"]))
         one.api("DELETE", f"topics/{topic}")
-        self.sites.await_whole()
+        try:
+            self.sites.await_whole()
+        except TimeoutError as error:
+            self.oracle.fail("full disks", f"{error}; KiB: {[files(it.data)[1] for it in self.sites.east]}")
         for node in self.sites.east:
             node.resize_disk()
 
@@ -105,6 +108,7 @@ class Year:
         sites, within = self.sites, turn % self.turns
         self.begin_day(turn)
         steps = [(visitors.arrive, turn + 1), (visitors.use_pulsar, turn), (visitors.leave, turn + 1 - visitors.STAY)]
+        steps.append((visitors.purge_copied_schema, turn - visitors.STAY))
         running = [self.pool.submit(step, sites, visitor) for step, visitor in steps if visitor >= 0]
         with self.oracle.writing():
             visitors.use_kafka(sites, turn, self.residents.unread)

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import math
 import os
 import re
 import signal
@@ -11,6 +12,14 @@ from pathlib import Path
 from statistics import mean, median
 
 GROWTH_MAX = 1.1
+# The shard of a replaced node leaves one key or file of each of these kinds.
+OF_A_RETIRED_SHARD = re.compile(
+    r"cluster/(term|shard|heir)/\*|shard/\*/(store/.*|object-log/(store|gone/\*)|kafka/leader-epochs)"
+    r"|\*(/store.tht|/~unfinished)?"
+)
+RETIRED_KEY_BYTES = 600
+# A compacted partition lists its last 1 000 logs, and a year does not fill that list.
+LOG_LIST_BYTES = 8100
 
 
 def of_process(node, file, field):
@@ -26,7 +35,7 @@ def files(root):
             kind = re.sub(r"[^/.]*\d[^/]*?(?=/|\.[a-z]+$|$)", "*", str(place))
             with contextlib.suppress(FileNotFoundError):
                 if path.name in names:
-                    sizes[kind] += path.stat().st_size / 1024
+                    sizes[kind] += math.ceil(path.stat().st_size / 1024)
                 counts[kind] += 1
     return counts, sizes
 
@@ -79,6 +88,15 @@ class Sizes:
         self.add("restart: CPU, ms", time.clock_gettime(~node.process.pid << 3 | 2) * 1000)
         self.add("restart: read, KiB", of_process(node, "io", "rchar") / 1024)
 
+    def allowance(self, name, part):
+        """What a part may gain by design. Its total has no allowance."""
+        is_bytes = name.endswith("metadata, bytes")
+        if is_bytes and part.endswith("rewritten/*"):
+            return LOG_LIST_BYTES * min(it.get(part, 0) for it in self.samples[name.replace("bytes", "keys")][3])
+        if name.startswith(("east: metadata", "east: bucket")) and OF_A_RETIRED_SHARD.fullmatch(part):
+            return RETIRED_KEY_BYTES if is_bytes else 1
+        return 0
+
     def report(self):
         """Prints the table, and returns the names of what has grown."""
         grown = []
@@ -91,12 +109,14 @@ class Sizes:
         for name, quarters in sorted(self.samples.items()):
             average = median if name.startswith("restart") else mean
             totals = [average(sum(it.values()) for it in samples) for samples in quarters]
-            row(name, totals, has_grown := totals[3] > GROWTH_MAX * totals[1])
+            # Other programs can double the CPU time of a start, but never lower it.
+            last = min(it[""] for it in quarters[3]) if "CPU" in name else totals[3]
+            row(name, totals, has_grown := last > GROWTH_MAX * totals[1])
             grown += [name] * has_grown
             for part in sorted({part for samples in quarters for it in samples for part in it if part}):
                 values = [[it.get(part, 0) for it in samples] for samples in quarters]
                 # The mean of a small part is mostly chance, but a leak must not hide in a large total.
-                has_grown = min(values[3]) > GROWTH_MAX * max(values[1])
+                has_grown = min(values[3]) > GROWTH_MAX * max(values[1]) + self.allowance(name, part)
                 row(f"    {part}", list(map(mean, values)), has_grown)
                 grown += [f"{name}: {part}"] * has_grown
         return grown

@@ -13,7 +13,7 @@ import pulsar_wire as wire
 from programs.waiting import PATIENCE_S, same
 
 from .residents import ACCOUNT, PARTITIONS, PROFILES, consumer, expect, login
-from .sites import EAST, PASSWORD, TOKEN_SECRET
+from .sites import EAST, PASSWORD, TOKEN_SECRET, until
 
 # Turns for which topics, users and schemas stay: one for each profile, so that the mix is always the same.
 STAY = len(PROFILES)
@@ -71,6 +71,12 @@ def leave(sites, turn):
     api("DELETE", f"subjects/{name}-value?permanent=true")
     api("DELETE", f"acls?principal=User:{name}")
     api("DELETE", f"users/{name}")
+
+
+def purge_copied_schema(sites, turn):
+    """A link deletes a subject only softly."""
+    path = f"subjects/{name_of(turn)}-value?permanent=true"
+    until("the link has deleted the subject", lambda: sites.west.api("DELETE", path) is not None)
 
 
 def use_kafka(sites, turn, unread):
