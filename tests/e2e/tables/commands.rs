@@ -67,7 +67,9 @@ fn a_table_is_shown_and_dropped_only_with_the_right() {
     prints("table drop orders --purge", 1, "has no table");
 
     // A file where the table's directory would be.
-    std::fs::write(node.data().unwrap().join("tables/thetis/salaries"), "").unwrap();
+    let namespace = node.data().unwrap().join("tables/thetis");
+    std::fs::create_dir_all(&namespace).unwrap();
+    std::fs::write(namespace.join("salaries"), "").unwrap();
     root.ok("POST", "/topics", Some(&json!({ "name": "salaries", "settings": settings })));
     eventually("the API names the table", || root.get("/health").to_string().contains("salaries"));
     let (_, probe) = get(node.admin(), "/health");
