@@ -55,7 +55,7 @@ class Expiry:
             readers = [it for it in node.items("readers") if it["name"].startswith("visitor")]
             for kind in ["group", "subscription"]:
                 kinds[f"{kind}s, {node.site}"] = [it["name"] for it in readers if it["kind"] == kind]
-            kinds[f"deleted topics, {node.site}"] = [it["id"] for it in node.items("deleted") if not it["records"]]
+            kinds[f"deleted topics, {node.site}"] = [it["id"] for it in node.items("deleted") if it.get("deleted_ms")]
         producers = self.sites.one.items("producers")
         kinds["producers"] = [(it["id"], it["last_write_ms"]) for it in producers if it["topic"] == "local"]
         present = {(kind, name) for kind, names in kinds.items() for name in names}
