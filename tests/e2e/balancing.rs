@@ -224,7 +224,7 @@ fn commands_move_partitions_and_a_replaced_node_leaves_no_objects() {
         (format!("move {topic}/6 --to 1"), "has no partition 6; its last is 5"),
         (format!("move {topic} --to 9"), "there is no node 9"),
         (format!("move {topic}/-1 --to 1"), "-1 is not the number of a partition"),
-        (format!("move persistent://public/default/{topic} --to 1"), "not Pulsar's full name"),
+        (format!("move persistent://public/default/{topic}/6 --to 1"), "has no partition 6"),
         ("move nothing --to 1".to_owned(), "there is no topic"),
     ] {
         let (is_done, said) = nodes[0].command(&format!("cluster {words}"));

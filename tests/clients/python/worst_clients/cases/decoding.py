@@ -257,8 +257,8 @@ def case_placeholders_of_a_copy(node: Node) -> None:
         return call(node, "admin", "POST", "/api/v1/topics", {"name": "t", "settings": settings})[0]
 
     for bad in ["abc", "x" * 257, "hex:", "hex:" + "ff" * 257, "hex:123456789", "hex:+1+2+3+4", "hex:éééé"]:
-        expect(create(bad), 400, f"the status for {bad}")
-    expect(create("omitted", "raw"), 400, "the status for another mode")
-    expect(create("hex:" + "ff" * 256), 201, "the status for the longest")
+        expect(create(bad), 422, f"the status for {bad}")
+    expect(create("omitted", "raw"), 422, "the status for another mode")
+    expect(create("hex:" + "ff" * 256), 200, "the status for the longest")
     other = {"settings": {"thetis.table.placeholder": "other"}}
-    expect(call(node, "admin", "PATCH", "/api/v1/topics/t", other)[0], 400, "the status for a change")
+    expect(call(node, "admin", "PATCH", "/api/v1/topics/t", other)[0], 422, "the status for a change")
