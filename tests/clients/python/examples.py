@@ -40,8 +40,9 @@ def programs(client, setup, directory):
             run(["javac", "-J-XX:TieredStopAtLevel=1", *path, "-d", directory, *EXAMPLES.glob("java/*.java")])
             return [["java", "-XX:TieredStopAtLevel=1", *path, f"Order{role.title()}"] for role in roles]
         case "go":
-            run(["go", "build", "-o", directory, "./..."], cwd=EXAMPLES / "go")
-            print("compiled")
+            # A first build takes minutes on a busy machine. Each package's name tells the harness that it goes on.
+            build = ["go", "build", "-v", "-o", directory, "./..."]
+            subprocess.run(build, cwd=EXAMPLES / "go", stderr=sys.stdout, check=True)
             run(["go", "vet", "./..."], cwd=EXAMPLES / "go")
             return [[directory / role] for role in roles]
     raise ValueError(f"unknown client {client}")
