@@ -25,7 +25,7 @@ fn log(node: &Driver) -> String {
     fs::read_to_string(format!("/proc/{}/fd/2", node.process())).expect("the node runs")
 }
 
-/// Runs `test` in a network of its own, where the usual ports are free and nobody else reaches 0.0.0.0.
+/// Runs `test` in a network of its own, where the usual ports are free and no other program reaches 0.0.0.0.
 fn isolated(test: impl FnOnce(Shell) + Send) {
     let _weight = slots::take(slots::NODE);
     Network::run_in(|network| match network {
