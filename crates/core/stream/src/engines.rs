@@ -71,6 +71,11 @@ impl Engines {
         self.get(home).is_some()
     }
 
+    /// Whether any engine may still have data of `log`.
+    pub(crate) fn may_have(&self, log: LogId) -> bool {
+        self.all().any(|(_, engine)| engine.may_have(log))
+    }
+
     /// [`Wal::keep_pace`] of a journal.
     pub(crate) fn keep_pace(&self, home: Home, level: Durability) -> Result<(), AppendError> {
         self.get(home).filter(|_| home.is_journal()).map_or(Ok(()), |it| it.keep_pace(level))

@@ -26,7 +26,6 @@ use thetis_wal::{Append as WalAppend, Log, LogId, Position, Priority};
 use super::{StoredCopy, Stream, copy};
 use crate::error::StreamError;
 use crate::record::{Segment, StreamRecord};
-use crate::store::log_list::REWRITTEN;
 
 /// A stream with this many segments counts as fragmented.
 const FRAGMENTED_SEGMENTS_MIN: usize = 8;
@@ -140,7 +139,8 @@ impl Stream {
             if profile.needs_objects() && !has_backup { Home::Object } else { profile.home() };
         let log = lane.shared.new_log();
         let log = log.map_err(|source| StreamError::Meta { stream: lane.id, source })?;
-        REWRITTEN.add(&*lane.shared.meta, lane.id, replaced.iter().copied().chain([log]))?;
+        let listed = lane.shared.list_rewritten(lane.id, replaced.iter().copied().chain([log]));
+        listed.map_err(|source| StreamError::Meta { stream: lane.id, source })?;
         Ok(Rewriting {
             stream: self.clone(),
             log: lane.shared.engines.log(home, log, lane.id),

@@ -34,6 +34,13 @@ pub(crate) const UNCOPIED: LogList = LogList {
     logs_max: SEGMENTS_MAX,
 };
 
+/// The first `logs` of a list were in it on `day`, counted from 1970.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(super) struct Date {
+    pub(super) day: u32,
+    pub(super) logs: usize,
+}
+
 impl LogList {
     /// The prefix of the lists of all streams.
     pub(super) fn all(&self) -> Key {
@@ -50,8 +57,16 @@ impl LogList {
         meta: &dyn MetaStore,
         stream: StreamId,
     ) -> Result<Vec<LogId>, MetaError> {
-        let stored = meta.get(&self.all().number(stream.0))?;
-        Ok(stored.map_or_else(Vec::new, |stored| self.decode(&stored.value)))
+        Ok(self.read_dated(meta, stream)?.0)
+    }
+
+    pub(super) fn read_dated(
+        &self,
+        meta: &dyn MetaStore,
+        stream: StreamId,
+    ) -> Result<(Vec<LogId>, Option<Date>), MetaError> {
+        let value = meta.get(&self.all().number(stream.0))?.map(|it| it.value).unwrap_or_default();
+        Ok((self.decode(&value), self.date_in(&value)))
     }
 
     pub(crate) fn add(
@@ -63,16 +78,31 @@ impl LogList {
         let failed = |source| StreamError::Meta { stream, source };
         let mut known = self.read(meta, stream).map_err(failed)?;
         known.extend(logs);
-        // Repeated failures of one step must not push other logs off the list.
-        known.dedup();
-        let latest = &known[known.len().saturating_sub(self.logs_max)..];
-        let put = Write::put(self.all().number(stream.0), self.encode(latest));
-        write_all(meta, vec![put]).map_err(failed)
+        self.write(meta, stream, known, None).map_err(failed)
     }
 
-    fn encode(&self, logs: &[LogId]) -> Bytes {
-        let mut bytes = BytesMut::with_capacity(8 * logs.len());
+    pub(super) fn write(
+        &self,
+        meta: &dyn MetaStore,
+        stream: StreamId,
+        mut logs: Vec<LogId>,
+        date: Option<Date>,
+    ) -> Result<(), MetaError> {
+        // Repeated failures of one step must not push other logs off the list.
+        logs.dedup();
+        let dropped = logs.len().saturating_sub(self.logs_max);
+        let date = date.map(|it| Date { logs: it.logs.saturating_sub(dropped), ..it });
+        let put = Write::put(self.all().number(stream.0), self.encode(&logs[dropped..], date));
+        write_all(meta, vec![put])
+    }
+
+    fn encode(&self, logs: &[LogId], date: Option<Date>) -> Bytes {
+        let mut bytes = BytesMut::new();
         logs.iter().for_each(|log| bytes.put_u64_le(log.0));
+        if let Some(date) = date {
+            bytes.put_u32_le(date.day);
+            bytes.put_u16_le(u16::try_from(date.logs).unwrap_or(0));
+        }
         self.envelope.seal(&bytes)
     }
 
@@ -80,6 +110,12 @@ impl LogList {
     pub(super) fn decode(&self, value: &Bytes) -> Vec<LogId> {
         let payload = self.envelope.open(value).map(|(_, payload)| payload).unwrap_or_default();
         payload.chunks_exact(8).map(|mut log| LogId(log.get_u64_le())).collect()
+    }
+
+    fn date_in(&self, value: &Bytes) -> Option<Date> {
+        let (_, payload) = self.envelope.open(value).ok()?;
+        let mut rest = payload.chunks_exact(8).remainder();
+        Some(Date { day: rest.try_get_u32_le().ok()?, logs: rest.try_get_u16_le().ok()?.into() })
     }
 }
 
@@ -91,6 +127,14 @@ mod tests {
     fn the_list_is_that_of_the_example() {
         let example = Bytes::from_static(&[0x07, 0x01, 0x01, 0x00, 0x09, 0, 0, 0, 0, 0, 0, 0]);
         assert_eq!(UNCOPIED.decode(&example), [LogId(9)]);
-        assert_eq!(UNCOPIED.encode(&[LogId(9)]), example);
+        assert_eq!(UNCOPIED.encode(&[LogId(9)], None), example);
+    }
+
+    #[test]
+    fn a_date_follows_the_logs() {
+        let bytes = Bytes::from_static(&[5, 1, 1, 0, 9, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 1, 0]);
+        let date = Some(Date { day: 7, logs: 1 });
+        assert_eq!((REWRITTEN.decode(&bytes), REWRITTEN.date_in(&bytes)), (vec![LogId(9)], date));
+        assert_eq!(REWRITTEN.encode(&[LogId(9)], date), bytes);
     }
 }

@@ -30,13 +30,32 @@ impl Store {
                 let id = id_in(&item.key)?;
                 // Loading reports a record that cannot be read.
                 let Ok(record) = StreamRecord::decode(&item.stored.value) else { continue };
-                self.take_back(id, &record, &unloaded.logs).map_err(|error| match error {
+                let taken = self.take_back_trim(id, record, &unloaded.logs);
+                let taken = taken.and_then(|record| self.take_back(id, &record, &unloaded.logs));
+                taken.map_err(|error| match error {
                     StreamError::Meta { source, .. } => OpenError::Meta(source),
                     error => OpenError::Record { what: id.to_string(), detail: error.to_string() },
                 })?;
             }
         }
         Ok(())
+    }
+
+    /// The cursor log is trimmed once later records repeat its cursors, and this journal may lack
+    /// those. A copy in objects has them, because the trim waits for it.
+    fn take_back_trim(
+        &self,
+        id: StreamId,
+        record: StreamRecord,
+        found: &FoundLogs,
+    ) -> Result<StreamRecord, StreamError> {
+        let open = *record.chain(id).last().expect("a chain has an open segment");
+        let applies = record.label == "own/cursors" && found.peek(open.log, Home::Object).is_none();
+        let start = found.peek(open.log, Home::Journal).map(|it| it.start.max(open.start));
+        match start.filter(|start| applies && *start < record.trim) {
+            Some(start) => self.shared.update_record(id, |record| record.trim = start),
+            None => Ok(record),
+        }
     }
 
     fn take_back(

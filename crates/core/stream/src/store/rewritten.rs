@@ -1,14 +1,43 @@
-//! Cleans up the logs that took part in a rewrite ([`crate::lane::Rewriting`]): the new ones and
+//! Lists and cleans up the logs that took part in a rewrite ([`crate::lane::Rewriting`]): the new ones and
 //! the replaced ones. If no stream references such a log when the store opens, the log is
 //! discarded. Other unreferenced logs are kept, because nothing proves that they are dead.
 
 use std::collections::BTreeSet;
 
-use thetis_meta::{Condition, KeyRange, Write, pages, write_all};
+use thetis_meta::{Condition, KeyRange, MetaError, Write, pages, write_all};
+use thetis_types::StreamId;
 use thetis_wal::LogId;
 
-use super::log_list::REWRITTEN;
-use super::{OpenError, Store};
+use super::log_list::{Date, REWRITTEN};
+use super::{OpenError, Shared, Store};
+
+/// How long a dead log stays listed. A forced election may choose a replica that still needs it.
+const LISTED_DAYS_MIN: u32 = 30;
+
+fn day_of(time_ms: i64) -> u32 {
+    u32::try_from(time_ms / (24 * 60 * 60 * 1000)).unwrap_or(0)
+}
+
+impl Shared {
+    /// Lists the logs of a rewrite, and drops those of old rewrites that no engine has any more.
+    pub(crate) fn list_rewritten(
+        &self,
+        stream: StreamId,
+        new: impl Iterator<Item = LogId>,
+    ) -> Result<(), MetaError> {
+        let (mut logs, mut date) = REWRITTEN.read_dated(&*self.meta, stream)?;
+        let today = day_of(self.believed_ms());
+        if let Some(old) = date.take_if(|it| today.saturating_sub(it.day) >= LISTED_DAYS_MIN) {
+            let newer = logs.split_off(old.logs.min(logs.len()));
+            logs.retain(|log| self.engines.may_have(*log));
+            logs.extend(newer);
+        }
+        logs.dedup();
+        date.get_or_insert(Date { day: day_of(self.stamp_ms()), logs: logs.len() });
+        logs.extend(new);
+        REWRITTEN.write(&*self.meta, stream, logs, date)
+    }
+}
 
 impl Store {
     /// Discards the unreferenced `logs` that took part in a rewrite, and returns the others.
@@ -24,7 +53,7 @@ impl Store {
                 for (_, engine) in self.shared.engines.all() {
                     dead.iter().for_each(|log| engine.log(*log, stream).discard());
                 }
-                if dead.is_empty() {
+                if dead.is_empty() && self.get(stream).is_none() {
                     let its = Condition::Version(item.stored.version);
                     gone.push(Write::delete(item.key).only_if(its));
                 }

@@ -57,7 +57,7 @@ impl Store {
                 let part = REWRITTEN.stream_of(&item.key).filter(|it| due.contains(it));
                 let Some(part) = part else { continue };
                 let mut logs = REWRITTEN.decode(&item.stored.value);
-                logs.retain(|log| self.is_held(*log));
+                logs.retain(|log| self.shared.engines.may_have(*log));
                 if !logs.is_empty() {
                     due.remove(&part);
                     self.tombstones.lock().insert(part, Tombstone { logs, freed_at: None });
@@ -78,13 +78,9 @@ impl Store {
         let now = self.shared.clock.monotonic();
         let mut all = self.tombstones.lock();
         let due = all.iter_mut().filter_map(|(part, it)| {
-            let is_free = !it.logs.iter().any(|log| self.is_held(*log));
+            let is_free = !it.logs.iter().any(|log| self.shared.engines.may_have(*log));
             (is_free && now >= *it.freed_at.get_or_insert(now) + KEPT_FOR).then_some(*part)
         });
         due.take(REMOVALS_MAX).collect()
-    }
-
-    fn is_held(&self, log: LogId) -> bool {
-        self.shared.engines.all().any(|(_, engine)| engine.may_have(log))
     }
 }
