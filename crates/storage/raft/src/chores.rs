@@ -24,6 +24,8 @@ const CHORES: Duration = Duration::from_secs(1);
 /// members that are a little behind; the others get a snapshot.
 const CUT_AFTER_BYTES: u64 = 32 << 20;
 const CUT_AFTER_ENTRIES: u64 = 8192;
+/// A quiet log is cut after this time, since each start reads all of it. A wrong clock costs at most a snapshot.
+const CUT_AFTER_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// The scrub reads so many bytes of each file after so many [`crate::Options::silence`]s.
 const SCRUB_BYTES: usize = 8 << 20;
@@ -78,6 +80,8 @@ pub(crate) async fn maintain(run: &Run, directory: &Path, findings: &Findings) -
     // The last entry whose effect is flushed, and the last one when the log was cut.
     let mut flushed = 0;
     let mut cut = 0;
+    let clock = &run.leader.applied.clock;
+    let mut cut_ms = clock.wall_ms();
     let replica = &run.leader.applied.replica;
     loop {
         let now = due.tick().await;
@@ -101,14 +105,15 @@ pub(crate) async fn maintain(run: &Run, directory: &Path, findings: &Findings) -
             block_in_place(|| replica.flush()).map_err(io::Error::other)?;
             flushed = applied;
         }
-        if run.log.grown_bytes() > CUT_AFTER_BYTES || applied - cut > CUT_AFTER_ENTRIES {
+        let is_old = applied > cut && clock.wall_ms().abs_diff(cut_ms) >= CUT_AFTER_MS;
+        if is_old || run.log.grown_bytes() > CUT_AFTER_BYTES || applied - cut > CUT_AFTER_ENTRIES {
             let trigger = run.leader.raft.trigger();
             trigger.snapshot().await.map_err(io::Error::other)?;
             // A restart forgets the last cut, and the next restart may come before the second one.
             let until = cut.max(applied.saturating_sub(CUT_AFTER_ENTRIES));
             trigger.purge_log(until).await.map_err(io::Error::other)?;
             run.log.begin_to_grow();
-            cut = applied;
+            (cut, cut_ms) = (applied, clock.wall_ms());
         }
     }
 }

@@ -145,14 +145,17 @@ impl Links {
         let opened = Link::open(&*self.network, address, hello, self.response_max()).await;
         to.inspect(|member| self.addresses.set_missed(*member, opened.is_err()));
         let mut unreached = self.unreached.lock();
-        if let Err(error) = &opened {
-            let why = error.to_string();
-            if unreached.get(address) != Some(&why) {
-                tracing::warn!(address, why, "a member of the cluster cannot be reached");
-                unreached.insert(address.to_owned(), why);
+        match &opened {
+            Err(error) => {
+                let why = error.to_string();
+                if unreached.get(address) != Some(&why) {
+                    tracing::warn!(address, why, "a member of the cluster cannot be reached");
+                    unreached.insert(address.to_owned(), why);
+                }
             }
-        } else {
-            unreached.remove(address);
+            // A stale name has led to another member, so the one of this address is still missing.
+            Ok(link) if self.addresses.of(link.peer.member).is_some_and(|it| it != address) => {}
+            Ok(_) => drop(unreached.remove(address)),
         }
         opened
     }

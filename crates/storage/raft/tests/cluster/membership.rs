@@ -102,6 +102,19 @@ fn restarts_do_not_keep_the_log_from_being_cut() {
 }
 
 #[test]
+fn a_quiet_log_is_cut_as_the_days_pass() {
+    let clock = Arc::new(ManualClock::default());
+    let nodes = cluster(1, &World { clock: clock.clone(), ..World::default() });
+    eventually("the log to be cut", || {
+        let status = nodes[0].member().status();
+        assert!(status.applied < 8_000, "only its length would cut it");
+        put(nodes[0].member(), 1, "value");
+        clock.advance(std::time::Duration::from_hours(24));
+        (status.cut > 0).then_some(())
+    });
+}
+
+#[test]
 fn a_member_that_lost_its_disk_comes_back_as_another() {
     let mut nodes = cluster(3, &World::default());
     put(nodes[0].member(), 1, "kept");
