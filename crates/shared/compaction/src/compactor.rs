@@ -23,6 +23,8 @@ use crate::walk::GoesOn;
 /// New bytes before a partition of an internal topic is compacted. Idle consumers keep committing, and each round costs writes
 /// of metadata.
 const INTERNAL_NEW_BYTES_MIN: u64 = 1 << 20;
+/// How long it waits for them. Its few old records would keep journal files and objects for years.
+const INTERNAL_WAIT_MS_MAX: i64 = 24 * 60 * 60 * 1_000;
 
 /// How long an abort is remembered after its records are gone. A reader may have read them just before, and asks afterwards.
 pub(crate) const ABORTS_KEPT_MS: i64 = 10 * 60 * 1_000;
@@ -54,6 +56,8 @@ struct Compacted {
     aborts_forgotten_until: Offset,
     damage: Option<Damage>,
     arrivals: Arrivals,
+    /// Of an internal topic, when it gets a round even with few new bytes.
+    waits_until_ms: i64,
 }
 
 /// Records that cannot be read. Their segment stays as it is, so that they can be restored, and rounds begin behind it.
@@ -206,6 +210,7 @@ impl Compactor {
                 aborts_forgotten_until: Offset(0),
                 damage: None,
                 arrivals: Arrivals::default(),
+                waits_until_ms: stream.believed_ms() + INTERNAL_WAIT_MS_MAX,
             };
             *slot = Some(loaded);
         }
@@ -222,14 +227,19 @@ impl Compactor {
         goes_on: GoesOn<'_>,
     ) -> Result<bool, CompactionError> {
         partition.forget_aborts(protocol)?;
-        let Compacted { stream, target, progress, damage, arrivals, .. } = partition;
+        let Compacted { stream, target, progress, damage, arrivals, waits_until_ms, .. } =
+            partition;
         damage.take_if(|it| stream.with_hidden().scan(it.at, 1).is_ok());
         let (from, progress) = match damage {
             Some(damage) => (damage.next_segment, &mut damage.progress),
             None => (Offset(0), progress),
         };
         if topic.is_internal() && has_little_new(stream, progress) {
-            return Ok(false);
+            let now_ms = stream.believed_ms();
+            if now_ms < *waits_until_ms {
+                return Ok(false);
+            }
+            *waits_until_ms = now_ms + INTERNAL_WAIT_MS_MAX;
         }
         let copies = Arc::new(Copies { catalog: self.catalog.clone(), topic: topic.clone() });
         let protocol = &Protocols(protocol.0.iter().cloned().chain([copies as _]).collect());

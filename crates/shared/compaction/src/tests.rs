@@ -41,12 +41,16 @@ struct Node {
 
 impl Node {
     fn new(configs: &[(&str, &str)]) -> Node {
+        Node::with_topic("t", configs)
+    }
+
+    fn with_topic(name: &str, configs: &[(&str, &str)]) -> Node {
         let clock = Arc::new(ManualClock::default());
         let meta = Arc::new(MemoryStore::new(clock.clone()));
         let node = Node::open(MemoryWal::default(), meta, clock);
         node.catalog.refuse_settings(thetis_catalog::config::TABLE, None);
         let configs = configs.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
-        let spec = TopicSpec { name: "t".into(), partitions: 1, format: Format::Kafka, configs };
+        let spec = TopicSpec { name: name.into(), partitions: 1, format: Format::Kafka, configs };
         node.catalog.create(spec).unwrap();
         node
     }
@@ -72,7 +76,7 @@ impl Node {
     }
 
     fn stream(&self) -> Stream {
-        self.catalog.get("t").unwrap().partition(0).unwrap().clone()
+        self.catalog.list()[0].partition(0).unwrap().clone()
     }
 
     fn compact(&self) -> usize {

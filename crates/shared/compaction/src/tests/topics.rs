@@ -23,6 +23,33 @@ fn both_protocols_have_one_key_space() {
 }
 
 #[test]
+fn a_quiet_internal_topic_is_compacted_once_a_day() {
+    let node = Node::with_topic("__consumer_offsets", &EAGER);
+    for left in ["1a", "3a"] {
+        node.kafka(&["a=1", "a=2"]);
+        assert_eq!(node.compact(), 0);
+        node.clock.advance(DAY);
+        node.compact();
+        assert_eq!(node.left(), left);
+    }
+}
+
+#[test]
+fn the_list_of_rewritten_logs_keeps_one_or_two_months_through_restarts() {
+    let (mut node, mut bytes) = (Node::new(&EAGER), Vec::new());
+    let key = Key::of("rewritten").number(node.stream().id().0);
+    for _ in 0..130 {
+        node.kafka(&["a=1"]);
+        node.compact();
+        node.clock.advance(DAY);
+        node.catalog.stores()[0].keep_calendar();
+        node = node.restart();
+        bytes.push(node.meta.get(&key).unwrap().unwrap().value.len());
+    }
+    assert!(bytes[30..].iter().all(|it| (bytes[29]..=bytes[59] + 16).contains(it)), "{bytes:?}");
+}
+
+#[test]
 fn space_is_freed_also_within_a_batch_of_pulsar() {
     let node = Node::new(&EAGER);
     node.pulsar(&[&format!("a={}", "x".repeat(100_000)), "b=1"]);
