@@ -20,6 +20,8 @@ pub(crate) fn run(context: &Context<'_>, servers: &Servers, has_pulsar: bool, ta
             pulsar.keep_up();
             pulsar.load_cursors();
         });
+        let pulsar = servers.pulsar.clone();
+        tasks.job(Job::every("cursor-logs", interval), move || pulsar.shorten_cursor_logs());
     }
     if context.settings.objects_url.0.is_none() {
         return;

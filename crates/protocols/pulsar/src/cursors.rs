@@ -31,9 +31,11 @@ impl CursorLogs {
         CursorLogs { topics, account, bytes_max, by_shard: Mutex::default() }
     }
 
-    /// Those that are loaded.
+    /// Those that are loaded, of the shards that this node leads.
     pub(crate) fn loaded(&self) -> BTreeMap<ShardId, Arc<Cursors>> {
-        self.by_shard.lock().clone()
+        let mut all = self.by_shard.lock().clone();
+        all.retain(|_, it| self.topics.catalog.serves(it.log()));
+        all
     }
 
     /// The cursors of the shard in which `stream` is, perhaps without those that [`CursorLogs::of`] takes over.
@@ -119,8 +121,12 @@ impl CursorLogs {
         cursors.inspect(|cursors| cursors.forget_part(part));
     }
 
-    /// Forgets the cursors of parts that have left or were deleted. Blocks.
+    /// Forgets the cursors of shards and parts that have left or were deleted. Blocks.
     pub(crate) fn forget_former_parts(&self) {
+        let has_left = |_: &ShardId, it: &mut Arc<Cursors>| !self.topics.catalog.serves(it.log());
+        let left = Vec::from_iter(self.by_shard.lock().extract_if(.., has_left));
+        // Outside the lock, because these may be the last handles of a store.
+        drop(left);
         for cursors in self.loaded().into_values() {
             let Some(store) = self.topics.catalog.store_of(cursors.log().id()) else { continue };
             for part in cursors.parts() {
@@ -154,11 +160,7 @@ impl CursorLogs {
 
     /// Adds how near subscriptions are to their limit of ranges.
     pub(crate) fn measure(&self, samples: &mut Samples) {
-        let mut all = self.loaded();
-        all.retain(|_, it| {
-            self.topics.catalog.stream(it.log().id()).is_some_and(|log| log.is_same(it.log()))
-        });
-        let most = all.values().map(|cursors| cursors.most_ranges()).max().unwrap_or(0);
+        let most = self.loaded().values().map(|cursors| cursors.most_ranges()).max().unwrap_or(0);
         let help = "Separate ranges of acknowledged messages in the subscription that has most";
         samples.gauge("subscription_ranges", help, most as u64);
         let help = "Ranges at which a subscription gets no new messages";

@@ -222,8 +222,7 @@ pub(crate) fn load_cursors(front: &Front) {
 
 /// The unacknowledged messages in the partitions of this node, by topic and durable subscription. Reads no metadata.
 pub(crate) fn backlogs(front: &Front) -> BTreeMap<(String, String), u64> {
-    let mut shards = front.cursors.loaded();
-    shards.retain(|_, it| front.catalog.serves(it.log()));
+    let shards = front.cursors.loaded();
     let topics = if shards.is_empty() { Vec::new() } else { front.catalog.list() };
     let mut backlogs = BTreeMap::new();
     for (topic, _, stream) in served(&topics) {

@@ -83,6 +83,11 @@ impl Front {
         upkeep::keep_up(self);
     }
 
+    /// Rewrites the cursor logs that are long or old. Blocks for as long as their storage is away.
+    pub fn shorten_cursor_logs(&self) {
+        upkeep::shorten_cursor_logs(self);
+    }
+
     /// Saves the sequence numbers of partitions in objects, if that is due. To be called every few seconds. Blocks.
     pub fn checkpoint(&self) {
         checkpoint::save_due(self);

@@ -21,7 +21,7 @@ use crate::resumption;
 use crate::topics::{is_visible, partition_count};
 use crate::transactions::Part;
 
-/// Does all of it. Blocks.
+/// Does all of it but [`shorten_cursor_logs`]. Blocks.
 pub(crate) fn keep_up(front: &Front) {
     front.partitions.let_go();
     front.cursors.forget_former_parts();
@@ -39,6 +39,10 @@ pub(crate) fn keep_up(front: &Front) {
     {
         jobs::delayed("old positions of readers", &refused.message);
     }
+}
+
+/// Apart from the rest, because it may wait for an object store.
+pub(crate) fn shorten_cursor_logs(front: &Front) {
     for cursors in front.cursors.loaded().into_values() {
         if let Err(error) = cursors.shorten() {
             jobs::failed("the log of cursors", error);

@@ -15,7 +15,7 @@ mod position;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 use thetis_meta::record::RecordKind;
@@ -42,6 +42,8 @@ const CHANGE_V3: RecordKind = RecordKind { schema: 3, ..CHANGE };
 /// Changes after which all cursors are written anew and the log before them is trimmed, unless there are more cursors.
 const SHORTEN_AFTER: u64 = 50_000;
 const SHORTEN_AFTER_SIMULATED: u64 = 30;
+/// After this time fewer changes are enough, because old ones keep their journal files and objects.
+const SHORTEN_AFTER_MS: i64 = 24 * 60 * 60 * 1_000;
 
 /// Bytes of one read while the log is loaded.
 const LOAD_READ_BYTES: usize = 4 << 20;
@@ -177,6 +179,8 @@ pub struct Cursors {
     arrivals: handover::Arrivals,
     /// Changes since all cursors were written.
     written: AtomicU64,
+    /// When that was, or when the log was opened.
+    rewritten_ms: AtomicI64,
     /// Where all cursors were written, until the log is trimmed before that.
     rewritten: Mutex<Option<OffsetRange>>,
     /// See [`Cursors::back_up`], which holds this lock while it waits.
@@ -241,6 +245,7 @@ impl Cursors {
             bytes += subscription_bytes(name.len() + kept.notes.bytes());
         }
         let cursors = Cursors {
+            rewritten_ms: AtomicI64::new(log.believed_ms()),
             log,
             all: RwLock::new(all),
             arrivals: handover::Arrivals::default(),
@@ -403,13 +408,16 @@ impl Cursors {
         entry_of(change)
     }
 
-    /// Writes all cursors anew and trims the log before them, if it has grown long. Blocks.
+    /// Writes all cursors anew and trims the log before them, if it has grown long or old. Blocks.
     ///
     /// # Errors
-    /// Something was not written: nothing is lost, and the next call tries again.
+    /// Something was not written: nothing is lost, and a later call tries again.
     pub fn shorten(&self) -> Result<(), CursorsError> {
         let cursors = self.all.read().len() as u64;
-        let due_after = within_reach(SHORTEN_AFTER, SHORTEN_AFTER_SIMULATED).max(2 * cursors);
+        let now_ms = self.log.believed_ms();
+        let is_old = now_ms - self.rewritten_ms.load(Ordering::Relaxed) >= SHORTEN_AFTER_MS;
+        let changes = if is_old { 1 } else { within_reach(SHORTEN_AFTER, SHORTEN_AFTER_SIMULATED) };
+        let due_after = changes.max(2 * cursors);
         // Records of an earlier profile may not be in the bucket, and later ones mean nothing without them.
         let is_due =
             || self.written.load(Ordering::Relaxed) >= due_after || self.has_earlier_profile();
@@ -417,6 +425,7 @@ impl Cursors {
             return Ok(());
         }
         self.written.store(cursors, Ordering::Relaxed);
+        self.rewritten_ms.store(now_ms, Ordering::Relaxed);
         // Before the cursors are listed, so that the first record of a newer one lies behind it.
         let first = self.log.committed_end();
         if let Some(last) = self.rewrite_all()? {

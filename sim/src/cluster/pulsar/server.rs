@@ -163,6 +163,7 @@ impl Server {
 
     fn maintain(&self, tally: &Tally) {
         self.front.keep_up();
+        self.front.shorten_cursor_logs();
         // Only this topic: the records of the cluster's other clients are dated 1970.
         let topic = self.catalog.get(TOPIC);
         if topic.is_some_and(|it| self.catalog.retain_topic(&it).is_ok_and(|count| count > 0)) {

@@ -108,6 +108,41 @@ fn cursors_are_found_again_as_they_were_left() {
 }
 
 #[test]
+fn a_forced_election_keeps_the_cursors_of_a_replica_that_missed_their_rewrite() {
+    let (clock, entropy) = (Arc::new(ManualClock::default()), Arc::new(SeededEntropy::new(1)));
+    let replica = || {
+        let (meta, wal) = (Arc::new(MemoryStore::new(clock.clone())), MemoryWal::default());
+        let store = store(&meta, &wal);
+        let stream = store.create(&[StreamSpec::default()]).unwrap()[0].id();
+        let cursors = Cursors::open(&store, Profile::WalOnly).unwrap();
+        make(&cursors, stream, "a", 0);
+        (meta, wal, store, stream, cursors)
+    };
+    let ((meta, _, _leader, stream, cursors), (_, stale, ..)) = (replica(), replica());
+    cursors.written.store(u64::MAX, Ordering::Relaxed);
+    cursors.shorten().unwrap();
+    let engines = Engines::new(Arc::new(stale), None);
+    let store = Store::open_unloaded(engines, meta, clock, entropy, Limits::default()).unwrap();
+    store.accept_older_journal().unwrap();
+    store.load().unwrap();
+    assert_eq!(Cursors::open(&store, Profile::WalOnly).unwrap().names(stream), ["a"]);
+}
+
+#[test]
+fn a_log_with_few_changes_is_shortened_after_a_day() {
+    let (clock, entropy) = (Arc::new(ManualClock::default()), Arc::new(SeededEntropy::new(1)));
+    let (wal, meta) = (Arc::new(MemoryWal::default()), Arc::new(MemoryStore::new(clock.clone())));
+    let store = Store::open(wal, meta, clock.clone(), entropy, Limits::default()).unwrap().0;
+    let cursors = Cursors::open(&store, Profile::WalOnly).unwrap();
+    set(&make(&cursors, StreamId(77), "a", 0), 1);
+    for (hours, start) in [(23, 0), (1, 2), (48, 2)] {
+        clock.advance(std::time::Duration::from_hours(hours));
+        cursors.shorten().unwrap();
+        assert_eq!(cursors.log().trim_offset(), Offset(start));
+    }
+}
+
+#[test]
 fn the_log_is_trimmed_only_when_objects_have_the_cursors_anew() {
     let (clock, entropy) = (Arc::new(ManualClock::default()), Arc::new(SeededEntropy::new(1)));
     let meta = Arc::new(MemoryStore::new(clock.clone()));
