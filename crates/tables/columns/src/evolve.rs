@@ -5,6 +5,8 @@ mod matching;
 mod names;
 mod scalars;
 
+use std::collections::BTreeMap;
+
 use thetis_iceberg::{Field, Type};
 use thetis_schema_formats::shape::{Field as Member, Shape, Type as Kind, TypeId};
 
@@ -13,7 +15,7 @@ use crate::envelope;
 use crate::layout::children;
 use crate::meaning::Meaning;
 use crate::shred::Source;
-use matching::{Likeness, Matcher, aliases, signature};
+use matching::{Likeness, Matcher, NAME_BYTES_MAX, aliases, keeps_numbers, signature};
 use names::Names;
 pub(crate) use names::make_current;
 
@@ -181,11 +183,16 @@ impl Binder<'_> {
         members: &[Member],
     ) -> Vec<Option<usize>> {
         let mut owners = vec![None; columns.len()];
-        let mut free = Vec::from_iter(0..columns.len());
-        free.sort_by_key(|place| columns[*place].id);
+        let mut places = Vec::from_iter(0..columns.len());
+        places.sort_by_key(|place| columns[*place].id);
+        let mut free = BTreeMap::<&String, Vec<usize>>::new();
+        for place in places {
+            free.entry(matcher.candidate(&columns[place])).or_default().push(place);
+        }
         let mut waiting = Vec::from_iter(members.iter().enumerate());
         for likeness in [Likeness::Former, Likeness::Name, Likeness::Renamed, Likeness::Foreign] {
             waiting.retain(|&(index, member)| {
+                let Some(free) = free.get_mut(&member.name) else { return false };
                 let found = free.iter().map(|place| &columns[*place]).position(|column| {
                     matcher.likeness(self.mapping, column, member) == Some(likeness)
                         && self.fits(column, member.r#type)
@@ -256,13 +263,13 @@ impl Binder<'_> {
 
     fn bind_member(&mut self, column: &mut Field, member: &Member) -> Source {
         let origin = self.mapping.origins.entry(column.id).or_default();
-        for name in [&member.name].into_iter().chain(&member.aliases) {
+        for name in [&member.name].into_iter().chain(aliases(member)) {
             if !origin.names.contains(name) {
                 origin.names.push(name.clone());
             }
         }
         origin.former.extend(aliases(member).cloned());
-        if let Some(number) = member.number {
+        if let Some(number) = member.number.filter(|_| keeps_numbers(self.shape)) {
             let parent = self.path.last().copied().unwrap_or_default();
             let is_reserved =
                 |name: &&String| self.shape.reserved.contains(&(parent, (*name).clone()));
@@ -278,7 +285,7 @@ impl Binder<'_> {
     fn bind_branch(&mut self, column: &mut Field, member: &Member) -> Option<Source> {
         let Kind::Union(branches) = &self.shape.types[member.r#type] else { return None };
         let fitting = branches.iter().enumerate().filter(|(_, it)| self.fits(column, it.r#type));
-        let [(index, branch)] = Vec::from_iter(fitting)[..] else { return None };
+        let [(index, branch)] = Vec::from_iter(fitting.take(2))[..] else { return None };
         Some(Source::Branch(index, Box::new(self.bind_type(column, branch.r#type))))
     }
 
@@ -341,7 +348,7 @@ impl Binder<'_> {
         if self.shape.types[member.r#type] == Kind::Null {
             return None;
         }
-        if self.columns >= COLUMNS_MAX {
+        if self.columns >= COLUMNS_MAX || member.name.len() > NAME_BYTES_MAX {
             self.overflows = true;
             return None;
         }

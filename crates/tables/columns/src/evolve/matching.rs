@@ -15,6 +15,10 @@ use crate::envelope;
 
 /// Fields in a cycle of aliases up to which it is found.
 const CYCLE_FIELDS_MAX: usize = 16;
+/// Aliases of one field that count, and fields that count for one alias.
+const ALIASES_MAX: usize = 16;
+/// The longest name or alias of a field that is stored. One type may give it to hundreds of columns.
+pub(super) const NAME_BYTES_MAX: usize = 512;
 
 /// How closely a field is the one that a column was made for.
 #[derive(Clone, Copy, PartialEq)]
@@ -68,17 +72,17 @@ impl<'a> Matcher<'a> {
             successors: BTreeMap::new(),
             new_names: members.iter().flat_map(|it| aliases(it).zip(repeat(&it.name))).collect(),
         };
+        let index = Index::of(members);
         matcher.successors =
-            origins.filter_map(|(id, it)| Some((id, matcher.successor(it, members)?))).collect();
+            origins.filter_map(|(id, it)| Some((id, matcher.successor(it, &index)?))).collect();
         matcher
     }
 
     /// A renamed field has a better claim to its column than a field with its former name.
-    fn successor(&self, origin: &Origin, members: &'a [Member]) -> Option<&'a Member> {
-        let claims = Vec::from_iter(members.iter().filter(|it| {
+    fn successor(&self, origin: &Origin, index: &Index<'a>) -> Option<&'a Member> {
+        let claims = Vec::from_iter(self.related(origin, index).filter(|it| {
             origin.names.contains(&it.name)
-                || (self.is_renamed(origin, it)
-                    && !self.known.contains(&it.name)
+                || (!self.known.contains(&it.name)
                     && !self.has_column(it)
                     && self.shape.types[it.r#type] != Kind::Null)
         }));
@@ -105,6 +109,11 @@ impl<'a> Matcher<'a> {
     /// Whether a column of some type is there for the name of `member`.
     pub(super) fn has_column(&self, member: &Member) -> bool {
         self.of_columns.contains(&member.name)
+    }
+
+    /// The only name of a field that can have a [`Likeness`] to `column`.
+    pub(super) fn candidate<'b>(&'b self, column: &'b Field) -> &'b String {
+        self.successors.get(&column.id).map_or(&column.name, |it| &it.name)
     }
 
     pub(super) fn likeness(
@@ -154,20 +163,57 @@ impl<'a> Matcher<'a> {
         Some(format!("field {name}: {why}; give the field a name that no other has had"))
     }
 
-    /// Avro declares that with an alias. Protobuf keeps the number and reserves the old name; to drop a field, it would also
-    /// reserve the number.
-    fn is_renamed(&self, origin: &Origin, member: &Member) -> bool {
+    /// The fields that have a name of `origin`, or declare a rename from it, in their order. Avro does that with an alias.
+    /// Protobuf keeps the number and reserves the old name; to drop a field, it would also reserve the number.
+    fn related(&self, origin: &Origin, index: &Index<'a>) -> impl Iterator<Item = &'a Member> {
         let is_reserved = |name: &String| {
             self.parent.is_some_and(|it| self.shape.reserved.contains(&(it, name.clone())))
         };
-        let has_number = |number| origin.numbers.get(&self.shape.name) == Some(&number);
-        member.aliases.iter().chain([&member.name]).any(|name| origin.names.contains(name))
-            || (member.number.is_some_and(has_number) && origin.names.iter().any(is_reserved))
+        let may_rename = keeps_numbers(self.shape) && origin.names.iter().any(is_reserved);
+        let number = origin.numbers.get(&self.shape.name).filter(|_| may_rename);
+        let named = origin.names.iter().filter_map(|it| index.by_name.get(it));
+        let places = named.chain(number.and_then(|it| index.by_number.get(it))).flatten();
+        BTreeSet::from_iter(places).into_iter().map(|place| &index.members[*place])
     }
 }
 
+/// Finds the fields of a struct. It may have too many to compare each with each column.
+#[derive(Default)]
+struct Index<'a> {
+    members: &'a [Member],
+    /// Their places, by name and by alias.
+    by_name: BTreeMap<&'a String, Vec<usize>>,
+    by_number: BTreeMap<u32, Vec<usize>>,
+}
+
+impl<'a> Index<'a> {
+    fn of(members: &'a [Member]) -> Index<'a> {
+        let mut index = Index { members, ..Index::default() };
+        for (place, member) in members.iter().enumerate() {
+            index.by_name.entry(&member.name).or_default().push(place);
+            for alias in aliases(member) {
+                let places = index.by_name.entry(alias).or_default();
+                places.extend((places.len() < ALIASES_MAX).then_some(place));
+            }
+            if let Some(number) = member.number {
+                index.by_number.entry(number).or_default().push(place);
+            }
+        }
+        index
+    }
+}
+
+/// Each column stores its number under the name of the shape.
+pub(super) fn keeps_numbers(shape: &Shape) -> bool {
+    shape.name.len() <= NAME_BYTES_MAX
+}
+
 pub(super) fn aliases(member: &Member) -> impl Iterator<Item = &String> {
-    member.aliases.iter().filter(|it| **it != member.name)
+    member
+        .aliases
+        .iter()
+        .take(ALIASES_MAX)
+        .filter(|it| it.len() <= NAME_BYTES_MAX && **it != member.name)
 }
 
 /// What can tell two fields of one name apart.

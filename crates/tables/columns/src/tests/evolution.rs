@@ -63,6 +63,18 @@ fn renamed_fields_keep_their_columns_in_either_order() {
 }
 
 #[test]
+fn only_the_first_aliases_declare_a_rename() {
+    let mut renamed = record("Root", &[("new", json!("int"))]);
+    renamed["fields"][0]["aliases"] = (1..=17).map(|it| format!("a{it}")).collect();
+    let old = |name| avro(&[(name, json!("int"))]);
+    check(&[
+        (codec(Format::Avro, renamed), json!({ "new": 1 }), "new=1"),
+        (old("a16"), json!({ "a16": 2 }), "new=2"),
+        (old("a17"), json!({ "a17": 3 }), "a17=3"),
+    ]);
+}
+
+#[test]
 fn the_new_name_of_a_renamed_field_leads_to_no_other_column() {
     let fields = |name| [("c", json!("int")), ("C", json!("int")), (name, json!("int"))];
     let mut renamed = record("Root", &fields("C_2"));

@@ -206,6 +206,22 @@ def case_many_large_schemas(node: Node) -> None:
     expect_rows(node, ["stored"], 24)
 
 
+def case_names_and_aliases(node: Node) -> None:
+    """A table stores them for each column, and one type can make hundreds of columns."""
+    aliased, named = record("Part", a="int"), record("Part", **{"a" * 900_000: "int"})
+    aliased["fields"][0]["aliases"] = [f"a{it}" for it in range(80_000)]
+    shared = record("Row", **{f"f{it}": "int" for it in range(490)})
+    for field in shared["fields"]:
+        field["aliases"] = [f"a{it}" for it in range(200)]
+    repeated = [record("Row", first=part, **{f"f{it}": "Part" for it in range(489)}) for part in (aliased, named)]
+    schemas = dict(zip(("shared", "aliased", "named"), (shared, *repeated), strict=True))
+    for topic, schema in schemas.items():
+        client(node).create_topic(topic)
+        value = register(node, f"{topic}-value", "AVRO", schema) + bytes(490)
+        expect(client(node).produce(topic, batch([value])), 0, "the error of a batch")
+    expect_rows(node, list(schemas), 1)
+
+
 def case_schemas_within_records(node: Node) -> None:
     """Each record has its own: of the largest size, just past it, nested deeply, or with the longest decimals."""
 
