@@ -125,7 +125,7 @@ impl Run<'_> {
             linters.join().expect("the linters report their failures");
             if let Some(server) = server.as_deref().filter(|_| self.has(Stage::Packages)) {
                 self.report.step("packages", || {
-                    package::pack(self.repository, server.to_owned())?;
+                    package::pack(self.repository, server.to_owned(), package::Compression::Fast)?;
                     self.tests(Stage::Packages, &binaries, Some(server))
                 });
             }

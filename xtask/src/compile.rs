@@ -154,10 +154,14 @@ pub(crate) fn static_server_with(
     let profile = profile(usual_profile);
     cargo.args(["rustc", "--profile", &profile, "--package", SERVER, "--bin", "thetis"]);
     command::run(cargo.args(["--", "-Ctarget-feature=+crt-static", "-Cstrip=symbols"]))?;
-    // The next `cargo build` puts its own binary under the usual name.
-    let directory = profile_directory(repository, &profile)?;
-    let path = directory.join("static/thetis");
-    std::fs::create_dir_all(directory.join("static"))
+    set_aside(repository, &profile, "static")
+}
+
+/// Moves the server into a folder, because the next build puts its own binary under the usual name.
+fn set_aside(repository: &Path, profile: &str, folder: &str) -> Result<PathBuf> {
+    let directory = profile_directory(repository, profile)?;
+    let path = directory.join(folder).join("thetis");
+    std::fs::create_dir_all(directory.join(folder))
         .and_then(|()| std::fs::rename(directory.join("thetis"), &path))
         .with_context(|| format!("could not move the server to {}", path.display()))?;
     Ok(path)
@@ -179,7 +183,7 @@ pub(crate) fn dynamic_server(repository: &Path) -> Result<PathBuf> {
     let profile = profile(RELEASE);
     let mut cargo = command::cargo(repository);
     command::run(cargo.args(["build", "--profile", &profile, "--package", SERVER]))?;
-    Ok(profile_directory(repository, &profile)?.join("thetis"))
+    set_aside(repository, &profile, "dynamic")
 }
 
 /// The directory that cargo builds into.

@@ -277,6 +277,8 @@ fn three_nodes(repository: &Path) -> Result<bool> {
 /// Sends the worst that the limits allow: all cases, or those whose names contain one of `words`.
 fn worst_clients(repository: &Path, words: &[&str]) -> Result<bool> {
     let mut tests = end_to_end_tests(repository)?;
+    // A case prints nothing until it ends, and has deadlines of its own.
+    tests.env("THETIS_E2E_DEADLINE_FACTOR", "5");
     run_tests(tests.env("THETIS_E2E_WORST_CASES", words.join(",")).arg("worst_clients::"))
 }
 
@@ -297,7 +299,7 @@ fn containers(repository: &Path) -> Result<bool> {
     let [.., (_, commit)] = RELEASES;
     let released = released_server(repository, commit)?;
     let server = compile::server(repository)?;
-    package::pack(repository, server.clone())?;
+    package::pack(repository, server.clone(), package::Compression::Small)?;
     let mut tests = end_to_end_tests_on(repository, &server)?;
     run_tests(tests.env(RELEASED_ENV, released).arg("containers::"))
 }

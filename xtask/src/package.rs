@@ -46,13 +46,21 @@ pub(crate) fn build_and_pack(repository: &Path, trains: bool) -> Result<()> {
         true => training::trained_server(repository)?,
         false => compile::static_server(repository, FULL)?,
     };
-    pack(repository, binary)
+    pack(repository, binary, Compression::Small)
+}
+
+/// How the Debian package is compressed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Compression {
+    Small,
+    /// For CI. Its binary is large, and would take minutes to pack and install.
+    Fast,
 }
 
 /// Packs a static server.
-pub(crate) fn pack(repository: &Path, binary: PathBuf) -> Result<()> {
+pub(crate) fn pack(repository: &Path, binary: PathBuf, compression: Compression) -> Result<()> {
     let release = prepare(repository, binary)?;
-    for made in [archive(&release)?, debian::make(&release)?, image::make(&release)?] {
+    for made in [archive(&release)?, debian::make(&release, compression)?, image::make(&release)?] {
         println!("{} ({} KiB)", made.display(), fs::metadata(&made)?.len() / 1024);
     }
     Ok(())

@@ -125,12 +125,19 @@ pub(crate) fn run(tests: &[&Test<'_>], server: Option<&Path>, report: &Report) -
         let has_room = queue.front()?.is_end_to_end() && queue.back()?.needs.is_empty();
         if has_room { queue.pop_back_if(|test| !test.is_end_to_end()) } else { None }
     };
+    // The stage `e2e` has no short tests, and would leave the processors idle.
+    let first_of_ci = || {
+        lock(&queue).pop_front_if(|test| {
+            test.is_end_to_end() && !test.needs.is_empty() && !test.needs.contains(&Need::Nightly)
+        })
+    };
     thread::scope(|scope| {
         for _ in 0..jobs {
             scope.spawn(|| std::iter::from_fn(first).for_each(run_and_count));
         }
         for _ in 0..jobs / 2 {
-            scope.spawn(|| std::iter::from_fn(last).for_each(run_and_count));
+            let next = || last().or_else(first_of_ci);
+            scope.spawn(move || std::iter::from_fn(next).for_each(run_and_count));
         }
     });
     Ok(())

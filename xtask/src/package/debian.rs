@@ -7,14 +7,14 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 
-use super::{FILE, PROGRAM, Release, architecture, place, place_all};
+use super::{Compression, FILE, PROGRAM, Release, architecture, place, place_all};
 use crate::command;
 
 /// Files of `packaging/debian` that dpkg runs.
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 
 /// `thetis_VERSION_ARCHITECTURE.deb`.
-pub(super) fn make(release: &Release<'_>) -> Result<PathBuf> {
+pub(super) fn make(release: &Release<'_>, compression: Compression) -> Result<PathBuf> {
     let root = release.dist.join("parts/debian");
     let (share, packaging) = (root.join("usr/share"), release.repository.join("packaging"));
     place(&release.binary, &root.join("usr/bin/thetis"), PROGRAM)?;
@@ -45,6 +45,9 @@ pub(super) fn make(release: &Release<'_>) -> Result<PathBuf> {
     control(release, &packaging.join("debian"), &root.join("DEBIAN"), size)?;
     let made = release.dist.join(format!("thetis_{}_{}.deb", release.version, architecture()?));
     let mut build = Command::new("dpkg-deb");
+    if compression == Compression::Fast {
+        build.args(["-Zgzip", "-z1"]);
+    }
     build.env("SOURCE_DATE_EPOCH", &release.date).args(["--root-owner-group", "--build"]);
     command::run(build.arg(&root).arg(&made))?;
     Ok(made)
