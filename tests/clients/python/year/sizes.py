@@ -14,12 +14,12 @@ from statistics import mean, median
 GROWTH_MAX = 1.1
 # The shard of a replaced node leaves one key or file of each of these kinds.
 OF_A_RETIRED_SHARD = re.compile(
-    r"cluster/(term|shard|heir)/\*|shard/\*/(store/.*|object-log/(store|gone/\*)|kafka/leader-epochs)"
+    r"cluster/(term|shard|heir)/\*|shard/\*/(store/.*|object-log/(store|(gone|run)/\*)|kafka/leader-epochs)"
     r"|\*(/store.tht|/~unfinished)?"
 )
 RETIRED_KEY_BYTES = 600
-# A compacted partition lists its last 1 000 logs, and a year does not fill that list.
-LOG_LIST_BYTES = 8100
+# A shard lists its last 1 000 terms, and a year does not fill that list.
+TERM_LIST_BYTES = 4000
 
 
 def of_process(node, file, field):
@@ -91,8 +91,8 @@ class Sizes:
     def allowance(self, name, part):
         """What a part may gain by design. Its total has no allowance."""
         is_bytes = name.endswith("metadata, bytes")
-        if is_bytes and part.endswith("rewritten/*"):
-            return LOG_LIST_BYTES * min(it.get(part, 0) for it in self.samples[name.replace("bytes", "keys")][3])
+        if is_bytes and part.endswith("kafka/leader-epochs"):
+            return TERM_LIST_BYTES
         if name.startswith(("east: metadata", "east: bucket")) and OF_A_RETIRED_SHARD.fullmatch(part):
             return RETIRED_KEY_BYTES if is_bytes else 1
         return 0
