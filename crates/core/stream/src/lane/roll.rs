@@ -62,11 +62,12 @@ impl Stream {
             || is_lost
             || begins_segment
         {
-            if lane.shared.record(lane.id)?.0.segments.len() >= SEGMENTS_MAX {
+            let segments = lane.shared.record(lane.id)?.0.segments;
+            if segments.len() >= SEGMENTS_MAX {
                 return Err(refuse(Refusal::Segments));
             }
             if let Some(log) = uncopied {
-                UNCOPIED.add(&*lane.shared.meta, lane.id, [log])?;
+                UNCOPIED.add(&*lane.shared.meta, lane.id, log, &segments)?;
             }
             let log = lane.shared.new_log();
             let log = log.map_err(|source| StreamError::Meta { stream: lane.id, source })?;

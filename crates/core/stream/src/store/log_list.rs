@@ -8,7 +8,7 @@ use thetis_types::StreamId;
 use thetis_wal::LogId;
 
 use crate::error::StreamError;
-use crate::record::SEGMENTS_MAX;
+use crate::record::{SEGMENTS_MAX, Segment};
 
 /// One kind of list. Each stream has its own, oldest log first.
 pub(crate) struct LogList {
@@ -69,15 +69,18 @@ impl LogList {
         Ok((self.decode(&value), self.date_in(&value)))
     }
 
+    /// Also drops the logs that are no longer among the stream's `segments`.
     pub(crate) fn add(
         &self,
         meta: &dyn MetaStore,
         stream: StreamId,
-        logs: impl IntoIterator<Item = LogId>,
+        log: LogId,
+        segments: &[Segment],
     ) -> Result<(), StreamError> {
         let failed = |source| StreamError::Meta { stream, source };
         let mut known = self.read(meta, stream).map_err(failed)?;
-        known.extend(logs);
+        known.retain(|known| segments.iter().any(|it| it.log == *known));
+        known.push(log);
         self.write(meta, stream, known, None).map_err(failed)
     }
 
@@ -121,6 +124,12 @@ impl LogList {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use thetis_meta::MemoryStore;
+    use thetis_types::clock::ManualClock;
+    use thetis_types::{Home, Offset};
+
     use super::*;
 
     #[test]
@@ -128,6 +137,14 @@ mod tests {
         let example = Bytes::from_static(&[0x07, 0x01, 0x01, 0x00, 0x09, 0, 0, 0, 0, 0, 0, 0]);
         assert_eq!(UNCOPIED.decode(&example), [LogId(9)]);
         assert_eq!(UNCOPIED.encode(&[LogId(9)], None), example);
+    }
+
+    #[test]
+    fn a_list_drops_the_logs_of_former_segments() {
+        let meta = MemoryStore::new(Arc::new(ManualClock::default()));
+        let stays = Segment { log: LogId(1), home: Home::Journal, start: Offset(0), bytes: 0 };
+        (1..=3).for_each(|log| UNCOPIED.add(&meta, StreamId(1), LogId(log), &[stays]).unwrap());
+        assert_eq!(UNCOPIED.read(&meta, StreamId(1)).unwrap(), [LogId(1), LogId(3)]);
     }
 
     #[test]
