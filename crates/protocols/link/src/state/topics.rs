@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use thetis_catalog::config::{CLEANUP_POLICY, PROFILE, SEGMENT_RECORDS};
 use thetis_catalog::{
-    CatalogError, FOLLOWED_SETTINGS, Format, Origin, SitePart, SitePolicies, Topic, TopicSpec,
+    CatalogError, FOLLOWED_SETTINGS, Format, Origin, SitePart, SitePolicies, SiteState, Topic,
+    TopicSpec,
 };
 use thetis_kafka::wire::{DescribeConfigsResult, ErrorCode};
 use thetis_kafka::{SITE, Site};
@@ -299,7 +300,7 @@ impl Chosen {
             && let Some(copy) = &self.copy
             && let Some(own) = serde_json::from_value(pulsar.export(copy, SitePart::Policies)?)?
         {
-            pulsar.import_policies(&copy.name, &own, true, round.writes())?;
+            self.import_policies(round, &*pulsar, &own, true)?;
         }
         Ok(())
     }
@@ -319,8 +320,29 @@ impl Chosen {
         );
         let both = pulsar.zip(self.policies.as_ref());
         both.map_or(Ok(false), |(pulsar, theirs)| {
-            pulsar.import_policies(name, theirs, keeps_backlog, round.writes())
+            self.import_policies(round, &*pulsar, theirs, keeps_backlog)
         })
+    }
+
+    fn import_policies(
+        &self,
+        round: &Round<'_>,
+        pulsar: &dyn SiteState,
+        theirs: &SitePolicies,
+        keeps_backlog: bool,
+    ) -> Result<bool, Fault> {
+        let name = &self.spec.name;
+        let differs = pulsar.import_policies(name, theirs, keeps_backlog, false)?;
+        if !differs || !round.writes() {
+            return Ok(differs);
+        }
+        // They also differ if the copy was deleted since the survey. The next topic of its name must not get them.
+        if let Some(copy) = &self.copy
+            && round.here().catalog.look(name)?.is_none_or(|it| it.id != copy.id)
+        {
+            return Ok(false);
+        }
+        pulsar.import_policies(name, theirs, keeps_backlog, true)
     }
 
     /// Returns how the copy has differed, if it has.
