@@ -8,6 +8,8 @@
 mod acl;
 mod admin;
 mod apply;
+#[cfg(target_env = "gnu")]
+mod arenas;
 mod check;
 mod cli;
 mod cluster;
@@ -67,6 +69,8 @@ use serve::walrus;
 fn main() -> ExitCode {
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
     names::look_up_alone();
+    #[cfg(target_env = "gnu")]
+    arenas::limit();
     let outcome = match std::env::args_os().nth(1) {
         Some(first) if walrus::begins_with(&first) => walrus::run(&walrus::WalrusArgs::parse()),
         _ => cli::Cli::read().run(),

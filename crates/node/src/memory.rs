@@ -16,14 +16,22 @@ const WARN_EVERY: Duration = Duration::from_secs(10);
 /// How often the caches are counted.
 const COUNT_EVERY: Duration = Duration::from_secs(1);
 
+/// How often the caches are emptied in any case. One replay of old records would otherwise keep its memory for ever.
+const EMPTY_EVERY_MS: u64 = 24 * 60 * 60 * 1000;
+
 /// Counts the caches of all stores until the node stops, and empties them when the account is full.
 pub(crate) fn count_caches(catalog: Arc<Catalog>, account: Account, tasks: &mut Tasks) {
     let mut charge = account.count(Purpose::Caches, 0);
+    let clock = catalog.environment().clock.clone();
+    let mut emptied_ms = clock.wall_ms();
     tasks.job(Job::every("caches", COUNT_EVERY), move || {
         let stores = catalog.stores();
         let bytes = || stores.iter().map(|store| store.cache_bytes()).sum();
         charge.set(bytes());
-        if account.free_bytes(Purpose::Caches) == 0 {
+        let now_ms = clock.wall_ms();
+        if account.free_bytes(Purpose::Caches) == 0 || now_ms.abs_diff(emptied_ms) >= EMPTY_EVERY_MS
+        {
+            emptied_ms = now_ms;
             stores.iter().for_each(|it| it.drop_caches());
             charge.set(bytes());
         }
