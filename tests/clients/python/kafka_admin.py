@@ -98,6 +98,7 @@ def replicas():
 def lost_voters():
     kafka.create("wide", 1000)
     for node in NODES:
+        eventually(f"node {node} knows the topic", lambda node=node: len(sizes(node, "wide")), 1000)
         await_lag(node)
     before = quorum(1)
     paused, other = sorted(set(NODES) - {before.leader_id})

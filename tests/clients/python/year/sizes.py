@@ -14,12 +14,14 @@ from statistics import mean, median
 GROWTH_MAX = 1.1
 # The shard of a replaced node leaves one key or file of each of these kinds.
 OF_A_RETIRED_SHARD = re.compile(
-    r"cluster/(term|shard|heir)/\*|shard/\*/(store/.*|object-log/(store|(gone|run)/\*)|kafka/leader-epochs)"
+    r"cluster/(term|shard|heir)/\*|shard/\*/(store/.*|object-log/(store|run/\*)|kafka/leader-epochs)"
     r"|\*(/store.tht|/~unfinished)?"
 )
-RETIRED_KEY_BYTES = 600
+KEY_BYTES_MAX = 600
 # A shard lists its last 1 000 terms, and a year does not fill that list.
 TERM_LIST_BYTES = 4000
+# The bitmap of deleted logs gets a key for 4 096 log numbers, and each opening of a shard skips 1 000.
+BITMAP_KEYS_PER_QUARTER = 8
 
 
 def of_process(node, file, field):
@@ -93,8 +95,10 @@ class Sizes:
         is_bytes = name.endswith("metadata, bytes")
         if is_bytes and part.endswith("kafka/leader-epochs"):
             return TERM_LIST_BYTES
+        if name.startswith("east: metadata") and part.endswith("object-log/gone/*"):
+            return BITMAP_KEYS_PER_QUARTER * (KEY_BYTES_MAX if is_bytes else 1)
         if name.startswith(("east: metadata", "east: bucket")) and OF_A_RETIRED_SHARD.fullmatch(part):
-            return RETIRED_KEY_BYTES if is_bytes else 1
+            return KEY_BYTES_MAX if is_bytes else 1
         return 0
 
     def report(self):

@@ -63,7 +63,7 @@ async fn a_deposed_leader_gives_no_response_from_memory() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_cursors_of_a_shard_that_has_left_are_dropped() {
-    let mut cluster = Cluster::new().await;
+    let cluster = Cluster::new().await;
     assert!(matches!(cluster.client(0).await.ask(subscribe("t")).await, Command::Success(_)));
     let front = &cluster.fronts[0];
     let (shard, _) = front.cursors.loaded().pop_first().unwrap();
