@@ -16,7 +16,7 @@ const REASSIGN: &str = "reassign.ReassignPartitionsCommand";
 
 /// Alone, because it starts five JVMs at a time, and some tools have short timeouts that cannot be set.
 #[test]
-#[ignore = "ci: java, alone"]
+#[ignore = "ci: java, alone, nightly"]
 fn every_tool_does_its_work() {
     let java = match Java::find() {
         Ok(java) => java,

@@ -54,7 +54,7 @@ fn assert_kept(node: &Server, topic: &str, offsets: &[i64]) {
 }
 
 #[test]
-#[ignore = "ci: bookkeeper"]
+#[ignore = "ci: bookkeeper, nightly"]
 fn full_bookies_serve_reads_recovery_and_deletion() {
     let mut bookies = Bookies::start(1);
     let url = format!("{}?ensemble=1&timeout=60s", bookies.url());

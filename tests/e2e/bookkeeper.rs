@@ -51,7 +51,7 @@ fn await_progress(nodes: &[&Server], writers: &[Writer]) {
 }
 
 #[test]
-#[ignore = "ci: bookkeeper, etcd, s3"]
+#[ignore = "ci: bookkeeper, etcd, s3, nightly"]
 fn five_profiles_outlast_a_bookie_a_node_and_etcd() {
     let (objects, mut etcd, mut bookies) = (S3Server::start(), Etcd::start(), Bookies::start(3));
     let builder = node(&objects, &bookies).flags(["--metadata", &etcd.url()]);

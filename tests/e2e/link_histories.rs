@@ -80,7 +80,7 @@ fn histories_of_a_second_site_hold() {
 }
 
 #[test]
-#[ignore = "ci: java"]
+#[ignore = "ci: java, nightly"]
 fn histories_of_a_move_from_apache_kafka_hold() {
     play_all(Histories { nodes: 1, seed: 1, times: 3 }, true);
 }

@@ -266,7 +266,7 @@ fn a_site_is_lost_and_comes_back() {
 }
 
 #[test]
-#[ignore = "ci: java"]
+#[ignore = "ci: java, nightly"]
 fn the_manual_moves_groups_and_streams_from_apache_kafka() {
     let apache = Apache::start().expect("Apache Kafka is installed");
     let sites = Sites::of([("west", three(node().flags(["--topic-min-insync-replicas=2"])))]);

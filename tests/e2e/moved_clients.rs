@@ -6,7 +6,7 @@ use thetis_e2e::server::Server;
 use thetis_e2e::{repository, say};
 
 #[test]
-#[ignore = "ci: pulsar"]
+#[ignore = "ci: pulsar, nightly"]
 fn every_kind_of_client_follows_its_partition() {
     let flags =
         ["--group-rebalance-delay=0s", "--kafka-internal-partitions=3", "--cluster-balance=false"];

@@ -107,7 +107,7 @@ fn without_text_errors(nodes: &Cluster, work: impl FnOnce()) {
 }
 
 #[test]
-#[ignore = "ci: slow"]
+#[ignore = "ci: nightly"]
 fn the_secret_is_rotated_under_load_without_a_restart() {
     let files = [OLD; 3].map(Secrets::new);
     let nodes = Server::builder()

@@ -167,7 +167,7 @@ impl Run<'_> {
     fn specification(&self) {
         if self.has(Stage::Specification) || self.has(Stage::Nightly) {
             let extent =
-                if self.has(Stage::Nightly) { Extent::All } else { Extent::WithoutSlowRules };
+                if self.has(Stage::Nightly) { Extent::All } else { Extent::WithoutCounterexamples };
             self.report.check("spec", || {
                 ensure!(spec::run(self.repository, extent)?, "a model did not behave as expected");
                 Ok(())

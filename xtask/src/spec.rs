@@ -111,18 +111,11 @@ const RULES: [(&str, Model); 16] = [
     ("metadata writes are guarded", Model { crashes: 1, suspicions: 1, replacements: 1, ..TWO }),
 ];
 
-/// The rules whose counterexamples take over 100 000 states to find, half of all the work.
-const SLOW_RULES: [&str; 3] = [
-    "a restart needs a new epoch",
-    "metadata writes are guarded",
-    "the epoch of the contents decides first",
-];
-
 /// Which of the runs on small models to make.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Extent {
     All,
-    WithoutSlowRules,
+    WithoutCounterexamples,
 }
 
 /// A run of TLC.
@@ -154,7 +147,7 @@ pub(crate) fn run(repository: &Path, extent: Extent) -> Result<bool> {
             );
         }
     }
-    runs.retain(|run| extent == Extent::All || !SLOW_RULES.contains(&run.without));
+    runs.retain(|run| extent == Extent::All || run.without.is_empty());
     check(repository, &runs)
 }
 

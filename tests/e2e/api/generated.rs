@@ -9,7 +9,7 @@ use thetis_e2e::{repository, tool};
 
 /// On one node: in a cluster, the requests would drain all nodes, and 503 would be the right response to the next ones.
 #[test]
-#[ignore = "ci: schemathesis"]
+#[ignore = "ci: schemathesis, nightly"]
 fn schemathesis_finds_nothing() {
     let files = tempfile::tempdir().expect("there is room");
     let login = files.path().join("login");
