@@ -16,7 +16,7 @@ use tracing_subscriber::fmt::format::Writer;
 
 /// Seeds that broke an invariant when they were fresh. A change of the simulation makes other histories of them;
 /// what each found has a test of its own where it was fixed.
-const KEPT: [(u64, &str); 11] = [
+const KEPT: [(u64, &str); 12] = [
     (15, "a file was called damaged whose last cut had not become durable"),
     (62, "an index record that a late write put back was called damage"),
     (219, "pages of a failed flush were believed by the next process"),
@@ -28,6 +28,7 @@ const KEPT: [(u64, &str); 11] = [
     (157_317_282_654_672, "a form that a replaced owner merged late was called missing"),
     (157_317_282_654_697, "a file that ended with filler was taken for one that had lost frames"),
     (200_133, "an object was named after it had been given back as abandoned"),
+    (39_067_736_268_515, "a merge wrote a head for a log that its stream had dropped"),
 ];
 
 /// A kind of history, and its name.

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use thetis_meta::{Condition, Key, KeyRange, MetaStore, Write, pages};
-use thetis_types::jobs;
+use thetis_types::{Head, jobs};
 
 use super::commit::{taken_over, untouched};
 use super::log::LogState;
@@ -180,7 +180,8 @@ impl Shared {
         for log in logs {
             let before = log.index(&*self.meta).map_err(|error| refused(&error))?;
             let mut after = (*before).clone();
-            if !merged.is_empty() {
+            // A log without entries gets no head: its stream may have dropped it without a discard.
+            if !merged.is_empty() && before.head.head != Head::default() {
                 // INVARIANT(COLLECT-SAFE): a merge leaves out only what the stored head calls trimmed.
                 after.head.start = after.head.start.max(log.lock().trim);
             }

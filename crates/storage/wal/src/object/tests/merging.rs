@@ -140,3 +140,13 @@ fn sources_stay_when_what_took_their_place_is_not_there() {
     assert_eq!(wal.reclaim().unwrap(), Reclaimed::default());
     owner.check(0);
 }
+
+#[test]
+fn a_merge_leaves_no_head_for_a_log_without_entries() {
+    let world = World::new(1);
+    let wal = world.open();
+    wal.log(LogId(7), StreamId(7)).trim(Offset(5));
+    let merged = [ObjectId { run: 1, sequence: 1 }].into();
+    wal.shared.save(&[wal.shared.known(LogId(7)).unwrap()], &merged).unwrap();
+    assert!(world.meta.get(&record::head_key(LogId(7))).unwrap().is_none());
+}
