@@ -13,6 +13,9 @@ use tokio::runtime::{Handle, Runtime};
 /// Threads that work for the cluster. Those that wait for a disk are replaced meanwhile.
 const THREADS: usize = 2;
 
+/// When a spare thread ends. Tokio wakes them in turn, so with its default of 10 s the threads of one burst would all stay.
+const IDLE_MAX: Duration = Duration::from_millis(250);
+
 /// How long work that is under way may take at the end.
 const END_MAX: Duration = Duration::from_secs(10);
 
@@ -25,6 +28,7 @@ impl Engine {
     pub(crate) fn start() -> io::Result<Engine> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(THREADS)
+            .thread_keep_alive(IDLE_MAX)
             .thread_name("raft")
             .enable_all()
             .build()?;

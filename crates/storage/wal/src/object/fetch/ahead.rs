@@ -6,6 +6,7 @@ use std::hash::BuildHasher as _;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use thetis_object::billing::Payer;
 use thetis_types::Offset;
@@ -20,6 +21,8 @@ use crate::object::piece::Piece;
 
 /// Maximum prefetch threads, shared by all readers. They start on demand.
 const THREADS_MAX: usize = 16;
+/// After each such time without a job, one of them ends.
+const IDLE_MAX: Duration = Duration::from_secs(10);
 /// Maximum queued prefetch jobs. A range that does not fit in the queue is fetched when it is read.
 const JOBS_MAX: usize = 64;
 /// Maximum pieces prefetched for one reader, however small they are.
@@ -94,6 +97,7 @@ struct Work {
     fetch: Box<dyn Fn(&Job) + Send + Sync>,
     /// Jobs that wait or are being done.
     unfinished: AtomicUsize,
+    threads: AtomicUsize,
 }
 
 pub(super) struct Ahead {
@@ -103,7 +107,6 @@ pub(super) struct Ahead {
     read_bytes: AtomicU64,
     jobs: SyncSender<(Job, Payer)>,
     work: Arc<Work>,
-    threads: AtomicUsize,
 }
 
 impl Ahead {
@@ -114,6 +117,7 @@ impl Ahead {
             waiting: Mutex::new(waiting),
             fetch: Box::new(fetch),
             unfinished: AtomicUsize::new(0),
+            threads: AtomicUsize::new(0),
         };
         Ahead {
             trails: (0..TRAILS).map(|_| Mutex::default()).collect(),
@@ -121,7 +125,6 @@ impl Ahead {
             read_bytes: AtomicU64::new(0),
             jobs,
             work: Arc::new(work),
-            threads: AtomicUsize::new(0),
         }
     }
 
@@ -215,11 +218,14 @@ impl Ahead {
             return false;
         }
         let one_more = |threads| (threads < unfinished.min(THREADS_MAX)).then_some(threads + 1);
-        if self.threads.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok() {
+        if self.work.threads.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok() {
             let work = Arc::clone(&self.work);
             let run = move || loop {
-                let job = work.waiting.lock().recv();
-                let Ok((job, payer)) = job else { break };
+                let job = work.waiting.lock().recv_timeout(IDLE_MAX);
+                let Ok((job, payer)) = job else {
+                    work.threads.fetch_sub(1, Ordering::Relaxed);
+                    break;
+                };
                 payer.pays(|| (work.fetch)(&job));
                 work.unfinished.fetch_sub(1, Ordering::Relaxed);
             };
