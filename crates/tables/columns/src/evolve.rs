@@ -15,7 +15,7 @@ use crate::envelope;
 use crate::layout::children;
 use crate::meaning::Meaning;
 use crate::shred::Source;
-use matching::{Likeness, Matcher, NAME_BYTES_MAX, aliases, keeps_numbers, signature};
+use matching::{Likeness, Matcher, aliases, signature};
 use names::Names;
 pub(crate) use names::make_current;
 
@@ -269,7 +269,7 @@ impl Binder<'_> {
             }
         }
         origin.former.extend(aliases(member).cloned());
-        if let Some(number) = member.number.filter(|_| keeps_numbers(self.shape)) {
+        if let Some(number) = member.number {
             let parent = self.path.last().copied().unwrap_or_default();
             let is_reserved =
                 |name: &&String| self.shape.reserved.contains(&(parent, (*name).clone()));
@@ -348,7 +348,7 @@ impl Binder<'_> {
         if self.shape.types[member.r#type] == Kind::Null {
             return None;
         }
-        if self.columns >= COLUMNS_MAX || member.name.len() > NAME_BYTES_MAX {
+        if self.columns >= COLUMNS_MAX {
             self.overflows = true;
             return None;
         }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter::{repeat, successors};
 
 use thetis_iceberg::Field;
+use thetis_schema_formats::limits::NAME_BYTES_MAX;
 use thetis_schema_formats::shape::{Field as Member, Shape, Type as Kind, TypeId};
 
 use crate::columns::{Mapping, Origin};
@@ -17,8 +18,6 @@ use crate::envelope;
 const CYCLE_FIELDS_MAX: usize = 16;
 /// Aliases of one field that count, and fields that count for one alias.
 const ALIASES_MAX: usize = 16;
-/// The longest name or alias of a field that is stored. One type may give it to hundreds of columns.
-pub(super) const NAME_BYTES_MAX: usize = 512;
 
 /// How closely a field is the one that a column was made for.
 #[derive(Clone, Copy, PartialEq)]
@@ -141,8 +140,8 @@ impl<'a> Matcher<'a> {
         (!self.has_column(member)).then_some(Likeness::Renamed)
     }
 
-    /// Why `column`, which takes `member`, may have the values of another field. Nothing shows whether a schema without
-    /// aliases is from before a rename or after it.
+    /// Why `column`, which takes `member`, may lack its older values or have those of another field. Nothing shows whether a
+    /// schema without aliases is from before a rename or after it.
     pub(super) fn doubt(
         &self,
         mapping: &Mapping,
@@ -157,6 +156,10 @@ impl<'a> Matcher<'a> {
             && self.likeness(mapping, column, member) == Some(Likeness::Former)
         {
             "two fields have had this name, and the value is in the column of the earlier one"
+        } else if member.aliases.len() > ALIASES_MAX {
+            return Some(format!(
+                "field {name}: only its first {ALIASES_MAX} aliases declare a rename; remove the others"
+            ));
         } else {
             return None;
         };
@@ -169,7 +172,7 @@ impl<'a> Matcher<'a> {
         let is_reserved = |name: &String| {
             self.parent.is_some_and(|it| self.shape.reserved.contains(&(it, name.clone())))
         };
-        let may_rename = keeps_numbers(self.shape) && origin.names.iter().any(is_reserved);
+        let may_rename = origin.names.iter().any(is_reserved);
         let number = origin.numbers.get(&self.shape.name).filter(|_| may_rename);
         let named = origin.names.iter().filter_map(|it| index.by_name.get(it));
         let places = named.chain(number.and_then(|it| index.by_number.get(it))).flatten();
@@ -203,11 +206,7 @@ impl<'a> Index<'a> {
     }
 }
 
-/// Each column stores its number under the name of the shape.
-pub(super) fn keeps_numbers(shape: &Shape) -> bool {
-    shape.name.len() <= NAME_BYTES_MAX
-}
-
+/// Those that count. Each is stored for up to hundreds of columns, and one that is too long for a name matches no field.
 pub(super) fn aliases(member: &Member) -> impl Iterator<Item = &String> {
     member
         .aliases

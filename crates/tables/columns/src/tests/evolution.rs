@@ -67,11 +67,10 @@ fn only_the_first_aliases_declare_a_rename() {
     let mut renamed = record("Root", &[("new", json!("int"))]);
     renamed["fields"][0]["aliases"] = (1..=17).map(|it| format!("a{it}")).collect();
     let old = |name| avro(&[(name, json!("int"))]);
-    check(&[
-        (codec(Format::Avro, renamed), json!({ "new": 1 }), "new=1"),
-        (old("a16"), json!({ "a16": 2 }), "new=2"),
-        (old("a17"), json!({ "a17": 3 }), "a17=3"),
-    ]);
+    let columns = evolved([codec(Format::Avro, renamed), old("a16"), old("a17")].iter());
+    let cases =
+        [(old("a16"), json!({ "a16": 2 }), "new=2"), (old("a17"), json!({ "a17": 3 }), "a17=3")];
+    check_in(&columns, &cases);
 }
 
 #[test]
@@ -214,7 +213,9 @@ fn a_row_has_an_error_if_its_field_may_belong_to_another_column() {
     };
     let swapped = [version(&[("a", &[]), ("b", &[])]), version(&[("b", &["a"]), ("a", &["b"])])];
     let reused = [version(&[("b", &["a"]), ("a", &[])]), version(&[("a", &[])])];
-    for (versions, last) in [(swapped, &[2, 4][..]), (reused, &[2])] {
+    let many = Vec::from_iter("c d e f g h i j k l m n o p q r a".split(' '));
+    let aliased = [version(&[("a", &[]), ("b", &many[..16])]), version(&[("z", &many)])];
+    for (versions, last) in [(swapped, &[2, 4][..]), (reused, &[2]), (aliased, &[2])] {
         let columns = evolved(versions.iter());
         let is_whole = |codec: &Arc<dyn Codec>, payload| {
             let budget = &mut Budget::default();

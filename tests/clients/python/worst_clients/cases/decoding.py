@@ -208,7 +208,8 @@ def case_many_large_schemas(node: Node) -> None:
 
 def case_names_and_aliases(node: Node) -> None:
     """A table stores them for each column, and one type can make hundreds of columns."""
-    aliased, named = record("Part", a="int"), record("Part", **{"a" * 900_000: "int"})
+    aliased, named = record("Part", a="int"), record("Part", **{"a" * 1_024: "int"})
+    named["fields"][0]["aliases"] = ["a" * 900_000] + [f"a{it:01023}" for it in range(15)]
     aliased["fields"][0]["aliases"] = [f"a{it}" for it in range(80_000)]
     shared = record("Row", **{f"f{it}": "int" for it in range(490)})
     for field in shared["fields"]:
