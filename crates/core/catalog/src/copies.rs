@@ -14,7 +14,7 @@ use crate::config::{
 };
 use crate::record::topic_key;
 use crate::shards::Placement;
-use crate::{Catalog, CatalogError, Configs, HookError, Topic, TopicSpec};
+use crate::{Catalog, CatalogError, Configs, HookError, Topic, TopicId, TopicSpec};
 
 /// The settings that a copy takes from its source. All others are its own.
 pub const FOLLOWED_SETTINGS: &[&str] = &[
@@ -124,9 +124,11 @@ pub trait SiteState: Send + Sync {
 
     /// Gives a copy its source's policies, and those by which it keeps as much although its namespace differs here. With
     /// `keeps_backlog`, its retention spares unacknowledged records. Returns whether it had others; only looks unless it `writes`.
+    /// `copy` is `None` before it is created. One that was deleted gets nothing, or the next topic of its name would.
     fn import_policies(
         &self,
         name: &str,
+        copy: Option<TopicId>,
         theirs: &SitePolicies,
         keeps_backlog: bool,
         writes: bool,

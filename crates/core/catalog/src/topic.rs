@@ -2,14 +2,14 @@
 
 use std::fmt;
 
-use thetis_meta::Version;
+use thetis_meta::{Guard, Version};
 use thetis_stream::Stream;
 use thetis_types::StreamId;
 
 use crate::config::{Configs, Defaults, TopicConfig};
 use crate::error::CatalogError;
 use crate::partition::{Partition, Partitions, Segments};
-use crate::record::{Format, TopicId, TopicRecord};
+use crate::record::{Format, TopicId, TopicRecord, topic_key};
 use crate::shards::Shards;
 
 /// Names of topics in which the Kafka server keeps its own state. If a client wrote to them, trimmed them or added
@@ -37,6 +37,12 @@ pub struct Topic {
 }
 
 impl Topic {
+    /// Holds in metadata until the topic is changed or deleted.
+    #[must_use]
+    pub fn guard(&self) -> Guard {
+        Guard { key: topic_key(&self.name), version: self.version }
+    }
+
     pub(crate) fn new(
         record: TopicRecord,
         version: Version,

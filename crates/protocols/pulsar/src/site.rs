@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use thetis_catalog::{HookError, SitePart, SitePolicies, SiteState, Topic};
+use thetis_catalog::{HookError, SitePart, SitePolicies, SiteState, Topic, TopicId};
 use thetis_cursor::{Notes, SiteSubscription};
 use thetis_schema::topic::{Exported, Schemas};
 use thetis_schema_records::unlisted_id;
@@ -108,6 +108,7 @@ impl SiteState for Front {
     fn import_policies(
         &self,
         stored: &str,
+        copy: Option<TopicId>,
         theirs: &SitePolicies,
         keeps_backlog: bool,
         writes: bool,
@@ -129,7 +130,13 @@ impl SiteState for Front {
         let owner = name.to_string();
         let differs = self.policies.get(Kind::Topic, &owner)?.as_ref() != Some(&wanted);
         if differs && writes {
-            self.policies.change(Kind::Topic, &owner, |policies| policies.clone_from(&wanted))?;
+            let present = if copy.is_some() { self.catalog.look(stored)? } else { None };
+            if present.as_ref().map(|it| it.id) != copy {
+                return Ok(false);
+            }
+            let guard = present.map(|it| it.guard());
+            self.policies
+                .change_guarded(Kind::Topic, &owner, guard, |it| it.clone_from(&wanted))?;
             reload::announce(self, Kind::Topic, &owner);
         }
         Ok(differs)

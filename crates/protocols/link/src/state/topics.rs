@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use thetis_catalog::config::{CLEANUP_POLICY, PROFILE, SEGMENT_RECORDS};
 use thetis_catalog::{
-    CatalogError, FOLLOWED_SETTINGS, Format, Origin, SitePart, SitePolicies, SiteState, Topic,
-    TopicSpec,
+    CatalogError, FOLLOWED_SETTINGS, Format, Origin, SitePart, SitePolicies, Topic, TopicSpec,
 };
 use thetis_kafka::wire::{DescribeConfigsResult, ErrorCode};
 use thetis_kafka::{SITE, Site};
@@ -300,7 +299,7 @@ impl Chosen {
             && let Some(copy) = &self.copy
             && let Some(own) = serde_json::from_value(pulsar.export(copy, SitePart::Policies)?)?
         {
-            self.import_policies(round, &*pulsar, &own, true)?;
+            pulsar.import_policies(&copy.name, Some(copy.id), &own, true, round.writes())?;
         }
         Ok(())
     }
@@ -320,29 +319,9 @@ impl Chosen {
         );
         let both = pulsar.zip(self.policies.as_ref());
         both.map_or(Ok(false), |(pulsar, theirs)| {
-            self.import_policies(round, &*pulsar, theirs, keeps_backlog)
+            let copy = self.copy.as_ref().map(|it| it.id);
+            pulsar.import_policies(name, copy, theirs, keeps_backlog, round.writes())
         })
-    }
-
-    fn import_policies(
-        &self,
-        round: &Round<'_>,
-        pulsar: &dyn SiteState,
-        theirs: &SitePolicies,
-        keeps_backlog: bool,
-    ) -> Result<bool, Fault> {
-        let name = &self.spec.name;
-        let differs = pulsar.import_policies(name, theirs, keeps_backlog, false)?;
-        if !differs || !round.writes() {
-            return Ok(differs);
-        }
-        // They also differ if the copy was deleted since the survey. The next topic of its name must not get them.
-        if let Some(copy) = &self.copy
-            && round.here().catalog.look(name)?.is_none_or(|it| it.id != copy.id)
-        {
-            return Ok(false);
-        }
-        pulsar.import_policies(name, theirs, keeps_backlog, true)
     }
 
     /// Returns how the copy has differed, if it has.

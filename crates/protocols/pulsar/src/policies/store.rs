@@ -6,7 +6,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 use thetis_catalog::indexes_with_keys;
 use thetis_meta::record::RecordKind;
-use thetis_meta::{Component, Key, MetaStore};
+use thetis_meta::{Component, Guard, Key, MetaStore, ScopedStore};
 use thetis_types::account::Account;
 
 use super::kind::{Kind, all_policies_key};
@@ -64,8 +64,21 @@ impl PolicyStore {
         name: &str,
         change: impl Fn(&mut Policies),
     ) -> Result<(), Refused> {
+        self.change_guarded(kind, name, None, change)
+    }
+
+    /// The same, but fails unless `guard` holds.
+    pub(crate) fn change_guarded(
+        &self,
+        kind: Kind,
+        name: &str,
+        guard: Option<Guard>,
+        change: impl Fn(&mut Policies),
+    ) -> Result<(), Refused> {
+        let meta =
+            ScopedStore::new(self.topics.catalog.environment().meta.clone(), Key::root(), guard);
         let key = kind.key_of(name);
-        let bytes = self.stored().change(&key, |policies: &mut Option<Policies>| {
+        let bytes = Stored(&meta, POLICIES).change(&key, |policies: &mut Option<Policies>| {
             let counted = policies.as_ref().map_or(0, bytes_of);
             let policies = policies.get_or_insert_default();
             let before = json_bytes(policies);

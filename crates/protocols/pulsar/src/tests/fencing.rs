@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use thetis_catalog::{Deletion, HookError, TopicHooks};
+use thetis_catalog::{Deletion, HookError, SitePolicies, SiteState as _, TopicHooks};
 use thetis_cursor::Cursor;
 use thetis_meta::{Key, KeyRange, Write};
 use thetis_types::{Offset, OffsetRange};
@@ -66,9 +66,12 @@ async fn the_cursors_of_a_shard_that_has_left_are_dropped() {
     let cluster = Cluster::new().await;
     assert!(matches!(cluster.client(0).await.ask(subscribe("t")).await, Command::Success(_)));
     let front = &cluster.fronts[0];
-    let (shard, _) = front.cursors.loaded().pop_first().unwrap();
+    let (shard, cursors) = front.cursors.loaded().pop_first().unwrap();
     tokio::task::block_in_place(|| front.catalog.leave(shard));
     assert!(front.cursors.loaded().is_empty());
+    let holders = Arc::strong_count(&cursors);
+    tokio::task::block_in_place(|| front.cursors.forget_former_parts());
+    assert!(Arc::strong_count(&cursors) < holders);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -265,4 +268,25 @@ async fn a_late_clean_up_revokes_no_permission_of_a_successor() {
     let late = Arc::new(LateCleanUp(front.clone(), grants.clone()));
     front.catalog.register(Arc::<LateCleanUp>::downgrade(&late));
     assert_eq!(create_and_delete(), grants);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deleted_copy_gets_no_policies() {
+    let cluster = Cluster::new().await;
+    cluster.producer(0).await;
+    let (front, owner) = (&cluster.fronts[0], name("t").to_string());
+    tokio::task::block_in_place(|| {
+        let copy = front.topics.get(&name("t")).unwrap().unwrap();
+        let import = |seconds: u32| {
+            let topic = [("messageTTL".to_owned(), seconds.into())].into_iter().collect();
+            let theirs = SitePolicies { tenant: None, namespace: None, topic };
+            front.import_policies(&copy.name, Some(copy.id), &theirs, false, true).unwrap()
+        };
+        assert!(import(1));
+        front.catalog.delete(&copy.name).unwrap();
+        assert!(!import(2));
+        // As if it were deleted between the look and the write.
+        front.policies.change_guarded(Kind::Topic, &owner, Some(copy.guard()), |_| {}).unwrap_err();
+        assert_eq!(front.policies.get(Kind::Topic, &owner).unwrap(), None);
+    });
 }
