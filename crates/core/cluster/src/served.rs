@@ -294,6 +294,8 @@ impl Running {
         if served.local != Local::Skipped {
             crate::forced::accept_older_journal(&store, &**store.meta())
                 .map_err(std::io::Error::other)?;
+            let disk = Arc::clone(&served.disk);
+            store.watch_replicas(move || disk.has_stale_replica());
         }
         let report = store.load().map_err(std::io::Error::other)?;
         if !report.unknown.is_empty() {

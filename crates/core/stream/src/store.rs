@@ -134,6 +134,8 @@ pub(crate) struct Shared {
     arrivals: Mutex<arrivals::Arrivals>,
     /// Set if the journal is out of reach: the parts that needed it when the store opened.
     waiting: OnceLock<BTreeSet<StreamId>>,
+    /// See [`Store::watch_replicas`].
+    has_stale_replica: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     incarnation: u32,
     /// Ids that are reserved and not yet assigned.
     free_ids: Mutex<Range<u64>>,
@@ -314,6 +316,7 @@ impl Store {
             stamp_floor_ms: AtomicI64::new(0),
             arrivals: Mutex::default(),
             waiting: OnceLock::new(),
+            has_stale_replica: OnceLock::new(),
             incarnation: 0,
             free_ids: Mutex::default(),
             above_logs: first.0,

@@ -2,6 +2,7 @@
 //! can be asked of it asked over all its segments, and with crashes around the one write that moves it.
 
 mod deaf;
+mod older_journal;
 mod rewritten;
 mod tombstones;
 

@@ -21,6 +21,10 @@ impl Link {
     fn is_reached(&self, now: Duration) -> bool {
         self.away.is_none() && !self.is_silent(now)
     }
+
+    fn is_in_sync(&self, now: Duration) -> bool {
+        self.is_reached(now) && self.touched.is_none() && self.follows
+    }
 }
 
 impl Order {
@@ -50,8 +54,15 @@ impl ReplicatedDisk {
     #[must_use]
     pub fn in_sync(&self) -> usize {
         let now = self.replicator.local.elapsed();
-        let keeps_up = |link: &Link| link.is_reached(now) && link.touched.is_none() && link.follows;
-        self.replicator.order.lock().least(keeps_up)
+        self.replicator.order.lock().least(|link| link.is_in_sync(now))
+    }
+
+    /// Whether any replica is not in sync.
+    #[must_use]
+    pub fn has_stale_replica(&self) -> bool {
+        let now = self.replicator.local.elapsed();
+        let order = self.replicator.order.lock();
+        order.sets.iter().any(|set| order.count(set, |link| link.is_in_sync(now)) < set.len())
     }
 
     /// The nodes of followers that are connected, but have not responded for some seconds.

@@ -15,7 +15,7 @@ pub(crate) struct LogList {
     name: &'static str,
     envelope: RecordKind,
     /// The maximum length; older logs are dropped from the list.
-    logs_max: usize,
+    pub(super) logs_max: usize,
 }
 
 /// Logs that took part in a rewrite, and so may no longer belong to a stream. By the time a log
@@ -23,7 +23,7 @@ pub(crate) struct LogList {
 pub(crate) const REWRITTEN: LogList = LogList {
     name: "rewritten",
     envelope: RecordKind { kind: 0x0105, schema: 1 },
-    logs_max: 1_000,
+    logs_max: 2_500,
 };
 
 /// Logs of segments that were sealed before their copy in objects was complete. The stream's record
@@ -94,7 +94,6 @@ impl LogList {
         // Repeated failures of one step must not push other logs off the list.
         logs.dedup();
         let dropped = logs.len().saturating_sub(self.logs_max);
-        let date = date.map(|it| Date { logs: it.logs.saturating_sub(dropped), ..it });
         let put = Write::put(self.all().number(stream.0), self.encode(&logs[dropped..], date));
         write_all(meta, vec![put])
     }

@@ -5,15 +5,17 @@
 //! never received. Without the rollback the stream would be unreadable, and the logs that the
 //! compaction replaced would be deleted.
 
+use std::cmp::Reverse;
+
 use thetis_meta::{KeyRange, pages};
-use thetis_types::{Home, Offset, StreamId};
+use thetis_types::{Home, Offset, Profile, StreamId};
 use thetis_wal::{LogId, RecoveredLog};
 
 use super::log_list::REWRITTEN;
 use super::{OpenError, Store, id_in, streams_key};
 use crate::error::StreamError;
-use crate::record::{Lifecycle, Segment, StreamRecord};
-use crate::recover::FoundLogs;
+use crate::record::{Lifecycle, SEGMENTS_MAX, Segment, StreamRecord};
+use crate::recover::{FoundLogs, trimmed_whole};
 
 impl Store {
     /// Truncates each stream to the records that the journal has; later offsets will be assigned
@@ -67,54 +69,100 @@ impl Store {
         let Some((open, sealed @ [first, ..])) = record.segments.split_last() else {
             return Ok(());
         };
-        let is_elsewhere =
-            record.in_objects || record.segments.iter().any(|it| it.home != Home::Journal);
-        if is_elsewhere || record.lifecycle == Lifecycle::Deleting {
-            return Ok(());
-        }
-        let held = |logs: &[LogId]| -> Vec<RecoveredLog> {
-            logs.iter().filter_map(|log| found.peek(*log, Home::Journal)).collect()
-        };
+        let Some(mut logs) = self.sealed_logs(record, found) else { return Ok(()) };
         let from = record.trim.max(first.start);
-        let mut logs: Vec<LogId> = sealed.iter().map(|segment| segment.log).collect();
-        if cover(&held(&logs), first, from).1 >= open.start {
+        let readable = cover(&logs, first, from).offsets;
+        if record.lifecycle == Lifecycle::Deleting || from.plus(readable) >= open.start {
             return Ok(());
         }
         let failed = |source| StreamError::Meta { stream: id, source };
-        logs.extend(REWRITTEN.read(&*self.shared.meta, id).map_err(failed)?);
-        let (mut segments, end) = cover(&held(&logs), first, from);
-        if end == open.start {
-            segments.push(*open);
-        } else if end < open.start && held(&[open.log]).is_empty() {
-            let log = self.shared.new_log().map_err(failed)?;
-            segments.push(Segment { log, start: end, ..*open });
-        } else {
-            // The journal has later records, so it is not merely older. Reads of the gap report an
-            // error.
+        // Only in this journal are replaced logs alive. Other engines are deleting theirs.
+        let mut listed = REWRITTEN.read(&*self.shared.meta, id).map_err(failed)?;
+        listed.retain(|log| sealed.iter().all(|it| it.log != *log));
+        let alive = listed.into_iter().filter_map(|log| found.peek(log, Home::Journal));
+        logs.extend(alive.map(|it| (Home::Journal, it)));
+        let Cover { segments, end, offsets } = cover(&logs, first, from);
+        // Loading deletes the logs of the trimmed ones.
+        let mut segments = [trimmed_whole(id, record), segments].concat();
+        let is_shorter = end < open.start
+            && record.profile == Profile::WalOnly
+            && held(open.log, found).is_none();
+        if end > open.start
+            || segments.len() >= SEGMENTS_MAX
+            || (!is_shorter && offsets <= readable)
+        {
             return Ok(());
         }
+        segments.push(match is_shorter {
+            true => Segment { log: self.shared.new_log().map_err(failed)?, start: end, ..*open },
+            false => *open,
+        });
         self.shared.update_record(id, |record| {
             record.segments.clone_from(&segments);
-            record.checkpoint.end = end;
+            if is_shorter {
+                // Loading makes a trim final that has hidden lost records.
+                record.checkpoint.end = record.hidden.last().map_or(end, |it| it.before.max(end));
+            }
         })?;
-        tracing::warn!(stream = %id, %end, "a stream goes back to the segments that the journal has");
+        let lacking = end.0 - from.0 - offsets;
+        tracing::warn!(stream = %id, %end, lacking, "a stream goes back to the segments that the journal has");
         Ok(())
+    }
+
+    /// What remains of the sealed segments. `None` if an engine other than the journal is away or
+    /// incomplete, since it may get its logs back.
+    fn sealed_logs(
+        &self,
+        record: &StreamRecord,
+        found: &FoundLogs,
+    ) -> Option<Vec<(Home, RecoveredLog)>> {
+        let mut logs = Vec::new();
+        for (segment, next) in record.segments.iter().zip(record.segments.iter().skip(1)) {
+            let held = held(segment.log, found);
+            let end = held.map_or(record.trim, |it| it.head.end.max(record.trim));
+            if segment.home != Home::Journal && end < next.start {
+                return None;
+            }
+            if let Some(mut log) = held {
+                // What a log has beyond its segment was never acknowledged.
+                log.head.end = log.head.end.min(next.start);
+                logs.push((segment.home, log));
+            }
+        }
+        (!record.in_objects || self.shared.engines.has(Home::Object)).then_some(logs)
     }
 }
 
-/// Builds segments from `logs` that cover as many offsets as possible from `from` on, without a
-/// gap. They use the engine of `first`. Also returns the offset at which they end.
-fn cover(logs: &[RecoveredLog], first: &Segment, from: Offset) -> (Vec<Segment>, Offset) {
-    let mut segments: Vec<Segment> = Vec::new();
-    let mut end = from;
+/// What the engines have of `log`. The journal gives up the start of a log once objects have it.
+fn held(log: LogId, found: &FoundLogs) -> Option<RecoveredLog> {
+    let homes = [Home::Journal, Home::BookKeeper, Home::Object].into_iter();
+    let copies = homes.filter_map(|home| found.peek(log, home));
+    copies.reduce(|own, copy| {
+        let head = if copy.head.end > own.head.end { copy.head } else { own.head };
+        RecoveredLog { start: own.start.min(copy.start), head, ..own }
+    })
+}
+
+struct Cover {
+    segments: Vec<Segment>,
+    end: Offset,
+    /// How many offsets the segments have. There is a gap where a rewrite took records from another
+    /// shard or engine, which then deleted them.
+    offsets: u64,
+}
+
+/// Builds segments from `logs` that cover as many offsets as possible from `from` on.
+fn cover(logs: &[(Home, RecoveredLog)], first: &Segment, from: Offset) -> Cover {
+    let mut cover = Cover { segments: Vec::new(), end: from, offsets: 0 };
     let mut bytes = first.bytes;
     loop {
-        let continuing = logs.iter().filter(|it| (it.start..it.head.end).contains(&end));
-        let Some(next) = continuing.max_by_key(|it| (it.head.end, it.log)) else {
-            return (segments, end);
-        };
-        segments.push(Segment { log: next.log, start: end, bytes, ..*first });
+        let start = cover.end;
+        let later = logs.iter().filter(|(_, it)| it.head.end > it.start.max(start));
+        let next = later.max_by_key(|(_, it)| (Reverse(it.start.max(start)), it.head.end, it.log));
+        let Some(&(home, next)) = next else { return cover };
+        cover.segments.push(Segment { log: next.log, home, start, bytes });
+        cover.end = next.head.end;
+        cover.offsets += next.head.end.0 - next.start.max(start).0;
         bytes = bytes.saturating_add(next.head.bytes);
-        end = next.head.end;
     }
 }

@@ -13,6 +13,11 @@ use super::{OpenError, Shared, Store};
 
 /// How long a dead log stays listed. A forced election may choose a replica that still needs it.
 const LISTED_DAYS_MIN: u32 = 30;
+/// The length of a list while all replicas are in sync.
+const USUAL_LOGS_MAX: usize = 1_000;
+/// The oldest logs that stay listed while a replica is stale. Its own were listed before it fell
+/// behind, or by the next rewrite.
+const STALE_LOGS_KEPT: usize = 1_500;
 
 fn day_of(time_ms: i64) -> u32 {
     u32::try_from(time_ms / (24 * 60 * 60 * 1000)).unwrap_or(0)
@@ -26,20 +31,37 @@ impl Shared {
         new: impl Iterator<Item = LogId>,
     ) -> Result<(), MetaError> {
         let (mut logs, mut date) = REWRITTEN.read_dated(&*self.meta, stream)?;
+        let has_stale_replica = self.has_stale_replica.get().is_some_and(|it| it());
         let today = day_of(self.believed_ms());
-        if let Some(old) = date.take_if(|it| today.saturating_sub(it.day) >= LISTED_DAYS_MIN) {
+        if !has_stale_replica
+            && let Some(old) = date.take_if(|it| today.saturating_sub(it.day) >= LISTED_DAYS_MIN)
+        {
             let newer = logs.split_off(old.logs.min(logs.len()));
             logs.retain(|log| self.engines.may_have(*log));
             logs.extend(newer);
         }
         logs.dedup();
-        date.get_or_insert(Date { day: day_of(self.stamp_ms()), logs: logs.len() });
+        let mut date = date.unwrap_or(Date { day: day_of(self.stamp_ms()), logs: logs.len() });
         logs.extend(new);
-        REWRITTEN.write(&*self.meta, stream, logs, date)
+        logs.dedup();
+        if !has_stale_replica {
+            let excess = logs.len().saturating_sub(USUAL_LOGS_MAX);
+            logs.drain(..excess);
+            date.logs = date.logs.saturating_sub(excess);
+        } else if let Some(excess) = logs.len().checked_sub(REWRITTEN.logs_max) {
+            logs.drain(STALE_LOGS_KEPT..STALE_LOGS_KEPT + excess);
+        }
+        REWRITTEN.write(&*self.meta, stream, logs, Some(date))
     }
 }
 
 impl Store {
+    /// For a replicated journal. While `has_stale_replica`, metadata keeps what
+    /// [`Store::accept_older_journal`] would need for that replica. Only the first call counts.
+    pub fn watch_replicas(&self, has_stale_replica: impl Fn() -> bool + Send + Sync + 'static) {
+        self.shared.has_stale_replica.get_or_init(|| Box::new(has_stale_replica));
+    }
+
     /// Discards the unreferenced `logs` that took part in a rewrite, and returns the others.
     pub(super) fn discard_rewritten(&self, logs: Vec<LogId>) -> Result<Vec<LogId>, OpenError> {
         let mut unknown: BTreeSet<LogId> = logs.into_iter().collect();

@@ -46,7 +46,32 @@ fn the_list_of_rewritten_logs_keeps_one_or_two_months_through_restarts() {
         node = node.restart();
         bytes.push(node.meta.get(&key).unwrap().unwrap().value.len());
     }
+    assert!(bytes[29] > 30 * size_of::<u64>(), "{bytes:?}");
     assert!(bytes[30..].iter().all(|it| (bytes[29]..=bytes[59] + 16).contains(it)), "{bytes:?}");
+}
+
+#[test]
+fn a_forced_election_keeps_the_records_of_a_replica_that_missed_weeks_of_compaction() {
+    let [mut leader, stale] = [(); 2].map(|()| {
+        let node = Node::new(&EAGER);
+        node.kafka(&["a=1", "b=1", "a=2"]);
+        node.compact();
+        node
+    });
+    for _ in 0..28 {
+        leader.kafka(&["a=3"]);
+        leader.compact();
+        leader.clock.advance(DAY);
+        leader.catalog.stores()[0].keep_calendar();
+        leader = leader.restart().restart();
+    }
+    let Node { meta, clock, .. } = leader;
+    let engines = Engines::new(Arc::new(stale.wal.clone()), None);
+    let entropy = Arc::new(SeededEntropy::new(1));
+    let store =
+        Store::open_unloaded(engines, meta.clone(), clock.clone(), entropy, Limits::default());
+    store.unwrap().accept_older_journal().unwrap();
+    assert_eq!(Node::open(stale.wal, meta, clock).left(), "1b 2a");
 }
 
 #[test]
