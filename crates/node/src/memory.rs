@@ -29,11 +29,15 @@ pub(crate) fn count_caches(catalog: Arc<Catalog>, account: Account, tasks: &mut 
         let bytes = || stores.iter().map(|store| store.cache_bytes()).sum();
         charge.set(bytes());
         let now_ms = clock.wall_ms();
-        if account.free_bytes(Purpose::Caches) == 0 || now_ms.abs_diff(emptied_ms) >= EMPTY_EVERY_MS
-        {
-            emptied_ms = now_ms;
+        let is_due = now_ms.abs_diff(emptied_ms) >= EMPTY_EVERY_MS;
+        if is_due || account.free_bytes(Purpose::Caches) == 0 {
             stores.iter().for_each(|it| it.drop_caches());
             charge.set(bytes());
+        }
+        if is_due {
+            emptied_ms = now_ms;
+            // Free pages between used ones would otherwise add up over months.
+            thetis_types::heap::trim();
         }
     });
 }
