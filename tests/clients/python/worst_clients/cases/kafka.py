@@ -15,6 +15,7 @@ from zstandard import compress
 LOGIN_BYTES_MAX = 64 * KIB
 LOGINS_MAX = 4096
 REQUEST_BYTES_MAX = 100 * MIB
+RESPONSES_BYTES_MAX = 256 * MIB
 EXPANDED_BYTES_MAX = 64 * MIB
 HEADERS_MAX = 1 << 16
 ELEMENTS_MAX = 1 << 19
@@ -184,13 +185,22 @@ def case_groups_and_transactional_ids(node: Node) -> None:
 
 
 def case_members_with_large_metadata(node: Node) -> None:
+    """Each response repeats the metadata. If the groups complete together, not all responses have room."""
     protocols = array([string("range") + blob(bytes(16 * MIB))])
 
-    def join(client: Client) -> int:
+    def join(client: Client) -> int | None:
         body = string(str(id(client))) + struct.pack(">i", 600_000) + string("") + string("worst") + protocols
-        return code_at(client.call(wire.JOIN_GROUP, 0, body), 0)
+        try:
+            return code_at(client.call(wire.JOIN_GROUP, 0, body), 0)
+        except ConnectionError:
+            return None
 
-    expect(set(side_by_side(node, 70, join)), {0, COORDINATOR_LOAD_IN_PROGRESS}, "the errors")
+    codes = side_by_side(node, 70, join)
+    expect(set(codes) - {None}, {0, COORDINATOR_LOAD_IN_PROGRESS}, "the errors")
+    if None in codes:
+        expect("no memory for a response" in node.log(), True, "whether responses lacked memory")
+        expect("arrives too slowly" in node.log(), False, "whether a sender was too slow")
+        expect(codes.count(0) >= RESPONSES_BYTES_MAX // len(protocols), True, "whether all that had room were sent")
 
 
 def case_most_partitions(node: Node) -> None:
