@@ -24,7 +24,7 @@ pub use self::records::HiddenRecords;
 pub use self::restore::Restoring;
 use crate::delete::Deleting;
 use crate::deletion::{Unfinished, deletions_key};
-use crate::record::{open_json, seal_json, topic_key};
+use crate::record::{open_json, seal_json};
 use crate::{Catalog, CatalogError, Change, Level, Partition, Topic, TopicId, TopicRecord};
 
 const KEPT: RecordKind = RecordKind { kind: 0x0208, schema: 1 };
@@ -179,11 +179,7 @@ impl Catalog {
             acls,
             version: Version::default(),
         };
-        Some(
-            kept.put()
-                .with_token(self.token())
-                .guarded_by(Guard { key: topic_key(&topic.name), version: topic.version }),
-        )
+        Some(kept.put().with_token(self.token()).guarded_by(topic.guard()))
     }
 
     /// The deleted topics that are kept, as far as this node has heard, in the order of their deletion.
