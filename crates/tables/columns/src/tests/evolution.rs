@@ -67,7 +67,12 @@ fn only_the_first_aliases_declare_a_rename() {
     let mut renamed = record("Root", &[("new", json!("int"))]);
     renamed["fields"][0]["aliases"] = (1..=17).map(|it| format!("a{it}")).collect();
     let old = |name| avro(&[(name, json!("int"))]);
-    let columns = evolved([codec(Format::Avro, renamed), old("a16"), old("a17")].iter());
+    let renamed = codec(Format::Avro, renamed);
+    let columns = evolved([renamed.clone(), old("a16"), old("a17")].iter());
+    let mut writer = Writer::new(&columns).unwrap();
+    push(&mut writer, &columns, &renamed, [(0, json!({ "new": 1 }))]).unwrap();
+    let row = rows(&writer.finish().unwrap()).remove(0);
+    assert!(row.contains("new=1"), "{row}");
     let cases =
         [(old("a16"), json!({ "a16": 2 }), "new=2"), (old("a17"), json!({ "a17": 3 }), "a17=3")];
     check_in(&columns, &cases);
