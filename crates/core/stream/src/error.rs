@@ -296,6 +296,14 @@ pub enum StreamError {
         /// The reason.
         source: thetis_wal::FlushError,
     },
+    /// The WAL refused an entry of a rewrite.
+    #[error("{stream} was not rewritten, and keeps its records: {source}")]
+    Rewrite {
+        /// The stream.
+        stream: StreamId,
+        /// The reason.
+        source: thetis_wal::AppendError,
+    },
     /// The WAL cannot be read.
     #[error(transparent)]
     Read(#[from] ReadError),
@@ -309,7 +317,9 @@ impl StreamError {
             StreamError::NotFound { .. } => ErrorKind::NotFound,
             StreamError::TrimPastEnd { .. } => ErrorKind::Invalid,
             StreamError::Refused { why, .. } => why.kind(),
-            StreamError::Meta { .. } | StreamError::Flush { .. } => ErrorKind::Unavailable,
+            StreamError::Meta { .. } | StreamError::Flush { .. } | StreamError::Rewrite { .. } => {
+                ErrorKind::Unavailable
+            }
             StreamError::Contended { .. } => ErrorKind::Conflict,
             StreamError::Record { .. } => ErrorKind::Corrupt,
             StreamError::Read(source) => source.kind(),

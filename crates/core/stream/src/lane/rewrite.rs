@@ -205,10 +205,7 @@ impl Rewriting {
     ) -> Result<(), StreamError> {
         assert!(self.is_next(base), "an entry leaves a gap or repeats offsets");
         let lane = &self.stream.lane;
-        let failed = |error: thetis_wal::AppendError| StreamError::Flush {
-            stream: lane.id,
-            source: thetis_wal::FlushError { detail: error.to_string() },
-        };
+        let failed = |source| StreamError::Rewrite { stream: lane.id, source };
         lane.shared.engines.keep_pace(self.segment.home, Durability::Disk).map_err(failed)?;
         self.log.check_space(priority, entry.payload.len() as u64).map_err(failed)?;
         if self.at.is_none() {
