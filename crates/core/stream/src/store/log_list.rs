@@ -8,31 +8,23 @@ use thetis_types::StreamId;
 use thetis_wal::LogId;
 
 use crate::error::StreamError;
-use crate::record::{SEGMENTS_MAX, Segment};
+use crate::record::Segment;
 
 /// One kind of list. Each stream has its own, oldest log first.
 pub(crate) struct LogList {
     name: &'static str,
     envelope: RecordKind,
-    /// The maximum length; older logs are dropped from the list.
-    pub(super) logs_max: usize,
 }
 
 /// Logs that took part in a rewrite, and so may no longer belong to a stream. By the time a log
 /// drops off the list, the engines have long discarded it.
-pub(crate) const REWRITTEN: LogList = LogList {
-    name: "rewritten",
-    envelope: RecordKind { kind: 0x0105, schema: 1 },
-    logs_max: 2_500,
-};
+pub(crate) const REWRITTEN: LogList =
+    LogList { name: "rewritten", envelope: RecordKind { kind: 0x0105, schema: 1 } };
 
 /// Logs of segments that were sealed before their copy in objects was complete. The stream's record
 /// does not distinguish them from segments that were never meant to be copied.
-pub(crate) const UNCOPIED: LogList = LogList {
-    name: "uncopied",
-    envelope: RecordKind { kind: 0x0107, schema: 1 },
-    logs_max: SEGMENTS_MAX,
-};
+pub(crate) const UNCOPIED: LogList =
+    LogList { name: "uncopied", envelope: RecordKind { kind: 0x0107, schema: 1 } };
 
 /// The first `logs` of a list were in it on `day`, counted from 1970.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -79,22 +71,19 @@ impl LogList {
     ) -> Result<(), StreamError> {
         let failed = |source| StreamError::Meta { stream, source };
         let mut known = self.read(meta, stream).map_err(failed)?;
-        known.retain(|known| segments.iter().any(|it| it.log == *known));
+        known.retain(|known| *known != log && segments.iter().any(|it| it.log == *known));
         known.push(log);
-        self.write(meta, stream, known, None).map_err(failed)
+        self.write(meta, stream, &known, None).map_err(failed)
     }
 
     pub(super) fn write(
         &self,
         meta: &dyn MetaStore,
         stream: StreamId,
-        mut logs: Vec<LogId>,
+        logs: &[LogId],
         date: Option<Date>,
     ) -> Result<(), MetaError> {
-        // Repeated failures of one step must not push other logs off the list.
-        logs.dedup();
-        let dropped = logs.len().saturating_sub(self.logs_max);
-        let put = Write::put(self.all().number(stream.0), self.encode(&logs[dropped..], date));
+        let put = Write::put(self.all().number(stream.0), self.encode(logs, date));
         write_all(meta, vec![put])
     }
 

@@ -43,15 +43,16 @@ impl Shared {
         logs.dedup();
         let mut date = date.unwrap_or(Date { day: day_of(self.stamp_ms()), logs: logs.len() });
         logs.extend(new);
+        // Repeated failures of one step must not push other logs off the list.
         logs.dedup();
         if !has_stale_replica {
             let excess = logs.len().saturating_sub(USUAL_LOGS_MAX);
             logs.drain(..excess);
             date.logs = date.logs.saturating_sub(excess);
-        } else if let Some(excess) = logs.len().checked_sub(REWRITTEN.logs_max) {
+        } else if let Some(excess) = logs.len().checked_sub(STALE_LOGS_KEPT + USUAL_LOGS_MAX) {
             logs.drain(STALE_LOGS_KEPT..STALE_LOGS_KEPT + excess);
         }
-        REWRITTEN.write(&*self.meta, stream, logs, Some(date))
+        REWRITTEN.write(&*self.meta, stream, &logs, Some(date))
     }
 }
 
