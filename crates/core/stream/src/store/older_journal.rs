@@ -8,7 +8,7 @@
 use std::cmp::Reverse;
 
 use thetis_meta::{KeyRange, pages};
-use thetis_types::{Home, Offset, Profile, StreamId};
+use thetis_types::{Head, Home, Offset, Profile, StreamId};
 use thetis_wal::{LogId, RecoveredLog};
 
 use super::log_list::REWRITTEN;
@@ -23,7 +23,8 @@ impl Store {
     /// older than the metadata, not for a damaged one. Idempotent.
     ///
     /// # Errors
-    /// Metadata failed or cannot be understood. Some streams may be done; call it again at the next open.
+    /// Metadata failed or cannot be understood, or a stream needs the object store, which is not configured.
+    /// Some streams may be done; call it again at the next open.
     pub fn accept_older_journal(&self) -> Result<(), OpenError> {
         let unloaded = self.unloaded.lock();
         let Some(unloaded) = unloaded.as_ref() else { return Ok(()) };
@@ -36,6 +37,9 @@ impl Store {
                 let taken = taken.and_then(|record| self.take_back(id, &record, &unloaded.logs));
                 taken.map_err(|error| match error {
                     StreamError::Meta { source, .. } => OpenError::Meta(source),
+                    StreamError::Record { detail, .. } => {
+                        OpenError::Record { what: id.to_string(), detail }
+                    }
                     error => OpenError::Record { what: id.to_string(), detail: error.to_string() },
                 })?;
             }
@@ -69,29 +73,42 @@ impl Store {
         let Some((open, sealed @ [first, ..])) = record.segments.split_last() else {
             return Ok(());
         };
-        let Some(mut logs) = self.sealed_logs(record, found) else { return Ok(()) };
+        let mut logs = sealed_logs(record, found);
         let from = record.trim.max(first.start);
         let readable = cover(&logs, first, from).offsets;
         if record.lifecycle == Lifecycle::Deleting || from.plus(readable) >= open.start {
             return Ok(());
         }
         let failed = |source| StreamError::Meta { stream: id, source };
-        // Only in this journal are replaced logs alive. Other engines are deleting theirs.
+        // Only this journal has missed that the replaced logs were discarded.
         let mut listed = REWRITTEN.read(&*self.shared.meta, id).map_err(failed)?;
         listed.retain(|log| sealed.iter().all(|it| it.log != *log));
-        let alive = listed.into_iter().filter_map(|log| found.peek(log, Home::Journal));
-        logs.extend(alive.map(|it| (Home::Journal, it)));
+        let alive = listed.iter().filter_map(|log| found.peek(*log, Home::Journal));
+        for log in alive {
+            // A rewrite replaces whole segments, so a replaced log lies within one of today's.
+            let next = record.segments.iter().find(|it| it.start > log.start.max(from));
+            logs.push((Home::Journal, ending_by(next.unwrap_or(open).start, log)));
+        }
         let Cover { segments, end, offsets } = cover(&logs, first, from);
         // Loading deletes the logs of the trimmed ones.
         let mut segments = [trimmed_whole(id, record), segments].concat();
         let is_shorter = end < open.start
             && record.profile == Profile::WalOnly
             && held(open.log, found).is_none();
-        if end > open.start
-            || segments.len() >= SEGMENTS_MAX
-            || (!is_shorter && offsets <= readable)
-        {
+        // Without the object store, nothing shows which segments have a copy there.
+        let lacks_objects = record.in_objects && !self.shared.engines.has(Home::Object);
+        if offsets <= readable && (lacks_objects || !is_shorter) {
             return Ok(());
+        }
+        if lacks_objects {
+            let detail = "it has used an object store; set object_store.url again".to_owned();
+            return Err(StreamError::Record { stream: id, detail });
+        }
+        if segments.len() >= SEGMENTS_MAX {
+            tracing::error!(stream = %id, "a stream has too many segments to go back; its logs are kept");
+            // Loading discards only the logs that are listed.
+            listed.retain(|log| segments.iter().all(|it| it.log != *log));
+            return REWRITTEN.write(&*self.shared.meta, id, &listed, None).map_err(failed);
         }
         segments.push(match is_shorter {
             true => Segment { log: self.shared.new_log().map_err(failed)?, start: end, ..*open },
@@ -108,29 +125,28 @@ impl Store {
         tracing::warn!(stream = %id, %end, lacking, "a stream goes back to the segments that the journal has");
         Ok(())
     }
+}
 
-    /// What remains of the sealed segments. `None` if an engine other than the journal is away or
-    /// incomplete, since it may get its logs back.
-    fn sealed_logs(
-        &self,
-        record: &StreamRecord,
-        found: &FoundLogs,
-    ) -> Option<Vec<(Home, RecoveredLog)>> {
-        let mut logs = Vec::new();
-        for (segment, next) in record.segments.iter().zip(record.segments.iter().skip(1)) {
-            let held = held(segment.log, found);
-            let end = held.map_or(record.trim, |it| it.head.end.max(record.trim));
-            if segment.home != Home::Journal && end < next.start {
-                return None;
-            }
-            if let Some(mut log) = held {
-                // What a log has beyond its segment was never acknowledged.
-                log.head.end = log.head.end.min(next.start);
-                logs.push((segment.home, log));
-            }
-        }
-        (!record.in_objects || self.shared.engines.has(Home::Object)).then_some(logs)
-    }
+/// What remains of the sealed segments. One in another engine than the journal counts as whole, since
+/// that engine may get its logs back.
+fn sealed_logs(record: &StreamRecord, found: &FoundLogs) -> Vec<(Home, RecoveredLog)> {
+    let remains = |(segment, next): (&Segment, &Segment)| {
+        let bytes = next.bytes.saturating_sub(segment.bytes);
+        let head = Head { end: next.start, bytes, ..Head::default() };
+        let held = held(segment.log, found);
+        let start = held.map_or(segment.start, |it| it.start);
+        let log = match segment.home {
+            Home::Journal => ending_by(next.start, held?),
+            _ => RecoveredLog { log: segment.log, start, head },
+        };
+        Some((segment.home, log))
+    };
+    record.segments.iter().zip(record.segments.iter().skip(1)).filter_map(remains).collect()
+}
+
+/// What a log has beyond its segment was never acknowledged.
+fn ending_by(end: Offset, log: RecoveredLog) -> RecoveredLog {
+    RecoveredLog { head: Head { end: log.head.end.min(end), ..log.head }, ..log }
 }
 
 /// What the engines have of `log`. The journal gives up the start of a log once objects have it.

@@ -1,13 +1,16 @@
 //! A forced election chooses a replica that has missed rewrites. It keeps every record that it has.
 
+use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+
+use thetis_stream::OpenError;
 
 use super::rewritten::rewrite;
 use super::*;
 
-/// Two replicas get `both`, and the leader also `later`. Returns the store of the other one after its election.
-fn elected(both: impl Fn(&Stream), later: impl FnOnce(&Place, &Store, &Stream)) -> (Store, Stream) {
+/// Two replicas get `both`, and the leader also `later`. Returns what is left without the leader's journal.
+fn survivor(both: impl Fn(&Stream), later: impl FnOnce(&Place, &Store, &Stream)) -> Place {
     let (leader, stale) = (Place::new(), Place::new());
     both(&create(&stale.open(), Durability::Disk));
     let store = leader.open();
@@ -20,14 +23,22 @@ fn elected(both: impl Fn(&Stream), later: impl FnOnce(&Place, &Store, &Stream)) 
     later(&leader, &store, &stream);
     leader.objects.reclaim().unwrap();
     drop((stream, store));
+    Place { journal: stale.journal, ..leader }
+}
 
-    let engines = Engines::new(Arc::new(stale.journal), Some(Arc::new(leader.objects)));
+fn open_older(place: &Place, objects: Option<Arc<dyn Wal>>) -> Result<Store, OpenError> {
+    let engines = Engines::new(Arc::new(place.journal.clone()), objects);
+    let (meta, clock) = (place.meta.clone(), place.clock.clone());
     let entropy = Arc::new(SeededEntropy::new(1));
-    let store =
-        Store::open_unloaded(engines, leader.meta, leader.clock, entropy, Limits::default())
-            .unwrap();
-    store.accept_older_journal().unwrap();
+    let store = Store::open_unloaded(engines, meta, clock, entropy, Limits::default()).unwrap();
+    store.accept_older_journal()?;
     store.load().unwrap();
+    Ok(store)
+}
+
+fn elected(both: impl Fn(&Stream), later: impl FnOnce(&Place, &Store, &Stream)) -> (Store, Stream) {
+    let place = survivor(both, later);
+    let store = open_older(&place, Some(Arc::new(place.objects.clone()))).unwrap();
     let stream = store.get(StreamId(1)).unwrap();
     (store, stream)
 }
@@ -74,6 +85,66 @@ fn a_stream_that_was_once_in_objects_goes_back_too() {
     let (_store, stream) = elected(both, |_, _, stream| rounds(stream, 2));
     append(&stream, 1);
     check(&stream, 12);
+}
+
+#[test]
+fn replaced_logs_are_kept_until_the_object_store_is_back() {
+    let both = |stream: &Stream| {
+        leave_objects(stream);
+        rounds(stream, 1);
+    };
+    let place = survivor(both, |_, _, stream| rounds(stream, 2));
+    let refused = open_older(&place, None).err().unwrap().to_string();
+    assert!(refused.contains("set object_store.url"), "{refused}");
+    let store = open_older(&place, Some(Arc::new(place.objects.clone()))).unwrap();
+    check(&store.get(StreamId(1)).unwrap(), 10);
+}
+
+#[test]
+fn a_stream_goes_back_while_another_engine_lacks_its_segment() {
+    let place = survivor(
+        |it| append(it, 2),
+        |_, _, stream| {
+            assert!(rewrite(stream).finish().unwrap());
+            stream.set_profile(Profile::ObjectWalSyncObject).unwrap();
+            append(stream, 2);
+            stream.set_profile(Profile::WalOnly).unwrap();
+        },
+    );
+    drop(open_older(&place, Some(Arc::new(MemoryWal::default()))).unwrap());
+    check(&place.open().get(StreamId(1)).unwrap(), 8);
+}
+
+#[test]
+fn what_a_replaced_log_has_beyond_its_segment_is_left_out() {
+    // The replica has one entry more than the leader sealed.
+    let entries = Cell::new(3);
+    let (_store, stream) = elected(
+        |it| append(it, entries.replace(2)),
+        |_, _, stream| assert!(rewrite(stream).finish().unwrap()),
+    );
+    check(&stream, 4);
+    append(&stream, 1);
+    check(&stream, 6);
+}
+
+#[test]
+fn logs_that_do_not_fit_into_the_record_are_kept() {
+    let both = |stream: &Stream| {
+        for _ in 0..255 {
+            append(stream, 1);
+            stream.open_segment().unwrap();
+        }
+        append(stream, 1);
+    };
+    let place = survivor(both, |_, _, stream| {
+        let mut rewriting = stream.rewrite_sealed(Offset(0)).unwrap().unwrap();
+        rewriting.append(Epoch(1), Offset(0), &Entry { record_count: 510, ..entry(0) }).unwrap();
+        assert!(rewriting.finish().unwrap());
+        rounds(stream, 1);
+    });
+    drop(open_older(&place, None).unwrap());
+    assert_eq!(place.open_and_report(false).1.unknown.len(), 256);
 }
 
 #[test]
