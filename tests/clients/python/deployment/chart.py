@@ -18,6 +18,7 @@ from release import (
     UPGRADE,
     await_rolling_update,
     await_whole,
+    delete,
     identities,
     is_ready,
     is_rolled_out,
@@ -150,7 +151,8 @@ def shrink(_clients: Clients) -> None:
 def lose_disk(_clients: Clients) -> None:
     claim = f"{CORE}/persistentvolumeclaims/data-thetis-1"
     volume = api("GET", claim)["spec"]["volumeName"]
-    run("kubectl delete pvc/data-thetis-1 pod/thetis-1")
+    run("kubectl delete --wait=false pvc/data-thetis-1")
+    delete("thetis-1")
     until("the replicas are rebuilt", is_rolled_out)
     assert api("GET", claim)["spec"]["volumeName"] != volume
 

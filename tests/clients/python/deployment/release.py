@@ -67,13 +67,18 @@ def node_numbers() -> dict[str, int]:
     return {node["kafka"].split(".")[0]: node["node"] for node in status()["nodes"]}
 
 
+def delete(*names: str, options: str = "") -> None:
+    """Waits by UID: kubectl's own wait can hang if a new pod takes the name at once."""
+    former = {pods()[name]["metadata"]["uid"] for name in names}
+    run(f"kubectl delete pod --wait=false {options} {' '.join(names)}")
+    until("the pods are gone", lambda: identities().isdisjoint(former))
+
+
 def lose(*names: str) -> None:
     """Ends pods as a crash does: they are frozen first, so that they hand nothing over and flush nothing."""
-    lost = [pods()[name] for name in names]
-    for pod in lost:
+    for pod in [pods()[name] for name in names]:
         send_signal(pod, "SIGSTOP")
-    run(f"kubectl delete pod --grace-period=1 {' '.join(names)}")
-    assert identities().isdisjoint(pod["metadata"]["uid"] for pod in lost)
+    delete(*names, options="--grace-period=1")
 
 
 def publish_external_names(dns: NameServer) -> None:

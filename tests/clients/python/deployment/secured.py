@@ -88,7 +88,7 @@ def main() -> None:
     load.await_progress()
     upgrade()
     load.await_progress()
-    run("kubectl delete pods --all")
+    release.delete(*release.pods())
     until("all pods are back", is_rolled_out)
     load.await_progress()
     load.finish()
