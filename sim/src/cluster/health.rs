@@ -6,14 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_cluster::Cluster;
+use thetis_journal::sim::{self, Call};
 use thetis_meta::Key;
 use thetis_types::sync::mpsc;
-use thetis_types::{Fault, FaultCode, schedule, thread};
+use thetis_types::{Fault, FaultCode, ShardId, schedule, thread};
 
 use super::clients::{TOPIC, served};
 use super::metadata::Access;
 use super::scenarios::{A, SECOND};
-use super::site::{HEALING_MAX, Site};
+use super::site::{HEALING_MAX, Site, records};
 
 /// Clients wait at most this long before some node says why.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -71,6 +72,21 @@ pub(super) fn the_only_disk_hangs(site: &mut Site) {
     site.found(1);
     site.delay_flushes(A, Duration::MAX, SILENCE_MAX + 5 * SECOND);
     site.check_stalls_are_named();
+}
+
+/// Its journal has failed, and it cannot write the next term. So the metadata still names it as the leader.
+pub(super) fn a_leader_cannot_reopen(site: &mut Site) {
+    site.found(3);
+    site.access(A, Access::Held(records("term")));
+    let fault = sim::Fault { call: Call::Sync, after: 0, sticky: false };
+    site.machines[&A].disk(ShardId(0)).fail(Some(fault));
+    site.write(A, 20);
+    thread::sleep(SILENCE_MAX);
+    let faults = site.faults();
+    assert!(
+        faults.iter().any(|it| it.code == FaultCode::ShardUnserved),
+        "nodes report only {faults:?}"
+    );
 }
 
 /// The node's other calls to the metadata succeed, but it opens no partition that is created or moved there.

@@ -33,7 +33,7 @@ const COMMIT: Step = Step::End { commits: true };
 const ABORT: Step = Step::End { commits: false };
 
 /// One for each failure.
-pub const INCIDENTS: [Scenario; 29] = [
+pub const INCIDENTS: [Scenario; 30] = [
     Scenario {
         rule: "the marker of a replaced coordinator arrives late",
         fault: "markers: the coordinator epoch is ignored",
@@ -138,6 +138,11 @@ pub const INCIDENTS: [Scenario; 29] = [
         rule: "the only disk hangs",
         fault: "health: waiting clients are not reported",
         steps: super::health::the_only_disk_hangs,
+    },
+    Scenario {
+        rule: "a leader cannot reopen its shard",
+        fault: "health: a shard with a leader counts as served",
+        steps: super::health::a_leader_cannot_reopen,
     },
     Scenario {
         rule: "a change of a topic hangs",

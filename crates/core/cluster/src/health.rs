@@ -1,6 +1,7 @@
 //! What is wrong with the cluster as one node sees it, for operators. Uses only cached state, so it works while
 //! metadata is unreachable.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,13 +9,27 @@ use thetis_catalog::REPLICAS_MAX;
 use thetis_catalog::bucket::fence::FENCED;
 use thetis_replication::quorum;
 use thetis_types::measure::Samples;
-use thetis_types::{Fault, FaultCode, ShardId};
+use thetis_types::{Fault, FaultCode, ShardId, planted};
 
 use crate::Cluster;
 use crate::records::{Follower, State, Status};
 
 /// How long metadata may give no response before that is a fault: longer than an election.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
+/// How long a leader may take to open its shard before that is a fault.
+const OPENING_MAX: Duration = Duration::from_secs(10);
+
+/// The shards that this node leads but does not serve, and since when by the monotonic clock. Other nodes cannot know
+/// of these. The lock is never held across a wait, so a simulation need not schedule it.
+#[derive(Default)]
+pub(crate) struct Unopened(parking_lot::Mutex<BTreeMap<ShardId, Duration>>);
+
+impl Unopened {
+    pub(crate) fn follow(&self, shards: &[ShardId], now: Duration) {
+        let mut since = self.0.lock();
+        *since = shards.iter().map(|it| (*it, since.get(it).copied().unwrap_or(now))).collect();
+    }
+}
 
 /// What is wrong, by kind.
 #[derive(Default)]
@@ -169,6 +184,21 @@ impl Cluster {
         self.measure_balance(into);
     }
 
+    fn opening_fault(&self, shard: ShardId) -> Option<Fault> {
+        let since = *self.node.unopened.0.lock().get(&shard)?;
+        let age = self.node.environment.clock.monotonic().saturating_sub(since);
+        if age <= OPENING_MAX || planted("health: a shard with a leader counts as served") {
+            return None;
+        }
+        let what = format!(
+            "no node serves {shard}: its leader, node {}, has been opening it for {} s; check that node's log, its disk \
+             and its connection to the metadata",
+            self.node.me,
+            age.as_secs()
+        );
+        Some(Fault::new(FaultCode::ShardUnserved, shard, what).aged(age))
+    }
+
     fn health(&self) -> Health {
         let state = Arc::clone(&self.node.seen.lock().0);
         let mut health = Health::default();
@@ -205,6 +235,8 @@ impl Cluster {
                      permanently lost, `thetis cluster elect` shows what would be lost without them",
                     state.replica_nodes(shard)
                 ));
+            } else {
+                health.unserved.extend(self.opening_fault(shard));
             }
             // Its followers count as unavailable until it has reached them.
             let served = self.node.served.lock().get(&shard).cloned();

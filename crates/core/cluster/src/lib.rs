@@ -181,6 +181,7 @@ struct Running {
     /// The epoch in which each shard was found without a leader, and when by the monotonic clock.
     lost: Mutex<BTreeMap<ShardId, (u64, Duration)>>,
     served: Mutex<BTreeMap<ShardId, Arc<Served>>>,
+    unopened: health::Unopened,
     /// What metadata said last, and when by the monotonic clock.
     seen: Mutex<(Arc<State>, Duration)>,
     /// Told when the journal of a shard has much to reclaim.
@@ -258,6 +259,7 @@ impl Cluster {
             given: Mutex::default(),
             lost: Mutex::default(),
             served: Mutex::default(),
+            unopened: health::Unopened::default(),
             seen: Mutex::new((Arc::new(state), clock.monotonic())),
             reboot_wait_ends: clock.monotonic() + reboot_wait.unwrap_or_default(),
             clock,
@@ -510,7 +512,8 @@ impl Running {
 
     fn act(self: &Arc<Running>, state: &Arc<State>) {
         self.catalog.set_view(state.view());
-        self.absences.follow(state, self.environment.clock.monotonic());
+        let now = self.environment.clock.monotonic();
+        self.absences.follow(state, now);
         // A later leader may have retired a shard while this node was cut off.
         let is_ended = |it: &Arc<Served>| self.is_fenced() || state.retired.contains_key(&it.shard);
         for served in self.all_served().into_iter().filter(is_ended) {
@@ -520,9 +523,13 @@ impl Running {
                 Ok(())
             });
         }
+        let mut unopened = Vec::new();
         for (&shard, (term, version)) in state.terms.iter().filter(|_| !self.is_fenced()) {
             let is_mine = term.owner == Some(self.me);
             let served = self.served.lock().get(&shard).cloned();
+            if is_mine && !served.as_ref().is_some_and(|it| it.is_open.load(Ordering::Relaxed)) {
+                unopened.push(shard);
+            }
             if let Some(served) = served {
                 let is_current = is_mine && served.epoch == term.epoch;
                 if is_current && !served.has_stopped() && !served.is_to_reopen(state) {
@@ -555,6 +562,7 @@ impl Running {
                 self.begin(shard, state, move |node, state| node.take_over(shard, state));
             }
         }
+        self.unopened.follow(&unopened, now);
     }
 
     /// Does something about a shard in a thread of its own, one thing at a time.

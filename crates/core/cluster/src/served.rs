@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
@@ -71,6 +71,8 @@ pub(crate) struct Served {
     pub(crate) placing: Mutex<Option<(Duration, String)>>,
     /// None until the journal is open.
     store: Mutex<Option<Arc<Store>>>,
+    /// Whether the catalog has its streams.
+    pub(crate) is_open: AtomicBool,
     /// The same.
     pub(crate) journal: Mutex<Option<Journal>>,
     /// The node that should serve the shard instead, and since when: by the monotonic clock, and by [`State::balance`].
@@ -230,6 +232,7 @@ impl Running {
             draining: AtomicUsize::new(0),
             placing: Mutex::default(),
             store: Mutex::default(),
+            is_open: AtomicBool::new(false),
             journal: Mutex::default(),
             better: Mutex::default(),
         });
@@ -307,12 +310,14 @@ impl Running {
         let replicas = served.replicas(&self.environment.meta, self.bookkeeper.is_some());
         self.catalog.set_replicas(shard, Some(replicas));
         self.catalog.serve(store)?;
+        served.is_open.store(true, Ordering::Relaxed);
         tracing::info!(%shard, epoch = served.epoch, streams = report.streams, "serving a shard");
         Ok(())
     }
 
     /// Serves a shard no more. Its term on this node is over, even if metadata does not know yet.
     pub(crate) fn let_go(&self, shard: ShardId, served: &Served) {
+        served.is_open.store(false, Ordering::Relaxed);
         served.disk.stop();
         self.catalog.leave(shard);
         self.catalog.set_replicas(shard, None);
