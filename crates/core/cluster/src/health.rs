@@ -187,11 +187,15 @@ impl Cluster {
     fn opening_fault(&self, shard: ShardId) -> Option<Fault> {
         let since = *self.node.unopened.0.lock().get(&shard)?;
         let age = self.node.environment.clock.monotonic().saturating_sub(since);
-        if age <= OPENING_MAX || planted("health: a shard with a leader counts as served") {
+        // The list is only renewed while metadata responds.
+        if age <= OPENING_MAX
+            || self.metadata_silence().is_some()
+            || planted("health: a shard with a leader counts as served")
+        {
             return None;
         }
         let what = format!(
-            "no node serves {shard}: its leader, node {}, has been opening it for {} s; check that node's log, its disk \
+            "{shard} is not open: its leader, node {}, has been opening it for {} s; check that node's log, its disk \
              and its connection to the metadata",
             self.node.me,
             age.as_secs()

@@ -527,7 +527,8 @@ impl Running {
         for (&shard, (term, version)) in state.terms.iter().filter(|_| !self.is_fenced()) {
             let is_mine = term.owner == Some(self.me);
             let served = self.served.lock().get(&shard).cloned();
-            if is_mine && !served.as_ref().is_some_and(|it| it.is_open.load(Ordering::Relaxed)) {
+            let is_open = served.as_ref().is_some_and(|it| it.is_open.load(Ordering::Relaxed));
+            if is_mine && !is_open && !term.without_journal {
                 unopened.push(shard);
             }
             if let Some(served) = served {

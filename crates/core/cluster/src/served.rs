@@ -71,7 +71,7 @@ pub(crate) struct Served {
     pub(crate) placing: Mutex<Option<(Duration, String)>>,
     /// None until the journal is open.
     store: Mutex<Option<Arc<Store>>>,
-    /// Whether the catalog has its streams.
+    /// True from the end of its opening until the node lets go of it.
     pub(crate) is_open: AtomicBool,
     /// The same.
     pub(crate) journal: Mutex<Option<Journal>>,

@@ -56,7 +56,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} shards of {{ $labels.job }} have no leader."
+          summary: "{{ $value }} shards of {{ $labels.job }} are not served."
           runbook: docs/operations/alerts.md#thetisshardunserved
 
       - alert: ThetisNoQuorum
