@@ -104,7 +104,7 @@ def lose_dns(clients: Clients) -> None:
     leader = clients.kafka.leaders()[0]
     (name,) = (name for name, number in node_numbers().items() if number == leader)
     DNS.process.send_signal(signal.SIGSTOP)
-    assert resolve(f"thetis.{DOMAIN}") is None
+    until("DNS is silent", lambda: resolve(f"thetis.{DOMAIN}") is None)
     clients.await_progress()
     lose(name)
     clients.await_progress()
