@@ -78,9 +78,9 @@ pub(super) fn the_only_disk_hangs(site: &mut Site) {
 pub(super) fn a_leader_cannot_reopen(site: &mut Site) {
     site.found(3);
     site.access(A, Access::Held(records("term")));
-    let fault = sim::Fault { call: Call::Sync, after: 0, sticky: false };
+    let fault = sim::Fault { call: Call::Write, after: 0, sticky: false };
     site.machines[&A].disk(ShardId(0)).fail(Some(fault));
-    site.write(A, 20);
+    assert!(!site.write(A, 20), "the journal outlasts the failed write");
     thread::sleep(SILENCE_MAX);
     let faults = site.faults();
     assert!(
