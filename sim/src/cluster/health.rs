@@ -9,11 +9,11 @@ use thetis_cluster::Cluster;
 use thetis_journal::sim::{self, Call};
 use thetis_meta::Key;
 use thetis_types::sync::mpsc;
-use thetis_types::{Fault, FaultCode, ShardId, schedule, thread};
+use thetis_types::{Fault, FaultCode, schedule, thread};
 
 use super::clients::{TOPIC, served};
 use super::metadata::Access;
-use super::scenarios::{A, SECOND};
+use super::scenarios::{A, SECOND, SHARD};
 use super::site::{HEALING_MAX, Site, records};
 
 /// Clients wait at most this long before some node says why.
@@ -79,7 +79,7 @@ pub(super) fn a_leader_cannot_reopen(site: &mut Site) {
     site.found(3);
     site.access(A, Access::Held(records("term")));
     let fault = sim::Fault { call: Call::Write, after: 0, sticky: false };
-    site.machines[&A].disk(ShardId(0)).fail(Some(fault));
+    site.machines[&A].disk(SHARD).fail(Some(fault));
     assert!(!site.write(A, 20), "the journal outlasts the failed write");
     thread::sleep(SILENCE_MAX);
     let faults = site.faults();

@@ -71,10 +71,10 @@ pub(crate) struct Served {
     pub(crate) placing: Mutex<Option<(Duration, String)>>,
     /// None until the journal is open.
     store: Mutex<Option<Arc<Store>>>,
-    /// True from the end of its opening until the node lets go of it.
-    pub(crate) is_open: AtomicBool,
     /// The same.
     pub(crate) journal: Mutex<Option<Journal>>,
+    /// True from the end of its opening until the node lets go of it.
+    pub(crate) is_open: AtomicBool,
     /// The node that should serve the shard instead, and since when: by the monotonic clock, and by [`State::balance`].
     better: Mutex<Option<(u32, Duration, Version)>>,
 }
