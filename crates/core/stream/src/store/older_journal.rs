@@ -101,7 +101,7 @@ impl Store {
             return Ok(());
         }
         if lacks_objects {
-            let detail = "it has used an object store; set object_store.url again".to_owned();
+            let detail = "it has used an object store; set objects.url again".to_owned();
             return Err(StreamError::Record { stream: id, detail });
         }
         if segments.len() >= SEGMENTS_MAX {

@@ -95,7 +95,7 @@ fn replaced_logs_are_kept_until_the_object_store_is_back() {
     };
     let place = survivor(both, |_, _, stream| rounds(stream, 2));
     let refused = open_older(&place, None).err().unwrap().to_string();
-    assert!(refused.contains("set object_store.url"), "{refused}");
+    assert!(refused.contains("set objects.url"), "{refused}");
     let store = open_older(&place, Some(Arc::new(place.objects.clone()))).unwrap();
     check(&store.get(StreamId(1)).unwrap(), 10);
 }
