@@ -71,6 +71,7 @@ fn node(release: &str) {
     server.add_flags(["--objects", &objects]);
     server.start_again();
     let acknowledged = data.with_file_name("acknowledged.json").display().to_string();
+    let mut was_killed = false;
     for (round, stop) in [("0", Stop::Term), ("1", Stop::Kill), ("2", Stop::Term)] {
         // The kill may have left unacknowledged records, which consumers see once they are uploaded.
         eventually("the end of WAL_SYNC_OBJECT stands still", || {
@@ -80,8 +81,10 @@ fn node(release: &str) {
             repeat_last_batch(&server, profile);
         }
         let places = ["check", "--bootstrap", server.bootstrap(), "--text", server.text()];
-        let wanted = ["--acknowledged", &acknowledged, "--round", round];
+        let mut wanted = vec!["--acknowledged", &acknowledged, "--round", round];
+        wanted.extend(was_killed.then_some("--after-kill"));
         Driver::python("released.py", &[&places[..], &wanted[..]].concat()).finish();
+        was_killed = matches!(stop, Stop::Kill);
         server.stop(stop);
         verify(&data, &objects);
         server.start_again();

@@ -3,7 +3,8 @@
 `write --program THETIS --library EXAMPLE --out DIRECTORY` starts the node of the release, writes until it is
 killed in the middle, and puts what was acknowledged into acknowledged.json; tests/released/README.md says how
 it is run. `check --bootstrap ADDRESS --text ADDRESS --acknowledged FILE --round N` looks for it with other
-clients, writes a record to each partition, and may be run again with the next N.
+clients, writes a record to each partition, and may be run again with the next N. `--after-kill` says that the
+node was killed since the round before.
 
 The value of a record begins with its topic, partition and offset, so that records behind the last
 acknowledged one, which a kill leaves, can be told from others, too.
@@ -413,6 +414,10 @@ def check_text(options, wanted):
     text = Text(options.text)
     start, end, queue = wanted["start"], wanted["end"], wanted["queue"] + options.round
     state = json.loads(text.ask("STATE lines"))
+    # GET saves its position after the reply, so a kill may deliver the last record again.
+    if options.after_kill and state["queue"] == queue - 1:
+        expect(text.ask("GET lines"), f"OK line {queue - 1}", "the record that comes again")
+        state["queue"] = queue
     expect([state["start"], state["end"], state["queue"]], [start, end + options.round, queue], "STATE lines")
     expect(text.ask("GET lines"), f"OK line {queue}", "the queue goes on")
     for name, position in wanted["cursors"].items():
@@ -431,5 +436,6 @@ if __name__ == "__main__":
     for option in ["--program", "--library", "--out", "--bootstrap", "--text", "--acknowledged"]:
         parser.add_argument(option)
     parser.add_argument("--round", type=int, default=0)
+    parser.add_argument("--after-kill", action="store_true")
     arguments = parser.parse_args()
     globals()[arguments.act](arguments)
