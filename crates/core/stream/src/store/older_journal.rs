@@ -85,8 +85,12 @@ impl Store {
         listed.retain(|log| sealed.iter().all(|it| it.log != *log));
         let alive = listed.iter().filter_map(|log| found.peek(*log, Home::Journal));
         for log in alive {
-            // A rewrite replaces whole segments, so a replaced log lies within one of today's.
-            let next = record.segments.iter().find(|it| it.start > log.start.max(from));
+            // A rewrite replaces whole segments, so a replaced log lies within one of today's. But the metadata
+            // of a forced new cluster may have missed the end of a rewrite, whose newer log spans several.
+            let start = log.start.max(from);
+            let is_replaced =
+                sealed.iter().rfind(|it| it.start <= start).is_some_and(|it| it.log > log.log);
+            let next = sealed.iter().find(|it| is_replaced && it.start > start);
             logs.push((Home::Journal, ending_by(next.unwrap_or(open).start, log)));
         }
         let Cover { segments, end, offsets } = cover(&logs, first, from);

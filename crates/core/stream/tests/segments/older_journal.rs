@@ -129,6 +129,27 @@ fn what_a_replaced_log_has_beyond_its_segment_is_left_out() {
 }
 
 #[test]
+fn a_rewrite_whose_end_the_metadata_has_missed_is_taken_whole() {
+    let is_replica = Cell::new(true);
+    let both = |stream: &Stream| {
+        append(stream, 2);
+        stream.open_segment().unwrap();
+        append(stream, 2);
+        let rewriting = rewrite(stream);
+        if is_replica.replace(false) {
+            assert!(rewriting.finish().unwrap());
+        }
+    };
+    let place = survivor(both, |_, _, _| {});
+    place.journal.reclaim().unwrap();
+    let store = open_older(&place, None).unwrap();
+    let stream = store.get(StreamId(1)).unwrap();
+    check(&stream, 8);
+    append(&stream, 1);
+    check(&stream, 10);
+}
+
+#[test]
 fn logs_that_do_not_fit_into_the_record_are_kept() {
     let both = |stream: &Stream| {
         for _ in 0..255 {
