@@ -25,9 +25,13 @@ const OPENING_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct Unopened(parking_lot::Mutex<BTreeMap<ShardId, Duration>>);
 
 impl Unopened {
-    pub(crate) fn follow(&self, shards: &[ShardId], now: Duration) {
+    /// Each failed opening ends a term, so the time goes on while a shard has no leader.
+    pub(crate) fn follow(&self, shards: &[ShardId], leaderless: &[ShardId], now: Duration) {
         let mut since = self.0.lock();
-        *since = shards.iter().map(|it| (*it, since.get(it).copied().unwrap_or(now))).collect();
+        since.retain(|shard, _| shards.contains(shard) || leaderless.contains(shard));
+        for shard in shards {
+            since.entry(*shard).or_insert(now);
+        }
     }
 }
 
@@ -253,5 +257,22 @@ impl Cluster {
             }
         }
         health
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_openings_add_up_until_the_shard_is_open_or_has_another_leader() {
+        let (unopened, shard, at) = (Unopened::default(), ShardId(1), Duration::from_secs);
+        unopened.follow(&[], &[shard], at(1));
+        unopened.follow(&[shard], &[], at(2));
+        unopened.follow(&[], &[shard], at(3));
+        unopened.follow(&[shard], &[], at(4));
+        assert_eq!(unopened.0.lock().get(&shard), Some(&at(2)));
+        unopened.follow(&[], &[], at(5));
+        assert!(unopened.0.lock().is_empty());
     }
 }

@@ -523,13 +523,15 @@ impl Running {
                 Ok(())
             });
         }
-        let mut unopened = Vec::new();
+        let (mut unopened, mut leaderless) = (Vec::new(), Vec::new());
         for (&shard, (term, version)) in state.terms.iter().filter(|_| !self.is_fenced()) {
             let is_mine = term.owner == Some(self.me);
             let served = self.served.lock().get(&shard).cloned();
             let is_open = served.as_ref().is_some_and(|it| it.is_open.load(Ordering::Relaxed));
             if is_mine && !is_open && !term.without_journal {
                 unopened.push(shard);
+            } else if term.owner.is_none() {
+                leaderless.push(shard);
             }
             if let Some(served) = served {
                 let is_current = is_mine && served.epoch == term.epoch;
@@ -563,7 +565,7 @@ impl Running {
                 self.begin(shard, state, move |node, state| node.take_over(shard, state));
             }
         }
-        self.unopened.follow(&unopened, now);
+        self.unopened.follow(&unopened, &leaderless, now);
     }
 
     /// Does something about a shard in a thread of its own, one thing at a time.
