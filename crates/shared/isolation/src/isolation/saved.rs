@@ -4,11 +4,12 @@
 //! Open transactions stand in one record, which is replaced; aborted ones in pages, which are added. So
 //! there may be as many as a partition holds.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{Buf, BufMut, Bytes};
+use parking_lot::Mutex;
 use thetis_meta::record::{RecordError, RecordKind};
 use thetis_meta::{Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Write};
 use thetis_types::{Offset, StreamId};
@@ -51,18 +52,23 @@ pub struct Saved {
     /// Aborted transactions with markers below this offset are certainly in pages. Each update writes all others, because
     /// the update before it may have failed, or still be on its way.
     certain_until: Arc<AtomicU64>,
+    /// The last markers of forgotten pages that may still exist. Each update deletes them, for the same reason.
+    undeleted: Arc<Mutex<BTreeSet<Offset>>>,
 }
 
 /// Tells [`Saved`] that an update was written.
 pub struct Confirmation {
     certain_until: Arc<AtomicU64>,
     covered: Offset,
+    undeleted: Arc<Mutex<BTreeSet<Offset>>>,
+    deleted: BTreeSet<Offset>,
 }
 
 impl Confirmation {
     /// The update is in metadata.
     pub fn confirm(self) {
         self.certain_until.fetch_max(self.covered.0, Ordering::Relaxed);
+        self.undeleted.lock().retain(|marker| !self.deleted.contains(marker));
     }
 }
 
@@ -130,12 +136,19 @@ impl Saved {
     ) -> Vec<Write> {
         isolation.trim(before);
         let gone = std::iter::from_fn(|| self.pages.pop_front_if(|marker| *marker < before));
-        gone.map(|marker| Write::delete(key(stream).number(marker.0))).collect()
+        let mut undeleted = self.undeleted.lock();
+        undeleted.extend(gone);
+        undeleted.iter().map(|marker| Write::delete(key(stream).number(marker.0))).collect()
     }
 
     /// To be confirmed once the update up to `covered` is written.
     pub fn confirmation(&self, covered: Offset) -> Confirmation {
-        Confirmation { certain_until: self.certain_until.clone(), covered }
+        Confirmation {
+            certain_until: self.certain_until.clone(),
+            covered,
+            undeleted: self.undeleted.clone(),
+            deleted: self.undeleted.lock().clone(),
+        }
     }
 
     /// What removes the records.
@@ -241,6 +254,22 @@ mod tests {
         let removals = again.removal(stream).collect();
         write_all(&meta, removals).unwrap();
         assert!(Saved::load(&meta, stream).unwrap().is_none());
+    }
+
+    #[test]
+    fn a_page_is_deleted_again_until_that_is_confirmed() {
+        let meta = MemoryStore::new(Arc::new(ManualClock::default()));
+        let (stream, end) = (StreamId(5), Offset(2));
+        let (mut isolation, mut saved) = (Isolation::default(), Saved::default());
+        aborts(&mut isolation, 1);
+        write_all(&meta, saved.update(stream, &mut isolation, end, Offset(0))).unwrap();
+        let late = saved.confirmation(end);
+        let _never_written = saved.update(stream, &mut isolation, end, end);
+        late.confirm();
+        write_all(&meta, saved.update(stream, &mut isolation, end, end)).unwrap();
+        assert!(meta.get(&key(stream).number(1)).unwrap().is_none());
+        saved.confirmation(end).confirm();
+        assert!(saved.forget(stream, &mut isolation, end).is_empty());
     }
 
     #[test]
