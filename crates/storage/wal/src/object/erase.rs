@@ -60,7 +60,8 @@ pub fn erase(
             listed.iter().try_for_each(|it| objects.delete(&it.key)).map_err(io::Error::other)?;
         }
     }
-    for prefix in [record::heads(), record::records(), record::objects()] {
+    // The shard's term fences its former writers, so heads and bitmaps need not.
+    for prefix in [record::heads(), record::records(), record::objects(), record::bitmaps()] {
         for page in pages(meta, KeyRange::under(prefix)) {
             let deletions =
                 page.map_err(io::Error::other)?.into_iter().map(|item| Write::delete(item.key));
@@ -68,4 +69,25 @@ pub fn erase(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use thetis_meta::MemoryStore;
+    use thetis_object::memory::MemoryObjects;
+    use thetis_types::clock::ManualClock;
+
+    use super::*;
+
+    #[test]
+    fn bitmaps_go_and_run_records_stay() {
+        let clock = Arc::new(ManualClock::default());
+        let meta = MemoryStore::new(clock.clone());
+        let keys = [record::gone_key(7), record::run_key(1)];
+        write_all(&meta, keys.clone().map(|key| Write::put(key, "")).into()).unwrap();
+        erase(&MemoryObjects::new(clock), &meta, &|| Ok(())).unwrap();
+        assert_eq!(keys.map(|key| meta.get(&key).unwrap().is_some()), [false, true]);
+    }
 }

@@ -186,9 +186,14 @@ pub(crate) fn run_key(run: u64) -> Key {
     runs().number(run)
 }
 
+/// The key prefix of all bitmaps of deleted logs.
+pub(crate) fn bitmaps() -> Key {
+    Key::of("object-log").word("gone")
+}
+
 /// The key of the bitmap whose first log has the number `part` * [`GONE_LOGS`].
 pub(crate) fn gone_key(part: u64) -> Key {
-    Key::of("object-log").word("gone").number(part)
+    bitmaps().number(part)
 }
 
 /// The number at the end of a key, and the one before it.
