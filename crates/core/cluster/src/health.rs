@@ -199,7 +199,7 @@ impl Cluster {
             return None;
         }
         let what = format!(
-            "{shard} is not open: its leader, node {}, has been opening it for {} s; check that node's log, its disk \
+            "{shard} is not open: its leader, node {}, first tried to open it {} s ago; check that node's log, its disk \
              and its connection to the metadata",
             self.node.me,
             age.as_secs()
