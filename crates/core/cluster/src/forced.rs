@@ -6,6 +6,7 @@ use std::time::Duration;
 use thetis_catalog::shard_key;
 use thetis_meta::{Key, MetaStore, Write};
 use thetis_replication::{Reach, ReplicaId};
+use thetis_stream::rebuild::skip_ids;
 use thetis_stream::{OpenError, Store};
 use thetis_types::{ShardId, thread};
 
@@ -239,6 +240,7 @@ pub fn keep_only(meta: &dyn MetaStore, name: u64) -> Result<(), Error> {
     let node = survivor(&state, name)?;
     let mut writes = Vec::new();
     for (&shard, (term, _)) in &state.terms {
+        skip_ids(meta, shard_key(shard))?;
         writes.push(Write::put(
             term_key(shard),
             seal_term(&Term::new(term.epoch + EPOCHS_SKIPPED, None)),

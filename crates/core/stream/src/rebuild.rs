@@ -15,6 +15,9 @@ use crate::record::{
 };
 use crate::store::{StreamSpec, store_key, stream_key, view_key};
 
+/// Ids that are left out when metadata may lack the last reservations.
+const IDS_SKIPPED: u64 = 1_000;
+
 /// The kind of the metadata record that names an internal stream, as
 /// [`Store::own`](crate::Store::own) writes it.
 const OWN: RecordKind = RecordKind { kind: 0x0106, schema: 1 };
@@ -38,6 +41,17 @@ pub fn view_record(shard: Key, part: StreamId, view: StreamId) -> (Key, Bytes) {
 fn number_in(kind: RecordKind, value: &Bytes) -> Option<u64> {
     let (_, payload) = kind.open(value).ok()?;
     Some(u64::from_le_bytes(payload[..].try_into().ok()?))
+}
+
+/// Raises the counter of ids of the store under `scope`, whose metadata may lack the last reservations. No node may run.
+///
+/// # Errors
+/// Metadata failed; call again.
+pub fn skip_ids(meta: &dyn MetaStore, scope: Key) -> Result<(), MetaError> {
+    let key = scope.word("store").word("next-stream");
+    let next = meta.get(&key)?.and_then(|it| number_in(NEXT_STREAM, &it.value));
+    let Some(next) = next.map(|it| it.saturating_add(IDS_SKIPPED)) else { return Ok(()) };
+    write_all(meta, vec![Write::put(key, NEXT_STREAM.seal(&next.to_le_bytes()))])
 }
 
 /// A stream whose metadata record is lost.
@@ -277,6 +291,7 @@ pub fn rebuild(
 ) -> Result<(), MetaError> {
     let logs = known.last().map_or(0, |log| log.0);
     let ids = streams.iter().map(|stream| stream.id.0).max().unwrap_or_default();
+    skip_ids(meta, Key::root())?;
     let used = meta.get(&store_key("next-stream"))?;
     let used = used.and_then(|used| number_in(NEXT_STREAM, &used.value)).unwrap_or_default();
     let mut next = used.max(logs.max(ids) + 1);

@@ -442,6 +442,16 @@ fn ids_that_are_used_up_are_damage() {
     }
 }
 
+/// Skipped ids take room in the object engine's bitmap for ever.
+#[test]
+fn a_restart_skips_few_ids() {
+    let rig = Rig::new();
+    let create = |store: &Store| store.create(&[StreamSpec::default()]).unwrap()[0].id().0;
+    let before = create(&rig.store);
+    let again = open(&rig.wal, rig.store.meta().clone(), &rig.clock, Limits::default());
+    assert!(create(&again) - before <= 64);
+}
+
 #[test]
 fn other_nodes_skip_no_ids() {
     let Rig { store, .. } = Rig::new();

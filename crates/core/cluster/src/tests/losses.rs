@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use thetis_stream::record::NEXT_STREAM;
 use thetis_types::ShardId;
 use thetis_types::testing::eventually;
 
@@ -147,7 +148,14 @@ fn one_node_goes_on_alone_though_its_metadata_is_older_than_its_replicas() {
     let plan = survival(meta, 12).unwrap();
     assert_eq!((plan.node, plan.removed, plan.shards.len()), (2, vec![1, 3], 3));
 
+    let next_id = || {
+        let key = thetis_catalog::shard_key(SHARD).word("store").word("next-stream");
+        let (_, payload) = NEXT_STREAM.open(&meta.get(&key).unwrap().unwrap().value).unwrap();
+        u64::from_le_bytes(payload[..].try_into().unwrap())
+    };
+    let known = next_id();
     keep_only(meta, 12).unwrap();
+    assert_eq!(next_id(), known + 1_000, "the lost nodes may have used later ids");
     let second = place.start(12);
     appends(&[&second], "second");
     assert_eq!(contents(&stream(&[&second], 0)), ["first", "second"]);

@@ -14,9 +14,9 @@ use crate::record::{LABEL_BYTES_MAX, Lifecycle, NEXT_STREAM, Segment, StreamReco
 use crate::recover::{FoundLogs, recover};
 
 /// Ids that a store reserves by one metadata write. Any that are unused when it closes are never
-/// assigned. Other nodes reserve only what they use, because the object engine keeps a bit for
-/// each id.
-const IDS_AT_ONCE: u64 = 1_000;
+/// assigned, but the object engine keeps a bit for each id. So they are few, and other nodes reserve
+/// only what they use.
+const IDS_AT_ONCE: u64 = 64;
 
 /// The settings of a new stream.
 #[derive(Clone, Debug, Default)]
