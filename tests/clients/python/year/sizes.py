@@ -20,8 +20,10 @@ OF_A_RETIRED_SHARD = re.compile(
 KEY_BYTES_MAX = 600
 # A shard lists its last 1 000 terms, and a year does not fill that list.
 TERM_LIST_BYTES = 4000
-# The bitmap of deleted logs gets a key for 4 096 log numbers, and each opening of a shard skips 1 000.
-BITMAP_KEYS_PER_QUARTER = 8
+# The bitmap of deleted logs gets a key for 4 096 log numbers, and each opening of a shard skips up to 64.
+BITMAP_KEYS_PER_QUARTER = 2
+# After a burst, redb shrinks its file only while half of it is free. The content is measured as keys and bytes.
+METADATA_FILE_SLACK_KIB = 512
 
 
 def of_process(node, file, field):
@@ -92,6 +94,8 @@ class Sizes:
 
     def allowance(self, name, part):
         """What a part may gain by design. Its total has no allowance."""
+        if name.endswith("disk, KiB") and part == "meta.redb":
+            return METADATA_FILE_SLACK_KIB
         is_bytes = name.endswith("metadata, bytes")
         if is_bytes and part.endswith("kafka/leader-epochs"):
             return TERM_LIST_BYTES
