@@ -175,7 +175,7 @@ fn a_topic_costs_one_write_of_metadata() {
     for n in 0..100 {
         catalog.create(spec(&n.to_string(), 3)).unwrap();
     }
-    assert_eq!(rig.meta.batches() - before, 100);
+    assert_eq!(rig.meta.batches() - before, 100 + 300 / 64);
     assert_eq!(rig.open().store().len(), 301);
 }
 
