@@ -9,6 +9,7 @@ use thetis_catalog::REPLICAS_MAX;
 use thetis_catalog::bucket::fence::FENCED;
 use thetis_replication::quorum;
 use thetis_types::measure::Samples;
+use thetis_types::sync::quiet::Mutex;
 use thetis_types::{Fault, FaultCode, ShardId, planted};
 
 use crate::Cluster;
@@ -20,9 +21,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(4);
 const OPENING_MAX: Duration = Duration::from_secs(10);
 
 /// The shards that this node leads but does not serve, and since when by the monotonic clock. Other nodes cannot know
-/// of these. The lock is never held across a wait, so a simulation need not schedule it.
+/// of these.
 #[derive(Default)]
-pub(crate) struct Unopened(parking_lot::Mutex<BTreeMap<ShardId, Duration>>);
+pub(crate) struct Unopened(Mutex<BTreeMap<ShardId, Duration>>);
 
 impl Unopened {
     /// Each failed opening ends a term, so the time goes on while a shard has no leader.
