@@ -10,7 +10,7 @@ use thetis_catalog::shard_key;
 use thetis_journal::Journal;
 use thetis_meta::{Guard, MetaStore, ScopedStore, Version, Write};
 use thetis_replication::{FollowerState, Member, ReplicaId, ReplicatedDisk, quorum};
-use thetis_stream::{Engines, Limits, Store};
+use thetis_stream::{Engines, Limits, Store, StreamSpec};
 use thetis_types::sync::{Mutex, mpsc};
 use thetis_types::{Fault, ShardId, planted, thread};
 use thetis_wal::journal::JournalWal;
@@ -304,6 +304,9 @@ impl Running {
         if !report.unknown.is_empty() {
             let count = report.unknown.len();
             tracing::warn!(%shard, count, "the shard holds streams that metadata does not know; they are kept");
+            // Metadata may be from a backup. Planning a stream raises its counter of ids above these logs. Other nodes
+            // know only the counter, and would give a new topic the records of a forgotten one.
+            store.plan(&[StreamSpec::default()])?;
         }
         let store = Arc::new(store);
         *served.store.lock() = Some(Arc::clone(&store));
