@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use thetis_catalog::{Format, MoveRequest, TopicSpec};
-use thetis_cluster::{Cluster, Election};
 use thetis_stream::Stream;
 use thetis_types::{Offset, Profile, ShardId, thread};
 
@@ -150,20 +149,9 @@ fn give_the_records_up(site: &mut Site) {
     found_with_local(site, Profile::WalAsyncObject);
     unmount(site);
     let node = site.node(B).expect("it runs");
-    assert!(!elect(node, false).is_empty() && local(site).is_none());
-    elect(node, true);
+    assert!(!node.elect(None, false).expect("nothing fails").is_empty() && local(site).is_none());
+    node.elect(None, true).expect("nothing fails");
     await_local(site);
-}
-
-/// Another shard may just be replacing its journal by an empty one. That refuses an election, and the operator repeats it.
-fn elect(node: &Cluster, is_forced: bool) -> Vec<Election> {
-    match node.elect(None, is_forced) {
-        Err(error) if error.to_string() == "the replica is being deleted" => {
-            thread::sleep(SECOND);
-            node.elect(None, is_forced).expect("the journal is replaced")
-        }
-        elections => elections.expect("nothing else fails"),
-    }
 }
 
 /// The profile promises more than the one under which the record was acknowledged.

@@ -74,16 +74,19 @@ impl Cluster {
         let state = self.node.await_openings()?;
         let shards = state.terms.keys().copied().filter(|it| only.is_none_or(|only| only == *it));
         let mut elections = Vec::new();
-        let is_stuck = |shard| {
-            state.leader(shard).is_none()
-                || state.is_without_journal(shard)
-                || may_never_open(shard, &state)
-        };
-        for shard in shards.filter(|shard| is_stuck(*shard)) {
-            elections.extend(self.node.elect(shard, &state, is_forced)?);
+        for shard in shards.filter(|shard| is_stuck(*shard, &state)) {
+            match self.node.elect(shard, &state, is_forced) {
+                // This node's replica refuses while the shard begins an empty journal, which needs no election.
+                Err(Error::Replica(_)) if self.node.await_recovery(shard)? => {}
+                election => elections.extend(election?),
+            }
         }
         Ok(elections)
     }
+}
+
+fn is_stuck(shard: ShardId, state: &State) -> bool {
+    state.leader(shard).is_none() || state.is_without_journal(shard) || may_never_open(shard, state)
 }
 
 /// Whether the shard has a leader that has not opened it, and lacks a node. A leader with a damaged replica then gets the
@@ -110,6 +113,19 @@ impl Running {
             }
             thread::sleep(LOOK_EVERY);
         }
+    }
+
+    /// Whether the shard soon stops being stuck without an election.
+    fn await_recovery(&self, shard: ShardId) -> Result<bool, Error> {
+        let clock = &self.environment.clock;
+        let until = clock.monotonic() + OPENING_MAX;
+        while is_stuck(shard, &State::read(&*self.environment.meta)?) {
+            if clock.monotonic() >= until {
+                return Ok(false);
+            }
+            thread::sleep(LOOK_EVERY);
+        }
+        Ok(true)
     }
 
     fn elect(
