@@ -26,6 +26,10 @@ impl Wal for Crooked {
         found
     }
 
+    fn last_log(&self) -> Option<LogId> {
+        self.0.last_log()
+    }
+
     fn may_have(&self, log: LogId) -> bool {
         self.0.may_have(log)
     }

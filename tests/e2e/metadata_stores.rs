@@ -8,11 +8,12 @@ use thetis_e2e::cluster::Cluster;
 use thetis_e2e::etcd::Etcd;
 use thetis_e2e::lossy::{Framing, relay};
 use thetis_e2e::oxia::Oxia;
-use thetis_e2e::server::{Server, Stop, serve};
+use thetis_e2e::server::{Server, Stop, run, serve};
 use thetis_e2e::wait::eventually;
 
 use crate::cluster::Writer;
 use crate::cluster_drills::ask;
+use crate::links::copy_directory;
 
 fn node(url: &str) -> Server {
     Server::builder().listen(&[Admin]).flags(["--metadata", url, "--upkeep-interval=1s"]).start()
@@ -122,4 +123,38 @@ fn other_metadata_is_refused_and_nothing_is_lost() {
     etcd.start_again();
     node.start_again();
     written.check(&node);
+}
+
+#[test]
+#[ignore = "ci: etcd, nightly"]
+fn after_a_restore_of_the_store_new_topics_are_empty() {
+    let mut etcd = Etcd::start();
+    let url = etcd.url();
+    let mut nodes = Cluster::start(vec![node(&url), node(&url), node(&url)]);
+    let kept = Writer::start(&nodes.bootstrap(), "WAL_ONLY").finish();
+    let backup = etcd.data().with_extension("backup");
+    etcd.stop();
+    copy_directory(&etcd.data(), &backup);
+    etcd.start_again();
+    nodes.iter().for_each(|node| node.await_health("\"ok\""));
+    let _forgotten = Writer::start(&nodes.bootstrap(), "WAL_ONLY").finish();
+    nodes.iter_mut().for_each(|node| node.stop(Stop::Kill));
+    etcd.stop();
+    copy_directory(&backup, &etcd.data());
+    etcd.start_again();
+
+    // One node opens no shard, so it cannot know which ids the journals have used.
+    nodes[0].start_again();
+    let mut create = run("topic");
+    let output = create.args(["create", "early", "--server", nodes[0].bootstrap()]).output();
+    let said = String::from_utf8(output.expect("it runs").stderr).expect("it prints text");
+    assert!(said.contains("no node serves streams yet"), "{said}");
+
+    nodes[1..].iter_mut().for_each(Server::start_again);
+    let new = Writer::start(&nodes.bootstrap(), "WAL_ONLY").finish();
+    nodes.iter_mut().for_each(|node| node.stop(Stop::Kill));
+    nodes.iter_mut().for_each(Server::start_again);
+    nodes.iter().for_each(|node| node.await_health("\"ok\""));
+    new.check(&nodes[0]);
+    kept.check(&nodes[0]);
 }

@@ -132,6 +132,7 @@ impl Catalog {
         }
         specs.iter_mut().for_each(|spec| self.drop_unreadable_defaults(&mut spec.configs));
         let names: Vec<&str> = specs.iter().map(|spec| spec.name.as_str()).collect();
+        self.shards.await_confirmation();
         let (_act, deleting) = match self.lock_after_deletions(&names) {
             Ok(locked) => locked,
             Err(error) => return vec![Err(error); specs.len()],

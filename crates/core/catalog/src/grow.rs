@@ -22,6 +22,7 @@ impl Catalog {
         if let Some(why) = self.hooks().iter().find_map(|it| it.objection_to_growth(&topic)) {
             return Err(CatalogError::NotGrown { name: name.into(), why });
         }
+        self.shards.await_confirmation();
         let act = self.acts.lock();
         let (grown, have) = until_uncontended(|| self.grow(name, total))?;
         drop(act);
@@ -38,6 +39,7 @@ impl Catalog {
     /// # Errors
     /// As [`Catalog::add_partitions`].
     pub fn grow_copy(&self, name: &str, total: u32) -> Result<Arc<Topic>, CatalogError> {
+        self.shards.await_confirmation();
         let _act = self.acts.lock();
         Ok(until_uncontended(|| self.grow(name, total))?.0)
     }

@@ -4,16 +4,23 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use thetis_meta::{Key, MetaError, MetaStore, ScopedStore, Write};
 use thetis_stream::{NewStream, Store, StreamError, StreamSpec, plan_elsewhere};
 use thetis_types::clock::{Clock, Entropy};
 use thetis_types::sync::RwLock;
-use thetis_types::{Durability, Profile, ShardId, StreamId, planted};
+use thetis_types::{Durability, Profile, ShardId, StreamId, planted, thread};
 
 use crate::Places;
 use crate::partition::Partition;
-use crate::view::View;
+use crate::view::{Shard, View};
+
+/// For how long after the node's start new partitions wait until all shards are confirmed.
+const WAIT_FOR_ALL: Duration = Duration::from_secs(10);
+/// The same for the first shard. Clients give up after 30 s.
+const WAIT_FOR_ANY: Duration = Duration::from_secs(20);
+const CONFIRMATION_POLL: Duration = Duration::from_millis(50);
 
 /// What a node has besides its shards.
 #[derive(Clone)]
@@ -47,6 +54,8 @@ pub(crate) struct Shards {
     view: RwLock<Arc<View>>,
     /// Counts new partitions, to spread them.
     turn: AtomicUsize,
+    /// By the monotonic clock.
+    started: Duration,
 }
 
 /// Which shards new streams go to.
@@ -90,6 +99,7 @@ impl Shards {
     /// Those of a node in a cluster that serves none yet.
     pub(crate) fn none(environment: Environment, view: View) -> Shards {
         Shards {
+            started: environment.clock.monotonic(),
             environment,
             places: view.places.clone(),
             alone: None,
@@ -159,6 +169,23 @@ impl Shards {
         self.stores.read().values().next().map_or(Ok(()), |store| store.admit(profile))
     }
 
+    /// Gives shards time to confirm after a start, so that the first topics are neither refused nor all in one shard. The
+    /// caller must not hold the catalog's lock, which a shard needs to open.
+    pub(crate) fn await_confirmation(&self) {
+        let is_awaited = |it: &Shard| it.is_unconfirmed && !it.is_reserved && !it.is_closed;
+        loop {
+            let view = self.view();
+            if !view.shards.values().any(is_awaited) {
+                return;
+            }
+            let wait = if view.shards_for_new().is_empty() { WAIT_FOR_ANY } else { WAIT_FOR_ALL };
+            if self.environment.clock.monotonic() >= self.started + wait {
+                return;
+            }
+            thread::sleep(CONFIRMATION_POLL);
+        }
+    }
+
     /// Gives new streams their shards and numbers, in order.
     pub(crate) fn plan(
         &self,
@@ -205,7 +232,8 @@ impl Shards {
             Some(_) => Vec::new(),
             None => view.open_shards(),
         };
-        let (before, behind): (Vec<_>, Vec<_>) = open.into_iter().partition(|it| *it <= shard);
+        let open = open.into_iter().filter(|it| !view.is_unconfirmed(*it));
+        let (before, behind): (Vec<_>, Vec<_>) = open.partition(|it| *it <= shard);
         let others: Vec<ShardId> = behind.into_iter().chain(before).collect();
         let owner = |shard: &ShardId| view.owner(*shard).map(|node| node.id);
         let elsewhere = others.iter().find(|it| owner(it) != owner(&shard));

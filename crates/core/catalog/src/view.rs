@@ -64,6 +64,9 @@ pub struct Shard {
     pub is_closed: bool,
     /// Whether it takes no new partitions, though others may move there.
     pub is_reserved: bool,
+    /// Whether its counter of stream ids may be from a backup. This node then gives it no partition: that could get the
+    /// records of a stream that the backup lacks.
+    pub is_unconfirmed: bool,
     /// The node that should lead it, unless that was removed.
     pub home: Option<u32>,
 }
@@ -133,14 +136,20 @@ impl View {
         }
     }
 
+    pub(crate) fn is_unconfirmed(&self, shard: ShardId) -> bool {
+        self.shards.get(&shard).is_some_and(|it| it.is_unconfirmed)
+    }
+
     /// The shards for a new topic or partition. While none is served, as in a failover, its next leader finds the stream in
     /// metadata: few clients repeat the creation of a topic, but all wait for a leader.
     pub(crate) fn shards_for_new(&self) -> Vec<ShardId> {
-        let open = self.open_shards();
+        let mut open = self.open_shards();
+        open.retain(|shard| !self.is_unconfirmed(*shard));
         if !open.is_empty() {
             return open;
         }
-        self.shards.iter().filter(|(_, it)| !it.is_closed).map(|(shard, _)| *shard).collect()
+        let others = self.shards.iter().filter(|(_, it)| !it.is_closed && !it.is_unconfirmed);
+        others.map(|(shard, _)| *shard).collect()
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use thetis_catalog::{
     Catalog, CatalogError, Deletion, Drains, Environment, HookError, MoveRequest, Topic,
-    TopicHooks, places_key,
+    TopicHooks, View, places_key,
 };
 use thetis_meta::{Key, KeyRange, Write};
 use thetis_stream::error::Refusal;
@@ -49,7 +50,8 @@ fn values(stream: &Stream) -> Vec<u8> {
 impl House {
     fn new() -> House {
         let rig = Rig::new();
-        let (nodes, shards) = cluster_over(Environment { meta: rig.meta.clone(), ..environment() });
+        let (meta, clock) = (rig.meta.clone(), rig.clock.clone());
+        let (nodes, shards) = cluster_over(Environment { meta, clock, ..environment() });
         nodes[0].create_here(spec("t", 1)).unwrap();
         nodes[1].refresh().unwrap();
         House { nodes, shards, rig }
@@ -147,6 +149,22 @@ fn the_next_leader_of_the_target_begins_the_part() {
     house.shards.serve(1, 0);
     let stream = house.stream();
     assert_eq!((values(&stream), stream.lifecycle()), (vec![1], Lifecycle::Sealed));
+}
+
+#[test]
+fn no_partition_goes_to_an_unconfirmed_shard() {
+    let house = House::new();
+    let node = &house.nodes[0];
+    let mut view = View::clone(&node.view());
+    view.shards.get_mut(&ShardId(1)).unwrap().is_unconfirmed = true;
+    node.set_view(view);
+    let topic = node.get("t").unwrap();
+    let refused = node.move_now(&topic, topic.partition(0).unwrap(), &to(1)).unwrap_err();
+    assert!(refused.to_string().contains("has not opened"), "{refused}");
+
+    house.rig.clock.advance(Duration::from_secs(10));
+    let grown = node.add_partitions("t", 4).unwrap();
+    assert!((0..4).all(|index| grown.partition(index).is_some()), "all are in its own shard");
 }
 
 #[test]

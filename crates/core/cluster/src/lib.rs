@@ -35,6 +35,7 @@
 //! | `placement` | how many replicas a shard has, and where |
 //! | `replicas` | what protocols may ask about the replicas of a shard that this node serves |
 //! | `status`, `reached` | what a leader tells all nodes of its replicas |
+//! | `confirmed` | which shards take new partitions, given that metadata may be from a backup |
 //! | `balance` | which node should serve a shard that is served |
 //! | `shards`, `retire`, `assign` | what a shard is for; founding and ending one; shards for reassignments |
 //! | `load`, `planner`, `balancer` | measuring load; deciding what should move; the thread that does both |
@@ -51,6 +52,7 @@ mod assign;
 mod balance;
 mod balancer;
 mod caught_up;
+mod confirmed;
 mod damage;
 mod error;
 mod fitness;
@@ -108,15 +110,15 @@ use thetis_meta::{Condition, Key, MetaStore, Write};
 pub use thetis_replication::{
     Limits as ReplicationLimits, ReplicaService, Serving, Tcp, make_room_to_start, verify_replica,
 };
+use thetis_types::ShardId;
 use thetis_types::clock::Clock as _;
 use thetis_types::jobs::Jobs;
 use thetis_types::sync::Mutex;
 use thetis_types::thread::{self, JoinHandle};
-use thetis_types::{ShardId, planted};
 
 use presence::Presence;
 use records::{NodeRecord, ReplicaRecord, State, Term};
-use registration::register;
+use registration::{past_terms, register};
 use served::Served;
 
 /// The longest time between two looks at the state of the cluster; a change wakes earlier.
@@ -172,6 +174,8 @@ struct Running {
     bookkeeper: Option<thetis_wal::OpenWal>,
     /// Whether the metadata is outside the nodes, and records can be.
     is_disposable: bool,
+    /// Only with external metadata.
+    confirmed: Option<confirmed::Confirmed>,
     absences: replaced::Absences,
     /// The last term of each shard that this node has begun, perhaps in an earlier process. Whatever ended it, the node
     /// does not begin it again: it takes the shard over, as from a lost node.
@@ -231,20 +235,16 @@ impl Cluster {
         let joined_ms = Some(clock.wall_ms());
         let record = NodeRecord { boot, joined_ms, ..NodeRecord::new(node, name, address) };
         retry(keep_waiting, || identity::refuse_clone(&*meta, name, &replica_service))?;
+        let read_state = || retry(keep_waiting, || State::read(&*meta));
+        let at_start = options.has_external_metadata.then(read_state).transpose()?;
         let me = retry(keep_waiting, || register(&*meta, record.clone(), options.is_founder))?;
         replica_service.network().identify(me);
         let presence = retry(keep_waiting, || Ok(Presence::begin(&environment, me)?))?;
-        let state = retry(keep_waiting, || State::read(&*meta))?;
+        let state = read_state()?;
         // It may have risen while this node registered.
         level::check_known(&state)?;
-        let is_mine = |(term, _): &(Term, _)| {
-            term.owner == Some(me) && !planted("cluster: a restart keeps its epoch")
-        };
-        let past = state.terms.iter().filter(|(_, term)| is_mine(term));
-        let past = past.map(|(shard, (term, _))| (*shard, term.epoch)).collect();
         let open = || Ok(Catalog::open_clustered(environment.clone(), defaults.clone())?);
         let catalog = Arc::new(retry(keep_waiting, open)?);
-        catalog.set_view(state.view());
         let node = Arc::new(Running {
             me,
             environment,
@@ -254,8 +254,9 @@ impl Cluster {
             objects,
             bookkeeper: options.bookkeeper,
             is_disposable: options.has_external_metadata && has_shared_storage,
+            confirmed: at_start.map(confirmed::Confirmed::since),
             absences: replaced::Absences::default(),
-            past: Mutex::new(past),
+            past: Mutex::new(past_terms(&state, me)),
             given: Mutex::default(),
             lost: Mutex::default(),
             served: Mutex::default(),
@@ -273,6 +274,7 @@ impl Cluster {
             is_over: AtomicBool::new(false),
         });
         let state = Arc::clone(&node.seen.lock().0);
+        node.catalog.set_view(node.view_of(&state));
         node.fence_own(&state);
         node.share_time();
         node.share_parts();
@@ -467,7 +469,7 @@ impl Running {
             self.all_served().into_iter().partition(|served| served.disk.is_stopped());
         if !fenced.is_empty()
             && others.is_empty()
-            && let Some(view) = state.view().abandoned_by(self.me)
+            && let Some(view) = self.view_of(&state).abandoned_by(self.me)
         {
             self.catalog.set_view(view);
         }
@@ -511,7 +513,7 @@ impl Running {
     }
 
     fn act(self: &Arc<Running>, state: &Arc<State>) {
-        self.catalog.set_view(state.view());
+        self.catalog.set_view(self.view_of(state));
         let now = self.environment.clock.monotonic();
         self.absences.follow(state, now);
         // A later leader may have retired a shard while this node was cut off.

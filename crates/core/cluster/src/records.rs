@@ -262,6 +262,8 @@ pub(crate) struct ShardRecord {
 #[derive(Clone, Default)]
 pub(crate) struct State {
     pub(crate) nodes: BTreeMap<u32, NodeRecord>,
+    /// The versions of their records. A node writes its record at each start.
+    pub(crate) node_versions: Vec<Version>,
     pub(crate) alive: BTreeSet<u32>,
     /// The nodes that are decommissioned.
     pub(crate) leaving: BTreeSet<u32>,
@@ -273,6 +275,7 @@ pub(crate) struct State {
     pub(crate) shards: BTreeMap<ShardId, ShardRecord>,
     pub(crate) replicas: BTreeMap<ShardId, Vec<ReplicaRecord>>,
     pub(crate) statuses: BTreeMap<ShardId, Status>,
+    pub(crate) status_versions: BTreeMap<ShardId, Version>,
     pub(crate) heirs: BTreeMap<ShardId, Heir>,
     /// Changes whenever an operator asks for shards to be spread.
     pub(crate) balance: Version,
@@ -409,7 +412,10 @@ impl State {
                 let Ok(number) = u32::try_from(*number) else { continue };
                 let shard = ShardId(number);
                 match what.as_str() {
-                    "node" => drop(state.nodes.insert(number, open_node(key, &stored.value)?)),
+                    "node" => {
+                        state.nodes.insert(number, open_node(key, &stored.value)?);
+                        state.node_versions.push(stored.version);
+                    }
                     "alive" => drop(state.alive.insert(number)),
                     "term" => {
                         let term = open_term(key, &stored.value)?;
@@ -426,6 +432,7 @@ impl State {
                     "heir" => drop(state.heirs.insert(shard, open(HEIR, key, &stored.value)?)),
                     "status" => {
                         state.statuses.insert(shard, open(STATUS, key, &stored.value)?);
+                        state.status_versions.insert(shard, stored.version);
                     }
                     "balance" => state.balance = stored.version,
                     "level" => {
@@ -465,6 +472,7 @@ impl State {
                 is_closed: self.purpose(*shard) == Purpose::Closed,
                 is_reserved: term.without_journal
                     || matches!(self.purpose(*shard), Purpose::Assigned | Purpose::Full),
+                is_unconfirmed: false,
             };
             (*shard, shard_now)
         };

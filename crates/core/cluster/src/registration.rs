@@ -1,9 +1,12 @@
-//! Gives a starting node its number, and writes its record.
+//! Gives a starting node its number, and writes its record. Finds the terms that it had before.
+
+use std::collections::BTreeMap;
 
 use thetis_catalog::Level;
 use thetis_meta::{Condition, MetaStore, Write};
+use thetis_types::{ShardId, planted};
 
-use crate::records::{self, NodeRecord, State};
+use crate::records::{self, NodeRecord, State, Term};
 use crate::{Error, level, recovered, shards};
 
 /// Writes what others are to know of a node. Gives it a number at its first start.
@@ -54,4 +57,13 @@ pub(crate) fn register(
             return Ok(id);
         }
     }
+}
+
+/// The epochs of the terms that an earlier process of the node `me` may have begun.
+pub(crate) fn past_terms(state: &State, me: u32) -> BTreeMap<ShardId, u64> {
+    let is_mine = |(term, _): &(Term, _)| {
+        term.owner == Some(me) && !planted("cluster: a restart keeps its epoch")
+    };
+    let past = state.terms.iter().filter(|(_, term)| is_mine(term));
+    past.map(|(shard, (term, _))| (*shard, term.epoch)).collect()
 }

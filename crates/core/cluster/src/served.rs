@@ -10,7 +10,7 @@ use thetis_catalog::shard_key;
 use thetis_journal::Journal;
 use thetis_meta::{Guard, MetaStore, ScopedStore, Version, Write};
 use thetis_replication::{FollowerState, Member, ReplicaId, ReplicatedDisk, quorum};
-use thetis_stream::{Engines, Limits, Store, StreamSpec};
+use thetis_stream::{Engines, Limits, Store};
 use thetis_types::sync::{Mutex, mpsc};
 use thetis_types::{Fault, ShardId, planted, thread};
 use thetis_wal::journal::JournalWal;
@@ -278,7 +278,12 @@ impl Running {
         let environment = self.environment.clone();
         let meta = ScopedStore::new(environment.meta, shard_key(shard), Some(guard));
         let meta: Arc<dyn MetaStore> = Arc::new(meta);
-        let mut limits = Limits { shard, durability: environment.durability, ..Limits::default() };
+        let mut limits = Limits {
+            shard,
+            durability: environment.durability,
+            has_external_metadata: self.confirmed.is_some(),
+            ..Limits::default()
+        };
         let bookkeeper =
             self.bookkeeper.as_ref().map(|open| open(Arc::clone(&meta))).transpose()?;
         let mut engines = Engines { journal, bookkeeper, objects: None };
@@ -294,6 +299,7 @@ impl Running {
     fn open(&self, shard: ShardId, served: &Served, guard: Guard) -> Result<(), Error> {
         let journal = (served.local != Local::Skipped).then(|| self.open_journal(shard, served));
         let store = self.open_store(shard, journal.transpose()?, guard)?;
+        store.raise_id_counter()?;
         if served.local != Local::Skipped {
             crate::forced::accept_older_journal(&store, &**store.meta())
                 .map_err(std::io::Error::other)?;
@@ -304,9 +310,6 @@ impl Running {
         if !report.unknown.is_empty() {
             let count = report.unknown.len();
             tracing::warn!(%shard, count, "the shard holds streams that metadata does not know; they are kept");
-            // Metadata may be from a backup. Planning a stream raises its counter of ids above these logs. Other nodes
-            // know only the counter, and would give a new topic the records of a forgotten one.
-            store.plan(&[StreamSpec::default()])?;
         }
         let store = Arc::new(store);
         *served.store.lock() = Some(Arc::clone(&store));
@@ -380,7 +383,8 @@ impl Running {
     /// A node that is caught up needs no fence, because this node acknowledges nothing after that check.
     pub(crate) fn hand_over(&self, served: &Served, next_leader: Option<u32>) {
         let shard = served.shard;
-        if next_leader.is_none() {
+        // A report also confirms the counter of ids, which only the opening raises.
+        if next_leader.is_none() && served.is_open() {
             // For the takeover, which may come only after all nodes were stopped.
             let _ = served.report(self, &mut None);
         }

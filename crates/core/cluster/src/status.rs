@@ -114,7 +114,15 @@ impl Served {
     /// Reports changes for as long as the shard is served. An idle shard writes nothing.
     pub(crate) fn keep_reporting(&self, node: &Running) {
         let mut last: Option<(Status, Duration)> = None;
+        let mut node_versions = Vec::new();
         while !self.disk.is_stopped() && !node.is_over() {
+            if node.confirmed.is_some() {
+                let now = node.seen.lock().0.node_versions.clone();
+                if now != node_versions {
+                    // A node may have started, and waits for a report that cannot be from a backup.
+                    (node_versions, last) = (now, None);
+                }
+            }
             // Not before: followers are away until they are reached, and clients wait for the shard anyway.
             if self.is_open()
                 && let Err(error) = self.report(node, &mut last)

@@ -4,6 +4,7 @@ mod counts;
 mod faults;
 mod losses;
 mod nodes;
+mod restored;
 mod retirement;
 pub(crate) mod states;
 mod unfit;

@@ -331,7 +331,11 @@ fn sealed_copies(
             copy.filter(|it| it.start <= start && !shared.keeps_copied(id, record.profile));
         let copied = copied.map_or(trim, |copy| copy.head.end);
         let journal = if segment.home.is_journal() { segment.home } else { Home::Journal };
-        match found.take(segment.log, journal) {
+        // A segment in objects has a log in the journal only if its record was rebuilt. Otherwise it
+        // got its id from restored metadata while the journal was away, and the log is not its own.
+        let is_foreign = journal != segment.home && shared.limits.has_external_metadata;
+        let own = if is_foreign { None } else { found.take(segment.log, journal) };
+        match own {
             Some(own) => add(journal, own.start, own.head.end, copied.max(trim)),
             None if journal == segment.home && !shared.engines.has(journal) => {
                 add(journal, start, end, copied.max(trim))

@@ -69,6 +69,9 @@ pub struct Limits {
     pub in_flight_bytes_max: u64,
     /// How streams are copied to objects.
     pub materializing: Materializing,
+    /// Whether metadata is in etcd or Oxia. It is then never rebuilt from a bucket, but may be from
+    /// a backup.
+    pub has_external_metadata: bool,
 }
 
 impl Default for Limits {
@@ -78,6 +81,7 @@ impl Default for Limits {
             durability: Durability::Disk,
             in_flight_bytes_max: 256 << 20,
             materializing: Materializing::default(),
+            has_external_metadata: false,
         }
     }
 }
@@ -326,7 +330,9 @@ impl Store {
         shared.incarnation = next_incarnation(&shared)?;
         shared.backed_up = backed_up::BackedUp::load(&*shared.meta)?;
         let logs = FoundLogs::of(&shared.engines);
-        shared.above_logs = first.0.max(logs.last().map_or(0, |last| last.0.saturating_add(1)));
+        let last =
+            shared.engines.all().filter_map(|(_, it)| it.last_log()).chain(logs.last()).max();
+        shared.above_logs = first.0.max(last.map_or(0, |last| last.0.saturating_add(1)));
         let shared = Arc::new(shared);
         let streams = HashMap::with_capacity_and_hasher(logs.len(), IdHashes::default());
         let streams = Arc::new(RwLock::new(streams));

@@ -65,6 +65,10 @@ impl Wal for LedgerWal {
         self.journal.recovered()
     }
 
+    fn last_log(&self) -> Option<LogId> {
+        self.journal.last_log()
+    }
+
     fn may_have(&self, log: LogId) -> bool {
         self.journal.may_have(log)
     }

@@ -113,6 +113,10 @@ impl Streams {
         all
     }
 
+    pub(crate) fn last(&self) -> Option<StreamId> {
+        self.0.read().keys().copied().max()
+    }
+
     /// Removes the streams that have no entries, not even duplicates, and no other reference.
     pub(crate) fn forget_empty(&self) {
         self.0.write().retain(|_, stream| {

@@ -190,6 +190,12 @@ impl Journal {
         self.shared.streams.get(stream).is_some()
     }
 
+    /// The highest stream id in use. Right after the open, this includes streams of which only a trim mark is left.
+    #[must_use]
+    pub fn last_stream(&self) -> Option<StreamId> {
+        self.shared.streams.last()
+    }
+
     /// A number that is equal for the handles of one journal, whose positions can be compared. Once all of them are
     /// dropped, another journal may get the same number.
     #[must_use]

@@ -79,6 +79,10 @@ impl Wal for JournalWal {
         std::mem::take(&mut *self.recovered.lock())
     }
 
+    fn last_log(&self) -> Option<LogId> {
+        self.journal.last_stream().map(|stream| LogId(stream.0))
+    }
+
     fn may_have(&self, log: LogId) -> bool {
         self.journal.may_have(StreamId(log.0))
     }

@@ -65,6 +65,12 @@ pub trait Wal: Send + Sync {
     /// once, when it opens, so an engine need not keep the list afterwards.
     fn recovered(&self) -> Vec<RecoveredLog>;
 
+    /// The highest log id in use at open, if that can be above those of [`Wal::recovered`]. A deleted
+    /// log may leave a trim mark, which would delete the first records of a new log with its id.
+    fn last_log(&self) -> Option<LogId> {
+        None
+    }
+
     /// Whether the next open may find `log`. After [`Log::discard`], it stays true until
     /// [`Wal::reclaim`] has made the deletion durable. Does no I/O.
     fn may_have(&self, log: LogId) -> bool {

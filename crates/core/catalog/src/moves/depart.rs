@@ -60,6 +60,10 @@ impl Catalog {
         if request.to == shard {
             return self.change_place(topic, stream, request, guard);
         }
+        if self.view().is_unconfirmed(request.to) {
+            let why = format!("{} has not opened its journal yet; try again", request.to);
+            return Err(CatalogError::not_moved(true, why));
+        }
         let _settled = self.settle_consumers(std::slice::from_ref(stream));
         let mut commit = self.depart(topic, stream, &store, request)?;
         let condition = match before {

@@ -4,9 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use thetis_meta::{Key, Write};
 use thetis_stream::record::NEXT_STREAM;
-use thetis_stream::{StreamSpec, plan_elsewhere};
 use thetis_types::ShardId;
 use thetis_types::testing::eventually;
 
@@ -162,29 +160,6 @@ fn one_node_goes_on_alone_though_its_metadata_is_older_than_its_replicas() {
     appends(&[&second], "second");
     assert_eq!(contents(&stream(&[&second], 0)), ["first", "second"]);
     assert_eq!(second.nodes().len(), 1);
-}
-
-#[test]
-fn after_a_restore_of_metadata_no_node_reuses_the_id_of_a_forgotten_stream() {
-    let place = Place::new();
-    let (meta, entropy) = (&*place.environment.meta, &*place.environment.entropy);
-    let plan = || plan_elsewhere(SHARD, meta, entropy, &[StreamSpec::default()]).unwrap().remove(0);
-    let node = place.start(11);
-    make_topic(&node, 1);
-    appends(&[&node], "first");
-    let counter = Key::of("store").word("next-stream");
-    let backup = meta.get(&counter).unwrap().unwrap().value;
-    let forgotten = plan();
-    let _ = meta.write(forgotten.write()).unwrap();
-    append(&node.catalog().stores()[0].find(forgotten.id()).unwrap().unwrap(), "old").unwrap();
-    drop(node);
-    place.await_stopped(11);
-
-    let record = Key::of("stream").number(forgotten.id().0);
-    let _ = meta.batch(vec![Write::put(counter, backup), Write::delete(record)]).unwrap();
-    let node = place.start(11);
-    assert_eq!(contents(&stream(&[&node], 0))[0], "first");
-    assert!(plan().id() > forgotten.id());
 }
 
 #[test]

@@ -58,6 +58,7 @@ pub(crate) struct Place {
     pub(crate) time: Arc<RealClock>,
     /// For the nodes that start from now on.
     pub(crate) boot: Boot,
+    pub(crate) has_external_metadata: bool,
 }
 
 impl Place {
@@ -69,7 +70,13 @@ impl Place {
         let meta = Arc::new(MemoryStore::new(Arc::clone(&clock)));
         let environment = Environment { meta, clock, entropy, durability: Durability::Disk };
         let boot = Boot { id: "first".into(), wait: Duration::from_secs(3600) };
-        Place { dir: tempfile::tempdir().unwrap(), environment, time, boot }
+        Place {
+            dir: tempfile::tempdir().unwrap(),
+            environment,
+            time,
+            boot,
+            has_external_metadata: false,
+        }
     }
 
     pub(crate) fn directory(&self, name: u64) -> PathBuf {
@@ -115,7 +122,7 @@ impl Place {
             defaults: Defaults::default(),
             name,
             is_founder: true,
-            has_external_metadata: false,
+            has_external_metadata: self.has_external_metadata,
             boot: Some(self.boot.clone()),
             node: Node {
                 id: 0,

@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use thetis_meta::{Condition, KeyRange, MetaError, MetaStore, Refusal, Write, batches, pages};
 use thetis_types::clock::Entropy;
 use thetis_types::{Durability, Head, Offset, Profile, ShardId, StreamId};
@@ -67,6 +68,23 @@ impl Store {
         assert!(specs.iter().all(is_admitted), "a profile without its engine");
         let first = self.shared.reserve_ids(specs.len() as u64)?;
         Ok(new_streams(first, specs))
+    }
+
+    /// Raises the counter of ids above the logs that were found, in case metadata is older than they
+    /// are. [`plan_elsewhere`] knows only the counter.
+    ///
+    /// # Errors
+    /// Metadata failed.
+    pub fn raise_id_counter(&self) -> Result<(), MetaError> {
+        let Shared { meta, entropy, above_logs, limits, .. } = &*self.shared;
+        let first = limits.shard.first_stream().0;
+        let stored = meta.get(&store_key("next-stream"))?;
+        // A damaged counter gives no ids, and must not keep the existing streams from being served.
+        let next = stored.map_or(Some(first), |it| next_id(&it.value));
+        if next.is_some_and(|next| (1..*above_logs).contains(&next)) {
+            reserve(&**meta, &**entropy, *above_logs, 0)?;
+        }
+        Ok(())
     }
 
     /// Serves streams whose metadata writes were made, or may have been.
@@ -165,6 +183,11 @@ fn above_streams(meta: &dyn MetaStore, from: u64) -> Result<u64, MetaError> {
     Ok(free)
 }
 
+fn next_id(counter: &Bytes) -> Option<u64> {
+    let (_, payload) = NEXT_STREAM.open(counter).ok()?;
+    Some(u64::from_le_bytes(payload[..].try_into().ok()?))
+}
+
 /// Reserves `count` unused ids, none below `above`. The counter in metadata is not enough:
 /// metadata may have been restored from a backup, and a new stream would then find another stream's
 /// records in its log.
@@ -180,10 +203,7 @@ pub(super) fn reserve(
         let (next, condition) = match &stored {
             None => (1, Condition::Absent),
             Some(stored) => {
-                let next = NEXT_STREAM.open(&stored.value).ok().and_then(|(_, payload)| {
-                    Some(u64::from_le_bytes(payload[..].try_into().ok()?))
-                });
-                let next = next.ok_or_else(|| Refusal::Corrupt {
+                let next = next_id(&stored.value).ok_or_else(|| Refusal::Corrupt {
                     what: "the record store/next-stream is not a number".into(),
                 })?;
                 (next, Condition::Version(stored.version))

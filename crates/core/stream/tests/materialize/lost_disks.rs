@@ -77,3 +77,30 @@ fn a_backup_is_made_on_request_and_the_stream_never_depends_on_it() {
     append(&stream, 1);
     assert_eq!(count(&stream), 101);
 }
+
+/// The segment got its id from restored metadata while the journal was away.
+#[test]
+fn a_segment_in_objects_leaves_a_forgotten_log_of_its_id_alone() {
+    let before = Place::new();
+    let (store, forgotten) = before.start(Profile::WalOnly, Durability::Disk);
+    append(&forgotten, 3);
+    let id = forgotten.id();
+    drop((store, forgotten));
+
+    let place = Place::new();
+    let (store, stream) = place.start(Profile::ObjectWalSyncObject, Durability::Disk);
+    assert_eq!(stream.id(), id);
+    let own = Entry { payload: Bytes::from_static(b"own"), ..entry() };
+    stream.append(&Append::of(own)).unwrap().wait().unwrap();
+    stream.set_profile(Profile::WalOnly).unwrap();
+    drop((store, stream));
+
+    [&before.journal, &place.objects].iter().for_each(|it| it.crash(Durability::Disk));
+    let engines = Engines::new(Arc::new(before.journal), Some(Arc::new(place.objects)));
+    let limits = Limits { has_external_metadata: true, ..Limits::default() };
+    let entropy = Arc::new(SeededEntropy::new(1));
+    let (store, report) = Store::open(engines, place.meta, place.clock, entropy, limits).unwrap();
+    let read = store.get(id).unwrap().read(Offset(0), 100).unwrap();
+    assert!(matches!(read, Read::Entries(entries) if entries[0].payload == "own"));
+    assert_eq!(report.unknown, [LogId(id.0)]);
+}

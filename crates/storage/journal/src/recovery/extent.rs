@@ -73,8 +73,8 @@ pub fn durable_extent(disk: &dyn Disk) -> Result<Extent, OpenError> {
     Ok(extent)
 }
 
-/// Whether the journal on `disk` certainly has no entry. Needs no lock, but the directory must not be written during
-/// the call.
+/// Whether the journal on `disk` certainly has no entry and no trim mark. Needs no lock, but the directory must not be
+/// written during the call.
 ///
 /// # Errors
 /// As [`extent`].
@@ -84,7 +84,7 @@ pub fn is_blank(disk: &dyn Disk) -> Result<bool, OpenError> {
     for sequence in names.iter().filter_map(|name| file::sequence(name)) {
         let candidate = examine(disk, sequence, Expected::Frames, &mut recovery)?;
         let is_blank = candidate.is_some_and(|it| match &it.content {
-            Content::Sealed(footer) => footer.runs.is_empty(),
+            Content::Sealed(footer) => footer.runs.is_empty() && footer.trims.is_empty(),
             Content::Scanned(scan) => scan.frames.is_empty(),
         });
         if !is_blank {
