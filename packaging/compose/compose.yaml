@@ -11,7 +11,7 @@ x-settings: &settings
   THETIS_CLUSTER_SECRET_FILE: /run/secrets/cluster
 
 x-node: &node
-  image: thetis:0.5.0
+  image: thetis:0.6.0
   # It comes from `docker load`.
   pull_policy: never
   environment: *settings
