@@ -95,6 +95,8 @@ codes! {
         "Start the nodes that are down, and check the network and DNS between all nodes."
     MetadataDamaged "metadata_damaged" Transient
         "Check this node's disk, and start the other nodes. They repair it."
+    MetadataRestored "metadata_restored" Transient
+        "Restore a newer backup of the metadata, if there is one. The records are kept."
     NodeUnavailable "node_unavailable" Transient
         "Start the node, or check its disk and its network."
     NodeUnfit "node_unfit" Transient

@@ -22,6 +22,7 @@ mod fault;
 mod head;
 pub mod heap;
 mod ids;
+mod invariant;
 pub mod jobs;
 pub mod limits;
 pub mod measure;
@@ -52,6 +53,7 @@ pub use head::{Head, Receipt};
 pub use ids::{
     AttemptId, Epoch, HeadVersion, IdHashes, Offset, OffsetRange, SHARDS_MAX, ShardId, StreamId,
 };
+pub use invariant::BrokenInvariant;
 pub use planted::{planted, within_reach};
 pub use profile::{Home, Profile, ProfileError};
 pub use records::{BatchError, Records, SplitError};

@@ -1,0 +1,52 @@
+//! Checks of invariants that stay in release builds. A broken invariant is an error, not a panic, so that its owner can
+//! stop one shard and leave the rest of the node running.
+
+use std::fmt;
+use std::panic::Location;
+
+/// An invariant of ARCHITECTURE.md does not hold. The operation that it guards MUST NOT be performed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BrokenInvariant(Box<str>);
+
+impl BrokenInvariant {
+    /// Used by [`invariant!`](crate::invariant).
+    #[cold]
+    #[track_caller]
+    #[must_use]
+    pub fn new(id: &str, detail: fmt::Arguments<'_>) -> BrokenInvariant {
+        let at = Location::caller();
+        let (file, line) = (at.file(), at.line());
+        BrokenInvariant(format!("invariant {id} is broken at {file}:{line}: {detail}").into())
+    }
+}
+
+impl fmt::Display for BrokenInvariant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}; report this bug", self.0)
+    }
+}
+
+impl std::error::Error for BrokenInvariant {}
+
+impl From<BrokenInvariant> for std::io::Error {
+    fn from(broken: BrokenInvariant) -> std::io::Error {
+        std::io::Error::other(broken)
+    }
+}
+
+/// `Ok(())` if the condition holds, and otherwise a [`BrokenInvariant`] with the id and the message.
+///
+/// ```
+/// let (old, new) = (7, 5);
+/// let checked = thetis_types::invariant!("FENCE", new > old, "epoch {new} follows {old}");
+/// assert!(checked.unwrap_err().to_string().contains("epoch 5 follows 7"));
+/// ```
+#[macro_export]
+macro_rules! invariant {
+    ($id:literal, $holds:expr, $($detail:tt)+) => {
+        match $holds {
+            true => Ok(()),
+            false => Err($crate::BrokenInvariant::new($id, format_args!($($detail)+))),
+        }
+    };
+}
