@@ -17,14 +17,18 @@ const VALUE_BYTES: usize = 100_000;
 const FULL: &str = "diskUsageThreshold=0.00002\ndiskUsageWarnThreshold=0.00001\ndiskUsageLwmThreshold=0.00001\n\
                     minUsableSizeForEntryLogCreation=1\nminUsableSizeForIndexFileCreation=1";
 
-fn node(url: &str) -> Server {
-    let flags = [
+pub(crate) fn flags(url: &str) -> [String; 4] {
+    [
         &format!("--bookkeeper={url}"),
         "--topic-profile=BOOKKEEPER_WAL_ONLY",
         "--journal-file-bytes=1MiB",
         "--maintenance-interval=500ms",
-    ];
-    Server::builder().listen(&[Admin]).flags(flags).start()
+    ]
+    .map(str::to_owned)
+}
+
+pub(crate) fn node(url: &str) -> Server {
+    Server::builder().listen(&[Admin]).flags(flags(url)).start()
 }
 
 fn value(number: usize) -> Vec<u8> {
@@ -32,19 +36,19 @@ fn value(number: usize) -> Vec<u8> {
 }
 
 /// The offset of a new record, or the error code.
-fn try_put(node: &Server, topic: &str, number: usize) -> Result<i64, i16> {
+pub(crate) fn try_put(node: &Server, topic: &str, number: usize) -> Result<i64, i16> {
     let record = Record::new(batch::now_ms(), &value(number));
     let batch = batch::encode(&[record], Codec::None, Producer::ANONYMOUS);
     let produced = node.connect().produce(topic, 0, &batch).expect("it is answered");
     if produced.code == code::NONE { Ok(produced.base_offset) } else { Err(produced.code) }
 }
 
-fn put(node: &Server, topic: &str, number: usize) -> i64 {
+pub(crate) fn put(node: &Server, topic: &str, number: usize) -> i64 {
     eventually("a record is taken", || try_put(node, topic, number))
 }
 
 /// The records with the numbers from 0 on are at these offsets.
-fn assert_kept(node: &Server, topic: &str, offsets: &[i64]) {
+pub(crate) fn assert_kept(node: &Server, topic: &str, offsets: &[i64]) {
     let mut connection = node.connect();
     for (number, offset) in offsets.iter().enumerate() {
         let mut fetched = connection.fetch_now(topic, 0, *offset);

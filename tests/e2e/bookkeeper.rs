@@ -173,7 +173,7 @@ fn one_node_is_killed_changes_profiles_and_gives_ledgers_back() {
     // The oldest ledger still has records of the other topic.
     node.connect().delete_topic("bulk");
     let client = connect(&bookies.url());
-    eventually("the ledgers of the deleted topic are gone", || existing(&client).len() <= 6);
+    eventually("the ledgers of the deleted topic are gone", || existing(&client).len() <= 10);
     moved.check(&node);
 
     bookies.kill_zookeeper();

@@ -32,7 +32,7 @@ pub(crate) fn connect(url: &str) -> Arc<Client> {
     try_connect(url).expect("the cluster is there")
 }
 
-fn create(client: &Arc<Client>, labels: &[(&str, &str)]) -> Writer {
+pub(crate) fn create(client: &Arc<Client>, labels: &[(&str, &str)]) -> Writer {
     client
         .create(client.new_id().expect("there are ids"), Purpose::Begin, labels)
         .expect("there are bookies")
@@ -42,7 +42,7 @@ fn entries() -> Vec<Bytes> {
     (0..150_u8).map(|number| vec![number; usize::from(number).pow(2)].into()).collect()
 }
 
-fn recover_and_read(client: &Arc<Client>, id: i64) -> Result<Vec<Bytes>, Error> {
+pub(crate) fn recover_and_read(client: &Arc<Client>, id: i64) -> Result<Vec<Bytes>, Error> {
     let mut ledger = client.recover(client.ledger(id)?)?;
     let ids: Vec<i64> = (0..ledger.entries().expect("it is closed")).collect();
     Ok(client.read(&mut ledger, &ids)?.into_iter().map(|entry| entry.data).collect())
@@ -168,7 +168,7 @@ fn a_journal_outlasts_a_fence(client: &Arc<Client>) {
 }
 
 /// Opens the journal as the next owner of a shard does.
-fn take_over(client: &Arc<Client>, meta: &Arc<MemoryStore>) -> Arc<dyn Wal> {
+pub(crate) fn take_over(client: &Arc<Client>, meta: &Arc<MemoryStore>) -> Arc<dyn Wal> {
     let version = meta.write(Write::put(Key::of("term"), "")).expect("it is in memory").done();
     let guard = version.map(|version| Guard { key: Key::of("term"), version });
     let meta = Arc::new(ScopedStore::new(meta.clone(), Key::of("shard"), guard));
@@ -176,7 +176,7 @@ fn take_over(client: &Arc<Client>, meta: &Arc<MemoryStore>) -> Arc<dyn Wal> {
 }
 
 /// At the weakest level, which must make no difference.
-fn append(wal: &dyn Wal, offset: u64, text: &'static str) -> Result<(), FlushError> {
+pub(crate) fn append(wal: &dyn Wal, offset: u64, text: &'static str) -> Result<(), FlushError> {
     let entry = &Entry {
         record_count: 1,
         max_timestamp: 0,

@@ -55,6 +55,7 @@ mod link_histories;
 mod links;
 mod log_file;
 mod lookups;
+mod lost_ledgers;
 mod many_delayed;
 mod metadata_faults;
 mod metadata_stores;

@@ -89,16 +89,7 @@ impl Bookies {
             let mut shell = new.spawn(&[main, "-server", new.zookeeper(), "create", chroot]);
             assert!(shell.0.wait().expect("it was started").success(), "there is no chroot");
         }
-        let mut shell = new.spawn(&[
-            "org.apache.bookkeeper.bookie.BookieShell",
-            "-conf",
-            "0.conf",
-            "initnewcluster",
-        ]);
-        assert!(
-            shell.0.wait().expect("it was started").success(),
-            "the cluster is not initialised"
-        );
+        new.shell(0, &["initnewcluster"]);
         new.start_again();
         new
     }
@@ -152,12 +143,37 @@ impl Bookies {
     /// # Panics
     /// When it does not run.
     pub fn restart_with(&mut self, bookie: usize, lines: &str) {
-        // A killed one would stay registered for seconds.
+        self.stop(bookie);
+        self.configure(bookie, lines);
+        self.start_again();
+    }
+
+    /// Stops a bookie, and starts it at the same address without its data.
+    ///
+    /// # Panics
+    /// When it does not run.
+    pub fn replace_disk(&mut self, bookie: usize) {
+        self.stop(bookie);
+        self.shell(bookie, &["bookieformat", "-nonInteractive", "-force", "-deleteCookie"]);
+        self.start_again();
+    }
+
+    /// Runs a command of `bookkeeper shell` with the configuration of a bookie.
+    ///
+    /// # Panics
+    /// When it fails.
+    pub fn shell(&self, bookie: usize, words: &[&str]) {
+        let shell =
+            ["org.apache.bookkeeper.bookie.BookieShell", "-conf", &format!("{bookie}.conf")];
+        let mut shell = self.spawn(&[&shell, words].concat());
+        assert!(shell.0.wait().expect("it was started").success(), "{words:?} failed");
+    }
+
+    /// A killed bookie would stay registered for seconds.
+    fn stop(&mut self, bookie: usize) {
         let mut process = self.bookies[bookie].take().expect("it runs");
         kill_process(Pid::from_child(&process.0), Signal::TERM).expect("it is ours");
         process.0.wait().expect("it was started");
-        self.configure(bookie, lines);
-        self.start_again();
     }
 
     /// Waits until only the bookies that run are registered.

@@ -14,12 +14,14 @@ mod replay;
 mod sasl;
 mod session;
 mod url;
+mod watch;
 mod wire;
 mod write;
 mod zookeeper;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -47,7 +49,7 @@ pub enum Error {
     #[error("{0}")]
     Full(String),
     /// The ledger takes no more entries. Those that were not acknowledged may be in it.
-    #[error("the bookies refuse ledger {0}: another client has fenced it")]
+    #[error("ledger {0} takes no more entries: another client has fenced or closed it")]
     Fenced(i64),
     /// There is no such ledger.
     #[error(
@@ -117,6 +119,7 @@ impl Client {
             login: sasl::Login::read(url.login_file.as_deref(), &entropy)?,
             timeout: url.timeout,
             clock: Arc::clone(&clock),
+            connections: AtomicU64::new(0),
         });
         let client = Client {
             url: url.clone(),
@@ -203,8 +206,9 @@ impl Client {
             );
         }
         let mut ledger = Ledger::new(id, ensemble, &self.url, labels, self.clock.wall_ms());
+        let watch = watch::Watch::new(self);
         match self.registry.save(&mut ledger)? {
-            true => Ok(Writer::new(self, ledger, 0)),
+            true => Ok(Writer::new(self, ledger, 0).watched(watch)),
             false => Err(Error::Away(format!("ledger {id} exists already"))),
         }
     }
@@ -232,6 +236,17 @@ impl Client {
     /// There is no such ledger, or metadata is away.
     pub fn ledger(&self, id: i64) -> Result<Ledger, Error> {
         self.registry.ledger(id)
+    }
+
+    /// What metadata says of this very ledger now.
+    pub(crate) fn reread(&self, ledger: &Ledger) -> Result<Ledger, Error> {
+        let now = self.ledger(ledger.id)?;
+        if ledger.is_same(&now) { Ok(now) } else { Err(Error::NoLedger(ledger.id)) }
+    }
+
+    /// Whether the address has the option `accept_loss` with this value.
+    pub(crate) fn accepts_loss(&self, mark: u64) -> bool {
+        self.url.accepted_losses.contains(&mark)
     }
 
     /// Deletes a ledger; the bookies free its space later.

@@ -7,13 +7,15 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use thetis_journal::{Disk, File, IoChoice, IoPath};
+use thetis_journal::{Disk, File, IoChoice, IoPath, SealedFile};
 
 use crate::file::{Cache, LedgerFile};
+use crate::loss::Loss;
 use crate::owned::{Owned, Role};
 
 pub(crate) struct LedgerDisk {
     owned: Arc<Owned>,
+    loss: Loss,
     cache: Arc<Mutex<Cache>>,
     names: Mutex<BTreeMap<String, Arc<Named>>>,
     /// Files whose names metadata does not have yet. Held while names change there.
@@ -28,10 +30,10 @@ struct Named {
 }
 
 impl LedgerDisk {
-    pub(crate) fn new(owned: Arc<Owned>) -> LedgerDisk {
+    pub(crate) fn new(owned: Arc<Owned>, loss: Loss) -> LedgerDisk {
         let named = |(name, id)| (name, Arc::new(Named { id, open: Mutex::default() }));
         let names = Mutex::new(owned.files().into_iter().map(named).collect());
-        LedgerDisk { owned, cache: Arc::default(), names, unsynced: Mutex::default() }
+        LedgerDisk { owned, loss, cache: Arc::default(), names, unsynced: Mutex::default() }
     }
 
     fn named(&self, name: &str) -> io::Result<Arc<Named>> {
@@ -63,7 +65,7 @@ impl Disk for LedgerDisk {
         if let Some(file) = open.upgrade() {
             return Ok(file);
         }
-        let file = Arc::new(LedgerFile::open(named.id, &self.owned, &self.cache)?);
+        let file = Arc::new(LedgerFile::open(named.id, &self.owned, &self.cache, &self.loss)?);
         *open = Arc::downgrade(&file);
         Ok(file)
     }
@@ -76,9 +78,14 @@ impl Disk for LedgerDisk {
         Ok(())
     }
 
-    /// Replacing a file takes two steps here. The journal replaces only spares, and has none on this medium.
+    /// Replacing a file takes two steps here. The journal replaces only spares, and writes a missing one again.
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let named = self.named(from)?;
+        if SealedFile::sequence_of_spare(to).is_some() {
+            // A spare is complete when it gets its name.
+            let spare = named.open.lock().upgrade();
+            spare.map(|spare| spare.close()).transpose()?;
+        }
         self.make_way(to)?;
         let mut unsynced = self.unsynced.lock();
         self.owned.assign(named.id, Role::File(to.to_owned()))?;

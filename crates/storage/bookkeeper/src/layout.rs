@@ -1,6 +1,6 @@
 //! The entries of a journal file's ledgers (docs/formats/ledgers.md), and which of them have the bytes of the file. No I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 
@@ -141,6 +141,11 @@ impl Layout {
             _ => return Err(bad("was written by a newer release")),
         }
         Ok(())
+    }
+
+    /// Makes zeros of the bytes that are in one of these ledgers.
+    pub(crate) fn forget(&mut self, ledgers: &BTreeSet<i64>) {
+        self.pieces.retain(|_, piece| !ledgers.contains(&piece.place.0));
     }
 
     /// What is stored of `range`, in order.

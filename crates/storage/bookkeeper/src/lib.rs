@@ -3,9 +3,10 @@
 //!
 //! | module | contains | uses |
 //! |---|---|---|
-//! | `wal` | the engine that the stream core sees | `disk`, `verify` |
+//! | `wal` | the engine that the stream core sees | `disk`, `loss`, `verify` |
 //! | `verify` | checking every replica of every entry | `owned` |
-//! | `disk` | the journal's directory | `file`, `owned` |
+//! | `disk` | the journal's directory | `file`, `loss`, `owned` |
+//! | `loss` | ledgers that are missing at the open | `owned` |
 //! | `file` | one file: writing its changes, reading its bytes | `layout`, `owned` |
 //! | [`layout`] | what entries say, and where the bytes of a file are | |
 //! | `owned` | which ledgers belong to a store, in its metadata; deleting them | `client` |
@@ -15,6 +16,7 @@ pub mod client;
 mod disk;
 mod file;
 pub mod layout;
+mod loss;
 mod owned;
 mod verify;
 mod wal;

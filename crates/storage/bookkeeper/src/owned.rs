@@ -21,6 +21,8 @@ const LEDGER: RecordKind = RecordKind { kind: 0x0b01, schema: 1 };
 
 /// The custom metadata of a ledger that has the mark of its record.
 const MARK: &str = "thetis-mark";
+/// The custom metadata of a ledger that begins with a copy of its whole file. The file needs no earlier ledger.
+pub(crate) const WHOLE: (&str, &str) = ("thetis-whole", "true");
 /// How long the record of a ledger that does not exist is kept: a node that was stopped may still create it.
 const LATE_CREATION_MS: i64 = 3_600_000;
 /// Pause between two tries while something is away.
@@ -55,6 +57,8 @@ pub(crate) struct Owned {
     pub(crate) in_use: Mutex<BTreeSet<i64>>,
     /// How many entries are acknowledged, of the ledgers that this process has written to.
     pub(crate) acknowledged: Mutex<BTreeMap<i64, i64>>,
+    /// Ledgers that BookKeeper was found to lack, although a file needs them.
+    pub(crate) missing: Mutex<BTreeSet<i64>>,
     /// Set while the journal reclaims space. It may begin a file on full bookies then, for its copies and marks.
     pub(crate) is_reclaiming: AtomicBool,
     /// Held by the one thread that deletes.
@@ -103,6 +107,7 @@ impl Owned {
             records,
             in_use,
             acknowledged,
+            missing: Mutex::default(),
             is_reclaiming: AtomicBool::new(false),
             collecting,
             deadline,
@@ -137,21 +142,49 @@ impl Owned {
         self.records.lock().len()
     }
 
-    /// Fences and closes all ledgers of a file, and returns them in order.
-    pub(crate) fn recover(&self, first: i64) -> Result<Vec<Ledger>, Error> {
+    pub(crate) fn mark(&self, id: i64) -> Option<u64> {
+        self.records.lock().get(&id).map(|(record, _)| record.mark)
+    }
+
+    /// The ledgers that a file needs, in order; `None` for those that BookKeeper lacks.
+    pub(crate) fn ledgers_of(&self, first: i64) -> Result<Vec<(i64, Option<Ledger>)>, Error> {
         let records = self.records.lock();
         let its = records
             .range(first..)
             .filter(|(id, (it, _))| **id == first || it.role == Role::Continues(first));
-        let its: Vec<(i64, u64)> = its.map(|(id, (record, _))| (*id, record.mark)).collect();
+        let its: Vec<i64> = its.map(|(id, _)| *id).collect();
         drop(records);
-        its.into_iter().map(|(id, mark)| self.client.recover(self.find(id, mark)?)).collect()
+        let mut ledgers = Vec::new();
+        for id in its {
+            let ledger = self.find(id)?;
+            if ledger.as_ref().is_some_and(|it| it.label(WHOLE.0).is_some()) {
+                ledgers.clear();
+            }
+            ledgers.push((id, ledger));
+        }
+        Ok(ledgers)
     }
 
-    fn find(&self, id: i64, mark: u64) -> Result<Ledger, Error> {
-        let ledger = self.client.ledger(id)?;
-        let is_ours = ledger.label(MARK) == Some(mark.to_string().as_bytes());
-        if is_ours { Ok(ledger) } else { Err(Error::NoLedger(id)) }
+    /// The files in use that lack ledgers, each with those ledgers. Asks nobody.
+    pub(crate) fn incomplete_files(&self) -> BTreeMap<String, Vec<i64>> {
+        let missing = self.missing.lock().clone();
+        let mut files = BTreeMap::<String, Vec<i64>>::new();
+        if !missing.is_empty() {
+            for (id, file) in self.ledgers().into_iter().filter(|(id, _)| missing.contains(id)) {
+                files.entry(file).or_default().push(id);
+            }
+        }
+        files
+    }
+
+    /// The ledger of this record; `None` if BookKeeper lacks it, or has another one under its id.
+    pub(crate) fn find(&self, id: i64) -> Result<Option<Ledger>, Error> {
+        let Some(mark) = self.mark(id).map(|mark| mark.to_string()) else { return Ok(None) };
+        match self.client.ledger(id) {
+            Ok(ledger) => Ok(Some(ledger).filter(|it| it.label(MARK) == Some(mark.as_bytes()))),
+            Err(Error::NoLedger(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Whether a change that failed for this reason is to be tried again.
@@ -161,7 +194,7 @@ impl Owned {
     }
 
     /// What `ask` gives once BookKeeper is there.
-    fn patiently<T>(&self, ask: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
+    pub(crate) fn patiently<T>(&self, ask: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
         loop {
             match ask() {
                 Err(error @ Error::Away(_)) if self.insists(&error) => {
@@ -173,7 +206,12 @@ impl Owned {
     }
 
     /// Creates a ledger, which is [in use](Owned::in_use). If it `waits`, then also for a BookKeeper that is away.
-    pub(crate) fn create(&self, purpose: Purpose, waits: bool) -> io::Result<Writer> {
+    pub(crate) fn create(
+        &self,
+        purpose: Purpose,
+        waits: bool,
+        label: Option<(&str, &str)>,
+    ) -> io::Result<Writer> {
         let create = || {
             let (id, mark) = (self.client.new_id()?, self.client.entropy.next_u64());
             if self.records.lock().contains_key(&id) {
@@ -184,7 +222,9 @@ impl Owned {
             let planned = self
                 .save(id, record, Condition::Absent)
                 .map_err(|it| Error::Invalid(it.to_string()));
-            let labels = [("application", "thetis"), (MARK, &mark.to_string())];
+            let mark = mark.to_string();
+            let mut labels = vec![("application", "thetis"), (MARK, &mark)];
+            labels.extend(label);
             planned.and_then(|()| self.client.create(id, purpose, &labels)).inspect_err(|_| {
                 self.in_use.lock().remove(&id);
             })
@@ -245,25 +285,25 @@ impl Owned {
         for (id, record, version) in self.unused() {
             let key = all().number(id.cast_unsigned());
             let mut its = Condition::Version(version);
-            match (self.find(id, record.mark), &record.role) {
-                (Ok(_), Role::Removed) => self.client.delete(id)?,
-                (Ok(_), _) => {
+            match (self.find(id)?, &record.role) {
+                (Some(_), Role::Removed) => self.client.delete(id)?,
+                (Some(_), _) => {
                     // Refused if it is the ledger that a newer owner is creating.
                     self.assign(id, Role::Removed)?;
                     its = Condition::Any;
                     self.client.delete(id)?;
                 }
-                (Err(Error::NoLedger(_)), Role::Planned(at))
+                (None, Role::Planned(at))
                     if self.client.clock.wall_ms() < at.saturating_add(LATE_CREATION_MS) =>
                 {
                     continue;
                 }
-                (Err(Error::NoLedger(_)), _) => {}
-                (Err(error), _) => return Err(error.into()),
+                (None, _) => {}
             }
             let _ = self.meta.delete_if(key, its).map_err(io::Error::other)?;
             self.records.lock().remove(&id);
             self.acknowledged.lock().remove(&id);
+            self.missing.lock().remove(&id);
         }
         Ok(())
     }

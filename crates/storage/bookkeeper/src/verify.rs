@@ -8,18 +8,20 @@ use crate::owned::Owned;
 /// The pause before a ledger with a bad replica is checked again.
 const RECHECK_AFTER: Duration = Duration::from_secs(1);
 
-/// The bad replicas, each with the name of its journal file.
+/// The bad replicas, each with the name of its journal file. Also brings [`Owned::missing`] up to date.
 ///
 /// # Errors
-/// BookKeeper's metadata is away, or lacks a ledger.
+/// BookKeeper's metadata is away.
 pub(crate) fn bad_replicas(owned: &Owned) -> Result<Vec<(String, BadReplica)>, Error> {
     let mut suspects = Vec::new();
     let mut census = Census::new(&owned.client);
-    for (id, file) in owned.ledgers() {
-        // Taken once, so that the second look has no entries that are newer than the pause.
-        let acknowledged = owned.acknowledged.lock().get(&id).copied().unwrap_or(0);
-        if !check(owned, &mut census, id, acknowledged)?.is_empty() {
-            suspects.push((id, file, acknowledged));
+    for (file, first) in owned.files() {
+        for (id, _) in owned.ledgers_of(first)? {
+            // Taken once, so that the second look has no entries that are newer than the pause.
+            let acknowledged = owned.acknowledged.lock().get(&id).copied().unwrap_or(0);
+            if !check(owned, &mut census, id, acknowledged)?.is_empty() {
+                suspects.push((id, file.clone(), acknowledged));
+            }
         }
     }
     if !suspects.is_empty() {
@@ -42,13 +44,15 @@ fn check(
     id: i64,
     acknowledged: i64,
 ) -> Result<Vec<BadReplica>, Error> {
-    let checked = owned.client.ledger(id).map(|ledger| {
+    let ledger = owned.find(id)?;
+    let bad = ledger.as_ref().map_or_else(Vec::new, |ledger| {
         let count = if acknowledged > 0 { acknowledged } else { ledger.entries().unwrap_or(0) };
-        census.check(&ledger, count)
+        census.check(ledger, count)
     });
-    if checked.as_ref().is_ok_and(Vec::is_empty) || owned.ledgers().contains_key(&id) {
-        return checked;
+    if (ledger.is_none() || !bad.is_empty()) && !owned.ledgers().contains_key(&id) {
+        // Its file was reclaimed meanwhile.
+        return Ok(Vec::new());
     }
-    // Its file was reclaimed meanwhile.
-    Ok(Vec::new())
+    owned.missing.lock().extend(ledger.is_none().then_some(id));
+    Ok(bad)
 }

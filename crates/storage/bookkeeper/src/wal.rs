@@ -1,5 +1,6 @@
 //! The journal in BookKeeper as a WAL engine: its opening and closing, its figures and its health.
 
+use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,6 +16,7 @@ use thetis_wal::{AppendError, Candidate, FlushError, Log, LogId, Reclaimed, Reco
 
 use crate::client::Client;
 use crate::disk::LedgerDisk;
+use crate::loss::{Loss, ReadOnlyLog, named};
 use crate::owned::Owned;
 use crate::verify::bad_replicas;
 
@@ -30,12 +32,14 @@ struct LedgerWal {
     owned: Arc<Owned>,
     /// What was wrong at the last round of upkeep.
     checked: Mutex<Option<String>>,
+    /// Why no log takes appends.
+    refusal: Option<Arc<str>>,
 }
 
 /// Opens the journal that the store with this metadata has in BookKeeper, and fences its earlier writers.
 ///
 /// # Errors
-/// BookKeeper or the metadata is away, or a ledger is missing. Nothing is lost; call again.
+/// BookKeeper or the metadata is away, or all ledgers are missing. Nothing is lost; call again.
 pub fn open(
     client: &Arc<Client>,
     meta: Arc<dyn MetaStore>,
@@ -46,11 +50,32 @@ pub fn open(
     // A large file costs no more to begin than a small one, and a file takes one change at a time.
     let options =
         Options { first_file_bytes: options.file_bytes, flushes_in_flight_max: 1, ..options };
-    let opened = JournalWal::open(Arc::new(LedgerDisk::new(Arc::clone(&owned))), options);
-    let (journal, _) =
-        opened.map_err(|error| io::Error::other(format!("its journal in BookKeeper: {error}")))?;
+    let failed =
+        |error: &dyn Display| io::Error::other(format!("its journal in BookKeeper: {error}"));
+    let loss = Loss::find(&owned).map_err(|error| failed(&error))?;
+    let refusal = loss.refusal.clone();
+    let disk = Arc::new(LedgerDisk::new(Arc::clone(&owned), loss));
+    let (journal, _) = JournalWal::open(disk, options).map_err(|error| failed(&error))?;
     *owned.deadline.lock() = None;
-    Ok(Arc::new(LedgerWal { journal: journal.on(&MEDIUM), owned, checked: Mutex::default() }))
+    Ok(Arc::new(LedgerWal {
+        journal: journal.on(&MEDIUM),
+        owned,
+        checked: Mutex::default(),
+        refusal,
+    }))
+}
+
+impl LedgerWal {
+    /// Names the missing ledgers in a list of damaged files. The journal sees only the zeros in their place.
+    fn with_missing(&self, mut damaged: Vec<(String, String)>) -> Vec<(String, String)> {
+        for (file, ledgers) in self.owned.incomplete_files() {
+            let why =
+                format!("BookKeeper lacks {}, and the records in it are lost", named(&ledgers));
+            damaged.retain(|(other, _)| *other != file);
+            damaged.push((file, why));
+        }
+        damaged
+    }
 }
 
 impl Drop for LedgerWal {
@@ -74,7 +99,11 @@ impl Wal for LedgerWal {
     }
 
     fn log(&self, log: LogId, stream: StreamId) -> Arc<dyn Log> {
-        self.journal.log(log, stream)
+        let log = self.journal.log(log, stream);
+        match self.refusal.clone() {
+            Some(refusal) => Arc::new(ReadOnlyLog { log, refusal }),
+            None => log,
+        }
     }
 
     fn keep_pace(&self, _: Durability) -> Result<(), AppendError> {
@@ -119,16 +148,20 @@ impl Wal for LedgerWal {
     }
 
     fn damaged_files(&self) -> Vec<(String, String)> {
-        self.journal.damaged_files()
+        self.with_missing(self.journal.damaged_files())
     }
 
     fn check_files(&self) -> io::Result<Option<Checked>> {
         let bad = bad_replicas(&self.owned)?;
+        let lacks_ledgers = !self.owned.incomplete_files().is_empty();
         let mut checked = match self.journal.check_files() {
             // An entry may be lost on all its bookies. The replicas say more than the error.
-            Err(_) if bad.iter().any(|(_, replica)| replica.is_lost()) => Checked::default(),
+            Err(_) if lacks_ledgers || bad.iter().any(|(_, replica)| replica.is_lost()) => {
+                Checked::default()
+            }
             checked => checked?.unwrap_or_default(),
         };
+        checked.damaged = self.with_missing(checked.damaged);
         checked.damaged.extend(bad.into_iter().map(|(file, replica)| (file, replica.to_string())));
         Ok(Some(checked))
     }
@@ -177,6 +210,9 @@ impl Wal for LedgerWal {
             ));
         }
         let fault = self.journal.fault();
+        if let Some(why) = self.refusal.as_ref().filter(|_| fault.is_none()) {
+            return Some(Fault::new(FaultCode::BookKeeperDegraded, "bookkeeper", why.to_string()));
+        }
         if let Some(why) = self.owned.client.full()
             && fault.as_ref().is_none_or(Fault::is_transient)
         {

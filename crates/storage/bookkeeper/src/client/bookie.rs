@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
@@ -37,12 +38,22 @@ pub(super) struct Dialer {
     pub(super) login: Option<Login>,
     pub(super) timeout: Duration,
     pub(super) clock: Arc<dyn Clock>,
+    pub(super) connections: AtomicU64,
+}
+
+impl Dialer {
+    /// How many connections to bookies have been made. They are numbered from 1.
+    pub(super) fn connections(&self) -> u64 {
+        self.connections.load(Ordering::SeqCst)
+    }
 }
 
 /// What became of the request that the caller knows by `tag`.
 pub(super) struct TaggedResponse {
     pub(super) tag: usize,
     pub(super) outcome: Result<Response, String>,
+    /// The number of the connection on which the bookie responded.
+    pub(super) connection: u64,
 }
 
 /// Where an answer goes.
@@ -52,9 +63,13 @@ struct Caller {
 }
 
 impl Caller {
-    fn tell(self, outcome: Result<Response, String>) {
+    fn tell(self, outcome: Result<Response, String>, connection: u64) {
         // A caller that has its quorum does not listen any more.
-        let _ = self.reply.send(TaggedResponse { tag: self.tag, outcome });
+        let _ = self.reply.send(TaggedResponse { tag: self.tag, outcome, connection });
+    }
+
+    fn fail(self, why: String) {
+        self.tell(Err(why), 0);
     }
 }
 
@@ -98,7 +113,7 @@ impl Bookie {
     /// Sends `request` without waiting.
     pub(super) fn ask(&self, request: Request, tag: usize, reply: &Sender<TaggedResponse>) {
         if let Err(refused) = self.calls.try_send((request, Caller { tag, reply: reply.clone() })) {
-            refused.into_inner().1.tell(Err(self.line.fail("too many requests wait for it")));
+            refused.into_inner().1.fail(self.line.fail("too many requests wait for it"));
         }
     }
 
@@ -126,11 +141,11 @@ impl Line {
             let what = self.fail(&error.to_string());
             let sent = std::mem::take(&mut *self.sent.lock());
             for caller in sent.into_values().map(|it| it.0).chain(first.map(|it| it.1)) {
-                caller.tell(Err(what.clone()));
+                caller.fail(what.clone());
             }
             let refuse = async {
                 while let Some((_, caller)) = queue.recv().await {
-                    caller.tell(Err(what.clone()));
+                    caller.fail(what.clone());
                 }
             };
             let _ = tokio::time::timeout(RECONNECT_AFTER, refuse).await;
@@ -152,6 +167,7 @@ impl Line {
             .map_or("", |_| "; it is also silent if the password of login_file is wrong");
         let socket =
             tokio::time::timeout(*timeout, self.connect()).await.map_err(|_| late(hint))??;
+        let connection = self.dialer.connections.fetch_add(1, Ordering::SeqCst) + 1;
         let (from, to) = tokio::io::split(socket);
         let (mut from, mut to) = (BufReader::new(from), BufWriter::new(to));
         let send = async {
@@ -168,7 +184,7 @@ impl Line {
         };
         let listen = async {
             loop {
-                self.deliver(receive(&mut from).await?);
+                self.deliver(receive(&mut from).await?, connection);
             }
         };
         let is_late = || {
@@ -190,13 +206,13 @@ impl Line {
         }
     }
 
-    fn deliver(&self, response: Response) {
+    fn deliver(&self, response: Response, connection: u64) {
         let Some((caller, _)) = self.sent.lock().remove(&response.header.number) else { return };
         if let Some(why) = wire::complaint(response.status) {
-            return caller.tell(Err(self.fail(&why)));
+            return caller.fail(self.fail(&why));
         }
         *self.trouble.lock() = None;
-        caller.tell(Ok(response));
+        caller.tell(Ok(response), connection);
     }
 
     async fn connect(&self) -> io::Result<Box<dyn Socket>> {

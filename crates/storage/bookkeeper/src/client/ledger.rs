@@ -77,7 +77,8 @@ pub struct Ledger {
 pub struct Entry {
     /// Its id.
     pub id: i64,
-    /// The last entry that was acknowledged when this one was sent.
+    /// The last entry that was acknowledged when this one was sent. In a copy that BookKeeper's repair has made, it
+    /// may be this entry or a later one.
     pub confirmed: i64,
     /// Bytes of the ledger up to the end of this entry.
     pub length: u64,
@@ -162,6 +163,12 @@ impl Ledger {
         (last.first, &last.bookies)
     }
 
+    /// Whether both describe one ledger. A cluster that was set up again gives out the same ids.
+    pub(super) fn is_same(&self, other: &Ledger) -> bool {
+        let has_label = |it: &Label| other.label(&it.name) == Some(&it.value);
+        self.metadata.labels.iter().all(has_label)
+    }
+
     pub(super) fn is_open(&self) -> bool {
         self.metadata.state == OPEN
     }
@@ -223,12 +230,7 @@ impl Ledger {
         let (ledger, id, confirmed, length) =
             (body.get_i64(), body.get_i64(), body.get_i64(), body.get_u64());
         let is_whole = body.try_get_u32().ok()? == crc32c::crc32c_append(header, &body);
-        (is_whole && ledger == self.id && confirmed < id).then_some(Entry {
-            id,
-            confirmed,
-            length,
-            data: body,
-        })
+        (is_whole && ledger == self.id).then_some(Entry { id, confirmed, length, data: body })
     }
 }
 
@@ -251,6 +253,13 @@ mod tests {
             [0, 2, 3, 5].map(|entry| ledger.write_set(entry).concat()),
             ["ab", "ca", "db", "cd"]
         );
+    }
+
+    #[test]
+    fn a_repaired_entry_may_confirm_later_ones() {
+        let ledger = ledger();
+        let body = ledger.wrap(&Entry { id: 1, confirmed: 5, length: 9, data: "data".into() });
+        assert_eq!(ledger.verify(body).unwrap().data, "data");
     }
 
     #[test]

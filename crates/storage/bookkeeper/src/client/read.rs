@@ -19,7 +19,7 @@ impl Client {
         let mut entries = Vec::with_capacity(ids.len());
         for part in ids.chunks(IN_FLIGHT_MAX) {
             entries.extend(self.read_at_once(ledger, part).or_else(|_| {
-                *ledger = self.ledger(ledger.id)?;
+                *ledger = self.reread(ledger)?;
                 self.read_at_once(ledger, part)
             })?);
         }

@@ -58,7 +58,8 @@ impl Client {
         let mut unfenced: Vec<&str> = ensemble.iter().map(String::as_str).collect();
         let mut next = first;
         for (name, last) in self.ask_all(ledger, unfenced.clone(), wire::LAST_ENTRY) {
-            next = last.map_or(next, |last| next.max(last.confirmed + 1));
+            // A repaired entry may confirm entries that this bookie lacks; those are looked for one by one.
+            next = last.map_or(next, |it| next.max(it.confirmed.saturating_add(1).min(it.id)));
             unfenced.retain(|other| *other != name);
             let can_pass = |entry| {
                 ledger.write_set(entry).iter().filter(|it| unfenced.contains(it)).count()

@@ -16,7 +16,7 @@ use super::Error;
 pub(super) const ENSEMBLE_MAX: usize = 64;
 
 const OPTIONS: &str = "ensemble, write_quorum, ack_quorum, timeout, tls, ca, certificate, key, \
-                       login_file or zookeeper_login_file";
+                       login_file, zookeeper_login_file or accept_loss";
 
 /// Where a cluster is, and how it is used.
 #[derive(Clone, Debug, Default, PartialEq, PartialOrd)]
@@ -37,6 +37,8 @@ pub struct Url {
     key: Option<PathBuf>,
     pub(super) login_file: Option<PathBuf>,
     pub(super) zookeeper_login_file: Option<PathBuf>,
+    /// The marks of the lost files that the operator gives up.
+    pub(super) accepted_losses: Vec<u64>,
 }
 
 /// What is wrong with an address, and how to fix it.
@@ -129,6 +131,9 @@ impl Url {
             "key" => self.key = Some(value.into()),
             "login_file" => self.login_file = Some(value.into()),
             "zookeeper_login_file" => self.zookeeper_login_file = Some(value.into()),
+            "accept_loss" => self.accepted_losses.push(value.parse().map_err(|_| {
+                format!("accept_loss is {value:?}; write the number that the fault names")
+            })?),
             _ => return Err(format!("there is no option {name:?}; use {OPTIONS}")),
         }
         Ok(())
@@ -202,6 +207,7 @@ mod tests {
             ("zk://me:secret@a:1/l", "login_file"),
             ("zk://a:1/l?password=secret", "no option \"password\""),
             ("zk://a:1/l?ensemble=0", "from 1 to 64"),
+            ("zk://a:1/l?accept_loss=yes", "the number that the fault names"),
             ("zk://a:1/l?ack_quorum=4", "ack_quorum 4"),
             ("zk://a:1/l?ca=ca.pem", "set both"),
             ("zk://a:1/l?key=k&certificate=c", "set all three"),

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::bookie::TaggedResponse;
 use super::ledger::Entry;
+use super::watch::Watch;
 use super::wire::{self, Request};
 use super::{Client, Error, Ledger, Purpose};
 
@@ -31,6 +33,8 @@ pub struct Writer {
     proposed: Option<Vec<String>>,
     /// Why an add was given up. Its entries may be on bookies, so their ids must not be given to others.
     failure: Option<Error>,
+    /// None in a recovery, which acknowledges nothing before it has closed the ledger.
+    watch: Option<Watch>,
 }
 
 impl Writer {
@@ -44,7 +48,12 @@ impl Writer {
             look_at: Duration::ZERO,
             proposed: None,
             failure: None,
+            watch: None,
         }
+    }
+
+    pub(super) fn watched(self, watch: Watch) -> Writer {
+        Writer { watch: Some(watch), ..self }
     }
 
     /// The ledger as it is now.
@@ -62,7 +71,8 @@ impl Writer {
     /// tries again for as long as `insists`, which is told why, returns true.
     ///
     /// # Errors
-    /// The ledger is fenced, or the caller gave up. Some of the entries may be in the ledger; the writer takes no more.
+    /// The ledger is fenced or deleted, or the caller gave up. Some of the entries may be in the ledger; the writer
+    /// takes no more.
     pub fn add(
         &mut self,
         entries: &[Bytes],
@@ -123,17 +133,51 @@ impl Writer {
             end += 1;
         }
         drop(reply);
-        let mut stored = vec![0; bodies.len()];
-        while let Some(&fewest) = stored.iter().min().filter(|it| **it < self.ledger.ack_quorum()) {
-            let answer = answers.recv().map_err(|_| self.client.too_few(fewest))?;
+        if let Some(watch) = &mut self.watch {
+            watch.begin_read(&self.client, &self.ledger);
+        }
+        self.await_quorum(bodies.len(), &answers)?;
+        self.next = end;
+        Ok(())
+    }
+
+    /// Waits until each of `count` entries is on an ack quorum of bookies that would know a fence.
+    ///
+    /// INVARIANT(ACK-DURABLE): a recovery must fence one of these bookies, and finds the entry there. So a FENCED from
+    /// another bookie that arrives later takes nothing back.
+    fn await_quorum(
+        &mut self,
+        count: usize,
+        answers: &mpsc::Receiver<TaggedResponse>,
+    ) -> Result<(), Error> {
+        let Writer { client, ledger, watch, .. } = self;
+        // For each entry, the connections on which it was confirmed.
+        let mut stored = vec![Vec::new(); count];
+        let mut unconfirmed = None;
+        loop {
+            let responded = fewest(&stored, |_| true);
+            if responded >= ledger.ack_quorum() {
+                let Some(watch) = watch else { return Ok(()) };
+                if fewest(&stored, |it| watch.trusts(it)) >= ledger.ack_quorum() {
+                    return watch.finish_read();
+                }
+                if unconfirmed.is_none() {
+                    match watch.confirm(client, ledger) {
+                        // The older connections may still make a quorum.
+                        Err(error @ Error::Away(_)) => unconfirmed = Some(error),
+                        outcome => return outcome,
+                    }
+                }
+            }
+            let Ok(answer) = answers.recv() else {
+                return Err(unconfirmed.unwrap_or_else(|| client.too_few(responded)));
+            };
             match answer.outcome.map(|response| response.status) {
-                Ok(wire::OK) => stored[answer.tag] += 1,
-                Ok(wire::FENCED) => return Err(Error::Fenced(self.ledger.id)),
+                Ok(wire::OK) => stored[answer.tag].push(answer.connection),
+                Ok(wire::FENCED) => return Err(Error::Fenced(ledger.id)),
                 _ => {}
             }
         }
-        self.next = end;
-        Ok(())
     }
 
     /// Changes the ensemble if one of its bookies has failed and another one is free.
@@ -176,7 +220,7 @@ impl Writer {
                 self.ledger = ledger;
                 return Ok(());
             }
-            ledger = self.client.ledger(ledger.id)?;
+            ledger = self.client.reread(&ledger)?;
             if !ledger.is_open() {
                 return Err(Error::Fenced(ledger.id));
             }
@@ -186,10 +230,16 @@ impl Writer {
     /// Ends the ledger after what was acknowledged.
     ///
     /// # Errors
-    /// Metadata is away, or another client closes the ledger. [`Client::recover`] tells where it ends.
-    pub fn close(mut self) -> Result<Ledger, Error> {
+    /// Metadata is away, or another client closes or deletes the ledger. [`Client::recover`] tells where it ends.
+    pub fn close(&mut self) -> Result<Ledger, Error> {
         let (entries, length) = (self.next, self.length);
         self.change(|ledger| ledger.close(entries, length))?;
-        Ok(self.ledger)
+        Ok(self.ledger.clone())
     }
+}
+
+/// The fewest connections that count for any one entry.
+fn fewest(stored: &[Vec<u64>], counts: impl Fn(u64) -> bool) -> usize {
+    let counted = |connections: &Vec<u64>| connections.iter().filter(|it| counts(**it)).count();
+    stored.iter().map(counted).min().unwrap_or(usize::MAX)
 }
