@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `kept` | which records are backed up |
 //! | `series` | the names and bytes of the objects, and reading them |
+//! | `tail` | listing them |
 //! | `backup` | writing them |
 //! | `heartbeat` | when a node shows that it runs |
 //! | `gate` | that records reach the bucket after their metadata |
@@ -20,6 +21,7 @@ mod gate;
 pub mod heartbeat;
 pub mod kept;
 pub mod series;
+mod tail;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Objects in a bucket of S3, of Google Cloud Storage or of Azure Blob Storage, which calls it a container. Owns what
 //! the port asks for and they have no word for; the way there is in `client`, the meaning of what comes back in
-//! `wire`, and what differs between the clouds in `s3`, `gcs` and `azure`.
+//! `wire`, the order of listings in `listing`, and what differs between the clouds in `s3`, `gcs` and `azure`.
 //!
 //! Every creation is conditional. Some stores do not know the condition, and some take
 //! it and ignore it; there two writers could own one name. Before its first creation a process therefore
@@ -13,8 +13,6 @@
 //!
 //! An upload in parts that a crash cut off is no object, but its parts are kept, and paid for, until a
 //! lifecycle rule of the bucket ends incomplete uploads.
-//!
-//! Listings must be in order: those of S3 Express buckets and of Azure's hierarchical namespaces are not.
 
 #[cfg(feature = "azure")]
 pub(crate) mod azure;
@@ -22,6 +20,7 @@ mod client;
 #[cfg(feature = "gcs")]
 pub(crate) mod gcs;
 mod hedge;
+mod listing;
 mod renewal;
 #[cfg(feature = "s3")]
 pub(crate) mod s3;
@@ -42,7 +41,7 @@ use self::service::Bucket;
 use self::wire::Failure;
 use crate::{
     Cause, OBJECT_BYTES_MAX, ObjectError, ObjectInfo, ObjectKey, ObjectStore, Page, Place, Request,
-    Settings, billing, page_keys, size_of,
+    Settings, billing, size_of,
 };
 
 /// Threads that speak with the store.
@@ -86,6 +85,8 @@ pub(crate) struct BucketObjects {
     keeps_objects: OnceLock<()>,
     /// Whether it does so when an upload in parts is completed.
     keeps_objects_from_parts: OnceLock<bool>,
+    /// Whether it lists by name and from a given key, once that is tested.
+    lists_in_order: OnceLock<bool>,
 }
 
 impl BucketObjects {
@@ -113,6 +114,7 @@ impl BucketObjects {
             has_unique_names: true,
             keeps_objects: OnceLock::new(),
             keeps_objects_from_parts: OnceLock::new(),
+            lists_in_order: OnceLock::new(),
         }
     }
 
@@ -334,33 +336,11 @@ impl ObjectStore for BucketObjects {
         after: Option<&ObjectKey>,
         keys_max: usize,
     ) -> Result<Page, ObjectError> {
-        let start = after.map(|after| format!("{}{after}", self.prefix));
-        let mut token = None;
-        loop {
-            let (client, beneath) = (self.client.clone(), format!("{}{prefix}/", self.prefix));
-            let (start, from) = (start.clone(), token.take());
-            let found = self.wait(async move {
-                let page =
-                    || client.list(&beneath, start.clone(), from.clone(), page_keys(keys_max));
-                client.repeat(0, page).await
-            });
-            let found = found.map_err(|failure| failure.error(Request::List, prefix))?;
-            // What is no key is none of ours.
-            let ours = |meta: &ObjectMeta| {
-                let key =
-                    ObjectKey::new(meta.location.as_ref().strip_prefix(&self.prefix)?).ok()?;
-                // Azurite ignores where a listing is to start.
-                let is_later = after.is_none_or(|after| key > *after);
-                (key.is_under(prefix) && is_later).then(|| info(key, meta))
-            };
-            let objects: Vec<ObjectInfo> = found.result.objects.iter().filter_map(ours).collect();
-            token = found.page_token;
-            // A page may have no keys at all and be cut nevertheless: some stores end a page after so many
-            // deleted ones.
-            if token.is_none() || !objects.is_empty() {
-                return Ok(Page { objects, is_cut: token.is_some() });
-            }
-        }
+        self.list_sorted(prefix, after, keys_max).map_err(|it| it.error(Request::List, prefix))
+    }
+
+    fn peek(&self, prefix: &ObjectKey, after: Option<&ObjectKey>) -> Result<Page, ObjectError> {
+        self.peek_sorted(prefix, after).map_err(|failure| failure.error(Request::List, prefix))
     }
 
     fn delete(&self, key: &ObjectKey) -> Result<(), ObjectError> {

@@ -50,8 +50,11 @@ pub use tables::{TableBuckets, Vended};
 /// Bytes of one object. What is larger is several objects.
 pub const OBJECT_BYTES_MAX: u64 = 1 << 30;
 
-/// Keys in one page of [`ObjectStore::list`]; a larger limit is lowered to this.
+/// Keys in one page of [`ObjectStore::list`]; a larger limit may be lowered to this.
 pub const PAGE_KEYS_MAX: usize = 1000;
+
+/// Keys in one page of a bucket that lists in no order. It reads the whole prefix for each page, so [`pages`] asks for this many.
+const SORTED_KEYS_MAX: usize = 1_000_000;
 
 /// What a store can be asked, one for each method of [`ObjectStore`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -103,7 +106,7 @@ pub struct ObjectInfo {
 pub struct Page {
     /// What was found.
     pub objects: Vec<ObjectInfo>,
-    /// Whether there is more after the last of them. Never so where there is none.
+    /// Whether there may be more after the last of them. Only [`ObjectStore::peek`] says so of an empty page.
     pub is_cut: bool,
 }
 
@@ -118,7 +121,7 @@ pub fn pages<'a>(
         if is_over {
             return None;
         }
-        let page = store.list(prefix, after.as_ref(), PAGE_KEYS_MAX);
+        let page = store.list(prefix, after.as_ref(), SORTED_KEYS_MAX);
         is_over = page.as_ref().map_or(true, |page| !page.is_cut);
         Some(page.map(|page| {
             after = page.objects.last().map(|info| info.key.clone());
@@ -238,6 +241,15 @@ pub trait ObjectStore: Send + Sync {
         after: Option<&ObjectKey>,
         keys_max: usize,
     ) -> Result<Page, ObjectError>;
+
+    /// As [`ObjectStore::list`] with the limit [`PAGE_KEYS_MAX`], but it does not page through deleted keys, which a bucket
+    /// with versions keeps. The page may therefore be cut although it is empty.
+    ///
+    /// # Errors
+    /// The store did not answer.
+    fn peek(&self, prefix: &ObjectKey, after: Option<&ObjectKey>) -> Result<Page, ObjectError> {
+        self.list(prefix, after, PAGE_KEYS_MAX)
+    }
 
     /// Deletes an object; one that is not there is deleted already.
     ///

@@ -19,6 +19,7 @@ use super::gate::Gate;
 use super::heartbeat::{self, Duty, Schedule};
 use super::kept::{Kept, Records};
 use super::series::{self, Contents, Name, Scope};
+use super::tail::Tail;
 use super::{CALLS_AT_ONCE, TOLD_WAIT_MAX};
 use crate::Catalog;
 use crate::record::topic_key;
@@ -27,7 +28,7 @@ use crate::record::topic_key;
 pub const HEARTBEAT_EVERY: Duration = Duration::from_secs(4);
 
 /// Objects from one full object to the next, at most.
-const FULL_EVERY: u64 = 64;
+pub(super) const FULL_EVERY: u64 = 64;
 
 /// Changed keys above which all records are read instead.
 const CHANGES_MAX: usize = 100;
@@ -93,6 +94,14 @@ struct State {
     is_slow: bool,
     is_replaced: bool,
     is_closing: bool,
+}
+
+/// What the writing thread knows of the series.
+#[derive(Default)]
+struct Seen {
+    tail: Tail,
+    /// The newest object that this node has listed or written.
+    newest: Option<Name>,
 }
 
 /// What is to be written.
@@ -292,7 +301,7 @@ impl Shared {
     }
 
     fn work(&self) {
-        let mut seen = None;
+        let mut seen = Seen::default();
         while let Some((mut pending, requests)) = self.next() {
             let outcome = self.attempt(&mut pending, &mut seen);
             let mut state = self.state.lock();
@@ -343,7 +352,7 @@ impl Shared {
         self.meta.upgrade().ok_or_else(|| Failure::new(Cause::Internal, "metadata was closed"))
     }
 
-    fn attempt(&self, pending: &mut Pending, seen: &mut Option<Name>) -> Result<(), Failure> {
+    fn attempt(&self, pending: &mut Pending, seen: &mut Seen) -> Result<(), Failure> {
         if pending.duty <= Duty::List && !pending.has_changes() {
             if heartbeat::is_probed(&*self.objects)? {
                 pending.duty = Duty::AnswerProbe;
@@ -354,15 +363,15 @@ impl Shared {
         self.write(pending, seen)
     }
 
-    /// Adds an object to the series. `seen` is the newest one that this node has listed or written.
-    fn write(&self, pending: &Pending, seen: &mut Option<Name>) -> Result<(), Failure> {
+    /// Adds an object to the series.
+    fn write(&self, pending: &Pending, seen: &mut Seen) -> Result<(), Failure> {
         let generation = series::generation(&*self.meta()?)?;
         let (mut lost, mut taken, mut first) = (None, None::<Name>, None);
         for conflicts in 0..CONFLICTS_MAX {
             // A node that writes without a pause is always a listing ahead of one that lists after each conflict.
             let names = match taken.filter(|it| !(it.number + 1).is_multiple_of(FULL_EVERY)) {
                 Some(taken) if lost.is_none() && conflicts % LIST_EVERY != 0 => vec![taken],
-                _ => series::list(&*self.objects)?,
+                _ => seen.tail.list(&*self.objects)?,
             };
             let newest = names.last().copied();
             let is_replaced = newest.is_some_and(|it| it.generation > generation);
@@ -371,7 +380,7 @@ impl Shared {
                 return Err(Failure::replaced());
             }
             self.state.lock().schedule.listed();
-            let has_grown = std::mem::replace(seen, newest) != newest;
+            let has_grown = std::mem::replace(&mut seen.newest, newest) != newest;
             match pending.duty {
                 // First, so that each recovery that relies on this probe sees the object. One that stays is answered again.
                 Duty::AnswerProbe => drop(self.objects.delete(&heartbeat::probe_key())),
@@ -404,7 +413,7 @@ impl Shared {
                 }
                 created => created?,
             }
-            *seen = Some(name);
+            seen.newest = Some(name);
             if let Some(number) = name.number.checked_sub(FULL_EVERY).filter(|_| is_due) {
                 let old = &names[..names.partition_point(|it| *it < Name { generation, number })];
                 // What stays is deleted the next time.

@@ -8,12 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use thetis_meta::{Condition, Key, MetaStore, Write};
-use thetis_object::{
-    Cause, ObjectError, ObjectInfo, ObjectKey, ObjectStore, Page, Place, Request, pages,
-};
+use thetis_object::{Cause, ObjectError, ObjectInfo, ObjectKey, ObjectStore, Page, Place, Request};
 use thetis_types::clock::Clock;
 use thetis_types::sync::Mutex;
 
+use super::tail::Tail;
 use super::{heartbeat, series};
 
 /// How long a node relies on having found no fence.
@@ -51,16 +50,12 @@ pub fn raise(
 ) -> Result<bool, ObjectError> {
     let next = newest.generation.saturating_add(1);
     let suffix = format!("{name}.restore");
-    let own = key(next, &suffix);
-    let is_earlier = |it: &ObjectInfo| {
-        it.key != own && it.key.as_str().split_once('.').is_some_and(|(_, its)| its == suffix)
-    };
-    for page in pages(objects, &ObjectKey::new("metadata").expect("one short segment")) {
-        if page?.iter().any(is_earlier) {
+    for generation in 1..next {
+        if objects.head(&key(generation, &suffix))?.is_some() {
             return Ok(false);
         }
     }
-    create(objects, &own)?;
+    create(objects, &key(next, &suffix))?;
     create(objects, &key(next, "fence"))?;
     // Idle nodes list the backups when they find it, and then stop serving local topics too.
     create(objects, &heartbeat::probe_key()).map(|()| true)
@@ -71,7 +66,7 @@ pub fn raise(
 /// # Errors
 /// The store did not respond.
 pub fn is_overtaken(objects: &dyn ObjectStore, newest: series::Name) -> Result<bool, ObjectError> {
-    Ok(series::list(objects)?.last().is_some_and(|it| it.generation > newest.generation))
+    Ok(Tail::default().list(objects)?.last().is_some_and(|it| it.generation > newest.generation))
 }
 
 /// What one node knows of the fence against its cluster.
@@ -153,6 +148,15 @@ impl Fence {
         Ok(())
     }
 
+    /// The backup lists the fence with its series, and then refuses uploads before they reach the store. A listing that
+    /// begins after this cluster's fence has a later one.
+    fn notice(&self, page: &Page) {
+        let Ok(own) = self.key() else { return };
+        if page.objects.iter().any(|it| it.key >= *own && it.key.as_str().ends_with(".fence")) {
+            self.is_raised.store(true, Ordering::Release);
+        }
+    }
+
     /// Proves that no restore had begun to read the bucket when this was called.
     fn check(&self) -> Result<(), ObjectError> {
         let (now, now_ms) = (self.clock.monotonic(), self.clock.wall_ms());
@@ -220,18 +224,17 @@ impl ObjectStore for Guarded {
         self.objects.head(key)?.map(|found| self.fence.check().map(|()| found)).transpose()
     }
 
-    /// The backup lists the fence with its series, and then refuses uploads before they reach this store.
     fn list(
         &self,
         prefix: &ObjectKey,
         after: Option<&ObjectKey>,
         keys_max: usize,
     ) -> Result<Page, ObjectError> {
-        let page = self.objects.list(prefix, after, keys_max)?;
-        if self.fence.key().is_ok_and(|key| page.objects.iter().any(|it| it.key == *key)) {
-            self.fence.is_raised.store(true, Ordering::Release);
-        }
-        Ok(page)
+        self.objects.list(prefix, after, keys_max).inspect(|page| self.fence.notice(page))
+    }
+
+    fn peek(&self, prefix: &ObjectKey, after: Option<&ObjectKey>) -> Result<Page, ObjectError> {
+        self.objects.peek(prefix, after).inspect(|page| self.fence.notice(page))
     }
 
     fn delete(&self, key: &ObjectKey) -> Result<(), ObjectError> {

@@ -11,7 +11,8 @@ use thetis_object::{Cause, ObjectError, ObjectKey, ObjectStore};
 use thetis_types::thread;
 
 use super::backup::HEARTBEAT_EVERY;
-use super::series::{self, Name};
+use super::series::Name;
+use super::tail::Tail;
 
 /// Ticks of [`HEARTBEAT_EVERY`] between two reads of the probe by an idle node.
 const PROBE_TICKS: u32 = 2;
@@ -110,9 +111,10 @@ fn grows(
     newest: Option<Name>,
     within: Duration,
 ) -> Result<bool, ObjectError> {
+    let mut tail = Tail::default();
     for _ in 0..WATCH_LISTINGS {
         thread::sleep(within / WATCH_LISTINGS);
-        if series::list(objects)?.last() != newest.as_ref() {
+        if tail.list(objects)?.last() != newest.as_ref() {
             return Ok(true);
         }
     }

@@ -1,14 +1,15 @@
 //! The series of objects that back up metadata (docs/formats/bucket.md). Owns their names and bytes, and reading
-//! the state that they add up to. When they are written is decided in `backup`.
+//! the state that they add up to. `tail` lists them, and `backup` decides when they are written.
 
 use bytes::{Buf, BufMut, Bytes};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Key, MetaError, MetaStore, Refusal, Write, write_all};
 use thetis_object::envelope::{Envelope, EnvelopeError};
-use thetis_object::{Cause, ObjectError, ObjectKey, ObjectStore, Request, pages};
+use thetis_object::{Cause, ObjectError, ObjectKey, ObjectStore, Request};
 
 use super::Flawed;
 use super::kept::Records;
+use super::tail::Tail;
 use crate::record::TopicRecord;
 
 const BACKUP: Envelope = Envelope { magic: *b"THTSMETA", version: 1 };
@@ -40,25 +41,12 @@ impl Name {
             .expect("two short segments")
     }
 
-    fn of(key: &ObjectKey) -> Option<Name> {
+    pub(super) fn of(key: &ObjectKey) -> Option<Name> {
         let name = key.as_str().strip_prefix("metadata/")?.strip_suffix(".thm")?;
         let (generation, number) = name.split_once('-')?;
         let generation = u32::from_str_radix(generation, 16).ok()?;
         Some(Name { generation, number: u64::from_str_radix(number, 16).ok()? })
     }
-}
-
-/// The objects of the series, oldest first.
-///
-/// # Errors
-/// The store did not respond.
-pub fn list(objects: &dyn ObjectStore) -> Result<Vec<Name>, ObjectError> {
-    let prefix = ObjectKey::new("metadata").expect("one short segment");
-    let mut names = Vec::new();
-    for page in pages(objects, &prefix) {
-        names.extend(page?.iter().filter_map(|info| Name::of(&info.key)));
-    }
-    Ok(names)
 }
 
 /// What one object says.
@@ -129,7 +117,7 @@ impl Saved {
     /// # Errors
     /// The store did not respond, or a newer release wrote to it.
     pub fn read(objects: &dyn ObjectStore) -> Result<Saved, ObjectError> {
-        let names = list(objects)?;
+        let names = Tail::default().list(objects)?;
         let mut saved = Saved { newest: names.last().copied(), ..Saved::default() };
         let mut newest_first = Vec::new();
         for (place, name) in names.iter().enumerate().rev() {

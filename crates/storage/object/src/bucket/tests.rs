@@ -15,6 +15,7 @@ use crate::conformance::key;
 mod azure;
 #[cfg(feature = "gcs")]
 mod gcs;
+mod listing;
 mod repeats;
 mod slow;
 #[cfg(all(feature = "gcs", feature = "azure"))]
@@ -169,27 +170,6 @@ fn listed(keys: &[&str], token: Option<&str>) -> ScriptedResponse {
     let cut = token.is_some();
     let inner = keys.collect::<String>() + &token.unwrap_or_default();
     Some((DONE, format!("<Result><IsTruncated>{cut}</IsTruncated>{inner}</Result>")))
-}
-
-/// A store may end a page after so many deleted keys, and say that there is more.
-#[test]
-fn a_page_without_keys_is_not_the_end() {
-    let store = at(&server(|request, _| {
-        let has = |part: &str| request.contains(part);
-        match (has("continuation-token=one"), has("continuation-token=two"), has("start-after=log"))
-        {
-            (true, ..) => listed(&["log/a"], Some("none")),
-            (_, true, _) => listed(&["log/b", "log/c"], None),
-            (.., true) => listed(&["log/"], Some("two")),
-            _ => listed(&[], Some("one")),
-        }
-    }));
-    let page = store.list(&key("log"), None, 1).unwrap();
-    assert!(page.is_cut);
-    let prefix = key("log");
-    let found = crate::pages(&store, &prefix).flat_map(Result::unwrap);
-    let found: Vec<String> = found.map(|info| info.key.to_string()).collect();
-    assert_eq!(found, ["log/a", "log/b", "log/c"]);
 }
 
 #[test]

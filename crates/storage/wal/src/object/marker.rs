@@ -427,6 +427,10 @@ impl ObjectStore for Marked {
         self.known(Request::List, prefix)?.list(prefix, after, keys_max)
     }
 
+    fn peek(&self, prefix: &ObjectKey, after: Option<&ObjectKey>) -> Result<Page, ObjectError> {
+        self.known(Request::List, prefix)?.peek(prefix, after)
+    }
+
     fn delete(&self, key: &ObjectKey) -> Result<(), ObjectError> {
         self.known(Request::Delete, key)?.delete(key)
     }

@@ -40,6 +40,7 @@ fn retries_and_empty_pages_count() {
         1 => listed(&[], Some("more")),
         _ => listed(&["log/a"], None),
     }));
+    store.lists_in_order.set(true).unwrap();
     let (_, sent) = billing::counted(|| store.list(&key("log"), None, 1).unwrap());
     assert!(sent[0].request == Request::List && sent[0].requests >= requests.load(SeqCst));
 }
