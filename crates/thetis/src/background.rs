@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use thetis_types::Fault;
+use thetis_os::ProcessLocal;
 use thetis_types::jobs::{self, Job, JobReport, Jobs, Waker};
+use thetis_types::{Fault, FaultCode};
 
 use crate::{Error, Thetis};
 
@@ -14,7 +15,7 @@ const INTERVAL_MIN: Duration = Duration::from_millis(100);
 #[must_use = "the jobs stop when this is dropped"]
 pub struct Maintenance {
     thetis: Thetis,
-    jobs: Jobs,
+    jobs: ProcessLocal<Jobs>,
 }
 
 impl Thetis {
@@ -24,7 +25,8 @@ impl Thetis {
     /// # Errors
     /// No thread can be started.
     pub fn maintain(&self, interval: Duration) -> Result<Maintenance, Error> {
-        let jobs = Jobs::new(self.catalog().environment().clock.clone());
+        self.readers.check_process()?;
+        let jobs = ProcessLocal::new(Jobs::new(self.catalog().environment().clock.clone()));
         let maintenance = Maintenance { thetis: self.clone(), jobs };
         let started = self.start_jobs(&maintenance.jobs, interval.max(INTERVAL_MIN), false);
         started.map(|_| maintenance).map_err(|source| Error::Thread { source })
@@ -66,6 +68,9 @@ impl Maintenance {
     /// call that finds it.
     #[must_use]
     pub fn faults(&self) -> Vec<Fault> {
+        if let Err(forked) = self.jobs.owned() {
+            return vec![Fault::new(FaultCode::StorageStopped, "journal", forked.to_string())];
+        }
         [self.thetis.catalog().faults(), self.jobs.faults(), self.thetis.readers.jobs.faults()]
             .concat()
     }
@@ -73,6 +78,8 @@ impl Maintenance {
 
 impl Drop for Maintenance {
     fn drop(&mut self) {
-        self.jobs.stop();
+        if let Ok(jobs) = self.jobs.owned() {
+            jobs.stop();
+        }
     }
 }

@@ -3,6 +3,7 @@
 use thetis_catalog::CatalogError;
 use thetis_meta::MetaError;
 use thetis_object::ObjectError;
+use thetis_os::Forked;
 use thetis_stream::{AppendError, OpenError, ReadError, StreamError};
 use thetis_types::{BatchError, ErrorKind, Offset, Outcome, SplitError};
 
@@ -25,7 +26,7 @@ pub enum Error {
         /// What failed.
         detail: String,
     },
-    /// The last flush before closing failed.
+    /// The last flush before closing failed, or a file was lost while the directory was open.
     #[error("{detail}")]
     Flush {
         /// What failed.
@@ -208,6 +209,9 @@ pub enum Error {
         #[source]
         source: std::io::Error,
     },
+    /// The directory was opened before a fork, and this process is the child. The call did nothing.
+    #[error("{}", Forked)]
+    Forked,
     /// The key is too long for a directory name.
     #[error("the directory of key {key:?} would have a name of over {max} bytes; shorten the key")]
     Key {
@@ -216,6 +220,12 @@ pub enum Error {
         /// The limit, bytes.
         max: usize,
     },
+}
+
+impl From<Forked> for Error {
+    fn from(Forked: Forked) -> Error {
+        Error::Forked
+    }
 }
 
 impl From<BatchError> for Error {
@@ -263,6 +273,7 @@ impl Error {
             Error::Stream(error) => error.kind(),
             Error::Convert { kind, .. } => *kind,
             Error::EmptyBatch
+            | Error::Forked
             | Error::NeedsKeys
             | Error::NeedsValidation
             | Error::RecordTooLarge { .. }

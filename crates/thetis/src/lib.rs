@@ -29,6 +29,17 @@
 //!
 //! A server can open the same directory later.
 //!
+//! # The directory and the process
+//!
+//! - The path is looked up once, at the open. A later change of the working directory has no effect, and the directory may be
+//!   renamed as a whole.
+//! - If the journal's current file is deleted, moved or replaced, appends fail. If `meta.redb` is, changes of metadata fail.
+//!   [`Maintenance::faults`] and [`Thetis::close`] name the file. At `os` and `memory`, appends succeed until the next flush.
+//! - An open directory belongs to one process. In a child after `fork`, calls that can fail return [`Error::Forked`], and a drop
+//!   does nothing. Do not call the others there, such as [`Stream::end`]: they may wait for a thread that the child lacks.
+//! - A child inherits the directory's locks. If the parent dies without closing, they last until the child exits or calls `exec`.
+//!   So a daemon opens the directory after its fork.
+//!
 //! # Topics of Kafka and Pulsar
 //!
 //! In a directory that a server has used, [`Thetis::stream`] and [`Thetis::partition`] also open the topics of its clients.

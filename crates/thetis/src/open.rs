@@ -23,8 +23,8 @@ use thetis_journal::{Journal, OpenError, OsDisk, Recovery};
 use thetis_meta::{EMBEDDED_FILE, EmbeddedStore, MetaError, MetaStore, Refusal};
 use thetis_object::ObjectStore;
 use thetis_stream::{Engines, Limits, Materializing, OpenReport, Store};
-use thetis_types::Durability;
 use thetis_types::clock::{Clock, Entropy};
+use thetis_types::{Durability, Fault};
 use thetis_wal::journal::JournalWal;
 use thetis_wal::object::{ObjectWal, marker};
 use thetis_wal::{AppendError, OpenWal, Reclaimed, Wal};
@@ -209,7 +209,8 @@ impl Thetis {
         let engines = Engines { journal: Some(wal.clone()), bookkeeper, objects };
         let store = Store::open_unloaded(engines, meta, clock, entropy, limits)?;
         let catalog = Arc::new(Catalog::open_unloaded(Arc::new(store), defaults, bucket)?);
-        let readers = Arc::new(Readers::new(Registry::open(catalog.store().clone())?));
+        let readers =
+            Arc::new(Readers::new(Registry::open(catalog.store().clone())?, catalog.clone()));
         Ok((Thetis { catalog, wal, readers }, recovery))
     }
 
@@ -240,6 +241,7 @@ impl Thetis {
     /// The name is not allowed, it is [`Error::NotPlain`] or has several partitions, or the metadata
     /// store failed.
     pub fn stream(&self, name: &str) -> Result<Stream, Error> {
+        self.readers.check_process()?;
         let topic = match self.catalog.find(name)? {
             Some(topic) => topic,
             None => {
@@ -272,6 +274,7 @@ impl Thetis {
     /// # Errors
     /// As [`Thetis::stream`].
     pub fn find(&self, name: &str) -> Result<Option<Stream>, Error> {
+        self.readers.check_process()?;
         self.catalog.find(name)?.map(|topic| self.stream(&topic.name)).transpose()
     }
 
@@ -280,6 +283,7 @@ impl Thetis {
     /// # Errors
     /// [`Error::NotPlain`], the topic has segments, or the metadata store failed.
     pub fn partition(&self, name: &str, index: u32) -> Result<Option<Stream>, Error> {
+        self.readers.check_process()?;
         let Some(topic) = self.catalog.find(name)? else { return Ok(None) };
         check_served(&topic)?;
         let stream = i32::try_from(index).ok().and_then(|index| topic.partition(index));
@@ -298,6 +302,7 @@ impl Thetis {
     /// # Errors
     /// There is no such stream, or the metadata store failed: call again.
     pub fn delete(&self, name: &str) -> Result<(), Error> {
+        self.readers.check_process()?;
         let topic = self.catalog.delete(name)?;
         for stream in topic.here().filter(|_| self.catalog.kept_topic(name, topic.id).is_none()) {
             // The stream is gone, so what fails here is found and deleted at the next open.
@@ -312,6 +317,7 @@ impl Thetis {
     /// # Errors
     /// The disk or the metadata store failed. No other record is affected; a later call continues.
     pub fn reclaim(&self) -> Result<Reclaimed, Error> {
+        self.readers.check_process()?;
         self.readers.registry().trim_all()?;
         self.catalog.retain_chosen();
         self.catalog.store().reclaim().map_err(|error| {
@@ -329,15 +335,18 @@ impl Thetis {
     /// dropped.
     ///
     /// # Errors
-    /// The last flush failed: records acknowledged at `os` or `memory` may be lost.
+    /// The last flush failed: records acknowledged at `os` or `memory` may be lost. Or the journal or the metadata was
+    /// deleted or replaced while it was open.
     pub fn close(self) -> Result<(), Error> {
+        self.readers.check_process()?;
         let saved = self.readers.registry().save_all();
         let closed = self.catalog.store().close();
         // After it, damage in the last change is told from a write that a crash tore. Where it fails
         // nothing is lost.
         let _ = self.catalog.store().meta().sweep();
-        saved?;
-        closed.map_err(|error| Error::Flush { detail: error.to_string() })
+        closed.map_err(|error| Error::Flush { detail: error.to_string() })?;
+        let lost = self.catalog.store().meta().fault().filter(Fault::is_stopped);
+        lost.map_or(saved, |lost| Err(Error::Flush { detail: lost.what }))
     }
 
     /// The topics, for protocol servers.

@@ -66,7 +66,7 @@ pub struct Reader {
     cursor: Arc<Cursor>,
     saves: Saves,
     /// Keeps the thread that saves alive, and the directory open.
-    _readers: Arc<Readers>,
+    readers: Arc<Readers>,
 }
 
 impl Reader {
@@ -82,7 +82,7 @@ impl Reader {
             readers.look_within(interval)?;
             cursor.save_within(interval);
         }
-        Ok(Reader { set, cursor, saves, _readers: readers.clone() })
+        Ok(Reader { set, cursor, saves, readers: readers.clone() })
     }
 
     /// Its name.
@@ -122,6 +122,7 @@ impl Reader {
     /// # Errors
     /// As [`Reader::read_next`].
     pub fn peek(&self) -> Result<Option<Record>, Error> {
+        self.readers.check_process()?;
         Ok(self.cursor.peek(Want::ONE)?.pop())
     }
 
@@ -138,6 +139,7 @@ impl Reader {
         bytes_max: usize,
         records_max: usize,
     ) -> Result<Vec<Record>, Error> {
+        self.readers.check_process()?;
         self.cursor.peek(Want { bytes_max, records_max })
     }
 
@@ -147,6 +149,7 @@ impl Reader {
     /// [`Error::Trimmed`] below the start, [`Error::PastEnd`] past the end, or the metadata store failed. The reader
     /// has not moved.
     pub fn seek(&self, to: Offset) -> Result<(), Error> {
+        self.readers.check_process()?;
         self.set.seek(&self.cursor, to)
     }
 
@@ -155,6 +158,7 @@ impl Reader {
     /// # Errors
     /// The metadata store failed: call again.
     pub fn save(&self) -> Result<(), Error> {
+        self.readers.check_process()?;
         self.cursor.save()
     }
 
@@ -177,6 +181,7 @@ impl Reader {
     }
 
     fn take(&self, want: Want) -> Result<Vec<Record>, Error> {
+        self.readers.check_process()?;
         let Taken { records, wants_trim } = self.cursor.take(want, self.saves)?;
         if wants_trim {
             // The records in hand matter more than the space: a later trim goes on.

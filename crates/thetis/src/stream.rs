@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use thetis_catalog::{Catalog, Format, Topic, config};
+use thetis_os::ProcessLocal;
 use thetis_stream::{Append, Fate, Read, Session};
 use thetis_types::{AttemptId, Durability, Entry, Offset, OffsetRange, Receipt};
 
@@ -154,6 +155,7 @@ impl Stream {
     }
 
     fn submit(&self, append: &Append) -> Result<Appending, Error> {
+        self.readers.check_process()?;
         self.topic.check_not_copy("written")?;
         if self.topic.needs_keys() {
             return Err(Error::NeedsKeys);
@@ -161,7 +163,7 @@ impl Stream {
         if self.topic.validates() {
             return Err(Error::NeedsValidation);
         }
-        Ok(Appending { inner: self.inner.append(append)? })
+        Ok(Appending { inner: ProcessLocal::new(self.inner.append(append)?) })
     }
 
     /// Returns an id for one call of [`Stream::append_with`], whose outcome [`Stream::recover_append`] then
@@ -177,6 +179,7 @@ impl Stream {
     /// # Errors
     /// Stored records cannot be read, or the journal has failed: open the directory again, then ask.
     pub fn recover_append(&self, attempt: AttemptId) -> Result<Fate, Error> {
+        self.readers.check_process()?;
         Ok(self.inner.recover_append(attempt)?)
     }
 
@@ -185,6 +188,7 @@ impl Stream {
     /// # Errors
     /// [`Error::Trimmed`] if `from` is below [`Stream::start`]. Damaged records are errors among the items.
     pub fn read(&self, from: Offset) -> Result<Records, Error> {
+        self.readers.check_process()?;
         let fetched = Fetched::default();
         let (stream, head) = (self.clone(), self.inner.head());
         // An entry has one record or more. Once some were fetched, their size is known.
@@ -228,6 +232,7 @@ impl Stream {
     /// # Errors
     /// Stored records cannot be read.
     pub fn offset_at(&self, timestamp_ms: i64) -> Result<Option<Offset>, Error> {
+        self.readers.check_process()?;
         let found = self.inner.first_at_time(timestamp_ms)?;
         Ok(found.map(|offset| offset.max(self.start())))
     }
@@ -237,6 +242,7 @@ impl Stream {
     /// # Errors
     /// `before` is past the end, or the metadata store failed: call again.
     pub fn trim(&self, before: Offset) -> Result<Offset, Error> {
+        self.readers.check_process()?;
         self.topic.check_not_copy("trimmed")?;
         let topic = self.catalog.get_by_id(self.topic.id).unwrap_or_else(|| self.topic.clone());
         topic.check_unprotected("trimmed")?;
@@ -248,6 +254,7 @@ impl Stream {
     /// # Errors
     /// The metadata store or the journal failed: call again.
     pub fn seal(&self) -> Result<Offset, Error> {
+        self.readers.check_process()?;
         self.topic.check_not_copy("sealed")?;
         Ok(self.inner.seal()?)
     }
@@ -258,6 +265,7 @@ impl Stream {
     /// # Errors
     /// The stream is sealed or deleted, or the metadata store or the journal failed: call again.
     pub fn acquire(&self, lease: Duration) -> Result<Session, Error> {
+        self.readers.check_process()?;
         Ok(self.inner.acquire(lease)?)
     }
 
@@ -266,6 +274,7 @@ impl Stream {
     /// # Errors
     /// The session was taken over, released, or has expired.
     pub fn renew(&self, session: Session, lease: Duration) -> Result<(), Error> {
+        self.readers.check_process()?;
         Ok(self.inner.renew(session, lease)?)
     }
 
@@ -274,6 +283,7 @@ impl Stream {
     /// # Errors
     /// The session was taken over, released, or has expired.
     pub fn release(&self, session: Session) -> Result<(), Error> {
+        self.readers.check_process()?;
         Ok(self.inner.release(session)?)
     }
 
@@ -291,6 +301,7 @@ impl Stream {
     /// # Errors
     /// As [`Stream::reader`].
     pub fn reader_with(&self, name: &str, saves: Saves) -> Result<Reader, Error> {
+        self.readers.check_process()?;
         Reader::open(&self.readers, &self.inner, name, saves)
     }
 
@@ -305,6 +316,7 @@ impl Stream {
     /// # Errors
     /// [`Error::NoReader`], or the metadata store failed: call again.
     pub fn drop_reader(&self, name: &str) -> Result<(), Error> {
+        self.readers.check_process()?;
         self.readers.registry().of(&self.inner).drop_reader(name)
     }
 
@@ -317,6 +329,7 @@ impl Stream {
     /// # Errors
     /// The metadata store failed: call again.
     pub fn trim_when_read(&self, trims: bool) -> Result<(), Error> {
+        self.readers.check_process()?;
         self.readers.registry().of(&self.inner).set_trims(trims)
     }
 
@@ -331,6 +344,7 @@ impl Stream {
     /// # Errors
     /// The metadata store failed: call again.
     pub fn trim_read(&self) -> Result<Offset, Error> {
+        self.readers.check_process()?;
         self.readers.registry().of(&self.inner).trim_passed()
     }
 
@@ -339,6 +353,7 @@ impl Stream {
     /// # Errors
     /// The journal's index cannot be read.
     pub fn size_bytes(&self) -> Result<u64, Error> {
+        self.readers.check_process()?;
         Ok(self.inner.readable_bytes()?)
     }
 
@@ -354,6 +369,7 @@ impl Stream {
     /// # Errors
     /// The stream was deleted, or the metadata store failed: call again.
     pub fn set_durability(&self, durability: Option<Durability>) -> Result<(), Error> {
+        self.readers.check_process()?;
         let value = durability.map(Durability::name);
         self.catalog.change_configs(self.topic.id, &[(config::DURABILITY, value)])?;
         Ok(())
@@ -369,6 +385,7 @@ impl Stream {
     /// # Errors
     /// The stream was deleted, or the metadata store failed: call again.
     pub fn set_retention(&self, retention: Retention) -> Result<(), Error> {
+        self.readers.check_process()?;
         let number = |limit: Option<i64>| limit.unwrap_or(-1).to_string();
         let age_ms = number(retention.age.map(|age| i64::try_from(age.as_millis()).unwrap_or(-1)));
         let bytes = number(retention.bytes.map(|bytes| i64::try_from(bytes).unwrap_or(-1)));
@@ -384,7 +401,7 @@ impl Stream {
 /// An append in progress. Await it, or call [`Appending::wait`]. Dropping it does not undo the append.
 #[must_use = "the append is not acknowledged before this is waited for"]
 pub struct Appending {
-    inner: thetis_stream::Appending,
+    inner: ProcessLocal<thetis_stream::Appending>,
 }
 
 impl Appending {
@@ -399,7 +416,7 @@ impl Appending {
     /// # Errors
     /// [`Error::outcome`] says whether it may have been appended.
     pub fn wait(self) -> Result<Receipt, Error> {
-        Ok(self.inner.wait()?)
+        Ok(self.inner.into_owned()?.wait()?)
     }
 }
 
@@ -408,7 +425,7 @@ impl IntoFuture for Appending {
     type IntoFuture = std::pin::Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { Ok(self.inner.committed().await?) })
+        Box::pin(async move { Ok(self.inner.into_owned()?.committed().await?) })
     }
 }
 
@@ -432,6 +449,7 @@ impl Records {
     /// Fetches more, if there is more. Records that were trimmed meanwhile are an error, not
     /// silence.
     fn fetch(&mut self) -> Result<(), Error> {
+        self.stream.readers.check_process()?;
         let from = self.at;
         match self.stream.readers.registry().source.read(&self.stream.inner, from, self.bytes)? {
             Read::Entries(entries) => {

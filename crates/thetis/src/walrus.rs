@@ -247,6 +247,7 @@ impl Walrus {
     /// # Errors
     /// `NotFound`, or the disk failed: call again.
     pub fn delete_topic(&self, topic: &str) -> io::Result<()> {
+        self.check_process()?;
         let mut topics = self.topics.write();
         self.thetis.delete(topic).map_err(to_io)?;
         topics.remove(topic);
@@ -291,6 +292,7 @@ impl Walrus {
 
     /// The topic, if it exists.
     fn found(&self, name: &str) -> io::Result<Option<Arc<Topic>>> {
+        self.check_process()?;
         if let Some(topic) = self.topics.read().get(name) {
             return Ok(Some(topic.clone()));
         }
@@ -309,12 +311,18 @@ impl Walrus {
 
     /// The topic, made if it does not exist.
     fn made(&self, name: &str) -> io::Result<Arc<Topic>> {
+        self.check_process()?;
         if let Some(topic) = self.topics.read().get(name) {
             return Ok(topic.clone());
         }
         let mut topics = self.topics.write();
         let stream = self.thetis.stream(name).and_then(|it| it.only_plain(name)).map_err(to_io)?;
         Ok(topics.entry(name.into()).or_insert_with(|| Arc::new(Topic::new(stream))).clone())
+    }
+
+    /// Refuses a call in a forked child, before it takes a lock.
+    fn check_process(&self) -> io::Result<()> {
+        self.thetis.readers.check_process().map_err(|forked| to_io(forked.into()))
     }
 }
 

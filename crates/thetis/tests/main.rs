@@ -11,6 +11,7 @@ mod idle_cost;
 mod library;
 mod materialize;
 mod own_process;
+mod ownership;
 mod readers;
 mod recover;
 mod released_api;

@@ -7,11 +7,12 @@ use serde_json::Value;
 const TABLE: &[(&str, &[&str])] = &[
     ("thetis-types", &[]),
     ("thetis-input", &[]),
+    ("thetis-os", &[]),
     ("thetis-net", &["thetis-types", "thetis-input"]),
-    ("thetis-journal", &["thetis-types"]),
+    ("thetis-journal", &["thetis-types", "thetis-os"]),
     ("thetis-replication", &["thetis-types", "thetis-journal", "thetis-net"]),
     ("thetis-object", &["thetis-types", "thetis-input"]),
-    ("thetis-meta", &["thetis-types"]),
+    ("thetis-meta", &["thetis-types", "thetis-os"]),
     ("thetis-access", &["thetis-types", "thetis-input", "thetis-meta"]),
     ("thetis-wal", &["thetis-types", "thetis-journal", "thetis-object", "thetis-meta"]),
     ("thetis-stream", &["thetis-types", "thetis-object", "thetis-meta", "thetis-wal"]),
@@ -99,6 +100,7 @@ const PROTOCOL: &[&str] = &[
 /// What puts the core together.
 const CORE: &[&str] = &[
     "thetis-types",
+    "thetis-os",
     "thetis-journal",
     "thetis-replication",
     "thetis-object",

@@ -419,10 +419,11 @@ impl Store {
         }
     }
 
-    /// The current faults of the engines; empty when the store is healthy.
+    /// The current faults of the engines and the metadata file; empty when the store is healthy.
     #[must_use]
     pub fn faults(&self) -> Vec<Fault> {
-        self.shared.engines.all().filter_map(|(_, engine)| engine.fault()).collect()
+        let engines = self.shared.engines.all().filter_map(|(_, engine)| engine.fault());
+        engines.chain(self.shared.meta.fault()).collect()
     }
 
     /// Streams that are not deleted.

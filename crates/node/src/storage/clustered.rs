@@ -334,7 +334,7 @@ fn make_room(data: &std::path::Path) {
 
 /// The directory of a shard's journal.
 fn shard_directory(data: PathBuf) -> impl Fn(ShardId) -> io::Result<Arc<dyn Disk>> + Send + Sync {
-    move |shard| Ok(Arc::new(OsDisk::new(data.join(super::journal_of(shard)))?))
+    move |shard| Ok(Arc::new(OsDisk::of_replica(data.join(super::journal_of(shard)))?))
 }
 
 /// The object store, if there is one. Checked once here, because a shard that cannot be opened later only says so in the

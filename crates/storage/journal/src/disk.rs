@@ -6,11 +6,13 @@
 mod cold;
 mod device;
 mod os;
+mod place;
 mod reserve;
 mod ring;
 mod timer;
 
 pub use os::OsDisk;
+pub use place::Place;
 pub use timer::{CallTimer, TimedCall};
 
 use std::any::Any;
@@ -99,6 +101,14 @@ pub trait Disk: Send + Sync {
     /// # Errors
     /// `NotFound` among others.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
+    /// Gives a new journal file its name. A disk that is the only copy of its journal replaces no file. One with
+    /// replicas may, because their repairs restore it.
+    ///
+    /// # Errors
+    /// `AlreadyExists`, or as [`Disk::rename`].
+    fn rename_new(&self, from: &str, to: &str) -> io::Result<()> {
+        self.rename(from, to)
+    }
     /// Makes creations, renames and removals so far durable.
     ///
     /// # Errors
@@ -311,6 +321,10 @@ pub trait File: Send + Sync {
     fn punch(&self, range: Range<u64>) -> io::Result<()> {
         let _ = range;
         Err(io::ErrorKind::Unsupported.into())
+    }
+    /// Where the file belongs, if the journal must check that it stays there.
+    fn place(&self) -> Option<&Place> {
+        None
     }
     /// Declares that the file is sealed and will not change again. Returns true if the medium itself records where the
     /// file ends, so that the file needs no spare.

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use thetis_os::Forked;
 use thetis_types::{ErrorKind, HeadVersion, Offset, Outcome, StreamId};
 
 use crate::format::Flaw;
@@ -122,8 +123,9 @@ pub enum AppendError {
         /// How long the append waited.
         waited: Duration,
     },
-    /// An earlier write or flush failed. The journal accepts no appends until it is reopened.
-    #[error("the journal stopped after a failed flush: {reason}; reopen it")]
+    /// An earlier write or flush failed, a file was lost, or an invariant is broken. The journal accepts no appends until
+    /// it is reopened.
+    #[error("the journal stopped: {reason}; reopen it")]
     Poisoned {
         /// The first failure.
         reason: Arc<str>,
@@ -131,6 +133,12 @@ pub enum AppendError {
     /// The journal is closed.
     #[error("the journal is closed")]
     Closed,
+}
+
+impl From<Forked> for AppendError {
+    fn from(forked: Forked) -> AppendError {
+        AppendError::Poisoned { reason: forked.to_string().into() }
+    }
 }
 
 impl AppendError {
@@ -167,6 +175,12 @@ pub enum FlushError {
     /// The journal was closed or dropped before the durability was reached.
     #[error("the journal was closed before the flush")]
     Closed,
+}
+
+impl From<Forked> for FlushError {
+    fn from(forked: Forked) -> FlushError {
+        FlushError::Poisoned { reason: forked.to_string().into() }
+    }
 }
 
 impl FlushError {

@@ -114,6 +114,11 @@ impl JournalFile {
         self.mapping.lock().take();
     }
 
+    /// The open handle, without opening the file.
+    pub(crate) fn io_if_open(&self) -> Option<Arc<dyn File>> {
+        self.io.lock().clone()
+    }
+
     /// Closes the file if it is sealed, so that the next read reopens it.
     pub(crate) fn close_if_sealed(&self) {
         if self.sealed.load(Ordering::Acquire) {

@@ -7,7 +7,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use thetis_types::sync::{Mutex, RwLock, RwLockWriteGuard};
-use thetis_types::{Epoch, Head, HeadVersion, IdHashes, Offset, StreamId};
+use thetis_types::{
+    BrokenInvariant, Epoch, Head, HeadVersion, IdHashes, Offset, StreamId, invariant,
+};
 
 use crate::files::JournalFile;
 use crate::format::footer::{Row, RunRecord};
@@ -336,6 +338,37 @@ impl Index {
         !self.rare().discarded
             && (run.record.end > self.trim
                 || self.runs.last().is_some_and(|last| last.record.end == run.record.end))
+    }
+
+    /// Before the runs that `leave` give way to `copies`: each live entry must remain in some run.
+    pub(crate) fn check_copied<'a>(
+        &'a self,
+        leaves: impl Fn(&Run) -> bool,
+        copies: impl Iterator<Item = &'a RunRecord>,
+    ) -> Result<(), BrokenInvariant> {
+        let staying = self.runs.iter().filter(|run| !leaves(run)).map(|run| &run.record);
+        let mut kept = Vec::from_iter(staying.chain(copies).map(|run| run.first..run.end));
+        kept.sort_unstable_by_key(|range| range.start);
+        kept.dedup_by(|next, before| {
+            let is_joined = next.start <= before.end;
+            if is_joined {
+                before.end = before.end.max(next.end);
+            }
+            is_joined
+        });
+        for run in self.runs.iter().filter(|run| leaves(run) && self.is_live(run)) {
+            let RunRecord { stream, first, end, .. } = run.record;
+            // Even if all entries are trimmed, the last one carries the head.
+            let from = first.max(self.trim).min(Offset(end.0.saturating_sub(1)));
+            let found = kept.get(kept.partition_point(|range| range.end <= from));
+            invariant!(
+                "COLLECT-SAFE",
+                found.is_some_and(|range| range.start <= from && end <= range.end),
+                "{stream} has no whole copy of {from} to {end} outside {}",
+                run.file.name()
+            )?;
+        }
+        Ok(())
     }
 
     /// Approximate live bytes of a run, assuming that its entries are equally long.

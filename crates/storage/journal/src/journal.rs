@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use thetis_os::{Process, ProcessLocal};
 use thetis_types::measure::{Latency, LatencySnapshot};
 use thetis_types::sync::{Condvar, Mutex, RwLock};
 use thetis_types::thread::{self, JoinHandle};
@@ -90,7 +91,7 @@ pub enum Refusal {
         /// What the system said.
         reason: Arc<str>,
     },
-    /// A flush failed. The journal must be reopened.
+    /// A flush failed, a file was lost, or an invariant is broken. The journal must be reopened.
     Poisoned {
         /// What failed.
         reason: Arc<str>,
@@ -107,10 +108,12 @@ struct Threads {
 ///
 /// Dropping the last handle without [`Journal::close`] has the effect of a crash: all appends that were waited for are
 /// safe, and the next open scans the last file.
+///
+/// In a forked child, appends, waits, reclaims and `close` fail, and a drop does nothing.
 #[derive(Clone)]
 pub struct Journal {
     pub(crate) shared: Arc<Shared>,
-    threads: Arc<Threads>,
+    threads: Arc<ProcessLocal<Threads>>,
 }
 
 /// One stream's view of the journal.
@@ -154,6 +157,7 @@ impl Journal {
         let shared = Arc::new(Shared {
             measured: Measured::new(disk.space(options.file_bytes)),
             disk,
+            process: Process::current(),
             options,
             io_path,
             streams: found.streams,
@@ -173,7 +177,7 @@ impl Journal {
             room,
             lock: Mutex::new(Some(lock)),
         });
-        let threads = Arc::new(Threads::start(&shared)?);
+        let threads = Arc::new(ProcessLocal::new(Threads::start(&shared)?));
         Ok((Journal { shared, threads }, found.recovery))
     }
 
@@ -260,9 +264,14 @@ impl Journal {
     }
 
     /// Why appends are refused, or will be as soon as the active file is full. If the disk had no space for the next
-    /// file and now has, this call also retries creating that file.
+    /// file and now has, this call also retries creating that file. It also checks that the active file still has its
+    /// name.
     #[must_use]
     pub fn refusal(&self) -> Option<Refusal> {
+        if let Err(forked) = self.shared.process.check() {
+            return Some(Refusal::Poisoned { reason: forked.to_string().into() });
+        }
+        self.shared.check_active_name();
         let writer = self.shared.writer.lock();
         if let Some(reason) = &writer.poisoned {
             return Some(Refusal::Poisoned { reason: Arc::clone(reason) });
@@ -353,9 +362,11 @@ impl Journal {
     /// appends are refused. Closing again does nothing.
     ///
     /// # Errors
-    /// [`FlushError`] when not everything could be flushed. The directory is unlocked anyway.
+    /// [`FlushError`] when not everything could be flushed, or the journal has lost a file. The directory is unlocked
+    /// anyway.
     pub fn close(&self) -> Result<(), FlushError> {
         let shared = &self.shared;
+        shared.process.check()?;
         let mut writer = shared.writer.lock();
         if std::mem::replace(&mut writer.closed, true) {
             return Ok(());
@@ -365,8 +376,9 @@ impl Journal {
         drop(writer);
         let outcome = shared.wait(end, Durability::Disk);
         self.threads.stop();
+        shared.check_at_close();
         let mut writer = shared.writer.lock();
-        if outcome.is_ok() {
+        if outcome.is_ok() && writer.halted.is_none() {
             writer.retire_active();
             writer.release_closed();
         }
@@ -380,7 +392,8 @@ impl Journal {
                 break;
             }
         }
-        for file in unused {
+        let halted = shared.writer.lock().halted.clone();
+        for file in unused.into_iter().filter(|_| halted.is_none()) {
             // If this fails, the next open removes the file.
             let _ = shared.disk.remove(&file.name());
         }
@@ -388,7 +401,7 @@ impl Journal {
         shared.files.read().values().for_each(|file| Handles::close_file(file));
         let _publishing = shared.regrouping.publishing.lock();
         shared.lock.lock().take();
-        outcome
+        halted.map_or(outcome, |reason| Err(FlushError::Poisoned { reason }))
     }
 }
 

@@ -43,6 +43,7 @@
 //! | `write::parked` | a thread that sleeps until it is notified |
 //! | `write::watermarks` | the positions up to which data is safe, readable without the lock |
 //! | `write::commit_delay` | whether a flush waits for more appends |
+//! | `write::check_schedule` | which flushes check their file |
 //! | `write::backpressure` | how far the device may fall behind |
 //! | `write::try_append` | the retries of an append that must not block |
 //! | `options` | the settings |
@@ -51,8 +52,11 @@
 //! | `space::regroup_policy` | which files are worth regrouping, and when |
 //! | `space::regroup_plan` | what one regrouping copies |
 //! | `write::writer` | the write buffer |
+//! | `write::invariants` | what must hold of the write buffer |
 //! | `shared` | the state that all threads share |
+//! | `write::file_checks` | whether the file being written is still in its place |
 //! | `write::flush` | group commit |
+//! | `write::halt` | stopping after a lost file or a broken invariant |
 //! | `write::background_flush` | background flushes, and the throttling of appends until they are done |
 //! | `write::prepare` | the next file, made ahead |
 //! | `write::seal` | the footers of full files |

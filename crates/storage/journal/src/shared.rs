@@ -8,6 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use thetis_os::Process;
 use thetis_types::measure::Latency;
 use thetis_types::sync::{Condvar, Mutex, RwLock};
 
@@ -25,6 +26,8 @@ use crate::write::writer::{Next, Writer};
 /// What every handle shares.
 pub(crate) struct Shared {
     pub(crate) disk: Arc<dyn Disk>,
+    /// Checked before any lock is taken: in a forked child, no thread would release it.
+    pub(crate) process: Process,
     pub(crate) options: Options,
     pub(crate) io_path: IoPath,
     pub(crate) streams: Streams,

@@ -1,3 +1,4 @@
-//! Tests that cannot stand in their module, because `tests/` compiles that a second time.
+//! Tests that cannot stand in one module: they span several, or `tests/` compiles theirs a second time.
 
+mod invariants;
 mod parked;

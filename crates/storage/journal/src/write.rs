@@ -3,8 +3,12 @@
 pub(crate) mod append;
 pub(crate) mod background_flush;
 pub(crate) mod backpressure;
+pub(crate) mod check_schedule;
 pub(crate) mod commit_delay;
+pub(crate) mod file_checks;
 pub(crate) mod flush;
+pub(crate) mod halt;
+pub(crate) mod invariants;
 pub(crate) mod parked;
 pub(crate) mod prepare;
 pub(crate) mod seal;

@@ -1,6 +1,6 @@
 //! The embedded engine: one file, `meta.redb`, no server. Owns which writes happen, what a fault
 //! means to their callers, and repairing the store after one. The rows are in [`tables`], the
-//! sharing of flushes in [`group`], the file in [`medium`].
+//! sharing of flushes in [`group`], the file in [`medium`] and [`held`].
 //!
 //! An answer is durable: every group of writes is flushed before anyone of it is answered.
 //! A group that changes nothing (all conditions lost) needs none, since it was judged by state
@@ -14,11 +14,11 @@
 //! | in the commit, not in a flush | open again, flush, look whether the last version moved | `Done` or `Refused` |
 //! | the same, and opening again fails | | `Unknown` |
 //! | in a flush | nothing read back proves anything | `Unknown`; from then on `Refused(FlushFailed)` |
+//! | the file was deleted, replaced or overwritten | nothing more is written | `Unknown` if during the commit; from then on `Refused` |
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,16 +27,20 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use redb::StorageBackend;
 use redb::backends::FileBackend;
+use rustix::fs::OFlags;
+use thetis_os::{Directory, ProcessLocal};
 use thetis_types::clock::Clock;
 
 mod group;
+mod held;
 pub(crate) mod medium;
 pub(crate) mod tables;
 
 use group::{Groups, Load};
-use medium::{FileMedium, LookedAt, Medium, Overlay, sync_directory};
+use held::HeldFile;
+use medium::{LookedAt, Medium, Overlay};
 pub use tables::FORMAT_VERSION;
-use tables::{Changes, DatabaseOpenFault, Fault, Tables, Written};
+use tables::{Changes, DatabaseOpenFault, Fault, Owner, Tables, Written};
 
 use crate::lease::Leases;
 use crate::memory::PageBuilder;
@@ -57,16 +61,16 @@ const EMBEDDED_FILE_NEW: &str = "meta.redb.new";
 /// whether the medium has recovered. Opening walks the tree, so not every write may ask.
 const READ_ONLY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A store in one file of a local disk.
+/// A store in one file of a local disk. In a forked child its calls fail, and its drop leaves the file alone.
 pub struct EmbeddedStore {
     clock: Arc<dyn Clock>,
     medium: Box<dyn Medium>,
     /// Absent between a fault and the next call, which opens the file again.
-    opened: RwLock<Option<Opened>>,
+    opened: ProcessLocal<RwLock<Option<Opened>>>,
     flush_failed: Arc<AtomicBool>,
     leases: Mutex<Leases>,
     groups: Groups<Request, ReplyResult>,
-    watches: Watches,
+    watches: ProcessLocal<Watches>,
 }
 
 /// An open file.
@@ -115,11 +119,9 @@ impl EmbeddedStore {
     /// when a newer release wrote it (nothing is changed then), [`Refusal::Corrupt`],
     /// [`Refusal::Full`], [`Refusal::Unavailable`].
     pub fn open(directory: &Path, clock: Arc<dyn Clock>) -> Result<EmbeddedStore, MetaError> {
-        let path = directory.join(EMBEDDED_FILE);
-        if !path.exists() {
-            create_file(directory, &path)?;
-        }
-        EmbeddedStore::attach(Box::new(FileMedium { path }), clock)
+        let directory = Directory::hold(directory).map_err(refuse_io)?;
+        create_if_missing(&directory)?;
+        EmbeddedStore::attach(Box::new(HeldFile::new(directory)), clock)
     }
 
     /// Opens the store in `directory` to look at it: the file stays as it is, also after a crash. What
@@ -128,8 +130,8 @@ impl EmbeddedStore {
     /// # Errors
     /// As [`EmbeddedStore::open`]; also when there is none.
     pub fn look(directory: &Path, clock: Arc<dyn Clock>) -> Result<EmbeddedStore, MetaError> {
-        let path = directory.join(EMBEDDED_FILE);
-        EmbeddedStore::attach(Box::new(LookedAt(FileMedium { path })), clock)
+        let path = std::path::absolute(directory.join(EMBEDDED_FILE)).map_err(refuse_io)?;
+        EmbeddedStore::attach(Box::new(LookedAt(path)), clock)
     }
 
     fn attach(medium: Box<dyn Medium>, clock: Arc<dyn Clock>) -> Result<EmbeddedStore, MetaError> {
@@ -142,17 +144,24 @@ impl EmbeddedStore {
         Ok(EmbeddedStore {
             clock,
             medium,
-            opened: RwLock::new(Some(Opened { tables, read_only: None })),
+            opened: ProcessLocal::new(RwLock::new(Some(Opened { tables, read_only: None }))),
             flush_failed,
             leases: Mutex::new(leases),
             groups: Groups::new(),
-            watches: Watches::default(),
+            watches: ProcessLocal::new(Watches::default()),
         })
+    }
+
+    /// Refuses a call in a forked child, before it takes a lock.
+    fn check_process(&self) -> Result<(), MetaError> {
+        let refuse = |forked| Refusal::Unavailable { cause: Arc::new(forked) }.into();
+        self.opened.owned().map(drop).map_err(refuse)
     }
 
     /// Runs a read. The engine below refuses everything after its first fault, so a read that
     /// meets one opens the file again and has a second try.
     fn read<T>(&self, read: impl Fn(&Tables) -> Result<T, Fault>) -> Result<T, MetaError> {
+        self.check_process()?;
         if let Some(opened) = &*self.opened.read()
             && let Ok(found) = read(&opened.tables)
         {
@@ -179,6 +188,7 @@ impl EmbeddedStore {
     fn reopen<'s>(&self, slot: &'s mut Option<Opened>) -> Result<&'s Opened, MetaError> {
         // Closed before it is opened: the file takes one opener at a time.
         *slot = None;
+        self.medium.check().map_err(refuse_io)?;
         if self.flush_failed.load(Ordering::Acquire) {
             return Err(Refusal::FlushFailed.into());
         }
@@ -211,6 +221,7 @@ impl EmbeddedStore {
     }
 
     fn submit(&self, request: Request) -> ReplyResult {
+        self.check_process()?;
         let load = match &request {
             Request::Batch(writes) => {
                 Load { weight: writes.len(), bytes: writes.iter().map(Write::size_bytes).sum() }
@@ -237,6 +248,7 @@ impl EmbeddedStore {
     }
 
     fn try_commit(&self, requests: Vec<Request>) -> Result<Effects, MetaError> {
+        self.medium.check().map_err(refuse_io)?;
         let mut guard = self.opened.upgradable_read();
         if !guard.as_ref().is_some_and(|opened| self.is_settled(opened)) {
             guard.with_upgraded(|slot| self.reopen(slot).map(|_| ()))?;
@@ -408,10 +420,12 @@ impl MetaStore for EmbeddedStore {
     }
 
     fn watch(&self, prefix: &Key) -> Result<Watch, MetaError> {
+        self.check_process()?;
         self.watches.add(prefix)
     }
 
     fn grant_lease(&self, ttl: Duration) -> Result<LeaseId, MetaError> {
+        self.check_process()?;
         self.leases.lock().check_grant(ttl, 0)?;
         match self.submit(Request::Grant(ttl))? {
             Reply::Granted(lease) => Ok(lease),
@@ -420,6 +434,7 @@ impl MetaStore for EmbeddedStore {
     }
 
     fn renew_lease(&self, lease: LeaseId) -> Result<Renewal, MetaError> {
+        self.check_process()?;
         let now = self.clock.monotonic();
         Ok(self.leases.lock().renew(lease, now))
     }
@@ -429,6 +444,9 @@ impl MetaStore for EmbeddedStore {
     }
 
     fn sweep(&self) -> Result<u64, MetaError> {
+        self.check_process()?;
+        // An idle store has no other occasion to notice that its file was overwritten.
+        self.medium.check().map_err(refuse_io)?;
         let now = self.clock.monotonic();
         let is_settled =
             self.opened.read().as_ref().is_none_or(|opened| opened.tables.is_settled());
@@ -440,38 +458,41 @@ impl MetaStore for EmbeddedStore {
             _ => unreachable!("a sweep is answered with a count"),
         }
     }
+
+    fn fault(&self) -> Option<thetis_types::Fault> {
+        self.medium.fault()
+    }
 }
 
 /// Creates the file under another name and renames it when it is whole: a crash in between
 /// leaves no half of a file under the name that is opened.
-pub(crate) fn create_file(directory: &Path, path: &Path) -> Result<(), MetaError> {
-    let new = directory.join(EMBEDDED_FILE_NEW);
-    let file = fs::OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .mode(medium::PRIVATE)
-        .open(&new)
-        .map_err(refuse_io)?;
+pub(crate) fn create_if_missing(directory: &Directory) -> Result<(), MetaError> {
+    let exists = || directory.has(EMBEDDED_FILE).map_err(refuse_io);
+    if exists()? {
+        return Ok(());
+    }
+    let path = directory.path().join(EMBEDDED_FILE);
+    let file = directory.open(EMBEDDED_FILE_NEW, OFlags::RDWR | OFlags::CREATE, medium::PRIVATE);
+    let file = file.map_err(refuse_io)?;
     match file.try_lock() {
         Ok(()) => {}
         Err(fs::TryLockError::WouldBlock) => {
-            return Err(Refusal::InUse { path: path.to_path_buf() }.into());
+            return Err(Refusal::InUse { path }.into());
         }
         Err(fs::TryLockError::Error(error)) => return Err(refuse_io(error)),
     }
-    if path.exists() {
+    if exists()? {
         // Another process finished creating it between the look and the lock.
         return Ok(());
     }
     // What an interrupted creation left.
     file.set_len(0).map_err(refuse_io)?;
     let backend = FileBackend::new(file).map_err(|error| Fault::from(error).into_refusal())?;
-    let medium = FileMedium { path: path.to_path_buf() };
-    let whole = open_tables(&medium, Arc::new(backend), &Arc::default())?;
+    let whole = Tables::open(Arc::new(backend), &Arc::default(), Some(Owner::Alone));
+    let whole = whole.map_err(|fault| refuse_open(fault, &path))?;
     // Renamed while it is held open, and so while nobody else can take it for a leftover.
-    fs::rename(&new, path).and_then(|()| sync_directory(directory)).map_err(refuse_io)?;
+    let named = directory.rename_new(EMBEDDED_FILE_NEW, EMBEDDED_FILE);
+    named.and_then(|()| directory.sync()).map_err(refuse_io)?;
     drop(whole);
     Ok(())
 }
@@ -481,10 +502,15 @@ fn open_tables(
     backend: Arc<dyn StorageBackend>,
     flush_failed: &Arc<AtomicBool>,
 ) -> Result<Tables, MetaError> {
-    Tables::open(backend, flush_failed, medium.owner()).map_err(|fault| match fault {
-        DatabaseOpenFault::InUse => Refusal::InUse { path: medium.path().to_path_buf() }.into(),
+    let opened = Tables::open(backend, flush_failed, medium.owner());
+    opened.map_err(|fault| refuse_open(fault, medium.path()))
+}
+
+fn refuse_open(fault: DatabaseOpenFault, path: &Path) -> MetaError {
+    match fault {
+        DatabaseOpenFault::InUse => Refusal::InUse { path: path.to_path_buf() }.into(),
         DatabaseOpenFault::Fault(fault) => fault.into_refusal().into(),
-    })
+    }
 }
 
 pub(crate) fn refuse_io(error: io::Error) -> MetaError {

@@ -283,6 +283,11 @@ pub trait MetaStore: Send + Sync {
     /// As [`MetaStore::batch`].
     fn sweep(&self) -> Result<u64, MetaError>;
 
+    /// For a store in a file of this process: what has happened to that file. Does not wait for the device.
+    fn fault(&self) -> Option<thetis_types::Fault> {
+        None
+    }
+
     /// For a store that backs its changes up: why some are not backed up yet.
     fn backup_failure(&self) -> Option<String> {
         None

@@ -21,13 +21,14 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use redb::ReadTransaction;
 use serde::{Deserialize, Serialize};
+use thetis_os::Directory;
 
 use self::checked::{refuse_opening, without_panic};
 use crate::embedded::medium::PRIVATE;
 use crate::embedded::medium::sync_directory;
 pub use crate::embedded::tables::Rows;
 use crate::embedded::tables::{Changes, DatabaseOpenFault, Fault, Owner, Tables, position_in};
-use crate::embedded::{create_file, refuse_io};
+use crate::embedded::{create_if_missing, refuse_io};
 use crate::memory::PageBuilder;
 use crate::watch::Watches;
 use crate::{
@@ -121,9 +122,7 @@ impl Replica {
     /// already; otherwise as [`crate::EmbeddedStore::open`].
     pub fn claim(directory: &Path, founding: Founding, position: &[u8]) -> Result<(), MetaError> {
         let path = directory.join(EMBEDDED_FILE);
-        if !path.exists() {
-            create_file(directory, &path)?;
-        }
+        create_if_missing(&Directory::hold(directory).map_err(refuse_io)?)?;
         let tables = open(&path, Owner::Alone, Access::Write)?.tables;
         if founding == Founding::Empty && tables.version().map_err(Fault::into_refusal)? > 0 {
             return Err(Refusal::OfNoMember.into());

@@ -65,7 +65,8 @@ impl LocalObjects {
     /// # Errors
     /// It is no directory, or cannot be read or synced.
     pub fn open(root: impl Into<PathBuf>, clock: &Arc<dyn Clock>) -> io::Result<LocalObjects> {
-        let root = root.into();
+        // The working directory may change later.
+        let root = std::path::absolute(Path::new(".").join(root.into()))?;
         let unfinished = root.join(UNFINISHED);
         let files = found(fs::read_dir(&unfinished))?;
         let is_new = Mutex::new(files.is_none());
@@ -206,8 +207,7 @@ impl ObjectStore for LocalObjects {
 
     fn url(&self) -> Option<String> {
         // Not escaped: Hadoop and Arrow take the path as it stands.
-        let root = std::path::absolute(&self.root).ok()?;
-        Some(format!("file://{}", root.to_str()?.trim_end_matches('/')))
+        Some(format!("file://{}", self.root.to_str()?.trim_end_matches('/')))
     }
 
     fn overwrite(&self, key: &ObjectKey, bytes: Bytes) -> Result<(), ObjectError> {

@@ -41,6 +41,9 @@ pub(crate) struct Log {
     shared: Arc<Shared>,
 }
 
+/// Asks for a flush up to this entry.
+type Request = (Option<LogIdOf<Types>>, IOFlushed<Types>);
+
 struct Shared {
     directory: PathBuf,
     file: Arc<LogFile>,
@@ -48,9 +51,11 @@ struct Shared {
     card: Mutex<Card>,
     /// The last entry, known even when the file is not readable.
     last: Mutex<Option<LogIdOf<Types>>>,
+    /// Where the log ended at the last flush that succeeded.
+    flushed: Arc<Mutex<Option<LogIdOf<Types>>>>,
     /// What may be purged is what it has flushed.
     replica: Arc<Replica>,
-    flushes: Mutex<Option<Sender<IOFlushed<Types>>>>,
+    flushes: Mutex<Option<Sender<Request>>>,
     flusher: Mutex<Option<JoinHandle<()>>>,
     /// Bytes of entries since the last cut.
     grown_bytes: AtomicU64,
@@ -71,15 +76,17 @@ impl Log {
     ) -> io::Result<Log> {
         let file = Arc::new(file);
         let (sender, receiver) = channel();
-        let flushed = Arc::clone(&file);
+        let flushed = Arc::new(Mutex::new(facts.last));
+        let shared = (Arc::clone(&file), Arc::clone(&flushed));
         let flusher = Builder::new()
             .name("raft-log".to_string())
-            .spawn(move || flush(&flushed, &receiver))?;
+            .spawn(move || flush(&shared.0, &shared.1, &receiver))?;
         let shared = Shared {
             directory: directory.to_owned(),
             file,
             card: Mutex::new(Card::of(facts)),
             last: Mutex::new(facts.last),
+            flushed,
             replica,
             flushes: Mutex::new(Some(sender)),
             flusher: Mutex::new(Some(flusher)),
@@ -91,6 +98,11 @@ impl Log {
     /// The last entry.
     pub(crate) fn last(&self) -> Option<LogIdOf<Types>> {
         *self.shared.last.lock()
+    }
+
+    /// The last entry that was reported as flushed, and is still there.
+    pub(crate) fn last_flushed(&self) -> Option<LogIdOf<Types>> {
+        self.last().min(*self.shared.flushed.lock())
     }
 
     /// The file, for its scrub and its damage.
@@ -157,13 +169,16 @@ impl Drop for Shared {
 }
 
 /// Flushes whenever entries wait for it, all that wait at a time.
-fn flush(file: &LogFile, requests: &Receiver<IOFlushed<Types>>) {
+fn flush(file: &LogFile, end: &Mutex<Option<LogIdOf<Types>>>, requests: &Receiver<Request>) {
     while let Ok(first) = requests.recv() {
         let mut waiting = vec![first];
         // Those that come from here on may have been appended after the flush began.
         waiting.extend(requests.try_iter());
         let flushed = file.write(|_| Ok(()));
-        for one in waiting {
+        for (last, one) in waiting {
+            if flushed.is_ok() {
+                *end.lock() = last;
+            }
             let result = flushed.as_ref().map(|&()| ()).map_err(|error| {
                 io::Error::new(error.kind(), format!("could not flush the log: {error}"))
             });
@@ -236,7 +251,9 @@ impl RaftLogStorage<Types> for Log {
         })?;
         self.shared.grown_bytes.fetch_add(bytes, Ordering::Relaxed);
         if let Some(flushes) = &*self.shared.flushes.lock() {
-            flushes.send(callback).map_err(|_| io::Error::other("the log is closed"))?;
+            flushes
+                .send((self.last(), callback))
+                .map_err(|_| io::Error::other("the log is closed"))?;
         }
         Ok(())
     }

@@ -237,10 +237,12 @@ impl Supervisor {
         }
         replica.release();
         old.log.file().release();
+        // A sole voter commits only what it has flushed, and no other member could fill a gap.
+        let is_sole = old.members().voter_ids().eq([old.log.card().identity.member.0]);
         Before {
             replica,
             card: old.log.card(),
-            last: old.log.last(),
+            last: if is_sole { old.log.last_flushed() } else { old.log.last() },
             is_log_suspect: old.log.file().damage().is_some(),
             gap: old.voting.gap(),
             divergence: old.divergence.lock().clone(),

@@ -26,9 +26,7 @@ pub enum AppendError {
         max: u64,
     },
     /// An earlier flush failed. Its data may or may not be stored, so no append may follow it.
-    #[error(
-        "could not append: the WAL stopped after a failed flush ({detail}); restart to recover"
-    )]
+    #[error("could not append: the WAL stopped ({detail}); restart to recover")]
     Poisoned {
         /// What failed.
         detail: String,

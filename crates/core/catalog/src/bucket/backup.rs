@@ -470,6 +470,10 @@ fn as_changes(records: Records) -> Changes {
 }
 
 impl MetaStore for Backup {
+    fn fault(&self) -> Option<thetis_types::Fault> {
+        self.meta.fault()
+    }
+
     fn backup_failure(&self) -> Option<String> {
         let state = self.shared.state.lock();
         let failure = state.failure.as_ref().filter(|_| state.failures > 0);

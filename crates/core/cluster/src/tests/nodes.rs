@@ -97,7 +97,7 @@ impl Place {
         let root = self.directory(name);
         let directory = move |shard: ShardId| {
             let dir = root.join(format!("journal-{}", shard.0));
-            Ok(Arc::new(OsDisk::new(dir)?) as Arc<dyn Disk>)
+            Ok(Arc::new(OsDisk::of_replica(dir)?) as Arc<dyn Disk>)
         };
         self.join(name, ReplicaService::new(directory, network))
     }

@@ -5,10 +5,11 @@ use std::fs;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use rustix::fs::OFlags;
+use thetis_os::Directory;
 use thetis_types::turn;
 
 use super::ReadBuffer;
@@ -80,18 +81,18 @@ impl Cold {
     }
 }
 
-/// Creates the rings for the files in `dir`, after a trial read of a file there.
+/// Creates the rings for the files in `directory`, after a trial read of a file there.
 ///
 /// # Errors
 /// The kernel does not allow io_uring, as is usual in containers.
-pub(super) fn try_rings(dir: &Path) -> io::Result<Rings> {
-    let path = dir.join("probe.prepare");
+pub(super) fn try_rings(directory: &Directory) -> io::Result<Rings> {
+    const NAME: &str = "probe.prepare";
     let outcome = (|| {
-        fs::write(&path, vec![0; mem(BLOCK)])?;
-        let file = fs::File::open(&path)?;
+        let file = directory.open(NAME, OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC, 0o600)?;
+        file.write_all_at(&vec![0; mem(BLOCK)], 0)?;
         is_cached(&file, &(0..BLOCK))?;
         Rings::tried_on(&file)
     })();
-    let _ = fs::remove_file(&path);
+    let _ = directory.remove(NAME);
     outcome
 }

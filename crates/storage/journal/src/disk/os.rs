@@ -10,8 +10,8 @@ use std::fs;
 use std::io::{self, IoSlice, IoSliceMut, Read as _};
 use std::num::NonZeroU64;
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -20,11 +20,13 @@ use bytes::Bytes;
 use rustix::buffer::spare_capacity;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, FsWord, IFlags, OFlags};
 use rustix::io::ReadWriteFlags;
+use thetis_os::{Directory, FileId, Process, ProcessLocal};
 use thetis_types::sync::Mutex;
 use thetis_types::turn;
 
 use super::cold::{Cold, try_rings};
 use super::device::Device;
+use super::place::{Parent, Place};
 use super::reserve::Reserve;
 use super::ring::{Rings, is_cached};
 use super::{CallTimer, Disk, File, IoChoice, IoPath, Mapping, Promise, ReadBuffer};
@@ -32,6 +34,8 @@ use crate::format::{BLOCK, mem};
 
 /// Name of the file the lock is taken on.
 const LOCK: &str = "lock";
+/// The permissions of new files, before the umask.
+const MODE: u32 = 0o666;
 /// Copy-on-write file systems, by their `statfs` magic number. When such a disk is full, even overwriting allocated
 /// blocks fails, and doing so through a mapping kills the process (SIGBUS).
 const COPY_ON_WRITE: [(FsWord, &str); 5] = [
@@ -52,7 +56,9 @@ const PARTS_MAX: usize = 1024;
 
 /// A directory of the operating system.
 pub struct OsDisk {
-    path: PathBuf,
+    directory: Arc<Directory>,
+    /// `None` for a replica, whose files the journal does not check.
+    parent: Option<Arc<Parent>>,
     direct: AtomicBool,
     mapped: AtomicBool,
     /// Whether the file system is copy-on-write.
@@ -72,18 +78,20 @@ struct OsFile {
     /// of several concurrent syncs.
     sync_failed: Mutex<bool>,
     may_map: bool,
+    place: Option<Place>,
     cold: Cold,
     timer: Arc<CallTimer>,
 }
 
 impl OsDisk {
-    /// A disk over the directory `path`, which is created with its parents when missing.
+    /// A disk over the directory `path`, which is created with its parents when missing. The disk holds that directory,
+    /// whatever the path means later.
     ///
     /// # Errors
     /// The directory cannot be created or read.
     pub fn new(path: impl AsRef<Path>) -> io::Result<OsDisk> {
         fs::create_dir_all(path.as_ref())?;
-        OsDisk::over(path.as_ref())
+        OsDisk::existing(path)
     }
 
     /// A disk over an existing directory, for reading it offline.
@@ -91,33 +99,43 @@ impl OsDisk {
     /// # Errors
     /// `NotADirectory` or `NotFound`.
     pub fn existing(path: impl AsRef<Path>) -> io::Result<OsDisk> {
-        if !fs::metadata(path.as_ref())?.is_dir() {
-            return Err(io::ErrorKind::NotADirectory.into());
-        }
-        OsDisk::over(path.as_ref())
+        let directory = Directory::hold(path.as_ref())?;
+        OsDisk::over(Some(Parent::of(&directory)?), directory)
+    }
+
+    /// Like [`OsDisk::new`], but uses whichever directory is at `path`. A replica checks that directory, and repairs it
+    /// from the other replicas.
+    ///
+    /// # Errors
+    /// As [`OsDisk::new`].
+    pub fn of_replica(path: impl AsRef<Path>) -> io::Result<OsDisk> {
+        fs::create_dir_all(path.as_ref())?;
+        OsDisk::over(None, Directory::at_path(path.as_ref())?)
     }
 
     #[expect(clippy::disallowed_methods, reason = "this is the port's engine")]
-    fn over(path: &Path) -> io::Result<OsDisk> {
+    fn over(parent: Option<Arc<Parent>>, directory: Directory) -> io::Result<OsDisk> {
         let opened = Instant::now();
         Ok(OsDisk {
-            path: path.to_owned(),
+            device: Device::numbered(directory.id()?.device),
+            directory: Arc::new(directory),
+            parent,
             direct: AtomicBool::new(false),
             mapped: AtomicBool::new(false),
             copies_on_write: AtomicBool::new(false),
             rings: Mutex::new(None),
-            device: Device::numbered(fs::metadata(path)?.dev()),
             reserve: Reserve::default(),
             opened,
             timer: Arc::new(CallTimer::new(move || opened.elapsed())),
         })
     }
 
+    fn open_with(&self, name: &str, flags: OFlags) -> io::Result<fs::File> {
+        self.reserve.open(|| self.directory.open(name, flags, MODE))
+    }
+
     fn open_direct(&self, name: &str) -> io::Result<fs::File> {
-        let flags = i32::try_from(OFlags::DIRECT.bits()).map_err(io::Error::other)?;
-        let mut options = fs::OpenOptions::new();
-        options.write(true).custom_flags(flags);
-        self.reserve.open(|| options.open(self.path.join(name)))
+        self.open_with(name, OFlags::WRONLY | OFlags::DIRECT)
     }
 
     /// Disables copy-on-write for a new file where possible. Also checks that there is room to copy its blocks, because
@@ -130,9 +148,16 @@ impl OsDisk {
         if self.free_bytes()? < needed { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
-    fn file(&self, buffered: fs::File, direct: Option<fs::File>, may_map: bool) -> Arc<dyn File> {
-        let (cold, timer) = (self.cold(), Arc::clone(&self.timer));
-        Arc::new(OsFile { buffered, direct, sync_failed: Mutex::new(false), may_map, cold, timer })
+    fn file(&self, buffered: fs::File) -> OsFile {
+        OsFile {
+            buffered,
+            direct: None,
+            sync_failed: Mutex::new(false),
+            may_map: false,
+            place: None,
+            cold: self.cold(),
+            timer: Arc::clone(&self.timer),
+        }
     }
 
     /// The strategy for cold reads of the next file that is opened.
@@ -144,26 +169,28 @@ impl OsDisk {
     /// Writes one block directly to a scratch file, as a flush would.
     fn probe(&self) -> io::Result<()> {
         const NAME: &str = "probe.prepare";
-        let path = self.path.join(NAME);
         let outcome = (|| {
-            fs::File::create(&path)?.set_len(BLOCK)?;
+            self.open_with(NAME, OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC)?
+                .set_len(BLOCK)?;
             let file = self.open_direct(NAME)?;
             let block = crate::memory::chunk::Block([0; 4096]);
             write_all(&file, &[IoSlice::new(&block.0)], 0, ReadWriteFlags::DSYNC)
         })();
-        let _ = fs::remove_file(&path);
+        let _ = self.directory.remove(NAME);
         outcome
     }
 }
 
-/// The locks that this process holds, as device and inode number. When locking fails, the system does not say which
-/// process holds the lock.
-static HELD: Mutex<Vec<(u64, u64)>> = Mutex::new(Vec::new());
+/// The directories that this process has locked. When locking fails, the system does not say which process holds the
+/// lock. A forked child inherits its parent's entries.
+static HELD: Mutex<Vec<(Process, FileId)>> = Mutex::new(Vec::new());
 
-/// The lock on a directory.
+/// The lock on a directory. Every release locks the file. The directory is locked too, because an operator may take the
+/// file for a leftover and delete it.
 struct Lock {
     file: fs::File,
-    id: (u64, u64),
+    directory: Arc<Directory>,
+    id: (Process, FileId),
 }
 
 impl Drop for Lock {
@@ -172,28 +199,20 @@ impl Drop for Lock {
         // Closing is not enough: a child process that another thread is spawning holds a copy of the descriptor, and so
         // the lock, until it calls `exec`.
         let _ = rustix::fs::flock(&self.file, FlockOperation::Unlock);
+        let _ = self.directory.flock(FlockOperation::Unlock);
         held.retain(|id| *id != self.id);
     }
 }
 
 impl Disk for OsDisk {
     fn list(&self) -> io::Result<Vec<String>> {
-        let mut names = Vec::new();
-        for entry in fs::read_dir(&self.path)? {
-            if let Ok(name) = entry?.file_name().into_string() {
-                names.push(name);
-            }
-        }
-        Ok(names)
+        self.directory.list()
     }
 
     fn create(&self, name: &str, bytes: u64) -> io::Result<Arc<dyn File>> {
         let _call = self.timer.begin();
-        let path = self.path.join(name);
         let outcome = (|| {
-            let mut options = fs::OpenOptions::new();
-            options.read(true).write(true).create(true).truncate(true);
-            let buffered = self.reserve.open(|| options.open(&path))?;
+            let buffered = self.open_with(name, OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC)?;
             if self.copies_on_write.load(Ordering::Relaxed) {
                 self.prepare_for_copies(&buffered, bytes)?;
             }
@@ -209,19 +228,18 @@ impl Disk for OsDisk {
                 false => None,
             };
             let may_map = self.mapped.load(Ordering::Relaxed);
-            Ok(self.file(buffered, direct, may_map))
+            let id = FileId::of(&buffered)?;
+            let place = self.parent.clone().map(|parent| Place { parent, id });
+            Ok(Arc::new(OsFile { direct, may_map, place, ..self.file(buffered) }) as Arc<dyn File>)
         })();
         if outcome.is_err() {
-            let _ = fs::remove_file(&path);
+            let _ = self.directory.remove(name);
         }
         outcome
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        let path = self.path.join(name);
-        let mut options = fs::OpenOptions::new();
-        options.read(true).write(true);
-        let buffered = match self.reserve.open(|| options.open(&path)) {
+        let buffered = match self.open_with(name, OFlags::RDWR) {
             // An operator may inspect files without having write permission.
             Err(error)
                 if matches!(
@@ -229,40 +247,50 @@ impl Disk for OsDisk {
                     io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem
                 ) =>
             {
-                self.reserve.open(|| fs::File::open(&path))?
+                self.open_with(name, OFlags::RDONLY)?
             }
             other => other?,
         };
-        Ok(self.file(buffered, None, false))
+        Ok(Arc::new(self.file(buffered)))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         let _call = self.timer.begin();
-        fs::remove_file(self.path.join(name))
+        self.directory.remove(name)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let _call = self.timer.begin();
-        fs::rename(self.path.join(from), self.path.join(to))
+        self.directory.rename(from, to)
+    }
+
+    fn rename_new(&self, from: &str, to: &str) -> io::Result<()> {
+        let _call = self.timer.begin();
+        self.directory.rename_new(from, to).map_err(|error| match error.kind() {
+            kind @ io::ErrorKind::AlreadyExists => {
+                io::Error::new(kind, format!("{} exists", self.directory.path().join(to).display()))
+            }
+            _ => error,
+        })
     }
 
     fn sync_dir(&self) -> io::Result<()> {
         let _call = self.timer.begin();
-        self.reserve.open(|| fs::File::open(&self.path))?.sync_all()
+        self.open_with(".", OFlags::RDONLY)?.sync_all()
     }
 
     fn lock(&self) -> io::Result<Box<dyn Any + Send + Sync>> {
-        let mut options = fs::OpenOptions::new();
-        let file = options.write(true).create(true).truncate(false).open(self.path.join(LOCK))?;
-        let meta = file.metadata()?;
-        let id = (meta.dev(), meta.ino());
+        let file = self.directory.open(LOCK, OFlags::WRONLY | OFlags::CREATE, MODE)?;
+        let id = (Process::current(), self.directory.id()?);
         let mut held = HELD.lock();
         if held.contains(&id) {
             return Err(io::ErrorKind::ResourceBusy.into());
         }
         rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)?;
+        self.directory.flock(FlockOperation::NonBlockingLockExclusive)?;
         held.push(id);
-        Ok(Box::new(Lock { file, id }))
+        // An unlock in a forked child would release the parent's lock.
+        Ok(Box::new(ProcessLocal::new(Lock { file, directory: Arc::clone(&self.directory), id })))
     }
 
     fn lacks_descriptors(&self) -> bool {
@@ -270,7 +298,7 @@ impl Disk for OsDisk {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        let stat = rustix::fs::statvfs(&self.path)?;
+        let stat = self.directory.space()?;
         // Some file systems report no size at all, such as ramfs and many that use FUSE.
         if stat.f_blocks == 0 {
             return Ok(u64::MAX);
@@ -279,7 +307,7 @@ impl Disk for OsDisk {
     }
 
     fn total_bytes(&self) -> Option<u64> {
-        let stat = rustix::fs::statvfs(&self.path).ok()?;
+        let stat = self.directory.space().ok()?;
         // Blocks that only root may use do not count.
         let blocks = stat.f_blocks.saturating_sub(stat.f_bfree).saturating_add(stat.f_bavail);
         Some(blocks.saturating_mul(stat.f_frsize))
@@ -290,7 +318,7 @@ impl Disk for OsDisk {
     }
 
     fn choose_io(&self, choice: IoChoice) -> io::Result<IoPath> {
-        let kind = rustix::fs::statfs(&self.path)?.f_type;
+        let kind = rustix::fs::fstatfs(self.open_with(".", OFlags::RDONLY)?)?.f_type;
         let copying = COPY_ON_WRITE.iter().find(|(number, _)| *number == kind);
         self.copies_on_write.store(copying.is_some(), Ordering::Relaxed);
         let mut path = match choice {
@@ -311,7 +339,7 @@ impl Disk for OsDisk {
         }
         let rings = match choice {
             IoChoice::Buffered | IoChoice::NoIoUring => None,
-            IoChoice::Auto | IoChoice::Direct => Some(try_rings(&self.path)),
+            IoChoice::Auto | IoChoice::Direct => Some(try_rings(&self.directory)),
         };
         path.why += &match &rings {
             None => String::new(),
@@ -457,6 +485,10 @@ impl File for OsFile {
     fn punch(&self, range: Range<u64>) -> io::Result<()> {
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         Ok(rustix::fs::fallocate(&self.buffered, flags, range.start, range.end - range.start)?)
+    }
+
+    fn place(&self) -> Option<&Place> {
+        self.place.as_ref()
     }
 
     fn len(&self) -> io::Result<u64> {

@@ -9,7 +9,7 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use thetis_types::StreamId;
+use thetis_types::{StreamId, invariant};
 
 use crate::disk::{Disk, Promise, is_full, read_vec};
 use crate::error::OpenError;
@@ -152,14 +152,16 @@ fn check_cut(candidates: &[Candidate], verdicts: &[Verdict]) -> io::Result<()> {
     let first_cut = verdicts.iter().enumerate().find_map(|(index, it)| Some((index, it.cut?)));
     let Some((index, at)) = first_cut else { return Ok(()) };
     let file = &candidates[index].file;
-    match candidates[index + 1..].iter().find(|it| it.proves() > file.header.base + at) {
-        None => Ok(()),
-        Some(later) => Err(io::Error::other(format!(
-            "{} proves byte {at} of {} durable, so nothing was cut; please report this bug",
+    for later in &candidates[index + 1..] {
+        invariant!(
+            "COLLECT-SAFE",
+            later.proves() <= file.header.base + at,
+            "{} proves byte {at} of {} durable, so nothing was cut",
             later.file.name(),
             file.name()
-        ))),
+        )?;
     }
+    Ok(())
 }
 
 /// Removes the unused files, and all files after the point where a torn tail was cut off. Data after that point was

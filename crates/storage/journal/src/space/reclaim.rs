@@ -19,7 +19,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use thetis_types::{Durability, Offset, StreamId, jobs};
+use thetis_types::{BrokenInvariant, Durability, Offset, StreamId, invariant, jobs};
 
 use crate::error::{AppendError, ReclaimError};
 use crate::files::{Handles, JournalFile};
@@ -71,6 +71,7 @@ impl Journal {
     /// # Errors
     /// [`ReclaimError`]. Files already removed stay removed, and nothing live is lost. A later call continues the work.
     pub fn reclaim(&self) -> Result<ReclaimReport, ReclaimError> {
+        self.shared.process.check().map_err(|forked| ReclaimError::Flush(forked.into()))?;
         self.shared.handles.buffers.shrink();
         self.shared.handles.demand.lock().forget_old(self.shared.disk.elapsed());
         self.shared
@@ -263,9 +264,13 @@ impl Journal {
             }
         }
         let readable = readable?;
-        for (stream, _) in runs {
-            let mut index = stream.index.lock();
+        // A stream may have several runs in the file. They are next to each other.
+        for its in runs.chunk_by(|one, next| one.0.id == next.0.id) {
+            let mut index = its[0].0.index.lock();
             if readable {
+                let copies = index.rare().moving.iter().map(|copy| &copy.record);
+                let copied = index.check_copied(|run| Arc::ptr_eq(&run.file, file), copies);
+                copied.map_err(|broken| self.keep(file, broken))?;
                 index.runs.retain(|run| !Arc::ptr_eq(&run.file, file));
             }
             index.settle();
@@ -409,26 +414,16 @@ impl Journal {
         victims: Vec<Victim>,
         report: &mut ReclaimReport,
     ) -> Result<(), ReclaimError> {
-        // INVARIANT(COLLECT-SAFE): an evacuated run has left the index, so any run that is still there must be dead.
         for (file, runs) in &victims {
-            let is_needed = |stream: &Stream| {
-                let index = stream.index.lock();
-                index.runs.iter().any(|run| Arc::ptr_eq(&run.file, file) && index.is_live(run))
-            };
-            if let Some((stream, _)) = runs.iter().find(|(stream, _)| is_needed(stream)) {
-                let why = format!(
-                    "it has live entries of {}, and stays; please report this bug",
-                    stream.id
-                );
-                return Err(ReclaimError::Remove {
-                    file: file.name(),
-                    source: std::io::Error::other(why),
-                });
-            }
+            self.check_dead(file, runs).map_err(|broken| self.keep(file, broken))?;
         }
         going.extend(victims);
         let Some((last, _)) = going.last() else { return Ok(()) };
         let name = last.name();
+        // Nothing is removed from a directory that was moved away or replaced.
+        self.shared.check_active_name();
+        let running = self.shared.check_not_halted();
+        running.map_err(|source| ReclaimError::Remove { file: name.clone(), source })?;
         for (file, runs) in going.iter() {
             self.remove_file(file, runs, report)?;
         }
@@ -436,6 +431,23 @@ impl Journal {
         synced.map_err(|source| ReclaimError::Remove { file: name, source })?;
         going.clear();
         Ok(())
+    }
+
+    /// An evacuated run has left the index, so any run that is still in a file to be removed must be dead.
+    fn check_dead(&self, file: &Arc<JournalFile>, runs: &Runs) -> Result<(), BrokenInvariant> {
+        self.shared.writer.lock().check_retired(file)?;
+        runs.iter().try_for_each(|(stream, _)| {
+            let index = stream.index.lock();
+            let is_needed = |run: &Run| Arc::ptr_eq(&run.file, file) && index.is_live(run);
+            let is_dead = !index.runs.iter().any(is_needed);
+            invariant!("COLLECT-SAFE", is_dead, "{} has live entries of {}", file.name(), stream.id)
+        })
+    }
+
+    /// Halts the journal instead of removing `file`.
+    fn keep(&self, file: &JournalFile, broken: BrokenInvariant) -> ReclaimError {
+        self.shared.halt(&broken);
+        ReclaimError::Remove { file: file.name(), source: broken.into() }
     }
 
     /// Removes the files that need no trim mark, because their streams have no earlier entries. Removes them one at a

@@ -116,6 +116,7 @@ impl Journal {
             return;
         }
         let punched = self.shared.io(file).and_then(|io| {
+            self.shared.check_not_halted()?;
             holes.into_iter().try_for_each(|hole| io.punch(hole))?;
             io.sync()
         });

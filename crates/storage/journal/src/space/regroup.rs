@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use thetis_types::{Durability, Offset, planted, thread};
+use thetis_types::{BrokenInvariant, Durability, Offset, planted, thread};
 
 use crate::disk::RegroupReplicas;
 use crate::error::RegroupError;
@@ -216,6 +216,19 @@ fn first_needed(index: &Index) -> Offset {
     }
 }
 
+/// Before the new files take the place of `sources`, which a reclaim then removes.
+fn check_copies(built: &Regrouped, sources: &FileRuns) -> Result<(), BrokenInvariant> {
+    let mut copies = HashMap::<_, Vec<_>>::new();
+    for record in built.files.iter().flat_map(|file| &file.footer.runs) {
+        copies.entry(record.stream).or_default().push(record);
+    }
+    let streams = sources.values().flatten().map(|(stream, _)| (stream.id, stream));
+    BTreeMap::from_iter(streams).into_iter().try_for_each(|(id, stream)| {
+        let is_source = |run: &Run| sources.contains_key(&run.file.header.sequence);
+        stream.index.lock().check_copied(is_source, copies.remove(&id).into_iter().flatten())
+    })
+}
+
 /// Ends a regrouping when the journal is closed or a replica gives up.
 struct Watch<'a> {
     shared: &'a Shared,
@@ -341,7 +354,8 @@ impl Shared {
                 .iter()
                 .map(|it| Arc::new(JournalFile::sealed(it.header, it.footer.data_end, it.size))),
         );
-        let named = self.give_names(&files, replicas);
+        check_copies(built, &sources).inspect_err(|broken| drop(self.halt(broken)))?;
+        let named = self.give_names(&files, replicas).inspect_err(|it| self.halt_if_taken(it));
         let mut unfinished = self.garbage.unfinished.lock();
         if let Err(error) = named {
             unfinished.going.extend(files.into_iter().map(|file| (file, Vec::new())));
@@ -376,7 +390,7 @@ impl Shared {
             let (from, to) = (unfinished_name(file.header.id), file.name());
             match replicas {
                 Some(replicas) => replicas.adopt(&from, &to)?,
-                None => self.disk.rename(&from, &to)?,
+                None => self.disk.rename_new(&from, &to)?,
             }
         }
         if !planted("regroup: the new names are not flushed") {

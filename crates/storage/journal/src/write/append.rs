@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use thetis_types::crc::crc32c;
 use thetis_types::sync::MutexGuard;
-use thetis_types::{Durability, Head, Offset, StreamId, limits, planted};
+use thetis_types::{Durability, Head, Offset, StreamId, invariant, limits, planted};
 
 use crate::error::{AppendError, FlushError};
 use crate::files::JournalFile;
@@ -52,7 +52,7 @@ impl Shared {
     /// whether this append has requested a file; the caller keeps it between tries.
     fn try_reserve(
         &self,
-        writer: &mut Writer,
+        writer: &mut MutexGuard<'_, Writer>,
         bytes: u64,
         asked: &mut bool,
     ) -> Result<bool, AppendError> {
@@ -71,7 +71,11 @@ impl Shared {
         }
     }
 
-    fn roll_over(&self, writer: &mut Writer, file: Arc<JournalFile>) {
+    fn roll_over(&self, writer: &mut MutexGuard<'_, Writer>, file: Arc<JournalFile>) {
+        if let Err(broken) = writer.check_next(&file) {
+            // The caller's loop sees the refusal next.
+            return MutexGuard::unlocked(writer, || drop(self.halt(broken)));
+        }
         self.files.write().insert(file.header.sequence, Arc::clone(&file));
         writer.plan_ahead(self.options.file_bytes, self.disk.elapsed());
         writer.install(file);
@@ -388,6 +392,7 @@ impl Log {
 
     /// Validates the request without looking at the stream's state. Returns the maximum size of its frames.
     fn admit(&self, entries: &[Append<'_>]) -> Result<u64, AppendError> {
+        self.journal.shared.process.check()?;
         let stream = self.stream.id;
         let invalid = |why| Err(AppendError::Invalid { stream, why });
         if entries.is_empty() || entries.len() > limits::APPEND_ENTRIES_MAX {
@@ -421,8 +426,9 @@ impl Log {
         index: &Index,
         entries: &[Append<'_>],
     ) -> Result<Option<Offset>, AppendError> {
-        let mut next = index.head().map(|head| (head.end, head.version.next()));
-        let jump = index.jump();
+        let (head, jump) = (index.head(), index.jump());
+        let mut next = head.map(|head| (head.end, head.version.next()));
+        let mut epoch = head.filter(|_| jump.is_none()).unwrap_or_default().epoch;
         if let (Some((end, version)), Some(before), [first, ..]) = (&mut next, jump, entries) {
             (*end, *version) = (before, first.version.max(*version));
         }
@@ -437,6 +443,14 @@ impl Log {
                     next: version,
                 });
             }
+            let (stream, new) = (self.stream.id, append.epoch);
+            invariant!(
+                "FENCE",
+                new >= epoch,
+                "in {stream}, an entry of {new} follows one of {epoch}"
+            )
+            .map_err(|broken| AppendError::Poisoned { reason: self.journal.shared.halt(broken) })?;
+            epoch = new;
             let count = u64::from(append.entry.record_count);
             next = Some((append.base_offset.plus(count), append.version.next()));
         }

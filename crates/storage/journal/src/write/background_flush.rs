@@ -26,6 +26,9 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 impl Writer {
     fn finish_sync(&mut self, end: u64, outcome: io::Result<()>) {
         self.syncing = false;
+        if let Err(broken) = self.check_flushed(end) {
+            self.halt(broken);
+        }
         match outcome {
             Err(error) => {
                 tracing::error!(%error, "sync failed; the journal accepts no appends until it is reopened");
@@ -68,6 +71,7 @@ impl Writer {
 impl Shared {
     /// Implements `Journal::keep_pace`: throttles or blocks the caller while the device lags behind the appends.
     pub(crate) fn keep_pace(&self, level: Durability) -> Result<(), AppendError> {
+        self.process.check()?;
         if self.marks.is_held_back(level) { self.wait_for_device() } else { Ok(()) }
     }
 
@@ -169,6 +173,8 @@ impl Shared {
             if writer.syncing {
                 continue;
             }
+            // This flush may cover an append whose thread is about to block for it.
+            writer.checks.check_name_soon();
             if writer.handed > writer.durable {
                 // Sync the bytes handed to the operating system so far, without blocking further appends.
                 let end = writer.step_towards(writer.handed);
@@ -177,10 +183,12 @@ impl Shared {
                 let bytes = end - writer.durable;
                 writer.flushes += 1;
                 writer.syncing = true;
+                let (began, durable) = (self.disk.elapsed(), writer.durable);
+                let checks = writer.checks.due(began, durable);
                 drop(writer);
-                let began = self.disk.elapsed();
                 ahead.iter().for_each(|region| self.begin_sync(region));
-                let outcome = regions.iter().try_for_each(|region| self.sync(region));
+                let sync = || regions.iter().try_for_each(|region| self.sync(region));
+                let outcome = self.checked(checks, regions.iter().map(|(file, ..)| file), sync);
                 let took = self.disk.elapsed().saturating_sub(began);
                 writer = self.writer.lock();
                 writer.lag.synced(bytes, took);

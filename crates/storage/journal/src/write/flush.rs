@@ -22,6 +22,7 @@ use crate::format::file::FRAMES_AT;
 use crate::format::{BLOCK, block_floor, mem};
 use crate::memory::chunk::{CHUNK, padded_block};
 use crate::shared::Shared;
+use crate::write::invariants::check_region;
 use crate::write::parked::{Parked, WakeReason};
 use crate::write::writer::{Flight, Region, Waiter, Who, Writer};
 
@@ -171,6 +172,9 @@ impl Writer {
             tracing::error!(%error, "flush failed; the journal accepts no appends until it is reopened");
             self.poisoned.get_or_insert_with(|| error.to_string().into());
         }
+        if let Err(broken) = self.check_flushed(plan.end) {
+            self.halt(broken);
+        }
         match plan.how {
             How::Direct(number) => {
                 if let Some(flight) = self.flights.iter_mut().find(|it| it.number == number) {
@@ -261,6 +265,7 @@ impl Shared {
 
     /// Blocks until `at` has reached `level`.
     pub(crate) fn wait(&self, at: u64, level: Durability) -> Result<(), FlushError> {
+        self.process.check()?;
         self.ask(level);
         self.wait_led(at, level, level == Durability::Disk)
     }
@@ -334,8 +339,13 @@ impl Shared {
         let flights_max =
             if leader == Leader::Loop { 1 } else { self.options.flushes_in_flight_max };
         let plan = writer.start(level, flights_max, began);
+        let durable = writer.durable;
+        let mut checks = writer.checks.due(began, durable);
+        // A thread that blocks for the device does not notice one more system call.
+        checks.name |= level == Durability::Disk && matches!(leader, Leader::Waits(_));
         drop(writer);
-        let outcome = self.carry_out(&plan);
+        let files = plan.regions.iter().chain(&plan.syncs).map(|(file, ..)| file);
+        let outcome = self.checked(checks, files, || self.carry_out(&plan));
         let took = self.disk.elapsed().saturating_sub(began);
         let mut writer = self.writer.lock();
         if plan.how != How::Handed {
@@ -360,7 +370,8 @@ impl Shared {
     }
 
     fn carry_out(&self, plan: &Plan) -> io::Result<()> {
-        for (file, start, stop) in &plan.regions {
+        for region @ (file, start, stop) in &plan.regions {
+            check_region(region).inspect_err(|broken| drop(self.halt(broken)))?;
             let promise = match plan.how {
                 How::Direct(_) => Promise::Durable,
                 How::Handed | How::Synced => Promise::Handed,

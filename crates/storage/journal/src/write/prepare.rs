@@ -62,19 +62,16 @@ pub(crate) fn prepare(
             // Sync before the direct writes begin: they must not run while the page cache holds unwritten bytes.
             io.sync()?;
         }
-        disk.rename(&temporary, &name)?;
-        disk.sync_dir()?;
+        // A rename that fails may have happened, unless the name was taken.
+        let named = disk.rename_new(&temporary, &name).and_then(|()| disk.sync_dir());
+        if named.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::AlreadyExists) {
+            let _ = disk.remove(&name);
+        }
+        named?;
         Ok(JournalFile::fresh(header, io, mapping))
     };
-    match fill() {
-        Ok(file) => Ok(file),
-        Err(error) => {
-            // Remove the partial file, so that its space is free for the next attempt.
-            let _ = disk.remove(&temporary);
-            let _ = disk.remove(&name);
-            Err(error)
-        }
-    }
+    // Remove the partial file, so that its space is free for the next attempt.
+    fill().inspect_err(|_| drop(disk.remove(&temporary)))
 }
 
 /// Paces the preparation of a file to the rate at which the active file fills. This leaves the device to flushes while
@@ -138,6 +135,10 @@ impl Shared {
         let mut measured = None;
         loop {
             let space = measured.take();
+            if writer.halted.is_some() {
+                // Their names may belong to other files by now. The next open removes those that are unused.
+                writer.unwanted.clear();
+            }
             if let Some(unwanted) = writer.unwanted.pop() {
                 drop(writer);
                 if let Err(error) = self.disk.remove(&unwanted.name()) {
@@ -151,7 +152,7 @@ impl Shared {
             }
             // Wait until a durability level was requested, because that determines how to prepare the file.
             let (Some(bytes), Some(made_for), false) =
-                (writer.wanted(), self.marks.used(), writer.closed)
+                (writer.wanted(), self.marks.used(), writer.closed || writer.halted.is_some())
             else {
                 writer.is_preparer_idle = true;
                 self.prepared.notify_all();
@@ -229,6 +230,12 @@ impl Shared {
     /// Passes a prepared file, or the error, to the appending threads. `is_asked` says whether an append was already
     /// waiting when the preparation began. Files arrive in sequence order.
     fn hand_over(&self, outcome: io::Result<JournalFile>, is_asked: bool) {
+        match &outcome {
+            Ok(_) => {}
+            // The directory may have been deleted, which says more than this error.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => self.check_active_name(),
+            Err(error) => self.halt_if_taken(error),
+        }
         self.measure();
         let mut writer = self.writer.lock();
         let full = outcome.as_ref().err().filter(|error| is_full(error));

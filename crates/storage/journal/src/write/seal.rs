@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use thetis_types::StreamId;
 use thetis_types::sync::MutexGuard;
+use thetis_types::{StreamId, invariant};
 
 use crate::disk::{File, Promise, is_full};
 use crate::files::JournalFile;
@@ -61,7 +61,8 @@ impl Shared {
             if writer.stop {
                 return;
             }
-            let Some(file) = writer.unsealed.front().cloned() else {
+            let Some(file) = writer.unsealed.front().filter(|_| writer.halted.is_none()).cloned()
+            else {
                 *self.garbage.seal_failure.lock() = None;
                 self.seal.wait(&mut writer);
                 continue;
@@ -108,6 +109,9 @@ impl Shared {
         if *is_reclaimed {
             return Ok(());
         }
+        let retired = self.writer.lock().check_retired(file);
+        retired.inspect_err(|broken| drop(self.halt(broken)))?;
+        self.check_not_halted()?;
         let mut touched = std::mem::take(&mut *file.touched.lock());
         touched.sort_unstable();
         touched.dedup();
@@ -121,7 +125,10 @@ impl Shared {
                 file.unmap();
                 self.handles.opened(file);
             }
-            Err(_) => *file.touched.lock() = touched,
+            Err(error) => {
+                *file.touched.lock() = touched;
+                self.halt_if_broken(error);
+            }
         }
         outcome
     }
@@ -135,14 +142,13 @@ impl Shared {
 fn write_footer(io: &dyn File, id: u64, footer: &mut Footer, rows: &[Row]) -> io::Result<u64> {
     // INVARIANT(COLLECT-SAFE): the footer overwrites and cuts off all that lies behind the frames. In a damaged file,
     // rows may stand for frames that are gone.
-    if let Some(row) = rows.iter().find(|it| it.at + u64::from(it.payload_bytes) > footer.data_end)
-        && footer.fences.is_empty()
-    {
-        let (at, end) = (row.at, footer.data_end);
-        let why =
-            format!("a footer at byte {end} would cut the frame at {at}; please report this bug");
-        return Err(io::Error::other(why));
-    }
+    let end = footer.data_end;
+    let needed = rows.iter().map(|row| row.at + u64::from(row.payload_bytes)).max().unwrap_or(0);
+    invariant!(
+        "COLLECT-SAFE",
+        needed <= end || !footer.fences.is_empty(),
+        "a footer at byte {end} would cut frames that reach byte {needed}"
+    )?;
     let (at, bytes) = footer::encode(id, footer, rows);
     let size = at + bytes.len() as u64;
     // Keep the file longer than its final size, so that it never ends with a partial footer. Keep it only one block

@@ -21,7 +21,7 @@ use std::time::Duration;
 use thetis_types::{Durability, Offset, StreamId};
 
 use crate::disk::Mapping;
-use crate::error::{AppendError, FlushError};
+use crate::error::FlushError;
 use crate::files::JournalFile;
 use crate::format::file::FRAMES_AT;
 use crate::format::frame::{self, FrameHeader, HEADER, Salt, ZEROS, frame_at};
@@ -29,6 +29,7 @@ use crate::format::{BLOCK, block_ceil, mem};
 use crate::memory::chunk::{CHUNK, Chunk, Pen};
 use crate::options::Options;
 use crate::write::backpressure::{Lag, Undurable};
+use crate::write::check_schedule::CheckSchedule;
 use crate::write::commit_delay::Gather;
 use crate::write::parked::Parked;
 use crate::write::watermarks::Marks;
@@ -145,7 +146,10 @@ pub(crate) struct Writer {
     /// The background flush thread sleeps until the next append.
     pub(crate) ticker_idle: bool,
 
+    pub(crate) checks: CheckSchedule,
     pub(crate) poisoned: Option<Arc<str>>,
+    /// Why no file may be cut or removed any more. A halted journal is poisoned too.
+    pub(crate) halted: Option<Arc<str>>,
     pub(crate) closed: bool,
     /// The journal's threads must exit.
     pub(crate) stop: bool,
@@ -201,7 +205,9 @@ impl Writer {
             loop_turn: None,
             gather: Gather::default(),
             ticker_idle: false,
+            checks: CheckSchedule::default(),
             poisoned: None,
+            halted: None,
             closed: false,
             stop: false,
             cached: VecDeque::new(),
@@ -212,15 +218,6 @@ impl Writer {
             marks,
             appended_bytes: 0,
             flushes: 0,
-        }
-    }
-
-    /// Returns an error if the journal accepts no more appends.
-    pub(crate) fn refusal(&self) -> Result<(), AppendError> {
-        match &self.poisoned {
-            Some(reason) => Err(AppendError::Poisoned { reason: Arc::clone(reason) }),
-            None if self.closed => Err(AppendError::Closed),
-            None => Ok(()),
         }
     }
 
@@ -292,6 +289,7 @@ impl Writer {
         }
         self.note_window();
         self.retire_active();
+        self.checks.check_name_soon();
         let mapping = file.mapping();
         let pen = match mapping.as_ref().and_then(|it| Pen::on(it, mem(FRAMES_AT))) {
             Some(pen) => pen,
@@ -409,6 +407,7 @@ impl Writer {
         let active = self.active.as_ref().expect("`fits` was asked before");
         let (from, file) = (active.end, active.file.header.id);
         let at = frame_at(from);
+        self.checks.last_frame = Some(active.file.header.base + at);
         let encoded = header.encode(Salt { file, at });
         self.write_zeros(at - from);
         let padding = mem(header.bytes()) - HEADER - payload.len();

@@ -12,6 +12,7 @@ mod full_disk;
 mod golden;
 mod histories;
 mod hooked_disk;
+mod lost_files;
 mod next_file;
 mod orderings;
 mod real_disk;

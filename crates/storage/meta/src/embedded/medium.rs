@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use redb::backends::FileBackend;
 use redb::{BackendError, StorageBackend};
 use rustix::fs::{Advice, SeekFrom};
+use thetis_types::Fault;
 
 use super::tables::Owner;
 
@@ -33,37 +34,29 @@ pub(crate) trait Medium: Send + Sync {
     fn owner(&self) -> Option<Owner> {
         Some(Owner::Alone)
     }
+    /// Fails if the file was deleted, replaced or overwritten since it was first attached.
+    fn check(&self) -> io::Result<()> {
+        Ok(())
+    }
+    /// For [`crate::MetaStore::fault`].
+    fn fault(&self) -> Option<Fault> {
+        None
+    }
 }
 
 /// The mode of files with metadata, which has the hashes of passwords.
 pub(crate) const PRIVATE: u32 = 0o600;
 
-/// A file of the operating system.
-pub(crate) struct FileMedium {
-    pub(crate) path: PathBuf,
-}
-
-impl Medium for FileMedium {
-    fn settle(&self) -> io::Result<()> {
-        let file = OpenOptions::new().read(true).write(true).open(&self.path)?;
-        // Earlier releases left it open to others. Only its owner can change that, and others may still use it.
-        let _ = file.set_permissions(Permissions::from_mode(PRIVATE));
-        file.sync_data()?;
-        rustix::fs::fadvise(&file, 0, None, Advice::DontNeed)?;
-        // Without a thread, or where it fails, each page is read when it is needed.
-        let ahead = thread::Builder::new().name("thetis-ahead".into());
-        let _ = ahead.spawn(move || read_ahead(&file));
-        Ok(())
-    }
-
-    fn attach(&self) -> io::Result<Arc<dyn StorageBackend>> {
-        let file = OpenOptions::new().read(true).write(true).open(&self.path)?;
-        Ok(Arc::new(FileBackend::new(file).map_err(io::Error::other)?))
-    }
-
-    fn path(&self) -> &Path {
-        &self.path
-    }
+/// [`Medium::settle`] for a file of the operating system.
+pub(crate) fn settle(file: File) -> io::Result<()> {
+    // Earlier releases left it open to others. Only its owner can change that, and others may still use it.
+    let _ = file.set_permissions(Permissions::from_mode(PRIVATE));
+    file.sync_data()?;
+    rustix::fs::fadvise(&file, 0, None, Advice::DontNeed)?;
+    // Without a thread, or where it fails, each page is read when it is needed.
+    let ahead = thread::Builder::new().name("thetis-ahead".into());
+    let _ = ahead.spawn(move || read_ahead(&file));
+    Ok(())
 }
 
 /// Has the system read the file in large pieces, while the engine checks it page by page in the order of its trees. With a
@@ -84,7 +77,7 @@ fn read_ahead(file: &File) -> io::Result<()> {
 }
 
 /// A file that stays as it is: what is written is kept in memory, and lost.
-pub(crate) struct LookedAt(pub(crate) FileMedium);
+pub(crate) struct LookedAt(pub(crate) PathBuf);
 
 impl Medium for LookedAt {
     fn settle(&self) -> io::Result<()> {
@@ -92,11 +85,12 @@ impl Medium for LookedAt {
     }
 
     fn attach(&self) -> io::Result<Arc<dyn StorageBackend>> {
-        Ok(Arc::new(Overlay::over(self.0.attach()?)?))
+        let file = OpenOptions::new().read(true).write(true).open(&self.0)?;
+        Ok(Arc::new(Overlay::over(Arc::new(FileBackend::new(file).map_err(io::Error::other)?))?))
     }
 
     fn path(&self) -> &Path {
-        self.0.path()
+        &self.0
     }
 
     fn owner(&self) -> Option<Owner> {

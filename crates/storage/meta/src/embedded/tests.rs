@@ -12,6 +12,7 @@ use crate::conformance::{ManualClock, Seeded, suite};
 use crate::{Condition, Version};
 
 mod disk;
+mod lost_file;
 
 use disk::{Call, Disk, DiskFault};
 

@@ -17,7 +17,7 @@ use redb::backends::FileBackend;
 use redb::{BackendError, Database, DatabaseError, StorageBackend};
 use rustix::fs::Advice;
 
-use crate::embedded::medium::{FileMedium, Medium as _, Overlay, Watched};
+use crate::embedded::medium::{Overlay, Watched, settle};
 use crate::embedded::refuse_io;
 use crate::embedded::tables::Fault;
 use crate::{MetaError, Refusal};
@@ -76,7 +76,7 @@ impl CheckedFile {
             return Err(corrupt(format!("{} is empty", path.display())));
         }
         if access == Access::Write {
-            FileMedium { path: path.to_owned() }.settle().map_err(refuse_io)?;
+            File::open(path).and_then(settle).map_err(refuse_io)?;
         }
         CheckedFile::over(file, access)
     }
@@ -164,19 +164,34 @@ impl CheckedFile {
         }
     }
 
+    /// Checks that the file is still the one at `path`, and notes it as damage otherwise.
+    ///
+    /// # Errors
+    /// It was deleted or replaced.
+    pub fn check_name(&self, path: &Path) -> io::Result<()> {
+        self.check_place(&mut *self.open_state()?, path)
+    }
+
+    fn check_place(&self, state: &mut State, path: &Path) -> io::Result<()> {
+        let damage = match (self.file.metadata(), fs::metadata(path)) {
+            (Ok(here), Ok(there)) if here.ino() != there.ino() => {
+                "another file has taken its place"
+            }
+            (_, Err(error)) if error.kind() == io::ErrorKind::NotFound => "it was deleted",
+            _ => return Ok(()),
+        };
+        Err(state.note(damage.to_owned()))
+    }
+
     /// Verifies what the checksums of blocks do not cover: the file's place, its length and its header.
     fn scrub_outline(&self, path: &Path) {
         let Ok(mut state) = self.open_state() else { return };
-        let Ok(here) = self.file.metadata() else { return };
+        if self.check_place(&mut state, path).is_err() {
+            return;
+        }
         let mut header = vec![0; state.header.len()];
-        let damage = match (fs::metadata(path), state.bytes.zip(self.inner.len().ok())) {
-            (Ok(there), _) if here.ino() != there.ino() => {
-                "another file has taken its place".to_owned()
-            }
-            (Err(error), _) if error.kind() == io::ErrorKind::NotFound => {
-                "it was deleted".to_owned()
-            }
-            (_, Some((expected, found))) if found != expected => {
+        let damage = match state.bytes.zip(self.inner.len().ok()) {
+            Some((expected, found)) if found != expected => {
                 format!("it has {found} bytes instead of {expected}")
             }
             _ => match self.inner.read(0, &mut header) {

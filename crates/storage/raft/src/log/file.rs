@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use openraft::entry::RaftEntry as _;
@@ -86,6 +86,7 @@ impl Facts {
 pub(crate) struct LogFile {
     pub(super) database: Database,
     pub(super) checked: Arc<CheckedFile>,
+    path: PathBuf,
 }
 
 impl LogFile {
@@ -113,7 +114,8 @@ impl LogFile {
     pub(crate) fn open(directory: &Path, access: Access) -> Result<(LogFile, Facts), MetaError> {
         let path = directory.join(LOG_FILE);
         let checked = CheckedFile::open(&path, access)?;
-        let file = LogFile { database: checked.database(&path, CACHE_BYTES_MAX)?, checked };
+        let database = checked.database(&path, CACHE_BYTES_MAX)?;
+        let file = LogFile { database, checked, path: path.clone() };
         let corrupt = |error| Refusal::Corrupt { what: format!("{}: {error}", path.display()) };
         // The format is the first field of the identity.
         let found: Option<u64> = file.fact(IDENTITY).map_err(corrupt)?;
@@ -174,14 +176,15 @@ impl LogFile {
         Ok(entries)
     }
 
-    /// Makes a change, and everything before it, durable.
+    /// Makes a change, and everything before it, durable. Fails if a restart would not find the file.
     pub(super) fn write(
         &self,
         change: impl FnOnce(&WriteTransaction) -> io::Result<()>,
     ) -> io::Result<()> {
         let txn = self.database.begin_write().map_err(io::Error::other)?;
         change(&txn)?;
-        commit(txn)
+        commit(txn)?;
+        self.checked.check_name(&self.path)
     }
 }
 

@@ -192,6 +192,17 @@ fn a_sole_member_with_damaged_metadata_says_what_to_do_and_moves_nothing() {
     assert_eq!(set_aside(&nodes[0]), 0);
 }
 
+#[test]
+fn a_sole_member_whose_log_is_deleted_acknowledges_only_what_a_new_log_has() {
+    let nodes = cluster(1, &World::default());
+    put(nodes[0].member(), "before");
+    // It is applied, which the repair needs.
+    assert!(has(nodes[0].member(), "before"));
+    fs::remove_file(path(&nodes[0], LOG_FILE)).unwrap();
+    put(nodes[0].member(), "after");
+    assert!(path(&nodes[0], LOG_FILE).exists() && has(nodes[0].member(), "before"));
+}
+
 /// A directory in the place of the file that the card is written to stands in for a full disk.
 #[test]
 fn a_member_whose_disk_refused_writes_resumes_without_a_restart() {

@@ -110,7 +110,7 @@ fn ask(address: SocketAddr, versions: RangeInclusive<u16>) -> Response {
 fn a_later_release_speaks_as_an_earlier_one_does() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().to_owned();
-    let open = move |_| Ok(Arc::new(OsDisk::new(&path)?) as Arc<dyn Disk>);
+    let open = move |_| Ok(Arc::new(OsDisk::of_replica(&path)?) as Arc<dyn Disk>);
     let replicas = ReplicaService::new(open, Arc::new(Tcp::default()));
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let peers = Peers::default();

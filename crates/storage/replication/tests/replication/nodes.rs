@@ -126,7 +126,7 @@ impl Node {
         let lacks_room = Arc::clone(&self.lacks_room);
         let replicas = ReplicaService::new(
             move |shard| {
-                let disk = OsDisk::new(path.join(shard.0.to_string()))?;
+                let disk = OsDisk::of_replica(path.join(shard.0.to_string()))?;
                 Ok(Arc::new(Device {
                     disk,
                     bad: Arc::clone(&bad),

@@ -14,6 +14,9 @@ impl Shared {
     /// Calls `then` once `at` has reached `level`. If it already has, the call is immediate; otherwise another thread
     /// makes it. Callbacks run in the order in which they were registered.
     pub(crate) fn when(self: &Arc<Self>, at: u64, level: Durability, then: Then) {
+        if let Err(forked) = self.process.check() {
+            return then(Err(forked.into()));
+        }
         if let Some(writer) = self.add_callback(at, level, then) {
             drop(self.run_callbacks(writer));
         }

@@ -67,7 +67,9 @@ struct Part {
 
 impl Disk {
     /// Opens the cache with the cached ranges that are already in the directory.
-    pub(super) fn open(settings: DiskCache) -> Disk {
+    pub(super) fn open(mut settings: DiskCache) -> Disk {
+        // The working directory may change later.
+        settings.directory = std::path::absolute(&settings.directory).unwrap_or(settings.directory);
         let disk = Disk {
             settings,
             state: Mutex::default(),

@@ -1,0 +1,113 @@
+//! Tells a process from the children that it forks.
+//!
+//! A child inherits the memory, descriptors and file locks of a store, but none of its threads. It would overwrite what
+//! the parent writes, and wait for ever for a mutex that another thread held at the fork.
+
+#![expect(unsafe_code, reason = "`pthread_atfork` has no safe wrapper")]
+
+use std::ops::{Deref, DerefMut};
+use std::sync::Once;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The number of forks between the first process and this one.
+///
+/// PERF: a check is one load. `getpid` would be a system call for each record.
+static FORKS: AtomicU64 = AtomicU64::new(0);
+
+extern "C" fn count_fork() {
+    FORKS.fetch_add(1, Ordering::Relaxed);
+}
+
+/// A store was used in a child of the process that opened it. The call did nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "nothing was done: the store was opened before a fork, and belongs to the parent process; use it there, or open it after the \
+     fork"
+)]
+pub struct Forked;
+
+/// The process in which this value was made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Process(u64);
+
+impl Process {
+    /// The calling process.
+    ///
+    /// # Panics
+    /// The C library has no memory left.
+    #[must_use]
+    pub fn current() -> Process {
+        static COUNTS_FORKS: Once = Once::new();
+        COUNTS_FORKS.call_once(|| {
+            // SAFETY: the handler only changes an atomic, which the child of a process with threads may do.
+            let code = unsafe { libc::pthread_atfork(None, None, Some(count_fork)) };
+            assert_eq!(code, 0, "no memory for a fork handler");
+        });
+        Process(FORKS.load(Ordering::Relaxed))
+    }
+
+    /// Checks that the caller runs in this process.
+    ///
+    /// # Errors
+    /// It runs in a child.
+    #[inline]
+    pub fn check(self) -> Result<(), Forked> {
+        if self.0 == FORKS.load(Ordering::Relaxed) { Ok(()) } else { Err(Forked) }
+    }
+}
+
+/// A value whose destructor runs only in the process that made it. A child leaks it.
+#[derive(Clone, Debug)]
+pub struct ProcessLocal<T> {
+    /// `None` only on the way out.
+    value: Option<T>,
+    process: Process,
+}
+
+impl<T> ProcessLocal<T> {
+    /// Ties `value` to the calling process.
+    pub fn new(value: T) -> ProcessLocal<T> {
+        ProcessLocal { value: Some(value), process: Process::current() }
+    }
+
+    /// The value, after a check of the process. `Deref` gives it without one.
+    ///
+    /// # Errors
+    /// The caller runs in a child.
+    #[inline]
+    pub fn owned(&self) -> Result<&T, Forked> {
+        self.process.check().map(|()| &**self)
+    }
+
+    /// Takes the value out.
+    ///
+    /// # Errors
+    /// The caller runs in a child.
+    #[inline]
+    pub fn into_owned(mut self) -> Result<T, Forked> {
+        self.process.check()?;
+        Ok(self.value.take().expect("it is taken only on the way out"))
+    }
+}
+
+impl<T> Deref for ProcessLocal<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        self.value.as_ref().expect("it is taken only on the way out")
+    }
+}
+
+impl<T> DerefMut for ProcessLocal<T> {
+    fn deref_mut(&mut self) -> &mut T {
+        self.value.as_mut().expect("it is taken only on the way out")
+    }
+}
+
+impl<T> Drop for ProcessLocal<T> {
+    fn drop(&mut self) {
+        if self.process.check().is_err() {
+            std::mem::forget(self.value.take());
+        }
+    }
+}

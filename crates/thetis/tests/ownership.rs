@@ -1,0 +1,136 @@
+//! A store stays with the directory that it opened, and with the process that opened it.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
+
+use std::fs;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use thetis::{Error, FaultCode, Flush, Offset, Options, Saves, Stream, SystemClock, Thetis};
+use thetis_object::local::LocalObjects;
+use thetis_object::{ObjectKey, ObjectStore as _};
+use thetis_types::clock::Clock;
+
+use crate::own_process;
+
+/// Runs `body` in a process of its own, in a new directory.
+fn alone(test: &str, body: impl FnOnce(&Path)) {
+    if let Some(dir) = own_process::given() {
+        return body(&dir);
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let output = own_process::again(test, dir.path()).output().unwrap();
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && report.contains(" 1 passed"), "{output:?}");
+}
+
+fn open(dir: impl AsRef<Path>, flush: Flush) -> Thetis {
+    let mut options = Options::default().flush(flush);
+    options.journal.file_bytes = 256 << 10;
+    Thetis::open_with(dir, options).unwrap().0
+}
+
+fn fill(stream: &Stream, byte: u8) {
+    (0..30).for_each(|_| _ = stream.append([byte; 30_000]).unwrap());
+}
+
+fn stored(dir: impl AsRef<Path>) -> Vec<u8> {
+    let records = open(dir, Flush::Each).stream("s").unwrap().read(Offset(0)).unwrap();
+    records.map(|record| record.unwrap().value[0]).collect()
+}
+
+#[test]
+fn a_change_of_the_working_directory_has_no_effect() {
+    alone("ownership::a_change_of_the_working_directory_has_no_effect", |home| {
+        let other = open(home.join("b/data"), Flush::Each);
+        fill(&other.stream("s").unwrap(), b'b');
+        other.close().unwrap();
+        std::env::set_current_dir(home).unwrap();
+        let thetis = open("data", Flush::Each);
+        let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
+        let objects = LocalObjects::open("objects", &clock).unwrap();
+        std::env::set_current_dir("b").unwrap();
+        fill(&thetis.stream("s").unwrap(), b'a');
+        objects.create(&ObjectKey::new("key").unwrap(), &[]).unwrap();
+        assert_eq!(thetis.catalog().faults(), []);
+        thetis.close().unwrap();
+        assert_eq!(stored(home.join("data")), [b'a'; 30]);
+        assert_eq!(stored(home.join("b/data")), [b'b'; 30]);
+        assert!(home.join("objects/key").exists());
+    });
+}
+
+#[test]
+fn a_lost_part_is_named_by_errors_faults_and_close() {
+    for (part, subject) in [("journal", "journal"), ("meta.redb", "metadata")] {
+        let home = tempfile::tempdir().unwrap();
+        let path = home.path().join(part);
+        let thetis = open(home.path(), Flush::Each);
+        let stream = thetis.stream("s").unwrap();
+        stream.append("before").unwrap();
+        let maintenance = thetis.maintain(Duration::from_secs(3_600)).unwrap();
+        fs::rename(&path, home.path().join("elsewhere")).unwrap();
+        let refused = stream.append("after").err().or_else(|| thetis.stream("t").err()).unwrap();
+        let faults = maintenance.faults();
+        let fault = faults.iter().find(|it| it.code == FaultCode::StorageStopped).unwrap();
+        assert_eq!(fault.subject, subject);
+        drop(maintenance);
+        for said in
+            [refused.to_string(), fault.what.clone(), thetis.close().unwrap_err().to_string()]
+        {
+            assert!(said.contains(path.to_str().unwrap()), "{said}");
+        }
+    }
+}
+
+/// Moves `value` into a forked child, and gives it back in the parent once the child has passed.
+#[expect(unsafe_code, reason = "`fork` has no safe wrapper")]
+fn in_child<T>(value: T, child: impl FnOnce(T)) -> T {
+    // SAFETY: glibc keeps its allocator usable in the child, which never returns from here. The alarm ends one that hangs.
+    unsafe {
+        let (pid, mut status) = (libc::fork(), -1);
+        if pid == 0 {
+            libc::alarm(120);
+            libc::_exit(catch_unwind(AssertUnwindSafe(|| child(value))).is_err().into());
+        }
+        assert_eq!((libc::waitpid(pid, &raw mut status, 0), status), (pid, 0));
+    }
+    value
+}
+
+#[test]
+fn a_forked_child_is_refused_and_changes_nothing() {
+    alone("ownership::a_forked_child_is_refused_and_changes_nothing", |home| {
+        for (name, flush) in [("disk", Flush::Each), ("os", Flush::Never)] {
+            let dir = home.join(name);
+            let thetis = open(&dir, flush);
+            let stream = thetis.stream("s").unwrap();
+            let saves = Saves::Every { records: 10, interval: Some(Duration::from_secs(1)) };
+            let reader = stream.reader_with("r", saves).unwrap();
+            let maintenance = thetis.maintain(Duration::from_secs(1)).unwrap();
+            let appending = stream.start_append("a").unwrap();
+            let all = (thetis, stream, reader, maintenance, appending);
+            let all = in_child(all, |(thetis, stream, reader, maintenance, appending)| {
+                let errors = [
+                    stream.append("child").err(),
+                    stream.trim(Offset(1)).err(),
+                    appending.wait().err(),
+                    reader.read_next().err(),
+                    thetis.stream("t").err(),
+                    thetis.reclaim().err(),
+                    thetis.close().err(),
+                ];
+                assert!(errors.iter().all(|it| matches!(it, Some(Error::Forked))), "{errors:?}");
+                drop((stream, reader, maintenance));
+                assert!(Thetis::open(&dir).err().unwrap().to_string().contains("another process"));
+            });
+            let (thetis, stream, reader, maintenance, appending) = all;
+            appending.wait().unwrap();
+            stream.append("b").unwrap();
+            drop((stream, reader, maintenance));
+            thetis.close().unwrap();
+            assert_eq!(stored(&dir), b"ab");
+        }
+    });
+}
