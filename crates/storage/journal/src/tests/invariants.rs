@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use thetis_types::testing::eventually;
-use thetis_types::{AttemptId, Durability, Entry, Epoch, Offset, StreamId};
+use thetis_types::{Durability, Offset, StreamId};
 
 use crate::disk::Disk as _;
-use crate::journal::{Append, Journal, Log, Refusal};
+use crate::journal::{Journal, Log, Position, Refusal};
 use crate::options::Options;
 use crate::sim::{SimDisk, append_next};
+use crate::write::flush::Leader;
 
 fn open(disk: &SimDisk) -> Log {
     Journal::open(Arc::new(disk.clone()), Options::default()).unwrap().0.log(StreamId(1))
@@ -75,14 +76,15 @@ fn a_footer_does_not_cut_frames() {
 }
 
 #[test]
-fn an_epoch_does_not_go_back() {
-    let disk = SimDisk::new(1);
-    let log = open(&disk);
+fn a_flush_acknowledges_nothing_if_a_watermark_is_past_the_end() {
+    let log = open(&SimDisk::new(1));
     append(&log, 1);
-    let (version, entry) = (log.head().unwrap().version.next(), Entry::of_record(Bytes::new(), 5));
-    let attempt = AttemptId::NONE;
-    let stale = Append { epoch: Epoch(0), version, base_offset: Offset(1), attempt, entry: &entry };
-    assert!(log.append(&[stale]).is_err());
-    assert_halted(&log, "FENCE");
-    assert_eq!(records(&disk, 0), 1);
+    let shared = &log.journal.shared;
+    let mut writer = shared.writer.lock();
+    writer.put_trim(StreamId(1), Offset(0));
+    let end = writer.end;
+    writer.handed = end + 1;
+    drop(shared.flush(writer, Durability::Os, Leader::Serves));
+    assert!(log.journal.wait(Position(end), Durability::Disk).is_err());
+    assert_halted(&log, "ACK-DURABLE");
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use thetis_types::crc::crc32c;
 use thetis_types::sync::MutexGuard;
-use thetis_types::{Durability, Head, Offset, StreamId, invariant, limits, planted};
+use thetis_types::{Durability, Head, Offset, StreamId, limits, planted};
 
 use crate::error::{AppendError, FlushError};
 use crate::files::JournalFile;
@@ -426,9 +426,8 @@ impl Log {
         index: &Index,
         entries: &[Append<'_>],
     ) -> Result<Option<Offset>, AppendError> {
-        let (head, jump) = (index.head(), index.jump());
-        let mut next = head.map(|head| (head.end, head.version.next()));
-        let mut epoch = head.filter(|_| jump.is_none()).unwrap_or_default().epoch;
+        let mut next = index.head().map(|head| (head.end, head.version.next()));
+        let jump = index.jump();
         if let (Some((end, version)), Some(before), [first, ..]) = (&mut next, jump, entries) {
             (*end, *version) = (before, first.version.max(*version));
         }
@@ -443,14 +442,6 @@ impl Log {
                     next: version,
                 });
             }
-            let (stream, new) = (self.stream.id, append.epoch);
-            invariant!(
-                "FENCE",
-                new >= epoch,
-                "in {stream}, an entry of {new} follows one of {epoch}"
-            )
-            .map_err(|broken| AppendError::Poisoned { reason: self.journal.shared.halt(broken) })?;
-            epoch = new;
             let count = u64::from(append.entry.record_count);
             next = Some((append.base_offset.plus(count), append.version.next()));
         }

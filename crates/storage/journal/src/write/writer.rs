@@ -357,7 +357,7 @@ impl Writer {
     /// What is appended and not durable.
     pub(crate) fn undurable(&self) -> Undurable {
         let files = self.closing.len() + self.unsealed.len();
-        Undurable { bytes: self.end - self.durable, files }
+        Undurable { bytes: self.end.saturating_sub(self.durable), files }
     }
 
     /// Whether appends are to wait for the device.
@@ -548,7 +548,7 @@ impl Writer {
 
     /// Appended bytes that have not yet reached the operating system.
     pub(crate) fn backlog(&self) -> u64 {
-        self.end - self.handed.max(self.durable)
+        self.end.saturating_sub(self.handed.max(self.durable))
     }
 
     /// The active file and the files in `closing`, each with its range of appended bytes from position `from` on.
