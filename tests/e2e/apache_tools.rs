@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use kafka_protocol::messages::{ListPartitionReassignmentsRequest, MetadataRequest};
 use serde_json::json;
 use thetis_e2e::apache::Java;
+use thetis_e2e::builder::Listener::Admin;
 use thetis_e2e::server::{Server, run};
 use thetis_e2e::skip;
 use thetis_e2e::wait::eventually;
@@ -81,6 +82,34 @@ fn a_reassignment_is_throttled_listed_cancelled_and_verified() {
     with_plan("--verify", &["lines-0 is completed"]);
     let all = "@ --topic lines --partition 0 --offset earliest --max-messages 3000";
     tools.run("consumer.ConsoleConsumer", all, &[&vec!["x".repeat(1_000); 3_000].join(" ")]);
+}
+
+/// `kafka-topics` looks a name up in the list of all topics, and `kafka-configs` refuses a list with such a name.
+#[test]
+#[ignore = "ci: java, nightly"]
+fn a_topic_of_another_namespace_is_found_and_stops_no_tool() {
+    let java = match Java::find() {
+        Ok(java) => java,
+        Err(why) => return skip(&why),
+    };
+    java.log_only_errors();
+    let server = Server::builder().listen(&[Admin]).start();
+    let tools = Tools { java, address: server.bootstrap().to_owned() };
+    tools.write("input", "");
+    tools.write("configs.properties", "client.id=kafka-configs");
+    let state = "[[namespace]]\nname = 'public/shop'\n[[topic]]\nname = 'public/shop/carts'\n[[topic]]\nname = 'lines'\n";
+    tools.write("state.toml", state);
+    let mut apply = run("apply");
+    apply.arg(tools.java.home().join("state.toml")).args(["--admin", server.admin()]);
+    assert!(apply.status().expect("the program can be run").success());
+
+    tools.run("ConfigCommand", "@ --describe --topic lines", &["configs for topic lines"]);
+    let all = "@ --describe --entity-type topics --command-config configs.properties";
+    tools.run("ConfigCommand", all, &["configs for topic lines"]);
+    tools.run("TopicCommand", "@ --describe --topic public/shop/carts", &["PartitionCount"]);
+    tools.run("TopicCommand", "@ --delete --if-exists --topic public/shop/carts", &[]);
+    let left = server.api().get("/topics").to_string();
+    assert!(left.contains("lines") && !left.contains("carts"), "{left}");
 }
 
 fn records_and_groups(tools: &Tools) {

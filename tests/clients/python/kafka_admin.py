@@ -177,8 +177,8 @@ def listings(client_id):
 def names():
     for path in ["namespaces/public/shop", "persistent/public/shop/carts"]:
         web(NODES[1][PULSAR], "PUT", f"/admin/v2/{path}")
-    same(listings("adminclient-1") | listings("a->b|MirrorSourceConnector|replication-source-admin"), {False})
-    same(listings("consumer-readers-1"), {True})
+    same(listings("kafka-configs") | listings("a->b|MirrorSourceConnector|replication-source-admin"), {False})
+    same(listings("consumer-readers-1") | listings("adminclient-1"), {True})
     act("kill", 1)
     act("start", 1, "--kafka-legal-names-for=*")
     same(listings("consumer-readers-1"), {False})

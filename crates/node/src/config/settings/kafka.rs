@@ -82,9 +82,9 @@ macro_rules! rows {
         }
 
         /// Kafka clients whose lists of topics leave out names that Apache Kafka does not allow, such as public/shop/orders: those
-        /// whose client id contains one of these words. The default matches Java's admin tools and MirrorMaker 2; `*` matches all.
+        /// whose client id contains one of these words. The default matches MirrorMaker 2 and the id `kafka-configs`; `*` matches all.
         kafka_legal_names_for: String {
-            key: "kafka.legal_names_for", flag: "kafka-legal-names-for", default: "adminclient- -source-admin",
+            key: "kafka.legal_names_for", flag: "kafka-legal-names-for", default: "kafka-configs -source-admin",
         }
 
         /// Connections of each Kafka listener at a time (`max.connections`).
