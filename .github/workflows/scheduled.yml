@@ -29,6 +29,7 @@ jobs:
           - experiment seeds tables --times 60
           - experiment seeds links --times 20
           - experiment upgrade --from 0.3.0
+          - experiment upgrade --from 0.4.0
           - conformance pulsar
     steps:
       - uses: actions/checkout@v4

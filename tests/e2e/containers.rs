@@ -8,8 +8,8 @@ use thetis_e2e::{repository, say, skip, slots, tool};
 
 use crate::packages::package;
 
-/// The chart of 0.4.0 in the git history.
-const RELEASED_CHART: &str = "145d7326:packaging/helm";
+/// The chart of 0.5.0 in the git history.
+const RELEASED_CHART: &str = "c0fdcc0b:packaging/helm";
 /// The exit code of `machine.py` for a user other than root.
 const NOT_ROOT: i32 = 77;
 
@@ -87,7 +87,7 @@ fn a_subchart_on_ipv6_outlasts_an_expired_token() {
 #[ignore = "long: cargo xtask experiment containers"]
 fn the_last_release_is_upgraded() {
     let binary = std::env::var_os("THETIS_E2E_RELEASED_BINARY");
-    let binary = binary.expect("THETIS_E2E_RELEASED_BINARY names the binary of 0.4.0");
+    let binary = binary.expect("THETIS_E2E_RELEASED_BINARY names the binary of 0.5.0");
     let directory = tempfile::tempdir().expect("a temporary directory can be made");
     let chart = directory.path().join("chart.tgz");
     let mut git = Command::new("git");

@@ -19,7 +19,7 @@ use thetis_e2e::wire::requests::{LATEST, Produced};
 use thetis_e2e::{repository, say};
 
 /// The releases whose data is kept.
-const RELEASES: &[&str] = &["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
+const RELEASES: &[&str] = &["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
 
 /// The archives grow older than the default.
 const KEEP_OFFSETS: &str = "--group-offsets-retention=36500d";

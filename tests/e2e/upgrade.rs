@@ -20,6 +20,8 @@ use crate::text_writer::TextWriter;
 
 /// The variable that names the binary of the release.
 const RELEASED_BINARY: &str = "THETIS_E2E_RELEASED_BINARY";
+/// The highest level of this release.
+const LEVEL: u64 = 3;
 /// The topics of `upgrade.py`. The first has a table.
 const TOPICS: [&str; 4] = ["plain", "decided", "orders", "moves"];
 
@@ -174,14 +176,16 @@ fn nothing_is_lost_doubled_or_wrongly_visible() {
     upgrade.restart(0);
     upgrade.restart(1);
     let early = upgrade.raise_level();
-    assert_eq!(early.status.code(), Some(1), "one node is still old: {early:?}");
+    // A cluster of 0.5.0 has the level already.
+    let code = i32::from(level < LEVEL);
+    assert_eq!(early.status.code(), Some(code), "one node is still old: {early:?}");
     assert_eq!(upgrade.nodes[0].status()["level"], level);
     upgrade.restart(2);
 
     let raised = upgrade.raise_level();
     assert!(raised.status.success(), "all nodes are new: {raised:?}");
     for node in upgrade.nodes.iter() {
-        eventually("each node has the new level", || node.status()["level"] == 3);
+        eventually("each node has the new level", || node.status()["level"] == LEVEL);
     }
     upgrade.await_progress();
     if upgrade.is_from_level_0 {

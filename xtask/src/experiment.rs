@@ -13,8 +13,8 @@ use crate::needs::{self, Need};
 use crate::{command, package, runner, spec, tools};
 
 /// The versions from which a cluster can be upgraded, and their commits. The last one is the default.
-const RELEASES: [(&str, &str); 3] =
-    [("0.2.0", "3401737"), ("0.3.0", "6da836f3"), ("0.4.0", "145d7326")];
+const RELEASES: [(&str, &str); 4] =
+    [("0.2.0", "3401737"), ("0.3.0", "6da836f3"), ("0.4.0", "145d7326"), ("0.5.0", "c0fdcc0b")];
 /// Names the binary of a release.
 const RELEASED_ENV: &str = "THETIS_E2E_RELEASED_BINARY";
 const SEED_ENV: &str = "THETIS_E2E_SEED";
@@ -376,7 +376,7 @@ mod tests {
             ("moves --nodes 5", "no option --nodes"),
             ("histories kafka --times", "--times needs a value"),
             ("seeds cluster --times long", "long is no number"),
-            ("upgrade --from 0.1.0", "0.2.0, 0.3.0, 0.4.0"),
+            ("upgrade --from 0.1.0", "0.2.0, 0.3.0, 0.4.0, 0.5.0"),
         ] {
             let arguments = Vec::from_iter(arguments.split(' '));
             let error = run(Path::new("/nonexistent"), &arguments).unwrap_err().to_string();

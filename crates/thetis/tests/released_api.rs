@@ -1,4 +1,4 @@
-//! A program against the library as it was released with 0.1.0 to 0.4.0: every public item of it, with its
+//! A program against the library as it was released with 0.1.0 to 0.5.0: every public item of it, with its
 //! signature, fields, variants and traits, and at the end two programs that run. What is not here was not
 //! promised (docs/compatibility.md).
 //!
@@ -654,5 +654,89 @@ mod fourth_release {
     #[test]
     fn items_have_their_signatures() {
         given::<u64>(thetis_journal::Options::default().first_file_bytes);
+    }
+}
+
+/// What 0.5.0 added.
+mod fifth_release {
+    use thetis::{Fault, FaultCode, JobReport, Maintenance, Severity};
+
+    use super::*;
+
+    #[test]
+    fn items_have_their_signatures() {
+        shared::<Maintenance>();
+        handle::<JobReport>();
+        handle::<Fault>();
+        value::<FaultCode>();
+        value::<Severity>();
+        given::<fn(&Thetis, Duration) -> Done<Maintenance>>(Thetis::maintain);
+        given::<fn(&Maintenance) -> Vec<JobReport>>(Maintenance::jobs);
+        given::<fn(&Maintenance) -> Vec<Fault>>(Maintenance::faults);
+        given::<fn(FaultCode, String, String) -> Fault>(Fault::new);
+        given::<fn(Fault, Duration) -> Fault>(Fault::aged);
+        given::<[fn(&Fault) -> bool; 2]>([Fault::is_transient, Fault::is_stopped]);
+        given::<[fn(FaultCode) -> &'static str; 2]>([FaultCode::name, FaultCode::remedy]);
+        given::<fn(FaultCode) -> Severity>(FaultCode::severity);
+        given::<&[FaultCode]>(FaultCode::ALL);
+        given::<Duration>(thetis_wal::object::Options::default().erase_within);
+    }
+
+    #[test]
+    fn reports_have_their_fields() {
+        let _ = |report: JobReport| {
+            given::<&'static str>(report.name);
+            given::<Option<Duration>>(report.since_success);
+            given::<Duration>(report.due_for);
+            given::<u64>(report.failures);
+            given::<Option<(String, Duration)>>(report.last_error);
+            given::<Option<Fault>>(report.fault);
+        };
+        let _ = |fault: Fault| {
+            given::<FaultCode>(fault.code);
+            given::<[String; 2]>([fault.subject, fault.what]);
+            given::<Duration>(fault.age);
+        };
+        let _ = |severity: Severity| match severity {
+            Severity::Stopped | Severity::Lasting | Severity::Transient | Severity::Warning => {}
+        };
+    }
+
+    #[test]
+    fn fault_codes_have_their_names() {
+        for (code, name) in [
+            (FaultCode::JobOverdue, "job_overdue"),
+            (FaultCode::JobPanicked, "job_panicked"),
+            (FaultCode::AppendsWaiting, "appends_waiting"),
+            (FaultCode::ReadsWaiting, "reads_waiting"),
+            (FaultCode::RecordsUnreadable, "records_unreadable"),
+            (FaultCode::FileDamaged, "file_damaged"),
+            (FaultCode::StorageStopped, "storage_stopped"),
+            (FaultCode::DiskHanging, "disk_hanging"),
+            (FaultCode::DiskFull, "disk_full"),
+            (FaultCode::DiskFilling, "disk_filling"),
+            (FaultCode::BucketUnavailable, "bucket_unavailable"),
+            (FaultCode::BucketRefusing, "bucket_refusing"),
+            (FaultCode::BookKeeperDegraded, "bookkeeper_degraded"),
+            (FaultCode::MetadataUnavailable, "metadata_unavailable"),
+            (FaultCode::MetadataDamaged, "metadata_damaged"),
+            (FaultCode::MetadataRestored, "metadata_restored"),
+            (FaultCode::NodeUnavailable, "node_unavailable"),
+            (FaultCode::NodeUnfit, "node_unfit"),
+            (FaultCode::ShardUnserved, "shard_unserved"),
+            (FaultCode::ShardWithoutQuorum, "shard_without_quorum"),
+            (FaultCode::ShardUnderreplicated, "shard_underreplicated"),
+            (FaultCode::ReplicaDamaged, "replica_damaged"),
+            (FaultCode::ClockWrong, "clock_wrong"),
+            (FaultCode::CertificateExpired, "certificate_expired"),
+            (FaultCode::CertificateExpiring, "certificate_expiring"),
+            (FaultCode::TableDegraded, "table_degraded"),
+            (FaultCode::LinkDegraded, "link_degraded"),
+            (FaultCode::DnsFailing, "dns_failing"),
+            (FaultCode::ForeignNode, "foreign_node"),
+            (FaultCode::UnsafeSetting, "unsafe_setting"),
+        ] {
+            assert_eq!(code.name(), name);
+        }
     }
 }

@@ -1,6 +1,6 @@
 """Writes what the protocols keep besides plain records with a release, and checks it with a later one: transactions,
 compaction, offsets of groups, users and ACLs, Pulsar's subscriptions, schemas and policies, text topics with segments,
-quotas, the schema registry, tables, a partition that has moved, a link, and regrouped files.
+quotas, the schema registry, tables, a partition that has moved, a link, regrouped files, and what undo keeps.
 
 `write --program THETIS --nodes N --out DIRECTORY` starts one node or a cluster of the release, writes, kills all nodes,
 and lists what was acknowledged in acknowledged.json; tests/released/README.md says how it is run.
@@ -36,8 +36,16 @@ from released_common import (
 )
 from released_links import check_link, write_link
 from released_moves import check_moved, write_moved
-from released_pulsar import check_pulsar, check_pulsar_transactions, write_pulsar, write_pulsar_transactions
+from released_pulsar import (
+    check_pulsar,
+    check_pulsar_transactions,
+    check_shared_acknowledgements,
+    write_pulsar,
+    write_pulsar_transactions,
+    write_shared_acknowledgements,
+)
 from released_schemas import check_cdc, check_registry, check_tables, write_cdc, write_registry, write_tables
+from released_undo import check_undo, write_undo
 
 TEXT_TOKEN = "a-token-of-the-tests"
 # The nodes of a cluster store each other's addresses, so they get hosts that nothing else uses.
@@ -409,6 +417,8 @@ def write(options):
         "group": write_group(node),
         "text": write_text(node),
         "pulsar": write_pulsar(node),
+        "undo": write_undo(node),
+        "shared_acknowledgements": write_shared_acknowledgements(node),
         "acls": write_access(node),
         "transactions": write_transactions(node),
         "pulsar_transactions": write_pulsar_transactions(node),
@@ -444,6 +454,10 @@ def check(options):
         check_regrouped(options, wanted["regrouped"])
         check_cdc(options, wanted["cdc"], options.round)
         check_link(options, argparse.Namespace(kafka=options.source), wanted["link"], options.round)
+    # From 0.5.0 on.
+    if "undo" in wanted:
+        check_undo(options, wanted["undo"], options.round)
+        check_shared_acknowledgements(options, wanted["shared_acknowledgements"])
 
 
 if __name__ == "__main__":

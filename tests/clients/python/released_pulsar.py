@@ -1,6 +1,7 @@
 """Pulsar's part of released_protocols.py: messages, subscriptions, transactions, schemas and policies."""
 
 import json
+import socket
 
 import pulsar
 
@@ -220,3 +221,29 @@ def check_pulsar_transactions(node, wanted):
     transaction = coordinator.begin()
     expect(transaction in wanted["ids"], False, "a new transaction has the id of an old one")
     coordinator.end(transaction)
+
+
+def write_shared_acknowledgements(node):
+    """Two subscriptions acknowledge in one TCP segment and ask for no response, so they share a record of the cursor log."""
+    topic = wire.full("together")
+    producer = connected(wire.Producer, node, topic)
+    values = ["one", "two", "three"]
+    ids = [producer.send(value) for value in values]
+    connection = wire.Connection(producer.owner(topic))
+    names = ["first", "second"]
+    for consumer, name in enumerate(names):
+        connection.ask(wire.SUBSCRIBE, {1: topic, 2: name, 3: wire.SHARED, 4: consumer, 5: next(wire.numbers), 13: 1})
+    connection.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
+    for consumer in range(len(names)):
+        connection.tell(wire.ACK, {1: consumer, 2: False, 3: ids[consumer]})
+    connection.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 0)
+    # Its response shows that the log is durable up to here.
+    connection.ask(wire.SUBSCRIBE, {1: topic, 2: "last", 3: wire.SHARED, 4: len(names), 5: next(wire.numbers)})
+    return {name: values[:consumer] + values[consumer + 1 :] for consumer, name in enumerate(names)}
+
+
+def check_shared_acknowledgements(node, wanted):
+    for name, left in wanted.items():
+        subscriber = connected(wire.Consumer, node, "together", wire.SHARED, None, name)
+        expect(subscriber.values(len(left)), left, f"the subscription {name}")
+        subscriber.request(wire.CLOSE_CONSUMER)

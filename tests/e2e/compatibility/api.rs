@@ -188,6 +188,8 @@ fn commands() {
     let mut found = Found::default();
     for (command, arguments) in [
         ("health", ""),
+        ("jobs", ""),
+        ("export", ""),
         ("search", "lake coffee"),
         ("table list", ""),
         ("table show", "lake"),
@@ -213,7 +215,25 @@ fn commands() {
     ] {
         add_command(&mut found, &server, command, arguments);
     }
+    add_undo_commands(&mut found, &server);
+    // Whether these are known depends on the moment. `api.txt` has their types.
+    if let Some(items) = found.0.get_mut("thetis jobs --json") {
+        items.retain(|item| !["success", "error", "fault"].iter().any(|it| item.contains(it)));
+    }
     found.keeps("api-commands.txt");
+}
+
+/// Creates a topic from a file, and deletes it twice.
+fn add_undo_commands(found: &mut Found, server: &Server) {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file can be made");
+    let state = "[[topic]]\nname = 'undone'\nsettings = { 'thetis.undo.ms' = '3600000' }\n";
+    std::fs::write(&file, state).expect("a file can be written");
+    add_command(found, server, "apply", &file.path().display().to_string());
+    server.api().ok("DELETE", "/topics/undone", None);
+    add_command(found, server, "topic deleted", "");
+    add_command(found, server, "topic restore", "undone");
+    server.api().ok("DELETE", "/topics/undone", None);
+    add_command(found, server, "topic purge", "undone");
 }
 
 fn add_command(found: &mut Found, server: &Server, command: &str, arguments: &str) {

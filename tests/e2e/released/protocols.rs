@@ -1,6 +1,6 @@
 //! What the protocols keep besides plain records, as one node and as a cluster of a release left it: transactions,
 //! compaction, users and ACLs, Pulsar's subscriptions, schemas and policies; from 0.3.0 on also the registry, tables and
-//! a partition that has moved; from 0.4.0 on a link, regrouped files and a `cdc` table.
+//! a partition that has moved; from 0.4.0 on a link, regrouped files and a `cdc` table; from 0.5.0 on what undo keeps.
 //! `released_protocols.py` wrote it and checks it.
 
 use std::fs;
@@ -20,7 +20,7 @@ use thetis_e2e::wait::{eventually, such_that};
 use super::{KEEP_OFFSETS, acknowledged, unpack};
 
 /// The releases that have these protocols.
-const RELEASES: &[&str] = &["0.2.0", "0.3.0", "0.4.0"];
+const RELEASES: &[&str] = &["0.2.0", "0.3.0", "0.4.0", "0.5.0"];
 
 /// Where the nodes of the archived clusters reach each other. They have stored these addresses.
 const CLUSTER_ADDRESSES: [&str; 3] = ["127.84.72.1:9384", "127.84.72.2:9384", "127.84.72.3:9384"];

@@ -1,4 +1,4 @@
-//! A program against the client of the text protocol as it was released with 0.1.0 to 0.4.0: every public
+//! A program against the client of the text protocol as it was released with 0.1.0 to 0.5.0: every public
 //! item of `thetis_text::client` and what its signatures name, and at the end a program that runs. The rules are
 //! those of `crates/thetis/tests/released_api.rs`.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]

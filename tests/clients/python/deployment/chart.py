@@ -176,7 +176,7 @@ def changes() -> None:
 
 
 def replace_release(clients: Clients) -> None:
-    assert "0.4.0" in run("kubectl exec thetis-0 -- thetis --version")
+    assert "0.5.0" in run("kubectl exec thetis-0 -- thetis --version")
     level = status()["level"]
     helm = start("helm", ["sh", "-c", manual(GUIDE, "--timeout 1h")])
     until("the rollout begins", lambda: not is_rolled_out())
@@ -185,11 +185,11 @@ def replace_release(clients: Clients) -> None:
     assert {pod["spec"]["containers"][0]["image"] for pod in pods().values()} == {IMAGE}
     clients.await_progress()
     run("kubectl exec thetis-0 -- thetis cluster upgrade")
-    until("the level is raised", lambda: status()["level"] > level)
+    assert status()["level"] == level, "this release adds no level"
 
 
 def upgrade() -> None:
-    load_image(make_image("thetis:0.4.0", Path("released/thetis")))
+    load_image(make_image("thetis:0.5.0", Path("released/thetis")))
     write_trial_values()
     run("helm install thetis released/chart.tgz --values values.yaml --wait")
     under_load(replace_release, lose_all_pods)
