@@ -79,6 +79,10 @@ pub enum Error {
     /// The object store is another than the one with this directory's objects, or unsuitable.
     #[error(transparent)]
     Store(#[from] thetis_wal::object::marker::StoreError),
+    /// The journal or the metadata is missing, an older copy or another store's. Where the message names the setting
+    /// `data.restored`, a program calls [`Thetis::open_restored`](crate::Thetis::open_restored).
+    #[error(transparent)]
+    Mismatch(#[from] thetis_wal::ownership::OwnershipError),
     /// The index of the object store cannot be read.
     #[error(transparent)]
     Objects(#[from] thetis_wal::object::OpenError),
@@ -262,6 +266,7 @@ impl Error {
             Error::Open(OpenError::Meta(error)) => error.kind(),
             Error::Objects(error) => error.kind(),
             Error::Store(error) => error.kind(),
+            Error::Mismatch(error) => error.kind(),
             Error::Open(OpenError::Record { .. })
             | Error::Framing { .. }
             | Error::ReaderRecord { .. } => ErrorKind::Corrupt,

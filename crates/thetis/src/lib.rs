@@ -71,6 +71,7 @@
 //! This crate has the library's interface and assembles the storage crates, which contain all rules of
 //! storage.
 
+mod assemble;
 mod background;
 mod clock;
 mod error;

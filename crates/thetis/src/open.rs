@@ -1,39 +1,24 @@
-//! Opening a directory: assembles journal, metadata and core. The server uses this too, so a directory
-//! of the library can be served later, and the other way round.
-//!
-//! ```text
-//! DIR/journal/     the journal (docs/formats/journal.md)
-//! DIR/meta.redb    metadata (docs/formats/meta.md)
-//! ```
+//! An open directory, and its options. `crate::assemble` opens its parts.
 //!
 //! Several such directories under one root, by key, are named in `crate::keyed`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Weak};
-use std::thread;
+use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_catalog::bucket::backup::Backup;
-use thetis_catalog::bucket::series::Scope;
-use thetis_catalog::{
-    Catalog, CatalogError, Defaults, Format, Partition, Partitions, Topic, TopicSpec,
-};
-use thetis_journal::{Journal, OpenError, OsDisk, Recovery};
-use thetis_meta::{EMBEDDED_FILE, EmbeddedStore, MetaError, MetaStore, Refusal};
+use thetis_catalog::{Catalog, CatalogError, Format, Partition, Partitions, Topic, TopicSpec};
+use thetis_journal::{Journal, Recovery};
 use thetis_object::ObjectStore;
-use thetis_stream::{Engines, Limits, Materializing, OpenReport, Store};
-use thetis_types::clock::{Clock, Entropy};
+use thetis_stream::{Materializing, OpenReport};
 use thetis_types::{Durability, Fault};
 use thetis_wal::journal::JournalWal;
-use thetis_wal::object::{ObjectWal, marker};
-use thetis_wal::{AppendError, OpenWal, Reclaimed, Wal};
+use thetis_wal::{AppendError, OpenWal, Reclaimed};
 
-use crate::clock::{SystemClock, SystemEntropy};
+use crate::assemble::{Assembled, assemble};
 use crate::error::Error;
 use crate::keyed::keyed_dir;
 use crate::readers::{Readers, Registry};
-use crate::recover::RECOVERED_CLUSTER_FILE;
 use crate::stream::Stream;
 
 /// How long bytes wait for a flush that nobody asks for: [`Flush::Never`]. A full file is sealed,
@@ -42,12 +27,6 @@ const NEVER: Duration = Duration::from_secs(10);
 
 /// The shortest time between two flushes that nobody asks for.
 const FLUSH_INTERVAL_MIN: Duration = Duration::from_millis(1);
-
-/// The longest that an open waits for what this process is letting go of, about.
-const IN_USE_WAIT_MAX: Duration = Duration::from_secs(5);
-
-/// Time between two looks whether it still is.
-const IN_USE_LOOK: Duration = Duration::from_millis(5);
 
 /// When appended records are flushed to the device. Sets the default [`Durability`]; a stream may have
 /// its own.
@@ -131,7 +110,8 @@ impl Thetis {
     /// dropped the directory, unfinished appends may still use it; the call waits up to 5 s for them.
     ///
     /// # Errors
-    /// Another process uses the directory, a newer release wrote it, or the disk failed.
+    /// Another process uses the directory, a newer release wrote it, or the disk failed; or a part of it is missing, an
+    /// older copy or another store's ([`Error::Mismatch`]).
     pub fn open(dir: impl AsRef<Path>) -> Result<Thetis, Error> {
         Ok(Thetis::open_with(dir, Options::default())?.0)
     }
@@ -141,9 +121,7 @@ impl Thetis {
     /// # Errors
     /// As [`Thetis::open`].
     pub fn open_with(dir: impl AsRef<Path>, options: Options) -> Result<(Thetis, Opened), Error> {
-        let (thetis, recovery) = Thetis::open_unloaded(dir, options, None)?;
-        let streams = thetis.catalog.load()?;
-        Ok((thetis, Opened { recovery, streams }))
+        Thetis::open_restored(dir, options, "")
     }
 
     /// [`Thetis::open_with`] for servers, which returns before streams are loaded, of which there may be very many.
@@ -156,59 +134,34 @@ impl Thetis {
         options: Options,
         bookkeeper: Option<OpenWal>,
     ) -> Result<(Thetis, Recovery), Error> {
-        let dir = dir.as_ref();
-        let defaults = Defaults::new(options.topic_defaults)?;
-        let directory = |source| Error::Directory { path: dir.display().to_string(), source };
-        if dir.join(RECOVERED_CLUSTER_FILE).exists() {
-            return Err(Error::RecoveredCluster { path: dir.display().to_string() });
-        }
-        if let (Some(objects), false) = (&options.objects, dir.join(EMBEDDED_FILE).exists()) {
-            check_unused(&*objects.store, dir)?;
-        }
-        // Before the journal is opened, which would make its files differ from those of the other replicas.
-        if dir.join("member.id").exists() {
-            return Err(MetaError::from(thetis_meta::Refusal::OfMember).into());
-        }
-        std::fs::create_dir_all(dir).map_err(directory)?;
-        let disk = Arc::new(OsDisk::new(dir.join("journal")).map_err(directory)?);
-        let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
-        let open = || JournalWal::open(disk.clone(), options.journal.clone());
-        let open = || when_free(open, is_journal_held);
-        let (opened, meta) = beside_meta(dir, &clock, open);
-        let (wal, recovery) = opened?;
-        let wal = Arc::new(wal);
-        let meta = match meta {
-            Some(Ok(meta)) => meta,
-            // The store that had the journal has let go of it, and does so of the rest.
-            _ => when_free(|| EmbeddedStore::open(dir, clock.clone()), is_meta_in_use)?,
-        };
-        let mut meta: Arc<dyn MetaStore> = Arc::new(meta);
-        let materializing = options.objects.as_ref().map(|objects| objects.materializing.clone());
-        let limits = Limits {
-            durability: options.durability,
-            materializing: materializing.unwrap_or_default(),
-            ..Limits::default()
-        };
-        let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
-        let mut bucket = None;
-        let mut objects: Option<Arc<dyn Wal>> = None;
-        if let Some(Objects { store, options, .. }) = options.objects {
-            let store = marker::recognise(store, meta.clone(), entropy.clone())?;
-            let backup = Backup::start(meta, store.clone(), Scope::Node);
-            let backup = backup.map_err(|source| Error::Thread { source })?;
-            let records = backup.gate(store.clone(), Weak::new());
-            meta = backup;
-            bucket = Some(store);
-            let wal =
-                ObjectWal::open(records, meta.clone(), clock.clone(), entropy.clone(), options)?;
-            // This process has the directory, and its metadata, for itself.
-            objects = Some(Arc::new(wal.with_commit_records(|| true)));
-        }
-        let bookkeeper =
-            bookkeeper.map(|open| open(meta.clone())).transpose().map_err(directory)?;
-        let engines = Engines { journal: Some(wal.clone()), bookkeeper, objects };
-        let store = Store::open_unloaded(engines, meta, clock, entropy, limits)?;
-        let catalog = Arc::new(Catalog::open_unloaded(Arc::new(store), defaults, bucket)?);
+        Thetis::open_for_server(dir.as_ref(), options, bookkeeper, "")
+    }
+
+    /// [`Thetis::open_with`] for a directory that was restored from a backup, and whose original is stopped for good. It
+    /// takes over the bucket, and accepts a journal or a bucket that is older than the metadata, with the loss of their
+    /// newer records. `name` names this restore, for example by its date; each name has that effect only once.
+    ///
+    /// # Errors
+    /// As [`Thetis::open`].
+    pub fn open_restored(
+        dir: impl AsRef<Path>,
+        options: Options,
+        name: &str,
+    ) -> Result<(Thetis, Opened), Error> {
+        let (thetis, recovery) = Thetis::open_for_server(dir.as_ref(), options, None, name)?;
+        let streams = thetis.catalog.load()?;
+        Ok((thetis, Opened { recovery, streams }))
+    }
+
+    /// [`Thetis::open_unloaded`] with the name of a restore, which may be empty.
+    #[doc(hidden)]
+    pub fn open_for_server(
+        dir: &Path,
+        options: Options,
+        bookkeeper: Option<OpenWal>,
+        restored: &str,
+    ) -> Result<(Thetis, Recovery), Error> {
+        let Assembled { catalog, wal, recovery } = assemble(dir, options, bookkeeper, restored)?;
         let readers =
             Arc::new(Readers::new(Registry::open(catalog.store().clone())?, catalog.clone()));
         Ok((Thetis { catalog, wal, readers }, recovery))
@@ -340,6 +293,7 @@ impl Thetis {
     pub fn close(self) -> Result<(), Error> {
         self.readers.check_process()?;
         let saved = self.readers.registry().save_all();
+        self.catalog.store().engines().release();
         let closed = self.catalog.store().close();
         // After it, damage in the last change is told from a write that a crash tore. Where it fails
         // nothing is lost.
@@ -374,78 +328,4 @@ fn check_served(topic: &Topic) -> Result<(), Error> {
         });
     }
     Ok(())
-}
-
-/// Refuses a bucket that has what another directory wrote: a new one would give the same numbers to
-/// other logs, and its topics would take the place of those that can still be recovered.
-fn check_unused(objects: &dyn ObjectStore, dir: &Path) -> Result<(), Error> {
-    match marker::is_unused(objects) {
-        Ok(true) => Ok(()),
-        Ok(false) => Err(Error::BucketInUse { path: dir.display().to_string() }),
-        Err(source) => Err(Error::Bucket { source }),
-    }
-}
-
-/// What `open` gives, and metadata that was opened meanwhile: of very many streams, either takes long. A directory
-/// without metadata gets none before the journal is there.
-fn beside_meta<T>(
-    dir: &Path,
-    clock: &Arc<dyn Clock>,
-    open: impl FnOnce() -> T,
-) -> (T, Option<Result<EmbeddedStore, MetaError>>) {
-    if !dir.join(EMBEDDED_FILE).exists() {
-        return (open(), None);
-    }
-    thread::scope(|scope| {
-        let meta = thread::Builder::new().name("thetis-open".into());
-        let meta = meta.spawn_scoped(scope, || EmbeddedStore::open(dir, clock.clone()));
-        let opened = open();
-        // Without a thread, or where it failed, it is opened afterwards.
-        (opened, meta.ok().and_then(|meta| meta.join().ok()))
-    })
-}
-
-/// Another process that has the directory keeps it, this one may be letting go of it.
-fn is_journal_held(error: &OpenError) -> bool {
-    matches!(error, OpenError::Held)
-}
-
-fn is_meta_in_use(error: &MetaError) -> bool {
-    matches!(error, MetaError::Refused(Refusal::InUse { .. }))
-}
-
-/// What `open` gives once nobody else has the directory, or its refusal when that takes too long.
-/// Whoever drops the last handle cannot wait for what the store still owes: it may be a task, or the
-/// thread that the answer comes from. So whoever opens does.
-fn when_free<T, E>(open: impl Fn() -> Result<T, E>, is_in_use: fn(&E) -> bool) -> Result<T, E> {
-    for _ in 0..IN_USE_WAIT_MAX.as_millis() / IN_USE_LOOK.as_millis() {
-        match open() {
-            Err(error) if is_in_use(&error) => thread::sleep(IN_USE_LOOK),
-            opened => return opened,
-        }
-    }
-    open()
-}
-
-#[cfg(test)]
-mod tests {
-    use std::cell::RefCell;
-
-    use super::*;
-
-    /// Each half of the directory has a lock of its own, and is let go of after the first refusal.
-    #[test]
-    fn an_open_waits_for_what_is_being_let_go_of() {
-        let dir = tempfile::tempdir().unwrap();
-        let disk = Arc::new(OsDisk::new(dir.path()).unwrap());
-        let journal = || JournalWal::open(disk.clone(), thetis_journal::Options::default());
-        let clock = Arc::new(SystemClock::default());
-        let meta = || EmbeddedStore::open(dir.path(), clock.clone());
-        let held = RefCell::new((Some(journal().unwrap()), Some(meta().unwrap())));
-        let journal = || journal().inspect_err(|_| drop(held.borrow_mut().0.take()));
-        let meta = || meta().inspect_err(|_| drop(held.borrow_mut().1.take()));
-        assert!(when_free(journal, is_journal_held).is_ok());
-        assert!(when_free(meta, is_meta_in_use).is_ok());
-        assert!(held.borrow().0.is_none() && held.borrow().1.is_none(), "both were in use");
-    }
 }

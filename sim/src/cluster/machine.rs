@@ -208,6 +208,7 @@ impl Machine {
             is_founder: self.node == 1,
             has_external_metadata: shared.bucket.is_some(),
             boot: None,
+            claimant: Default::default(),
             node: Node { rack: (shared.rack_of)(self.node), ..Node::default() },
             address: port.listen(self.port, &replica_service),
             replica_service,

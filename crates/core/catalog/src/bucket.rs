@@ -13,6 +13,7 @@
 //! | `backup` | writing them |
 //! | `heartbeat` | when a node shows that it runs |
 //! | `gate` | that records reach the bucket after their metadata |
+//! | `refresh` | reading them into metadata that is from a backup |
 //! | `fence` | that a cluster stops once another is restored from its bucket |
 
 pub mod backup;
@@ -20,6 +21,7 @@ pub mod fence;
 mod gate;
 pub mod heartbeat;
 pub mod kept;
+pub mod refresh;
 pub mod series;
 mod tail;
 

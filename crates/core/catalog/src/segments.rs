@@ -67,7 +67,9 @@ impl Catalog {
         let next = self.shards.plan_after(open.part().shard(), spec)?;
         record.partitions.push(next.id().0);
         record.segments.push(TopicSegment { number, start: end.0, end: None });
-        self.replace(&topic, record, vec![next]).map(drop)
+        self.replace(&topic, record, vec![next])?;
+        self.shards.store(open.part().shard()).inspect(|it| it.engines().note_ended(open.part()));
+        Ok(())
     }
 
     /// Takes the segments out of `topic` whose records were all trimmed, if this node serves them. The first one stays:

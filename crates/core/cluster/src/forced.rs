@@ -211,6 +211,11 @@ impl Running {
     }
 }
 
+/// Whether an operator has accepted that the journal of the shard with the metadata `meta` may be older.
+pub(crate) fn may_be_older(meta: &dyn MetaStore) -> Result<bool, thetis_meta::MetaError> {
+    Ok(meta.get(&Key::of(OLDER_JOURNAL))?.is_some())
+}
+
 /// At the first open after a way back, takes the shard's streams back to what its journal has. `meta` is the shard's part.
 pub(crate) fn accept_older_journal(store: &Store, meta: &dyn MetaStore) -> Result<(), OpenError> {
     let key = Key::of(OLDER_JOURNAL);

@@ -53,6 +53,7 @@ mod balance;
 mod balancer;
 mod caught_up;
 mod confirmed;
+mod copies;
 mod damage;
 mod error;
 mod fitness;
@@ -115,6 +116,7 @@ use thetis_types::clock::Clock as _;
 use thetis_types::jobs::Jobs;
 use thetis_types::sync::Mutex;
 use thetis_types::thread::{self, JoinHandle};
+pub use thetis_wal::ownership::Claimant;
 
 use presence::Presence;
 use records::{NodeRecord, ReplicaRecord, State, Term};
@@ -139,6 +141,8 @@ pub struct Options {
     pub has_external_metadata: bool,
     /// The boot of its machine, if the system tells it.
     pub boot: Option<Boot>,
+    /// Its directory and its process, for the claims on a bucket and on BookKeeper.
+    pub claimant: Claimant,
     /// What others are to know of it. With the number 0, the cluster chooses one.
     pub node: Node,
     /// Where other nodes reach the replicas that this one keeps, `host:port`.
@@ -171,6 +175,7 @@ struct Running {
     replica_service: Arc<ReplicaService>,
     journal: thetis_journal::Options,
     objects: Option<objects::Bucket>,
+    copies: Arc<copies::CopyCheck>,
     bookkeeper: Option<thetis_wal::OpenWal>,
     /// Whether the metadata is outside the nodes, and records can be.
     is_disposable: bool,
@@ -225,7 +230,9 @@ impl Cluster {
     ) -> Result<Cluster, Error> {
         let Options { mut environment, defaults, name, node, address, replica_service, .. } =
             options;
-        let objects = options.objects.map(|it| objects::Bucket::open(it, &mut environment));
+        let copies = copies::CopyCheck::new(&environment, options.claimant);
+        let objects =
+            options.objects.map(|it| objects::Bucket::open(it, &mut environment, &copies));
         let objects = objects.transpose()?;
         let has_shared_storage = objects.is_some() || options.bookkeeper.is_some();
         let clock = Arc::new(time::ClusterClock::new(environment.clock));
@@ -239,6 +246,8 @@ impl Cluster {
         let at_start = options.has_external_metadata.then(read_state).transpose()?;
         let me = retry(keep_waiting, || register(&*meta, record.clone(), options.is_founder))?;
         replica_service.network().identify(me);
+        copies.identify(me);
+        objects.iter().for_each(|it| copies.refresh(&it.objects, &defaults));
         let presence = retry(keep_waiting, || Ok(Presence::begin(&environment, me)?))?;
         let state = read_state()?;
         // It may have risen while this node registered.
@@ -252,6 +261,7 @@ impl Cluster {
             replica_service,
             journal: options.journal,
             objects,
+            copies,
             bookkeeper: options.bookkeeper,
             is_disposable: options.has_external_metadata && has_shared_storage,
             confirmed: at_start.map(confirmed::Confirmed::since),
@@ -326,7 +336,7 @@ impl Cluster {
                 scope.spawn(move || match state {
                     Some(state) => node.hand_over(served, served.better_leader(node.me, state)),
                     None => {
-                        node.flush(served);
+                        node.flush(served, false);
                         node.let_go(served.shard, served);
                     }
                 });

@@ -15,7 +15,11 @@ use thetis_object::ObjectStore;
 use thetis_stream::Materializing;
 use thetis_types::ShardId;
 use thetis_wal::Wal;
+use thetis_wal::object::owned::OwnedBucket;
 use thetis_wal::object::{ObjectWal, erase, marker};
+use thetis_wal::ownership::Identity;
+
+use crate::copies::CopyCheck;
 
 /// Where shards keep records in objects, and how.
 pub struct Objects {
@@ -29,7 +33,7 @@ pub struct Objects {
 
 /// The object store of a running node.
 pub(crate) struct Bucket {
-    pub(crate) objects: Objects,
+    pub(crate) objects: Arc<Objects>,
     backup: Arc<Backup>,
     fence: Arc<Fence>,
 }
@@ -43,7 +47,12 @@ impl crate::Running {
 
 impl Bucket {
     /// Backs up what is changed through `environment.meta` from now on, beside the objects of the first shard.
-    pub(crate) fn open(objects: Objects, environment: &mut Environment) -> io::Result<Bucket> {
+    pub(crate) fn open(
+        objects: Objects,
+        environment: &mut Environment,
+        copies: &Arc<CopyCheck>,
+    ) -> io::Result<Bucket> {
+        let objects = Arc::new(objects);
         let first = (objects.place)(ShardId(0))?;
         let fence = Fence::new(
             Arc::clone(&first),
@@ -52,6 +61,7 @@ impl Bucket {
             environment.entropy.next_u64(),
         );
         let first = fence.guard(marker::follow(first, &environment.meta));
+        let first = copies.guard_backup(Arc::clone(&objects), first);
         let backup = Backup::start(Arc::clone(&environment.meta), first, Scope::Cluster)?;
         environment.meta = backup.clone();
         Ok(Bucket { objects, backup, fence })
@@ -62,18 +72,19 @@ impl Bucket {
         &self,
         shard: ShardId,
         meta: &Arc<dyn MetaStore>,
+        identity: &Arc<Identity>,
         catalog: &Arc<Catalog>,
     ) -> io::Result<Arc<dyn Wal>> {
-        let Environment { clock, entropy, .. } = catalog.environment().clone();
-        let store = (self.objects.place)(shard)?;
-        let store = marker::recognise(store, Arc::clone(meta), Arc::clone(&entropy));
-        let store = self.fence.guard(store.map_err(io::Error::other)?);
-        let store = self.backup.gate(store, Arc::downgrade(catalog));
+        let clock = Arc::clone(&catalog.environment().clock);
+        // The fence is innermost, so that a fenced cluster does not take the claim back.
+        let store = self.fence.guard((self.objects.place)(shard)?);
+        let bucket = OwnedBucket::open(store, identity).map_err(io::Error::other)?;
+        let store = self.backup.gate(Arc::clone(&bucket.store), Arc::downgrade(catalog));
         let mut options = self.objects.options.clone();
         if let Some(cache) = &mut options.disk_cache {
             cache.directory.push(shard.to_string());
         }
-        let wal = ObjectWal::open(store, Arc::clone(meta), clock, entropy, options);
+        let wal = ObjectWal::open_owned(store, bucket, Arc::clone(meta), clock, options);
         // The term guards `meta`, so the engine is its only writer.
         let catalog = Arc::downgrade(catalog);
         let is_understood =
@@ -86,13 +97,16 @@ impl Bucket {
         &self,
         shard: ShardId,
         meta: &Arc<dyn MetaStore>,
+        identity: &Arc<Identity>,
         catalog: &Arc<Catalog>,
         check_retired: &dyn Fn() -> io::Result<()>,
     ) -> io::Result<()> {
         let mut store = self.fence.guard((self.objects.place)(shard)?);
         // A shard that never had objects may have no marker either.
         if erase::has_logs(&*store)? {
-            store = self.backup.gate(marker::follow(store, meta), Arc::downgrade(catalog));
+            let bucket = OwnedBucket::over(marker::follow(store, meta), identity);
+            store =
+                self.backup.gate(bucket.map_err(io::Error::other)?.store, Arc::downgrade(catalog));
         }
         erase::erase(&*store, &**meta, check_retired)
     }

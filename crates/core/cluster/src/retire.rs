@@ -143,7 +143,7 @@ impl Running {
     fn retire(&self, served: &Served) -> Result<(), Error> {
         let shard = served.shard;
         // SUBTLE: the store stops before the check. Otherwise a partition could come in between, take records, and lose them.
-        self.flush(served);
+        self.flush(served, false);
         self.let_go(shard, served);
         let is_checked = !planted("retire: a shard is checked before it stops")
             && !planted("retire: earlier parts do not count");
@@ -203,7 +203,13 @@ impl Running {
         };
         check_retired()?;
         if let Some(bucket) = &self.objects {
-            bucket.erase_shard(shard, &meta, &self.catalog, &check_retired)?;
+            bucket.erase_shard(
+                shard,
+                &meta,
+                &self.copies.identity(&meta),
+                &self.catalog,
+                &check_retired,
+            )?;
         }
         host.erase_ledgers(Arc::clone(&meta))?;
         thetis_stream::erase_streams(&*meta)?;

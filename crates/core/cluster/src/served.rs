@@ -6,17 +6,18 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
-use thetis_catalog::shard_key;
 use thetis_journal::Journal;
-use thetis_meta::{Guard, MetaStore, ScopedStore, Version, Write};
+use thetis_meta::{Guard, Key, Version, Write};
 use thetis_replication::{FollowerState, Member, ReplicaId, ReplicatedDisk, quorum};
 use thetis_stream::{Engines, Limits, Store};
 use thetis_types::sync::{Mutex, mpsc};
 use thetis_types::{Fault, ShardId, planted, thread};
 use thetis_wal::journal::JournalWal;
+use thetis_wal::ownership::Expected;
 use thetis_wal::{FlushError, Wal};
 
 use crate::balance::{STEADY, better_leader};
+use crate::forced::{OLDER_JOURNAL, may_be_older};
 use crate::placement::Plan;
 use crate::reached::Reached;
 use crate::records::{
@@ -114,7 +115,7 @@ impl Served {
     }
 
     /// Flushes to a quorum of the replicas, but does not wait for ever for one.
-    fn close_in_time(&self, store: &Store) -> Result<(), FlushError> {
+    fn close_in_time(&self, store: &Store, is_last: bool) -> Result<(), FlushError> {
         let (closed, closing) = mpsc::sync_channel::<()>(1);
         thread::scope(|scope| {
             scope.spawn(move || {
@@ -126,6 +127,9 @@ impl Served {
                     }
                 }
             });
+            if is_last {
+                store.engines().release();
+            }
             let outcome = store.close();
             drop(closed);
             outcome
@@ -252,7 +256,7 @@ impl Running {
         opened
     }
 
-    fn open_journal(&self, shard: ShardId, served: &Served) -> Result<Arc<dyn Wal>, Error> {
+    fn open_journal(&self, shard: ShardId, served: &Served) -> Result<Arc<JournalWal>, Error> {
         let disk = Arc::clone(&served.disk);
         let options =
             thetis_journal::Options { first_file_bytes: FIRST_FILE_BYTES, ..self.journal.clone() };
@@ -272,12 +276,19 @@ impl Running {
     pub(crate) fn open_store(
         &self,
         shard: ShardId,
-        journal: Option<Arc<dyn Wal>>,
+        journal: Option<(Arc<JournalWal>, Expected)>,
         guard: Guard,
     ) -> Result<Store, Error> {
         let environment = self.environment.clone();
-        let meta = ScopedStore::new(environment.meta, shard_key(shard), Some(guard));
-        let meta: Arc<dyn MetaStore> = Arc::new(meta);
+        let meta = self.shard_meta(shard, Some(guard));
+        let identity = self.copies.identity(&meta);
+        if let Some((journal, expected)) = &journal {
+            let expected = if may_be_older(&*meta)? { Expected::Older } else { *expected };
+            if journal.identify(&identity, expected).map_err(std::io::Error::from)? {
+                let _ = meta.write(Write::put(Key::of(OLDER_JOURNAL), ""))?;
+            }
+        }
+        let journal = journal.map(|(journal, _)| journal as Arc<dyn Wal>);
         let mut limits = Limits {
             shard,
             durability: environment.durability,
@@ -285,12 +296,12 @@ impl Running {
             ..Limits::default()
         };
         let bookkeeper =
-            self.bookkeeper.as_ref().map(|open| open(Arc::clone(&meta))).transpose()?;
+            self.bookkeeper.as_ref().map(|open| open(Arc::clone(&meta), &identity)).transpose()?;
         let mut engines = Engines { journal, bookkeeper, objects: None };
         let (clock, entropy) = (environment.clock, environment.entropy);
         if let Some(bucket) = &self.objects {
             limits.materializing = bucket.objects.materializing.clone();
-            engines.objects = Some(bucket.open_shard(shard, &meta, &self.catalog)?);
+            engines.objects = Some(bucket.open_shard(shard, &meta, &identity, &self.catalog)?);
         }
         let store = Store::open_unloaded(engines, meta, clock, entropy, limits);
         Ok(store.map_err(std::io::Error::other)?)
@@ -298,7 +309,9 @@ impl Running {
 
     fn open(&self, shard: ShardId, served: &Served, guard: Guard) -> Result<(), Error> {
         let journal = (served.local != Local::Skipped).then(|| self.open_journal(shard, served));
-        let store = self.open_store(shard, journal.transpose()?, guard)?;
+        let expected =
+            if served.local == Local::Needed { Expected::Current } else { Expected::Unused };
+        let store = self.open_store(shard, journal.transpose()?.map(|it| (it, expected)), guard)?;
         store.raise_id_counter()?;
         if served.local != Local::Skipped {
             crate::forced::accept_older_journal(&store, &**store.meta())
@@ -367,12 +380,13 @@ impl Running {
         }
     }
 
-    /// Takes a shard away from clients, and flushes it to a quorum if there is one.
-    pub(crate) fn flush(&self, served: &Served) {
+    /// Takes a shard away from clients, and flushes it to a quorum if there is one. `is_last` says that no other node is
+    /// about to open it, as when the whole cluster stops.
+    pub(crate) fn flush(&self, served: &Served, is_last: bool) {
         let shard = served.shard;
         self.catalog.leave(shard);
         let store = served.store.lock().take();
-        if let Some(Err(error)) = store.map(|store| served.close_in_time(&store)) {
+        if let Some(Err(error)) = store.map(|store| served.close_in_time(&store, is_last)) {
             tracing::warn!(%shard, %error, "what was acknowledged below disk may not be on all replicas");
         }
     }
@@ -395,7 +409,7 @@ impl Running {
             served.disk.wait_for(next_leader.into(), HANDOVER_WAIT);
             self.announce(served, next_leader);
         }
-        self.flush(served);
+        self.flush(served, next_leader.is_none());
         let ready = next_leader.and_then(|next_leader| {
             Some((next_leader, served.disk.end_with(next_leader.into(), HANDOVER_WAIT)?))
         });

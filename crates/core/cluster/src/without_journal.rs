@@ -14,11 +14,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_catalog::TopicId;
-use thetis_meta::{Guard, Version, Write};
+use thetis_catalog::{TopicId, shard_key};
+use thetis_meta::{Guard, ScopedStore, Version, Write};
 use thetis_replication::fences_needed;
 use thetis_stream::Store;
 use thetis_types::{Fault, FaultCode, ShardId, planted, thread};
+use thetis_wal::ownership::forget_stamps;
 
 use crate::records::{State, Term, replicas_key, seal_replicas, status_key, term_key};
 use crate::replicas::TermOnly;
@@ -116,6 +117,8 @@ impl Running {
         let own = self.new_replicas(shard, epoch, &[self.me], &State::default())?;
         // CRASH: once the replica is named, any takeover finishes this.
         let writes = [
+            ScopedStore::new(Arc::clone(&self.environment.meta), shard_key(shard), None)
+                .outside(forget_stamps()),
             Write::put(replicas_key(shard), seal_replicas(&own)),
             Write::delete(status_key(shard)),
         ];

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use thetis_types::{Durability, Epoch, Home, Offset, Profile, StoredEntry, StreamId};
+use thetis_wal::ownership::Note;
 use thetis_wal::{
     Append, AppendError, EntryHeader, FlushError, Log, LogId, Position, ReadError, Then, Wal,
 };
@@ -74,6 +75,16 @@ impl Engines {
     /// Whether any engine may still have data of `log`.
     pub(crate) fn may_have(&self, log: LogId) -> bool {
         self.all().any(|(_, engine)| engine.may_have(log))
+    }
+
+    /// Tells the engines that `part` is continued by another part or stream. Does not block.
+    pub fn note_ended(&self, part: StreamId) {
+        self.all().for_each(|(_, engine)| engine.note(Note::Ended(part)));
+    }
+
+    /// [`Wal::release`] of each engine. The journal is first, because claims name its last stamp.
+    pub fn release(&self) {
+        self.all().for_each(|(_, engine)| engine.release());
     }
 
     /// [`Wal::keep_pace`] of a journal.

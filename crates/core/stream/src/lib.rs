@@ -63,7 +63,7 @@ pub use signal::{Listener, Signal};
 pub use state::Session;
 pub use store::{
     Limits, Medium, NewStream, NextPart, OpenError, OpenReport, Store, StreamSpec, earlier_parts,
-    erase_streams, has_streams, plan_elsewhere, reserve_parts,
+    erase_streams, has_streams, plan_elsewhere, reserve_parts, was_opened,
 };
 pub use thetis_wal::reference::{Origin, Reference, Resolver};
 pub use thetis_wal::staging::Staging;

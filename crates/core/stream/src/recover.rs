@@ -68,6 +68,11 @@ impl FoundLogs {
         self.0.iter().filter_map(|found| Some(found.logs.last()?.log)).max()
     }
 
+    /// Every log of every engine.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &RecoveredLog> {
+        self.0.iter().flat_map(|found| &found.logs)
+    }
+
     /// The number of logs, claimed or not.
     pub(crate) fn len(&self) -> usize {
         self.0.iter().map(|found| found.logs.len()).sum()

@@ -14,7 +14,8 @@ use thetis_meta::{
 use thetis_types::clock::{Clock, Entropy};
 use thetis_types::sync::{Mutex, RwLock};
 use thetis_types::thread::{self, JoinHandle};
-use thetis_types::{Durability, Epoch, Fault, IdHashes, Profile, ShardId, StreamId, planted};
+use thetis_types::{Durability, Epoch, Fault, Home, IdHashes, Profile, ShardId, StreamId, planted};
+use thetis_wal::ownership::Note;
 use thetis_wal::{FlushError, LogId};
 
 use crate::earlier::SharedCalls;
@@ -28,6 +29,8 @@ use crate::recover::{self, FoundLogs};
 pub(crate) mod arrivals;
 mod backed_up;
 mod calendar;
+mod catch_up;
+mod cover;
 mod create;
 mod delete;
 mod erase;
@@ -46,6 +49,7 @@ mod waits;
 mod without_journal;
 
 use calendar::Calendar;
+pub use catch_up::was_opened;
 pub use create::{NewStream, StreamSpec, plan_elsewhere};
 pub use erase::{erase_streams, has_streams};
 use load::Unloaded;
@@ -113,6 +117,8 @@ pub struct Store {
     tombstones: Mutex<tombstones::Tombstones>,
     /// See [`Store::withheld`]. They are not in `streams`.
     withheld: Mutex<BTreeMap<StreamId, (Stream, String)>>,
+    /// `None` unless the metadata has caught up in this opening.
+    shortfall: Option<Mutex<catch_up::Shortfall>>,
     materializers: Vec<JoinHandle<()>>,
 }
 
@@ -213,8 +219,10 @@ impl Shared {
     }
 
     /// A number for the log of a segment that is not the first of its stream.
-    pub(crate) fn new_log(&self) -> Result<LogId, MetaError> {
-        self.reserve_ids(1).map(LogId)
+    pub(crate) fn new_log(&self, stream: StreamId, home: Home) -> Result<LogId, MetaError> {
+        let log = LogId(self.reserve_ids(1)?);
+        self.engines.get(home).inspect(|engine| engine.note(Note::Log(log, stream)));
+        Ok(log)
     }
 
     /// Whether `write` happened.
@@ -327,12 +335,15 @@ impl Store {
             in_flight_bytes: AtomicU64::new(0),
             is_ended: AtomicBool::new(false),
         };
-        shared.incarnation = next_incarnation(&shared)?;
-        shared.backed_up = backed_up::BackedUp::load(&*shared.meta)?;
         let logs = FoundLogs::of(&shared.engines);
+        let is_behind = shared.is_behind(&logs)?;
+        let least = if is_behind { catch_up::last_epoch(&logs).0.saturating_add(1) } else { 0 };
+        shared.incarnation = next_incarnation(&shared, least)?;
+        shared.backed_up = backed_up::BackedUp::load(&*shared.meta)?;
         let last =
             shared.engines.all().filter_map(|(_, it)| it.last_log()).chain(logs.last()).max();
         shared.above_logs = first.0.max(last.map_or(0, |last| last.0.saturating_add(1)));
+        let shortfall = is_behind.then(|| shared.catch_up(&logs)).transpose()?.map(Mutex::new);
         let shared = Arc::new(shared);
         let streams = HashMap::with_capacity_and_hasher(logs.len(), IdHashes::default());
         let streams = Arc::new(RwLock::new(streams));
@@ -346,6 +357,7 @@ impl Store {
             unfindable: Mutex::default(),
             tombstones: Mutex::default(),
             withheld: Mutex::default(),
+            shortfall,
             materializers,
         })
     }
@@ -423,7 +435,7 @@ impl Store {
     #[must_use]
     pub fn faults(&self) -> Vec<Fault> {
         let engines = self.shared.engines.all().filter_map(|(_, engine)| engine.fault());
-        engines.chain(self.shared.meta.fault()).collect()
+        engines.chain(self.shared.meta.fault()).chain(self.shortfall()).collect()
     }
 
     /// Streams that are not deleted.
@@ -500,8 +512,8 @@ fn start_materializers(shared: &Shared, streams: &Arc<Streams>) -> Vec<JoinHandl
     (0..threads).filter_map(start).collect()
 }
 
-/// Durably increments the count of openings, and returns its previous value.
-fn next_incarnation(shared: &Shared) -> Result<u32, OpenError> {
+/// Durably increments the count of openings, and returns its previous value, or `least` if that is more.
+fn next_incarnation(shared: &Shared, least: u32) -> Result<u32, OpenError> {
     let key = store_key("incarnation");
     let before = match shared.meta.get(&key)? {
         None => 0,
@@ -513,6 +525,7 @@ fn next_incarnation(shared: &Shared) -> Result<u32, OpenError> {
             u32::from_le_bytes(bytes)
         }
     };
+    let before = before.max(least);
     let value = INCARNATION.seal(&before.saturating_add(1).to_le_bytes());
     let write = Write::put(key, value).with_token(shared.entropy.next_u64() | 1);
     let streams = KeyRange::under(streams_key());

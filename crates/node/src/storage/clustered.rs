@@ -11,7 +11,9 @@ use std::time::Duration;
 use thetis::{SystemClock, SystemEntropy};
 use thetis_admin::{ClusterMember, Verified};
 use thetis_catalog::{Defaults, Environment, Node};
-use thetis_cluster::{Cluster, DiskState, Objects, Options, ReplicaService, Serving, Tcp};
+use thetis_cluster::{
+    Claimant, Cluster, DiskState, Objects, Options, ReplicaService, Serving, Tcp,
+};
 use thetis_journal::{Disk, OsDisk};
 use thetis_meta::MetaError;
 use thetis_net::Suspension;
@@ -138,6 +140,7 @@ impl Clustered {
             is_founder,
             has_external_metadata: settings.metadata_url.is_some(),
             boot: boot(settings),
+            claimant: Claimant::at(&data, &settings.data_restored),
             node,
             address: port.address.to_string(),
             replica_service: Arc::clone(&replica_service),

@@ -32,7 +32,8 @@ pub(crate) fn open(settings: &Settings) -> Result<Thetis, Error> {
         objects: objects(settings, &clock)?,
     };
     let bookkeeper = bookkeeper(settings)?;
-    let open = || Thetis::open_unloaded(&settings.data_dir, options, bookkeeper);
+    let restored = &settings.data_restored;
+    let open = || Thetis::open_for_server(&settings.data_dir, options, bookkeeper, restored);
     let (thetis, recovery) = tokio::task::block_in_place(open).map_err(|error| {
         let failure = not_opened(settings, &error);
         match error.kind() {
@@ -124,7 +125,7 @@ pub(crate) fn bookies(settings: &Settings) -> Result<Option<Arc<Client>>, Error>
 /// Opens journals there.
 pub(crate) fn ledgers(client: Arc<Client>, settings: &Settings) -> OpenWal {
     let options = journal_options(settings);
-    Arc::new(move |meta| thetis_bookkeeper::open(&client, meta, options.clone()))
+    Arc::new(move |meta, _| thetis_bookkeeper::open(&client, meta, options.clone()))
 }
 
 /// What topics take where they set nothing.

@@ -130,7 +130,8 @@ impl Key {
     }
 
     /// This key with the components of `other` added.
-    pub(crate) fn join(mut self, other: &Key) -> Key {
+    #[must_use]
+    pub fn join(mut self, other: &Key) -> Key {
         self.0.extend_from_slice(&other.0);
         self
     }

@@ -2,13 +2,16 @@
 //! flush.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use thetis_journal::{Checked, Disk, FileUse, Journal, OpenError, Options, Recovery, Refusal};
 use thetis_types::measure::{Figure, Samples};
 use thetis_types::sync::Mutex;
 use thetis_types::{Durability, Epoch, Fault, FaultCode, Offset, StoredEntry, StreamId};
 
+use crate::ownership::{
+    Expected, Identity, Lineage, Note, OwnershipError, STAMP_LOG, StampLog, Stamps,
+};
 use crate::reference::{self, Reference};
 use crate::{
     Append, AppendError, Backoff, Candidate, CopyInfo, CopyState, EntryHeader, EntrySummary,
@@ -32,6 +35,9 @@ pub struct JournalWal {
     /// for every log.
     recovered: Mutex<Vec<RecoveredLog>>,
     suspects: Mutex<Vec<(LogId, Offset)>>,
+    stamp_log: StampLog,
+    /// Set by [`JournalWal::identify`].
+    stamps: OnceLock<Stamps>,
 }
 
 impl JournalWal {
@@ -43,7 +49,8 @@ impl JournalWal {
         disk: Arc<dyn Disk>,
         options: Options,
     ) -> Result<(JournalWal, Recovery), OpenError> {
-        let (journal, recovery) = Journal::open(disk, options)?;
+        let (journal, mut recovery) = Journal::open(disk, options)?;
+        recovery.streams.retain(|found| found.stream != STAMP_LOG);
         let recovered = recovery.streams.iter().map(|found| RecoveredLog {
             log: LogId(found.stream.0),
             start: found.start,
@@ -54,7 +61,22 @@ impl JournalWal {
         recovery.damage.iter().for_each(|it| journal.note_damage(it.file.clone(), it.why.clone()));
         let lost = recovery.damage.iter().filter_map(|it| it.lost);
         let suspects = Mutex::new(lost.map(|(log, range)| (LogId(log.0), range.start)).collect());
-        Ok((JournalWal { medium, journal, recovered, suspects }, recovery))
+        let (stamp_log, stamps) = (StampLog::read(&journal), OnceLock::new());
+        Ok((JournalWal { medium, journal, recovered, suspects, stamp_log, stamps }, recovery))
+    }
+
+    /// Checks that this is the current journal of the store of `identity`, and stamps it from now on. Returns whether
+    /// it is older than the metadata, which `expected` or the operator has accepted.
+    ///
+    /// # Errors
+    /// It is missing, older or another store's, or metadata failed. No record was changed.
+    pub fn identify(
+        &self,
+        identity: &Arc<Identity>,
+        expected: Expected,
+    ) -> Result<bool, OwnershipError> {
+        let stamps = Stamps::open(identity, &self.stamp_log, self.medium.name, expected)?;
+        Ok(self.stamps.get_or_init(|| stamps).is_older)
     }
 
     /// Sets the medium, for a disk that is not local.
@@ -80,7 +102,7 @@ impl Wal for JournalWal {
     }
 
     fn last_log(&self) -> Option<LogId> {
-        self.journal.last_stream().map(|stream| LogId(stream.0))
+        self.journal.last_stream().filter(|it| *it != STAMP_LOG).map(|stream| LogId(stream.0))
     }
 
     fn may_have(&self, log: LogId) -> bool {
@@ -88,8 +110,33 @@ impl Wal for JournalWal {
     }
 
     fn log(&self, log: LogId, stream: StreamId) -> Arc<dyn Log> {
+        if log.0 != stream.0 {
+            // An earlier release may have begun the log.
+            self.stamp_log.remember(Note::Log(log, stream));
+        }
         // The journal uses the word "stream" for what this crate calls a log.
         Arc::new(JournalLog { log: self.journal.log(StreamId(log.0)), stream, medium: self.medium })
+    }
+
+    fn note(&self, note: Note) {
+        if let Note::Log(log, _) = note {
+            // Only notes about logs that the journal knows are kept.
+            drop(self.journal.log(StreamId(log.0)));
+        }
+        self.stamp_log.remember(note);
+        self.stamp_log.write_notes();
+    }
+
+    fn lineage(&self) -> Lineage {
+        self.stamp_log.lineage()
+    }
+
+    fn unstamped(&self) -> Vec<(LogId, StreamId)> {
+        self.stamps.get().map(|it| it.unstamped.clone()).unwrap_or_default()
+    }
+
+    fn release(&self) {
+        self.stamps.get().inspect(|it| it.advance(&self.stamp_log, true));
     }
 
     fn keep_pace(&self, level: Durability) -> Result<(), AppendError> {
@@ -97,10 +144,12 @@ impl Wal for JournalWal {
     }
 
     fn reclaim(&self) -> Result<Reclaimed, AppendError> {
+        let stamps = self.stamps.get().inspect(|it| it.advance(&self.stamp_log, false));
         let report = self
             .journal
             .reclaim()
             .map_err(|error| AppendError::Io { detail: error.to_string() })?;
+        stamps.filter(|_| report.removed_files > 0).inspect(|it| it.note_change());
         Ok(Reclaimed { files: report.removed_files as u64, bytes: report.freed_bytes })
     }
 
@@ -139,7 +188,11 @@ impl Wal for JournalWal {
         into.gauge("journal_files", "Journal files in use", stats.files as u64);
         into.gauge("journal_file_bytes", "Bytes of journal files on disk", stats.file_bytes);
         into.gauge("journal_live_bytes", "Bytes of frames that are live", stats.live_bytes);
-        into.gauge("journal_logs", "Logs that the journal knows", stats.streams as u64);
+        into.gauge(
+            "journal_logs",
+            "Logs that the journal knows",
+            stats.streams.saturating_sub(1) as u64,
+        );
         let unflushed = "Bytes appended to the journal and not durable";
         into.gauge("journal_unflushed_bytes", unflushed, stats.unflushed_bytes);
         let unsealed = "Full journal files that have no footer yet";
@@ -183,7 +236,7 @@ impl Wal for JournalWal {
 }
 
 fn candidate(engine: &'static str, file: FileUse) -> Candidate {
-    let living = file.streams.iter().filter(|_| !file.goes);
+    let living = file.streams.iter().filter(|it| !file.goes && it.0 != STAMP_LOG);
     let living = living.map(|(stream, bytes)| Hold::Log { log: LogId(stream.0), bytes: *bytes });
     let is_open = file.is_open.then_some(Hold::Open);
     let is_damaged = file.is_damaged.then_some(Hold::Damage);

@@ -14,6 +14,7 @@ mod error;
 pub mod journal;
 pub mod memory;
 pub mod object;
+pub mod ownership;
 pub mod reference;
 mod space;
 pub mod staging;
@@ -24,6 +25,7 @@ use thetis_types::measure::Samples;
 use thetis_types::{Durability, Epoch, Fault, Head, Offset, OffsetRange, StoredEntry, StreamId};
 
 pub use error::{AppendError, FlushError, ReadError};
+use ownership::{Identity, Lineage, Note};
 pub use space::{Bill, Candidate, Hold, Spending};
 pub use thetis_journal::{Append, Backoff, EntryHeader, EntrySummary, Position, Priority};
 pub use thetis_object::{Request, billing, metered::Purpose};
@@ -31,9 +33,12 @@ pub use thetis_object::{Request, billing, metered::Purpose};
 /// A callback that runs when a position is safe, or when it can no longer become safe.
 pub type Then = Box<dyn FnOnce(Result<(), FlushError>) + Send>;
 
-/// Opens an engine that keeps its own records in the given metadata store.
-pub type OpenWal =
-    Arc<dyn Fn(Arc<dyn thetis_meta::MetaStore>) -> std::io::Result<Arc<dyn Wal>> + Send + Sync>;
+/// Opens an engine that keeps its own records in the given metadata store, for that opening of the store.
+pub type OpenWal = Arc<
+    dyn Fn(Arc<dyn thetis_meta::MetaStore>, &Arc<Identity>) -> std::io::Result<Arc<dyn Wal>>
+        + Send
+        + Sync,
+>;
 
 /// The id of a log in a WAL. A log holds the bytes of one segment. The log of a stream's first
 /// segment has the stream's number. Later logs take fresh numbers from the same sequence, so a
@@ -80,6 +85,26 @@ pub trait Wal: Send + Sync {
 
     /// The log `log`, which holds a segment of `stream`. Cheap; it need not exist yet.
     fn log(&self, log: LogId, stream: StreamId) -> Arc<dyn Log>;
+
+    /// Stores `note` before the appends that follow, if that is possible at once, and otherwise soon. MUST NOT block.
+    fn note(&self, note: Note) {
+        let _ = note;
+    }
+
+    /// What the engine knows about its logs, for metadata that has to catch up.
+    fn lineage(&self) -> Lineage {
+        Lineage::default()
+    }
+
+    /// The logs, with their streams, that were begun too shortly before the last crash for the metadata's generation to
+    /// cover them. If the metadata lacks one that has records, it is from a backup.
+    fn unstamped(&self) -> Vec<(LogId, StreamId)> {
+        Vec::new()
+    }
+
+    /// Records in the engine and in the metadata that the store is being closed in order, and that no other node takes
+    /// it over now. Call it just before [`Wal::close`]. A failure loses nothing.
+    fn release(&self) {}
 
     /// Throttles an append that must reach `level`. Blocks for a limited time if the device is far
     /// behind, or if appends at a stronger level have priority. A caller that appends under a

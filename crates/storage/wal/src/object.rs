@@ -6,6 +6,7 @@
 //!
 //! | part | owns |
 //! |---|---|
+//! | `open` | opening the engine |
 //! | `gather` | pending appends, and when an object is due |
 //! | `pace` | when an object need not linger |
 //! | `writer` | uploading and committing in order; retries while a store is unavailable |
@@ -25,6 +26,7 @@
 //! | `backlog` | which objects are merged |
 //! | `regroup`, `merge` | merging them in steps, and publishing the result |
 //! | `marker` | whether this is the store that has the objects |
+//! | `claims`, `owned` | whether this store may change the bucket |
 //! | `trims` | the trim offsets stored in the bucket |
 //! | `erase` | deleting all logs of a retired shard |
 //! | `rebuild` | rebuilding the metadata from the bucket alone |
@@ -35,6 +37,7 @@ mod access;
 mod backlog;
 mod by_reference;
 mod checkpoint;
+pub(crate) mod claims;
 mod collect;
 mod commit;
 pub mod erase;
@@ -48,8 +51,10 @@ pub mod inspect;
 mod log;
 pub mod marker;
 mod merge;
+mod open;
 mod options;
 mod orphans;
+pub mod owned;
 mod pace;
 mod piece;
 pub mod rebuild;
@@ -69,76 +74,43 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use thetis_meta::{Key, KeyRange, MetaError, MetaStore, Write, pages};
-use thetis_object::ObjectStore;
-use thetis_object::metered::{MeteredObjects, Purpose};
+use thetis_meta::{Key, MetaStore, Write};
+use thetis_object::metered::MeteredObjects;
 use thetis_types::clock::{Clock, Entropy, FixedHasher};
 use thetis_types::measure::{Figure, Latency, Samples};
 use thetis_types::sync::{Condvar, Mutex, RwLock};
 use thetis_types::thread::{self, JoinHandle};
-use thetis_types::{ErrorKind, Fault, FaultCode, Head, Offset, StreamId};
+use thetis_types::{Fault, FaultCode, Head, Offset, StreamId};
 
+use crate::ownership::Lineage;
 use crate::{
     AppendError, Bill, Candidate, FlushError, Log, LogId, Position, ReadError, Reclaimed,
     RecoveredLog, Then, Wal,
 };
 use access::ObjectLog;
 pub(crate) use by_reference::PieceReader;
-use checkpoint::Recorded;
 use collect::Collector;
 pub use fetch::DiskCache;
 use fetch::Fetcher;
 pub(crate) use format::varint;
 use gather::Waiting;
-use index::Index;
 use log::LogState;
+pub use open::OpenError;
 pub use options::Options;
+use owned::OwnedBucket;
 use piece::ObjectId;
-use record::IndexHead;
 use spending::Ledger;
 
 /// Maximum payload bytes of one append. It must fit in one object, together with its framing.
 pub const APPEND_BYTES_MAX: u64 = thetis_object::OBJECT_BYTES_MAX / 2;
 
-/// Why the engine did not open. Nothing was changed.
-#[derive(Debug, thiserror::Error)]
-pub enum OpenError {
-    /// The metadata store did not respond.
-    #[error("the index of the object log cannot be read: {0}")]
-    Meta(#[from] MetaError),
-    /// A record cannot be understood.
-    #[error("the index of {log} is damaged: {detail}")]
-    Record {
-        /// Of which log.
-        log: LogId,
-        /// What is wrong with it.
-        detail: String,
-    },
-    /// A commit record cannot be understood.
-    #[error("the commit record {key} of the object log is damaged: {detail}")]
-    Commit {
-        /// Its key in metadata.
-        key: String,
-        /// What is wrong with it.
-        detail: String,
-    },
-}
-
-impl OpenError {
-    /// What the caller should do.
-    #[must_use]
-    pub fn kind(&self) -> ErrorKind {
-        match self {
-            OpenError::Meta(error) => error.kind(),
-            OpenError::Record { .. } | OpenError::Commit { .. } => ErrorKind::Corrupt,
-        }
-    }
-}
-
 /// A WAL on an object store.
 pub struct ObjectWal {
     shared: Arc<Shared>,
     recovered: Vec<RecoveredLog>,
+    bucket: Option<OwnedBucket>,
+    /// See [`Lineage::starts`].
+    starts: Vec<(StreamId, Head)>,
 }
 
 /// What the parts of one engine share.
@@ -265,129 +237,7 @@ struct Figures {
     strangers: AtomicU64,
 }
 
-impl ObjectWal {
-    /// Opens the logs recorded in `meta`. Writes nothing and sends no request to the object store.
-    ///
-    /// Another engine may still be running on the same stores. Once one of the two engines has
-    /// written to a log, the other's appends to that log are refused.
-    ///
-    /// # Errors
-    /// The metadata store did not respond, or a record is invalid.
-    pub fn open(
-        objects: Arc<dyn ObjectStore>,
-        meta: Arc<dyn MetaStore>,
-        clock: Arc<dyn Clock>,
-        entropy: Arc<dyn Entropy>,
-        options: Options,
-    ) -> Result<ObjectWal, OpenError> {
-        let Found { logs, wanted, commit_records } = found(&*meta)?;
-        let recovered = logs.values().filter_map(|log| log.recovered()).collect();
-        let workers = options.creates_in_flight_max.clamp(1, uploads::CREATES_WITHOUT_NOTE);
-        let metered = MeteredObjects::new(objects, Arc::clone(&clock));
-        let ledger: Arc<Ledger> = Arc::default();
-        let shared = Arc::new(Shared {
-            fetcher: Fetcher::with(
-                metered.for_purpose(Purpose::Read),
-                options.cache_bytes_max,
-                options.disk_cache.clone(),
-                Arc::clone(&ledger),
-            ),
-            run: entropy.next_u64(),
-            metered,
-            ledger,
-            opened_ms: clock.wall_ms(),
-            meta,
-            clock,
-            entropy,
-            options,
-            sequence: AtomicU64::new(0),
-            unprepared: Mutex::default(),
-            logs: RwLock::new(logs),
-            queue: Mutex::new(Queue { workers, ..Queue::default() }),
-            workers: Mutex::default(),
-            has_note: Mutex::new(false),
-            work: Condvar::new(),
-            turn: Condvar::new(),
-            progress: Condvar::new(),
-            retry: Condvar::new(),
-            past: AtomicU64::new(0),
-            held_bytes: AtomicU64::new(0),
-            publishing: Mutex::new(()),
-            may_write_commit_records: OnceLock::new(),
-            commit_records: Mutex::new(commit_records),
-            checkpointing: Mutex::new(()),
-            settled: Mutex::default(),
-            unclaimed: Mutex::default(),
-            collector: Mutex::default(),
-            backlog: Mutex::default(),
-            is_erasure_ordered: AtomicBool::new(false),
-            starts: Mutex::default(),
-            wanted: Mutex::new(wanted),
-            unfinished: Mutex::default(),
-            suspects: Mutex::default(),
-            findings: Mutex::default(),
-            figures: Figures::default(),
-        });
-        for number in 0..workers {
-            shared.start_worker(number).expect("a thread can be started while opening");
-        }
-        Ok(ObjectWal { shared, recovered })
-    }
-
-    /// Commits each object by one write to metadata instead of one for each of its logs, whenever `is_understood`
-    /// says that every process that may open these logs can read commit records.
-    ///
-    /// The engine MUST be the only writer of its metadata store: no write of an earlier engine may
-    /// take effect after this one has opened, and no write of this engine after the next one has
-    /// opened. That is ensured if only one process can use the metadata store, or if the shard's
-    /// term guards its writes.
-    #[must_use]
-    pub fn with_commit_records(
-        self,
-        is_understood: impl Fn() -> bool + Send + Sync + 'static,
-    ) -> ObjectWal {
-        self.shared.may_write_commit_records.get_or_init(|| Box::new(is_understood));
-        self
-    }
-}
-
 type Logs = HashMap<LogId, Arc<LogState>, FixedHasher>;
-
-/// The state read from metadata.
-struct Found {
-    logs: Logs,
-    /// Logs whose collection or erasure may have been interrupted.
-    wanted: BTreeSet<LogId>,
-    commit_records: Vec<Key>,
-}
-
-fn found(meta: &dyn MetaStore) -> Result<Found, OpenError> {
-    let mut recorded = Recorded::read(meta)?;
-    let mut logs = Logs::default();
-    let mut wanted = BTreeSet::new();
-    for page in
-        pages(meta, KeyRange::under(record::heads()).starting_at(record::head_key(LogId(0))))
-    {
-        for item in page? {
-            let number = record::numbers_in(&item.key);
-            let log = LogId(number.as_ref().map(|(_, last)| *last).unwrap_or_default());
-            let head = number.and_then(|_| IndexHead::decode(&item.stored.value, log));
-            let mut head =
-                head.map_err(|error| OpenError::Record { log, detail: error.to_string() })?;
-            if head.discarded_ms != 0 || !head.left.is_empty() || head.start > Offset(0) {
-                wanted.insert(log);
-            }
-            if head != Index::absent(head.stream).head {
-                let unsaved = recorded.take_unsaved(log, &head)?;
-                head.catch_up(&unsaved);
-                let state = LogState::new(log, head.stream, Some(&head));
-                state.lock().unsaved = unsaved;
-                logs.insert(log, Arc::new(state));
-            }
-        }
-    }
-    Ok(Found { logs, wanted, commit_records: recorded.keys })
-}
 
 impl Shared {
     fn next_object(&self) -> ObjectId {
@@ -435,7 +285,17 @@ impl Wal for ObjectWal {
     }
 
     fn reclaim(&self) -> Result<Reclaimed, AppendError> {
+        self.bucket.iter().flat_map(|it| &it.owner).for_each(|owner| owner.begin_round());
         self.shared.collect()
+    }
+
+    fn lineage(&self) -> Lineage {
+        let streams = self.shared.logs.read().values().map(|log| (log.id, log.stream)).collect();
+        Lineage { streams, ended: Vec::new(), starts: self.starts.clone() }
+    }
+
+    fn release(&self) {
+        self.bucket.iter().for_each(OwnedBucket::release);
     }
 
     fn hasten_erasure(&self) {

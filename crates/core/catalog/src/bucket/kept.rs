@@ -89,11 +89,21 @@ pub fn recovered_shards_key() -> Key {
     key_of(RECOVERED)
 }
 
+/// The prefixes whose records replace those of restored metadata. The others refer to nodes or to streams.
+pub(super) fn refreshed() -> impl Iterator<Item = Key> {
+    let is_of_streams = |words: &[&str]| matches!(words, ["deleted-topic" | "topic-hooks"]);
+    let rows = TABLE.iter().filter(move |row| row.1 == Found::Once && !is_of_streams(row.0));
+    rows.map(|row| key_of(row.0))
+}
+
 fn shard_under(prefix: &Key, key: &Key) -> Option<ShardId> {
     u32::try_from(key.number_under(prefix)?).ok().map(ShardId)
 }
 
-fn under<'a>(records: &'a Records, prefix: &'a Key) -> impl Iterator<Item = (&'a Key, &'a Bytes)> {
+pub(super) fn under<'a>(
+    records: &'a Records,
+    prefix: &'a Key,
+) -> impl Iterator<Item = (&'a Key, &'a Bytes)> {
     records.range(prefix..).take_while(move |(key, _)| key.is_under(prefix))
 }
 

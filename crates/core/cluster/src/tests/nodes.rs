@@ -124,6 +124,7 @@ impl Place {
             is_founder: true,
             has_external_metadata: self.has_external_metadata,
             boot: Some(self.boot.clone()),
+            claimant: Default::default(),
             node: Node {
                 id: 0,
                 kafka,

@@ -99,6 +99,7 @@ impl Stream {
     pub fn seal(&self) -> Result<Offset, StreamError> {
         let _act = self.lane.acts.lock();
         if self.lifecycle() == Lifecycle::Sealed {
+            self.lane.shared.check_not_overtaken(self.part())?;
             return Ok(self.head().end);
         }
         self.move_to(Lifecycle::Sealed)?;

@@ -137,7 +137,7 @@ impl Stream {
         let has_backup = lane.is_backed_up();
         let home =
             if profile.needs_objects() && !has_backup { Home::Object } else { profile.home() };
-        let log = lane.shared.new_log();
+        let log = lane.shared.new_log(lane.id, home);
         let log = log.map_err(|source| StreamError::Meta { stream: lane.id, source })?;
         let listed = lane.shared.list_rewritten(lane.id, replaced.iter().copied().chain([log]));
         listed.map_err(|source| StreamError::Meta { stream: lane.id, source })?;

@@ -69,7 +69,7 @@ impl Stream {
             if let Some(log) = uncopied {
                 UNCOPIED.add(&*lane.shared.meta, lane.id, log, &segments)?;
             }
-            let log = lane.shared.new_log();
+            let log = lane.shared.new_log(lane.id, profile.home());
             let log = log.map_err(|source| StreamError::Meta { stream: lane.id, source })?;
             next = Some(Segment { log, home: profile.home(), start: head.end, bytes: head.bytes });
         }

@@ -42,6 +42,12 @@ pub struct NewStream {
 }
 
 impl NewStream {
+    /// A stream whose number was assigned in metadata that is lost.
+    #[must_use]
+    pub fn of(id: StreamId, spec: &StreamSpec) -> NewStream {
+        new_streams(id.0, std::slice::from_ref(spec)).remove(0)
+    }
+
     /// Its number, which no other stream ever has.
     #[must_use]
     pub fn id(&self) -> StreamId {

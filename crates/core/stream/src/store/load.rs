@@ -135,6 +135,7 @@ impl Store {
         }
         let unclaimed = unloaded.map_or_else(Vec::new, |unloaded| unloaded.logs.unclaimed());
         report.unknown = self.discard_rewritten(unclaimed)?;
+        self.shortfall.iter().for_each(|it| it.lock().unknown_logs = report.unknown.len());
         let is_gone =
             |item: &Item| UNCOPIED.stream_of(&item.key).is_some_and(|id| self.get(id).is_none());
         delete_under(&*self.shared.meta, UNCOPIED.all(), is_gone)?;

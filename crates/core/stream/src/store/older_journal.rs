@@ -5,12 +5,11 @@
 //! never received. Without the rollback the stream would be unreadable, and the logs that the
 //! compaction replaced would be deleted.
 
-use std::cmp::Reverse;
-
 use thetis_meta::{KeyRange, pages};
 use thetis_types::{Head, Home, Offset, Profile, StreamId};
-use thetis_wal::{LogId, RecoveredLog};
+use thetis_wal::RecoveredLog;
 
+use super::cover::{Cover, cover, held};
 use super::log_list::REWRITTEN;
 use super::{OpenError, Store, id_in, streams_key};
 use crate::error::StreamError;
@@ -75,7 +74,7 @@ impl Store {
         };
         let mut logs = sealed_logs(record, found);
         let from = record.trim.max(first.start);
-        let readable = cover(&logs, first, from).offsets;
+        let readable = cover(&logs, id, first.bytes, from).offsets;
         if record.lifecycle == Lifecycle::Deleting || from.plus(readable) >= open.start {
             return Ok(());
         }
@@ -93,7 +92,7 @@ impl Store {
             let next = sealed.iter().find(|it| is_replaced && it.start > start);
             logs.push((Home::Journal, ending_by(next.unwrap_or(open).start, log)));
         }
-        let Cover { segments, end, offsets } = cover(&logs, first, from);
+        let Cover { segments, end, offsets } = cover(&logs, id, first.bytes, from);
         // Loading deletes the logs of the trimmed ones.
         let mut segments = [trimmed_whole(id, record), segments].concat();
         let is_shorter = end < open.start
@@ -115,7 +114,11 @@ impl Store {
             return REWRITTEN.write(&*self.shared.meta, id, &listed, None).map_err(failed);
         }
         segments.push(match is_shorter {
-            true => Segment { log: self.shared.new_log().map_err(failed)?, start: end, ..*open },
+            true => Segment {
+                log: self.shared.new_log(id, open.home).map_err(failed)?,
+                start: end,
+                ..*open
+            },
             false => *open,
         });
         self.shared.update_record(id, |record| {
@@ -151,38 +154,4 @@ fn sealed_logs(record: &StreamRecord, found: &FoundLogs) -> Vec<(Home, Recovered
 /// What a log has beyond its segment was never acknowledged.
 fn ending_by(end: Offset, log: RecoveredLog) -> RecoveredLog {
     RecoveredLog { head: Head { end: log.head.end.min(end), ..log.head }, ..log }
-}
-
-/// What the engines have of `log`. The journal gives up the start of a log once objects have it.
-fn held(log: LogId, found: &FoundLogs) -> Option<RecoveredLog> {
-    let homes = [Home::Journal, Home::BookKeeper, Home::Object].into_iter();
-    let copies = homes.filter_map(|home| found.peek(log, home));
-    copies.reduce(|own, copy| {
-        let head = if copy.head.end > own.head.end { copy.head } else { own.head };
-        RecoveredLog { start: own.start.min(copy.start), head, ..own }
-    })
-}
-
-struct Cover {
-    segments: Vec<Segment>,
-    end: Offset,
-    /// How many offsets the segments have. There is a gap where a rewrite took records from another
-    /// shard or engine, which then deleted them.
-    offsets: u64,
-}
-
-/// Builds segments from `logs` that cover as many offsets as possible from `from` on.
-fn cover(logs: &[(Home, RecoveredLog)], first: &Segment, from: Offset) -> Cover {
-    let mut cover = Cover { segments: Vec::new(), end: from, offsets: 0 };
-    let mut bytes = first.bytes;
-    loop {
-        let start = cover.end;
-        let later = logs.iter().filter(|(_, it)| it.head.end > it.start.max(start));
-        let next = later.max_by_key(|(_, it)| (Reverse(it.start.max(start)), it.head.end, it.log));
-        let Some(&(home, next)) = next else { return cover };
-        cover.segments.push(Segment { log: next.log, home, start, bytes });
-        cover.end = next.head.end;
-        cover.offsets += next.head.end.0 - next.start.max(start).0;
-        bytes = bytes.saturating_add(next.head.bytes);
-    }
 }

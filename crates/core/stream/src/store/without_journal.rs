@@ -97,7 +97,7 @@ impl Store {
             let copy = found.peek(open.log, Home::Object);
             record.checkpoint = farthest_head(&record, &open, None, copy);
             let Head { end: start, bytes, .. } = record.checkpoint;
-            let log = self.shared.new_log()?;
+            let log = self.shared.new_log(id, Home::Object)?;
             record.roll_over(id, Segment { log, home: Home::Object, start, bytes });
             record.profile = Profile::ObjectWalSyncObject;
             writes.push(Write::put(stream_key(id), record.encode()));

@@ -7,6 +7,11 @@ macro_rules! rows {
         /// Directory that holds everything the node stores. One process uses it at a time.
         data_dir: PathBuf { key: "data.dir", flag: "data", default: "./data" }
 
+        /// A name for one restore, such as the date. It declares that data.dir or the metadata is a restored copy, and that the
+        /// original is stopped for good. The node then takes over the bucket and BookKeeper, and accepts an older journal or
+        /// bucket. Each name does that only once.
+        data_restored: String { key: "data.restored", flag: "data-restored", default: "" }
+
         /// What an acknowledged record survives when its topic names no level: disk survives loss
         /// of power, os the end of the process, memory nothing. Weaker is faster.
         durability: Durability { key: "durability", flag: "durability", default: "disk" }

@@ -4,8 +4,7 @@
 //! refuses requests until the store is verified.
 
 use std::ops::Range;
-use std::sync::{Arc, OnceLock, Weak, mpsc};
-use std::time::Duration;
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thetis_meta::record::RecordKind;
@@ -15,17 +14,14 @@ use thetis_object::{Cause, ObjectError, ObjectInfo, ObjectKey, ObjectStore, Page
 use thetis_types::ErrorKind;
 use thetis_types::clock::Entropy;
 use thetis_types::sync::Mutex;
-use thetis_types::thread;
 
+use super::claims;
 use super::piece::ObjectId;
 use super::record::{self, IndexHead, ObjectRecord, ObjectState};
+use crate::ownership::{Claim, Identity, OwnershipError};
 
 const MARKER: Envelope = Envelope { magic: *b"THTSMARK", version: 1 };
 const STORE: RecordKind = RecordKind { kind: 0x0706, schema: 1 };
-
-/// How long opening waits for an unresponsive store. After that, the store is verified before the
-/// first request.
-const OPENING_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// How many objects to probe before concluding that all are gone.
 const SAMPLE: usize = 8;
@@ -67,6 +63,9 @@ pub enum StoreError {
     /// The metadata store does not respond, or its record cannot be decoded.
     #[error("it is not known which object store this data directory has: {0}")]
     Meta(String),
+    /// The store is an older copy, or a copy of this data directory owns it.
+    #[error("{0}")]
+    NotOwned(String),
 }
 
 fn remedy(place: &Place) -> &'static str {
@@ -82,14 +81,14 @@ impl StoreError {
     pub fn kind(&self) -> ErrorKind {
         match self {
             StoreError::Objects(error) => error.kind(),
-            StoreError::Another { .. } => ErrorKind::Invalid,
+            StoreError::Another { .. } | StoreError::NotOwned(_) => ErrorKind::Invalid,
             StoreError::Empty { .. } | StoreError::Meta(_) => ErrorKind::Unavailable,
             StoreError::Marker { .. } => ErrorKind::Corrupt,
         }
     }
 
     /// Whether the store may still turn out to be the right one when it responds.
-    fn is_undecided(&self) -> bool {
+    pub(super) fn is_undecided(&self) -> bool {
         match self {
             StoreError::Objects(
                 ObjectError::Refused { cause, .. } | ObjectError::Unknown { cause, .. },
@@ -99,7 +98,7 @@ impl StoreError {
     }
 
     /// Converts this into the error for a request that was not sent.
-    fn refusing(self, request: Request, key: &ObjectKey) -> ObjectError {
+    pub(super) fn refusing(self, request: Request, key: &ObjectKey) -> ObjectError {
         let (cause, detail) = match self {
             StoreError::Objects(
                 ObjectError::Refused { cause, detail, .. }
@@ -115,6 +114,18 @@ impl StoreError {
 impl From<MetaError> for StoreError {
     fn from(error: MetaError) -> StoreError {
         StoreError::Meta(error.to_string())
+    }
+}
+
+impl From<OwnershipError> for StoreError {
+    fn from(error: OwnershipError) -> StoreError {
+        match error {
+            OwnershipError::Mismatch(what) => StoreError::NotOwned(what),
+            OwnershipError::Unavailable(cause) => match cause.downcast_ref::<ObjectError>() {
+                Some(error) => StoreError::Objects(error.clone()),
+                None => StoreError::Meta(cause.to_string()),
+            },
+        }
     }
 }
 
@@ -204,7 +215,7 @@ pub fn is_used_by_shard(objects: &dyn ObjectStore) -> Result<bool, ObjectError> 
     Ok(objects.head(&key())?.is_some() || !is_unused(objects)?)
 }
 
-/// [`recognise`] for a node that shares `objects` with the node that maintains the marker. It
+/// Wraps `objects` for a node that shares them with the node that maintains the marker. It
 /// writes no marker, and refuses requests until the marker matches the one in `meta`.
 #[must_use]
 pub fn follow(objects: Arc<dyn ObjectStore>, meta: &Arc<dyn MetaStore>) -> Arc<dyn ObjectStore> {
@@ -214,42 +225,20 @@ pub fn follow(objects: Arc<dyn ObjectStore>, meta: &Arc<dyn MetaStore>) -> Arc<d
     Arc::new(Marked { objects, meta, entropy: None, place, is_known, looking })
 }
 
-/// Returns a wrapper of `objects` after verifying that the store belongs to the data directory of
-/// `meta` and behaves as required. If the store does not respond now, it is verified before the
-/// first request.
-///
-/// # Errors
-/// The store is not this data directory's, or cannot be used.
-pub fn recognise(
+/// Wraps `objects`, and refuses requests until they are verified to belong to the store of
+/// `identity` and to behave as required.
+pub(super) fn maintain(
     objects: Arc<dyn ObjectStore>,
-    meta: Arc<dyn MetaStore>,
-    entropy: Arc<dyn Entropy>,
-) -> Result<Arc<dyn ObjectStore>, StoreError> {
-    let Some(place) = objects.place() else { return Ok(objects) };
-    // Only a bucket can be temporarily unavailable; a directory responds at once.
-    let may_be_away = matches!(place, Place::Bucket(_));
+    identity: &Identity,
+    place: Place,
+) -> Result<Arc<Marked>, StoreError> {
     let (is_known, looking) = (OnceLock::new(), Mutex::new(()));
-    let meta = Arc::downgrade(&meta);
-    let marked =
-        Arc::new(Marked { objects, meta, entropy: Some(entropy), place, is_known, looking });
-    let (sender, answer) = mpsc::sync_channel(1);
-    let other = Arc::clone(&marked);
-    // The receiver is gone if the open did not wait this long.
-    let look = move || drop(sender.send(other.look()));
-    let thread = thread::Builder::new().name("objects-marker".to_owned());
-    thread.spawn(look).expect("a thread can be started while opening");
-    match answer.recv_timeout(OPENING_WAIT_MAX) {
-        Ok(Ok(())) => {}
-        Ok(Err(error)) if may_be_away && error.is_undecided() => {
-            tracing::warn!(%error, "the object store is not checked yet");
-        }
-        Ok(Err(error)) => return Err(error),
-        Err(_) => tracing::warn!("the object store does not respond; it is not checked yet"),
-    }
-    Ok(marked)
+    let meta = Arc::downgrade(&identity.meta()?);
+    let entropy = Some(Arc::clone(identity.entropy()));
+    Ok(Arc::new(Marked { objects, meta, entropy, place, is_known, looking }))
 }
 
-/// Records the marker of `objects` in `meta`, which was rebuilt from them.
+/// Records the marker and the claim of `objects` in `meta`, which was rebuilt from them.
 ///
 /// # Errors
 /// One of the two stores did not respond, or the marker cannot be decoded.
@@ -259,7 +248,14 @@ pub fn adopt(objects: &dyn ObjectStore, meta: &dyn MetaStore) -> Result<(), Stor
         let known = Known { is_created: true, id, place: place.to_string() };
         note(meta, &known)?;
     }
-    Ok(())
+    adopt_claim(objects, meta)
+}
+
+fn adopt_claim(objects: &dyn ObjectStore, meta: &dyn MetaStore) -> Result<(), StoreError> {
+    Ok(match claims::newest(objects)? {
+        Some(claim) => claim.adopt(claims::PART, meta),
+        None => Claim::forget(claims::PART, meta),
+    }?)
 }
 
 fn note(meta: &dyn MetaStore, known: &Known) -> Result<(), StoreError> {
@@ -267,7 +263,7 @@ fn note(meta: &dyn MetaStore, known: &Known) -> Result<(), StoreError> {
 }
 
 /// A store that is used only after it was recognised.
-struct Marked {
+pub(super) struct Marked {
     objects: Arc<dyn ObjectStore>,
     /// Weak: a thread that still waits for the object store must not keep a closed data directory
     /// in use.
@@ -282,7 +278,7 @@ struct Marked {
 
 impl Marked {
     /// Verifies that this is the right store, following the table in docs/formats/bucket.md.
-    fn look(&self) -> Result<(), StoreError> {
+    pub(super) fn look(&self) -> Result<(), StoreError> {
         let _alone = self.looking.lock();
         if self.is_known.get().is_some() {
             return Ok(());
@@ -317,6 +313,7 @@ impl Marked {
                 _ => known.as_ref().map_or_else(|| new_id(entropy), |known| known.id),
             },
             Marker::Empty => {
+                adopt_claim(objects, meta)?;
                 objects.delete(&key())?;
                 new_id(entropy)
             }

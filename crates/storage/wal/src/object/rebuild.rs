@@ -2,6 +2,7 @@
 //! and writes metadata records into an empty metadata store. `chain` decides which slices were
 //! committed, and the caller decides which logs to restore.
 
+mod catch_up;
 mod chain;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +23,7 @@ use super::record::{self, IndexHead, IndexRecord, ObjectRecord, ObjectState, Sha
 use super::trims::{self, Of, Trim, Trims};
 use super::uploads;
 use crate::LogId;
+pub(super) use catch_up::catch_up;
 use chain::{Chain, Present, chain};
 
 /// The number of object directories that are read concurrently.

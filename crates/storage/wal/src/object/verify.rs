@@ -14,9 +14,10 @@ use thetis_types::{Offset, OffsetRange};
 use super::fetch::{Download, FetchError};
 use super::index::Index;
 use super::log::LogState;
+use super::open::found;
 use super::piece::Piece;
 use super::record::{ObjectRecord, ObjectState};
-use super::{OpenError, Shared, found, record};
+use super::{OpenError, Shared, record};
 use crate::LogId;
 
 /// Bytes of slices that are downloaded together.

@@ -40,7 +40,11 @@ impl World {
         wrap: impl FnOnce(Arc<dyn ObjectStore>) -> Arc<dyn ObjectStore>,
     ) -> Result<Arc<dyn ObjectStore>, StoreError> {
         let objects = wrap(Arc::new(LocalObjects::open(self.root(), &clock()).unwrap()));
-        recognise(objects, Arc::clone(meta), Arc::new(SeededEntropy::new(7)))
+        let identity =
+            Identity::new(meta, clock(), Arc::new(SeededEntropy::new(7)), Default::default());
+        let place = objects.place().unwrap();
+        let marked = maintain(objects, &identity, place)?;
+        marked.look().map(|()| marked as Arc<dyn ObjectStore>)
     }
 
     /// Has metadata name an object, which is created.

@@ -1,0 +1,112 @@
+//! Brings metadata that was restored from a backup up to date with the topics, users, ACLs and schemas in the bucket
+//! (docs/design/ownership.md#catching-up). The streams' records then catch up with their logs when their shard opens.
+
+use std::collections::BTreeMap;
+
+use thetis_meta::{Condition, Guard, Key, KeyRange, MetaStore, Write, pages, write_all};
+use thetis_object::ObjectStore;
+use thetis_stream::{Lifecycle, NewStream, StreamRecord, StreamSpec};
+use thetis_types::{Head, Offset};
+
+use super::kept::{self, Records};
+use super::series::{Saved, Scope};
+use crate::config::Defaults;
+use crate::record::{TopicId, TopicRecord, topic_key};
+use crate::shard_key;
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// Writes into `meta` what `objects` have in a newer state. Call it before anything is backed up, and before any stream is
+/// loaded. Each write has the `guard`. Idempotent.
+///
+/// # Errors
+/// The bucket or the metadata failed, or a topic cannot be understood; call again.
+pub fn refresh(
+    objects: &dyn ObjectStore,
+    meta: &dyn MetaStore,
+    defaults: &Defaults,
+    guard: Option<&Guard>,
+) -> Result<(), Failure> {
+    let mut saved = Saved::read(objects)?;
+    let topics = match saved.scope {
+        Some(Scope::Cluster) => saved.take_topics()?,
+        _ => super::topics(objects)?.0,
+    };
+    let mut writes = topic_writes(topics, meta, defaults)?;
+    // A backup that lacks changes may be older than the metadata.
+    if saved.scope.is_some() && saved.flawed.is_empty() {
+        for prefix in kept::refreshed() {
+            writes.extend(differences(&read(meta, prefix.clone())?, &saved.records, &prefix));
+        }
+    }
+    let guarded = |write: Write| Write { guard: guard.cloned(), ..write };
+    Ok(write_all(meta, writes.into_iter().map(guarded).collect())?)
+}
+
+fn read(meta: &dyn MetaStore, prefix: Key) -> Result<Records, Failure> {
+    let items = pages(meta, KeyRange::under(prefix)).collect::<Result<Vec<_>, _>>()?;
+    Ok(items.into_iter().flatten().map(|it| (it.key, it.stored.value)).collect())
+}
+
+/// The writes that turn the records `old` under `prefix` into those of `new`.
+fn differences(old: &Records, new: &Records, prefix: &Key) -> Vec<Write> {
+    let changed = kept::under(new, prefix).filter(|(key, value)| old.get(key) != Some(value));
+    let gone = old.keys().filter(|key| !new.contains_key(key));
+    let puts = changed.map(|(key, value)| Write::put(key.clone(), value.clone()));
+    puts.chain(gone.cloned().map(Write::delete)).collect()
+}
+
+/// A topic that the bucket lacks stays: nothing proves that it was deleted.
+fn topic_writes(
+    topics: Vec<TopicRecord>,
+    meta: &dyn MetaStore,
+    defaults: &Defaults,
+) -> Result<Vec<Write>, Failure> {
+    let mut known: BTreeMap<TopicId, TopicRecord> = BTreeMap::new();
+    for value in read(meta, Key::of("topic"))?.values() {
+        let topic = TopicRecord::decode(value)?;
+        known.insert(topic.id, topic);
+    }
+    let mut writes = Vec::new();
+    // They are sorted by name. A crash may have left the object of a deleted topic beside that of its successor.
+    for same_name in topics.chunk_by(|one, next| one.name == next.name) {
+        let topic =
+            same_name.iter().max_by_key(|it| it.partitions.first()).expect("a chunk is not empty");
+        let old = known.get(&topic.id);
+        if old.is_some_and(|old| old == topic || old.name != topic.name || is_ahead(old, topic)) {
+            continue;
+        }
+        let mut streams = Vec::new();
+        for (index, (id, spec)) in topic.streams(defaults)?.into_iter().enumerate() {
+            let end = Offset(topic.segments.get(index).map_or(0, |it| it.start));
+            let new =
+                NewStream::of(id, &StreamSpec { after: Head { end, ..Head::default() }, ..spec });
+            let write = new.write().only_if(Condition::Absent);
+            let write = Write { key: shard_key(id.shard()).join(&write.key), ..write };
+            streams.extend(old.is_none_or(|old| !old.partitions.contains(&id.0)).then_some(write));
+        }
+        if old.is_some() || !is_deleted(&streams, meta)? {
+            writes.extend(streams);
+            writes.push(Write::put(topic_key(&topic.name), topic.encode()));
+        }
+    }
+    Ok(writes)
+}
+
+/// Whether the bucket has missed that the topic grew.
+fn is_ahead(old: &TopicRecord, saved: &TopicRecord) -> bool {
+    let size =
+        |it: &TopicRecord| it.segments.last().map_or(it.partitions.len(), |it| it.number as usize);
+    size(old) > size(saved)
+}
+
+/// Whether the metadata has deleted any of the streams that `writes` would create.
+fn is_deleted(writes: &[Write], meta: &dyn MetaStore) -> Result<bool, Failure> {
+    for write in writes {
+        let record = meta.get(&write.key)?.map(|it| StreamRecord::decode(&it.value));
+        if record.transpose()?.is_some_and(|it| it.lifecycle == Lifecycle::Deleting) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

@@ -1,0 +1,160 @@
+//! Whether this cluster is a copy of another that uses the same bucket or BookKeeper, or has metadata from a backup
+//! (docs/design/ownership.md). Each shard's leader checks its own claims. This module has what concerns the whole node:
+//! its directory, and the backup of the metadata, which all nodes write.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use thetis_catalog::bucket::refresh::refresh;
+use thetis_catalog::{Defaults, Environment, shard_key};
+use thetis_meta::{Guard, MetaStore, ScopedStore};
+use thetis_object::{ObjectStore, Request};
+use thetis_types::clock::{Clock, Entropy};
+use thetis_types::sync::{Mutex, mpsc};
+use thetis_types::{ShardId, thread};
+use thetis_wal::object::marker;
+use thetis_wal::object::owned::{OwnedBucket, guard};
+use thetis_wal::ownership::{Claimant, Identity, OwnershipError, Standing};
+
+use crate::objects::Objects;
+use crate::records::State;
+
+/// How long a node that deletes from the backup relies on a check.
+const TRUSTED_FOR: Duration = Duration::from_secs(8);
+
+/// How long a starting node waits for its bucket.
+const START_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// What a node knows about copies of its cluster.
+pub(crate) struct CopyCheck {
+    /// Weak, because the metadata's backup has this check.
+    meta: Weak<dyn MetaStore>,
+    clock: Arc<dyn Clock>,
+    entropy: Arc<dyn Entropy>,
+    claimant: Claimant,
+    me: OnceLock<u32>,
+    /// Set once no shard says that this node's directory is a copy. None will again.
+    is_original: AtomicBool,
+}
+
+impl CopyCheck {
+    pub(crate) fn new(environment: &Environment, claimant: Claimant) -> Arc<CopyCheck> {
+        Arc::new(CopyCheck {
+            meta: Arc::downgrade(&environment.meta),
+            clock: Arc::clone(&environment.clock),
+            entropy: Arc::clone(&environment.entropy),
+            claimant,
+            me: OnceLock::new(),
+            is_original: AtomicBool::new(false),
+        })
+    }
+
+    /// The node has got its number.
+    pub(crate) fn identify(&self, me: u32) {
+        self.me.get_or_init(|| me);
+    }
+
+    /// Begins an opening of the shard whose part of the metadata is `meta`.
+    pub(crate) fn identity(self: &Arc<Self>, meta: &Arc<dyn MetaStore>) -> Arc<Identity> {
+        let check = Arc::clone(self);
+        // In doubt it is one, and the shard tries again.
+        let is_copy = move || check.is_copy().unwrap_or(true);
+        let claimant = self.claimant.of_node(self.me.get().copied().unwrap_or(0), is_copy);
+        Identity::new(meta, Arc::clone(&self.clock), Arc::clone(&self.entropy), claimant)
+    }
+
+    fn is_copy(&self) -> Result<bool, OwnershipError> {
+        if self.is_original.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
+        let me =
+            *self.me.get().ok_or_else(|| OwnershipError::unavailable("the node has not joined"))?;
+        for (_, meta) in self.shards()? {
+            if self.claimant.is_copy_in(me, &*meta)? {
+                return Ok(true);
+            }
+        }
+        self.is_original.store(true, Ordering::Relaxed);
+        Ok(false)
+    }
+
+    /// The shards that are not retired, each with its part of the metadata.
+    fn shards(&self) -> Result<Vec<(ShardId, Arc<dyn MetaStore>)>, OwnershipError> {
+        let meta = self
+            .meta
+            .upgrade()
+            .ok_or_else(|| OwnershipError::unavailable("the node has stopped"))?;
+        let state = State::read(&*meta).map_err(OwnershipError::unavailable)?;
+        let part = |shard| -> Arc<dyn MetaStore> {
+            Arc::new(ScopedStore::new(meta.clone(), shard_key(shard), None))
+        };
+        Ok(state.terms.keys().map(|shard| (*shard, part(*shard))).collect())
+    }
+
+    /// How the bucket relates to the metadata. The first shard stands for all, because a copy has them all.
+    fn standing(
+        self: &Arc<Self>,
+        objects: &Objects,
+    ) -> Result<(ShardId, Standing), OwnershipError> {
+        let Some((shard, meta)) = self.shards()?.into_iter().next() else {
+            return Ok((ShardId(0), Standing::Current));
+        };
+        let store = (objects.place)(shard).map_err(OwnershipError::unavailable)?;
+        let bucket =
+            OwnedBucket::over(store, &self.identity(&meta)).map_err(OwnershipError::unavailable)?;
+        Ok((shard, bucket.standing()?))
+    }
+
+    /// Wraps the store of the metadata's backup, so that a copy of the cluster neither adds to it nor deletes from it.
+    pub(crate) fn guard_backup(
+        self: &Arc<Self>,
+        objects: Arc<Objects>,
+        store: Arc<dyn ObjectStore>,
+    ) -> Arc<dyn ObjectStore> {
+        let (check, checked) = (Arc::clone(self), Mutex::new(None::<Duration>));
+        guard(store, move |request| {
+            let mut checked = checked.lock();
+            let now = check.clock.monotonic();
+            // Additions are checked only once, so that an idle node pays nothing.
+            if checked.is_some_and(|at| request != Request::Delete || now < at + TRUSTED_FOR) {
+                return Ok(());
+            }
+            let (shard, standing) = check.standing(&objects)?;
+            *checked = (standing == Standing::Current).then_some(now);
+            let why = || {
+                OwnershipError::unavailable(format!("{shard} does not own its part of the bucket"))
+            };
+            checked.map(drop).ok_or_else(why)
+        })
+    }
+
+    /// If the metadata is older than the bucket, gives it the topics and users of the bucket's backup. Every node does
+    /// this before it serves, until the first shard has taken its part of the bucket.
+    pub(crate) fn refresh(self: &Arc<Self>, objects: &Arc<Objects>, defaults: &Defaults) {
+        let (sender, response) = mpsc::sync_channel(1);
+        let (check, its) = (Arc::clone(self), Arc::clone(objects));
+        let thread = thread::Builder::new().name("cluster-claim".into());
+        // A node starts without its bucket. The shards then find out by themselves that the metadata is older.
+        if thread.spawn(move || drop(sender.try_send(check.standing(&its)))).is_ok()
+            && let Ok(Ok((shard, Standing::Newer(guard)))) = response.recv_timeout(START_WAIT_MAX)
+            && let Err(error) = self.take_backup(objects, defaults, shard, guard)
+        {
+            tracing::error!(%error, "the metadata is from a backup, and lacks the bucket's later topics and users");
+        }
+    }
+
+    fn take_backup(
+        &self,
+        objects: &Objects,
+        defaults: &Defaults,
+        shard: ShardId,
+        guard: Option<Guard>,
+    ) -> io::Result<()> {
+        let Some(meta) = self.meta.upgrade() else { return Ok(()) };
+        let guard = guard.map(|it| Guard { key: shard_key(shard).join(&it.key), ..it });
+        let first = marker::follow((objects.place)(ShardId(0))?, &meta);
+        refresh(&*first, &*meta, defaults, guard.as_ref()).map_err(io::Error::other)
+    }
+}

@@ -1,0 +1,270 @@
+//! Brings stream records that were restored from a backup up to date with the logs that the engines have
+//! (docs/design/ownership.md#catching-up). `cover` chooses among the logs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use thetis_meta::{Key, KeyRange, MetaError, MetaStore, Write, pages, write_all};
+use thetis_types::{Epoch, Fault, FaultCode, Head, Home, Offset, StreamId};
+use thetis_wal::ownership::Behind;
+use thetis_wal::{LogId, RecoveredLog};
+
+use super::cover::{Cover, cover, held};
+use super::log_list::UNCOPIED;
+use super::{OpenError, Shared, Store, id_in, store_key, stream_key, streams_key};
+use crate::error::StreamError;
+use crate::materialize::is_copied;
+use crate::record::{Lifecycle, SEGMENTS_MAX, Segment, StreamRecord};
+use crate::recover::{FoundLogs, farthest_head};
+
+/// Labels that a fault names.
+const NAMED_MAX: usize = 10;
+
+/// What the metadata still lacks after it has caught up.
+#[derive(Default)]
+pub(crate) struct Shortfall {
+    /// Streams that were sealed because their later records are elsewhere, with their labels.
+    sealed: Vec<(StreamId, String)>,
+    /// Logs that no stream has, once all streams are loaded.
+    pub(super) unknown_logs: usize,
+}
+
+/// What all engines know without the stream records.
+#[derive(Default)]
+struct Evidence {
+    logs: BTreeMap<StreamId, BTreeSet<LogId>>,
+    ended: BTreeSet<StreamId>,
+    starts: BTreeMap<StreamId, Head>,
+}
+
+/// The record of a stream that is sealed because it was continued after the backup.
+fn overtaken_key(id: StreamId) -> Key {
+    Key::of("overtaken").number(id.0)
+}
+
+/// Whether a store was ever opened with `meta`, and so has had a journal. One that a recovery wrote was not.
+///
+/// # Errors
+/// Metadata failed.
+pub fn was_opened(meta: &dyn MetaStore) -> Result<bool, MetaError> {
+    Ok(meta.get(&store_key("calendar"))?.is_some())
+}
+
+impl Shared {
+    /// Refuses to let another stream continue `stream` if one that the metadata lacks has done so.
+    pub(crate) fn check_not_overtaken(&self, stream: StreamId) -> Result<(), StreamError> {
+        let stored = self.meta.get(&overtaken_key(stream));
+        let detail = "it is from a backup, and the stream was continued since; restore newer metadata, or use a new topic";
+        match stored.map_err(|source| StreamError::Meta { stream, source })? {
+            Some(_) => Err(StreamError::Record { stream, detail: detail.to_owned() }),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the metadata is from a backup.
+    pub(super) fn is_behind(&self, found: &FoundLogs) -> Result<bool, OpenError> {
+        if Behind::read(&*self.meta)?.is_some() {
+            return Ok(true);
+        }
+        for (log, id) in self.engines.all().flat_map(|(_, engine)| engine.unstamped()) {
+            let Some(held) = held(log, found) else { continue };
+            let record = match self.record(id) {
+                Ok((record, _)) if record.lifecycle != Lifecycle::Deleting => record,
+                Err(StreamError::Meta { source, .. }) => return Err(source.into()),
+                _ => continue,
+            };
+            if self.has_engines(id, &record) && held.head.end > head_of(id, &record, found).end {
+                Behind::Restored.write(&*self.meta)?;
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Rewrites the outdated stream records. Call it before any stream is loaded. Idempotent.
+    pub(super) fn catch_up(&self, found: &FoundLogs) -> Result<Shortfall, OpenError> {
+        let mut evidence = Evidence::default();
+        for lineage in self.engines.all().map(|(_, engine)| engine.lineage()) {
+            for (log, stream) in lineage.streams {
+                evidence.logs.entry(stream).or_default().insert(log);
+            }
+            evidence.ended.extend(lineage.ended);
+            evidence.starts.extend(lineage.starts);
+        }
+        let (mut shortfall, mut is_complete) = (Shortfall::default(), true);
+        for page in pages(&*self.meta, KeyRange::under(streams_key())) {
+            let mut writes = Vec::new();
+            for item in page? {
+                let id = id_in(&item.key)?;
+                // Loading reports a record that cannot be read.
+                let Ok(old) = StreamRecord::decode(&item.stored.value) else { continue };
+                if old.lifecycle == Lifecycle::Deleting {
+                    continue;
+                }
+                if !self.has_engines(id, &old) {
+                    is_complete = false;
+                    continue;
+                }
+                let new = self.caught_up(id, &old, &evidence, found)?;
+                if new.lifecycle != old.lifecycle {
+                    shortfall.sealed.push((id, new.label.clone()));
+                    writes.push(Write::put(overtaken_key(id), ""));
+                }
+                writes.extend((new != old).then(|| Write::put(stream_key(id), new.encode())));
+            }
+            write_all(&*self.meta, writes)?;
+        }
+        if is_complete {
+            Behind::clear(&*self.meta)?;
+        }
+        Ok(shortfall)
+    }
+
+    fn has_engines(&self, id: StreamId, record: &StreamRecord) -> bool {
+        record.chain(id).iter().all(|it| self.engines.has(it.home))
+            && (!record.in_objects || self.engines.has(Home::Object))
+    }
+
+    fn caught_up(
+        &self,
+        id: StreamId,
+        old: &StreamRecord,
+        evidence: &Evidence,
+        found: &FoundLogs,
+    ) -> Result<StreamRecord, MetaError> {
+        let chain = old.chain(id);
+        let named: BTreeSet<LogId> = chain.iter().map(|it| it.log).collect();
+        let mut all = evidence.logs.get(&id).cloned().unwrap_or_default();
+        all.extend(named.iter().copied().chain([LogId(id.0)]));
+        let logs = Vec::from_iter(
+            all.iter().filter_map(|log| Some((home_of(*log, found)?, held(*log, found)?))),
+        );
+        let told = evidence.starts.get(&id).copied().unwrap_or_default();
+        let from = first_offset(old, &chain[0], &logs, told.end);
+        let Cover { mut segments, end, .. } = cover(&logs, id, chain[0].bytes, from);
+        let mut record = old.clone();
+        let mut head = head_of(id, old, found);
+        for later in logs.iter().map(|(_, it)| it.head).chain([told]) {
+            head.version = head.version.max(later.version);
+            head.epoch = head.epoch.max(later.epoch);
+        }
+        let is_outdated = end > head.end || segments.iter().any(|it| !named.contains(&it.log));
+        let mut has_ended = evidence.ended.contains(&id);
+        if is_outdated && segments.len() >= SEGMENTS_MAX {
+            has_ended = true;
+        } else if is_outdated {
+            let last =
+                segments.last().and_then(|it| Some((it.bytes, held(it.log, found)?.head.bytes)));
+            head.bytes = head.bytes.max(last.map_or(0, |(before, own)| before.saturating_add(own)));
+            head.end = head.end.max(end);
+            self.list_logs(id, old, &segments, &logs)?;
+            record.in_objects |= all.iter().any(|log| found.peek(*log, Home::Object).is_some());
+            record.cut_earlier(from);
+            // The last log may be the result of a rewrite, which takes no appends.
+            let home = old.profile.home();
+            segments.push(Segment {
+                log: self.new_log(id, home)?,
+                home,
+                start: head.end,
+                bytes: head.bytes,
+            });
+            record.segments = segments;
+            record.checkpoint = head;
+        }
+        if told.end > old.trim || from > old.trim.max(chain[0].start) {
+            record.trim = from.min(head.end);
+            record.hidden.retain(|it| it.before > record.trim);
+            record.checkpoint = head;
+        }
+        if has_ended && old.lifecycle == Lifecycle::Active {
+            record.lifecycle = Lifecycle::Sealed;
+            record.checkpoint = head;
+        }
+        Ok(record)
+    }
+
+    /// Has the copying of `segments` resume, and the `logs` that they replace deleted.
+    fn list_logs(
+        &self,
+        id: StreamId,
+        old: &StreamRecord,
+        segments: &[Segment],
+        logs: &[(Home, RecoveredLog)],
+    ) -> Result<(), MetaError> {
+        if is_copied(old.profile) {
+            let in_journal = segments.iter().filter(|it| it.home.is_journal()).map(|it| it.log);
+            UNCOPIED.write(&*self.meta, id, &Vec::from_iter(in_journal), None)?;
+        }
+        // The segments cover every offset that any of the logs has.
+        let replaced = logs.iter().map(|(_, it)| it.log);
+        self.list_rewritten(id, replaced.filter(|log| segments.iter().all(|it| it.log != *log)))
+    }
+}
+
+/// The highest epoch in any log. Restored metadata has forgotten the openings that used it.
+pub(super) fn last_epoch(found: &FoundLogs) -> Epoch {
+    found.all().map(|it| it.head.epoch).max().unwrap_or_default()
+}
+
+/// The head that loading would give the stream.
+fn head_of(id: StreamId, record: &StreamRecord, found: &FoundLogs) -> Head {
+    let open = *record.chain(id).last().expect("a chain has an open segment");
+    farthest_head(record, &open, held(open.log, found), None)
+}
+
+/// A log that is in a journal and in objects was appended to the journal.
+fn home_of(log: LogId, found: &FoundLogs) -> Option<Home> {
+    let homes = [Home::Journal, Home::BookKeeper, Home::Object];
+    homes.into_iter().find(|home| found.peek(log, *home).is_some())
+}
+
+/// Where the segments begin now. Records before the first that any log has were trimmed since the backup, and those of
+/// earlier parts may have been drained into a log.
+fn first_offset(
+    record: &StreamRecord,
+    first: &Segment,
+    logs: &[(Home, RecoveredLog)],
+    told: Offset,
+) -> Offset {
+    let trim = record.trim.max(told);
+    let mut from = trim.max(first.start);
+    let starts_with = |at: Offset| {
+        logs.iter().filter(move |(_, it)| it.head.end >= at).map(move |(_, it)| it.start.max(trim))
+    };
+    if record.earlier_range().is_none() {
+        return starts_with(from).min().map_or(from, |start| start.max(from));
+    }
+    while let Some(start) = starts_with(from).filter(|start| *start < from).min() {
+        from = start;
+    }
+    from
+}
+
+impl Store {
+    /// What the metadata lacks, if it has caught up in this opening.
+    pub(super) fn shortfall(&self) -> Option<Fault> {
+        let shortfall = self.shortfall.as_ref()?.lock();
+        // The metadata knows of a move that is older than the backup.
+        let is_current = |it: &&(StreamId, String)| self.get(it.0).is_some_and(|it| !it.has_left());
+        let sealed =
+            Vec::from_iter(shortfall.sealed.iter().filter(is_current).map(|it| it.1.as_str()));
+        let mut lacks = Vec::new();
+        if shortfall.unknown_logs > 0 {
+            let count = shortfall.unknown_logs;
+            lacks.push(format!(
+                "{count} logs belong to topics or moves that it lacks, and are kept but not served"
+            ));
+        }
+        if !sealed.is_empty() {
+            let (count, first) = (sealed.len(), sealed[..sealed.len().min(NAMED_MAX)].join(", "));
+            lacks.push(format!(
+                "{count} partitions have moved or ended since, and take no more records ({first})"
+            ));
+        }
+        let what = format!(
+            "the metadata of {} is from a backup: {}",
+            self.shared.limits.shard,
+            lacks.join("; ")
+        );
+        (!lacks.is_empty()).then(|| Fault::new(FaultCode::MetadataRestored, "metadata", what))
+    }
+}

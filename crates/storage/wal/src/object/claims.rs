@@ -1,0 +1,137 @@
+//! The claims of a store in its bucket, as numbered objects (docs/formats/ownership.md). `crate::ownership` decides when
+//! they are written.
+
+use std::sync::{Arc, Weak};
+
+use thetis_meta::MetaStore;
+use thetis_object::envelope::{ENVELOPE_BYTES, Envelope};
+use thetis_object::{ObjectError, ObjectKey, ObjectStore, Place};
+
+use super::piece::ObjectId;
+use super::record::{self, RunRecord};
+use crate::ownership::{CLAIM_BYTES, Claim, ClaimPlace, OwnershipError};
+
+const CLAIM: Envelope = Envelope { magic: *b"THTSCLAM", version: 1 };
+
+/// Names the bucket among the parts of a store.
+pub(super) const PART: &str = "bucket";
+
+pub(crate) struct BucketClaims {
+    pub(crate) objects: Arc<dyn ObjectStore>,
+    pub(crate) place: Place,
+    pub(crate) meta: Weak<dyn MetaStore>,
+}
+
+impl From<ObjectError> for OwnershipError {
+    fn from(error: ObjectError) -> OwnershipError {
+        OwnershipError::unavailable(error)
+    }
+}
+
+/// The newest comes first in a listing, before the delete markers of a bucket with versions.
+fn key(number: u64) -> ObjectKey {
+    ObjectKey::new(format!("owner/{:016x}.tht", u64::MAX - number)).expect("two short segments")
+}
+
+fn read(objects: &dyn ObjectStore, key: &ObjectKey) -> Result<Option<Claim>, OwnershipError> {
+    let damaged = |why: &dyn std::fmt::Display| {
+        OwnershipError::Mismatch(format!(
+            "the bucket's object {key} cannot be read: {why}. Delete it, and set data.restored to a new name"
+        ))
+    };
+    let object = match objects.read(key, 0..(ENVELOPE_BYTES + CLAIM_BYTES) as u64) {
+        Err(ObjectError::Missing { .. }) => return Ok(None),
+        Err(error @ ObjectError::Range { .. }) => return Err(damaged(&error)),
+        object => object?,
+    };
+    let (_, mut payload) = CLAIM.open(&object).map_err(|error| damaged(&error))?;
+    Claim::decode(&mut payload).map(Some).ok_or_else(|| damaged(&"it has no claim"))
+}
+
+/// The newest claim, for a store that does not know its number.
+pub(super) fn newest(objects: &dyn ObjectStore) -> Result<Option<Claim>, OwnershipError> {
+    let prefix = ObjectKey::new("owner").expect("one short segment");
+    let Some(first) = objects.list(&prefix, None, 1)?.objects.pop() else { return Ok(None) };
+    let claim = read(objects, &first.key)?;
+    claim
+        .map(Some)
+        .ok_or_else(|| OwnershipError::unavailable("the bucket's claim is being replaced"))
+}
+
+impl BucketClaims {
+    fn read(&self, number: u64) -> Result<Option<Claim>, OwnershipError> {
+        read(&*self.objects, &key(number))
+    }
+
+    /// The first object of `run` that never had a metadata record.
+    fn first_unrecorded(&self, run: u64) -> Result<ObjectId, OwnershipError> {
+        let meta = self
+            .meta
+            .upgrade()
+            .ok_or_else(|| OwnershipError::unavailable("the store was closed"))?;
+        let stored = meta.get(&record::run_key(run))?;
+        let counted = stored.and_then(|it| RunRecord::decode(&it.value).ok());
+        let mut object = ObjectId { run, sequence: counted.map_or(0, |it| it.sequence) + 1 };
+        while meta.get(&record::object_key(object))?.is_some() {
+            object.sequence += 1;
+        }
+        Ok(object)
+    }
+}
+
+impl ClaimPlace for BucketClaims {
+    fn part(&self) -> &'static str {
+        PART
+    }
+
+    fn address(&self) -> String {
+        format!("the bucket {}", self.place)
+    }
+
+    fn current(&self, expected: Option<&Claim>) -> Result<Option<Claim>, OwnershipError> {
+        // SUBTLE: in this order. A claim is deleted only after its successor exists.
+        if let Some(expected) = expected
+            && self.read(expected.number() + 1)?.is_none()
+            && let Some(found) = self.read(expected.number())?
+        {
+            return Ok(Some(found));
+        }
+        newest(&*self.objects)
+    }
+
+    fn replace(&self, old: Option<&Claim>, new: &Claim) -> Result<bool, OwnershipError> {
+        let own = key(new.number());
+        match self.objects.create(&own, &[CLAIM.seal(&new.encode())]) {
+            Err(error @ (ObjectError::Exists { .. } | ObjectError::Unknown { .. })) => {
+                match self.read(new.number())? {
+                    Some(found) if found == *new => {}
+                    Some(_) => return Ok(false),
+                    None => return Err(error.into()),
+                }
+            }
+            created => created?,
+        }
+        // The name is also free after its claim was deleted. But then the claim before it is gone too.
+        let is_first = match old {
+            Some(old) => self.read(old.number())? == Some(*old),
+            None => newest(&*self.objects)? == Some(*new),
+        };
+        // It would look current to a copy that has it. Unless it is replaced, the next leader may be relying on it.
+        if !is_first && newest(&*self.objects)?.is_some_and(|it| it.number() > new.number()) {
+            self.objects.delete(&own)?;
+        }
+        Ok(is_first)
+    }
+
+    fn delete(&self, number: u64) -> Result<(), OwnershipError> {
+        Ok(self.objects.delete(&key(number))?)
+    }
+
+    /// An object is recorded before it is created.
+    fn has_unrecorded(&self, claim: &Claim) -> Result<bool, OwnershipError> {
+        let object = self.first_unrecorded(claim.opening())?;
+        // Again, because the run may still be going on.
+        Ok(self.objects.head(&object.key())?.is_some()
+            && self.first_unrecorded(object.run)? == object)
+    }
+}

@@ -1,0 +1,178 @@
+//! A claim on a bucket or on BookKeeper, and what the metadata records of it (docs/formats/ownership.md).
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use thetis_meta::record::RecordKind;
+use thetis_meta::{Condition, Key, KeyRange, MetaStore, Version, Write, pages};
+
+use super::holder::Holder;
+use super::{OwnershipError, Stamp, read_id, read_record, write_id, write_record};
+
+const CLAIMS: RecordKind = RecordKind { kind: 0x010c, schema: 1 };
+
+/// Bytes of an encoded claim.
+pub const CLAIM_BYTES: usize = 93;
+
+/// Says which opening of which store owns a part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Claim {
+    pub(super) store: u128,
+    pub(super) number: u64,
+    /// All claims with lower numbers are deleted.
+    pub(super) kept_from: u64,
+    pub(super) stamp: Stamp,
+    pub(super) restored: u64,
+    pub(super) place: u64,
+    /// `None` once the store is closed in order.
+    pub(super) holder: Option<Holder>,
+}
+
+impl Claim {
+    /// Its generation. Each claim has a higher one than the claim that it replaces.
+    #[must_use]
+    pub fn number(&self) -> u64 {
+        self.number
+    }
+
+    /// The opening that made it.
+    #[must_use]
+    pub fn opening(&self) -> u64 {
+        self.stamp.opening
+    }
+
+    /// Its bytes.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        let mut out = BytesMut::with_capacity(CLAIM_BYTES);
+        out.put_u128_le(self.store);
+        let Stamp { generation, opening } = self.stamp;
+        for number in [self.number, self.kept_from, generation, opening, self.restored, self.place]
+        {
+            out.put_u64_le(number);
+        }
+        out.put_u8(self.holder.is_some().into());
+        let holder = self.holder.unwrap_or_default();
+        out.put_u32_le(holder.node);
+        out.put_u64_le(holder.directory);
+        out.put_u64_le(holder.machine);
+        out.put_u32_le(holder.process);
+        out.put_u32_le(0);
+        out.freeze()
+    }
+
+    /// Takes a claim from the start of `bytes`; `None` if there is none.
+    pub fn decode(bytes: &mut Bytes) -> Option<Claim> {
+        let mut bytes = (bytes.len() >= CLAIM_BYTES).then(|| bytes.split_to(CLAIM_BYTES))?;
+        let claim = Claim {
+            store: bytes.get_u128_le(),
+            number: bytes.get_u64_le(),
+            kept_from: bytes.get_u64_le(),
+            stamp: Stamp { generation: bytes.get_u64_le(), opening: bytes.get_u64_le() },
+            restored: bytes.get_u64_le(),
+            place: bytes.get_u64_le(),
+            holder: (bytes.get_u8() != 0).then(|| Holder {
+                node: bytes.get_u32_le(),
+                directory: bytes.get_u64_le(),
+                machine: bytes.get_u64_le(),
+                process: bytes.get_u32_le(),
+            }),
+        };
+        (claim.kept_from <= claim.number && claim.number < u64::MAX).then_some(claim)
+    }
+
+    /// Makes `meta`, which was rebuilt from `part`, the successor of the store that made this claim.
+    ///
+    /// # Errors
+    /// Metadata failed.
+    pub fn adopt(self, part: &'static str, meta: &dyn MetaStore) -> Result<(), OwnershipError> {
+        if read_id(meta)?.is_none() {
+            write_id(meta, self.store)?;
+        }
+        let mut record = ClaimRecord::read(meta, part)?;
+        record.is_adopted = true;
+        record.write(meta, Some(self), None)
+    }
+
+    /// Makes `meta` forget its claim on `part`, whose contents an operator has declared lost or which was erased.
+    ///
+    /// # Errors
+    /// Metadata failed.
+    pub fn forget(part: &'static str, meta: &dyn MetaStore) -> Result<(), OwnershipError> {
+        Ok(meta.write(Write::delete(prefix().word(part))).map(drop)?)
+    }
+}
+
+fn prefix() -> Key {
+    Key::of("store").word("claim")
+}
+
+/// The metadata record of the claim on one part.
+#[derive(Clone, Debug)]
+pub(super) struct ClaimRecord {
+    key: Key,
+    pub(super) version: Option<Version>,
+    pub(super) confirmed: Option<Claim>,
+    /// The part may have this one instead.
+    pub(super) announced: Option<Claim>,
+    /// A recovery has taken `confirmed` from the part, so its holder and its objects are accounted for.
+    pub(super) is_adopted: bool,
+}
+
+type Fields = (Option<Claim>, Option<Claim>, bool);
+
+impl ClaimRecord {
+    pub(super) fn read(meta: &dyn MetaStore, part: &'static str) -> Result<Self, OwnershipError> {
+        let key = prefix().word(part);
+        let (fields, version) = read_record(meta, &key, CLAIMS, decode)?.unzip();
+        let (confirmed, announced, is_adopted) = fields.unwrap_or_default();
+        Ok(ClaimRecord { key, version, confirmed, announced, is_adopted })
+    }
+
+    /// The confirmed claims on all parts, except adopted ones.
+    pub(super) fn all_confirmed(meta: &dyn MetaStore) -> Result<Vec<Claim>, OwnershipError> {
+        let mut claims = Vec::new();
+        for page in pages(meta, KeyRange::under(prefix())) {
+            let records =
+                page?.into_iter().filter_map(|it| decode(CLAIMS.open(&it.stored.value).ok()?.1));
+            claims
+                .extend(records.filter_map(|(claim, _, is_adopted)| claim.filter(|_| !is_adopted)));
+        }
+        Ok(claims)
+    }
+
+    pub(super) fn key(&self) -> &Key {
+        &self.key
+    }
+
+    /// Whether the part may have `found` although nothing but this store has touched it.
+    pub(super) fn explains(&self, found: Option<Claim>) -> bool {
+        found == self.confirmed || found.is_some() && found == self.announced
+    }
+
+    /// A compare-and-set. After an error, the record must be read again.
+    pub(super) fn write(
+        &mut self,
+        meta: &dyn MetaStore,
+        confirmed: Option<Claim>,
+        announced: Option<Claim>,
+    ) -> Result<(), OwnershipError> {
+        let mut out = BytesMut::new();
+        for claim in [confirmed, announced] {
+            out.put_u8(claim.is_some().into());
+            out.extend(claim.map(|it| it.encode()));
+        }
+        out.put_u8(self.is_adopted.into());
+        let condition = self.version.map_or(Condition::Absent, Condition::Version);
+        self.version = Some(write_record(meta, self.key.clone(), CLAIMS.seal(&out), condition)?);
+        (self.confirmed, self.announced) = (confirmed, announced);
+        Ok(())
+    }
+}
+
+fn decode(mut payload: Bytes) -> Option<Fields> {
+    let mut optional = || match payload.try_get_u8().ok()? {
+        0 => Some(None),
+        _ => Claim::decode(&mut payload).map(Some),
+    };
+    let (confirmed, announced) = (optional()?, optional()?);
+    Some((confirmed, announced, payload.try_get_u8().ok()? != 0))
+}

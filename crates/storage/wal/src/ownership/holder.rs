@@ -1,0 +1,126 @@
+//! Which directory and process a claim belongs to. That tells a store that restarts after a crash from a copy whose
+//! original still runs.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::UNIX_EPOCH;
+
+use thetis_meta::MetaStore;
+use thetis_types::sync::quiet::Mutex;
+
+use super::claim::ClaimRecord;
+use super::{Claim, OwnershipError, hash};
+
+/// The openings that exist in this process.
+static OPEN: Mutex<Vec<u64>> = Mutex::new(Vec::new());
+
+pub(super) fn note_open(opening: u64) {
+    OPEN.lock().push(opening);
+}
+
+pub(super) fn note_closed(opening: u64) {
+    OPEN.lock().retain(|it| *it != opening);
+}
+
+/// The process that uses a part.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Holder {
+    pub(super) node: u32,
+    pub(super) directory: u64,
+    pub(super) machine: u64,
+    pub(super) process: u32,
+}
+
+/// What a process knows about itself when it claims the parts of a store. The default has no directory.
+#[derive(Clone, Default)]
+pub struct Claimant {
+    pub(super) holder: Holder,
+    /// The hash of `data.restored`; 0 without one.
+    pub(super) restored: u64,
+    /// See [`Claimant::of_node`].
+    is_copy: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
+}
+
+impl Claimant {
+    /// This process, in the data directory `dir`. `restored` is the setting `data.restored`, or empty.
+    #[must_use]
+    pub fn at(dir: &Path, restored: &str) -> Claimant {
+        let holder = Holder {
+            node: 0,
+            directory: directory(dir).unwrap_or(0),
+            machine: machine().unwrap_or(0),
+            process: std::process::id(),
+        };
+        let restored = if restored.is_empty() { 0 } else { hash(restored.as_bytes()) };
+        Claimant { holder, restored, is_copy: None }
+    }
+
+    /// The same as a node of a cluster. Nodes take claims from each other, so another node's directory proves nothing.
+    /// `is_copy` says whether [`Claimant::is_copy_in`] holds for any shard.
+    #[must_use]
+    pub fn of_node(&self, node: u32, is_copy: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        let holder = Holder { node, ..self.holder };
+        Claimant { holder, restored: self.restored, is_copy: Some(Arc::new(is_copy)) }
+    }
+
+    /// Whether the shard with this metadata was last led by `node` from another directory, in a process that may still
+    /// run. In a sound cluster the next leader's claim ends that.
+    ///
+    /// # Errors
+    /// Metadata failed.
+    pub fn is_copy_in(&self, node: u32, meta: &dyn MetaStore) -> Result<bool, OwnershipError> {
+        let is_own = |claim: &Claim| claim.holder.is_some_and(|it| it.node == node);
+        let claims = ClaimRecord::all_confirmed(meta)?;
+        Ok(claims.iter().any(|claim| is_own(claim) && self.may_run_elsewhere(claim)))
+    }
+
+    /// Whether the operator has declared a restore that differs from the last one, `used`.
+    pub(super) fn is_restore(&self, used: u64) -> bool {
+        self.restored != 0 && self.restored != used
+    }
+
+    /// The restore to record after `used`.
+    pub(super) fn last_restore(&self, used: u64) -> u64 {
+        if self.restored == 0 { used } else { self.restored }
+    }
+
+    /// Whether this process may belong to a copy of a store that still runs, and holds `claim`.
+    pub(super) fn may_be_twin(&self, claim: &Claim) -> bool {
+        let Some(holder) = claim.holder else { return false };
+        let is_other_node = holder.node != 0 && holder.node != self.holder.node;
+        self.may_run_elsewhere(claim)
+            && self.is_copy.as_ref().is_none_or(|is_copy| !is_other_node || is_copy())
+    }
+
+    /// In the same directory, the lock proves that the holder has ended. On the same machine, its process id does.
+    fn may_run_elsewhere(&self, claim: &Claim) -> bool {
+        let Some(holder) = claim.holder else { return false };
+        let is_visible = holder.machine != 0 && holder.machine == self.holder.machine;
+        let runs = || match holder.process == self.holder.process {
+            true => OPEN.lock().contains(&claim.stamp.opening),
+            false => is_running(holder.process),
+        };
+        holder.directory != self.holder.directory && (!is_visible || runs())
+    }
+}
+
+/// Survives a rename and a new mount, but not a copy.
+fn directory(dir: &Path) -> Option<u64> {
+    let found = std::fs::metadata(dir).ok()?;
+    let born = found.created().ok().and_then(|it| it.duration_since(UNIX_EPOCH).ok());
+    Some(hash(format!("{} {}", found.ino(), born.unwrap_or_default().as_nanos()).as_bytes()))
+}
+
+/// Equal for processes that can see each other's ids.
+fn machine() -> Option<u64> {
+    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    let namespace = std::fs::metadata("/proc/self/ns/pid").ok()?.ino();
+    Some(hash(format!("{} {namespace}", boot.trim()).as_bytes()))
+}
+
+/// A process that has ended has no program, even before its parent has waited for it.
+fn is_running(process: u32) -> bool {
+    let program = std::fs::read_link(format!("/proc/{process}/exe"));
+    !program.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
+}

@@ -1,0 +1,320 @@
+//! The ownership of a part that copies of a store can reach too: a bucket or BookKeeper. Owns the decision whether the
+//! store may use the part, and the order of the writes that prove it (invariant OWN-PARTS).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use thetis_meta::Guard;
+use thetis_types::invariant;
+use thetis_types::sync::Mutex;
+
+use super::claim::ClaimRecord;
+use super::{Behind, Claim, Identity, OwnershipError, hash};
+
+/// How long a check or a proof of ownership is relied on.
+const TRUSTED_FOR: Duration = Duration::from_secs(8);
+
+/// Where a part keeps its claim. Every call may be repeated after an error.
+pub trait ClaimPlace: Send + Sync {
+    /// The kind of part, in the key of its metadata record.
+    fn part(&self) -> &'static str;
+
+    /// The part and its address, for messages.
+    fn address(&self) -> String;
+
+    /// The newest claim, which is probably `expected`.
+    ///
+    /// # Errors
+    /// The part did not respond, or its claim is damaged.
+    fn current(&self, expected: Option<&Claim>) -> Result<Option<Claim>, OwnershipError>;
+
+    /// Puts `new` in the place of `old` by a conditional write. Returns true if that has happened, now or earlier, and
+    /// false if another claim is there.
+    ///
+    /// # Errors
+    /// The part did not respond; the write may still happen.
+    fn replace(&self, old: Option<&Claim>, new: &Claim) -> Result<bool, OwnershipError>;
+
+    /// Deletes the replaced claim with this number, in a part that keeps each claim apart. Called in rising order.
+    ///
+    /// # Errors
+    /// The part did not respond.
+    fn delete(&self, number: u64) -> Result<(), OwnershipError> {
+        let _ = number;
+        Ok(())
+    }
+
+    /// Whether the holder of `claim` has stored something that the metadata lacks.
+    ///
+    /// # Errors
+    /// The part or the metadata did not respond.
+    fn has_unrecorded(&self, claim: &Claim) -> Result<bool, OwnershipError> {
+        let _ = claim;
+        Ok(false)
+    }
+}
+
+/// How a part relates to the metadata.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// They fit.
+    Current,
+    /// They fit, but the store is a copy, and the original may be running.
+    InUse,
+    /// The part has changed since the metadata was copied. The guard holds until the store has taken the part.
+    Newer(Option<Guard>),
+    /// The part lacks the store's last claim.
+    Older,
+}
+
+/// A store's hold on one part.
+pub struct Owner {
+    identity: Arc<Identity>,
+    place: Box<dyn ClaimPlace>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// `None` until the part is compared with the metadata, and again after any failure.
+    record: Option<ClaimRecord>,
+    /// Claims with lower numbers are deleted.
+    kept_from: u64,
+    checked: Option<Moment>,
+    proved: Option<Moment>,
+    is_released: bool,
+}
+
+/// By both clocks, because the monotonic one stops while a machine is suspended.
+type Moment = (Duration, i64);
+
+impl Owner {
+    /// Does no I/O.
+    #[must_use]
+    pub fn new(identity: Arc<Identity>, place: Box<dyn ClaimPlace>) -> Owner {
+        Owner { identity, place, state: Mutex::default() }
+    }
+
+    /// Compares the part with the metadata, and changes neither. Another node may be advancing the claim.
+    ///
+    /// # Errors
+    /// One of the two did not respond.
+    pub fn standing(&self) -> Result<Standing, OwnershipError> {
+        Ok(self.compare()?.0)
+    }
+
+    /// Decides whether the store may use the part, before its engine reads the metadata. If the metadata has to catch
+    /// up, this takes the part, and writes [`Behind`].
+    ///
+    /// # Errors
+    /// The part is not the store's, or did not respond. Nothing in it was changed.
+    pub fn admit(&self) -> Result<(), OwnershipError> {
+        let mut state = self.state.lock();
+        let (standing, mut record, found) = self.compare()?;
+        if standing == Standing::Current {
+            state.record = Some(record);
+            return Ok(());
+        }
+        let claimant = &self.identity.claimant;
+        let is_declared =
+            claimant.is_restore(found.or(record.confirmed).map_or(0, |it| it.restored));
+        let is_successor =
+            |claim: Claim| self.identity.has_seen(claim.stamp) && !claimant.may_be_twin(&claim);
+        let is_copy_of_part =
+            found.is_none() && record.confirmed.is_some_and(|it| it.place != self.hash());
+        let behind = match &standing {
+            Standing::Newer(_) | Standing::InUse if is_declared => Behind::Restored,
+            Standing::Newer(_) if record.is_adopted || found.is_some_and(is_successor) => {
+                Behind::Restored
+            }
+            Standing::Older if is_declared || is_copy_of_part => Behind::OtherBucket,
+            _ => return Err(self.mismatch(&standing, found)),
+        };
+        tracing::warn!(part = self.place.address(), "the metadata catches up");
+        let meta = self.identity.meta()?;
+        behind.write(&*meta)?;
+        record.is_adopted = found.is_some();
+        record.write(&*meta, found, None)?;
+        drop(meta);
+        state.record = Some(record);
+        self.advance(&mut state, true)
+    }
+
+    /// Call before anything is added to the part. Takes the claim if this opening lacks it, and otherwise rereads it
+    /// every few seconds.
+    ///
+    /// # Errors
+    /// The store does not own the part, or that is not known.
+    pub fn check(&self) -> Result<(), OwnershipError> {
+        let mut state = self.state.lock();
+        if self.is_recent(state.checked) {
+            return Ok(());
+        }
+        let now = self.now();
+        if state.checked.is_some() {
+            state.record = None;
+        }
+        let is_own = self.record(&mut state)?.confirmed.is_some_and(|it| self.is_own(&it));
+        if !is_own {
+            return self.advance(&mut state, true);
+        }
+        state.checked = Some(now);
+        Ok(())
+    }
+
+    /// Call before anything is deleted from the part. Advances the claim, unless this round of deletions has done so
+    /// in the last seconds.
+    ///
+    /// # Errors
+    /// As [`Owner::check`].
+    pub fn prove(&self) -> Result<(), OwnershipError> {
+        let mut state = self.state.lock();
+        if self.is_recent(state.proved) { Ok(()) } else { self.advance(&mut state, true) }
+    }
+
+    /// Makes the next [`Owner::prove`] write a new claim.
+    pub fn begin_round(&self) {
+        self.state.lock().proved = None;
+    }
+
+    /// Records that the store is being closed in order, so that a copy of it may go on.
+    ///
+    /// # Errors
+    /// As [`Owner::check`].
+    pub fn release(&self) -> Result<(), OwnershipError> {
+        let mut state = self.state.lock();
+        state.is_released = true;
+        self.advance(&mut state, false)
+    }
+
+    fn compare(&self) -> Result<(Standing, ClaimRecord, Option<Claim>), OwnershipError> {
+        let read = || ClaimRecord::read(&*self.identity.meta()?, self.place.part());
+        let mut record = read()?;
+        let found = self.place.current(record.confirmed.as_ref())?;
+        if !record.explains(found) {
+            let version = std::mem::replace(&mut record, read()?).version;
+            if record.version != version {
+                return Err(OwnershipError::unavailable("another node is advancing the claim"));
+            }
+        }
+        let newer = || {
+            Standing::Newer(
+                record.version.map(|version| Guard { key: record.key().clone(), version }),
+            )
+        };
+        let standing = match found {
+            _ if !record.explains(found) => {
+                let number = |claim: Option<Claim>| claim.map(|it| it.number);
+                if number(found) < number(record.confirmed) { Standing::Older } else { newer() }
+            }
+            None => Standing::Current,
+            Some(claim) if self.is_own(&claim) || record.is_adopted => Standing::Current,
+            Some(claim) if self.place.has_unrecorded(&claim)? => newer(),
+            Some(claim) if self.identity.claimant.may_be_twin(&claim) => Standing::InUse,
+            Some(_) => Standing::Current,
+        };
+        Ok((standing, record, found))
+    }
+
+    /// The metadata record, if the part fits it. An engine that is open cannot catch up.
+    fn record<'a>(&self, state: &'a mut State) -> Result<&'a mut ClaimRecord, OwnershipError> {
+        match state.record.take() {
+            Some(record) => Ok(state.record.insert(record)),
+            None => match self.compare()? {
+                (Standing::Current, record, _) => Ok(state.record.insert(record)),
+                (standing, _, found) => Err(self.mismatch(&standing, found)),
+            },
+        }
+    }
+
+    fn advance(&self, state: &mut State, is_held: bool) -> Result<(), OwnershipError> {
+        let now = self.now();
+        self.record(state)?;
+        let mut record = state.record.take().expect("it was just read");
+        (state.checked, state.proved) = (None, None);
+        // SUBTLE: an earlier process's write of the announced claim may still arrive, so no other may take its number.
+        self.complete(&mut record)?;
+        let old = record.confirmed;
+        state.kept_from = old.map_or(1, |it| it.kept_from.max(state.kept_from.min(it.number)));
+        let new = Claim {
+            store: self.identity.id()?,
+            number: old.map_or(1, |it| it.number + 1),
+            kept_from: state.kept_from,
+            stamp: self.identity.stamp(),
+            restored: self.identity.claimant.last_restore(old.map_or(0, |it| it.restored)),
+            place: self.hash(),
+            holder: (is_held && !state.is_released).then_some(self.identity.claimant.holder),
+        };
+        record.write(&*self.identity.meta()?, old, Some(new))?;
+        self.complete(&mut record)?;
+        // What stays is deleted the next time.
+        while state.kept_from < new.number && self.place.delete(state.kept_from).is_ok() {
+            state.kept_from += 1;
+        }
+        state.record = Some(record);
+        (state.checked, state.proved) = (Some(now), Some(now));
+        Ok(())
+    }
+
+    /// Stores the announced claim in the part, and confirms it.
+    fn complete(&self, record: &mut ClaimRecord) -> Result<(), OwnershipError> {
+        let Some(new) = record.announced else { return Ok(()) };
+        let next = record.confirmed.map_or(1, |it| it.number + 1);
+        invariant!("OWN-PARTS", new.number == next, "claim {} is not {next}", new.number)
+            .map_err(|broken| OwnershipError::Mismatch(broken.to_string()))?;
+        if !self.place.replace(record.confirmed.as_ref(), &new)? {
+            let (standing, _, found) = self.compare()?;
+            return Err(self.mismatch(&standing, found));
+        }
+        record.is_adopted = false;
+        record.write(&*self.identity.meta()?, Some(new), None)
+    }
+
+    fn is_own(&self, claim: &Claim) -> bool {
+        claim.stamp.opening == self.identity.opening
+    }
+
+    fn hash(&self) -> u64 {
+        hash(self.place.address().as_bytes())
+    }
+
+    fn now(&self) -> Moment {
+        (self.identity.clock.monotonic(), self.identity.clock.wall_ms())
+    }
+
+    fn is_recent(&self, moment: Option<Moment>) -> bool {
+        let (now, now_ms) = self.now();
+        moment.is_some_and(|(at, at_ms)| {
+            now.saturating_sub(at).max(Duration::from_millis(now_ms.abs_diff(at_ms))) < TRUSTED_FOR
+        })
+    }
+
+    fn mismatch(&self, standing: &Standing, found: Option<Claim>) -> OwnershipError {
+        const COPY: &str = "Give a copy for tests a bucket of its own, and no BookKeeper. If this one is to replace \
+                            the original, stop the original and set data.restored to a new name";
+        let address = self.place.address();
+        let is_twin = found.is_some_and(|it| self.identity.claimant.may_be_twin(&it));
+        OwnershipError::Mismatch(match standing {
+            Standing::Current => {
+                return OwnershipError::unavailable("another node has advanced the claim");
+            }
+            Standing::Older => format!(
+                "{address} lacks this store's last claim: it is an older copy, was emptied, or is not mounted. Put the \
+                 current one back. To go on without its newer records, set data.restored to a new name"
+            ),
+            Standing::Newer(_)
+                if !is_twin && found.is_some_and(|it| self.identity.has_seen(it.stamp)) =>
+            {
+                format!("the metadata is older than {address}; restart, and it catches up")
+            }
+            Standing::Newer(_) if !is_twin => format!(
+                "{address} was used by another copy of this store, after this data directory or its metadata was \
+                 copied. {COPY}"
+            ),
+            Standing::Newer(_) | Standing::InUse => format!(
+                "{address} is in use by this store in another data directory, which was not shut down and may still \
+                 run. {COPY}"
+            ),
+        })
+    }
+}

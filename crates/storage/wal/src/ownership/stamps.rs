@@ -1,0 +1,206 @@
+//! Compares a journal with the metadata when a store opens, and advances the generation of both
+//! (invariant OWN-PARTS).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use thetis_meta::record::RecordKind;
+use thetis_meta::{Condition, Key, MetaStore, Write};
+use thetis_types::sync::Mutex;
+use thetis_types::{Offset, StreamId};
+
+use super::{
+    Behind, Identity, OwnershipError, Stamp, StampLog, read_id, read_record, write_id, write_record,
+};
+use crate::{LogId, Position};
+
+const STAMP: RecordKind = RecordKind { kind: 0x010b, schema: 1 };
+
+/// The name of the local journal's engine.
+const LOCAL: &str = "journal";
+
+/// The shortest time between two stamps of an open journal. Each costs a flush and two metadata writes.
+const STAMP_EVERY_MIN: Duration = Duration::from_secs(1);
+
+/// What the caller knows about a journal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Expected {
+    /// It has all that the metadata has confirmed.
+    Current,
+    /// The same, and it gets no stamp until it is used, so that an unused journal stays blank.
+    Unused,
+    /// It may lack that, and an operator has accepted the loss.
+    Older,
+}
+
+/// The metadata record.
+#[derive(Clone, Copy, Default)]
+struct StampRecord {
+    announced: u64,
+    confirmed: Stamp,
+    /// Where log 0 ended with the confirmed stamp.
+    end: Offset,
+    restored: u64,
+}
+
+/// The generation of one open journal.
+pub(crate) struct Stamps {
+    identity: Arc<Identity>,
+    engine: &'static str,
+    store: u128,
+    /// Logs that were begun after the metadata's last stamp, in an earlier opening.
+    pub(crate) unstamped: Vec<(LogId, StreamId)>,
+    pub(crate) is_older: bool,
+    state: Mutex<State>,
+}
+
+struct State {
+    record: StampRecord,
+    /// How far the journal was flushed at the last stamp; `None` if one is due anyway.
+    flushed: Option<Position>,
+    at: Option<Duration>,
+}
+
+fn key(engine: &'static str) -> Key {
+    Key::of("store").word("stamp").word(engine)
+}
+
+/// The write by which a shard's metadata forgets its local journal, when an empty one replaces it.
+#[must_use]
+pub fn forget_stamps() -> Write {
+    Write::delete(key(LOCAL))
+}
+
+impl Stamps {
+    /// Checks that `log` belongs to the store of `identity`, and stamps it.
+    pub(crate) fn open(
+        identity: &Arc<Identity>,
+        log: &StampLog,
+        engine: &'static str,
+        expected: Expected,
+    ) -> Result<Stamps, OwnershipError> {
+        let meta = &*identity.meta()?;
+        let stored = read_record(meta, &key(engine), STAMP, StampRecord::decode)?;
+        let mut record = stored.map(|(record, _)| record).unwrap_or_default();
+        let (found, history) = {
+            let contents = log.contents.lock();
+            (contents.store, contents.history.clone())
+        };
+        let what = if engine == LOCAL { "the journal" } else { "the journal in BookKeeper" };
+        let store = match (read_id(meta)?, found) {
+            (Some(own), Some(found)) if own != found => {
+                return Err(OwnershipError::Mismatch(format!(
+                    "{what} belongs to another store ({found:032x}) than the metadata ({own:032x}); put back the \
+                     one of the two that was replaced"
+                )));
+            }
+            (Some(own), _) => own,
+            (None, Some(found)) => write_id(meta, found).map(|()| found)?,
+            (None, None) => identity.id()?,
+        };
+        let is_older = record.is_missed_by(log.end(), &history);
+        if is_older && expected != Expected::Older && !identity.claimant.is_restore(record.restored)
+        {
+            let state = if log.end() == Offset(0) { "missing or empty" } else { "an older copy" };
+            return Err(OwnershipError::Mismatch(format!(
+                "{what} is {state}: it lacks generation {} of the metadata. Put the current journal back, or restore \
+                 both from one backup. To go on without its newer records, whose offsets are then used again, set \
+                 data.restored to a new name",
+                record.confirmed.generation
+            )));
+        }
+        let last = history.last().copied().unwrap_or_default();
+        if last.generation > record.announced {
+            tracing::warn!(engine, "the metadata is older than the journal, and catches up");
+            Behind::Restored.write(meta)?;
+        }
+        let unstamped = log.logs_since(record.end);
+        record.announced = record.announced.max(last.generation);
+        record.restored = identity.claimant.last_restore(record.restored);
+        if is_older {
+            // CRASH: the loss is accepted now, even if the disk has no room for a stamp.
+            (record.confirmed, record.end) = (last, log.end());
+            record.write(meta, engine)?;
+        }
+        if engine == LOCAL {
+            *identity.history.lock() = history;
+        }
+        let is_unused = expected == Expected::Unused;
+        let flushed = is_unused.then(|| log.journal().flushed());
+        let state = Mutex::new(State { record, flushed, at: None });
+        let stamps =
+            Stamps { identity: Arc::clone(identity), engine, store, unstamped, is_older, state };
+        stamps.advance(log, false);
+        Ok(stamps)
+    }
+
+    /// Stamps the journal if it has changed since the last stamp, or if `is_last`. A failure is left to the next call:
+    /// a store without room or without metadata must still be read, and reclaim its space.
+    pub(crate) fn advance(&self, log: &StampLog, is_last: bool) {
+        let mut state = self.state.lock();
+        let now = self.identity.clock.monotonic();
+        let has_changed = state.flushed != Some(log.journal().flushed());
+        let is_due = match is_last {
+            true => has_changed || log.end() > Offset(0),
+            false => has_changed && state.at.is_none_or(|at| now >= at + STAMP_EVERY_MIN),
+        };
+        if !is_due {
+            return;
+        }
+        state.at = Some(now);
+        match self.stamp(log, &mut state.record) {
+            Ok(()) => state.flushed = Some(log.journal().flushed()),
+            Err(error) => {
+                tracing::debug!(%error, engine = self.engine, "the journal is not stamped")
+            }
+        }
+    }
+
+    /// Makes the next [`Stamps::advance`] stamp the journal, because files were removed.
+    pub(crate) fn note_change(&self) {
+        self.state.lock().flushed = None;
+    }
+
+    fn stamp(&self, log: &StampLog, record: &mut StampRecord) -> Result<(), OwnershipError> {
+        record.announced += 1;
+        record.write(&*self.identity.meta()?, self.engine)?;
+        let stamp = Stamp { generation: record.announced, opening: self.identity.opening };
+        record.end = log.append(self.store, stamp).map_err(OwnershipError::unavailable)?;
+        record.confirmed = stamp;
+        if self.engine == LOCAL {
+            let history = log.contents.lock().history.clone();
+            *self.identity.history.lock() = history;
+        }
+        record.write(&*self.identity.meta()?, self.engine)
+    }
+}
+
+impl StampRecord {
+    /// Whether a journal lacks the confirmed stamp, if its log 0 ends at `end` and has these last stamps.
+    fn is_missed_by(&self, end: Offset, history: &[Stamp]) -> bool {
+        let is_forgotten =
+            history.first().is_none_or(|it| self.confirmed.generation < it.generation);
+        end < self.end || !is_forgotten && !history.iter().any(|it| it.covers(self.confirmed))
+    }
+
+    fn decode(mut payload: Bytes) -> Option<StampRecord> {
+        let mut next = || payload.try_get_u64_le().ok();
+        Some(StampRecord {
+            announced: next().filter(|it| *it < u64::MAX / 2)?,
+            confirmed: Stamp { generation: next()?, opening: next()? },
+            end: Offset(next()?),
+            restored: next()?,
+        })
+    }
+
+    /// Needs no condition: the directory's lock or the shard's term keeps other writers out.
+    fn write(&self, meta: &dyn MetaStore, engine: &'static str) -> Result<(), OwnershipError> {
+        let Stamp { generation, opening } = self.confirmed;
+        let mut out = BytesMut::new();
+        for number in [self.announced, generation, opening, self.end.0, self.restored] {
+            out.put_u64_le(number);
+        }
+        write_record(meta, key(engine), STAMP.seal(&out), Condition::Any).map(drop)
+    }
+}

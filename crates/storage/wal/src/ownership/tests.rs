@@ -1,0 +1,132 @@
+//! Claims on a bucket that loses requests and responses, under stores that crash and are copied.
+
+use std::path::Path;
+
+use thetis_meta::{KeyRange, MemoryStore, pages, write_all};
+use thetis_object::faults::{FaultRates, FaultyObjects};
+use thetis_object::memory::MemoryObjects;
+use thetis_object::{ObjectKey, ObjectStore, Place};
+use thetis_types::clock::{ManualClock, SeededEntropy};
+
+use super::*;
+use crate::object::claims::BucketClaims;
+
+struct World {
+    clock: Arc<ManualClock>,
+    entropy: Arc<SeededEntropy>,
+    bucket: Arc<FaultyObjects>,
+}
+
+impl World {
+    fn new(seed: u64) -> World {
+        let (clock, entropy) =
+            (Arc::new(ManualClock::default()), Arc::new(SeededEntropy::new(seed)));
+        let objects = Arc::new(MemoryObjects::new(clock.clone()));
+        let bucket = Arc::new(FaultyObjects::new(objects, entropy.clone(), FaultRates::default()));
+        World { clock, entropy, bucket }
+    }
+
+    /// Empty metadata, or a copy.
+    fn meta(&self, original: Option<&Arc<dyn MetaStore>>) -> Arc<dyn MetaStore> {
+        let meta = MemoryStore::new(self.clock.clone());
+        for page in original.iter().flat_map(|it| pages(&***it, KeyRange::under(Key::of("store"))))
+        {
+            let copies = page.unwrap().into_iter().map(|it| Write::put(it.key, it.stored.value));
+            write_all(&meta, copies.collect()).unwrap();
+        }
+        Arc::new(meta)
+    }
+
+    fn open(&self, meta: &Arc<dyn MetaStore>, claimant: Claimant) -> Owner {
+        let identity = Identity::new(meta, self.clock.clone(), self.entropy.clone(), claimant);
+        let (objects, place) = (self.bucket.clone(), Place::Bucket("s3://bucket".into()));
+        Owner::new(identity, Box::new(BucketClaims { objects, place, meta: Arc::downgrade(meta) }))
+    }
+}
+
+fn proves(owner: &Owner) -> Result<(), OwnershipError> {
+    owner.begin_round();
+    owner.prove()
+}
+
+const FAULTS: FaultRates = FaultRates { refuse: 60, lose_answer: 60, lose_request: 60, late: 0 };
+
+#[test]
+fn faults_and_crashes_never_cost_a_store_its_claim() {
+    for seed in 0..50 {
+        let world = World::new(seed);
+        world.bucket.set_rates(FaultRates { late: 60, ..FAULTS });
+        let meta = world.meta(None);
+        let mut owner = world.open(&meta, Claimant::default());
+        for _ in 0..60 {
+            if world.entropy.next_u64().is_multiple_of(3) {
+                owner = world.open(&meta, Claimant::default());
+            }
+            let proved = proves(&owner);
+            assert!(!matches!(proved, Err(OwnershipError::Mismatch(_))), "seed {seed}: {proved:?}");
+        }
+        world.bucket.set_rates(FaultRates::default());
+        proves(&owner).unwrap();
+    }
+}
+
+#[test]
+fn once_one_of_two_copies_has_proved_its_ownership_the_other_never_does() {
+    let mut copies_that_won = 0;
+    for seed in 0..200 {
+        let world = World::new(seed);
+        world.bucket.set_rates(FAULTS);
+        let original = world.meta(None);
+        let first = world.open(&original, Claimant::default());
+        (0..seed % 4).for_each(|_| _ = proves(&first));
+        let metas = [world.meta(Some(&original)), original];
+        let mut owners = [world.open(&metas[0], Claimant::default()), first];
+        let mut winner = None;
+        for _ in 0..40 {
+            let which = usize::from(world.entropy.next_u64().is_multiple_of(2));
+            if world.entropy.next_u64().is_multiple_of(4) {
+                owners[which] = world.open(&metas[which], Claimant::default());
+            }
+            if proves(&owners[which]).is_ok() {
+                assert_eq!(*winner.get_or_insert(which), which, "seed {seed}");
+            }
+        }
+        copies_that_won += usize::from(winner.expect("one of them goes on") == 0);
+    }
+    assert!((1..200).contains(&copies_that_won));
+}
+
+#[test]
+fn a_copy_goes_on_after_a_shutdown_or_once_for_each_declared_restore() {
+    let world = World::new(1);
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let at = |dir: usize, restored| Claimant::at(dirs[dir].path(), restored);
+    let refusal = |owner: Owner| owner.admit().unwrap_err().to_string();
+    let meta = world.meta(None);
+    let original = world.open(&meta, at(0, ""));
+    original.check().unwrap();
+    let (early, also_early) = (world.meta(Some(&meta)), world.meta(Some(&meta)));
+    assert!(refusal(world.open(&early, at(1, ""))).contains("may still run"));
+
+    original.release().unwrap();
+    world.open(&world.meta(Some(&meta)), at(1, "")).admit().unwrap();
+    assert!(refusal(world.open(&early, at(1, ""))).contains("was used by another copy"));
+    assert_eq!(Behind::read(&*early).unwrap(), None);
+
+    let restored = world.open(&early, at(1, "may-4"));
+    restored.admit().unwrap();
+    assert_eq!(Behind::read(&*early).unwrap(), Some(Behind::Restored));
+    assert!(proves(&original).is_err() && proves(&restored).is_ok());
+    assert!(refusal(world.open(&also_early, at(2, "may-4"))).contains("data.restored"));
+}
+
+#[test]
+fn the_first_claim_is_the_example() {
+    let world = World::new(1);
+    let meta = world.meta(None);
+    world.open(&meta, Claimant::default()).check().unwrap();
+    let key = ObjectKey::new("owner/fffffffffffffffe.tht").unwrap();
+    let object = world.bucket.read_up_to(&key, 0..1000).unwrap();
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/claim-v1.tht");
+    assert_eq!(object, std::fs::read(golden).unwrap());
+}

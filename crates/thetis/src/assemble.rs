@@ -1,0 +1,238 @@
+//! Opens the parts of a directory, and checks that they belong together (docs/design/ownership.md). The server uses this too, so a directory
+//! of the library can be served later, and the other way round.
+//!
+//! ```text
+//! DIR/journal/     the journal (docs/formats/journal.md)
+//! DIR/meta.redb    metadata (docs/formats/meta.md)
+//! ```
+
+use std::io::ErrorKind::NotFound;
+use std::path::Path;
+use std::sync::{Arc, Weak};
+use std::thread;
+use std::time::Duration;
+
+use thetis_catalog::bucket::backup::Backup;
+use thetis_catalog::bucket::refresh::refresh;
+use thetis_catalog::bucket::series::Scope;
+use thetis_catalog::{Catalog, Defaults};
+use thetis_journal::{OpenError, OsDisk, Recovery};
+use thetis_meta::{EMBEDDED_FILE, EmbeddedStore, MetaError, MetaStore, Refusal};
+use thetis_object::ObjectStore;
+use thetis_stream::{Engines, Limits, Store};
+use thetis_types::clock::{Clock, Entropy};
+use thetis_wal::journal::JournalWal;
+use thetis_wal::object::owned::OwnedBucket;
+use thetis_wal::object::{ObjectWal, marker};
+use thetis_wal::ownership::{Behind, Claimant, Expected, Identity, OwnershipError};
+use thetis_wal::{OpenWal, Wal};
+
+use crate::clock::{SystemClock, SystemEntropy};
+use crate::error::Error;
+use crate::open::{Objects, Options};
+use crate::recover::RECOVERED_CLUSTER_FILE;
+
+const JOURNAL: &str = "journal";
+
+/// The longest that an open waits for what this process is letting go of, about.
+const IN_USE_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Time between two looks whether it still is.
+const IN_USE_LOOK: Duration = Duration::from_millis(5);
+
+pub(crate) struct Assembled {
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) wal: Arc<JournalWal>,
+    pub(crate) recovery: Recovery,
+}
+
+/// Loads no stream. `restored` names a restore, or is empty.
+pub(crate) fn assemble(
+    dir: &Path,
+    options: Options,
+    bookkeeper: Option<OpenWal>,
+    restored: &str,
+) -> Result<Assembled, Error> {
+    let defaults = Defaults::new(options.topic_defaults.clone())?;
+    let directory = |source| Error::Directory { path: dir.display().to_string(), source };
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
+    check_directory(dir, &options, restored, &clock)?;
+    std::fs::create_dir_all(dir).map_err(directory)?;
+    let disk = Arc::new(OsDisk::new(dir.join(JOURNAL)).map_err(directory)?);
+    let open = || JournalWal::open(disk.clone(), options.journal.clone());
+    let (opened, meta) = beside_meta(dir, &clock, || when_free(open, is_journal_held));
+    let (wal, recovery) = opened?;
+    let wal = Arc::new(wal);
+    let meta = match meta {
+        Some(Ok(meta)) => meta,
+        // The store that had the journal has let go of it, and does so of the rest.
+        _ => when_free(|| EmbeddedStore::open(dir, clock.clone()), is_meta_in_use)?,
+    };
+    let mut meta: Arc<dyn MetaStore> = Arc::new(meta);
+    let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
+    let identity =
+        Identity::new(&meta, clock.clone(), entropy.clone(), Claimant::at(dir, restored));
+    // Closing removes the file that the open has added to a journal that is refused.
+    let is_older = wal.identify(&identity, Expected::Current).inspect_err(|_| drop(wal.close()))?;
+    let materializing = options.objects.as_ref().map(|objects| objects.materializing.clone());
+    let limits = Limits {
+        durability: options.durability,
+        materializing: materializing.unwrap_or_default(),
+        ..Limits::default()
+    };
+    let bookkeeper = bookkeeper.map(|open| open(meta.clone(), &identity));
+    let bookkeeper = bookkeeper.transpose().map_err(directory)?;
+    let objects =
+        options.objects.map(|it| open_objects(it, &mut meta, &identity, &defaults, &clock));
+    let (objects, bucket) = objects.transpose()?.unzip();
+    let engines = Engines { journal: Some(wal.clone()), bookkeeper, objects };
+    let store = Store::open_unloaded(engines, meta, clock, entropy, limits)?;
+    if is_older {
+        store.accept_older_journal()?;
+    }
+    let catalog = Arc::new(Catalog::open_unloaded(Arc::new(store), defaults, bucket)?);
+    Ok(Assembled { catalog, wal, recovery })
+}
+
+/// Returns the object engine and the store for topics. From now on, `meta` is backed up to the bucket.
+fn open_objects(
+    objects: Objects,
+    meta: &mut Arc<dyn MetaStore>,
+    identity: &Arc<Identity>,
+    defaults: &Defaults,
+    clock: &Arc<dyn Clock>,
+) -> Result<(Arc<dyn Wal>, Arc<dyn ObjectStore>), Error> {
+    let bucket = OwnedBucket::open(objects.store, identity)?;
+    let store = bucket.store.clone();
+    if Behind::read(&**meta)? == Some(Behind::Restored) {
+        refresh(&*store, &**meta, defaults, None).map_err(|cause| {
+            OwnershipError::unavailable(format!(
+                "the metadata is from a backup, and cannot catch up: {cause}"
+            ))
+        })?;
+    }
+    let backup = Backup::start(meta.clone(), store.clone(), Scope::Node);
+    let backup = backup.map_err(|source| Error::Thread { source })?;
+    let records = backup.gate(store.clone(), Weak::new());
+    *meta = backup;
+    let wal = ObjectWal::open_owned(records, bucket, meta.clone(), clock.clone(), objects.options)?;
+    // This process has the directory, and its metadata, for itself.
+    Ok((Arc::new(wal.with_commit_records(|| true)), store))
+}
+
+/// Refuses a directory that is a cluster's, or lacks a half. Changes nothing, so that the half can be put back.
+fn check_directory(
+    dir: &Path,
+    options: &Options,
+    restored: &str,
+    clock: &Arc<dyn Clock>,
+) -> Result<(), Error> {
+    let (journal, meta) = (dir.join(JOURNAL), dir.join(EMBEDDED_FILE));
+    if dir.join(RECOVERED_CLUSTER_FILE).exists() {
+        return Err(Error::RecoveredCluster { path: dir.display().to_string() });
+    }
+    // Before the journal is opened, which would make its files differ from those of the other replicas.
+    if dir.join("member.id").exists() {
+        return Err(MetaError::from(Refusal::OfMember).into());
+    }
+    let is_used = || {
+        OsDisk::existing(&journal).is_ok_and(|it| thetis_journal::is_blank(&it).is_ok_and(|it| !it))
+    };
+    if !meta.exists() && is_used() {
+        return Err(OwnershipError::Mismatch(format!(
+            "the metadata {} is missing, but the journal has been used. Put it back, from a backup if need be, or run \
+             `thetis recover` if there is a bucket. To begin empty, name another directory",
+            meta.display()
+        ))
+        .into());
+    }
+    if !meta.exists() {
+        return options.objects.iter().try_for_each(|objects| check_unused(&*objects.store, dir));
+    }
+    if restored.is_empty()
+        && journal.read_dir().map_or_else(|it| it.kind() == NotFound, |mut it| it.next().is_none())
+        && thetis_stream::was_opened(&EmbeddedStore::look(dir, clock.clone())?)?
+    {
+        return Err(OwnershipError::Mismatch(format!(
+            "the journal {} is missing or empty. Put it back. To go on without its records, whose offsets are then \
+             used again, set data.restored to a new name",
+            journal.display()
+        ))
+        .into());
+    }
+    Ok(())
+}
+
+/// Refuses a bucket that has what another directory wrote: a new one would give the same numbers to
+/// other logs, and its topics would take the place of those that can still be recovered.
+fn check_unused(objects: &dyn ObjectStore, dir: &Path) -> Result<(), Error> {
+    match marker::is_unused(objects) {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(Error::BucketInUse { path: dir.display().to_string() }),
+        Err(source) => Err(Error::Bucket { source }),
+    }
+}
+
+/// What `open` gives, and metadata that was opened meanwhile: of very many streams, either takes long. A directory
+/// without metadata gets none before the journal is there.
+fn beside_meta<T>(
+    dir: &Path,
+    clock: &Arc<dyn Clock>,
+    open: impl FnOnce() -> T,
+) -> (T, Option<Result<EmbeddedStore, MetaError>>) {
+    if !dir.join(EMBEDDED_FILE).exists() {
+        return (open(), None);
+    }
+    thread::scope(|scope| {
+        let meta = thread::Builder::new().name("thetis-open".into());
+        let meta = meta.spawn_scoped(scope, || EmbeddedStore::open(dir, clock.clone()));
+        let opened = open();
+        // Without a thread, or where it failed, it is opened afterwards.
+        (opened, meta.ok().and_then(|meta| meta.join().ok()))
+    })
+}
+
+/// Another process that has the directory keeps it, this one may be letting go of it.
+fn is_journal_held(error: &OpenError) -> bool {
+    matches!(error, OpenError::Held)
+}
+
+fn is_meta_in_use(error: &MetaError) -> bool {
+    matches!(error, MetaError::Refused(Refusal::InUse { .. }))
+}
+
+/// What `open` gives once nobody else has the directory, or its refusal when that takes too long.
+/// Whoever drops the last handle cannot wait for what the store still owes: it may be a task, or the
+/// thread that the answer comes from. So whoever opens does.
+fn when_free<T, E>(open: impl Fn() -> Result<T, E>, is_in_use: fn(&E) -> bool) -> Result<T, E> {
+    for _ in 0..IN_USE_WAIT_MAX.as_millis() / IN_USE_LOOK.as_millis() {
+        match open() {
+            Err(error) if is_in_use(&error) => thread::sleep(IN_USE_LOOK),
+            opened => return opened,
+        }
+    }
+    open()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    /// Each half of the directory has a lock of its own, and is let go of after the first refusal.
+    #[test]
+    fn an_open_waits_for_what_is_being_let_go_of() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = Arc::new(OsDisk::new(dir.path()).unwrap());
+        let journal = || JournalWal::open(disk.clone(), thetis_journal::Options::default());
+        let clock = Arc::new(SystemClock::default());
+        let meta = || EmbeddedStore::open(dir.path(), clock.clone());
+        let held = RefCell::new((Some(journal().unwrap()), Some(meta().unwrap())));
+        let journal = || journal().inspect_err(|_| drop(held.borrow_mut().0.take()));
+        let meta = || meta().inspect_err(|_| drop(held.borrow_mut().1.take()));
+        assert!(when_free(journal, is_journal_held).is_ok());
+        assert!(when_free(meta, is_meta_in_use).is_ok());
+        assert!(held.borrow().0.is_none() && held.borrow().1.is_none(), "both were in use");
+    }
+}
