@@ -11,9 +11,10 @@ use thetis_meta::EMBEDDED_FILE;
 use tokio::task::block_in_place;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
+use crate::addresses::search::find_twin;
 use crate::card::{CARD_FILE, Card};
 use crate::log::LOG_FILE;
-use crate::message::Call;
+use crate::message::{Call, REMOVED};
 use crate::repair::Findings;
 use crate::router::Router;
 use crate::run::Run;
@@ -58,15 +59,20 @@ pub(crate) async fn postpone_leases(run: &Run) {
     }
 }
 
-/// Returns once the cluster has removed this member, which no leader tells it unasked.
-pub(crate) async fn until_removed(run: &Run, router: &Router, address: &str) {
+/// Returns the reason once the cluster has removed this member or calls another process in its place. No leader tells it
+/// that unasked.
+pub(crate) async fn until_excluded(run: &Run, router: &Router, address: &str) -> String {
     loop {
         sleep(CHORES).await;
         // One without entries may not have been added yet.
         let has_joined = *run.leader.applied.index.borrow() > 0;
         let is_forgotten = has_joined && !run.leads() && run.reach.is_uncalled();
+        // First: the next question also reports this address, and would take the place of the other process.
+        if is_forgotten && let Some(why) = find_twin(run, address).await {
+            return why;
+        }
         if is_forgotten && router.is_removed(run.member, address).await {
-            return;
+            return REMOVED.to_owned();
         }
     }
 }

@@ -91,6 +91,13 @@ impl Found {
             opened => examined(opened.and_then(with_position))?,
         };
         let mut log = examined(LogFile::open(directory, access))?;
+        let logged = log.as_ref().ok().map(|(_, facts)| facts);
+        let replica = match (replica, &card) {
+            (Ok((_, position)), Some(card)) if is_foreign(&position, card, logged)? => {
+                Err(format!("{EMBEDDED_FILE} belongs to another cluster"))
+            }
+            (replica, _) => replica,
+        };
         // The first card is written just after the log's first generation.
         if lacks_card && log.as_ref().is_ok_and(|(_, facts)| facts.generation > 1) {
             card_damage = Some(format!("{CARD_FILE} is lost"));
@@ -194,6 +201,28 @@ impl Files {
         let log = Log::start(directory, file, &facts, Arc::clone(&replica)).map_err(unavailable)?;
         log.stamp(&card.members).map_err(unavailable)?;
         Ok(Files { log, replica, gap: facts.gap, damage })
+    }
+}
+
+/// Whether the metadata at `position` is another cluster's than `card`. Ids are random, so two clusters have no member in
+/// common.
+fn is_foreign(position: &Position, card: &Card, log: Option<&Facts>) -> Result<bool, MetaError> {
+    let has = |member: &u64| position.members.get_node(member).is_some();
+    let known = card.members.nodes().map(|(member, _)| member);
+    if position.members.nodes().next().is_none() || known.chain([&card.identity.member.0]).any(has)
+    {
+        return Ok(false);
+    }
+    match log
+        .filter(|it| it.identity.cluster != card.identity.cluster && has(&it.identity.member.0))
+    {
+        // Release 0.2.0 writes no card and no generation, so the card is that of an earlier member.
+        Some(facts) if facts.generation == 0 => Ok(false),
+        Some(_) => Err(beyond_repair(format!(
+            "{CARD_FILE} belongs to another cluster than {EMBEDDED_FILE} and {LOG_FILE}, and nothing was changed; move away \
+             what is not this node's"
+        ))),
+        None => Ok(card.members.nodes().next().is_some()),
     }
 }
 

@@ -126,7 +126,12 @@ impl Member {
         let engine = Engine::start().map_err(unavailable)?;
         let run = Run::start(files, Arc::clone(&links), options.clock, options.silence);
         let run = Arc::new(watch::Sender::new(engine.wait(run)?));
-        let host = Host { run, cluster: identity.cluster, member: identity.member };
+        let host = Host {
+            run,
+            cluster: identity.cluster,
+            member: identity.member,
+            address: options.address.into(),
+        };
         let router = Arc::new(Router::new(links, Some(host.clone()), known));
         let (stop, stopped) = watch::channel(false);
         let served = host.clone();
@@ -134,7 +139,6 @@ impl Member {
         engine.handle().spawn(serve(options.incoming, listening(), stopped.clone(), session));
         let supervisor = Supervisor {
             directory: directory.to_owned(),
-            address: options.address,
             host: host.clone(),
             router: Arc::clone(&router),
             findings: Arc::clone(&findings),
@@ -174,7 +178,7 @@ impl Member {
         self.findings.measure(into);
     }
 
-    /// Waits until this member has damage that cannot be repaired; returns what to do. Cancel safe.
+    /// Waits until this member has damage that cannot be repaired, was removed, or runs twice; returns what to do. Cancel safe.
     pub async fn failed(&self) -> String {
         let mut failure = self.findings.failure.subscribe();
         let failure = failure.wait_for(Option::is_some).await;

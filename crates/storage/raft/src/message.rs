@@ -31,6 +31,17 @@ pub(crate) enum Request {
     Call(Call),
     /// [`News`], again and again; nothing else can be asked on this connection.
     Follow,
+    /// [`Whereabouts`]. A member before 0.6.0 closes the connection.
+    Locate(MemberId),
+}
+
+/// What a member knows of addresses.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Whereabouts {
+    /// Where it has last seen the member that was asked for.
+    pub(crate) seen_at: Option<String>,
+    /// The address that its own process advertises.
+    pub(crate) own: String,
 }
 
 /// The last entry that a member has of those it got, or why it has none.

@@ -44,7 +44,7 @@ pub(crate) struct Peer {
     reach: Arc<Reach>,
     responses: Arc<Responses>,
     member: MemberId,
-    /// For a member that is too new for [`Links::addresses`].
+    /// Where `link` leads. At first, where the log has the member, which may be too new for [`Links::addresses`].
     address: String,
     /// Taken out while something is asked, so that an answer that nobody waits for is never taken for another's.
     link: Option<Link>,
@@ -89,13 +89,16 @@ impl Peer {
         at_most: Duration,
     ) -> Result<T, Unreachable<Types>> {
         let asked = async {
+            // SUBTLE: a process may still respond at the old address, if the member has started on a copy of its directory.
+            // It must not count for the member.
+            if let Some(moved) =
+                self.links.addresses.of(self.member).filter(|it| *it != self.address)
+            {
+                (self.address, self.link) = (moved, None);
+            }
             let mut link = match self.link.take() {
                 Some(link) => link,
-                None => {
-                    let address = self.links.addresses.of(self.member);
-                    let address = address.as_ref().unwrap_or(&self.address);
-                    self.links.open(address, Some(self.member)).await?
-                }
+                None => self.links.open(&self.address, Some(self.member)).await?,
             };
             let answer: Result<T, Broken> = timeout(at_most, link.ask(request)).await??;
             self.link = Some(link);

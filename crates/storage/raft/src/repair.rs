@@ -18,7 +18,6 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::addresses::search::{report, search};
 use crate::files::{Before, Files, set_aside};
-use crate::message::REMOVED;
 use crate::reach::probing;
 use crate::router::Router;
 use crate::run::Run;
@@ -122,7 +121,6 @@ impl Findings {
 #[derive(Clone)]
 pub(crate) struct Supervisor {
     pub(crate) directory: PathBuf,
-    pub(crate) address: String,
     pub(crate) host: Host,
     pub(crate) router: Arc<Router>,
     pub(crate) findings: Arc<Findings>,
@@ -137,11 +135,8 @@ impl Supervisor {
             let mut tasks = self.spawn_tasks(&run);
             let trouble = tokio::select! {
                 () = told_to_stop(&mut stop) => None,
-                () = chores::until_removed(&run, &self.router, &self.address) => {
-                    self.findings.failure.send_replace(Some(REMOVED.to_owned()));
-                    self.router.stop();
-                    None
-                }
+                why = chores::until_excluded(&run, &self.router, &self.host.address) => self.give_up(why),
+                why = report(&run, &self.router, &self.host.address) => self.give_up(why),
                 why = run.ended() => Some(why),
                 why = first_failure(&mut tasks) => Some(why),
             };
@@ -164,6 +159,13 @@ impl Supervisor {
                 return self.router.stop();
             }
         }
+    }
+
+    /// Ends the member's part for good. Returns no trouble to recover from.
+    fn give_up(&self, why: String) -> Option<String> {
+        self.findings.failure.send_replace(Some(why));
+        self.router.stop();
+        None
     }
 
     fn spawn_tasks(&self, run: &Arc<Run>) -> JoinSet<io::Result<()>> {
@@ -191,7 +193,6 @@ impl Supervisor {
                 chores::postpone_leases(&run),
                 probing::watch(&run),
                 search(&run, &this.router),
-                report(&run, &this.router, &this.address),
             );
             Ok(())
         });

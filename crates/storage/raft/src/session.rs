@@ -20,7 +20,9 @@ use tokio::time::timeout;
 use crate::elections;
 use crate::frame::{self, Hello, MESSAGE_BYTES_MAX, Verdict, Welcome};
 use crate::machine::SnapshotRows;
-use crate::message::{Appended, Broken, Call, Failure, MembersChange, News, Reply, Request};
+use crate::message::{
+    Appended, Broken, Call, Failure, MembersChange, News, Reply, Request, Whereabouts,
+};
 use crate::peers::probe_request;
 use crate::run::Run;
 use crate::types::{ClusterId, MemberId, Types, decode, encode};
@@ -40,6 +42,8 @@ pub(crate) struct Host {
     pub(crate) run: Arc<watch::Sender<Arc<Run>>>,
     pub(crate) cluster: ClusterId,
     pub(crate) member: MemberId,
+    /// As [`crate::Options::address`].
+    pub(crate) address: Arc<str>,
 }
 
 impl Host {
@@ -127,6 +131,10 @@ impl Host {
                 let what = format!("the response has {} bytes; send smaller batches", answer.len());
                 encode(&Err::<Reply, _>(Failure::Unknown(what)))
             }
+            Request::Locate(member) => encode(&Whereabouts {
+                seen_at: run.links.addresses.of(member),
+                own: self.address.to_string(),
+            }),
             Request::Follow => unreachable!("followed changes are told, not answered"),
         })
     }

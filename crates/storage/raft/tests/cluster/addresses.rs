@@ -2,9 +2,10 @@
 
 use std::net::{SocketAddr, TcpListener};
 
+use thetis_raft::Member;
 use thetis_types::testing::eventually;
 
-use crate::rig::{Node, World, cluster, has, leader, listener, put};
+use crate::rig::{Node, World, cluster, directory, has, leader, listener, options, put};
 
 /// Every member writes and reads, and the log names the present addresses.
 fn assert_together(nodes: &[Node], name: &str) {
@@ -67,4 +68,29 @@ fn members_swap_their_addresses() {
         node.start_at(TcpListener::bind(address).unwrap(), &[]);
     }
     assert_together(&nodes, "after");
+}
+
+/// Otherwise the two would take the member's place from each other, and both acknowledge entries.
+#[test]
+fn one_of_two_processes_of_a_member_stops_and_names_both() {
+    let mut nodes = cluster(3, &World::default());
+    let follower = (leader(&nodes) + 1) % 3;
+    nodes.rotate_left(follower);
+    nodes[0].stop();
+    let copy = directory();
+    for file in std::fs::read_dir(nodes[0].directory.path()).unwrap().map(Result::unwrap) {
+        std::fs::copy(file.path(), copy.path().join(file.file_name())).unwrap();
+    }
+    nodes[0].restart();
+    let second = options(listener());
+    let addresses = [nodes[0].address.to_string(), second.address.clone()];
+    let twin = Member::open(copy.path(), second).unwrap();
+    let names_both = |member: &Member| {
+        member.faults().iter().any(|it| addresses.iter().all(|address| it.what.contains(address)))
+    };
+    // Usually the first one, unless the second is too slow to report its address.
+    eventually("a process stops", || {
+        [nodes[0].member(), &twin].into_iter().find(|it| names_both(it))
+    });
+    put(nodes[1].member(), "after");
 }

@@ -284,3 +284,25 @@ fn the_files_of_a_stopped_member_are_verified_and_stay_as_they_are() {
     FILES[..2].iter().for_each(|name| fs::remove_file(path(node, name)).unwrap());
     expect(&[LOG_FILE]);
 }
+
+#[test]
+fn the_files_of_another_cluster_are_not_taken_for_those_of_a_member() {
+    let mut other = cluster(1, &World::default());
+    put(other[0].member(), "foreign");
+    let foreign = back_up(&mut other[0]);
+    let mut nodes = cluster(2, &World::default());
+    put(nodes[1].member(), "own");
+    nodes[1].stop();
+    let kept = fs::read(path(&nodes[1], CARD_FILE)).unwrap();
+
+    restore(&nodes[1], &foreign, &[CARD_FILE]);
+    let refused = Member::open(nodes[1].directory.path(), options(listener())).err().unwrap();
+    assert!(refused.to_string().contains("member.id belongs to another cluster"), "{refused}");
+    assert_eq!(set_aside(&nodes[1]), 0);
+
+    fs::write(path(&nodes[1], CARD_FILE), kept).unwrap();
+    restore(&nodes[1], &foreign, &[EMBEDDED_FILE]);
+    nodes[1].restart();
+    assert!(has(nodes[1].member(), "own") && !has(nodes[1].member(), "foreign"));
+    assert!(path(&nodes[1], "set-aside/meta.redb.1").exists());
+}
