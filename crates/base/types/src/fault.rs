@@ -125,6 +125,8 @@ codes! {
         "Stop the node that the message names, or correct its seeds."
     UnsafeSetting "unsafe_setting" Warning
         "Change the settings that the message names."
+    ReplicaStopped "replica_stopped" Transient
+        "Follow the message. The shard's other replicas go on, and a restart of this node uses this one again."
 }
 
 impl Fault {

@@ -16,7 +16,11 @@ impl BrokenInvariant {
     pub fn new(id: &str, detail: fmt::Arguments<'_>) -> BrokenInvariant {
         let at = Location::caller();
         let (file, line) = (at.file(), at.line());
-        BrokenInvariant(format!("invariant {id} is broken at {file}:{line}: {detail}").into())
+        let what = format!("invariant {id} is broken at {file}:{line}: {detail}");
+        // A simulation would take a stopped shard for the result of a fault that it has injected.
+        #[cfg(all(feature = "scheduled", debug_assertions))]
+        assert!(crate::schedule::here().is_none(), "{what}");
+        BrokenInvariant(what.into())
     }
 }
 

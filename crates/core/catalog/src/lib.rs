@@ -16,6 +16,7 @@
 //! | `announce` | having all nodes obey a change before its client is told |
 //! | `support` | settings that this process or its cluster cannot put into effect |
 //! | `tables` | which records the table of a topic still needs |
+//! | `invariants` | what must hold before records are trimmed, deleted or moved |
 //! | `gate` | whether a partition takes records: terminated, exclusive, over quota |
 //! | `status` | which settings apply to a topic, and why |
 //! | `locate`, `shards`, `view` | which node serves a partition |
@@ -48,6 +49,7 @@ mod gate;
 mod grow;
 mod held;
 mod hooks;
+mod invariants;
 mod link_holds;
 mod load;
 mod locate;
@@ -71,6 +73,7 @@ mod support;
 mod tables;
 mod topic;
 mod topics;
+mod unbound;
 mod undo;
 mod view;
 mod withheld;
@@ -251,7 +254,7 @@ impl Catalog {
         let topics = self.list();
         // SUBTLE: after the topics. The record that keeps a topic is written before the topic is deleted.
         self.read_kept()?;
-        abandon_unbound(store, &topics, self.kept_streams())?;
+        unbound::abandon_unbound(&self.shards, store, &topics, self.kept_streams())?;
         topics.iter().for_each(|topic| self.keep_profile(topic));
         Ok(())
     }
@@ -541,32 +544,4 @@ fn set_profile(topic: &Topic, profile: Profile) -> Result<(), StreamError> {
 /// The outcome of a change of settings. A stream that has left meanwhile takes those of its topic where it arrives.
 fn unless_left(stream: &Stream, changed: Result<(), StreamError>) -> Result<(), StreamError> {
     changed.or_else(|error| if stream.has_left() { Ok(()) } else { Err(error) })
-}
-
-/// Abandons streams whose label names a topic that does not have them: what a crash left between
-/// creating streams and binding a name, or between freeing a name and deleting streams.
-fn abandon_unbound(
-    store: &Store,
-    topics: &[Arc<Topic>],
-    kept: Vec<StreamId>,
-) -> Result<(), CatalogError> {
-    // No stream is two topics'.
-    let shard = store.limits().shard;
-    let its = |topic: &&Arc<Topic>| topic.here().filter(|it| it.part().shard() == shard).count();
-    if topics.iter().map(|topic| its(&topic)).sum::<usize>() + store.own_count()? == store.len() {
-        return Ok(());
-    }
-    let streams = topics.iter().flat_map(|topic| &topic.partitions);
-    let bound: HashSet<StreamId> = streams.map(Partition::id).chain(kept).collect();
-    let is_unbound = |(part, label): &(StreamId, String)| {
-        store.get(*part).is_some_and(|stream| !bound.contains(&stream.id()))
-            && TopicId::of_label(label).is_some()
-    };
-    let unbound = store.labels()?.into_iter().filter(is_unbound);
-    let unbound: Vec<StreamId> = unbound.map(|(id, _)| id).collect();
-    if !unbound.is_empty() {
-        tracing::info!(streams = unbound.len(), "deleting streams of topics that are gone");
-        store.abandon(&unbound);
-    }
-    Ok(())
 }

@@ -22,7 +22,7 @@ pub use self::outlook::{Held, HeldRecords, Holder, Outlook, Threat};
 use crate::link_holds::{self, Holds};
 use crate::{
     Catalog, CatalogError, Cut, Format, HookError, Retention, RetentionPolicies, RetentionPolicy,
-    Topic, TopicHooks,
+    Topic, TopicHooks, invariants,
 };
 
 impl Catalog {
@@ -287,13 +287,17 @@ impl Catalog {
         policies: &Policies<'_>,
         hooks: &[Arc<dyn TopicHooks>],
     ) -> usize {
-        let is_free = |Trim { cut, forced, passed }: &&Trim<'_>| {
+        let is_free = |Trim { cut, forced, passed, .. }: &&Trim<'_>| {
             cut.before <= *forced
                 || passed.is_some_and(|it| it.frees(policies, cut))
                 || or_report(cut.topic, cut.stream, policies.acknowledged_end(cut.stream))
                     .is_some_and(|end| cut.before <= end)
         };
-        let mut due: Vec<Cut<'_>> = due.iter().filter(is_free).map(|it| it.cut).collect();
+        let is_bounded = |Trim { cut, bound, .. }: &&Trim<'_>| {
+            invariants::check_trim(&self.shards, cut.stream, cut.before, *bound).is_ok()
+        };
+        let mut due: Vec<Cut<'_>> =
+            due.iter().filter(is_bounded).filter(is_free).map(|it| it.cut).collect();
         let streams: Vec<(&Topic, &Stream)> = due.iter().map(|it| (it.topic, it.stream)).collect();
         if hooks.iter().any(|hooks| hooks.removing_all(&streams).is_err()) {
             due.retain(|it| {
@@ -347,6 +351,8 @@ struct Trim<'a> {
     cut: Cut<'a>,
     /// The records before this offset go although a subscription has not acknowledged them.
     forced: Offset,
+    /// The records from this offset on must stay.
+    bound: Offset,
     /// Only in a copy.
     passed: Option<&'a Passed>,
 }
@@ -475,6 +481,11 @@ impl Policies<'_> {
         }
         let before = self.released(topic, stream, cut)?;
         let forced = forced.unwrap_or_default();
-        Ok(before.map(|before| Trim { cut: Cut { topic, stream, before }, forced, passed: None }))
+        Ok(before.map(|before| Trim {
+            cut: Cut { topic, stream, before },
+            forced,
+            bound: cut.min(end),
+            passed: None,
+        }))
     }
 }

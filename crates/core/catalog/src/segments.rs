@@ -92,6 +92,9 @@ impl Catalog {
         let _act = self.acts.lock();
         let is_same = |now: &Arc<Topic>| now.id == topic.id;
         let Some(topic) = self.look_again(&topic.name)?.filter(is_same) else { return Ok(()) };
+        for stream in topic.here().filter(|it| gone.contains(&it.id())) {
+            crate::invariants::check_dropped(&self.shards, &topic, stream)?;
+        }
         let mut record = topic.record();
         let all = record.partitions.into_iter().zip(record.segments);
         let left = all.filter(|(id, _)| !gone.contains(&StreamId(*id)));

@@ -1,9 +1,12 @@
 //! Retention by age and by size: what goes, what stays, and what cannot be judged.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::rig::{Rig, append, spec};
-use thetis_catalog::Catalog;
+use thetis_catalog::{
+    Catalog, Deletion, HookError, RetentionPolicies, RetentionPolicy, Topic, TopicHooks,
+};
 use thetis_meta::MetaStore;
 use thetis_stream::{Read, Stream};
 use thetis_types::Offset;
@@ -299,4 +302,49 @@ fn an_empty_topic_one_that_starts_late_and_one_that_is_compacted() {
     catalog.set_configs("orders", keep).unwrap();
     rig.clock.advance(Duration::from_secs(30 * 86_400));
     assert_eq!(start(&catalog, &stream), 3, "compaction is not deletion");
+}
+
+/// A protocol with a bug: it releases more than it was asked for.
+struct ReleasesAll;
+
+impl TopicHooks for ReleasesAll {
+    fn name(&self) -> &'static str {
+        "releases-all"
+    }
+
+    fn deleted(&self, _: &Deletion) -> Result<(), HookError> {
+        Ok(())
+    }
+
+    fn retention(&self) -> Result<Option<Box<dyn RetentionPolicies + '_>>, HookError> {
+        Ok(Some(Box::new(ReleasesAll)))
+    }
+}
+
+impl RetentionPolicies for ReleasesAll {
+    fn of(&self, _: &Topic) -> RetentionPolicy {
+        RetentionPolicy::default()
+    }
+
+    fn backlog_from(&self, _: &Stream) -> Result<Option<Offset>, HookError> {
+        Ok(None)
+    }
+
+    fn release(&self, _: &Topic, stream: &Stream, _: Offset) -> Result<Offset, HookError> {
+        Ok(stream.committed_end())
+    }
+}
+
+#[test]
+fn a_trim_beyond_the_limits_is_not_made_and_stops_the_store() {
+    let rig = Rig::new();
+    let catalog = rig.open();
+    let hooks: Arc<dyn TopicHooks> = Arc::new(ReleasesAll);
+    catalog.register(Arc::downgrade(&hooks));
+    let stream = topic(&catalog, &[("retention.ms", "3600000")]);
+    append(&stream, NOW - 2 * HOUR, 0);
+    append(&stream, NOW, 0);
+    assert_eq!(start(&catalog, &stream), 0);
+    let fault = &catalog.faults()[0];
+    assert!(fault.is_stopped() && fault.what.contains("COLLECT-SAFE is broken"), "{fault:?}");
 }

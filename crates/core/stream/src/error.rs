@@ -41,8 +41,10 @@ pub enum Refusal {
     /// The stream is deleted.
     #[error("the stream is deleted")]
     Deleted,
-    /// A flush failed while an earlier append of this stream was in flight.
-    #[error("the WAL failed under an earlier append; restart to recover the stream")]
+    /// A flush failed while an earlier append of this stream was in flight, or an invariant of its store is broken.
+    #[error(
+        "the WAL failed under an earlier append, or the log names a broken invariant; restart to recover the stream"
+    )]
     Broken,
     /// A seal, a deletion, a takeover or a change of profile is in progress.
     #[error("the stream is being sealed, deleted, taken over or moved; retry")]

@@ -9,11 +9,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use thetis_types::sync::Mutex;
-use thetis_types::{AttemptId, Durability, Entry, Head, Offset, Profile, StreamId, planted};
+use thetis_types::{
+    AttemptId, Durability, Entry, Head, Offset, Profile, StreamId, invariant, planted,
+};
 use thetis_wal::{Append as WalAppend, EntrySummary, FlushError, Log, Position, Priority};
 
 use crate::error::{AppendError, Refusal, StreamError};
 use crate::follower::Changes;
+use crate::invariants;
 use crate::record::Lifecycle;
 use crate::signal::Listener;
 use crate::state::{Presence, Refused, Session, StreamState};
@@ -196,6 +199,17 @@ impl Lane {
         Profile::from_ordinal(ordinal).expect("stored from a profile")
     }
 
+    /// Refuses an entry before the WAL gets it, if the store has stopped or the head must not advance from `last` to `next`.
+    #[inline]
+    fn check_step(&self, last: &Head, next: &Head) -> Result<(), Refusal> {
+        let follows = next.version == last.version.next() && invariants::one_head(last, next);
+        let follows = invariant!("ONE-HEAD", follows, "{next:?} follows {last:?} in {}", self.id);
+        if self.shared.check(follows).is_err() || self.shared.is_broken() {
+            return Err(Refusal::Broken);
+        }
+        Ok(())
+    }
+
     /// Advances the head, given that everything up to `at` is safe at `level`. Returns whether the
     /// head moved; if so, the caller must wake the waiters.
     #[inline]
@@ -374,6 +388,7 @@ impl Stream {
                 return Err(refuse(self.refused(why, after)));
             }
         };
+        lane.check_step(&state.accepted, &placement.head).map_err(refuse)?;
         if let Some(copies) = copies {
             lane.admit(copies, state.head).map_err(refuse)?;
         }

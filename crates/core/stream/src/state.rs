@@ -252,7 +252,11 @@ impl StreamState {
     /// wait for. Appends commit in order, so that is the strongest durability of any append in
     /// flight, including the new one.
     pub fn placed(&mut self, placement: Placement, at: Position, level: Durability) -> Durability {
-        assert_eq!(placement.head.version, self.accepted.version.next(), "placed out of order");
+        debug_assert_eq!(
+            placement.head.version,
+            self.accepted.version.next(),
+            "placed out of order"
+        );
         let wait_for = self.strongest_in_flight(level);
         self.waiting[level as usize] += 1;
         if self.in_flight.capacity() == 0 {
@@ -283,7 +287,7 @@ impl StreamState {
             if next.at > self.safe[next.level as usize] {
                 break;
             }
-            assert!(invariants::one_head(&self.head, &next.head), "ONE-HEAD broken");
+            debug_assert!(invariants::one_head(&self.head, &next.head), "ONE-HEAD broken");
             self.head = next.head;
             self.waiting[next.level as usize] -= 1;
             self.in_flight.pop_front();
@@ -302,7 +306,7 @@ impl StreamState {
 
     /// Event: metadata says that everything below `before` is trimmed. Never moves back.
     pub fn trimmed(&mut self, before: Offset) {
-        assert!(before <= self.head.end, "trimmed past the committed end");
+        debug_assert!(before <= self.head.end, "trimmed past the committed end");
         self.trim = self.trim.max(before);
         self.validate();
     }
@@ -310,7 +314,7 @@ impl StreamState {
     /// Event: metadata says that a new session, or none, holds the stream from `epoch` on. Nothing
     /// may be in flight: all appends of the old epoch have finished.
     pub fn taken_over(&mut self, epoch: Epoch, held: Option<Held>) {
-        assert!(epoch >= self.epoch, "FENCE broken: epoch went back");
+        debug_assert!(epoch >= self.epoch, "FENCE broken: epoch went back");
         self.epoch = epoch;
         self.held = held.map(Box::new);
         self.validate();

@@ -14,7 +14,9 @@ use thetis_meta::{
 use thetis_types::clock::{Clock, Entropy};
 use thetis_types::sync::{Mutex, RwLock};
 use thetis_types::thread::{self, JoinHandle};
-use thetis_types::{Durability, Epoch, Fault, Home, IdHashes, Profile, ShardId, StreamId, planted};
+use thetis_types::{
+    BrokenInvariant, Durability, Epoch, Fault, Home, IdHashes, Profile, ShardId, StreamId, planted,
+};
 use thetis_wal::ownership::Note;
 use thetis_wal::{FlushError, LogId};
 
@@ -28,6 +30,7 @@ use crate::recover::{self, FoundLogs};
 
 pub(crate) mod arrivals;
 mod backed_up;
+mod broken;
 mod calendar;
 mod catch_up;
 mod cover;
@@ -154,6 +157,8 @@ pub(crate) struct Shared {
     in_flight_bytes: AtomicU64,
     /// The store has closed, so waits for further commits must end.
     is_ended: AtomicBool,
+    /// See [`Store::check`].
+    broken: OnceLock<BrokenInvariant>,
 }
 
 impl Shared {
@@ -194,6 +199,9 @@ impl Shared {
         stream: StreamId,
         change: impl Fn(&mut StreamRecord),
     ) -> Result<StreamRecord, StreamError> {
+        if self.is_broken() {
+            return Err(StreamError::Refused { stream, why: Refusal::Broken });
+        }
         for _ in 0..UPDATE_TRIES_MAX {
             let (mut record, version) = self.record(stream)?;
             change(&mut record);
@@ -334,6 +342,7 @@ impl Store {
             above_logs: first.0,
             in_flight_bytes: AtomicU64::new(0),
             is_ended: AtomicBool::new(false),
+            broken: OnceLock::new(),
         };
         let logs = FoundLogs::of(&shared.engines);
         let is_behind = shared.is_behind(&logs)?;
@@ -431,11 +440,12 @@ impl Store {
         }
     }
 
-    /// The current faults of the engines and the metadata file; empty when the store is healthy.
+    /// A broken invariant, and the current faults of the engines and the metadata file; empty when the store is healthy.
     #[must_use]
     pub fn faults(&self) -> Vec<Fault> {
         let engines = self.shared.engines.all().filter_map(|(_, engine)| engine.fault());
-        engines.chain(self.shared.meta.fault()).chain(self.shortfall()).collect()
+        let others = engines.chain(self.shared.meta.fault()).chain(self.shortfall());
+        self.broken_fault().into_iter().chain(others).collect()
     }
 
     /// Streams that are not deleted.

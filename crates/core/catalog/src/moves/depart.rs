@@ -8,7 +8,7 @@ use thetis_types::{ShardId, StreamId, planted};
 
 use super::record::{StoredPlace, place_key};
 use super::{MoveRequest, Place};
-use crate::{Catalog, CatalogError, Topic};
+use crate::{Catalog, CatalogError, Topic, invariants};
 
 /// What a move adds to the leader epoch. Clients ignore a lower epoch than they know, and a node that has not heard of the
 /// move goes on telling that of the old shard, which may still rise.
@@ -116,6 +116,14 @@ impl Catalog {
             has_handover,
             next: departures.iter().zip(parts).map(next).collect(),
         };
+        invariants::check_continued(&self.shards, stream, stored.place.first_offset)?;
+        for (departure, next) in departures.iter().zip(&stored.next) {
+            invariants::check_continued(
+                &self.shards,
+                departure.stream(),
+                next.record.checkpoint.end,
+            )?;
+        }
         let write = Write::put(stored.key(), stored.encode());
         Ok(Commit { stored, write, departures, may_have_happened: false })
     }

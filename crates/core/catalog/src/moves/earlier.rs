@@ -10,7 +10,7 @@ use thetis_types::{ErrorKind, Offset, ShardId, StreamId, jobs, planted, thread, 
 
 use super::places::Known;
 use super::record::place_key;
-use crate::{Catalog, CatalogError, View};
+use crate::{Catalog, CatalogError, View, invariants};
 
 /// What one node drains, unless it is told otherwise.
 pub const DRAIN_BYTES_PER_SECOND: u64 = 64 << 20;
@@ -163,6 +163,10 @@ impl Catalog {
             && now()?.is_none_or(|now| now.version != known.version)
         {
             return Ok(());
+        }
+        // A late commit may bring an older place of a deleted topic back.
+        if self.get_by_id(known.topic).is_some() {
+            invariants::check_left(&self.shards, left, known.place.part)?;
         }
         match is_needed {
             true => Ok(cuts.into_iter().try_for_each(|(part, cut)| part.trim_left(cut))?),

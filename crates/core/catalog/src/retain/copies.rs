@@ -80,6 +80,7 @@ impl Policies<'_> {
         Ok(before.map(|before| Trim {
             cut: Cut { topic, stream, before },
             forced,
+            bound: end.min(start),
             passed: Some(passed),
         }))
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use thetis_meta::MetaError;
 use thetis_types::sync::MutexGuard;
-use thetis_types::{Durability, Head, Offset, planted};
+use thetis_types::{Durability, Head, Offset, invariant, planted};
 
 use super::{Lane, Stream};
 use crate::error::{Refusal, StreamError};
@@ -76,6 +76,15 @@ impl Stream {
         let trim = record.trim;
         let (log, copies) = {
             let mut open = self.lane.open.lock();
+            let (id, end) = (self.lane.id, open.state.head.end);
+            let is_within = invariant!(
+                "COLLECT-SAFE",
+                trim <= end,
+                "{id} ends at {end}, before its trim {trim}"
+            );
+            if self.lane.shared.check(is_within).is_err() {
+                return;
+            }
             open.state.trimmed(trim);
             open.state.hidden = record.hidden[..].into();
             self.lane.status.publish(&open.state);
@@ -208,6 +217,10 @@ impl Stream {
             epoch: lane.shared.epoch(record.takeovers),
             token: lane.shared.entropy.next_u64(),
         };
+        let (stream, old, new) = (lane.id, self.epoch(), session.epoch);
+        let rises = invariant!("FENCE", new >= old, "{stream} would go back from {old} to {new}");
+        let stopped = |_| StreamError::Refused { stream, why: Refusal::Broken };
+        lane.shared.check(rises).map_err(stopped)?;
         let lapses_at = lane.shared.clock.monotonic().saturating_add(lease);
         lane.apply(|state| state.taken_over(session.epoch, Some(Held { session, lapses_at })));
         drop(paused);

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use thetis_types::thread::{self, Thread};
-use thetis_types::{Durability, Offset, OffsetRange, Receipt};
+use thetis_types::{Durability, Offset, OffsetRange, Receipt, invariant};
 use thetis_wal::FlushError;
 
 use super::calls::{Ask, Calls};
@@ -183,7 +183,7 @@ impl Appending {
     /// not yet in objects.
     pub fn wait(mut self) -> Result<Receipt, AppendError> {
         let receipt = match std::mem::replace(&mut self.step, Step::Done) {
-            Step::Safe => self.receipt(),
+            Step::Safe => self.receipt()?,
             Step::Called(mark) => loop {
                 let waker = || Waker::from(Arc::new(Unpark(thread::current())));
                 match self.lane.calls().poll(self.placement.head.end, waker) {
@@ -215,24 +215,34 @@ impl Appending {
             // The failure may have been a later append's.
             Err(_) if mark.log.reached(mark.at, mark.level) => {
                 self.lane.settle(mark, Ok(&()));
-                Ok(self.receipt())
+                self.receipt()
             }
             Err(source) => Err(AppendError::Unknown { stream: self.lane.id, source }),
-            Ok(()) => Ok(self.receipt()),
+            Ok(()) => self.receipt(),
         }
     }
 
-    fn receipt(&self) -> Receipt {
+    fn receipt(&self) -> Result<Receipt, AppendError> {
         let committed = Offset(self.lane.committed.load(Ordering::Acquire));
         let made = self.placement.head;
-        assert!(invariants::ack_durable(committed, &made, self.level, self.asked), "ACK-DURABLE");
-        Receipt {
-            stream: self.lane.id,
+        let (stream, level, asked) = (self.lane.id, self.level, self.asked);
+        let is_durable = invariant!(
+            "ACK-DURABLE",
+            invariants::ack_durable(committed, &made, level, asked),
+            "{stream} is committed up to {committed} at {level:?}, and an append needs {} at {asked:?}",
+            made.end
+        );
+        self.lane.shared.check(is_durable).map_err(|broken| AppendError::Unknown {
+            stream,
+            source: FlushError { detail: broken.to_string() },
+        })?;
+        Ok(Receipt {
+            stream,
             range: self.range(),
             version: made.version,
             epoch: made.epoch,
-            durability: self.level,
-        }
+            durability: level,
+        })
     }
 
     /// Makes the append commit in the background, even if no caller waits for it. Call this first
@@ -292,7 +302,7 @@ impl Appending {
     pub async fn committed(mut self) -> Result<Receipt, AppendError> {
         self.start();
         let receipt = match std::mem::replace(&mut self.step, Step::Done) {
-            Step::Safe => self.receipt(),
+            Step::Safe => self.receipt()?,
             Step::Placed(mark) | Step::Called(mark) => {
                 let (calls, end) = (self.lane.calls(), self.placement.head.end);
                 let result = poll_fn(|context| {

@@ -48,7 +48,7 @@ fn trim_batch(shared: &Shared, cuts: &[Cut<'_>]) -> Result<(), MetaError> {
             due.push((stream, before, until_ms));
         }
     }
-    if due.is_empty() {
+    if due.is_empty() || shared.is_broken() {
         return Ok(());
     }
     let keys: Vec<Key> = due.iter().map(|(stream, ..)| stream_key(stream.lane.id)).collect();

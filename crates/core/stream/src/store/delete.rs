@@ -72,6 +72,9 @@ impl Store {
     /// Records the deletion of abandoned streams and discards their logs. The next call retries any
     /// failures. [`Store::reclaim`] calls this first. Returns whether there were any.
     pub fn delete_abandoned(&self) -> bool {
+        if self.shared.is_broken() {
+            return false;
+        }
         // Remove these one round late: a concurrent lookup may have read the record before the
         // deletion was written.
         self.unfindable.lock().retain(|_, is_written| !*is_written);

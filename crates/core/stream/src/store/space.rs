@@ -24,6 +24,9 @@ impl Store {
     /// A device or metadata failed. No live data was touched, and a later call continues the work.
     /// The other engines have still reclaimed their space.
     pub fn reclaim(&self) -> Result<Reclaimed, AppendError> {
+        if self.shared.is_broken() {
+            return Ok(Reclaimed::default());
+        }
         self.delete_abandoned();
         self.note_starts();
         let mut total = Reclaimed::default();
@@ -45,6 +48,9 @@ impl Store {
     /// # Errors
     /// As [`Store::reclaim`].
     pub fn reclaim_in(&self, home: Home) -> Result<Reclaimed, AppendError> {
+        if self.shared.is_broken() {
+            return Ok(Reclaimed::default());
+        }
         if home == Home::Object {
             self.note_starts();
         }
