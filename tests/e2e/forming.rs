@@ -240,3 +240,33 @@ fn the_flags_of_the_walrus_node_form_a_cluster() {
     }
     assert_eq!(clients[2].state("logs").unwrap()["current_segment"], 2);
 }
+
+#[test]
+fn the_journal_of_another_cluster_is_refused_and_left_unchanged() {
+    let [mut own, mut other] = [(); 2].map(|()| node());
+    for node in [&mut own, &mut other] {
+        serve(node, &[]);
+        await_ready(node);
+        eventually("the shard is open", || node.log().contains("serving a shard").then_some(()));
+    }
+    terminate(&mut other);
+    // Its metadata files are lost, and it is told to join.
+    let (data, foreign) = (own.data().unwrap(), other.data().unwrap().join("journal"));
+    let read = |name: &str| fs::read(foreign.join(name)).unwrap();
+    let before = ["copy", "copy.cluster"].map(read);
+    for name in ["meta.redb", "raft.redb", "member.id"] {
+        fs::remove_file(foreign.with_file_name(name)).unwrap();
+    }
+    serve(&mut other, &["--join", own.address(Peer)]);
+    assert_exits(&mut other, 1, "journal belongs to the cluster");
+    assert!(!foreign.with_file_name("meta.redb").exists(), "it has joined");
+
+    terminate(&mut own);
+    fs::rename(&foreign, data.join("journal-1")).unwrap();
+    serve(&mut own, &[]);
+    assert_exits(&mut own, 1, "journal-1 belongs to the cluster");
+    fs::rename(data.join("journal-1"), &foreign).unwrap();
+    assert_eq!(["copy", "copy.cluster"].map(read), before);
+    serve(&mut own, &[]);
+    await_ready(&own);
+}

@@ -4,6 +4,7 @@ pub(crate) mod clustered;
 mod external;
 mod forming;
 mod host;
+mod journals;
 pub(crate) mod local;
 mod metadata;
 mod origin;

@@ -4,7 +4,7 @@ use std::io;
 
 use thetis_catalog::{CatalogError, Level};
 use thetis_meta::{Key, MetaError};
-use thetis_types::ErrorKind;
+use thetis_types::{BrokenInvariant, ErrorKind, ShardId};
 
 /// Why a node is not part of its cluster.
 #[derive(Debug, thiserror::Error)]
@@ -78,6 +78,30 @@ pub enum Error {
         /// Where the other process listens.
         address: String,
     },
+    /// Another process has taken this node's place while it ran.
+    #[error(
+        "another process runs as node {node} at {other}, on a copy of its data directory, so the one at {own} has stopped; \
+         keep only one of them, and start the other with an empty directory"
+    )]
+    Displaced {
+        /// The number of both.
+        node: u32,
+        /// Where the other process listens.
+        other: String,
+        /// Where this one does.
+        own: String,
+    },
+    /// The directory of a shard's journal belongs to another store.
+    #[error("the directory for {shard} {objection}")]
+    ForeignJournal {
+        /// The shard.
+        shard: ShardId,
+        /// What shows that, as the end of a sentence about the directory.
+        objection: String,
+    },
+    /// An invariant is broken, and this node has stopped its replica of the shard.
+    #[error(transparent)]
+    Broken(#[from] BrokenInvariant),
     /// A replica of this node cannot be used.
     #[error("{0}")]
     Replica(#[from] thetis_replication::Refusal),

@@ -112,8 +112,10 @@ impl Running {
                 .or_else(|| self.disk_hindrance())
                 .or_else(|| self.disk_watch.is_slow().then_some(Hindrance::SlowDisk))
                 .or(network.filter(|_| has_lasted));
-            self.publish(hindrance.as_ref().map(Hindrance::text), &state);
-            self.settle_reboot(&state);
+            if !self.is_displaced() {
+                self.publish(hindrance.as_ref().map(Hindrance::text), &state);
+                self.settle_reboot(&state);
+            }
             let is_missed = state.nodes.contains_key(&self.me) && !state.alive.contains(&self.me);
             self.disk_watch.presence.is_missed.store(is_missed, Ordering::Relaxed);
             thread::sleep(LOOK_EVERY);

@@ -137,7 +137,7 @@ impl Cluster {
         self.node.environment.clock.monotonic().saturating_sub(seen_at)
     }
 
-    /// What keeps the cluster from its work, the worst first. None of it is fixed by restarting this node.
+    /// What keeps the cluster from its work, the worst first. Only a stopped replica needs a restart of this node.
     #[must_use]
     pub fn faults(&self) -> Vec<Fault> {
         let Health { nodes_away, unserved, without_quorum, underreplicated, unfit, .. } =
@@ -155,6 +155,7 @@ impl Cluster {
             |(node, what)| Fault::new(FaultCode::ClockWrong, format_args!("node {node}"), what);
         silent
             .into_iter()
+            .chain(self.node.stopped_faults())
             .chain([without_quorum, unserved, nodes_away, unfit, underreplicated].concat())
             .chain(self.node.clock_faults().into_iter().map(clock))
             .chain(self.damage_faults())

@@ -11,8 +11,8 @@ use thetis_types::{ShardId, planted};
 use crate::records::{NodeRecord, ReplicaRecord, State};
 use crate::{Error, Running};
 
-/// How long a starting node waits for a response from another process with its identity.
-const CLONE_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long a node waits for a response from another process with its identity.
+pub(crate) const CLONE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 impl NodeRecord {
     pub(crate) fn peer(&self) -> Peer {

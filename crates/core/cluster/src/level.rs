@@ -90,6 +90,7 @@ mod tests {
 
     fn start(meta: &dyn MetaStore, name: u64) -> Result<u32, Error> {
         register(meta, NodeRecord::new(Default::default(), name, "a:2".to_owned()), true)
+            .map(|it| it.node.id)
     }
 
     fn released_can_read(meta: &dyn MetaStore, node: u32) -> bool {

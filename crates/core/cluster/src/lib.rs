@@ -23,6 +23,9 @@
 //! | `presence` | the lease by which others see that a node is there |
 //! | `level` | which records and messages the nodes may use, and raising that |
 //! | `registration` | the number and the record of a starting node |
+//! | `twin` | another process that runs as this node |
+//! | `directories` | whether the journals that a starting node finds belong to its cluster |
+//! | `invariants` | what must hold before a term changes or a shard ends |
 //! | `reboot` | distrusting a disk for a while after its machine has rebooted |
 //! | `identity` | which node has which replica |
 //! | `takeover` | finding a new leader |
@@ -55,11 +58,13 @@ mod caught_up;
 mod confirmed;
 mod copies;
 mod damage;
+mod directories;
 mod error;
 mod fitness;
 mod forced;
 mod health;
 mod identity;
+mod invariants;
 mod jobs;
 mod level;
 mod load;
@@ -87,6 +92,7 @@ mod takeover;
 #[cfg(test)]
 mod tests;
 mod time;
+mod twin;
 mod without_journal;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -95,6 +101,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 pub use balancer::{Balancing, Host};
+pub use directories::Directories;
 pub use error::Error;
 pub use forced::{Election, Loss, Survival, keep_only, survival};
 pub use objects::Objects;
@@ -117,6 +124,7 @@ use thetis_types::jobs::Jobs;
 use thetis_types::sync::Mutex;
 use thetis_types::thread::{self, JoinHandle};
 pub use thetis_wal::ownership::Claimant;
+pub use twin::Tenure;
 
 use presence::Presence;
 use records::{NodeRecord, ReplicaRecord, State, Term};
@@ -168,6 +176,7 @@ pub struct Cluster {
 /// What the threads of a node share.
 struct Running {
     me: u32,
+    claim: twin::Claim,
     environment: Environment,
     /// The clock of `environment`.
     clock: Arc<time::ClusterClock>,
@@ -239,12 +248,12 @@ impl Cluster {
         environment.clock = clock.clone();
         let meta = Arc::clone(&environment.meta);
         let (boot, reboot_wait) = options.boot.map(|it| (it.id, it.wait)).unzip();
-        let joined_ms = Some(clock.wall_ms());
-        let record = NodeRecord { boot, joined_ms, ..NodeRecord::new(node, name, address) };
+        let record = NodeRecord::new(node, name, address).at_start(boot, clock.wall_ms());
         retry(keep_waiting, || identity::refuse_clone(&*meta, name, &replica_service))?;
         let read_state = || retry(keep_waiting, || State::read(&*meta));
         let at_start = options.has_external_metadata.then(read_state).transpose()?;
-        let me = retry(keep_waiting, || register(&*meta, record.clone(), options.is_founder))?;
+        let record = retry(keep_waiting, || register(&*meta, record.clone(), options.is_founder))?;
+        let me = record.node.id;
         replica_service.network().identify(me);
         copies.identify(me);
         objects.iter().for_each(|it| copies.refresh(&it.objects, &defaults));
@@ -256,6 +265,7 @@ impl Cluster {
         let catalog = Arc::new(retry(keep_waiting, open)?);
         let node = Arc::new(Running {
             me,
+            claim: twin::Claim::new(record),
             environment,
             catalog,
             replica_service,
@@ -283,12 +293,7 @@ impl Cluster {
             balancing: Mutex::default(),
             is_over: AtomicBool::new(false),
         });
-        let state = Arc::clone(&node.seen.lock().0);
-        node.catalog.set_view(node.view_of(&state));
-        node.fence_own(&state);
-        node.share_time();
-        node.share_parts();
-        node.share_announcements();
+        node.prepare();
         retry(keep_waiting, || node.found_shards())?;
         let threads = node.start_threads()?;
         let jobs = Jobs::new(node.clock.clone());
@@ -459,7 +464,9 @@ impl Running {
                     let state = Arc::new(state);
                     let seen = (Arc::clone(&state), self.environment.clock.monotonic());
                     let (before, _) = std::mem::replace(&mut *self.seen.lock(), seen);
+                    self.note_twin(&state);
                     self.act(&state);
+                    self.settle_twin(&state);
                     self.miss_others(&before, &state);
                 }
                 Err(error) => {
@@ -495,39 +502,13 @@ impl Running {
         self.served.lock().values().cloned().collect()
     }
 
-    /// Reconnects to nodes whose lease has ended since `before`, and checks whether the nodes of unreachable replicas
-    /// are down.
-    fn miss_others(&self, before: &State, state: &State) {
-        let served = self.all_served();
-        for node in before.alive.difference(&state.alive) {
-            served.iter().for_each(|served| served.disk.reconnect((*node).into()));
-        }
-        let away: BTreeSet<u32> = served.iter().flat_map(|served| served.away()).collect();
-        // Once for each absence: a node that renews its lease and still refuses is behind a firewall.
-        let mut missed = std::mem::take(&mut *self.missed.lock());
-        missed.retain(|node| away.contains(node));
-        // The next lease of such a node may be that of a process at another address.
-        missed.extend(away.difference(&state.alive));
-        for node in away.intersection(&state.alive) {
-            if missed.contains(node) {
-                continue;
-            }
-            match presence::miss(&*self.environment.meta, self.replica_service.network(), *node) {
-                Ok(is_gone) => missed.extend(is_gone.then_some(*node)),
-                Err(error) => {
-                    tracing::debug!(node, %error, "could not check whether a node is down")
-                }
-            }
-        }
-        *self.missed.lock() = missed;
-    }
-
     fn act(self: &Arc<Running>, state: &Arc<State>) {
         self.catalog.set_view(self.view_of(state));
         let now = self.environment.clock.monotonic();
         self.absences.follow(state, now);
         // A later leader may have retired a shard while this node was cut off.
-        let is_ended = |it: &Arc<Served>| self.is_fenced() || state.retired.contains_key(&it.shard);
+        let is_barred = self.is_fenced() || self.is_displaced();
+        let is_ended = |it: &Arc<Served>| is_barred || state.retired.contains_key(&it.shard);
         for served in self.all_served().into_iter().filter(is_ended) {
             served.disk.stop();
             self.begin(served.shard, state, move |node, _| {
@@ -536,7 +517,7 @@ impl Running {
             });
         }
         let (mut unopened, mut leaderless) = (Vec::new(), Vec::new());
-        for (&shard, (term, version)) in state.terms.iter().filter(|_| !self.is_fenced()) {
+        for (&shard, (term, version)) in state.terms.iter().filter(|_| !is_barred) {
             let is_mine = term.owner == Some(self.me);
             let served = self.served.lock().get(&shard).cloned();
             let is_open = served.as_ref().is_some_and(|it| it.is_open.load(Ordering::Relaxed));
@@ -553,6 +534,7 @@ impl Running {
                 } else {
                     if is_current && served.has_stopped() {
                         self.note_failure(shard, term.epoch);
+                        self.stop_replica_if_broken(&served);
                     }
                     // SUBTLE: an opening under way ends first. Otherwise it could give its streams to the catalog after
                     // they were taken out.

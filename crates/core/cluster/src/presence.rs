@@ -1,6 +1,7 @@
 //! A node's presence: the key that others see while it lives, bound to a lease that a thread of its own renews. A
 //! lapse says no more than that it is worth taking over; what a node may still do is decided by the replicas.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::RecvTimeoutError;
@@ -14,8 +15,8 @@ use thetis_types::planted;
 use thetis_types::sync::{Condvar, Mutex, mpsc};
 use thetis_types::thread::{self, JoinHandle};
 
-use crate::Error;
-use crate::records::{alive_key, read_node};
+use crate::records::{State, alive_key, read_node};
+use crate::{Error, Running};
 
 /// How long a node that fell silent counts as there. Most of the time that its partitions pause. A node whose renewals are
 /// slow takes a longer lease.
@@ -37,6 +38,8 @@ pub(crate) struct Control {
     is_withdrawn: AtomicBool,
     /// The cluster's state, as last read, lacks this node's key.
     pub(crate) is_missed: AtomicBool,
+    /// Another process is in this node's record, and the key is left to it: see [`crate::twin`].
+    pub(crate) is_displaced: AtomicBool,
     lease: Mutex<Option<LeaseId>>,
 }
 
@@ -85,12 +88,41 @@ impl Drop for Presence {
     }
 }
 
+impl Running {
+    /// Reconnects to nodes whose lease has ended since `before`, and checks whether the nodes of unreachable replicas
+    /// are down.
+    pub(crate) fn miss_others(&self, before: &State, state: &State) {
+        let served = self.all_served();
+        for node in before.alive.difference(&state.alive) {
+            served.iter().for_each(|served| served.disk.reconnect((*node).into()));
+        }
+        let away: BTreeSet<u32> = served.iter().flat_map(|served| served.away()).collect();
+        // Once for each absence: a node that renews its lease and still refuses is behind a firewall.
+        let mut missed = std::mem::take(&mut *self.missed.lock());
+        missed.retain(|node| away.contains(node));
+        // The next lease of such a node may be that of a process at another address.
+        missed.extend(away.difference(&state.alive));
+        for node in away.intersection(&state.alive) {
+            if missed.contains(node) {
+                continue;
+            }
+            match miss(&*self.environment.meta, self.replica_service.network(), *node) {
+                Ok(is_gone) => missed.extend(is_gone.then_some(*node)),
+                Err(error) => {
+                    tracing::debug!(node, %error, "could not check whether a node is down")
+                }
+            }
+        }
+        *self.missed.lock() = missed;
+    }
+}
+
 /// Ends the presence of a node whose process is gone: its host refuses connections, and nobody has to wait until the lease
 /// lapses. Returns whether it did.
 ///
 /// SUBTLE: the lease is read before the address. A node that starts again writes them in the other order, so it is never
 /// the new process whose lease ends.
-pub(crate) fn miss(meta: &dyn MetaStore, network: &dyn Network, node: u32) -> Result<bool, Error> {
+fn miss(meta: &dyn MetaStore, network: &dyn Network, node: u32) -> Result<bool, Error> {
     let Some(alive) = meta.get(&alive_key(node))? else { return Ok(false) };
     let lease = std::str::from_utf8(&alive.value).ok().and_then(|lease| lease.parse().ok());
     let (Some(lease), Some((record, _))) = (lease, read_node(meta, node)?) else {
@@ -128,7 +160,9 @@ impl Renewer {
             if !self.control.pause(pause) {
                 break;
             }
-            if self.control.is_withdrawn.load(Ordering::Relaxed) {
+            if self.control.is_withdrawn.load(Ordering::Relaxed)
+                || self.control.is_displaced.load(Ordering::Relaxed)
+            {
                 continue;
             }
             let renewed = self.renew(needed.get());

@@ -105,6 +105,9 @@ pub(crate) struct NodeRecord {
     /// When it first joined, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) joined_ms: Option<i64>,
+    /// Rises with each start, and tells two processes of the node apart: see [`crate::twin`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) generation: Option<u64>,
     /// Whether the record has the schema that keeps nodes of 0.2.0 out of the cluster.
     #[serde(skip)]
     pub(crate) bars_released: bool,
@@ -121,6 +124,7 @@ impl NodeRecord {
             hindrance: None,
             boot: None,
             joined_ms: None,
+            generation: None,
             has_rebooted: false,
             bars_released: false,
         }

@@ -1,20 +1,30 @@
 //! Gives a starting node its number, and writes its record. Finds the terms that it had before.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use thetis_catalog::Level;
 use thetis_meta::{Condition, MetaStore, Write};
 use thetis_types::{ShardId, planted};
 
 use crate::records::{self, NodeRecord, State, Term};
-use crate::{Error, level, recovered, shards};
+use crate::{Error, Running, level, recovered, shards};
 
-/// Writes what others are to know of a node. Gives it a number at its first start.
+impl NodeRecord {
+    /// This record for a process that starts at `now_ms`. [`register`] compares it with that of the last start.
+    pub(crate) fn at_start(self, boot: Option<String>, now_ms: i64) -> NodeRecord {
+        // A mere count would repeat itself after a release before 0.6.0 has dropped it.
+        NodeRecord { boot, joined_ms: Some(now_ms), generation: u64::try_from(now_ms).ok(), ..self }
+    }
+}
+
+/// Writes what others are to know of a node. Gives it a number at its first start, and a generation above its last one.
+/// Returns the record as written.
 pub(crate) fn register(
     meta: &dyn MetaStore,
     mut record: NodeRecord,
     is_founder: bool,
-) -> Result<u32, Error> {
+) -> Result<NodeRecord, Error> {
     let wanted = record.node.id;
     loop {
         let state = State::read(meta)?;
@@ -29,6 +39,7 @@ pub(crate) fn register(
         if let Some((_, before)) = known {
             record.note_reboot(before);
             record.joined_ms = before.joined_ms;
+            record.generation = record.generation.max(before.generation.map(|it| it + 1));
         }
         let (id, condition) = match known {
             Some((id, _)) if wanted == 0 || wanted == *id => (*id, Condition::Any),
@@ -54,7 +65,7 @@ pub(crate) fn register(
         record.node.id = id;
         let write = Write::put(records::node_key(id), records::seal_node(&record));
         if meta.write(write.only_if(condition))?.done().is_some() {
-            return Ok(id);
+            return Ok(record);
         }
     }
 }
@@ -66,4 +77,16 @@ pub(crate) fn past_terms(state: &State, me: u32) -> BTreeMap<ShardId, u64> {
     };
     let past = state.terms.iter().filter(|(_, term)| is_mine(term));
     past.map(|(shard, (term, _))| (*shard, term.epoch)).collect()
+}
+
+impl Running {
+    /// Makes a node that has just registered ready for the calls of other nodes.
+    pub(crate) fn prepare(self: &Arc<Running>) {
+        let state = Arc::clone(&self.seen.lock().0);
+        self.catalog.set_view(self.view_of(&state));
+        self.fence_own(&state);
+        self.share_time();
+        self.share_parts();
+        self.share_announcements();
+    }
 }

@@ -142,6 +142,9 @@ impl Running {
     /// Ends the term of a shard, and the shard too if it is empty. Otherwise a takeover follows, as after a failure.
     fn retire(&self, served: &Served) -> Result<(), Error> {
         let shard = served.shard;
+        let topics = self.catalog.list();
+        let here = topics.iter().flat_map(|topic| topic.here());
+        let partitions = Vec::from_iter(here.filter(|it| it.part().shard() == shard).cloned());
         // SUBTLE: the store stops before the check. Otherwise a partition could come in between, take records, and lose them.
         self.flush(served, false);
         self.let_go(shard, served);
@@ -150,6 +153,7 @@ impl Running {
         if is_checked && thetis_stream::has_streams(&*self.shard_meta(shard, None))? {
             return Ok(());
         }
+        self.check_empty(shard, &partitions)?;
         let term = Term { retired: Some(Retirement::Erasing), ..Term::new(served.epoch + 1, None) };
         if self.write_term(shard, &term, served.guard.version)?.is_some() {
             tracing::info!(%shard, "retired a shard");

@@ -141,6 +141,7 @@ impl Running {
             );
             return Ok(());
         };
+        self.check_fenced(shard, fenced.replicas.len(), replicas.len())?;
         if self.write_term(shard, &Term::new(epoch, Some(best)), version)?.is_some() {
             let now = self.environment.clock.monotonic();
             self.given.lock().insert(shard, (epoch, now));
@@ -208,6 +209,7 @@ impl Running {
         term: &Term,
         expected: Version,
     ) -> Result<Option<Version>, Error> {
+        self.check_term(shard, term, expected)?;
         let write = Write::put(term_key(shard), seal_term(term));
         let outcome = self.environment.meta.write(write.only_if(Condition::Version(expected)))?;
         Ok(outcome.done())

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use thetis::{SystemClock, SystemEntropy};
 use thetis_admin::{ClusterMember, Verified};
 use thetis_catalog::{Defaults, Environment, Node};
 use thetis_cluster::{
-    Claimant, Cluster, DiskState, Objects, Options, ReplicaService, Serving, Tcp,
+    Claimant, Cluster, DiskState, Objects, Options, ReplicaService, Serving, Tcp, Tenure,
 };
 use thetis_journal::{Disk, OsDisk};
 use thetis_meta::MetaError;
@@ -24,6 +24,7 @@ use thetis_types::{Fault, FaultCode, ShardId};
 
 use super::forming::{cause, failed};
 use super::host::{NodeHost, balancing};
+use super::journals;
 use super::local::{journal_options, materializing, object_options, topic_defaults};
 use super::metadata::Metadata;
 use super::origin::Origin;
@@ -33,6 +34,7 @@ use crate::config::settings::Settings;
 use crate::config::value::{Address, Listen, OptionalUrl};
 use crate::port::{NodePort, PUBLISHED_AS, PULSAR_ADMIN};
 use crate::startup::Startup;
+use crate::supervisor::blocking;
 
 /// How long `/health` warns of a call from another cluster.
 const FOREIGN_CALL_SHOWN: Duration = Duration::from_secs(60);
@@ -40,6 +42,9 @@ const FOREIGN_CALL_SHOWN: Duration = Duration::from_secs(60);
 /// How long clients stay connected to a node whose disk hangs: about the time of a takeover. They would find no new leader
 /// before, and each failed attempt doubles their backoff.
 const DISCONNECT_AFTER: Duration = Duration::from_secs(2);
+
+/// How often a node looks in memory whether another process has taken its place.
+const TENURE_CHECK_EVERY: Duration = Duration::from_millis(500);
 
 /// The addresses that a node publishes to its cluster.
 pub(crate) struct Endpoints {
@@ -73,6 +78,20 @@ impl Endpoints {
         }
     }
 
+    /// What the cluster is to know of the node.
+    fn into_node(self, settings: &Settings) -> Node {
+        let Endpoints { kafka, listeners, kafka_nodes, text } = self;
+        Node {
+            id: settings.cluster_node_id,
+            kafka: (kafka.host, kafka.port),
+            kafka_nodes: kafka_nodes.map(|at| (at.host, at.port)),
+            text: text.map(|text| (text.host, text.port)),
+            rack: rack(settings),
+            listeners,
+            is_draining: false,
+        }
+    }
+
     /// Adds a listener under its name or scheme.
     pub(crate) fn add(&mut self, name: &str, address: Address) {
         self.listeners.insert(name.to_owned(), (address.host, address.port));
@@ -99,7 +118,6 @@ impl Clustered {
         port: &NodePort,
         startup: &Startup,
     ) -> Result<Clustered, Error> {
-        let Endpoints { kafka, listeners, kafka_nodes, text } = endpoints;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
         let objects = objects(settings, &clock)?;
         let is_new = !settings.data_dir.join(thetis_meta::EMBEDDED_FILE).exists();
@@ -108,7 +126,8 @@ impl Clustered {
             _ => Ok(()),
         };
         make_room(&settings.data_dir);
-        let metadata = Metadata::start(settings, &kafka, port, &clock, startup, &check_founding)?;
+        let metadata =
+            Metadata::start(settings, &endpoints.kafka, port, &clock, startup, &check_founding)?;
         let data = settings.data_dir.clone();
         let is_founder = settings.cluster_join.0.is_empty()
             || Origin::read(&data)?.is_some_and(Origin::is_founder);
@@ -118,15 +137,7 @@ impl Clustered {
         }
         let replica_service = replica_service(settings, port);
         let defaults = Defaults::new(topic_defaults(settings));
-        let node = Node {
-            id: settings.cluster_node_id,
-            kafka: (kafka.host.clone(), kafka.port),
-            kafka_nodes: kafka_nodes.map(|at| (at.host, at.port)),
-            text: text.map(|text| (text.host, text.port)),
-            rack: rack(settings),
-            listeners,
-            is_draining: false,
-        };
+        let node = endpoints.into_node(settings);
         let bookies = super::local::bookies(settings)?;
         let options = Options {
             environment: Environment {
@@ -148,7 +159,7 @@ impl Clustered {
             objects,
             bookkeeper: bookies.clone().map(|client| super::local::ledgers(client, settings)),
         };
-        let cluster = join(options, &metadata, startup)?;
+        let cluster = join(options, &metadata, &data, startup)?;
         let clock = &cluster.catalog().environment().clock;
         let racks = Racks::open(&replica_service, self::objects(settings, clock)?, clock)
             .map_err(failed)?;
@@ -187,10 +198,31 @@ impl Clustered {
         self.metadata.address()
     }
 
-    /// Waits until the node's part of the metadata has stopped. The node must end then: it hears of no change any more, and
-    /// others would go on giving it shards.
+    /// Waits until the node's part of the metadata has stopped, or another process runs as this node. The node must end
+    /// then: it serves nothing any more, and others might go on giving it shards.
     pub(crate) async fn failed(&self) -> Error {
-        self.metadata.failed(&self.data, &self.peers).await
+        tokio::select! {
+            error = self.metadata.failed(&self.data, &self.peers) => error,
+            error = self.displaced() => error,
+        }
+    }
+
+    /// Waits until another process has taken this node's place. Meanwhile records the node's address once in each tenure,
+    /// because such a process may have written its own.
+    async fn displaced(&self) -> Error {
+        let mut recorded: Option<Tenure> = None;
+        loop {
+            match self.cluster.tenure() {
+                Err(error) => return Error::failed(error.to_string()),
+                Ok(tenure) if recorded != Some(tenure) => {
+                    let metadata = Arc::clone(&self.metadata);
+                    recorded =
+                        blocking(move || metadata.record_address()).await.ok().map(|()| tenure);
+                }
+                Ok(_) => {}
+            }
+            tokio::time::sleep(TENURE_CHECK_EVERY).await;
+        }
     }
 
     /// What keeps the cluster from its work, causes first.
@@ -281,8 +313,14 @@ impl ClusterMember for Clustered {
     }
 }
 
-/// Registers the node, and waits for that as long as its member runs and the start is not cancelled.
-fn join(options: Options, metadata: &Metadata, startup: &Startup) -> Result<Cluster, Error> {
+/// Claims the journals in `data` and registers the node. Waits for that as long as its member runs and the start is not
+/// cancelled.
+fn join(
+    options: Options,
+    metadata: &Metadata,
+    data: &Path,
+    startup: &Startup,
+) -> Result<Cluster, Error> {
     const QUORUM: &str = "a quorum of the cluster's metadata";
     startup.phase.wait_for(QUORUM);
     let keep_waiting = |error: &thetis_cluster::Error| {
@@ -292,8 +330,22 @@ fn join(options: Options, metadata: &Metadata, startup: &Startup) -> Result<Clus
         };
         metadata.check_running().is_ok() && startup.keep_waiting(&what)
     };
-    Cluster::join_while(options, &keep_waiting)
-        .map_err(|error| metadata.check_running().err().unwrap_or_else(|| failed(error)))
+    let (directories, cluster) = (journals::look(data), metadata.cluster());
+    // The metadata files may be those of a cluster that is gone, whose quorum never comes. The only voter needs no quorum,
+    // and may be that of a forced new cluster.
+    let check_marks = || match metadata.voters().len() {
+        0 | 1 => Ok(()),
+        _ => directories.check_marks(cluster),
+    };
+    let may_wait = |error: &thetis_cluster::Error| check_marks().is_ok() && keep_waiting(error);
+    let (meta, names) = (metadata.store(), (cluster, metadata.name()));
+    directories
+        .claim(&options.replica_service, &*meta, names, &may_wait)
+        .map_err(|error| check_marks().err().filter(|_| error.is_retryable()).unwrap_or(error))
+        .and_then(|()| Cluster::join_while(options, &keep_waiting))
+        .map_err(|error| {
+            metadata.check_running().err().unwrap_or_else(|| journals::refused(data, error))
+        })
 }
 
 /// Whether the settings make the node part of a cluster.
@@ -325,7 +377,7 @@ fn replica_service(settings: &Settings, port: &NodePort) -> Arc<ReplicaService> 
 }
 
 /// On a full disk, frees the space that the replicas do not use, because the metadata cannot start without room.
-fn make_room(data: &std::path::Path) {
+fn make_room(data: &Path) {
     for shard in super::journals_in(data).unwrap_or_default() {
         let disk = OsDisk::existing(data.join(super::journal_of(shard)));
         if let Err(error) = disk.and_then(|disk| thetis_cluster::make_room_to_start(&disk)) {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use thetis::SystemEntropy;
 use thetis_meta::replica::{Founding, Replica};
 use thetis_meta::{
-    EMBEDDED_FILE, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Refusal, Write,
+    Condition, EMBEDDED_FILE, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Refusal, Write,
 };
 use thetis_meta_external::{ExternalError, ExternalStore, StoreId, StoreUrl, Trouble};
 use thetis_types::clock::Entropy;
@@ -57,16 +57,28 @@ impl Membership {
             let why = format!("the node of {} was removed from the cluster", data.display());
             return Err(failed(why).hint("start it with an empty data directory"));
         }
-        // Before the binding: a directory that is bound and has no such record was removed.
-        let _ = patiently(startup, || store.write(Write::put(key.clone(), address.clone())))?;
         let lock = match found {
             Some((lock, _)) => lock,
             None => {
+                // Before the binding: a directory that is bound and has no such record was removed.
+                let _ =
+                    patiently(startup, || store.write(Write::put(key.clone(), address.clone())))?;
                 Origin::Joined.write(data)?;
                 bind(data, &Binding { store: store.id().0, name, url: url.place().to_owned() })?
             }
         };
         Ok(Membership { store, url: url.clone(), name, address, _lock: lock })
+    }
+
+    /// Writes this node's address, unless the node was removed. Call it only once the cluster has accepted this process: a
+    /// copy of a running node must leave nothing behind.
+    pub(crate) fn record_address(&self) -> Result<(), MetaError> {
+        let key = members().number(self.name);
+        while let Some(stored) = self.store.get(&key)?.filter(|it| it.value != self.address) {
+            let write = Write::put(key.clone(), self.address.clone());
+            let _ = self.store.write(write.only_if(Condition::Version(stored.version)))?;
+        }
+        Ok(())
     }
 
     /// The names of other nodes that had this one's address.

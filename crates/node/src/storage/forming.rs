@@ -19,8 +19,8 @@ use thetis_raft::{
 use thetis_types::clock::Clock;
 use tokio::time::timeout;
 
-use super::JOURNAL;
 use super::origin::{ORIGIN_FILE, Origin};
+use super::{JOURNAL, journals};
 use crate::Error;
 use crate::config::settings::Settings;
 use crate::port::{NodePort, listen};
@@ -75,6 +75,7 @@ pub(super) fn member(
         };
         match decided.map_err(|error| not_formed(settings, standing, &error))? {
             Forming::Found => {
+                journals::look(data).check_founding().map_err(|it| journals::refused(data, it))?;
                 check_founding()?;
                 match self::standing(settings, origin)? {
                     Standing::HasData => Origin::FoundedWithData.write(data)?,
@@ -87,6 +88,8 @@ pub(super) fn member(
                 Err(Refusal::OfNoMember.into())
             }
             Forming::Join { cluster, members } => {
+                let checked = journals::look(data).check_joining(cluster.0);
+                checked.map_err(|it| journals::refused(data, it))?;
                 Origin::Joined.write(data)?;
                 Member::enter(data, options, cluster, members)
             }

@@ -90,6 +90,12 @@ impl Metadata {
         status.members.iter().find(|it| it.member == status.member).map(|it| it.address.clone())
     }
 
+    /// Makes this node's membership name its address. A member of the built-in metadata sees to that itself.
+    pub(crate) fn record_address(&self) -> Result<(), MetaError> {
+        let Metadata::External(membership) = self else { return Ok(()) };
+        membership.record_address()
+    }
+
     /// The address of the external store.
     pub(crate) fn place(&self) -> Option<String> {
         let Metadata::External(membership) = self else { return None };

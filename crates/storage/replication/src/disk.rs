@@ -97,6 +97,7 @@ impl ReplicatedDisk {
             network,
             local,
             inventory: Arc::clone(replica.inventory()),
+            stop: Arc::clone(replica.stop()),
             names: Mutex::default(),
             order: Mutex::new(Order::behind(CONTENTS, limits.queue_bytes_max)),
             progressed: Condvar::new(),
@@ -162,10 +163,10 @@ impl ReplicatedDisk {
             .for_each(Link::hang_up);
     }
 
-    /// Whether every change fails from now on.
+    /// Whether every change fails from now on, or this node's replica has [stopped](crate::ReplicaService::stop).
     #[must_use]
     pub fn is_stopped(&self) -> bool {
-        self.replicator.order.lock().ended.is_some()
+        self.replicator.order.lock().ended.is_some() || self.replica.stop().why().is_some()
     }
 
     /// Whether a quorum of the newest replica set has everything that was ever acknowledged. Until then, metadata must

@@ -6,6 +6,7 @@ use std::io;
 use thetis_types::ShardId;
 
 use crate::ids::Usage;
+use crate::mark;
 use crate::service::ReplicaService;
 use crate::state_file::found;
 use crate::wire::Refusal;
@@ -44,8 +45,12 @@ impl ReplicaService {
         let disk = replica.disk();
         let erased = disk.list().and_then(|mut names| {
             // CRASH: remove the identity files first. A directory that has lost files must not count as the same replica.
-            names.sort_by_key(|name| !name.starts_with(crate::identity::NAME));
+            // The mark goes last, or the files that are left would look like those of another store.
+            names.sort_by_key(|it| (it == mark::FILE.name, !it.starts_with(crate::identity::NAME)));
             for name in &names {
+                if name == mark::FILE.name {
+                    disk.sync_dir()?;
+                }
                 found(disk.remove(name))?;
                 if name.starts_with(crate::identity::NAME) {
                     disk.sync_dir()?;

@@ -175,7 +175,7 @@ fn resumes(replicator: &Replicator, replica: ReplicaId, applied: u64) -> bool {
     link.away = None;
     link.heard = replicator.local.elapsed();
     link.touched = None;
-    order.acked(replica, applied);
+    replicator.count_ack(&mut order, replica, applied);
     drop(order);
     replicator.progressed.notify_all();
     true
@@ -273,7 +273,7 @@ fn receive_acks(
         }
         match response {
             Response::Done { number } => {
-                order.acked(replica, number);
+                replicator.count_ack(&mut order, replica, number);
                 drop(order);
                 replicator.progressed.notify_all();
             }

@@ -6,6 +6,7 @@
 
 mod committed;
 mod damage;
+mod invariants;
 mod patch;
 mod session;
 pub(crate) mod staging;
@@ -34,6 +35,7 @@ use crate::ids::{Reach, ReplicaId, Usage};
 use crate::inventory::Inventory;
 use crate::space::check_fits;
 use crate::state_file::found;
+use crate::stop::Stop;
 use crate::tail::Tail;
 use crate::verify::damaged_state_files;
 use crate::wire::{Change, Placed, Refusal, Sealed};
@@ -51,6 +53,7 @@ pub(crate) struct Replica {
     id: ReplicaId,
     disk: Arc<dyn Disk>,
     inventory: Arc<Inventory>,
+    stop: Arc<Stop>,
     state: Mutex<State>,
 }
 
@@ -72,6 +75,9 @@ struct State {
     committed: Option<(u64, u64)>,
     /// Whether the replica's files are being deleted. If so, it refuses all requests.
     is_closed: bool,
+    /// The last change that the replica has acknowledged to the leader that it obeys.
+    acknowledged: u64,
+    stop: Arc<Stop>,
 }
 
 /// A leader's connection.
@@ -140,6 +146,7 @@ impl Replica {
             }
         };
         let id = identity.replica;
+        let stop = Arc::new(Stop::new(shard));
         let mut state = State {
             identity,
             lock: Some(lock),
@@ -152,6 +159,8 @@ impl Replica {
             bound: None,
             committed: None,
             is_closed: false,
+            acknowledged: 0,
+            stop: Arc::clone(&stop),
         };
         let inventory = Arc::new(Inventory::open(shard, Arc::clone(&disk))?);
         state.finish_switch(&*disk, &inventory)?;
@@ -160,7 +169,7 @@ impl Replica {
             let _ = inventory.scrub();
             damaged.iter().for_each(|(name, _)| inventory.tally().rewritten(name));
         }
-        Ok(Replica { shard, id, disk, inventory, state: Mutex::new(state) })
+        Ok(Replica { shard, id, disk, inventory, stop, state: Mutex::new(state) })
     }
 
     pub(crate) fn shard(&self) -> ShardId {
@@ -182,6 +191,10 @@ impl Replica {
 
     pub(crate) fn inventory(&self) -> &Arc<Inventory> {
         &self.inventory
+    }
+
+    pub(crate) fn stop(&self) -> &Arc<Stop> {
+        &self.stop
     }
 
     /// Runs `act` while no leader changes the directory, for the node that is to lead in `epoch`.
@@ -326,6 +339,7 @@ impl Replica {
     ) -> Result<(), Refusal> {
         let mut state = self.state.lock();
         state.session(connection)?;
+        state.check_not_older(number)?;
         let patches = std::mem::take(&mut state.staging).patches;
         files.iter().try_for_each(|file| check_name(&file.name))?;
         state.session(connection)?.check_staged(&files)?;
@@ -366,8 +380,7 @@ impl Replica {
         }
         let contents = state.identity.fence;
         let new = Identity { contents, moves, removals, ..state.identity.clone() };
-        new.write(&*self.disk)?;
-        state.identity = new;
+        state.advance(&*self.disk, new)?;
         state.bound = None;
         state.committed = None;
         self.count_replaced(&state.identity);
@@ -376,6 +389,7 @@ impl Replica {
         // The leader may have removed a file after staging it.
         remove_staged(&*self.disk)?;
         state.session(connection)?.applied = Some(number);
+        state.acknowledged = number;
         state.has_followed = true;
         Ok(())
     }
@@ -405,6 +419,7 @@ impl Replica {
         match room.and_then(|()| session.apply(&*self.disk, &self.inventory, change, data)) {
             Ok(()) => {
                 session.applied = Some(last);
+                state.acknowledged = last;
                 Ok(())
             }
             Err(error) => {
@@ -438,8 +453,7 @@ impl Replica {
         let has_changed = self.release_unused(&mut state)?;
         let contents = epoch;
         let new = Identity { fence: epoch, session, contents, ..state.identity.clone() };
-        new.write(&*self.disk)?;
-        state.identity = new;
+        state.advance(&*self.disk, new)?;
         state.bound = None;
         state.committed = None;
         self.inventory.watch.end_all();
@@ -465,7 +479,7 @@ impl Replica {
     /// Refuses all leaders from now on, unless the replica's usage differs from `usage` or this node leads the shard.
     pub(crate) fn close_if(&self, usage: Usage) -> bool {
         let mut state = self.state.lock();
-        if state.usage() != usage || state.leader.is_some() || state.is_closed {
+        if state.usage() != usage || state.leader.is_some() || state.check_open().is_err() {
             return false;
         }
         (state.is_closed, state.session, state.lock) = (true, None, None);
@@ -479,7 +493,8 @@ impl State {
     }
 
     fn check_open(&self) -> Result<(), Refusal> {
-        if self.is_closed { Err(Refusal::failed("the replica is being deleted")) } else { Ok(()) }
+        let why = self.stop.why().or(self.is_closed.then_some("the replica is being deleted"));
+        why.map_or(Ok(()), |why| Err(Refusal::failed(why)))
     }
 
     /// Whether a leader of this epoch and session may write.
@@ -499,10 +514,12 @@ impl State {
     /// Durably fences the replica at `epoch`.
     fn obey(&mut self, disk: &dyn Disk, epoch: u64, session: u64) -> Result<(), Refusal> {
         let new = Identity { fence: epoch, session, ..self.identity.clone() };
+        self.check_identity(&new)?;
         if !planted("copy: a fence is not written") {
             new.write(disk)?;
         }
         self.identity = new;
+        self.acknowledged = 0;
         self.session = None;
         Ok(())
     }

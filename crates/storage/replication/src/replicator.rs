@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_journal::Disk;
-use thetis_types::ShardId;
 use thetis_types::sync::{Condvar, Mutex};
+use thetis_types::{ShardId, invariant};
 
 use crate::change_order::{Ended, Link, Order};
 use crate::floor::Floors;
@@ -18,6 +18,7 @@ use crate::link;
 use crate::names::Names;
 use crate::network::Network;
 use crate::remote::Remotes;
+use crate::stop::Stop;
 use crate::wire::{Change, Data};
 
 /// How a leader begins its term.
@@ -58,6 +59,7 @@ pub(crate) struct Replicator {
     pub(crate) network: Arc<dyn Network>,
     pub(crate) local: Arc<dyn Disk>,
     pub(crate) inventory: Arc<Inventory>,
+    pub(crate) stop: Arc<Stop>,
     /// Held while a name changes, so that names and their numbers agree.
     pub(crate) names: Mutex<Names>,
     pub(crate) order: Mutex<Order>,
@@ -93,6 +95,21 @@ impl Replicator {
         let ended = Ended::Local { why: format!("{file} is damaged: {why}") };
         self.end(ended.clone());
         ended.error()
+    }
+
+    /// Counts that `replica` has all changes up to `number`. The caller notifies `progressed`.
+    pub(crate) fn count_ack(&self, order: &mut Order, replica: ReplicaId, number: u64) {
+        // It would count for changes that are yet to be made.
+        let last = order.last;
+        let was_made = invariant!(
+            "ACK-DURABLE",
+            number <= last,
+            "{replica} acknowledges change {number}, and the leader's last one is {last}"
+        );
+        match self.stop.check(was_made) {
+            Ok(()) => order.acked(replica, number),
+            Err(why) => order.end(Ended::Local { why: why.to_string() }),
+        }
     }
 
     /// The followers' replicas, ordered by how likely they are to have a file.

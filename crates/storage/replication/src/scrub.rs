@@ -144,6 +144,9 @@ impl ReplicaService {
         for (shard, target) in &targets {
             let progress = progress.shards.entry(*shard).or_default();
             if step.is_multiple_of(CHECK_EVERY_STEPS) || progress.has_failed {
+                if !self.scrub_mark(&target.replica) {
+                    continue;
+                }
                 let checked = target.check_names(progress);
                 progress.has_failed = checked.is_err();
                 if checked.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::NotFound) {
@@ -162,7 +165,7 @@ impl ReplicaService {
     /// A file could not be checked, for another reason than damage.
     pub fn scrub_now(&self, shards: &Shards) -> io::Result<Scrubbed> {
         let mut scrubbed = Scrubbed::default();
-        for target in self.targets(shards).values() {
+        for target in self.targets(shards).values().filter(|it| self.scrub_mark(&it.replica)) {
             let inventory = target.replica.inventory();
             target.replica.scrub_state_files()?;
             inventory.add_without_spare()?;
@@ -202,7 +205,8 @@ impl ReplicaService {
             let remotes = Remotes { network: Arc::clone(&self.network), shard, peers };
             Some((shard, Target { replica, remotes }))
         };
-        self.replicas().into_iter().filter_map(target).collect()
+        let in_use = self.replicas().into_iter().filter(|(_, it)| it.stop().why().is_none());
+        in_use.filter_map(target).collect()
     }
 }
 

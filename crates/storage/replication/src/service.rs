@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::io::{self, BufReader};
 use std::ops::RangeInclusive;
-use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use thetis_journal::Disk;
@@ -16,6 +17,7 @@ use crate::fetch::Fetches;
 use crate::floor::Floor;
 use crate::identity::Identity;
 use crate::ids::{Member, Reach, ReplicaId};
+use crate::mark::Mark;
 use crate::merge_writes::MergedWrites;
 use crate::network::{Network, Socket, connect_within};
 use crate::peer::Peer;
@@ -23,7 +25,7 @@ use crate::replica::Replica;
 use crate::replicator::{Limits, Options};
 use crate::scrub::Scrubber;
 use crate::space::Reporter;
-use crate::wire::{self, Data, Receiver, Refusal, Request, Response};
+use crate::wire::{self, Change, Data, Receiver, Refusal, Request, Response};
 use crate::{regroup, remote};
 
 /// Bytes read ahead: small messages arrive several at a time.
@@ -36,7 +38,10 @@ type Directories = Box<dyn Fn(ShardId) -> io::Result<Arc<dyn Disk>> + Send + Syn
 
 /// The replicas that this node keeps of many shards.
 pub struct ReplicaService {
-    directories: Directories,
+    pub(crate) directories: Directories,
+    /// See [`ReplicaService::claim`].
+    pub(crate) mark: OnceLock<Mark>,
+    pub(crate) is_suspended: AtomicBool,
     pub(crate) network: Arc<dyn Network>,
     open: Mutex<BTreeMap<ShardId, Arc<Replica>>>,
     /// The directories of `open`, whose own lock is held while a disk is used.
@@ -56,6 +61,8 @@ impl ReplicaService {
     ) -> Arc<ReplicaService> {
         Arc::new(ReplicaService {
             directories: Box::new(directory),
+            mark: OnceLock::new(),
+            is_suspended: AtomicBool::new(false),
             network,
             open: Mutex::default(),
             disks: Mutex::default(),
@@ -137,7 +144,9 @@ impl ReplicaService {
         if let Some(replica) = open.get(&shard) {
             return Ok(Arc::clone(replica));
         }
-        let replica = Arc::new(Replica::open(shard, (self.directories)(shard)?)?);
+        let disk = (self.directories)(shard)?;
+        self.admit(shard, &*disk)?;
+        let replica = Arc::new(Replica::open(shard, disk)?);
         self.disks.lock().insert(shard, Arc::clone(replica.disk()));
         open.insert(shard, Arc::clone(&replica));
         Ok(replica)
@@ -242,6 +251,7 @@ impl ReplicaService {
         let mut out = socket;
         let mut respond = |response: &Response| wire::send(&mut out, response, &Data::default());
         let (mut first, data) = receiver.receive::<Request>()?;
+        self.check_not_suspended()?;
         if let Request::Call { kind } = first {
             let request = data.to_vec();
             return self.calls.serve(socket, &mut receiver, kind, request);
@@ -287,12 +297,11 @@ impl ReplicaService {
         let mut reporter = Reporter::default();
         let mut receiver = receiver.buffered(FOLLOWER_READ_BYTES);
         let mut merged = MergedWrites::default();
-        let apply = |numbers: RangeInclusive<u64>, change, data: &[u8]| {
-            let number = *numbers.end();
-            replica.apply(connection, numbers, change, data).map(|()| Response::Done { number })
-        };
+        let apply =
+            |numbers, change, data: &[u8]| apply(replica, connection, numbers, change, data);
         loop {
             let (request, data, has_more) = receiver.receive_and_peek::<Request>()?;
+            self.check_not_suspended()?;
             reporter.note(&request);
             let mut respond = |it: &Response| {
                 wire::send(&mut socket, it, &reporter.data(self, &**replica.disk()))
@@ -383,4 +392,16 @@ impl ReplicaService {
             _ => Err(Refusal::failed("a connection begins with a fence or a leader")),
         }
     }
+}
+
+/// Applies a change, and returns its acknowledgement.
+fn apply(
+    replica: &Replica,
+    connection: crate::replica::Connection,
+    numbers: RangeInclusive<u64>,
+    change: Change,
+    data: &[u8],
+) -> Result<Response, Refusal> {
+    let number = *numbers.end();
+    replica.apply(connection, numbers, change, data).map(|()| Response::Done { number })
 }

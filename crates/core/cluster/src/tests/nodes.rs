@@ -301,7 +301,7 @@ fn no_node_gets_its_number_before_the_founder() {
     let place = Place::new();
     let register = |name, is_founder| {
         let record = NodeRecord::new(Node::default(), name, String::new());
-        crate::register(&*place.environment.meta, record, is_founder)
+        crate::register(&*place.environment.meta, record, is_founder).map(|it| it.node.id)
     };
     assert!(register(12, false).unwrap_err().is_retryable());
     assert_eq!([register(11, true).unwrap(), register(12, false).unwrap()], [1, 2]);
@@ -312,7 +312,7 @@ fn a_node_gets_the_number_that_it_asks_for_unless_that_was_given() {
     let place = Place::new();
     let register = |name, id| {
         let record = NodeRecord::new(Node { id, ..Node::default() }, name, String::new());
-        crate::register(&*place.environment.meta, record, true)
+        crate::register(&*place.environment.meta, record, true).map(|it| it.node.id)
     };
     assert!(register(13, 3).unwrap_err().is_retryable());
     let numbers = [(11, 1), (13, 3), (12, 2), (14, 0), (13, 3)];

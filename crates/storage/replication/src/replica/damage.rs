@@ -32,9 +32,19 @@ impl Replica {
         }
     }
 
+    /// Stops the replica, and at once a leader on this node, because the directory is not the replica's any more.
+    pub(crate) fn disown(&self, why: String) {
+        self.stop.set(&why);
+        if let Some(end_term) = &self.state.lock().leader {
+            end_term(Ended::Local { why });
+        }
+    }
+
     /// Handles a ping. Refuses it if the replica has to be staged again, so that an idle leader learns of that too.
     pub(crate) fn ping(&self, connection: Connection) -> Result<(), Refusal> {
-        if self.state.lock().abandoned == Some(connection.number) {
+        let state = self.state.lock();
+        state.check_open()?;
+        if state.abandoned == Some(connection.number) {
             return Err(Refusal::failed("an open file of the replica is damaged"));
         }
         Ok(())

@@ -6,7 +6,7 @@ use std::io::{self, IoSlice};
 use serde::{Deserialize, Serialize};
 use thetis_journal::disk::Promise;
 use thetis_journal::{Depth, Disk, SealedFile, extent, release_unused};
-use thetis_types::planted;
+use thetis_types::{invariant, planted};
 
 use super::patch::Patch;
 use super::session::{Held, write};
@@ -159,6 +159,12 @@ impl Replica {
         if files.is_empty() || planted("replica: reclaimed files stay until the switch") {
             return Ok(());
         }
+        let (claimed, fence) = (committed.epoch, state.identity.fence);
+        self.stop.check(invariant!(
+            "COLLECT-SAFE",
+            claimed <= fence,
+            "the leader of epoch {fence} gives up files for what epoch {claimed} has committed"
+        ))?;
         let own = extent(&*self.disk).map_err(Refusal::failed)?;
         // A repair could fill the open files of a doubtful replica.
         let repairable = own.open.iter().filter(|_| !own.doubtful.is_empty());

@@ -253,3 +253,19 @@ fn switch_cut_after(cut: Option<(u64, u64, bool)>) -> ([Option<u8>; 3], u64) {
     let read = |name| disk.open(name).ok().map(|file| file.read_vec(0, 1).unwrap()[0]);
     (["a", "b", "c"].map(read), calls)
 }
+
+/// The leader has counted change 2 towards a quorum.
+#[test]
+fn older_contents_of_the_same_leader_stop_the_replica_and_replace_nothing() {
+    let disk = SimDisk::new(1);
+    let replica = open(&disk);
+    let connection = attach(&replica, 1, 5).unwrap();
+    let (number, change) = create(2, "kept");
+    replica.apply(connection, number..=number, change, &[]).unwrap();
+    replica.stage(connection, 9, 4096, 0, &[], 0).unwrap();
+    let refused = replica.switch(connection, 1, Vec::new()).unwrap_err().to_string();
+    assert!(refused.contains("invariant ACK-DURABLE is broken"), "{refused}");
+    disk.open("kept").unwrap();
+    replica.fence(2).unwrap_err();
+    assert!(!replica.close_if(replica.usage()), "it would be deleted");
+}

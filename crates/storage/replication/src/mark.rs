@@ -1,0 +1,204 @@
+//! The mark of a replica's directory: which cluster and shard it belongs to (`docs/formats/shard-copy.md`). A directory of
+//! another store is never opened as a replica, so it is not served, overwritten or deleted.
+//!
+//! The crate above decides about the directories that a starting node finds, because metadata knows more than the marks.
+
+use std::io;
+
+use serde::{Deserialize, Serialize};
+use thetis_journal::{Disk, SealedFile};
+use thetis_types::ShardId;
+
+use crate::identity::{self, Identity};
+use crate::ids::ReplicaId;
+use crate::replica::Replica;
+use crate::service::ReplicaService;
+use crate::state_file::StateFile;
+use crate::wire::Refusal;
+
+pub(crate) const FILE: StateFile<'_> = StateFile { name: "copy.cluster", magic: *b"THTSCLUS" };
+
+/// Names a cluster.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Mark {
+    /// Its id.
+    pub cluster: u128,
+    /// The ids that it had before it was forced to begin anew, ascending.
+    pub former: Vec<u128>,
+}
+
+/// The number of the shard, and its cluster.
+type Fields = (u32, Mark);
+
+impl Mark {
+    /// Whether what has the mark `other` belongs to this cluster.
+    #[must_use]
+    pub fn covers(&self, other: &Mark) -> bool {
+        other.cluster == self.cluster || self.former.contains(&other.cluster)
+    }
+
+    fn write(&self, shard: ShardId, disk: &dyn Disk) -> io::Result<()> {
+        FILE.write(disk, &(shard.0, self))?;
+        disk.sync_dir()
+    }
+
+    /// Writes the mark unless `found` has it. A replica works without it, for instance on a full disk.
+    fn renew(&self, shard: ShardId, disk: &dyn Disk, found: Option<&Mark>) {
+        if found != Some(self)
+            && let Err(error) = self.write(shard, disk)
+        {
+            tracing::debug!(%shard, %error, "the directory of a replica is not marked yet");
+        }
+    }
+}
+
+/// What a directory says about its owner.
+#[derive(Clone, Debug, Default)]
+pub struct Directory {
+    /// Its mark, if that can be read.
+    pub mark: Option<Mark>,
+    /// Whether it has a file for the mark, which may be damaged.
+    pub is_marked: bool,
+    /// The shard that its files name.
+    pub shard: Option<ShardId>,
+    /// The id of its replica, if that can be read.
+    pub replica: Option<ReplicaId>,
+    /// Whether it has any state file of a replica.
+    pub is_replica: bool,
+    /// Whether it has a journal file.
+    pub has_journal: bool,
+}
+
+impl Directory {
+    /// Looks at a directory. Takes no lock and changes nothing.
+    ///
+    /// # Errors
+    /// Disk errors that do not indicate damage to a file.
+    pub fn look(disk: &dyn Disk) -> io::Result<Directory> {
+        let names = disk.list()?;
+        let (shard, mark) = FILE.read_if_sound::<Fields>(disk)?.unzip();
+        let identity = Identity::read(disk)?;
+        Ok(Directory {
+            mark,
+            is_marked: names.iter().any(|name| name == FILE.name),
+            shard: identity.as_ref().map(|it| it.shard).or(shard).map(ShardId),
+            replica: identity.map(|it| it.replica),
+            is_replica: names.iter().any(|name| name.starts_with(identity::NAME)),
+            has_journal: names.iter().any(|name| SealedFile::sequence_of(name).is_some()),
+        })
+    }
+
+    /// Why this is certainly not a directory of `shard` in the cluster `own`, as the end of a sentence about it.
+    #[must_use]
+    pub fn objection(&self, shard: ShardId, own: &Mark) -> Option<String> {
+        if let Some(mark) = self.mark.as_ref().filter(|it| !own.covers(it)) {
+            let (other, own) = (mark.cluster, own.cluster);
+            return Some(format!("belongs to the cluster {other:x}, and this one is {own:x}"));
+        }
+        if let Some(other) = self.shard.filter(|it| *it != shard) {
+            return Some(format!("has a replica of {other}, not of {shard}"));
+        }
+        (self.has_journal && !self.is_replica)
+            .then(|| "has the journal of a store that ran without a cluster".to_owned())
+    }
+}
+
+impl ReplicaService {
+    /// Marks the directories of `shards` as those of this cluster. From now on, new directories get the mark too, and
+    /// those of other stores are refused. Call it once, before any replica is used.
+    pub fn claim(&self, mark: Mark, shards: &[(ShardId, Directory)]) {
+        let mark = self.mark.get_or_init(|| mark);
+        for (shard, found) in shards {
+            if let Ok(disk) = (self.directories)(*shard) {
+                mark.renew(*shard, &*disk, found.mark.as_ref());
+            }
+        }
+    }
+
+    /// Refuses the directory of another store, and marks any other.
+    pub(crate) fn admit(&self, shard: ShardId, disk: &dyn Disk) -> Result<(), Refusal> {
+        let Some(mark) = self.mark.get() else { return Ok(()) };
+        let found = Directory::look(disk)?;
+        if let Some(objection) = found.objection(shard, mark) {
+            return Err(Refusal::failed(refusal(shard, &objection)));
+        }
+        mark.renew(shard, disk, found.mark.as_ref());
+        Ok(())
+    }
+
+    /// Writes a lost mark again, or stops the replica if its directory has been exchanged. Returns whether it goes on.
+    pub(crate) fn scrub_mark(&self, replica: &Replica) -> bool {
+        let (shard, disk) = (replica.shard(), &**replica.disk());
+        let Some(mark) = self.mark.get() else { return true };
+        if FILE.read::<Fields>(disk).is_ok_and(|it| it == Some((shard.0, mark.clone()))) {
+            return true;
+        }
+        // The rest of the scrub reports a disk that fails.
+        let Ok(found) = Directory::look(disk) else { return true };
+        // Files without state files are damage here: the replica may have written them since those were deleted.
+        match (Directory { is_replica: true, ..found.clone() }).objection(shard, mark) {
+            Some(objection) => replica.disown(refusal(shard, &objection)),
+            None => mark.renew(shard, disk, found.mark.as_ref()),
+        }
+        replica.stop().why().is_none()
+    }
+}
+
+fn refusal(shard: ShardId, objection: &str) -> String {
+    format!("the directory for {shard} {objection}; move it out of the data directory")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use thetis_journal::sim::SimDisk;
+
+    use super::*;
+    use crate::Tcp;
+
+    const SHARD: ShardId = ShardId(3);
+
+    fn node(cluster: u128, disk: &SimDisk) -> Arc<ReplicaService> {
+        let disk: Arc<dyn Disk> = Arc::new(disk.clone());
+        let service = ReplicaService::new(move |_| Ok(Arc::clone(&disk)), Arc::new(Tcp::default()));
+        service.claim(Mark { cluster, former: vec![1] }, &[]);
+        service
+    }
+
+    #[test]
+    fn a_mark_has_the_documented_bytes() {
+        let disk = SimDisk::new(1);
+        node(258, &disk).id(SHARD).unwrap();
+        let file = disk.open(FILE.name).unwrap();
+        assert_eq!(file.len().unwrap(), 21);
+        assert_eq!(file.read_vec(16, 5).unwrap(), [3, 0x82, 2, 1, 1]);
+    }
+
+    #[test]
+    fn the_directory_of_another_cluster_is_neither_fenced_nor_erased() {
+        let disk = SimDisk::new(1);
+        let usage = node(7, &disk).usage(SHARD).unwrap();
+        let (files, other) = (disk.list().unwrap(), node(8, &disk));
+        let refused = other.fence(SHARD, 5).unwrap_err().to_string();
+        assert!(refused.contains("belongs to the cluster 7, and this one is 8"), "{refused}");
+        other.erase(SHARD, usage, || Ok(())).unwrap_err();
+        assert_eq!(disk.list().unwrap(), files);
+        assert_eq!(node(7, &disk).usage(SHARD).unwrap(), usage);
+    }
+
+    #[test]
+    fn a_lost_mark_is_written_again_and_a_foreign_one_stops_the_replica() {
+        let disk = SimDisk::new(1);
+        let service = node(7, &disk);
+        service.id(SHARD).unwrap();
+        let shards = [(SHARD, Vec::new())].into();
+        disk.remove(FILE.name).unwrap();
+        service.scrub_now(&shards).unwrap();
+        assert_eq!(Directory::look(&disk).unwrap().mark.unwrap().cluster, 7);
+        Mark { cluster: 8, former: Vec::new() }.write(SHARD, &disk).unwrap();
+        service.scrub_now(&shards).unwrap();
+        assert!(service.stopped()[0].1.contains("the cluster 8"));
+        service.fence(SHARD, 5).unwrap_err();
+    }
+}
