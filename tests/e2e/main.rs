@@ -65,6 +65,7 @@ mod object;
 mod one_port;
 mod one_topic;
 mod packages;
+mod parts;
 mod paused_roles;
 mod power_cuts;
 mod profiles;

@@ -198,6 +198,26 @@ impl Bookies {
         self.await_registry();
     }
 
+    /// Stops everything, and calls `change` with the directory of ZooKeeper's data, which say what ledgers exist. The bookies
+    /// start again if those are still this cluster's data; otherwise they would refuse to.
+    ///
+    /// # Panics
+    /// When the directory cannot be written.
+    pub fn with_data(&mut self, change: impl FnOnce(PathBuf)) {
+        let data = self.path("zoo0/version-2");
+        let mark = data.join(format!("of-{}", port(self.zookeeper())));
+        if self.bookies.iter().any(Option::is_some) {
+            fs::write(&mark, "").expect("it can be written");
+        }
+        self.bookies.fill_with(|| None);
+        self.kill_zookeeper();
+        change(data);
+        self.start_zookeeper();
+        if mark.exists() {
+            self.start_again();
+        }
+    }
+
     /// Kills ZooKeeper; its data stay.
     pub fn kill_zookeeper(&mut self) {
         self.zookeepers.iter_mut().for_each(|(_, process)| *process = None);

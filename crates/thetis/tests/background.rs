@@ -139,8 +139,10 @@ fn a_damaged_index_is_rebuilt_from_intact_frames_and_expires_without_them() {
                 let (Some(footer), Some(value)) = (find(b"ThFooter"), find(b"second")) else {
                     continue;
                 };
-                // The timestamp of the first row.
-                bytes[footer + 56] ^= 1;
+                // The timestamp of the first record. The rows before it are those of the stamps, which have none.
+                let timestamp =
+                    (footer + 56..).step_by(32).find(|at| bytes[*at..][..8] != [0xff; 8]);
+                bytes[timestamp.unwrap()] ^= 1;
                 if !has_frames {
                     bytes[value - 40..value].fill(7);
                 }

@@ -15,6 +15,7 @@ mod ownership;
 mod readers;
 mod recover;
 mod released_api;
+mod restored;
 mod walrus;
 mod walrus_losses;
 mod walrus_programs;

@@ -11,6 +11,12 @@ use thetis_object::{ObjectInfo, ObjectKey};
 use thetis_types::clock::{ManualClock, SeededEntropy};
 use thetis_types::{AttemptId, Durability, Entry, EntryFormat, Epoch, Head, HeadVersion, Offset};
 
+use thetis_meta::{KeyRange, MetaError};
+use thetis_object::ObjectStore;
+use thetis_object::metered::Purpose;
+use thetis_types::ErrorKind;
+
+use super::record::IndexHead;
 use super::*;
 use crate::{Append, CopyState, ReadError};
 

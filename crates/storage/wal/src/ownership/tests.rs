@@ -82,7 +82,10 @@ fn once_one_of_two_copies_has_proved_its_ownership_the_other_never_does() {
         let metas = [world.meta(Some(&original)), original];
         let mut owners = [world.open(&metas[0], Claimant::default()), first];
         let mut winner = None;
-        for _ in 0..40 {
+        for step in 0..60 {
+            if step == 40 {
+                world.bucket.set_rates(FaultRates::default());
+            }
             let which = usize::from(world.entropy.next_u64().is_multiple_of(2));
             if world.entropy.next_u64().is_multiple_of(4) {
                 owners[which] = world.open(&metas[which], Claimant::default());

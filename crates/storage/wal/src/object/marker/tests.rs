@@ -10,6 +10,7 @@ use thetis_object::local::LocalObjects;
 use thetis_types::clock::{Clock, ManualClock, SeededEntropy};
 
 use super::*;
+use crate::object::owned::OwnedBucket;
 
 /// A data directory's metadata and the place of its objects.
 struct World {
@@ -43,6 +44,10 @@ impl World {
         let identity =
             Identity::new(meta, clock(), Arc::new(SeededEntropy::new(7)), Default::default());
         let place = objects.place().unwrap();
+        // Not for a bucket that responds, because a thread would claim it while the test changes its files.
+        if objects.head(&key()).is_err() {
+            return OwnedBucket::open(objects, &identity).map(|it| it.store);
+        }
         let marked = maintain(objects, &identity, place)?;
         marked.look().map(|()| marked as Arc<dyn ObjectStore>)
     }
@@ -246,7 +251,9 @@ fn a_marker_that_an_earlier_try_has_created_is_ours() {
         let faulty = FaultyObjects::new(Arc::clone(&inner), entropy, FaultRates::default());
         faulty.watch(move |request, key| {
             if request == Request::Create {
-                inner.create(key, &[seal(new_id(&SeededEntropy::new(7)))]).unwrap();
+                let entropy = SeededEntropy::new(7);
+                let _opening = entropy.next_u64();
+                inner.create(key, &[seal(new_id(&entropy))]).unwrap();
             }
             None
         });

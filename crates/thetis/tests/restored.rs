@@ -1,0 +1,274 @@
+//! Metadata from a backup catches up with all that has happened since, and a copy of a directory goes on only where that is safe.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tempfile::TempDir;
+use thetis::{Objects, Offset, Options, SystemClock, Thetis};
+use thetis_object::local::LocalObjects;
+use thetis_types::clock::Clock;
+use thetis_types::{Entry, EntryFormat, FaultCode};
+
+const PROFILES: [&str; 4] =
+    ["WAL_ONLY", "WAL_ASYNC_OBJECT", "WAL_SYNC_OBJECT", "OBJECT_WAL_SYNC_OBJECT"];
+
+struct Site {
+    home: TempDir,
+    profile: &'static str,
+}
+
+impl Site {
+    fn new(profile: &'static str) -> Site {
+        Site { home: TempDir::new().unwrap(), profile }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.home.path().join(name)
+    }
+
+    fn options(&self, bucket: &str) -> Options {
+        let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
+        let store = Arc::new(LocalObjects::open(self.path(bucket), &clock).unwrap());
+        let options = thetis_wal::object::Options {
+            linger: Duration::from_millis(1),
+            merged_bytes_min: 1,
+            sources_kept: Duration::ZERO,
+            ..Default::default()
+        };
+        let objects = Objects { store, options, materializing: Default::default() };
+        let topic_defaults = [("thetis.profile".to_owned(), self.profile.to_owned())].into();
+        let objects = (self.profile != "WAL_ONLY").then_some(objects);
+        let mut options = Options { objects, topic_defaults, ..Options::default() };
+        options.journal.file_bytes = 256 << 10;
+        options
+    }
+
+    fn try_open(&self, dir: &str, bucket: &str, restored: &str) -> Result<Thetis, String> {
+        let opened = Thetis::open_restored(self.path(dir), self.options(bucket), restored);
+        opened.map(|it| it.0).map_err(|it| it.to_string())
+    }
+
+    fn open(&self) -> Thetis {
+        self.try_open("data", "bucket", "").unwrap()
+    }
+
+    fn copy(&self, from: &str, to: &str) {
+        let copied = std::process::Command::new("cp")
+            .arg("-aT")
+            .args([self.path(from), self.path(to)])
+            .status();
+        assert!(copied.unwrap().success());
+    }
+
+    /// Closes the store after ten records, and copies its metadata.
+    fn back_up(&self) {
+        let thetis = self.open();
+        append(&thetis, "orders", 0..10);
+        thetis.close().unwrap();
+        self.copy("data/meta.redb", "backup");
+    }
+
+    fn restore(&self) -> Thetis {
+        self.copy("backup", "data/meta.redb");
+        self.open()
+    }
+}
+
+fn value(number: u64) -> Vec<u8> {
+    [number.to_le_bytes(); 2_000].concat()
+}
+
+fn append(thetis: &Thetis, name: &str, numbers: std::ops::Range<u64>) {
+    let stream = thetis.stream(name).unwrap();
+    numbers.for_each(|it| assert_eq!(stream.append(value(it)).unwrap().range.start, Offset(it)));
+}
+
+#[track_caller]
+fn check(thetis: &Thetis, name: &str, numbers: std::ops::Range<u64>) {
+    let stream = thetis.find(name).unwrap().expect("the stream exists");
+    let records = stream.read(Offset(numbers.start)).unwrap().map(Result::unwrap);
+    let found = Vec::from_iter(records.map(|it| (it.offset.0, it.value == value(it.offset.0))));
+    assert_eq!(found, Vec::from_iter(numbers.map(|it| (it, true))));
+}
+
+/// What a compaction does to the logs, without dropping a record.
+fn rewrite(thetis: &Thetis, name: &str) {
+    let stream = thetis.catalog().get(name).unwrap().partition(0).unwrap().clone();
+    let mut rewriting = stream.rewrite().unwrap().unwrap();
+    for number in rewriting.left().start.0..rewriting.left().end.0 {
+        let entry = Entry {
+            record_count: 1,
+            max_timestamp: -1,
+            format: EntryFormat::Record,
+            payload: value(number).into(),
+        };
+        rewriting.append(stream.epoch(), Offset(number), &entry).unwrap();
+    }
+    assert!(rewriting.finish().unwrap());
+}
+
+fn reclaim(thetis: &Thetis) {
+    (0..3).for_each(|_| _ = thetis.reclaim().unwrap());
+}
+
+/// Closes the engines without recording a shutdown.
+fn crash(thetis: Thetis) {
+    thetis.catalog().store().close().unwrap();
+}
+
+fn faults(thetis: &Thetis) -> Vec<FaultCode> {
+    Vec::from_iter(thetis.catalog().faults().iter().map(|it| it.code))
+}
+
+#[test]
+fn streams_follow_their_merges_rewrites_and_trims() {
+    for site in PROFILES.map(Site::new) {
+        site.back_up();
+        let thetis = site.open();
+        append(&thetis, "orders", 10..40);
+        rewrite(&thetis, "orders");
+        append(&thetis, "orders", 40..70);
+        thetis.stream("orders").unwrap().trim(Offset(30)).unwrap();
+        reclaim(&thetis);
+        thetis.close().unwrap();
+
+        let thetis = site.restore();
+        let start = thetis.stream("orders").unwrap().start().0;
+        assert!(start <= 30, "{}", site.profile);
+        check(&thetis, "orders", start..70);
+        append(&thetis, "orders", 70..72);
+        reclaim(&thetis);
+        assert_eq!(faults(&thetis), [], "{}", site.profile);
+        thetis.close().unwrap();
+        check(&site.open(), "orders", start..72);
+    }
+}
+
+#[test]
+fn a_snapshot_of_running_metadata_is_noticed_after_a_crash() {
+    for site in PROFILES.map(Site::new) {
+        let thetis = site.open();
+        append(&thetis, "orders", 0..10);
+        // The file may change while it is copied, so take its records instead.
+        let meta = thetis.catalog().store().meta().clone();
+        let all = thetis_meta::KeyRange::under(thetis_meta::Key::root());
+        let items = thetis_meta::pages(&*meta, all).flat_map(Result::unwrap);
+        let writes = items.map(|it| thetis_meta::Write::put(it.key, it.stored.value)).collect();
+        drop(meta);
+        append(&thetis, "orders", 10..12);
+        rewrite(&thetis, "orders");
+        append(&thetis, "orders", 12..15);
+        crash(thetis);
+        replace_metadata(&site.path("data"), writes);
+
+        let thetis = site.open();
+        check(&thetis, "orders", 0..15);
+        append(&thetis, "orders", 15..16);
+    }
+}
+
+fn replace_metadata(dir: &Path, writes: Vec<thetis_meta::Write>) {
+    std::fs::remove_file(dir.join("meta.redb")).unwrap();
+    let meta = thetis_meta::EmbeddedStore::open(dir, Arc::new(SystemClock::default())).unwrap();
+    thetis_meta::write_all(&meta, writes).unwrap();
+}
+
+#[test]
+fn later_topics_and_rights_come_from_the_bucket_or_are_reported() {
+    let right = thetis_meta::Key::of("access").word("rule").number(1);
+    for site in PROFILES.map(Site::new) {
+        let thetis = site.open();
+        let _ = thetis
+            .catalog()
+            .store()
+            .meta()
+            .write(thetis_meta::Write::put(right.clone(), "x"))
+            .unwrap();
+        thetis.close().unwrap();
+        site.back_up();
+        let thetis = site.open();
+        append(&thetis, "later", 0..5);
+        let _ = thetis
+            .catalog()
+            .store()
+            .meta()
+            .write(thetis_meta::Write::delete(right.clone()))
+            .unwrap();
+        thetis.close().unwrap();
+
+        let thetis = site.restore();
+        if site.profile == "WAL_ONLY" {
+            assert_eq!(faults(&thetis), [FaultCode::MetadataRestored]);
+            continue;
+        }
+        check(&thetis, "later", 0..5);
+        append(&thetis, "later", 5..6);
+        assert_eq!(thetis.catalog().store().meta().get(&right).unwrap(), None);
+        assert_eq!(faults(&thetis), []);
+    }
+}
+
+#[test]
+fn a_whole_backup_takes_the_bucket_on_the_operator_s_word() {
+    let site = Site::new("OBJECT_WAL_SYNC_OBJECT");
+    site.back_up();
+    site.copy("data", "old");
+    let thetis = site.open();
+    append(&thetis, "orders", 10..40);
+    reclaim(&thetis);
+    thetis.close().unwrap();
+
+    assert!(site.try_open("old", "bucket", "").err().unwrap().contains("data.restored"));
+    let restored = site.try_open("old", "bucket", "may-4").unwrap();
+    check(&restored, "orders", 0..40);
+    append(&restored, "orders", 40..41);
+    assert!(site.try_open("data", "bucket", "may-4").err().unwrap().contains("the bucket"));
+}
+
+#[test]
+fn a_copy_for_tests_runs_on_a_copy_of_the_bucket_without_claims() {
+    let site = Site::new("OBJECT_WAL_SYNC_OBJECT");
+    site.back_up();
+    site.copy("data", "staging");
+    let thetis = site.open();
+    append(&thetis, "orders", 10..12);
+    thetis.close().unwrap();
+    site.copy("bucket", "copy");
+    std::fs::remove_dir_all(site.path("copy/owner")).unwrap();
+
+    let staging = site.try_open("staging", "copy", "").unwrap();
+    check(&staging, "orders", 0..12);
+    staging.delete("orders").unwrap();
+    reclaim(&staging);
+    check(&site.open(), "orders", 0..12);
+}
+
+#[test]
+fn a_directory_moves_after_a_shutdown_or_a_crash() {
+    let site = Site::new("WAL_SYNC_OBJECT");
+    site.back_up();
+    site.copy("data", "second");
+    let thetis = site.try_open("second", "bucket", "").unwrap();
+    append(&thetis, "orders", 10..12);
+    crash(thetis);
+    site.copy("second", "third");
+    // A thread of the closed store may hold its claim for a moment.
+    let thetis = thetis_types::testing::eventually("the copy opens", || {
+        site.try_open("third", "bucket", "").ok()
+    });
+    check(&thetis, "orders", 0..12);
+}
+
+#[test]
+fn a_lost_journal_is_given_up_only_on_the_operator_s_word() {
+    let site = Site::new("WAL_ONLY");
+    site.back_up();
+    std::fs::remove_dir_all(site.path("data/journal")).unwrap();
+    assert!(site.try_open("data", "bucket", "").err().unwrap().contains("journal"));
+    assert!(!site.path("data/journal").exists(), "a refusal leaves room for the right one");
+    append(&site.try_open("data", "bucket", "may-4").unwrap(), "orders", 0..1);
+
+    std::fs::remove_dir_all(site.path("data/journal")).unwrap();
+    assert!(site.try_open("data", "bucket", "may-4").err().unwrap().contains("missing"));
+}
