@@ -35,12 +35,16 @@ fn value(number: usize) -> Vec<u8> {
     number.to_le_bytes().into_iter().cycle().take(VALUE_BYTES).collect()
 }
 
-/// The offset of a new record, or the error code.
-pub(crate) fn try_put(node: &Server, topic: &str, number: usize) -> Result<i64, i16> {
+/// The offset of a new record, or the error code. `None` without a response.
+pub(crate) fn send(node: &Server, topic: &str, number: usize) -> Option<Result<i64, i16>> {
     let record = Record::new(batch::now_ms(), &value(number));
     let batch = batch::encode(&[record], Codec::None, Producer::ANONYMOUS);
-    let produced = node.connect().produce(topic, 0, &batch).expect("it is answered");
-    if produced.code == code::NONE { Ok(produced.base_offset) } else { Err(produced.code) }
+    let produced = node.connect().produce(topic, 0, &batch).ok()?;
+    Some(if produced.code == code::NONE { Ok(produced.base_offset) } else { Err(produced.code) })
+}
+
+pub(crate) fn try_put(node: &Server, topic: &str, number: usize) -> Result<i64, i16> {
+    send(node, topic, number).expect("it is answered")
 }
 
 pub(crate) fn put(node: &Server, topic: &str, number: usize) -> i64 {

@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde_json::json;
+use serde_json::{Value, json};
 use thetis::{SystemClock, SystemEntropy};
 use thetis_bookkeeper::client::{Client, Error, Purpose, Writer};
 use thetis_e2e::bookies::{Bookies, Setup};
@@ -19,6 +19,7 @@ use thetis_meta::{Guard, Key, MemoryStore, MetaStore, ScopedStore, Write};
 use thetis_types::{
     AttemptId, Durability, Entry, EntryFormat, Epoch, HeadVersion, Offset, StreamId,
 };
+use thetis_wal::ownership::{Claimant, Identity};
 use thetis_wal::{Append, FlushError, LogId, Wal};
 
 use crate::tls::Files;
@@ -167,12 +168,29 @@ fn a_journal_outlasts_a_fence(client: &Arc<Client>) {
     assert_eq!(take_over(client, &meta).recovered()[0].head.end, Offset(2));
 }
 
-/// Opens the journal as the next owner of a shard does.
-pub(crate) fn take_over(client: &Arc<Client>, meta: &Arc<MemoryStore>) -> Arc<dyn Wal> {
+/// The metadata and the identity of the next leader of a shard.
+pub(crate) fn next_term(meta: &Arc<MemoryStore>) -> (Arc<dyn MetaStore>, Arc<Identity>) {
     let version = meta.write(Write::put(Key::of("term"), "")).expect("it is in memory").done();
     let guard = version.map(|version| Guard { key: Key::of("term"), version });
-    let meta = Arc::new(ScopedStore::new(meta.clone(), Key::of("shard"), guard));
-    thetis_bookkeeper::open(client, meta, Default::default()).expect("it opens")
+    let meta: Arc<dyn MetaStore> =
+        Arc::new(ScopedStore::new(meta.clone(), Key::of("shard"), guard));
+    let clock = Arc::new(SystemClock::default());
+    let identity = Identity::new(&meta, clock, Arc::new(SystemEntropy), Claimant::default());
+    (meta, identity)
+}
+
+/// Opens the journal as the next owner of a shard does.
+pub(crate) fn take_over(client: &Arc<Client>, meta: &Arc<MemoryStore>) -> Arc<dyn Wal> {
+    let (meta, identity) = next_term(meta);
+    thetis_bookkeeper::open(client, meta, &identity, Default::default()).expect("it opens")
+}
+
+/// Gives the shard a record of a ledger with the mark 1.
+pub(crate) fn record_ledger(meta: &MemoryStore, id: i64, role: &Value) {
+    let record = RecordKind { kind: 0x0b01, schema: 1 }
+        .seal(json!({"mark": 1, "role": role}).to_string().as_bytes());
+    let key = Key::of("shard").word("ledger").number(id.cast_unsigned());
+    assert!(meta.write(Write::put(key, record)).is_ok());
 }
 
 /// At the weakest level, which must make no difference.
@@ -221,10 +239,7 @@ fn only_our_own_leftovers_are_deleted(client: &Arc<Client>) {
     let meta = Arc::new(MemoryStore::new(Arc::new(SystemClock::default())));
     let leave = |mark, role| {
         let id = create(client, &[("thetis-mark", mark)]).ledger().id;
-        let record = RecordKind { kind: 0x0b01, schema: 1 }
-            .seal(json!({"mark": 1, "role": role}).to_string().as_bytes());
-        let key = Key::of("shard").word("ledger").number(id.cast_unsigned());
-        assert!(meta.write(Write::put(key, record)).is_ok());
+        record_ledger(&meta, id, &role);
         id
     };
     // Another store has the first ones, and the same id in another cluster is what the record of the last one means.

@@ -49,6 +49,7 @@ mod kafka_failover;
 mod kafka_histories;
 mod kafka_moves;
 mod late_markers;
+mod ledger_owners;
 mod ledgers;
 mod library;
 mod link_histories;

@@ -252,11 +252,22 @@ impl Bookies {
     /// When it does not run.
     #[must_use]
     pub fn requests(&self) -> u64 {
+        self.count("Received: ")
+    }
+
+    /// The nodes in ZooKeeper.
+    ///
+    /// # Panics
+    /// When it does not run.
+    #[must_use]
+    pub fn nodes(&self) -> u64 {
+        self.count("Node count: ")
+    }
+
+    fn count(&self, label: &str) -> u64 {
         let answer = ask(self.zookeeper(), "srvr").expect("ZooKeeper answers");
-        answer
-            .lines()
-            .find_map(|line| line.strip_prefix("Received: ")?.parse().ok())
-            .expect("it counts them")
+        let count = answer.lines().find_map(|line| line.strip_prefix(label)?.parse().ok());
+        count.expect("it counts them")
     }
 
     fn configure_zookeeper(&self) {

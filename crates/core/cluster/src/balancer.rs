@@ -23,6 +23,7 @@ use std::time::Duration;
 use thetis_catalog::{Change, DRAIN_BYTES_PER_SECOND, MoveRequest, move_requests_key};
 use thetis_meta::{MetaError, MetaStore, Watch};
 use thetis_types::{ShardId, StreamId, jobs};
+use thetis_wal::ownership::Identity;
 
 use crate::assign::Assigning;
 use crate::load::{Meter, Report};
@@ -92,8 +93,8 @@ pub trait Host: Send + Sync {
     /// Deletes the ledgers of the shard with this metadata.
     ///
     /// # Errors
-    /// BookKeeper or the metadata is away.
-    fn erase_ledgers(&self, _meta: Arc<dyn MetaStore>) -> io::Result<()> {
+    /// BookKeeper or the metadata is away, or the cluster is a copy.
+    fn erase_ledgers(&self, _meta: &Arc<dyn MetaStore>, _: &Arc<Identity>) -> io::Result<()> {
         Ok(())
     }
 

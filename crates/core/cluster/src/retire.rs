@@ -206,16 +206,11 @@ impl Running {
             _ => Err(io::Error::other("another node erases the shard")),
         };
         check_retired()?;
+        let identity = self.copies.identity(&meta);
         if let Some(bucket) = &self.objects {
-            bucket.erase_shard(
-                shard,
-                &meta,
-                &self.copies.identity(&meta),
-                &self.catalog,
-                &check_retired,
-            )?;
+            bucket.erase_shard(shard, &meta, &identity, &self.catalog, &check_retired)?;
         }
-        host.erase_ledgers(Arc::clone(&meta))?;
+        host.erase_ledgers(&meta, &identity)?;
         thetis_stream::erase_streams(&*meta)?;
         let keys = [records::replicas_key, records::status_key, records::heir_key];
         let deletions = keys.map(|key| Write::delete(key(shard)).guarded_by(guard.clone()));

@@ -8,6 +8,7 @@ use thetis_bookkeeper::client::Client;
 use thetis_cluster::{Balancing, DiskUse, Host};
 use thetis_meta::{MetaError, MetaStore};
 use thetis_types::ShardId;
+use thetis_wal::ownership::Identity;
 
 use super::local::CACHE;
 use super::metadata::Metadata;
@@ -49,8 +50,10 @@ impl Host for NodeHost {
         std::fs::remove_dir(self.data.join(journal_of(shard)))
     }
 
-    fn erase_ledgers(&self, meta: Arc<dyn MetaStore>) -> io::Result<()> {
-        self.bookies.as_ref().map_or(Ok(()), |client| thetis_bookkeeper::erase(client, meta))
+    fn erase_ledgers(&self, meta: &Arc<dyn MetaStore>, identity: &Arc<Identity>) -> io::Result<()> {
+        self.bookies
+            .as_ref()
+            .map_or(Ok(()), |client| thetis_bookkeeper::erase(client, meta, identity))
     }
 
     fn voters(&self) -> Vec<u64> {

@@ -125,7 +125,9 @@ pub(crate) fn bookies(settings: &Settings) -> Result<Option<Arc<Client>>, Error>
 /// Opens journals there.
 pub(crate) fn ledgers(client: Arc<Client>, settings: &Settings) -> OpenWal {
     let options = journal_options(settings);
-    Arc::new(move |meta, _| thetis_bookkeeper::open(&client, meta, options.clone()))
+    Arc::new(move |meta, identity| {
+        thetis_bookkeeper::open(&client, meta, identity, options.clone())
+    })
 }
 
 /// What topics take where they set nothing.

@@ -82,7 +82,7 @@ pub enum Purpose {
 /// The connections to one BookKeeper cluster.
 pub struct Client {
     url: Url,
-    registry: Arc<Registry>,
+    pub(crate) registry: Arc<Registry>,
     dialer: Arc<Dialer>,
     bookies: Mutex<BTreeMap<String, Arc<Bookie>>>,
     /// What [`Client::full`] says.
@@ -242,6 +242,29 @@ impl Client {
     pub(crate) fn reread(&self, ledger: &Ledger) -> Result<Ledger, Error> {
         let now = self.ledger(ledger.id)?;
         if ledger.is_same(&now) { Ok(now) } else { Err(Error::NoLedger(ledger.id)) }
+    }
+
+    /// Adds to the custom metadata of a ledger, unless that has the name already. Returns the value that it has then.
+    pub(crate) fn add_label(
+        &self,
+        mut ledger: Ledger,
+        name: &str,
+        value: &str,
+    ) -> Result<Vec<u8>, Error> {
+        loop {
+            if let Some(found) = ledger.label(name) {
+                return Ok(found.to_vec());
+            }
+            let mut labelled = ledger.clone();
+            labelled.add_label(name, value);
+            ledger =
+                if self.registry.save(&mut labelled)? { labelled } else { self.reread(&ledger)? };
+        }
+    }
+
+    /// The cluster's address, without options.
+    pub(crate) fn place(&self) -> &str {
+        self.url.place()
     }
 
     /// Whether the address has the option `accept_loss` with this value.

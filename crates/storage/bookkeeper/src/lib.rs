@@ -3,23 +3,29 @@
 //!
 //! | module | contains | uses |
 //! |---|---|---|
-//! | `wal` | the engine that the stream core sees | `disk`, `loss`, `verify` |
+//! | `wal` | the engine that the stream core sees | `admit`, `disk`, `loss`, `verify` |
+//! | `admit` | taking the ledgers at the open; erasing them all | `claim`, `listing`, `loss`, `owned` |
+//! | `claim` | the node of the store's claim | `listing`, `owned` |
 //! | `verify` | checking every replica of every entry | `owned` |
 //! | `disk` | the journal's directory | `file`, `loss`, `owned` |
 //! | `loss` | ledgers that are missing at the open | `owned` |
 //! | `file` | one file: writing its changes, reading its bytes | `layout`, `owned` |
 //! | [`layout`] | what entries say, and where the bytes of a file are | |
-//! | `owned` | which ledgers belong to a store, in its metadata; deleting them | `client` |
+//! | `owned` | which ledgers belong to a store, in its metadata; deleting them | `client`, `listing` |
+//! | `listing` | the same in BookKeeper's metadata | `client` |
 //! | [`client`] | a client of BookKeeper, which knows nothing of Thetis's data | |
 
+mod admit;
+mod claim;
 pub mod client;
 mod disk;
 mod file;
 pub mod layout;
+mod listing;
 mod loss;
 mod owned;
 mod verify;
 mod wal;
 
-pub use owned::erase;
+pub use admit::erase;
 pub use wal::open;

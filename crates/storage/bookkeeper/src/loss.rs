@@ -39,25 +39,13 @@ impl Loss {
     /// # Errors
     /// All ledgers are missing, or metadata is away.
     pub(crate) fn find(owned: &Owned) -> io::Result<Loss> {
+        accept_total_loss(owned)?;
         let files = owned.files();
         let mut missing = Missing::new();
-        let mut is_any_found = false;
         for (_, first) in &files {
-            for (id, ledger) in owned.ledgers_of(*first)? {
-                match ledger {
-                    Some(_) => is_any_found = true,
-                    None => missing.entry(*first).or_default().push(id),
-                }
+            for (id, _) in owned.ledgers_of(*first)?.iter().filter(|(_, it)| it.is_none()) {
+                missing.entry(*first).or_default().push(*id);
             }
-        }
-        if !is_any_found && !missing.is_empty() {
-            return give_up(owned, &missing).map(|()| Loss::default()).map_err(|remedy| {
-                io::Error::other(format!(
-                    "BookKeeper has none of this store's ledgers ({}); nothing was changed. Check that \
-                     bookkeeper.url names the right cluster. If the ledgers are gone for good, {remedy}",
-                    named(missing.values().flatten())
-                ))
-            });
         }
         let sound = files.iter().filter(|(_, first)| !missing.contains_key(first));
         let spares =
@@ -88,6 +76,30 @@ impl Loss {
         }
         Ok(loss)
     }
+}
+
+/// Whether all ledgers were missing, and the operator has given them up.
+///
+/// # Errors
+/// They are missing and not given up, or metadata is away.
+pub(crate) fn accept_total_loss(owned: &Owned) -> io::Result<bool> {
+    let ledgers = owned.ledgers();
+    for id in ledgers.keys() {
+        if owned.find(*id)?.is_some() {
+            return Ok(false);
+        }
+    }
+    if ledgers.is_empty() {
+        return Ok(false);
+    }
+    let files = owned.files().into_iter().map(|(_, first)| (first, vec![first])).collect();
+    give_up(owned, &files).map(|()| true).map_err(|remedy| {
+        io::Error::other(format!(
+            "BookKeeper has none of this store's ledgers ({}); nothing was changed. Check that bookkeeper.url names \
+             the right cluster. If the ledgers are gone for good, {remedy}",
+            named(ledgers.keys())
+        ))
+    })
 }
 
 /// Removes the files if the address accepts exactly this loss. Otherwise says how to accept it.

@@ -1,7 +1,8 @@
 //! Which ledgers belong to a store and what for, as its metadata has it (docs/formats/ledgers.md).
 //!
 //! A ledger is recorded before it is created, so what a crash leaves is found without a look at the ledgers of others. In
-//! a cluster the metadata refuses a node that was taken over: it can neither begin a ledger nor delete one.
+//! a cluster the metadata refuses a node that was taken over: it can neither begin a ledger nor delete one. The claim in
+//! BookKeeper refuses a copy of the store in the same way (invariant OWN-PARTS).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -11,16 +12,21 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use thetis_journal::SealedFile;
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Condition, Key, KeyRange, MetaStore, Version, Write, WriteOutcome, pages};
 use thetis_types::ErrorKind;
+use thetis_wal::ownership::{Owner, OwnershipError};
 
 use crate::client::{Client, Error, Ledger, Purpose, Writer};
+use crate::listing::{Listing, is_final};
 
 const LEDGER: RecordKind = RecordKind { kind: 0x0b01, schema: 1 };
 
 /// The custom metadata of a ledger that has the mark of its record.
 const MARK: &str = "thetis-mark";
+/// The custom metadata of a ledger that has the name of its store's node.
+pub(crate) const STORE: &str = "thetis-store";
 /// The custom metadata of a ledger that begins with a copy of its whole file. The file needs no earlier ledger.
 pub(crate) const WHOLE: (&str, &str) = ("thetis-whole", "true");
 /// How long the record of a ledger that does not exist is kept: a node that was stopped may still create it.
@@ -42,17 +48,28 @@ pub(crate) enum Role {
     Removed,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
-struct Record {
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Record {
     /// Random. The same id in another BookKeeper cluster is another ledger, and lacks it.
-    mark: u64,
-    role: Role,
+    pub(crate) mark: u64,
+    pub(crate) role: Role,
+}
+
+pub(crate) type Records = BTreeMap<i64, (Record, Version)>;
+
+impl Record {
+    /// Whether the ledger got its `listed` role after this record was written.
+    pub(crate) fn is_before(&self, listed: &Record) -> bool {
+        self.mark == listed.mark && self.role != Role::Removed && !is_final(&self.role)
+    }
 }
 
 pub(crate) struct Owned {
     pub(crate) client: Arc<Client>,
     meta: Arc<dyn MetaStore>,
-    records: Mutex<BTreeMap<i64, (Record, Version)>>,
+    records: Mutex<Records>,
+    pub(crate) owner: Owner,
+    pub(crate) listing: Listing,
     /// Ledgers that are being created, or that a file in memory uses.
     pub(crate) in_use: Mutex<BTreeSet<i64>>,
     /// How many entries are acknowledged, of the ledgers that this process has written to.
@@ -75,45 +92,52 @@ fn all() -> Key {
     Key::of("ledger")
 }
 
-/// Deletes all ledgers of the store with this metadata, which nobody serves any more.
-///
-/// # Errors
-/// BookKeeper or the metadata is away; call again.
-pub fn erase(client: &Arc<Client>, meta: Arc<dyn MetaStore>) -> io::Result<()> {
-    let owned = Owned::load(client, meta)?;
-    *owned.deadline.lock() = Some(Duration::ZERO);
-    owned.files().into_iter().try_for_each(|(_, id)| owned.assign(id, Role::Removed))?;
-    owned.collect()
+pub(crate) fn read_records(meta: &dyn MetaStore) -> io::Result<Records> {
+    let mut records = Records::new();
+    for page in pages(meta, KeyRange::under(all())) {
+        for item in page.map_err(io::Error::other)? {
+            let Some(id) = item.key.number_under(&all()) else { continue };
+            let (_, json) = LEDGER.open(&item.stored.value).map_err(io::Error::other)?;
+            records.insert(id.cast_signed(), (serde_json::from_slice(&json)?, item.stored.version));
+        }
+    }
+    Ok(records)
+}
+
+/// The ledger with this id and mark; `None` if BookKeeper lacks it, or has another one under its id.
+pub(crate) fn find_marked(client: &Client, id: i64, mark: u64) -> Result<Option<Ledger>, Error> {
+    match client.ledger(id) {
+        Ok(ledger) => {
+            Ok(Some(ledger).filter(|it| it.label(MARK) == Some(mark.to_string().as_bytes())))
+        }
+        Err(Error::NoLedger(_)) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 impl Owned {
-    pub(crate) fn load(client: &Arc<Client>, meta: Arc<dyn MetaStore>) -> io::Result<Owned> {
-        let mut records = BTreeMap::new();
-        for page in pages(&*meta, KeyRange::under(all())) {
-            for item in page.map_err(io::Error::other)? {
-                let Some(id) = item.key.number_under(&all()) else { continue };
-                let (_, json) = LEDGER.open(&item.stored.value).map_err(io::Error::other)?;
-                records.insert(
-                    id.cast_signed(),
-                    (serde_json::from_slice(&json)?, item.stored.version),
-                );
-            }
-        }
-        let (in_use, acknowledged, collecting, deadline, awaited, failure) = Default::default();
-        let (client, records) = (Arc::clone(client), Mutex::new(records));
-        Ok(Owned {
-            client,
+    pub(crate) fn new(
+        client: &Arc<Client>,
+        meta: Arc<dyn MetaStore>,
+        records: Records,
+        owner: Owner,
+        listing: Listing,
+    ) -> Owned {
+        Owned {
+            client: Arc::clone(client),
             meta,
-            records,
-            in_use,
-            acknowledged,
+            records: Mutex::new(records),
+            owner,
+            listing,
+            in_use: Mutex::default(),
+            acknowledged: Mutex::default(),
             missing: Mutex::default(),
             is_reclaiming: AtomicBool::new(false),
-            collecting,
-            deadline,
-            awaited,
-            failure,
-        })
+            collecting: Mutex::default(),
+            deadline: Mutex::default(),
+            awaited: Mutex::default(),
+            failure: OnceLock::new(),
+        }
     }
 
     /// The first ledger of each file, by its name.
@@ -136,6 +160,10 @@ impl Owned {
             }
         };
         records.iter().filter_map(named).collect()
+    }
+
+    pub(crate) fn records(&self) -> BTreeMap<i64, Record> {
+        self.records.lock().iter().map(|(id, (record, _))| (*id, record.clone())).collect()
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -177,14 +205,25 @@ impl Owned {
         files
     }
 
-    /// The ledger of this record; `None` if BookKeeper lacks it, or has another one under its id.
+    /// The ledger of this record, as [`find_marked`] gives it.
     pub(crate) fn find(&self, id: i64) -> Result<Option<Ledger>, Error> {
-        let Some(mark) = self.mark(id).map(|mark| mark.to_string()) else { return Ok(None) };
-        match self.client.ledger(id) {
-            Ok(ledger) => Ok(Some(ledger).filter(|it| it.label(MARK) == Some(mark.as_bytes()))),
-            Err(Error::NoLedger(_)) => Ok(None),
-            Err(error) => Err(error),
-        }
+        self.mark(id).map_or(Ok(None), |mark| find_marked(&self.client, id, mark))
+    }
+
+    /// Proves that the store owns its ledgers. If it has lost its claim, nothing is changed any more.
+    fn prove(&self) -> Result<(), Error> {
+        self.owner.prove().map_err(|error| match error {
+            OwnershipError::Mismatch(why) => {
+                Error::Invalid(self.failure.get_or_init(|| why).clone())
+            }
+            error => Error::Away(error.to_string()),
+        })
+    }
+
+    /// The same, without relying on a recent proof.
+    fn prove_anew(&self) -> Result<(), Error> {
+        self.owner.begin_round();
+        self.prove()
     }
 
     /// Whether a change that failed for this reason is to be tried again.
@@ -223,9 +262,13 @@ impl Owned {
                 .save(id, record, Condition::Absent)
                 .map_err(|it| Error::Invalid(it.to_string()));
             let mark = mark.to_string();
-            let mut labels = vec![("application", "thetis"), (MARK, &mark)];
+            let mut labels =
+                vec![("application", "thetis"), (MARK, &mark), (STORE, &self.listing.store)];
             labels.extend(label);
-            planned.and_then(|()| self.client.create(id, purpose, &labels)).inspect_err(|_| {
+            // A file needs another ledger when its last one was fenced, perhaps by a new owner.
+            let proved =
+                planned.and_then(|()| if waits { self.prove_anew() } else { self.prove() });
+            proved.and_then(|()| self.client.create(id, purpose, &labels)).inspect_err(|_| {
                 self.in_use.lock().remove(&id);
             })
         };
@@ -248,7 +291,33 @@ impl Owned {
     pub(crate) fn assign(&self, id: i64, role: Role) -> io::Result<()> {
         let (record, version) =
             self.records.lock().get(&id).cloned().ok_or(io::ErrorKind::NotFound)?;
-        self.save(id, Record { role, ..record }, Condition::Version(version))
+        let record = Record { role, ..record };
+        self.save(id, record.clone(), Condition::Version(version))?;
+        if is_final(&record.role) {
+            self.list(id, &record)?;
+        }
+        Ok(())
+    }
+
+    /// The proof comes last, so a store that takes the claim later finds the ledger, and fences it.
+    fn list(&self, id: i64, record: &Record) -> Result<(), Error> {
+        self.patiently(|| self.listing.add(id, record))?;
+        if matches!(&record.role, Role::File(name) if SealedFile::sequence_of(name).is_none()) {
+            // A spare takes no appends.
+            return Ok(());
+        }
+        let proved = self.patiently(|| self.prove_anew());
+        if let Err(Error::Invalid(_)) = proved {
+            // The ledger has no records, and the new owner may give its name to another.
+            let _ = self.listing.remove(id);
+        }
+        proved
+    }
+
+    /// Records a ledger that is listed.
+    pub(crate) fn record(&self, id: i64, record: Record) -> io::Result<()> {
+        let version = self.records.lock().get(&id).map(|(_, version)| *version);
+        self.save(id, record, version.map_or(Condition::Absent, Condition::Version))
     }
 
     fn save(&self, id: i64, record: Record, condition: Condition) -> io::Result<()> {
@@ -282,24 +351,27 @@ impl Owned {
     /// Deletes the ledgers that are part of no file (invariant COLLECT-SAFE).
     pub(crate) fn collect(&self) -> io::Result<()> {
         let _alone = self.collecting.lock();
+        self.owner.begin_round();
         for (id, record, version) in self.unused() {
-            let key = all().number(id.cast_unsigned());
-            let mut its = Condition::Version(version);
-            match (self.find(id)?, &record.role) {
-                (Some(_), Role::Removed) => self.client.delete(id)?,
-                (Some(_), _) => {
-                    // Refused if it is the ledger that a newer owner is creating.
-                    self.assign(id, Role::Removed)?;
-                    its = Condition::Any;
-                    self.client.delete(id)?;
-                }
-                (None, Role::Planned(at))
-                    if self.client.clock.wall_ms() < at.saturating_add(LATE_CREATION_MS) =>
-                {
-                    continue;
-                }
-                (None, _) => {}
+            let exists = self.find(id)?.is_some();
+            let may_come = matches!(record.role, Role::Planned(at)
+                if self.client.clock.wall_ms() < at.saturating_add(LATE_CREATION_MS));
+            if may_come && !exists {
+                continue;
             }
+            let mut its = Condition::Version(version);
+            if exists && record.role != Role::Removed {
+                // Refused if it is the ledger that a newer owner is creating.
+                self.assign(id, Role::Removed)?;
+                its = Condition::Any;
+            }
+            self.prove()?;
+            // CRASH: a listed ledger that does not exist would count as lost after a restore.
+            self.listing.remove(id)?;
+            if exists {
+                self.client.delete(id)?;
+            }
+            let key = all().number(id.cast_unsigned());
             let _ = self.meta.delete_if(key, its).map_err(io::Error::other)?;
             self.records.lock().remove(&id);
             self.acknowledged.lock().remove(&id);

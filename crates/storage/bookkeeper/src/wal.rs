@@ -12,8 +12,10 @@ use thetis_meta::MetaStore;
 use thetis_types::measure::{Figure, Samples};
 use thetis_types::{Durability, Fault, FaultCode, StreamId};
 use thetis_wal::journal::{JournalWal, Medium};
+use thetis_wal::ownership::{Expected, Identity, Lineage, Note};
 use thetis_wal::{AppendError, Candidate, FlushError, Log, LogId, Reclaimed, RecoveredLog, Wal};
 
+use crate::admit::{admit, node_name};
 use crate::client::Client;
 use crate::disk::LedgerDisk;
 use crate::loss::{Loss, ReadOnlyLog, named};
@@ -39,14 +41,14 @@ struct LedgerWal {
 /// Opens the journal that the store with this metadata has in BookKeeper, and fences its earlier writers.
 ///
 /// # Errors
-/// BookKeeper or the metadata is away, or all ledgers are missing. Nothing is lost; call again.
+/// The store is a copy, or all its ledgers are missing. Or BookKeeper or the metadata is away; call again.
 pub fn open(
     client: &Arc<Client>,
     meta: Arc<dyn MetaStore>,
+    identity: &Arc<Identity>,
     options: Options,
 ) -> io::Result<Arc<dyn Wal>> {
-    let owned = Arc::new(Owned::load(client, meta)?);
-    *owned.deadline.lock() = Some(client.clock.monotonic() + TIMEOUT);
+    let owned = Arc::new(admit(client, &meta, identity, client.clock.monotonic() + TIMEOUT)?);
     // A large file costs no more to begin than a small one, and a file takes one change at a time.
     let options =
         Options { first_file_bytes: options.file_bytes, flushes_in_flight_max: 1, ..options };
@@ -56,16 +58,23 @@ pub fn open(
     let refusal = loss.refusal.clone();
     let disk = Arc::new(LedgerDisk::new(Arc::clone(&owned), loss));
     let (journal, _) = JournalWal::open(disk, options).map_err(|error| failed(&error))?;
+    let journal = journal.on(&MEDIUM);
+    // A store that has taken over the ledgers of another id would find that id in the stamps.
+    if owned.listing.store == node_name(identity.id()?) {
+        // The claim has shown that BookKeeper is current, so the journal lacks stamps only with a lost ledger.
+        journal.identify(identity, Expected::Older)?;
+    }
     *owned.deadline.lock() = None;
-    Ok(Arc::new(LedgerWal {
-        journal: journal.on(&MEDIUM),
-        owned,
-        checked: Mutex::default(),
-        refusal,
-    }))
+    Ok(Arc::new(LedgerWal { journal, owned, checked: Mutex::default(), refusal }))
 }
 
 impl LedgerWal {
+    /// From now on, changes wait only until [`TIMEOUT`] has passed.
+    fn limit_waits(&self) {
+        let deadline = self.owned.client.clock.monotonic() + TIMEOUT;
+        self.owned.deadline.lock().get_or_insert(deadline);
+    }
+
     /// Names the missing ledgers in a list of damaged files. The journal sees only the zeros in their place.
     fn with_missing(&self, mut damaged: Vec<(String, String)>) -> Vec<(String, String)> {
         for (file, ledgers) in self.owned.incomplete_files() {
@@ -103,6 +112,26 @@ impl Wal for LedgerWal {
         match self.refusal.clone() {
             Some(refusal) => Arc::new(ReadOnlyLog { log, refusal }),
             None => log,
+        }
+    }
+
+    fn note(&self, note: Note) {
+        self.journal.note(note);
+    }
+
+    fn lineage(&self) -> Lineage {
+        self.journal.lineage()
+    }
+
+    fn unstamped(&self) -> Vec<(LogId, StreamId)> {
+        self.journal.unstamped()
+    }
+
+    fn release(&self) {
+        self.limit_waits();
+        self.journal.release();
+        if let Err(error) = self.owned.owner.release() {
+            tracing::debug!(%error, "the claim on BookKeeper is not released");
         }
     }
 
@@ -234,7 +263,7 @@ impl Wal for LedgerWal {
     }
 
     fn close(&self) -> Result<(), FlushError> {
-        *self.owned.deadline.lock() = Some(self.owned.client.clock.monotonic() + TIMEOUT);
+        self.limit_waits();
         self.journal.close()
     }
 }

@@ -150,6 +150,10 @@ impl Ledger {
         self.metadata.labels.iter().find(|label| label.name == name).map(|label| &*label.value)
     }
 
+    pub(super) fn add_label(&mut self, name: &str, value: &str) {
+        self.metadata.labels.push(Label { name: name.into(), value: value.into() });
+    }
+
     /// How many entries it has, once it is closed.
     #[must_use]
     pub fn entries(&self) -> Option<i64> {

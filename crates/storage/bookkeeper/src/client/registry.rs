@@ -41,7 +41,11 @@ struct Endpoint {
 /// Ids below this have short paths, and come from the first counter.
 const SHORT_IDS: i64 = i32::MAX as i64;
 
-pub(super) struct Registry {
+/// The node below the root under which Thetis keeps its own. BookKeeper passes over names that begin with `ID-` when it
+/// looks for ledgers, and deletes them with the cluster.
+const OWN_NODE: &str = "ID-thetis";
+
+pub(crate) struct Registry {
     tree: Box<dyn Tree>,
     root: String,
     /// Whether small ids have long paths, too.
@@ -142,5 +146,31 @@ impl Registry {
 
     pub(super) fn delete(&self, id: i64) -> Result<(), Error> {
         self.tree.delete(&self.path(id))
+    }
+
+    /// The whole path of one of Thetis's own nodes. The calls below are those of [`Tree`] for such nodes.
+    pub(crate) fn own_path(&self, path: &str) -> String {
+        format!("{}/{OWN_NODE}/{path}", self.root)
+    }
+
+    pub(crate) fn own_get(&self, path: &str) -> Result<Option<(Vec<u8>, i64)>, Error> {
+        self.tree.get(&self.own_path(path))
+    }
+
+    pub(crate) fn own_children(&self, path: &str) -> Result<Vec<String>, Error> {
+        self.tree.children(&self.own_path(path))
+    }
+
+    pub(crate) fn own_put(
+        &self,
+        path: &str,
+        value: &[u8],
+        version: Option<i64>,
+    ) -> Result<Option<i64>, Error> {
+        self.tree.put(&self.own_path(path), value, version)
+    }
+
+    pub(crate) fn own_delete(&self, path: &str) -> Result<(), Error> {
+        self.tree.delete(&self.own_path(path))
     }
 }

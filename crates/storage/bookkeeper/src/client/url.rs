@@ -166,6 +166,11 @@ impl Url {
         Ok(())
     }
 
+    /// The address without its options.
+    pub(super) fn place(&self) -> &str {
+        self.text.split_once('?').map_or(&self.text, |(place, _)| place)
+    }
+
     /// Reads the files of TLS.
     pub(super) fn tls(&self) -> Result<Option<Arc<ClientConfig>>, Error> {
         let config = self.ca.as_ref().map(|ca| match (&self.certificate, &self.key) {

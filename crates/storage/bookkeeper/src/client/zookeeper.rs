@@ -17,7 +17,7 @@ use super::session::{
 };
 use super::{Error, Url};
 
-/// Names in one answer. Only bookies and counters are listed.
+/// Names in one answer. Only bookies, counters and a part of a store's ledgers are listed.
 const CHILDREN_MAX: usize = 100_000;
 
 const CREATE: i32 = 1;
