@@ -162,7 +162,7 @@ impl Client {
 
     fn too_few(&self, well: usize) -> Error {
         let what = format!(
-            "too few writable bookies respond: {well}, with ack_quorum {}",
+            "too few writable bookies respond in BookKeeper: {well}, with ack_quorum {}",
             self.url.ack_quorum
         );
         Error::Away([vec![what], self.troubles()].concat().join("; "))
