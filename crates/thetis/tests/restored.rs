@@ -272,3 +272,16 @@ fn a_lost_journal_is_given_up_only_on_the_operator_s_word() {
     std::fs::remove_dir_all(site.path("data/journal")).unwrap();
     assert!(site.try_open("data", "bucket", "may-4").err().unwrap().contains("missing"));
 }
+
+#[test]
+fn a_new_store_takes_an_emptied_bucket_that_still_has_claims() {
+    let site = Site::new("OBJECT_WAL_SYNC_OBJECT");
+    site.back_up();
+    for entry in std::fs::read_dir(site.path("bucket")).unwrap().map(Result::unwrap) {
+        if entry.file_name() != "owner" {
+            let path = entry.path();
+            std::fs::remove_dir_all(&path).or_else(|_| std::fs::remove_file(&path)).unwrap();
+        }
+    }
+    append(&site.try_open("new", "bucket", "").unwrap(), "orders", 0..3);
+}

@@ -5,6 +5,7 @@
 
 mod cold;
 mod device;
+mod exchange;
 mod os;
 mod place;
 mod reserve;

@@ -26,6 +26,7 @@ use thetis_types::turn;
 
 use super::cold::{Cold, try_rings};
 use super::device::Device;
+use super::exchange::Accepted;
 use super::place::{Parent, Place};
 use super::reserve::Reserve;
 use super::ring::{Rings, is_cached};
@@ -59,6 +60,8 @@ pub struct OsDisk {
     directory: Arc<Directory>,
     /// `None` for a replica, whose files the journal does not check.
     parent: Option<Arc<Parent>>,
+    /// Only for a replica.
+    accepted: Option<Accepted>,
     direct: AtomicBool,
     mapped: AtomicBool,
     /// Whether the file system is copy-on-write.
@@ -110,7 +113,9 @@ impl OsDisk {
     /// As [`OsDisk::new`].
     pub fn of_replica(path: impl AsRef<Path>) -> io::Result<OsDisk> {
         fs::create_dir_all(path.as_ref())?;
-        OsDisk::over(None, Directory::at_path(path.as_ref())?)
+        let directory = Directory::at_path(path.as_ref())?;
+        let accepted = Some(Accepted::new(&directory)?);
+        Ok(OsDisk { accepted, ..OsDisk::over(None, directory)? })
     }
 
     #[expect(clippy::disallowed_methods, reason = "this is the port's engine")]
@@ -120,6 +125,7 @@ impl OsDisk {
             device: Device::numbered(directory.id()?.device),
             directory: Arc::new(directory),
             parent,
+            accepted: None,
             direct: AtomicBool::new(false),
             mapped: AtomicBool::new(false),
             copies_on_write: AtomicBool::new(false),
@@ -130,8 +136,14 @@ impl OsDisk {
         })
     }
 
+    /// The directory, unless it is another store's.
+    fn own(&self) -> io::Result<&Directory> {
+        self.accepted.as_ref().map_or(Ok(()), Accepted::check)?;
+        Ok(&self.directory)
+    }
+
     fn open_with(&self, name: &str, flags: OFlags) -> io::Result<fs::File> {
-        self.reserve.open(|| self.directory.open(name, flags, MODE))
+        self.reserve.open(|| self.own()?.open(name, flags, MODE))
     }
 
     fn open_direct(&self, name: &str) -> io::Result<fs::File> {
@@ -233,7 +245,7 @@ impl Disk for OsDisk {
             Ok(Arc::new(OsFile { direct, may_map, place, ..self.file(buffered) }) as Arc<dyn File>)
         })();
         if outcome.is_err() {
-            let _ = self.directory.remove(name);
+            let _ = self.own().and_then(|directory| directory.remove(name));
         }
         outcome
     }
@@ -256,17 +268,17 @@ impl Disk for OsDisk {
 
     fn remove(&self, name: &str) -> io::Result<()> {
         let _call = self.timer.begin();
-        self.directory.remove(name)
+        self.own()?.remove(name)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let _call = self.timer.begin();
-        self.directory.rename(from, to)
+        self.own()?.rename(from, to)
     }
 
     fn rename_new(&self, from: &str, to: &str) -> io::Result<()> {
         let _call = self.timer.begin();
-        self.directory.rename_new(from, to).map_err(|error| match error.kind() {
+        self.own()?.rename_new(from, to).map_err(|error| match error.kind() {
             kind @ io::ErrorKind::AlreadyExists => {
                 io::Error::new(kind, format!("{} exists", self.directory.path().join(to).display()))
             }

@@ -318,6 +318,10 @@ impl Marked {
                 new_id(entropy)
             }
         };
+        // An operator who empties a bucket for a new store may leave the claims of the old one.
+        if known.is_none() && is_unused(objects)? {
+            adopt_claim(objects, meta)?;
+        }
         let is_there = matches!(marker, Marker::Of(_));
         let now = Known { is_created: true, id, place: place.to_string() };
         if !is_there {

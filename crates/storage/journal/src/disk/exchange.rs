@@ -1,0 +1,67 @@
+//! What a replica does when another directory takes the path of its own. It repairs an empty one or another replica's,
+//! whose mark it checks itself. The journal of a store without a cluster has no mark, and is refused here.
+
+use std::io;
+
+use thetis_os::{Directory, LostName};
+use thetis_types::sync::Mutex;
+
+use crate::SealedFile;
+
+/// The names of a replica's state files begin with this (docs/formats/shard-copy.md).
+const STATE_FILES: &str = "copy";
+
+/// The last directory that was accepted at a path. It is held, so no other one gets its id.
+pub(super) struct Accepted(Mutex<Directory>);
+
+impl Accepted {
+    pub(super) fn new(directory: &Directory) -> io::Result<Accepted> {
+        Ok(Accepted(Mutex::new(Directory::hold(directory.path())?)))
+    }
+
+    /// Call before a file is opened or changed by its name.
+    pub(super) fn check(&self) -> io::Result<()> {
+        let mut accepted = self.0.lock();
+        if accepted.check_path() != Err(LostName::Replaced) {
+            return Ok(());
+        }
+        let found = Directory::hold(accepted.path())?;
+        let names = found.list()?;
+        if names.iter().any(|name| SealedFile::sequence_of(name).is_some())
+            && !names.iter().any(|name| name.starts_with(STATE_FILES))
+        {
+            return Err(io::Error::other(format!(
+                "{} was replaced by the journal of another store; move it out of the data directory",
+                found.path().display()
+            )));
+        }
+        *accepted = found;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use crate::{Disk, OsDisk, SealedFile};
+
+    #[test]
+    fn a_replica_changes_nothing_in_the_journal_of_a_lone_store() {
+        let home = tempfile::tempdir().unwrap();
+        let (path, name) = (home.path().join("journal"), SealedFile::name_of(1));
+        let disk = OsDisk::of_replica(&path).unwrap();
+        fs::remove_dir(&path).unwrap();
+        fs::create_dir(&path).unwrap();
+        fs::write(path.join(&name), "theirs").unwrap();
+        let refused = disk.remove(&name).unwrap_err().to_string();
+        assert!(refused.contains("the journal of another store"), "{refused}");
+        assert!(disk.create(&name, 4096).is_err() && disk.open(&name).is_err());
+        assert_eq!(fs::read(path.join(&name)).unwrap(), b"theirs");
+
+        fs::rename(&path, home.path().join("theirs")).unwrap();
+        fs::create_dir(&path).unwrap();
+        disk.create(&name, 4096).unwrap();
+        disk.remove(&name).unwrap();
+    }
+}
