@@ -48,8 +48,8 @@ fn opened() -> &'static (Thetis, std::sync::Arc<thetis_catalog::Topic>) {
         let dir = tempfile::tempdir().expect("a directory for temporary files");
         let options = Options { durability: Durability::Memory, ..Options::default() };
         let (thetis, _) = Thetis::open_with(dir.path(), options).expect("an empty directory");
-        // The directory lives as long as the process; its files are held open.
-        drop(dir);
+        // A store stops if its files are deleted, so the directory outlives the process.
+        let _ = dir.keep();
         thetis.stream("plain").expect("a new name");
         let topic = thetis.catalog().get("plain").expect("just made");
         (thetis, topic)

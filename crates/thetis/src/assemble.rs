@@ -94,14 +94,17 @@ pub(crate) fn assemble(
     Ok(Assembled { catalog, wal, recovery })
 }
 
-/// Returns the object engine and the store for topics. From now on, `meta` is backed up to the bucket.
+/// The object engine, and the store for topics.
+type OpenObjects = (Arc<dyn Wal>, Arc<dyn ObjectStore>);
+
+/// From now on, `meta` is backed up to the bucket.
 fn open_objects(
     objects: Objects,
     meta: &mut Arc<dyn MetaStore>,
     identity: &Arc<Identity>,
     defaults: &Defaults,
     clock: &Arc<dyn Clock>,
-) -> Result<(Arc<dyn Wal>, Arc<dyn ObjectStore>), Error> {
+) -> Result<OpenObjects, Error> {
     let bucket = OwnedBucket::open(objects.store, identity)?;
     let store = bucket.store.clone();
     if Behind::read(&**meta)? == Some(Behind::Restored) {

@@ -6,7 +6,7 @@ use std::io;
 use thetis_os::{Directory, LostName};
 use thetis_types::sync::Mutex;
 
-use crate::SealedFile;
+use crate::format::file;
 
 /// The names of a replica's state files begin with this (docs/formats/shard-copy.md).
 const STATE_FILES: &str = "copy";
@@ -27,7 +27,7 @@ impl Accepted {
         }
         let found = Directory::hold(accepted.path())?;
         let names = found.list()?;
-        if names.iter().any(|name| SealedFile::sequence_of(name).is_some())
+        if names.iter().any(|name| file::sequence(name).is_some())
             && !names.iter().any(|name| name.starts_with(STATE_FILES))
         {
             return Err(io::Error::other(format!(
@@ -44,24 +44,24 @@ impl Accepted {
 mod tests {
     use std::fs;
 
-    use crate::{Disk, OsDisk, SealedFile};
+    use crate::disk::{Disk, OsDisk};
 
     #[test]
     fn a_replica_changes_nothing_in_the_journal_of_a_lone_store() {
         let home = tempfile::tempdir().unwrap();
-        let (path, name) = (home.path().join("journal"), SealedFile::name_of(1));
+        let (path, name) = (home.path().join("journal"), "0000000000000001.journal");
         let disk = OsDisk::of_replica(&path).unwrap();
         fs::remove_dir(&path).unwrap();
         fs::create_dir(&path).unwrap();
-        fs::write(path.join(&name), "theirs").unwrap();
-        let refused = disk.remove(&name).unwrap_err().to_string();
+        fs::write(path.join(name), "theirs").unwrap();
+        let refused = disk.remove(name).unwrap_err().to_string();
         assert!(refused.contains("the journal of another store"), "{refused}");
-        assert!(disk.create(&name, 4096).is_err() && disk.open(&name).is_err());
-        assert_eq!(fs::read(path.join(&name)).unwrap(), b"theirs");
+        assert!(disk.create(name, 4096).is_err() && disk.open(name).is_err());
+        assert_eq!(fs::read(path.join(name)).unwrap(), b"theirs");
 
         fs::rename(&path, home.path().join("theirs")).unwrap();
         fs::create_dir(&path).unwrap();
-        disk.create(&name, 4096).unwrap();
-        disk.remove(&name).unwrap();
+        disk.create(name, 4096).unwrap();
+        disk.remove(name).unwrap();
     }
 }
