@@ -1,5 +1,7 @@
 //! Metadata from a backup catches up with all that has happened since, and a copy of a directory goes on only where that is safe.
 
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -245,7 +247,7 @@ fn a_copy_for_tests_runs_on_a_copy_of_the_bucket_without_claims() {
 }
 
 #[test]
-fn a_directory_moves_after_a_shutdown_or_a_crash() {
+fn a_directory_is_copied_after_a_shutdown_but_after_a_crash_only_on_the_operator_s_word() {
     let site = Site::new("WAL_SYNC_OBJECT");
     site.back_up();
     site.copy("data", "second");
@@ -253,11 +255,8 @@ fn a_directory_moves_after_a_shutdown_or_a_crash() {
     append(&thetis, "orders", 10..12);
     crash(thetis);
     site.copy("second", "third");
-    // A thread of the closed store may hold its claim for a moment.
-    let thetis = thetis_types::testing::eventually("the copy opens", || {
-        site.try_open("third", "bucket", "").ok()
-    });
-    check(&thetis, "orders", 0..12);
+    assert!(site.try_open("third", "bucket", "").err().unwrap().contains("was not shut down"));
+    check(&site.try_open("third", "bucket", "may-4").unwrap(), "orders", 0..12);
 }
 
 #[test]
@@ -284,4 +283,37 @@ fn a_new_store_takes_an_emptied_bucket_that_still_has_claims() {
         }
     }
     append(&site.try_open("new", "bucket", "").unwrap(), "orders", 0..3);
+}
+
+#[test]
+fn a_copy_that_has_gone_on_keeps_its_own_records() {
+    let site = Site::new("OBJECT_WAL_SYNC_OBJECT");
+    site.back_up();
+    site.copy("data", "second");
+    site.copy("bucket", "copy");
+    // Its epoch is then the higher one.
+    site.open().close().unwrap();
+    let abandoned = site.open();
+    let stream = abandoned.stream("orders").unwrap();
+    (0..8).for_each(|_| _ = stream.append("abandoned").unwrap());
+    drop(stream);
+    abandoned.close().unwrap();
+    let second = site.try_open("second", "copy", "").unwrap();
+    append(&second, "orders", 10..15);
+    second.close().unwrap();
+    site.copy("copy/log", "bucket/log");
+
+    check(&site.try_open("second", "bucket", "may-4").unwrap(), "orders", 0..15);
+}
+
+#[test]
+fn starts_that_fail_do_not_make_restored_metadata_a_copy() {
+    let site = Site::new("WAL_SYNC_OBJECT");
+    site.back_up();
+    let thetis = site.open();
+    append(&thetis, "orders", 10..12);
+    thetis.close().unwrap();
+    site.copy("backup", "data/meta.redb");
+    (0..20).for_each(|_| assert!(site.try_open("data", "unmounted", "").is_err()));
+    check(&site.open(), "orders", 0..12);
 }

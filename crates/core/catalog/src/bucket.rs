@@ -10,6 +10,7 @@
 //! | `kept` | which records are backed up |
 //! | `series` | the names and bytes of the objects, and reading them |
 //! | `tail` | listing them |
+//! | `missed` | whether the metadata has changes that they lack |
 //! | `backup` | writing them |
 //! | `heartbeat` | when a node shows that it runs |
 //! | `gate` | that records reach the bucket after their metadata |
@@ -21,6 +22,7 @@ pub mod fence;
 mod gate;
 pub mod heartbeat;
 pub mod kept;
+pub(crate) mod missed;
 pub mod refresh;
 pub mod series;
 mod tail;

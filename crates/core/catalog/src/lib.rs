@@ -263,6 +263,9 @@ impl Catalog {
     fn tell(&self, changes: impl IntoIterator<Item = (TopicId, Option<TopicRecord>)>) {
         if let Some(bucket) = self.bucket.get() {
             bucket.tell(changes.into_iter().collect());
+            if bucket.is_behind() {
+                bucket::missed::note(&*self.environment().meta);
+            }
         }
     }
 

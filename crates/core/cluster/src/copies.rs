@@ -2,6 +2,7 @@
 //! (docs/design/ownership.md). Each shard's leader checks its own claims. This module has what concerns the whole node:
 //! its directory, and the backup of the metadata, which all nodes write.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -16,7 +17,7 @@ use thetis_types::sync::{Mutex, mpsc};
 use thetis_types::{ShardId, thread};
 use thetis_wal::object::marker;
 use thetis_wal::object::owned::{OwnedBucket, guard};
-use thetis_wal::ownership::{Claimant, Identity, OwnershipError, Standing};
+use thetis_wal::ownership::{Claimant, ClusterClaims, Identity, OwnershipError, Standing};
 
 use crate::objects::Objects;
 use crate::records::State;
@@ -35,6 +36,8 @@ pub(crate) struct CopyCheck {
     entropy: Arc<dyn Entropy>,
     claimant: Claimant,
     me: OnceLock<u32>,
+    /// Set if there is a bucket.
+    backup: OnceLock<(Arc<Objects>, Defaults)>,
     /// Set once no shard says that this node's directory is a copy. None will again.
     is_original: AtomicBool,
 }
@@ -47,6 +50,7 @@ impl CopyCheck {
             entropy: Arc::clone(&environment.entropy),
             claimant,
             me: OnceLock::new(),
+            backup: OnceLock::new(),
             is_original: AtomicBool::new(false),
         })
     }
@@ -58,10 +62,8 @@ impl CopyCheck {
 
     /// Begins an opening of the shard whose part of the metadata is `meta`.
     pub(crate) fn identity(self: &Arc<Self>, meta: &Arc<dyn MetaStore>) -> Arc<Identity> {
-        let check = Arc::clone(self);
-        // In doubt it is one, and the shard tries again.
-        let is_copy = move || check.is_copy().unwrap_or(true);
-        let claimant = self.claimant.of_node(self.me.get().copied().unwrap_or(0), is_copy);
+        let node = Arc::new(OfNode(Arc::clone(self)));
+        let claimant = self.claimant.of_node(self.me.get().copied().unwrap_or(0), node);
         Identity::new(meta, Arc::clone(&self.clock), Arc::clone(&self.entropy), claimant)
     }
 
@@ -71,7 +73,7 @@ impl CopyCheck {
         }
         let me =
             *self.me.get().ok_or_else(|| OwnershipError::unavailable("the node has not joined"))?;
-        for (_, meta) in self.shards()? {
+        for meta in self.shards()?.into_values() {
             if self.claimant.is_copy_in(me, &*meta)? {
                 return Ok(true);
             }
@@ -81,7 +83,7 @@ impl CopyCheck {
     }
 
     /// The shards that are not retired, each with its part of the metadata.
-    fn shards(&self) -> Result<Vec<(ShardId, Arc<dyn MetaStore>)>, OwnershipError> {
+    fn shards(&self) -> Result<BTreeMap<ShardId, Arc<dyn MetaStore>>, OwnershipError> {
         let meta = self
             .meta
             .upgrade()
@@ -133,15 +135,16 @@ impl CopyCheck {
     /// If the metadata is older than the bucket, gives it the topics and users of the bucket's backup. Every node does
     /// this before it serves, until the first shard has taken its part of the bucket.
     pub(crate) fn refresh(self: &Arc<Self>, objects: &Arc<Objects>, defaults: &Defaults) {
+        self.backup.get_or_init(|| (Arc::clone(objects), defaults.clone()));
         let (sender, response) = mpsc::sync_channel(1);
         let (check, its) = (Arc::clone(self), Arc::clone(objects));
         let thread = thread::Builder::new().name("cluster-claim".into());
-        // A node starts without its bucket. The shards then find out by themselves that the metadata is older.
+        // A node starts without its bucket. Each shard then does this before it takes its part.
         if thread.spawn(move || drop(sender.try_send(check.standing(&its)))).is_ok()
             && let Ok(Ok((shard, Standing::Newer(guard)))) = response.recv_timeout(START_WAIT_MAX)
             && let Err(error) = self.take_backup(objects, defaults, shard, guard)
         {
-            tracing::error!(%error, "the metadata is from a backup, and lacks the bucket's later topics and users");
+            tracing::warn!(%error, "the metadata is from a backup, and has not caught up yet");
         }
     }
 
@@ -156,5 +159,21 @@ impl CopyCheck {
         let guard = guard.map(|it| Guard { key: shard_key(shard).join(&it.key), ..it });
         let first = marker::follow((objects.place)(ShardId(0))?, &meta);
         refresh(&*first, &*meta, defaults, guard.as_ref()).map_err(io::Error::other)
+    }
+}
+
+/// A node's check, as its shards see it.
+struct OfNode(Arc<CopyCheck>);
+
+impl ClusterClaims for OfNode {
+    fn may_be_copy(&self) -> bool {
+        // In doubt it is one, and the shard tries again.
+        self.0.is_copy().unwrap_or(true)
+    }
+
+    fn catch_up(&self) -> Result<(), OwnershipError> {
+        let Some((objects, defaults)) = self.0.backup.get() else { return Ok(()) };
+        let (shard, Standing::Newer(guard)) = self.0.standing(objects)? else { return Ok(()) };
+        self.0.take_backup(objects, defaults, shard, guard).map_err(OwnershipError::unavailable)
     }
 }

@@ -25,7 +25,7 @@ use thetis_types::clock::{Clock, Entropy};
 use thetis_types::sync::Mutex;
 
 pub use claim::{CLAIM_BYTES, Claim};
-pub use holder::Claimant;
+pub use holder::{Claimant, ClusterClaims};
 pub use owner::{ClaimPlace, Owner, Standing};
 pub use stamp_log::{Lineage, Note};
 pub(crate) use stamp_log::{STAMP_LOG, StampLog};

@@ -18,6 +18,7 @@ use thetis_types::thread::{self, each};
 use super::gate::Gate;
 use super::heartbeat::{self, Duty, Schedule};
 use super::kept::{Kept, Records};
+use super::missed;
 use super::series::{self, Contents, Name, Scope};
 use super::tail::Tail;
 use super::{CALLS_AT_ONCE, TOLD_WAIT_MAX};
@@ -500,6 +501,9 @@ impl MetaStore for Backup {
             // The change has happened either way, and its backup is retried.
             let is_slow = self.shared.state.lock().is_slow;
             let is_behind = is_slow || self.shared.flush(TOLD_WAIT_MAX).is_err();
+            if is_behind {
+                missed::note(self);
+            }
             if is_behind && self.shared.scope == Scope::Cluster {
                 let told = self.meta.write(Write::put(behind_key(), BEHIND.seal(&[])));
                 let _ = told.map_err(|error| MetaError::Unknown { cause: Arc::new(error) })?;

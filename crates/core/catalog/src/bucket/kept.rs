@@ -36,6 +36,8 @@ const TERM: &[&str] = &["cluster", "term"];
 /// SUBTLE: a full backup reads in this order. A shard gets its term before it loses its record under `recovered`, so
 /// one of the two is seen; and the shards are known before their own records are read.
 const TABLE: &[(&[&str], Found, Waits)] = &[
+    // First, so that it vouches only for changes that the backup has.
+    (&["backup", "missed"], Found::Once, Waits::None),
     (RECOVERED, Found::InCluster, Waits::None),
     (TERM, Found::InCluster, Waits::None),
     (&["topic"], Found::InCluster, Waits::All),

@@ -9,6 +9,7 @@ use thetis_stream::{Lifecycle, NewStream, StreamRecord, StreamSpec};
 use thetis_types::{Head, Offset};
 
 use super::kept::{self, Records};
+use super::missed;
 use super::series::{Saved, Scope};
 use crate::config::Defaults;
 use crate::record::{TopicId, TopicRecord, topic_key};
@@ -28,13 +29,18 @@ pub fn refresh(
     guard: Option<&Guard>,
 ) -> Result<(), Failure> {
     let mut saved = Saved::read(objects)?;
+    if missed::is_newer(meta, &saved.records)? {
+        return Ok(());
+    }
     let topics = match saved.scope {
         Some(Scope::Cluster) => saved.take_topics()?,
         _ => super::topics(objects)?.0,
     };
     let mut writes = topic_writes(topics, meta, defaults)?;
     // A backup that lacks changes may be older than the metadata.
-    if saved.scope.is_some() && saved.flawed.is_empty() {
+    if let Some((object, why)) = saved.flawed.first() {
+        tracing::error!(%object, why, "the bucket's backup is damaged; users, ACLs and schemas stay as they were restored");
+    } else if saved.scope.is_some() {
         for prefix in kept::refreshed() {
             writes.extend(differences(&read(meta, prefix.clone())?, &saved.records, &prefix));
         }

@@ -38,8 +38,19 @@ pub struct Claimant {
     pub(super) holder: Holder,
     /// The hash of `data.restored`; 0 without one.
     pub(super) restored: u64,
-    /// See [`Claimant::of_node`].
-    is_copy: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
+    cluster: Option<Arc<dyn ClusterClaims>>,
+}
+
+/// What a shard asks of its node, because the answer depends on all shards.
+pub trait ClusterClaims: Send + Sync {
+    /// Whether [`Claimant::is_copy_in`] holds for any shard, or may.
+    fn may_be_copy(&self) -> bool;
+
+    /// Brings the metadata that the shards share up to date. No shard with restored metadata takes a part before that.
+    ///
+    /// # Errors
+    /// The bucket or the metadata did not respond.
+    fn catch_up(&self) -> Result<(), OwnershipError>;
 }
 
 impl Claimant {
@@ -53,15 +64,19 @@ impl Claimant {
             process: std::process::id(),
         };
         let restored = if restored.is_empty() { 0 } else { hash(restored.as_bytes()) };
-        Claimant { holder, restored, is_copy: None }
+        Claimant { holder, restored, cluster: None }
     }
 
     /// The same as a node of a cluster. Nodes take claims from each other, so another node's directory proves nothing.
-    /// `is_copy` says whether [`Claimant::is_copy_in`] holds for any shard.
     #[must_use]
-    pub fn of_node(&self, node: u32, is_copy: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+    pub fn of_node(&self, node: u32, cluster: Arc<dyn ClusterClaims>) -> Self {
         let holder = Holder { node, ..self.holder };
-        Claimant { holder, restored: self.restored, is_copy: Some(Arc::new(is_copy)) }
+        Claimant { holder, restored: self.restored, cluster: Some(cluster) }
+    }
+
+    /// See [`ClusterClaims::catch_up`].
+    pub(super) fn catch_up_cluster(&self) -> Result<(), OwnershipError> {
+        self.cluster.as_ref().map_or(Ok(()), |it| it.catch_up())
     }
 
     /// Whether the shard with this metadata was last led by `node` from another directory, in a process that may still
@@ -90,7 +105,14 @@ impl Claimant {
         let Some(holder) = claim.holder else { return false };
         let is_other_node = holder.node != 0 && holder.node != self.holder.node;
         self.may_run_elsewhere(claim)
-            && self.is_copy.as_ref().is_none_or(|is_copy| !is_other_node || is_copy())
+            && self.cluster.as_ref().is_none_or(|it| !is_other_node || it.may_be_copy())
+    }
+
+    /// Whether `claim` was left by a crash in another directory, whose journal may have records that this one lacks. In
+    /// a cluster, the replicas settle that.
+    pub(super) fn may_be_snapshot(&self, claim: &Claim) -> bool {
+        claim.holder.is_some_and(|it| it.node == 0 && it.directory != self.holder.directory)
+            && self.cluster.is_none()
     }
 
     /// In the same directory, the lock proves that the holder has ended. On the same machine, its process id does.

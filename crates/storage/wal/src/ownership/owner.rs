@@ -116,8 +116,9 @@ impl Owner {
             return Ok(());
         }
         let claimant = &self.identity.claimant;
-        let is_declared =
-            claimant.is_restore(found.or(record.confirmed).map_or(0, |it| it.restored));
+        // The metadata's name counts too: the original may have had another restore since this copy was made.
+        let is_declared = claimant.is_restore(0)
+            && found.iter().chain(&record.confirmed).all(|it| claimant.is_restore(it.restored));
         let is_successor =
             |claim: Claim| self.identity.has_seen(claim.stamp) && !claimant.may_be_twin(&claim);
         let is_copy_of_part =
@@ -131,6 +132,9 @@ impl Owner {
             _ => return Err(self.mismatch(&standing, found)),
         };
         tracing::warn!(part = self.place.address(), "the metadata catches up");
+        if behind == Behind::Restored {
+            claimant.catch_up_cluster()?;
+        }
         let meta = self.identity.meta()?;
         behind.write(&*meta)?;
         record.is_adopted = found.is_some();
@@ -205,12 +209,19 @@ impl Owner {
         let standing = match found {
             _ if !record.explains(found) => {
                 let number = |claim: Option<Claim>| claim.map(|it| it.number);
-                if number(found) < number(record.confirmed) { Standing::Older } else { newer() }
+                // A copy that has a part of its own counts its claims apart from the original's.
+                let is_of_other_copy = record.confirmed.is_some_and(|it| it.place != self.hash())
+                    && found.is_some_and(|it| !self.identity.has_seen(it.stamp));
+                match number(found) < number(record.confirmed) && !is_of_other_copy {
+                    true => Standing::Older,
+                    false => newer(),
+                }
             }
             None => Standing::Current,
             Some(claim) if self.is_own(&claim) || record.is_adopted => Standing::Current,
             Some(claim) if self.place.has_unrecorded(&claim)? => newer(),
             Some(claim) if self.identity.claimant.may_be_twin(&claim) => Standing::InUse,
+            Some(claim) if self.identity.claimant.may_be_snapshot(&claim) => Standing::InUse,
             Some(_) => Standing::Current,
         };
         Ok((standing, record, found))
@@ -312,8 +323,8 @@ impl Owner {
                  copied. {COPY}"
             ),
             Standing::Newer(_) | Standing::InUse => format!(
-                "{address} is in use by this store in another data directory, which was not shut down and may still \
-                 run. {COPY}"
+                "{address} is in use by this store in another data directory, which was not shut down. It may still \
+                 run, or have later records. {COPY}"
             ),
         })
     }

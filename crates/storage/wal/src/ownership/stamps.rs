@@ -111,7 +111,8 @@ impl Stamps {
             )));
         }
         let last = history.last().copied().unwrap_or_default();
-        if last.generation > record.announced {
+        let is_restored = last.generation > record.announced;
+        if is_restored {
             tracing::warn!(engine, "the metadata is older than the journal, and catches up");
             Behind::Restored.write(meta)?;
         }
@@ -131,7 +132,10 @@ impl Stamps {
         let state = Mutex::new(State { record, flushed, at: None });
         let stamps =
             Stamps { identity: Arc::clone(identity), engine, store, unstamped, is_older, state };
-        stamps.advance(log, false);
+        // Otherwise the starts that fail while the bucket is away would make the journal forget the claim's opening.
+        if !is_restored {
+            stamps.advance(log, false);
+        }
         Ok(stamps)
     }
 

@@ -109,7 +109,7 @@ fn a_copy_goes_on_after_a_shutdown_or_once_for_each_declared_restore() {
     let original = world.open(&meta, at(0, ""));
     original.check().unwrap();
     let (early, also_early) = (world.meta(Some(&meta)), world.meta(Some(&meta)));
-    assert!(refusal(world.open(&early, at(1, ""))).contains("may still run"));
+    assert!(refusal(world.open(&early, at(1, ""))).contains("may still"));
 
     original.release().unwrap();
     world.open(&world.meta(Some(&meta)), at(1, "")).admit().unwrap();
@@ -121,6 +121,12 @@ fn a_copy_goes_on_after_a_shutdown_or_once_for_each_declared_restore() {
     assert_eq!(Behind::read(&*early).unwrap(), Some(Behind::Restored));
     assert!(proves(&original).is_err() && proves(&restored).is_ok());
     assert!(refusal(world.open(&also_early, at(2, "may-4"))).contains("data.restored"));
+
+    // A copy that has the first name is refused after a second restore too.
+    let with_first_name = world.meta(Some(&early));
+    restored.release().unwrap();
+    world.open(&early, at(1, "june-9")).check().unwrap();
+    assert!(refusal(world.open(&with_first_name, at(2, "may-4"))).contains("data.restored"));
 }
 
 #[test]

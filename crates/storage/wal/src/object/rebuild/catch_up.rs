@@ -2,6 +2,7 @@
 //! The result is what a recovery would write, except that no log's end goes back and deleted logs stay deleted.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use thetis_meta::{Item, KeyRange, MetaStore, delete_under, pages};
 use thetis_object::ObjectStore;
@@ -11,7 +12,8 @@ use thetis_types::{Head, Offset, StreamId};
 use super::chain::Chain;
 use super::{Survey, Surveyed, survey};
 use crate::LogId;
-use crate::object::record::{self, GONE_LOGS, GoneLogs};
+use crate::object::piece::{ObjectId, Piece};
+use crate::object::record::{self, GONE_LOGS, GoneLogs, IndexHead, IndexRecord};
 use crate::object::trims::Trim;
 use crate::object::{Logs, OpenError};
 
@@ -27,6 +29,13 @@ pub(crate) fn catch_up(
     let mut survey = survey(objects, |_, _| {})?;
     for finding in &survey.damaged {
         tracing::error!(?finding, "an object is damaged, and left out");
+    }
+    if let Some(object) = other_history(&survey, meta, known)? {
+        tracing::error!(
+            object = %object.key(),
+            "another copy of this store has written other records at the same offsets; its objects are kept but not served"
+        );
+        return Ok(Vec::new());
     }
     let mut dead = gone_among(meta, survey.logs.keys().copied())?;
     let mut live = BTreeSet::new();
@@ -66,6 +75,49 @@ impl Survey {
             surveyed.head = head;
         }
     }
+}
+
+/// An object that would take the place of committed records, but has others. Then the metadata is not older than the
+/// bucket: both have gone on from one state, as after a rollback to a copy.
+fn other_history(
+    survey: &Survey,
+    meta: &dyn MetaStore,
+    known: &Logs,
+) -> Result<Option<ObjectId>, OpenError> {
+    let among = |pieces: &[Arc<Piece>]| {
+        pieces.iter().find_map(|own| {
+            let chain = &survey.logs.get(&own.log)?.chain.pieces;
+            let from = chain.partition_point(|it| it.range.end <= own.range.start);
+            let mut same = chain[from..].iter().take_while(|it| it.range.start < own.range.end);
+            same.find(|it| contradicts(own, it) || contradicts(it, own)).map(|it| it.object)
+        })
+    };
+    for prefix in [record::heads(), record::records()] {
+        let is_head = prefix == record::heads();
+        for page in pages(meta, KeyRange::under(prefix)) {
+            // A record that cannot be read is replaced.
+            let pieces_of = |item: &Item| {
+                let (first, last) = record::numbers_in(&item.key).ok()?;
+                match is_head {
+                    true => Some(IndexHead::decode(&item.stored.value, LogId(last)).ok()?.pieces),
+                    false => {
+                        Some(IndexRecord::decode(&item.stored.value, LogId(first)).ok()?.pieces)
+                    }
+                }
+            };
+            if let Some(object) = page?.iter().filter_map(pieces_of).find_map(|it| among(&it)) {
+                return Ok(Some(object));
+            }
+        }
+    }
+    Ok(known.values().find_map(|state| among(&state.lock().unsaved)))
+}
+
+/// Whether `other` covers the newest entry of `one` but has none that new, or ends at the same offset with other bytes.
+fn contradicts(one: &Piece, other: &Piece) -> bool {
+    let (time, offset) = one.max_time;
+    other.range.contains(offset) && other.max_time.0 < time
+        || other.range.end == one.range.end && other.head.bytes != one.head.bytes
 }
 
 /// Those of `logs` that were deleted so long ago that only a bit is left of them.
