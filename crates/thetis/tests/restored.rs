@@ -152,12 +152,7 @@ fn a_snapshot_of_running_metadata_is_noticed_after_a_crash() {
     for site in PROFILES.map(Site::new) {
         let thetis = site.open();
         append(&thetis, "orders", 0..10);
-        // The file may change while it is copied, so take its records instead.
-        let meta = thetis.catalog().store().meta().clone();
-        let all = thetis_meta::KeyRange::under(thetis_meta::Key::root());
-        let items = thetis_meta::pages(&*meta, all).flat_map(Result::unwrap);
-        let writes = items.map(|it| thetis_meta::Write::put(it.key, it.stored.value)).collect();
-        drop(meta);
+        let writes = snapshot_of_metadata(&thetis);
         append(&thetis, "orders", 10..12);
         rewrite(&thetis, "orders");
         append(&thetis, "orders", 12..15);
@@ -168,6 +163,14 @@ fn a_snapshot_of_running_metadata_is_noticed_after_a_crash() {
         check(&thetis, "orders", 0..15);
         append(&thetis, "orders", 15..16);
     }
+}
+
+/// The file may change while it is copied, so this takes its records.
+fn snapshot_of_metadata(thetis: &Thetis) -> Vec<thetis_meta::Write> {
+    let all = thetis_meta::KeyRange::under(thetis_meta::Key::root());
+    let items =
+        thetis_meta::pages(&**thetis.catalog().store().meta(), all).flat_map(Result::unwrap);
+    items.map(|it| thetis_meta::Write::put(it.key, it.stored.value)).collect()
 }
 
 fn replace_metadata(dir: &Path, writes: Vec<thetis_meta::Write>) {
@@ -316,4 +319,18 @@ fn starts_that_fail_do_not_make_restored_metadata_a_copy() {
     site.copy("backup", "data/meta.redb");
     (0..20).for_each(|_| assert!(site.try_open("data", "unmounted", "").is_err()));
     check(&site.open(), "orders", 0..12);
+}
+
+#[test]
+fn a_snapshot_does_not_succeed_an_original_that_went_on_and_crashed() {
+    let site = Site::new("OBJECT_WAL_SYNC_OBJECT");
+    let thetis = site.open();
+    append(&thetis, "orders", 0..2);
+    let writes = snapshot_of_metadata(&thetis);
+    append(&thetis, "orders", 2..4);
+    crash(thetis);
+    site.copy("data", "snapshot");
+    replace_metadata(&site.path("snapshot"), writes);
+    assert!(site.try_open("snapshot", "bucket", "").err().unwrap().contains("was not shut down"));
+    check(&site.open(), "orders", 0..4);
 }

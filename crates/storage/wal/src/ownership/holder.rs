@@ -100,19 +100,13 @@ impl Claimant {
         if self.restored == 0 { used } else { self.restored }
     }
 
-    /// Whether this process may belong to a copy of a store that still runs, and holds `claim`.
+    /// Whether this process may belong to a copy of the store that holds `claim`.
     pub(super) fn may_be_twin(&self, claim: &Claim) -> bool {
         let Some(holder) = claim.holder else { return false };
+        // Even a crashed original may have records that only its journal has. In a cluster, the replicas settle that.
+        let Some(cluster) = &self.cluster else { return holder.directory != self.holder.directory };
         let is_other_node = holder.node != 0 && holder.node != self.holder.node;
-        self.may_run_elsewhere(claim)
-            && self.cluster.as_ref().is_none_or(|it| !is_other_node || it.may_be_copy())
-    }
-
-    /// Whether `claim` was left by a crash in another directory, whose journal may have records that this one lacks. In
-    /// a cluster, the replicas settle that.
-    pub(super) fn may_be_snapshot(&self, claim: &Claim) -> bool {
-        claim.holder.is_some_and(|it| it.node == 0 && it.directory != self.holder.directory)
-            && self.cluster.is_none()
+        self.may_run_elsewhere(claim) && (!is_other_node || cluster.may_be_copy())
     }
 
     /// In the same directory, the lock proves that the holder has ended. On the same machine, its process id does.

@@ -221,7 +221,6 @@ impl Owner {
             Some(claim) if self.is_own(&claim) || record.is_adopted => Standing::Current,
             Some(claim) if self.place.has_unrecorded(&claim)? => newer(),
             Some(claim) if self.identity.claimant.may_be_twin(&claim) => Standing::InUse,
-            Some(claim) if self.identity.claimant.may_be_snapshot(&claim) => Standing::InUse,
             Some(_) => Standing::Current,
         };
         Ok((standing, record, found))
