@@ -220,8 +220,9 @@ fn a_node_that_always_loses_its_number_is_covered_by_the_next_full_object() {
     let paused = Paused { bucket: bucket.clone(), arrived, resume: Mutex::new(resumed) };
     let slow = Backup::start(meta.clone(), Arc::new(paused), Scope::Node).unwrap();
     let busy = node(&meta, &bucket);
-    slow.shared.state.lock().is_slow = true;
-    slow.write(Write::put(user("bob"), "hash")).unwrap().done().unwrap();
+    // Not through `slow`, which would wait for the bucket, or make a second request to count the change.
+    meta.write(Write::put(user("bob"), "hash")).unwrap().done().unwrap();
+    slow.shared.request(Pending { keys: [user("bob")].into(), ..Pending::default() });
     for number in 0..=FULL_EVERY {
         has_arrived.recv().unwrap();
         change(&busy, Write::put(user("alice"), number.to_string()));
