@@ -9,7 +9,7 @@ use std::panic::Location;
 pub struct BrokenInvariant(Box<str>);
 
 impl BrokenInvariant {
-    /// Used by [`invariant!`](crate::invariant).
+    /// Used by [`invariant!`](crate::invariant!).
     #[cold]
     #[track_caller]
     #[must_use]

@@ -34,7 +34,7 @@ impl Stop {
         }
     }
 
-    /// Takes the result of [`invariant!`](thetis_types::invariant), and stops the replica if the invariant is broken.
+    /// Takes the result of [`invariant!`](thetis_types::invariant!), and stops the replica if the invariant is broken.
     pub(crate) fn check(&self, holds: Result<(), BrokenInvariant>) -> Result<(), Refusal> {
         holds.inspect_err(|broken| self.set(broken)).map_err(Refusal::failed)
     }

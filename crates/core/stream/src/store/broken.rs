@@ -26,7 +26,7 @@ impl Shared {
 }
 
 impl Store {
-    /// Takes the result of [`invariant!`](thetis_types::invariant), and stops this store if the invariant is broken.
+    /// Takes the result of [`invariant!`](thetis_types::invariant!), and stops this store if the invariant is broken.
     ///
     /// # Errors
     /// It is broken. The caller MUST NOT do what the invariant guards.
