@@ -111,7 +111,9 @@ impl Subject for Nodes {
         let complaint = |node: &mut Server| {
             if node.has_ended() {
                 let log = node.latest_log();
-                return log[log.rfind("error").unwrap_or(0)..].to_owned();
+                // The last line may have the word in its middle, as in "os error 111".
+                let start = log.rfind("error").min(log.rfind("\nthetis: "));
+                return log[start.unwrap_or(0)..].to_owned();
             }
             let body = node.api().try_outside("GET", "/health").map(|it| it.1).unwrap_or_default();
             let health: serde_json::Value = serde_json::from_str(&body).unwrap_or_default();
