@@ -230,7 +230,10 @@ fn the_new_owner_loses_power(site: &mut Site) {
 fn a_former_owner_wrote_further(site: &mut Site) {
     site.found(3);
     site.isolate(A);
-    site.write(A, RECORD);
+    // Farther than its successor, which begins a file for its stamp.
+    for _ in 0..8 {
+        site.write(A, 30_000);
+    }
     site.lose(A);
     let (owner, _) = site.successor();
     thread::sleep(SECOND);
