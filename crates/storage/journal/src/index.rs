@@ -379,7 +379,8 @@ impl Index {
         let all = run.file_bytes();
         let span = run.record.end.since(run.record.first).max(1);
         let live = run.record.end.since(self.trim.max(run.record.first)).clamp(1, span);
-        u64::try_from(u128::from(all) * u128::from(live) / u128::from(span)).unwrap_or(all)
+        // Never 0, which would mean dead: an entry may cover more offsets than it has bytes.
+        u64::try_from(u128::from(all) * u128::from(live) / u128::from(span)).unwrap_or(all).max(1)
     }
 
     /// The largest epoch that is at most `asked` and has entries in `[from, until)`. Also returns the offset after that

@@ -19,7 +19,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use thetis_types::{BrokenInvariant, Durability, Offset, StreamId, jobs};
+use thetis_types::{BrokenInvariant, Durability, Offset, StreamId, invariant, jobs};
 
 use crate::error::{AppendError, ReclaimError};
 use crate::files::{Handles, JournalFile};
@@ -415,7 +415,7 @@ impl Journal {
         report: &mut ReclaimReport,
     ) -> Result<(), ReclaimError> {
         for (file, runs) in &victims {
-            self.check_dead(file, runs)?;
+            self.check_dead(file, runs).map_err(|broken| self.keep(file, broken))?;
         }
         going.extend(victims);
         let Some((last, _)) = going.last() else { return Ok(()) };
@@ -433,20 +433,15 @@ impl Journal {
         Ok(())
     }
 
-    /// INVARIANT(COLLECT-SAFE): a file with a live run stays. That does not halt the journal, because the index is not
-    /// locked between the choice of a file and its removal.
-    fn check_dead(&self, file: &Arc<JournalFile>, runs: &Runs) -> Result<(), ReclaimError> {
-        let retired = self.shared.writer.lock().check_retired(file);
-        retired.map_err(|broken| self.keep(file, broken))?;
-        let is_needed = |stream: &Stream| {
+    /// An evacuated run has left the index, so any run that is still in a file to be removed must be dead.
+    fn check_dead(&self, file: &Arc<JournalFile>, runs: &Runs) -> Result<(), BrokenInvariant> {
+        self.shared.writer.lock().check_retired(file)?;
+        runs.iter().try_for_each(|(stream, _)| {
             let index = stream.index.lock();
-            index.runs.iter().any(|run| Arc::ptr_eq(&run.file, file) && index.is_live(run))
-        };
-        let Some((stream, _)) = runs.iter().find(|(stream, _)| is_needed(stream)) else {
-            return Ok(());
-        };
-        let why = format!("it has live entries of {}, and stays", stream.id);
-        Err(ReclaimError::Remove { file: file.name(), source: std::io::Error::other(why) })
+            let is_needed = |run: &Run| Arc::ptr_eq(&run.file, file) && index.is_live(run);
+            let is_dead = !index.runs.iter().any(is_needed);
+            invariant!("COLLECT-SAFE", is_dead, "{} has live entries of {}", file.name(), stream.id)
+        })
     }
 
     /// Halts the journal instead of removing `file`.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use thetis_types::testing::eventually;
-use thetis_types::{Durability, Offset, StreamId};
+use thetis_types::{AttemptId, Durability, Entry, Epoch, HeadVersion, Offset, StreamId};
 
 use crate::disk::Disk as _;
 use crate::journal::{Journal, Log, Position, Refusal};
@@ -57,6 +57,27 @@ fn a_file_stays_if_its_live_entries_were_not_all_copied() {
     assert_halted(&log, "COLLECT-SAFE");
     assert!(disk.list().unwrap().contains(&name));
     assert_eq!(records(&disk, 0), 100);
+}
+
+/// Compaction and links write such entries for the offsets that have no records.
+#[test]
+fn the_last_offset_of_a_small_entry_with_many_keeps_it_alive() {
+    let disk = SimDisk::new(1);
+    let log = open(&disk);
+    let append = crate::Append {
+        epoch: Epoch(1),
+        version: HeadVersion(1),
+        base_offset: Offset(0),
+        attempt: AttemptId::NONE,
+        entry: &Entry { record_count: 10_000, ..Entry::of_record(Bytes::from("gap"), 5) },
+    };
+    log.append(&[append]).unwrap();
+    log.journal.close().unwrap();
+    let log = open(&disk);
+    log.trim(Offset(9_999));
+    log.journal.reclaim().unwrap();
+    log.journal.close().unwrap();
+    assert_eq!(records(&disk, 9_999), 1);
 }
 
 #[test]
