@@ -365,7 +365,10 @@ async fn open_storage(
                 let joined = Clustered::start(&settings, endpoints, port, &startup)?;
                 Storage::Clustered(Arc::new(joined))
             }
-            None => Storage::Alone(local::open(&settings)?),
+            None => Storage::Alone(local::open(
+                &settings,
+                thetis::Opener::Owner(&settings.data_restored),
+            )?),
         };
         Ok((storage, port))
     })

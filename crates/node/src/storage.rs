@@ -72,7 +72,7 @@ impl Storage {
     /// # Errors
     /// The directory is in use, or cannot be read.
     pub fn open_directory(settings: &Settings) -> Result<Storage, Error> {
-        let thetis = local::open(settings)?;
+        let thetis = local::open(settings, thetis::Opener::Command)?;
         local::load(settings, &thetis)?;
         Ok(Storage::Alone(thetis))
     }

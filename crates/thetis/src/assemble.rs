@@ -46,17 +46,26 @@ pub(crate) struct Assembled {
     pub(crate) recovery: Recovery,
 }
 
-/// Loads no stream. `restored` names a restore, or is empty.
+/// What opens a directory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Opener<'a> {
+    /// A program or a node, with the name of a restore, which may be empty.
+    Owner(&'a str),
+    /// A command that works on the directory of a stopped node.
+    Command,
+}
+
+/// Loads no stream.
 pub(crate) fn assemble(
     dir: &Path,
     options: Options,
     bookkeeper: Option<OpenWal>,
-    restored: &str,
+    opener: Opener<'_>,
 ) -> Result<Assembled, Error> {
     let defaults = Defaults::new(options.topic_defaults.clone())?;
     let directory = |source| Error::Directory { path: dir.display().to_string(), source };
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
-    check_directory(dir, &options, restored, &clock)?;
+    check_directory(dir, &options, opener, &clock)?;
     std::fs::create_dir_all(dir).map_err(directory)?;
     let disk = Arc::new(OsDisk::new(dir.join(JOURNAL)).map_err(directory)?);
     let open = || JournalWal::open(disk.clone(), options.journal.clone());
@@ -70,8 +79,11 @@ pub(crate) fn assemble(
     };
     let mut meta: Arc<dyn MetaStore> = Arc::new(meta);
     let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
-    let identity =
-        Identity::new(&meta, clock.clone(), entropy.clone(), Claimant::at(dir, restored));
+    let claimant = match opener {
+        Opener::Owner(restored) => Claimant::at(dir, restored),
+        Opener::Command => Claimant::of_command(dir),
+    };
+    let identity = Identity::new(&meta, clock.clone(), entropy.clone(), claimant);
     // Closing removes the file that the open has added to a journal that is refused.
     let is_older = wal.identify(&identity, Expected::Current).inspect_err(|_| drop(wal.close()))?;
     let materializing = options.objects.as_ref().map(|objects| objects.materializing.clone());
@@ -127,7 +139,7 @@ fn open_objects(
 fn check_directory(
     dir: &Path,
     options: &Options,
-    restored: &str,
+    opener: Opener<'_>,
     clock: &Arc<dyn Clock>,
 ) -> Result<(), Error> {
     let (journal, meta) = (dir.join(JOURNAL), dir.join(EMBEDDED_FILE));
@@ -152,7 +164,7 @@ fn check_directory(
     if !meta.exists() {
         return options.objects.iter().try_for_each(|objects| check_unused(&*objects.store, dir));
     }
-    if restored.is_empty()
+    if matches!(opener, Opener::Owner("") | Opener::Command)
         && journal.read_dir().map_or_else(|it| it.kind() == NotFound, |mut it| it.next().is_none())
         && thetis_stream::was_opened(&EmbeddedStore::look(dir, clock.clone())?)?
     {

@@ -84,6 +84,8 @@ mod source;
 mod stream;
 pub mod walrus;
 
+#[doc(hidden)]
+pub use assemble::Opener;
 pub use background::Maintenance;
 pub use clock::{SystemClock, SystemEntropy};
 pub use error::Error;

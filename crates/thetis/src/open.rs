@@ -15,7 +15,7 @@ use thetis_types::{Durability, Fault};
 use thetis_wal::journal::JournalWal;
 use thetis_wal::{AppendError, OpenWal, Reclaimed};
 
-use crate::assemble::{Assembled, assemble};
+use crate::assemble::{Assembled, Opener, assemble};
 use crate::error::Error;
 use crate::keyed::keyed_dir;
 use crate::readers::{Readers, Registry};
@@ -134,7 +134,7 @@ impl Thetis {
         options: Options,
         bookkeeper: Option<OpenWal>,
     ) -> Result<(Thetis, Recovery), Error> {
-        Thetis::open_for_server(dir.as_ref(), options, bookkeeper, "")
+        Thetis::open_for_server(dir.as_ref(), options, bookkeeper, Opener::Owner(""))
     }
 
     /// [`Thetis::open_with`] for a directory that was restored from a backup, and whose original is stopped for good. It
@@ -148,20 +148,21 @@ impl Thetis {
         options: Options,
         name: &str,
     ) -> Result<(Thetis, Opened), Error> {
-        let (thetis, recovery) = Thetis::open_for_server(dir.as_ref(), options, None, name)?;
+        let (thetis, recovery) =
+            Thetis::open_for_server(dir.as_ref(), options, None, Opener::Owner(name))?;
         let streams = thetis.catalog.load()?;
         Ok((thetis, Opened { recovery, streams }))
     }
 
-    /// [`Thetis::open_unloaded`] with the name of a restore, which may be empty.
+    /// [`Thetis::open_unloaded`] for the server and its commands.
     #[doc(hidden)]
     pub fn open_for_server(
         dir: &Path,
         options: Options,
         bookkeeper: Option<OpenWal>,
-        restored: &str,
+        opener: Opener<'_>,
     ) -> Result<(Thetis, Recovery), Error> {
-        let Assembled { catalog, wal, recovery } = assemble(dir, options, bookkeeper, restored)?;
+        let Assembled { catalog, wal, recovery } = assemble(dir, options, bookkeeper, opener)?;
         let readers =
             Arc::new(Readers::new(Registry::open(catalog.store().clone())?, catalog.clone()));
         Ok((Thetis { catalog, wal, readers }, recovery))

@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis::{Objects, Options, SystemClock, SystemEntropy, Thetis};
+use thetis::{Objects, Opener, Options, SystemClock, SystemEntropy, Thetis};
 use thetis_bookkeeper::client::Client;
 use thetis_journal::IoChoice;
 use thetis_stream::{Lag, Materializing};
@@ -23,7 +23,7 @@ use crate::config::value::{OptionalUrl, Retention};
 const SLOW_START: Duration = Duration::from_secs(1);
 
 /// Opens the data directory and says what was found there. [`load`] is to follow.
-pub(crate) fn open(settings: &Settings) -> Result<Thetis, Error> {
+pub(crate) fn open(settings: &Settings, opener: Opener<'_>) -> Result<Thetis, Error> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
     let options = Options {
         durability: settings.durability,
@@ -32,8 +32,7 @@ pub(crate) fn open(settings: &Settings) -> Result<Thetis, Error> {
         objects: objects(settings, &clock)?,
     };
     let bookkeeper = bookkeeper(settings)?;
-    let restored = &settings.data_restored;
-    let open = || Thetis::open_for_server(&settings.data_dir, options, bookkeeper, restored);
+    let open = || Thetis::open_for_server(&settings.data_dir, options, bookkeeper, opener);
     let (thetis, recovery) = tokio::task::block_in_place(open).map_err(|error| {
         let failure = not_opened(settings, &error);
         match error.kind() {

@@ -22,8 +22,9 @@ pub struct Claim {
     pub(super) stamp: Stamp,
     pub(super) restored: u64,
     pub(super) place: u64,
-    /// `None` once the store is closed in order.
-    pub(super) holder: Option<Holder>,
+    /// False once the store is closed in order.
+    pub(super) is_held: bool,
+    pub(super) holder: Holder,
 }
 
 impl Claim {
@@ -49,13 +50,13 @@ impl Claim {
         {
             out.put_u64_le(number);
         }
-        out.put_u8(self.holder.is_some().into());
-        let holder = self.holder.unwrap_or_default();
+        out.put_u8(self.is_held.into());
+        let holder = self.holder;
         out.put_u32_le(holder.node);
         out.put_u64_le(holder.directory);
         out.put_u64_le(holder.machine);
         out.put_u32_le(holder.process);
-        out.put_u32_le(0);
+        out.put_u32_le(holder.path);
         out.freeze()
     }
 
@@ -69,12 +70,14 @@ impl Claim {
             stamp: Stamp { generation: bytes.get_u64_le(), opening: bytes.get_u64_le() },
             restored: bytes.get_u64_le(),
             place: bytes.get_u64_le(),
-            holder: (bytes.get_u8() != 0).then(|| Holder {
+            is_held: bytes.get_u8() != 0,
+            holder: Holder {
                 node: bytes.get_u32_le(),
                 directory: bytes.get_u64_le(),
                 machine: bytes.get_u64_le(),
                 process: bytes.get_u32_le(),
-            }),
+                path: bytes.get_u32_le(),
+            },
         };
         (claim.kept_from <= claim.number && claim.number < u64::MAX).then_some(claim)
     }

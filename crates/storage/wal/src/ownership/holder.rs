@@ -30,6 +30,7 @@ pub(super) struct Holder {
     pub(super) directory: u64,
     pub(super) machine: u64,
     pub(super) process: u32,
+    pub(super) path: u32,
 }
 
 /// What a process knows about itself when it claims the parts of a store. The default has no directory.
@@ -38,6 +39,8 @@ pub struct Claimant {
     pub(super) holder: Holder,
     /// The hash of `data.restored`; 0 without one.
     pub(super) restored: u64,
+    /// See [`Claimant::of_command`].
+    is_command: bool,
     cluster: Option<Arc<dyn ClusterClaims>>,
 }
 
@@ -62,16 +65,25 @@ impl Claimant {
             directory: directory(dir).unwrap_or(0),
             machine: machine().unwrap_or(0),
             process: std::process::id(),
+            path: dir
+                .canonicalize()
+                .map_or(0, |it| crc32c::crc32c(it.as_os_str().as_encoded_bytes())),
         };
         let restored = if restored.is_empty() { 0 } else { hash(restored.as_bytes()) };
-        Claimant { holder, restored, cluster: None }
+        Claimant { holder, restored, is_command: false, cluster: None }
+    }
+
+    /// A command that opens the directory of a stopped node. It never makes a copy the owner of a part.
+    #[must_use]
+    pub fn of_command(dir: &Path) -> Claimant {
+        Claimant { is_command: true, ..Claimant::at(dir, "") }
     }
 
     /// The same as a node of a cluster. Nodes take claims from each other, so another node's directory proves nothing.
     #[must_use]
     pub fn of_node(&self, node: u32, cluster: Arc<dyn ClusterClaims>) -> Self {
         let holder = Holder { node, ..self.holder };
-        Claimant { holder, restored: self.restored, cluster: Some(cluster) }
+        Claimant { holder, cluster: Some(cluster), ..*self }
     }
 
     /// See [`ClusterClaims::catch_up`].
@@ -85,7 +97,7 @@ impl Claimant {
     /// # Errors
     /// Metadata failed.
     pub fn is_copy_in(&self, node: u32, meta: &dyn MetaStore) -> Result<bool, OwnershipError> {
-        let is_own = |claim: &Claim| claim.holder.is_some_and(|it| it.node == node);
+        let is_own = |claim: &Claim| claim.holder.node == node;
         let claims = ClaimRecord::all_confirmed(meta)?;
         Ok(claims.iter().any(|claim| is_own(claim) && self.may_run_elsewhere(claim)))
     }
@@ -102,22 +114,31 @@ impl Claimant {
 
     /// Whether this process may belong to a copy of the store that holds `claim`.
     pub(super) fn may_be_twin(&self, claim: &Claim) -> bool {
-        let Some(holder) = claim.holder else { return false };
+        let holder = claim.holder;
+        if !claim.is_held && !self.is_command {
+            return false;
+        }
         // Even a crashed original may have records that only its journal has. In a cluster, the replicas settle that.
         let Some(cluster) = &self.cluster else { return holder.directory != self.holder.directory };
         let is_other_node = holder.node != 0 && holder.node != self.holder.node;
         self.may_run_elsewhere(claim) && (!is_other_node || cluster.may_be_copy())
     }
 
+    /// Whether this directory has the path of the holder's, on the same machine, and the holder has ended.
+    pub(super) fn has_replaced(&self, claim: &Claim) -> bool {
+        let place = |it: &Holder| (it.machine, it.path);
+        place(&claim.holder) == place(&self.holder) && !self.may_run_elsewhere(claim)
+    }
+
     /// In the same directory, the lock proves that the holder has ended. On the same machine, its process id does.
     fn may_run_elsewhere(&self, claim: &Claim) -> bool {
-        let Some(holder) = claim.holder else { return false };
+        let holder = claim.holder;
         let is_visible = holder.machine != 0 && holder.machine == self.holder.machine;
         let runs = || match holder.process == self.holder.process {
             true => OPEN.lock().contains(&claim.stamp.opening),
             false => is_running(holder.process),
         };
-        holder.directory != self.holder.directory && (!is_visible || runs())
+        claim.is_held && holder.directory != self.holder.directory && (!is_visible || runs())
     }
 }
 

@@ -220,6 +220,7 @@ impl Owner {
             None => Standing::Current,
             Some(claim) if self.is_own(&claim) || record.is_adopted => Standing::Current,
             Some(claim) if self.place.has_unrecorded(&claim)? => newer(),
+            Some(claim) if self.identity.claimant.has_replaced(&claim) => Standing::Current,
             Some(claim) if self.identity.claimant.may_be_twin(&claim) => Standing::InUse,
             Some(_) => Standing::Current,
         };
@@ -253,7 +254,8 @@ impl Owner {
             stamp: self.identity.stamp(),
             restored: self.identity.claimant.last_restore(old.map_or(0, |it| it.restored)),
             place: self.hash(),
-            holder: (is_held && !state.is_released).then_some(self.identity.claimant.holder),
+            is_held: is_held && !state.is_released,
+            holder: self.identity.claimant.holder,
         };
         record.write(&*self.identity.meta()?, old, Some(new))?;
         self.complete(&mut record)?;
@@ -303,7 +305,7 @@ impl Owner {
         const COPY: &str = "Give a copy for tests a bucket of its own, and no BookKeeper. If this one is to replace \
                             the original, stop the original and set data.restored to a new name";
         let address = self.place.address();
-        let is_twin = found.is_some_and(|it| self.identity.claimant.may_be_twin(&it));
+        let is_twin = found.is_some_and(|it| it.is_held && self.identity.claimant.may_be_twin(&it));
         OwnershipError::Mismatch(match standing {
             Standing::Current => {
                 return OwnershipError::unavailable("another node has advanced the claim");
@@ -320,6 +322,10 @@ impl Owner {
             Standing::Newer(_) if !is_twin => format!(
                 "{address} was used by another copy of this store, after this data directory or its metadata was \
                  copied. {COPY}"
+            ),
+            Standing::InUse if !is_twin => format!(
+                "{address} was last used from another data directory, of which this one is a copy. Run the command on the \
+                 original. If the directory has moved here, start its node once"
             ),
             Standing::Newer(_) | Standing::InUse => format!(
                 "{address} is in use by this store in another data directory, which was not shut down. It may still \

@@ -130,6 +130,18 @@ fn a_copy_goes_on_after_a_shutdown_or_once_for_each_declared_restore() {
 }
 
 #[test]
+fn a_command_takes_the_part_only_in_the_directory_of_its_last_holder() {
+    let world = World::new(1);
+    let [original, copy] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let meta = world.meta(None);
+    world.open(&meta, Claimant::at(original.path(), "")).release().unwrap();
+    let copied = world.meta(Some(&meta));
+    let refused = world.open(&copied, Claimant::of_command(copy.path())).admit().unwrap_err();
+    assert!(refused.to_string().contains("Run the command on the original"), "{refused}");
+    world.open(&meta, Claimant::of_command(original.path())).prove().unwrap();
+}
+
+#[test]
 fn the_first_claim_is_the_example() {
     let world = World::new(1);
     let meta = world.meta(None);
