@@ -84,6 +84,7 @@ mod regrouping;
 mod released;
 mod reload;
 mod replica_counts;
+mod restored;
 mod rotation;
 mod schemas;
 mod security;

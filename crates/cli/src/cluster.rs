@@ -50,6 +50,12 @@ enum Command {
     ForceNew(force_new::ForceNewArgs),
     /// Let the nodes use what is new in this release, once all run it. Older releases cannot join afterwards
     Upgrade(UpgradeArgs),
+    /// Accept metadata that was restored from a backup, also on a node that runs alone. Records then expire again
+    #[command(after_help = "\
+First read `thetis health`, and repeat what was changed since the backup: a longer retention, a restored \
+topic or trim, removed users and ACLs. Afterwards retention, compaction and grace periods delete by the \
+settings as they are, and a topic that the backup lacks can be created again, at offset 0.")]
+    ConfirmRestore(StatusArgs),
 }
 
 #[derive(Args, Debug)]
@@ -147,6 +153,7 @@ pub(crate) fn run(config: Option<&Path>, args: &ClusterArgs) -> Result<Exit, Fai
         Command::Elect(args) => elect(config, args),
         Command::ForceNew(args) => force_new::run(config, args),
         Command::Upgrade(args) => upgrade(config, args),
+        Command::ConfirmRestore(args) => confirm_restore(config, args),
     }
 }
 
@@ -205,6 +212,15 @@ fn upgrade(config: Option<&Path>, args: &UpgradeArgs) -> Result<Exit, Failure> {
     ))?;
     output::end_dry_run(true);
     Ok(Exit::Done)
+}
+
+fn confirm_restore(config: Option<&Path>, args: &StatusArgs) -> Result<Exit, Failure> {
+    let confirmed: serde_json::Value = args.admin.node(config)?.post("/cluster/confirm-restore")?;
+    let text = match confirmed["shards"].as_u64() {
+        Some(0) => "there is no restore to confirm",
+        _ => "the restore is confirmed; records expire again",
+    };
+    finish(args.json, &confirmed, text)
 }
 
 fn elect(config: Option<&Path>, args: &ElectArgs) -> Result<Exit, Failure> {

@@ -130,7 +130,16 @@ impl Storage {
         let ((trimmed, reclaimed), failures) =
             jobs::failures_of(|| (self.catalog().retain(), self.reclaim_stores()));
         let Reclaimed { files, bytes, .. } = reclaimed?;
-        Ok(thetis_admin::Reclaimed { trimmed, files, bytes, skipped: failures.into_iter().next() })
+        let is_held =
+            self.catalog().stores().iter().any(|it| it.restore_hold().is_deletion_waiting());
+        let held = is_held
+            .then(|| "nothing expires until the restore of the metadata is confirmed".to_owned());
+        Ok(thetis_admin::Reclaimed {
+            trimmed,
+            files,
+            bytes,
+            skipped: failures.into_iter().next().or(held),
+        })
     }
 
     fn reclaim_stores(&self) -> Result<Reclaimed, String> {

@@ -269,19 +269,37 @@ impl Thetis {
     /// deleted records. Call it from time to time, or use [`Thetis::maintain`].
     ///
     /// # Errors
-    /// The disk or the metadata store failed. No other record is affected; a later call continues.
+    /// The disk or the metadata store failed. No other record is affected; a later call continues. Or records
+    /// are due, but wait for [`Thetis::confirm_restore`].
     pub fn reclaim(&self) -> Result<Reclaimed, Error> {
         self.readers.check_process()?;
         self.readers.registry().trim_all()?;
         self.catalog.retain_chosen();
-        self.catalog.store().reclaim().map_err(|error| {
+        let reclaimed = self.catalog.store().reclaim().map_err(|error| {
             // Its own words are those of an append.
             let detail = match error {
                 AppendError::Io { detail } => detail,
                 other => other.to_string(),
             };
             Error::Space { detail }
-        })
+        })?;
+        if self.catalog.store().restore_hold().is_deletion_waiting() {
+            let detail =
+                "the metadata is from a backup, so nothing expires until the restore is confirmed";
+            return Err(Error::Space { detail: detail.to_owned() });
+        }
+        Ok(reclaimed)
+    }
+
+    /// Accepts a `meta.redb` that was restored from a backup. Until then, retention and [`Stream::trim_when_read`] delete
+    /// nothing, because their settings and readers may be out of date, and a stream that the backup lacks cannot be
+    /// created again. Returns whether there was a restore to confirm.
+    ///
+    /// # Errors
+    /// The metadata store failed: call again.
+    pub fn confirm_restore(&self) -> Result<bool, Error> {
+        self.readers.check_process()?;
+        Ok(thetis_catalog::confirm_restore(&self.catalog)? > 0)
     }
 
     /// Flushes all records and reader positions to disk and closes the journal. Remaining clones and streams

@@ -720,7 +720,6 @@ mod fifth_release {
             (FaultCode::BookKeeperDegraded, "bookkeeper_degraded"),
             (FaultCode::MetadataUnavailable, "metadata_unavailable"),
             (FaultCode::MetadataDamaged, "metadata_damaged"),
-            (FaultCode::MetadataRestored, "metadata_restored"),
             (FaultCode::NodeUnavailable, "node_unavailable"),
             (FaultCode::NodeUnfit, "node_unfit"),
             (FaultCode::ShardUnserved, "shard_unserved"),

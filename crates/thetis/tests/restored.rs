@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use thetis::{Objects, Offset, Options, SystemClock, Thetis};
+use thetis_catalog::{Format, TopicSpec};
 use thetis_object::local::LocalObjects;
 use thetis_types::clock::Clock;
+use thetis_types::testing::eventually;
 use thetis_types::{Entry, EntryFormat, FaultCode};
 
 const PROFILES: [&str; 4] =
@@ -141,6 +143,8 @@ fn streams_follow_their_merges_rewrites_and_trims() {
         check(&thetis, "orders", start..70);
         append(&thetis, "orders", 70..72);
         reclaim(&thetis);
+        assert_eq!(thetis.catalog().store().restore_hold().unknown_logs(), 0, "{}", site.profile);
+        assert!(thetis.confirm_restore().unwrap());
         assert_eq!(faults(&thetis), [], "{}", site.profile);
         thetis.close().unwrap();
         check(&site.open(), "orders", start..72);
@@ -210,7 +214,7 @@ fn later_topics_and_rights_come_from_the_bucket_or_are_reported() {
         check(&thetis, "later", 0..5);
         append(&thetis, "later", 5..6);
         assert_eq!(thetis.catalog().store().meta().get(&right).unwrap(), None);
-        assert_eq!(faults(&thetis), []);
+        assert_eq!(faults(&thetis), [FaultCode::RestoreUnconfirmed]);
     }
 }
 
@@ -333,4 +337,196 @@ fn a_snapshot_does_not_succeed_an_original_that_went_on_and_crashed() {
     replace_metadata(&site.path("snapshot"), writes);
     assert!(site.try_open("snapshot", "bucket", "").err().unwrap().contains("was not shut down"));
     check(&site.open(), "orders", 0..4);
+}
+
+fn configure(thetis: &Thetis, key: &str, value: &str) {
+    let catalog = thetis.catalog();
+    catalog.change_configs(catalog.get("orders").unwrap().id, &[(key, Some(value))]).unwrap();
+}
+
+fn report(thetis: &Thetis) -> String {
+    thetis.catalog().faults().into_iter().map(|it| it.what).collect()
+}
+
+impl Site {
+    /// Restores metadata that has ten records and the changes `before`, but not those `after`.
+    fn restore_between(&self, before: impl Fn(&Thetis), after: impl Fn(&Thetis)) -> Thetis {
+        let thetis = self.open();
+        append(&thetis, "orders", 0..10);
+        before(&thetis);
+        thetis.close().unwrap();
+        self.copy("data/meta.redb", "backup");
+        let thetis = self.open();
+        after(&thetis);
+        thetis.close().unwrap();
+        // What it has found must outlast a restart.
+        self.restore().close().unwrap();
+        self.open()
+    }
+}
+
+#[track_caller]
+fn await_held_deletion(thetis: &Thetis) {
+    let error = eventually("a deletion is due", || thetis.reclaim().err()).to_string();
+    assert!(error.contains("until the restore is confirmed"), "{error}");
+    assert_eq!(faults(thetis), [FaultCode::MetadataRestored]);
+}
+
+#[test]
+fn an_outdated_retention_deletes_nothing_until_the_restore_is_confirmed() {
+    let site = Site::new("WAL_ONLY");
+    let thetis = site.restore_between(
+        |it| configure(it, "retention.bytes", "1"),
+        |it| configure(it, "retention.bytes", "-1"),
+    );
+    await_held_deletion(&thetis);
+    check(&thetis, "orders", 0..10);
+    assert!(thetis.confirm_restore().unwrap());
+    reclaim(&thetis);
+    assert!(thetis.stream("orders").unwrap().start() > Offset(0));
+    thetis.close().unwrap();
+    let thetis = site.open();
+    assert_eq!(faults(&thetis), []);
+    assert!(!thetis.confirm_restore().unwrap());
+}
+
+#[test]
+fn a_trim_that_was_undone_can_be_undone_again() {
+    let trim = |thetis: &Thetis| {
+        configure(thetis, "thetis.undo.ms", "1");
+        thetis.stream("orders").unwrap().trim(Offset(8)).unwrap();
+    };
+    let undo = |thetis: &Thetis| {
+        let topic = thetis.catalog().get("orders").unwrap();
+        thetis.catalog().restore_records(topic.partition(0).unwrap(), Offset(0)).unwrap();
+    };
+    for site in PROFILES.map(Site::new) {
+        let thetis = site.restore_between(trim, undo);
+        await_held_deletion(&thetis);
+        assert!(report(&thetis).contains("undone since (orders)"));
+        undo(&thetis);
+        check(&thetis, "orders", 0..10);
+    }
+}
+
+#[test]
+fn a_topic_that_was_undeleted_is_neither_purged_nor_begun_again() {
+    let delete = |thetis: &Thetis| {
+        configure(thetis, "thetis.undo.ms", "1");
+        thetis.delete("orders").unwrap();
+    };
+    let undo = |thetis: &Thetis| {
+        thetis.catalog().restore(&thetis.catalog().kept_topics()[0], Default::default()).unwrap();
+    };
+    let site = Site::new("WAL_ONLY");
+    let thetis = site.restore_between(delete, undo);
+    await_held_deletion(&thetis);
+    assert!(thetis.stream("orders").is_err());
+    undo(&thetis);
+    check(&thetis, "orders", 0..10);
+}
+
+#[test]
+fn a_topic_that_the_backup_lacks_begins_again_only_after_the_confirmation() {
+    let site = Site::new("WAL_ONLY");
+    let thetis = site.open();
+    let writes = snapshot_of_metadata(&thetis);
+    append(&thetis, "later", 0..5);
+    crash(thetis);
+    replace_metadata(&site.path("data"), writes);
+
+    let thetis = site.open();
+    assert!(thetis.stream("later").err().unwrap().to_string().contains("from a backup"));
+    append(&thetis, "another", 0..1);
+    thetis.confirm_restore().unwrap();
+    thetis.close().unwrap();
+    let thetis = site.open();
+    assert_eq!(faults(&thetis), []);
+    append(&thetis, "later", 0..1);
+}
+
+#[test]
+fn all_names_are_reserved_if_the_journal_has_forgotten_some() {
+    let create_many = |thetis: &Thetis| {
+        append(thetis, "later", 0..5);
+        let spec = |number| TopicSpec {
+            name: format!("topic-{number}"),
+            partitions: 1,
+            format: Format::Plain,
+            configs: Default::default(),
+        };
+        let specs = (0..thetis_stream::NAMES_MAX).map(spec).collect();
+        assert!(thetis.catalog().create_all(specs).iter().all(Result::is_ok));
+    };
+    let site = Site::new("WAL_ONLY");
+    assert!(site.restore_between(|_| (), create_many).stream("later").is_err());
+}
+
+#[test]
+fn a_topic_that_was_deleted_is_reported_and_its_successor_keeps_its_offsets() {
+    for profile in PROFILES {
+        let site = Site::new(profile);
+        let thetis = site.restore_between(|_| (), |it| it.delete("orders").unwrap());
+        assert!(report(&thetis).contains("were deleted since, and may lack records (orders)"));
+
+        let replace = |thetis: &Thetis| {
+            thetis.delete("orders").unwrap();
+            append(thetis, "orders", 0..12);
+        };
+        let site = Site::new(profile);
+        let thetis = site.restore_between(|_| (), replace);
+        match profile {
+            "WAL_ONLY" => assert!(thetis.stream("orders").unwrap().append("again").is_err()),
+            _ => check(&thetis, "orders", 0..12),
+        }
+    }
+}
+
+#[test]
+fn a_later_topic_keeps_the_records_of_its_first_profile() {
+    const OBJECTS: &str = "OBJECT_WAL_SYNC_OBJECT";
+    for (first, last) in [("WAL_ONLY", OBJECTS), (OBJECTS, "WAL_ONLY")] {
+        let create = |thetis: &Thetis| {
+            thetis.delete("orders").unwrap();
+            let configs = [("thetis.profile".to_owned(), first.to_owned())].into();
+            let spec =
+                TopicSpec { name: "orders".into(), partitions: 1, format: Format::Plain, configs };
+            thetis.catalog().create(spec).unwrap();
+            append(thetis, "orders", 0..5);
+            configure(thetis, "thetis.profile", last);
+        };
+        let site = Site::new(OBJECTS);
+        let thetis = site.restore_between(|_| (), create);
+        append(&thetis, "orders", 5..6);
+        check(&thetis, "orders", 0..6);
+    }
+}
+
+#[test]
+fn segments_that_filled_since_are_no_fault() {
+    let create = |thetis: &Thetis| {
+        let configs = [(thetis_catalog::config::SEGMENT_RECORDS.to_owned(), "5".to_owned())].into();
+        let spec =
+            TopicSpec { name: "lines".into(), partitions: 1, format: Format::Plain, configs };
+        thetis.catalog().create(spec).unwrap();
+    };
+    let roll_over = |thetis: &Thetis| {
+        let topic = thetis.catalog().get("lines").unwrap();
+        thetis.catalog().roll_over("lines", topic.here().last().unwrap()).unwrap();
+    };
+    let site = Site::new("WAL_SYNC_OBJECT");
+    assert_eq!(faults(&site.restore_between(create, roll_over)), [FaultCode::RestoreUnconfirmed]);
+    let site = Site::new("WAL_ONLY");
+    assert!(report(&site.restore_between(create, roll_over)).contains("no more records (lines)"));
+}
+
+#[test]
+fn a_damaged_backup_in_the_bucket_is_a_fault() {
+    let site = Site::new("WAL_SYNC_OBJECT");
+    let damage = |thetis: &Thetis| {
+        append(thetis, "orders", 10..11);
+        let series = std::fs::read_dir(site.path("bucket/metadata")).unwrap();
+        std::fs::write(series.map(|it| it.unwrap().path()).max().unwrap(), "damaged").unwrap();
+    };
+    assert!(report(&site.restore_between(|_| (), damage)).contains("backup is damaged"));
 }

@@ -75,7 +75,10 @@ impl Subject for Embedded {
     fn complaints(&mut self) -> String {
         match &self.open {
             Ok(thetis) => {
-                Vec::from_iter(thetis.catalog().faults().into_iter().map(|it| it.what)).join("; ")
+                let mut faults = thetis.catalog().faults();
+                // That warning excuses no missing record.
+                faults.retain(|it| it.code.name() != "restore_unconfirmed");
+                Vec::from_iter(faults.into_iter().map(|it| it.what)).join("; ")
             }
             Err(refusal) => refusal.clone(),
         }

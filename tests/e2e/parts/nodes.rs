@@ -118,9 +118,14 @@ impl Subject for Nodes {
             let body = node.api().try_outside("GET", "/health").map(|it| it.1).unwrap_or_default();
             let health: serde_json::Value = serde_json::from_str(&body).unwrap_or_default();
             let problems = health["problems"].as_array().into_iter().flatten();
-            // Not those that any start brings for a moment.
-            let passing =
-                ["unsafe_setting", "node_unavailable", "shard_underreplicated", "disk_filling"];
+            // Not those that any start brings for a moment, nor warnings.
+            let passing = [
+                "unsafe_setting",
+                "node_unavailable",
+                "shard_underreplicated",
+                "disk_filling",
+                "restore_unconfirmed",
+            ];
             let lasting = problems.filter(|it| !passing.contains(&it["code"].as_str().unwrap()));
             lasting.map(|it| it["message"].as_str().unwrap().to_owned() + "; ").collect()
         };

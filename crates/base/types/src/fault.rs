@@ -95,8 +95,6 @@ codes! {
         "Start the nodes that are down, and check the network and DNS between all nodes."
     MetadataDamaged "metadata_damaged" Transient
         "Check this node's disk, and start the other nodes. They repair it."
-    MetadataRestored "metadata_restored" Transient
-        "Restore a newer backup of the metadata, if there is one. The records are kept."
     NodeUnavailable "node_unavailable" Transient
         "Start the node, or check its disk and its network."
     NodeUnfit "node_unfit" Transient
@@ -127,6 +125,10 @@ codes! {
         "Change the settings that the message names."
     ReplicaStopped "replica_stopped" Transient
         "Follow the message. The shard's other replicas go on, and a restart of this node uses this one again."
+    MetadataRestored "metadata_restored" Transient
+        "Restore a newer backup, or repeat the changes made since this one. Then see `thetis cluster confirm-restore --help`."
+    RestoreUnconfirmed "restore_unconfirmed" Warning
+        "Check the topics and their settings. Then see `thetis cluster confirm-restore --help`."
 }
 
 impl Fault {

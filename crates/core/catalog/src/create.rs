@@ -9,6 +9,7 @@ use thetis_types::account::{Account, Purpose};
 use crate::collision::{Claims, spelling};
 use crate::copies::check_no_link;
 use crate::names::{Claimed, check_name};
+use crate::restored::names::ReservedNames;
 use crate::shards::{Placement, Planned};
 use crate::topics::bytes_of;
 use crate::{
@@ -133,6 +134,10 @@ impl Catalog {
         specs.iter_mut().for_each(|spec| self.drop_unreadable_defaults(&mut spec.configs));
         let names: Vec<&str> = specs.iter().map(|spec| spec.name.as_str()).collect();
         self.shards.await_confirmation();
+        if self.stores().iter().any(|it| it.restore_hold().is_active()) {
+            // Until the names that restored metadata lacks are reserved.
+            self.loading.wait_for(|| None::<()>);
+        }
         let (_act, deleting) = match self.lock_after_deletions(&names) {
             Ok(locked) => locked,
             Err(error) => return vec![Err(error); specs.len()],
@@ -174,6 +179,7 @@ impl Catalog {
         placement: Placement,
         claims: &Claims,
     ) -> Vec<Created> {
+        let reserved = ReservedNames::read(&*self.environment().meta);
         let mut claimed = Claimed::default();
         let mut partitions = 0;
         let mut bytes = 0;
@@ -181,6 +187,7 @@ impl Catalog {
             .iter()
             .map(|spec| {
                 self.check_known(spec)?;
+                reserved.as_ref().map_err(MetaError::clone)?.check(&spec.name)?;
                 if deleting.contains(&spec.name) {
                     return Err(CatalogError::Deleting { name: spec.name.clone() });
                 }

@@ -14,7 +14,7 @@ use crate::record::topic_key;
 use crate::shards::{Environment, Shards};
 use crate::topic::Topic;
 use crate::view::View;
-use crate::{Catalog, CatalogError, Defaults, set_profile, unless_left};
+use crate::{Catalog, CatalogError, Defaults, restored, set_profile, unless_left};
 
 /// How long a deletion waits for the other nodes to hear of it at level 0, where nodes of 0.2.0 may lead. Those
 /// confirm nothing. From [`Level::ONE_PORT`](crate::Level::ONE_PORT) on it waits for confirmations instead.
@@ -96,7 +96,10 @@ impl Catalog {
         }
         self.share_calls(&store);
         self.shards.add(shard, store.clone());
-        let served = self.place_anew(shard).and_then(|()| self.join(&store));
+        let served = self
+            .place_anew(shard)
+            .and_then(|()| restored::examine(self, &store))
+            .and_then(|()| self.join(&store));
         if served.is_err() {
             self.shards.remove(shard);
             self.place_anew(shard)?;
@@ -217,6 +220,7 @@ impl Catalog {
 
     /// Closes the streams of a deleted topic, and tells the listeners. The caller has read since the deletion whether it is kept.
     pub(crate) fn deleted(&self, topic: Arc<Topic>) {
+        restored::names::note(self, &topic.name, None);
         let streams: Vec<StreamId> = topic.partitions.iter().map(Partition::id).collect();
         if self.kept_topic(&topic.name, topic.id).is_some() {
             self.shards.revoke(&streams);
@@ -232,6 +236,7 @@ impl Catalog {
             self.read_kept_of(&[(&before.name, before.id)])?;
             self.deleted(before);
         }
+        restored::names::note(self, &topic.name, Some(topic.id));
         let wanted = topic.configs().durability();
         let level = wanted.unwrap_or(self.shards.environment.durability);
         for stream in topic.here().filter(|stream| stream.durability() != level) {

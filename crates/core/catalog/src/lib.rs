@@ -6,6 +6,7 @@
 //! | `create`, `grow`, `delete` | the life of a topic; `hooks` is how protocols take part in it |
 //! | `closing` | how the leaders of a deleted topic confirm that it takes no more records |
 //! | `undo` | deleted topics and records that can be restored |
+//! | `restored` | metadata from a backup, until an operator confirms it |
 //! | `config`, `configure`, `defaults` | the table of settings; changing them for a topic, and for the cluster |
 //! | `copies` | topics that a link copies from another cluster: what only the link may change |
 //! | `link_holds` | the records that stay until the link of another site has them |
@@ -61,6 +62,7 @@ mod partition;
 pub mod producers;
 mod record;
 mod replicas;
+mod restored;
 mod retain;
 mod retention;
 mod roles;
@@ -112,6 +114,7 @@ pub use partition::{Partition, Partitions, Segments};
 pub use record::{Format, TopicId, TopicRecord, TopicSegment};
 use record::{record_at, topic_key};
 pub use replicas::{REPLICAS_MAX, ReplicaError, ShardReplicas};
+pub use restored::confirm_restore;
 pub use retain::{Held, HeldRecords, Holder, Outlook, Passed, Threat, start_of_last};
 pub use retention::{Retention, RetentionPolicies, RetentionPolicy};
 pub use roles::MinInSync;
@@ -185,6 +188,7 @@ pub struct Catalog {
     /// Held by retention from its last look at the subscriptions until the trim.
     trimming: [Mutex<()>; thetis_stream::Medium::ALL.len()],
     losses: losses::Losses,
+    restores: restored::Restores,
     audience: announce::Audience,
 }
 
@@ -242,6 +246,7 @@ impl Catalog {
             assigner: OnceLock::new(),
             trimming: Default::default(),
             losses: losses::Losses::default(),
+            restores: restored::Restores::default(),
             audience: announce::Audience::default(),
         };
         catalog.refresh_defaults()?;
@@ -259,10 +264,15 @@ impl Catalog {
         Ok(())
     }
 
-    /// Tells the bucket how topics are now, or that they are gone.
+    /// Tells the journals and the bucket how topics are now, or that they are gone.
     fn tell(&self, changes: impl IntoIterator<Item = (TopicId, Option<TopicRecord>)>) {
+        let changes = BTreeMap::from_iter(changes);
+        changes
+            .values()
+            .flatten()
+            .for_each(|it| restored::names::note(self, &it.name, Some(it.id)));
         if let Some(bucket) = self.bucket.get() {
-            bucket.tell(changes.into_iter().collect());
+            bucket.tell(changes);
             if bucket.is_behind() {
                 bucket::missed::note(&*self.environment().meta);
             }

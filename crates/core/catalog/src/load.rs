@@ -11,7 +11,7 @@ use thetis_types::sync::{Condvar, Mutex};
 
 use crate::bucket::Bucket;
 use crate::topics::ByName;
-use crate::{Catalog, CatalogError, topic_at};
+use crate::{Catalog, CatalogError, restored, topic_at};
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum State {
@@ -63,6 +63,10 @@ impl Catalog {
         let store = self.store();
         let loaded = store.load().map_err(CatalogError::from);
         let loaded = loaded.and_then(|report| self.load_topics().map(|()| report));
+        let loaded = loaded.and_then(|report| {
+            let _act = self.acts.lock();
+            restored::examine(self, store).map(|()| report)
+        });
         self.loading.end(loaded.is_ok());
         let report = loaded?;
         let _act = self.acts.lock();

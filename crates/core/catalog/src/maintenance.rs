@@ -9,6 +9,7 @@ use thetis_stream::{Medium, Store};
 use thetis_types::jobs::{self, Job, Jobs, Waker};
 use thetis_types::{Fault, Home, StreamId};
 
+use crate::restored::{self, generations::GenerationJob};
 use crate::undo::SpaceWatch;
 use crate::{Catalog, Topic};
 
@@ -75,6 +76,12 @@ impl Catalog {
         let retention = jobs.start(job("retention"), move || catalog.retain_apart(how, &local))?;
         let wakers = vec![deletions, retention];
         if how.applies_defaults {
+            let (catalog, mut generations) = (Arc::clone(self), GenerationJob::default());
+            jobs.start(Job::every("generations", LOOK_EVERY), move || {
+                let step = restored::follow_confirmation(&catalog)
+                    .and_then(|()| Ok(generations.step(&catalog)?));
+                step.unwrap_or_else(|error| jobs::delayed("metadata", error));
+            })?;
             start(Job::every("defaults", LOOK_EVERY), |it| {
                 it.follow_defaults().unwrap_or_else(|error| jobs::delayed("metadata", error))
             })?;
@@ -170,6 +177,7 @@ impl Catalog {
         let of = |store: &Arc<Store>| {
             [
                 store.faults(),
+                Vec::from_iter(restored::fault(self, store)),
                 store.client_faults(&|it| self.describe(it)),
                 store.damage_faults(repaired),
             ]

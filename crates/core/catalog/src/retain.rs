@@ -298,6 +298,7 @@ impl Catalog {
         };
         let mut due: Vec<Cut<'_>> =
             due.iter().filter(is_bounded).filter(is_free).map(|it| it.cut).collect();
+        due.retain(|it| it.stream.allows_expiry());
         let streams: Vec<(&Topic, &Stream)> = due.iter().map(|it| (it.topic, it.stream)).collect();
         if hooks.iter().any(|hooks| hooks.removing_all(&streams).is_err()) {
             due.retain(|it| {

@@ -68,7 +68,9 @@ impl Catalog {
         record.partitions.push(next.id().0);
         record.segments.push(TopicSegment { number, start: end.0, end: None });
         self.replace(&topic, record, vec![next])?;
-        self.shards.store(open.part().shard()).inspect(|it| it.engines().note_ended(open.part()));
+        self.shards
+            .store(open.part().shard())
+            .inspect(|it| it.engines().note(thetis_stream::Note::Ended(open.part())));
         Ok(())
     }
 

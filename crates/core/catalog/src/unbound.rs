@@ -17,6 +17,10 @@ pub(crate) fn abandon_unbound(
     topics: &[Arc<Topic>],
     kept: Vec<StreamId>,
 ) -> Result<(), CatalogError> {
+    // The first opening after the confirmation does it.
+    if store.restore_hold().is_active() {
+        return Ok(());
+    }
     // No stream is two topics'.
     let shard = store.limits().shard;
     let its = |topic: &&Arc<Topic>| topic.here().filter(|it| it.part().shard() == shard).count();

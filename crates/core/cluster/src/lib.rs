@@ -176,7 +176,7 @@ pub struct Cluster {
 /// What the threads of a node share.
 struct Running {
     me: u32,
-    claim: twin::Claim,
+    claim: twin::OwnRecord,
     environment: Environment,
     /// The clock of `environment`.
     clock: Arc<time::ClusterClock>,
@@ -265,7 +265,7 @@ impl Cluster {
         let catalog = Arc::new(retry(keep_waiting, open)?);
         let node = Arc::new(Running {
             me,
-            claim: twin::Claim::new(record),
+            claim: twin::OwnRecord::new(record),
             environment,
             catalog,
             replica_service,

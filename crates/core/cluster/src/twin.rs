@@ -20,7 +20,7 @@ const LEASE_OUTLASTED: Duration = Duration::from_secs(60);
 pub struct Tenure(Option<u64>);
 
 /// What this process has written into the node's record.
-pub(crate) struct Claim(Mutex<Claimed>);
+pub(crate) struct OwnRecord(Mutex<Claimed>);
 
 struct Claimed {
     record: NodeRecord,
@@ -30,9 +30,9 @@ struct Claimed {
     twin: Option<String>,
 }
 
-impl Claim {
-    pub(crate) fn new(record: NodeRecord) -> Claim {
-        Claim(Mutex::new(Claimed { record, displaced_at: None, twin: None }))
+impl OwnRecord {
+    pub(crate) fn new(record: NodeRecord) -> OwnRecord {
+        OwnRecord(Mutex::new(Claimed { record, displaced_at: None, twin: None }))
     }
 }
 

@@ -77,9 +77,9 @@ impl Engines {
         self.all().any(|(_, engine)| engine.may_have(log))
     }
 
-    /// Tells the engines that `part` is continued by another part or stream. Does not block.
-    pub fn note_ended(&self, part: StreamId) {
-        self.all().for_each(|(_, engine)| engine.note(Note::Ended(part)));
+    /// [`Wal::note`] of each engine. Does not block.
+    pub fn note(&self, note: Note) {
+        self.all().for_each(|(_, engine)| engine.note(note));
     }
 
     /// [`Wal::release`] of each engine. The journal is first, because claims name its last stamp.

@@ -62,9 +62,10 @@ pub use record::{Earlier, Lifecycle, Segment, StreamRecord};
 pub use signal::{Listener, Signal};
 pub use state::Session;
 pub use store::{
-    Limits, Medium, NewStream, NextPart, OpenError, OpenReport, Store, StreamSpec, earlier_parts,
-    erase_streams, has_streams, plan_elsewhere, reserve_parts, was_opened,
+    Limits, Medium, NewStream, NextPart, OpenError, OpenReport, RestoreHold, Store, StreamSpec,
+    earlier_parts, erase_streams, has_streams, plan_elsewhere, reserve_parts, was_opened,
 };
+pub use thetis_wal::ownership::{NAMES_MAX, NameBinding, Note, hash};
 pub use thetis_wal::reference::{Origin, Reference, Resolver};
 pub use thetis_wal::staging::Staging;
 pub use thetis_wal::{EntrySummary, Priority, Purpose, billing::Payer};

@@ -44,6 +44,7 @@ mod older_journal;
 mod outcomes;
 mod own;
 mod parts;
+mod restore_hold;
 mod rewritten;
 mod space;
 mod tombstones;
@@ -58,6 +59,7 @@ pub use erase::{erase_streams, has_streams};
 use load::Unloaded;
 use outcomes::Outcomes;
 pub use parts::{NextPart, earlier_parts, reserve_parts};
+pub use restore_hold::RestoreHold;
 pub(crate) use views::view_key;
 pub use waits::Medium;
 
@@ -120,8 +122,6 @@ pub struct Store {
     tombstones: Mutex<tombstones::Tombstones>,
     /// See [`Store::withheld`]. They are not in `streams`.
     withheld: Mutex<BTreeMap<StreamId, (Stream, String)>>,
-    /// `None` unless the metadata has caught up in this opening.
-    shortfall: Option<Mutex<catch_up::Shortfall>>,
     materializers: Vec<JoinHandle<()>>,
 }
 
@@ -139,6 +139,7 @@ pub(crate) struct Shared {
     pub(crate) outcomes: Outcomes,
     pub(crate) waits: waits::Waits,
     pub(crate) backed_up: backed_up::BackedUp,
+    pub(crate) restore_hold: RestoreHold,
     /// How earlier parts of streams are reached.
     pub(crate) calls: SharedCalls,
     calendar: Mutex<Calendar>,
@@ -323,6 +324,7 @@ impl Store {
         let first = limits.shard.first_stream();
         let mut shared = Shared {
             engines: engines.into(),
+            restore_hold: RestoreHold::load(Arc::clone(&meta))?,
             meta,
             clock,
             entropy,
@@ -346,13 +348,19 @@ impl Store {
         };
         let logs = FoundLogs::of(&shared.engines);
         let is_behind = shared.is_behind(&logs)?;
+        // What a recovery has just written is older than the journal, but not out of date.
+        if is_behind && was_opened(&*shared.meta)? {
+            shared.restore_hold.begin()?;
+        }
         let least = if is_behind { catch_up::last_epoch(&logs).0.saturating_add(1) } else { 0 };
         shared.incarnation = next_incarnation(&shared, least)?;
         shared.backed_up = backed_up::BackedUp::load(&*shared.meta)?;
         let last =
             shared.engines.all().filter_map(|(_, it)| it.last_log()).chain(logs.last()).max();
         shared.above_logs = first.0.max(last.map_or(0, |last| last.0.saturating_add(1)));
-        let shortfall = is_behind.then(|| shared.catch_up(&logs)).transpose()?.map(Mutex::new);
+        if is_behind {
+            shared.catch_up(&logs)?;
+        }
         let shared = Arc::new(shared);
         let streams = HashMap::with_capacity_and_hasher(logs.len(), IdHashes::default());
         let streams = Arc::new(RwLock::new(streams));
@@ -366,7 +374,6 @@ impl Store {
             unfindable: Mutex::default(),
             tombstones: Mutex::default(),
             withheld: Mutex::default(),
-            shortfall,
             materializers,
         })
     }
@@ -444,7 +451,7 @@ impl Store {
     #[must_use]
     pub fn faults(&self) -> Vec<Fault> {
         let engines = self.shared.engines.all().filter_map(|(_, engine)| engine.fault());
-        let others = engines.chain(self.shared.meta.fault()).chain(self.shortfall());
+        let others = engines.chain(self.shared.meta.fault());
         self.broken_fault().into_iter().chain(others).collect()
     }
 
@@ -470,6 +477,12 @@ impl Store {
     #[must_use]
     pub fn meta(&self) -> &Arc<dyn MetaStore> {
         &self.shared.meta
+    }
+
+    /// Whether its metadata is from a backup, and that is not confirmed yet.
+    #[must_use]
+    pub fn restore_hold(&self) -> &RestoreHold {
+        &self.shared.restore_hold
     }
 
     /// The clock.

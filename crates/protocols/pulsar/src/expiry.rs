@@ -96,6 +96,7 @@ async fn expire_subscription(
     // SUBTLE: the policy may have been old by any time. It counts only if it still holds.
     if now_ms.saturating_sub(since_ms) < after_ms
         || subscription_ms(&front.policies.applied(&partition.name)?) != Some(after_ms)
+        || !partition.stream.allows_expiry()
     {
         return Ok(());
     }
@@ -145,6 +146,7 @@ fn delete_if_empty(front: &Front, topic: &Topic, partition: &Partition) -> Resul
     // Its compacted view may have messages that retention has taken from it.
     if front.compactor.compacted(stream)?.start() < stream.committed_end()
         || !stream.hidden().is_empty()
+        || !stream.allows_expiry()
     {
         return Ok(());
     }

@@ -130,6 +130,7 @@ pub(crate) fn enforce_backlog(
     // SUBTLE: the policies may have been old when `first` was computed, by any time. They count only if they still hold.
     if partition.needed_from().is_some_and(|needed| needed < first)
         && front.policies.applied(&partition.name)? == *policies
+        && partition.stream.allows_expiry()
     {
         expire_unread(front, partition, first, backlog::cause(policies))?;
     }

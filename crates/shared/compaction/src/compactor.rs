@@ -103,6 +103,9 @@ impl Compactor {
                 if !goes_on() {
                     return compacted;
                 }
+                if !topic.is_internal() && !stream.allows_expiry() {
+                    continue;
+                }
                 let subject = format!("{} of topic {:?}", stream.id(), topic.name);
                 jobs::work_on(&subject);
                 let new = || (stream.clone(), Slot::default());

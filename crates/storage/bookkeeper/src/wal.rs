@@ -12,7 +12,7 @@ use thetis_meta::MetaStore;
 use thetis_types::measure::{Figure, Samples};
 use thetis_types::{Durability, Fault, FaultCode, StreamId};
 use thetis_wal::journal::{JournalWal, Medium};
-use thetis_wal::ownership::{Expected, Identity, Lineage, Note};
+use thetis_wal::ownership::{Expected, Identity, Lineage, NameBinding, Note};
 use thetis_wal::{AppendError, Candidate, FlushError, Log, LogId, Reclaimed, RecoveredLog, Wal};
 
 use crate::admit::{admit, node_name};
@@ -125,6 +125,14 @@ impl Wal for LedgerWal {
 
     fn unstamped(&self) -> Vec<(LogId, StreamId)> {
         self.journal.unstamped()
+    }
+
+    fn names(&self) -> Vec<NameBinding> {
+        self.journal.names()
+    }
+
+    fn advance_generation(&self) {
+        self.journal.advance_generation();
     }
 
     fn release(&self) {

@@ -10,7 +10,7 @@ use thetis_types::sync::Mutex;
 use thetis_types::{Durability, Epoch, Fault, FaultCode, Offset, StoredEntry, StreamId};
 
 use crate::ownership::{
-    Expected, Identity, Lineage, Note, OwnershipError, STAMP_LOG, StampLog, Stamps,
+    Expected, Identity, Lineage, NameBinding, Note, OwnershipError, STAMP_LOG, StampLog, Stamps,
 };
 use crate::reference::{self, Reference};
 use crate::{
@@ -135,7 +135,15 @@ impl Wal for JournalWal {
         self.stamps.get().map(|it| it.unstamped.clone()).unwrap_or_default()
     }
 
+    fn names(&self) -> Vec<NameBinding> {
+        self.stamp_log.names()
+    }
+
     fn release(&self) {
+        self.advance_generation();
+    }
+
+    fn advance_generation(&self) {
         self.stamps.get().inspect(|it| it.advance(&self.stamp_log, true));
     }
 

@@ -96,6 +96,15 @@ pub trait Wal: Send + Sync {
         Lineage::default()
     }
 
+    /// The last [`ownership::NAMES_MAX`] names of [`Note::Name`], oldest first.
+    fn names(&self) -> Vec<ownership::NameBinding> {
+        Vec::new()
+    }
+
+    /// Advances the engine's generation, so that all earlier copies of the metadata are known to be older. Blocks. After a
+    /// failure, the next generation does that.
+    fn advance_generation(&self) {}
+
     /// The logs, with their streams, that were begun too shortly before the last crash for the metadata's generation to
     /// cover them. If the metadata lacks one that has records, it is from a backup.
     fn unstamped(&self) -> Vec<(LogId, StreamId)> {

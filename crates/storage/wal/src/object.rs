@@ -291,7 +291,11 @@ impl Wal for ObjectWal {
 
     fn lineage(&self) -> Lineage {
         let streams = self.shared.logs.read().values().map(|log| (log.id, log.stream)).collect();
-        Lineage { streams, ended: Vec::new(), starts: self.starts.clone() }
+        Lineage { streams, starts: self.starts.clone(), ..Lineage::default() }
+    }
+
+    fn advance_generation(&self) {
+        self.bucket.iter().for_each(OwnedBucket::advance);
     }
 
     fn release(&self) {

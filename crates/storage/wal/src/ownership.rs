@@ -27,7 +27,7 @@ use thetis_types::sync::Mutex;
 pub use claim::{CLAIM_BYTES, Claim};
 pub use holder::{Claimant, ClusterClaims};
 pub use owner::{ClaimPlace, Owner, Standing};
-pub use stamp_log::{Lineage, Note};
+pub use stamp_log::{Lineage, NAMES_MAX, NameBinding, Note};
 pub(crate) use stamp_log::{STAMP_LOG, StampLog};
 pub(crate) use stamps::Stamps;
 pub use stamps::{Expected, forget_stamps};
@@ -247,7 +247,8 @@ fn write_record(
 }
 
 /// A hash that is the same in every release (FNV-1a), and never 0.
-fn hash(bytes: &[u8]) -> u64 {
+#[must_use]
+pub fn hash(bytes: &[u8]) -> u64 {
     let step = |sum: u64, byte: &u8| (sum ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, step).max(1)
 }

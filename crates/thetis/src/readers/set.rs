@@ -121,8 +121,10 @@ impl ReaderSet {
     pub(crate) fn trim_passed(&self) -> Result<Offset, Error> {
         let members = self.members.lock();
         let passed = members.by_name.values().map(|cursor| cursor.saved()).min();
-        match passed {
-            Some(passed) if members.trims && !members.is_deleted => Ok(self.stream.trim(passed)?),
+        match passed.filter(|it| *it > self.stream.trim_offset()) {
+            Some(passed) if members.trims && !members.is_deleted && self.stream.allows_expiry() => {
+                Ok(self.stream.trim(passed)?)
+            }
             _ => Ok(self.stream.trim_offset()),
         }
     }

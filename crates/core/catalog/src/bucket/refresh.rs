@@ -1,18 +1,20 @@
 //! Brings metadata that was restored from a backup up to date with the topics, users, ACLs and schemas in the bucket
 //! (docs/design/ownership.md#catching-up). The streams' records then catch up with their logs when their shard opens.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use thetis_meta::{Condition, Guard, Key, KeyRange, MetaStore, Write, pages, write_all};
+use thetis_meta::{Component, Condition, Guard, Key, KeyRange, MetaStore, Write, pages, write_all};
 use thetis_object::ObjectStore;
+use thetis_stream::rebuild::own_stream;
 use thetis_stream::{Lifecycle, NewStream, StreamRecord, StreamSpec};
-use thetis_types::{Head, Offset};
+use thetis_types::{Durability, Head, Offset, StreamId};
 
 use super::kept::{self, Records};
 use super::missed;
 use super::series::{Saved, Scope};
 use crate::config::Defaults;
 use crate::record::{TopicId, TopicRecord, topic_key};
+use crate::restored::damaged_backup_key;
 use crate::shard_key;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -36,10 +38,12 @@ pub fn refresh(
         Some(Scope::Cluster) => saved.take_topics()?,
         _ => super::topics(objects)?.0,
     };
-    let mut writes = topic_writes(topics, meta, defaults)?;
+    let own = own_writes(&saved.records, &topics, meta, defaults)?;
+    let mut writes = [topic_writes(topics, meta, defaults)?, own].concat();
     // A backup that lacks changes may be older than the metadata.
     if let Some((object, why)) = saved.flawed.first() {
         tracing::error!(%object, why, "the bucket's backup is damaged; users, ACLs and schemas stay as they were restored");
+        writes.push(Write::put(damaged_backup_key(), ""));
     } else if saved.scope.is_some() {
         for prefix in kept::refreshed() {
             writes.extend(differences(&read(meta, prefix.clone())?, &saved.records, &prefix));
@@ -85,10 +89,8 @@ fn topic_writes(
         let mut streams = Vec::new();
         for (index, (id, spec)) in topic.streams(defaults)?.into_iter().enumerate() {
             let end = Offset(topic.segments.get(index).map_or(0, |it| it.start));
-            let new =
-                NewStream::of(id, &StreamSpec { after: Head { end, ..Head::default() }, ..spec });
-            let write = new.write().only_if(Condition::Absent);
-            let write = Write { key: shard_key(id.shard()).join(&write.key), ..write };
+            let write =
+                creation(id, &StreamSpec { after: Head { end, ..Head::default() }, ..spec });
             streams.extend(old.is_none_or(|old| !old.partitions.contains(&id.0)).then_some(write));
         }
         if old.is_some() || !is_deleted(&streams, meta)? {
@@ -97,6 +99,44 @@ fn topic_writes(
         }
     }
     Ok(writes)
+}
+
+/// Names the logs of cursors and the compacted views that were created after the backup.
+fn own_writes(
+    saved: &Records,
+    topics: &[TopicRecord],
+    meta: &dyn MetaStore,
+    defaults: &Defaults,
+) -> Result<Vec<Write>, Failure> {
+    let partitions = BTreeSet::from_iter(topics.iter().flat_map(|it| &it.partitions));
+    let mut writes = Vec::new();
+    for (key, value) in saved {
+        let Some((id, mut spec)) = own_stream(key, value, defaults.typed().profile) else {
+            continue;
+        };
+        let has_record = |id| meta.get(&creation(id, &spec).key).map(|it| it.is_some());
+        if has_record(id)? {
+            continue;
+        }
+        if let [.., Component::Number(source), _] = key.components()[..] {
+            // Compaction would delete the view of a part that the metadata lacks.
+            if !partitions.contains(&source) && !has_record(StreamId(source))? {
+                continue;
+            }
+            spec.durability = Some(Durability::Disk);
+        }
+        let old = meta.get(key)?.and_then(|it| own_stream(key, &it.value, spec.profile));
+        if old.is_none_or(|(old, _)| old < id) {
+            writes.extend([creation(id, &spec), Write::put(key.clone(), value.clone())]);
+        }
+    }
+    Ok(writes)
+}
+
+/// Creates the record of a stream that has none.
+fn creation(id: StreamId, spec: &StreamSpec) -> Write {
+    let write = NewStream::of(id, spec).write().only_if(Condition::Absent);
+    Write { key: shard_key(id.shard()).join(&write.key), ..write }
 }
 
 /// Whether the bucket has missed that the topic grew.

@@ -33,7 +33,9 @@ fn is_on_disk(stream: &Stream) -> bool {
 }
 
 fn purge_or_report(stream: &Stream, before: Offset) {
-    if let Err(error) = stream.purge(before) {
+    if stream.allows_expiry()
+        && let Err(error) = stream.purge(before)
+    {
         jobs::delayed(stream.id(), error);
     }
 }
@@ -110,10 +112,12 @@ impl Catalog {
             else {
                 continue;
             };
-            if kept.until_ms <= store.believed_ms() {
-                self.purge_unasked(kept, None);
-            } else if !fits {
-                self.purge_unasked(kept, Some("there is no room for more partitions"));
+            let is_early = kept.until_ms > store.believed_ms();
+            if (!is_early || !fits) && store.restore_hold().allows_deletion() {
+                self.purge_unasked(
+                    kept,
+                    is_early.then_some("there is no room for more partitions"),
+                );
             }
         }
         for store in self.stores() {
@@ -175,7 +179,7 @@ impl Catalog {
             // A single large file is no trend.
             let ahead = fallen.min(had_fallen).saturating_mul(LOOKS_AHEAD);
             let lacking = store.lacking_bytes(SHORT_RESERVES, ahead);
-            if lacking > 0 {
+            if lacking > 0 && store.restore_hold().allows_deletion() {
                 let freed = purge_oldest_records(store, lacking);
                 let rest = store.lacking_bytes(TOPIC_RESERVES, ahead).saturating_sub(freed);
                 // Half of the margin is used up.

@@ -1,5 +1,7 @@
 //! Deleted records that can be restored: until when they are hidden, and bringing them back together with their compacted view.
 
+use std::sync::atomic::Ordering;
+
 use thetis_stream::{Stream, StreamError};
 use thetis_types::{Offset, OffsetRange};
 
@@ -59,6 +61,7 @@ impl Catalog {
         self.await_trims();
         let view = self.compacted_view(stream)?;
         view.iter().chain([stream]).try_for_each(|it| it.restore(from))?;
+        self.restores.undone_trims.fetch_add(1, Ordering::Relaxed);
         // A view that began after the trim lacks these records, and has none that the partition lacks. It begins again.
         if view.is_some_and(|it| it.kept_from() > stream.trim_offset())
             && let Some(store) = self.shards.store(stream.part().shard())

@@ -154,7 +154,7 @@ impl Stream {
     /// Event: metadata says that the stream goes on in another part.
     pub fn leave(&self) {
         self.set_presence(Presence::Gone);
-        self.lane.shared.engines.note_ended(self.part());
+        self.lane.shared.engines.note(crate::Note::Ended(self.part()));
     }
 }
 

@@ -16,6 +16,12 @@ use crate::store::{Shared, stream_key};
 type Cut<'a> = (&'a Stream, Offset, Option<i64>);
 
 impl Stream {
+    /// See [`RestoreHold::allows_deletion`](crate::RestoreHold::allows_deletion).
+    #[must_use]
+    pub fn allows_expiry(&self) -> bool {
+        self.lane.shared.restore_hold.allows_deletion()
+    }
+
     /// [`Stream::trim_until`] for each stream, with few writes. One outcome for each, in order.
     #[must_use]
     pub fn trim_all(cuts: &[Cut<'_>]) -> Vec<Result<Offset, StreamError>> {

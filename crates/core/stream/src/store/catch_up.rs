@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use thetis_meta::{Key, KeyRange, MetaError, MetaStore, Write, pages, write_all};
-use thetis_types::{Epoch, Fault, FaultCode, Head, Home, Offset, StreamId};
+use thetis_types::{Epoch, Head, Home, Offset, StreamId};
 use thetis_wal::ownership::Behind;
 use thetis_wal::{LogId, RecoveredLog};
 
@@ -16,18 +16,6 @@ use crate::materialize::is_copied;
 use crate::record::{Lifecycle, SEGMENTS_MAX, Segment, StreamRecord};
 use crate::recover::{FoundLogs, farthest_head};
 
-/// Labels that a fault names.
-const NAMED_MAX: usize = 10;
-
-/// What the metadata still lacks after it has caught up.
-#[derive(Default)]
-pub(crate) struct Shortfall {
-    /// Streams that were sealed because their later records are elsewhere, with their labels.
-    sealed: Vec<(StreamId, String)>,
-    /// Logs that no stream has, once all streams are loaded.
-    pub(super) unknown_logs: usize,
-}
-
 /// What all engines know without the stream records.
 #[derive(Default)]
 struct Evidence {
@@ -38,7 +26,11 @@ struct Evidence {
 
 /// The record of a stream that is sealed because it was continued after the backup.
 fn overtaken_key(id: StreamId) -> Key {
-    Key::of("overtaken").number(id.0)
+    overtaken_prefix().number(id.0)
+}
+
+fn overtaken_prefix() -> Key {
+    Key::of("overtaken")
 }
 
 /// Whether a store was ever opened with `meta`, and so has had a journal. One that a recovery wrote was not.
@@ -81,7 +73,7 @@ impl Shared {
     }
 
     /// Rewrites the outdated stream records. Call it before any stream is loaded. Idempotent.
-    pub(super) fn catch_up(&self, found: &FoundLogs) -> Result<Shortfall, OpenError> {
+    pub(super) fn catch_up(&self, found: &FoundLogs) -> Result<(), OpenError> {
         let mut evidence = Evidence::default();
         for lineage in self.engines.all().map(|(_, engine)| engine.lineage()) {
             for (log, stream) in lineage.streams {
@@ -89,8 +81,9 @@ impl Shared {
             }
             evidence.ended.extend(lineage.ended);
             evidence.starts.extend(lineage.starts);
+            lineage.cursors.map_or(Ok(()), |it| self.adopt_cursors(it))?;
         }
-        let (mut shortfall, mut is_complete) = (Shortfall::default(), true);
+        let mut is_complete = true;
         for page in pages(&*self.meta, KeyRange::under(streams_key())) {
             let mut writes = Vec::new();
             for item in page? {
@@ -106,7 +99,6 @@ impl Shared {
                 }
                 let new = self.caught_up(id, &old, &evidence, found)?;
                 if new.lifecycle != old.lifecycle {
-                    shortfall.sealed.push((id, new.label.clone()));
                     writes.push(Write::put(overtaken_key(id), ""));
                 }
                 writes.extend((new != old).then(|| Write::put(stream_key(id), new.encode())));
@@ -116,7 +108,7 @@ impl Shared {
         if is_complete {
             Behind::clear(&*self.meta)?;
         }
-        Ok(shortfall)
+        Ok(())
     }
 
     fn has_engines(&self, id: StreamId, record: &StreamRecord) -> bool {
@@ -132,9 +124,8 @@ impl Shared {
         found: &FoundLogs,
     ) -> Result<StreamRecord, MetaError> {
         let chain = old.chain(id);
-        let named: BTreeSet<LogId> = chain.iter().map(|it| it.log).collect();
         let mut all = evidence.logs.get(&id).cloned().unwrap_or_default();
-        all.extend(named.iter().copied().chain([LogId(id.0)]));
+        all.extend(chain.iter().map(|it| it.log).chain([LogId(id.0)]));
         let logs = Vec::from_iter(
             all.iter().filter_map(|log| Some((home_of(*log, found)?, held(*log, found)?))),
         );
@@ -147,7 +138,13 @@ impl Shared {
             head.version = head.version.max(later.version);
             head.epoch = head.epoch.max(later.epoch);
         }
-        let is_outdated = end > head.end || segments.iter().any(|it| !named.contains(&it.log));
+        let in_objects = all.iter().any(|log| found.peek(*log, Home::Object).is_some());
+        // The record of a stream that is newer than the backup has the last profile, which its first log may not have had.
+        let is_named = |new: &Segment| {
+            chain.iter().any(|it| it.log == new.log && [it.home, Home::Object].contains(&new.home))
+        };
+        let is_outdated =
+            end > head.end || !segments.iter().all(is_named) || in_objects && !old.in_objects;
         let mut has_ended = evidence.ended.contains(&id);
         if is_outdated && segments.len() >= SEGMENTS_MAX {
             has_ended = true;
@@ -157,7 +154,7 @@ impl Shared {
             head.bytes = head.bytes.max(last.map_or(0, |(before, own)| before.saturating_add(own)));
             head.end = head.end.max(end);
             self.list_logs(id, old, &segments, &logs)?;
-            record.in_objects |= all.iter().any(|log| found.peek(*log, Home::Object).is_some());
+            record.in_objects |= in_objects;
             record.cut_earlier(from);
             // The last log may be the result of a rewrite, which takes no appends.
             let home = old.profile.home();
@@ -240,31 +237,17 @@ fn first_offset(
 }
 
 impl Store {
-    /// What the metadata lacks, if it has caught up in this opening.
-    pub(super) fn shortfall(&self) -> Option<Fault> {
-        let shortfall = self.shortfall.as_ref()?.lock();
-        // The metadata knows of a move that is older than the backup.
-        let is_current = |it: &&(StreamId, String)| self.get(it.0).is_some_and(|it| !it.has_left());
-        let sealed =
-            Vec::from_iter(shortfall.sealed.iter().filter(is_current).map(|it| it.1.as_str()));
-        let mut lacks = Vec::new();
-        if shortfall.unknown_logs > 0 {
-            let count = shortfall.unknown_logs;
-            lacks.push(format!(
-                "{count} logs belong to topics or moves that it lacks, and are kept but not served"
-            ));
-        }
-        if !sealed.is_empty() {
-            let (count, first) = (sealed.len(), sealed[..sealed.len().min(NAMED_MAX)].join(", "));
-            lacks.push(format!(
-                "{count} partitions have moved or ended since, and take no more records ({first})"
-            ));
-        }
-        let what = format!(
-            "the metadata of {} is from a backup: {}",
-            self.shared.limits.shard,
-            lacks.join("; ")
-        );
-        (!lacks.is_empty()).then(|| Fault::new(FaultCode::MetadataRestored, "metadata", what))
+    /// The parts that catching up has sealed, because their later records are elsewhere.
+    ///
+    /// # Errors
+    /// Metadata failed.
+    pub fn overtaken(&self) -> Result<Vec<StreamId>, MetaError> {
+        let all = pages(&*self.shared.meta, KeyRange::under(overtaken_prefix()));
+        let all = all.collect::<Result<Vec<_>, _>>()?.concat();
+        Ok(all
+            .iter()
+            .filter_map(|it| it.key.number_under(&overtaken_prefix()))
+            .map(StreamId)
+            .collect())
     }
 }

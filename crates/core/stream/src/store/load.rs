@@ -2,6 +2,7 @@
 //! rest in pages. Each stream is loaded exactly once, with its own logs.
 
 use std::collections::{BTreeSet, HashSet};
+use std::sync::atomic::Ordering;
 
 use thetis_meta::{Condition, Item, KeyRange, PAGE_ITEMS_MAX, Write, delete_under, write_all};
 use thetis_types::clock::EverySecond;
@@ -135,7 +136,7 @@ impl Store {
         }
         let unclaimed = unloaded.map_or_else(Vec::new, |unloaded| unloaded.logs.unclaimed());
         report.unknown = self.discard_rewritten(unclaimed)?;
-        self.shortfall.iter().for_each(|it| it.lock().unknown_logs = report.unknown.len());
+        self.shared.restore_hold.unknown_logs.store(report.unknown.len(), Ordering::Relaxed);
         let is_gone =
             |item: &Item| UNCOPIED.stream_of(&item.key).is_some_and(|id| self.get(id).is_none());
         delete_under(&*self.shared.meta, UNCOPIED.all(), is_gone)?;

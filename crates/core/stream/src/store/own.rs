@@ -5,8 +5,10 @@ use bytes::Bytes;
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Key, KeyRange, MetaError, PAGE_ITEMS_MAX, Write, write_all};
 use thetis_types::{Profile, StreamId};
+use thetis_wal::LogId;
+use thetis_wal::ownership::Note;
 
-use super::{Store, StreamSpec};
+use super::{NewStream, Shared, Store, StreamSpec, stream_key};
 use crate::error::{Refusal, StreamError};
 use crate::lane::Stream;
 
@@ -14,6 +16,7 @@ use crate::lane::Stream;
 const OWN: RecordKind = RecordKind { kind: 0x0106, schema: 1 };
 
 pub(super) const WORD: &str = "own";
+const CURSORS: &str = "cursors";
 
 pub(super) fn all() -> Key {
     Key::of(WORD)
@@ -36,6 +39,28 @@ fn failed(source: MetaError) -> StreamError {
     StreamError::Meta { stream: StreamId(0), source }
 }
 
+fn spec(name: &str, profile: Profile) -> StreamSpec {
+    StreamSpec { profile, label: format!("own/{name}"), ..StreamSpec::default() }
+}
+
+impl Shared {
+    /// Gives restored metadata the log of cursors, if that was created after the backup.
+    pub(super) fn adopt_cursors(&self, id: StreamId) -> Result<(), MetaError> {
+        let key = all().word(CURSORS);
+        if self.meta.get(&key)?.is_some() || self.meta.get(&stream_key(id))?.is_some() {
+            return Ok(());
+        }
+        let profile = if self.engines.bookkeeper.as_ref().is_some_and(|it| it.may_have(LogId(id.0)))
+        {
+            Profile::BookKeeperWalOnly
+        } else {
+            Profile::WalOnly
+        };
+        let stream = NewStream::of(id, &spec(CURSORS, profile));
+        write_all(&*self.meta, vec![stream.write(), Write::put(key, seal(id))])
+    }
+}
+
 impl Store {
     /// The internal stream with this name. Creates it with `profile` if it does not exist.
     ///
@@ -49,8 +74,11 @@ impl Store {
         if let Some(stream) = self.find_own(&key)? {
             return Ok(stream);
         }
-        let spec = StreamSpec { profile, label: format!("own/{name}"), ..StreamSpec::default() };
-        self.create_own(key, spec)
+        let stream = self.create_own(key, spec(name, profile))?;
+        if name == CURSORS {
+            self.shared.engines.note(Note::Cursors(stream.part()));
+        }
+        Ok(stream)
     }
 
     /// Whether an internal stream with this name exists.

@@ -25,6 +25,13 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .post("/cluster/remove", remove)
         .post("/cluster/elect", elect)
         .post("/cluster/upgrade", upgrade)
+        .post("/cluster/confirm-restore", confirm_restore)
+}
+
+fn confirm_restore(backend: &Backend, _: NoParameters) -> Result<serde_json::Value, Error> {
+    let shards = thetis_catalog::confirm_restore(&backend.catalog);
+    let shards = shards.map_err(|error| Error::Unavailable(format!("{error}; call again")))?;
+    Ok(serde_json::json!({ "shards": shards }))
 }
 
 /// The nodes and what they serve.

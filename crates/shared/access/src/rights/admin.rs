@@ -30,5 +30,6 @@ pub(super) const ROWS: &[Row] = &[
     row("POST /cluster/resume", &[cluster(Alter)]).changes(),
     row("POST /cluster/remove", &[cluster(Alter)]).changes(),
     row("POST /cluster/elect", &[cluster(Alter)]).changes(),
+    row("POST /cluster/confirm-restore", &[cluster(Alter)]).changes(),
     row("POST /cluster/upgrade", &[cluster(Alter)]).changes(),
 ];

@@ -104,6 +104,14 @@ impl OwnedBucket {
         self.owner.as_ref().map_or(Ok(Standing::Current), |owner| owner.standing())
     }
 
+    pub(super) fn advance(&self) {
+        let Some(owner) = &self.owner else { return };
+        owner.begin_round();
+        if let Err(error) = owner.prove() {
+            tracing::debug!(%error, "the claim on the bucket is not advanced");
+        }
+    }
+
     pub(super) fn release(&self) {
         let Some(owner) = self.owner.clone() else { return };
         let (sender, response) = mpsc::sync_channel(1);

@@ -112,6 +112,10 @@ impl Owner {
         let mut state = self.state.lock();
         let (standing, mut record, found) = self.compare()?;
         if standing == Standing::Current {
+            // The journal may have shown what this part does not.
+            if Behind::read(&*self.identity.meta()?)? == Some(Behind::Restored) {
+                self.identity.claimant.catch_up_cluster()?;
+            }
             state.record = Some(record);
             return Ok(());
         }

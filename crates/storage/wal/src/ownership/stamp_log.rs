@@ -24,6 +24,10 @@ const ROW_BYTES: usize = 17;
 const OPENINGS_MAX: usize = 16;
 /// Ended streams that are kept.
 const ENDED_MAX: usize = 1_024;
+/// Names of topics that are kept.
+pub const NAMES_MAX: usize = 1_024;
+/// Notes that wait for an entry. Beyond that, the next entry has all rows.
+const UNWRITTEN_MAX: usize = 4_096;
 /// A stamp repeats all rows once there is an entry for this many of them. That bounds both the entries that an open
 /// reads and the bytes that a stamp costs on average.
 const ROWS_PER_ENTRY: u64 = 64;
@@ -35,6 +39,19 @@ pub enum Note {
     Log(LogId, StreamId),
     /// Another part or stream continues this one.
     Ended(StreamId),
+    /// A name has another topic, or none.
+    Name(NameBinding),
+    /// This stream is the store's log of cursors.
+    Cursors(StreamId),
+}
+
+/// Which topic has a name. Both fields are [hashes](super::hash).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NameBinding {
+    /// Of the name.
+    pub name: u64,
+    /// Of the topic's id; 0 if it is deleted.
+    pub topic: u64,
 }
 
 /// What an engine knows about its logs without the stream records.
@@ -44,6 +61,8 @@ pub struct Lineage {
     pub streams: BTreeMap<LogId, StreamId>,
     /// See [`Note::Ended`].
     pub ended: Vec<StreamId>,
+    /// See [`Note::Cursors`].
+    pub cursors: Option<StreamId>,
     /// Streams with a head that ends at their trim offset.
     pub starts: Vec<(StreamId, Head)>,
 }
@@ -58,6 +77,8 @@ pub(super) struct Contents {
     /// Each with the offset of the entry that first named it, as far as that is known.
     logs: BTreeMap<LogId, (StreamId, Offset)>,
     ended: VecDeque<StreamId>,
+    names: VecDeque<NameBinding>,
+    cursors: Option<StreamId>,
     /// Notes that no entry has yet.
     unwritten: Vec<Note>,
     /// The offset of the last entry that has all rows; `None` if the next must be one.
@@ -101,6 +122,10 @@ impl StampLog {
     pub(crate) fn remember(&self, note: Note) {
         let mut contents = self.contents.lock();
         if contents.add(note, Offset(u64::MAX)) {
+            if contents.unwritten.len() >= UNWRITTEN_MAX {
+                contents.unwritten.clear();
+                contents.base = None;
+            }
             contents.unwritten.push(note);
         }
     }
@@ -127,7 +152,7 @@ impl StampLog {
         loop {
             let mut contents = self.contents.lock();
             let since_base = |base: Offset| self.end().0.saturating_sub(base.0);
-            let rows = (contents.logs.len() + contents.ended.len()) as u64;
+            let rows = (contents.logs.len() + contents.ended.len() + contents.names.len()) as u64;
             let is_full = contents.base.is_none_or(|it| since_base(it) * ROWS_PER_ENTRY >= rows);
             if let Some(at) = self.try_append(&mut contents, store, stamp, is_full, &mut backoff)? {
                 let (base, end) = (contents.base, self.end());
@@ -182,7 +207,16 @@ impl StampLog {
     pub(crate) fn lineage(&self) -> Lineage {
         let contents = self.contents.lock();
         let streams = contents.logs.iter().map(|(log, (stream, _))| (*log, *stream)).collect();
-        Lineage { streams, ended: contents.ended.iter().copied().collect(), starts: Vec::new() }
+        Lineage {
+            streams,
+            ended: contents.ended.iter().copied().collect(),
+            cursors: contents.cursors,
+            starts: Vec::new(),
+        }
+    }
+
+    pub(crate) fn names(&self) -> Vec<NameBinding> {
+        self.contents.lock().names.iter().copied().collect()
     }
 
     /// The logs that entries from `offset` on have named.
@@ -221,6 +255,17 @@ impl Contents {
                 self.ended.drain(..self.ended.len().saturating_sub(ENDED_MAX));
                 true
             }
+            Note::Name(binding) => {
+                match self.names.iter().position(|it| it.name == binding.name) {
+                    Some(place) if self.names[place] == binding => return false,
+                    Some(place) => drop(self.names.remove(place)),
+                    None if self.names.len() >= NAMES_MAX => drop(self.names.pop_front()),
+                    None => {}
+                }
+                self.names.push_back(binding);
+                true
+            }
+            Note::Cursors(stream) => self.cursors.replace(stream) != Some(stream),
         }
     }
 
@@ -243,6 +288,8 @@ impl Contents {
                 (1, generation, opening) => self.add_stamp(Stamp { generation, opening }),
                 (2, log, stream) => drop(self.add(Note::Log(LogId(log), StreamId(stream)), at)),
                 (3, stream, _) => drop(self.add(Note::Ended(StreamId(stream)), at)),
+                (4, name, topic) => drop(self.add(Note::Name(NameBinding { name, topic }), at)),
+                (5, stream, _) => drop(self.add(Note::Cursors(StreamId(stream)), at)),
                 _ => {}
             }
         }
@@ -258,6 +305,8 @@ impl Contents {
         let row = |note: Note| match note {
             Note::Log(log, stream) => (2, log.0, stream.0),
             Note::Ended(stream) => (3, stream.0, 0),
+            Note::Name(NameBinding { name, topic }) => (4, name, topic),
+            Note::Cursors(stream) => (5, stream.0, 0),
         };
         let mut rows = Vec::new();
         if is_full {
@@ -265,6 +314,8 @@ impl Contents {
             rows.extend(earlier.map(|it| (1, it.generation, it.opening)));
             rows.extend(self.logs.iter().map(|(log, (stream, _))| row(Note::Log(*log, *stream))));
             rows.extend(self.ended.iter().map(|stream| row(Note::Ended(*stream))));
+            rows.extend(self.names.iter().map(|binding| row(Note::Name(*binding))));
+            rows.extend(self.cursors.map(|stream| row(Note::Cursors(stream))));
         } else {
             rows.extend(self.unwritten.iter().copied().map(row));
         }

@@ -139,13 +139,13 @@ impl Stamps {
         Ok(stamps)
     }
 
-    /// Stamps the journal if it has changed since the last stamp, or if `is_last`. A failure is left to the next call:
+    /// Stamps the journal if it has changed since the last stamp, or if `is_forced` and it is in use. A failure is left to the next call:
     /// a store without room or without metadata must still be read, and reclaim its space.
-    pub(crate) fn advance(&self, log: &StampLog, is_last: bool) {
+    pub(crate) fn advance(&self, log: &StampLog, is_forced: bool) {
         let mut state = self.state.lock();
         let now = self.identity.clock.monotonic();
         let has_changed = state.flushed != Some(log.journal().flushed());
-        let is_due = match is_last {
+        let is_due = match is_forced {
             true => has_changed || log.end() > Offset(0),
             false => has_changed && state.at.is_none_or(|at| now >= at + STAMP_EVERY_MIN),
         };
@@ -156,6 +156,7 @@ impl Stamps {
         match self.stamp(log, &mut state.record) {
             Ok(()) => state.flushed = Some(log.journal().flushed()),
             Err(error) => {
+                state.flushed = None;
                 tracing::debug!(%error, engine = self.engine, "the journal is not stamped")
             }
         }

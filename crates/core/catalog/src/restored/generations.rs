@@ -1,0 +1,74 @@
+//! Advances the stores' generations after changes of topics, settings, rights and schemas. Otherwise a snapshot of the
+//! metadata from before such a change would look current after a crash, if no record was written in between.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use thetis_meta::{Key, MetaError, Watch};
+use thetis_types::{ShardId, jobs};
+
+use crate::{Catalog, places_key};
+
+/// The state of the job `generations`.
+#[derive(Default)]
+pub(crate) struct GenerationJob {
+    watches: Vec<Watch>,
+    /// Counts the steps that have found a change.
+    changes: u64,
+    /// For each engine of each shard, the changes that its generation covers.
+    covered: BTreeMap<(ShardId, &'static str), Arc<AtomicU64>>,
+}
+
+impl GenerationJob {
+    /// Does no I/O while nothing changes.
+    pub(crate) fn step(&mut self, catalog: &Catalog) -> Result<(), MetaError> {
+        self.watch(catalog)?;
+        let changed =
+            self.watches.iter().filter(|it| it.take_keys().is_none_or(|keys| !keys.is_empty()));
+        self.changes += u64::from(changed.count() > 0);
+        let changes = self.changes + catalog.restores.undone_trims.load(Ordering::Relaxed);
+        let first = catalog.view().shards.keys().next().copied().unwrap_or(ShardId(0));
+        let (mut before, mut parts) = (std::mem::take(&mut self.covered), Vec::new());
+        for store in catalog.stores() {
+            let (shard, engines) = (store.limits().shard, store.engines().clone());
+            // Starting nodes look only at the first shard's claim. A node that runs alone needs only its journal.
+            let objects = engines.objects.filter(|_| shard == first && catalog.is_clustered());
+            let all = [
+                ("journal", engines.journal),
+                ("ledgers", engines.bookkeeper),
+                ("bucket", objects),
+            ];
+            for (name, engine) in all {
+                let covered = before.remove(&(shard, name)).unwrap_or_default();
+                self.covered.insert((shard, name), Arc::clone(&covered));
+                if let Some(engine) = engine.filter(|_| covered.load(Ordering::Relaxed) < changes) {
+                    parts.push((format!("the {name} of {shard}"), move || {
+                        engine.advance_generation();
+                        covered.store(changes, Ordering::Relaxed);
+                    }));
+                }
+            }
+        }
+        jobs::each(parts);
+        Ok(())
+    }
+
+    /// Opens the watches that are not open yet.
+    fn watch(&mut self, catalog: &Catalog) -> Result<(), MetaError> {
+        let prefixes = [
+            Key::of("topic"),
+            Key::of("topic-defaults"),
+            places_key(),
+            Key::of("access"),
+            Key::of("schema").word("subject"),
+            Key::of("pulsar").word("policies"),
+        ];
+        for prefix in &prefixes[self.watches.len()..] {
+            let watch = catalog.environment().meta.watch(prefix)?;
+            let _unknown = watch.take_keys();
+            self.watches.push(watch);
+        }
+        Ok(())
+    }
+}
