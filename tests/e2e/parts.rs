@@ -16,7 +16,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 use thetis_e2e::say;
-use thetis_e2e::wait::eventually;
+use thetis_e2e::wait::{eventually, such_that};
 
 use embedded::Embedded;
 use nodes::{Nodes, Shape};
@@ -355,6 +355,41 @@ fn of_three_nodes_with_raft() {
 #[ignore = "ci: nightly, etcd"]
 fn of_three_nodes_with_etcd() {
     play_all(|| Nodes::new(Shape::Etcd), &[Part::Etcd], |_| true);
+}
+
+/// Each partition passes through all shards after the backup. Then the cluster outgrows that backup.
+#[test]
+#[ignore = "ci: nightly, etcd"]
+fn restored_metadata_follows_moves_and_is_refused_without_a_shard() {
+    let mut own = Witness::new(Nodes::new(Shape::Etcd), "own");
+    let shelf = TempDir::new().unwrap();
+    let backup = shelf.path().join("etcd");
+    let restore = |nodes: &mut Nodes| {
+        nodes.stop(false);
+        nodes.with_files(Part::Etcd, |files| {
+            remove(&files[0]);
+            copy(&backup, &files[0]);
+        });
+        nodes.start();
+    };
+    own.subject.stop(false);
+    own.subject.with_files(Part::Etcd, |files| copy(&files[0], &backup));
+    own.subject.start();
+    for target in ["1", "2 --drain", "3", "1"] {
+        own.subject.move_all(target);
+        own.write(None);
+    }
+    restore(&mut own.subject);
+    own.write(None);
+    own.check(None);
+
+    own.subject.add_node();
+    own.subject.move_all("4");
+    own.write(None);
+    restore(&mut own.subject);
+    eventually("the backup is refused", || {
+        such_that(own.subject.complaints(), |it| it.contains("a backup that lacks"))
+    });
 }
 
 /// Two cells of the nightly tests, for each change.

@@ -19,8 +19,8 @@ fn the_first_subscription_comes_back_and_compaction_waits() {
         let builder = Server::builder().listen(&[Admin, Pulsar]).flags(flags);
         let mut node = builder.flags(["--maintenance-interval=200ms"]).start();
         let (file, backup) = (node.data().unwrap().join("meta.redb"), home.path().join("backup"));
-        node.await_command("topic create orders");
-        node.await_command("topic create prices --set cleanup.policy=compact");
+        node.connect().create_topic("orders", 1, &[]);
+        node.connect().create_topic("prices", 1, &[("cleanup.policy", "compact")]);
         node.stop(Stop::Term);
         fs::copy(&file, &backup).unwrap();
         node.start_again();
@@ -31,6 +31,7 @@ fn the_first_subscription_comes_back_and_compaction_waits() {
         node.start_again();
         Driver::python("restored_subscription.py", &[node.pulsar(), "check"]).finish();
         node.await_health("records are due for deletion");
+        assert!(node.await_command("cluster confirm-restore --dry-run").contains("would"));
         assert!(node.await_command("cluster confirm-restore").contains("is confirmed"));
         node.await_health(r#""status":"ok""#);
         assert!(node.await_command("cluster confirm-restore").contains("no restore"));

@@ -55,7 +55,7 @@ enum Command {
 First read `thetis health`, and repeat what was changed since the backup: a longer retention, a restored \
 topic or trim, removed users and ACLs. Afterwards retention, compaction and grace periods delete by the \
 settings as they are, and a topic that the backup lacks can be created again, at offset 0.")]
-    ConfirmRestore(StatusArgs),
+    ConfirmRestore(ConfirmRestoreArgs),
 }
 
 #[derive(Args, Debug)]
@@ -93,6 +93,18 @@ struct RemoveArgs {
 #[derive(Args, Debug)]
 struct UpgradeArgs {
     /// Show the level that the cluster would have, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Print one line of JSON.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+#[derive(Args, Debug)]
+struct ConfirmRestoreArgs {
+    /// Show whether there is a restore to confirm, and change nothing.
     #[arg(long)]
     dry_run: bool,
     /// Print one line of JSON.
@@ -214,13 +226,18 @@ fn upgrade(config: Option<&Path>, args: &UpgradeArgs) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-fn confirm_restore(config: Option<&Path>, args: &StatusArgs) -> Result<Exit, Failure> {
-    let confirmed: serde_json::Value = args.admin.node(config)?.post("/cluster/confirm-restore")?;
-    let text = match confirmed["shards"].as_u64() {
+fn confirm_restore(config: Option<&Path>, args: &ConfirmRestoreArgs) -> Result<Exit, Failure> {
+    const PATH: &str = "/cluster/confirm-restore";
+    let node = args.admin.node(config)?;
+    let found: serde_json::Value = if args.dry_run { node.get(PATH)? } else { node.post(PATH)? };
+    let text = match found["shards"].as_u64() {
         Some(0) => "there is no restore to confirm",
+        _ if args.dry_run => {
+            "would confirm the restore; `thetis health` shows what the metadata lacks"
+        }
         _ => "the restore is confirmed; records expire again",
     };
-    finish(args.json, &confirmed, text)
+    finish(args.json, &json!({ "shards": found["shards"], "dry_run": args.dry_run }), text)
 }
 
 fn elect(config: Option<&Path>, args: &ElectArgs) -> Result<Exit, Failure> {

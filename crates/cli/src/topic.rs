@@ -334,7 +334,7 @@ fn tables(described: Described<'_>) -> String {
         let state = row.closed?;
         let why = match state.starts_with("copy") {
             true => "only its link writes to it",
-            false => "a Pulsar producer, command or quota has closed it",
+            false => "a Pulsar producer, command or quota has closed it, or restored metadata has",
         };
         Some([name, state, why.to_owned()])
     });

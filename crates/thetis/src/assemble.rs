@@ -13,7 +13,7 @@ use std::thread;
 use std::time::Duration;
 
 use thetis_catalog::bucket::backup::Backup;
-use thetis_catalog::bucket::refresh::refresh;
+use thetis_catalog::bucket::refresh::{RefreshOptions, refresh};
 use thetis_catalog::bucket::series::Scope;
 use thetis_catalog::{Catalog, Defaults};
 use thetis_journal::{OpenError, OsDisk, Recovery};
@@ -120,7 +120,13 @@ fn open_objects(
     let bucket = OwnedBucket::open(objects.store, identity)?;
     let store = bucket.store.clone();
     if Behind::read(&**meta)? == Some(Behind::Restored) {
-        refresh(&*store, &**meta, defaults, None).map_err(|cause| {
+        let options = RefreshOptions {
+            defaults,
+            guard: None,
+            now_ms: clock.wall_ms(),
+            gives_up_shards: false,
+        };
+        refresh(&*store, &**meta, &options).map_err(|cause| {
             OwnershipError::unavailable(format!(
                 "the metadata is from a backup, and cannot catch up: {cause}"
             ))

@@ -299,7 +299,7 @@ impl Thetis {
     /// The metadata store failed: call again.
     pub fn confirm_restore(&self) -> Result<bool, Error> {
         self.readers.check_process()?;
-        Ok(thetis_catalog::confirm_restore(&self.catalog)? > 0)
+        Ok(!thetis_catalog::confirm_restore(&self.catalog)?.is_empty())
     }
 
     /// Flushes all records and reader positions to disk and closes the journal. Remaining clones and streams

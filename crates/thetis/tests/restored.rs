@@ -517,7 +517,9 @@ fn segments_that_filled_since_are_no_fault() {
     let site = Site::new("WAL_SYNC_OBJECT");
     assert_eq!(faults(&site.restore_between(create, roll_over)), [FaultCode::RestoreUnconfirmed]);
     let site = Site::new("WAL_ONLY");
-    assert!(report(&site.restore_between(create, roll_over)).contains("no more records (lines)"));
+    let thetis = site.restore_between(create, roll_over);
+    thetis.confirm_restore().unwrap();
+    assert!(report(&thetis).contains("no more records (lines)"));
 }
 
 #[test]
@@ -529,4 +531,45 @@ fn a_damaged_backup_in_the_bucket_is_a_fault() {
         std::fs::write(series.map(|it| it.unwrap().path()).max().unwrap(), "damaged").unwrap();
     };
     assert!(report(&site.restore_between(|_| (), damage)).contains("backup is damaged"));
+}
+
+#[test]
+fn a_later_trim_and_a_later_deletion_can_still_be_undone() {
+    let keep = |thetis: &Thetis| configure(thetis, "thetis.undo.ms", "86400000");
+    let site = Site::new("OBJECT_WAL_SYNC_OBJECT");
+    let thetis =
+        site.restore_between(keep, |it| _ = it.stream("orders").unwrap().trim(Offset(8)).unwrap());
+    assert_eq!(thetis.stream("orders").unwrap().start(), Offset(8));
+    let topic = thetis.catalog().get("orders").unwrap();
+    thetis.catalog().restore_records(topic.partition(0).unwrap(), Offset(0)).unwrap();
+    check(&thetis, "orders", 0..10);
+
+    let site = Site::new("OBJECT_WAL_SYNC_OBJECT");
+    let thetis = site.restore_between(keep, |thetis| {
+        thetis.delete("orders").unwrap();
+        append(thetis, "orders", 0..1);
+    });
+    let how = thetis_catalog::Restoring { replaces: true, accepts_acls: false };
+    thetis.catalog().restore(&thetis.catalog().kept_topics()[0], how).unwrap();
+    check(&thetis, "orders", 0..10);
+}
+
+#[test]
+fn a_later_view_and_seal_come_back_and_later_partitions_do_not_begin_again() {
+    let first = |it: &Thetis| it.catalog().get("orders").unwrap().partition(0).unwrap().clone();
+    let change = |thetis: &Thetis| {
+        let stream = first(thetis);
+        thetis.catalog().store().create_view(stream.part(), stream.profile()).unwrap();
+        stream.seal().unwrap();
+        thetis.catalog().add_partitions("orders", 2).unwrap();
+        thetis.partition("orders", 1).unwrap().unwrap().append("later").unwrap();
+    };
+    let site = Site::new("WAL_ONLY");
+    let thetis = site.restore_between(|_| (), change);
+    assert!(thetis.catalog().compacted_view(&first(&thetis)).unwrap().is_some());
+    assert!(thetis.stream("orders").unwrap().append("after the seal").is_err());
+    assert!(thetis.catalog().add_partitions("orders", 2).is_err());
+    thetis.confirm_restore().unwrap();
+    thetis.catalog().add_partitions("orders", 2).unwrap();
+    assert_eq!(faults(&thetis), []);
 }

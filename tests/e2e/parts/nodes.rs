@@ -70,6 +70,18 @@ impl Nodes {
         new
     }
 
+    /// Only with etcd.
+    pub(super) fn add_node(&mut self) {
+        self.nodes.push(self.builder.clone().listen(&[Peer]).start());
+    }
+
+    /// `target` is the number of a node, and further flags.
+    pub(super) fn move_all(&self, target: &str) {
+        for topic in self.topics() {
+            self.nodes[0].await_command(&format!("cluster move {topic} --to {target}"));
+        }
+    }
+
     fn connections(&self) -> impl Iterator<Item = Connection> {
         let running = self.nodes.iter().filter(|it| it.is_running());
         running

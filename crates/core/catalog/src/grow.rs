@@ -47,6 +47,7 @@ impl Catalog {
     /// Returns the grown topic, and how many partitions it had.
     fn grow(&self, name: &str, total: u32) -> Result<(Arc<Topic>, u32), CatalogError> {
         let topic = self.check_growth(name, total)?;
+        crate::restored::names::check_growth(&*self.environment().meta, name)?;
         let have = topic.partition_count();
         admit(&self.shards, topic.configs())?;
         let specs: Vec<StreamSpec> =

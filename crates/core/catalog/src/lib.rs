@@ -114,7 +114,7 @@ pub use partition::{Partition, Partitions, Segments};
 pub use record::{Format, TopicId, TopicRecord, TopicSegment};
 use record::{record_at, topic_key};
 pub use replicas::{REPLICAS_MAX, ReplicaError, ShardReplicas};
-pub use restored::confirm_restore;
+pub use restored::{confirm_restore, restored_shards};
 pub use retain::{Held, HeldRecords, Holder, Outlook, Passed, Threat, start_of_last};
 pub use retention::{Retention, RetentionPolicies, RetentionPolicy};
 pub use roles::MinInSync;

@@ -8,21 +8,27 @@ pub(crate) mod names;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 
+use thetis_meta::record::RecordKind;
 use thetis_meta::{Key, MetaError, Write, delete_under, write_all};
 use thetis_stream::{RestoreHold, Store};
 use thetis_types::sync::quiet::Mutex;
 use thetis_types::{Fault, FaultCode, ShardId};
 
-use crate::{Catalog, CatalogError, Topic, shard_key};
+use crate::{Catalog, CatalogError, Topic, TopicId, shard_key};
 
 /// Topics of one kind that a fault names.
 const NAMED_MAX: usize = 10;
+
+/// The envelope of the lowest id that a new schema may get.
+const FIRST_SCHEMA_ID: RecordKind = RecordKind { kind: 0x0213, schema: 1 };
 
 /// What a catalog keeps in memory for this module.
 #[derive(Default)]
 pub(crate) struct Restores {
     /// For each shard, what its restored metadata lacked when it opened, in words.
     findings: Mutex<BTreeMap<ShardId, Vec<String>>>,
+    /// For each shard, the topics that take no records because of a restore. A confirmation does not change that.
+    stranded: Mutex<BTreeMap<ShardId, Vec<TopicId>>>,
     /// Counts the trims that were undone here. No record that `generations` watches shows them.
     pub(crate) undone_trims: AtomicU64,
 }
@@ -44,72 +50,102 @@ pub(crate) fn examine(catalog: &Catalog, store: &Store) -> Result<(), CatalogErr
     if !catalog.is_clustered() && hold.unknown_logs() > 0 && !differences.missing.is_empty() {
         hold.begin()?;
     }
+    let stranded = stranded(catalog, store)?;
+    catalog.restores.stranded.lock().insert(store.limits().shard, stranded);
     if !hold.is_active() {
         differences.accept(store);
         return Ok(());
     }
     differences.protect(catalog, store)?;
-    let found = findings(catalog, store, &differences)?;
+    let mut found = Vec::from_iter(note_lost_changes(catalog, store)?);
+    found.extend(findings(catalog, store, &differences));
     catalog.restores.findings.lock().insert(store.limits().shard, found);
     Ok(())
 }
 
-fn findings(
-    catalog: &Catalog,
-    store: &Store,
-    differences: &names::Differences,
-) -> Result<Vec<String>, MetaError> {
-    const LOST: &str =
-        "later changes of settings, users, ACLs, schemas and Pulsar's transactions are lost";
-    let mut found = Vec::new();
-    if store.engines().objects.is_none() {
-        found.push(LOST.to_owned());
-    } else if catalog.environment().meta.get(&damaged_backup_key())?.is_some() {
-        found.push(format!("the bucket's backup is damaged, so {LOST}"));
-    }
-    if let count @ 1.. = differences.missing.len() {
-        found.push(format!("it lacks {count} topics, whose names are reserved"));
-    }
-    if let count @ 1.. = store.restore_hold().unknown_logs() {
-        found.push(format!("{count} logs that it does not know are kept but not served"));
-    }
-    let (topics, overtaken) =
-        (Vec::from_iter(catalog.topics.read().iter().cloned()), store.overtaken()?);
-    let mut list = |what: &str, applies: &dyn Fn(&Topic) -> bool| {
-        let names = Vec::from_iter(topics.iter().filter(|it| applies(it)).map(|it| &it.name[..]));
-        let first = names[..names.len().min(NAMED_MAX)].join(", ");
-        found.extend(
-            (!names.is_empty()).then(|| format!("{} topics {what} ({first})", names.len())),
-        );
+/// If no bucket has supplied the changes since the backup, says so, and keeps the ids of lost schemas from being used again.
+fn note_lost_changes(catalog: &Catalog, store: &Store) -> Result<Option<String>, MetaError> {
+    let meta = &*catalog.environment().meta;
+    let cause = match store.engines().objects {
+        None => "there is no bucket",
+        Some(_) if meta.get(&damaged_backup_key())?.is_some() => "the bucket's backup is damaged",
+        Some(_) => return Ok(None),
     };
-    list("were deleted since, and may lack records", &|it| differences.deleted.contains(&it.id));
-    list("were replaced since by others of their names", &|it| {
-        differences.replaced.contains(&it.id)
-    });
-    list("have moved or gone on in another segment since, and take no more records", &|topic| {
-        // Only the last segment would take any.
+    // Minutes since 1970: far above the ids in use, and higher at each restore.
+    let first = u32::try_from(store.stamp_ms() / 60_000).unwrap_or(0);
+    let key = Key::of("schema").word("first-id");
+    write_all(meta, vec![Write::put(key, FIRST_SCHEMA_ID.seal(&first.to_le_bytes()))])?;
+    Ok(Some(format!(
+        "{cause}, so later changes of settings, users, ACLs, schemas and Pulsar's transactions are lost"
+    )))
+}
+
+/// The topics with a partition here that catching up has sealed, because it went on elsewhere.
+fn stranded(catalog: &Catalog, store: &Store) -> Result<Vec<TopicId>, MetaError> {
+    let overtaken = store.overtaken()?;
+    let is_stranded = |topic: &Topic| {
+        // Only the last segment would take records.
         let closed = topic.segments().map_or(0, |it| it.all().len().saturating_sub(1));
         let mut open = topic.partitions.iter().skip(closed).filter_map(|it| it.here());
         open.any(|it| overtaken.binary_search(&it.part()).is_ok())
-    });
-    list("have trims that may have been undone since", &|topic| {
-        topic.here().any(|it| it.part().shard() == store.limits().shard && !it.hidden().is_empty())
-    });
-    Ok(found)
+    };
+    Ok(catalog.topics.read().iter().filter(|it| is_stranded(it)).map(|it| it.id).collect())
 }
 
-/// The fault of a store whose restore is not confirmed. Does no I/O.
+/// A clause about those of `topics` that exist, if any does.
+fn clause(
+    catalog: &Catalog,
+    topics: impl IntoIterator<Item = TopicId>,
+    what: &str,
+) -> Option<String> {
+    let topics = Vec::from_iter(topics.into_iter().filter_map(|it| catalog.get_by_id(it)));
+    let names = Vec::from_iter(topics.iter().take(NAMED_MAX).map(|it| &it.name[..])).join(", ");
+    (!topics.is_empty()).then(|| format!("{} topics {what} ({names})", topics.len()))
+}
+
+fn findings(catalog: &Catalog, store: &Store, differences: &names::Differences) -> Vec<String> {
+    let (missing, unknown) = (differences.missing.len(), store.restore_hold().unknown_logs());
+    let (topics, view) = (Vec::from_iter(catalog.topics.read().iter().cloned()), catalog.view());
+    let trimmed = topics.iter().filter(|topic| {
+        topic.here().any(|it| it.part().shard() == store.limits().shard && !it.hidden().is_empty())
+    });
+    let unplaced = topics.iter().filter(|topic| {
+        let mut shards = topic.partitions.iter().map(|it| catalog.shards.places.shard_of(it.id()));
+        catalog.is_clustered() && shards.any(|it| !view.shards.contains_key(&it))
+    });
+    let found = [
+        (missing > 0).then(|| format!("it lacks {missing} topics, whose names are reserved")),
+        (unknown > 0)
+            .then(|| format!("{unknown} logs that it does not know are kept but not served")),
+        clause(catalog, differences.deleted.clone(), "were deleted since, and may lack records"),
+        clause(
+            catalog,
+            differences.replaced.clone(),
+            "were replaced since by others of their names",
+        ),
+        clause(catalog, trimmed.map(|it| it.id), "have trims that may have been undone since"),
+        clause(catalog, unplaced.map(|it| it.id), "have partitions in shards that it lacks"),
+    ];
+    found.into_iter().flatten().collect()
+}
+
+/// The fault of a store whose metadata is from a backup. Does no I/O.
 pub(crate) fn fault(catalog: &Catalog, store: &Store) -> Option<Fault> {
     let (hold, shard) = (store.restore_hold(), store.limits().shard);
-    if !hold.is_active() {
-        return None;
+    let stranded = catalog.restores.stranded.lock().get(&shard).cloned().unwrap_or_default();
+    let what = "have moved or gone on in another segment since, must be copied and deleted, and take no more records";
+    let mut found = Vec::from_iter(clause(catalog, stranded, what));
+    if hold.is_active() {
+        found.extend(catalog.restores.findings.lock().get(&shard).cloned().unwrap_or_default());
+        found.extend(hold.is_deletion_waiting().then(|| "records are due for deletion".to_owned()));
     }
-    let mut found = catalog.restores.findings.lock().get(&shard).cloned().unwrap_or_default();
-    found.extend(hold.is_deletion_waiting().then(|| "records are due for deletion".to_owned()));
     let code =
         if found.is_empty() { FaultCode::RestoreUnconfirmed } else { FaultCode::MetadataRestored };
-    found.insert(0, format!("the metadata of {shard} is from a backup, so nothing expires until the restore is confirmed"));
-    Some(Fault::new(code, "metadata", found.join("; ")))
+    found.extend(hold.is_active().then(|| {
+        "readers of the text protocol and the library are where they were then; nothing expires until the restore is confirmed".to_owned()
+    }));
+    let what = || format!("the metadata of {shard} is from a backup: {}", found.join("; "));
+    (!found.is_empty()).then(|| Fault::new(code, "metadata", what()))
 }
 
 /// Ends the holds of this node's stores if their restore was confirmed. Does no I/O without a hold.
@@ -123,25 +159,37 @@ pub(crate) fn follow_confirmation(catalog: &Catalog) -> Result<(), CatalogError>
     Ok(())
 }
 
-/// Accepts restored metadata as it is now: records expire again by its settings, and all names can be used. Returns how many
-/// shards were waiting for that. Other nodes follow within a second. Blocks.
+/// The shards whose restore is not confirmed. Blocks.
 ///
 /// # Errors
-/// Metadata failed; call again.
-pub fn confirm_restore(catalog: &Catalog) -> Result<usize, CatalogError> {
+/// Metadata failed.
+pub fn restored_shards(catalog: &Catalog) -> Result<Vec<ShardId>, CatalogError> {
     catalog.loading.wait_for(|| None::<()>);
-    let meta = &*catalog.environment().meta;
-    let mut writes = Vec::new();
     let shards = match catalog.is_clustered() {
         true => catalog.view().shards.keys().copied().collect(),
         false => vec![ShardId(0)],
     };
-    for key in shards.into_iter().map(|it| shard_key(it).join(&RestoreHold::key())) {
-        writes.extend(meta.get(&key)?.map(|_| Write::delete(key)));
+    let mut restored = Vec::new();
+    for shard in shards {
+        restored.extend(catalog.environment().meta.get(&hold_key(shard))?.map(|_| shard));
     }
-    let count = writes.len();
+    Ok(restored)
+}
+
+fn hold_key(shard: ShardId) -> Key {
+    shard_key(shard).join(&RestoreHold::key())
+}
+
+/// Accepts restored metadata as it is now: records expire again by its settings, and all names can be used. Returns the
+/// shards that were waiting for that. Other nodes follow within a second. Blocks.
+///
+/// # Errors
+/// Metadata failed; call again.
+pub fn confirm_restore(catalog: &Catalog) -> Result<Vec<ShardId>, CatalogError> {
+    let shards = restored_shards(catalog)?;
+    let meta = &*catalog.environment().meta;
     // CRASH: the holds go last, so the fault stays until all is done.
     delete_under(meta, prefix(), |_| true)?;
-    write_all(meta, writes)?;
-    follow_confirmation(catalog).map(|()| count)
+    write_all(meta, shards.iter().map(|it| Write::delete(hold_key(*it))).collect())?;
+    follow_confirmation(catalog).map(|()| shards)
 }

@@ -85,6 +85,20 @@ fn states_key(id: TopicId) -> Key {
 }
 
 impl KeptTopic {
+    /// The write that keeps a topic whose deletion restored metadata has missed. Its grace period begins again.
+    pub(crate) fn of_missed_deletion(topic: TopicRecord, now_ms: i64, undo_ms: i64) -> Write {
+        let until_ms = now_ms.saturating_add(undo_ms);
+        KeptTopic {
+            topic,
+            deleted_ms: now_ms,
+            until_ms,
+            deletion: 0,
+            acls: Acls::new(),
+            version: Version::default(),
+        }
+        .put()
+    }
+
     fn key(&self) -> Key {
         key(&self.topic.name, self.topic.id)
     }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use thetis_catalog::bucket::refresh::refresh;
+use thetis_catalog::bucket::refresh::{RefreshOptions, refresh};
 use thetis_catalog::{Defaults, Environment, shard_key};
 use thetis_meta::{Guard, MetaStore, ScopedStore};
 use thetis_object::{ObjectStore, Request};
@@ -158,7 +158,14 @@ impl CopyCheck {
         let Some(meta) = self.meta.upgrade() else { return Ok(()) };
         let guard = guard.map(|it| Guard { key: shard_key(shard).join(&it.key), ..it });
         let first = marker::follow((objects.place)(ShardId(0))?, &meta);
-        refresh(&*first, &*meta, defaults, guard.as_ref()).map_err(io::Error::other)
+        let own = ScopedStore::new(Arc::clone(&meta), shard_key(shard), None);
+        let options = RefreshOptions {
+            defaults,
+            guard: guard.as_ref(),
+            now_ms: self.clock.wall_ms(),
+            gives_up_shards: self.claimant.is_new_restore_of(&own)?,
+        };
+        refresh(&*first, &*meta, &options).map_err(io::Error::other)
     }
 }
 

@@ -49,6 +49,7 @@ pub use backoff::AppendBackoff;
 use calls::Calls;
 pub(crate) use drain::earlier_copies;
 pub use explain::Explained;
+pub(crate) use hidden::add_hidden;
 pub use leaving::{Departure, Hold, MOVE_WAIT_MAX};
 pub use read::{Fate, Read};
 pub use rewrite::Rewriting;

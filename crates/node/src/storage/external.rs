@@ -55,7 +55,8 @@ impl Membership {
         let key = members().number(name);
         if found.is_some() && patiently(startup, || store.get(&key))?.is_none() {
             let why = format!("the node of {} was removed from the cluster", data.display());
-            return Err(failed(why).hint("start it with an empty data directory"));
+            return Err(failed(why).hint("start it with an empty data directory. But if the metadata is from a backup that is older than this node, \
+                 keep the directory, and restore a newer backup"));
         }
         let lock = match found {
             Some((lock, _)) => lock,

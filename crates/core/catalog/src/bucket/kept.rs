@@ -91,6 +91,11 @@ pub fn recovered_shards_key() -> Key {
     key_of(RECOVERED)
 }
 
+/// A cluster has one of these keys for each shard that it knows.
+pub(super) fn term_keys(shard: ShardId) -> [Key; 2] {
+    [RECOVERED, TERM].map(|words| key_of(words).number(shard.0.into()))
+}
+
 /// The prefixes whose records replace those of restored metadata. The others refer to nodes or to streams.
 pub(super) fn refreshed() -> impl Iterator<Item = Key> {
     let is_of_streams = |words: &[&str]| matches!(words, ["deleted-topic" | "topic-hooks"]);

@@ -1,6 +1,8 @@
 //! Brings metadata that was restored from a backup up to date with the topics, users, ACLs and schemas in the bucket
 //! (docs/design/ownership.md#catching-up). The streams' records then catch up with their logs when their shard opens.
 
+mod moves;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use thetis_meta::{Component, Condition, Guard, Key, KeyRange, MetaStore, Write, pages, write_all};
@@ -12,24 +14,36 @@ use thetis_types::{Durability, Head, Offset, StreamId};
 use super::kept::{self, Records};
 use super::missed;
 use super::series::{Saved, Scope};
-use crate::config::Defaults;
+use crate::config::{Configs, Defaults};
 use crate::record::{TopicId, TopicRecord, topic_key};
 use crate::restored::damaged_backup_key;
-use crate::shard_key;
+use crate::{KeptTopic, shard_key};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
+/// What [`refresh`] needs to know of the process.
+pub struct RefreshOptions<'a> {
+    /// Of topics.
+    pub defaults: &'a Defaults,
+    /// Of each write.
+    pub guard: Option<&'a Guard>,
+    /// The time, in milliseconds since 1970.
+    pub now_ms: i64,
+    /// Whether an operator has accepted the loss of the shards that the metadata lacks.
+    pub gives_up_shards: bool,
+}
+
 /// Writes into `meta` what `objects` have in a newer state. Call it before anything is backed up, and before any stream is
-/// loaded. Each write has the `guard`. Idempotent.
+/// loaded. Idempotent.
 ///
 /// # Errors
-/// The bucket or the metadata failed, or a topic cannot be understood; call again.
+/// The bucket or the metadata failed, or a topic cannot be understood; call again. Or the metadata lacks a shard.
 pub fn refresh(
     objects: &dyn ObjectStore,
     meta: &dyn MetaStore,
-    defaults: &Defaults,
-    guard: Option<&Guard>,
+    options: &RefreshOptions<'_>,
 ) -> Result<(), Failure> {
+    let RefreshOptions { defaults, guard, now_ms, gives_up_shards } = *options;
     let mut saved = Saved::read(objects)?;
     if missed::is_newer(meta, &saved.records)? {
         return Ok(());
@@ -39,7 +53,12 @@ pub fn refresh(
         _ => super::topics(objects)?.0,
     };
     let own = own_writes(&saved.records, &topics, meta, defaults)?;
-    let mut writes = [topic_writes(topics, meta, defaults)?, own].concat();
+    let places = moves::later_places(&saved.records, meta)?;
+    if saved.scope == Some(Scope::Cluster) && !gives_up_shards {
+        moves::check_shards(&topics, &places, meta)?;
+    }
+    let mut writes = [topic_writes(topics, meta, defaults, now_ms)?, own].concat();
+    writes.extend(moves::writes(&places, &saved.records));
     // A backup that lacks changes may be older than the metadata.
     if let Some((object, why)) = saved.flawed.first() {
         tracing::error!(%object, why, "the bucket's backup is damaged; users, ACLs and schemas stay as they were restored");
@@ -71,6 +90,7 @@ fn topic_writes(
     topics: Vec<TopicRecord>,
     meta: &dyn MetaStore,
     defaults: &Defaults,
+    now_ms: i64,
 ) -> Result<Vec<Write>, Failure> {
     let mut known: BTreeMap<TopicId, TopicRecord> = BTreeMap::new();
     for value in read(meta, Key::of("topic"))?.values() {
@@ -95,6 +115,15 @@ fn topic_writes(
         }
         if old.is_some() || !is_deleted(&streams, meta)? {
             writes.extend(streams);
+            if old.is_none()
+                && let Some(stored) = meta.get(&topic_key(&topic.name))?
+            {
+                let replaced = TopicRecord::decode(&stored.value)?;
+                let undo_ms = Configs::parse(&replaced.configs, defaults)?.typed().undo_ms;
+                writes.extend(
+                    (undo_ms > 0).then(|| KeptTopic::of_missed_deletion(replaced, now_ms, undo_ms)),
+                );
+            }
             writes.push(Write::put(topic_key(&topic.name), topic.encode()));
         }
     }
@@ -135,8 +164,11 @@ fn own_writes(
 
 /// Creates the record of a stream that has none.
 fn creation(id: StreamId, spec: &StreamSpec) -> Write {
-    let write = NewStream::of(id, spec).write().only_if(Condition::Absent);
-    Write { key: shard_key(id.shard()).join(&write.key), ..write }
+    in_shard_of(id, NewStream::of(id, spec).write())
+}
+
+fn in_shard_of(id: StreamId, write: Write) -> Write {
+    Write { key: shard_key(id.shard()).join(&write.key), ..write }.only_if(Condition::Absent)
 }
 
 /// Whether the bucket has missed that the topic grew.

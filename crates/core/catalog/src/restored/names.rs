@@ -15,6 +15,21 @@ fn reserved_prefix() -> Key {
     super::prefix().word("name")
 }
 
+/// Exists if any store has logs that the metadata lacks.
+fn unknown_logs_key() -> Key {
+    super::prefix().word("unknown-logs")
+}
+
+/// Refuses more partitions for a topic that may have had them since the backup.
+pub(crate) fn check_growth(meta: &dyn MetaStore, name: &str) -> Result<(), CatalogError> {
+    let why = "the metadata is from a backup, and lacks partitions that have records. Restore newer metadata; to begin \
+               at offset 0, confirm the restore";
+    match meta.get(&unknown_logs_key())? {
+        Some(_) => Err(CatalogError::NotGrown { name: name.to_owned(), why: why.to_owned() }),
+        None => Ok(()),
+    }
+}
+
 fn hash_of(id: Option<TopicId>) -> u64 {
     id.map_or(0, |it| hash(it.0.as_bytes()))
 }
@@ -84,10 +99,11 @@ impl Differences {
     pub(super) fn protect(&self, catalog: &Catalog, store: &Store) -> Result<(), CatalogError> {
         let has_unknown_records = store.restore_hold().unknown_logs() > 0;
         let others = (self.is_incomplete && has_unknown_records).then_some(&EVERY_NAME);
+        let no_growth = has_unknown_records.then(|| Write::put(unknown_logs_key(), ""));
         let reserve = |name: &u64| Write::put(reserved_prefix().number(*name), "");
         write_all(
             &*catalog.environment().meta,
-            self.missing.iter().chain(others).map(reserve).collect(),
+            self.missing.iter().chain(others).map(reserve).chain(no_growth).collect(),
         )?;
         let replaced = self.replaced.iter().filter(|_| has_unknown_records);
         for topic in replaced.filter_map(|it| catalog.get_by_id(*it)) {

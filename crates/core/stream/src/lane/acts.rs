@@ -61,7 +61,7 @@ impl Stream {
         until_ms: Option<i64>,
     ) {
         match until_ms {
-            Some(until_ms) => super::hidden::add(&mut record.hidden, Hidden { before, until_ms }),
+            Some(until_ms) => super::add_hidden(&mut record.hidden, Hidden { before, until_ms }),
             None => record.trim = record.trim.max(before),
         }
         record.hidden.retain(|it| it.before > record.trim);
@@ -112,6 +112,7 @@ impl Stream {
             return Ok(self.head().end);
         }
         self.move_to(Lifecycle::Sealed)?;
+        self.lane.shared.engines.note(crate::Note::Sealed(self.part()));
         Ok(self.head().end)
     }
 

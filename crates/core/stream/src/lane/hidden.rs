@@ -8,7 +8,7 @@ use crate::error::StreamError;
 use crate::record::{HIDDEN_MAX, Hidden};
 
 /// Adds a step. Records go in order, so a step that would expire no later than the last one becomes part of that.
-pub(super) fn add(all: &mut Vec<Hidden>, mut step: Hidden) {
+pub(crate) fn add_hidden(all: &mut Vec<Hidden>, mut step: Hidden) {
     let is_full = all.len() >= HIDDEN_MAX;
     if let Some(last) =
         all.pop_if(|it| is_full || it.until_ms >= step.until_ms || it.before >= step.before)

@@ -5,15 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use thetis_meta::{Key, KeyRange, MetaError, MetaStore, Write, pages, write_all};
 use thetis_types::{Epoch, Head, Home, Offset, StreamId};
-use thetis_wal::ownership::Behind;
+use thetis_wal::ownership::{Behind, Note};
 use thetis_wal::{LogId, RecoveredLog};
 
 use super::cover::{Cover, cover, held};
 use super::log_list::UNCOPIED;
 use super::{OpenError, Shared, Store, id_in, store_key, stream_key, streams_key};
 use crate::error::StreamError;
+use crate::lane::add_hidden;
 use crate::materialize::is_copied;
-use crate::record::{Lifecycle, SEGMENTS_MAX, Segment, StreamRecord};
+use crate::record::{Hidden, Lifecycle, SEGMENTS_MAX, Segment, StreamRecord};
 use crate::recover::{FoundLogs, farthest_head};
 
 /// What all engines know without the stream records.
@@ -21,6 +22,7 @@ use crate::recover::{FoundLogs, farthest_head};
 struct Evidence {
     logs: BTreeMap<StreamId, BTreeSet<LogId>>,
     ended: BTreeSet<StreamId>,
+    sealed: BTreeSet<StreamId>,
     starts: BTreeMap<StreamId, Head>,
 }
 
@@ -79,9 +81,17 @@ impl Shared {
             for (log, stream) in lineage.streams {
                 evidence.logs.entry(stream).or_default().insert(log);
             }
-            evidence.ended.extend(lineage.ended);
             evidence.starts.extend(lineage.starts);
-            lineage.cursors.map_or(Ok(()), |it| self.adopt_cursors(it))?;
+            // The newest first: a view may have been replaced.
+            for event in lineage.events.into_iter().rev() {
+                match event {
+                    Note::Ended(stream) => drop(evidence.ended.insert(stream)),
+                    Note::Sealed(stream) => drop(evidence.sealed.insert(stream)),
+                    Note::Cursors(stream) => self.adopt_cursors(stream)?,
+                    Note::View(view, source) => self.adopt_view(view, source)?,
+                    Note::Log(..) | Note::Name(_) => {}
+                }
+            }
         }
         let mut is_complete = true;
         for page in pages(&*self.meta, KeyRange::under(streams_key())) {
@@ -98,7 +108,8 @@ impl Shared {
                     continue;
                 }
                 let new = self.caught_up(id, &old, &evidence, found)?;
-                if new.lifecycle != old.lifecycle {
+                let is_only_sealed = evidence.sealed.contains(&id) && !evidence.ended.contains(&id);
+                if new.lifecycle != old.lifecycle && !is_only_sealed {
                     writes.push(Write::put(overtaken_key(id), ""));
                 }
                 writes.extend((new != old).then(|| Write::put(stream_key(id), new.encode())));
@@ -145,7 +156,7 @@ impl Shared {
         };
         let is_outdated =
             end > head.end || !segments.iter().all(is_named) || in_objects && !old.in_objects;
-        let mut has_ended = evidence.ended.contains(&id);
+        let mut has_ended = evidence.ended.contains(&id) || evidence.sealed.contains(&id);
         if is_outdated && segments.len() >= SEGMENTS_MAX {
             has_ended = true;
         } else if is_outdated {
@@ -167,9 +178,15 @@ impl Shared {
             record.segments = segments;
             record.checkpoint = head;
         }
-        if told.end > old.trim || from > old.trim.max(chain[0].start) {
+        if from > old.trim.max(chain[0].start) {
             record.trim = from.min(head.end);
             record.hidden.retain(|it| it.before > record.trim);
+            record.checkpoint = head;
+        }
+        // The bucket does not say whether that trim was final. The confirmation of the restore makes it so.
+        let before = told.end.min(head.end);
+        if before > record.hidden.last().map_or(record.trim, |it| it.before) {
+            add_hidden(&mut record.hidden, Hidden { before, until_ms: self.clock.wall_ms() });
             record.checkpoint = head;
         }
         if has_ended && old.lifecycle == Lifecycle::Active {
@@ -215,25 +232,23 @@ fn home_of(log: LogId, found: &FoundLogs) -> Option<Home> {
 }
 
 /// Where the segments begin now. Records before the first that any log has were trimmed since the backup, and those of
-/// earlier parts may have been drained into a log.
+/// earlier parts may have been drained into a log. Of those below `told`, the ones without a gap are kept.
 fn first_offset(
     record: &StreamRecord,
     first: &Segment,
     logs: &[(Home, RecoveredLog)],
     told: Offset,
 ) -> Offset {
-    let trim = record.trim.max(told);
-    let mut from = trim.max(first.start);
+    let trim = record.trim;
     let starts_with = |at: Offset| {
         logs.iter().filter(move |(_, it)| it.head.end >= at).map(move |(_, it)| it.start.max(trim))
     };
-    if record.earlier_range().is_none() {
-        return starts_with(from).min().map_or(from, |start| start.max(from));
-    }
+    let least = trim.max(told).max(first.start);
+    let mut from = starts_with(least).min().map_or(least, |start| start.max(least));
     while let Some(start) = starts_with(from).filter(|start| *start < from).min() {
         from = start;
     }
-    from
+    if record.earlier_range().is_some() { from } else { from.max(first.start) }
 }
 
 impl Store {

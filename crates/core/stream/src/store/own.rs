@@ -46,17 +46,26 @@ fn spec(name: &str, profile: Profile) -> StreamSpec {
 impl Shared {
     /// Gives restored metadata the log of cursors, if that was created after the backup.
     pub(super) fn adopt_cursors(&self, id: StreamId) -> Result<(), MetaError> {
-        let key = all().word(CURSORS);
-        if self.meta.get(&key)?.is_some() || self.meta.get(&stream_key(id))?.is_some() {
-            return Ok(());
-        }
         let profile = if self.engines.bookkeeper.as_ref().is_some_and(|it| it.may_have(LogId(id.0)))
         {
             Profile::BookKeeperWalOnly
         } else {
             Profile::WalOnly
         };
-        let stream = NewStream::of(id, &spec(CURSORS, profile));
+        self.adopt_own(all().word(CURSORS), id, &spec(CURSORS, profile))
+    }
+
+    /// Creates the records of the internal stream `id`, unless the metadata knows it or its name.
+    pub(super) fn adopt_own(
+        &self,
+        key: Key,
+        id: StreamId,
+        spec: &StreamSpec,
+    ) -> Result<(), MetaError> {
+        if self.meta.get(&key)?.is_some() || self.meta.get(&stream_key(id))?.is_some() {
+            return Ok(());
+        }
+        let stream = NewStream::of(id, spec);
         write_all(&*self.meta, vec![stream.write(), Write::put(key, seal(id))])
     }
 }

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use thetis_meta::{Condition, MetaError, MetaStore, Write};
 use thetis_types::clock::Entropy;
-use thetis_types::{Epoch, ShardId, StreamId, planted};
+use thetis_types::{Epoch, Head, ShardId, StreamId, planted};
+use thetis_wal::LogId;
 
 use super::{Store, create, own, stream_key, views};
 use crate::earlier::ShardCalls;
 use crate::error::StreamError;
 use crate::lane::Stream;
-use crate::record::{Earlier, Lifecycle, StreamRecord};
+use crate::record::{Earlier, Lifecycle, Origin, Segment, StreamRecord};
 
 /// A part that is to begin, with the metadata record that
 /// [`Departure::next_record`](crate::Departure::next_record) gave.
@@ -21,6 +22,34 @@ pub struct NextPart {
     pub part: StreamId,
     /// Its first metadata record.
     pub record: StreamRecord,
+}
+
+impl NextPart {
+    /// The first records of this part and of the earlier ones that it reads, for metadata that has missed their moves.
+    #[must_use]
+    pub fn missed_records(&self) -> Vec<(StreamId, Write)> {
+        let first = &self.record;
+        let earlier = first.earlier().map(|Earlier { part, range }| {
+            let origin = first.origin.as_ref().filter(|it| it.stream != part);
+            let segment = Segment {
+                log: LogId(part.0),
+                home: first.profile.home(),
+                start: range.start,
+                bytes: 0,
+            };
+            let record = StreamRecord {
+                trim: range.start,
+                hidden: Vec::new(),
+                checkpoint: Head { end: range.start, ..Head::default() },
+                segments: vec![segment],
+                origin: origin.map(|it| Origin { stream: it.stream, earlier: Vec::new() }),
+                ..first.clone()
+            };
+            (part, record)
+        });
+        let all = earlier.chain([(self.part, first.clone())]);
+        all.map(|(part, it)| (part, Write::put(stream_key(part), it.encode()))).collect()
+    }
 }
 
 impl Store {

@@ -5,8 +5,9 @@
 
 use thetis_meta::{Component, Key, KeyRange, MetaError, Write, pages, write_all};
 use thetis_types::{Durability, Profile, StreamId};
+use thetis_wal::ownership::Note;
 
-use super::{Store, StreamSpec, own};
+use super::{Shared, Store, StreamSpec, own};
 use crate::error::StreamError;
 use crate::lane::Stream;
 use crate::record::Lifecycle;
@@ -20,6 +21,22 @@ pub(super) fn key(source: StreamId) -> Key {
 /// The key of the record that names the view of `source`, under the key prefix `shard`.
 pub(crate) fn view_key(shard: Key, source: StreamId) -> Key {
     shard.word(own::WORD).number(source.0).word(NAME)
+}
+
+fn spec(profile: Profile) -> StreamSpec {
+    let durability = Some(Durability::Disk);
+    StreamSpec { profile, durability, label: format!("own/{NAME}"), ..StreamSpec::default() }
+}
+
+impl Shared {
+    /// Gives restored metadata a view that was created after the backup, if it has the source.
+    pub(super) fn adopt_view(&self, view: StreamId, source: StreamId) -> Result<(), MetaError> {
+        match self.record(source) {
+            Ok((record, _)) => self.adopt_own(key(source), view, &spec(record.profile)),
+            Err(StreamError::Meta { source, .. }) => Err(source),
+            Err(_) => Ok(()),
+        }
+    }
 }
 
 impl Store {
@@ -39,11 +56,9 @@ impl Store {
     /// # Panics
     /// As [`Store::plan`].
     pub fn create_view(&self, source: StreamId, profile: Profile) -> Result<Stream, StreamError> {
-        let (durability, label) = (Some(Durability::Disk), format!("own/{NAME}"));
-        self.create_own(
-            key(source),
-            StreamSpec { profile, durability, label, ..Default::default() },
-        )
+        let view = self.create_own(key(source), spec(profile))?;
+        self.shared.engines.note(Note::View(view.part(), source));
+        Ok(view)
     }
 
     /// Deletes the view of a stream, if it has one.

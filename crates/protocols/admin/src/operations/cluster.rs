@@ -4,6 +4,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_catalog::Level;
+use thetis_catalog::{CatalogError, confirm_restore, restored_shards};
 use thetis_cluster::{Loss, NodeOverview, Purpose, ShardOverview};
 use thetis_types::ShardId;
 
@@ -25,13 +26,17 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .post("/cluster/remove", remove)
         .post("/cluster/elect", elect)
         .post("/cluster/upgrade", upgrade)
-        .post("/cluster/confirm-restore", confirm_restore)
+        .get("/cluster/confirm-restore", |backend, NoParameters {}| {
+            restored(restored_shards(&backend.catalog))
+        })
+        .post("/cluster/confirm-restore", |backend, NoParameters {}| {
+            restored(confirm_restore(&backend.catalog))
+        })
 }
 
-fn confirm_restore(backend: &Backend, _: NoParameters) -> Result<serde_json::Value, Error> {
-    let shards = thetis_catalog::confirm_restore(&backend.catalog);
+fn restored(shards: Result<Vec<ShardId>, CatalogError>) -> Result<serde_json::Value, Error> {
     let shards = shards.map_err(|error| Error::Unavailable(format!("{error}; call again")))?;
-    Ok(serde_json::json!({ "shards": shards }))
+    Ok(serde_json::json!({ "shards": shards.len() }))
 }
 
 /// The nodes and what they serve.

@@ -65,6 +65,7 @@ impl View<'_> {
         }
         let (mut new, definition) =
             self.new_version(record, draft, candidate, &candidate.text, annotations)?;
+        let first_id = super::records::first_id(self.registry.store())?;
         let index = self.registry.index.read();
         let is_twin =
             |it: &&Version| is_same(it, &new) && it.subject.context() == subject.context();
@@ -76,7 +77,8 @@ impl View<'_> {
             // The former source of a link may have begun this context too.
             0 if retired_id >= RESERVED_IDS => retired_id + 1,
             highest => highest + 1,
-        };
+        }
+        .max(first_id);
         // The same text can be another schema: in another language, or with the references of another context.
         while index.find(By::Guid(new.guid)).any(|it| !is_same(it, &new)) {
             new.guid = Guid::from_bytes(Md5::digest(encode(&(new.guid, new.identity))).into());

@@ -307,3 +307,14 @@ fn records_have_the_documented_bytes() {
         assert_eq!(values(&*registry.meta, word), [std::fs::read(path).unwrap()]);
     }
 }
+
+#[test]
+fn new_ids_leave_out_those_that_restored_metadata_may_lack() {
+    let meta = store();
+    let registry = node(meta.clone(), 1);
+    assert_eq!(add(&registry, "before", &fixed(1)).unwrap().id, 1);
+    let record = bytes::Bytes::from_static(b"\x13\x02\x01\0\0\0\0\x02");
+    let _ = meta.write(Write::put(Key::of("schema").word("first-id"), record)).unwrap();
+    let ids = [1, 2, 3].map(|it| add(&registry, &format!("after-{it}"), &fixed(it)).unwrap().id);
+    assert_eq!(ids, [1, 1 << 25, (1 << 25) + 1]);
+}

@@ -17,6 +17,7 @@ pub(super) const ROWS: &[Row] = &[
     row("GET /cost", &[cluster(Describe)]),
     row("GET /cluster", &[cluster(Describe)]),
     row("GET /cluster/removal", &[cluster(Describe)]),
+    row("GET /cluster/confirm-restore", &[cluster(Describe)]),
     row("GET /cluster/plan", &[cluster(Describe)]),
     row("GET /cluster/decommission", &[cluster(Describe)]),
     row("POST /reclaim", &[cluster(Alter)]).changes(),

@@ -115,14 +115,26 @@ pub fn survey(
     mut progress: impl FnMut(usize, u64),
 ) -> Result<Survey, SurveyError> {
     let mut survey = Survey::default();
+    let (starts, flawed) = trims::load(objects, Of::Streams)?;
+    survey.starts = starts.into_values().map(|trim| (trim.stream, trim.head)).collect();
+    for (key, flaw) in flawed {
+        survey.damaged.push(Finding::whole(key.to_string(), 0, flaw.to_string()));
+    }
+    survey_logs(survey, objects, &mut progress)
+}
+
+/// Adds the logs to a `survey` that has at most the starts of streams.
+fn survey_logs(
+    mut survey: Survey,
+    objects: &dyn ObjectStore,
+    progress: &mut dyn FnMut(usize, u64),
+) -> Result<Survey, SurveyError> {
     let mut present = Present::new(uploads::notes(objects)?);
     let mut slices: BTreeMap<LogId, (StreamId, Vec<Piece>)> = BTreeMap::new();
     let (trims, flawed) = trims::load(objects, Of::Logs)?;
-    let (starts, flawed_starts) = trims::load(objects, Of::Streams)?;
-    survey.starts = starts.into_values().map(|trim| (trim.stream, trim.head)).collect();
     let (deleted, flawed_deleted) = trims::load(objects, Of::Deleted)?;
     survey.deleted = deleted;
-    for (key, flaw) in flawed.into_iter().chain(flawed_starts).chain(flawed_deleted) {
+    for (key, flaw) in flawed.into_iter().chain(flawed_deleted) {
         survey.damaged.push(Finding::whole(key.to_string(), 0, flaw.to_string()));
     }
     let prefix = ObjectId::prefix();

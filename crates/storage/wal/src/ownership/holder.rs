@@ -102,6 +102,15 @@ impl Claimant {
         Ok(claims.iter().any(|claim| is_own(claim) && self.may_run_elsewhere(claim)))
     }
 
+    /// Whether the operator has declared a restore that the store with this metadata has not had.
+    ///
+    /// # Errors
+    /// Metadata failed.
+    pub fn is_new_restore_of(&self, meta: &dyn MetaStore) -> Result<bool, OwnershipError> {
+        let claims = ClaimRecord::all_confirmed(meta)?;
+        Ok(self.is_restore(0) && claims.iter().all(|it| self.is_restore(it.restored)))
+    }
+
     /// Whether the operator has declared a restore that differs from the last one, `used`.
     pub(super) fn is_restore(&self, used: u64) -> bool {
         self.restored != 0 && self.restored != used

@@ -22,8 +22,8 @@ const ROW_BYTES: usize = 17;
 
 /// Openings whose last stamps are kept.
 const OPENINGS_MAX: usize = 16;
-/// Ended streams that are kept.
-const ENDED_MAX: usize = 1_024;
+/// Notes about whole streams that are kept.
+const EVENTS_MAX: usize = 2_048;
 /// Names of topics that are kept.
 pub const NAMES_MAX: usize = 1_024;
 /// Notes that wait for an entry. Beyond that, the next entry has all rows.
@@ -43,6 +43,10 @@ pub enum Note {
     Name(NameBinding),
     /// This stream is the store's log of cursors.
     Cursors(StreamId),
+    /// The first stream is the view of the second.
+    View(StreamId, StreamId),
+    /// The stream takes no more records.
+    Sealed(StreamId),
 }
 
 /// Which topic has a name. Both fields are [hashes](super::hash).
@@ -59,10 +63,8 @@ pub struct NameBinding {
 pub struct Lineage {
     /// The stream of each log. The first log of a stream has its number, and may be missing here.
     pub streams: BTreeMap<LogId, StreamId>,
-    /// See [`Note::Ended`].
-    pub ended: Vec<StreamId>,
-    /// See [`Note::Cursors`].
-    pub cursors: Option<StreamId>,
+    /// The last notes about whole streams, oldest first.
+    pub events: Vec<Note>,
     /// Streams with a head that ends at their trim offset.
     pub starts: Vec<(StreamId, Head)>,
 }
@@ -76,9 +78,8 @@ pub(super) struct Contents {
     pub(super) history: Vec<Stamp>,
     /// Each with the offset of the entry that first named it, as far as that is known.
     logs: BTreeMap<LogId, (StreamId, Offset)>,
-    ended: VecDeque<StreamId>,
+    events: VecDeque<Note>,
     names: VecDeque<NameBinding>,
-    cursors: Option<StreamId>,
     /// Notes that no entry has yet.
     unwritten: Vec<Note>,
     /// The offset of the last entry that has all rows; `None` if the next must be one.
@@ -152,7 +153,7 @@ impl StampLog {
         loop {
             let mut contents = self.contents.lock();
             let since_base = |base: Offset| self.end().0.saturating_sub(base.0);
-            let rows = (contents.logs.len() + contents.ended.len() + contents.names.len()) as u64;
+            let rows = (contents.logs.len() + contents.events.len() + contents.names.len()) as u64;
             let is_full = contents.base.is_none_or(|it| since_base(it) * ROWS_PER_ENTRY >= rows);
             if let Some(at) = self.try_append(&mut contents, store, stamp, is_full, &mut backoff)? {
                 let (base, end) = (contents.base, self.end());
@@ -207,12 +208,7 @@ impl StampLog {
     pub(crate) fn lineage(&self) -> Lineage {
         let contents = self.contents.lock();
         let streams = contents.logs.iter().map(|(log, (stream, _))| (*log, *stream)).collect();
-        Lineage {
-            streams,
-            ended: contents.ended.iter().copied().collect(),
-            cursors: contents.cursors,
-            starts: Vec::new(),
-        }
+        Lineage { streams, events: contents.events.iter().copied().collect(), starts: Vec::new() }
     }
 
     pub(crate) fn names(&self) -> Vec<NameBinding> {
@@ -249,12 +245,6 @@ impl Contents {
         match note {
             Note::Log(log, _) if self.logs.contains_key(&log) => false,
             Note::Log(log, stream) => self.logs.insert(log, (stream, at)).is_none(),
-            Note::Ended(stream) if self.ended.contains(&stream) => false,
-            Note::Ended(stream) => {
-                self.ended.push_back(stream);
-                self.ended.drain(..self.ended.len().saturating_sub(ENDED_MAX));
-                true
-            }
             Note::Name(binding) => {
                 match self.names.iter().position(|it| it.name == binding.name) {
                     Some(place) if self.names[place] == binding => return false,
@@ -265,7 +255,12 @@ impl Contents {
                 self.names.push_back(binding);
                 true
             }
-            Note::Cursors(stream) => self.cursors.replace(stream) != Some(stream),
+            event if self.events.contains(&event) => false,
+            event => {
+                self.events.push_back(event);
+                self.events.drain(..self.events.len().saturating_sub(EVENTS_MAX));
+                true
+            }
         }
     }
 
@@ -290,6 +285,10 @@ impl Contents {
                 (3, stream, _) => drop(self.add(Note::Ended(StreamId(stream)), at)),
                 (4, name, topic) => drop(self.add(Note::Name(NameBinding { name, topic }), at)),
                 (5, stream, _) => drop(self.add(Note::Cursors(StreamId(stream)), at)),
+                (6, view, source) => {
+                    _ = self.add(Note::View(StreamId(view), StreamId(source)), at);
+                }
+                (7, stream, _) => drop(self.add(Note::Sealed(StreamId(stream)), at)),
                 _ => {}
             }
         }
@@ -307,15 +306,16 @@ impl Contents {
             Note::Ended(stream) => (3, stream.0, 0),
             Note::Name(NameBinding { name, topic }) => (4, name, topic),
             Note::Cursors(stream) => (5, stream.0, 0),
+            Note::View(view, source) => (6, view.0, source.0),
+            Note::Sealed(stream) => (7, stream.0, 0),
         };
         let mut rows = Vec::new();
         if is_full {
             let earlier = self.history.iter().filter(|it| it.opening != stamp.opening);
             rows.extend(earlier.map(|it| (1, it.generation, it.opening)));
             rows.extend(self.logs.iter().map(|(log, (stream, _))| row(Note::Log(*log, *stream))));
-            rows.extend(self.ended.iter().map(|stream| row(Note::Ended(*stream))));
+            rows.extend(self.events.iter().copied().map(row));
             rows.extend(self.names.iter().map(|binding| row(Note::Name(*binding))));
-            rows.extend(self.cursors.map(|stream| row(Note::Cursors(stream))));
         } else {
             rows.extend(self.unwritten.iter().copied().map(row));
         }

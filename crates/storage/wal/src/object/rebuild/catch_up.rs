@@ -1,7 +1,8 @@
 //! Brings an index that was restored from a backup up to date with the objects (docs/design/ownership.md#catching-up).
-//! The result is what a recovery would write, except that no log's end goes back and deleted logs stay deleted.
+//! The result is what a recovery would write, except that no log's end goes back, deleted logs stay deleted, and
+//! trimmed records stay while they can be restored.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use thetis_meta::{Item, KeyRange, MetaStore, delete_under, pages};
@@ -10,11 +11,11 @@ use thetis_types::clock::{Clock, Entropy};
 use thetis_types::{Head, Offset, StreamId};
 
 use super::chain::Chain;
-use super::{Survey, Surveyed, survey};
+use super::{Survey, Surveyed, survey_logs};
 use crate::LogId;
 use crate::object::piece::{ObjectId, Piece};
 use crate::object::record::{self, GONE_LOGS, GoneLogs, IndexHead, IndexRecord};
-use crate::object::trims::Trim;
+use crate::object::trims::{self, Of, Trim};
 use crate::object::{Logs, OpenError};
 
 /// Replaces the index in `meta`, which has the logs `known`. Returns where the bucket says that streams are trimmed.
@@ -26,7 +27,16 @@ pub(crate) fn catch_up(
     clock: &dyn Clock,
     entropy: &dyn Entropy,
 ) -> Result<Vec<(StreamId, Head)>, OpenError> {
-    let mut survey = survey(objects, |_, _| {})?;
+    let starts = trims::load(objects, Of::Streams).map_err(super::SurveyError::from)?.0;
+    let starts = BTreeMap::from_iter(starts.into_values().map(|it| (it.stream, it.head)));
+    let start_of = |stream| starts.get(&stream).map_or(Offset(0), |it| it.end);
+    // The starts include trims that can be undone, so the records below them stay, as far as they have no gap.
+    let mut survey = survey_logs(Survey::default(), objects, &mut |_, _| {})?;
+    for log in survey.logs.values_mut() {
+        let trimmed = start_of(log.stream);
+        let gaps = log.chain.gaps.iter().filter(|gap| gap.start < trimmed);
+        log.start = gaps.map(|gap| gap.end.min(trimmed)).fold(log.start, Offset::max);
+    }
     for finding in &survey.damaged {
         tracing::error!(?finding, "an object is damaged, and left out");
     }
@@ -42,7 +52,10 @@ pub(crate) fn catch_up(
     for (log, state) in known {
         match state.recovered() {
             Some(found) => {
-                survey.keep_end(*log, state.stream, found.start, found.head);
+                let is_whole = survey.logs.get(log).is_some_and(|it| it.head.end >= found.head.end);
+                let gone =
+                    if is_whole { Offset(0) } else { start_of(state.stream).min(found.head.end) };
+                survey.keep_end(*log, state.stream, found.start.max(gone), found.head);
                 live.insert(*log);
             }
             None => drop(dead.insert(*log)),
@@ -61,13 +74,12 @@ pub(crate) fn catch_up(
     survey.write(&live, meta, clock, entropy)?;
     // CRASH: last, because the ends of the logs depend on them until the heads are written.
     delete_under(meta, record::commits(), |_| true)?;
-    Ok(survey.starts.into_iter().collect())
+    Ok(starts.into_iter().collect())
 }
 
 impl Survey {
     /// Makes `log` begin and end no earlier than the metadata says. Records that no object has read as missing.
     fn keep_end(&mut self, log: LogId, stream: StreamId, start: Offset, head: Head) {
-        let start = start.max(self.start_of(stream).end.min(head.end));
         let absent = Surveyed { stream, start, is_trimmed: false, head, chain: Chain::default() };
         let surveyed = self.logs.entry(log).or_insert(absent);
         surveyed.start = surveyed.start.max(start);
