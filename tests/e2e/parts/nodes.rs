@@ -234,6 +234,12 @@ impl Subject for Nodes {
         twin
     }
 
+    fn has_caught_up(&self) -> bool {
+        let mut bodies =
+            self.nodes.iter().filter_map(|it| it.api().try_outside("GET", "/health").ok());
+        bodies.any(|it| it.1.contains("restore_unconfirmed"))
+    }
+
     fn is_replicated(&self, part: Part) -> bool {
         self.shape == Shape::Raft
             && matches!(part, Part::Journal | Part::EveryJournal | Part::MetadataFile | Part::Raft)
