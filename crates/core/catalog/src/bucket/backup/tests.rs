@@ -243,6 +243,13 @@ fn an_older_backup_brings_no_revoked_user_back() {
     change(&node, Write::put(user("eve"), "hash"));
     faulty.set_rates(FaultRates { refuse: 1_000, ..FaultRates::default() });
     node.write(Write::delete(user("eve"))).unwrap().done().unwrap();
-    crate::bucket::refresh::refresh(&*bucket, &*meta, &crate::Defaults::default(), None).unwrap();
+    let defaults = &crate::Defaults::default();
+    let options = crate::bucket::refresh::RefreshOptions {
+        defaults,
+        guard: None,
+        now_ms: 0,
+        gives_up_shards: false,
+    };
+    crate::bucket::refresh::refresh(&*bucket, &*meta, &options).unwrap();
     assert_eq!(meta.get(&user("eve")).unwrap(), None);
 }
