@@ -181,6 +181,7 @@ impl ClusterClaims for OfNode {
     fn catch_up(&self) -> Result<(), OwnershipError> {
         let Some((objects, defaults)) = self.0.backup.get() else { return Ok(()) };
         let (shard, Standing::Newer(guard)) = self.0.standing(objects)? else { return Ok(()) };
-        self.0.take_backup(objects, defaults, shard, guard).map_err(OwnershipError::unavailable)
+        let taken = self.0.take_backup(objects, defaults, shard, guard);
+        taken.map_err(|why| OwnershipError::Mismatch(format!("catching up has failed: {why}")))
     }
 }

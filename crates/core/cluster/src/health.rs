@@ -36,6 +36,31 @@ impl Unopened {
     }
 }
 
+/// Why this node has last failed to open a shard, until it opens that shard.
+#[derive(Default)]
+pub(crate) struct OpeningFailure(thetis_types::sync::quiet::Mutex<Option<(ShardId, String)>>);
+
+impl OpeningFailure {
+    pub(crate) fn note(&self, shard: ShardId, outcome: &Result<(), crate::Error>) {
+        let mut last = self.0.lock();
+        match outcome {
+            Ok(()) => drop(last.take_if(|it| it.0 == shard)),
+            Err(error) => *last = Some((shard, error.to_string())),
+        }
+    }
+
+    /// Adds the error to a fault of that shard, or of the node `me`. It may name a part that is not the store's own.
+    fn explain(&self, mut fault: Fault, me: u32) -> Fault {
+        if let Some((shard, why)) = &*self.0.lock()
+            && matches!(fault.code, FaultCode::ShardUnserved | FaultCode::NodeUnfit)
+            && [shard.to_string(), format!("node {me}")].contains(&fault.subject)
+        {
+            fault.what += &format!(". This node's last attempt to open {shard} failed: {why}");
+        }
+        fault
+    }
+}
+
 /// What is wrong, by kind.
 #[derive(Default)]
 struct Health {
@@ -159,6 +184,7 @@ impl Cluster {
             .chain([without_quorum, unserved, nodes_away, unfit, underreplicated].concat())
             .chain(self.node.clock_faults().into_iter().map(clock))
             .chain(self.damage_faults())
+            .map(|fault| self.node.opening_failure.explain(fault, self.node.me))
             .collect()
     }
 

@@ -200,6 +200,7 @@ struct Running {
     lost: Mutex<BTreeMap<ShardId, (u64, Duration)>>,
     served: Mutex<BTreeMap<ShardId, Arc<Served>>>,
     unopened: health::Unopened,
+    opening_failure: health::OpeningFailure,
     /// What metadata said last, and when by the monotonic clock.
     seen: Mutex<(Arc<State>, Duration)>,
     /// Told when the journal of a shard has much to reclaim.
@@ -281,6 +282,7 @@ impl Cluster {
             lost: Mutex::default(),
             served: Mutex::default(),
             unopened: health::Unopened::default(),
+            opening_failure: health::OpeningFailure::default(),
             seen: Mutex::new((Arc::new(state), clock.monotonic())),
             reboot_wait_ends: clock.monotonic() + reboot_wait.unwrap_or_default(),
             clock,
@@ -553,6 +555,7 @@ impl Running {
                 self.begin(shard, state, move |node, state| {
                     node.seek_agreed_time(state);
                     let served = node.serve(shard, &term, version, state);
+                    node.opening_failure.note(shard, &served);
                     served.inspect_err(|_| node.note_failure(shard, term.epoch))
                 });
             } else if (is_mine && is_past) || is_due {
