@@ -540,6 +540,8 @@ fn a_later_trim_and_a_later_deletion_can_still_be_undone() {
     let thetis =
         site.restore_between(keep, |it| _ = it.stream("orders").unwrap().trim(Offset(8)).unwrap());
     assert_eq!(thetis.stream("orders").unwrap().start(), Offset(8));
+    thetis.confirm_restore().unwrap();
+    reclaim(&thetis);
     let topic = thetis.catalog().get("orders").unwrap();
     thetis.catalog().restore_records(topic.partition(0).unwrap(), Offset(0)).unwrap();
     check(&thetis, "orders", 0..10);

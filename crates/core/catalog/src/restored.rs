@@ -29,6 +29,8 @@ pub(crate) struct Restores {
     findings: Mutex<BTreeMap<ShardId, Vec<String>>>,
     /// For each shard, the topics that take no records because of a restore. A confirmation does not change that.
     stranded: Mutex<BTreeMap<ShardId, Vec<TopicId>>>,
+    /// The topics that had partitions in unknown shards when a shard last opened here.
+    unplaced: Mutex<Vec<TopicId>>,
     /// Counts the trims that were undone here. No record that `generations` watches shows them.
     pub(crate) undone_trims: AtomicU64,
 }
@@ -50,6 +52,9 @@ pub(crate) fn examine(catalog: &Catalog, store: &Store) -> Result<(), CatalogErr
     if !catalog.is_clustered() && hold.unknown_logs() > 0 && !differences.missing.is_empty() {
         hold.begin()?;
     }
+    let topics = Vec::from_iter(catalog.topics.read().iter().cloned());
+    let unplaced = topics.iter().filter(|it| is_unplaced(catalog, it)).map(|it| it.id).collect();
+    *catalog.restores.unplaced.lock() = unplaced;
     let stranded = stranded(catalog, store)?;
     catalog.restores.stranded.lock().insert(store.limits().shard, stranded);
     if !hold.is_active() {
@@ -57,9 +62,29 @@ pub(crate) fn examine(catalog: &Catalog, store: &Store) -> Result<(), CatalogErr
         return Ok(());
     }
     differences.protect(catalog, store)?;
+    renew_grace_periods(catalog, store)?;
     let mut found = Vec::from_iter(note_lost_changes(catalog, store)?);
     found.extend(findings(catalog, store, &differences));
     catalog.restores.findings.lock().insert(store.limits().shard, found);
+    Ok(())
+}
+
+/// The bucket knows how far a partition was trimmed since the backup, but not when. Such a trim is hidden until the time 0.
+fn renew_grace_periods(catalog: &Catalog, store: &Store) -> Result<(), CatalogError> {
+    let topics = Vec::from_iter(catalog.topics.read().iter().cloned());
+    for topic in &topics {
+        for stream in topic.here().filter(|it| it.part().shard() == store.limits().shard) {
+            let Some(last) = stream.hidden().pop() else { continue };
+            match catalog.undo_until(topic, stream) {
+                None if last.until_ms == 0 => stream.purge(last.before)?,
+                // An earlier part may have purged its records, and then they must not outlast the confirmation.
+                Some(until_ms) if stream.part() == stream.id() => {
+                    stream.keep_hidden_until(until_ms)?
+                }
+                _ => {}
+            }
+        }
+    }
     Ok(())
 }
 
@@ -92,6 +117,13 @@ fn stranded(catalog: &Catalog, store: &Store) -> Result<Vec<TopicId>, MetaError>
     Ok(catalog.topics.read().iter().filter(|it| is_stranded(it)).map(|it| it.id).collect())
 }
 
+/// Whether a partition is in a shard that this node has not heard of.
+fn is_unplaced(catalog: &Catalog, topic: &Topic) -> bool {
+    let mut shards = topic.partitions.iter().map(|it| catalog.shards.places.shard_of(it.id()));
+    let view = catalog.view();
+    catalog.is_clustered() && shards.any(|it| !view.shards.contains_key(&it))
+}
+
 /// A clause about those of `topics` that exist, if any does.
 fn clause(
     catalog: &Catalog,
@@ -105,13 +137,9 @@ fn clause(
 
 fn findings(catalog: &Catalog, store: &Store, differences: &names::Differences) -> Vec<String> {
     let (missing, unknown) = (differences.missing.len(), store.restore_hold().unknown_logs());
-    let (topics, view) = (Vec::from_iter(catalog.topics.read().iter().cloned()), catalog.view());
+    let topics = Vec::from_iter(catalog.topics.read().iter().cloned());
     let trimmed = topics.iter().filter(|topic| {
         topic.here().any(|it| it.part().shard() == store.limits().shard && !it.hidden().is_empty())
-    });
-    let unplaced = topics.iter().filter(|topic| {
-        let mut shards = topic.partitions.iter().map(|it| catalog.shards.places.shard_of(it.id()));
-        catalog.is_clustered() && shards.any(|it| !view.shards.contains_key(&it))
     });
     let found = [
         (missing > 0).then(|| format!("it lacks {missing} topics, whose names are reserved")),
@@ -124,7 +152,6 @@ fn findings(catalog: &Catalog, store: &Store, differences: &names::Differences) 
             "were replaced since by others of their names",
         ),
         clause(catalog, trimmed.map(|it| it.id), "have trims that may have been undone since"),
-        clause(catalog, unplaced.map(|it| it.id), "have partitions in shards that it lacks"),
     ];
     found.into_iter().flatten().collect()
 }
@@ -135,6 +162,13 @@ pub(crate) fn fault(catalog: &Catalog, store: &Store) -> Option<Fault> {
     let stranded = catalog.restores.stranded.lock().get(&shard).cloned().unwrap_or_default();
     let what = "have moved or gone on in another segment since, must be copied and deleted, and take no more records";
     let mut found = Vec::from_iter(clause(catalog, stranded, what));
+    let mut unplaced = catalog.restores.unplaced.lock().clone();
+    unplaced.retain(|id| catalog.get_by_id(*id).is_some_and(|it| is_unplaced(catalog, &it)));
+    found.extend(clause(
+        catalog,
+        unplaced,
+        "have partitions in shards that it lacks, and must be copied and deleted",
+    ));
     if hold.is_active() {
         found.extend(catalog.restores.findings.lock().get(&shard).cloned().unwrap_or_default());
         found.extend(hold.is_deletion_waiting().then(|| "records are due for deletion".to_owned()));

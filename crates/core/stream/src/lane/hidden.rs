@@ -62,6 +62,21 @@ impl Stream {
         Ok(())
     }
 
+    /// Keeps the records of the last trim at least until a time.
+    ///
+    /// # Errors
+    /// As [`Stream::restore`].
+    pub fn keep_hidden_until(&self, until_ms: i64) -> Result<(), StreamError> {
+        let _act = self.lane.acts.lock();
+        let record = self.update(|record| {
+            if let Some(last) = record.hidden.last_mut() {
+                last.until_ms = last.until_ms.max(until_ms);
+            }
+        })?;
+        self.follow_trim(&record);
+        Ok(())
+    }
+
     /// Trims the records before an offset for good, as far as they are still hidden.
     ///
     /// # Errors

@@ -183,10 +183,10 @@ impl Shared {
             record.hidden.retain(|it| it.before > record.trim);
             record.checkpoint = head;
         }
-        // The bucket does not say whether that trim was final. The confirmation of the restore makes it so.
+        // The bucket does not say whether that trim was final. The catalog, which knows the grace period, sets its time.
         let before = told.end.min(head.end);
         if before > record.hidden.last().map_or(record.trim, |it| it.before) {
-            add_hidden(&mut record.hidden, Hidden { before, until_ms: self.clock.wall_ms() });
+            add_hidden(&mut record.hidden, Hidden { before, until_ms: 0 });
             record.checkpoint = head;
         }
         if has_ended && old.lifecycle == Lifecycle::Active {
