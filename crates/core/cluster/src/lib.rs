@@ -486,7 +486,13 @@ impl Running {
         let state = Arc::clone(&self.seen.lock().0);
         let (fenced, others): (Vec<_>, Vec<_>) =
             self.all_served().into_iter().partition(|served| served.disk.is_stopped());
-        if !fenced.is_empty()
+        // An opening that has failed for lack of metadata leaves nothing to fence, and clients would keep coming here.
+        let has_given_up = state.terms.iter().any(|(shard, (term, _))| {
+            term.owner == Some(self.me)
+                && !term.without_journal
+                && self.past.lock().get(shard) >= Some(&term.epoch)
+        });
+        if (has_given_up || !fenced.is_empty())
             && others.is_empty()
             && let Some(view) = self.view_of(&state).abandoned_by(self.me)
         {
