@@ -255,12 +255,21 @@ impl Node {
         self.request(&Request { method: Method::POST, path, body: None }, 0)
     }
 
-    /// Tries each address once. A change goes on to the next only if there was no connection, so it is never sent twice.
     fn request<T: DeserializeOwned>(
         &self,
         request: &Request<'_>,
         redirects: u32,
     ) -> Result<T, Failure> {
+        let mut parsed = None;
+        self.send(request, redirects, &mut |body| {
+            parsed = Some(serde_json::from_slice(body)?);
+            Ok(())
+        })?;
+        Ok(parsed.expect("a request succeeds only with a body"))
+    }
+
+    /// Tries each address once. A change goes on to the next only if there was no connection, so it is never sent twice.
+    fn send(&self, request: &Request<'_>, redirects: u32, parse: Parse<'_>) -> Result<(), Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| {
             Failure::new(Exit::Failed, format!("could not start the HTTP client: {error}"))
@@ -281,7 +290,7 @@ impl Node {
             };
             let outcome = response
                 .map_err(|error| listener.unreachable(request, &error))
-                .and_then(|response| listener.read(request, response, redirects));
+                .and_then(|response| listener.read(request, response, redirects, parse));
             match outcome {
                 Err(failure) if may_go_on && untried > 0 => {
                     self.current.fetch_add(1, Ordering::Relaxed);
@@ -293,18 +302,22 @@ impl Node {
     }
 }
 
+/// Takes the body of a response. With a type parameter instead, the client would be compiled for each type of response.
+type Parse<'a> = &'a mut dyn FnMut(&[u8]) -> serde_json::Result<()>;
+
 impl Listener {
-    fn read<T: DeserializeOwned>(
+    fn read(
         &self,
         request: &Request<'_>,
         Response { status, location, body }: Response,
         redirects: u32,
-    ) -> Result<T, Failure> {
+        parse: Parse<'_>,
+    ) -> Result<(), Failure> {
         if let Some(location) = location
             && status == StatusCode::TEMPORARY_REDIRECT
             && redirects > 0
         {
-            return self.redirected(location)?.request(request, redirects - 1);
+            return self.redirected(location)?.send(request, redirects - 1, parse);
         }
         if body.len() > RESPONSE_BYTES_MAX {
             return Err(self.strange(format!("more than {RESPONSE_BYTES_MAX} bytes")));
@@ -312,7 +325,7 @@ impl Listener {
         if status != StatusCode::OK {
             return Err(self.refusal(request, status, &body));
         }
-        serde_json::from_slice(&body).map_err(|error| self.strange(error))
+        parse(&body).map_err(|error| self.strange(error))
     }
 
     /// What a response other than 200 means. For a change, it says whether that happened.

@@ -168,6 +168,17 @@ pub(crate) fn run(config: Option<&Path>, args: &LoadArgs) -> Result<Exit, Failur
     outcome
 }
 
+fn warn_of_dev_builds(client: &Client, topic: &str) {
+    let subject = match (client.another().is_dev_build(topic), thetis_types::IS_DEV_BUILD) {
+        (true, _) => "the server",
+        (false, true) => "this command",
+        (false, false) => return,
+    };
+    output::note(&format!(
+        "thetis: warning: {subject} is not an optimised build; measure one from `cargo install` or a package"
+    ));
+}
+
 fn measure(client: &Client, topic: &str, args: &LoadArgs, stop: &Stop) -> Result<Exit, Failure> {
     let producer = |_| {
         // The test cuts the batches itself.
@@ -187,6 +198,7 @@ fn measure(client: &Client, topic: &str, args: &LoadArgs, stop: &Stop) -> Result
     if let (Err(_), 0) = (&outcome, written.records) {
         return Ok(outcome.map(|()| Exit::Done)?);
     }
+    warn_of_dev_builds(client, topic);
     let consumer = consumer.filter(|_| !stop.is_set());
     let read = consumer.map(|it| read_back(it, written.records, stop)).transpose();
     let [p50, p95, p99, p999, max] = [500, 950, 990, 999, 1_000].map(|it| latencies.ms_at(it));

@@ -16,6 +16,6 @@ pub(crate) fn look_up_alone() {
         // SAFETY: as said.
         let status = unsafe { __nss_configure_lookup(database.as_ptr(), services.as_ptr()) };
         // It fails for names that it does not know, and knows these.
-        debug_assert_eq!(status, 0);
+        assert!(!thetis_types::IS_DEV_BUILD || status == 0);
     }
 }

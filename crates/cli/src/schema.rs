@@ -1,6 +1,5 @@
 //! `thetis schema`: the subjects of the schema registry, and the versions that Pulsar's clients give a topic.
 
-use std::collections::BTreeMap;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
@@ -14,6 +13,7 @@ use thetis_admin::api::schemas::{
 };
 use thetis_input::encoding;
 use thetis_schema_formats::Format;
+use thetis_types::map_of;
 
 use crate::admin::{AdminArgs, Method, segment};
 use crate::exit::{Exit, Failure};
@@ -231,7 +231,7 @@ impl New {
             body["references"] = json!(self.reference);
         }
         if !self.property.is_empty() {
-            body["properties"] = json!(BTreeMap::from_iter(self.property.clone()));
+            body["properties"] = json!(map_of(self.property.clone()));
         }
         Ok(body)
     }

@@ -1,10 +1,10 @@
 //! `thetis transaction` and `thetis producer`, for Kafka and Pulsar. Owns arguments and printing; the node's API does the work.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use clap::{Args, Subcommand};
 use thetis_admin::api::readers::{Producer, TransactionAborted, TransactionSummary};
+use thetis_types::set_of;
 
 use crate::admin::{AdminArgs, Method, Node, segment};
 use crate::exit::{Exit, Failure};
@@ -140,7 +140,7 @@ fn list(config: Option<&Path>, args: &ListArgs) -> Result<(), Failure> {
             state(summary),
             seconds(summary.age_ms),
             known(transaction.timeout_ms.map(output::duration)),
-            some(BTreeSet::from_iter(transaction.partitions.iter().map(|it| &it.topic))),
+            some(set_of(transaction.partitions.iter().map(|it| &it.topic))),
             summary.held_records.to_string(),
             some_and_more(&summary.held_readers, summary.held_readers_omitted),
         ]);

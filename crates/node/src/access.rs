@@ -11,6 +11,7 @@ use thetis_access::{Access, Permission, Resource};
 use thetis_catalog::{Environment, Level};
 use thetis_input::secret;
 use thetis_meta::MetaError;
+use thetis_types::map_of;
 
 use crate::Error;
 use crate::config::settings::Settings;
@@ -115,8 +116,7 @@ pub(crate) fn guard_restores(catalog: &thetis_catalog::Catalog, access: &Arc<Acc
         let Some(access) = access.upgrade() else { return BTreeMap::new() };
         let state = access.state();
         let its = state.rules.about(Resource::Topic, name);
-        let mut all =
-            BTreeMap::from_iter(its.map(|it| (it.to_string(), it.permission == Permission::Allow)));
+        let mut all = map_of(its.map(|it| (it.to_string(), it.permission == Permission::Allow)));
         if all.is_empty() && state.rules.allows_without() {
             all.insert("Allow everybody, by access.allow_without_acls".to_owned(), true);
         }

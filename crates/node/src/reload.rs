@@ -12,7 +12,7 @@ use thetis::SystemClock;
 use thetis_net::tls::Tls;
 use thetis_types::clock::Clock as _;
 use thetis_types::jobs::{self, Job};
-use thetis_types::{Fault, FaultCode};
+use thetis_types::{Fault, FaultCode, map_of};
 
 use crate::Error;
 use crate::supervisor::Tasks;
@@ -143,7 +143,7 @@ impl Reloads {
         let authorities =
             certificates.values().flatten().filter_map(|it| it.authorities_expiry(now));
         let authorities = authorities.map(|(file, at)| (file, u64::try_from(at).unwrap_or(0)));
-        let all = BTreeMap::from_iter(authorities.chain(certificates.iter().filter_map(first)));
+        let all = map_of(authorities.chain(certificates.iter().filter_map(first)));
         all.into_iter().collect()
     }
 

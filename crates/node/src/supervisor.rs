@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use thetis::SystemClock;
 use thetis_net::told_to_stop;
-use thetis_types::Fault;
 use thetis_types::jobs::{Job, Jobs, Next, Waker};
+use thetis_types::{Fault, boxed, boxed_fn};
 use tokio::sync::watch;
 use tokio::task::{Id, JoinError, JoinSet};
 
@@ -67,10 +67,10 @@ impl Tasks {
         name: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
     ) {
-        let handle = self.running.spawn(async move {
+        let handle = self.running.spawn(boxed(async move {
             task.await;
             Ok(())
-        });
+        }));
         self.names.insert(handle.id(), name);
     }
 
@@ -81,12 +81,12 @@ impl Tasks {
         task: impl Future<Output = Result<(), Error>> + Send + 'static,
     ) {
         let mut stop = self.stop();
-        let handle = self.running.spawn(async move {
+        let handle = self.running.spawn(boxed(async move {
             tokio::select! {
                 () = told_to_stop(&mut stop) => Ok(()),
                 ended = task => ended,
             }
-        });
+        }));
         self.names.insert(handle.id(), name);
     }
 
@@ -137,7 +137,7 @@ impl Tasks {
 
 /// Does `work` on a thread that may block. A panic there is a panic of the calling task, which fails the node.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work).await.map_err(JoinError::try_into_panic) {
+    match tokio::task::spawn_blocking(boxed_fn(work)).await.map_err(JoinError::try_into_panic) {
         Ok(result) => result,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
         // The runtime is shutting down, and drops the calling task next.

@@ -95,6 +95,9 @@ fn a_load_test_counts_what_it_wrote_and_leaves_no_topic() {
     }
     let latencies = ["p50", "p99", "max"].map(|it| report["latency_ms"][it].as_f64().unwrap());
     assert!(latencies[0] > 0.0 && latencies.is_sorted(), "{report}");
+    let [_, warnings] = shell.ends(shell.command("load -n 1"), 0);
+    let is_dev = shell.json("version")[0]["build"] == "dev";
+    assert_eq!(warnings.contains("the server is not an optimised build"), is_dev, "{warnings}");
     shell.fails("load -n 1 --size 8KiB --set max.message.bytes=2KiB", 1, "could not write");
     shell.fails("load --topic missing", 1, "does not exist");
     assert_eq!(shell.json("topic ls").len(), 0);

@@ -19,6 +19,7 @@ mod entry;
 mod error;
 pub mod event_loop;
 mod fault;
+mod generics;
 mod head;
 pub mod heap;
 mod ids;
@@ -49,6 +50,7 @@ pub use durability::Durability;
 pub use entry::{Entry, EntryFormat, StoredEntry};
 pub use error::{ErrorKind, Outcome};
 pub use fault::{Fault, FaultCode, Severity};
+pub use generics::{boxed, boxed_fn, map_of, set_of};
 pub use head::{Head, Receipt};
 pub use ids::{
     AttemptId, Epoch, HeadVersion, IdHashes, Offset, OffsetRange, SHARDS_MAX, ShardId, StreamId,
@@ -57,3 +59,6 @@ pub use invariant::BrokenInvariant;
 pub use planted::{planted, within_reach};
 pub use profile::{Home, Profile, ProfileError};
 pub use records::{BatchError, Records, SplitError};
+
+/// Whether this is the `dev` build. Most crates cannot tell by `debug_assertions`, which they are built without.
+pub const IS_DEV_BUILD: bool = cfg!(debug_assertions);

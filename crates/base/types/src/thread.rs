@@ -17,13 +17,20 @@ pub use std::thread::{
 /// What `act` gives for each of `items`, in their order, on at most `at_once` threads. For work that waits for
 /// something else than the processor; a panic in it is the caller's.
 pub fn each<T: Sync, R: Send>(items: &[T], at_once: usize, act: impl Fn(&T) -> R + Sync) -> Vec<R> {
-    let (act, share) = (&act, items.len().div_ceil(at_once).max(1));
+    let results = Vec::from_iter(items.iter().map(|_| parking_lot::Mutex::new(None)));
+    each_index(items.len(), at_once, &|at| *results[at].lock() = Some(act(&items[at])));
+    results.into_iter().map(|it| it.into_inner().expect("each item had its turn")).collect()
+}
+
+/// Without type parameters, so that it is compiled once.
+fn each_index(count: usize, at_once: usize, act: &(dyn Fn(usize) + Sync)) {
+    let share = count.div_ceil(at_once).max(1);
     scope(|scope| {
-        let start = |part| scope.spawn(move || Vec::from_iter(<[T]>::iter(part).map(act)));
-        let threads: Vec<_> = items.chunks(share).map(start).collect();
-        let joined = threads.into_iter().map(|it| it.join().unwrap_or_else(|it| resume_unwind(it)));
-        joined.flatten().collect()
-    })
+        let start = |first| scope.spawn(move || (first..count.min(first + share)).for_each(act));
+        for thread in Vec::from_iter((0..count).step_by(share).map(start)) {
+            thread.join().unwrap_or_else(|it| resume_unwind(it));
+        }
+    });
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use thetis_catalog::ConfigKey;
 use thetis_catalog::config::{CLEANUP_POLICY, KEYS, RETENTION_BYTES, RETENTION_MS};
 use thetis_node::config::value::{ByteSize, Value as _};
 use thetis_types::clock::Clock as _;
+use thetis_types::map_of;
 use thetis_types::quantity::bare;
 use thetis_types::spelling::nearest;
 
@@ -140,7 +141,7 @@ fn changes(
     unset: &[String],
     known: &Settings,
 ) -> Result<Vec<SettingChange>, Failure> {
-    let mut changes: BTreeMap<_, _> = set.into_iter().map(|(name, it)| (name, Some(it))).collect();
+    let mut changes = map_of(set.into_iter().map(|(name, it)| (name, Some(it))));
     let names = || known.keys().map(String::as_str).chain(KEYS.iter().map(|key| key.name));
     for name in unset.iter().flat_map(|list| list.split(',')).map(bare) {
         if !names().any(|it| it == name) {

@@ -79,7 +79,7 @@ fn version_is_text_or_json() {
     let json: serde_json::Value =
         serde_json::from_str(&run(&["version", "--json"]).stdout).unwrap();
     assert_eq!(json["version"], env!("CARGO_PKG_VERSION"));
-    assert_eq!(json["build"] == "dev", cfg!(debug_assertions), "{json}");
+    assert_eq!(json["build"] == "dev", thetis_types::IS_DEV_BUILD, "{json}");
 }
 
 #[test]

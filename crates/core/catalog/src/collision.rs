@@ -7,10 +7,11 @@
 //!
 //! Another creator's step 1 comes either before step 3, which then fails, or after it, and then its step 2 finds the topic.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Condition, Guard, Key, Write, write_all};
+use thetis_types::set_of;
 
 use crate::record::topic_key;
 use crate::{Catalog, CatalogError, Format, TopicSpec, is_internal, is_kafka_name};
@@ -45,7 +46,7 @@ fn all_spellings(name: &str) -> Vec<String> {
 impl Catalog {
     /// Steps 1 and 2. The caller holds `acts`, which is enough on a node that runs alone.
     pub(crate) fn claim_spellings(&self, specs: &[TopicSpec]) -> Result<Claims, CatalogError> {
-        let spellings = BTreeSet::from_iter(specs.iter().filter_map(spelling));
+        let spellings = set_of(specs.iter().filter_map(spelling));
         if spellings.is_empty() || !self.is_clustered() {
             return Ok(Claims::new());
         }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use thetis_meta::{Condition, Key, KeyRange, MetaError, PAGE_ITEMS_MAX, Version, Write, write_all};
 use thetis_types::sync::MutexGuard;
-use thetis_types::{jobs, planted, thread};
+use thetis_types::{jobs, planted, set_of, thread};
 
 use crate::closing::Unconfirmed;
 use crate::deletion::{After, DeletionRecord, Unfinished, deletions_key};
@@ -337,7 +337,7 @@ impl Catalog {
         let mut claim = Claim::new(self);
         let mut claimed = Vec::new();
         let now_ms = self.environment().clock.wall_ms();
-        let deleted = BTreeSet::from_iter(
+        let deleted = set_of(
             found
                 .iter()
                 .filter(|it| it.record.after.is_none())

@@ -9,7 +9,7 @@ use thetis_meta::record::RecordKind;
 use thetis_meta::{
     Component, Guard, Item, Key, KeyRange, MetaError, MetaStore, Version, Write, write_all,
 };
-use thetis_types::StreamId;
+use thetis_types::{StreamId, map_of};
 
 use crate::record::{open_json, seal_json, topic_key};
 use crate::{Catalog, CatalogError, KeptTopic, TopicId, TopicRecord};
@@ -91,7 +91,7 @@ impl Deletion {
     pub(crate) fn new(catalog: &Catalog, mut topics: Vec<Unfinished>) -> Deletion {
         topics.sort_by(|one, other| one.record.topic.name.cmp(&other.record.topic.name));
         let records = topics.iter().map(|it| &it.record.topic);
-        let kept = BTreeMap::from_iter(
+        let kept = map_of(
             records.clone().filter_map(|it| Some((it.id, catalog.kept_topic(&it.name, it.id)?))),
         );
         let streams = records.filter(|it| !kept.contains_key(&it.id)).flat_map(|it| &it.partitions);

@@ -89,7 +89,7 @@ use thetis_meta::{
 use thetis_object::ObjectStore;
 use thetis_stream::{Store, Stream, StreamError, StreamSpec};
 use thetis_types::sync::{Mutex, RwLock};
-use thetis_types::{Head, Offset, Profile, ShardId, StreamId};
+use thetis_types::{Head, Offset, Profile, ShardId, StreamId, map_of};
 
 pub use assignment::{AssignError, Assigner};
 use bucket::Bucket;
@@ -266,7 +266,7 @@ impl Catalog {
 
     /// Tells the journals and the bucket how topics are now, or that they are gone.
     fn tell(&self, changes: impl IntoIterator<Item = (TopicId, Option<TopicRecord>)>) {
-        let changes = BTreeMap::from_iter(changes);
+        let changes = map_of(changes);
         changes
             .values()
             .flatten()

@@ -13,8 +13,8 @@ use thetis_meta::{
     write_all,
 };
 use thetis_stream::{Medium, Stream};
-use thetis_types::Offset;
 use thetis_types::sync::Mutex;
+use thetis_types::{Offset, map_of};
 
 use crate::{Catalog, Topic, TopicId};
 
@@ -128,7 +128,7 @@ impl Stored {
         let key = |it: &Loss| (it.kind.clone(), it.name.clone());
         let newest_ms = new.iter().map(|it| it.last_ms).max().unwrap_or(0);
         self.losses.retain(|it| newest_ms - it.last_ms < KEPT_MS);
-        let mut all = BTreeMap::from_iter(self.losses.drain(..).map(|it| (key(&it), it)));
+        let mut all = map_of(self.losses.drain(..).map(|it| (key(&it), it)));
         for &loss in new {
             let before = all.get(&key(loss));
             let records = loss.records + before.map_or(0, |it| it.records);

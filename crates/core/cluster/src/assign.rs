@@ -1,13 +1,12 @@
 //! Shards for Kafka's reassignments, and preferred elections: the cluster's side of [`Assigner`].
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use thetis_catalog::{AssignError, Assigner, REPLICAS_MAX, View};
 use thetis_meta::Write;
 use thetis_types::sync::Mutex;
-use thetis_types::{ShardId, thread};
+use thetis_types::{ShardId, set_of, thread};
 
 use crate::records::{Purpose, ShardRecord, State, balance_key};
 use crate::{Error, Running};
@@ -41,7 +40,7 @@ fn failed(error: impl Into<Error>) -> AssignError {
 fn find(replicas: &[u32], state: &State) -> Result<Option<ShardId>, AssignError> {
     let invalid = |why: String| Err(AssignError::Invalid(why));
     state.check_level().map_err(failed)?;
-    let distinct = BTreeSet::from_iter(replicas).len();
+    let distinct = set_of(replicas).len();
     if distinct != replicas.len() || !(1..=REPLICAS_MAX).contains(&distinct) {
         return invalid(format!("name 1 to {REPLICAS_MAX} different nodes, not {replicas:?}"));
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use thetis_journal::Refusal;
 use thetis_replication::ReplicatedDisk;
-use thetis_types::{ShardId, planted, thread};
+use thetis_types::{ShardId, planted, set_of, thread};
 
 use crate::records::{Follower, NodeRecord, State, change_node};
 use crate::served::Served;
@@ -75,7 +75,7 @@ fn follows_another(node: u32, me: u32, state: &State) -> bool {
 
 /// Whether no leader reaches `me`. One leader alone says nothing about whose fault that is; two do.
 fn is_shut_out(me: u32, state: &State) -> bool {
-    let trying: BTreeSet<u32> = reports_of(me, me, state).map(|(leader, _)| leader).collect();
+    let trying: BTreeSet<u32> = set_of(reports_of(me, me, state).map(|(leader, _)| leader));
     trying.len() >= 2
         && reports_of(me, me, state).all(|(_, it)| matches!(it, Follower::Away { .. }))
 }
@@ -174,9 +174,8 @@ impl Running {
         if served.is_empty() {
             return None;
         }
-        let connected: BTreeSet<u32> = served.iter().flat_map(|it| it.in_sync()).collect();
-        let leaders: BTreeSet<u32> =
-            state.terms.keys().filter_map(|it| state.leader(*it)).collect();
+        let connected: BTreeSet<u32> = set_of(served.iter().flat_map(|it| it.in_sync()));
+        let leaders: BTreeSet<u32> = set_of(state.terms.keys().filter_map(|it| state.leader(*it)));
         leaders
             .into_iter()
             .filter(|node| *node != self.me && !connected.contains(node))

@@ -11,7 +11,7 @@ use thetis_catalog::Catalog;
 use thetis_replication::CallKind;
 use thetis_stream::Stream;
 use thetis_types::sync::mpsc;
-use thetis_types::{Home, StreamId, thread};
+use thetis_types::{Home, StreamId, map_of, thread};
 
 use crate::Running;
 use crate::planner::{DiskUse, EARLIER_PARTS_MAX};
@@ -146,7 +146,7 @@ impl Running {
             }
         }
         drop(sender);
-        let mut reports = BTreeMap::from([(self.me, self.report(with_largest))]);
+        let mut reports = map_of([(self.me, self.report(with_largest))]);
         while let Ok((node, report)) = responses.recv_timeout(REPORT_WAIT_MAX) {
             reports.insert(node, report);
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use thetis_catalog::Node;
-use thetis_types::ShardId;
+use thetis_types::{ShardId, set_of};
 
 use crate::records::{Follower, Purpose, State, Status};
 use crate::{Cluster, balance};
@@ -80,7 +80,7 @@ impl Cluster {
             let wanted = state.record(shard).replicas.into_iter().filter(|it| state.may_lead(*it));
             let joining = status.iter().flat_map(|status| status.followers.keys().copied());
             let next: BTreeSet<u32> =
-                wanted.chain(joining).filter(|it| !nodes.contains(it)).collect();
+                set_of(wanted.chain(joining).filter(|it| !nodes.contains(it)));
             ShardOverview {
                 home: state.home(shard),
                 purpose: state.purpose(shard),

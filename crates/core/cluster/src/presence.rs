@@ -11,9 +11,9 @@ use thetis_catalog::Environment;
 use thetis_meta::{AdaptiveTimeout, LeaseId, MetaError, MetaStore, Renewal, Write};
 use thetis_replication::Network;
 use thetis_types::clock::Clock;
-use thetis_types::planted;
 use thetis_types::sync::{Condvar, Mutex, mpsc};
 use thetis_types::thread::{self, JoinHandle};
+use thetis_types::{planted, set_of};
 
 use crate::records::{State, alive_key, read_node};
 use crate::{Error, Running};
@@ -96,7 +96,7 @@ impl Running {
         for node in before.alive.difference(&state.alive) {
             served.iter().for_each(|served| served.disk.reconnect((*node).into()));
         }
-        let away: BTreeSet<u32> = served.iter().flat_map(|served| served.away()).collect();
+        let away: BTreeSet<u32> = set_of(served.iter().flat_map(|served| served.away()));
         // Once for each absence: a node that renews its lease and still refuses is behind a firewall.
         let mut missed = std::mem::take(&mut *self.missed.lock());
         missed.retain(|node| away.contains(node));

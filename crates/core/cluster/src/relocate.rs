@@ -1,11 +1,10 @@
 //! What operators can ask about where partitions are: moving some to a node, balancing now, and the moves under way.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use thetis_catalog::MoveRequest;
 use thetis_types::measure::Samples;
-use thetis_types::{ShardId, StreamId, thread};
+use thetis_types::{ShardId, StreamId, map_of, thread};
 
 use crate::balancer::picture::Detail;
 use crate::planner::replicas::ReplicaMove;
@@ -71,7 +70,7 @@ impl Cluster {
         state.check_level()?;
         let to = target(node, &state)?;
         self.node.catalog.refresh_places()?;
-        let requested: BTreeMap<_, _> = self.node.read_requested()?.into_iter().collect();
+        let requested = map_of(self.node.read_requested()?);
         let view = self.node.catalog.view();
         let request = MoveRequest { to, drains, replicas: Vec::new() };
         let is_due = |stream: &&StreamId| match requested.get(stream) {
@@ -103,7 +102,7 @@ impl Cluster {
         let (mut left, mut pause) = (streams.to_vec(), LOOK_PAUSE_MIN);
         loop {
             // The request goes last, so the next one does not meet it.
-            let requested: BTreeMap<_, _> = self.node.read_requested()?.into_iter().collect();
+            let requested = map_of(self.node.read_requested()?);
             for stream in std::mem::take(&mut left) {
                 let is_led = catalog.view().server_of(stream).is_some_and(|it| it.id == node);
                 let is_there = is_led

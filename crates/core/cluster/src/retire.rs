@@ -17,7 +17,7 @@ use std::time::Duration;
 use thetis_catalog::shard_key;
 use thetis_meta::{Condition, Guard, MetaStore, ScopedStore, Version, Write, write_all};
 use thetis_replication::Usage;
-use thetis_types::{ShardId, jobs, planted, thread};
+use thetis_types::{ShardId, jobs, planted, set_of, thread};
 
 use crate::balancer::Host;
 use crate::records::{self, Purpose, Retirement, State, Term};
@@ -102,7 +102,7 @@ impl Retiring {
         let now = node.environment.clock.monotonic();
         let known = std::mem::take(&mut self.unused);
         let here = host.directories().into_iter().filter(|shard| !self.kept.contains(shard));
-        for shard in BTreeSet::from_iter(here.chain(node.replica_service.used_shards())) {
+        for shard in set_of(here.chain(node.replica_service.used_shards())) {
             let retired = state.retired.get(&shard).map(|(term, _)| term.epoch);
             if retired.is_none() && !state.does_without(shard, node.me) {
                 continue;

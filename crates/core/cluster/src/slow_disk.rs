@@ -17,7 +17,7 @@ use thetis_journal::disk::Promise;
 use thetis_meta::LeaseId;
 use thetis_replication::CallKind;
 use thetis_types::sync::Mutex;
-use thetis_types::{planted, thread};
+use thetis_types::{planted, set_of, thread};
 
 pub use self::rules::DiskState;
 use self::rules::{Rules, SLOW_MIN};
@@ -226,7 +226,7 @@ impl Running {
     fn ask_for_disk_reports(self: &Arc<Running>) {
         let state = Arc::clone(&self.seen.lock().0);
         let sets = state.replicas.keys().map(|shard| state.replica_nodes(*shard));
-        let others: BTreeSet<u32> = sets.filter(|it| it.contains(&self.me)).flatten().collect();
+        let others: BTreeSet<u32> = set_of(sets.filter(|it| it.contains(&self.me)).flatten());
         for other in others.into_iter().filter(|it| *it != self.me) {
             let Some(peer) = state.nodes.get(&other).map(|it| it.peer()) else {
                 continue;

@@ -17,7 +17,7 @@ use thetis_replication::{
     FenceError, Floors, Reach, Refusal, ReplicaId, fence, fences_needed, quorum,
 };
 use thetis_types::sync::mpsc;
-use thetis_types::{ShardId, planted, thread};
+use thetis_types::{ShardId, planted, set_of, thread};
 
 use crate::identity::{Responses, elsewhere};
 use crate::records::{ReplicaRecord, State, Term, read_replicas, seal_term, term_key};
@@ -269,7 +269,7 @@ impl Running {
         }
         drop(sender);
         let nodes = replicas.iter().map(|replica| replica.node);
-        let mut awaited: BTreeSet<u32> = nodes.filter(|node| state.is_fit(*node)).collect();
+        let mut awaited: BTreeSet<u32> = set_of(nodes.filter(|node| state.is_fit(*node)));
         let mut fenced = Fenced::default();
         let mut waited = Duration::ZERO;
         loop {

@@ -9,7 +9,6 @@
 //!
 //! While a stream waits, no replica changes, and metadata names the same ones.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +17,7 @@ use thetis_catalog::{TopicId, shard_key};
 use thetis_meta::{Guard, ScopedStore, Version, Write};
 use thetis_replication::fences_needed;
 use thetis_stream::Store;
-use thetis_types::{Fault, FaultCode, ShardId, planted, thread};
+use thetis_types::{Fault, FaultCode, ShardId, planted, set_of, thread};
 use thetis_wal::ownership::forget_stamps;
 
 use crate::records::{State, Term, replicas_key, seal_replicas, status_key, term_key};
@@ -138,7 +137,7 @@ impl Running {
                 TopicId::partition_of_label(&label).and_then(|it| self.catalog.get_by_id(it.0));
             topic.map_or(label, |topic| topic.name.clone())
         };
-        let names = BTreeSet::from_iter(stores.flat_map(|it| it.withheld()).map(name));
+        let names = set_of(stores.flat_map(|it| it.withheld()).map(name));
         let first = Vec::from_iter(names.iter().take(NAMED_MAX).map(String::as_str)).join(", ");
         let which = match names.len() {
             0 => format!("node {leader} names them"),

@@ -11,6 +11,7 @@ use thetis_bookkeeper::client::Client;
 use thetis_journal::IoChoice;
 use thetis_stream::{Lag, Materializing};
 use thetis_types::clock::Clock;
+use thetis_types::map_of;
 use thetis_wal::OpenWal;
 use thetis_wal::object::DiskCache;
 
@@ -131,10 +132,8 @@ pub(crate) fn ledgers(client: Arc<Client>, settings: &Settings) -> OpenWal {
 
 /// What topics take where they set nothing.
 pub fn topic_defaults(settings: &Settings) -> BTreeMap<String, String> {
-    let mut defaults = BTreeMap::from([(
-        "max.message.bytes".to_owned(),
-        settings.topic_message_bytes_max.0.to_string(),
-    )]);
+    let mut defaults =
+        map_of([("max.message.bytes".to_owned(), settings.topic_message_bytes_max.0.to_string())]);
     let retention_ms = match settings.topic_retention {
         Retention::Forever => "-1".to_owned(),
         Retention::For(age) => age.as_millis().to_string(),

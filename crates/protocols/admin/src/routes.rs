@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
 use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
+use thetis_types::boxed_fn;
 
 use crate::Backend;
 use crate::parameters::Parameters;
@@ -94,23 +95,33 @@ where
     P: Parameters,
     T: Serialize + Send + 'static,
 {
-    on(method, move |State(backend): State<Arc<Backend>>, uri: Uri| {
-        blocking(move || {
-            let parameters = match crate::parameters::read(&uri, method == MethodFilter::POST) {
+    untyped(
+        method,
+        Arc::new(move |backend, uri| {
+            let parameters = match crate::parameters::read(uri, method == MethodFilter::POST) {
                 Ok(parameters) => parameters,
                 Err(why) => return error_response(StatusCode::BAD_REQUEST, &why),
             };
-            match operation(&backend, parameters) {
+            match operation(backend, parameters) {
                 Ok(result) => Json(result).into_response(),
-                Err(error) => error.response(&uri),
+                Err(error) => error.response(uri),
             }
-        })
+        }),
+    )
+}
+
+type Handler = Arc<dyn Fn(&Backend, &Uri) -> Response + Send + Sync>;
+
+/// Without type parameters, so that axum's layers are compiled once.
+fn untyped(method: MethodFilter, handler: Handler) -> MethodRouter<Arc<Backend>> {
+    on(method, move |State(backend): State<Arc<Backend>>, uri: Uri| {
+        blocking(move || handler(&backend, &uri))
     })
 }
 
 /// Makes a response on a thread that may block.
 pub(crate) async fn blocking(respond: impl FnOnce() -> Response + Send + 'static) -> Response {
-    tokio::task::spawn_blocking(respond).await.unwrap_or_else(|error| {
+    tokio::task::spawn_blocking(boxed_fn(respond)).await.unwrap_or_else(|error| {
         tracing::error!(%error, "an admin request failed unexpectedly");
         error_response(
             StatusCode::INTERNAL_SERVER_ERROR,

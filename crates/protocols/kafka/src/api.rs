@@ -33,6 +33,7 @@ use thetis_net::memory::Held;
 
 pub use acls::acl_of;
 pub use configs::site::{SITE, SITE_SPACES, Site};
+pub use configs::status::DEV_BUILD;
 pub use produce::Unacknowledged;
 pub(crate) use produce::{
     IDS_VERSION_MIN, place as place_produce, refuse as refuse_produce, too_large,

@@ -12,7 +12,7 @@ use thetis_catalog::{
     Catalog, CatalogError, Change, Environment, Format, Topic, TopicHooks, TopicSpec,
 };
 use thetis_isolation::Committed;
-use thetis_types::{StreamId, jobs};
+use thetis_types::{StreamId, boxed, jobs};
 use tokio::sync::mpsc::unbounded_channel;
 
 pub use self::lag::GroupLag;
@@ -177,7 +177,7 @@ impl Broker {
             let _ = tell.send(change.clone());
         });
         let broker = Arc::downgrade(self);
-        tokio::spawn(async move {
+        tokio::spawn(boxed(async move {
             let mut arrived = Vec::new();
             while changes.recv_many(&mut arrived, CHANGES_MAX).await > 0 {
                 let Some(broker) = broker.upgrade() else { return };
@@ -192,7 +192,7 @@ impl Broker {
                 }
                 broker.follow_deletions(&deleted).await;
             }
-        });
+        }));
     }
 
     /// Drops what was kept for streams that this node no longer serves, and loads the coordinators that have come.

@@ -12,14 +12,14 @@ pub(crate) mod memory;
 pub(crate) mod profile;
 mod running;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use thetis_catalog::{Catalog, CatalogError, Format, Topic, TopicSpec};
 use thetis_stream::Stream;
-use thetis_types::{StreamId, thread};
+use thetis_types::{StreamId, map_of, thread};
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 use tokio::sync::mpsc::UnboundedSender;
@@ -170,7 +170,7 @@ impl<M: Machine> Coordinators<M> {
             name: M::TOPIC.into(),
             partitions: self.partition_count,
             format: Format::Kafka,
-            configs: BTreeMap::from([("cleanup.policy".into(), "compact".into())]),
+            configs: map_of([("cleanup.policy".into(), "compact".into())]),
         });
         if made.is_ok() {
             profile::mark_as_current(catalog, M::TOPIC)?;

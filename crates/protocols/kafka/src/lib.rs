@@ -64,7 +64,7 @@ pub mod transaction;
 pub mod wire;
 mod zones;
 
-pub use api::{SITE, SITE_SPACES, Site, Unacknowledged, acl_of};
+pub use api::{DEV_BUILD, SITE, SITE_SPACES, Site, Unacknowledged, acl_of};
 pub use broker::{Broker, GroupLag};
 pub use configs::ConsumerTimes;
 pub use fetch::AS_STORED;

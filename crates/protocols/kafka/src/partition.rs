@@ -516,7 +516,10 @@ impl State {
             }
             self.in_flight.pop_front();
             let confirmed = self.producers.confirmed(producer_id, base_offset);
-            debug_assert!(confirmed, "a batch in flight was not the producer's oldest");
+            assert!(
+                !thetis_types::IS_DEV_BUILD || confirmed,
+                "a batch in flight was not the producer's oldest"
+            );
         }
         self.isolation.confirm(end);
         self.confirm_copied(end);

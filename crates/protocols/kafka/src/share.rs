@@ -21,6 +21,7 @@ use thetis_isolation::Committed;
 use thetis_net::Clients;
 use thetis_net::memory::{Held, Pace};
 use thetis_stream::Stream;
+use thetis_types::{boxed, set_of};
 use tokio::time::Instant;
 
 use self::followed::FollowedQueues;
@@ -96,7 +97,7 @@ impl Shares {
 
     /// The queues of all groups in these streams.
     pub(crate) fn consumers(&self, streams: &[Stream]) -> Vec<Arc<dyn Consumers>> {
-        let ids = BTreeSet::from_iter(streams.iter().map(Stream::id));
+        let ids = set_of(streams.iter().map(Stream::id));
         let all = Vec::from_iter(self.queues.lock().values().filter_map(Weak::upgrade));
         all.into_iter().filter(|it| ids.contains(&it.stream.id())).map(|it| it as _).collect()
     }
@@ -150,11 +151,11 @@ impl Drop for Session {
         };
         let (group, member) = (self.group.clone(), self.member.clone());
         let State { queues, queues_used: used, .. } = std::mem::take(self.state.get_mut());
-        runtime.spawn(async move {
+        runtime.spawn(boxed(async move {
             release_all(&Member::of(&shares, &group, &member), queues).await;
             sweep(&mut shares.sessions.lock(), &shares.sessions_gone, 1);
             sweep(&mut shares.queues.lock(), &shares.queues_gone, used);
-        });
+        }));
     }
 }
 

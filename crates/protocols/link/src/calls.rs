@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, to_value};
 use thetis_report::links::{AllNodes, LinkComparison, LinkPartition, NoReply};
+use thetis_types::set_of;
 
 use crate::fault::Fault;
 use crate::fingerprint::Fingerprint;
@@ -245,7 +246,7 @@ fn halt(run: &Run, topics: &BTreeSet<String>, aborts: bool) -> Result<Vec<Halted
             .unwrap_or_else(|why| tracing::warn!(%why, "a copy was not trimmed at its switch"));
     }
     // Afterwards: a later leader has then begun after the switch was written.
-    let shards = BTreeSet::from_iter(partitions.iter().map(|it| it.stream.part().shard()));
+    let shards = set_of(partitions.iter().map(|it| it.stream.part().shard()));
     shards.into_iter().try_for_each(|shard| here.catalog.confirm_shard(shard))?;
     let is_served =
         |it: &CopiedPartition| here.catalog.serves(&it.stream) && !it.stream.is_leaving();

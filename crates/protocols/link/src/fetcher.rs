@@ -1,7 +1,7 @@
 //! The thread that fetches, on one connection, all partitions that one broker of the source leads and this node copies. Owns the
 //! fetch session and the limit on the rate. It has one response in memory, whatever the lag.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use thetis_kafka::wire::{
 };
 use thetis_net::Address;
 use thetis_records::kafka::{Batches, copied};
-use thetis_types::{EntryFormat, jobs};
+use thetis_types::{EntryFormat, jobs, map_of, set_of};
 
 use crate::fault::Fault;
 use crate::follow::{Follower, Obstacle, Wanted};
@@ -265,7 +265,7 @@ impl Fetcher {
         }
         let failed = std::mem::take(&mut self.failed).into_iter().rev();
         let failed = Vec::from_iter(failed.map(|seat| self.seats.remove(seat).member.partition));
-        let gone = BTreeSet::from_iter(failed.iter().map(Arc::as_ptr));
+        let gone = set_of(failed.iter().map(Arc::as_ptr));
         self.assignment.members.lock().retain(|it| !gone.contains(&Arc::as_ptr(&it.partition)));
         self.assignment.has_changed.store(true, Ordering::Release);
         failed.iter().for_each(|it| self.run.route_by(it.progress().retry_at));
@@ -432,7 +432,7 @@ impl Fetcher {
             let mut versions = pulsar_schema_versions(response);
             versions.retain(|it| !partition.progress().schema_versions.contains(it));
             if !versions.is_empty() {
-                let copies = BTreeMap::from([(&partition.source_topic[..], &partition.topic[..])]);
+                let copies = map_of([(&partition.source_topic[..], &partition.topic[..])]);
                 site::copy_schemas(run.here(), &mut self.source, Some(BROKER), &copies)?;
                 let known = &mut partition.progress().schema_versions;
                 known.splice(..0, versions);

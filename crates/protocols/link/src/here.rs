@@ -14,7 +14,7 @@ use thetis_kafka::wire::{
 use thetis_meta::MetaStore;
 use thetis_schema::registry::Registry;
 use thetis_stream::Stream;
-use thetis_types::Offset;
+use thetis_types::{Offset, boxed};
 use tokio::runtime::Handle;
 
 use crate::fault::Fault;
@@ -172,7 +172,7 @@ impl Cluster for &Here {
         // As a task, which all without harm if the runtime does.
         let (tell, response) = mpsc::sync_channel(1);
         let asked = self.broker.clone().ask_node(node, version, request);
-        self.runtime.spawn(async move { drop(tell.send(asked.await)) });
+        self.runtime.spawn(boxed(async move { drop(tell.send(asked.await)) }));
         let failed = |why: &dyn std::fmt::Display| {
             format!("node {node} did not respond to {}: {why}", R::API)
         };

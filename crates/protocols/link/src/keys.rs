@@ -3,13 +3,13 @@
 //! Both logs are read in the order of their offsets. A value that only one side has is an *orphan*, until a later record of its
 //! key follows. An orphan that is left at the end is a key that the other side has deleted or lost.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher as _, RandomState};
 
 use thetis_kafka::wire::LATEST_TIMESTAMP;
 use thetis_records::kafka::BatchHeader;
 use thetis_stream::{Read, Stream};
-use thetis_types::{EntryFormat, Offset, StoredEntry};
+use thetis_types::{EntryFormat, Offset, StoredEntry, set_of};
 
 use crate::fault::Fault;
 use crate::fingerprint;
@@ -144,7 +144,7 @@ impl KeyComparison {
         let bytes = bytes_of(&theirs);
         let (ours, theirs) = (self.records(&ours)?, self.records(&theirs)?);
         let offsets = ours.range(self.next..end).chain(theirs.range(self.next..end));
-        for offset in BTreeSet::from_iter(offsets.map(|(offset, _)| *offset)) {
+        for offset in set_of(offsets.map(|(offset, _)| *offset)) {
             let difference = match (ours.get(&offset), theirs.get(&offset)) {
                 (Some(ours), Some(theirs)) if ours.checksum != theirs.checksum => {
                     "the records differ"

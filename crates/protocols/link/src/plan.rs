@@ -1,12 +1,12 @@
 //! The dry run of a link: what it would copy, which rights it lacks, and what has no counterpart here. Changes nothing.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use thetis_access::Operation;
 use thetis_catalog::Level;
 use thetis_kafka::wire::{EARLIEST_TIMESTAMP, ErrorCode, LATEST_TIMESTAMP};
 use thetis_report::links::{LinkPlan, PlannedTopic};
+use thetis_types::set_of;
 
 use crate::client::ClientError;
 use crate::fault::Fault;
@@ -87,7 +87,7 @@ fn fill(
             records,
         });
     }
-    let names = BTreeSet::from_iter(plan.topics.iter().map(|it| it.topic.clone()));
+    let names = set_of(plan.topics.iter().map(|it| it.topic.clone()));
     match groups::plan(source, &names) {
         Ok((count, notes)) => {
             plan.groups = count;
@@ -105,7 +105,7 @@ fn fill(
 fn check_rights(remote: &Remote, source: &mut Source, survey: &mut Survey) -> Result<(), Fault> {
     let named =
         remote.definition.topics.iter().filter(|it| !it.contains('*') && remote.chooses(it));
-    let names = BTreeSet::from_iter(named.chain(survey.listing.topics.keys()).map(String::as_str));
+    let names = set_of(named.chain(survey.listing.topics.keys()).map(String::as_str));
     for (name, topic) in source.list_with(Some(names.into_iter().collect()), true)?.topics {
         let problem = match topic.error_code {
             ErrorCode::TopicAuthorizationFailed => {

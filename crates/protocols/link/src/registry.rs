@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use thetis_records::kafka::Batch;
 use thetis_schema::registry::{Subject, Version};
+use thetis_types::set_of;
 
 use self::http::Http;
 use self::import::Imported;
@@ -242,7 +243,7 @@ impl SchemaCopier {
             || if is_finished(here, link)? { Err("the link has finished".into()) } else { Ok(()) };
         let mut differences = subjects::copy(&view, &self.lister, baseline, &listing, &may_write)?;
         differences.extend(self.progress.lock().imported.refused.values().cloned());
-        let listed = BTreeSet::from_iter(listing.all.keys().map(|(subject, _)| subject));
+        let listed = set_of(listing.all.keys().map(|(subject, _)| subject));
         let own = view
             .subjects(false)
             .into_iter()

@@ -1,7 +1,7 @@
 //! The thread that gives each copied partition of this node to the fetcher of its leader at the source, and follows the moves
 //! of both sides. It also moves the starts of the copies, and finds topics that the source has deleted or created again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use thetis_catalog::Topic;
 use thetis_kafka::wire::{ErrorCode, LATEST_TIMESTAMP, MetadataPartition, MetadataTopic, Uuid};
 use thetis_net::Address;
 use thetis_report::links::LinkStop;
-use thetis_types::jobs;
+use thetis_types::{jobs, map_of, set_of};
 
 use crate::fault::Fault;
 use crate::fetcher::{Assignment, Fetcher, Member, Throttle};
@@ -64,12 +64,12 @@ impl Router {
     fn route(&mut self) -> Result<(), Fault> {
         let run = self.run.clone();
         let topics = run.link.find_partitions()?;
-        let topics = BTreeMap::from_iter(topics.iter().map(|it| (&it.name[..], &**it)));
+        let topics = map_of(topics.iter().map(|it| (&it.name[..], &**it)));
         let mut partitions = run.link.partitions();
         partitions.retain(|it| !it.progress().is_held && topics.contains_key(&it.topic[..]));
         let trimmed = run.link.trim(&partitions);
         self.share_rate(&topics);
-        let names = BTreeSet::from_iter(partitions.iter().map(|it| &it.source_topic[..]));
+        let names = set_of(partitions.iter().map(|it| &it.source_topic[..]));
         let (mut assigned, mut idle) =
             (BTreeMap::<FetcherKey, Vec<Member>>::new(), BTreeMap::<i32, Vec<_>>::new());
         if !names.is_empty() {
@@ -176,8 +176,7 @@ impl Router {
         if rate > 0 {
             let view = self.run.here().catalog.view();
             let partitions = topics.values().flat_map(|it| &it.partitions);
-            let nodes =
-                BTreeSet::from_iter(partitions.filter_map(|it| Some(view.server_of(it.id())?.id)));
+            let nodes = set_of(partitions.filter_map(|it| Some(view.server_of(it.id())?.id)));
             self.throttle
                 .bytes_per_second
                 .store((rate / nodes.len().max(1) as u64).max(1), Ordering::Relaxed);

@@ -1,6 +1,6 @@
 //! All links of a node: runs those that metadata has, and carries out what operators ask.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -12,9 +12,9 @@ use thetis_report::Failure;
 use thetis_report::links::{
     AllNodes, LinkChange, LinkComparison, LinkPlan, LinkSettings, LinkStatus, LinkTopic, Links,
 };
-use thetis_types::FaultCode;
 use thetis_types::jobs::{Job, Jobs, Next};
 use thetis_types::measure::Samples;
+use thetis_types::{FaultCode, map_of, set_of};
 
 use crate::calls::{self, Call, What, call};
 use crate::fault::Fault;
@@ -287,7 +287,7 @@ fn compare_state(nodes: AllNodes<'_>, run: &Run) -> Vec<LinkComparison> {
         is_done: true,
         ..Default::default()
     };
-    BTreeSet::from_iter(differences).into_iter().map(found).collect()
+    set_of(differences).into_iter().map(found).collect()
 }
 
 /// Says which records the deletion of a link would leave at its source. Blocks.
@@ -463,7 +463,7 @@ impl Links for Service {
             LinkChange::Rescue => notes = rescue::begin(&run)?,
         }
         let mut status = status::gather(&*self.current(name)?, nodes);
-        status.notes = Vec::from_iter(BTreeSet::from_iter(status.notes.into_iter().chain(notes)));
+        status.notes = Vec::from_iter(set_of(status.notes.into_iter().chain(notes)));
         Ok(status)
     }
 
@@ -497,7 +497,7 @@ impl Links for Service {
         let replies = call::<Vec<LinkComparison>>(nodes, name, What::Verify { partitions });
         let compared =
             replies.all.into_iter().flatten().map(|it| ((it.topic.clone(), it.partition), it));
-        let mut compared = BTreeMap::from_iter(compared);
+        let mut compared = map_of(compared);
         if is_any_asked && compared.is_empty() {
             let why =
                 replies.missing.first().map_or("no node leads these partitions", String::as_str);

@@ -1,12 +1,13 @@
 //! What operators are told of a link: the reports of all nodes put together, and the warnings and metrics of one node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use thetis_catalog::Topic;
 use thetis_report::links::{
     AllNodes, LinkLag, LinkPartition, LinkState, LinkStatus, LinkTopic, LinkTopicState,
 };
+use thetis_types::{map_of, set_of};
 
 use crate::calls::{self, Report, What};
 use crate::here::PartitionName;
@@ -47,7 +48,7 @@ pub(crate) fn gather(run: &Run, nodes: AllNodes<'_>) -> LinkStatus {
         .decided()
         .filter(|(.., cuts)| !cuts.is_empty())
         .map(|(name, it, cuts)| (name.to_owned(), switched(name, it, cuts, &ends)));
-    let (mut topics, mut lags) = (BTreeMap::from_iter(switched), Vec::new());
+    let (mut topics, mut lags) = (map_of(switched), Vec::new());
     for topic in run.here().copies(name) {
         let partitions = placed(&topic, all.partitions.remove(&topic.name).unwrap_or_default());
         let state = match () {
@@ -74,7 +75,7 @@ pub(crate) fn gather(run: &Run, nodes: AllNodes<'_>) -> LinkStatus {
         topics.values().filter(|it| it.state == LinkTopicState::FailedOver),
     ));
     let some = |text: &String| Some(text.clone()).filter(|it| !it.is_empty());
-    let distinct = |all: Vec<String>| Vec::from_iter(BTreeSet::from_iter(all));
+    let distinct = |all: Vec<String>| Vec::from_iter(set_of(all));
     LinkStatus {
         name: name.clone(),
         state: match (link.is_paused, link.is_finished) {

@@ -10,6 +10,7 @@ use thetis_catalog::{Level, Topic};
 use thetis_kafka::wire::LATEST_TIMESTAMP;
 use thetis_report::Failure;
 use thetis_report::links::{AbortedAtFailover, AllNodes, LinkPartition};
+use thetis_types::map_of;
 
 use crate::calls::{self, Halted, What, call};
 use crate::choice;
@@ -378,7 +379,7 @@ impl Switching<'_> {
                 .into_iter()
                 .flatten()
                 .map(|it| ((it.topic.clone(), it.state.partition), it));
-            let halted = BTreeMap::from_iter(halted);
+            let halted = map_of(halted);
             for topic in topics {
                 // It may have grown since.
                 let count = self

@@ -1,7 +1,7 @@
 //! Compares the copies that this node leads with their source, record by record: offset, time, key, value and headers. One call
 //! works for a few seconds, and says where the next goes on.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use thetis_kafka::wire::LATEST_TIMESTAMP;
 use thetis_records::kafka::{BatchError, PATCHED_PREFIX_BYTES};
 use thetis_report::links::LinkComparison;
 use thetis_stream::{Read, Stream};
-use thetis_types::{Entry, EntryFormat, Offset};
+use thetis_types::{Entry, EntryFormat, Offset, map_of, set_of};
 
 use crate::fault::Fault;
 use crate::fingerprint::{self, Fingerprint};
@@ -45,13 +45,12 @@ pub(crate) fn compare(
         return Ok(asked);
     }
     let mut source = run.remote.source();
-    let names = BTreeSet::from_iter(asked.iter().map(|it| &it.topic[..]));
+    let names = set_of(asked.iter().map(|it| &it.topic[..]));
     let listing = source.list(Some(names.into_iter().collect()))?;
     let ends = source.offsets(&listing, LATEST_TIMESTAMP, false)?;
     let switches = here.records.switches(&run.link.name);
-    let copied = BTreeMap::from_iter(
-        run.link.partitions().into_iter().map(|it| ((it.topic.clone(), it.index), it)),
-    );
+    let copied =
+        map_of(run.link.partitions().into_iter().map(|it| ((it.topic.clone(), it.index), it)));
     await_records(run, &asked, &copied, &ends);
     for comparison in &mut asked {
         let Some(topic) = here.catalog.get(&comparison.topic) else { continue };
@@ -193,7 +192,7 @@ impl Pair<'_> {
         end: i64,
     ) -> Result<(), Fault> {
         let (offsets, is_compacted) = (at.next..end, self.theirs.is_compacted);
-        let (mut theirs, mut unlike) = (BTreeMap::from_iter(theirs), Vec::new());
+        let (mut theirs, mut unlike) = (map_of(theirs), Vec::new());
         // Mostly the batches are the same, and need not be opened.
         for (base, entry) in ours {
             let is_within = offsets.contains(&base) && base + i64::from(entry.record_count) <= end;
@@ -217,7 +216,7 @@ impl Pair<'_> {
             Ok::<_, BatchError>(all)
         };
         let (ours, theirs) = (records(unlike)?, records(Vec::from_iter(theirs))?);
-        for offset in BTreeSet::from_iter(ours.keys().chain(theirs.keys())) {
+        for offset in set_of(ours.keys().chain(theirs.keys())) {
             match (ours.get(offset), theirs.get(offset)) {
                 (ours, theirs) if ours == theirs => at.equal += 1,
                 (Some((_, true)), Some((_, true))) => {

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use thetis_meta::{Component, Key, Wake};
+use thetis_types::set_of;
 use tokio::task::block_in_place;
 
 use crate::error::Refused;
@@ -143,7 +144,7 @@ pub(crate) fn announce(front: &Front, kind: Kind, name: &str) {
 pub(crate) fn follow_announcements(front: &Front) {
     let this = front.this.clone();
     front.catalog.follow_announcements(all_policies_key(), move |keys| {
-        let keys = BTreeSet::from_iter(keys.iter().cloned());
+        let keys = set_of(keys.iter().cloned());
         Ok(this.upgrade().iter().try_for_each(|front| reload(front, Some(&keys)))?)
     });
 }

@@ -2,7 +2,7 @@
 //! the catalog combines them with the namespace's policy and trims.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ use thetis_catalog::config::{RETENTION_BYTES, RETENTION_MS};
 use thetis_catalog::{HookError, Retention, RetentionPolicies, RetentionPolicy, Topic};
 use thetis_cursor::Cursors;
 use thetis_stream::Stream;
-use thetis_types::{Offset, ShardId, StreamId};
+use thetis_types::{Offset, ShardId, StreamId, set_of};
 use tokio::task::block_in_place;
 
 use crate::backlog;
@@ -101,7 +101,7 @@ impl RetentionPolicies for AllPolicies<'_> {
             let first = position.with_cursor(|it| it.first_unfinished(stream.trim_offset()));
             (first < before).then_some((first, name))
         });
-        Ok(BTreeSet::from_iter(behind).into_iter().map(|(_, name)| name).collect())
+        Ok(set_of(behind).into_iter().map(|(_, name)| name).collect())
     }
 
     fn expiry(&self, topic: &Topic) -> Retention {

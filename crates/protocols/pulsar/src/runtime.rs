@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::{AbortHandle, Either, abortable};
 use thetis_types::sync::{Mutex, MutexGuard};
+use thetis_types::{boxed, boxed_fn};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -58,7 +59,7 @@ impl Runtime {
         task: impl Future<Output = T> + Send + 'static,
     ) -> Spawned<T> {
         match self {
-            Runtime::Tokio(handle) => Spawned::Tokio(handle.spawn(task)),
+            Runtime::Tokio(handle) => Spawned::Tokio(handle.spawn(boxed(task))),
             Runtime::Other(executor) => {
                 let ((task, abort), (sender, output)) = (abortable(task), oneshot::channel());
                 let task = async move { drop(task.await.map(|output| sender.send(output))) };
@@ -115,7 +116,7 @@ pub(crate) fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Spawned<T> {
     match Runtime::current() {
-        Runtime::Tokio(handle) => Spawned::Tokio(handle.spawn_blocking(work)),
+        Runtime::Tokio(handle) => Spawned::Tokio(handle.spawn_blocking(boxed_fn(work))),
         other => other.spawn(async { work() }),
     }
 }

@@ -469,7 +469,10 @@ impl Session {
         response: impl Future<Output = Option<Command>> + Send + 'static,
         slot: Option<Slot>,
     ) {
-        debug_assert!(!self.deferred.has_sends(), "a response would overtake receipts");
+        assert!(
+            !thetis_types::IS_DEV_BUILD || !self.deferred.has_sends(),
+            "a response would overtake receipts"
+        );
         // The task that sends them ends with the session.
         let _ = self.answers.send((Box::pin(response), slot));
     }

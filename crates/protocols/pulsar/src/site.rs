@@ -11,6 +11,7 @@ use thetis_cursor::{Notes, SiteSubscription};
 use thetis_schema::topic::{Exported, Schemas};
 use thetis_schema_records::unlisted_id;
 use thetis_stream::Lifecycle;
+use thetis_types::set_of;
 
 use crate::backlog::{AGE_QUOTA, SIZE_QUOTA, TIME_TO_LIVE};
 use crate::error::Refused;
@@ -174,7 +175,7 @@ impl SiteState for Front {
 }
 
 fn remarks(front: &Front, topic: &Topic) -> Result<BTreeSet<String>, HookError> {
-    let mut all = BTreeSet::from([format!("led={}", topic.here().count())]);
+    let mut all = set_of([format!("led={}", topic.here().count())]);
     for stream in topic.here() {
         if stream.lifecycle() == Lifecycle::Sealed {
             all.insert("terminated".to_owned());

@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 use serde_json::{Value, json};
 use thetis_schema::registry::{Error, Reference, Subject, Version};
 use thetis_schema_formats::{Format, Parsed};
+use thetis_types::set_of;
 
 use crate::request::{Request, selected};
 use crate::response::{Refusal, Reply, reply};
@@ -123,9 +124,7 @@ pub(crate) fn ids_of_guid(request: &Request<'_>) -> Reply {
     // It may be readable only as a reference, and then is in no list.
     let version = with_guid(request)?;
     let holders = request.view.guid_holders(&version);
-    let ids = BTreeSet::from_iter(
-        holders.iter().chain([&version]).map(|it| (it.subject.context(), it.id)),
-    );
+    let ids = set_of(holders.iter().chain([&version]).map(|it| (it.subject.context(), it.id)));
     let shown = |(context, id)| json!({"context": format!(".{context}"), "id": id});
     reply(Vec::from_iter(ids.into_iter().map(shown)))
 }

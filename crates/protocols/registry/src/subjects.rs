@@ -1,10 +1,9 @@
 //! The routes under `/subjects`, `/compatibility` and `/contexts`.
 
-use std::collections::BTreeSet;
-
 use serde_json::json;
 use thetis_access::{Operation, Resource};
 use thetis_schema::registry::{Error, Subject, Version, Which};
+use thetis_types::set_of;
 
 use crate::request::{Request, selected};
 use crate::response::{Refusal, Reply, reply};
@@ -12,7 +11,7 @@ use crate::schemas::{self, shown};
 
 pub(crate) fn contexts(request: &Request<'_>) -> Reply {
     let subjects = request.view.subjects(true);
-    let names = BTreeSet::from_iter(subjects.iter().map(Subject::context).chain([""]));
+    let names = set_of(subjects.iter().map(Subject::context).chain([""]));
     let prefix = request.parameter("contextPrefix").unwrap_or_default();
     let names = names.iter().map(|name| format!(".{name}"));
     reply(request.page(names.filter(|name| name.starts_with(prefix)))?)
@@ -53,7 +52,7 @@ pub(crate) fn text(request: &Request<'_>) -> Reply {
 pub(crate) fn referrers(request: &Request<'_>) -> Reply {
     let version = named(request, request.which()? != Some(Which::Latest))?;
     let referrers = request.view.referrers(&version, request.with_deleted());
-    let ids = BTreeSet::from_iter(referrers.iter().map(|it| it.id));
+    let ids = set_of(referrers.iter().map(|it| it.id));
     reply(request.page(ids)?)
 }
 

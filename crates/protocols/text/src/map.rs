@@ -16,7 +16,7 @@ use thetis_cursor::bookmark::Bookmark;
 use thetis_net::peer::CallError;
 use thetis_net::told_to_stop;
 use thetis_stream::{AppendBackoff, Appending, Fate};
-use thetis_types::{Durability, Entry, Offset, Receipt};
+use thetis_types::{Durability, Entry, Offset, Receipt, map_of};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -381,7 +381,7 @@ fn metrics(front: &Front) -> Reply {
         Some((host, port)) => (node.id, format!("{host}:{port}")),
         None => (node.id, String::new()),
     });
-    let mut nodes: BTreeMap<u32, String> = addresses.collect();
+    let mut nodes: BTreeMap<u32, String> = map_of(addresses);
     nodes.entry(me).or_insert_with(|| front.settings.address.clone());
     let first = nodes.keys().next().copied().unwrap_or(me);
     let leader = json!({ "term": term, "node_id": first });

@@ -41,7 +41,7 @@ use passwords::Passwords;
 use quota::Meters;
 use thetis_meta::{Key, MetaError, MetaStore, Wake, Watch, batches};
 use thetis_types::clock::Entropy;
-use thetis_types::thread;
+use thetis_types::{set_of, thread};
 
 pub use attempt::{Attempt, Denied};
 pub use caller::{Caller, principal_of};
@@ -386,7 +386,7 @@ impl Access {
         name: &str,
     ) -> Result<(), MetaError> {
         let _reading = self.reading.lock();
-        let stored = BTreeSet::from_iter(record::read_rules(&*self.meta, resource, pattern, name)?);
+        let stored = set_of(record::read_rules(&*self.meta, resource, pattern, name)?);
         let is_gone =
             |it: &&Rule| (it.resource, it.pattern) == (resource, pattern) && !stored.contains(it);
         let gone = Vec::from_iter(self.state.read().rules.named(name).filter(is_gone).cloned());

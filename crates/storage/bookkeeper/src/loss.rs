@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use thetis_journal::SealedFile;
-use thetis_types::{Durability, Epoch, Offset, StoredEntry};
+use thetis_types::{Durability, Epoch, Offset, StoredEntry, set_of};
 use thetis_wal::{
     Append, AppendError, CopyInfo, EntryHeader, FlushError, Log, Position, Priority, ReadError,
     Then,
@@ -48,8 +48,7 @@ impl Loss {
             }
         }
         let sound = files.iter().filter(|(_, first)| !missing.contains_key(first));
-        let spares =
-            BTreeSet::from_iter(sound.filter_map(|it| SealedFile::sequence_of_spare(&it.0)));
+        let spares = set_of(sound.filter_map(|it| SealedFile::sequence_of_spare(&it.0)));
         let mut without_spare = Missing::new();
         for (name, first) in &files {
             let Some(ids) = missing.get(first) else { continue };

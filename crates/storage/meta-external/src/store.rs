@@ -12,6 +12,7 @@ use thetis_meta::{
     Refusal, Renewal, Version, Versioned, WATCHES_MAX, Wake, Watch, Watches, Write, WriteOutcome,
     check_batch, check_key,
 };
+use thetis_types::boxed;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -159,7 +160,7 @@ impl ExternalStore {
         if refusal.is_some() {
             let work =
                 await_writable(Arc::clone(&self.engine), self.id, Arc::clone(&self.write_fault));
-            *probe = Some(self.worker.runtime().spawn(work));
+            *probe = Some(self.worker.runtime().spawn(boxed(work)));
         }
         drop(probe);
         match written {
@@ -282,7 +283,7 @@ impl MetaStore for ExternalStore {
             Arc::new(Follower { prefix: prefix.clone(), keys: self.keys.clone(), watch, woken_at });
         let watch = follower.watch.add(prefix)?;
         let work = Arc::clone(&follower).run(Arc::clone(&self.engine), self.id, span, changes.ok());
-        followers.push((follower, self.worker.runtime().spawn(work)));
+        followers.push((follower, self.worker.runtime().spawn(boxed(work))));
         Ok(watch)
     }
 

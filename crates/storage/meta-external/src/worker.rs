@@ -2,6 +2,7 @@
 
 use std::sync::mpsc::sync_channel;
 
+use thetis_types::boxed;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
@@ -47,14 +48,14 @@ impl Worker {
     ) -> Result<T, ExternalError> {
         let (sender, receiver) = sync_channel(1);
         let mut is_stopped = self.is_stopped.subscribe();
-        self.runtime().spawn(async move {
+        self.runtime().spawn(boxed(async move {
             let outcome = tokio::select! {
                 biased;
                 _ = is_stopped.wait_for(|it| *it) => Err(Trouble::Unanswered("this node stops".to_owned())),
                 outcome = work => outcome,
             };
             drop(sender.send(outcome));
-        });
+        }));
         receiver.recv().unwrap_or_else(|_| Err(Trouble::incomplete())).map_err(|it| self.error(it))
     }
 }

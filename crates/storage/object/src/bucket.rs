@@ -34,6 +34,7 @@ use std::sync::{Arc, OnceLock, mpsc};
 use bytes::Bytes;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt as _};
+use thetis_types::boxed;
 use tokio::runtime::Runtime;
 
 use self::client::{Client, WHOLE_BYTES_MAX};
@@ -130,12 +131,12 @@ impl BucketObjects {
     {
         let runtime = self.threads.0.as_ref().expect("only dropping takes it");
         // Boxed, because it has room for several requests.
-        let call = Box::pin(call);
+        let call = boxed(call);
         let (sender, receiver) = mpsc::sync_channel(1);
-        runtime.spawn(async move {
+        runtime.spawn(boxed(async move {
             // The receiver waits until the answer is there.
             let _sent = sender.send(wire::counted(call).await);
-        });
+        }));
         let (result, sent) = receiver.recv().map_err(|_| Failure::Lost {
             detail: "the request failed unexpectedly inside the client".to_owned(),
         })?;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_meta::{MetaError, Wake, Watches};
+use thetis_types::boxed;
 use thetis_types::sync::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -70,7 +71,7 @@ impl Client {
             let mut is_following = self.is_following.lock();
             if !*is_following {
                 let (router, news) = (Arc::clone(&self.router), Arc::clone(&self.news));
-                self.engine.handle().spawn(async move { news.follow(&router).await });
+                self.engine.handle().spawn(boxed(async move { news.follow(&router).await }));
                 *is_following = true;
             }
         }

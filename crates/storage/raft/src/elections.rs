@@ -5,7 +5,6 @@
 //! one interval, and a vote after one election timeout. Members that are slower than that would never have a leader. So
 //! the library has very long times, and the timers here follow [`Run::timeout`].
 
-use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -16,6 +15,7 @@ use openraft::errors::{Fatal, RaftError};
 use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::type_config::alias::VoteOf;
 use openraft::{Instant as _, Vote};
+use thetis_types::set_of;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::message::{Broken, Request};
@@ -170,7 +170,7 @@ async fn gather_pre_votes(run: &Run) {
         }
     };
     let mut grants = FuturesUnordered::from_iter(run.other_voters().into_iter().map(ask));
-    let mut granted = BTreeSet::from([run.member.0]);
+    let mut granted = set_of([run.member.0]);
     let members = run.members();
     let sets = members.membership().get_joint_config();
     while sets.iter().any(|voters| voters.intersection(&granted).count() * 2 <= voters.len()) {

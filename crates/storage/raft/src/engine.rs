@@ -7,6 +7,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use thetis_meta::{Cause, MetaError};
+use thetis_types::boxed;
 use thetis_types::thread::Builder;
 use tokio::runtime::{Handle, Runtime};
 
@@ -45,9 +46,9 @@ impl Engine {
         work: impl Future<Output = Result<T, MetaError>> + Send + 'static,
     ) -> Result<T, MetaError> {
         let (sender, receiver) = sync_channel(1);
-        self.handle().spawn(async move {
+        self.handle().spawn(boxed(async move {
             let _ = sender.send(work.await);
-        });
+        }));
         receiver.recv().unwrap_or_else(|_| {
             let cause: Cause = Arc::new(io::Error::other("the work was broken off"));
             Err(MetaError::Unknown { cause })

@@ -9,7 +9,6 @@
 //! 2. A renewal counts when a quorum confirms *after* it that this member still leads: a later leader begins later.
 //! 3. The entry that ends leases is refused by the log unless the leader that decided it still leads.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +20,7 @@ use openraft::impls::{BasicNode, ProgressResponder};
 use openraft::{ChangeMembers, Instant as _, RaftMetrics, ReadPolicy};
 use thetis_meta::replica::{Command, CommandOutcome};
 use thetis_meta::{AdaptiveTimeout, LeaseId, MetaError, Renewal};
+use thetis_types::{map_of, set_of};
 use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
@@ -189,20 +189,20 @@ impl Leader {
                 self.raft.add_learner(member.0, BasicNode::new(address), false).await
             }
             MembersChange::Promote(member) => {
-                let voter = ChangeMembers::AddVoterIds(BTreeSet::from([member.0]));
+                let voter = ChangeMembers::AddVoterIds(set_of([member.0]));
                 self.raft.change_membership(voter, true).await
             }
             MembersChange::Demote(member) => {
-                let voter = ChangeMembers::RemoveVoters(BTreeSet::from([member.0]));
+                let voter = ChangeMembers::RemoveVoters(set_of([member.0]));
                 self.raft.change_membership(voter, true).await
             }
             MembersChange::Move(member, address) => {
                 // Safe, because nobody talks to a member before it has said its name.
-                let node = BTreeMap::from([(member.0, BasicNode::new(address))]);
+                let node = map_of([(member.0, BasicNode::new(address))]);
                 self.raft.change_membership(ChangeMembers::SetNodes(node), true).await
             }
             MembersChange::Remove(member) => {
-                let gone = BTreeSet::from([member.0]);
+                let gone = set_of([member.0]);
                 let is_voter = self.raft.voter_ids().any(|voter| voter == member.0);
                 let change = match is_voter {
                     true => ChangeMembers::RemoveVoters(gone),

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use thetis_meta::{EMBEDDED_FILE, MetaError, Refusal};
 use thetis_net::told_to_stop;
 use thetis_types::measure::Samples;
-use thetis_types::{Fault, FaultCode};
+use thetis_types::{Fault, FaultCode, boxed};
 use tokio::sync::watch;
 use tokio::task::{JoinSet, block_in_place};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -173,21 +173,24 @@ impl Supervisor {
         let shared = || (Arc::clone(run), self.clone());
         // Each of these two blocks on the disk, and must not hold up the rest.
         let (run, this) = shared();
-        tasks.spawn(async move { chores::maintain(&run, &this.directory, &this.findings).await });
+        tasks.spawn(boxed(
+            async move { chores::maintain(&run, &this.directory, &this.findings).await },
+        ));
         let (run, this) = shared();
-        tasks.spawn(async move {
+        tasks.spawn(boxed(async move {
             if run.voting.gap().is_none() {
                 this.findings.note_repair();
             }
             regain(&run, &this.router).await?;
             this.findings.note_repair();
             elections::campaign(&run).await.map_err(io::Error::other)
-        });
+        }));
         let (run, _) = shared();
-        tasks
-            .spawn(async move { elections::send_heartbeats(&run).await.map_err(io::Error::other) });
+        tasks.spawn(boxed(async move {
+            elections::send_heartbeats(&run).await.map_err(io::Error::other)
+        }));
         let (run, this) = shared();
-        tasks.spawn(async move {
+        tasks.spawn(boxed(async move {
             tokio::join!(
                 chores::sweep(&run),
                 chores::postpone_leases(&run),
@@ -195,7 +198,7 @@ impl Supervisor {
                 search(&run, &this.router),
             );
             Ok(())
-        });
+        }));
         tasks
     }
 

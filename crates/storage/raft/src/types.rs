@@ -1,6 +1,5 @@
 //! The types that the Raft library is used with, and how they are stored: the position of a member in the log.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::sync::Arc;
@@ -12,6 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thetis_meta::replica::{Command, CommandOutcome};
 use thetis_meta::{MetaError, Refusal};
+use thetis_types::{map_of, set_of};
 
 use crate::machine::Machine;
 
@@ -73,8 +73,8 @@ impl Position {
     /// Whoever joins finds it missing and gets the data as a snapshot.
     pub(crate) fn founding(member: MemberId, address: &str) -> Position {
         let first = LogId::new(LeaderId { term: 0, node_id: member.0 }, 0);
-        let nodes = BTreeMap::from([(member.0, BasicNode::new(address))]);
-        let members = Membership::new(vec![BTreeSet::from([member.0])], nodes);
+        let nodes = map_of([(member.0, BasicNode::new(address))]);
+        let members = Membership::new(vec![set_of([member.0])], nodes);
         let members = members.expect("the voter has a node");
         Position { applied: Some(first), members: StoredMembership::new(Some(first), members) }
     }

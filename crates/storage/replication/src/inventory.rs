@@ -9,8 +9,8 @@ use std::io;
 use std::sync::Arc;
 
 use thetis_journal::{Depth, Disk, Integrity, Position, SealedFile};
-use thetis_types::ShardId;
 use thetis_types::sync::Mutex;
+use thetis_types::{ShardId, map_of, set_of};
 
 use crate::open_list::OpenList;
 use crate::state_file::{StateFile, found};
@@ -129,7 +129,7 @@ impl Inventory {
         let open = damage.open.iter().map(|it| (*it, DOUBTFUL));
         let all = open.chain(damage.sealed.iter().map(|(it, why)| (*it, why.as_str())));
         let mut all: BTreeMap<String, String> =
-            all.map(|(it, why)| (SealedFile::name_of(it), why.to_owned())).collect();
+            map_of(all.map(|(it, why)| (SealedFile::name_of(it), why.to_owned())));
         all.extend(damage.outdated.clone().map(|why| (WHOLE_REPLICA.to_owned(), why)));
         drop(damage);
         all.extend(self.watch.damage());
@@ -337,7 +337,7 @@ impl Inventory {
     /// Adds the files that are still listed as open although they were sealed. The inventory normally learns of a sealed
     /// file from its spare, but the journal writes no spare on a disk that is nearly full.
     pub(crate) fn add_without_spare(&self) -> io::Result<()> {
-        let watched: BTreeSet<u64> = self.watch.files().iter().map(|it| it.sequence).collect();
+        let watched: BTreeSet<u64> = set_of(self.watch.files().iter().map(|it| it.sequence));
         // SUBTLE: a file leaves the open list, and then waits for the inventory's lock, before it is removed or replaced.
         let is_wanted = |sequence| self.open_list.files().contains(&sequence);
         let open = self.open_list.files();
@@ -363,7 +363,7 @@ impl Inventory {
         let mut state = self.state.lock();
         let names = self.disk.list()?;
         let present: BTreeSet<u64> =
-            names.iter().filter_map(|name| SealedFile::sequence_of(name)).collect();
+            set_of(names.iter().filter_map(|name| SealedFile::sequence_of(name)));
         let before = state.files.len();
         for name in &names {
             let Some(sequence) = SealedFile::sequence_of_spare(name) else { continue };

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use thetis_journal::{Depth, Extent, Integrity, Position, SealedFile, extent, repair_open};
-use thetis_types::planted;
+use thetis_types::{planted, set_of};
 
 use crate::inventory::Inventory;
 use crate::remote::Remotes;
@@ -43,7 +43,7 @@ impl Tail {
     /// Combines what the files contain (`extent`) with what the inventory records about them.
     pub(crate) fn of(inventory: &Inventory, extent: &Extent) -> io::Result<Tail> {
         let is_open = |sequence: &u64| inventory.get(&SealedFile::name_of(*sequence)).is_none();
-        let mut doubtful: BTreeSet<u64> = extent.doubtful.iter().copied().collect();
+        let mut doubtful: BTreeSet<u64> = set_of(extent.doubtful.iter().copied());
         doubtful.extend(inventory.missing_open_files()?);
         doubtful.extend(inventory.watch.check(Depth::Footer)?);
         doubtful.retain(is_open);

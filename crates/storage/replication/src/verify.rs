@@ -6,6 +6,7 @@ use std::io;
 
 use serde::de::DeserializeOwned;
 use thetis_journal::{Disk, SealedFile};
+use thetis_types::set_of;
 
 use crate::identity::{self, Identity};
 use crate::inventory::{self, Row};
@@ -23,8 +24,7 @@ pub fn verify_replica(disk: &dyn Disk) -> io::Result<Vec<(String, String)>> {
     // Read the lists before and after listing the directory, because a running node adds and reclaims files.
     let before = listed(disk)?;
     let names = disk.list()?;
-    let present: BTreeSet<u64> =
-        names.iter().filter_map(|it| SealedFile::sequence_of(it)).collect();
+    let present: BTreeSet<u64> = set_of(names.iter().filter_map(|it| SealedFile::sequence_of(it)));
     for sequence in listed(disk)?.intersection(&before).filter(|it| !present.contains(it)) {
         let why = "it is missing, and the replica lists it".to_owned();
         damaged.push((SealedFile::name_of(*sequence), why));

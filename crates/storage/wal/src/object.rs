@@ -80,7 +80,7 @@ use thetis_types::clock::{Clock, Entropy, FixedHasher};
 use thetis_types::measure::{Figure, Latency, Samples};
 use thetis_types::sync::{Condvar, Mutex, RwLock};
 use thetis_types::thread::{self, JoinHandle};
-use thetis_types::{Fault, FaultCode, Head, Offset, StreamId};
+use thetis_types::{Fault, FaultCode, Head, Offset, StreamId, map_of};
 
 use crate::ownership::Lineage;
 use crate::{
@@ -338,8 +338,7 @@ impl Wal for ObjectWal {
             detail: error.to_string(),
         })?;
         // A piece that was just moved to an index record may still be in the head too.
-        let stored: BTreeMap<_, _> =
-            index.pieces().map(|piece| (piece.object, piece.bytes())).collect();
+        let stored = map_of(index.pieces().map(|piece| (piece.object, piece.bytes())));
         Ok(Bill { spending, stored_bytes: stored.values().sum(), since_ms })
     }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use serde_json::json;
-use thetis_types::planted;
+use thetis_types::{planted, set_of};
 
 use crate::catalog::Response;
 use crate::draft::Draft;
@@ -164,8 +164,8 @@ impl Table {
         change: &Change,
         manifests: &[Manifest],
     ) -> Result<Result<Removal, String>, Error> {
-        let removed = BTreeSet::from_iter(&change.removed);
-        let mut missing = BTreeSet::from_iter(change.removed.iter().chain(&change.referenced));
+        let removed = set_of(&change.removed);
+        let mut missing = set_of(change.removed.iter().chain(&change.referenced));
         for file in &change.added {
             missing.remove(&file.path);
         }

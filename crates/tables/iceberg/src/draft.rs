@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
+use thetis_types::set_of;
 
 use crate::manifest::list::{self, Manifest};
 use crate::manifest::{self, Entry, PARQUET, Status};
@@ -90,7 +91,7 @@ impl Draft<'_> {
 
     /// Manifests for the live files of `sources`, which keep their sequence numbers.
     fn rewrite(&self, sources: &[&Manifest]) -> Result<Vec<Manifest>, Error> {
-        let removed = BTreeSet::from_iter(&self.change.removed);
+        let removed = set_of(&self.change.removed);
         let snapshot_id = self.snapshot.snapshot_id;
         let mut entries = Vec::new();
         for source in sources {

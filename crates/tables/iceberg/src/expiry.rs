@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::Value;
+use thetis_types::set_of;
 
 use crate::metadata::{MAIN, Metadata, Snapshot};
 
@@ -39,7 +40,7 @@ pub(crate) fn expired(
         let age_max = setting(branch, "max-snapshot-age-ms").unwrap_or(ms(retention.age));
         now_ms.saturating_sub(snapshot.timestamp_ms) < age_max
     };
-    let mut kept = BTreeSet::from_iter(metadata.current().map(|it| it.snapshot_id));
+    let mut kept = set_of(metadata.current().map(|it| it.snapshot_id));
     let mut on_branches = BTreeSet::new();
     let mut refs = BTreeSet::new();
     for (name, branch) in &metadata.refs {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+use thetis_types::set_of;
 use uuid::Uuid;
 
 use crate::{NewTable, PartitionField, Schema};
@@ -215,7 +216,7 @@ impl Metadata {
         if let Some(last) = self.snapshot_log.iter().rposition(is_gone) {
             self.snapshot_log.drain(..=last);
         }
-        let mut used = BTreeSet::from_iter(self.snapshots.iter().map(|it| it.schema_id));
+        let mut used = set_of(self.snapshots.iter().map(|it| it.schema_id));
         // The last one stays, so that no id is given twice.
         used.extend([Some(self.current_schema_id), self.last_schema_id()]);
         self.schemas.retain(|schema| used.contains(&schema["schema-id"].as_i64()));

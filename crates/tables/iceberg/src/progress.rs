@@ -4,8 +4,9 @@
 //! have expired, the earlier metadata files may still list those. The table's property is the record of our last commit, which
 //! a rollback may have undone.
 
-use std::collections::BTreeSet;
 use std::io::Read as _;
+
+use thetis_types::set_of;
 
 use crate::metadata::{Metadata, Snapshot};
 use crate::storage::METADATA_BYTES_MAX;
@@ -82,7 +83,7 @@ impl Table {
             if all.progress(key).is_some() {
                 break;
             }
-            let known = BTreeSet::from_iter(all.snapshots.iter().map(|it| it.snapshot_id));
+            let known = set_of(all.snapshots.iter().map(|it| it.snapshot_id));
             let earlier = self.earlier(path)?.unwrap_or_default().snapshots.into_iter();
             all.snapshots.splice(..0, earlier.filter(|it| !known.contains(&it.snapshot_id)));
         }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use thetis_types::thread;
+use thetis_types::{set_of, thread};
 use uuid::Uuid;
 
 use crate::names::{self, HINT, Stamp};
@@ -54,7 +54,7 @@ impl Remains {
         names.retain(|name| {
             Stamp::of(name, self.uuid).is_some() || (self.has_hint && is_shown(name))
         });
-        let names: BTreeSet<String> = names.into_iter().chain(self.named.iter().cloned()).collect();
+        let names: BTreeSet<String> = set_of(names.into_iter().chain(self.named.iter().cloned()));
         Ok(names.into_iter().collect())
     }
 

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use thetis_columns::Columns;
 use thetis_iceberg::{Change, Table};
 use thetis_schema_formats::Codec;
-use thetis_types::planted;
+use thetis_types::{map_of, planted};
 
 use crate::batch::{BATCH_DIVISOR_MAX, FIRST_BATCH_DIVISOR, Form};
 use crate::begin::{begin, columns_of, continued, create, misses_tombstones, with_columns};
@@ -226,7 +226,7 @@ impl Appender {
         }
         if batch.has_shared_keys() && source.partitions() > 1 {
             let times = batch.records().map(|it| (it.record.partition, it.record.timestamp_ms));
-            let times = BTreeMap::from_iter(times);
+            let times = map_of(times);
             for (partition, position) in queue {
                 position.behind_ms =
                     times.get(&partition.cast_signed()).copied().or(position.behind_ms);

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 
 use thetis_columns::{Columns, Extra, Keyed, read_deletes};
 use thetis_iceberg::{Change, Content, DataFile, LiveFile};
+use thetis_types::{map_of, set_of};
 
 use crate::batch::Pending;
 use crate::draft::Draft;
@@ -182,7 +183,7 @@ impl<'a> Search<'a> {
         batch: &Batch,
     ) -> BTreeMap<&String, BTreeMap<u64, (Digest, i32)>> {
         let key = |it: &Pending| Some(((it.record.partition, it.record.offset), it.digest?));
-        let keys = BTreeMap::from_iter(batch.records().filter_map(key));
+        let keys = map_of(batch.records().filter_map(key));
         let files = self.found.iter().filter(|it| !it.1.rows.is_empty());
         let row = |(at, by): (&u32, &Option<RecordId>)| {
             let by = by.as_ref()?;
@@ -197,7 +198,7 @@ impl<'a> Search<'a> {
             return Ok(Files::default());
         }
         let files = Files::of(draft.table)?;
-        let live: BTreeSet<&String> = files.all().map(|it| &it.file.path).collect();
+        let live: BTreeSet<&String> = set_of(files.all().map(|it| &it.file.path));
         self.index.0.retain(|path, _| live.contains(path));
         let readable = files
             .all()

@@ -13,6 +13,7 @@ use thetis_columns::{Cells, Columns, Plan, Splitter};
 use thetis_schema_formats::Budget;
 use thetis_schema_formats::shape::{Shape, Type};
 use thetis_schema_formats::value::Value;
+use thetis_types::{map_of, set_of};
 
 use crate::batch::{Form, Pending};
 use crate::changes::{Event, Operation};
@@ -102,7 +103,7 @@ impl Image {
             let remaining = sizes.iter().map(|it| (array + ARRAY_HEADER_BYTES).min(*it));
             remaining.sum::<usize>() + ARRAY_HEADER_BYTES >= LARGE_BYTES
         };
-        let distinct = BTreeSet::from_iter(sizes.iter().copied());
+        let distinct = set_of(sizes.iter().copied());
         distinct
             .range(ELEMENT_BYTES_MIN..LARGE_BYTES)
             .copied()
@@ -150,15 +151,14 @@ pub(crate) fn replay(
     let mut records = Vec::from_iter(last.chain(superseded.iter_mut().map(|it| (false, it))));
     sort_by_time(&mut records);
     let events = records.iter().filter_map(|it| it.1.event.as_ref());
-    let moved =
-        BTreeMap::from_iter(events.filter_map(|it| Some((key_change(it.needed_key()?, it), None))));
+    let moved = map_of(events.filter_map(|it| Some((key_change(it.needed_key()?, it), None))));
     let notes = stored.notes(columns, &moved)?;
     let follows_gap = |it: &Pending| {
         let position = positions.get(&it.record.partition.cast_unsigned());
         position.is_some_and(|position| it.record.offset < position.thinned)
     };
-    let mut keys = BTreeSet::from_iter(stored.noted_keys(&notes));
-    let mut live = BTreeSet::from_iter(stored.keys());
+    let mut keys = set_of(stored.noted_keys(&notes));
+    let mut live = set_of(stored.keys());
     for (_, it) in &records {
         let Some(digest) = it.digest else { continue };
         let had_row = if it.deletes { live.remove(&digest) } else { !live.insert(digest) };

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use thetis_iceberg::{Properties, Table};
+use thetis_types::{map_of, set_of};
 
 use crate::Error;
 use crate::progress::{Moment, Progress};
@@ -239,8 +240,8 @@ impl Truncator {
                 ALL.clone_into(known);
             }
         }
-        let suspects = BTreeSet::from_iter(self.kept.iter().chain(before.renames.keys()));
-        now.renames = BTreeMap::from_iter(suspects.into_iter().filter_map(|old| {
+        let suspects = set_of(self.kept.iter().chain(before.renames.keys()));
+        now.renames = map_of(suspects.into_iter().filter_map(|old| {
             let mut truncated = before.renames.get(old).into_iter().chain(now.last.keys());
             Some((
                 old.clone(),

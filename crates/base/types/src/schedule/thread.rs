@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use super::{Here, On, here};
 
+/// What a thread runs. Boxed, so that the code that starts one is not compiled for each caller.
+type Body<'a, T> = Box<dyn FnOnce() -> T + Send + 'a>;
+
 /// As [`std::thread::Thread`].
 #[derive(Clone)]
 pub struct Thread {
@@ -81,6 +84,10 @@ pub fn spawn<T: Send + 'static>(run: impl FnOnce() -> T + Send + 'static) -> Joi
 }
 
 impl Here {
+    fn body<'a, T: 'a>(self, run: Body<'a, T>) -> Body<'a, T> {
+        Box::new(move || self.live(run))
+    }
+
     fn park(&self, until: Option<Duration>, at: &'static Location<'static>) {
         let is_unparked = |here: &Here| {
             let state = &mut here.state();
@@ -149,10 +156,15 @@ impl Builder {
         self,
         run: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<JoinHandle<T>> {
+        self.spawn_boxed(Box::new(run))
+    }
+
+    #[track_caller]
+    fn spawn_boxed<T: Send + 'static>(self, run: Body<'static, T>) -> io::Result<JoinHandle<T>> {
         let Some(here) = here() else {
             return self.real().spawn(run).map(|real| JoinHandle { real, task: None });
         };
-        let start = |child: Here| self.real().spawn(move || child.live(run));
+        let start = |child: Here| self.real().spawn(child.body(run));
         let thread = |real: &std::thread::JoinHandle<T>| real.thread().clone();
         let (task, real) = here.begin(&self.name, None, start, thread, Location::caller())?;
         Ok(JoinHandle { real, task: Some(Here { task, ..here }) })
@@ -168,11 +180,20 @@ impl Builder {
         scope: Scope<'scope, '_>,
         run: impl FnOnce() -> T + Send + 'scope,
     ) -> io::Result<ScopedJoinHandle<'scope, T>> {
+        self.spawn_scoped_boxed(scope, Box::new(run))
+    }
+
+    #[track_caller]
+    fn spawn_scoped_boxed<'scope, T: Send + 'scope>(
+        self,
+        scope: Scope<'scope, '_>,
+        run: Body<'scope, T>,
+    ) -> io::Result<ScopedJoinHandle<'scope, T>> {
         let Some(here) = here() else {
             let real = self.real().spawn_scoped(scope.real, run)?;
             return Ok(ScopedJoinHandle { real, task: None });
         };
-        let start = |child: Here| self.real().spawn_scoped(scope.real, move || child.live(run));
+        let start = |child: Here| self.real().spawn_scoped(scope.real, child.body(run));
         let thread = |real: &std::thread::ScopedJoinHandle<'scope, T>| real.thread().clone();
         let number = Some(scope.number);
         let (task, real) = here.begin(&self.name, number, start, thread, Location::caller())?;

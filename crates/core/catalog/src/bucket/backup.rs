@@ -12,6 +12,7 @@ use thetis_meta::{
     WriteOutcome,
 };
 use thetis_object::{Cause, ObjectError, ObjectStore};
+use thetis_types::set_of;
 use thetis_types::sync::{Condvar, Mutex};
 use thetis_types::thread::{self, each};
 
@@ -449,7 +450,7 @@ impl Shared {
         for read in each(since, CALLS_AT_ONCE, |name| series::read(&*self.objects, &name.key())) {
             let Ok(Ok(other)) = read else { return self.read_all() };
             if other.is_full {
-                let its: BTreeSet<&Key> = other.changes.iter().map(|(key, _)| key).collect();
+                let its: BTreeSet<&Key> = set_of(other.changes.iter().map(|(key, _)| key));
                 disputed.extend(records.keys().filter(|key| !its.contains(key)).cloned());
             }
             let changes = other.changes.into_iter();

@@ -1,11 +1,11 @@
 //! Which metadata records the bucket keeps (docs/formats/bucket.md): those that objects with records cannot
 //! replace. This table is the one place that names them; their values are copied without being read.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use thetis_meta::{Change, Key, KeyRange, MetaError, MetaStore, Write, pages};
-use thetis_types::ShardId;
+use thetis_types::{ShardId, set_of};
 
 use super::series::Scope;
 use crate::shard_key;
@@ -175,7 +175,7 @@ impl Kept {
     pub(super) fn read_all(&self, meta: &dyn MetaStore) -> Result<Records, MetaError> {
         let mut records = Records::new();
         for (_, words, found, _) in &self.rows {
-            let mut shards = BTreeSet::from([ShardId(0)]);
+            let mut shards = set_of([ShardId(0)]);
             if *found == Found::InEachShard {
                 shards.extend(terms(&records).into_keys());
             }

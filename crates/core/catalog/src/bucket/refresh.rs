@@ -3,13 +3,13 @@
 
 mod moves;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use thetis_meta::{Component, Condition, Guard, Key, KeyRange, MetaStore, Write, pages, write_all};
 use thetis_object::ObjectStore;
 use thetis_stream::rebuild::own_stream;
 use thetis_stream::{Lifecycle, NewStream, StreamRecord, StreamSpec};
-use thetis_types::{Durability, Head, Offset, StreamId};
+use thetis_types::{Durability, Head, Offset, StreamId, set_of};
 
 use super::kept::{self, Records};
 use super::missed;
@@ -137,7 +137,7 @@ fn own_writes(
     meta: &dyn MetaStore,
     defaults: &Defaults,
 ) -> Result<Vec<Write>, Failure> {
-    let partitions = BTreeSet::from_iter(topics.iter().flat_map(|it| &it.partitions));
+    let partitions = set_of(topics.iter().flat_map(|it| &it.partitions));
     let mut writes = Vec::new();
     for (key, value) in saved {
         let Some((id, mut spec)) = own_stream(key, value, defaults.typed().profile) else {

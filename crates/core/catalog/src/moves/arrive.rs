@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use thetis_meta::{Condition, Key, KeyRange, Version, Versioned, Write};
 use thetis_stream::{Store, Stream};
-use thetis_types::{Fault, FaultCode, ShardId, StreamId, planted};
+use thetis_types::{Fault, FaultCode, ShardId, StreamId, planted, set_of};
 
 use super::places::Known;
 use super::record::{self, StoredPlace, place_key, places_key};
@@ -110,7 +110,7 @@ impl Catalog {
     /// 3. Its shard's leader has missed the removal, and ignores that place as older than the one it knows.
     pub(super) fn reread_orphaned_places(&self) -> Result<(), CatalogError> {
         let places = &self.shards.places;
-        let kept = BTreeSet::from_iter(self.kept_streams());
+        let kept = set_of(self.kept_streams());
         let orphans = places
             .topics()
             .into_iter()

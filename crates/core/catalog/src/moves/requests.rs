@@ -1,12 +1,10 @@
 //! Requests to move partitions (docs/formats/topics.md). Any node writes one, and the partition's leader carries it out. A
 //! request has no authority: losing or repeating one harms no record.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use serde::{Deserialize, Serialize};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Component, Condition, Item, Key, KeyRange, Write, write_all};
-use thetis_types::{ErrorKind, ShardId, StreamId, jobs, planted, thread};
+use thetis_types::{ErrorKind, ShardId, StreamId, jobs, map_of, planted, set_of, thread};
 
 use crate::{Catalog, CatalogError, TopicId};
 
@@ -107,7 +105,7 @@ impl Catalog {
     pub fn requested_moves(&self) -> Result<Vec<(StreamId, MoveRequest)>, CatalogError> {
         let mut found = self.requests_under(move_requests_key())?;
         found.sort_by_key(|it| it.requested_ms);
-        let latest: BTreeMap<_, _> = found.into_iter().map(|it| (it.stream, it.request)).collect();
+        let latest = map_of(found.into_iter().map(|it| (it.stream, it.request)));
         Ok(latest.into_iter().collect())
     }
 
@@ -182,8 +180,7 @@ impl Catalog {
             self.refresh()?;
             self.refresh_places()?;
             let topics = self.list();
-            let streams: BTreeSet<_> =
-                topics.iter().flat_map(|it| &it.partitions).map(|it| it.id()).collect();
+            let streams = set_of(topics.iter().flat_map(|it| &it.partitions).map(|it| it.id()));
             let writes = found.iter().flat_map(|it| match streams.contains(&it.stream) {
                 true => self
                     .run_move(shard, it)

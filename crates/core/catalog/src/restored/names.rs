@@ -1,10 +1,11 @@
 //! The journals know which topics had the names that changed last. So a topic that restored metadata lacks does not begin
 //! again at offset 0, as it would with the first client that creates it automatically.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use thetis_meta::{Key, KeyRange, MetaError, MetaStore, Write, pages, write_all};
 use thetis_stream::{Engines, NAMES_MAX, NameBinding, Note, Store, hash};
+use thetis_types::map_of;
 
 use crate::{Catalog, CatalogError, TopicId, is_internal};
 
@@ -68,7 +69,7 @@ impl Differences {
             .map(|it| it.names())
             .max_by_key(Vec::len)
             .unwrap_or_default();
-        let mut ids = BTreeMap::from_iter(noted.iter().map(|it| (it.name, None)));
+        let mut ids = map_of(noted.iter().map(|it| (it.name, None)));
         for topic in catalog.topics.read().iter() {
             ids.entry(hash(topic.name.as_bytes())).and_modify(|id| *id = Some(topic.id));
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use thetis_catalog::{MoveRequest, REPLICAS_MAX, is_internal};
 use thetis_replication::quorum;
-use thetis_types::{ShardId, StreamId};
+use thetis_types::{ShardId, StreamId, map_of};
 
 use crate::load::Report;
 use crate::planner::replicas::{self, ReplicaMove, Replicated};
@@ -76,7 +76,7 @@ impl Survey {
 impl Running {
     /// Asks the nodes, and looks at all partitions. Those that are about to move count for their next leader.
     pub(crate) fn survey(&self, detail: Detail<'_>, state: &State) -> Result<Survey, Error> {
-        let requested: BTreeMap<_, _> = self.read_requested()?.into_iter().collect();
+        let requested = map_of(self.read_requested()?);
         let mut reports = self.reports(false, state);
         if reports.values().any(|report| report.disk.is_some_and(|disk| disk.is_full())) {
             reports = self.reports(true, state);

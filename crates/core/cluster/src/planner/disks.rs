@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use thetis_types::ShardId;
+use thetis_types::{ShardId, map_of};
 
 use super::{DiskUse, Draft, Picture, PlannedMove, Reason, percent, share};
 
@@ -42,7 +42,7 @@ impl Draft<'_> {
     pub(super) fn relieve_disks(&mut self) {
         let picture = self.picture;
         let disks = picture.nodes.iter().filter_map(|(id, node)| Some((*id, node.disk?)));
-        let mut disks: BTreeMap<u32, DiskUse> = disks.collect();
+        let mut disks: BTreeMap<u32, DiskUse> = map_of(disks);
         let mut largest: Vec<usize> = (0..picture.partitions.len()).collect();
         largest.retain(|index| picture.partitions[*index].bytes > 0);
         largest.sort_by_key(|index| {

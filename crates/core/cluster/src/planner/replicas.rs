@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use thetis_types::ShardId;
+use thetis_types::{ShardId, map_of};
 
 /// The nodes that may get replicas, with their racks.
 pub(crate) type Racks<'a> = BTreeMap<u32, Option<&'a str>>;
@@ -43,7 +43,7 @@ struct Draft<'a> {
 /// The moves that bring each shard a replica on its home, and if `evens_out` those that even out the nodes. In order: a
 /// later one may count on an earlier one.
 pub(crate) fn plan(shards: &[Replicated], racks: &Racks<'_>, evens_out: bool) -> Vec<ReplicaMove> {
-    let mut held: BTreeMap<u32, usize> = racks.keys().map(|node| (*node, 0)).collect();
+    let mut held: BTreeMap<u32, usize> = map_of(racks.keys().map(|node| (*node, 0)));
     for node in shards.iter().flat_map(|shard| &shard.replicas) {
         held.entry(*node).and_modify(|count| *count += 1);
     }

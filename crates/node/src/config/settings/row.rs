@@ -103,8 +103,12 @@ macro_rules! settings {
             pub(crate) fn read<'a>(
                 text_of: impl Fn(&'static str) -> &'a str,
             ) -> Result<Settings, ValueError> {
+                // All are checked first. With a `?` at each field, each would get code that drops the fields before it.
+                for setting in TABLE {
+                    (setting.check)(text_of(setting.name.key))?;
+                }
                 Ok(Settings {
-                    $($field: settings!(@read $type, text_of($key) $(, $min, $max)?)?,)+
+                    $($field: read::<$type>(text_of($key), None).expect("it was checked"),)+
                 })
             }
         }

@@ -1,11 +1,9 @@
 //! `/cost`: what a topic or a whole node costs in the object store, at the operator's prices.
 
-use std::collections::BTreeSet;
-
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_catalog::Topic;
-use thetis_types::StreamId;
+use thetis_types::{StreamId, set_of};
 use thetis_wal::{Bill, Request, Spending, billing};
 
 use crate::Backend;
@@ -137,7 +135,7 @@ fn bill_of_logs(backend: &Backend, topic: &Topic) -> Result<Bill, Error> {
     let stores = backend.catalog.stores();
     for partition in topic.partitions.iter() {
         let earlier = backend.catalog.earlier_parts(partition.id()).map_err(Error::unavailable)?;
-        for part in BTreeSet::from_iter(earlier.into_iter().flatten().map(|it| it.part)) {
+        for part in set_of(earlier.into_iter().flatten().map(|it| it.part)) {
             let store = stores.iter().find(|it| it.limits().shard == part.shard());
             if let Some(stream) = store.and_then(|it| it.get(part)) {
                 total.add(stream.bill().map_err(Error::unavailable)?);

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_catalog::{Catalog, TopicId};
+use thetis_types::map_of;
 use thetis_wal::LogId;
 
 use crate::routes::{Error, NoParameters, Routes};
@@ -157,7 +158,7 @@ pub fn space(catalog: &Catalog) -> Result<Space, String> {
     for store in &stores {
         let parts = store.owners(&logs).map_err(|error| error.to_string())?;
         // A label names its partition also in the parts that moves have made and left.
-        let labels = BTreeMap::from_iter(store.labels().map_err(|error| error.to_string())?);
+        let labels = map_of(store.labels().map_err(|error| error.to_string())?);
         owners.extend(
             parts
                 .into_iter()

@@ -4,7 +4,7 @@ mod broker;
 mod defaults;
 mod loggers;
 pub(super) mod site;
-mod status;
+pub(super) mod status;
 
 use std::collections::BTreeMap;
 
@@ -144,7 +144,12 @@ fn describe_topic(
         }
     }
     let site = site::if_asked(broker, &topic, resource)?;
-    Ok(configs.into_iter().chain(status).chain(site).collect())
+    Ok(configs
+        .into_iter()
+        .chain(status)
+        .chain(site)
+        .chain(status::dev_build_if_asked(resource))
+        .collect())
 }
 
 fn topic_config(

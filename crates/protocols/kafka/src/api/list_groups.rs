@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use thetis_types::set_of;
+
 use crate::broker::Broker;
 use crate::cluster::nodes::Nodes;
 use crate::group::{Request, Response};
@@ -29,8 +31,7 @@ pub(super) async fn list(broker: &Broker, request: ListGroupsRequest) -> ListGro
             return ListGroupsResponse { error_code: why.code(), ..ListGroupsResponse::default() };
         }
     };
-    let lowered =
-        |filter: &[String]| BTreeSet::from_iter(filter.iter().map(|it| it.to_ascii_lowercase()));
+    let lowered = |filter: &[String]| set_of(filter.iter().map(|it| it.to_ascii_lowercase()));
     let (states, types) = (lowered(&request.states_filter), lowered(&request.types_filter));
     let is_asked = |filter: &BTreeSet<String>, value: &str| {
         filter.is_empty() || filter.contains(&value.to_ascii_lowercase())

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use thetis_access::Resource;
 use thetis_catalog::{CatalogError, Topic, is_internal};
+use thetis_types::set_of;
 
 use super::authorize::row_of;
 use super::topics::is_legal_name;
@@ -264,7 +265,7 @@ pub(super) fn topic_partitions(
     client: &Client,
 ) -> DescribeTopicPartitionsResponse {
     let asked = request.topics.into_iter().map(|topic| topic.name);
-    let mut names: BTreeSet<String> = asked.collect();
+    let mut names: BTreeSet<String> = set_of(asked);
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
     let mut room = limit.clamp(1, DESCRIBED_PARTITIONS_MAX);
     let from = request.cursor.unwrap_or_default();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use thetis_catalog::Topic;
-use thetis_types::Offset;
+use thetis_types::{Offset, set_of};
 
 use super::{Client, blocking};
 use crate::broker::Broker;
@@ -81,7 +81,7 @@ fn replicas(
     let (mut all, mut leaders) = (Sizes::new(), BTreeSet::new());
     for (topic, indexes) in asked {
         let sizes = all.entry(topic.name.clone()).or_default();
-        for index in BTreeSet::from_iter(indexes) {
+        for index in set_of(indexes) {
             let Some(partition) = topic.place(index) else { continue };
             if let Some(stream) = partition.here() {
                 let bytes = stream.bytes_between(stream.trim_offset(), Offset(u64::MAX));

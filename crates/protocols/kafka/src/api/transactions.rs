@@ -1,7 +1,9 @@
 //! Transactions, from the wire to their coordinators and partitions, and back. The rules are in [`crate::transaction`].
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 use std::time::Duration;
+
+use thetis_types::set_of;
 
 use super::blocking;
 use crate::broker::Broker;
@@ -183,7 +185,7 @@ pub(super) async fn add_offsets(
         Ok(topic) => {
             let partition = partition_of(&group_id, topic.partitions.len());
             let partition = i32::try_from(partition).unwrap_or(i32::MAX);
-            let partitions = BTreeSet::from([partition]);
+            let partitions = set_of([partition]);
             let ask = Request::Add {
                 id: id.clone(),
                 producer: Producer { id: request.producer_id, epoch: request.producer_epoch },

@@ -1,7 +1,7 @@
 //! The settings of groups, parsed and cached: every heartbeat needs them, and metadata may be on another node.
 
 use std::cell::LazyCell;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use thetis_catalog::Environment;
 use thetis_catalog::config::ConfigKey;
 use thetis_meta::{MetaError, MetaStore};
 use thetis_types::clock::Clock;
+use thetis_types::set_of;
 
 use super::{Fault, GROUP};
 use crate::wire::ErrorCode;
@@ -181,7 +182,7 @@ impl GroupConfigs {
                 tracing::warn!(%error, "the settings of groups could not be read");
                 Vec::new()
             });
-            BTreeSet::from_iter(names)
+            set_of(names)
         });
         move |group: &str| match configured.contains(group) {
             true => self.get(group),

@@ -11,7 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 use thetis_catalog::{Catalog, CatalogError};
 use thetis_stream::{Append, AppendBackoff, AppendError, Appending, Read, Stream, StreamError};
 use thetis_types::clock::Clock;
-use thetis_types::{Durability, Entry, EntryFormat, Offset, Outcome};
+use thetis_types::{Durability, Entry, EntryFormat, Offset, Outcome, boxed};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Notify, oneshot};
 
@@ -114,7 +114,7 @@ impl<M: Machine> Running<M> {
             inner: Mutex::new(inner),
             deadline_moved: Arc::new(Notify::new()),
         });
-        tokio::spawn(keep_time(Arc::downgrade(&running), running.deadline_moved.clone()));
+        tokio::spawn(boxed(keep_time(Arc::downgrade(&running), running.deadline_moved.clone())));
         Ok(running)
     }
 
@@ -272,13 +272,13 @@ impl<M: Machine> Running<M> {
         end: Offset,
     ) -> oneshot::Receiver<M::Response> {
         let ((late, delayed), stream) = (oneshot::channel(), self.stream.clone());
-        tokio::spawn(async move {
+        tokio::spawn(boxed(async move {
             if let Ok(response) = response.await
                 && tokio::time::timeout(BACKUP_WAIT_MAX, stream.backed_up(end)).await == Ok(true)
             {
                 let _ = late.send(response);
             }
-        });
+        }));
         delayed
     }
 
@@ -327,7 +327,7 @@ impl<M: Machine> Running<M> {
         // At a weaker level a commit need not have reached a quorum.
         let is_proof = self.stream.durability() == Durability::Disk;
         let running = self.clone();
-        tokio::spawn(async move {
+        tokio::spawn(boxed(async move {
             let end = appending.range().end;
             let outcome =
                 appending.await.map_or_else(|error| error.outcome(), |_| Outcome::Committed);
@@ -353,7 +353,7 @@ impl<M: Machine> Running<M> {
                 Outcome::MayHaveCommitted => return inner.give_up(&running.stream),
             };
             running.apply(&mut inner, Event::Persisted { token, written });
-        });
+        }));
     }
 }
 

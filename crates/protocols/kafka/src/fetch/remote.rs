@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use thetis_net::memory::Held;
-use thetis_types::{StreamId, thread};
+use thetis_types::{StreamId, boxed, thread};
 use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -95,7 +95,7 @@ impl Unfinished {
             sleep(KEPT_MAX).await;
             left.upgrade().inspect(|left| left.lock().reads.clear());
         };
-        let expiry = (!reads.is_empty()).then(|| tokio::spawn(expire));
+        let expiry = (!reads.is_empty()).then(|| tokio::spawn(boxed(expire)));
         *self.0.lock() = Left { reads, next, expiry };
     }
 }

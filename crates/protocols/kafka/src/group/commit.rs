@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
+use thetis_types::set_of;
 
 use super::Code;
 use super::consumers::{self, Topics};
@@ -163,7 +164,7 @@ impl Group {
             let is_read = has_members && read.as_ref().is_some_and(|r| r.contains(&topic));
             let code = if is_read { Code::GroupSubscribedToTopic } else { Code::None };
             if !is_read {
-                let known: BTreeSet<i32> = partitions.iter().copied().collect();
+                let known: BTreeSet<i32> = set_of(partitions.iter().copied());
                 superseded.extend(self.pending_where(|of, p| of == topic && known.contains(&p)));
                 let known = known.into_iter().filter(|p| self.offsets.contains(&topic, *p));
                 offsets.extend(known.map(|p| self.offset_name(&topic, p)));

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_catalog::TopicId;
+use thetis_types::map_of;
 
 use super::Code;
 use super::member::{clipped, timeout};
@@ -335,7 +336,7 @@ impl Consumers {
             return;
         }
         let found = |name: &str| Some((name.to_owned(), topics.find(name)?));
-        let known: BTreeMap<_, _> = self.subscribed().into_iter().filter_map(found).collect();
+        let known = map_of(self.subscribed().into_iter().filter_map(found));
         let is_same = self.target.epoch == self.epoch && self.target.topics == known;
         if !self.is_changed && is_same {
             Arc::make_mut(&mut self.target).seen = seen;

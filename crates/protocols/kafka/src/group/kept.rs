@@ -1,12 +1,11 @@
 //! The offsets of groups in a deleted topic that can be restored (docs/formats/topics.md). They wait in metadata, because
 //! the offsets topic knows topics only by their names, and the name is free.
 
-use std::collections::BTreeSet;
-
 use serde::{Deserialize, Serialize};
 use thetis_catalog::{HookError, KeptTopic};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{KeyRange, MetaStore, Write, pages};
+use thetis_types::set_of;
 
 use super::consumers::Topics;
 use super::message::Commit;
@@ -95,7 +94,7 @@ impl Coordinator {
     pub(super) fn offsets_to_keep(&self, topic: &String) -> Option<Vec<KeptOffsets>> {
         let mut is_pending = false;
         self.each_pending_topic(|it| is_pending |= it == topic);
-        let (mut all, only) = (Vec::<KeptOffsets>::new(), BTreeSet::from([topic.clone()]));
+        let (mut all, only) = (Vec::<KeptOffsets>::new(), set_of([topic.clone()]));
         for group in self.by_topic.of([topic]).into_iter().filter_map(|id| self.groups.get(id)) {
             let mut bytes = RECORD_BYTES_MAX;
             for (_, partition) in group.offsets.partitions_of(&only, None) {

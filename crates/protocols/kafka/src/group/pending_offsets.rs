@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use thetis_types::Offset;
+use thetis_types::{Offset, set_of};
 
 use thetis_types::planted;
 
@@ -140,7 +140,7 @@ impl Coordinator {
         }
         self.ends.add(producer_id);
         let superseded = if commits { self.superseded_by(producer_id) } else { Vec::new() };
-        let mut producers: BTreeSet<i64> = superseded.iter().map(|(id, _)| *id).collect();
+        let mut producers: BTreeSet<i64> = set_of(superseded.iter().map(|(id, _)| *id));
         producers.insert(producer_id);
         if producers.into_iter().any(|id| self.outbox.has_in_flight(id)) {
             // Offsets in flight would outlive the marker and end with the next transaction, or be removed in place of the
@@ -202,7 +202,7 @@ impl Coordinator {
     /// other order, a transaction could commit in between.
     pub(super) fn forget_pending(&mut self, to: ReplyTo, topics: TopicNames) {
         let mut offsets: Vec<(i64, OffsetName)> = Vec::new();
-        let group_ids: BTreeSet<&String> = self.in_transactions.values().flatten().collect();
+        let group_ids: BTreeSet<&String> = set_of(self.in_transactions.values().flatten());
         for (group_id, group) in
             group_ids.into_iter().filter_map(|id| self.groups.get_key_value(id))
         {

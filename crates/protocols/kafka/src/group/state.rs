@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use thetis_types::clock::Entropy;
+use thetis_types::set_of;
 
 use super::Code;
 use super::consumers::{Consumers, Topics};
@@ -277,12 +278,13 @@ impl Group {
     /// leader wants most. `None` without members.
     pub(super) fn select_protocol(&self) -> Option<String> {
         let leader = self.members.get(self.leader.as_deref()?)?;
-        let candidates: BTreeSet<&str> = leader
-            .protocols
-            .iter()
-            .map(|p| p.name.as_str())
-            .filter(|name| self.members.values().all(|m| m.supports(name)))
-            .collect();
+        let candidates: BTreeSet<&str> = set_of(
+            leader
+                .protocols
+                .iter()
+                .map(|p| p.name.as_str())
+                .filter(|name| self.members.values().all(|m| m.supports(name))),
+        );
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for vote in self.members.values().filter_map(|m| m.vote(&candidates)) {
             *votes.entry(vote).or_default() += 1;

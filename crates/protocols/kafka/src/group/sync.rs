@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use thetis_types::map_of;
 
 use super::Code;
 use super::message::{
@@ -64,11 +65,12 @@ impl Group {
     /// Records the leader's assignment. Members it left out get an empty one; ids it made up are
     /// dropped.
     fn assign(&mut self, turn: &mut Turn<'_>, assignments: Vec<(String, Bytes)>) {
-        let assignments: BTreeMap<String, Bytes> = assignments
-            .into_iter()
-            .filter(|(id, _)| self.members.contains_key(id))
-            .map(|(id, bytes)| (id, Bytes::copy_from_slice(&bytes)))
-            .collect();
+        let assignments: BTreeMap<String, Bytes> = map_of(
+            assignments
+                .into_iter()
+                .filter(|(id, _)| self.members.contains_key(id))
+                .map(|(id, bytes)| (id, Bytes::copy_from_slice(&bytes))),
+        );
         let bytes: usize = assignments.values().map(Bytes::len).sum();
         let value = (bytes <= GROUP_RECORD_BYTES_MAX)
             .then(|| self.to_record(|m| assignments.get(&m.id).cloned().unwrap_or_default()))

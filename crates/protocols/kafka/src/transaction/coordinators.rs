@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_catalog::{Catalog, CatalogError, Topic};
+use thetis_types::{boxed, set_of};
 use tokio::sync::mpsc::unbounded_channel;
 
 use super::record::decode_value;
@@ -88,7 +89,7 @@ impl Transactions {
         let (tasks, decided) = unbounded_channel();
         let coordinators =
             Coordinators::open(leadership, settings, partition_count, tasks, memory)?;
-        tokio::spawn(MarkerWriter::run(Arc::downgrade(writer), decided));
+        tokio::spawn(boxed(MarkerWriter::run(Arc::downgrade(writer), decided)));
         Ok(Transactions { coordinators, peers })
     }
 
@@ -153,7 +154,7 @@ impl Transactions {
         topic: &str,
         partition: i32,
     ) -> Result<(), ErrorCode> {
-        let partitions = Partitions::from([(topic.to_owned(), BTreeSet::from([partition]))]);
+        let partitions = Partitions::from([(topic.to_owned(), set_of([partition]))]);
         self.add_all(id, producer, partitions).await
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use thetis_catalog::{Catalog, Partition};
 use thetis_stream::Stream;
-use thetis_types::StreamId;
+use thetis_types::{StreamId, boxed};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::{JoinSet, block_in_place};
 
@@ -45,7 +45,7 @@ impl MarkerWriter {
         mut decided: UnboundedReceiver<Task<Coordinator>>,
     ) {
         while let Some((coordinator, markers)) = decided.recv().await {
-            tokio::spawn(complete(writer.clone(), coordinator, markers));
+            tokio::spawn(boxed(complete(writer.clone(), coordinator, markers)));
         }
     }
 

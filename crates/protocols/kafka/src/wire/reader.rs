@@ -292,9 +292,13 @@ impl Reader {
         Ok(())
     }
 
+    /// Skips the tagged fields of a structure that knows none. Errors have this `name`.
+    pub(crate) fn skip_tagged_fields(&mut self, name: &'static str) -> Result<(), DecodeError> {
+        self.tagged_fields(&mut |_, _| Ok(false)).map_err(|error| error.in_field(name))
+    }
+
     /// Reads the tagged fields at the end of a structure, if this version has them. `read` reads
     /// the value of a tag it knows and answers true; values it does not know are skipped.
-    /// It is not generic, because hundreds of structures call it.
     ///
     /// # Errors
     /// Those of `read`, and a size that does not match the value.

@@ -21,7 +21,7 @@ macro_rules! messages {
             $(
                 $(#[$field_about:meta])*
                 $field:ident : $type:ty
-                    [ $versions:expr $(, nullable $nullable:literal)? $(, tag $tag:literal)? ]
+                    [ $versions:pat $(, nullable $nullable:literal)? $(, tag $tag:literal)? ]
                     $(= $default:expr)? ,
             )*
         }
@@ -55,66 +55,69 @@ macro_rules! messages {
             ) -> Result<Self, $crate::wire::DecodeError> {
                 let version = reader.version();
                 let mut message = Self::default();
-                $(
-                    if $crate::wire::table::tag_of!($($tag)?).is_none() && ($versions).contains(&version) {
+                $($crate::wire::table::unless_tagged! { [$($tag)?]
+                    if matches!(version, $versions) {
                         let nullable = $crate::wire::table::nullable_in!(version $(, $nullable)?);
                         let name = concat!(stringify!($name), ".", stringify!($field));
                         reader.field(&mut message.$field, nullable, name)?;
                     }
-                )*
-                reader
-                    .tagged_fields(&mut |tag, reader| {
-                        $(
-                            if $crate::wire::table::tag_of!($($tag)?) == Some(tag)
-                                && ($versions).contains(&version)
-                            {
+                })*
+                let name = concat!(stringify!($name), " tags");
+                $crate::wire::table::unless_tagged! { [$($($tag)?)*] reader.skip_tagged_fields(name)?; }
+                $crate::wire::table::if_tagged! { [$($($tag)?)*]
+                    let read = reader.tagged_fields(&mut |tag, reader| {
+                        $($crate::wire::table::if_tagged! { [$($tag)?]
+                            if tag == $($tag)? && matches!(version, $versions) {
                                 let nullable =
                                     $crate::wire::table::nullable_in!(version $(, $nullable)?);
                                 message.$field = $crate::wire::Wire::decode(reader, nullable)?;
                                 return Ok(true);
                             }
-                        )*
+                        })*
                         Ok(false)
-                    })
-                    .map_err(|error| error.in_field(concat!(stringify!($name), " tags")))?;
+                    });
+                    read.map_err(|error| error.in_field(name))?;
+                }
                 Ok(message)
             }
 
             #[inline]
             fn encode(&self, writer: &mut $crate::wire::Writer, _nullable: bool) {
                 let version = writer.version();
-                $(
-                    if $crate::wire::table::tag_of!($($tag)?).is_none() && ($versions).contains(&version) {
+                $($crate::wire::table::unless_tagged! { [$($tag)?]
+                    if matches!(version, $versions) {
                         let nullable = $crate::wire::table::nullable_in!(version $(, $nullable)?);
                         $crate::wire::Wire::encode(&self.$field, writer, nullable);
                     }
-                )*
-                if writer.flexible() {
-                    let mut tagged = Vec::new();
-                    $(
-                        if let Some(tag) = $crate::wire::table::tag_of!($($tag)?)
-                            && ($versions).contains(&version)
-                            && self.$field != $crate::wire::table::default_of!($type $(, $default)?)
-                        {
-                            let mut inner = writer.inner();
-                            let nullable =
-                                $crate::wire::table::nullable_in!(version $(, $nullable)?);
-                            $crate::wire::Wire::encode(&self.$field, &mut inner, nullable);
-                            tagged.push((tag, inner));
-                        }
-                    )*
-                    writer.tagged_fields(tagged);
+                })*
+                $crate::wire::table::unless_tagged! { [$($($tag)?)*] writer.no_tagged_fields(); }
+                $crate::wire::table::if_tagged! { [$($($tag)?)*]
+                    if writer.flexible() {
+                        let mut tagged = Vec::new();
+                        $($crate::wire::table::if_tagged! { [$($tag)?]
+                            if matches!(version, $versions)
+                                && self.$field != $crate::wire::table::default_of!($type $(, $default)?)
+                            {
+                                let mut inner = writer.inner();
+                                let nullable =
+                                    $crate::wire::table::nullable_in!(version $(, $nullable)?);
+                                $crate::wire::Wire::encode(&self.$field, &mut inner, nullable);
+                                tagged.push(($($tag)?, inner));
+                            }
+                        })*
+                        writer.tagged_fields(tagged);
+                    }
                 }
             }
 
             #[inline]
             fn bytes_min(version: i16, flexible: bool) -> usize {
                 let mut bytes = usize::from(flexible);
-                $(
-                    if $crate::wire::table::tag_of!($($tag)?).is_none() && ($versions).contains(&version) {
+                $($crate::wire::table::unless_tagged! { [$($tag)?]
+                    if matches!(version, $versions) {
                         bytes += <$type as $crate::wire::Wire>::bytes_min(version, flexible);
                     }
-                )*
+                })*
                 bytes
             }
         }
@@ -124,7 +127,7 @@ macro_rules! messages {
             fn sample(source: &mut $crate::wire::sample::Source, _nullable: bool) -> Self {
                 let mut message = Self::default();
                 $(
-                    if ($versions).contains(&source.version()) {
+                    if matches!(source.version(), $versions) {
                         let nullable =
                             $crate::wire::table::nullable_in!(source.version() $(, $nullable)?);
                         source.field = concat!(stringify!($name), ".", stringify!($field));
@@ -147,14 +150,16 @@ macro_rules! default_of {
     };
 }
 
-/// The tag of a field; `None` for one that stands in its place.
-macro_rules! tag_of {
-    () => {
-        None::<u32>
-    };
-    ($tag:literal) => {
-        Some::<u32>($tag)
-    };
+/// The code, if there are tags. Few fields have one, and the compiler would check and translate a dead branch for all others.
+macro_rules! if_tagged {
+    ([] $($code:tt)*) => {};
+    ([$($tag:literal)+] $($code:tt)*) => { $($code)* };
+}
+
+/// The code, if there are none.
+macro_rules! unless_tagged {
+    ([] $($code:tt)*) => { $($code)* };
+    ([$($tag:literal)+] $($code:tt)*) => {};
 }
 
 /// Whether null is allowed in this version.
@@ -175,4 +180,4 @@ macro_rules! if_throttle_time {
     ($other:ident, $assignment:expr) => {};
 }
 
-pub(crate) use {default_of, if_throttle_time, messages, nullable_in, tag_of};
+pub(crate) use {default_of, if_tagged, if_throttle_time, messages, nullable_in, unless_tagged};

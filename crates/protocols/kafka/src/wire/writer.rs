@@ -241,6 +241,13 @@ impl Writer {
         }
     }
 
+    /// Ends a structure that has no tagged fields.
+    pub(crate) fn no_tagged_fields(&mut self) {
+        if self.flexible {
+            self.unsigned_varint(0);
+        }
+    }
+
     /// Writes the tagged fields at the end of a structure, if this version has them. `fields` are
     /// those that differ from their defaults, in order of their tags.
     pub(crate) fn tagged_fields(&mut self, fields: Vec<(u32, Writer)>) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use thetis_stream::{Payer, Purpose, Staging};
-use thetis_types::StreamId;
+use thetis_types::{StreamId, boxed};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
@@ -86,7 +86,7 @@ impl Stager {
     /// The first batch of an object waits `linger` for others. Needs a runtime.
     pub(crate) fn start(staging: Arc<Staging>, linger: Duration) -> Stager {
         let (waiting, arriving) = mpsc::unbounded_channel();
-        tokio::spawn(gather(Arc::clone(&staging), linger, arriving));
+        tokio::spawn(boxed(gather(Arc::clone(&staging), linger, arriving)));
         let room = || Arc::new(Semaphore::new(HELD_BYTES_MAX));
         let sections = Mutex::default();
         Stager { staging, waiting, write_room: room(), read_room: room(), sections }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use bytes::{Bytes, BytesMut};
 use thetis_kafka::records::{Attributes, BatchBuilder, BatchError, Batches, Codec, Header, Record};
 use thetis_kafka::wire::{AbortedTransaction, Records};
+use thetis_types::set_of;
 
 /// Bytes one batch may expand to; what is larger is refused rather than held.
 const EXPANDED_BYTES_MAX: usize = 256 << 20;
@@ -104,7 +105,7 @@ pub(super) fn open(
     };
     let mut opened = Opened::default();
     let mut ahead: BTreeSet<(i64, i64)> =
-        aborted.iter().map(|it| (it.first_offset, it.producer_id)).collect();
+        set_of(aborted.iter().map(|it| (it.first_offset, it.producer_id)));
     // Producers between the first record of an aborted transaction and its marker.
     let mut aborting = BTreeSet::new();
     for batch in Batches::new(blob) {

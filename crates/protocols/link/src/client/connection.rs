@@ -1,7 +1,7 @@
 //! One connection: opened, told what the server speaks, then one request and one answer at a time.
 //! Owns sockets, deadlines, the login and the choice of versions. Never retries.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -16,6 +16,7 @@ use thetis_kafka::wire::{
 };
 use thetis_net::Address;
 use thetis_net::Socket;
+use thetis_types::set_of;
 
 use super::error::ClientError;
 use super::{Sasl, Target};
@@ -251,13 +252,7 @@ impl Connection {
         let segments =
             encode_request(version, self.correlation_id, Some(&self.target.client_id), request)
                 .map_err(|error| ClientError::Encode { api: R::API, error })?;
-        let deadline = self
-            .stream
-            .set_timeouts(Some(self.target.answer_wait + wait), Some(self.target.answer_wait));
-        deadline.map_err(|error| self.lost(R::API, error))?;
-        let sent = segments.iter().try_for_each(|segment| self.stream.write_all(segment));
-        sent.map_err(|error| self.lost(R::API, error))?;
-        let frame = self.read_frame(R::API)?;
+        let frame = self.exchange_frames(R::API, &segments, wait)?;
         let (found, answer) = decode_response::<R>(version, frame).map_err(|error| {
             ClientError::Garbled { address: self.address.clone(), api: R::API, error }
         })?;
@@ -266,6 +261,21 @@ impl Connection {
             return Err(ClientError::OutOfStep { address, expected, found });
         }
         Ok(answer)
+    }
+
+    fn exchange_frames(
+        &mut self,
+        api: ApiKey,
+        segments: &[Bytes],
+        wait: Duration,
+    ) -> Result<Bytes, ClientError> {
+        let deadline = self
+            .stream
+            .set_timeouts(Some(self.target.answer_wait + wait), Some(self.target.answer_wait));
+        deadline.map_err(|error| self.lost(api, error))?;
+        let sent = segments.iter().try_for_each(|segment| self.stream.write_all(segment));
+        sent.map_err(|error| self.lost(api, error))?;
+        self.read_frame(api)
     }
 
     fn read_frame(&mut self, api: ApiKey) -> Result<Bytes, ClientError> {
@@ -313,7 +323,7 @@ fn refused(what: &str, why: String) -> ClientError {
 fn reason(words: &[u8], secret: &str) -> String {
     let words = &words[..words.len().min(REASON_BYTES_MAX)];
     let length = secret.len().clamp(1, QUOTED_BYTES_MIN);
-    let parts = BTreeSet::from_iter(words.windows(length));
+    let parts = set_of(words.windows(length));
     match secret.as_bytes().windows(length).any(|it| parts.contains(it)) {
         true => "the server refuses these credentials".to_owned(),
         false => String::from_utf8_lossy(words).into_owned(),

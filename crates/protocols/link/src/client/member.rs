@@ -16,6 +16,7 @@ use thetis_kafka::wire::{
     LeaveGroupRequest, LeavingMember, SyncGroupAssignment, SyncGroupRequest,
 };
 use thetis_types::clock::Clock;
+use thetis_types::map_of;
 
 use super::groups::{OFFSET_COMMIT_VERSION_MAX, commit_request};
 use super::topics::wait_ms;
@@ -165,8 +166,7 @@ impl Membership {
     ) -> Result<Vec<SyncGroupAssignment>, ClientError> {
         let topics =
             |member: &JoinGroupMember| subscribed_topics(&member.metadata).unwrap_or_default();
-        let members =
-            BTreeMap::from_iter(members.iter().map(|it| (it.member_id.clone(), topics(it))));
+        let members = map_of(members.iter().map(|it| (it.member_id.clone(), topics(it))));
         self.partition_counts = partition_counts(client, members.values().flatten())?;
         let assigned = ranges(&members, &self.partition_counts).into_iter();
         Ok(Vec::from_iter(assigned.map(|(member_id, partitions)| SyncGroupAssignment {
@@ -243,7 +243,7 @@ fn partition_counts<'a>(
     client: &mut Client,
     topics: impl Iterator<Item = &'a String>,
 ) -> Result<BTreeMap<String, usize>, ClientError> {
-    let mut counts = BTreeMap::from_iter(topics.map(|name| (name.clone(), 0)));
+    let mut counts = map_of(topics.map(|name| (name.clone(), 0)));
     for (name, count) in &mut counts {
         let found = client.retrying(|client| client.metadata(Some((name, false))))?;
         *count = found.topics.iter().map(|topic| topic.partitions.len()).sum();
@@ -256,7 +256,7 @@ fn ranges(
     members: &BTreeMap<String, Vec<String>>,
     partition_counts: &BTreeMap<String, usize>,
 ) -> BTreeMap<String, Assigned> {
-    let mut assigned = BTreeMap::from_iter(members.keys().map(|id| (id.clone(), Assigned::new())));
+    let mut assigned = map_of(members.keys().map(|id| (id.clone(), Assigned::new())));
     for (topic, count) in partition_counts {
         let subscribers =
             Vec::from_iter(assigned.iter_mut().filter(|(id, _)| members[*id].contains(topic)));

@@ -367,6 +367,13 @@ impl Client {
         Ok(defaults.collect())
     }
 
+    /// Whether the server says that it is a `dev` build of Thetis. It tells those who may read the settings of `topic`.
+    pub fn is_dev_build(&mut self, topic: &str) -> bool {
+        let request = describe_configs(topic, Some(vec![thetis_kafka::DEV_BUILD.to_owned()]));
+        let results = self.ask(&request).map(|it| it.results).unwrap_or_default();
+        results.iter().flat_map(|it| &it.configs).any(|it| it.name == thetis_kafka::DEV_BUILD)
+    }
+
     /// The status of a topic, from all of its leaders. Empty if the server has none, as Apache Kafka and earlier releases.
     pub fn topic_status(&mut self, topic: &Topic) -> Result<Status, ClientError> {
         let request = describe_configs(&topic.name, Some(vec![STATUS.to_owned()]));

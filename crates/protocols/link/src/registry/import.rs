@@ -1,8 +1,9 @@
 //! Adds the source's versions to this registry, with their ids, numbers and GUIDs. An id never gets a second meaning.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use thetis_schema::registry::{Draft, Error, Mode, RESERVED_IDS, Subject, Version, View, Which};
+use thetis_types::set_of;
 
 use super::listing::{SourceSchema, Versions};
 use crate::fault::Fault;
@@ -232,7 +233,7 @@ pub(crate) fn set_mode(here: &Here, was_copying: bool) -> Result<(), Fault> {
         view.set_mode(&all, Some(Mode::Import), true)?;
     } else if view.own_mode(&all) == Some(Mode::Import) {
         let contexts = view.subjects(true).into_iter().map(|it| it.whole_context());
-        for context in BTreeSet::from_iter(contexts.chain([all.clone()])) {
+        for context in set_of(contexts.chain([all.clone()])) {
             let id = view.highest_id(&context).saturating_add(RESERVED_IDS);
             // Clients have signed ids, and some must be left.
             if id < i32::MAX.unsigned_abs() - RESERVED_IDS {

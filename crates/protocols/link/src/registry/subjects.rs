@@ -1,11 +1,11 @@
 //! Copies which versions are soft-deleted, and the settings of subjects. No id stops resolving by that.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::Value;
 use thetis_schema::registry::{Config, Error, Subject, Version, View, Which};
+use thetis_types::{map_of, set_of};
 
 use super::import;
 use super::listing::{Lister, Listing, SourceSchema};
@@ -36,14 +36,14 @@ pub(super) fn copy(
     // As in `:.context:`.
     let contexts =
         names.clone().filter_map(|it| Some(&it[..it.strip_prefix(":.")?.find(':')? + ":.:".len()]));
-    let listed = BTreeSet::from_iter(names.chain(contexts));
+    let listed = set_of(names.chain(contexts));
     if listed.is_empty() && baseline.scopes().any(|it| !it.is_empty()) {
         return Ok(vec![
             "the source's registry has no schemas any more; the copied ones stay".to_owned(),
         ]);
     }
     let mut items = Vec::new();
-    for name in BTreeSet::from_iter(listed.iter().copied().chain(baseline.scopes()).chain([""])) {
+    for name in set_of(listed.iter().copied().chain(baseline.scopes()).chain([""])) {
         let Ok(subject) = Subject::parse(name) else { continue };
         let mut its = versions(view, lister, listing, (name, &subject))?;
         let theirs = (name.is_empty() || listed.contains(name))
@@ -60,7 +60,7 @@ pub(super) fn copy(
         }));
     }
     // Forgets the subjects that both sites have deleted permanently.
-    let known = BTreeSet::from_iter(items.iter().map(|it| (&it.scope[..], &it.name[..])));
+    let known = set_of(items.iter().map(|it| (&it.scope[..], &it.name[..])));
     baseline.retain(|scope, name| listed.contains(scope) || known.contains(&(scope, name)));
     // Those that refer to others go first.
     items.sort_by_key(|it| match &it.value.1 {
@@ -93,14 +93,14 @@ fn versions(
 ) -> Result<Vec<(String, Item, Change)>, Fault> {
     let all = || (name.to_owned(), 0)..=(name.to_owned(), u32::MAX);
     let ours = view.versions(subject, true).unwrap_or_default();
-    let ours = BTreeMap::from_iter(ours.into_iter().map(|it| (it.number, it)));
+    let ours = map_of(ours.into_iter().map(|it| (it.number, it)));
     let mut live = Vec::from_iter(listing.live.range(all()).map(|(name, _)| name.1));
     // A listing can miss a version that is new, or that has moved to another page.
     let is_untold = listing.live.is_empty() && listing.all.range(all()).next().is_some();
     if is_untold || ours.values().any(|it| !it.is_deleted && !live.contains(&it.number)) {
         live = lister.numbers(name, false)?;
     }
-    let theirs = BTreeMap::from_iter(listing.all.range(all()).map(|(name, it)| (name.1, it)));
+    let theirs = map_of(listing.all.range(all()).map(|(name, it)| (name.1, it)));
     let item = |number: &u32| {
         let (told, here) = (theirs.get(number), ours.get(number));
         let (wanted, change) = match live.contains(number) {
@@ -110,7 +110,7 @@ fn versions(
         let item = Item::of(Some(wanted), here.map(|it| (it.id, it.is_deleted)));
         Some((number.to_string(), Item { yields: told.is_some(), ..item }, change))
     };
-    Ok(BTreeSet::from_iter(theirs.keys().chain(ours.keys())).into_iter().filter_map(item).collect())
+    Ok(set_of(theirs.keys().chain(ours.keys())).into_iter().filter_map(item).collect())
 }
 
 fn config(lister: &Lister, name: &str) -> Result<Option<Config>, Fault> {

@@ -1,7 +1,7 @@
 //! Copies the ACLs of the chosen topics, and those of groups and transactional ids. No ACL makes anyone an administrator here, or
 //! opens a topic of this cluster's own. Where the two sides disagree, the one that allows less applies.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use thetis_access::{
     ANY_NAME, Change, Operation, Pattern, Permission, Resource, Rule, Rules, group_in,
@@ -10,6 +10,7 @@ use thetis_catalog::Level;
 use thetis_kafka::wire::{
     AclCreation, DescribeAclsRequest, DescribeClientQuotasRequest, ErrorCode,
 };
+use thetis_types::{map_of, set_of};
 
 use super::{Purpose, Round};
 use crate::baseline::{Baseline, Named, Written};
@@ -69,8 +70,7 @@ pub(crate) fn copy_and_count(
         )
         .into());
     }
-    let all =
-        BTreeMap::from_iter(wanted.iter().chain(state.rules.iter()).map(|it| (checksum(it), it)));
+    let all = map_of(wanted.iter().chain(state.rules.iter()).map(|it| (checksum(it), it)));
     baseline.retain(|_, name| name.parse().is_ok_and(|it| all.contains_key(&it)));
     let items = Vec::from_iter(all.into_iter().map(|(checksum, rule)| {
         let (is_wanted, is_here) = (wanted.contains(rule), state.rules.contains(rule));
@@ -116,8 +116,7 @@ fn may_be_emptied(
 
 /// Another node may have just written ACLs, which would seem to be deleted here.
 fn catch_up(here: &Here, baseline: &Baseline<'_>) -> Result<(), Fault> {
-    let known =
-        BTreeSet::from_iter(here.access.state().rules.iter().map(|it| checksum(it).to_string()));
+    let known = set_of(here.access.state().rules.iter().map(|it| checksum(it).to_string()));
     let mut memos = baseline.scopes().flat_map(|it| baseline.memos(it));
     if memos.any(|(name, memo)| !matches!(memo, Memo::Own { .. }) && !known.contains(name)) {
         here.access.read()?;
@@ -221,7 +220,7 @@ struct Reach<'a> {
 impl<'a> Reach<'a> {
     fn of(round: &Round<'a>, source: &mut Source) -> Result<Reach<'a>, Fault> {
         let (here, name) = (round.here(), &round.link.name);
-        let mut topics = BTreeSet::from_iter(source.list(None)?.topics.into_keys());
+        let mut topics = set_of(source.list(None)?.topics.into_keys());
         topics.retain(|it| round.remote.chooses(it) && here.catalog.get(it).is_none());
         topics.extend(here.copies(name).iter().map(|it| it.name.clone()));
         topics.extend(here.records.switches(name).0.into_keys());

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use thetis_access::Operation;
 use thetis_catalog::Topic;
 use thetis_kafka::wire::{DescribeClusterRequest, ErrorCode, LATEST_TIMESTAMP};
+use thetis_types::{map_of, set_of};
 
 use super::group_requests::{self as requests, Committed, Group};
 use super::positions::{BEHIND, topic_scope};
@@ -52,7 +53,7 @@ fn mark(committed: Option<&(i64, Option<String>)>) -> Mark {
 }
 
 fn remembered(baseline: &Baseline<'_>, topics: &[Arc<Topic>]) -> Remembered {
-    let names = BTreeMap::from_iter(topics.iter().map(|it| (topic_scope(it), &it.name)));
+    let names = map_of(topics.iter().map(|it| (topic_scope(it), &it.name)));
     let mut all = Remembered::new();
     for scope in baseline.scopes() {
         if let [topic, kind, group] = Vec::from_iter(scope.splitn(3, '/'))[..]
@@ -106,7 +107,7 @@ fn read(
     remembered: &Remembered,
     differences: &mut Remarks,
 ) -> Result<Vec<Group>, Fault> {
-    let names = BTreeSet::from_iter(topics.iter().map(|it| &it.name[..]));
+    let names = set_of(topics.iter().map(|it| &it.name[..]));
     let is_stable = round.purpose == Purpose::Switch;
     let before = round.must_finish().then(|| requests::coordinators(source)).transpose()?;
     let mut groups = requests::read(source, &|topic| names.contains(topic), is_stable)?;
@@ -115,7 +116,7 @@ fn read(
     {
         return Err("a group coordinator of the source is changing its broker; try again".into());
     }
-    let listed = BTreeSet::from_iter(groups.iter().map(|it| (it.name.clone(), it.is_share)));
+    let listed = set_of(groups.iter().map(|it| (it.name.clone(), it.is_share)));
     // A group is also missing from the lists if its coordinator is down, or the link has lost a right.
     for (name, is_share) in remembered.keys().filter(|it| !listed.contains(it)).cloned() {
         let node = match source.client.coordinator_of(&name) {
@@ -168,7 +169,7 @@ pub(crate) fn copy(round: &Round<'_>, source: &mut Source) -> Result<Outcome, Fa
 
     // A switch may have begun while the source was asked.
     let _writing = round.lock()?;
-    let followed = BTreeSet::from_iter(round.followed().iter().map(|it| it.id));
+    let followed = set_of(round.followed().iter().map(|it| it.id));
     topics.retain(|it| followed.contains(&it.id));
     let ends = here.ends(&topics);
     let mut items = items(round, &groups, &topics, &remembered, &ends)?;
@@ -203,11 +204,11 @@ fn items<'a>(
 ) -> Result<Vec<Named<Position<'a>>>, Fault> {
     let has_shares = groups.iter().any(|it| it.is_share);
     let starts = if has_shares { round.here().starts(topics) } else { Offsets::new() };
-    let topics = BTreeMap::from_iter(topics.iter().map(|it| (&it.name, &**it)));
+    let topics = map_of(topics.iter().map(|it| (&it.name, &**it)));
     let (mut items, rule, none) = (Vec::new(), round.position_rule(), BTreeMap::new());
     for (group, node, own) in requests::read_here(round.here(), groups)? {
         let memos = remembered.get(&(group.name.clone(), group.is_share)).unwrap_or(&none);
-        for at in BTreeSet::from_iter(group.offsets.keys().chain(memos.keys())) {
+        for at in set_of(group.offsets.keys().chain(memos.keys())) {
             let Some((&topic, end)) = topics.get(&at.0).zip(ends.get(at)) else { continue };
             let wanted =
                 group.offsets.get(at).map(|(offset, text)| (*offset.min(end), text.clone()));
@@ -252,10 +253,9 @@ fn spare_moved_groups(
     let is_own = |it: &&Named<_>| {
         !it.item.yields && !is_links(it.item.ours, baseline.get(&it.scope, &it.name))
     };
-    let mut moved =
-        BTreeSet::from_iter(items.iter().filter(is_own).map(|it| it.value.group.name.clone()));
+    let mut moved = set_of(items.iter().filter(is_own).map(|it| it.value.group.name.clone()));
     let deleted = items.iter().filter(|it| it.item.theirs == ABSENT);
-    for node in BTreeSet::from_iter(deleted.map(|it| it.value.node)) {
+    for node in set_of(deleted.map(|it| it.value.node)) {
         moved.extend(requests::joined(here, node)?);
     }
     for it in

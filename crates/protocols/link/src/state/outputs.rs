@@ -1,12 +1,13 @@
 //! Which groups' offsets may be ahead of their output. An application writes its output before it commits its input, but the
 //! offset can reach the copy first. A failover then loses output that no client writes again, and has to say so.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Key, Write, write_all};
 use thetis_report::links::LinkTopic;
+use thetis_types::map_of;
 
 use super::Round;
 use crate::fault::Fault;
@@ -66,7 +67,7 @@ pub(super) fn note<'a>(
 /// Names the groups that may be ahead of their output in these topics. Blocks.
 pub(crate) fn warning(round: &Round<'_>, topics: &[&LinkTopic]) -> Result<Option<String>, Fault> {
     let Ahead { groups, ends } = read(round)?;
-    let topics = BTreeMap::from_iter(topics.iter().map(|it| (&it.topic, &it.partitions)));
+    let topics = map_of(topics.iter().map(|it| (&it.topic, &it.partitions)));
     let lacking = ends.into_iter().filter(|((topic, index), end)| {
         topics
             .get(topic)

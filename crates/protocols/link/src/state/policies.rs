@@ -1,12 +1,13 @@
 //! Copies the policies of Pulsar's tenants and namespaces, called *spaces* here. A namespace that has other topics than this
 //! link's copies keeps its own policies, and never gets one that decides what those topics keep.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 use thetis_catalog::SiteState;
 use thetis_kafka::SITE_SPACES;
 use thetis_kafka::wire::{DescribeConfigsRequest, DescribeConfigsResource, ErrorCode};
+use thetis_types::set_of;
 
 use super::{Purpose, Round};
 use crate::baseline::{Baseline, Named, Written};
@@ -52,7 +53,7 @@ pub(super) fn copy(
     let mut others = round.here().catalog.list();
     others
         .retain(|it| !it.is_internal() && it.origin().is_none_or(|it| it.link != round.link.name));
-    let shared = BTreeSet::from_iter(others.iter().filter_map(|it| site.namespace_of(&it.name)));
+    let shared = set_of(others.iter().filter_map(|it| site.namespace_of(&it.name)));
     let (ours, none) = (site.spaces()?, Map::new());
     let (mut items, mut differences) = (Vec::new(), Remarks::default());
     for (space, theirs) in theirs {
@@ -61,7 +62,7 @@ pub(super) fn copy(
             site.set_policies(space, &[])?;
         }
         let ours = ours.get(space).unwrap_or(&none);
-        for name in BTreeSet::from_iter(theirs.keys().chain(ours.keys())) {
+        for name in set_of(theirs.keys().chain(ours.keys())) {
             let (wanted, decides) = (theirs.get(name), site.decides_what_is_kept(name));
             let yields = !is_shared && (wanted.is_some() || !decides);
             let item =
@@ -81,7 +82,7 @@ pub(super) fn copy(
             }
         }
     }
-    let names = BTreeSet::from_iter(items.iter().map(|it| (&it.value.0[..], &it.value.1[..])));
+    let names = set_of(items.iter().map(|it| (&it.value.0[..], &it.value.1[..])));
     baseline.retain(|space, name| names.contains(&(space, name)));
     let different = baseline.reconcile(items, |due| {
         for its in due.chunk_by(|a, b| a.0 == b.0) {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use thetis_catalog::{Level, Topic};
+use thetis_types::set_of;
 
 use super::Round;
 use crate::baseline::Baseline;
@@ -26,11 +27,8 @@ impl<'a> Round<'a> {
     /// A baseline of positions, without the topics that are no copies any more.
     pub(super) fn baseline_of_positions(&self, kind: &'static str) -> Result<Baseline<'a>, Fault> {
         let mut baseline = self.baseline(kind)?;
-        let copies = || {
-            BTreeSet::from_iter(
-                self.here().copies(&self.link.name).iter().map(|it| topic_scope(it)),
-            )
-        };
+        let copies =
+            || set_of(self.here().copies(&self.link.name).iter().map(|it| topic_scope(it)));
         let is_in = |all: &BTreeSet<String>, scope: &str| {
             scope.split_once('/').is_some_and(|it| all.contains(it.0))
         };

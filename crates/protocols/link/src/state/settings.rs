@@ -7,6 +7,7 @@ use thetis_catalog::config::{LINK, RETENTION_BYTES, RETENTION_MS};
 use thetis_catalog::{ConfigKey, FOLLOWED_SETTINGS, Format};
 use thetis_kafka::Site;
 use thetis_kafka::wire::DescribeConfigsResult;
+use thetis_types::map_of;
 
 use crate::client::SOURCE_TOPIC;
 use crate::here::Here;
@@ -21,7 +22,7 @@ pub(super) type Settings = BTreeMap<String, String>;
 /// The values that hold at the source, in this cluster's terms, and whether the topic sets each.
 fn at_source(result: &DescribeConfigsResult) -> BTreeMap<&str, (&str, bool)> {
     let told = result.configs.iter().filter(|it| it.name != LINK);
-    let mut all = BTreeMap::from_iter(told.filter_map(|it| {
+    let mut all = map_of(told.filter_map(|it| {
         let value = match (&it.name[..], it.value.as_deref()?) {
             (RETENTION_MS | RETENTION_BYTES, value) if value.starts_with('-') => "-1",
             ("delete.retention.ms", "-1") => UNLIMITED,

@@ -1,11 +1,12 @@
 //! Asks a source that is a Thetis for the parts of Pulsar's state, and copies its schemas. A copy has no schemas of its own.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use thetis_catalog::{SitePart, Topic};
+use thetis_types::set_of;
 
 use super::Round;
 use crate::fault::Fault;
@@ -101,7 +102,7 @@ pub(super) fn ask_leaders<T: DeserializeOwned>(
     let mut all = Vec::new();
     for (leader, partitions) in listing.by_leader() {
         let wanted = partitions.iter().filter(|(topic, _)| is_wanted(topic));
-        let names = BTreeSet::from_iter(wanted.map(|(topic, _)| &topic[..]));
+        let names = set_of(wanted.map(|(topic, _)| &topic[..]));
         source.describe(Some(leader), &Vec::from_iter(names), Some(&[part.key()]), |result| {
             let told = told::<T>(&result, part.key())?;
             all.extend(told.map(|it| (result.resource_name, it)));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::json;
 use thetis_catalog::{Passed, SitePart, SiteState, Topic};
 use thetis_cursor::SiteSubscription;
-use thetis_types::{Offset, OffsetRange};
+use thetis_types::{Offset, OffsetRange, map_of, set_of};
 
 use super::positions::{BEHIND, topic_scope};
 use super::{Round, site};
@@ -52,9 +52,8 @@ fn end_of(topic: &Topic, index: u32) -> Option<Offset> {
 /// The copies, each with the source's subscriptions.
 fn read(round: &Round<'_>, source: &mut Source) -> Result<Vec<(Arc<Topic>, Subscriptions)>, Fault> {
     let (topics, listing) = site::of_site(source, round.followed())?;
-    let mut all = BTreeMap::from_iter(
-        topics.into_iter().map(|it| (it.name.clone(), (it, Subscriptions::new()))),
-    );
+    let mut all =
+        map_of(topics.into_iter().map(|it| (it.name.clone(), (it, Subscriptions::new()))));
     let is_led = |name: &str| all.get(name).is_some_and(|it| it.0.here().next().is_some());
     for (name, told) in site::ask_leaders::<Option<Subscriptions>>(
         source,
@@ -98,7 +97,7 @@ pub(crate) fn copy(round: &Round<'_>, source: &mut Source) -> Result<Outcome, Fa
 
     // A switch may have begun while the source was asked.
     let _writing = round.lock()?;
-    let followed = BTreeSet::from_iter(round.followed().iter().map(|it| it.id));
+    let followed = set_of(round.followed().iter().map(|it| it.id));
     all.retain(|(topic, _)| followed.contains(&topic.id));
     let (mut items, mut needed_from) = (Vec::new(), BTreeMap::new());
     for (topic, theirs) in &all {
@@ -135,7 +134,7 @@ pub(crate) fn copy(round: &Round<'_>, source: &mut Source) -> Result<Outcome, Fa
             );
         }
     }
-    let by_name = BTreeMap::from_iter(all.iter().map(|(topic, theirs)| (&topic.name, theirs)));
+    let by_name = map_of(all.iter().map(|(topic, theirs)| (&topic.name, theirs)));
     for (partition, start) in partitions.iter().zip(starts) {
         if let Some(needed) = needed_from.get(&(&partition.topic, partition.index.cast_unsigned()))
         {
@@ -175,7 +174,7 @@ fn items_of<'a>(
         };
         let scope = scope(topic, index);
         let remembered = baseline.memos(&scope).map(|(name, _)| name);
-        for name in BTreeSet::from_iter(theirs.keys().chain(ours.keys()).chain(remembered)) {
+        for name in set_of(theirs.keys().chain(ours.keys()).chain(remembered)) {
             let (theirs, ours, memo) =
                 (theirs.get(name), ours.get(name), baseline.get(&scope, name));
             let wanted = theirs.map(|it| {

@@ -9,6 +9,7 @@ use thetis_catalog::{
 };
 use thetis_kafka::wire::{DescribeConfigsResult, ErrorCode};
 use thetis_kafka::{SITE, Site};
+use thetis_types::set_of;
 
 use super::policies::{self, Spaces};
 use super::{Purpose, Round, settings, uncopied};
@@ -100,8 +101,7 @@ impl Survey {
     fn of(here: &Here, remote: &Remote, source: &mut Source) -> Result<Survey, Fault> {
         let (mut listing, mut notes) = (source.list(None)?, Remarks::default());
         let (switches, link) = (here.records.switches(&remote.name), &remote.definition);
-        let copies =
-            BTreeSet::from_iter(here.copies(&remote.name).iter().map(|it| it.name.clone()));
+        let copies = set_of(here.copies(&remote.name).iter().map(|it| it.name.clone()));
         listing.topics.retain(|name, topic| {
             if topic.is_internal || switches.is_decided(name) {
                 return false;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use thetis_catalog::SitePart;
+use thetis_types::set_of;
 
 use super::{Round, site};
 use crate::fault::Fault;
@@ -78,7 +79,7 @@ pub(super) fn restored(partitions: &[Arc<CopiedPartition>]) -> Vec<String> {
             && (0..start).contains(&progress.source_start)
     };
     let mut differences = Remarks::default();
-    for topic in BTreeSet::from_iter(partitions.iter().filter(lacks_some).map(|it| &it.topic)) {
+    for topic in set_of(partitions.iter().filter(lacks_some).map(|it| &it.topic)) {
         differences.add(topic, "the source has restored records that are deleted here; delete the copy to copy it again");
     }
     differences.sentences("topic")

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use thetis_catalog::RetentionPolicies as _;
 use thetis_report::{Failure, SpacePolicies, Spaces};
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
+use thetis_types::map_of;
 use thetis_types::spelling::nearest;
 
 use super::{message, policies, spaces};
@@ -45,7 +46,7 @@ impl Spaces for Front {
     fn all(&self) -> Result<BTreeMap<String, SpacePolicies>, Failure> {
         let mut names = self.policies.owners(Kind::Tenant).map_err(unreadable)?;
         names.extend([policies::built_in(Kind::Tenant), DEFAULT_NAMESPACE].map(str::to_owned));
-        let mut all = BTreeMap::from_iter(names.into_iter().map(|it| (it, SpacePolicies::new())));
+        let mut all = map_of(names.into_iter().map(|it| (it, SpacePolicies::new())));
         for (name, stored) in self.policies.all(Kind::Namespace).map_err(unreadable)? {
             all.insert(name, settable(&stored));
         }

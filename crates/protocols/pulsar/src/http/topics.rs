@@ -2,12 +2,12 @@
 
 pub(super) mod calls;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::http::{Method, StatusCode};
 use serde_json::{Value, json};
 use thetis_access::{Caller, Operation};
+use thetis_types::set_of;
 use tokio::task::block_in_place;
 
 use super::forward::ask;
@@ -96,7 +96,7 @@ async fn of_partitions(
         (&Method::GET, ["subscriptions"]) => {
             let all = gather(front, name, asked).await?;
             let names = all.iter().filter_map(|(_, names)| names.as_array()).flatten();
-            json!(BTreeSet::from_iter(names.filter_map(Value::as_str)))
+            json!(set_of(names.filter_map(Value::as_str)))
         }
         (&Method::GET, ["subscription", _, "properties"]) => {
             return properties(front, name, asked).await;

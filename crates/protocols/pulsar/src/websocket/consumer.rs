@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use thetis_records::pulsar::KeyValue;
+use thetis_types::set_of;
 use tokio::time::{Instant, timeout};
 
 use super::client::Client;
@@ -350,7 +351,7 @@ impl Consumer {
             return;
         }
         let nacked = self.nacks.extract_if(.., |_, due| *due <= now);
-        let mut entries: BTreeSet<Id> = nacked.map(|(id, _)| id).collect();
+        let mut entries: BTreeSet<Id> = set_of(nacked.map(|(id, _)| id));
         let mut next = self.nacks.values().min().copied();
         if let Some(timeout) = self.options.ack_timeout {
             let late = self.sent.extract_if(.., |_, since| *since + timeout <= now);

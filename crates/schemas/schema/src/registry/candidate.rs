@@ -1,9 +1,10 @@
 //! A schema that a client has sent, once it is parsed: which version has it already, and whether it may follow the others.
 //! Changes nothing.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 
 use thetis_schema_formats::{ParseError, Parsed};
+use thetis_types::set_of;
 
 use super::config::merged;
 use super::index::By;
@@ -189,8 +190,7 @@ impl View<'_> {
         let referred =
             Vec::from_iter(basis.references.iter().zip(basis.targets.iter().map(|it| it.identity)));
         let identity = Digest::of(&encode(&(&format, &text, &referred)));
-        let normal_identity =
-            Digest::of(&encode(&(&format, normalized, BTreeSet::from_iter(referred))));
+        let normal_identity = Digest::of(&encode(&(&format, normalized, set_of(referred))));
         // Stored identities have the options in the order of their numbers, so only the text changes.
         let text = match &parsed {
             Parsed::Protobuf(file) if basis.normalize => file.normalized_with_options(),

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use thetis_meta::{Condition, Guard, KeyRange, MetaError, Write, batches, pages};
-use thetis_types::{thread, turn};
+use thetis_types::{set_of, thread, turn};
 
 use super::index::{By, Size};
 use super::limits::{CHANGE_WAIT_MAX, STORED_BYTES_MAX, SUBJECT_BYTES_MAX};
@@ -77,8 +77,7 @@ impl Registry {
     }
 
     fn read_subjects(&self, changed: &[Subject]) -> Result<(), MetaError> {
-        let subjects =
-            BTreeSet::from_iter(changed.iter().flat_map(|it| [it.whole_context(), it.clone()]));
+        let subjects = set_of(changed.iter().flat_map(|it| [it.whole_context(), it.clone()]));
         let keys = Vec::from_iter(subjects.iter().map(Record::key));
         let mut records = Vec::new();
         for ((subject, key), stored) in subjects.iter().zip(&keys).zip(self.store().get_all(&keys)?)
@@ -235,7 +234,7 @@ impl Registry {
             |it: &super::Version| it.subject != new.subject || new.numbered(it.number).is_some();
         let gone = old.versions.iter().filter(|it| !stays(it));
         let retired_id = gone.clone().map(|it| it.id).max().unwrap_or(0);
-        let mut unused = BTreeSet::from_iter(gone.map(|it| it.definition));
+        let mut unused = set_of(gone.map(|it| it.definition));
         unused.retain(|digest| !index.find(By::Definition(*digest)).any(stays));
         let context = index.record(&new.subject.whole_context());
         let noted = || Record { retired_id, ..Record::clone(&context) };

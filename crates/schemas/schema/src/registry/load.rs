@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use thetis_schema_formats::{Dependency, Format, ParseError, Parsed, avro};
-use thetis_types::turn;
+use thetis_types::{map_of, turn};
 
 use super::limits::{
     CACHED_BYTES_MAX, CHECK_TIME_MAX, DEPENDENCIES_MAX, DEPENDENCY_BYTES_MAX,
@@ -164,7 +164,7 @@ impl View<'_> {
                 named.map(|(reference, target)| Step::Enter(reference.name.clone(), target)),
             )
         };
-        let direct = BTreeMap::from_iter(references.iter().map(|it| &it.name).zip(targets.clone()));
+        let direct = map_of(references.iter().map(|it| &it.name).zip(targets.clone()));
         let mut due = steps(references, targets);
         let (mut names, mut avro_texts) = (BTreeSet::new(), BTreeSet::new());
         let (mut found, mut bytes) = (Vec::new(), 0);

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
 use thetis_schema_formats::protobuf;
+use thetis_types::map_of;
 
 use super::SchemaError;
 
@@ -147,7 +148,7 @@ impl Schema {
     #[must_use]
     pub fn key_value(key: &Schema, value: &Schema, is_separated: bool) -> Schema {
         let encoding = if is_separated { "SEPARATED" } else { "INLINE" };
-        let mut properties = BTreeMap::from([(ENCODING.to_owned(), encoding.to_owned())]);
+        let mut properties = map_of([(ENCODING.to_owned(), encoding.to_owned())]);
         for (side, half) in [("key", key), ("value", value)] {
             let kind = if half.r#type == SchemaType::NONE { "BYTES" } else { half.r#type.name() };
             properties.extend([

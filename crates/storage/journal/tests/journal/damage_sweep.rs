@@ -1,7 +1,7 @@
 //! A bit flipped at places spread over every file, and a file cut at every border of its frames: what is read
 //! is right or an error, and a stream ends early only where nobody could know better.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use thetis_journal::sim::{SimDisk, append_next};
@@ -20,7 +20,10 @@ fn open(disk: &SimDisk) -> Journal {
 }
 
 fn payload(n: u64) -> Bytes {
-    (0..500_u64).map(|i| u8::try_from((n * 7 + i) % 250).unwrap() + 1).collect()
+    // Cut from one pattern, because each of thousands of opens compares all records.
+    static PATTERN: LazyLock<Bytes> = LazyLock::new(|| (1..=250).cycle().take(750).collect());
+    let start = usize::try_from(n * 7 % 250).unwrap();
+    PATTERN.slice(start..start + 500)
 }
 
 fn append_durably(journal: &Journal, log: &Log) {

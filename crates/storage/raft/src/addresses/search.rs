@@ -1,10 +1,10 @@
 //! The tasks that keep the addresses current: one looks for missed members, one reports that this member has moved.
 //! A member never takes its place back from another process that runs on a copy of its directory.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use thetis_types::set_of;
 use tokio::time::{sleep, timeout};
 
 use crate::message::{Call, Failure, MembersChange, Reply, Request, Whereabouts};
@@ -47,7 +47,7 @@ pub(crate) async fn find_twin(run: &Run, address: &str) -> Option<String> {
     let (members, request) = (run.members(), Request::Locate(run.member));
     let others = members.nodes().map(|(id, _)| MemberId(*id)).filter(|id| *id != run.member);
     let known = join_all(others.map(|id| run.links.ask::<Whereabouts>(id, &request, REPORT_MAX)));
-    let seen = BTreeSet::from_iter(known.await.into_iter().filter_map(|it| it.ok()?.seen_at));
+    let seen = set_of(known.await.into_iter().filter_map(|it| it.ok()?.seen_at));
     for seen_at in seen.iter().filter(|it| *it != address) {
         let Ok(mut link) = run.links.open(seen_at, None).await else { continue };
         // SUBTLE: the address may be another name of this process, so the member there is asked for its own.

@@ -12,6 +12,7 @@ use std::io;
 
 use thetis_net::peer::Refusal;
 use thetis_net::tls::NodeFault;
+use thetis_types::set_of;
 
 use super::FormingError;
 use crate::frame::Verdict;
@@ -108,7 +109,7 @@ fn join(responses: &[Response]) -> Option<Step> {
 fn without_response(me: Unformed, responses: &[Response]) -> Option<Step> {
     let failed = responses.iter().filter_map(|(address, it)| Some((address, it.as_ref().err()?)));
     let failed: BTreeSet<String> =
-        failed.map(|(address, error)| format!("{address} ({error})")).collect();
+        set_of(failed.map(|(address, error)| format!("{address} ({error})")));
     if failed.is_empty() {
         return None;
     }

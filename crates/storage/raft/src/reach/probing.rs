@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
+use thetis_types::set_of;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use crate::peers::probe;
@@ -26,7 +27,7 @@ pub(crate) async fn watch(run: &Run) {
         due.tick().await;
         pause_without_majority(run).await;
         let others = run.other_voters();
-        let mut suspects: BTreeSet<MemberId> = failing.keys().copied().collect();
+        let mut suspects: BTreeSet<MemberId> = set_of(failing.keys().copied());
         suspects.extend(run.other_leader());
         suspects.retain(|suspect| others.contains(suspect));
         failing.retain(|member, _| suspects.contains(member));
@@ -40,7 +41,7 @@ pub(crate) async fn watch(run: &Run) {
         }
         // One failure may be a pause of this process.
         let overdue = failing.iter().filter(|(_, since)| since.elapsed() > run.timeout() / 2);
-        let mut shunned: BTreeSet<MemberId> = overdue.map(|(member, _)| *member).collect();
+        let mut shunned: BTreeSet<MemberId> = set_of(overdue.map(|(member, _)| *member));
         if !shunned.is_empty() && !reaches_majority(run, &others, &shunned).await {
             shunned.clear();
         }

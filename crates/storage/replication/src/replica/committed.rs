@@ -9,7 +9,7 @@ use std::io::{self, IoSlice};
 
 use thetis_journal::disk::{File, Promise};
 use thetis_journal::{Depth, Integrity, SealedFile, extent, is_damage};
-use thetis_types::planted;
+use thetis_types::{map_of, planted};
 
 use super::patch::Patch;
 use super::{Connection, Replica, State, staged};
@@ -32,7 +32,7 @@ impl Replica {
         // Later in a term, a spare without its file is a reclaim in progress.
         let is_new_term = state.identity.contents < connection.epoch;
         let disk = &*self.disk;
-        let placed: BTreeMap<&str, &Placed> = files.iter().map(|it| (&*it.name, it)).collect();
+        let placed: BTreeMap<&str, &Placed> = map_of(files.iter().map(|it| (&*it.name, it)));
         for own in self.inventory.files() {
             let name = own.name();
             let Some(spare) = placed.get(&*own.spare_name()) else { continue };

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use thetis_types::Offset;
+use thetis_types::{Offset, set_of};
 
 use super::Options;
 use super::piece::ObjectId;
@@ -111,7 +111,7 @@ impl Backlog {
 
     /// Adds objects that were found in metadata, oldest first, each with its level.
     pub(crate) fn add_older(&mut self, found: impl DoubleEndedIterator<Item = (u32, Source)>) {
-        let known: BTreeSet<ObjectId> = self.levels.iter().flatten().map(|it| it.object).collect();
+        let known: BTreeSet<ObjectId> = set_of(self.levels.iter().flatten().map(|it| it.object));
         for (level, source) in found.rev().filter(|(_, it)| !known.contains(&it.object)) {
             self.levels[level as usize].push_front(source);
         }

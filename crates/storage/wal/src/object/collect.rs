@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use thetis_meta::Write;
-use thetis_types::{Offset, jobs};
+use thetis_types::{Offset, jobs, set_of};
 
 use super::Shared;
 use super::commit::{taken_over, untouched};
@@ -330,7 +330,7 @@ impl Shared {
         // run.
         let retired = if index.head.left.is_empty() { &[][..] } else { &collector.retired };
         let known = retired.iter().filter(|retired| retired.log.id == log.id);
-        let known: BTreeSet<ObjectId> = known.flat_map(Retired::objects).collect();
+        let known: BTreeSet<ObjectId> = set_of(known.flat_map(Retired::objects));
         let left =
             index.head.left.iter().filter(|object| !known.contains(object)).copied().collect();
         records.extend(unneeded.into_iter().filter(|filed| filed.record.range().end > before));
@@ -405,7 +405,7 @@ impl Shared {
             // metadata.
             let index = index.unfiled(&retired.records);
             // A crash can leave a piece in two places.
-            let named: BTreeSet<ObjectId> = index.pieces().map(|piece| piece.object).collect();
+            let named: BTreeSet<ObjectId> = set_of(index.pieces().map(|piece| piece.object));
             for object in &retired.objects() - &named {
                 leaving.entry(object).or_default().insert(retired.log.id);
             }
@@ -443,8 +443,7 @@ impl Shared {
     /// Drops from memory each index that was not used since the last round.
     fn forget_idle(&self, collector: &Collector) {
         let _publishing = self.publishing.lock();
-        let busy: BTreeSet<LogId> =
-            collector.retired.iter().map(|retired| retired.log.id).collect();
+        let busy: BTreeSet<LogId> = set_of(collector.retired.iter().map(|retired| retired.log.id));
         for log in self.logs.read().values().filter(|log| !busy.contains(&log.id)) {
             log.lock().forget_index();
         }

@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use thetis_types::set_of;
+
 use super::Shared;
 use super::collect::Collector;
 use super::log::LogState;
@@ -40,7 +42,7 @@ impl Shared {
             objects.entry(*object).or_default().until_ms = *at;
         }
         let merged = collector.merged.iter().map(|(_, log)| *log);
-        let logs: BTreeSet<LogId> = self.wanted.lock().iter().copied().chain(merged).collect();
+        let logs: BTreeSet<LogId> = set_of(self.wanted.lock().iter().copied().chain(merged));
         for log in logs.into_iter().filter_map(|log| self.known(log)) {
             if objects.len() >= candidates_max {
                 break;

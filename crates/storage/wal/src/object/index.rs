@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
 use thetis_meta::Version;
-use thetis_types::{Epoch, Head, Offset, StreamId};
+use thetis_types::{Epoch, Head, Offset, StreamId, set_of};
 
 use super::backlog::{generation_after, level_of};
 use super::piece::{ObjectId, Piece};
@@ -277,7 +277,7 @@ impl Index {
             let damaged = filed.record.pieces.iter().filter(|it| self.is_shunned(it.object));
             records.extend(damaged.map(|piece| successor(filed, vec![Arc::clone(piece)])));
         }
-        let mixed: BTreeSet<u64> = mixed.map(|filed| filed.number).collect();
+        let mixed: BTreeSet<u64> = set_of(mixed.map(|filed| filed.number));
         let mut staying =
             Vec::from_iter(self.cover.iter().filter(|it| mixed.contains(&it.filed.number)));
         staying.retain(|it| !is_leaving(&it.piece) && it.piece.range.end > self.head.start);
@@ -294,7 +294,7 @@ impl Index {
     /// Index records whose pieces were all replaced by better ones no later than `since_ms`. Each
     /// comes with the objects of its replacements, which must exist before the record is dropped.
     pub(crate) fn superseded(&self, since_ms: i64) -> Vec<(Arc<Filed>, Vec<ObjectId>)> {
-        let in_use: BTreeSet<u64> = self.cover.iter().map(|best| best.filed.number).collect();
+        let in_use: BTreeSet<u64> = set_of(self.cover.iter().map(|best| best.filed.number));
         let unused = self.records.iter().filter(|filed| !in_use.contains(&filed.number));
         let better = unused.filter_map(|filed| {
             let mut objects = Vec::new();

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use thetis_meta::{Condition, Version, Write};
-use thetis_types::StreamId;
+use thetis_types::{StreamId, set_of};
 
 use super::Shared;
 use super::collect::Collector;
@@ -62,8 +62,7 @@ impl Shared {
     /// Deletes the heads of discarded logs that have been kept long enough.
     pub(crate) fn drop_tombstones(&self, collector: &mut Collector) -> Result<(), AppendError> {
         let now = self.clock.expiry_ms();
-        let busy: BTreeSet<LogId> =
-            collector.retired.iter().map(|retired| retired.log.id).collect();
+        let busy: BTreeSet<LogId> = set_of(collector.retired.iter().map(|retired| retired.log.id));
         let is_due = |it: &Tombstone| it.until_ms <= now && !busy.contains(&it.log);
         let (due, left): (Vec<_>, Vec<_>) =
             std::mem::take(&mut collector.tombstones).into_iter().partition(is_due);

@@ -9,7 +9,7 @@ use thetis_meta::Write;
 use thetis_object::envelope::{Envelope, EnvelopeError};
 use thetis_object::metered::Purpose;
 use thetis_object::{ObjectError, ObjectKey, ObjectStore, pages};
-use thetis_types::{Head, Offset, StreamId};
+use thetis_types::{Head, Offset, StreamId, set_of};
 
 use super::Shared;
 use super::collect::Collector;
@@ -167,7 +167,7 @@ impl Shared {
         if collector.tombstones.is_empty() {
             return Ok(());
         }
-        let live: BTreeSet<StreamId> = self.logs.read().values().map(|log| log.stream).collect();
+        let live: BTreeSet<StreamId> = set_of(self.logs.read().values().map(|log| log.stream));
         let deleted = collector.tombstones.iter().filter(|it| !live.contains(&it.stream));
         let row = |stream| Trim { stream, start: Offset(0), head: Head::default() };
         let deleted = deleted.map(|it| (it.log, row(it.stream))).collect();

@@ -9,7 +9,7 @@ use thetis_journal::verify::{Finding, FindingKind};
 use thetis_meta::MetaStore;
 use thetis_object::ObjectStore;
 use thetis_object::metered::Purpose;
-use thetis_types::{Offset, OffsetRange};
+use thetis_types::{Offset, OffsetRange, map_of};
 
 use super::fetch::{Download, FetchError};
 use super::index::Index;
@@ -90,7 +90,7 @@ impl Shared {
     /// Reads the live slices of a running engine from the store, past all caches.
     pub(super) fn check(&self) -> Result<Checked, VerifyError> {
         let mut batch = Batch::new(self.metered.for_purpose(Purpose::Read));
-        let logs = BTreeMap::from_iter(self.logs.read().clone());
+        let logs = map_of(self.logs.read().clone());
         let mut objects = BTreeSet::new();
         for log in logs.values() {
             let index =
@@ -108,7 +108,7 @@ impl Shared {
             self.suspects.lock().extend(at.map(|at| (*log, at)));
         }
         *self.findings.lock() = Vec::from_iter(last_findings);
-        let damaged = BTreeMap::from_iter(report.findings.into_iter().map(|it| (it.file, it.why)));
+        let damaged = map_of(report.findings.into_iter().map(|it| (it.file, it.why)));
         Ok(Checked { files: objects.len(), bytes: report.bytes, damaged: Vec::from_iter(damaged) })
     }
 
@@ -120,7 +120,7 @@ impl Shared {
             self.known(*log).zip(it.range).is_some_and(|(log, range)| log.dead_before() < range.end)
         });
         let objects = findings.iter().map(|(_, it)| (it.file.clone(), it.why.clone()));
-        BTreeMap::from_iter(objects).into_iter().collect()
+        map_of(objects).into_iter().collect()
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use thetis_columns::{Columns, ERROR_ID, Extra};
+use thetis_types::set_of;
 
 use super::{Image, KeyChange, Note, Replay, no_room};
 use crate::Error;
@@ -75,7 +76,7 @@ impl StoredRows<'_> {
         for (path, data) in &self.files.data {
             let replaced = self.replaced.get(path).into_iter().flatten();
             let mut positions =
-                BTreeSet::from_iter(replaced.filter(|it| keys.contains(&it.1.0)).map(|it| *it.0));
+                set_of(replaced.filter(|it| keys.contains(&it.1.0)).map(|it| *it.0));
             positions.extend(notes.get(path).into_iter().flat_map(BTreeMap::keys));
             if positions.is_empty() {
                 continue;

@@ -1,11 +1,9 @@
 //! The partitions that have moved since restored metadata was copied. Their parts get the records with which they began,
 //! and then catch up with their logs like any stream.
 
-use std::collections::BTreeSet;
-
 use thetis_meta::{Condition, Key, MetaStore, Write};
 use thetis_stream::rebuild::view_record;
-use thetis_types::StreamId;
+use thetis_types::{StreamId, set_of};
 
 use super::{Failure, in_shard_of};
 use crate::bucket::kept::{self, Records};
@@ -37,7 +35,7 @@ pub(super) fn check_shards(
         .iter()
         .flat_map(|it| &it.next)
         .flat_map(|next| next.record.earlier().map(|it| it.part).chain([next.part]));
-    for shard in BTreeSet::from_iter(first_parts.chain(later_parts).map(|it| it.shard())) {
+    for shard in set_of(first_parts.chain(later_parts).map(|it| it.shard())) {
         if meta.get_all(&kept::term_keys(shard))?.iter().all(Option::is_none) {
             return Err(format!(
                 "the metadata is from a backup that lacks {shard}, which has partitions. Restore a newer backup, or restore \

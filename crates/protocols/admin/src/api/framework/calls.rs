@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thetis_net::Connection;
 use thetis_net::peer::{self, Endpoint, Framing, Peers, Service};
+use thetis_types::set_of;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -96,19 +97,15 @@ impl<A: Serialize + DeserializeOwned, R: Serialize + DeserializeOwned> Call<A, R
         argument: &A,
         silent: &[Unanswered],
     ) -> Replies<R> {
-        let argument = encode(argument);
-        let own = backend.node_id();
-        let silent = Vec::from_iter(silent.iter().filter(|it| it.node != own).cloned());
-        let is_asked = |node: &u32| *node != own && silent.iter().all(|it| it.node != *node);
-        let others = backend.node_ids().into_iter().filter(is_asked);
-        let started =
-            Vec::from_iter(others.map(|node| (node, self.start(backend, node, argument.clone()))));
+        let (argument, own) = (encode(argument), backend.node_id());
+        let (started, unanswered) =
+            start_others(backend, silent, &|node| self.start(backend, node, argument.clone()));
         let mut all = vec![(own, self.run_here(backend, &argument))];
-        all.extend(
-            started.into_iter().map(|(node, it)| (node, wait(it).and_then(|it| decode(&it)?))),
-        );
-        all.sort_by_key(|(node, _)| *node);
-        let mut replies = Replies { answered: Vec::new(), unanswered: silent };
+        for (node, reply) in started {
+            let place = all.len() - usize::from(node < own);
+            all.insert(place, (node, wait(reply).and_then(|it| decode(&it)?)));
+        }
+        let mut replies = Replies { answered: Vec::new(), unanswered };
         for (node, reply) in all {
             match reply {
                 Ok(reply) => replies.answered.push((node, reply)),
@@ -156,6 +153,19 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
 }
 
 type Started = JoinHandle<Result<Bytes, Error>>;
+
+/// Starts a call on the other nodes that are not `silent`, in the order of their numbers. Also returns those left out.
+fn start_others(
+    backend: &Backend,
+    silent: &[Unanswered],
+    start: &dyn Fn(u32) -> Started,
+) -> (Vec<(u32, Started)>, Vec<Unanswered>) {
+    let own = backend.node_id();
+    let silent = Vec::from_iter(silent.iter().filter(|it| it.node != own).cloned());
+    let is_asked = |node: &u32| *node != own && silent.iter().all(|it| it.node != *node);
+    let others = set_of(backend.node_ids().into_iter().filter(is_asked));
+    (others.into_iter().map(|node| (node, start(node))).collect(), silent)
+}
 
 fn wait(started: Started) -> Result<Bytes, Error> {
     Handle::current().block_on(started).map_err(Error::ended_badly)?

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use thetis_types::account::{Charge, Purpose};
+use thetis_types::boxed;
 use tokio::task::AbortHandle;
 
 use super::request::Request;
@@ -68,10 +69,10 @@ impl Listings {
             rests.pop_front();
         }
         let expired = key.clone();
-        let expiry = tokio::spawn(async move {
+        let expiry = tokio::spawn(boxed(async move {
             tokio::time::sleep(KEPT_FOR).await;
             all.upgrade().inspect(|all| all.lock().retain(|it| it.key != expired));
-        });
+        }));
         rests.push_back(Rest {
             key,
             items: Box::new(items),

@@ -6,6 +6,7 @@ use std::hash::BuildHasher as _;
 use serde::{Deserialize, Serialize};
 use thetis_report::{Query, ReaderKind, Report};
 use thetis_types::clock::FixedHasher;
+use thetis_types::set_of;
 
 use super::ReaderName;
 use super::survey::may_see;
@@ -89,6 +90,6 @@ pub(super) fn query(ids: &[ReaderName]) -> Query {
     for id in ids {
         only.entry(id.topic.clone().unwrap_or_default()).or_default().insert(id.name.clone());
     }
-    let kinds = BTreeSet::from_iter(ids.iter().map(|id| id.kind)).into_iter().collect();
+    let kinds = set_of(ids.iter().map(|id| id.kind)).into_iter().collect();
     Query { kinds, only: Some(only), transactions: true, ..Query::default() }
 }

@@ -1,7 +1,7 @@
 //! Collects the reports of all nodes, joins the parts of each reader and transaction, and leaves out the readers and positions
 //! that the user may not see.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 
 use serde::{Deserialize, Serialize};
 use thetis_access::{Caller, Operation, Resource};
@@ -10,6 +10,7 @@ use thetis_report::{
     Position, Producer, Query, Reader, ReaderKind, ReaderMember, Report, Transaction,
     TransactionPartition, TransactionState, WriterProtocol,
 };
+use thetis_types::{map_of, set_of};
 
 use super::ReaderName;
 use crate::Backend;
@@ -105,7 +106,7 @@ impl Survey {
 
     fn collect(&mut self, backend: &Backend, query: &Query) -> Vec<(u32, Report)> {
         let replies = REPORT.on_all_but(backend, query, &self.unanswered);
-        let led = BTreeSet::from_iter(replies.answered.iter().flat_map(|(_, it)| &it.shards));
+        let led = set_of(replies.answered.iter().flat_map(|(_, it)| &it.shards));
         self.is_complete =
             !led.is_empty() && backend.catalog.view().shards.keys().all(|it| led.contains(&it.0));
         self.answered = replies.answered.iter().map(|(node, _)| *node).collect();
@@ -167,9 +168,8 @@ impl Survey {
     /// Gives Kafka's transactions the first offsets that the leaders know, and adds those that only leaders know.
     fn join_transactions(&mut self, now_ms: i64) {
         let producers = self.producers.iter().map(|(_, it)| it);
-        let mut open = BTreeMap::from_iter(
-            producers.map(|it| ((it.id.clone(), it.topic.clone(), it.partition), it)),
-        );
+        let mut open =
+            map_of(producers.map(|it| ((it.id.clone(), it.topic.clone(), it.partition), it)));
         for (_, transaction) in &mut self.transactions {
             let Some(owner) = &transaction.owner else { continue };
             for part in &mut transaction.partitions {

@@ -1,11 +1,11 @@
 //! Finds the readers that have not read what retention is about to delete. The catalog reports their losses.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 
 use thetis_access::Caller;
 use thetis_catalog::{Cut, Loss, Unread};
 use thetis_report::{Query, ReaderKind};
-use thetis_types::{Offset, OffsetRange};
+use thetis_types::{Offset, OffsetRange, set_of};
 
 use super::survey::Survey;
 use crate::{Backend, Phase};
@@ -22,7 +22,7 @@ pub fn find_unread(phase: &Phase, cuts: &[Cut<'_>]) -> Unread {
             missing: Some("the node is starting or stopping".to_owned()),
         };
     };
-    let topics = BTreeSet::from_iter(cuts.iter().map(|it| &it.topic.name));
+    let topics = set_of(cuts.iter().map(|it| &it.topic.name));
     let asked = match topics.len() <= TOPICS_ASKED_MAX {
         true => Vec::from_iter(topics.into_iter().cloned().map(Some)),
         false => vec![None],

@@ -10,6 +10,7 @@ use thetis_access::{CLUSTER, Operation, Resource};
 use thetis_report::{
     Change, Producer, Query, ReaderKind, Transaction, TransactionState, WriterProtocol,
 };
+use thetis_types::set_of;
 
 use super::stuck::Diagnosis;
 use super::survey::Survey;
@@ -99,7 +100,7 @@ fn all_transactions(request: &Request, params: List) -> Listed<TransactionSummar
     let mut held = vec![BTreeSet::new(); survey.transactions.len()];
     for found in &survey.readers {
         let holders = found.reader.positions.iter().filter_map(|it| diagnosis.holder(it));
-        for holder in BTreeSet::from_iter(holders) {
+        for holder in set_of(holders) {
             held[holder].insert((Reverse(diagnosis.lag_of(&found.reader)), &found.id));
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::body::Bytes;
 use parking_lot::Mutex;
 use thetis_types::account::{Account, Charge, Purpose};
+use thetis_types::boxed;
 use tokio::time::{Instant, sleep_until};
 
 /// How long a value is kept after its last piece was asked for. The leader does not learn that a client has left.
@@ -37,13 +38,13 @@ pub(super) fn keep(download: u64, account: &Account, bytes: usize, copy: impl Fn
         download,
         Kept { value: copy(), until: Instant::now() + UNUSED_MAX, _charge: charge },
     );
-    tokio::spawn(async move {
+    tokio::spawn(boxed(async move {
         let until = || KEPT.lock().get(&download).map(|it| it.until);
         while let Some(until) = until().filter(|it| *it > Instant::now()) {
             sleep_until(until).await;
         }
         KEPT.lock().remove(&download);
-    });
+    }));
 }
 
 /// The value of a download. It is forgotten if it ends within `sent_bytes`.

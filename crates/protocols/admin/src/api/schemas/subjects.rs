@@ -9,6 +9,7 @@ use thetis_access::{CLUSTER, Operation, Resource};
 use thetis_schema::Level;
 use thetis_schema::registry::{self, Draft, Mode, Reference, Subject, Version, View, Which};
 use thetis_schema_formats::Format;
+use thetis_types::set_of;
 
 use super::{
     DeletedSchemas, SchemaCheck, SchemaDetail, SchemaHistory, SchemaOwner, SchemaReference,
@@ -187,7 +188,7 @@ pub(super) fn names(
         let (some, all) =
             view.some_subjects(with_deleted, if is_all { needed } else { usize::MAX });
         let names = some.iter().map(Subject::to_string).filter(|it| it.contains(search));
-        let names = BTreeSet::from_iter(names);
+        let names = set_of(names);
         let count = if is_all { all } else { names.len() };
         Ok((names.into_iter().take(needed).collect(), count))
     })

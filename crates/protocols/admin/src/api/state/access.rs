@@ -7,7 +7,7 @@ use thetis_access::{
     ANY_NAME, CLUSTER, Change, Credential, Entity, Limit, Mechanism, NAME_BYTES_MAX, Operation,
     Pattern, Permission, Quotas, Resource, Rule, Rules, Users, Who,
 };
-use thetis_types::quantity;
+use thetis_types::{quantity, set_of};
 
 use super::plan::{Plan, Problems, Refusal, Stage, Work};
 use super::topics::{SIZE_UNITS, typed, with_unit};
@@ -222,7 +222,7 @@ fn plan_users(plan: &mut Plan<'_>, entries: &[UserEntry], present: &Users) {
     });
     plan.prune("user", Pruned::Users, |plan| {
         check_cluster(plan.attempt, Operation::Describe)?;
-        let listed = BTreeSet::from_iter(entries.iter().map(|it| &it.name));
+        let listed = set_of(entries.iter().map(|it| &it.name));
         for (name, credentials) in present.iter().filter(|(name, _)| !listed.contains(name)) {
             if name == plan.attempt.caller.user() {
                 plan.keep(name, "it is your own login");
@@ -274,7 +274,7 @@ fn plan_acls(plan: &mut Plan<'_>, entries: &[AclEntry], present: &Rules) {
     });
     plan.prune("acl", Pruned::Acls, |plan| {
         check_cluster(plan.attempt, Operation::Describe)?;
-        let listed = BTreeSet::from_iter(entries.iter().flat_map(AclEntry::rules));
+        let listed = set_of(entries.iter().flat_map(AclEntry::rules));
         let caller = plan.attempt.caller;
         let unlisted = || present.iter().filter(|it| !listed.contains(it));
         let is_own = |it: &&Rule| {
@@ -328,7 +328,7 @@ fn plan_quotas(plan: &mut Plan<'_>, entries: &[QuotaEntry], present: &Quotas) {
     });
     plan.prune("quota", Pruned::Quotas, |plan| {
         check_cluster(plan.attempt, Operation::DescribeConfigs)?;
-        let listed = BTreeSet::from_iter(entries.iter().flat_map(QuotaEntry::entity));
+        let listed = set_of(entries.iter().flat_map(QuotaEntry::entity));
         for (entity, limits) in present.iter().filter(|(it, _)| !listed.contains(it)) {
             check_cluster(plan.attempt, Operation::AlterConfigs)?;
             let changes = limits.keys().map(|it| Change::RemoveQuota(entity.clone(), *it));

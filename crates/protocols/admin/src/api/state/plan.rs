@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde_json::Value;
 use thetis_access::{Attempt, Change};
 use thetis_catalog::{Topic, TopicSpec};
+use thetis_types::set_of;
 
 use super::{Pruned, StateApplied, StateChange, StateProblem, topics};
 use crate::Backend;
@@ -220,7 +221,7 @@ impl<'a> Plan<'a> {
         show: impl Fn(&str, &T) -> String,
     ) -> (Edits<T>, Vec<String>) {
         let mut edits = Vec::new();
-        for name in BTreeSet::from_iter(present.keys().chain(wanted.keys())) {
+        for name in set_of(present.keys().chain(wanted.keys())) {
             let line = match [present, wanted].map(|all| all.get(name).map(|it| show(name, it))) {
                 [None, Some(new)] => format!("{name}: {new}"),
                 [Some(old), Some(new)] if old != new => format!("{name}: {old} -> {new}"),

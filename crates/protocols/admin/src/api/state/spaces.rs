@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use thetis_access::Operation;
 use thetis_report::SpacePolicies;
+use thetis_types::set_of;
 
 use super::plan::{Plan, Problems, Refusal, Stage, Work};
 use super::{NamespaceEntry, Pruned, State, StateExport, TenantEntry, check_cluster};
@@ -64,7 +65,7 @@ pub(super) fn plan(
     mut used: BTreeSet<String>,
 ) -> Result<(), Error> {
     let tenants = state.tenant.iter().map(|it| it.name.as_str());
-    let listed = BTreeSet::from_iter(tenants.chain(state.namespace.iter().map(|it| &*it.name)));
+    let listed = set_of(tenants.chain(state.namespace.iter().map(|it| &*it.name)));
     // Without the right, each entry is refused before it looks at these.
     let may_see = plan.attempt.caller.may_all(Operation::Describe);
     let present = if may_see { plan.backend.spaces.all()? } else { BTreeMap::new() };

@@ -14,6 +14,7 @@ use thetis_catalog::{
     Catalog, CatalogError, ConfigKey, Format, PARTITIONS_MAX, REPLICAS_MAX, Topic, TopicSpec,
     is_internal, split_partition_name,
 };
+use thetis_types::{map_of, set_of};
 
 use super::plan::{Edits, Plan, Problems, Refusal, Stage, Work};
 use super::{Pruned, State, StateExport, TopicEntry, TopicProtocol, check_right};
@@ -52,9 +53,7 @@ fn shown(name: &str, value: &str) -> String {
             if key.kafka_form(&text).is_ok() { text } else { number.to_string() }
         }),
         ConfigType::Double => value.parse::<f64>().ok().map(|it| it.to_string()),
-        ConfigType::List => {
-            Some(Vec::from_iter(BTreeSet::from_iter(value.split(',').map(str::trim))).join(","))
-        }
+        ConfigType::List => Some(Vec::from_iter(set_of(value.split(',').map(str::trim))).join(",")),
         ConfigType::Boolean | ConfigType::String => key.kafka_form(value).ok(),
     };
     spelled.unwrap_or_else(|| value.to_owned())
@@ -188,7 +187,7 @@ pub(super) fn export(
     }
     let with_class =
         into.state.namespace.iter().filter(|it| it.policies.contains_key("persistence"));
-    let with_class = BTreeSet::from_iter(with_class.map(|it| &it.name));
+    let with_class = set_of(with_class.map(|it| &it.name));
     let keeping_backlog = spaces.topics_keeping_backlog()?;
     into.omitted.extend(
         catalog.cluster_defaults().keys().map(|it| format!("the cluster's default for {it}")),
@@ -258,9 +257,8 @@ pub(super) fn plan(plan: &mut Plan<'_>, state: &State) -> Result<BTreeSet<String
             1
         })
     };
-    let listed =
-        BTreeMap::from_iter(state.topic.iter().map(|it| (stored_name(&it.name), count(it))));
-    let namespaces = BTreeSet::from_iter(state.namespace.iter().map(|it| &it.name));
+    let listed = map_of(state.topic.iter().map(|it| (stored_name(&it.name), count(it))));
+    let namespaces = set_of(state.namespace.iter().map(|it| &it.name));
     let mut spellings = BTreeMap::new();
     plan.each("topic", &state.topic, |plan, entry| {
         let name = stored_name(&entry.name);

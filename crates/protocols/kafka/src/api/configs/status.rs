@@ -1,5 +1,5 @@
-//! The status of a topic, for `thetis topic describe`: a read-only setting that DescribeConfigs shows only when it is asked for by
-//! name, so that tools which copy settings never see it.
+//! The status of a topic, and the server's build: read-only settings that DescribeConfigs shows only when they are asked for by
+//! name, so that tools which copy settings never see them.
 
 use thetis_catalog::{STATUS, Status, Topic};
 use thetis_stream::Stream;
@@ -8,6 +8,14 @@ use crate::api::topics::source;
 use crate::broker::Broker;
 use crate::configs::Fault;
 use crate::wire::{DescribeConfigsResource, DescribedConfig, ErrorCode};
+
+/// The name of a setting that only a `dev` build has, by which `thetis load` knows that its figures mean little.
+pub const DEV_BUILD: &str = "thetis.dev.build";
+
+pub(super) fn dev_build_if_asked(resource: &DescribeConfigsResource) -> Option<DescribedConfig> {
+    let is_asked = resource.configuration_keys.iter().flatten().any(|key| key == DEV_BUILD);
+    (thetis_types::IS_DEV_BUILD && is_asked).then(|| read_only(DEV_BUILD, "true".to_owned()))
+}
 
 /// Blocks.
 pub(super) fn if_asked(
@@ -25,12 +33,17 @@ pub(super) fn if_asked(
         Ok(Status { held: held.unwrap_or_default(), ..status })
     });
     let status = status.map_err(|error| (ErrorCode::KafkaStorageError, error.to_string()))?;
-    Ok(Some(DescribedConfig {
-        name: STATUS.to_owned(),
-        value: Some(serde_json::to_string(&status).expect("text and numbers are always JSON")),
+    let json = serde_json::to_string(&status).expect("text and numbers are always JSON");
+    Ok(Some(read_only(STATUS, json)))
+}
+
+fn read_only(name: &str, value: String) -> DescribedConfig {
+    DescribedConfig {
+        name: name.to_owned(),
+        value: Some(value),
         read_only: true,
         config_source: source::DEFAULT,
         config_type: super::wire_type(thetis_catalog::config::ConfigType::String),
         ..DescribedConfig::default()
-    }))
+    }
 }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use thetis_catalog::Topic;
 use thetis_net::peer::Service;
-use thetis_types::ShardId;
+use thetis_types::{ShardId, boxed};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::unconstrained;
 use tokio::time::timeout;
@@ -243,7 +243,7 @@ impl Pipes {
         pipes.retain(|_, pipe| !pipe.is_closed());
         let pipe = pipes.entry(leader).or_insert_with(|| {
             let (pipe, forwards) = mpsc::unbounded_channel();
-            tokio::spawn(run(broker.peers.clone(), leader, part.shards.clone(), forwards));
+            tokio::spawn(boxed(run(broker.peers.clone(), leader, part.shards.clone(), forwards)));
             pipe
         });
         // If it has ended just now, the client is told to try again.

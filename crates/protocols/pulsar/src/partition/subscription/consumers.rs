@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use thetis_cursor::{ConsumerId, Mode};
-use thetis_types::Offset;
+use thetis_types::{Offset, set_of};
 
 use super::{Inner, Link, send};
 use crate::moves::close_for;
@@ -101,7 +101,7 @@ impl Inner {
         }
         let active = self.delivery.active();
         let changed = [before, active].into_iter().filter(|_| active != before);
-        for id in BTreeSet::from_iter(changed.chain([new]).flatten()) {
+        for id in set_of(changed.chain([new]).flatten()) {
             if let Some(link) = self.links.get(&id) {
                 let is_active = Some(Some(id) == active);
                 let change = ActiveConsumerChange { consumer_id: link.id, is_active };

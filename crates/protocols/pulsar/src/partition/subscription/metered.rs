@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use thetis_cursor::ConsumerId;
-use thetis_types::{Offset, OffsetRange};
+use thetis_types::{Offset, OffsetRange, set_of};
 
 use super::{Inner, Subscription};
 use crate::acks;
@@ -81,7 +81,7 @@ impl Subscription {
     /// Counts the messages that a consumer is about to give back. Where it names none, each of its entries counts as one.
     pub(crate) fn count_redelivered(&self, id: ConsumerId, redeliver: &Redeliver) {
         let mut inner = self.inner.lock();
-        let starts = BTreeSet::from_iter(redeliver.message_ids.iter().map(|it| Offset(it.entry)));
+        let starts = set_of(redeliver.message_ids.iter().map(|it| Offset(it.entry)));
         let named = starts.into_iter().filter_map(|start| {
             Some(self.unfinished_in(OffsetRange::new(start, inner.delivery.end_of(start)?)))
         });

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use thetis_object::ObjectStore;
 use thetis_types::thread::each;
-use thetis_types::{Offset, StoredEntry, jobs};
+use thetis_types::{Offset, StoredEntry, jobs, map_of};
 
 use super::FetchError;
 use super::store::{fetch_index, mem, within};
@@ -30,7 +30,7 @@ impl Download {
         objects: &dyn ObjectStore,
         pieces: impl Iterator<Item = &'a Piece>,
     ) -> Result<Download, FetchError> {
-        let pieces = BTreeMap::from_iter(pieces.map(|piece| ((piece.object, piece.at), piece)));
+        let pieces = map_of(pieces.map(|piece| ((piece.object, piece.at), piece)));
         let mut requests: Vec<Vec<&Piece>> = Vec::new();
         for piece in pieces.into_values() {
             match requests.last_mut().filter(|request| may_join(request, piece)) {

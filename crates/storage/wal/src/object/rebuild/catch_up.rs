@@ -2,13 +2,13 @@
 //! The result is what a recovery would write, except that no log's end goes back, deleted logs stay deleted, and
 //! trimmed records stay while they can be restored.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use thetis_meta::{Item, KeyRange, MetaStore, delete_under, pages};
 use thetis_object::ObjectStore;
 use thetis_types::clock::{Clock, Entropy};
-use thetis_types::{Head, Offset, StreamId};
+use thetis_types::{Head, Offset, StreamId, map_of};
 
 use super::chain::Chain;
 use super::{Survey, Surveyed, survey_logs};
@@ -28,7 +28,7 @@ pub(crate) fn catch_up(
     entropy: &dyn Entropy,
 ) -> Result<Vec<(StreamId, Head)>, OpenError> {
     let starts = trims::load(objects, Of::Streams).map_err(super::SurveyError::from)?.0;
-    let starts = BTreeMap::from_iter(starts.into_values().map(|it| (it.stream, it.head)));
+    let starts = map_of(starts.into_values().map(|it| (it.stream, it.head)));
     let start_of = |stream| starts.get(&stream).map_or(Offset(0), |it| it.end);
     // The starts include trims that can be undone, so the records below them stay, as far as they have no gap.
     let mut survey = survey_logs(Survey::default(), objects, &mut |_, _| {})?;
