@@ -28,6 +28,7 @@ def run(sites):
     west.await_copy("up", records.ends(east.kafka, *EXPECTED))
     west.link("pause", "up")
     producer.commit_transaction(PATIENCE_S)
+    eventually("the marker is written", lambda: records.ends(east.kafka, "trimmed"), {"trimmed": [9]})
     records.send(east.kafka, "trimmed", 5, "never")
     records.delete_records(east.kafka, "trimmed", 0, 12)
     west.link("resume", "up")

@@ -104,7 +104,7 @@ fn collect_until(world: &World, death: &Death) {
         let collecting = scope.spawn(move || collect(world, &shared, &logs));
         // Whoever waits for a store that is away waits until the engine is gone.
         while !collecting.is_finished() && !death.has_come() {
-            std::thread::yield_now();
+            std::thread::sleep(Duration::from_micros(200));
         }
         drop(wal);
     });
@@ -169,7 +169,7 @@ fn a_writer_killed_at_any_write_loses_nothing_that_it_acknowledged() {
         let acknowledged = std::thread::scope(|scope| {
             let writing = scope.spawn(move || write_until_stopped(&shared, owners));
             while !writing.is_finished() && !death.has_come() {
-                std::thread::yield_now();
+                std::thread::sleep(Duration::from_micros(200));
             }
             drop(wal);
             writing.join().unwrap()
