@@ -35,7 +35,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [lint, e2e, packages, bench, sim, spec]
+        stage: [size, lint, e2e, packages, bench, sim, spec]
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/setup

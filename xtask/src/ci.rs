@@ -21,10 +21,11 @@ use crate::needs::{self, Need};
 use crate::report::Report;
 use crate::runner::{self, Test};
 use crate::spec::Extent;
-use crate::{command, lint, package, spec, tools};
+use crate::{command, lint, package, size, spec, tools};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
+    Size,
     Lint,
     EndToEnd,
     Packages,
@@ -35,7 +36,8 @@ enum Stage {
     Nightly,
 }
 
-const STAGES: [(&str, Stage); 7] = [
+const STAGES: [(&str, Stage); 8] = [
+    ("size", Stage::Size),
     ("lint", Stage::Lint),
     ("e2e", Stage::EndToEnd),
     ("packages", Stage::Packages),
@@ -92,6 +94,9 @@ impl Run<'_> {
     }
 
     fn all(&self) {
+        if self.has(Stage::Size) {
+            self.report.check("size", || size::check(self.repository));
+        }
         // Before the tests: building those puts the server that is not static back into its place.
         let build = || compile::static_server(self.repository, DEV);
         let server =
@@ -134,7 +139,11 @@ impl Run<'_> {
 
     /// Builds the tests, if a stage has any.
     fn build_tests(&self) -> Option<Vec<TestBinary>> {
-        if self.stages.iter().all(|stage| matches!(stage, Stage::Lint | Stage::Specification)) {
+        if self
+            .stages
+            .iter()
+            .all(|stage| matches!(stage, Stage::Size | Stage::Lint | Stage::Specification))
+        {
             return None;
         }
         let cargo = compile::cargo_test(self.repository, &[]);

@@ -94,8 +94,7 @@ pub(crate) fn wrap_rustc(users_wrapper: OsString) -> std::io::Error {
     rustc.args(words);
     let has = |end: &str| rustc.get_args().any(|it| it.to_string_lossy().ends_with(end));
     if has("--test") && has("src/lib.rs") {
-        // In many units, so that a small change compiles few of them again.
-        rustc.args(["-Copt-level=0", "-Ccodegen-units=256"]);
+        rustc.args(["-Copt-level=0", "-Ccodegen-units=16"]);
     }
     rustc.exec()
 }
@@ -104,17 +103,27 @@ pub(crate) fn wrap_rustc(users_wrapper: OsString) -> std::io::Error {
 pub(crate) fn test_binaries(repository: &Path, mut cargo: Command) -> Result<Vec<TestBinary>> {
     let metadata = tidy::metadata(repository)?;
     let packages = metadata["packages"].as_array().context("cargo metadata has no packages")?;
-    cargo.args(["--no-run", "--message-format=json-render-diagnostics"]);
     let mut binaries = Vec::new();
-    for line in command::output(cargo.stderr(Stdio::inherit()))?.lines() {
-        let message: Value = serde_json::from_str(line).context("cargo's messages are not JSON")?;
-        if message["profile"]["test"] == true {
-            let binary = test_binary(&message, packages);
-            binaries.push(binary.with_context(|| format!("unexpected message of cargo: {line}"))?);
+    for artifact in artifacts(cargo.arg("--no-run"))? {
+        if artifact["profile"]["test"] == true {
+            let binary = test_binary(&artifact, packages);
+            binaries
+                .push(binary.with_context(|| format!("unexpected message of cargo: {artifact}"))?);
         }
     }
     binaries.sort_by(|one, other| one.executable.cmp(&other.executable));
     Ok(binaries)
+}
+
+/// Runs a build, and returns cargo's message about each crate that it has compiled or reused.
+pub(crate) fn artifacts(cargo: &mut Command) -> Result<Vec<Value>> {
+    cargo.arg("--message-format=json-render-diagnostics").stderr(Stdio::inherit());
+    let mut messages = Vec::new();
+    for line in command::output(cargo)?.lines() {
+        let message: Value = serde_json::from_str(line).context("cargo's messages are not JSON")?;
+        messages.extend(Some(message).filter(|it| it["reason"] == "compiler-artifact"));
+    }
+    Ok(messages)
 }
 
 fn test_binary(artifact: &Value, packages: &[Value]) -> Option<TestBinary> {

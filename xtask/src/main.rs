@@ -17,6 +17,7 @@ mod release;
 mod report;
 mod runner;
 mod site;
+mod size;
 mod spec;
 mod tidy;
 mod tools;
@@ -29,7 +30,7 @@ usage: cargo xtask COMMAND
 
   test   run tidy, fmt and the tests that need no root and no other servers
   test FILTER...  run only the tests, of any stage, whose names contain a filter
-  ci [STAGE...]  run the other stages, or some of them: lint, e2e, packages, bench, sim, spec
+  ci [STAGE...]  run the other stages, or some of them: size, lint, e2e, packages, bench, sim, spec
   release [PART...]  say whether this commit is fit to release: nightly, worst-clients, seeds, faults, upgrade, containers, year
   advisories  look our dependencies up in the list of known vulnerabilities; needs the internet
   install  install what all stages need, and nothing more

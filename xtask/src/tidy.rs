@@ -1,6 +1,7 @@
 //! `cargo xtask tidy`: the house rules that no compiler checks. Each module looks at one kind of thing
 //! and returns findings; this one finds the files, runs the checks and prints what they found.
 
+mod assertions;
 mod edges;
 mod features;
 mod formats;
@@ -63,6 +64,7 @@ pub(crate) fn run(repository: &Path) -> Result<bool> {
     for file in &files {
         findings.extend(words::check_text(file));
     }
+    findings.extend(assertions::check(&files, &metadata, &text_of(&files, "Cargo.toml")?));
     findings.extend(edges::check(&metadata));
     findings.extend(features::check(repository)?);
     findings.extend(order::check(&files));

@@ -120,7 +120,7 @@ pub(crate) fn functions(blanked: &str) -> Vec<Function> {
         let body = &blanked[start..start + open];
         let whole = start + open + body_length(&blanked[start + open..]);
         let line = blanked[..start].matches('\n').count() + 1;
-        debug_assert!(body.len() <= whole);
+        assert!(body.len() <= whole);
         let lines = blanked[start..whole].lines().filter(|line| !line.trim().is_empty());
         found.push(Function { name, line, code_lines: lines.count() });
     }
