@@ -72,6 +72,7 @@ pub(crate) fn assemble(
     let (opened, meta) = beside_meta(dir, &clock, || when_free(open, is_journal_held));
     let (wal, recovery) = opened?;
     let wal = Arc::new(wal);
+    wal.journal().keep_file_list();
     let meta = match meta {
         Some(Ok(meta)) => meta,
         // The store that had the journal has let go of it, and does so of the rest.
@@ -181,7 +182,25 @@ fn check_directory(
         ))
         .into());
     }
-    Ok(())
+    check_files(&journal, opener)
+}
+
+/// Refuses a journal that has lost a full file, unless the operator accepts that.
+fn check_files(journal: &Path, opener: Opener<'_>) -> Result<(), Error> {
+    // Opening the journal reports a directory that cannot be read.
+    let missing = OsDisk::existing(journal).and_then(|it| thetis_journal::missing_files(&it));
+    let missing = missing.unwrap_or_default();
+    let Some(first) = missing.first() else { return Ok(()) };
+    if matches!(opener, Opener::Owner(name) if !name.is_empty()) {
+        return Ok(());
+    }
+    Err(OwnershipError::Mismatch(format!(
+        "the journal {} lacks {} of its files, such as {first}. Put them back. To go on without their records, whose \
+         offsets may then be used again, set data.restored",
+        journal.display(),
+        missing.len()
+    ))
+    .into())
 }
 
 /// Refuses a bucket that has what another directory wrote: a new one would give the same numbers to

@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use thetis::{Error, FaultCode, Flush, Offset, Options, Saves, Stream, SystemCloc
 use thetis_object::local::LocalObjects;
 use thetis_object::{ObjectKey, ObjectStore as _};
 use thetis_types::clock::Clock;
+use thetis_types::testing::eventually;
 
 use crate::own_process;
 
@@ -133,4 +134,46 @@ fn a_forked_child_is_refused_and_changes_nothing() {
             assert_eq!(stored(&dir), b"ab");
         }
     });
+}
+
+#[test]
+fn a_lost_journal_file_is_refused_and_a_reclaimed_one_is_not() {
+    for is_closed in [true, false] {
+        let home = tempfile::tempdir().unwrap();
+        let (dir, aside) = (home.path().join("data"), home.path().join("aside"));
+        let thetis = open(&dir, Flush::Each);
+        let (kept, trimmed) = (thetis.stream("s").unwrap(), thetis.stream("trimmed").unwrap());
+        fill(&trimmed, b't');
+        fill(&kept, b'a');
+        trimmed.trim(trimmed.end()).unwrap();
+        let first = dir.join("journal/0000000000000001.journal");
+        eventually("the first file is reclaimed", || {
+            thetis.journal().reclaim().is_ok() && !first.exists()
+        });
+        fill(&trimmed, b't');
+        eventually("the files are sealed", || thetis.journal().stats().unsealed_files == 0);
+        drop((kept, trimmed));
+        if is_closed {
+            thetis.close().unwrap()
+        } else {
+            drop(thetis)
+        }
+
+        let files = fs::read_dir(dir.join("journal")).unwrap().map(|it| it.unwrap().path());
+        let has_records = |path: &PathBuf| {
+            fs::read(path).is_ok_and(|it| it.chunks(4_096).any(|it| it == [b'a'; 4_096]))
+        };
+        let lost = files.filter(has_records).max().unwrap();
+        fs::rename(&lost, &aside).unwrap();
+        let name = lost.file_name().unwrap().to_str().unwrap();
+        for _ in 0..2 {
+            let refusal = Thetis::open(&dir).err().unwrap().to_string();
+            assert!(refusal.contains(name), "{refusal}");
+        }
+        fs::rename(&aside, &lost).unwrap();
+        assert_eq!(stored(&dir), [b'a'; 30]);
+        fs::remove_file(&lost).unwrap();
+        Thetis::open_restored(&dir, Options::default(), "may-4").unwrap().0.close().unwrap();
+        Thetis::open(&dir).unwrap();
+    }
 }

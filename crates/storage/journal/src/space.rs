@@ -1,5 +1,6 @@
 //! Disk space: the reserve, reclaiming dead entries, and regrouping live ones.
 
+pub(crate) mod file_list;
 pub(crate) mod file_usage;
 pub(crate) mod free_space;
 pub(crate) mod pace;

@@ -16,6 +16,9 @@ pub(crate) const SUFFIX: &str = ".journal";
 const SPARE: &str = ".spare";
 /// Ending of a file being prepared; never read.
 pub(crate) const TEMPORARY: &str = ".prepare";
+/// The list of sealed files. With this ending every release removes it when it opens the journal, also one that would not
+/// keep it up to date.
+pub(crate) const LIST: &str = "files.prepare";
 
 /// The name of the file with this sequence number.
 pub(crate) fn name(sequence: u64) -> String {

@@ -113,7 +113,7 @@ fn list(disk: &dyn Disk, recovery: &mut Recovery) -> Result<(Vec<u64>, BTreeSet<
             spares.insert(sequence);
         } else if name.ends_with(file::TEMPORARY) {
             // CRASH(@I): never renamed, so never written to.
-            recovery.rows.insert(CrashRow::I);
+            recovery.rows.extend((name != file::LIST).then_some(CrashRow::I));
             match disk.remove(&name) {
                 // A regrouping that is just ending may have removed its own temporary file.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}

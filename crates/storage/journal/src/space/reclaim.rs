@@ -215,6 +215,12 @@ impl Journal {
         (contents.collect(), worth_it)
     }
 
+    /// Keeps the list for [`missing_files`](crate::missing_files) from now on. Call it before the first reclaim.
+    pub fn keep_file_list(&self) {
+        *self.shared.garbage.keeps_file_list.lock() = true;
+        self.shared.list_files();
+    }
+
     /// Adds a file to [`Journal::damaged_files`].
     pub fn note_damage(&self, file: String, why: String) {
         self.shared.garbage.damaged.lock().entry(file).or_insert(why);
@@ -424,9 +430,9 @@ impl Journal {
         self.shared.check_active_name();
         let running = self.shared.check_not_halted();
         running.map_err(|source| ReclaimError::Remove { file: name.clone(), source })?;
-        for (file, runs) in going.iter() {
-            self.remove_file(file, runs, report)?;
-        }
+        self.shared.without_file_list(|| {
+            going.iter().try_for_each(|(file, runs)| self.remove_file(file, runs, report))
+        })?;
         let synced = self.shared.disk.sync_dir();
         synced.map_err(|source| ReclaimError::Remove { file: name, source })?;
         going.clear();

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use thetis_types::sync::Mutex;
+use thetis_types::sync::{Mutex, quiet};
 
 use crate::disk::Disk;
 use crate::files::JournalFile;
@@ -73,6 +73,8 @@ pub(crate) struct Garbage {
     pub(crate) unfinished: Mutex<Unfinished>,
     /// Why the oldest full file cannot be sealed. Only sealed files are reclaimed.
     pub(crate) seal_failure: Mutex<Option<String>>,
+    /// Whether there is a list of the files. Held while it is written, and while files are removed; no simulation keeps one.
+    pub(crate) keeps_file_list: quiet::Mutex<bool>,
     /// What is wrong with damaged files that have live entries, by name.
     pub(crate) damaged: Mutex<BTreeMap<String, String>>,
 }
@@ -85,6 +87,7 @@ impl Garbage {
             listener: Mutex::default(),
             unfinished: Mutex::default(),
             seal_failure: Mutex::default(),
+            keeps_file_list: quiet::Mutex::default(),
             damaged: Mutex::default(),
         }
     }

@@ -98,6 +98,7 @@ impl Shared {
                 if self.disk.lacks_descriptors() {
                     self.handles.close();
                 }
+                self.list_files();
                 self.garbage.sealed(&file, &*self.disk);
             });
         }
