@@ -575,3 +575,32 @@ fn a_later_view_and_seal_come_back_and_later_partitions_do_not_begin_again() {
     thetis.catalog().add_partitions("orders", 2).unwrap();
     assert_eq!(faults(&thetis), []);
 }
+
+#[test]
+fn a_stream_of_a_newer_backup_gets_no_records_from_the_time_of_an_older_one() {
+    let site = Site::new("WAL_ONLY");
+    site.back_up();
+    let thetis = site.open();
+    append(&thetis, "used", 0..1);
+    append(&thetis, "public", 0..0);
+    thetis.close().unwrap();
+    site.copy("data/meta.redb", "newer");
+    let thetis = site.restore();
+    append(&thetis, "wages", 0..2);
+    thetis.close().unwrap();
+    site.copy("newer", "backup");
+    check(&site.restore(), "public", 0..0);
+}
+
+#[test]
+fn metadata_from_before_the_bucket_catches_up_with_it() {
+    let local = Site::new("WAL_ONLY");
+    local.back_up();
+    let site = Site { profile: "OBJECT_WAL_SYNC_OBJECT", ..local };
+    let thetis = site.open();
+    append(&thetis, "later", 0..5);
+    thetis.close().unwrap();
+    let thetis = site.restore();
+    check(&thetis, "orders", 0..10);
+    check(&thetis, "later", 0..5);
+}

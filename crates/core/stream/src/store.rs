@@ -58,7 +58,7 @@ pub use create::{NewStream, StreamSpec, plan_elsewhere};
 pub use erase::{erase_streams, has_streams};
 use load::Unloaded;
 use outcomes::Outcomes;
-pub use parts::{NextPart, earlier_parts, reserve_parts};
+pub use parts::{NextPart, earlier_parts, part_record, reserve_parts};
 pub use restore_hold::RestoreHold;
 pub(crate) use views::view_key;
 pub use waits::Medium;
@@ -349,7 +349,8 @@ impl Store {
         let logs = FoundLogs::of(&shared.engines);
         let is_behind = shared.is_behind(&logs)?;
         // What a recovery has just written is older than the journal, but not out of date.
-        if is_behind && was_opened(&*shared.meta)? {
+        let is_restored = is_behind && was_opened(&*shared.meta)?;
+        if is_restored {
             shared.restore_hold.begin()?;
         }
         let least = if is_behind { catch_up::last_epoch(&logs).0.saturating_add(1) } else { 0 };
@@ -358,6 +359,9 @@ impl Store {
         let last =
             shared.engines.all().filter_map(|(_, it)| it.last_log()).chain(logs.last()).max();
         shared.above_logs = first.0.max(last.map_or(0, |last| last.0.saturating_add(1)));
+        if is_restored {
+            shared.skip_forgotten_ids()?;
+        }
         if is_behind {
             shared.catch_up(&logs)?;
         }

@@ -118,6 +118,9 @@ impl Shared {
         }
         if is_complete {
             Behind::clear(&*self.meta)?;
+            // Until their next stamps, another opening would take the metadata for restored again.
+            let journals = self.engines.all().filter(|(home, _)| home.is_journal());
+            journals.for_each(|(_, journal)| journal.advance_generation());
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use thetis_meta::{Condition, KeyRange, MetaError, MetaStore, Refusal, Write, batches, pages};
 use thetis_types::clock::Entropy;
-use thetis_types::{Durability, Head, Offset, Profile, ShardId, StreamId};
+use thetis_types::{Durability, ErrorKind, Head, Offset, Profile, ShardId, StreamId};
 use thetis_wal::LogId;
 
 use super::{Shared, Store, is_done, store_key, stream_key, streams_key};
@@ -18,6 +18,10 @@ use crate::recover::{FoundLogs, recover};
 /// assigned, but the object engine keeps a bit for each id. So they are few, and other nodes reserve
 /// only what they use.
 const IDS_AT_ONCE: u64 = 64;
+
+/// The ids that restored metadata leaves out: at least more than a shard can have given to empty streams since the backup,
+/// and a random number more, in case the same backup is restored twice.
+const IDS_SKIPPED_AFTER_RESTORE: Range<u64> = 1 << 20..1 << 26;
 
 /// The settings of a new stream.
 #[derive(Clone, Debug, Default)]
@@ -174,6 +178,18 @@ impl Shared {
         let first = free.start;
         free.start += count;
         Ok(first)
+    }
+
+    /// Leaves out the ids that restored metadata has forgotten. A stream without records has no log that would show its id,
+    /// and if a newer backup is restored later, it would serve the records of the next stream with that id.
+    pub(super) fn skip_forgotten_ids(&self) -> Result<(), MetaError> {
+        let Range { start, end } = IDS_SKIPPED_AFTER_RESTORE;
+        let count = start + self.entropy.next_u64() % (end - start);
+        match reserve(&*self.meta, &*self.entropy, self.above_logs, count) {
+            // A damaged counter gives no ids.
+            Err(error) if error.kind() != ErrorKind::Corrupt => Err(error),
+            _ => Ok(()),
+        }
     }
 }
 

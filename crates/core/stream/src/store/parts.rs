@@ -131,14 +131,28 @@ pub fn earlier_parts(
 ) -> Result<Option<Vec<Earlier>>, StreamError> {
     let failed = |source| StreamError::Meta { stream: part, source };
     let earlier = |stream: StreamId| -> Result<Option<Vec<Earlier>>, StreamError> {
-        let Some(stored) = meta.get(&stream_key(stream)).map_err(failed)? else { return Ok(None) };
-        let record = StreamRecord::decode(&stored.value)
-            .map_err(|error| StreamError::Record { stream, detail: error.to_string() })?;
-        Ok((record.lifecycle != Lifecycle::Deleting).then(|| record.earlier().collect()))
+        Ok(part_record(meta, stream)?.map(|record| record.earlier().collect()))
     };
     let Some(mut all) = earlier(part)? else { return Ok(None) };
     if with_view && let Some(name) = meta.get(&views::key(part)).map_err(failed)? {
         all.extend(earlier(own::open(&name.value)?)?.unwrap_or_default());
     }
     Ok(Some(all))
+}
+
+/// The record of `part` in `meta`, the metadata of its shard. `None` if the part has not begun or is deleted.
+///
+/// # Errors
+/// Metadata failed or cannot be understood.
+pub fn part_record(
+    meta: &dyn MetaStore,
+    part: StreamId,
+) -> Result<Option<StreamRecord>, StreamError> {
+    let stored = meta.get(&stream_key(part));
+    let Some(stored) = stored.map_err(|source| StreamError::Meta { stream: part, source })? else {
+        return Ok(None);
+    };
+    let record = StreamRecord::decode(&stored.value)
+        .map_err(|error| StreamError::Record { stream: part, detail: error.to_string() })?;
+    Ok(Some(record).filter(|it| it.lifecycle != Lifecycle::Deleting))
 }

@@ -258,6 +258,13 @@ fn adopt_claim(objects: &dyn ObjectStore, meta: &dyn MetaStore) -> Result<(), St
     }?)
 }
 
+fn is_claimed_by_store(
+    objects: &dyn ObjectStore,
+    meta: &dyn MetaStore,
+) -> Result<bool, StoreError> {
+    Ok(claims::newest(objects)?.map_or(Ok(false), |claim| claim.is_of_store(meta))?)
+}
+
 fn note(meta: &dyn MetaStore, known: &Known) -> Result<(), StoreError> {
     Ok(write_all(meta, vec![Write::put(record_key(), known.encode())])?)
 }
@@ -305,6 +312,8 @@ impl Marked {
             Marker::Of(id) => match self.has_named(meta)? {
                 Some(true) => id,
                 None if known.is_none() && is_unused(objects)? => id,
+                // The metadata is from before the store got this bucket. The claim decides whether it may catch up.
+                None if is_claimed_by_store(objects, meta)? => id,
                 _ => return Err(StoreError::Another { place }),
             },
             Marker::None => match self.has_named(meta)? {

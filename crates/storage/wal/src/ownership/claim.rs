@@ -40,6 +40,11 @@ impl Claim {
         self.stamp.opening
     }
 
+    /// Whether it was made by the store with this metadata, or by a copy of that store.
+    pub(crate) fn is_of_store(&self, meta: &dyn MetaStore) -> Result<bool, OwnershipError> {
+        Ok(read_id(meta)? == Some(self.store))
+    }
+
     /// Its bytes.
     #[must_use]
     pub fn encode(&self) -> Bytes {
