@@ -116,7 +116,7 @@ pub(super) fn delete(config: Option<&Path>, args: &DeleteArgs) -> Result<Exit, F
     // All are looked up first, so that a mistyped name deletes nothing.
     let mut found = Vec::<(&str, Option<Topic>)>::new();
     for name in &args.names {
-        let topic = match client.topic(name, false) {
+        let topic = match client.topic_as_it_is(name) {
             Err(ClientError::UnknownTopic { .. }) if args.if_exists => None,
             topic => Some(topic?),
         };
@@ -142,7 +142,8 @@ fn delete_one(
     topic: &Topic,
 ) -> Result<Exit, Failure> {
     // A topic that cannot be read can still be deleted.
-    let positions = client.positions(topic, &topic.indexes(), Start::End).ok();
+    let positions = topic.is_led().then(|| client.positions(topic, &topic.indexes(), Start::End));
+    let positions = positions.and_then(Result::ok);
     let records = positions.map(|all| all.values().map(|it| it.end - it.start).sum());
     if !args.dry_run
         && let Some(warning) = client.delete_topic(name)?

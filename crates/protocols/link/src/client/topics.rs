@@ -78,6 +78,11 @@ impl Topic {
         self.partitions.iter().map(|partition| partition.index).collect()
     }
 
+    /// Whether each partition has a leader.
+    pub fn is_led(&self) -> bool {
+        self.partitions.iter().all(|partition| partition.leader >= 0)
+    }
+
     /// The partition `index`, or an error that says which there are.
     pub fn partition(&self, index: i32) -> Result<&Partition, ClientError> {
         self.partitions.iter().find(|partition| partition.index == index).ok_or_else(|| {
@@ -105,6 +110,20 @@ impl Client {
     /// # Errors
     /// [`ClientError::UnknownTopic`], with a name like it when there is one.
     pub fn topic(&mut self, name: &str, create: bool) -> Result<Topic, ClientError> {
+        self.find_topic(name, create, Topic::is_led)
+    }
+
+    /// [`Client::topic`], whether its partitions have leaders or not.
+    pub fn topic_as_it_is(&mut self, name: &str) -> Result<Topic, ClientError> {
+        self.find_topic(name, false, |_| true)
+    }
+
+    fn find_topic(
+        &mut self,
+        name: &str,
+        create: bool,
+        is_ready: fn(&Topic) -> bool,
+    ) -> Result<Topic, ClientError> {
         let found = self.retrying(|client| {
             let mut answer = client.metadata(Some((name, create)))?;
             let topic = answer.topics.pop().ok_or_else(|| client.unknown_topic(name, None))?;
@@ -115,7 +134,7 @@ impl Client {
                 code => {
                     ClientError::check(code, None, || format!("find topic {name}"))?;
                     let topic = topic_of(topic);
-                    if topic.partitions.iter().any(|partition| partition.leader < 0) {
+                    if !is_ready(&topic) {
                         let code = ErrorCode::LeaderNotAvailable;
                         ClientError::check(code, None, || format!("find the leaders of {name}"))?;
                     }
