@@ -1,15 +1,28 @@
 //! Nodes whose metadata is from a backup (docs/operations/copies.md). `parts` checks their records, and the library's tests
 //! have the details.
 
-use std::fs;
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
+use std::fs;
+use std::path::Path;
+
+use serde_json::json;
 use tempfile::TempDir;
-use thetis_e2e::builder::Listener::{Admin, Peer, Pulsar};
+use thetis_e2e::builder::Listener::{Admin, Peer, Pulsar, Registry};
 use thetis_e2e::cluster::Cluster;
 use thetis_e2e::driver::Driver;
 use thetis_e2e::etcd::Etcd;
 use thetis_e2e::server::{Server, Stop};
-use thetis_e2e::wait::eventually;
+use thetis_e2e::wait::{eventually, such_that};
+use thetis_e2e::wire::batch::{Codec, Producer, Record, encode, now_ms};
+use thetis_e2e::wire::code;
+use thetis_e2e::wire::requests::EARLIEST;
+
+use crate::links::copy_directory;
+
+const OBEYS_ACLS: [&str; 2] = ["--access-obey-rules=true", "--access-allow-without-rules=true"];
+const ADD_ACL: &str = "acl add --user mallory --operation read --topic orders";
+const DELETE_ACL: &str = "acl delete --user mallory";
 
 #[test]
 fn the_first_subscription_comes_back_and_compaction_waits() {
@@ -39,6 +52,153 @@ fn the_first_subscription_comes_back_and_compaction_waits() {
 }
 
 #[test]
+fn without_a_bucket_a_lost_change_of_rights_needs_the_operator_s_word() {
+    let mut node = Server::builder().listen(&[Admin]).flags(OBEYS_ACLS).start();
+    let file = node.data().unwrap().join("meta.redb");
+    let change = |node: &mut Server, commands: &[&str]| {
+        commands.iter().for_each(|it| drop(node.await_command(it)));
+        node.stop(Stop::Term);
+        fs::read(&file).unwrap()
+    };
+    let first = change(&mut node, &[]);
+    node.start_again();
+    let second = change(&mut node, &[ADD_ACL]);
+    node.start_again();
+    change(&mut node, &[DELETE_ACL]);
+
+    assert!(restore(&mut node, &second).unwrap_err().contains("users, ACLs"));
+    assert!(node.try_start_again().unwrap_err().contains("data.restored"));
+    restore(&mut node, &first).expect("it has the same rights");
+    node.stop(Stop::Term);
+    node.add_flags(["--data-restored=may-4"]);
+    restore(&mut node, &second).unwrap();
+    node.await_command(DELETE_ACL);
+    node.stop(Stop::Kill);
+    assert!(restore(&mut node, &second).unwrap_err().contains("a new name"));
+    let empty = TempDir::new().unwrap();
+    node.add_flags([format!("--objects=file://{}", empty.path().display())]);
+    assert!(restore(&mut node, &second).unwrap_err().contains("users, ACLs"));
+}
+
+/// Stops a node that runs alone, and starts it again. Returns its metadata from between.
+fn back_up(node: &mut Server) -> Vec<u8> {
+    node.stop(Stop::Term);
+    let backup = fs::read(node.data().unwrap().join("meta.redb")).unwrap();
+    node.start_again();
+    backup
+}
+
+/// The error is the node's refusal.
+fn restore(node: &mut Server, backup: &[u8]) -> Result<(), String> {
+    if node.is_running() {
+        node.stop(Stop::Term);
+    }
+    fs::write(node.data().unwrap().join("meta.redb"), backup).unwrap();
+    node.try_start_again()
+}
+
+#[test]
+fn a_bucket_supplies_lost_rights_only_if_it_is_current() {
+    let home = TempDir::new().unwrap();
+    let [bucket, older, current] = ["bucket", "older", "current"].map(|it| home.path().join(it));
+    let builder = Server::builder().listen(&[Admin]).flags(OBEYS_ACLS);
+    let mut node = builder.flags([format!("--objects=file://{}", bucket.display())]).start();
+    node.await_command(ADD_ACL);
+    node.stop(Stop::Term);
+    let backup = fs::read(node.data().unwrap().join("meta.redb")).unwrap();
+    copy_directory(&bucket, &older);
+    node.start_again();
+    node.await_command(DELETE_ACL);
+    node.stop(Stop::Term);
+
+    copy_directory(&bucket, &current);
+    copy_directory(&older, &bucket);
+    assert!(restore(&mut node, &backup).unwrap_err().contains("users, ACLs"));
+    copy_directory(&current, &bucket);
+    restore(&mut node, &backup).unwrap();
+    assert!(!node.await_command("acl list").contains("mallory"));
+}
+
+#[test]
+fn no_session_comes_back() {
+    let home = TempDir::new().unwrap();
+    let login = home.path().join("login");
+    fs::write(&login, "root:a-long-password").unwrap();
+    let bucket = format!("--objects=file://{}/bucket", home.path().display());
+    for flags in [&[][..], &[bucket]] {
+        let builder = Server::builder().listen(&[Admin]).flags(flags);
+        let builder = builder.flags([format!("--access-admin-file={}", login.display())]);
+        let mut node = builder.flags(["--admin-authenticate=true"]).start();
+        let session = node.api().login("root", "a-long-password").ok("POST", "/session", None);
+        let api = node.api().bearer(session["token"].as_str().unwrap());
+        let backup = back_up(&mut node);
+        assert_eq!(api.send("GET", "/session", None).0, 200);
+        api.ok("DELETE", "/session", None);
+        restore(&mut node, &backup).unwrap();
+        assert_eq!(api.send("GET", "/session", None).0, 401);
+    }
+}
+
+#[test]
+fn the_ids_of_lost_schemas_are_not_used_after_a_second_restore() {
+    let mut node = Server::builder().listen(&[Admin, Registry]).start();
+    let listeners =
+        [format!("--admin={}", node.admin()), format!("--registry={}", node.address(Registry))];
+    let backup = back_up(&mut node);
+    let mut ids = Vec::new();
+    for round in 0..3 {
+        for size in 1..4 {
+            let schema = format!(r#"{{"type":"fixed","name":"r{round}","size":{size}}}"#);
+            let (path, body) = (format!("/subjects/s{size}/versions"), json!({ "schema": schema }));
+            ids.push(node.api().ok("POST", &path, Some(&body))["id"].as_u64().unwrap());
+        }
+        node.stop(Stop::Term);
+        node.set_flags([&listeners[..], &[format!("--data-restored=round-{round}")]].concat());
+        restore(&mut node, &backup).unwrap();
+    }
+    assert!(ids.is_sorted_by(|one, next| one < next), "{ids:?}");
+}
+
+#[test]
+fn a_link_whose_failover_is_lost_does_not_copy_again() {
+    let [east, mut west] = [(); 2].map(|()| Server::builder().listen(&[Admin]).start());
+    east.connect().create_topic("orders", 1, &[]);
+    west.await_command(&format!("link create from-east --source {}", east.bootstrap()));
+    eventually("the topic is copied", || {
+        west.await_command("link status from-east").contains("orders")
+    });
+    let backup = back_up(&mut west);
+    west.await_command("link failover from-east");
+    assert!(restore(&mut west, &backup).unwrap_err().contains("links"));
+    west.add_flags(["--data-restored=may-4"]);
+    restore(&mut west, &backup).unwrap();
+    assert!(west.await_command("link list").contains("paused"));
+    west.await_command("link failover from-east");
+}
+
+#[test]
+#[ignore = "ci: etcd"]
+fn a_node_ends_if_its_rights_go_back_while_it_runs() {
+    let (home, mut etcd) = (TempDir::new().unwrap(), Etcd::start());
+    let snapshot = home.path().join("snapshot");
+    let builder = Server::builder().listen(&[Admin, Peer]).flags(OBEYS_ACLS);
+    let mut node = builder.flags([format!("--metadata={}", etcd.url())]).start();
+    etcd.control(&["snapshot", "save", snapshot.to_str().unwrap()]);
+    node.await_command("acl add --user alice --operation read --topic orders");
+    restore_etcd(&mut etcd, &snapshot);
+    assert!(!node.await_exit().success());
+    assert!(node.try_start_again().unwrap_err().contains("users, ACLs"));
+}
+
+fn restore_etcd(etcd: &mut Etcd, snapshot: &Path) {
+    etcd.stop();
+    fs::remove_dir_all(etcd.data()).unwrap();
+    let directory = format!("--data-dir={}", etcd.data().display());
+    etcd.control(&["snapshot", "restore", snapshot.to_str().unwrap(), &directory]);
+    etcd.start_again();
+}
+
+#[test]
 #[ignore = "ci: etcd"]
 fn a_snapshot_of_running_etcd_brings_back_no_right() {
     let (home, mut etcd) = (TempDir::new().unwrap(), Etcd::start());
@@ -59,15 +219,11 @@ fn a_snapshot_of_running_etcd_brings_back_no_right() {
         cluster[1].await_command(words);
         eventually("the claim advances", || claim() < before);
     };
-    change("acl add --user mallory --operation read --topic orders");
+    change(ADD_ACL);
     etcd.control(&["snapshot", "save", snapshot.to_str().unwrap()]);
-    change("acl delete --user mallory");
+    change(DELETE_ACL);
     cluster.iter_mut().for_each(|it| it.stop(Stop::Kill));
-    etcd.stop();
-    fs::remove_dir_all(etcd.data()).unwrap();
-    let directory = format!("--data-dir={}", etcd.data().display());
-    etcd.control(&["snapshot", "restore", snapshot.to_str().unwrap(), &directory]);
-    etcd.start_again();
+    restore_etcd(&mut etcd, &snapshot);
 
     cluster.iter_mut().for_each(Server::spawn_again);
     cluster.await_balance();
@@ -79,4 +235,68 @@ fn a_snapshot_of_running_etcd_brings_back_no_right() {
         cluster[2].await_command("cluster confirm-restore");
         !cluster.iter().any(waits)
     });
+}
+
+/// Each topic has the offsets 0 to 9 in its first part, and 10 to 19 in its second. It is named by the offset up to which it
+/// is purged after the backup.
+#[test]
+#[ignore = "ci: etcd"]
+fn a_trim_of_a_moved_partition_can_be_undone_after_the_confirmation() {
+    const PURGED: [i64; 3] = [0, 4, 12];
+    let (home, mut etcd) = (TempDir::new().unwrap(), Etcd::start());
+    let snapshot = home.path().join("snapshot");
+    let builder = Server::builder().listen(&[Admin, Peer]).flags([
+        format!("--objects=file://{}/bucket", home.path().display()),
+        format!("--metadata={}", etcd.url()),
+    ]);
+    let builder = builder.flags([
+        "--topic-profile=OBJECT_WAL_SYNC_OBJECT",
+        "--objects-linger=5ms",
+        "--topic-undo=1h",
+        "--maintenance-interval=1s",
+    ]);
+    // The nodes get their numbers in the order of their starts.
+    let mut cluster = Cluster::start((0..2).map(|_| builder.start()).collect());
+    let batch = encode(&[Record::new(now_ms(), b"order")], Codec::None, Producer::ANONYMOUS);
+    let maintain = |cluster: &Cluster| cluster.iter().for_each(|it| drop(it.await_command("gc")));
+    for topic in PURGED.map(|it| it.to_string()) {
+        cluster[0].connect().request_topic(&topic, 1, &[]);
+        for (node, number) in cluster.iter().zip(1..) {
+            node.await_command(&format!("cluster move {topic} --to {number}"));
+            for _ in 0..10 {
+                assert_eq!(node.connect().produce(&topic, 0, &batch).unwrap().code, code::NONE);
+            }
+        }
+    }
+    etcd.control(&["snapshot", "save", snapshot.to_str().unwrap()]);
+    for purged in PURGED {
+        let trim = |before| cluster[1].connect().delete_records(&purged.to_string(), 0, before);
+        if purged > 0 {
+            assert_eq!(trim(purged), (purged, code::NONE));
+            cluster[1].await_command(&format!("topic purge {purged}"));
+        }
+        assert_eq!(trim(15), (15, code::NONE));
+    }
+    maintain(&cluster);
+    cluster.iter_mut().for_each(|it| it.stop(Stop::Term));
+    restore_etcd(&mut etcd, &snapshot);
+
+    cluster.iter_mut().for_each(Server::spawn_again);
+    cluster.await_balance();
+    let start = |topic: &str| cluster[1].connect().list_offset(topic, 0, EARLIEST).offset;
+    assert_eq!(PURGED.map(|it| start(&it.to_string())), [15; 3]);
+    cluster[1].await_command("cluster confirm-restore");
+    maintain(&cluster);
+    for purged in PURGED {
+        let topic = purged.to_string();
+        cluster[1].await_command(&format!("topic restore {topic}"));
+        assert!(start(&topic) <= purged, "{topic} begins at {}", start(&topic));
+        for offset in start(&topic)..20 {
+            eventually("the record is served", || {
+                let fetched = cluster[1].connect().fetch_now(&topic, 0, offset);
+                let found = (offset, fetched.batches.first().map(|it| it.end_offset() - 1));
+                such_that(found, |it| it.1 == Some(offset))
+            });
+        }
+    }
 }

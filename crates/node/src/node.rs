@@ -23,6 +23,7 @@ use crate::port::NodePort;
 use crate::reload::Reloads;
 use crate::service::{Context, Listening, Protocol, Service};
 use crate::services::admin::{Admin, Servers};
+use crate::services::checksums::ChecksumService;
 use crate::services::disk::DiskHealth;
 use crate::services::links::LinkService;
 use crate::services::maintenance::Maintenance;
@@ -153,6 +154,7 @@ impl Node {
         let Sockets { kafka, text, pulsar, registry: registry_api, port } = sockets;
         let storage = &self.storage.clone();
         let reloads = self.reloads.clone();
+        self.run(ChecksumService::open(storage, settings, startup)?);
         let access = access::open(storage, settings, &reloads, startup, &mut self.tasks)?;
         access::guard_restores(storage.catalog(), &access);
         self.prepare_catalog(settings, &clients);

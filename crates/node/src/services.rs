@@ -2,6 +2,7 @@
 //! storage is opened, `publish` for the cluster's record of the node, and `open`, which gives the `Service`.
 
 pub(crate) mod admin;
+pub(crate) mod checksums;
 pub(crate) mod compaction;
 pub(crate) mod disk;
 pub(crate) mod expiry;

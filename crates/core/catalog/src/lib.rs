@@ -114,6 +114,10 @@ pub use partition::{Partition, Partitions, Segments};
 pub use record::{Format, TopicId, TopicRecord, TopicSegment};
 use record::{record_at, topic_key};
 pub use replicas::{REPLICAS_MAX, ReplicaError, ShardReplicas};
+pub use restored::checksums::{
+    ChecksumFeed, ChecksumGeneration, Checksums, KindSet, LINKS_KIND, observe_changes,
+};
+pub use restored::lost::{HighWaterMarks, accept_lost_changes, end_sessions};
 pub use restored::{confirm_restore, restored_shards};
 pub use retain::{Held, HeldRecords, Holder, Outlook, Passed, Threat, start_of_last};
 pub use retention::{Retention, RetentionPolicies, RetentionPolicy};
@@ -218,7 +222,8 @@ impl Catalog {
         Ok(Catalog { objects, ..catalog })
     }
 
-    fn new(shards: Shards, defaults: Defaults) -> Result<Catalog, CatalogError> {
+    fn new(mut shards: Shards, defaults: Defaults) -> Result<Catalog, CatalogError> {
+        let restores = restored::Restores::over(&mut shards.environment.meta);
         admit(&shards, &Configs::parse(&BTreeMap::new(), &defaults)?)?;
         let catalog = Catalog {
             defaults: defaults::Layers::new(defaults, shards.environment.meta.clone()),
@@ -246,7 +251,7 @@ impl Catalog {
             assigner: OnceLock::new(),
             trimming: Default::default(),
             losses: losses::Losses::default(),
-            restores: restored::Restores::default(),
+            restores,
             audience: announce::Audience::default(),
         };
         catalog.refresh_defaults()?;

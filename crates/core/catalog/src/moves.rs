@@ -68,7 +68,7 @@ impl Moves {
 
 impl Catalog {
     /// The metadata of any shard, without a guard.
-    fn meta_of(&self, shard: ShardId) -> ScopedStore {
+    pub(crate) fn meta_of(&self, shard: ShardId) -> ScopedStore {
         ScopedStore::new(self.environment().meta.clone(), shard_key(shard), None)
     }
 

@@ -1,15 +1,20 @@
 //! Metadata from a backup, until an operator confirms it (docs/design/ownership.md#until-the-restore-is-confirmed). Owns
-//! what is reported, and the confirmation. `names` compares the topics with the journals, and `generations` makes a backup
-//! recognisable. The stores hold back the deletions.
+//! what is reported, and the confirmation. `names` compares the topics with the journals, `generations` makes a backup
+//! recognisable, `checksums` tells what it lacks, `lost` makes that harmless, and `trims` keeps later trims undoable. The
+//! stores hold back the deletions.
 
+pub(crate) mod checksums;
 pub(crate) mod generations;
+pub(crate) mod lost;
 pub(crate) mod names;
+mod observed;
+pub(crate) mod trims;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Key, MetaError, Write, delete_under, write_all};
+use thetis_meta::{Key, MetaError, MetaStore, Write, delete_under, write_all};
 use thetis_stream::{RestoreHold, Store};
 use thetis_types::sync::quiet::Mutex;
 use thetis_types::{Fault, FaultCode, ShardId};
@@ -18,9 +23,6 @@ use crate::{Catalog, CatalogError, Topic, TopicId, shard_key};
 
 /// Topics of one kind that a fault names.
 const NAMED_MAX: usize = 10;
-
-/// The envelope of the lowest id that a new schema may get.
-const FIRST_SCHEMA_ID: RecordKind = RecordKind { kind: 0x0213, schema: 1 };
 
 /// What a catalog keeps in memory for this module.
 #[derive(Default)]
@@ -33,6 +35,16 @@ pub(crate) struct Restores {
     unplaced: Mutex<Vec<TopicId>>,
     /// Counts the trims that were undone here. No record that `generations` watches shows them.
     pub(crate) undone_trims: AtomicU64,
+    observer: observed::Observer,
+}
+
+impl Restores {
+    /// Replaces `meta` by a store whose changes can be observed.
+    pub(crate) fn over(meta: &mut Arc<dyn MetaStore>) -> Restores {
+        let restores = Restores::default();
+        *meta = Arc::new(observed::ObservedStore::new(meta.clone(), restores.observer.clone()));
+        restores
+    }
 }
 
 /// The records that a confirmation deletes, beside the holds.
@@ -62,47 +74,11 @@ pub(crate) fn examine(catalog: &Catalog, store: &Store) -> Result<(), CatalogErr
         return Ok(());
     }
     differences.protect(catalog, store)?;
-    renew_grace_periods(catalog, store)?;
-    let mut found = Vec::from_iter(note_lost_changes(catalog, store)?);
+    trims::renew_grace_periods(catalog, store)?;
+    let mut found = Vec::from_iter(lost::note(&*catalog.environment().meta, store)?);
     found.extend(findings(catalog, store, &differences));
     catalog.restores.findings.lock().insert(store.limits().shard, found);
     Ok(())
-}
-
-/// The bucket knows how far a partition was trimmed since the backup, but not when. Such a trim is hidden until the time 0.
-fn renew_grace_periods(catalog: &Catalog, store: &Store) -> Result<(), CatalogError> {
-    let topics = Vec::from_iter(catalog.topics.read().iter().cloned());
-    for topic in &topics {
-        for stream in topic.here().filter(|it| it.part().shard() == store.limits().shard) {
-            let Some(last) = stream.hidden().pop() else { continue };
-            match catalog.undo_until(topic, stream) {
-                None if last.until_ms == 0 => stream.purge(last.before)?,
-                // An earlier part may have purged its records, and then they must not outlast the confirmation.
-                Some(until_ms) if stream.part() == stream.id() => {
-                    stream.keep_hidden_until(until_ms)?
-                }
-                _ => {}
-            }
-        }
-    }
-    Ok(())
-}
-
-/// If no bucket has supplied the changes since the backup, says so, and keeps the ids of lost schemas from being used again.
-fn note_lost_changes(catalog: &Catalog, store: &Store) -> Result<Option<String>, MetaError> {
-    let meta = &*catalog.environment().meta;
-    let cause = match store.engines().objects {
-        None => "there is no bucket",
-        Some(_) if meta.get(&damaged_backup_key())?.is_some() => "the bucket's backup is damaged",
-        Some(_) => return Ok(None),
-    };
-    // Minutes since 1970: far above the ids in use, and higher at each restore.
-    let first = u32::try_from(store.stamp_ms() / 60_000).unwrap_or(0);
-    let key = Key::of("schema").word("first-id");
-    write_all(meta, vec![Write::put(key, FIRST_SCHEMA_ID.seal(&first.to_le_bytes()))])?;
-    Ok(Some(format!(
-        "{cause}, so later changes of settings, users, ACLs, schemas and Pulsar's transactions are lost"
-    )))
 }
 
 /// The topics with a partition here that catching up has sealed, because it went on elsewhere.
@@ -186,8 +162,10 @@ pub(crate) fn fault(catalog: &Catalog, store: &Store) -> Option<Fault> {
 pub(crate) fn follow_confirmation(catalog: &Catalog) -> Result<(), CatalogError> {
     for store in catalog.stores().iter().filter(|_| catalog.loading.is_done()) {
         if store.restore_hold().end_if_confirmed()? {
-            let _act = catalog.acts.lock();
+            let act = catalog.acts.lock();
             names::Differences::of(catalog, store).accept(store);
+            drop(act);
+            store.parts().iter().try_for_each(|it| trims::follow_earlier_parts(catalog, it))?;
         }
     }
     Ok(())

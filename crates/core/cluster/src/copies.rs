@@ -148,6 +148,14 @@ impl CopyCheck {
         }
     }
 
+    /// [`CopyCheck::refresh`] that waits for the bucket.
+    fn catch_up(self: &Arc<Self>) -> Result<(), OwnershipError> {
+        let Some((objects, defaults)) = self.backup.get() else { return Ok(()) };
+        let (shard, Standing::Newer(guard)) = self.standing(objects)? else { return Ok(()) };
+        let taken = self.take_backup(objects, defaults, shard, guard);
+        taken.map_err(|why| OwnershipError::Mismatch(format!("catching up has failed: {why}")))
+    }
+
     fn take_backup(
         &self,
         objects: &Objects,
@@ -169,6 +177,16 @@ impl CopyCheck {
     }
 }
 
+impl crate::Cluster {
+    /// Gives restored metadata the bucket's backup, for which the start waits only briefly. Blocks.
+    ///
+    /// # Errors
+    /// The bucket or the metadata did not respond, or the backup does not fit.
+    pub fn catch_up_with_bucket(&self) -> Result<(), OwnershipError> {
+        self.node.copies.catch_up()
+    }
+}
+
 /// A node's check, as its shards see it.
 struct OfNode(Arc<CopyCheck>);
 
@@ -179,9 +197,6 @@ impl ClusterClaims for OfNode {
     }
 
     fn catch_up(&self) -> Result<(), OwnershipError> {
-        let Some((objects, defaults)) = self.0.backup.get() else { return Ok(()) };
-        let (shard, Standing::Newer(guard)) = self.0.standing(objects)? else { return Ok(()) };
-        let taken = self.0.take_backup(objects, defaults, shard, guard);
-        taken.map_err(|why| OwnershipError::Mismatch(format!("catching up has failed: {why}")))
+        self.0.catch_up()
     }
 }

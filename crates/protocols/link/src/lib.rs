@@ -76,5 +76,6 @@ mod sync;
 mod verify;
 
 pub use here::Here;
+pub use records::pause_all;
 pub use remote::SYSTEM_AUTHORITIES;
 pub use service::Service;

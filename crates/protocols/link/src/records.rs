@@ -120,6 +120,21 @@ struct Known {
     gaps: BTreeMap<(String, u64), Stored<Gap>>,
 }
 
+/// Pauses all links in `meta` that still copy, before a node runs them. Blocks.
+///
+/// # Errors
+/// Metadata failed; call again.
+pub fn pause_all(meta: Arc<dyn MetaStore>) -> Result<(), MetaError> {
+    let records = Records::new(meta);
+    records.catch_up()?;
+    for (link, before) in records.definitions().iter().filter(|it| !it.1.0.is_finished) {
+        let paused = Definition { is_paused: true, ..Definition::clone(&before.0) };
+        // If another change comes first, it is that of a node which does the same.
+        records.put_definition(link, Some(before), &paused, None)?;
+    }
+    Ok(())
+}
+
 /// The records of all links. Functions that can fail block.
 pub(crate) struct Records {
     meta: Arc<dyn MetaStore>,

@@ -36,8 +36,9 @@ const TERM: &[&str] = &["cluster", "term"];
 /// SUBTLE: a full backup reads in this order. A shard gets its term before it loses its record under `recovered`, so
 /// one of the two is seen; and the shards are known before their own records are read.
 const TABLE: &[(&[&str], Found, Waits)] = &[
-    // First, so that it vouches only for changes that the backup has.
+    // These two first, so that they vouch only for changes that the backup has.
     (&["backup", "missed"], Found::Once, Waits::None),
+    (&["checksums"], Found::Once, Waits::None),
     (RECOVERED, Found::InCluster, Waits::None),
     (TERM, Found::InCluster, Waits::None),
     (&["topic"], Found::InCluster, Waits::All),
@@ -98,8 +99,8 @@ pub(super) fn term_keys(shard: ShardId) -> [Key; 2] {
 
 /// The prefixes whose records replace those of restored metadata. The others refer to nodes or to streams.
 pub(super) fn refreshed() -> impl Iterator<Item = Key> {
-    let is_of_streams = |words: &[&str]| matches!(words, ["deleted-topic" | "topic-hooks"]);
-    let rows = TABLE.iter().filter(move |row| row.1 == Found::Once && !is_of_streams(row.0));
+    let stays = |words: &[&str]| matches!(words, ["checksums" | "deleted-topic" | "topic-hooks"]);
+    let rows = TABLE.iter().filter(move |row| row.1 == Found::Once && !stays(row.0));
     rows.map(|row| key_of(row.0))
 }
 
@@ -107,7 +108,7 @@ fn shard_under(prefix: &Key, key: &Key) -> Option<ShardId> {
     u32::try_from(key.number_under(prefix)?).ok().map(ShardId)
 }
 
-pub(super) fn under<'a>(
+pub(crate) fn under<'a>(
     records: &'a Records,
     prefix: &'a Key,
 ) -> impl Iterator<Item = (&'a Key, &'a Bytes)> {

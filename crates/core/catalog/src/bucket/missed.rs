@@ -9,7 +9,7 @@ use super::kept::Records;
 
 const MISSED: RecordKind = RecordKind { kind: 0x0212, schema: 1 };
 
-fn key() -> Key {
+pub(crate) fn key() -> Key {
     Key::of("backup").word("missed")
 }
 
@@ -18,7 +18,7 @@ fn count(value: Option<&Bytes>) -> u64 {
     payload.and_then(|it| it[..].try_into().ok()).map_or(0, u64::from_le_bytes)
 }
 
-fn read(meta: &dyn MetaStore) -> Result<u64, MetaError> {
+pub(crate) fn read(meta: &dyn MetaStore) -> Result<u64, MetaError> {
     Ok(count(meta.get(&key())?.as_ref().map(|it| &it.value)))
 }
 

@@ -17,7 +17,7 @@ use super::series::{Saved, Scope};
 use crate::config::{Configs, Defaults};
 use crate::record::{TopicId, TopicRecord, topic_key};
 use crate::restored::damaged_backup_key;
-use crate::{KeptTopic, shard_key};
+use crate::{ChecksumGeneration, KeptTopic, end_sessions, shard_key};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -44,6 +44,7 @@ pub fn refresh(
     options: &RefreshOptions<'_>,
 ) -> Result<(), Failure> {
     let RefreshOptions { defaults, guard, now_ms, gives_up_shards } = *options;
+    end_sessions(meta)?;
     let mut saved = Saved::read(objects)?;
     if missed::is_newer(meta, &saved.records)? {
         return Ok(());
@@ -67,6 +68,8 @@ pub fn refresh(
         for prefix in kept::refreshed() {
             writes.extend(differences(&read(meta, prefix.clone())?, &saved.records, &prefix));
         }
+        // CRASH: last, because they vouch for the others.
+        writes.extend(ChecksumGeneration::raised(&saved.records, meta)?);
     }
     let guarded = |write: Write| Write { guard: guard.cloned(), ..write };
     Ok(write_all(meta, writes.into_iter().map(guarded).collect())?)

@@ -1,5 +1,5 @@
-//! Advances the stores' generations after changes of topics, settings, rights and schemas. Otherwise a snapshot of the
-//! metadata from before such a change would look current after a crash, if no record was written in between.
+//! Advances the stores' generations after changes of topics, settings, rights, schemas and links. Otherwise a snapshot of
+//! the metadata from before such a change would look current after a crash, if no record was written in between.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,6 +63,8 @@ impl GenerationJob {
             Key::of("access"),
             Key::of("schema").word("subject"),
             Key::of("pulsar").word("policies"),
+            Key::of("link"),
+            super::lost::sessions_key(),
         ];
         for prefix in &prefixes[self.watches.len()..] {
             let watch = catalog.environment().meta.watch(prefix)?;

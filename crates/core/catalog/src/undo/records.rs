@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use thetis_stream::{Stream, StreamError};
 use thetis_types::{Offset, OffsetRange};
 
+use crate::restored::trims;
 use crate::{Catalog, CatalogError, Topic};
 
 /// The hidden records of a partition expire in about so many steps. Each takes room in its record.
@@ -60,7 +61,10 @@ impl Catalog {
     pub fn restore_records(&self, stream: &Stream, from: Offset) -> Result<(), CatalogError> {
         self.await_trims();
         let view = self.compacted_view(stream)?;
-        view.iter().chain([stream]).try_for_each(|it| it.restore(from))?;
+        for part in view.iter().chain([stream]) {
+            trims::follow_earlier_parts(self, part)?;
+            part.restore(from)?;
+        }
         self.restores.undone_trims.fetch_add(1, Ordering::Relaxed);
         // A view that began after the trim lacks these records, and has none that the partition lacks. It begins again.
         if view.is_some_and(|it| it.kept_from() > stream.trim_offset())

@@ -9,7 +9,7 @@ macro_rules! rows {
 
         /// A name for one restore, such as the date. It declares that data.dir or the metadata is a restored copy, and that the
         /// original is stopped for good. The node then takes over the bucket and BookKeeper, and accepts an older journal or
-        /// bucket. The name of the last restore has no effect.
+        /// bucket, and metadata that lacks changes. The name of the last restore has no effect.
         data_restored: String { key: "data.restored", flag: "data-restored", default: "" }
 
         /// What an acknowledged record survives when its topic names no level: disk survives loss

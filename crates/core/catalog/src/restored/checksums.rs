@@ -1,0 +1,162 @@
+//! Checksums of the metadata records that no journal can bring back, and without which clients would get wrong records or
+//! rights (docs/design/ownership.md#what-no-part-can-bring-back). A node keeps them outside the metadata.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use thetis_meta::record::RecordKind;
+use thetis_meta::{Condition, Feed, Key, MetaError, MetaStore, Write, write_all};
+use thetis_stream::hash;
+
+use super::lost::sessions_key;
+use crate::Catalog;
+use crate::bucket::kept::{self, Records};
+use crate::bucket::missed;
+use crate::record::topic_key;
+
+/// One for each kind of record. It is 0 if there are none.
+pub type Checksums = [u64; KINDS];
+
+/// A bit for each kind of record.
+pub type KindSet = u64;
+
+/// The name of the kind that has the links.
+pub const LINKS_KIND: &str = "links";
+
+const KINDS: usize = 10;
+
+const GENERATION: RecordKind = RecordKind { kind: 0x0214, schema: 1 };
+
+/// Their order is part of the format. Those without a name only advance the generation: their loss can be made good.
+pub(super) fn kinds() -> [(Key, &'static str); KINDS] {
+    [
+        (missed::key(), ""),
+        (Key::of("access"), "users, ACLs or quotas"),
+        (Key::of("schema").word("subject"), "the registry's schemas"),
+        (Key::of("pulsar").word("schemas"), "Pulsar's schemas"),
+        (Key::of("pulsar").word("policies"), "Pulsar's policies"),
+        (Key::of("pulsar").word("transactions"), "Pulsar's transactions"),
+        (topic_key("__consumer_offsets"), "Kafka's groups"),
+        (topic_key("__transaction_state"), "Kafka's transactions"),
+        (Key::of("link"), LINKS_KIND),
+        (sessions_key(), ""),
+    ]
+}
+
+/// Has each writer of such records on this node call `observer` before its write returns. Only the first call counts.
+pub fn observe_changes(catalog: &Catalog, observer: Box<dyn Fn(KindSet) + Send + Sync>) {
+    let _ = catalog.restores.observer.set(observer);
+}
+
+/// Follows the checksums of one metadata store.
+pub struct ChecksumFeed {
+    /// With the hash of each record.
+    feeds: [(Feed, RefCell<BTreeMap<Key, u64>>); KINDS],
+    sums: Checksums,
+}
+
+impl ChecksumFeed {
+    /// Reads nothing yet.
+    #[must_use]
+    pub fn new(meta: Arc<dyn MetaStore>) -> ChecksumFeed {
+        let feeds = kinds().map(|(key, _)| (Feed::new(meta.clone(), key), RefCell::default()));
+        ChecksumFeed { feeds, sums: Checksums::default() }
+    }
+
+    /// The current checksums. Does no I/O if nothing has changed.
+    ///
+    /// # Errors
+    /// Metadata failed.
+    pub fn read(&mut self) -> Result<Checksums, MetaError> {
+        for ((feed, hashes), sum) in self.feeds.iter().zip(&mut self.sums) {
+            let known = || hashes.borrow().keys().cloned().collect();
+            feed.read(known, |key, stored| {
+                let new = stored.map(|it| hash(&[key.as_bytes(), &it.value].concat()));
+                let old = match new {
+                    Some(new) => hashes.borrow_mut().insert(key.clone(), mix(new)),
+                    None => hashes.borrow_mut().remove(key),
+                };
+                *sum = sum.wrapping_sub(old.unwrap_or(0)).wrapping_add(new.map_or(0, mix));
+                Ok::<_, MetaError>(())
+            })?;
+        }
+        Ok(self.sums)
+    }
+
+    /// For metadata that is older than the checksums `seen`: the kinds of record whose changes are lost, in words. The
+    /// checksums of the kinds in `changing` may be out of date.
+    ///
+    /// # Errors
+    /// Metadata failed.
+    pub fn lost_since(
+        &mut self,
+        seen: &Checksums,
+        changing: KindSet,
+    ) -> Result<Vec<&'static str>, MetaError> {
+        let sums = self.read()?;
+        let names = kinds().map(|(_, name)| name);
+        let is_lost = |kind: &usize| sums[*kind] != seen[*kind] || changing & 1 << kind != 0;
+        Ok((0..KINDS).filter(is_lost).map(|it| names[it]).filter(|it| !it.is_empty()).collect())
+    }
+}
+
+/// The generation of one node's checksums. The bucket keeps these records too, so after catching up they tell whether the
+/// bucket was as new as the node.
+pub struct ChecksumGeneration(Key);
+
+impl ChecksumGeneration {
+    fn prefix() -> Key {
+        Key::of("checksums")
+    }
+
+    /// That of the node with this number.
+    #[must_use]
+    pub fn of(node: u64) -> ChecksumGeneration {
+        ChecksumGeneration(ChecksumGeneration::prefix().number(node))
+    }
+
+    /// 0 if there is none.
+    ///
+    /// # Errors
+    /// Metadata failed.
+    pub fn read(&self, meta: &dyn MetaStore) -> Result<u64, MetaError> {
+        Ok(meta.get(&self.0)?.map_or(0, |it| generation_in(&it.value)))
+    }
+
+    /// Stores a new one.
+    ///
+    /// # Errors
+    /// Metadata failed; it may be stored.
+    pub fn write(&self, meta: &dyn MetaStore, generation: u64) -> Result<(), MetaError> {
+        write_all(
+            meta,
+            vec![Write::put(self.0.clone(), GENERATION.seal(&generation.to_le_bytes()))],
+        )
+    }
+
+    /// The writes that give `meta` the higher generations of the bucket's backup. None lowers that of a running node.
+    pub(crate) fn raised(saved: &Records, meta: &dyn MetaStore) -> Result<Vec<Write>, MetaError> {
+        let mut writes = Vec::new();
+        for (key, value) in kept::under(saved, &ChecksumGeneration::prefix()) {
+            let unchanged = match meta.get(key)? {
+                Some(old) if generation_in(&old.value) >= generation_in(value) => continue,
+                Some(old) => Condition::Version(old.version),
+                None => Condition::Absent,
+            };
+            writes.push(Write::put(key.clone(), value.clone()).only_if(unchanged));
+        }
+        Ok(writes)
+    }
+}
+
+fn generation_in(value: &Bytes) -> u64 {
+    let payload = GENERATION.open(value).ok();
+    payload.and_then(|(_, it)| it[..].try_into().ok()).map_or(0, u64::from_le_bytes)
+}
+
+/// The hashes of records that differ only in a late byte are so alike that their differences could cancel in a sum.
+fn mix(first: u64) -> u64 {
+    hash(&first.to_le_bytes())
+}
