@@ -6,6 +6,7 @@ mod ci;
 mod command;
 mod compile;
 mod conformance;
+mod cpu;
 mod experiment;
 mod lint;
 mod needs;

@@ -95,7 +95,8 @@ impl Report {
         for Step { name, start, duration } in &totals.steps {
             println!("{:>7} {:>7}  {name}", clock_time(*start), clock_time(*duration));
         }
-        println!("{:>7} {:>7}  total\n", "", clock_time(self.began.elapsed()));
+        let cpu = clock_time(crate::cpu::of_children());
+        println!("{:>7} {:>7}  total, with {cpu} of CPU\n", "", clock_time(self.began.elapsed()));
         for cause in &totals.causes {
             println!("{cause}\n");
         }

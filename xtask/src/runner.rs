@@ -11,10 +11,10 @@ use std::thread;
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-use crate::command;
 use crate::compile::{END_TO_END, SERVER_ENV, SIMULATION, TestBinary};
 use crate::needs::{self, Need};
 use crate::report::{self, Outcome, Report};
+use crate::{command, cpu};
 
 /// Overrides how many tests run at a time.
 const JOBS_ENV: &str = "THETIS_TEST_JOBS";
@@ -166,9 +166,9 @@ fn run_one(test: &Test<'_>, server: Option<&Path>, report: &Report) -> Result<Ou
         File::create(&path).with_context(|| format!("could not create {}", path.display()))?;
     let is_simulation = test.binary.package == SIMULATION;
     let seconds_max = if is_simulation { SIMULATION_SECONDS_MAX } else { TEST_SECONDS_MAX };
-    let mut process = Command::new("timeout");
+    let mut process = cpu::timing_shell();
     // In our process group, so that Ctrl-C reaches the test and its servers.
-    process.args(["--foreground", seconds_max]).arg(&test.binary.executable);
+    process.args(["timeout", "--foreground", seconds_max]).arg(&test.binary.executable);
     process.args(["--exact", &test.name, "--include-ignored", "--nocapture", "--quiet"]);
     process.current_dir(&test.binary.directory).env("CARGO_MANIFEST_DIR", &test.binary.directory);
     for variable in SEED_ENVS {
@@ -179,13 +179,15 @@ fn run_one(test: &Test<'_>, server: Option<&Path>, report: &Report) -> Result<Ou
     process.envs(server.map(|server| (SERVER_ENV, server)));
     process.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     let began = report::now();
-    let status = process.status().context("could not start `timeout`")?;
+    let status = process.status().context("could not start `sh`")?;
     let seconds = began.elapsed().as_secs_f64();
     let output = String::from_utf8_lossy(&fs::read(&path)?).into_owned();
-    let outcome = judge(status.success(), &output);
+    let (output, cpu) = cpu::split_off(&output);
+    let times = format!("{seconds:6.1} s {:6.1} s CPU", cpu.as_secs_f64());
+    let outcome = judge(status.success(), output);
     match &outcome {
-        Outcome::Passed => println!("ok      {seconds:6.1} s  {test}"),
-        Outcome::Skipped(why) => println!("skipped {seconds:6.1} s  {test}: {why}"),
+        Outcome::Passed => println!("ok      {times}  {test}"),
+        Outcome::Skipped(why) => println!("skipped {times}  {test}: {why}"),
         Outcome::Failed => {
             let lines: Vec<&str> = output.lines().collect();
             let shown = lines[lines.len().saturating_sub(FAILURE_LINES_SHOWN)..].join("\n    ");
@@ -194,7 +196,7 @@ fn run_one(test: &Test<'_>, server: Option<&Path>, report: &Report) -> Result<Ou
                 _ => status.to_string(),
             };
             let path = path.display();
-            println!("FAILED  {seconds:6.1} s  {test}\n    {shown}\n    {end}; the log is {path}");
+            println!("FAILED  {times}  {test}\n    {shown}\n    {end}; the log is {path}");
             report.note_cause(&test.to_string(), cause(&lines));
         }
     }
