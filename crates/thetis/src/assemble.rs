@@ -24,7 +24,9 @@ use thetis_types::clock::{Clock, Entropy};
 use thetis_wal::journal::JournalWal;
 use thetis_wal::object::owned::OwnedBucket;
 use thetis_wal::object::{ObjectWal, marker};
-use thetis_wal::ownership::{Behind, Claimant, Expected, Identity, OwnershipError};
+use thetis_wal::ownership::{
+    Behind, Claimant, Expected, Identity, OwnershipError, accepts_journal_loss,
+};
 use thetis_wal::{OpenWal, Wal};
 
 use crate::clock::{SystemClock, SystemEntropy};
@@ -55,6 +57,15 @@ pub enum Opener<'a> {
     Command,
 }
 
+impl Opener<'_> {
+    fn claimant(self, dir: &Path) -> Claimant {
+        match self {
+            Opener::Owner(restored) => Claimant::at(dir, restored),
+            Opener::Command => Claimant::of_command(dir),
+        }
+    }
+}
+
 /// Loads no stream.
 pub(crate) fn assemble(
     dir: &Path,
@@ -80,11 +91,7 @@ pub(crate) fn assemble(
     };
     let mut meta: Arc<dyn MetaStore> = Arc::new(meta);
     let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
-    let claimant = match opener {
-        Opener::Owner(restored) => Claimant::at(dir, restored),
-        Opener::Command => Claimant::of_command(dir),
-    };
-    let identity = Identity::new(&meta, clock.clone(), entropy.clone(), claimant);
+    let identity = Identity::new(&meta, clock.clone(), entropy.clone(), opener.claimant(dir));
     // Closing removes the file that the open has added to a journal that is refused.
     let is_older = wal.identify(&identity, Expected::Current).inspect_err(|_| drop(wal.close()))?;
     let materializing = options.objects.as_ref().map(|objects| objects.materializing.clone());
@@ -171,36 +178,32 @@ fn check_directory(
     if !meta.exists() {
         return options.objects.iter().try_for_each(|objects| check_unused(&*objects.store, dir));
     }
-    if matches!(opener, Opener::Owner("") | Opener::Command)
-        && journal.read_dir().map_or_else(|it| it.kind() == NotFound, |mut it| it.next().is_none())
-        && thetis_stream::was_opened(&EmbeddedStore::look(dir, clock.clone())?)?
-    {
-        return Err(OwnershipError::Mismatch(format!(
-            "the journal {} is missing or empty. Put it back. To go on without its records, whose offsets are then \
-             used again, set data.restored to a new name",
-            journal.display()
-        ))
-        .into());
-    }
-    check_files(&journal, opener)
-}
-
-/// Refuses a journal that has lost a full file, unless the operator accepts that.
-fn check_files(journal: &Path, opener: Opener<'_>) -> Result<(), Error> {
-    // Opening the journal reports a directory that cannot be read.
-    let missing = OsDisk::existing(journal).and_then(|it| thetis_journal::missing_files(&it));
-    let missing = missing.unwrap_or_default();
-    let Some(first) = missing.first() else { return Ok(()) };
-    if matches!(opener, Opener::Owner(name) if !name.is_empty()) {
+    let Some(loss) = loss_of(&journal) else { return Ok(()) };
+    let meta = when_free(|| EmbeddedStore::look(dir, clock.clone()), is_meta_in_use)?;
+    if !thetis_stream::was_opened(&meta)? || accepts_journal_loss(&opener.claimant(dir), &meta)? {
         return Ok(());
     }
     Err(OwnershipError::Mismatch(format!(
-        "the journal {} lacks {} of its files, such as {first}. Put them back. To go on without their records, whose \
-         offsets may then be used again, set data.restored",
-        journal.display(),
-        missing.len()
+        "the journal {} {loss}. To go on without those records, whose offsets are then used again, set data.restored to \
+         a new name",
+        journal.display()
     ))
     .into())
+}
+
+/// Which files the journal lacks and the remedy, in words.
+fn loss_of(journal: &Path) -> Option<String> {
+    if journal.read_dir().map_or_else(|it| it.kind() == NotFound, |mut it| it.next().is_none()) {
+        return Some("is missing or empty. Put it back".to_owned());
+    }
+    // Opening the journal reports a directory that cannot be read.
+    let missing =
+        OsDisk::existing(journal).and_then(|it| thetis_journal::missing_files(&it)).ok()?;
+    Some(format!(
+        "lacks {} of its files, such as {}. Put them back",
+        missing.len(),
+        missing.first()?
+    ))
 }
 
 /// Refuses a bucket that has what another directory wrote: a new one would give the same numbers to

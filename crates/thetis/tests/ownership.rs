@@ -172,8 +172,11 @@ fn a_lost_journal_file_is_refused_and_a_reclaimed_one_is_not() {
         }
         fs::rename(&aside, &lost).unwrap();
         assert_eq!(stored(&dir), [b'a'; 30]);
+        let restore = |name| Thetis::open_restored(&dir, Options::default(), name);
+        restore("may-4").unwrap().0.close().unwrap();
         fs::remove_file(&lost).unwrap();
-        Thetis::open_restored(&dir, Options::default(), "may-4").unwrap().0.close().unwrap();
+        assert!(restore("may-4").err().unwrap().to_string().contains("a new name"));
+        restore("may-5").unwrap().0.close().unwrap();
         Thetis::open(&dir).unwrap();
     }
 }

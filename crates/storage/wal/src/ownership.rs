@@ -30,7 +30,7 @@ pub use owner::{ClaimPlace, Owner, Standing};
 pub use stamp_log::{Lineage, NAMES_MAX, NameBinding, Note};
 pub(crate) use stamp_log::{STAMP_LOG, StampLog};
 pub(crate) use stamps::Stamps;
-pub use stamps::{Expected, forget_stamps};
+pub use stamps::{Expected, accepts_journal_loss, forget_stamps};
 
 const ID: RecordKind = RecordKind { kind: 0x010a, schema: 1 };
 const BEHIND: RecordKind = RecordKind { kind: 0x010d, schema: 1 };

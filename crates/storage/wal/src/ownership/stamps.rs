@@ -11,7 +11,8 @@ use thetis_types::sync::Mutex;
 use thetis_types::{Offset, StreamId};
 
 use super::{
-    Behind, Identity, OwnershipError, Stamp, StampLog, read_id, read_record, write_id, write_record,
+    Behind, Claimant, Identity, OwnershipError, Stamp, StampLog, read_id, read_record, write_id,
+    write_record,
 };
 use crate::{LogId, Position};
 
@@ -70,6 +71,18 @@ fn key(engine: &'static str) -> Key {
 #[must_use]
 pub fn forget_stamps() -> Write {
     Write::delete(key(LOCAL))
+}
+
+/// Whether the operator has declared a restore that the local journal of the store with this metadata has not had.
+///
+/// # Errors
+/// Metadata failed.
+pub fn accepts_journal_loss(
+    claimant: &Claimant,
+    meta: &dyn MetaStore,
+) -> Result<bool, OwnershipError> {
+    let stored = read_record(meta, &key(LOCAL), STAMP, StampRecord::decode)?;
+    Ok(claimant.is_restore(stored.map_or(0, |(record, _)| record.restored)))
 }
 
 impl Stamps {
