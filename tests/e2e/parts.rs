@@ -396,6 +396,29 @@ fn restored_metadata_follows_moves_and_is_refused_without_a_shard() {
     });
 }
 
+#[test]
+#[ignore = "ci: nightly, etcd, bookkeeper"]
+fn without_local_journals_a_restore_is_declared_and_loses_nothing() {
+    let mut own = Witness::new(Nodes::new(Shape::EtcdAndBookKeeper), "own");
+    let shelf = Shelf(TempDir::new().unwrap());
+    let backup = shelf.places("backup");
+    own.subject.stop(false);
+    own.subject.with_files(Part::Etcd, |files| copy(&files[0], &backup[0]));
+    own.subject.start();
+    own.write(None);
+    own.subject.stop(false);
+    own.subject.with_files(Part::Etcd, |files| exchange(&backup, files));
+    own.subject.start();
+    eventually("the refusal names the remedy", || {
+        such_that(own.subject.complaints(), |it| it.contains("the metadata was restored"))
+    });
+    own.subject.stop(false);
+    own.subject.declare_restore();
+    own.subject.start();
+    own.write(None);
+    own.check(None);
+}
+
 /// Two cells of the nightly tests, for each change.
 #[test]
 #[ignore = "ci: etcd"]

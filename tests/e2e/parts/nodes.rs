@@ -28,6 +28,8 @@ pub(super) enum Shape {
     BookKeeper,
     Raft,
     Etcd,
+    /// Three nodes that keep no record on their own disks.
+    EtcdAndBookKeeper,
 }
 
 pub(super) struct Nodes {
@@ -42,8 +44,9 @@ pub(super) struct Nodes {
 impl Nodes {
     pub(super) fn new(shape: Shape) -> Nodes {
         let home = TempDir::new().unwrap();
-        let etcd = (shape == Shape::Etcd).then(Etcd::start);
-        let bookies = (shape == Shape::BookKeeper).then(|| Bookies::start(1));
+        let etcd = matches!(shape, Shape::Etcd | Shape::EtcdAndBookKeeper).then(Etcd::start);
+        let bookies = matches!(shape, Shape::BookKeeper | Shape::EtcdAndBookKeeper)
+            .then(|| Bookies::start(1));
         let builder = Server::builder()
             .listen(&[Admin])
             .flags(["--objects", &format!("file://{}/bucket", home.path().display())])
@@ -57,7 +60,9 @@ impl Nodes {
         let mut nodes = match shape {
             Shape::Alone | Shape::BookKeeper => vec![builder.build()],
             Shape::Raft => builder.members(3, |_, node| node),
-            Shape::Etcd => Vec::from_iter((0..3).map(|_| builder.clone().listen(&[Peer]).build())),
+            Shape::Etcd | Shape::EtcdAndBookKeeper => {
+                Vec::from_iter((0..3).map(|_| builder.clone().listen(&[Peer]).build()))
+            }
         };
         match nodes.len() {
             1 => nodes[0].start_again(),
@@ -73,6 +78,10 @@ impl Nodes {
     /// Only with etcd.
     pub(super) fn add_node(&mut self) {
         self.nodes.push(self.builder.clone().listen(&[Peer]).start());
+    }
+
+    pub(super) fn declare_restore(&mut self) {
+        self.nodes.iter_mut().for_each(|it| it.add_flags(["--data-restored=may-4"]));
     }
 
     /// `target` is the number of a node, and further flags.
@@ -113,10 +122,11 @@ impl Subject for Nodes {
     }
 
     fn topics(&self) -> Vec<&'static str> {
-        PROFILES
-            .into_iter()
-            .chain(IN_LEDGERS.into_iter().filter(|_| self.shape == Shape::BookKeeper))
-            .collect()
+        match self.shape {
+            Shape::BookKeeper => [&PROFILES[..], &IN_LEDGERS].concat(),
+            Shape::EtcdAndBookKeeper => IN_LEDGERS.into(),
+            _ => PROFILES.into(),
+        }
     }
 
     fn complaints(&mut self) -> String {

@@ -323,6 +323,13 @@ impl Owner {
             {
                 format!("the metadata is older than {address}; restart, and it catches up")
             }
+            // Its holder had no local journal, left it unused, or could not write to it.
+            Standing::Newer(_) if !is_twin && found.is_some_and(|it| it.stamp.generation == 0) => {
+                format!(
+                    "{address} is newer than the metadata, and no local journal tells why. Either the metadata was restored: \
+                 then set data.restored to a new name, and it catches up. Or it was used by another copy of this store. {COPY}"
+                )
+            }
             Standing::Newer(_) if !is_twin => format!(
                 "{address} was used by another copy of this store, after this data directory or its metadata was \
                  copied. {COPY}"
