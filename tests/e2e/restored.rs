@@ -190,6 +190,28 @@ fn a_node_ends_if_its_rights_go_back_while_it_runs() {
     assert!(node.try_start_again().unwrap_err().contains("users, ACLs"));
 }
 
+#[test]
+#[ignore = "ci: etcd"]
+fn every_node_knows_of_a_change_of_rights_just_before_a_crash() {
+    let (home, mut etcd) = (TempDir::new().unwrap(), Etcd::start());
+    let snapshot = home.path().join("snapshot");
+    let builder = Server::builder().listen(&[Admin, Peer]).flags(OBEYS_ACLS);
+    let builder = builder.flags([format!("--metadata={}", etcd.url())]);
+    let mut cluster = Cluster::start((0..3).map(|_| builder.build()).collect());
+    cluster.await_balance();
+    cluster[2].await_command(ADD_ACL);
+    etcd.control(&["snapshot", "save", snapshot.to_str().unwrap()]);
+    cluster[2].await_command(DELETE_ACL);
+    cluster.iter_mut().for_each(|it| it.stop(Stop::Kill));
+    restore_etcd(&mut etcd, &snapshot);
+
+    cluster.iter_mut().for_each(Server::spawn_again);
+    for node in cluster.iter_mut() {
+        assert!(!node.await_exit().success());
+        assert!(node.latest_log().contains("users, ACLs"), "{}", node.latest_log());
+    }
+}
+
 fn restore_etcd(etcd: &mut Etcd, snapshot: &Path) {
     etcd.stop();
     fs::remove_dir_all(etcd.data()).unwrap();
@@ -213,15 +235,9 @@ fn a_snapshot_of_running_etcd_brings_back_no_right() {
     ]);
     let mut cluster = Cluster::start((0..3).map(|_| builder.build()).collect());
     cluster.await_balance();
-    let claim = || fs::read_dir(bucket.join("owner")).unwrap().map(|it| it.unwrap().path()).min();
-    let change = |words| {
-        let before = claim();
-        cluster[1].await_command(words);
-        eventually("the claim advances", || claim() < before);
-    };
-    change(ADD_ACL);
+    cluster[1].await_command(ADD_ACL);
     etcd.control(&["snapshot", "save", snapshot.to_str().unwrap()]);
-    change(DELETE_ACL);
+    cluster[1].await_command(DELETE_ACL);
     cluster.iter_mut().for_each(|it| it.stop(Stop::Kill));
     restore_etcd(&mut etcd, &snapshot);
 

@@ -154,7 +154,7 @@ impl Node {
         let Sockets { kafka, text, pulsar, registry: registry_api, port } = sockets;
         let storage = &self.storage.clone();
         let reloads = self.reloads.clone();
-        self.run(ChecksumService::open(storage, settings, startup)?);
+        self.run(ChecksumService::open(storage, settings, startup, port.as_ref())?);
         let access = access::open(storage, settings, &reloads, startup, &mut self.tasks)?;
         access::guard_restores(storage.catalog(), &access);
         self.prepare_catalog(settings, &clients);

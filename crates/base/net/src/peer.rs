@@ -60,11 +60,13 @@ pub enum Service {
     Api = 10,
     /// Moves open connections to a new secret. The port serves it itself.
     Renewal = 11,
+    /// Tells of a change of the metadata that a restore must not undo unnoticed.
+    Changes = 12,
 }
 
 impl Service {
     /// Those that have an [`Incoming`].
-    const ALL: [Service; 8] = [
+    const ALL: [Service; 9] = [
         Service::Metadata,
         Service::Replication,
         Service::Kafka,
@@ -73,6 +75,7 @@ impl Service {
         Service::PulsarGateway,
         Service::Relay,
         Service::Api,
+        Service::Changes,
     ];
 
     /// Its name in metrics.
@@ -87,6 +90,7 @@ impl Service {
             Service::Relay => "relay",
             Service::Api => "api",
             Service::Renewal => "renewal",
+            Service::Changes => "changes",
         }
     }
 }
@@ -103,6 +107,7 @@ impl fmt::Display for Service {
             Service::Relay => "relay",
             Service::Api => "api",
             Service::Renewal => "renewal",
+            Service::Changes => "changes",
         })
     }
 }

@@ -115,9 +115,11 @@ pub use record::{Format, TopicId, TopicRecord, TopicSegment};
 use record::{record_at, topic_key};
 pub use replicas::{REPLICAS_MAX, ReplicaError, ShardReplicas};
 pub use restored::checksums::{
-    ChecksumFeed, ChecksumGeneration, Checksums, KindSet, LINKS_KIND, observe_changes,
+    ChecksumFeed, ChecksumGeneration, Checksums, KindSet, LINKS_KIND, RARE_KINDS, RIGHTS,
+    observe_changes,
 };
-pub use restored::lost::{HighWaterMarks, accept_lost_changes, end_sessions};
+pub use restored::generations::advance_first_generation;
+pub use restored::lost::{HighWaterMarks, accept_lost_changes, end_sessions, first_schema_id};
 pub use restored::{confirm_restore, restored_shards};
 pub use retain::{Held, HeldRecords, Holder, Outlook, Passed, Threat, start_of_last};
 pub use retention::{Retention, RetentionPolicies, RetentionPolicy};

@@ -1,109 +1,62 @@
-//! The file `meta.sums` (docs/formats/ownership.md#checksums). It keeps a node from serving with restored metadata that
+//! The file `changes.sums` (docs/formats/ownership.md#checksums). It keeps a node from serving with restored metadata that
 //! lacks changes which nothing can bring back. The catalog says which records those are.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
-use std::path::{Path, PathBuf};
+mod file;
+mod notice;
+
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use thetis_admin::ClusterMember as _;
 use thetis_catalog::{
-    ChecksumFeed, ChecksumGeneration, Checksums, HighWaterMarks, KindSet, LINKS_KIND,
-    accept_lost_changes, end_sessions, observe_changes,
+    ChecksumFeed, ChecksumGeneration, HighWaterMarks, KindSet, LINKS_KIND, RARE_KINDS, RIGHTS,
+    accept_lost_changes, advance_first_generation, end_sessions, observe_changes,
 };
 use thetis_meta::{MetaError, MetaStore};
+use thetis_net::peer::{self, Incoming};
 use thetis_stream::hash;
 use thetis_types::jobs::{self, Job};
 use tokio::sync::Notify;
 
+use self::file::ChecksumFile;
+use self::notice::ChangeNotices;
 use crate::Error;
 use crate::config::settings::Settings;
+use crate::port::NodePort;
 use crate::service::Service;
 use crate::startup::Startup;
 use crate::storage::Storage;
 use crate::supervisor::Tasks;
 
-const FILE: &str = "meta.sums";
-const VERSION: u64 = 1;
+const FILE: &str = "changes.sums";
 
 const SAVE_EVERY: Duration = Duration::from_secs(1);
 
-/// What the file says.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Seen {
-    node: u64,
-    generation: u64,
-    /// The hash of the last `data.restored`.
-    restored: u64,
-    /// The kinds that this node may have changed after it read the checksums.
-    changing: KindSet,
-    marks: HighWaterMarks,
-    sums: Checksums,
-}
-
-impl Seen {
-    fn encode(&self) -> Vec<u8> {
-        let numbers = [
-            VERSION,
-            self.node,
-            self.generation,
-            self.restored,
-            self.changing,
-            self.marks.missed_changes,
-            self.marks.first_schema_id,
-        ];
-        let mut bytes =
-            Vec::from_iter(numbers.iter().chain(&self.sums).flat_map(|it| it.to_le_bytes()));
-        bytes.extend(hash(&bytes).to_le_bytes());
-        bytes
-    }
-
-    fn decode(bytes: &[u8]) -> Option<Seen> {
-        let numbers = Vec::from_iter(bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes));
-        let (&[VERSION, node, generation, restored, changing], rest) =
-            numbers.split_first_chunk()?
-        else {
-            return None;
-        };
-        let [missed_changes, first_schema_id, ref sums @ .., _] = *rest else { return None };
-        let marks = HighWaterMarks { missed_changes, first_schema_id };
-        let seen =
-            Seen { node, generation, restored, changing, marks, sums: sums.try_into().ok()? };
-        (seen.encode() == bytes).then_some(seen)
-    }
-
-    /// In place, which needs no free space.
-    fn write(&self, path: &Path) -> io::Result<()> {
-        let mut file = File::options().write(true).create(true).truncate(false).open(path)?;
-        let bytes = self.encode();
-        file.write_all(&bytes)?;
-        file.set_len(bytes.len() as u64)?;
-        file.sync_all()
-    }
-}
-
 /// Keeps the file up to date.
-struct Writer {
+struct ChecksumWriter {
     meta: Arc<dyn MetaStore>,
     path: PathBuf,
     feed: ChecksumFeed,
-    seen: Seen,
+    seen: ChecksumFile,
     /// The file or the metadata's generation is out of date, even if no checksum changes.
     is_due: bool,
     /// The metadata has at least this generation.
     confirmed: u64,
-    /// The kinds that this node has changed since the job's last step.
+    /// The kinds that have changed since the job's last step.
     changed: KindSet,
     /// Told if the metadata goes back.
     gone_back: Arc<Notify>,
 }
 
-impl Writer {
-    /// Makes sure that the file does not vouch for these kinds. Only the first change after a quiet second waits for it.
+impl ChecksumWriter {
+    /// Makes sure that the file does not vouch for these kinds. That takes a write for each change of rights, and
+    /// otherwise for the first change after a quiet second.
     fn note_change(&mut self, kinds: KindSet) {
         self.changed |= kinds;
-        if kinds & !self.seen.changing != 0 {
+        self.is_due |= kinds & RIGHTS != 0;
+        if kinds & (RIGHTS | !self.seen.changing) != 0 {
             self.try_save(self.seen.changing | kinds);
         }
     }
@@ -127,7 +80,7 @@ impl Writer {
             }
             let marks = HighWaterMarks::read(&*self.meta)?;
             let generation = self.seen.generation + 1;
-            self.seen = Seen { generation, changing, marks, sums, ..self.seen };
+            self.seen = ChecksumFile { generation, changing, marks, sums, ..self.seen };
             // CRASH: the metadata first, so only a restore leaves it behind the file.
             stored.write(&*self.meta, generation)?;
             self.confirmed = self.seen.generation;
@@ -136,21 +89,16 @@ impl Writer {
         }
         Ok(())
     }
-}
 
-pub(crate) struct ChecksumService(Arc<Mutex<Writer>>);
-
-impl ChecksumService {
-    /// Compares the metadata with the file. Call it before any user is let in. Blocks.
-    pub(crate) fn open(
+    /// Refuses metadata that lacks changes which the file has seen.
+    fn open(
         storage: &Storage,
         settings: &Settings,
         startup: &Startup,
-    ) -> Result<ChecksumService, Error> {
+    ) -> Result<ChecksumWriter, Error> {
         let (meta, path) = (&storage.catalog().environment().meta, settings.data_dir.join(FILE));
         let node = storage.node().unsigned_abs().into();
-        let found = fs::read(&path).ok().and_then(|it| Seen::decode(&it));
-        let old = found.filter(|it| it.node == node).unwrap_or(Seen { node, ..Seen::default() });
+        let old = ChecksumFile::read(&path, node);
         let restored = match &settings.data_restored[..] {
             "" => old.restored,
             name => hash(name.as_bytes()),
@@ -191,29 +139,33 @@ impl ChecksumService {
             }
             tracing::warn!("{what}");
         }
-        let seen = Seen { generation: generation.max(old.generation), restored, ..old };
+        let seen = ChecksumFile { generation: generation.max(old.generation), restored, ..old };
         let is_due = generation < old.generation || seen != old || !lost.is_empty();
         let (meta, gone_back) = (meta.clone(), Arc::default());
-        let mut writer =
-            Writer { meta, path, feed, seen, is_due, confirmed: generation, changed: 0, gone_back };
+        let mut writer = ChecksumWriter {
+            meta,
+            path,
+            feed,
+            seen,
+            is_due,
+            confirmed: generation,
+            changed: 0,
+            gone_back,
+        };
         // Before clients change anything, or the next start would take that for a loss.
         if is_due {
             writer.try_save(0);
         }
-        let writer = Arc::new(Mutex::new(writer));
-        // With a bucket, a change waits for its backup instead.
-        if settings.objects_url.0.is_none() {
-            let writer = Arc::downgrade(&writer);
-            let observer =
-                move |kinds| writer.upgrade().iter().for_each(|it| it.lock().note_change(kinds));
-            observe_changes(storage.catalog(), Box::new(observer));
-        }
-        Ok(ChecksumService(writer))
+        Ok(writer)
     }
 }
 
 /// Makes harmless what metadata that is older than the file has lost.
-fn go_on_after_restore(storage: &Storage, seen: &Seen, lost: &[&str]) -> Result<(), MetaError> {
+fn go_on_after_restore(
+    storage: &Storage,
+    seen: &ChecksumFile,
+    lost: &[&str],
+) -> Result<(), MetaError> {
     let environment = storage.catalog().environment();
     end_sessions(&*environment.meta)?;
     // One that has failed over since would copy its source's records behind those that were written here.
@@ -226,9 +178,57 @@ fn go_on_after_restore(storage: &Storage, seen: &Seen, lost: &[&str]) -> Result<
     Ok(())
 }
 
+pub(crate) struct ChecksumService {
+    writer: Arc<Mutex<ChecksumWriter>>,
+    notices: Arc<ChangeNotices>,
+    incoming: Option<Incoming>,
+}
+
+impl ChecksumService {
+    /// Compares the metadata with the file. Call it before any user is let in. Blocks.
+    pub(crate) fn open(
+        storage: &Storage,
+        settings: &Settings,
+        startup: &Startup,
+        port: Option<&NodePort>,
+    ) -> Result<ChecksumService, Error> {
+        let writer = Arc::new(Mutex::new(ChecksumWriter::open(storage, settings, startup)?));
+        let has_bucket = settings.objects_url.0.is_some();
+        // Raft's metadata is never restored apart from the nodes' directories.
+        let is_raft = storage.clustered().is_some_and(|it| it.external_store().is_none());
+        let port = port.filter(|_| !is_raft);
+        let (catalog, its_writer) = (Arc::downgrade(storage.catalog()), Arc::downgrade(&writer));
+        let record = move |kinds| match has_bucket {
+            // The bucket has the change, so a start need only notice that the metadata is older.
+            true => catalog.upgrade().iter().for_each(|it| advance_first_generation(it)),
+            false => its_writer.upgrade().iter().for_each(|it| it.lock().note_change(kinds)),
+        };
+        let peers = port.map(|it| it.peers.clone());
+        let notices = ChangeNotices::new(storage, peers, Box::new(record));
+        let noticed = match (has_bucket, is_raft) {
+            (false, _) => KindSet::MAX,
+            (true, false) => RARE_KINDS,
+            (true, true) => 0,
+        };
+        let sender = Arc::downgrade(&notices);
+        let observer = move |kinds| {
+            if let Some(sender) = sender.upgrade().filter(|_| kinds & noticed != 0) {
+                sender.tell_all(kinds);
+            }
+        };
+        observe_changes(storage.catalog(), Box::new(observer));
+        let incoming = port.map(|it| it.port.incoming(peer::Service::Changes));
+        Ok(ChecksumService { writer, notices, incoming })
+    }
+}
+
 impl Service for ChecksumService {
     fn run(&mut self, tasks: &mut Tasks) {
-        let (writer, gone_back) = (self.0.clone(), self.0.lock().gone_back.clone());
+        if let Some(incoming) = self.incoming.take() {
+            let served = self.notices.clone().serve(incoming, tasks.stop());
+            tasks.spawn("the service for notices of changes", served);
+        }
+        let (writer, gone_back) = (self.writer.clone(), self.writer.lock().gone_back.clone());
         tasks.job(Job::every("checksums", SAVE_EVERY), move || {
             let mut writer = writer.lock();
             // For one more step, because a watch may lag.
@@ -243,29 +243,6 @@ impl Service for ChecksumService {
     }
 
     fn close(&self) {
-        self.0.lock().try_save(0);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_file_has_the_documented_bytes_and_damage_is_noticed() {
-        let seen = Seen {
-            node: 2,
-            generation: 3,
-            sums: [0, 4, 0, 0, 0, 0, 0, 0, 0, 0],
-            ..Seen::default()
-        };
-        let golden = include_bytes!("../../golden/meta-v1.sums");
-        assert_eq!(seen.encode(), golden);
-        assert_eq!(Seen::decode(golden), Some(seen));
-        for place in 0..golden.len() {
-            let mut damaged = *golden;
-            damaged[place] ^= 1;
-            assert_eq!((Seen::decode(&damaged), Seen::decode(&golden[..place])), (None, None));
-        }
+        self.writer.lock().try_save(0);
     }
 }

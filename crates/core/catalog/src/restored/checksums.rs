@@ -25,6 +25,12 @@ pub type KindSet = u64;
 /// The name of the kind that has the links.
 pub const LINKS_KIND: &str = "links";
 
+/// Users, ACLs and quotas.
+pub const RIGHTS: KindSet = 1 << 1;
+
+/// Rights, schemas, policies and links. Unlike transactions, they change so rarely that each change may cost a claim.
+pub const RARE_KINDS: KindSet = RIGHTS | 1 << 2 | 1 << 3 | 1 << 4 | 1 << 8;
+
 const KINDS: usize = 10;
 
 const GENERATION: RecordKind = RecordKind { kind: 0x0214, schema: 1 };

@@ -10,6 +10,21 @@ use thetis_types::{ShardId, jobs};
 
 use crate::{Catalog, places_key};
 
+/// Advances the generation by which a starting node with a bucket recognises older metadata, if this node holds it. A failure
+/// is left to the job. Blocks.
+pub fn advance_first_generation(catalog: &Catalog) {
+    let first = first_shard(catalog);
+    for store in catalog.stores().iter().filter(|it| it.limits().shard == first) {
+        let engines = store.engines();
+        let engine = if catalog.is_clustered() { &engines.objects } else { &engines.journal };
+        engine.iter().for_each(|it| it.advance_generation());
+    }
+}
+
+fn first_shard(catalog: &Catalog) -> ShardId {
+    catalog.view().shards.keys().next().copied().unwrap_or(ShardId(0))
+}
+
 /// The state of the job `generations`.
 #[derive(Default)]
 pub(crate) struct GenerationJob {
@@ -28,7 +43,7 @@ impl GenerationJob {
             self.watches.iter().filter(|it| it.take_keys().is_none_or(|keys| !keys.is_empty()));
         self.changes += u64::from(changed.count() > 0);
         let changes = self.changes + catalog.restores.undone_trims.load(Ordering::Relaxed);
-        let first = catalog.view().shards.keys().next().copied().unwrap_or(ShardId(0));
+        let first = first_shard(catalog);
         let (mut before, mut parts) = (std::mem::take(&mut self.covered), Vec::new());
         for store in catalog.stores() {
             let (shard, engines) = (store.limits().shard, store.engines().clone());

@@ -82,7 +82,11 @@ fn first_schema_id_key() -> Key {
     Key::of("schema").word("first-id")
 }
 
-fn first_schema_id(meta: &dyn MetaStore) -> Result<u32, MetaError> {
+/// The lowest id that a new schema may get. After a restore, records may carry lower ids that the metadata lacks.
+///
+/// # Errors
+/// Metadata failed.
+pub fn first_schema_id(meta: &dyn MetaStore) -> Result<u32, MetaError> {
     let stored = meta.get(&first_schema_id_key())?;
     let bytes = stored.and_then(|it| FIRST_SCHEMA_ID.open(&it.value).ok()?.1[..].try_into().ok());
     Ok(bytes.map_or(0, u32::from_le_bytes))

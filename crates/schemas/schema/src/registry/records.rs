@@ -122,12 +122,3 @@ pub(super) mod as_json {
         serde_json::from_str(&String::deserialize(from)?).map_err(de::Error::custom)
     }
 }
-
-/// The lowest id that a new schema may get. After a restore, records may carry lower ids that the metadata lacks
-/// (docs/formats/ownership.md).
-pub(super) fn first_id(meta: &dyn thetis_meta::MetaStore) -> Result<u32, MetaError> {
-    const FIRST_ID: RecordKind = RecordKind { kind: 0x0213, schema: 1 };
-    let stored = meta.get(&Key::of("schema").word("first-id"))?;
-    let bytes = stored.and_then(|it| FIRST_ID.open(&it.value).ok()?.1[..].try_into().ok());
-    Ok(bytes.map_or(0, u32::from_le_bytes))
-}

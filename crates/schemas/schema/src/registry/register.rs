@@ -65,7 +65,7 @@ impl View<'_> {
         }
         let (mut new, definition) =
             self.new_version(record, draft, candidate, &candidate.text, annotations)?;
-        let first_id = super::records::first_id(self.registry.store())?;
+        let first_id = thetis_catalog::first_schema_id(self.registry.store())?;
         let index = self.registry.index.read();
         let is_twin =
             |it: &&Version| is_same(it, &new) && it.subject.context() == subject.context();
