@@ -36,24 +36,25 @@ impl Unopened {
     }
 }
 
-/// Why this node has last failed to open a shard, until it opens that shard.
+/// Why this node has last failed to open each shard, until it opens that shard.
 #[derive(Default)]
-pub(crate) struct OpeningFailure(thetis_types::sync::quiet::Mutex<Option<(ShardId, String)>>);
+pub(crate) struct OpeningFailure(thetis_types::sync::quiet::Mutex<BTreeMap<ShardId, String>>);
 
 impl OpeningFailure {
     pub(crate) fn note(&self, shard: ShardId, outcome: &Result<(), crate::Error>) {
         let mut last = self.0.lock();
         match outcome {
-            Ok(()) => drop(last.take_if(|it| it.0 == shard)),
-            Err(error) => *last = Some((shard, error.to_string())),
+            Ok(()) => drop(last.remove(&shard)),
+            Err(error) => drop(last.insert(shard, error.to_string())),
         }
     }
 
     /// Adds the error to a fault of that shard, or of the node `me`. It may name a part that is not the store's own.
     fn explain(&self, mut fault: Fault, me: u32) -> Fault {
-        if let Some((shard, why)) = &*self.0.lock()
+        let is_subject =
+            |shard: &ShardId| [shard.to_string(), format!("node {me}")].contains(&fault.subject);
+        if let Some((shard, why)) = self.0.lock().iter().find(|(shard, _)| is_subject(shard))
             && matches!(fault.code, FaultCode::ShardUnserved | FaultCode::NodeUnfit)
-            && [shard.to_string(), format!("node {me}")].contains(&fault.subject)
         {
             fault.what += &format!(". This node's last attempt to open {shard} failed: {why}");
         }
