@@ -12,7 +12,7 @@ use thetis_e2e::builder::Listener::{Admin, Peer, Pulsar, Registry};
 use thetis_e2e::cluster::Cluster;
 use thetis_e2e::driver::Driver;
 use thetis_e2e::etcd::Etcd;
-use thetis_e2e::server::{Server, Stop};
+use thetis_e2e::server::{Server, Stop, run};
 use thetis_e2e::wait::{eventually, such_that};
 use thetis_e2e::wire::batch::{Codec, Producer, Record, encode, now_ms};
 use thetis_e2e::wire::code;
@@ -117,6 +117,51 @@ fn a_bucket_supplies_lost_rights_only_if_it_is_current() {
     copy_directory(&current, &bucket);
     restore(&mut node, &backup).unwrap();
     assert!(!node.await_command("acl list").contains("mallory"));
+}
+
+#[test]
+fn the_return_from_a_mistyped_bucket_brings_back_no_right() {
+    let home = TempDir::new().unwrap();
+    let mut node = Server::builder().listen(&[Admin]).build();
+    let admin = format!("--admin={}", node.admin());
+    let start = |node: &mut Server, bucket: &str, more: &[&str]| {
+        let bucket = format!("--objects=file://{}/{bucket}", home.path().display());
+        node.set_flags([&[&admin[..], &bucket], &OBEYS_ACLS[..], more].concat());
+        node.try_start_again()
+    };
+    for (bucket, command) in [("right", "acl list"), ("right", ADD_ACL), ("typo", DELETE_ACL)] {
+        start(&mut node, bucket, &[]).unwrap();
+        node.await_command(command);
+        node.stop(Stop::Term);
+    }
+    assert!(start(&mut node, "right", &[]).unwrap_err().contains("another address"));
+    start(&mut node, "right", &["--data-restored=may-4"]).unwrap();
+    assert!(!node.await_command("acl list").contains("mallory"));
+}
+
+#[test]
+fn a_cluster_from_a_copy_of_the_bucket_does_not_fence_the_original() {
+    let home = TempDir::new().unwrap();
+    let [bucket, copy] = ["bucket", "copy"].map(|it| home.path().join(it));
+    let builder = Server::builder().listen(&[Admin, Peer]);
+    let builder = builder.flags([format!("--objects=file://{}", bucket.display())]);
+    let mut original = builder.start();
+    original.connect().create_topic("orders", 1, &[]);
+    original.stop(Stop::Term);
+    copy_directory(&bucket, &copy);
+    for keeps_claims in [true, false] {
+        if !keeps_claims {
+            fs::remove_dir_all(copy.join("owner")).unwrap();
+        }
+        let mut staging = builder.build();
+        let mut recover = run("recover");
+        recover.arg(format!("--from=file://{}", copy.display()));
+        let recovered = recover.arg("--data").arg(staging.data().unwrap()).output().unwrap();
+        assert!(staging.data().unwrap().join("meta.redb").exists(), "{recovered:?}");
+        staging.spawn_again();
+        eventually("the copy is refused", || staging.latest_log().contains("a bucket of its own"));
+        assert!(!bucket.join("metadata/00000001.fence").exists());
+    }
 }
 
 #[test]

@@ -127,7 +127,8 @@ fn open_objects(
 ) -> Result<OpenObjects, Error> {
     let bucket = OwnedBucket::open(objects.store, identity)?;
     let store = bucket.store.clone();
-    if Behind::read(&**meta)? == Some(Behind::Restored) {
+    let behind = Behind::read(&**meta)?;
+    if behind == Some(Behind::Restored) {
         let options = RefreshOptions {
             defaults,
             guard: None,
@@ -142,6 +143,9 @@ fn open_objects(
     }
     let backup = Backup::start(meta.clone(), store.clone(), Scope::Node);
     let backup = backup.map_err(|source| Error::Thread { source })?;
+    if behind == Some(Behind::OtherBucket) {
+        backup.outdate_other_buckets();
+    }
     let records = backup.gate(store.clone(), Weak::new());
     *meta = backup;
     let wal = ObjectWal::open_owned(records, bucket, meta.clone(), clock.clone(), objects.options)?;

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use thetis_catalog::bucket::fence::TakeoverCheck;
 use thetis_catalog::bucket::refresh::{RefreshOptions, refresh};
 use thetis_catalog::{Defaults, Environment, shard_key};
 use thetis_meta::{Guard, MetaStore, ScopedStore};
@@ -103,10 +104,32 @@ impl CopyCheck {
         let Some((shard, meta)) = self.shards()?.into_iter().next() else {
             return Ok((ShardId(0), Standing::Current));
         };
+        Ok((shard, self.bucket_of(objects, shard, &meta)?.standing()?))
+    }
+
+    fn bucket_of(
+        self: &Arc<Self>,
+        objects: &Objects,
+        shard: ShardId,
+        meta: &Arc<dyn MetaStore>,
+    ) -> Result<OwnedBucket, OwnershipError> {
         let store = (objects.place)(shard).map_err(OwnershipError::unavailable)?;
-        let bucket =
-            OwnedBucket::over(store, &self.identity(&meta)).map_err(OwnershipError::unavailable)?;
-        Ok((shard, bucket.standing()?))
+        OwnedBucket::over(store, &self.identity(meta)).map_err(OwnershipError::unavailable)
+    }
+
+    /// Keeps a recovered cluster from fencing another one, unless its shards may then take their parts of the bucket.
+    pub(crate) fn takeover_check(self: &Arc<Self>, objects: Arc<Objects>) -> TakeoverCheck {
+        let copies = Arc::clone(self);
+        let check = move || {
+            let shards = copies.shards()?;
+            if shards.is_empty() {
+                return Err(OwnershipError::unavailable("the cluster has no shard yet"));
+            }
+            shards.iter().try_for_each(|(shard, meta)| {
+                copies.bucket_of(&objects, *shard, meta)?.check_admission()
+            })
+        };
+        Box::new(move || check().map_err(|why| why.to_string()))
     }
 
     /// Wraps the store of the metadata's backup, so that a copy of the cluster neither adds to it nor deletes from it.

@@ -17,7 +17,7 @@ use thetis_types::ShardId;
 use thetis_wal::Wal;
 use thetis_wal::object::owned::OwnedBucket;
 use thetis_wal::object::{ObjectWal, erase, marker};
-use thetis_wal::ownership::Identity;
+use thetis_wal::ownership::{Behind, Identity};
 
 use crate::copies::CopyCheck;
 
@@ -59,6 +59,7 @@ impl Bucket {
             &environment.meta,
             Arc::clone(&environment.clock),
             environment.entropy.next_u64(),
+            copies.takeover_check(Arc::clone(&objects)),
         );
         let first = fence.guard(marker::follow(first, &environment.meta));
         let first = copies.guard_backup(Arc::clone(&objects), first);
@@ -79,6 +80,9 @@ impl Bucket {
         // The fence is innermost, so that a fenced cluster does not take the claim back.
         let store = self.fence.guard((self.objects.place)(shard)?);
         let bucket = OwnedBucket::open(store, identity).map_err(io::Error::other)?;
+        if Behind::read(&**meta).map_err(io::Error::other)? == Some(Behind::OtherBucket) {
+            self.backup.outdate_other_buckets();
+        }
         let store = self.backup.gate(Arc::clone(&bucket.store), Arc::downgrade(catalog));
         let mut options = self.objects.options.clone();
         if let Some(cache) = &mut options.disk_cache {

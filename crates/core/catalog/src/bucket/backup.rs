@@ -209,6 +209,11 @@ impl Backup {
         self.shared.request(Pending { is_full: true, ..Pending::default() });
         Arc::new(Gate { objects, backup: Arc::clone(&self.shared), catalog })
     }
+
+    /// For a store that has changed to this bucket. If it returns to an earlier one, that backup will not replace its metadata.
+    pub fn outdate_other_buckets(&self) {
+        missed::note(self);
+    }
 }
 
 impl Drop for Backup {

@@ -69,6 +69,9 @@ pub fn is_overtaken(objects: &dyn ObjectStore, newest: series::Name) -> Result<b
     Ok(Tail::default().list(objects)?.last().is_some_and(|it| it.generation > newest.generation))
 }
 
+/// Says why this cluster may not take the bucket from another.
+pub type TakeoverCheck = Box<dyn Fn() -> Result<(), String> + Send + Sync>;
+
 /// What one node knows of the fence against its cluster.
 pub struct Fence {
     objects: Arc<dyn ObjectStore>,
@@ -76,6 +79,7 @@ pub struct Fence {
     clock: Arc<dyn Clock>,
     /// Names the cluster, unless another of its nodes has chosen a name.
     random: u64,
+    check_takeover: TakeoverCheck,
     key: OnceLock<ObjectKey>,
     /// When the last check began that found none, by both clocks: the monotonic one stops while a machine is suspended.
     checked: Mutex<Option<(Duration, i64)>>,
@@ -90,6 +94,7 @@ impl Fence {
         meta: &Arc<dyn MetaStore>,
         clock: Arc<dyn Clock>,
         random: u64,
+        check_takeover: TakeoverCheck,
     ) -> Arc<Fence> {
         let (key, checked, is_raised) = Default::default();
         Arc::new(Fence {
@@ -97,6 +102,7 @@ impl Fence {
             meta: Arc::downgrade(meta),
             clock,
             random,
+            check_takeover,
             key,
             checked,
             is_raised,
@@ -124,7 +130,11 @@ impl Fence {
         let generation = series::generation(&*meta).map_err(|_| unread())?;
         // `thetis recover` changes no object, so the cluster that it made fences the old one.
         if generation > 0 {
-            create(&*self.objects, &key(generation, "fence"))?;
+            let fence = key(generation, "fence");
+            if self.objects.head(&fence)?.is_none() {
+                (self.check_takeover)().map_err(|why| refused(&fence, Cause::Unfit, &why))?;
+                create(&*self.objects, &fence)?;
+            }
             self.claim(generation, &self.cluster_name(&*meta).ok_or_else(unread)?)?;
         }
         Ok(self.key.get_or_init(|| key(generation.saturating_add(1), "fence")))
@@ -258,7 +268,8 @@ mod tests {
         let clock = Arc::new(ManualClock::default());
         let bucket: Arc<dyn ObjectStore> = Arc::new(MemoryObjects::new(clock.clone()));
         let meta: Arc<dyn MetaStore> = Arc::new(MemoryStore::new(clock.clone()));
-        let old = Fence::new(bucket.clone(), &meta, clock.clone(), 1).guard(bucket.clone());
+        let old = Fence::new(bucket.clone(), &meta, clock.clone(), 1, Box::new(|| Ok(())))
+            .guard(bucket.clone());
         let log = |number: u32| ObjectKey::new(format!("log/{number}")).unwrap();
         create(&*old, &log(1)).unwrap();
         assert!(raise(&*bucket, FIRST, "a").unwrap());
@@ -280,7 +291,8 @@ mod tests {
             Arc::new(meta)
         });
         let writes = |meta, node| {
-            let store = Fence::new(bucket.clone(), meta, clock.clone(), node).guard(bucket.clone());
+            let store = Fence::new(bucket.clone(), meta, clock.clone(), node, Box::new(|| Ok(())))
+                .guard(bucket.clone());
             create(&*store, &ObjectKey::new(format!("log/{node}")).unwrap()).is_ok()
         };
         assert_eq!([writes(&one, 1), writes(&other, 2), writes(&one, 3)], [true, false, true]);

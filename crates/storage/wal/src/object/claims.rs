@@ -28,6 +28,11 @@ impl From<ObjectError> for OwnershipError {
     }
 }
 
+/// Each claim has a hash of this text.
+pub(super) fn address(place: &Place) -> String {
+    format!("the bucket {place}")
+}
+
 /// The newest comes first in a listing, before the delete markers of a bucket with versions.
 fn key(number: u64) -> ObjectKey {
     ObjectKey::new(format!("owner/{:016x}.tht", u64::MAX - number)).expect("two short segments")
@@ -85,7 +90,7 @@ impl ClaimPlace for BucketClaims {
     }
 
     fn address(&self) -> String {
-        format!("the bucket {}", self.place)
+        address(&self.place)
     }
 
     fn current(&self, expected: Option<&Claim>) -> Result<Option<Claim>, OwnershipError> {

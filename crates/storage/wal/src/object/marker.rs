@@ -248,12 +248,16 @@ pub fn adopt(objects: &dyn ObjectStore, meta: &dyn MetaStore) -> Result<(), Stor
         let known = Known { is_created: true, id, place: place.to_string() };
         note(meta, &known)?;
     }
-    adopt_claim(objects, meta)
+    adopt_claim(objects, &place, meta)
 }
 
-fn adopt_claim(objects: &dyn ObjectStore, meta: &dyn MetaStore) -> Result<(), StoreError> {
+fn adopt_claim(
+    objects: &dyn ObjectStore,
+    place: &Place,
+    meta: &dyn MetaStore,
+) -> Result<(), StoreError> {
     Ok(match claims::newest(objects)? {
-        Some(claim) => claim.adopt(claims::PART, meta),
+        Some(claim) => claim.adopt(claims::PART, &claims::address(place), meta),
         None => Claim::forget(claims::PART, meta),
     }?)
 }
@@ -322,14 +326,14 @@ impl Marked {
                 _ => known.as_ref().map_or_else(|| new_id(entropy), |known| known.id),
             },
             Marker::Empty => {
-                adopt_claim(objects, meta)?;
+                adopt_claim(objects, &place, meta)?;
                 objects.delete(&key())?;
                 new_id(entropy)
             }
         };
         // An operator who empties a bucket for a new store may leave the claims of the old one.
         if known.is_none() && is_unused(objects)? {
-            adopt_claim(objects, meta)?;
+            adopt_claim(objects, &place, meta)?;
         }
         let is_there = matches!(marker, Marker::Of(_));
         let now = Known { is_created: true, id, place: place.to_string() };

@@ -104,6 +104,14 @@ impl OwnedBucket {
         self.owner.as_ref().map_or(Ok(Standing::Current), |owner| owner.standing())
     }
 
+    /// See [`Owner::check_admission`].
+    ///
+    /// # Errors
+    /// The bucket is not this store's, or that is not known.
+    pub fn check_admission(&self) -> Result<(), OwnershipError> {
+        self.owner.as_ref().map_or(Ok(()), |owner| owner.check_admission())
+    }
+
     pub(super) fn advance(&self) {
         let Some(owner) = &self.owner else { return };
         owner.begin_round();

@@ -5,7 +5,7 @@ use thetis_meta::record::RecordKind;
 use thetis_meta::{Condition, Key, KeyRange, MetaStore, Version, Write, pages};
 
 use super::holder::Holder;
-use super::{OwnershipError, Stamp, read_id, read_record, write_id, write_record};
+use super::{OwnershipError, Stamp, hash, read_id, read_record, write_id, write_record};
 
 const CLAIMS: RecordKind = RecordKind { kind: 0x010c, schema: 1 };
 
@@ -87,16 +87,24 @@ impl Claim {
         (claim.kept_from <= claim.number && claim.number < u64::MAX).then_some(claim)
     }
 
-    /// Makes `meta`, which was rebuilt from `part`, the successor of the store that made this claim.
+    /// Makes `meta`, which was rebuilt from `part` at `address`, the successor of the store that made this claim.
     ///
     /// # Errors
     /// Metadata failed.
-    pub fn adopt(self, part: &'static str, meta: &dyn MetaStore) -> Result<(), OwnershipError> {
+    pub(crate) fn adopt(
+        self,
+        part: &'static str,
+        address: &str,
+        meta: &dyn MetaStore,
+    ) -> Result<(), OwnershipError> {
         if read_id(meta)?.is_none() {
             write_id(meta, self.store)?;
         }
         let mut record = ClaimRecord::read(meta, part)?;
-        record.is_adopted = true;
+        record.origin = match self.place == hash(address.as_bytes()) {
+            true => ClaimOrigin::Adopted,
+            false => ClaimOrigin::AdoptedFromCopy,
+        };
         record.write(meta, Some(self), None)
     }
 
@@ -121,18 +129,28 @@ pub(super) struct ClaimRecord {
     pub(super) confirmed: Option<Claim>,
     /// The part may have this one instead.
     pub(super) announced: Option<Claim>,
-    /// A recovery has taken `confirmed` from the part, so its holder and its objects are accounted for.
-    pub(super) is_adopted: bool,
+    pub(super) origin: ClaimOrigin,
 }
 
-type Fields = (Option<Claim>, Option<Claim>, bool);
+/// How the metadata got its confirmed claim. The numbers are stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum ClaimOrigin {
+    #[default]
+    Own = 0,
+    /// A recovery has taken it from the part, so its holder and its objects are accounted for.
+    Adopted = 1,
+    /// The same, but from a copy of the part. That gives no right to the original.
+    AdoptedFromCopy = 2,
+}
+
+type Fields = (Option<Claim>, Option<Claim>, ClaimOrigin);
 
 impl ClaimRecord {
     pub(super) fn read(meta: &dyn MetaStore, part: &'static str) -> Result<Self, OwnershipError> {
         let key = prefix().word(part);
         let (fields, version) = read_record(meta, &key, CLAIMS, decode)?.unzip();
-        let (confirmed, announced, is_adopted) = fields.unwrap_or_default();
-        Ok(ClaimRecord { key, version, confirmed, announced, is_adopted })
+        let (confirmed, announced, origin) = fields.unwrap_or_default();
+        Ok(ClaimRecord { key, version, confirmed, announced, origin })
     }
 
     /// The confirmed claims on all parts, except adopted ones.
@@ -141,8 +159,10 @@ impl ClaimRecord {
         for page in pages(meta, KeyRange::under(prefix())) {
             let records =
                 page?.into_iter().filter_map(|it| decode(CLAIMS.open(&it.stored.value).ok()?.1));
-            claims
-                .extend(records.filter_map(|(claim, _, is_adopted)| claim.filter(|_| !is_adopted)));
+            claims.extend(
+                records
+                    .filter_map(|(claim, _, origin)| claim.filter(|_| origin == ClaimOrigin::Own)),
+            );
         }
         Ok(claims)
     }
@@ -168,7 +188,7 @@ impl ClaimRecord {
             out.put_u8(claim.is_some().into());
             out.extend(claim.map(|it| it.encode()));
         }
-        out.put_u8(self.is_adopted.into());
+        out.put_u8(self.origin as u8);
         let condition = self.version.map_or(Condition::Absent, Condition::Version);
         self.version = Some(write_record(meta, self.key.clone(), CLAIMS.seal(&out), condition)?);
         (self.confirmed, self.announced) = (confirmed, announced);
@@ -182,5 +202,6 @@ fn decode(mut payload: Bytes) -> Option<Fields> {
         _ => Claim::decode(&mut payload).map(Some),
     };
     let (confirmed, announced) = (optional()?, optional()?);
-    Some((confirmed, announced, payload.try_get_u8().ok()? != 0))
+    let origins = [ClaimOrigin::Own, ClaimOrigin::Adopted, ClaimOrigin::AdoptedFromCopy];
+    Some((confirmed, announced, *origins.get(usize::from(payload.try_get_u8().ok()?))?))
 }

@@ -40,7 +40,7 @@ pub struct Claimant {
     /// The hash of `data.restored`; 0 without one.
     pub(super) restored: u64,
     /// See [`Claimant::of_command`].
-    is_command: bool,
+    pub(super) is_command: bool,
     cluster: Option<Arc<dyn ClusterClaims>>,
 }
 

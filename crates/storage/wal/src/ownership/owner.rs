@@ -8,7 +8,7 @@ use thetis_meta::Guard;
 use thetis_types::invariant;
 use thetis_types::sync::Mutex;
 
-use super::claim::ClaimRecord;
+use super::claim::{ClaimOrigin, ClaimRecord};
 use super::{Behind, Claim, Identity, OwnershipError, hash};
 
 /// How long a check or a proof of ownership is relied on.
@@ -103,6 +103,17 @@ impl Owner {
         Ok(self.compare()?.0)
     }
 
+    /// Fails as [`Owner::admit`] would, but changes nothing.
+    ///
+    /// # Errors
+    /// As [`Owner::admit`].
+    pub fn check_admission(&self) -> Result<(), OwnershipError> {
+        match self.compare()? {
+            (Standing::Current, ..) => Ok(()),
+            (standing, record, found) => self.judge(&standing, &record, found).map(drop),
+        }
+    }
+
     /// Decides whether the store may use the part, before its engine reads the metadata. If the metadata has to catch
     /// up, this takes the part, and writes [`Behind`].
     ///
@@ -119,29 +130,14 @@ impl Owner {
             state.record = Some(record);
             return Ok(());
         }
-        let claimant = &self.identity.claimant;
-        // The metadata's name counts too: the original may have had another restore since this copy was made.
-        let is_declared = claimant.is_restore(0)
-            && found.iter().chain(&record.confirmed).all(|it| claimant.is_restore(it.restored));
-        let is_successor =
-            |claim: Claim| self.identity.has_seen(claim.stamp) && !claimant.may_be_twin(&claim);
-        let is_copy_of_part =
-            found.is_none() && record.confirmed.is_some_and(|it| it.place != self.hash());
-        let behind = match &standing {
-            Standing::Newer(_) | Standing::InUse if is_declared => Behind::Restored,
-            Standing::Newer(_) if record.is_adopted || found.is_some_and(is_successor) => {
-                Behind::Restored
-            }
-            Standing::Older if is_declared || is_copy_of_part => Behind::OtherBucket,
-            _ => return Err(self.mismatch(&standing, found)),
-        };
+        let behind = self.judge(&standing, &record, found)?;
         tracing::warn!(part = self.place.address(), "the metadata catches up");
         if behind == Behind::Restored {
-            claimant.catch_up_cluster()?;
+            self.identity.claimant.catch_up_cluster()?;
         }
         let meta = self.identity.meta()?;
         behind.write(&*meta)?;
-        record.is_adopted = found.is_some();
+        record.origin = found.map_or(ClaimOrigin::Own, |_| ClaimOrigin::Adopted);
         record.write(&*meta, found, None)?;
         drop(meta);
         state.record = Some(record);
@@ -195,6 +191,60 @@ impl Owner {
         self.advance(&mut state, false)
     }
 
+    /// Why the metadata may catch up with a part that is not [`Standing::Current`], or the refusal.
+    fn judge(
+        &self,
+        standing: &Standing,
+        record: &ClaimRecord,
+        found: Option<Claim>,
+    ) -> Result<Behind, OwnershipError> {
+        let claimant = &self.identity.claimant;
+        // The metadata's name counts too: the original may have had another restore since this copy was made.
+        let is_declared = claimant.is_restore(0)
+            && found.iter().chain(&record.confirmed).all(|it| claimant.is_restore(it.restored));
+        let is_successor =
+            |claim: Claim| self.identity.has_seen(claim.stamp) && !claimant.may_be_twin(&claim);
+        let is_copy_of_part =
+            found.is_none() && record.confirmed.is_some_and(|it| it.place != self.hash());
+        Ok(match standing {
+            Standing::Newer(_) | Standing::InUse if is_declared => Behind::Restored,
+            Standing::Newer(_)
+                if found.is_some_and(|it| self.has_adopted(record, &it))
+                    || found.is_some_and(is_successor) =>
+            {
+                Behind::Restored
+            }
+            Standing::Older if is_declared || is_copy_of_part => Behind::OtherBucket,
+            _ => return Err(self.mismatch(standing, found)),
+        })
+    }
+
+    /// Whether a recovery has made this store the successor of the holder of `claim`. An original that has started again
+    /// since is not lost.
+    fn has_adopted(&self, record: &ClaimRecord, claim: &Claim) -> bool {
+        let is_this_part = match record.origin {
+            ClaimOrigin::Own => false,
+            ClaimOrigin::Adopted => true,
+            ClaimOrigin::AdoptedFromCopy => claim.place != self.hash(),
+        };
+        is_this_part
+            && !self.identity.claimant.is_command
+            && record.confirmed.is_some_and(|it| it.opening() == claim.opening())
+    }
+
+    /// For a part whose claim `found` the metadata does not know: whether the metadata has a later one.
+    fn is_older(&self, found: Option<Claim>, confirmed: Option<Claim>) -> bool {
+        match (found, confirmed) {
+            // Claims at two addresses are counted apart, so only the journal knows their order. One that it has not seen
+            // is another copy's.
+            (Some(found), Some(confirmed)) if confirmed.place != self.hash() => {
+                let order = |it: Claim| (it.stamp.generation, it.number);
+                self.identity.has_seen(found.stamp) && order(found) < order(confirmed)
+            }
+            _ => found.map(|it| it.number) < confirmed.map(|it| it.number),
+        }
+    }
+
     fn compare(&self) -> Result<(Standing, ClaimRecord, Option<Claim>), OwnershipError> {
         let read = || ClaimRecord::read(&*self.identity.meta()?, self.place.part());
         let mut record = read()?;
@@ -211,18 +261,17 @@ impl Owner {
             )
         };
         let standing = match found {
-            _ if !record.explains(found) => {
-                let number = |claim: Option<Claim>| claim.map(|it| it.number);
-                // A copy that has a part of its own counts its claims apart from the original's.
-                let is_of_other_copy = record.confirmed.is_some_and(|it| it.place != self.hash())
-                    && found.is_some_and(|it| !self.identity.has_seen(it.stamp));
-                match number(found) < number(record.confirmed) && !is_of_other_copy {
-                    true => Standing::Older,
-                    false => newer(),
-                }
-            }
+            _ if !record.explains(found) => match self.is_older(found, record.confirmed) {
+                true => Standing::Older,
+                false => newer(),
+            },
             None => Standing::Current,
-            Some(claim) if self.is_own(&claim) || record.is_adopted => Standing::Current,
+            Some(claim) if self.is_own(&claim) || self.has_adopted(&record, &claim) => {
+                Standing::Current
+            }
+            Some(_) if record.origin != ClaimOrigin::Own && found == record.confirmed => {
+                Standing::InUse
+            }
             Some(claim) if self.place.has_unrecorded(&claim)? => newer(),
             Some(claim) if self.identity.claimant.has_replaced(&claim) => Standing::Current,
             Some(claim) if self.identity.claimant.may_be_twin(&claim) => Standing::InUse,
@@ -282,7 +331,7 @@ impl Owner {
             let (standing, _, found) = self.compare()?;
             return Err(self.mismatch(&standing, found));
         }
-        record.is_adopted = false;
+        record.origin = ClaimOrigin::Own;
         record.write(&*self.identity.meta()?, Some(new), None)
     }
 
@@ -306,7 +355,7 @@ impl Owner {
     }
 
     fn mismatch(&self, standing: &Standing, found: Option<Claim>) -> OwnershipError {
-        const COPY: &str = "Give a copy for tests a bucket of its own, and no BookKeeper. If this one is to replace \
+        const COPY: &str = "Give a copy for tests a bucket of its own; ledgers cannot be copied. If this one is to replace \
                             the original, stop the original and set data.restored to a new name";
         let address = self.place.address();
         let is_twin = found.is_some_and(|it| it.is_held && self.identity.claimant.may_be_twin(&it));
@@ -315,8 +364,9 @@ impl Owner {
                 return OwnershipError::unavailable("another node has advanced the claim");
             }
             Standing::Older => format!(
-                "{address} lacks this store's last claim: it is an older copy, was emptied, or is not mounted. Put the \
-                 current one back. To go on without its newer records, set data.restored to a new name"
+                "{address} lacks this store's last claim: it is an older copy, was emptied or is not mounted, or the \
+                 store has run with another address since. Put the current one back. To go on without its newer \
+                 records, set data.restored to a new name"
             ),
             Standing::Newer(_)
                 if !is_twin && found.is_some_and(|it| self.identity.has_seen(it.stamp)) =>
@@ -334,9 +384,12 @@ impl Owner {
                 "{address} was used by another copy of this store, after this data directory or its metadata was \
                  copied. {COPY}"
             ),
-            Standing::InUse if !is_twin => format!(
+            Standing::InUse if self.identity.claimant.is_command => format!(
                 "{address} was last used from another data directory, of which this one is a copy. Run the command on the \
-                 original. If the directory has moved here, start its node once"
+                 original. If the directory has moved here or was recovered, start its node once"
+            ),
+            Standing::InUse if !is_twin => format!(
+                "{address} is the original's, and this data directory was recovered from a copy of it. {COPY}"
             ),
             Standing::Newer(_) | Standing::InUse => format!(
                 "{address} is in use by this store in another data directory, which was not shut down. It may still \

@@ -142,6 +142,31 @@ fn a_command_takes_the_part_only_in_the_directory_of_its_last_holder() {
 }
 
 #[test]
+fn a_recovery_takes_over_only_the_part_and_the_opening_that_it_has_read() {
+    let world = World::new(1);
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let meta = world.meta(None);
+    let original = world.open(&meta, Claimant::at(dirs[0].path(), ""));
+    original.check().unwrap();
+    let claim = claim::ClaimRecord::read(&*meta, "bucket").unwrap().confirmed.unwrap();
+    let may_take = |recovered_from, claimant| {
+        let meta = world.meta(None);
+        let address = format!("the bucket {}", Place::Bucket(String::from(recovered_from)));
+        claim.adopt("bucket", &address, &*meta).unwrap();
+        world.open(&meta, claimant).check_admission().is_ok()
+    };
+    let node = |restored| Claimant::at(dirs[1].path(), restored);
+    for _ in 0..2 {
+        assert!(may_take("s3://bucket", node("")));
+        assert!(!may_take("s3://bucket", Claimant::of_command(dirs[1].path())));
+        assert!(!may_take("s3://copy", node("")) && may_take("s3://copy", node("may-4")));
+        original.release().unwrap();
+    }
+    world.open(&meta, Claimant::at(dirs[0].path(), "")).check().unwrap();
+    assert!(!may_take("s3://bucket", node("")) && may_take("s3://bucket", node("may-4")));
+}
+
+#[test]
 fn the_first_claim_is_the_example() {
     let world = World::new(1);
     let meta = world.meta(None);

@@ -154,7 +154,7 @@ fn neither_a_writer_nor_a_restore_pages_through_an_old_series() {
     bucket.grow(0, DELETED);
     let clock = Arc::new(ManualClock::default());
     let meta: Arc<dyn MetaStore> = Arc::new(MemoryStore::new(clock.clone()));
-    let fence = Fence::new(bucket.clone(), &meta, clock, 1);
+    let fence = Fence::new(bucket.clone(), &meta, clock, 1, Box::new(|| Ok(())));
     let guarded = fence.guard(bucket.clone());
     let node = Backup::start(meta, guarded.clone(), Scope::Node).unwrap();
     let records = node.gate(bucket.clone(), std::sync::Weak::new());
