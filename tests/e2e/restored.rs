@@ -113,7 +113,7 @@ fn a_bucket_supplies_lost_rights_only_if_it_is_current() {
 
     copy_directory(&bucket, &current);
     copy_directory(&older, &bucket);
-    assert!(restore(&mut node, &backup).unwrap_err().contains("users, ACLs"));
+    assert!(restore(&mut node, &backup).unwrap_err().contains("older than the journal"));
     copy_directory(&current, &bucket);
     restore(&mut node, &backup).unwrap();
     assert!(!node.await_command("acl list").contains("mallory"));
@@ -162,6 +162,55 @@ fn a_cluster_from_a_copy_of_the_bucket_does_not_fence_the_original() {
         eventually("the copy is refused", || staging.latest_log().contains("a bucket of its own"));
         assert!(!bucket.join("metadata/00000001.fence").exists());
     }
+}
+
+#[test]
+fn a_recovered_directory_gets_what_the_original_has_stored_since() {
+    for changes_rights in [false, true] {
+        let home = TempDir::new().unwrap();
+        let url = format!("file://{}/bucket", home.path().display());
+        let builder = Server::builder().listen(&[Admin]).flags(OBEYS_ACLS);
+        let builder = builder.flags(["--objects", &url, "--topic-profile=OBJECT_WAL_SYNC_OBJECT"]);
+        let (mut original, mut recovered) = (builder.start(), builder.build());
+        original.connect().create_topic("prices", 1, &[]);
+        original.await_command(ADD_ACL);
+        assert_eq!(append(&original), 0);
+        let mut recover = run("recover");
+        recover.args(["--from", &url, "--data"]).arg(recovered.data().unwrap());
+        assert!(recover.output().unwrap().status.success());
+        match changes_rights {
+            true => drop(original.await_command(DELETE_ACL)),
+            false => assert_eq!(append(&original), 1),
+        }
+        original.stop(Stop::Kill);
+
+        recovered.start_again();
+        assert_eq!(recovered.await_command("acl list").contains("mallory"), !changes_rights);
+        assert_eq!(append(&recovered), if changes_rights { 1 } else { 2 });
+    }
+}
+
+/// Returns the offset of a new record in the topic `prices`.
+fn append(node: &Server) -> i64 {
+    let batch = encode(&[Record::new(now_ms(), b"price")], Codec::None, Producer::ANONYMOUS);
+    node.connect().produce("prices", 0, &batch).unwrap().base_offset
+}
+
+#[test]
+fn verify_names_the_files_that_a_backup_lacks() {
+    let mut node = Server::builder().start();
+    node.connect().create_topic("prices", 1, &[]);
+    append(&node);
+    back_up(&mut node);
+    append(&node);
+    node.stop(Stop::Term);
+    let data = node.data().unwrap();
+    let verify = || run("verify").arg("--data").arg(&data).output().unwrap();
+    assert!(verify().status.success());
+    fs::remove_file(data.join("journal/0000000000000001.journal")).unwrap();
+    assert!(String::from_utf8_lossy(&verify().stdout).contains("it is missing"), "{:?}", verify());
+    fs::remove_file(data.join("meta.redb")).unwrap();
+    assert!(String::from_utf8_lossy(&verify().stderr).contains("meta.redb is missing"));
 }
 
 #[test]
@@ -268,6 +317,16 @@ fn restore_etcd(etcd: &mut Etcd, snapshot: &Path) {
 #[test]
 #[ignore = "ci: etcd"]
 fn a_snapshot_of_running_etcd_brings_back_no_right() {
+    restore_a_snapshot_with_a_bucket(|_| {});
+}
+
+#[test]
+#[ignore = "ci: etcd"]
+fn a_right_that_was_removed_during_a_failover_does_not_come_back() {
+    restore_a_snapshot_with_a_bucket(|first_leader| first_leader.stop(Stop::Kill));
+}
+
+fn restore_a_snapshot_with_a_bucket(before_the_change: fn(&mut Server)) {
     let (home, mut etcd) = (TempDir::new().unwrap(), Etcd::start());
     let (bucket, snapshot) = (home.path().join("bucket"), home.path().join("snapshot"));
     let builder = Server::builder().listen(&[Admin, Peer]).flags([
@@ -278,12 +337,13 @@ fn a_snapshot_of_running_etcd_brings_back_no_right() {
         // Maintenance would advance the generations too.
         "--maintenance-interval=1h".to_owned(),
     ]);
-    let mut cluster = Cluster::start((0..3).map(|_| builder.build()).collect());
+    let mut cluster = Cluster::start((0..3).map(|_| builder.start()).collect());
     cluster.await_balance();
     cluster[1].await_command(ADD_ACL);
     etcd.control(&["snapshot", "save", snapshot.to_str().unwrap()]);
+    before_the_change(&mut cluster[0]);
     cluster[1].await_command(DELETE_ACL);
-    cluster.iter_mut().for_each(|it| it.stop(Stop::Kill));
+    cluster.iter_mut().filter(|it| it.is_running()).for_each(|it| it.stop(Stop::Kill));
     restore_etcd(&mut etcd, &snapshot);
 
     cluster.iter_mut().for_each(Server::spawn_again);

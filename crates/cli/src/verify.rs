@@ -119,6 +119,14 @@ pub(crate) fn run(config: Option<&Path>, args: &VerifyArgs) -> Result<Exit, Fail
     } else {
         output::text(&text(&report, read))?;
     }
+    // No finding: a journal may have been copied alone, to be verified elsewhere.
+    if !settings.data_dir.join("member.id").exists()
+        && let Err(error) = thetis::check_complete(&settings.data_dir, thetis::Opener::Command)
+    {
+        output::note(&format!(
+            "thetis: warning: a node would not start in this directory: {error}"
+        ));
+    }
     // Told after what was found of the journal.
     objects?;
     Ok(if report.is_sound() { Exit::Done } else { Exit::Damaged })
@@ -141,6 +149,9 @@ fn verify_journals(data: &Path) -> Result<Report, Failure> {
         let report = thetis_journal::verify::verify(&disk, |progress| advance(&bar, progress));
         bar.finish_and_clear();
         let mut report = report.map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
+        for file in thetis_journal::missing_files(&disk).map_err(|error| failed(&path, &error))? {
+            report.findings.push(whole_file(&path, &file, "it is missing".to_owned()));
+        }
         let replica = thetis_cluster::verify_replica(&disk);
         for (file, why) in replica.map_err(|error| failed(&path, &error))? {
             report.findings.push(whole_file(&path, &file, why));

@@ -76,7 +76,7 @@ pub(crate) fn assemble(
     let defaults = Defaults::new(options.topic_defaults.clone())?;
     let directory = |source| Error::Directory { path: dir.display().to_string(), source };
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
-    check_directory(dir, &options, opener, &clock)?;
+    check_directory(dir, &options, opener)?;
     std::fs::create_dir_all(dir).map_err(directory)?;
     let disk = Arc::new(OsDisk::new(dir.join(JOURNAL)).map_err(directory)?);
     let open = || JournalWal::open(disk.clone(), options.journal.clone());
@@ -154,13 +154,7 @@ fn open_objects(
 }
 
 /// Refuses a directory that is a cluster's, or lacks a half. Changes nothing, so that the half can be put back.
-fn check_directory(
-    dir: &Path,
-    options: &Options,
-    opener: Opener<'_>,
-    clock: &Arc<dyn Clock>,
-) -> Result<(), Error> {
-    let (journal, meta) = (dir.join(JOURNAL), dir.join(EMBEDDED_FILE));
+fn check_directory(dir: &Path, options: &Options, opener: Opener<'_>) -> Result<(), Error> {
     if dir.join(RECOVERED_CLUSTER_FILE).exists() {
         return Err(Error::RecoveredCluster { path: dir.display().to_string() });
     }
@@ -168,6 +162,19 @@ fn check_directory(
     if dir.join("member.id").exists() {
         return Err(MetaError::from(Refusal::OfMember).into());
     }
+    check_complete(dir, opener)?;
+    if !dir.join(EMBEDDED_FILE).exists() {
+        return options.objects.iter().try_for_each(|objects| check_unused(&*objects.store, dir));
+    }
+    Ok(())
+}
+
+/// Checks that the directory of a store that is in no cluster has all its files. Changes nothing.
+///
+/// # Errors
+/// It has not, or its metadata cannot be read.
+pub fn check_complete(dir: &Path, opener: Opener<'_>) -> Result<(), Error> {
+    let (journal, meta) = (dir.join(JOURNAL), dir.join(EMBEDDED_FILE));
     let is_used = || {
         OsDisk::existing(&journal).is_ok_and(|it| thetis_journal::is_blank(&it).is_ok_and(|it| !it))
     };
@@ -179,10 +186,8 @@ fn check_directory(
         ))
         .into());
     }
-    if !meta.exists() {
-        return options.objects.iter().try_for_each(|objects| check_unused(&*objects.store, dir));
-    }
-    let Some(loss) = loss_of(&journal) else { return Ok(()) };
+    let Some(loss) = loss_of(&journal).filter(|_| meta.exists()) else { return Ok(()) };
+    let clock = Arc::new(SystemClock::default());
     let meta = when_free(|| EmbeddedStore::look(dir, clock.clone()), is_meta_in_use)?;
     if !thetis_stream::was_opened(&meta)? || accepts_journal_loss(&opener.claimant(dir), &meta)? {
         return Ok(());

@@ -85,7 +85,7 @@ mod stream;
 pub mod walrus;
 
 #[doc(hidden)]
-pub use assemble::Opener;
+pub use assemble::{Opener, check_complete};
 pub use background::Maintenance;
 pub use clock::{SystemClock, SystemEntropy};
 pub use error::Error;

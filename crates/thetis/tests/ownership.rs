@@ -170,9 +170,6 @@ fn a_lost_journal_file_is_refused_and_a_reclaimed_one_is_not() {
             let refusal = Thetis::open(&dir).err().unwrap().to_string();
             assert!(refusal.contains(name), "{refusal}");
         }
-        let disk = thetis_journal::OsDisk::existing(dir.join("journal")).unwrap();
-        let report = thetis_journal::verify(&disk, drop).unwrap();
-        assert!(report.findings.iter().any(|it| it.file == name), "{report:?}");
         fs::rename(&aside, &lost).unwrap();
         assert_eq!(stored(&dir), [b'a'; 30]);
         let restore = |name| Thetis::open_restored(&dir, Options::default(), name);

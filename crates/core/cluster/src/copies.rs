@@ -201,6 +201,20 @@ impl CopyCheck {
 }
 
 impl crate::Cluster {
+    /// Advances the first shard's claim on the bucket in place of its leader. Blocks.
+    ///
+    /// # Errors
+    /// The bucket or the metadata did not respond, or the bucket is not this cluster's.
+    pub fn renew_first_claim(&self) -> Result<(), OwnershipError> {
+        let copies = &self.node.copies;
+        match (copies.backup.get(), copies.shards()?.first_key_value()) {
+            (Some((objects, _)), Some((shard, meta))) => {
+                copies.bucket_of(objects, *shard, meta)?.renew()
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Gives restored metadata the bucket's backup, for which the start waits only briefly. Blocks.
     ///
     /// # Errors

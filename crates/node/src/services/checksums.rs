@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use thetis_admin::ClusterMember as _;
 use thetis_catalog::{
     ChecksumFeed, ChecksumGeneration, HighWaterMarks, KindSet, LINKS_KIND, RARE_KINDS, RIGHTS,
-    accept_lost_changes, advance_first_generation, end_sessions, observe_changes,
+    accept_lost_changes, end_sessions, observe_changes,
 };
 use thetis_meta::{MetaError, MetaStore};
 use thetis_net::peer::{self, Incoming};
@@ -21,7 +21,7 @@ use thetis_types::jobs::{self, Job};
 use tokio::sync::Notify;
 
 use self::file::ChecksumFile;
-use self::notice::ChangeNotices;
+use self::notice::{ChangeNotices, Recorder};
 use crate::Error;
 use crate::config::settings::Settings;
 use crate::port::NodePort;
@@ -197,14 +197,12 @@ impl ChecksumService {
         // Raft's metadata is never restored apart from the nodes' directories.
         let is_raft = storage.clustered().is_some_and(|it| it.external_store().is_none());
         let port = port.filter(|_| !is_raft);
-        let (catalog, its_writer) = (Arc::downgrade(storage.catalog()), Arc::downgrade(&writer));
-        let record = move |kinds| match has_bucket {
-            // The bucket has the change, so a start need only notice that the metadata is older.
-            true => catalog.upgrade().iter().for_each(|it| advance_first_generation(it)),
-            false => its_writer.upgrade().iter().for_each(|it| it.lock().note_change(kinds)),
+        let recorder = match has_bucket {
+            true => Recorder::Claim(storage.clustered().map(Arc::downgrade)),
+            false => Recorder::File(Arc::downgrade(&writer)),
         };
         let peers = port.map(|it| it.peers.clone());
-        let notices = ChangeNotices::new(storage, peers, Box::new(record));
+        let notices = ChangeNotices::new(storage, peers, recorder);
         let noticed = match (has_bucket, is_raft) {
             (false, _) => KindSet::MAX,
             (true, false) => RARE_KINDS,

@@ -108,9 +108,6 @@ pub fn verify(disk: &dyn Disk, mut progress: impl FnMut(Progress)) -> Result<Rep
     let verdicts = classify(&candidates, &mut recovery)?;
     report.findings.extend(recovery.damage.iter().map(Finding::damage));
     report.findings.extend(recovery.cut.iter().map(Finding::torn));
-    for file in crate::missing_files(disk).map_err(OpenError::io("listing the directory"))? {
-        report.findings.push(Finding::whole(file, 0, "the file is missing".to_owned()));
-    }
     let mut streams = BTreeMap::new();
     // The next open removes everything after a torn tail, so skip the later files.
     let whole = verdicts.iter().position(|verdict| verdict.cut.is_some());

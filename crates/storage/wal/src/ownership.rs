@@ -15,7 +15,7 @@ mod owner;
 mod stamp_log;
 mod stamps;
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use thetis_meta::record::RecordKind;
@@ -93,6 +93,8 @@ pub struct Identity {
     opening: u64,
     /// The last stamp of each recent opening in the local journal, oldest first.
     history: Mutex<Vec<Stamp>>,
+    /// The same as this opening found it, if the journal was newer than the metadata.
+    history_at_restore: OnceLock<Vec<Stamp>>,
 }
 
 impl Identity {
@@ -107,7 +109,15 @@ impl Identity {
         let opening = entropy.next_u64();
         holder::note_open(opening);
         let (meta, history) = (Arc::downgrade(meta), Mutex::default());
-        Arc::new(Identity { meta, clock, entropy, claimant, opening, history })
+        Arc::new(Identity {
+            meta,
+            clock,
+            entropy,
+            claimant,
+            opening,
+            history,
+            history_at_restore: OnceLock::new(),
+        })
     }
 
     /// The random number of this opening.
@@ -141,6 +151,14 @@ impl Identity {
     fn stamp(&self) -> Stamp {
         let own = self.history.lock().last().copied().filter(|it| it.opening == self.opening);
         own.unwrap_or(Stamp { generation: 0, opening: self.opening })
+    }
+
+    /// After a restore of the metadata: the most stamps that one opening has written after that of `stamp`.
+    fn longest_opening_after(&self, stamp: Stamp) -> u64 {
+        let history = self.history_at_restore.get().filter(|_| stamp.generation > 0);
+        let pairs = history.into_iter().flat_map(|it| it.windows(2));
+        let later = pairs.filter(|it| it[0].generation >= stamp.generation);
+        later.map(|it| it[1].generation.saturating_sub(it[0].generation)).max().unwrap_or(0)
     }
 
     /// Whether the local journal has lived through `stamp`, and so is no earlier copy.

@@ -246,7 +246,7 @@ impl<'a> RecoveryPlan<'a> {
                 wanted.insert(log.log);
             }
             let known: BTreeSet<_> = survey.logs().map(|log| log.log).collect();
-            marker::adopt(&ShardObjects::new(self.objects, *id), &meta)?;
+            marker::adopt(&ShardObjects::new(self.objects, *id), survey, &meta)?;
             survey.write(&wanted, &meta, clock, &SystemEntropy)?;
             rebuild(streams, &known, &meta)?;
         }

@@ -10,15 +10,17 @@ use thetis_types::{ShardId, jobs};
 
 use crate::{Catalog, places_key};
 
-/// Advances the generation by which a starting node with a bucket recognises older metadata, if this node holds it. A failure
-/// is left to the job. Blocks.
-pub fn advance_first_generation(catalog: &Catalog) {
+/// Advances the generations by which a starting node with a bucket recognises older metadata. Returns false if this node does
+/// not hold them. A failure is left to the job. Blocks.
+pub fn advance_first_generation(catalog: &Catalog) -> bool {
     let first = first_shard(catalog);
-    for store in catalog.stores().iter().filter(|it| it.limits().shard == first) {
-        let engines = store.engines();
-        let engine = if catalog.is_clustered() { &engines.objects } else { &engines.journal };
-        engine.iter().for_each(|it| it.advance_generation());
-    }
+    let Some(store) = catalog.stores().into_iter().find(|it| it.limits().shard == first) else {
+        return false;
+    };
+    let engines = store.engines();
+    let journal = engines.journal.iter().filter(|_| !catalog.is_clustered());
+    journal.chain(&engines.objects).for_each(|it| it.advance_generation());
+    true
 }
 
 fn first_shard(catalog: &Catalog) -> ShardId {

@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak, mpsc};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use thetis_catalog::{Catalog, KindSet};
+use thetis_catalog::{Catalog, KindSet, advance_first_generation};
 use thetis_net::peer::{self, Framing, Incoming, Peers, Service};
 use thetis_net::{Clients, Connection, Options, Serving, told_to_stop};
 use thetis_types::boxed;
@@ -20,7 +20,9 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::ChecksumWriter;
 use crate::storage::Storage;
+use crate::storage::clustered::Clustered;
 use crate::supervisor::blocking;
 
 const FRAMING: Framing = Framing::LittleEndian;
@@ -30,8 +32,12 @@ const CONNECTIONS_MAX: usize = 4_096;
 /// How long a change waits for a node. It has happened either way.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Makes it durable on this node that these kinds have changed. Blocks.
-type Recorder = Box<dyn Fn(KindSet) + Send + Sync>;
+/// Where a node makes it durable that the metadata has changed.
+pub(super) enum Recorder {
+    File(Weak<Mutex<ChecksumWriter>>),
+    /// The bucket has the change, so a start need only notice that the metadata is older. One node does that for all.
+    Claim(Option<Weak<Clustered>>),
+}
 
 pub(super) struct ChangeNotices {
     catalog: Weak<Catalog>,
@@ -62,47 +68,75 @@ impl ChangeNotices {
         })
     }
 
-    /// Blocks until the nodes have recorded the change, or [`WAIT_MAX`] has passed.
+    /// Blocks until the change is recorded, or the nodes that have to do that are too slow.
     pub(super) fn tell_all(self: &Arc<Self>, kinds: KindSet) {
-        let (Some(peers), Some(catalog)) = (&self.peers, self.catalog.upgrade()) else {
-            return (self.recorder)(kinds);
-        };
+        let Some(catalog) = self.catalog.upgrade() else { return };
         let view = catalog.view();
-        let others = view.nodes.keys().copied().filter(|it| *it != self.me);
-        let (unfinished, finished) = mpsc::channel::<()>();
-        for node in others.chain([self.me]) {
-            // Their watches tell them meanwhile.
-            if self.slow.lock().contains(&node) {
-                continue;
-            }
-            let (notices, peers, unfinished) = (self.clone(), peers.clone(), unfinished.clone());
+        let is_other = |node: &u32| *node != self.me && self.peers.is_some();
+        if let Recorder::File(_) = self.recorder {
+            self.record_here(kinds);
+            self.tell_each(view.nodes.keys().copied().filter(is_other).collect(), kinds);
+            return;
+        }
+        // Rather the leader, whose own claims another node would disturb.
+        let leader = view.shards.values().next().and_then(|it| it.owner).filter(is_other);
+        if self.tell_each(Vec::from_iter(leader), kinds) == 0 {
+            self.tell_each(vec![self.me], kinds);
+        }
+    }
+
+    /// Returns how many of the nodes have recorded the change in time.
+    fn tell_each(self: &Arc<Self>, mut nodes: Vec<u32>, kinds: KindSet) -> usize {
+        // Their watches tell them meanwhile.
+        nodes.retain(|it| !self.slow.lock().contains(it));
+        let (report, reports) = mpsc::channel();
+        for node in nodes {
+            let (notices, report) = (self.clone(), report.clone());
             self.runtime.spawn(boxed(async move {
-                let tell = || timeout(WAIT_MAX, notices.tell(&peers, node, kinds));
-                let is_first_to_time_out =
-                    tell().await.is_err() && notices.slow.lock().insert(node);
-                drop(unfinished);
-                if is_first_to_time_out {
-                    // It fails at once when the node has left the cluster.
-                    while tell().await.is_err() {}
-                    notices.slow.lock().remove(&node);
+                let tell = || timeout(WAIT_MAX, notices.tell(node, kinds));
+                match tell().await {
+                    Ok(Ok(())) => _ = report.send(()),
+                    Ok(Err(error)) => {
+                        tracing::debug!(node, %error, "a node was not told of a change")
+                    }
+                    Err(_) if notices.slow.lock().insert(node) => {
+                        drop(report);
+                        // It fails at once when the node has left the cluster.
+                        while tell().await.is_err() {}
+                        notices.slow.lock().remove(&node);
+                    }
+                    Err(_) => {}
                 }
             }));
         }
-        drop(unfinished);
-        let _ = finished.recv_timeout(WAIT_MAX);
+        drop(report);
+        std::iter::from_fn(|| reports.recv_timeout(WAIT_MAX).ok()).count()
     }
 
-    async fn tell(self: &Arc<Self>, peers: &Peers, node: u32, kinds: KindSet) {
-        if node == self.me {
-            return self.record(kinds).await;
-        }
-        let call = async {
-            let link = peers.connect(node, Service::Changes).await?;
-            peer::count_message();
-            peers.exchange(link, FRAMING, &kinds.to_le_bytes(), 0).await
+    async fn tell(self: &Arc<Self>, node: u32, kinds: KindSet) -> io::Result<()> {
+        let Some(peers) = self.peers.as_ref().filter(|_| node != self.me) else {
+            self.record(kinds).await;
+            return Ok(());
         };
-        if let Err(error) = call.await {
-            tracing::debug!(node, %error, "a node was not told of a change");
+        let link = peers.connect(node, Service::Changes).await?;
+        peer::count_message();
+        peers.exchange(link, FRAMING, &kinds.to_le_bytes(), 0).await.map(drop)
+    }
+
+    /// Blocks.
+    fn record_here(&self, kinds: KindSet) {
+        match &self.recorder {
+            Recorder::File(writer) => {
+                writer.upgrade().iter().for_each(|it| it.lock().note_change(kinds))
+            }
+            Recorder::Claim(node) => {
+                if self.catalog.upgrade().is_some_and(|it| !advance_first_generation(&it))
+                    && let Some(node) = node.as_ref().and_then(Weak::upgrade)
+                    && let Err(error) = node.cluster().renew_first_claim()
+                {
+                    tracing::debug!(%error, "the claim on the bucket is not renewed");
+                }
+            }
         }
     }
 
@@ -113,7 +147,7 @@ impl ChangeNotices {
         if kinds != 0 {
             let notices = self.clone();
             blocking(move || {
-                (notices.recorder)(kinds);
+                notices.record_here(kinds);
                 drop(turn);
             })
             .await;

@@ -3,7 +3,8 @@
 
 use std::sync::{Arc, Weak};
 
-use thetis_meta::MetaStore;
+use thetis_meta::record::RecordKind;
+use thetis_meta::{Key, MetaStore, Write};
 use thetis_object::envelope::{ENVELOPE_BYTES, Envelope};
 use thetis_object::{ObjectError, ObjectKey, ObjectStore, Place};
 
@@ -12,6 +13,7 @@ use super::record::{self, RunRecord};
 use crate::ownership::{CLAIM_BYTES, Claim, ClaimPlace, OwnershipError};
 
 const CLAIM: Envelope = Envelope { magic: *b"THTSCLAM", version: 1 };
+const SURVEYED: RecordKind = RecordKind { kind: 0x010e, schema: 1 };
 
 /// Names the bucket among the parts of a store.
 pub(super) const PART: &str = "bucket";
@@ -63,17 +65,27 @@ pub(super) fn newest(objects: &dyn ObjectStore) -> Result<Option<Claim>, Ownersh
         .ok_or_else(|| OwnershipError::unavailable("the bucket's claim is being replaced"))
 }
 
+fn surveyed_key(run: u64) -> Key {
+    Key::of("store").word("surveyed").number(run)
+}
+
+/// Records the last object that a recovery has found of the run whose claim it adopts.
+pub(super) fn surveyed_until(last: ObjectId) -> Write {
+    Write::put(surveyed_key(last.run), SURVEYED.seal(&last.sequence.to_le_bytes()))
+}
+
 impl BucketClaims {
+    fn meta(&self) -> Result<Arc<dyn MetaStore>, OwnershipError> {
+        self.meta.upgrade().ok_or_else(|| OwnershipError::unavailable("the store was closed"))
+    }
+
     fn read(&self, number: u64) -> Result<Option<Claim>, OwnershipError> {
         read(&*self.objects, &key(number))
     }
 
     /// The first object of `run` that never had a metadata record.
     fn first_unrecorded(&self, run: u64) -> Result<ObjectId, OwnershipError> {
-        let meta = self
-            .meta
-            .upgrade()
-            .ok_or_else(|| OwnershipError::unavailable("the store was closed"))?;
+        let meta = self.meta()?;
         let stored = meta.get(&record::run_key(run))?;
         let counted = stored.and_then(|it| RunRecord::decode(&it.value).ok());
         let mut object = ObjectId { run, sequence: counted.map_or(0, |it| it.sequence) + 1 };
@@ -130,6 +142,21 @@ impl ClaimPlace for BucketClaims {
 
     fn delete(&self, number: u64) -> Result<(), OwnershipError> {
         Ok(self.objects.delete(&key(number))?)
+    }
+
+    fn has_records(&self) -> Result<bool, OwnershipError> {
+        Ok(!self.objects.list(&ObjectId::prefix(), None, 1)?.objects.is_empty())
+    }
+
+    fn has_grown_since_recovery(&self, claim: &Claim) -> Result<bool, OwnershipError> {
+        let run = claim.opening();
+        let stored = self.meta()?.get(&surveyed_key(run))?;
+        let bytes = stored.and_then(|it| SURVEYED.open(&it.value).ok()?.1[..].try_into().ok());
+        let Some(sequence) = bytes.map(u64::from_le_bytes) else { return Ok(false) };
+        // A listing, because the objects that followed at once may have been deleted.
+        let last = ObjectId { run, sequence }.key();
+        let next = self.objects.list(&ObjectId::prefix(), Some(&last), 1)?.objects.pop();
+        Ok(next.and_then(|it| ObjectId::of(&it.key)).is_some_and(|it| it.run == run))
     }
 
     /// An object is recorded before it is created.

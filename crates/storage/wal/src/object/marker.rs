@@ -17,6 +17,7 @@ use thetis_types::sync::Mutex;
 
 use super::claims;
 use super::piece::ObjectId;
+use super::rebuild::Survey;
 use super::record::{self, IndexHead, ObjectRecord, ObjectState};
 use crate::ownership::{Claim, Identity, OwnershipError};
 
@@ -238,28 +239,37 @@ pub(super) fn maintain(
     Ok(Arc::new(Marked { objects, meta, entropy, place, is_known, looking }))
 }
 
-/// Records the marker and the claim of `objects` in `meta`, which was rebuilt from them.
+/// Records the marker and the claim of `objects` in `meta`, which is rebuilt from their `survey`.
 ///
 /// # Errors
 /// One of the two stores did not respond, or the marker cannot be decoded.
-pub fn adopt(objects: &dyn ObjectStore, meta: &dyn MetaStore) -> Result<(), StoreError> {
+pub fn adopt(
+    objects: &dyn ObjectStore,
+    survey: &Survey,
+    meta: &dyn MetaStore,
+) -> Result<(), StoreError> {
     let Some(place) = objects.place() else { return Ok(()) };
     if let Marker::Of(id) = find(objects, &place)? {
         let known = Known { is_created: true, id, place: place.to_string() };
         note(meta, &known)?;
     }
-    adopt_claim(objects, &place, meta)
+    if let Some(claim) = adopt_claim(objects, &place, meta)? {
+        write_all(meta, vec![claims::surveyed_until(survey.last_object(claim.opening()))])?;
+    }
+    Ok(())
 }
 
 fn adopt_claim(
     objects: &dyn ObjectStore,
     place: &Place,
     meta: &dyn MetaStore,
-) -> Result<(), StoreError> {
-    Ok(match claims::newest(objects)? {
-        Some(claim) => claim.adopt(claims::PART, &claims::address(place), meta),
-        None => Claim::forget(claims::PART, meta),
-    }?)
+) -> Result<Option<Claim>, StoreError> {
+    let newest = claims::newest(objects)?;
+    match newest {
+        Some(claim) => claim.adopt(claims::PART, &claims::address(place), meta)?,
+        None => Claim::forget(claims::PART, meta)?,
+    }
+    Ok(newest)
 }
 
 fn is_claimed_by_store(

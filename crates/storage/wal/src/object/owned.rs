@@ -112,6 +112,14 @@ impl OwnedBucket {
         self.owner.as_ref().map_or(Ok(()), |owner| owner.check_admission())
     }
 
+    /// See [`Owner::renew`].
+    ///
+    /// # Errors
+    /// The bucket is not this store's, or that is not known.
+    pub fn renew(&self) -> Result<(), OwnershipError> {
+        self.owner.as_ref().map_or(Ok(()), |owner| owner.renew())
+    }
+
     pub(super) fn advance(&self) {
         let Some(owner) = &self.owner else { return };
         owner.begin_round();

@@ -64,6 +64,8 @@ pub struct Survey {
     /// Objects whose directory is unreadable. They are left untouched.
     pub damaged: Vec<Finding>,
     found: Vec<Found>,
+    /// The highest sequence number of each run, also of damaged objects.
+    last_objects: BTreeMap<u64, u64>,
     logs: BTreeMap<LogId, Surveyed>,
     starts: BTreeMap<StreamId, Head>,
     deleted: Trims,
@@ -144,6 +146,8 @@ fn survey_logs(
         let infos: Vec<(ObjectId, &ObjectInfo)> = infos.collect();
         for ((object, info), directory) in infos.iter().zip(read_ends(objects, &infos)) {
             present.add(*object);
+            let last = survey.last_objects.entry(object.run).or_default();
+            *last = object.sequence.max(*last);
             survey.objects += 1;
             survey.bytes += info.size;
             match directory? {
@@ -219,6 +223,11 @@ fn read_end(
 }
 
 impl Survey {
+    /// The last object of `run` that was found; it has the sequence number 0 if there is none.
+    pub(super) fn last_object(&self, run: u64) -> ObjectId {
+        ObjectId { run, sequence: self.last_objects.get(&run).copied().unwrap_or(0) }
+    }
+
     /// What is left of each log, by number.
     pub fn logs(&self) -> impl Iterator<Item = SurveyedLog> + '_ {
         self.logs.iter().map(|(log, surveyed)| SurveyedLog {

@@ -108,6 +108,14 @@ impl Claim {
         record.write(meta, Some(self), None)
     }
 
+    /// The number of the confirmed claim on `part`, if there is one.
+    pub(crate) fn confirmed_number(
+        part: &'static str,
+        meta: &dyn MetaStore,
+    ) -> Result<Option<u64>, OwnershipError> {
+        Ok(ClaimRecord::read(meta, part)?.confirmed.map(|it| it.number))
+    }
+
     /// Makes `meta` forget its claim on `part`, whose contents an operator has declared lost or which was erased.
     ///
     /// # Errors

@@ -44,6 +44,23 @@ pub trait ClaimPlace: Send + Sync {
         Ok(())
     }
 
+    /// Whether the part has records that restored metadata may lack, although it has no claim.
+    ///
+    /// # Errors
+    /// The part did not respond.
+    fn has_records(&self) -> Result<bool, OwnershipError> {
+        Ok(false)
+    }
+
+    /// [`ClaimPlace::has_unrecorded`] for a claim that a recovery has adopted.
+    ///
+    /// # Errors
+    /// The part or the metadata did not respond.
+    fn has_grown_since_recovery(&self, claim: &Claim) -> Result<bool, OwnershipError> {
+        let _ = claim;
+        Ok(false)
+    }
+
     /// Whether the holder of `claim` has stored something that the metadata lacks.
     ///
     /// # Errors
@@ -176,6 +193,26 @@ impl Owner {
         if self.is_recent(state.proved) { Ok(()) } else { self.advance(&mut state, true) }
     }
 
+    /// Advances the claim in the name of its holder, which does not respond. Only the number changes, so this takes nothing
+    /// over, but it makes earlier copies of the metadata recognisable.
+    ///
+    /// # Errors
+    /// As [`Owner::check`].
+    pub fn renew(&self) -> Result<(), OwnershipError> {
+        let mut state = State::default();
+        let record = self.record(&mut state)?;
+        self.complete(record)?;
+        let Some(old) = record.confirmed.filter(|_| record.origin == ClaimOrigin::Own) else {
+            return Ok(());
+        };
+        record.write(
+            &*self.identity.meta()?,
+            Some(old),
+            Some(Claim { number: old.number + 1, ..old }),
+        )?;
+        self.complete(record)
+    }
+
     /// Makes the next [`Owner::prove`] write a new claim.
     pub fn begin_round(&self) {
         self.state.lock().proved = None;
@@ -209,6 +246,16 @@ impl Owner {
         Ok(match standing {
             Standing::Newer(_) | Standing::InUse if is_declared => Behind::Restored,
             Standing::Newer(_)
+                if found.is_some_and(|it| self.is_older_than_journal(record, it)) =>
+            {
+                return Err(OwnershipError::Mismatch(format!(
+                    "the metadata is from a backup, and {} is older than the journal too: the store has run since \
+                     without it. Put the current one back, or name the address that the store used last. If it was only \
+                     unreachable then, or to go on without its newer records, set data.restored to a new name",
+                    self.place.address()
+                )));
+            }
+            Standing::Newer(_)
                 if found.is_some_and(|it| self.has_adopted(record, &it))
                     || found.is_some_and(is_successor) =>
             {
@@ -217,6 +264,13 @@ impl Owner {
             Standing::Older if is_declared || is_copy_of_part => Behind::OtherBucket,
             _ => return Err(self.mismatch(standing, found)),
         })
+    }
+
+    /// Whether the part has missed an opening that restored metadata has missed too. Each opening claims its parts.
+    fn is_older_than_journal(&self, record: &ClaimRecord, found: Claim) -> bool {
+        // A start that fails writes one stamp. That excuses only a part that was not restored together with the metadata.
+        let stamps_excused = u64::from(!record.explains(Some(found)));
+        self.identity.longest_opening_after(found.stamp) > stamps_excused
     }
 
     /// Whether a recovery has made this store the successor of the holder of `claim`. An original that has started again
@@ -265,9 +319,21 @@ impl Owner {
                 true => Standing::Older,
                 false => newer(),
             },
+            // An earlier release has written it, so only the operator knows of a restore.
+            None if record.version.is_none()
+                && self.identity.claimant.is_restore(0)
+                && self.place.has_records()? =>
+            {
+                newer()
+            }
             None => Standing::Current,
-            Some(claim) if self.is_own(&claim) || self.has_adopted(&record, &claim) => {
-                Standing::Current
+            Some(claim) if self.is_own(&claim) => Standing::Current,
+            Some(claim) if self.is_older_than_journal(&record, claim) => newer(),
+            Some(claim) if self.has_adopted(&record, &claim) => {
+                match self.place.has_grown_since_recovery(&claim)? {
+                    true => newer(),
+                    false => Standing::Current,
+                }
             }
             Some(_) if record.origin != ClaimOrigin::Own && found == record.confirmed => {
                 Standing::InUse
@@ -293,6 +359,9 @@ impl Owner {
 
     fn advance(&self, state: &mut State, is_held: bool) -> Result<(), OwnershipError> {
         let now = self.now();
+        // Another node may have renewed the claim.
+        let stored = Claim::confirmed_number(self.place.part(), &*self.identity.meta()?)?;
+        state.record.take_if(|it| it.confirmed.map(|it| it.number) != stored);
         self.record(state)?;
         let mut record = state.record.take().expect("it was just read");
         (state.checked, state.proved) = (None, None);

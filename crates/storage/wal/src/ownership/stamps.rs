@@ -138,6 +138,9 @@ impl Stamps {
             record.write(meta, engine)?;
         }
         if engine == LOCAL {
+            if is_restored {
+                identity.history_at_restore.get_or_init(|| history.clone());
+            }
             *identity.history.lock() = history;
         }
         let is_unused = expected == Expected::Unused;

@@ -167,6 +167,32 @@ fn a_recovery_takes_over_only_the_part_and_the_opening_that_it_has_read() {
 }
 
 #[test]
+fn a_renewal_outdates_copies_of_the_metadata_and_leaves_the_claim_to_its_holder() {
+    let world = World::new(1);
+    let meta = world.meta(None);
+    let leader = world.open(&meta, Claimant::default());
+    leader.check().unwrap();
+    let backup = world.meta(Some(&meta));
+    world.open(&meta, Claimant::default()).renew().unwrap();
+    let restored = world.open(&backup, Claimant::default());
+    assert!(matches!(restored.standing(), Ok(Standing::Newer(_))) && restored.renew().is_err());
+    proves(&leader).unwrap();
+}
+
+#[test]
+fn a_declared_restore_catches_up_with_the_objects_of_an_earlier_release() {
+    for (has_objects, restored) in [(true, "may-4"), (true, ""), (false, "may-4")] {
+        let (world, dir) = (World::new(1), tempfile::tempdir().unwrap());
+        if has_objects {
+            world.bucket.create(&ObjectKey::new("log/old").unwrap(), &[]).unwrap();
+        }
+        let meta = world.meta(None);
+        world.open(&meta, Claimant::at(dir.path(), restored)).admit().unwrap();
+        assert_eq!(Behind::read(&*meta).unwrap().is_some(), has_objects && !restored.is_empty());
+    }
+}
+
+#[test]
 fn the_first_claim_is_the_example() {
     let world = World::new(1);
     let meta = world.meta(None);

@@ -139,7 +139,8 @@ fn the_store_of_another_data_directory_is_refused_once_it_has_something() {
     let refused = world.open_as(&third, |objects| objects).err().unwrap();
     assert!(matches!(refused, StoreError::Another { .. }), "{refused}");
     // Metadata made again from the objects has it.
-    adopt(&LocalObjects::open(world.root(), &clock()).unwrap(), &*third).unwrap();
+    adopt(&LocalObjects::open(world.root(), &clock()).unwrap(), &Survey::default(), &*third)
+        .unwrap();
     world.open_as(&third, |objects| objects).unwrap();
 }
 
