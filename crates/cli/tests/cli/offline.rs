@@ -65,7 +65,8 @@ fn a_sound_journal_is_shown_and_called_sound() {
     let data = tempfile::tempdir().unwrap();
     write_journal(data.path());
     let (code, stdout, stderr) = thetis(data.path(), &["verify"]);
-    assert_eq!((code, stderr.as_str()), (Some(0), ""), "{stdout}");
+    assert_eq!((code, stderr.lines().count()), (Some(0), 1), "{stdout}{stderr}");
+    assert!(stderr.contains("meta.redb is missing"), "{stderr}");
     assert!(
         stdout.starts_with("sound: ") && stdout.contains("20 entries of 1 streams"),
         "{stdout}"
