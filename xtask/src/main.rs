@@ -7,6 +7,7 @@ mod command;
 mod compile;
 mod conformance;
 mod cpu;
+mod doc_tests;
 mod experiment;
 mod lint;
 mod needs;

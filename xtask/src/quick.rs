@@ -10,7 +10,7 @@ use anyhow::ensure;
 use crate::compile::{self, BENCH, SIMULATION, TestBinary};
 use crate::report::Report;
 use crate::runner::{self, Test};
-use crate::{command, needs, tidy, tools};
+use crate::{command, doc_tests, needs, tidy, tools};
 
 /// Not even built here: they have stages of their own.
 const EXCLUDED: [&str; 2] = [SIMULATION, BENCH];
@@ -28,10 +28,7 @@ pub(crate) fn run(repository: &Path) -> bool {
     if let Some(binaries) = prepare(repository, compile::cargo_test(repository, &EXCLUDED), &report)
     {
         thread::scope(|scope| {
-            scope.spawn(|| {
-                let mut cargo = compile::cargo_test(repository, &EXCLUDED);
-                report.check("doc tests", || command::run(cargo.args(["--doc", "--quiet"])));
-            });
+            scope.spawn(|| report.check("doc tests", || doc_tests::run(repository, &EXCLUDED)));
             report.step("tests", || {
                 let tests = runner::list(&binaries)?;
                 let unmarked: Vec<&Test<'_>> =
