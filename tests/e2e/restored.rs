@@ -166,17 +166,19 @@ fn a_cluster_from_a_copy_of_the_bucket_does_not_fence_the_original() {
 
 #[test]
 fn a_recovered_directory_gets_what_the_original_has_stored_since() {
-    for changes_rights in [false, true] {
+    for (listeners, changes_rights) in
+        [(&[Admin][..], false), (&[Admin], true), (&[Admin, Peer], true)]
+    {
         let home = TempDir::new().unwrap();
         let url = format!("file://{}/bucket", home.path().display());
-        let builder = Server::builder().listen(&[Admin]).flags(OBEYS_ACLS);
+        let builder = Server::builder().listen(listeners).flags(OBEYS_ACLS);
         let builder = builder.flags(["--objects", &url, "--topic-profile=OBJECT_WAL_SYNC_OBJECT"]);
         let (mut original, mut recovered) = (builder.start(), builder.build());
         original.connect().create_topic("prices", 1, &[]);
         original.await_command(ADD_ACL);
         assert_eq!(append(&original), 0);
         let mut recover = run("recover");
-        recover.args(["--from", &url, "--data"]).arg(recovered.data().unwrap());
+        recover.args(["--force", "--from", &url, "--data"]).arg(recovered.data().unwrap());
         assert!(recover.output().unwrap().status.success());
         match changes_rights {
             true => drop(original.await_command(DELETE_ACL)),
@@ -186,6 +188,9 @@ fn a_recovered_directory_gets_what_the_original_has_stored_since() {
 
         recovered.start_again();
         assert_eq!(recovered.await_command("acl list").contains("mallory"), !changes_rights);
+        eventually("the topic is served", || {
+            recovered.connect().list_offset("prices", 0, EARLIEST).offset == 0
+        });
         assert_eq!(append(&recovered), if changes_rights { 1 } else { 2 });
     }
 }

@@ -22,6 +22,7 @@ use thetis_wal::ownership::{Claimant, ClusterClaims, Identity, OwnershipError, S
 
 use crate::objects::Objects;
 use crate::records::State;
+use crate::recovered::Recovered;
 
 /// How long a node that deletes from the backup relies on a check.
 const TRUSTED_FOR: Duration = Duration::from_secs(8);
@@ -89,11 +90,14 @@ impl CopyCheck {
             .meta
             .upgrade()
             .ok_or_else(|| OwnershipError::unavailable("the node has stopped"))?;
+        // SUBTLE: first, because a shard gets its term before it leaves this list.
+        let recovered = Recovered::read(&*meta).map_err(OwnershipError::unavailable)?;
         let state = State::read(&*meta).map_err(OwnershipError::unavailable)?;
         let part = |shard| -> Arc<dyn MetaStore> {
             Arc::new(ScopedStore::new(meta.clone(), shard_key(shard), None))
         };
-        Ok(state.terms.keys().map(|shard| (*shard, part(*shard))).collect())
+        let unfounded = recovered.in_use().filter(|it| !state.knows(*it));
+        Ok(state.terms.keys().copied().chain(unfounded).map(|shard| (shard, part(shard))).collect())
     }
 
     /// How the bucket relates to the metadata. The first shard stands for all, because a copy has them all.
@@ -121,11 +125,7 @@ impl CopyCheck {
     pub(crate) fn takeover_check(self: &Arc<Self>, objects: Arc<Objects>) -> TakeoverCheck {
         let copies = Arc::clone(self);
         let check = move || {
-            let shards = copies.shards()?;
-            if shards.is_empty() {
-                return Err(OwnershipError::unavailable("the cluster has no shard yet"));
-            }
-            shards.iter().try_for_each(|(shard, meta)| {
+            copies.shards()?.iter().try_for_each(|(shard, meta)| {
                 copies.bucket_of(&objects, *shard, meta)?.check_admission()
             })
         };

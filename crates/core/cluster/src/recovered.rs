@@ -47,6 +47,11 @@ impl Recovered {
         self.0.contains_key(&shard)
     }
 
+    /// Those that were not retired.
+    pub(crate) fn in_use(&self) -> impl Iterator<Item = ShardId> {
+        self.0.iter().filter(|(_, term)| term.retired.is_none()).map(|(shard, _)| *shard)
+    }
+
     /// Whether a node that joins can still become the shard's home.
     pub(crate) fn awaits_home(&self, shard: ShardId, state: &State) -> bool {
         self.has(shard) && shard < FURTHER_SHARDS && state.home(shard).is_none()

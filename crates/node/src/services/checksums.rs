@@ -194,20 +194,16 @@ impl ChecksumService {
     ) -> Result<ChecksumService, Error> {
         let writer = Arc::new(Mutex::new(ChecksumWriter::open(storage, settings, startup)?));
         let has_bucket = settings.objects_url.0.is_some();
-        // Raft's metadata is never restored apart from the nodes' directories.
+        // Without a bucket, Raft's metadata is never restored apart from the nodes' directories.
         let is_raft = storage.clustered().is_some_and(|it| it.external_store().is_none());
-        let port = port.filter(|_| !is_raft);
+        let port = port.filter(|_| has_bucket || !is_raft);
         let recorder = match has_bucket {
             true => Recorder::Claim(storage.clustered().map(Arc::downgrade)),
             false => Recorder::File(Arc::downgrade(&writer)),
         };
         let peers = port.map(|it| it.peers.clone());
         let notices = ChangeNotices::new(storage, peers, recorder);
-        let noticed = match (has_bucket, is_raft) {
-            (false, _) => KindSet::MAX,
-            (true, false) => RARE_KINDS,
-            (true, true) => 0,
-        };
+        let noticed = if has_bucket { RARE_KINDS } else { KindSet::MAX };
         let sender = Arc::downgrade(&notices);
         let observer = move |kinds| {
             if let Some(sender) = sender.upgrade().filter(|_| kinds & noticed != 0) {

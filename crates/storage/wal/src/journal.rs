@@ -35,7 +35,7 @@ pub struct JournalWal {
     /// for every log.
     recovered: Mutex<Vec<RecoveredLog>>,
     suspects: Mutex<Vec<(LogId, Offset)>>,
-    stamp_log: StampLog,
+    stamp_log: Arc<StampLog>,
     /// Set by [`JournalWal::identify`].
     stamps: OnceLock<Stamps>,
 }
@@ -61,7 +61,7 @@ impl JournalWal {
         recovery.damage.iter().for_each(|it| journal.note_damage(it.file.clone(), it.why.clone()));
         let lost = recovery.damage.iter().filter_map(|it| it.lost);
         let suspects = Mutex::new(lost.map(|(log, range)| (LogId(log.0), range.start)).collect());
-        let (stamp_log, stamps) = (StampLog::read(&journal), OnceLock::new());
+        let (stamp_log, stamps) = (Arc::new(StampLog::read(&journal)), OnceLock::new());
         Ok((JournalWal { medium, journal, recovered, suspects, stamp_log, stamps }, recovery))
     }
 

@@ -93,8 +93,10 @@ pub struct Identity {
     opening: u64,
     /// The last stamp of each recent opening in the local journal, oldest first.
     history: Mutex<Vec<Stamp>>,
-    /// The same as this opening found it, if the journal was newer than the metadata.
-    history_at_restore: OnceLock<Vec<Stamp>>,
+    /// That of the local journal. Weak, as `meta` is.
+    stamp_log: OnceLock<Weak<StampLog>>,
+    /// What this opening found in that log, if the journal was newer than the metadata.
+    claims_at_restore: OnceLock<stamp_log::LastClaims>,
 }
 
 impl Identity {
@@ -116,7 +118,8 @@ impl Identity {
             claimant,
             opening,
             history,
-            history_at_restore: OnceLock::new(),
+            stamp_log: OnceLock::new(),
+            claims_at_restore: OnceLock::new(),
         })
     }
 
@@ -151,14 +154,6 @@ impl Identity {
     fn stamp(&self) -> Stamp {
         let own = self.history.lock().last().copied().filter(|it| it.opening == self.opening);
         own.unwrap_or(Stamp { generation: 0, opening: self.opening })
-    }
-
-    /// After a restore of the metadata: the most stamps that one opening has written after that of `stamp`.
-    fn longest_opening_after(&self, stamp: Stamp) -> u64 {
-        let history = self.history_at_restore.get().filter(|_| stamp.generation > 0);
-        let pairs = history.into_iter().flat_map(|it| it.windows(2));
-        let later = pairs.filter(|it| it[0].generation >= stamp.generation);
-        later.map(|it| it[1].generation.saturating_sub(it[0].generation)).max().unwrap_or(0)
     }
 
     /// Whether the local journal has lived through `stamp`, and so is no earlier copy.

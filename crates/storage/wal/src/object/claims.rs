@@ -1,6 +1,7 @@
 //! The claims of a store in its bucket, as numbered objects (docs/formats/ownership.md). `crate::ownership` decides when
 //! they are written.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use thetis_meta::record::RecordKind;
@@ -19,9 +20,12 @@ const SURVEYED: RecordKind = RecordKind { kind: 0x010e, schema: 1 };
 pub(super) const PART: &str = "bucket";
 
 pub(crate) struct BucketClaims {
-    pub(crate) objects: Arc<dyn ObjectStore>,
-    pub(crate) place: Place,
-    pub(crate) meta: Weak<dyn MetaStore>,
+    objects: Arc<dyn ObjectStore>,
+    place: Place,
+    meta: Weak<dyn MetaStore>,
+    /// Set once a listing has shown no claim beyond the expected one. A copy of a bucket that is kept up to date without
+    /// deletions has old claims that lack their successors.
+    has_no_gap: AtomicBool,
 }
 
 impl From<ObjectError> for OwnershipError {
@@ -55,11 +59,15 @@ fn read(objects: &dyn ObjectStore, key: &ObjectKey) -> Result<Option<Claim>, Own
     Claim::decode(&mut payload).map(Some).ok_or_else(|| damaged(&"it has no claim"))
 }
 
+fn newest_key(objects: &dyn ObjectStore) -> Result<Option<ObjectKey>, ObjectError> {
+    let prefix = ObjectKey::new("owner").expect("one short segment");
+    Ok(objects.list(&prefix, None, 1)?.objects.pop().map(|it| it.key))
+}
+
 /// The newest claim, for a store that does not know its number.
 pub(super) fn newest(objects: &dyn ObjectStore) -> Result<Option<Claim>, OwnershipError> {
-    let prefix = ObjectKey::new("owner").expect("one short segment");
-    let Some(first) = objects.list(&prefix, None, 1)?.objects.pop() else { return Ok(None) };
-    let claim = read(objects, &first.key)?;
+    let Some(key) = newest_key(objects)? else { return Ok(None) };
+    let claim = read(objects, &key)?;
     claim
         .map(Some)
         .ok_or_else(|| OwnershipError::unavailable("the bucket's claim is being replaced"))
@@ -75,6 +83,29 @@ pub(super) fn surveyed_until(last: ObjectId) -> Write {
 }
 
 impl BucketClaims {
+    pub(crate) fn new(
+        objects: Arc<dyn ObjectStore>,
+        place: Place,
+        meta: &Arc<dyn MetaStore>,
+    ) -> Self {
+        BucketClaims {
+            objects,
+            place,
+            meta: Arc::downgrade(meta),
+            has_no_gap: AtomicBool::new(false),
+        }
+    }
+
+    /// Whether a gap separates the claim `number` from a newer one. Lists the claims until that is disproved.
+    fn is_before_gap(&self, number: u64) -> Result<bool, OwnershipError> {
+        if self.has_no_gap.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
+        let has_gap = newest_key(&*self.objects)?.is_some_and(|it| it < key(number));
+        self.has_no_gap.store(!has_gap, Ordering::Relaxed);
+        Ok(has_gap)
+    }
+
     fn meta(&self) -> Result<Arc<dyn MetaStore>, OwnershipError> {
         self.meta.upgrade().ok_or_else(|| OwnershipError::unavailable("the store was closed"))
     }
@@ -110,6 +141,7 @@ impl ClaimPlace for BucketClaims {
         if let Some(expected) = expected
             && self.read(expected.number() + 1)?.is_none()
             && let Some(found) = self.read(expected.number())?
+            && !self.is_before_gap(found.number())?
         {
             return Ok(Some(found));
         }

@@ -85,8 +85,7 @@ impl OwnedBucket {
         let Some(place) = objects.place() else {
             return Ok(OwnedBucket { store: objects, identity, owner: None });
         };
-        let meta = Arc::downgrade(&identity.meta()?);
-        let claims = BucketClaims { objects: Arc::clone(&objects), place, meta };
+        let claims = BucketClaims::new(Arc::clone(&objects), place, &identity.meta()?);
         let owner = Arc::new(Owner::new(Arc::clone(&identity), Box::new(claims)));
         let asked = Arc::clone(&owner);
         let store = guard(objects, move |request| match request {

@@ -1,7 +1,7 @@
 //! The ownership of a part that copies of a store can reach too: a bucket or BookKeeper. Owns the decision whether the
 //! store may use the part, and the order of the writes that prove it (invariant OWN-PARTS).
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use thetis_meta::Guard;
@@ -245,13 +245,11 @@ impl Owner {
             found.is_none() && record.confirmed.is_some_and(|it| it.place != self.hash());
         Ok(match standing {
             Standing::Newer(_) | Standing::InUse if is_declared => Behind::Restored,
-            Standing::Newer(_)
-                if found.is_some_and(|it| self.is_older_than_journal(record, it)) =>
-            {
+            Standing::Newer(_) if self.is_older_than_journal(found) => {
                 return Err(OwnershipError::Mismatch(format!(
-                    "the metadata is from a backup, and {} is older than the journal too: the store has run since \
-                     without it. Put the current one back, or name the address that the store used last. If it was only \
-                     unreachable then, or to go on without its newer records, set data.restored to a new name",
+                    "the metadata is from a backup, and {} is older than the journal too. Put the current one back, or \
+                     name the address that the store used last. To go on without its newer records, whose offsets are \
+                     then used again, set data.restored to a new name",
                     self.place.address()
                 )));
             }
@@ -266,11 +264,12 @@ impl Owner {
         })
     }
 
-    /// Whether the part has missed an opening that restored metadata has missed too. Each opening claims its parts.
-    fn is_older_than_journal(&self, record: &ClaimRecord, found: Claim) -> bool {
-        // A start that fails writes one stamp. That excuses only a part that was not restored together with the metadata.
-        let stamps_excused = u64::from(!record.explains(Some(found)));
-        self.identity.longest_opening_after(found.stamp) > stamps_excused
+    /// Whether a part with the claim `found` lacks one that the journal knows. Restored metadata cannot tell.
+    fn is_older_than_journal(&self, found: Option<Claim>) -> bool {
+        let last = self.identity.claims_at_restore.get().and_then(|it| it.get(self.place.part()));
+        last.is_some_and(|&(place, number)| {
+            found.is_none_or(|it| it.place != place || it.number < number)
+        })
     }
 
     /// Whether a recovery has made this store the successor of the holder of `claim`. An original that has started again
@@ -326,9 +325,9 @@ impl Owner {
             {
                 newer()
             }
-            None => Standing::Current,
             Some(claim) if self.is_own(&claim) => Standing::Current,
-            Some(claim) if self.is_older_than_journal(&record, claim) => newer(),
+            _ if self.is_older_than_journal(found) => newer(),
+            None => Standing::Current,
             Some(claim) if self.has_adopted(&record, &claim) => {
                 match self.place.has_grown_since_recovery(&claim)? {
                     true => newer(),
@@ -381,6 +380,9 @@ impl Owner {
         };
         record.write(&*self.identity.meta()?, old, Some(new))?;
         self.complete(&mut record)?;
+        if let Some(log) = self.identity.stamp_log.get().and_then(Weak::upgrade) {
+            log.write_claim(self.place.part(), &new);
+        }
         // What stays is deleted the next time.
         while state.kept_from < new.number && self.place.delete(state.kept_from).is_ok() {
             state.kept_from += 1;

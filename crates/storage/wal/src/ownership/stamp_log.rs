@@ -10,7 +10,7 @@ use thetis_types::{
     AttemptId, Durability, Entry, EntryFormat, Epoch, Head, HeadVersion, Offset, StreamId, thread,
 };
 
-use super::Stamp;
+use super::{Claim, Stamp};
 use crate::{Append, Backoff, LogId, Position, Priority};
 
 /// No stream has this number.
@@ -69,6 +69,12 @@ pub struct Lineage {
     pub starts: Vec<(StreamId, Head)>,
 }
 
+/// The shared parts, and the kinds of the rows that have their last claims.
+const CLAIM_ROWS: [(&str, u8); 2] = [("bucket", 8), ("bookkeeper", 9)];
+
+/// For each shared part, the place and the number of the store's last claim on it.
+pub(super) type LastClaims = BTreeMap<&'static str, (u64, u64)>;
+
 /// What the entries say.
 #[derive(Default)]
 pub(super) struct Contents {
@@ -76,6 +82,7 @@ pub(super) struct Contents {
     pub(super) store: Option<u128>,
     /// The last stamp of each opening, oldest first.
     pub(super) history: Vec<Stamp>,
+    pub(super) claims: LastClaims,
     /// Each with the offset of the entry that first named it, as far as that is known.
     logs: BTreeMap<LogId, (StreamId, Offset)>,
     events: VecDeque<Note>,
@@ -134,12 +141,22 @@ impl StampLog {
     /// Appends the remembered notes, if the journal takes them at once. Otherwise the next stamp has them.
     pub(crate) fn write_notes(&self) {
         let mut contents = self.contents.lock();
-        let stamp = contents.history.last().copied();
-        if let (Some(store), Some(stamp), false) =
-            (contents.store, stamp, contents.unwritten.is_empty())
-        {
+        if !contents.unwritten.is_empty() {
+            self.write_rows(&mut contents);
+        }
+    }
+
+    /// As [`StampLog::write_notes`], for a claim that `part` has stored.
+    pub(super) fn write_claim(&self, part: &'static str, claim: &Claim) {
+        let mut contents = self.contents.lock();
+        contents.claims.insert(part, (claim.place, claim.number));
+        self.write_rows(&mut contents);
+    }
+
+    fn write_rows(&self, contents: &mut Contents) {
+        if let (Some(store), Some(&stamp)) = (contents.store, contents.history.last()) {
             let is_full = contents.base.is_none();
-            let _ = self.try_append(&mut contents, store, stamp, is_full, &mut Backoff::default());
+            let _ = self.try_append(contents, store, stamp, is_full, &mut Backoff::default());
         }
     }
 
@@ -289,7 +306,10 @@ impl Contents {
                     _ = self.add(Note::View(StreamId(view), StreamId(source)), at);
                 }
                 (7, stream, _) => drop(self.add(Note::Sealed(StreamId(stream)), at)),
-                _ => {}
+                (kind, place, number) => {
+                    let part = CLAIM_ROWS.iter().find(|it| it.1 == kind);
+                    self.claims.extend(part.map(|it| (it.0, (place, number))));
+                }
             }
         }
         self.add_stamp(stamp);
@@ -318,6 +338,9 @@ impl Contents {
             rows.extend(self.names.iter().map(|binding| row(Note::Name(*binding))));
         } else {
             rows.extend(self.unwritten.iter().copied().map(row));
+        }
+        for (part, kind) in CLAIM_ROWS {
+            rows.extend(self.claims.get(part).map(|(place, number)| (kind, *place, *number)));
         }
         for (kind, first, second) in rows {
             out.put_u8(kind);

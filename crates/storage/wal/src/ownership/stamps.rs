@@ -89,7 +89,7 @@ impl Stamps {
     /// Checks that `log` belongs to the store of `identity`, and stamps it.
     pub(crate) fn open(
         identity: &Arc<Identity>,
-        log: &StampLog,
+        log: &Arc<StampLog>,
         engine: &'static str,
         expected: Expected,
     ) -> Result<Stamps, OwnershipError> {
@@ -139,8 +139,9 @@ impl Stamps {
         }
         if engine == LOCAL {
             if is_restored {
-                identity.history_at_restore.get_or_init(|| history.clone());
+                let _ = identity.claims_at_restore.set(log.contents.lock().claims.clone());
             }
+            let _ = identity.stamp_log.set(Arc::downgrade(log));
             *identity.history.lock() = history;
         }
         let is_unused = expected == Expected::Unused;

@@ -40,7 +40,7 @@ impl World {
     fn open(&self, meta: &Arc<dyn MetaStore>, claimant: Claimant) -> Owner {
         let identity = Identity::new(meta, self.clock.clone(), self.entropy.clone(), claimant);
         let (objects, place) = (self.bucket.clone(), Place::Bucket("s3://bucket".into()));
-        Owner::new(identity, Box::new(BucketClaims { objects, place, meta: Arc::downgrade(meta) }))
+        Owner::new(identity, Box::new(BucketClaims::new(objects, place, meta)))
     }
 }
 
@@ -190,6 +190,21 @@ fn a_declared_restore_catches_up_with_the_objects_of_an_earlier_release() {
         world.open(&meta, Claimant::at(dir.path(), restored)).admit().unwrap();
         assert_eq!(Behind::read(&*meta).unwrap().is_some(), has_objects && !restored.is_empty());
     }
+}
+
+#[test]
+fn an_old_claim_that_a_copy_of_the_bucket_has_kept_is_not_current() {
+    let world = World::new(1);
+    let meta = world.meta(None);
+    let owner = world.open(&meta, Claimant::default());
+    owner.check().unwrap();
+    let key = ObjectKey::new("owner/fffffffffffffffe.tht").unwrap();
+    let (backup, old) = (world.meta(Some(&meta)), world.bucket.read_up_to(&key, 0..1000).unwrap());
+    (0..2).for_each(|_| proves(&owner).unwrap());
+    world.bucket.create(&key, &[old]).unwrap();
+    let restored = world.open(&backup, Claimant::default());
+    assert!(matches!(restored.standing(), Ok(Standing::Newer(_))) && proves(&restored).is_err());
+    proves(&world.open(&meta, Claimant::default())).unwrap();
 }
 
 #[test]
