@@ -216,6 +216,15 @@ impl Journal {
         self.shared.wait(at.0, level)
     }
 
+    /// [`Journal::wait`] for `disk`, without effect on how the next file is prepared.
+    ///
+    /// # Errors
+    /// As [`Journal::wait`].
+    pub fn flush_bookkeeping(&self, at: Position) -> Result<(), FlushError> {
+        self.shared.process.check()?;
+        self.shared.wait_unasked(at.0, Durability::Disk)
+    }
+
     /// Whether everything before `at` is safe at `level` already. Never blocks.
     #[must_use]
     pub fn reached(&self, at: Position, level: Durability) -> bool {

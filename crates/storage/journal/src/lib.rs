@@ -129,4 +129,5 @@ pub use space::regroup_plan::is_being_regrouped;
 pub use space::regroup_policy::Regrouping;
 pub use space::reserve::{Priority, Space};
 pub use space::unused::release_unused;
+pub use write::append::BOOKKEEPING_LOG;
 pub use write::try_append::Backoff;

@@ -25,6 +25,10 @@ use crate::write::writer::{Next, Writer, frames_bytes_max};
 const TRIM_BYTES_MAX: u64 = (2 * HEADER) as u64;
 /// How long a non-blocking append waits for the lock on its stream's index. The lock is usually held for less.
 const INDEX_WAIT_MAX: Duration = Duration::from_millis(1);
+/// The log in which the journal's owner keeps entries about the others. They say nothing of the durability that its
+/// writers want, so they do not decide how files are prepared.
+pub const BOOKKEEPING_LOG: StreamId = StreamId(0);
+
 /// The sealer is woken when this many evicted windows of mapped files wait to be released.
 const EVICTED_WAKE: usize = 8;
 
@@ -360,6 +364,9 @@ impl Log {
                 writer.put_trim(self.stream.id, before);
             }
             self.put(&mut index, &mut writer, entries, crcs);
+            if self.stream.id != BOOKKEEPING_LOG {
+                writer.records_end = writer.end;
+            }
             return Ok(Some(shared.appended(writer, is_awaited)));
         }
     }

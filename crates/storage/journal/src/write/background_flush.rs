@@ -157,7 +157,7 @@ impl Shared {
                 true => self.options.os_flush_interval,
                 false => self.options.os_flush_interval.min(FULL_FILE_WAIT),
             };
-            let end_before = writer.end;
+            let end_before = writer.records_end;
             if !writer.is_due() {
                 let _ = self.tick.wait_for(&mut writer, interval);
             }
@@ -213,6 +213,25 @@ mod tests {
     use crate::journal::Journal;
     use crate::options::Options;
     use crate::sim::{SimDisk, append_next};
+
+    #[test]
+    fn bookkeeping_asks_for_no_durability() {
+        let journal = Journal::open(Arc::new(SimDisk::new(1)), Options::default()).unwrap().0;
+        let log = journal.log(StreamId(0));
+        let append = || append_next(&log, |_| Bytes::from_static(b"entry")).unwrap();
+        let until = |holds: &dyn Fn(&Writer) -> bool| {
+            while !holds(&journal.shared.writer.lock()) {
+                std::thread::yield_now();
+            }
+        };
+        journal.wait(append(), Durability::Disk).unwrap();
+        until(&|writer| writer.ticker_idle && writer.is_preparer_idle && writer.wanted().is_none());
+        journal.shared.marks.forget_use();
+        let at = append();
+        until(&|writer| writer.durable >= at.0);
+        journal.flush_bookkeeping(append()).unwrap();
+        assert_eq!(journal.shared.marks.used(), None);
+    }
 
     /// Else the next file is mapped, although all appends are at `disk`.
     #[test]

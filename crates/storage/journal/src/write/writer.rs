@@ -145,6 +145,8 @@ pub(crate) struct Writer {
     pub(crate) gather: Gather,
     /// The background flush thread sleeps until the next append.
     pub(crate) ticker_idle: bool,
+    /// Where the last append ends that is not in `BOOKKEEPING_LOG`.
+    pub(crate) records_end: u64,
 
     pub(crate) checks: CheckSchedule,
     pub(crate) poisoned: Option<Arc<str>>,
@@ -205,6 +207,7 @@ impl Writer {
             loop_turn: None,
             gather: Gather::default(),
             ticker_idle: false,
+            records_end: 0,
             checks: CheckSchedule::default(),
             poisoned: None,
             halted: None,

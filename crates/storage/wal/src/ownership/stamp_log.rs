@@ -14,7 +14,7 @@ use super::{Claim, Stamp};
 use crate::{Append, Backoff, LogId, Position, Priority};
 
 /// No stream has this number.
-pub(crate) const STAMP_LOG: StreamId = StreamId(0);
+pub(crate) const STAMP_LOG: StreamId = thetis_journal::BOOKKEEPING_LOG;
 
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 41;
@@ -175,7 +175,7 @@ impl StampLog {
             if let Some(at) = self.try_append(&mut contents, store, stamp, is_full, &mut backoff)? {
                 let (base, end) = (contents.base, self.end());
                 drop(contents);
-                self.journal().wait(at, Durability::Disk)?;
+                self.journal().flush_bookkeeping(at)?;
                 self.log.trim(base.unwrap_or_default());
                 return Ok(end);
             }
