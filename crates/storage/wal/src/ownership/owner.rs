@@ -14,6 +14,9 @@ use super::{Behind, Claim, Identity, OwnershipError, hash};
 /// How long a check or a proof of ownership is relied on.
 const TRUSTED_FOR: Duration = Duration::from_secs(8);
 
+/// How often a restore tries to take a part whose holder still runs, and advances its claim.
+const TAKEOVER_ATTEMPTS_MAX: usize = 10;
+
 /// Where a part keeps its claim. Every call may be repeated after an error.
 pub trait ClaimPlace: Send + Sync {
     /// The kind of part, in the key of its metadata record.
@@ -138,16 +141,37 @@ impl Owner {
     /// The part is not the store's, or did not respond. Nothing in it was changed.
     pub fn admit(&self) -> Result<(), OwnershipError> {
         let mut state = self.state.lock();
-        let (standing, mut record, found) = self.compare()?;
-        if standing == Standing::Current {
-            // The journal may have shown what this part does not.
-            if Behind::read(&*self.identity.meta()?)? == Some(Behind::Restored) {
-                self.identity.claimant.catch_up_cluster()?;
+        for _ in 0..TAKEOVER_ATTEMPTS_MAX {
+            let (standing, record, found) = self.compare()?;
+            if standing == Standing::Current {
+                // The journal may have shown what this part does not.
+                if Behind::read(&*self.identity.meta()?)? == Some(Behind::Restored) {
+                    self.identity.claimant.catch_up_cluster()?;
+                }
+                state.record = Some(record);
+                return Ok(());
             }
-            state.record = Some(record);
-            return Ok(());
+            let behind = self.judge(&standing, &record, found)?;
+            state.record = Some(self.adopt(record, found, behind)?);
+            match self.advance(&mut state, true) {
+                // Another claim came first, and is judged in its turn.
+                Err(OwnershipError::Mismatch(_)) => {}
+                outcome => return outcome,
+            }
         }
-        let behind = self.judge(&standing, &record, found)?;
+        Err(OwnershipError::Mismatch(format!(
+            "{} was not taken over, because another copy of this store keeps claiming it. Stop that copy, and start again",
+            self.place.address()
+        )))
+    }
+
+    /// Records that the metadata has to catch up, and that the store's next claim follows `found`.
+    fn adopt(
+        &self,
+        mut record: ClaimRecord,
+        found: Option<Claim>,
+        behind: Behind,
+    ) -> Result<ClaimRecord, OwnershipError> {
         tracing::warn!(part = self.place.address(), "the metadata catches up");
         if behind == Behind::Restored {
             self.identity.claimant.catch_up_cluster()?;
@@ -156,9 +180,7 @@ impl Owner {
         behind.write(&*meta)?;
         record.origin = found.map_or(ClaimOrigin::Own, |_| ClaimOrigin::Adopted);
         record.write(&*meta, found, None)?;
-        drop(meta);
-        state.record = Some(record);
-        self.advance(&mut state, true)
+        Ok(record)
     }
 
     /// Call before anything is added to the part. Takes the claim if this opening lacks it, and otherwise rereads it

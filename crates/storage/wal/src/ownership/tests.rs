@@ -1,6 +1,7 @@
 //! Claims on a bucket that loses requests and responses, under stores that crash and are copied.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicIsize, Ordering};
 
 use thetis_meta::{KeyRange, MemoryStore, pages, write_all};
 use thetis_object::faults::{FaultRates, FaultyObjects};
@@ -127,6 +128,34 @@ fn a_copy_goes_on_after_a_shutdown_or_once_for_each_declared_restore() {
     restored.release().unwrap();
     world.open(&early, at(1, "june-9")).check().unwrap();
     assert!(refusal(world.open(&with_first_name, at(2, "may-4"))).contains("data.restored"));
+}
+
+/// Lets the original advance its claim between a restore's comparison and its write, for a number of times.
+struct BusyOriginal(Owner, AtomicIsize);
+
+impl ClusterClaims for BusyOriginal {
+    fn may_be_copy(&self) -> bool {
+        true
+    }
+
+    fn catch_up(&self) -> Result<(), OwnershipError> {
+        if self.1.fetch_sub(1, Ordering::Relaxed) > 0 { proves(&self.0) } else { Ok(()) }
+    }
+}
+
+#[test]
+fn a_declared_restore_tries_again_if_the_original_claims_first() {
+    for (claims, is_replaced) in [(3, true), (isize::MAX, false)] {
+        let world = World::new(1);
+        let [first, second] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let meta = world.meta(None);
+        let original = world.open(&meta, Claimant::at(first.path(), ""));
+        original.check().unwrap();
+        let original = Arc::new(BusyOriginal(original, claims.into()));
+        let claimant = Claimant::at(second.path(), "may-4").of_node(1, original.clone());
+        assert_eq!(world.open(&world.meta(Some(&meta)), claimant).admit().is_ok(), is_replaced);
+        assert_eq!(proves(&original.0).is_err(), is_replaced);
+    }
 }
 
 #[test]
