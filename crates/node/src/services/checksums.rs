@@ -21,7 +21,7 @@ use thetis_types::jobs::{self, Job};
 use tokio::sync::Notify;
 
 use self::file::ChecksumFile;
-use self::notice::{ChangeNotices, Recorder};
+use self::notice::{ChangeEvidence, ChangeNotices};
 use crate::Error;
 use crate::config::settings::Settings;
 use crate::port::NodePort;
@@ -197,12 +197,12 @@ impl ChecksumService {
         // Without a bucket, Raft's metadata is never restored apart from the nodes' directories.
         let is_raft = storage.clustered().is_some_and(|it| it.external_store().is_none());
         let port = port.filter(|_| has_bucket || !is_raft);
-        let recorder = match has_bucket {
-            true => Recorder::Claim(storage.clustered().map(Arc::downgrade)),
-            false => Recorder::File(Arc::downgrade(&writer)),
+        let evidence = match has_bucket {
+            true => ChangeEvidence::Claim(storage.clustered().map(Arc::downgrade)),
+            false => ChangeEvidence::File(Arc::downgrade(&writer)),
         };
         let peers = port.map(|it| it.peers.clone());
-        let notices = ChangeNotices::new(storage, peers, recorder);
+        let notices = ChangeNotices::new(storage, peers, evidence);
         let noticed = if has_bucket { RARE_KINDS } else { KindSet::MAX };
         let sender = Arc::downgrade(&notices);
         let observer = move |kinds| {

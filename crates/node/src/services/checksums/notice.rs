@@ -33,7 +33,7 @@ const CONNECTIONS_MAX: usize = 4_096;
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Where a node makes it durable that the metadata has changed.
-pub(super) enum Recorder {
+pub(super) enum ChangeEvidence {
     File(Weak<Mutex<ChecksumWriter>>),
     /// The bucket has the change, so a start need only notice that the metadata is older. One node does that for all.
     Claim(Option<Weak<Clustered>>),
@@ -45,7 +45,7 @@ pub(super) struct ChangeNotices {
     /// `None` if no other node has to know.
     peers: Option<Peers>,
     runtime: Handle,
-    recorder: Recorder,
+    evidence: ChangeEvidence,
     /// Held while a notice is recorded, so that a stalled disk or bucket occupies one thread.
     recording: Arc<tokio::sync::Mutex<()>>,
     /// The kinds of the notices that wait for that lock. One write serves them all.
@@ -55,13 +55,17 @@ pub(super) struct ChangeNotices {
 }
 
 impl ChangeNotices {
-    pub(super) fn new(storage: &Storage, peers: Option<Peers>, recorder: Recorder) -> Arc<Self> {
+    pub(super) fn new(
+        storage: &Storage,
+        peers: Option<Peers>,
+        evidence: ChangeEvidence,
+    ) -> Arc<Self> {
         Arc::new(ChangeNotices {
             catalog: Arc::downgrade(storage.catalog()),
             me: storage.node().unsigned_abs(),
             peers,
             runtime: Handle::current(),
-            recorder,
+            evidence,
             recording: Arc::default(),
             waiting: AtomicU64::new(0),
             slow: Mutex::default(),
@@ -73,7 +77,7 @@ impl ChangeNotices {
         let Some(catalog) = self.catalog.upgrade() else { return };
         let view = catalog.view();
         let is_other = |node: &u32| *node != self.me && self.peers.is_some();
-        if let Recorder::File(_) = self.recorder {
+        if let ChangeEvidence::File(_) = self.evidence {
             self.record_here(kinds);
             self.tell_each(view.nodes.keys().copied().filter(is_other).collect(), kinds);
             return;
@@ -101,6 +105,10 @@ impl ChangeNotices {
                     }
                     Err(_) if notices.slow.lock().insert(node) => {
                         drop(report);
+                        tracing::warn!(
+                            node,
+                            "changes no longer wait for a slow node to record them"
+                        );
                         // It fails at once when the node has left the cluster.
                         while tell().await.is_err() {}
                         notices.slow.lock().remove(&node);
@@ -125,11 +133,11 @@ impl ChangeNotices {
 
     /// Blocks.
     fn record_here(&self, kinds: KindSet) {
-        match &self.recorder {
-            Recorder::File(writer) => {
+        match &self.evidence {
+            ChangeEvidence::File(writer) => {
                 writer.upgrade().iter().for_each(|it| it.lock().note_change(kinds))
             }
-            Recorder::Claim(node) => {
+            ChangeEvidence::Claim(node) => {
                 if self.catalog.upgrade().is_some_and(|it| !advance_first_generation(&it))
                     && let Some(node) = node.as_ref().and_then(Weak::upgrade)
                     && let Err(error) = node.cluster().renew_first_claim()
