@@ -311,6 +311,34 @@ fn every_node_knows_of_a_change_of_rights_just_before_a_crash() {
     }
 }
 
+#[test]
+#[ignore = "ci: etcd"]
+fn a_paused_node_does_not_stop_changes_of_rights() {
+    let etcd = Etcd::start();
+    let builder = Server::builder().listen(&[Admin, Peer]).flags(OBEYS_ACLS);
+    let builder = builder.flags([format!("--metadata={}", etcd.url())]);
+    let cluster = Cluster::start((0..3).map(|_| builder.build()).collect());
+    cluster[2].signal("STOP");
+    cluster[0].await_command(ADD_ACL);
+    assert!(cluster[0].await_command("acl list").contains("mallory"));
+}
+
+#[test]
+#[ignore = "ci: etcd"]
+fn shards_that_no_node_has_open_do_not_count_as_backed_up() {
+    let (bucket, etcd) = (TempDir::new().unwrap(), Etcd::start());
+    let builder = Server::builder().listen(&[Admin, Peer]).flags([
+        format!("--metadata={}", etcd.url()),
+        format!("--objects=file://{}", bucket.path().display()),
+    ]);
+    let mut cluster = Cluster::start((0..3).map(|_| builder.build()).collect());
+    cluster.await_balance();
+    let lag = |node: &Server| node.metric("thetis_materialize_lag_records");
+    eventually("no node has a lag", || cluster.iter().all(|it| lag(it) == 0.0));
+    cluster[1..].iter_mut().for_each(|it| it.stop(Stop::Kill));
+    eventually("the lost shards count", || such_that(lag(&cluster[0]), |it| *it >= 1.0));
+}
+
 fn restore_etcd(etcd: &mut Etcd, snapshot: &Path) {
     etcd.stop();
     fs::remove_dir_all(etcd.data()).unwrap();

@@ -189,10 +189,13 @@ impl Storage {
 
     /// Adds the metrics of all that is stored, added up over shards.
     pub(crate) fn measure(&self, into: &mut Samples) {
+        let stores = self.catalog().stores();
         if let Storage::Clustered(node) = self {
             node.measure(into);
+            let shards = Vec::from_iter(stores.iter().map(|it| it.limits().shard));
+            node.cluster().measure_unknown_lag(&shards, into);
         }
-        for store in self.catalog().stores() {
+        for store in stores {
             let mut samples = Samples::default();
             store.measure(&mut samples);
             for sample in samples.0 {
@@ -200,7 +203,9 @@ impl Storage {
                     other.family == sample.family && other.labels == sample.labels
                 };
                 match into.0.iter_mut().find(is_same) {
-                    Some(other) => other.figure = sum(&other.figure, &sample.figure),
+                    Some(other) => {
+                        other.figure = combine(sample.family, &other.figure, &sample.figure)
+                    }
                     None => into.0.push(sample),
                 }
             }
@@ -227,8 +232,12 @@ pub fn forget_origin(data: &Path) -> Result<(), Error> {
     if Origin::read(data)?.is_some() { Origin::remove(data) } else { Ok(()) }
 }
 
-fn sum(one: &Figure, other: &Figure) -> Figure {
+/// The figure of two shards together.
+fn combine(family: &str, one: &Figure, other: &Figure) -> Figure {
     match (one, other) {
+        (Figure::Gauge(one), Figure::Gauge(other)) if family.contains("_highest_") => {
+            Figure::Gauge(one.max(*other))
+        }
         (Figure::Counter(one), Figure::Counter(other)) => Figure::Counter(one + other),
         (Figure::Gauge(one), Figure::Gauge(other)) => Figure::Gauge(one + other),
         (Figure::Latency(one), Figure::Latency(other)) => {
@@ -237,5 +246,17 @@ fn sum(one: &Figure, other: &Figure) -> Figure {
             Figure::Latency(LatencySnapshot { buckets, sum_us: one.sum_us + other.sum_us })
         }
         (one, _) => one.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_highest_lag_of_two_shards_is_not_their_sum() {
+        let of = |family| combine(family, &Figure::Gauge(2.0), &Figure::Gauge(3.0));
+        assert_eq!(of("materialize_lag_highest_seconds"), Figure::Gauge(3.0));
+        assert_eq!(of("materialize_lag_records"), Figure::Gauge(5.0));
     }
 }

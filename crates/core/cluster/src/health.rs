@@ -217,6 +217,21 @@ impl Cluster {
         self.measure_balance(into);
     }
 
+    /// Adds a lag for the shards that no node measures, as during a handover: a sum of 0 must mean that the bucket has all
+    /// records. `measured` are the shards that this node has just measured.
+    pub fn measure_unknown_lag(&self, measured: &[ShardId], into: &mut Samples) {
+        if self.node.objects.is_none() {
+            return;
+        }
+        let state = Arc::clone(&self.node.seen.lock().0);
+        // A leader reports a status only after it has opened its shard.
+        let is_open_elsewhere =
+            |shard| state.leader(shard) != Some(self.node.me) && state.status(shard).is_some();
+        let unknown =
+            state.terms.keys().filter(|it| !measured.contains(it) && !is_open_elsewhere(**it));
+        thetis_stream::measure_lag_records(unknown.count() as u64, into);
+    }
+
     fn opening_fault(&self, shard: ShardId) -> Option<Fault> {
         let since = *self.node.unopened.0.lock().get(&shard)?;
         let age = self.node.environment.clock.monotonic().saturating_sub(since);

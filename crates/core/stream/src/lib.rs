@@ -63,8 +63,8 @@ pub use signal::{Listener, Signal};
 pub use state::Session;
 pub use store::{
     Limits, Medium, NewStream, NextPart, OpenError, OpenReport, RestoreHold, Store, StreamSpec,
-    earlier_parts, erase_streams, has_streams, part_record, plan_elsewhere, reserve_parts,
-    was_opened,
+    earlier_parts, erase_streams, has_streams, measure_lag_records, part_record, plan_elsewhere,
+    reserve_parts, was_opened,
 };
 pub use thetis_wal::ownership::{NAMES_MAX, NameBinding, Note, hash};
 pub use thetis_wal::reference::{Origin, Reference, Resolver};

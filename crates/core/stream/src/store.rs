@@ -57,6 +57,7 @@ pub use catch_up::was_opened;
 pub use create::{NewStream, StreamSpec, plan_elsewhere};
 pub use erase::{erase_streams, has_streams};
 use load::Unloaded;
+pub use metrics::measure_lag_records;
 use outcomes::Outcomes;
 pub use parts::{NextPart, earlier_parts, part_record, reserve_parts};
 pub use restore_hold::RestoreHold;

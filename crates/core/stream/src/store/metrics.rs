@@ -35,8 +35,7 @@ impl Store {
             records += lag.records;
             bytes += lag.bytes;
         }
-        let help = "Committed records that are not in objects yet, of all streams that are copied";
-        into.gauge("materialize_lag_records", help, records);
+        measure_lag_records(records, into);
         into.gauge("materialize_lag_bytes", "Committed bytes that are not in objects yet", bytes);
         let help = "Largest number of records of one stream that are not in objects yet";
         into.gauge("materialize_lag_highest_records", help, highest.records);
@@ -45,4 +44,10 @@ impl Store {
         let help = "Time since the oldest record that is not in objects was committed";
         into.gauge("materialize_lag_highest_seconds", help, highest.age.as_secs());
     }
+}
+
+/// Adds the metric that operators watch before they copy a bucket.
+pub fn measure_lag_records(records: u64, into: &mut Samples) {
+    let help = "Committed records that are not in objects yet, plus 1 for each shard that no node has open";
+    into.gauge("materialize_lag_records", help, records);
 }
