@@ -7,6 +7,7 @@ use std::path::Path;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use thetis_kafka::wire::LATEST_TIMESTAMP;
+use thetis_types::map_of;
 
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};
@@ -494,7 +495,7 @@ fn delete(config: Option<&Path>, args: &DeleteArgs) -> Result<Exit, Failure> {
             client.delete_group(&group)?;
         }
         let all = committed.into_iter().map(|(topic, has)| (topic, has.into_keys().collect()));
-        return show_deleted(args, &all.collect());
+        return show_deleted(args, &map_of(all));
     }
     let mut offsets = BTreeMap::new();
     for (topic, named) in selected(&args.group, &committed, &args.topic)? {

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use thetis_admin::api::links::{LinkComparisons, LinkDeleted, LinkPlan, LinkStatus};
 use thetis_node::config::value::wait;
+use thetis_types::ColdSort;
 
 use self::settings::SettingArgs;
 use crate::admin::{AdminArgs, Method, segment};
@@ -249,7 +250,7 @@ fn verify(config: Option<&Path>, link: &NamedArgs) -> Result<Exit, Failure> {
             break;
         }
     }
-    done.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    done.cold_sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     if link.request.json { output::json(&done) } else { show::comparisons(&done) }?;
     Ok(if done.iter().all(|it| it.difference.is_none()) { Exit::Done } else { Exit::Damaged })
 }

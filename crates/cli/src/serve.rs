@@ -21,6 +21,7 @@ use thetis_node::Process;
 use thetis_node::config::settings::Settings;
 use thetis_node::config::value::LogFormat;
 use thetis_node::config::{Config, unknown_variables};
+use thetis_types::map_of;
 
 use crate::apply::{self, StateFile};
 use crate::exit::{Exit, Failure};
@@ -195,11 +196,7 @@ fn announce(settings: &Settings, facts: &Facts, json: bool) -> Result<(), Failur
             ready: true,
             kafka: facts.kafka.to_string(),
             advertised: facts.advertised.to_string(),
-            listeners: facts
-                .listeners
-                .iter()
-                .map(|(name, at)| (&name[..], at.to_string()))
-                .collect(),
+            listeners: map_of(facts.listeners.iter().map(|(name, at)| (&name[..], at.to_string()))),
             text: facts.text.map(|at| at.to_string()),
             pulsar: &facts.pulsar,
             admin: facts.admin.map(|at| at.to_string()),

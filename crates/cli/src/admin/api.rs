@@ -57,11 +57,15 @@ impl Node {
         query: &[(&str, String)],
         body: Option<Value>,
     ) -> Result<T, Failure> {
-        let mut path = format!("{PREFIX}{path}");
-        for (index, (key, value)) in query.iter().enumerate() {
-            let separator = if index == 0 { '?' } else { '&' };
-            path += &format!("{separator}{key}={}", escaped(value));
-        }
-        self.request(&Request { method, path: &path, body }, 0)
+        self.request(&Request { method, path: &path_with_query(path, query), body }, 0)
     }
+}
+
+fn path_with_query(path: &str, query: &[(&str, String)]) -> String {
+    let mut path = format!("{PREFIX}{path}");
+    for (index, (key, value)) in query.iter().enumerate() {
+        let separator = if index == 0 { '?' } else { '&' };
+        path += &format!("{separator}{key}={}", escaped(value));
+    }
+    path
 }

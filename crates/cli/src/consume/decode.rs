@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use thetis_admin::api::PAGE_ITEMS_MAX;
 use thetis_admin::api::records::{PREVIEW_BYTES_MAX, Preview, Record, RecordPage};
+use thetis_types::map_of;
 
 use crate::admin::{Node, segment};
 use crate::exit::Failure;
@@ -41,7 +42,7 @@ fn page_from(node: &Node, first: &Fetched, count: usize) -> Result<BTreeMap<u64,
     ];
     let page: RecordPage =
         node.api_get(&format!("/topics/{}/records", segment(&first.topic)), &query)?;
-    Ok(page.items.into_iter().map(|it| (it.offset, it)).collect())
+    Ok(map_of(page.items.into_iter().map(|it| (it.offset, it))))
 }
 
 fn replace(node: &Node, fetched: &mut Fetched, shown: Record) -> Result<(), Failure> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{Arg, Command};
+use thetis_types::ColdSort;
 
 const HEAD: &str = "\
 # Commands
@@ -70,7 +71,7 @@ fn is_setting(argument: &Arg) -> bool {
 fn entries(command: &Command, connections: &[Connection]) -> Vec<Entry> {
     let mut arguments = Vec::from_iter(command.get_arguments());
     arguments.retain(|it| !it.is_hide_set() && !is_setting(it) && it.get_id() != "help");
-    arguments.sort_by_key(|argument| !argument.is_positional());
+    arguments.cold_sort_by_key(|argument| !argument.is_positional());
     let mut entries = Vec::from_iter(arguments.into_iter().map(entry));
     for Connection { options, link } in connections {
         if options.iter().all(|it| entries.contains(it)) {

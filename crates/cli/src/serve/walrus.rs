@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::{CommandFactory as _, Parser};
 use thetis_node::config::value::Address;
 use thetis_node::config::{Config, Origin, Preset};
+use thetis_types::map_of;
 
 use crate::exit::{Exit, Failure};
 
@@ -73,7 +74,7 @@ pub(crate) fn begins_with(first: &OsStr) -> bool {
 pub(crate) fn run(args: &WalrusArgs) -> Result<Exit, Failure> {
     let text = |it: &OsStr| it.to_string_lossy().into_owned();
     let variables = std::env::vars_os().map(|(name, value)| (text(&name), text(&value)));
-    let (presets, mut warnings) = presets(&variables.collect())?;
+    let (presets, mut warnings) = presets(&map_of(variables))?;
     check_no_walrus_data(&args.directory())?;
     let mut flags = args.flags();
     let config = Config::load_over(presets.clone(), None, &flags)?;

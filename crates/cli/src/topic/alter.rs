@@ -82,7 +82,7 @@ pub(super) fn run(config: Option<&Path>, args: &AlterArgs) -> Result<Exit, Failu
             topic: &args.name,
             change: "altered",
             partitions: args.partitions,
-            settings: changes.iter().map(|it| (&*it.name, it.value.as_deref())).collect(),
+            settings: map_of(changes.iter().map(|it| (&*it.name, it.value.as_deref()))),
             records: None,
             dry_run: args.dry_run,
         }])?;

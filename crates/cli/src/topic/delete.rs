@@ -7,6 +7,7 @@ use clap::Args;
 use serde::Serialize;
 use thetis_catalog::CatalogError;
 use thetis_catalog::config::PROTECTED;
+use thetis_types::map_of;
 
 use super::{Changed, unchanged};
 use crate::exit::{Exit, Failure};
@@ -86,7 +87,7 @@ pub(super) fn trim(config: Option<&Path>, args: &TrimArgs) -> Result<Exit, Failu
     };
     let positions = client.positions(&topic, &wanted, args.before.0)?;
     args.before.confirm([&positions])?;
-    let offsets = positions.iter().map(|(partition, place)| (*partition, place.next)).collect();
+    let offsets = map_of(positions.iter().map(|(partition, place)| (*partition, place.next)));
     let starts =
         if args.dry_run { BTreeMap::new() } else { client.trim_topic(&topic, &offsets)? };
     let rows = positions.iter().map(|(partition, place)| Trimmed {

@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 use thetis_admin::{DamagedFile, OtherNode, Verified};
+use thetis_types::ColdSort;
 
 use crate::admin::Node;
 use crate::exit::{Exit, Failure};
@@ -39,7 +40,7 @@ pub(super) fn run(first: &Node, is_json: bool) -> Result<Exit, Failure> {
             Err(why) => unverified.push((other.node, why)),
         }
     }
-    nodes.sort_by_key(|it| it.node);
+    nodes.cold_sort_by_key(|it| it.node);
     let incomplete = nodes.iter().filter(|it| it.is_incomplete).filter_map(|it| it.node);
     unverified.extend(incomplete.map(|node| (node, "a shard has no leader".to_owned())));
     let is_damaged = nodes.iter().any(|it| !it.damaged.is_empty());

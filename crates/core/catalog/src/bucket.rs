@@ -30,6 +30,7 @@ mod tail;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use thetis_types::ColdSort;
 use thetis_types::thread::{self, each};
 
 use thetis_object::envelope::Envelope;
@@ -241,7 +242,7 @@ pub fn topics(objects: &dyn ObjectStore) -> Result<(Vec<TopicRecord>, Vec<Flawed
             Err(why) => flawed.push((name.key(), why)),
         }
     }
-    topics.sort_by(|one, other| one.name.cmp(&other.name));
+    topics.cold_sort_by(|one, other| one.name.cmp(&other.name));
     Ok((topics, flawed))
 }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Component, Key, KeyRange, PAGE_ITEMS_MAX, Write, write_all};
-use thetis_types::{ShardId, StreamId, planted, thread};
+use thetis_types::{ShardId, StreamId, map_of, planted, set_of, thread};
 
 use crate::{Catalog, CatalogError, Level, Topic, TopicId};
 
@@ -125,7 +125,7 @@ impl Catalog {
     /// The shards that have yet to confirm the deletion of a topic.
     pub(crate) fn closing_shards(&self) -> Result<BTreeSet<ShardId>, CatalogError> {
         let deleted = self.requests()?.into_iter().filter(|it| self.get_by_id(it.topic).is_none());
-        Ok(deleted.map(|request| request.stream.shard()).collect())
+        Ok(set_of(deleted.map(|request| request.stream.shard())))
     }
 
     /// Which of these deleted topics may still take records.
@@ -137,7 +137,7 @@ impl Catalog {
             return Ok(Unconfirmed::new());
         }
         let theirs = self.requests()?.into_iter().filter(|it| topics.contains(&it.topic));
-        let mut unconfirmed: Unconfirmed = theirs.map(|it| (it.topic, it.stream.shard())).collect();
+        let mut unconfirmed: Unconfirmed = map_of(theirs.map(|it| (it.topic, it.stream.shard())));
         if !planted("move: a deletion does not wait for places") {
             unconfirmed.extend(self.placed(topics)?);
         }
@@ -152,7 +152,7 @@ impl Catalog {
         while !left.is_empty() && clock.monotonic() < deadline {
             thread::sleep(pause);
             pause = (2 * pause).min(LOOK_PAUSE_MAX);
-            match self.unconfirmed(&left.keys().copied().collect()) {
+            match self.unconfirmed(&set_of(left.keys().copied())) {
                 Ok(now) => left = now,
                 Err(error) => {
                     tracing::debug!(%error, "could not read the confirmations of a deletion")

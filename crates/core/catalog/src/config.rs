@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use thetis_types::spelling::nearest;
-use thetis_types::{Durability, Profile};
+use thetis_types::{Durability, Profile, map_of};
 
 use self::Allowed::{APlaceholder, AProfile, AtLeast, Between, Fraction, OneOf, SomeOf};
 pub use self::table::{
@@ -180,13 +180,13 @@ impl Defaults {
         let differs = |(name, value): &(String, String)| {
             ConfigKey::find(name).is_some_and(|key| key.default != value)
         };
-        let set = values.into_iter().filter(differs).collect();
+        let set = map_of(values.into_iter().filter(differs));
         Ok(Defaults(Arc::new(Values::new(set, &BTreeMap::new()))))
     }
 
     /// These defaults, overridden by `values`.
     pub(crate) fn with(&self, values: &BTreeMap<String, String>) -> Result<Defaults, CatalogError> {
-        Defaults::new(self.0.set.clone().into_iter().chain(values.clone()).collect())
+        Defaults::new(map_of(self.0.set.clone().into_iter().chain(values.clone())))
     }
 
     /// The settings of a topic that sets nothing.

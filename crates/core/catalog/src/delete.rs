@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use thetis_meta::{Condition, Key, KeyRange, MetaError, PAGE_ITEMS_MAX, Version, Write, write_all};
 use thetis_types::sync::MutexGuard;
-use thetis_types::{jobs, planted, set_of, thread};
+use thetis_types::{jobs, map_of, planted, set_of, thread};
 
 use crate::closing::Unconfirmed;
 use crate::deletion::{After, DeletionRecord, Unfinished, deletions_key};
@@ -145,8 +145,8 @@ impl Catalog {
             let first_shard = |it: &Arc<Topic>| {
                 Some((it.id, self.shards.places.shard_of(it.partitions.first()?.id())))
             };
-            unconfirmed = self
-                .await_confirmations(outcomes.iter().flatten().filter_map(first_shard).collect());
+            unconfirmed =
+                self.await_confirmations(map_of(outcomes.iter().flatten().filter_map(first_shard)));
         } else if self.is_clustered() && outcomes.iter().any(Result::is_ok) {
             thread::sleep(FOLLOWED_WITHIN);
         }
@@ -427,10 +427,10 @@ impl Catalog {
         }
         let act = self.acts.lock();
         let left = self.unfinished_of(names)?;
-        Ok((act, left.into_iter().map(|it| it.record.topic.name).collect()))
+        Ok((act, set_of(left.into_iter().map(|it| it.record.topic.name))))
     }
 }
 
 fn ids_of(deletions: &[Unfinished]) -> BTreeSet<TopicId> {
-    deletions.iter().map(|it| it.record.topic.id).collect()
+    set_of(deletions.iter().map(|it| it.record.topic.id))
 }

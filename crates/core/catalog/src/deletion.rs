@@ -9,7 +9,7 @@ use thetis_meta::record::RecordKind;
 use thetis_meta::{
     Component, Guard, Item, Key, KeyRange, MetaError, MetaStore, Version, Write, write_all,
 };
-use thetis_types::{StreamId, map_of};
+use thetis_types::{ColdSort, StreamId, map_of, set_of};
 
 use crate::record::{open_json, seal_json, topic_key};
 use crate::{Catalog, CatalogError, KeptTopic, TopicId, TopicRecord};
@@ -89,7 +89,7 @@ pub struct Deletion {
 
 impl Deletion {
     pub(crate) fn new(catalog: &Catalog, mut topics: Vec<Unfinished>) -> Deletion {
-        topics.sort_by(|one, other| one.record.topic.name.cmp(&other.record.topic.name));
+        topics.cold_sort_by(|one, other| one.record.topic.name.cmp(&other.record.topic.name));
         let records = topics.iter().map(|it| &it.record.topic);
         let kept = map_of(
             records.clone().filter_map(|it| Some((it.id, catalog.kept_topic(&it.name, it.id)?))),
@@ -98,7 +98,7 @@ impl Deletion {
         Deletion {
             meta: catalog.environment().meta.clone(),
             is_clustered: catalog.is_clustered(),
-            streams: streams.copied().map(StreamId).collect(),
+            streams: set_of(streams.copied().map(StreamId)),
             topics,
             kept,
         }
@@ -136,7 +136,7 @@ impl Deletion {
         {
             return Ok(names.collect());
         }
-        let taken = self.existing(&names.clone().map(topic_key).collect())?;
+        let taken = self.existing(&set_of(names.clone().map(topic_key)))?;
         Ok(names.filter(|name| !taken.contains(&topic_key(name))).collect())
     }
 

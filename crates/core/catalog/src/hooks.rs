@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Component, Key, KeyRange, MetaError, PAGE_ITEMS_MAX, Write};
 use thetis_stream::Stream;
+use thetis_types::set_of;
 
 use crate::{Catalog, CatalogError, Deletion, KeptTopic, RetentionPolicies, Topic};
 
@@ -155,6 +156,6 @@ impl Catalog {
             Some(Component::Text(name)) => Some(name),
             _ => None,
         });
-        Ok(stored.chain(self.hooks().iter().map(|hooks| hooks.name().to_owned())).collect())
+        Ok(set_of(stored.chain(self.hooks().iter().map(|hooks| hooks.name().to_owned()))))
     }
 }

@@ -14,7 +14,7 @@ use thetis_meta::{
 };
 use thetis_stream::{Medium, Stream};
 use thetis_types::sync::Mutex;
-use thetis_types::{Offset, map_of};
+use thetis_types::{ColdSort, Offset, map_of};
 
 use crate::{Catalog, Topic, TopicId};
 
@@ -135,7 +135,7 @@ impl Stored {
             all.insert(key(loss), Loss { records, ..loss.clone() });
         }
         self.losses.extend(all.into_values());
-        self.losses.sort_by_key(|it| Reverse(it.records));
+        self.losses.cold_sort_by_key(|it| Reverse(it.records));
         let mut bytes = 0;
         self.losses.retain(|it| {
             bytes += LOSS_BYTES + it.name.escape_default().count();
@@ -202,7 +202,7 @@ impl Catalog {
             }
         }
         let mut sums = Vec::from_iter(sums);
-        sums.sort_by_key(|(_, (records, _))| Reverse(*records));
+        sums.cold_sort_by_key(|(_, (records, _))| Reverse(*records));
         for ((topic, kind, reader), (records, cause)) in sums.iter().take(LOGGED_MAX) {
             tracing::warn!(topic, kind, reader, records, cause, "unread records were deleted");
         }

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use thetis_stream::Stream;
+use thetis_types::ColdSort;
 use thetis_types::account::Charge;
 
 /// Producers of one partition, idle or not.
@@ -54,7 +55,7 @@ impl Checkpoints {
     pub fn due<T>(&mut self, mut all: Vec<Unsaved<T>>, now: Duration) -> Vec<T> {
         self.since = self.since.or(Some(now)).filter(|_| !all.is_empty());
         let is_old = self.since.is_some_and(|it| now.saturating_sub(it) >= CHECKPOINT_AFTER);
-        all.sort_by_key(|it| it.saved_ms);
+        all.cold_sort_by_key(|it| it.saved_ms);
         all.truncate(CHECKPOINT_PARTITIONS_MAX);
         if !is_old && all.iter().map(|it| it.bytes).sum::<u64>() < CHECKPOINT_AFTER_BYTES {
             return Vec::new();

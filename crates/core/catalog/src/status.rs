@@ -5,6 +5,7 @@ use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use thetis_types::map_of;
 
 use crate::config::{RETENTION_BYTES, RETENTION_MS};
 use crate::{Catalog, Configs, Format, HeldRecords, HookError, Retention, RetentionPolicy, Topic};
@@ -83,7 +84,7 @@ impl Catalog {
         let closed = partitions.filter_map(|(index, it)| {
             Some((index, self.check_open(topic, it.here()?).err()?.state()))
         });
-        Ok(Status { applied: all, closed: closed.collect(), held: HeldRecords::default() })
+        Ok(Status { applied: all, closed: map_of(closed), held: HeldRecords::default() })
     }
 }
 

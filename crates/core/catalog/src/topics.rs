@@ -8,6 +8,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use thetis_types::account::Charge;
+use thetis_types::set_of;
 
 use crate::record::TopicId;
 use crate::topic::Topic;
@@ -96,7 +97,7 @@ impl Topics {
     pub(crate) fn changed_since(&self, changes: u64) -> Option<BTreeSet<String>> {
         let count = usize::try_from(self.changes.checked_sub(changes)?).ok()?;
         let first = self.recent.len().checked_sub(count)?;
-        Some(self.recent.range(first..).cloned().collect())
+        Some(set_of(self.recent.range(first..).cloned()))
     }
 
     pub(crate) fn note_change(&mut self, name: &str) {

@@ -16,8 +16,8 @@ use thetis_meta::{
     Condition, Feed, Guard, Key, MetaError, MetaStore, PAGE_ITEMS_MAX, Version, Versioned, Write,
     write_all,
 };
-use thetis_types::StreamId;
 use thetis_types::sync::RwLock;
+use thetis_types::{ColdSort, StreamId};
 
 pub(crate) use self::purge::SpaceWatch;
 pub use self::records::HiddenRecords;
@@ -201,7 +201,7 @@ impl Catalog {
     pub fn kept_topics(&self) -> Vec<Arc<KeptTopic>> {
         let mut all = Vec::from_iter(self.kept.all.read().values().cloned());
         all.retain(|it| self.get_by_id(it.topic.id).is_none());
-        all.sort_by_key(|it| it.deleted_ms);
+        all.cold_sort_by_key(|it| it.deleted_ms);
         all
     }
 

@@ -15,7 +15,7 @@ use thetis_meta::{Guard, MetaStore, ScopedStore};
 use thetis_object::{ObjectStore, Request};
 use thetis_types::clock::{Clock, Entropy};
 use thetis_types::sync::{Mutex, mpsc};
-use thetis_types::{ShardId, thread};
+use thetis_types::{ShardId, map_of, thread};
 use thetis_wal::object::marker;
 use thetis_wal::object::owned::{OwnedBucket, guard};
 use thetis_wal::ownership::{Claimant, ClusterClaims, Identity, OwnershipError, Standing};
@@ -97,7 +97,7 @@ impl CopyCheck {
             Arc::new(ScopedStore::new(meta.clone(), shard_key(shard), None))
         };
         let unfounded = recovered.in_use().filter(|it| !state.knows(*it));
-        Ok(state.terms.keys().copied().chain(unfounded).map(|shard| (shard, part(shard))).collect())
+        Ok(map_of(state.terms.keys().copied().chain(unfounded).map(|shard| (shard, part(shard)))))
     }
 
     /// How the bucket relates to the metadata. The first shard stands for all, because a copy has them all.

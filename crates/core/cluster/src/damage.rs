@@ -7,7 +7,7 @@ use std::time::Duration;
 use thetis_replication::{DamageReport, DamagedFile, SCRUB_STEP, Scrubbed, Shards, WHOLE_REPLICA};
 use thetis_types::jobs::Job;
 use thetis_types::measure::Samples;
-use thetis_types::{Fault, FaultCode, thread};
+use thetis_types::{ColdSort, Fault, FaultCode, map_of, thread};
 
 use crate::records::ReplicaRecord;
 use crate::served::members;
@@ -26,10 +26,10 @@ impl Running {
         let own = state.replicas.iter().filter(|(_, all)| all.iter().any(|it| it.node == self.me));
         let live_first = |replicas: &[ReplicaRecord]| {
             let mut replicas = replicas.to_vec();
-            replicas.sort_by_key(|replica| !state.alive.contains(&replica.node));
+            replicas.cold_sort_by_key(|replica| !state.alive.contains(&replica.node));
             members(&replicas, &state)
         };
-        own.map(|(shard, replicas)| (*shard, live_first(replicas))).collect()
+        map_of(own.map(|(shard, replicas)| (*shard, live_first(replicas))))
     }
 }
 

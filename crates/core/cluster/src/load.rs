@@ -11,7 +11,7 @@ use thetis_catalog::Catalog;
 use thetis_replication::CallKind;
 use thetis_stream::Stream;
 use thetis_types::sync::mpsc;
-use thetis_types::{Home, StreamId, map_of, thread};
+use thetis_types::{ColdSort, Home, StreamId, map_of, thread};
 
 use crate::Running;
 use crate::planner::{DiskUse, EARLIER_PARTS_MAX};
@@ -88,8 +88,9 @@ impl Meter {
                 notable.push((stream.id().0, PartitionReport { load, bytes: 0, earlier }));
             }
         }
-        notable.sort_by_key(|(_, it)| Reverse((it.earlier.len() >= EARLIER_PARTS_MAX, it.load)));
-        report.partitions = notable.into_iter().take(BUSIEST_MAX).collect();
+        notable
+            .cold_sort_by_key(|(_, it)| Reverse((it.earlier.len() >= EARLIER_PARTS_MAX, it.load)));
+        report.partitions = map_of(notable.into_iter().take(BUSIEST_MAX));
         report
     }
 }

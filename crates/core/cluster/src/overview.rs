@@ -75,7 +75,7 @@ impl Cluster {
             let replica =
                 |node: &u32| (*node, replica_state(shard, *node, status.as_ref(), &state));
             let better = |leader| {
-                balance::better_leader(shard, leader, &nodes.iter().copied().collect(), &state)
+                balance::better_leader(shard, leader, &set_of(nodes.iter().copied()), &state)
             };
             let wanted = state.record(shard).replicas.into_iter().filter(|it| state.may_lead(*it));
             let joining = status.iter().flat_map(|status| status.followers.keys().copied());

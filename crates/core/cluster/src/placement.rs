@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use thetis_catalog::REPLICAS_MAX;
 use thetis_meta::Version;
-use thetis_types::ShardId;
+use thetis_types::{ColdSort, ShardId, set_of};
 
 use crate::identity::distinct;
 use crate::records::{ReplicaRecord, State};
@@ -98,11 +98,11 @@ fn choose(leader: u32, kept: &[u32], wanted: &[u32], state: &State) -> Vec<u32> 
     fill(&mut fixed, &mut wanted.iter().copied().filter(is_usable));
     let mut nodes = fixed.clone();
     fill(&mut nodes, &mut kept.iter().copied().filter(stays));
-    nodes.sort_by_key(rank);
-    let others = state.alive.iter().copied().filter(|it| state.may_lead(*it)).collect();
+    nodes.cold_sort_by_key(rank);
+    let others = set_of(state.alive.iter().copied().filter(|it| state.may_lead(*it)));
     let mut nodes = spread(nodes, &fixed, others, state);
     fill(&mut nodes, &mut kept.iter().copied());
-    nodes.sort_by_key(rank);
+    nodes.cold_sort_by_key(rank);
     nodes
 }
 

@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use thetis_types::{ShardId, StreamId};
+use thetis_types::{ColdSort, ShardId, StreamId, map_of};
 
 use crate::records::Purpose;
 
@@ -234,8 +234,8 @@ impl<'a> Draft<'a> {
         let targets = || picture.nodes.iter().filter(|(_, node)| node.target.is_some());
         Draft {
             picture,
-            loads: targets().map(|(id, node)| (*id, node.load)).collect(),
-            counts: targets().map(|(id, node)| (*id, node.partitions)).collect(),
+            loads: map_of(targets().map(|(id, node)| (*id, node.load))),
+            counts: map_of(targets().map(|(id, node)| (*id, node.partitions))),
             moves: BTreeMap::new(),
             idle_max: match picture.is_busy() {
                 true => share(picture.load_min, IDLE_PERCENT),
@@ -287,7 +287,7 @@ impl<'a> Draft<'a> {
         let evicted = picture.partitions.iter().enumerate();
         let mut evicted: Vec<(usize, Reason)> =
             evicted.filter_map(|(index, it)| Some((index, picture.eviction(it)?))).collect();
-        evicted.sort_by_key(|(index, _)| {
+        evicted.cold_sort_by_key(|(index, _)| {
             let partition = &picture.partitions[*index];
             (Reverse(Some(partition.load).filter(|load| *load > self.idle_max)), partition.topic)
         });

@@ -13,7 +13,7 @@ use thetis_meta::{
     Component, Condition, Key, KeyRange, MetaStore, Version, Versioned, Write, pages,
 };
 pub(crate) use thetis_replication::Floor;
-use thetis_types::ShardId;
+use thetis_types::{ShardId, map_of};
 
 use crate::Error;
 
@@ -486,8 +486,8 @@ impl State {
             (*id, Node { is_draining, ..record.node.clone() })
         };
         View {
-            nodes: alive.map(node).collect(),
-            shards: self.terms.iter().map(shard).collect(),
+            nodes: map_of(alive.map(node)),
+            shards: map_of(self.terms.iter().map(shard)),
             level: self.level,
             ..View::default()
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use thetis_catalog::Level;
 use thetis_meta::{Condition, MetaStore, Write};
-use thetis_types::{ShardId, planted};
+use thetis_types::{ShardId, map_of, planted};
 
 use crate::records::{self, NodeRecord, State, Term};
 use crate::{Error, Running, level, recovered, shards};
@@ -76,7 +76,7 @@ pub(crate) fn past_terms(state: &State, me: u32) -> BTreeMap<ShardId, u64> {
         term.owner == Some(me) && !planted("cluster: a restart keeps its epoch")
     };
     let past = state.terms.iter().filter(|(_, term)| is_mine(term));
-    past.map(|(shard, (term, _))| (*shard, term.epoch)).collect()
+    map_of(past.map(|(shard, (term, _))| (*shard, term.epoch)))
 }
 
 impl Running {

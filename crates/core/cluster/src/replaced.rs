@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use thetis_types::ShardId;
 use thetis_types::sync::Mutex;
+use thetis_types::{ShardId, map_of};
 
 use crate::records::{NodeRecord, Purpose, ReplicaRecord, State};
 use crate::{Cluster, Error, Running};
@@ -21,7 +21,7 @@ impl Absences {
     pub(crate) fn follow(&self, state: &State, now: Duration) {
         let mut since = self.0.lock();
         let away = state.nodes.keys().filter(|node| !state.alive.contains(node));
-        *since = away.map(|node| (*node, since.get(node).copied().unwrap_or(now))).collect();
+        *since = map_of(away.map(|node| (*node, since.get(node).copied().unwrap_or(now))));
     }
 }
 

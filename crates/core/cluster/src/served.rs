@@ -11,7 +11,7 @@ use thetis_meta::{Guard, Key, Version, Write};
 use thetis_replication::{FollowerState, Member, ReplicaId, ReplicatedDisk, quorum};
 use thetis_stream::{Engines, Limits, Store};
 use thetis_types::sync::{Mutex, mpsc};
-use thetis_types::{Fault, ShardId, planted, thread};
+use thetis_types::{Fault, ShardId, planted, set_of, thread};
 use thetis_wal::journal::JournalWal;
 use thetis_wal::ownership::Expected;
 use thetis_wal::{FlushError, Wal};
@@ -158,7 +158,7 @@ impl Served {
             .filter(|replica| replica.state == FollowerState::Follows);
         let unreached = self.unreached();
         let nodes = followers.filter_map(|replica| u32::try_from(replica.node).ok());
-        nodes.filter(|node| !unreached.contains(node)).collect()
+        set_of(nodes.filter(|node| !unreached.contains(node)))
     }
 
     /// The node that should serve the shard instead of `me`, if one could.

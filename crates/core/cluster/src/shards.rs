@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use thetis_catalog::Level;
 use thetis_meta::{Condition, Write};
-use thetis_types::ShardId;
+use thetis_types::{ShardId, set_of};
 
 use crate::records::{self, Purpose, ReplicaRecord, ShardRecord, State, Term};
 use crate::{Error, Running, placement};
@@ -155,5 +155,5 @@ impl Running {
 pub(crate) fn given_numbers(state: &State, is_free: impl Fn(ShardId) -> bool) -> BTreeSet<u32> {
     let shards = state.terms.keys().chain(state.retired.keys()).copied();
     let brought = shards.filter(|shard| *shard < FURTHER_SHARDS && !is_free(*shard));
-    state.nodes.keys().copied().chain(brought.map(bringer)).collect()
+    set_of(state.nodes.keys().copied().chain(brought.map(bringer)))
 }

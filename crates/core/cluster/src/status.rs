@@ -8,7 +8,7 @@ use thetis_catalog::Level;
 use thetis_journal::Journal;
 use thetis_meta::Write;
 use thetis_replication::{Floors, FollowerState};
-use thetis_types::{ShardId, planted, thread};
+use thetis_types::{ShardId, map_of, planted, set_of, thread};
 
 use crate::records::{Floor, Follower, State, Status, seal_status, status_key};
 use crate::served::Served;
@@ -37,7 +37,7 @@ impl State {
         Floors {
             quorum: status.map(|it| it.floor).unwrap_or_default(),
             replicas: status.map(|it| it.reached.clone()).unwrap_or_default(),
-            rebooted: named.filter(|it| self.has_rebooted(it.node)).map(|it| it.copy).collect(),
+            rebooted: set_of(named.filter(|it| self.has_rebooted(it.node)).map(|it| it.copy)),
         }
     }
 
@@ -96,7 +96,7 @@ impl Served {
         });
         Status {
             epoch: self.epoch,
-            followers: followers.collect(),
+            followers: map_of(followers),
             underreplicated_files: self.disk.underreplicated_files(),
             floor: *floor,
             reached: reached.known.clone(),

@@ -16,7 +16,7 @@ use thetis_replication::CallKind;
 use thetis_types::clock::{Agreement, Clock as _};
 use thetis_types::measure::Samples;
 use thetis_types::sync::mpsc;
-use thetis_types::thread;
+use thetis_types::{map_of, thread};
 
 pub(crate) use self::clock::ClusterClock;
 use self::vote::{Reading, Readings, SKEW_MS_MAX};
@@ -89,7 +89,7 @@ impl Running {
     fn compare_clocks(&self, state: &State, suffice: impl Fn(&Readings) -> bool) {
         let until = self.clock.monotonic() + RESPONSE_WAIT_MAX;
         let system = self.clock.own_reading().system;
-        let mut readings = Readings::from([(self.me, Reading { system, agreed: None })]);
+        let mut readings = map_of([(self.me, Reading { system, agreed: None })]);
         let responses = self.ask_for_time(state);
         while !suffice(&readings)
             && let Some(left) = until.checked_sub(self.clock.monotonic())
@@ -141,7 +141,7 @@ impl Running {
             let side = if ms > 0 { "ahead of" } else { "behind" };
             (node, format!("the clock of node {node} is {} s {side} {consequence}", seconds(ms)))
         };
-        self.wrong_clocks().map(fault).collect()
+        map_of(self.wrong_clocks().map(fault))
     }
 
     fn wrong_clocks(&self) -> impl Iterator<Item = (u32, i64)> {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Component, Key, MetaError, MetaStore, Write, write_all};
-use thetis_types::{Epoch, Head, Home, Offset, OffsetRange, Profile, StreamId};
+use thetis_types::{ColdSort, Epoch, Head, Home, Offset, OffsetRange, Profile, StreamId};
 use thetis_wal::LogId;
 use thetis_wal::object::rebuild::SurveyedLog;
 
@@ -186,7 +186,7 @@ impl LostStream {
                 gaps.push(OffsetRange::new(range.end, next.start));
             }
         }
-        gaps.sort_by_key(|gap| gap.start);
+        gaps.cold_sort_by_key(|gap| gap.start);
         (OffsetRange::new(ranges[0].start, ranges[ranges.len() - 1].end), gaps)
     }
 
@@ -195,7 +195,7 @@ impl LostStream {
     #[must_use]
     pub fn in_order(&self) -> Vec<SurveyedLog> {
         let mut logs: Vec<SurveyedLog> = self.living().into_iter().cloned().collect();
-        logs.sort_by_key(|log| (held_from(log), log.head.end));
+        logs.cold_sort_by_key(|log| (held_from(log), log.head.end));
         let mut end = Offset(0);
         for log in &mut logs {
             begin_at(log, end.min(held_from(log)));
@@ -212,7 +212,7 @@ impl LostStream {
     fn living(&self) -> Vec<&SurveyedLog> {
         let mut latest_first: Vec<&SurveyedLog> = self.logs.iter().collect();
         // The first log has the number of its stream. If another node created the stream, later logs may have lower ones.
-        latest_first.sort_by_key(|log| std::cmp::Reverse((log.log.0 != self.id.0, log.log)));
+        latest_first.cold_sort_by_key(|log| std::cmp::Reverse((log.log.0 != self.id.0, log.log)));
         let mut living: Vec<&SurveyedLog> = Vec::new();
         for (place, log) in latest_first.iter().enumerate() {
             let overlaps = |other: &SurveyedLog| {

@@ -6,7 +6,7 @@ use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use thetis_types::{Head, Home, Offset, StreamId};
+use thetis_types::{ColdSort, Head, Home, Offset, StreamId, set_of};
 use thetis_wal::{Log, LogId, RecoveredLog};
 
 use crate::engines::Engines;
@@ -33,7 +33,7 @@ struct FoundIn {
 
 impl FoundIn {
     fn new(home: Home, mut logs: Vec<RecoveredLog>) -> FoundIn {
-        logs.sort_by_key(|found| found.log);
+        logs.cold_sort_by_key(|found| found.log);
         FoundIn { home, is_claimed: vec![false; logs.len()], logs, next: 0 }
     }
 
@@ -84,7 +84,7 @@ impl FoundLogs {
             let logs = found.logs.into_iter().zip(found.is_claimed);
             logs.filter(|(_, is_claimed)| !is_claimed).map(|(found, _)| found.log)
         };
-        let logs: BTreeSet<LogId> = self.0.into_iter().flat_map(of_one).collect();
+        let logs: BTreeSet<LogId> = set_of(self.0.into_iter().flat_map(of_one));
         logs.into_iter().collect()
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use thetis_net::http::{ANY_SITE, Sites};
 use thetis_types::quantity::bare;
+use thetis_types::set_of;
 
 use super::settings::Settings;
 use super::value::{Advertised, Listen, Value, ValueError};
@@ -94,7 +95,7 @@ pub(crate) fn sites(settings: &Settings) -> Sites {
         }
     }
     Sites {
-        own_hosts: own.iter().map(|it| it.trim_end_matches('.').to_ascii_lowercase()).collect(),
+        own_hosts: set_of(own.iter().map(|it| it.trim_end_matches('.').to_ascii_lowercase())),
         hosts: settings.http_allowed_hosts.0.clone(),
         origins: settings.http_allowed_origins.0.clone(),
     }

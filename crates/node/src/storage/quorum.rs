@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use thetis_kafka::Quorum;
 use thetis_kafka::wire::{QuorumPartition, ReplicaOfQuorum};
 use thetis_raft::{MemberId, Peer};
+use thetis_types::ColdSort;
 
 use super::clustered::Clustered;
 use super::metadata::Metadata;
@@ -43,7 +44,7 @@ impl Quorum for Members {
         let [current_voters, observers] = [true, false].map(|votes| {
             let peers = status.members.iter().filter(|it| it.votes == votes);
             let mut replicas = Vec::from_iter(peers.filter_map(replica));
-            replicas.sort_by_key(|it| it.replica_id);
+            replicas.cold_sort_by_key(|it| it.replica_id);
             replicas
         });
         Ok(QuorumPartition {

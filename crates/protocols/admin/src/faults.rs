@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use thetis_types::jobs::JobReport;
 use thetis_types::measure::{Figure, Samples};
-use thetis_types::{Fault, FaultCode, Severity};
+use thetis_types::{ColdSort, Fault, FaultCode, Severity};
 
 use crate::Backend;
 use crate::traffic::milliseconds;
@@ -72,7 +72,7 @@ impl Backend {
     /// This node's jobs by name. Of the jobs that each link has, the one that is furthest behind.
     pub(crate) fn jobs(&self) -> Vec<JobReport> {
         let mut jobs = self.node.jobs();
-        jobs.sort_by_key(|it| (it.name, it.fault.is_none(), std::cmp::Reverse(it.due_for)));
+        jobs.cold_sort_by_key(|it| (it.name, it.fault.is_none(), std::cmp::Reverse(it.due_for)));
         jobs.dedup_by_key(|it| it.name);
         jobs
     }

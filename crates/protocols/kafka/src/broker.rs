@@ -12,7 +12,7 @@ use thetis_catalog::{
     Catalog, CatalogError, Change, Environment, Format, Topic, TopicHooks, TopicSpec,
 };
 use thetis_isolation::Committed;
-use thetis_types::{StreamId, boxed, jobs};
+use thetis_types::{StreamId, boxed, jobs, set_of};
 use tokio::sync::mpsc::unbounded_channel;
 
 pub use self::lag::GroupLag;
@@ -237,7 +237,7 @@ impl Broker {
         self.partitions.remove(partitions.map(thetis_catalog::Partition::id));
         if self.catalog.is_clustered() {
             self.groups
-                .forget_if_deleted(topics.iter().map(|topic| topic.name.clone()).collect())
+                .forget_if_deleted(set_of(topics.iter().map(|topic| topic.name.clone())))
                 .await;
         }
     }

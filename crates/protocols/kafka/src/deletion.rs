@@ -11,7 +11,7 @@ use thetis_catalog::{
     Catalog, Consumers, Deletion, HookError, KeptTopic, Partition, Topic, TopicHooks,
 };
 use thetis_stream::Stream;
-use thetis_types::StreamId;
+use thetis_types::{StreamId, set_of};
 use tokio::runtime::Handle;
 use tokio::task::block_in_place;
 
@@ -94,7 +94,7 @@ impl TopicHooks for Cleanup {
         let logs: Vec<_> = offsets.partitions.iter().map(|it| it.id()).enumerate().collect();
         let forget = async {
             for names in names.chunks(NAMES_MAX) {
-                let names = Arc::new(names.iter().map(|name| (*name).to_owned()).collect());
+                let names = Arc::new(set_of(names.iter().map(|name| (*name).to_owned())));
                 // Each coordinator confirms with its replicas that it leads, so one after the other would take long.
                 for logs in logs.chunks(COORDINATORS_AT_ONCE_MAX) {
                     let calls = logs.iter().map(|(index, log)| self.forget(*index, *log, &names));

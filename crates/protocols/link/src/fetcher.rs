@@ -283,7 +283,7 @@ impl Fetcher {
             self.has_ids = self.source.speaks(BROKER, ApiKey::Fetch, VERSION_BY_ID)?
                 && self.seats.iter().all(|it| it.member.topic_id != Uuid::ZERO);
             self.by_key = self.seats.iter().map(|it| self.key_of(&it.member)).zip(0..).collect();
-            self.changed = (0..self.seats.len()).collect();
+            self.changed = set_of(0..self.seats.len());
         }
         let (max_bytes, mut topics) = (self.throttle.fetch_bytes(), Vec::<FetchTopic>::new());
         for seat in std::mem::take(&mut self.changed) {
@@ -540,5 +540,5 @@ fn note_response(partition: &CopiedPartition, response: &FetchPartitionResponse)
 fn pulsar_schema_versions(response: &FetchPartitionResponse) -> BTreeSet<u64> {
     let entries = batches(response).filter_map(|batch| copied::entry_of(&batch).ok());
     let messages = entries.filter(|entry| entry.format == EntryFormat::PulsarMessage);
-    messages.filter_map(|entry| thetis_records::pulsar::schema_version(&entry.payload)).collect()
+    set_of(messages.filter_map(|entry| thetis_records::pulsar::schema_version(&entry.payload)))
 }

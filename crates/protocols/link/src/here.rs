@@ -1,7 +1,7 @@
 //! The cluster into which links copy, as this node has it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_access::Access;
@@ -14,7 +14,7 @@ use thetis_kafka::wire::{
 use thetis_meta::MetaStore;
 use thetis_schema::registry::Registry;
 use thetis_stream::Stream;
-use thetis_types::{Offset, boxed};
+use thetis_types::{Offset, boxed, response_channel};
 use tokio::runtime::Handle;
 
 use crate::fault::Fault;
@@ -169,10 +169,10 @@ impl Cluster for &Here {
     where
         R: Call<Response: Default + Send> + Into<Request> + Send + Sync + 'static,
     {
-        // As a task, which all without harm if the runtime does.
-        let (tell, response) = mpsc::sync_channel(1);
+        // As a task, which ends without harm if the runtime does.
+        let (respond, response) = response_channel();
         let asked = self.broker.clone().ask_node(node, version, request);
-        self.runtime.spawn(boxed(async move { drop(tell.send(asked.await)) }));
+        self.runtime.spawn(boxed(async move { respond(asked.await) }));
         let failed = |why: &dyn std::fmt::Display| {
             format!("node {node} did not respond to {}: {why}", R::API)
         };

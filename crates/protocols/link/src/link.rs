@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use thetis_catalog::{Cut, Topic};
 use thetis_meta::{MetaError, Version};
 use thetis_types::jobs::{self, Jobs};
-use thetis_types::{Offset, StreamId};
+use thetis_types::{ColdSort, Offset, StreamId};
 
 use crate::fault::Fault;
 use crate::here::{Here, PartitionName};
@@ -65,7 +65,7 @@ impl Link {
     /// The partitions as of the last [`Link::find_partitions`], by topic and index.
     pub(crate) fn partitions(&self) -> Vec<Arc<CopiedPartition>> {
         let mut all = Vec::from_iter(self.partitions.lock().values().cloned());
-        all.sort_by(|a, b| (&a.topic, a.index).cmp(&(&b.topic, b.index)));
+        all.cold_sort_by(|a, b| (&a.topic, a.index).cmp(&(&b.topic, b.index)));
         all
     }
 

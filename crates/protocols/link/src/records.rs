@@ -14,7 +14,7 @@ use thetis_meta::{
     Write, batches, pages, write_all,
 };
 use thetis_report::links::{AbortedAtFailover, LinkMechanism, LinkOauth};
-use thetis_types::StreamId;
+use thetis_types::{StreamId, map_of, set_of};
 
 use crate::fingerprint::Fingerprint;
 
@@ -199,7 +199,7 @@ impl Records {
         let known = self.known.lock();
         let from = known.switches.range((link.to_owned(), String::new())..);
         let its = from.take_while(|((of, _), _)| of == link);
-        Switches(its.map(|((_, topic), it)| (topic.clone(), it.clone())).collect())
+        Switches(map_of(its.map(|((_, topic), it)| (topic.clone(), it.clone()))))
     }
 
     /// Empty if the cluster was restored from its bucket, which has none.
@@ -255,7 +255,7 @@ impl Records {
         let written = changes.iter().zip(versions).filter_map(|((topic, switch), version)| {
             Some(((*topic).to_owned(), (Arc::new(switch.clone()?), version)))
         });
-        Ok(Some(Switches(written.collect())))
+        Ok(Some(Switches(map_of(written))))
     }
 
     pub(crate) fn identity(&self, (link, id): (&str, u64)) -> Option<Arc<Identity>> {
@@ -279,7 +279,7 @@ impl Records {
 
     /// The streams that have one.
     pub(crate) fn gaps(&self, link: &str) -> BTreeSet<StreamId> {
-        self.known.lock().gaps.keys().filter(|it| it.0 == link).map(|it| StreamId(it.1)).collect()
+        set_of(self.known.lock().gaps.keys().filter(|it| it.0 == link).map(|it| StreamId(it.1)))
     }
 
     /// Notes a gap in each of these streams, below an offset.

@@ -122,7 +122,7 @@ impl SchemaCopier {
                 }
             }
         }
-        Some(ids.difference(self.ids.lock().as_ref()?).copied().filter(|it| *it > 0).collect())
+        Some(set_of(ids.difference(self.ids.lock().as_ref()?).copied().filter(|it| *it > 0)))
     }
 
     /// Whether the source still had the ids of the last listing at the time `since`. An emptied one gives them out again.
@@ -203,7 +203,7 @@ impl SchemaCopier {
         let is_costly =
             listing.all.len() > CHEAP_VERSIONS_MAX || !self.lister.known.lock().is_empty();
         *self.ids.lock() = (imported.is_ok() && is_costly && !has_contexts)
-            .then(|| listing.all.values().map(|it| it.id).collect());
+            .then(|| set_of(listing.all.values().map(|it| it.id)));
         imported?;
         progress.covered = Some(began);
         Ok(listing)
@@ -250,7 +250,7 @@ impl SchemaCopier {
             .map(|it| it.to_string())
             .filter(|it| !listed.contains(it));
         let note =
-            some_of(own.collect()).map(|it| format!("only this cluster has the subjects {it}"));
+            some_of(set_of(own)).map(|it| format!("only this cluster has the subjects {it}"));
         Ok(Outcome { notes: Vec::from_iter(note), differences })
     }
 

@@ -8,6 +8,7 @@ use thetis_catalog::{Format, Origin, TopicId, TopicSpec};
 use thetis_kafka::wire::{EARLIEST_TIMESTAMP, ErrorCode, LATEST_TIMESTAMP, MetadataTopic};
 use thetis_kafka::{SITE, Site};
 use thetis_report::Failure;
+use thetis_types::{map_of, set_of};
 
 use crate::fault::Fault;
 use crate::here::PartitionName;
@@ -78,7 +79,7 @@ pub(crate) fn find(run: &Run, source: &mut Source, compares: bool) -> Result<All
     }
     let mut findings = run.link.findings.lock();
     findings.source_ends.extend(seen);
-    findings.stranded = stranded.iter().map(|(name, it)| (name.clone(), it.cuts.len())).collect();
+    findings.stranded = map_of(stranded.iter().map(|(name, it)| (name.clone(), it.cuts.len())));
     Ok(stranded)
 }
 
@@ -94,7 +95,7 @@ pub(crate) fn warning(run: &Run) -> Option<String> {
     };
     let mut stranded = run.link.findings.lock().stranded.clone();
     stranded.retain(|name, partitions| !is_covered(name, *partitions));
-    let topics = some_of(stranded.into_keys().collect())?;
+    let topics = some_of(set_of(stranded.into_keys()))?;
     Some(format!(
         "the source of the link {link} has records of {topics} that may not be here; run `thetis link rescue {link}`"
     ))
@@ -116,7 +117,7 @@ pub(crate) fn begin(run: &Run) -> Result<Vec<String>, Failure> {
         let failed = |why| Failure::unknown(format_args!("{name} was not rescued: {why}"));
         begin_topic(run, &mut source, name, stranded).map_err(failed)?;
     }
-    notes.push(match some_of(stranded.into_keys().collect()) {
+    notes.push(match some_of(set_of(stranded.into_keys())) {
         Some(topics) => format!("records of {topics} are rescued into NAME{RESCUED}"),
         None => {
             "there is nothing to rescue of the topics: the source has no other records".to_owned()

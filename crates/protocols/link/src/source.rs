@@ -12,6 +12,7 @@ use thetis_kafka::wire::{
     Request, Uuid,
 };
 use thetis_net::Address;
+use thetis_types::{ColdSort, map_of};
 
 use crate::client::{Client, ClientError, RESOURCE_TOPIC, Target};
 use crate::fault::Fault;
@@ -105,10 +106,10 @@ impl Source {
             ..MetadataRequest::default()
         })?;
         let topics = response.topics.into_iter().filter_map(|mut topic| {
-            topic.partitions.sort_by_key(|it| it.partition_index);
+            topic.partitions.cold_sort_by_key(|it| it.partition_index);
             Some((topic.name.clone()?, topic))
         });
-        Ok(Listing { cluster_id: response.cluster_id, topics: topics.collect() })
+        Ok(Listing { cluster_id: response.cluster_id, topics: map_of(topics) })
     }
 
     /// The offsets of all partitions of `listing` at a timestamp of the protocol. One that is refused is left out.

@@ -10,7 +10,7 @@ use thetis_catalog::{Level, Topic};
 use thetis_kafka::wire::LATEST_TIMESTAMP;
 use thetis_report::Failure;
 use thetis_report::links::{AbortedAtFailover, AllNodes, LinkPartition};
-use thetis_types::map_of;
+use thetis_types::{map_of, set_of};
 
 use crate::calls::{self, Halted, What, call};
 use crate::choice;
@@ -509,7 +509,7 @@ fn still_written(partition: &str) -> Fault {
 }
 
 fn names_of(topics: &[Arc<Topic>]) -> BTreeSet<String> {
-    topics.iter().map(|it| it.name.clone()).collect()
+    set_of(topics.iter().map(|it| it.name.clone()))
 }
 
 fn contended() -> Failure {

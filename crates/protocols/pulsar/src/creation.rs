@@ -6,6 +6,7 @@ use thetis_access::rights::Right;
 use thetis_access::{Attempt, Operation, Resource};
 use thetis_catalog::config::{DURABILITY, PARTITIONED, RETENTION_MS};
 use thetis_catalog::{Catalog, CatalogError, Format, Topic, TopicSpec};
+use thetis_types::map_of;
 
 use crate::configuration::Configurations;
 use crate::error::Refused;
@@ -108,7 +109,7 @@ impl Creator {
             name: name.stored(),
             partitions: partitions.unwrap_or(1),
             format: Format::Pulsar,
-            configs: configs.into_iter().collect(),
+            configs: map_of(configs),
         })
     }
 

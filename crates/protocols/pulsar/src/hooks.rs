@@ -11,7 +11,7 @@ use thetis_catalog::{
 use thetis_meta::{Component, KeyRange, MetaError, pages};
 use thetis_schema::topic::Schemas;
 use thetis_stream::Stream;
-use thetis_types::planted;
+use thetis_types::{map_of, planted};
 use tokio::task::block_in_place;
 
 use crate::dedup::{self, Sequences};
@@ -147,7 +147,7 @@ pub(crate) fn forget_name(
     let mut keys = Vec::new();
     if has_permissions && let Ok(scope) = Scope::topic(&name) {
         let none: Grants =
-            front.permissions.grants(&scope)?.into_keys().map(|role| (role, Vec::new())).collect();
+            map_of(front.permissions.grants(&scope)?.into_keys().map(|role| (role, Vec::new())));
         keys.extend(scope.changes(&none)?.into_iter().map(|change| change.into_write().key));
     }
     let revoked = Scope::topic(&name).ok().filter(|_| !keys.is_empty());

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use thetis_cursor::{Cutting, Notes, Position};
+use thetis_types::map_of;
 
 use crate::append::place;
 use crate::bounds;
@@ -22,7 +23,7 @@ pub(crate) type Properties = BTreeMap<String, String>;
 
 /// What a consumer says about its subscription.
 fn properties_of(subscribe: &Subscribe) -> Properties {
-    subscribe.subscription_properties.iter().map(|it| (it.key.clone(), it.value.clone())).collect()
+    map_of(subscribe.subscription_properties.iter().map(|it| (it.key.clone(), it.value.clone())))
 }
 
 fn set_used(notes: &mut Notes, properties: Properties) {

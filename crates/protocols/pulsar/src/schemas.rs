@@ -10,7 +10,7 @@ use thetis_records::pulsar::KeyValue;
 use thetis_schema::topic::{
     Listed, Registered, Schema, SchemaError, SchemaPolicies, SchemaType, Schemas, Strategy,
 };
-use thetis_types::EntryFormat;
+use thetis_types::{EntryFormat, map_of};
 use tokio::task::block_in_place;
 
 use crate::configuration::Configurations;
@@ -323,7 +323,7 @@ pub(crate) fn from_wire(schema: &wire::Schema) -> Schema {
         r#type: SchemaType(schema.r#type),
         name: schema.name.clone(),
         definition: schema.schema_data.to_vec(),
-        properties: properties.collect(),
+        properties: map_of(properties),
     }
 }
 

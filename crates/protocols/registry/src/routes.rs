@@ -9,6 +9,7 @@ use serde_json::json;
 use thetis_access::rights::{Effect, Protocol, Right};
 use thetis_access::{Caller, Operation, Resource};
 use thetis_schema::registry::{Error, Subject, View};
+use thetis_types::map_of;
 
 use crate::request::{Address, Request};
 use crate::response::{Refusal, Reply, reply};
@@ -185,5 +186,5 @@ fn fit(pattern: &'static str, path: &[String]) -> Option<BTreeMap<&'static str, 
         && pairs().all(|(expected, part)| {
             expected == part || (expected.starts_with('{') && !part.is_empty())
         });
-    fits.then(|| pairs().map(|(name, part)| (name, part.clone())).collect())
+    fits.then(|| map_of(pairs().map(|(name, part)| (name, part.clone()))))
 }

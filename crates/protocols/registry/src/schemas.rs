@@ -140,7 +140,7 @@ pub(crate) fn subjects(request: &Request<'_>) -> Reply {
 }
 
 fn subject_names(request: &Request<'_>) -> Result<BTreeSet<String>, Refusal> {
-    Ok(holders(request)?.iter().map(|it| it.subject.to_string()).collect())
+    Ok(set_of(holders(request)?.iter().map(|it| it.subject.to_string())))
 }
 
 pub(crate) fn versions(request: &Request<'_>) -> Reply {

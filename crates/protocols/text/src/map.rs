@@ -303,7 +303,7 @@ fn register(
         name: topic.clone(),
         partitions: 1,
         format: Format::Plain,
-        configs: level.into_iter().chain(records).collect(),
+        configs: map_of(level.into_iter().chain(records)),
     };
     let made = match front.catalog.create(spec.clone()) {
         // Another node may have deleted it a moment ago.

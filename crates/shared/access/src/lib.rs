@@ -41,7 +41,7 @@ use passwords::Passwords;
 use quota::Meters;
 use thetis_meta::{Key, MetaError, MetaStore, Wake, Watch, batches};
 use thetis_types::clock::Entropy;
-use thetis_types::{set_of, thread};
+use thetis_types::{map_of, set_of, thread};
 
 pub use attempt::{Attempt, Denied};
 pub use caller::{Caller, principal_of};
@@ -139,7 +139,7 @@ impl Access {
         let decoy = Credential::new(Mechanism::Sha512, &nonce(&*entropy), &*entropy);
         let admin = settings.admin.take();
         for principals in [&mut settings.super_users, &mut settings.proxies] {
-            *principals = principals.iter().map(|it| subject::canonical(it).into_owned()).collect();
+            *principals = set_of(principals.iter().map(|it| subject::canonical(it).into_owned()));
         }
         let access = Access {
             passwords: Passwords::new(&nonce(&*entropy)),
@@ -170,7 +170,7 @@ impl Access {
             let credential = |it| (it, Credential::new(it, &password, &*self.entropy));
             (name, Mechanism::ALL.map(credential).into())
         });
-        *self.admin.write() = users.into_iter().collect();
+        *self.admin.write() = map_of(users);
         self.announce();
     }
 

@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use thetis_types::ColdSort;
 
 use crate::Failure;
 
@@ -86,7 +87,7 @@ impl TableStatus {
         self.faults.extend(other.faults);
         self.partitions.extend(other.partitions);
         // Two nodes may tell of a partition that is moving.
-        self.partitions.sort_by_key(|it| (it.partition, std::cmp::Reverse(it.next_offset)));
+        self.partitions.cold_sort_by_key(|it| (it.partition, std::cmp::Reverse(it.next_offset)));
         self.partitions.dedup_by_key(|it| it.partition);
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use thetis_journal::{Disk, File, IoChoice, IoPath, SealedFile};
+use thetis_types::map_of;
 
 use crate::file::{Cache, LedgerFile};
 use crate::loss::Loss;
@@ -32,7 +33,7 @@ struct Named {
 impl LedgerDisk {
     pub(crate) fn new(owned: Arc<Owned>, loss: Loss) -> LedgerDisk {
         let named = |(name, id)| (name, Arc::new(Named { id, open: Mutex::default() }));
-        let names = Mutex::new(owned.files().into_iter().map(named).collect());
+        let names = Mutex::new(map_of(owned.files().into_iter().map(named)));
         LedgerDisk { owned, loss, cache: Arc::default(), names, unsynced: Mutex::default() }
     }
 

@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use thetis_journal::disk::{File, Promise};
+use thetis_types::map_of;
 
 use crate::client::{Error, Ledger, Purpose, Writer};
 use crate::layout::{self, Layout, Piece, Place};
@@ -110,7 +111,7 @@ impl LedgerFile {
         }
         let mut needed: Vec<_> =
             ledgers.iter().map(|it| (it.id, 0..it.entries().unwrap_or(0))).collect();
-        *file.ledgers.lock() = ledgers.into_iter().map(|it| (it.id, it)).collect();
+        *file.ledgers.lock() = map_of(ledgers.into_iter().map(|it| (it.id, it)));
         if let Some((ledger, all)) = needed.last().cloned().filter(|(_, all)| !all.is_empty()) {
             let last = (ledger, all.end - 1);
             if let Some(count) = layout::index_entries(&file.fetch([last])?[&last]) {

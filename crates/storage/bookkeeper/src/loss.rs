@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use thetis_journal::SealedFile;
-use thetis_types::{Durability, Epoch, Offset, StoredEntry, set_of};
+use thetis_types::{Durability, Epoch, Offset, StoredEntry, map_of, set_of};
 use thetis_wal::{
     Append, AppendError, CopyInfo, EntryHeader, FlushError, Log, Position, Priority, ReadError,
     Then,
@@ -59,8 +59,7 @@ impl Loss {
                 None => owned.assign(*first, Role::Removed)?,
             }
         }
-        let mut loss =
-            Loss { ledgers: missing.into_values().flatten().collect(), ..Loss::default() };
+        let mut loss = Loss { ledgers: set_of(missing.into_values().flatten()), ..Loss::default() };
         owned.missing.lock().extend(&loss.ledgers);
         if !without_spare.is_empty()
             && let Err(remedy) = give_up(owned, &without_spare)
@@ -71,7 +70,7 @@ impl Loss {
                 named(without_spare.values().flatten())
             );
             loss.refusal = Some(refusal.into());
-            loss.files = without_spare.into_keys().collect();
+            loss.files = set_of(without_spare.into_keys());
         }
         Ok(loss)
     }
@@ -91,7 +90,7 @@ pub(crate) fn accept_total_loss(owned: &Owned) -> io::Result<bool> {
     if ledgers.is_empty() {
         return Ok(false);
     }
-    let files = owned.files().into_iter().map(|(_, first)| (first, vec![first])).collect();
+    let files = map_of(owned.files().into_iter().map(|(_, first)| (first, vec![first])));
     give_up(owned, &files).map(|()| true).map_err(|remedy| {
         io::Error::other(format!(
             "BookKeeper has none of this store's ledgers ({}); nothing was changed. Check that bookkeeper.url names \

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use thetis_journal::SealedFile;
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Condition, Key, KeyRange, MetaStore, Version, Write, WriteOutcome, pages};
-use thetis_types::ErrorKind;
+use thetis_types::{ErrorKind, map_of};
 use thetis_wal::ownership::{Owner, OwnershipError};
 
 use crate::client::{Client, Error, Ledger, Purpose, Writer};
@@ -159,11 +159,11 @@ impl Owned {
                 _ => None,
             }
         };
-        records.iter().filter_map(named).collect()
+        map_of(records.iter().filter_map(named))
     }
 
     pub(crate) fn records(&self) -> BTreeMap<i64, Record> {
-        self.records.lock().iter().map(|(id, (record, _))| (*id, record.clone())).collect()
+        map_of(self.records.lock().iter().map(|(id, (record, _))| (*id, record.clone())))
     }
 
     pub(crate) fn count(&self) -> usize {

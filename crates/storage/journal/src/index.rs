@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use thetis_types::sync::{Mutex, RwLock, RwLockWriteGuard};
 use thetis_types::{
-    BrokenInvariant, Epoch, Head, HeadVersion, IdHashes, Offset, StreamId, invariant,
+    BrokenInvariant, ColdSort, Epoch, Head, HeadVersion, IdHashes, Offset, StreamId, invariant,
 };
 
 use crate::files::JournalFile;
@@ -111,7 +111,7 @@ impl Streams {
 
     pub(crate) fn all(&self) -> Vec<Arc<Stream>> {
         let mut all: Vec<_> = self.0.read().values().cloned().collect();
-        all.sort_by_key(|stream| stream.id);
+        all.cold_sort_by_key(|stream| stream.id);
         all
     }
 

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use thetis_types::{Epoch, OffsetRange, StreamId};
+use thetis_types::{ColdSort, Epoch, OffsetRange, StreamId};
 
 use crate::disk::{Disk, read_vec};
 use crate::format::Flaw;
@@ -138,7 +138,7 @@ pub fn frames(disk: &dyn Disk, sequence: u64) -> io::Result<Vec<FrameInfo>> {
         why: Some(flaw.why),
     });
     let mut all: Vec<FrameInfo> = good.chain(bad).collect();
-    all.sort_by_key(|frame| frame.at);
+    all.cold_sort_by_key(|frame| frame.at);
     Ok(all)
 }
 

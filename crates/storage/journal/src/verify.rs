@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 
-use thetis_types::{Epoch, Offset, OffsetRange, StreamId};
+use thetis_types::{ColdSort, Epoch, Offset, OffsetRange, StreamId};
 
 use crate::disk::{Disk, read_vec};
 use crate::error::OpenError;
@@ -307,7 +307,7 @@ fn verify_footer(
     }
     let mut unlisted: Vec<_> =
         entries.into_iter().filter(|(_, header)| header.kind == Kind::Entry).collect();
-    unlisted.sort_by_key(|(at, _)| *at);
+    unlisted.cold_sort_by_key(|(at, _)| *at);
     for (at, header) in unlisted {
         let why = format!("{} of {} is not in the footer", header.base_offset, header.stream);
         find(at, header.bytes(), None, &why);

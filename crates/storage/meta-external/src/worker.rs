@@ -1,8 +1,6 @@
 //! The thread that talks to a store for callers that block.
 
-use std::sync::mpsc::sync_channel;
-
-use thetis_types::boxed;
+use thetis_types::{boxed, response_channel};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
@@ -46,7 +44,7 @@ impl Worker {
         &self,
         work: impl Future<Output = Result<T, Trouble>> + Send + 'static,
     ) -> Result<T, ExternalError> {
-        let (sender, receiver) = sync_channel(1);
+        let (respond, receiver) = response_channel();
         let mut is_stopped = self.is_stopped.subscribe();
         self.runtime().spawn(boxed(async move {
             let outcome = tokio::select! {
@@ -54,7 +52,7 @@ impl Worker {
                 _ = is_stopped.wait_for(|it| *it) => Err(Trouble::Unanswered("this node stops".to_owned())),
                 outcome = work => outcome,
             };
-            drop(sender.send(outcome));
+            respond(outcome);
         }));
         receiver.recv().unwrap_or_else(|_| Err(Trouble::incomplete())).map_err(|it| self.error(it))
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_types::sync::Mutex;
-use thetis_types::thread;
+use thetis_types::{set_of, thread};
 
 use crate::{Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Versioned, Wake, Watch};
 
@@ -129,7 +129,7 @@ impl Feed {
         known: Vec<Key>,
         mut apply: impl FnMut(&Key, Option<Versioned>) -> Result<(), E>,
     ) -> Result<usize, E> {
-        let mut unseen = BTreeSet::from_iter(known);
+        let mut unseen = set_of(known);
         let mut count = 0;
         let mut range = Some(KeyRange::under(self.prefix.clone()));
         while let Some(part) = range {

@@ -29,12 +29,12 @@ mod wire;
 
 use std::future::Future;
 use std::ops::Range;
-use std::sync::{Arc, OnceLock, mpsc};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt as _};
-use thetis_types::boxed;
+use thetis_types::{boxed, response_channel};
 use tokio::runtime::Runtime;
 
 use self::client::{Client, WHOLE_BYTES_MAX};
@@ -132,11 +132,8 @@ impl BucketObjects {
         let runtime = self.threads.0.as_ref().expect("only dropping takes it");
         // Boxed, because it has room for several requests.
         let call = boxed(call);
-        let (sender, receiver) = mpsc::sync_channel(1);
-        runtime.spawn(boxed(async move {
-            // The receiver waits until the answer is there.
-            let _sent = sender.send(wire::counted(call).await);
-        }));
+        let (respond, receiver) = response_channel();
+        runtime.spawn(boxed(async move { respond(wire::counted(call).await) }));
         let (result, sent) = receiver.recv().map_err(|_| Failure::Lost {
             detail: "the request failed unexpectedly inside the client".to_owned(),
         })?;

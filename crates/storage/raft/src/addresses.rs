@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::type_config::alias::StoredMembershipOf;
 use parking_lot::Mutex;
+use thetis_types::set_of;
 
 use crate::types::{MemberId, Types};
 
@@ -46,7 +47,7 @@ impl Addresses {
     /// Every address at which a member is or was.
     pub(crate) fn all(&self) -> BTreeSet<String> {
         let places = self.members.lock();
-        places.values().flat_map(|place| [place.recorded.clone(), place.current.clone()]).collect()
+        set_of(places.values().flat_map(|place| [place.recorded.clone(), place.current.clone()]))
     }
 
     pub(crate) fn note_seen(&self, member: MemberId, address: &str) {

@@ -3,12 +3,11 @@
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
-use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use thetis_meta::{Cause, MetaError};
-use thetis_types::boxed;
 use thetis_types::thread::Builder;
+use thetis_types::{boxed, response_channel};
 use tokio::runtime::{Handle, Runtime};
 
 /// Threads that work for the cluster. Those that wait for a disk are replaced meanwhile.
@@ -45,10 +44,8 @@ impl Engine {
         &self,
         work: impl Future<Output = Result<T, MetaError>> + Send + 'static,
     ) -> Result<T, MetaError> {
-        let (sender, receiver) = sync_channel(1);
-        self.handle().spawn(boxed(async move {
-            let _ = sender.send(work.await);
-        }));
+        let (respond, receiver) = response_channel();
+        self.handle().spawn(boxed(async move { respond(work.await) }));
         receiver.recv().unwrap_or_else(|_| {
             let cause: Cause = Arc::new(io::Error::other("the work was broken off"));
             Err(MetaError::Unknown { cause })

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
 use thetis_types::clock::Clock;
+use thetis_types::map_of;
 
 use crate::{Member, MemberId};
 
@@ -74,7 +75,7 @@ impl Member {
         });
         Some(Progress {
             committed_end: metrics.local_committed.map_or(0, |it| it.index() + 1),
-            members: members.collect(),
+            members: map_of(members),
         })
     }
 }

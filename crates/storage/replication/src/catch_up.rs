@@ -21,7 +21,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use thetis_journal::disk::{File, Promise};
 use thetis_journal::{Depth, Integrity, Pace, SealedFile, seal_of};
-use thetis_types::{planted, thread};
+use thetis_types::{map_of, planted, set_of, thread};
 
 use crate::change_order::{CONTENTS, Link, Ranges, widen};
 use crate::fetch::FETCHES_MAX;
@@ -140,7 +140,7 @@ impl Stager<'_> {
         let files: Vec<_> = names.all().map(|(file, name)| (file, name.to_owned())).collect();
         drop(names);
         if is_equal {
-            self.kept = files.into_iter().map(|(file, _)| file).collect();
+            self.kept = set_of(files.into_iter().map(|(file, _)| file));
             return Ok(Ranges::new());
         }
         let mut lacking = Ranges::new();
@@ -195,7 +195,7 @@ impl Stager<'_> {
         let mut order = self.replicator.order.lock();
         let touched = live(&mut order, self.replica)?.touched.as_mut().map(std::mem::take);
         drop(order);
-        Ok(self.whole(touched.into_iter().flatten().filter(|(file, _)| is_wanted(*file)).collect()))
+        Ok(self.whole(map_of(touched.into_iter().flatten().filter(|(file, _)| is_wanted(*file)))))
     }
 
     /// Widens `touched`: if a file that the replica was going to keep has changed after all, it is staged whole.

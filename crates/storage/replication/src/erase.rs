@@ -3,7 +3,7 @@
 
 use std::io;
 
-use thetis_types::ShardId;
+use thetis_types::{ColdSort, ShardId};
 
 use crate::ids::Usage;
 use crate::mark;
@@ -46,7 +46,9 @@ impl ReplicaService {
         let erased = disk.list().and_then(|mut names| {
             // CRASH: remove the identity files first. A directory that has lost files must not count as the same replica.
             // The mark goes last, or the files that are left would look like those of another store.
-            names.sort_by_key(|it| (it == mark::FILE.name, !it.starts_with(crate::identity::NAME)));
+            names.cold_sort_by_key(|it| {
+                (it == mark::FILE.name, !it.starts_with(crate::identity::NAME))
+            });
             for name in &names {
                 if name == mark::FILE.name {
                     disk.sync_dir()?;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use thetis_journal::disk::RegroupReplicas;
 use thetis_journal::{Disk, RegroupError, Regrouped, build_regrouped};
 use thetis_types::sync::Mutex;
-use thetis_types::thread;
+use thetis_types::{map_of, thread};
 
 use crate::change_order::{Link, Order};
 use crate::ids::ReplicaId;
@@ -39,7 +39,7 @@ fn in_sync(order: &Order) -> io::Result<BTreeMap<ReplicaId, Peer>> {
     if order.ended.is_some() || !order.links.values().all(keeps_up) {
         return Err(io::Error::new(io::ErrorKind::WouldBlock, "a replica is not in sync"));
     }
-    Ok(order.links.iter().map(|(replica, link)| (*replica, link.peer())).collect())
+    Ok(map_of(order.links.iter().map(|(replica, link)| (*replica, link.peer()))))
 }
 
 /// Waits briefly until the available followers have all changes so far. Returns whether they do.

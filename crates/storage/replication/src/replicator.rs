@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use thetis_journal::Disk;
 use thetis_types::sync::{Condvar, Mutex};
-use thetis_types::{ShardId, invariant};
+use thetis_types::{ColdSort, ShardId, invariant};
 
 use crate::change_order::{Ended, Link, Order};
 use crate::floor::Floors;
@@ -116,7 +116,7 @@ impl Replicator {
     pub(crate) fn remotes(&self) -> Remotes {
         let order = self.order.lock();
         let mut links: Vec<&Link> = order.links.values().collect();
-        links.sort_by_key(|link| (link.away.is_some(), link.touched.is_some()));
+        links.cold_sort_by_key(|link| (link.away.is_some(), link.touched.is_some()));
         let peers = links.iter().map(|link| link.peer()).collect();
         Remotes { network: Arc::clone(&self.network), shard: self.shard, peers }
     }

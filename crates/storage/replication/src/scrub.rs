@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use thetis_journal::{Depth, Integrity, SealedFile};
 use thetis_types::sync::Mutex;
-use thetis_types::{ShardId, jobs, planted};
+use thetis_types::{ShardId, jobs, map_of, planted};
 
 use crate::ids::Member;
 use crate::remote::Remotes;
@@ -206,7 +206,7 @@ impl ReplicaService {
             Some((shard, Target { replica, remotes }))
         };
         let in_use = self.replicas().into_iter().filter(|(_, it)| it.stop().why().is_none());
-        in_use.filter_map(target).collect()
+        map_of(in_use.filter_map(target))
     }
 }
 

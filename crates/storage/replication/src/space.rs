@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use thetis_journal::{Disk, Space};
-use thetis_types::planted;
+use thetis_types::{ColdSort, planted};
 
 use crate::disk::ReplicatedDisk;
 use crate::ids::quorum;
@@ -177,7 +177,7 @@ impl ReplicatedDisk {
         }
         let room = |it: &Space| i128::from(it.free_bytes) - i128::from(it.reserve_bytes);
         let (mut followers, quorum) = self.follower_spaces(file_bytes);
-        followers.sort_by_key(|(space, _)| -room(space));
+        followers.cold_sort_by_key(|(space, _)| -room(space));
         let counted = followers.into_iter().enumerate().filter(|(rank, (_, is_shared))| {
             rank + 1 < quorum || !is_shared || planted("mirror: a shared disk stops producers")
         });

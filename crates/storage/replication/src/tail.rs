@@ -53,7 +53,7 @@ impl Tail {
         {
             doubtful.clear();
         }
-        let open = extent.open.iter().chain(&doubtful).copied().filter(is_open).collect();
+        let open = set_of(extent.open.iter().chain(&doubtful).copied().filter(is_open));
         let mut end = if doubtful.is_empty() { extent.end } else { extent.farthest };
         // A replica that lost its newest sealed file still reports that file's end. Otherwise a replica that never
         // had those records could win, and have them removed everywhere.

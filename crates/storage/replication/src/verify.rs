@@ -73,5 +73,5 @@ fn listed(disk: &dyn Disk) -> io::Result<BTreeSet<u64>> {
     let sealed: Option<Vec<Row>> = inventory::FILE.read_if_sound(disk)?;
     let open: Option<Fields> = open_list::FILE.read_if_sound(disk)?;
     let sealed = sealed.into_iter().flatten().map(|(sequence, ..)| sequence);
-    Ok(sealed.chain(open.into_iter().flat_map(|(_, files)| files)).collect())
+    Ok(set_of(sealed.chain(open.into_iter().flat_map(|(_, files)| files))))
 }

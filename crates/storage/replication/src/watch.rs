@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use thetis_journal::{Depth, Disk, SealedFile, check_open, is_damage};
+use thetis_types::set_of;
 use thetis_types::sync::Mutex;
 
 use crate::tally::Tally;
@@ -112,7 +113,7 @@ impl Watch {
     /// Clears the recorded damage. Returns the names of the files that were damaged.
     pub(crate) fn repaired(&self) -> BTreeSet<String> {
         let repair = |it: &mut Watched| it.damage.take().map(|_| SealedFile::name_of(it.sequence));
-        self.state.lock().files.values_mut().filter_map(repair).collect()
+        set_of(self.state.lock().files.values_mut().filter_map(repair))
     }
 
     pub(crate) fn files(&self) -> Vec<Watched> {

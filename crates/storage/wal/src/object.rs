@@ -290,7 +290,7 @@ impl Wal for ObjectWal {
     }
 
     fn lineage(&self) -> Lineage {
-        let streams = self.shared.logs.read().values().map(|log| (log.id, log.stream)).collect();
+        let streams = map_of(self.shared.logs.read().values().map(|log| (log.id, log.stream)));
         Lineage { streams, starts: self.starts.clone(), ..Lineage::default() }
     }
 

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use thetis_types::set_of;
+use thetis_types::{ColdSort, set_of};
 
 use crate::manifest::list::{self, Manifest};
 use crate::manifest::{self, Entry, PARQUET, Status};
@@ -65,7 +65,7 @@ impl Draft<'_> {
                 }
             }
         }
-        manifests.sort_by_key(|manifest| std::cmp::Reverse(manifest.sequence));
+        manifests.cold_sort_by_key(|manifest| std::cmp::Reverse(manifest.sequence));
         let path = &self.snapshot.manifest_list;
         self.table.state.folder.create(path, &[list::write(self.snapshot, &manifests)])?;
         self.table.shared.lists.insert(path, manifests.into());
@@ -114,7 +114,7 @@ impl Draft<'_> {
             (kind(b), b.file.partition.other_spec()).cmp(&(kind(a), a.file.partition.other_spec()))
         };
         let mut entries = Vec::from_iter(entries);
-        entries.sort_by(order);
+        entries.cold_sort_by(order);
         entries.chunk_by(|a, b| order(a, b).is_eq()).map(|it| self.store(it)).collect()
     }
 

@@ -73,5 +73,5 @@ pub(crate) fn expired(
         !kept.contains(&it.snapshot_id)
             && (on_branches.contains(&it.snapshot_id) || !is_young(&Value::Null, it))
     };
-    (refs, metadata.snapshots.iter().filter(expires).map(|snapshot| snapshot.snapshot_id).collect())
+    (refs, set_of(metadata.snapshots.iter().filter(expires).map(|snapshot| snapshot.snapshot_id)))
 }

@@ -6,7 +6,7 @@
 
 use std::io::Read as _;
 
-use thetis_types::set_of;
+use thetis_types::{map_of, set_of};
 
 use crate::metadata::{Metadata, Snapshot};
 use crate::storage::METADATA_BYTES_MAX;
@@ -108,6 +108,6 @@ impl Table {
     /// All values of [`Table::progress`].
     pub(crate) fn all_progress(&self) -> Properties {
         let latest = |key: &String| Some((key.clone(), self.progress(key)?.to_owned()));
-        self.state.metadata.properties.keys().filter_map(latest).collect()
+        map_of(self.state.metadata.properties.keys().filter_map(latest))
     }
 }

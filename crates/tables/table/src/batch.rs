@@ -7,6 +7,7 @@ use std::sync::Arc;
 use thetis_columns::{Columns, Extra};
 use thetis_schema_formats::Codec;
 use thetis_schema_formats::shape::Shape;
+use thetis_types::ColdSort;
 
 use crate::changes::{Envelope, Event};
 use crate::index::Digest;
@@ -212,7 +213,7 @@ impl Batch {
             has_changed |= columns.add_extra(Extra::Source) | columns.add_extra(Extra::Note);
         }
         let mut forms = Vec::from_iter(&self.forms);
-        forms.sort_by_key(|it| it.last_micros);
+        forms.cold_sort_by_key(|it| it.last_micros);
         for form in forms {
             has_changed |= columns.evolve(Some(form.shape()));
             has_changed |= self.is_copy && columns.make_current(form.shape(), form.last_micros);

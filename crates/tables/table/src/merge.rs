@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use thetis_columns::{Columns, Writer};
 use thetis_iceberg::{Change, Content, DataFile, LiveFile};
-use thetis_types::planted;
+use thetis_types::{planted, set_of};
 
 use crate::Error;
 use crate::begin::columns_of;
@@ -85,7 +85,7 @@ impl<'a> Merged<'a> {
                     .append(read(draft, &data.file), &skipped)
                     .map_err(|it| unusable(&data.file, it))?;
             }
-            let applied = files.deletes(data).map(|it| it.file.path.clone()).collect();
+            let applied = set_of(files.deletes(data).map(|it| it.file.path.clone()));
             inputs.push(Input { data, first, skipped, applied });
         }
         let output = match writer.rows() {

@@ -13,7 +13,7 @@ use thetis_iceberg::{Table, Warehouse};
 use thetis_report::{Dropped, Dropping, Failure, TableStatus};
 use thetis_stream::{Payer, Purpose};
 use thetis_types::measure::Samples;
-use thetis_types::{Fault, FaultCode, jobs};
+use thetis_types::{ColdSort, Fault, FaultCode, jobs, set_of};
 
 use crate::slot::{LOSS_SHOWN, Slot, WARNINGS_MAX, worst_warnings};
 use crate::topic::{TopicSource, origin_of};
@@ -121,7 +121,7 @@ impl Tables {
             .values_mut()
             .filter_map(|it| Some((it.append_due(now, self.settings.batch_bytes)?, it)));
         let mut due: Vec<_> = due.filter(|it| it.0 <= now).collect();
-        due.sort_by_key(|it| it.0);
+        due.cold_sort_by_key(|it| it.0);
         for (_, slot) in due {
             let slow = usize::from(slot.append.is_slow());
             if *appends < APPENDS_MAX && *slow_appends + slow <= SLOW_APPENDS_MAX {
@@ -148,10 +148,11 @@ impl Tables {
         let followed = self.state.lock().followed;
         let names = followed.and_then(|it| catalog.changed_since(it)).unwrap_or_else(|| {
             let with_tables = catalog.list().into_iter().filter(|it| it.has_table());
-            with_tables
-                .map(|it| it.name.clone())
-                .chain(self.state.lock().slots.keys().cloned())
-                .collect()
+            set_of(
+                with_tables
+                    .map(|it| it.name.clone())
+                    .chain(self.state.lock().slots.keys().cloned()),
+            )
         });
         let State { slots, followed, serial, unfinished, .. } = &mut *self.state.lock();
         *followed = Some(changes);

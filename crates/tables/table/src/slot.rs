@@ -10,7 +10,7 @@ use thetis_catalog::{Catalog, Topic};
 use thetis_iceberg::Table;
 use thetis_report::{TableContents, TableFault, TablePartition, TableStatus};
 use thetis_stream::Stream;
-use thetis_types::{Fault, FaultCode, Offset};
+use thetis_types::{ColdSort, Fault, FaultCode, Offset, map_of};
 
 use crate::topic::{Span, led, origin_of};
 use crate::{Appender, Error, Keeper, Place, Position, Step};
@@ -294,7 +294,7 @@ impl Slot {
                 Span { stream: lane.stream.clone(), start, end: lane.stream.visible_end().0 },
             )
         };
-        self.lanes.iter_mut().map(span).collect()
+        map_of(self.lanes.iter_mut().map(span))
     }
 
     /// Takes the positions that a step over `spans` has found, and lets retention and compaction go that far.
@@ -406,7 +406,7 @@ pub(crate) fn worst_warnings<'a>(
     now: Duration,
 ) -> Vec<Fault> {
     let mut all = Vec::from_iter(slots.flat_map(|it| it.warnings(now)));
-    all.sort_by_key(|(is_grave, _)| !is_grave);
+    all.cold_sort_by_key(|(is_grave, _)| !is_grave);
     let more = all.len().saturating_sub(WARNINGS_MAX);
     let more =
         (more > 0).then(|| format!("tables have {more} more warnings; see `thetis table list`"));

@@ -254,7 +254,7 @@ impl Truncator {
         now.last.retain(|_, it| Some(it.micros) > now.forgotten);
         let encode =
             || (PROPERTY.to_owned(), serde_json::to_string(&now).expect("it is plain data"));
-        Ok(Some((now != before).then(encode).into_iter().collect()))
+        Ok(Some(map_of((now != before).then(encode))))
     }
 }
 

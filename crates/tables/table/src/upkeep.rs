@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use thetis_columns::Extra;
 use thetis_iceberg::{Change, LiveFile, Retention, Table, Upkeep};
+use thetis_types::ColdSort;
 
 use crate::append::WAITS_MAX;
 use crate::begin::columns_of;
@@ -103,7 +104,7 @@ impl Keeper {
 /// only when the size of its file doubles.
 fn smallest(mut files: Vec<&LiveFile>, bytes_max: u64) -> Vec<&LiveFile> {
     files.retain(|it| it.file.bytes <= bytes_max / 2 && it.file.rows <= FILE_ROWS_MAX / 2);
-    files.sort_by_key(|it| it.file.bytes);
+    files.cold_sort_by_key(|it| it.file.bytes);
     let (mut bytes, mut rows, mut chosen) = (0, 0, 0);
     for (before, LiveFile { file, .. }) in files.iter().enumerate().take(MERGE_FILES_MAX) {
         if bytes + file.bytes > bytes_max || rows + file.rows > FILE_ROWS_MAX {
@@ -139,13 +140,13 @@ fn groups(
     let mut groups = Vec::new();
     for day in days.into_values() {
         let mut small = smallest(day.clone(), bytes_max);
-        small.sort_by_key(|it| it.sequence);
+        small.cold_sort_by_key(|it| it.sequence);
         groups.extend(
             day.into_iter().filter(|it| is_sparse(it) && !small.contains(it)).map(|it| vec![it]),
         );
         groups.extend((!small.is_empty()).then_some(small));
     }
-    groups.sort_by_key(|it| std::cmp::Reverse(it.len()));
+    groups.cold_sort_by_key(|it| std::cmp::Reverse(it.len()));
     groups
 }
 

@@ -16,7 +16,7 @@ use thetis_object::shard::ShardObjects;
 use thetis_stream::StreamSpec;
 use thetis_stream::rebuild::{LostStream, own_stream, rebuild};
 use thetis_types::clock::Clock;
-use thetis_types::{Offset, OffsetRange, ShardId, StreamId};
+use thetis_types::{Offset, OffsetRange, ShardId, StreamId, set_of};
 use thetis_wal::object::marker;
 use thetis_wal::object::rebuild::{Survey, SurveyedLog, survey};
 
@@ -176,7 +176,7 @@ impl<'a> RecoveryPlan<'a> {
     fn claim_own_streams(&mut self, defaults: &Defaults) {
         let profile = defaults.typed().profile;
         let claimed = self.shards.values().flat_map(|shard| &shard.streams);
-        let claimed: BTreeSet<StreamId> = claimed.map(|stream| stream.id).collect();
+        let claimed: BTreeSet<StreamId> = set_of(claimed.map(|stream| stream.id));
         self.saved.records.retain(|key, value| {
             let Some((id, spec)) = own_stream(key, value, profile) else { return true };
             let Some(shard) = self.shards.get_mut(&id.shard()) else { return false };
@@ -245,7 +245,7 @@ impl<'a> RecoveryPlan<'a> {
                 survey.begin_at(log.log, log.start);
                 wanted.insert(log.log);
             }
-            let known: BTreeSet<_> = survey.logs().map(|log| log.log).collect();
+            let known = set_of(survey.logs().map(|log| log.log));
             marker::adopt(&ShardObjects::new(self.objects, *id), survey, &meta)?;
             survey.write(&wanted, &meta, clock, &SystemEntropy)?;
             rebuild(streams, &known, &meta)?;

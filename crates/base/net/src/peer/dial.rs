@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{fmt, io};
@@ -127,6 +128,8 @@ impl Link {
     }
 }
 
+type Connecting<'a> = Pin<Box<dyn Future<Output = io::Result<Connection>> + Send + 'a>>;
+
 impl Peers {
     /// For a node with these credentials.
     #[must_use]
@@ -186,20 +189,23 @@ impl Peers {
         if let Some(connection) = self.take_idle(&to) {
             return Ok(Link { connection, is_new: false, to });
         }
-        let connection = match &to.0 {
-            Endpoint::Port(address) => {
-                self.connect_at(Target::Node(node), address, service).await?
-            }
-            Endpoint::Released(address) => {
+        let connection = self.dial(&to.0, node, service).await?;
+        Ok(Link { connection, is_new: true, to })
+    }
+
+    /// Boxed, so that the handshakes are compiled in this crate only.
+    fn dial<'a>(&'a self, endpoint: &'a Endpoint, node: u32, service: Service) -> Connecting<'a> {
+        match endpoint {
+            Endpoint::Port(address) => self.connect_at(Target::Node(node), address, service),
+            Endpoint::Released(address) => Box::pin(async move {
                 self.check_without_greeting()?;
                 let opened = async {
                     let socket = self.0.names.connect(address, LOOKUP_WAIT_MAX).await?;
                     open(socket, service, self.0.credentials.tls.as_ref()).await
                 };
-                self.counted(timeout(CONNECT_WAIT_MAX, opened).await??, address, service)
-            }
-        };
-        Ok(Link { connection, is_new: true, to })
+                Ok(self.counted(timeout(CONNECT_WAIT_MAX, opened).await??, address, service))
+            }),
+        }
     }
 
     /// Sends a request, receives a response of at most `bytes_max`, and keeps the connection. Sets no time limit.
@@ -255,13 +261,13 @@ impl Peers {
     /// # Errors
     /// The node cannot be reached, another node is there, or one of the two refuses the other: a [`NodeFault`] or a
     /// [`Refusal`]. The service has received nothing.
-    pub async fn connect_at(
-        &self,
+    pub fn connect_at<'a>(
+        &'a self,
         target: Target,
-        address: &str,
+        address: &'a str,
         service: Service,
-    ) -> io::Result<Connection> {
-        Ok(self.reach(target, address, service).await?.0)
+    ) -> Connecting<'a> {
+        Box::pin(async move { Ok(self.reach(target, address, service).await?.0) })
     }
 
     async fn reach(

@@ -8,6 +8,7 @@ use std::os::fd::{AsRawFd as _, RawFd};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use thetis_types::set_of;
 
 use super::greeting::Refusal;
 use super::secret::{ConnectionId, End, Proven, Secret};
@@ -80,7 +81,7 @@ impl Keyring {
     /// The hosts with a connection that does not rely on the current secret yet.
     #[must_use]
     pub fn outdated_hosts(&self) -> BTreeSet<IpAddr> {
-        self.0.lock().outdated().map(|it| it.peer.ip()).collect()
+        set_of(self.0.lock().outdated().map(|it| it.peer.ip()))
     }
 
     /// Those of these connections that this node has made, by the address that it called.

@@ -10,6 +10,7 @@ use rustls::sign::{CertifiedKey, SigningKey};
 use thetis_input::encoding;
 use thetis_input::pem::{self, Block};
 use thetis_input::x509::Certificate;
+use thetis_types::set_of;
 
 use super::{TlsError, fault, provider};
 
@@ -133,7 +134,7 @@ pub(super) fn expiries(authorities: &[CertificateDer<'_>]) -> Vec<i64> {
     let renewed = all.iter().filter_map(|one| {
         all.iter().filter(|it| it.subject == one.subject).map(|it| seconds(&it.not_after)).max()
     });
-    std::collections::BTreeSet::from_iter(renewed).into_iter().collect()
+    set_of(renewed).into_iter().collect()
 }
 
 /// Seconds since 1970; 0 for an earlier time.

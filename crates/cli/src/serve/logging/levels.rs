@@ -5,6 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use thetis_kafka::{Loggers, ROOT_LOGGER};
 use thetis_node::config::value::LogLevel;
+use thetis_types::map_of;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::{Registry, reload};
 
@@ -52,7 +53,7 @@ impl Loggers for Levels {
     fn levels(&self) -> BTreeMap<&'static str, LevelFilter> {
         let chosen = self.chosen.lock().unwrap_or_else(PoisonError::into_inner);
         let inherited = CRATES.split(' ').chain([ROOT_LOGGER]).map(|name| (name, chosen.root));
-        inherited.chain(chosen.of_crates.clone()).collect()
+        map_of(inherited.chain(chosen.of_crates.clone()))
     }
 
     fn set(&self, logger: &'static str, level: Option<LevelFilter>) {

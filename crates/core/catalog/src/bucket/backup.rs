@@ -279,7 +279,7 @@ impl Shared {
             let records = topics.iter().map(|topic| (topic_key(&topic.name), topic.version));
             let records: HashMap<Key, Version> = records.chain(places).collect();
             let new = records.iter().filter(|(key, version)| requested.1.get(key) != Some(version));
-            let keys = new.map(|(key, _)| key.clone()).collect();
+            let keys = set_of(new.map(|(key, _)| key.clone()));
             self.request(Pending { keys, ..Pending::default() });
             requested.0 = changes;
             match names {

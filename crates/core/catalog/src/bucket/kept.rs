@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use thetis_meta::{Change, Key, KeyRange, MetaError, MetaStore, Write, pages};
-use thetis_types::{ShardId, set_of};
+use thetis_types::{ShardId, map_of, set_of};
 
 use super::series::Scope;
 use crate::shard_key;
@@ -137,7 +137,7 @@ pub fn take_terms(records: &mut Records) -> BTreeMap<ShardId, Bytes> {
 /// How many credentials, ACLs and so on `records` have, by a word for each kind.
 #[must_use]
 pub fn count(records: &Records) -> BTreeMap<&'static str, usize> {
-    COUNTED.iter().map(|(name, words)| (*name, under(records, &key_of(words)).count())).collect()
+    map_of(COUNTED.iter().map(|(name, words)| (*name, under(records, &key_of(words)).count())))
 }
 
 /// The table for one scope.

@@ -9,7 +9,7 @@ use thetis_meta::{Component, Condition, Guard, Key, KeyRange, MetaStore, Write, 
 use thetis_object::ObjectStore;
 use thetis_stream::rebuild::own_stream;
 use thetis_stream::{Lifecycle, NewStream, StreamRecord, StreamSpec};
-use thetis_types::{Durability, Head, Offset, StreamId, set_of};
+use thetis_types::{Durability, Head, Offset, StreamId, map_of, set_of};
 
 use super::kept::{self, Records};
 use super::missed;
@@ -77,7 +77,7 @@ pub fn refresh(
 
 fn read(meta: &dyn MetaStore, prefix: Key) -> Result<Records, Failure> {
     let items = pages(meta, KeyRange::under(prefix)).collect::<Result<Vec<_>, _>>()?;
-    Ok(items.into_iter().flatten().map(|it| (it.key, it.stored.value)).collect())
+    Ok(map_of(items.into_iter().flatten().map(|it| (it.key, it.stored.value))))
 }
 
 /// The writes that turn the records `old` under `prefix` into those of `new`.

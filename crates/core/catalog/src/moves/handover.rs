@@ -7,7 +7,7 @@ use std::sync::Arc;
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Component, Key, Write, write_all};
 use thetis_stream::Stream;
-use thetis_types::{StreamId, planted};
+use thetis_types::{StreamId, map_of, planted};
 
 use super::Place;
 use crate::{Catalog, CatalogError, Topic, TopicHooks};
@@ -81,7 +81,7 @@ impl Catalog {
             bytes.extend_from_slice(&piece);
         }
         let whole = found.into_iter().filter(|(_, (missing, _))| *missing == 0);
-        Ok(whole.map(|(protocol, (_, bytes))| (protocol, bytes)).collect())
+        Ok(map_of(whole.map(|(protocol, (_, bytes))| (protocol, bytes))))
     }
 
     /// Writes what the protocols hand over to the `next` part of a closed stream; returns whether that is anything.

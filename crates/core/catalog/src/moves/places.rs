@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use thetis_meta::{Key, Version};
 use thetis_types::sync::quiet::{Mutex, RwLock};
-use thetis_types::{Offset, ShardId, StreamId, planted};
+use thetis_types::{Offset, ShardId, StreamId, planted, set_of};
 
 use super::record::{StoredPlace, place_key};
 use crate::TopicId;
@@ -126,7 +126,7 @@ impl Places {
 
     /// The shards that places name.
     pub(crate) fn shards(&self) -> BTreeSet<ShardId> {
-        self.0.all.read().values().map(|it| it.place.shard()).collect()
+        set_of(self.0.all.read().values().map(|it| it.place.shard()))
     }
 
     /// The streams whose place is in `shard`.

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Component, Condition, Item, Key, KeyRange, Write, write_all};
-use thetis_types::{ErrorKind, ShardId, StreamId, jobs, map_of, planted, set_of, thread};
+use thetis_types::{ColdSort, ErrorKind, ShardId, StreamId, jobs, map_of, planted, set_of, thread};
 
 use crate::{Catalog, CatalogError, TopicId};
 
@@ -104,7 +104,7 @@ impl Catalog {
     /// Metadata failed or cannot be understood.
     pub fn requested_moves(&self) -> Result<Vec<(StreamId, MoveRequest)>, CatalogError> {
         let mut found = self.requests_under(move_requests_key())?;
-        found.sort_by_key(|it| it.requested_ms);
+        found.cold_sort_by_key(|it| it.requested_ms);
         let latest = map_of(found.into_iter().map(|it| (it.stream, it.request)));
         Ok(latest.into_iter().collect())
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use thetis_meta::{Key, KeyRange, MetaError, MetaStore, Write, pages, write_all};
 use thetis_stream::{Engines, NAMES_MAX, NameBinding, Note, Store, hash};
-use thetis_types::map_of;
+use thetis_types::{map_of, set_of};
 
 use crate::{Catalog, CatalogError, TopicId, is_internal};
 
@@ -125,7 +125,7 @@ impl ReservedNames {
     pub(crate) fn read(meta: &dyn MetaStore) -> Result<ReservedNames, MetaError> {
         let all = pages(meta, KeyRange::under(reserved_prefix())).collect::<Result<Vec<_>, _>>()?;
         let hashes = all.iter().flatten().filter_map(|it| it.key.number_under(&reserved_prefix()));
-        Ok(ReservedNames(hashes.collect()))
+        Ok(ReservedNames(set_of(hashes)))
     }
 
     pub(crate) fn check(&self, name: &str) -> Result<(), CatalogError> {

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 use thetis_stream::Stream;
-use thetis_types::Offset;
+use thetis_types::{ColdSort, Offset};
 
 use super::limits::Limits;
 use super::{Policies, has_records};
@@ -66,7 +66,7 @@ impl HeldRecords {
     /// Adds the holds of other partitions.
     pub fn merge(&mut self, other: HeldRecords) {
         self.shown.extend(other.shown);
-        self.shown.sort_by_key(|it| (Reverse(it.bytes), it.partition));
+        self.shown.cold_sort_by_key(|it| (Reverse(it.bytes), it.partition));
         self.omitted += other.omitted + self.shown.len().saturating_sub(HELD_MAX);
         self.shown.truncate(HELD_MAX);
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use thetis_meta::{Condition, Write, delete_under, write_all};
 use thetis_stream::{Medium, Store, Stream};
-use thetis_types::{Offset, ShardId, StreamId, jobs};
+use thetis_types::{ColdSort, Offset, ShardId, StreamId, jobs};
 
 use super::{KeptTopic, states_key};
 use crate::deletion::{After, DeletionRecord};
@@ -231,7 +231,7 @@ fn purge_oldest_records(store: &Store, wanted_bytes: u64) -> u64 {
     let mut steps = Vec::from_iter(
         parts.iter().flat_map(|it| it.hidden().into_iter().map(move |step| (step, it))),
     );
-    steps.sort_by_key(|(step, _)| step.until_ms);
+    steps.cold_sort_by_key(|(step, _)| step.until_ms);
     let mut freed = 0;
     for (step, stream) in steps.into_iter().filter(|it| is_on_disk(it.1)) {
         if freed >= wanted_bytes || !jobs::advance() {

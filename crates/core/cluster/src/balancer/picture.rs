@@ -68,7 +68,7 @@ impl Survey {
         };
         let shards: Vec<Replicated> = state.terms.keys().copied().filter_map(replicated).collect();
         let staying = state.nodes.iter().filter(|(node, _)| state.may_lead(**node));
-        let racks = staying.map(|(node, record)| (*node, record.node.rack.as_deref())).collect();
+        let racks = map_of(staying.map(|(node, record)| (*node, record.node.rack.as_deref())));
         replicas::plan(&shards, &racks, evens_out)
     }
 }
@@ -135,8 +135,8 @@ impl Running {
             (shard, ShardPicture { purpose, replicas })
         };
         Picture {
-            nodes: reports.iter().map(node).collect(),
-            shards: state.terms.keys().map(shard).collect(),
+            nodes: map_of(reports.iter().map(node)),
+            shards: map_of(state.terms.keys().map(shard)),
             partitions: Vec::new(),
             load_min: self.balancing.lock().settings.load_min,
         }

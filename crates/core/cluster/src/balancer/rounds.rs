@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use thetis_types::StreamId;
+use thetis_types::{StreamId, map_of, set_of};
 
 use super::Balancing;
 use super::picture::{Detail, Survey};
@@ -26,7 +26,7 @@ impl Streaks {
     /// Returns whether one of `nodes` has lasted.
     fn note(&mut self, nodes: BTreeSet<u32>) -> bool {
         let longer = |node| (node, self.0.get(&node).map_or(1, |rounds| rounds.saturating_add(1)));
-        self.0 = nodes.into_iter().map(longer).collect();
+        self.0 = map_of(nodes.into_iter().map(longer));
         self.0.values().any(|rounds| *rounds >= ROUNDS_MIN)
     }
 }
@@ -58,7 +58,7 @@ impl Rounds {
         if !is_ready || (!settings.is_automatic && are_all_open) {
             return Ok(());
         }
-        let takers = state.alive.iter().copied().filter(|it| state.target(*it).is_some()).collect();
+        let takers = set_of(state.alive.iter().copied().filter(|it| state.target(*it).is_some()));
         if std::mem::replace(&mut self.takers, takers) != self.takers {
             self.rest_from = node.environment.clock.monotonic();
         }
@@ -96,7 +96,7 @@ impl Rounds {
 
     fn resting(&self, node: &Running) -> BTreeSet<StreamId> {
         let shared = node.balancing.lock();
-        shared.moved_at.iter().filter(|(_, at)| **at > self.rest_from).map(|it| *it.0).collect()
+        set_of(shared.moved_at.iter().filter(|(_, at)| **at > self.rest_from).map(|it| *it.0))
     }
 
     /// Whether each node that stays takes partitions, or has been waited for long enough.
@@ -117,8 +117,7 @@ impl Rounds {
         survey: &Survey,
         state: &State,
     ) -> Result<(), Error> {
-        let is_busy =
-            self.busy.note(survey.picture.is_busy().then_some(node.me).into_iter().collect());
+        let is_busy = self.busy.note(set_of(survey.picture.is_busy().then_some(node.me)));
         if !state.terms.keys().all(|shard| state.is_settled(*shard)) {
             return Ok(());
         }

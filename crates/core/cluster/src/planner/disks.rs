@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use thetis_types::{ShardId, map_of};
+use thetis_types::{ColdSort, ShardId, map_of, set_of};
 
 use super::{DiskUse, Draft, Picture, PlannedMove, Reason, percent, share};
 
@@ -30,7 +30,7 @@ impl Picture {
     /// The nodes whose disks should be relieved.
     pub(crate) fn full_disks(&self) -> BTreeSet<u32> {
         let full = self.nodes.iter().filter(|(_, node)| node.disk.is_some_and(DiskUse::is_full));
-        full.map(|(node, _)| *node).collect()
+        set_of(full.map(|(node, _)| *node))
     }
 
     fn replicas(&self, shard: ShardId) -> &[u32] {
@@ -45,7 +45,7 @@ impl Draft<'_> {
         let mut disks: BTreeMap<u32, DiskUse> = map_of(disks);
         let mut largest: Vec<usize> = (0..picture.partitions.len()).collect();
         largest.retain(|index| picture.partitions[*index].bytes > 0);
-        largest.sort_by_key(|index| {
+        largest.cold_sort_by_key(|index| {
             let partition = &picture.partitions[*index];
             (partition.is_coordinator, Reverse(partition.bytes))
         });

@@ -3,6 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use thetis_types::{ColdSort, set_of};
+
 use super::{Draft, Picture, Reason, percent, share};
 
 /// A node with this share of the mean load is overloaded.
@@ -28,7 +30,7 @@ impl Picture {
         let mean = draft.mean();
         let is_uneven =
             |load: u64| draft.is_overloaded(load, mean) || draft.is_underloaded(load, mean);
-        draft.loads.iter().filter(|(_, load)| is_uneven(**load)).map(|(node, _)| *node).collect()
+        set_of(draft.loads.iter().filter(|(_, load)| is_uneven(**load)).map(|(node, _)| *node))
     }
 }
 
@@ -55,7 +57,7 @@ impl Draft<'_> {
             }
         }
         let mut sources: Vec<u32> = self.loads.keys().copied().collect();
-        sources.sort_by_key(|node| Reverse(self.loads[node]));
+        sources.cold_sort_by_key(|node| Reverse(self.loads[node]));
         for source in sources {
             let before = self.loads[&source];
             let has_taker = self.loads.values().any(|load| self.is_underloaded(*load, mean));
@@ -106,7 +108,7 @@ impl Draft<'_> {
         let mean = self.mean();
         let limit = self.loads[&source].saturating_sub(share(mean, 2 * GAIN_PERCENT_MIN));
         let mut others: Vec<u32> = self.loads.keys().copied().filter(|it| *it != source).collect();
-        others.sort_by_key(|node| self.loads[node]);
+        others.cold_sort_by_key(|node| self.loads[node]);
         others.into_iter().take(EXCHANGES_MAX).find_map(|other| {
             let mut tried = self.clone();
             tried.send(smallest, other, reason);

@@ -2,9 +2,9 @@
 //! shard ends up in fewer racks. Replacing lost and decommissioned nodes is left to the leaders, in `placement`.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use thetis_types::{ShardId, map_of};
+use thetis_types::{ColdSort, ShardId, map_of, set_of};
 
 /// The nodes that may get replicas, with their racks.
 pub(crate) type Racks<'a> = BTreeMap<u32, Option<&'a str>>;
@@ -55,7 +55,7 @@ pub(crate) fn plan(shards: &[Replicated], racks: &Racks<'_>, evens_out: bool) ->
 
 impl Draft<'_> {
     fn rack_count(&self, nodes: impl Iterator<Item = u32>) -> usize {
-        nodes.map(|node| self.racks.get(&node).copied().flatten()).collect::<BTreeSet<_>>().len()
+        set_of(nodes.map(|node| self.racks.get(&node).copied().flatten())).len()
     }
 
     /// The replica of a shard that `to` can take the place of, on the node with the most.
@@ -99,7 +99,7 @@ impl Draft<'_> {
     /// Moves one replica to a node that has at least two fewer; false if there is none.
     fn even_once(&mut self) -> bool {
         let mut takers: Vec<u32> = self.held.keys().copied().collect();
-        takers.sort_by_key(|node| self.held[node]);
+        takers.cold_sort_by_key(|node| self.held[node]);
         let found = takers.into_iter().find_map(|to| {
             let shards = self.shards.iter().enumerate();
             let givers = shards.filter_map(|(index, shard)| Some((index, self.giver(shard, to)?)));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use thetis_types::{Head, Home, Offset, OffsetRange, StoredEntry};
+use thetis_types::{ColdSort, Head, Home, Offset, OffsetRange, StoredEntry};
 use thetis_wal::Log;
 
 use super::{Open, Stream};
@@ -109,7 +109,7 @@ impl Stream {
                 log: stored.log.clone(),
             })
         }));
-        extents.sort_by_key(|it| it.range.start);
+        extents.cold_sort_by_key(|it| it.range.start);
         extents
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use thetis_meta::{Condition, Item, KeyRange, PAGE_ITEMS_MAX, Write, delete_under, write_all};
 use thetis_types::clock::EverySecond;
-use thetis_types::{Home, IdHashes, StreamId};
+use thetis_types::{Home, IdHashes, StreamId, set_of};
 
 use super::log_list::UNCOPIED;
 use super::{OpenError, OpenReport, Store, forget_trimmed, id_in, stream_key, streams_key};
@@ -51,8 +51,9 @@ impl Store {
     pub fn load_those(&self, ids: impl Iterator<Item = StreamId>) -> Result<(), StreamError> {
         let mut missing: BTreeSet<StreamId> = {
             let streams = self.streams.read();
-            ids.filter(|id| !streams.contains_key(id) && !self.shared.waits_for_journal(*id))
-                .collect()
+            set_of(
+                ids.filter(|id| !streams.contains_key(id) && !self.shared.waits_for_journal(*id)),
+            )
         };
         while let Some(first) = missing.first().copied() {
             let range = KeyRange::under(streams_key()).starting_at(stream_key(first));

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use thetis_meta::{Condition, KeyRange, MetaError, Write, pages, write_all};
-use thetis_types::StreamId;
+use thetis_types::{StreamId, set_of};
 use thetis_wal::LogId;
 
 use super::log_list::{Date, REWRITTEN};
@@ -65,7 +65,7 @@ impl Store {
 
     /// Discards the unreferenced `logs` that took part in a rewrite, and returns the others.
     pub(super) fn discard_rewritten(&self, logs: Vec<LogId>) -> Result<Vec<LogId>, OpenError> {
-        let mut unknown: BTreeSet<LogId> = logs.into_iter().collect();
+        let mut unknown: BTreeSet<LogId> = set_of(logs);
         for page in pages(&*self.shared.meta, KeyRange::under(REWRITTEN.all())) {
             let mut gone = Vec::new();
             for item in page? {

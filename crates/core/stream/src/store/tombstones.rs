@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use thetis_meta::{Item, KeyRange, MetaError, Write, delete_under, pages, write_all};
-use thetis_types::{Home, StreamId};
+use thetis_types::{Home, StreamId, set_of};
 use thetis_wal::LogId;
 
 use super::log_list::{REWRITTEN, UNCOPIED};
@@ -81,6 +81,6 @@ impl Store {
             let is_free = !it.logs.iter().any(|log| self.shared.engines.may_have(*log));
             (is_free && now >= *it.freed_at.get_or_insert(now) + KEPT_FOR).then_some(*part)
         });
-        due.take(REMOVALS_MAX).collect()
+        set_of(due.take(REMOVALS_MAX))
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use thetis_types::clock::Clock;
 use thetis_types::sync::quiet::Mutex;
-use thetis_types::{Fault, FaultCode, Home, Offset, StreamId, jobs, planted};
+use thetis_types::{Fault, FaultCode, Home, Offset, StreamId, jobs, map_of, planted, set_of};
 use thetis_wal::LogId;
 
 use super::Store;
@@ -243,7 +243,7 @@ impl Store {
         }
         let held_back = self.shared.waits.held_back.lock().filter(|it| now < it.0 + VISIT_EVERY);
         let held_back = held_back.map(|(_, medium, waited)| (medium, waited));
-        appends.longest.clone().into_iter().chain(held_back).collect()
+        map_of(appends.longest.clone().into_iter().chain(held_back))
     }
 
     /// Repeats the reads that have failed, and those that an engine suspects, so that their faults begin and end without
@@ -268,7 +268,7 @@ impl Store {
         if suspects.is_empty() {
             return Vec::new();
         }
-        let owners = self.owners(&suspects.iter().map(|it| it.0).collect()).unwrap_or_default();
+        let owners = self.owners(&set_of(suspects.iter().map(|it| it.0))).unwrap_or_default();
         // A part's first log has the part's number.
         let part = |log: LogId| owners.get(&log).copied().unwrap_or(StreamId(log.0));
         suspects.into_iter().map(|(log, at)| (part(log), at)).collect()

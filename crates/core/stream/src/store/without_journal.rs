@@ -1,10 +1,8 @@
 //! A store whose journal is out of reach, and may have records (rows @M and @N of docs/formats/stream-record.md).
 //! Decides which streams are whole without it, and keeps the others from being served.
 
-use std::collections::BTreeSet;
-
 use thetis_meta::{KeyRange, Write, pages, write_all};
-use thetis_types::{Head, Home, Offset, Profile, StreamId, planted};
+use thetis_types::{Head, Home, Offset, Profile, StreamId, planted, set_of};
 use thetis_wal::RecoveredLog;
 
 use super::{OpenError, Shared, Store, id_in, stream_key, streams_key};
@@ -84,7 +82,7 @@ impl Store {
         if local.is_empty() {
             return Ok(false);
         }
-        let mut waiting = BTreeSet::from_iter(local.into_iter().map(|(id, _)| id));
+        let mut waiting = set_of(local.into_iter().map(|(id, _)| id));
         let mut writes = Vec::new();
         let is_copied = |it: &StreamRecord| it.profile.home() == Home::Journal && it.in_objects;
         for (id, mut record) in whole.into_iter().filter(|(_, record)| is_copied(record)) {

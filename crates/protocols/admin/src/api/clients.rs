@@ -7,6 +7,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_net::usage::{Activity, Identity, Snapshot};
+use thetis_types::ColdSort;
 
 use super::{Call, Error, Listed, Page, Paging, Request, Routes};
 use crate::Backend;
@@ -270,7 +271,7 @@ fn connections(request: &Request, list: ListConnections) -> Result<Page<Connecti
 fn all_connections(request: &Request, list: &ListConnections) -> Listed<ConnectionSummary> {
     let replies = CONNECTIONS.on_all(&request.backend, &list.search.to_lowercase());
     let mut by_name = Vec::from_iter(replies.answered.iter().flat_map(|(_, it)| it));
-    by_name.sort_by_key(|it| (&it.name, it.node, it.port));
+    by_name.cold_sort_by_key(|it| (&it.name, it.node, it.port));
     let mut all = Vec::new();
     for of_client in by_name.chunk_by(|one, other| one.name == other.name) {
         all.extend(of_client.iter().map(|it| (*it, of_client.len() as u64)));

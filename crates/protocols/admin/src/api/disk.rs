@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use thetis_catalog::{Held, HeldRecords, Holder, Outlook, Retention, Topic};
 use thetis_report::Transaction;
 use thetis_stream::Stream;
+use thetis_types::ColdSort;
 
 use super::{Call, Error, Listed, Page, Paging, Request, Routes, readers};
 use crate::{Backend, Candidate, Hold};
@@ -168,9 +169,11 @@ fn all_topics(request: &Request) -> Listed<TopicSpace> {
             bytes: it.bytes,
             message,
         });
-        all[place].holds.sort_by_key(|it| Reverse(it.bytes));
+        all[place].holds.cold_sort_by_key(|it| Reverse(it.bytes));
     }
-    all.sort_by_key(|it| Reverse((it.holds.iter().map(|it| it.bytes).sum::<u64>(), it.disk_bytes)));
+    all.cold_sort_by_key(|it| {
+        Reverse((it.holds.iter().map(|it| it.bytes).sum::<u64>(), it.disk_bytes))
+    });
     Listed::whole(all, replies.unanswered)
 }
 
@@ -182,7 +185,7 @@ fn shown(topic: String, sum: Part, transactions: &[Transaction]) -> TopicSpace {
                        copying; the files go when more of their records expire, or when this topic is trimmed";
         let (holder, message) = (SpaceHolder::SharedFiles, message.to_owned());
         holds.push(SpaceHold { holder, partition: None, bytes: sum.shared_bytes, message });
-        holds.sort_by_key(|it| Reverse(it.bytes));
+        holds.cold_sort_by_key(|it| Reverse(it.bytes));
     }
     let (retention_ms, retention_bytes) = sum.retention;
     let (disk_bytes, holds_omitted) = (sum.disk_bytes, sum.held.omitted);

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_access::Operation;
+use thetis_types::ColdSort;
 
 use super::{Call, Error, Page, Paging, Request, Routes};
 
@@ -107,6 +108,6 @@ fn list(
             && node.is_none_or(|node| node == it.node)
             && it.message.contains(&search)
     });
-    events.sort_by_key(|it| Reverse(it.time_ms));
+    events.cold_sort_by_key(|it| Reverse(it.time_ms));
     paging.page(events, replies.unanswered)
 }

@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use thetis_types::{Fault, FaultCode};
+use thetis_types::{ColdSort, Fault, FaultCode};
 
 use super::{Call, Error, NoParams, Request, Routes, Unanswered};
 use crate::Backend;
@@ -127,7 +127,7 @@ fn health(request: &Request, _: NoParams) -> Result<Health, Error> {
         own.retain(|new| problems.iter().all(|known| known.message != new.message));
         problems.extend(own);
     }
-    nodes.sort_by_key(|it| it.node);
-    problems.sort_by_key(|it| it.severity);
+    nodes.cold_sort_by_key(|it| it.node);
+    problems.cold_sort_by_key(|it| it.severity);
     Ok(Health { status: status(&problems), problems, nodes })
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use thetis_types::ColdSort;
 
 use super::{Call, Error, NoParams, Request, Routes, Unanswered};
 use crate::Backend;
@@ -61,6 +62,6 @@ fn here(backend: &Backend, (): ()) -> Result<Vec<Job>, Error> {
 fn list(request: &Request, _: NoParams) -> Result<Jobs, Error> {
     let replies = HERE.on_all(&request.backend, &());
     let mut jobs = Vec::from_iter(replies.answered.into_iter().flat_map(|(_, jobs)| jobs));
-    jobs.sort_by_key(|it| (it.fault.is_none(), it.name.clone(), it.node));
+    jobs.cold_sort_by_key(|it| (it.fault.is_none(), it.name.clone(), it.node));
     Ok(Jobs { jobs, unanswered: replies.unanswered })
 }

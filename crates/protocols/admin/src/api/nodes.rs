@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use thetis_types::ColdSort;
 
 use super::clients::ClientRates;
 use super::topics::RecordRates;
@@ -83,13 +84,13 @@ fn list(request: &Request, List { sort, paging }: List) -> Result<Page<NodeSumma
     let mut all = Vec::from_iter(replies.answered.into_iter().map(|(_, node)| node));
     match sort.unwrap_or(Order::Name) {
         Order::Name => {}
-        Order::Disk => all.sort_by_key(|it| it.disk.map(|disk| disk.free_bytes)),
+        Order::Disk => all.cold_sort_by_key(|it| it.disk.map(|disk| disk.free_bytes)),
         Order::Requests => {
-            all.sort_by(|a, b| b.client_rates.requests.total_cmp(&a.client_rates.requests))
+            all.cold_sort_by(|a, b| b.client_rates.requests.total_cmp(&a.client_rates.requests))
         }
-        Order::RateIn => all.sort_by(|a, b| b.rates.bytes_in.total_cmp(&a.rates.bytes_in)),
-        Order::RateOut => all.sort_by(|a, b| b.rates.bytes_out.total_cmp(&a.rates.bytes_out)),
-        Order::Connections => all.sort_by_key(|it| Reverse(it.connections)),
+        Order::RateIn => all.cold_sort_by(|a, b| b.rates.bytes_in.total_cmp(&a.rates.bytes_in)),
+        Order::RateOut => all.cold_sort_by(|a, b| b.rates.bytes_out.total_cmp(&a.rates.bytes_out)),
+        Order::Connections => all.cold_sort_by_key(|it| Reverse(it.connections)),
     }
     paging.page(all, replies.unanswered)
 }

@@ -21,6 +21,7 @@ use thetis_access::rights::Right;
 use thetis_access::{Operation, Resource};
 use thetis_report::{Failure, Query, Source};
 pub use thetis_report::{Producer, ReaderKind, Transaction, WriterProtocol};
+use thetis_types::ColdSort;
 
 use self::losing::Losses;
 use self::stuck::Diagnosis;
@@ -152,7 +153,7 @@ fn list(request: &Request, params: List) -> Result<Page<ReaderSummary>, Error> {
             readers.retain(|it| losing.is_none_or(|losing| losing == it.losing.is_some()));
             readers.retain(|it| stuck.is_none_or(|stuck| stuck == it.stuck.is_some()));
             if by_lag {
-                readers.sort_by_key(|it| Reverse(it.lag));
+                readers.cold_sort_by_key(|it| Reverse(it.lag));
             }
             Ok(Listed::whole(readers, unanswered))
         });

@@ -7,6 +7,7 @@ mod types;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
+use thetis_types::ColdSort;
 pub use types::{
     DeletedSchemas, INHERIT, SchemaCheck, SchemaDetail, SchemaHistory, SchemaOwner,
     SchemaReference, SchemaSettings, SchemaSummary, SchemaVersion,
@@ -48,7 +49,7 @@ fn list(
         let total = count + topics.len();
         let mut items = Vec::from_iter(subjects.into_iter().map(|name| (name, None)));
         items.extend(topics.into_iter().map(|it| (it.name.clone(), Some(it))));
-        items.sort_by(|a, b| a.0.cmp(&b.0));
+        items.cold_sort_by(|a, b| a.0.cmp(&b.0));
         Ok(Listed { items, total, unanswered: Vec::new() })
     })?;
     subjects::viewing(request, |view| {

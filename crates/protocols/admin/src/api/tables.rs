@@ -10,6 +10,7 @@ use thetis_access::Resource;
 use thetis_catalog::{TableFlusher, Topic};
 use thetis_report::{Dropped, Dropping};
 pub use thetis_report::{TableContents, TableFault, TablePartition, TableStatus};
+use thetis_types::map_of;
 
 use super::{Call, Error, Listed, Page, Paging, Request, Routes, Unanswered, topics};
 use crate::Backend;
@@ -126,7 +127,7 @@ impl TableFlusher for Backend {
             };
             Some((topic, warning))
         };
-        topics.into_iter().enumerate().filter_map(warning).collect()
+        map_of(topics.into_iter().enumerate().filter_map(warning))
     }
 }
 

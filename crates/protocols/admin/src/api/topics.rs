@@ -16,6 +16,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_access::{Operation, Resource};
 use thetis_catalog::{Topic, TopicId};
+use thetis_types::ColdSort;
 
 use super::framework::calls::Replies;
 use super::{Call, Error, Listed, Page, Paging, Request, Routes, Unanswered};
@@ -214,10 +215,12 @@ fn list(
         // The catalog lists by name, and equal topics keep that order.
         match order {
             Order::Name => {}
-            Order::Bytes => all.sort_by_key(|it| Reverse(it.size.bytes)),
-            Order::Disk => all.sort_by_key(|it| Reverse(it.size.disk_bytes)),
-            Order::RateIn => all.sort_by(|a, b| b.rates.bytes_in.total_cmp(&a.rates.bytes_in)),
-            Order::RateOut => all.sort_by(|a, b| b.rates.bytes_out.total_cmp(&a.rates.bytes_out)),
+            Order::Bytes => all.cold_sort_by_key(|it| Reverse(it.size.bytes)),
+            Order::Disk => all.cold_sort_by_key(|it| Reverse(it.size.disk_bytes)),
+            Order::RateIn => all.cold_sort_by(|a, b| b.rates.bytes_in.total_cmp(&a.rates.bytes_in)),
+            Order::RateOut => {
+                all.cold_sort_by(|a, b| b.rates.bytes_out.total_cmp(&a.rates.bytes_out))
+            }
         }
         Ok(Listed::whole(all, usage.unanswered))
     })

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_catalog::Topic;
-use thetis_types::{StreamId, set_of};
+use thetis_types::{ColdSort, StreamId, set_of};
 use thetis_wal::{Bill, Request, Spending, billing};
 
 use crate::Backend;
@@ -146,7 +146,7 @@ fn bill_of_logs(backend: &Backend, topic: &Topic) -> Result<Bill, Error> {
 }
 
 fn priced(backend: &Backend, topic: String, mut total: Bill) -> Cost {
-    total.spending.sort_by_key(|spending| (spending.purpose, spending.request));
+    total.spending.cold_sort_by_key(|spending| (spending.purpose, spending.request));
     Cost {
         topic,
         since_ms: total.since_ms,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_catalog::{Catalog, Partition};
-use thetis_types::StreamId;
+use thetis_types::{StreamId, set_of};
 
 use super::cluster::refusal;
 use crate::Backend;
@@ -139,7 +139,7 @@ pub(crate) fn move_partitions(backend: &Backend, asked: Move) -> Result<Moved, E
 pub(crate) fn rebalance(backend: &Backend, is_dry_run: bool) -> Result<ClusterPlan, Error> {
     let plan = backend.member()?.cluster().rebalance(is_dry_run).map_err(|it| refusal(&it))?;
     let listed = || plan.moves.iter().take(PLANNED_LISTED_MAX);
-    let mut names = names(&backend.catalog, &listed().map(|it| it.stream).collect());
+    let mut names = names(&backend.catalog, &set_of(listed().map(|it| it.stream)));
     let moves = listed().filter_map(|planned| {
         let (topic, partition) = names.remove(&planned.stream)?;
         Some(PartitionMove {
@@ -179,7 +179,7 @@ pub(crate) fn rebalance(backend: &Backend, is_dry_run: bool) -> Result<ClusterPl
 pub(super) fn pending(cluster: &thetis_cluster::Cluster) -> (usize, Vec<PartitionMove>) {
     let requested = cluster.requested_moves();
     let listed = || requested.iter().take(PENDING_LISTED_MAX);
-    let mut names = names(cluster.catalog(), &listed().map(|(stream, _)| *stream).collect());
+    let mut names = names(cluster.catalog(), &set_of(listed().map(|(stream, _)| *stream)));
     let view = cluster.catalog().view();
     let moves = listed().filter_map(|(stream, request)| {
         let (topic, partition) = names.remove(stream)?;

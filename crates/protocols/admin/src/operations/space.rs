@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_catalog::{Catalog, TopicId};
-use thetis_types::map_of;
+use thetis_types::{ColdSort, map_of, set_of};
 use thetis_wal::LogId;
 
 use crate::routes::{Error, NoParameters, Routes};
@@ -146,14 +146,14 @@ pub fn space(catalog: &Catalog) -> Result<Space, String> {
     }
     let omitted = found.len().saturating_sub(CANDIDATES_MAX);
     if omitted > 0 {
-        found.sort_by_key(|(_, it)| Reverse(it.bytes.saturating_sub(it.live_bytes)));
+        found.cold_sort_by_key(|(_, it)| Reverse(it.bytes.saturating_sub(it.live_bytes)));
         found.truncate(CANDIDATES_MAX);
     }
     let logs = found.iter().flat_map(|(_, it)| &it.holds).filter_map(|hold| match hold {
         thetis_wal::Hold::Log { log, .. } => Some(*log),
         _ => None,
     });
-    let logs = logs.collect();
+    let logs = set_of(logs);
     let mut owners = first_logs(catalog, &logs);
     for store in &stores {
         let parts = store.owners(&logs).map_err(|error| error.to_string())?;
@@ -225,7 +225,7 @@ fn candidate(
             thetis_wal::Hold::Damage => holds.push(Hold::Damage),
         }
     }
-    logs.sort_by(|one, other| other.cmp(one));
+    logs.cold_sort_by(|one, other| other.cmp(one));
     let more_logs = logs.len().saturating_sub(LOGS_MAX);
     holds.extend(logs.into_iter().take(LOGS_MAX).map(|(bytes, log)| {
         let Owner { place, purpose } = owner(log);

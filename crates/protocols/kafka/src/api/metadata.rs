@@ -274,7 +274,7 @@ pub(super) fn topic_partitions(
         let topics = broker.catalog.list_from(&from.topic_name, usize::MAX);
         // The first may have no partitions left, and one more is named as the next.
         names =
-            topics.iter().filter(|it| sees(it)).take(room + 2).map(|it| it.name.clone()).collect();
+            set_of(topics.iter().filter(|it| sees(it)).take(room + 2).map(|it| it.name.clone()));
     }
     let nodes = Nodes::of(&broker.cluster);
     let mut response = DescribeTopicPartitionsResponse::default();

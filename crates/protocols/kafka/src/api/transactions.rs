@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use thetis_types::set_of;
+use thetis_types::{map_of, set_of};
 
 use super::blocking;
 use crate::broker::Broker;
@@ -130,8 +130,8 @@ async fn add(
     };
     let exist: Vec<Vec<bool>> = topics.iter().map(exists).collect();
     let all_exist = exist.iter().flatten().all(|exists| *exists);
-    let named = topics.iter().map(|it| (it.name.clone(), it.partitions.iter().copied().collect()));
-    let partitions: Partitions = named.collect();
+    let named = topics.iter().map(|it| (it.name.clone(), set_of(it.partitions.iter().copied())));
+    let partitions: Partitions = map_of(named);
     let code = match (all_exist, verify_only) {
         // Those that exist are told that their neighbours do not.
         (false, _) => ErrorCode::OperationNotAttempted,
@@ -189,7 +189,7 @@ pub(super) async fn add_offsets(
             let ask = Request::Add {
                 id: id.clone(),
                 producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
-                partitions: Partitions::from([(OFFSETS_TOPIC.to_owned(), partitions)]),
+                partitions: map_of([(OFFSETS_TOPIC.to_owned(), partitions)]),
             };
             done(broker, &id, ask, version).await
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use thetis_catalog::{Partition, View};
 use thetis_stream::Stream;
-use thetis_types::{ShardId, StreamId};
+use thetis_types::{ColdSort, ShardId, StreamId};
 use tokio::task::{JoinSet, block_in_place};
 use tokio::time::{Instant, timeout_at};
 
@@ -135,7 +135,7 @@ fn keep_worst(lags: &mut Vec<GroupLag>, max: usize) {
         });
     let sums = Vec::from_iter(sums);
     let mut ranked = Vec::from_iter(sums.into_iter().zip(lags.drain(..)));
-    ranked.sort_by_key(|(sum, it)| Reverse((it.records > 0, *sum, it.records)));
+    ranked.cold_sort_by_key(|(sum, it)| Reverse((it.records > 0, *sum, it.records)));
     lags.extend(ranked.into_iter().take(max).map(|(_, it)| it));
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use thetis_catalog::{Node, Partition, Shard, Topic, View};
-use thetis_types::StreamId;
+use thetis_types::{ColdSort, StreamId, set_of};
 
 use super::{Cluster, epochs, leader_epoch};
 use crate::wire::{ErrorCode, LeaderIdAndEpoch, NodeEndpoint};
@@ -55,7 +55,7 @@ impl Nodes<'_> {
             let (host, port) = self.cluster.advertised.clone();
             let rack = self.cluster.rack.clone();
             all.push(Address { id: self.me(), host, port: i32::from(port), rack });
-            all.sort_by_key(|node| node.id);
+            all.cold_sort_by_key(|node| node.id);
         }
         all
     }
@@ -64,7 +64,7 @@ impl Nodes<'_> {
     pub(crate) fn with_absent(&self) -> Vec<Address> {
         let mut all = self.all();
         all.extend(self.cluster.absent.recent(&self.cluster.catalog).iter().map(address));
-        all.sort_by_key(|node| node.id);
+        all.cold_sort_by_key(|node| node.id);
         all.dedup_by_key(|node| node.id);
         all
     }
@@ -147,7 +147,7 @@ impl Nodes<'_> {
     /// The ids of the nodes that are there or have replicas.
     pub(crate) fn known(&self) -> BTreeSet<i32> {
         let with_replicas = self.view.shards.values().flat_map(|shard| &shard.replicas);
-        self.all().iter().map(|node| node.id).chain(with_replicas.copied().map(wire_id)).collect()
+        set_of(self.all().iter().map(|node| node.id).chain(with_replicas.copied().map(wire_id)))
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use thetis_types::set_of;
+
 use super::offsets::OffsetTable;
 
 /// The ids of groups by topic. No set is empty.
@@ -25,7 +27,7 @@ impl GroupsByTopic {
 
     /// The groups that have any of these topics in their tables.
     pub(super) fn of<'a>(&self, topics: impl IntoIterator<Item = &'a String>) -> BTreeSet<&String> {
-        topics.into_iter().filter_map(|topic| self.0.get(topic)).flatten().collect()
+        set_of(topics.into_iter().filter_map(|topic| self.0.get(topic)).flatten())
     }
 
     pub(super) fn has(&self, topic: &str, group_id: &str) -> bool {

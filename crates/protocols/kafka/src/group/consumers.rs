@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_catalog::TopicId;
-use thetis_types::map_of;
+use thetis_types::{map_of, set_of};
 
 use super::Code;
 use super::member::{clipped, timeout};
@@ -143,7 +143,7 @@ impl Consumers {
         let mut taken = Share::new();
         members.iter_mut().for_each(|(_, member)| member.assigned.retain(|it| taken.insert(*it)));
         members.iter_mut().for_each(|(_, member)| member.revoking.retain(|it| taken.insert(*it)));
-        let members = members.into_iter().map(|(id, member)| (id, Arc::new(member))).collect();
+        let members = map_of(members.into_iter().map(|(id, member)| (id, Arc::new(member))));
         Consumers { epoch, members, target: Arc::default(), is_changed: true, is_share: false }
     }
 
@@ -289,7 +289,7 @@ impl Consumers {
             member.rebalance_timeout_ms = timeout;
         }
         if let Some(topics) = &beat.topics {
-            member.topics = topics.iter().cloned().collect();
+            member.topics = set_of(topics.iter().cloned());
         }
         if let Some(pattern) = &beat.pattern {
             member.pattern = Some(pattern.clone()).filter(|pattern| !pattern.is_empty());
@@ -325,7 +325,7 @@ impl Consumers {
     /// Topics that members subscribe to.
     pub(super) fn subscribed(&self) -> BTreeSet<&str> {
         let members = self.members.values();
-        members.flat_map(|member| member.subscribed()).map(String::as_str).collect()
+        set_of(members.flat_map(|member| member.subscribed()).map(String::as_str))
     }
 
     /// Makes a new target if the members or their topics have changed.
@@ -344,7 +344,7 @@ impl Consumers {
         }
         let nothing = Share::new();
         let readers = self.members.iter().map(|(id, member)| Reader {
-            topics: member.subscribed().filter_map(|name| Some(known.get(name)?.0)).collect(),
+            topics: set_of(member.subscribed().filter_map(|name| Some(known.get(name)?.0))),
             // What it is to have by the last target, or has.
             has: match self.target.epoch {
                 0 => &member.assigned,
@@ -357,7 +357,7 @@ impl Consumers {
         let shares = assignor.assign(&known.values().copied().collect(), &readers);
         let names: usize = self.members.values().map(|it| names_bytes(it.subscribed())).sum();
         let bytes = names + ELEMENT_BYTES * shares.iter().map(Share::len).sum::<usize>();
-        let shares = self.members.keys().cloned().zip(shares).collect();
+        let shares = map_of(self.members.keys().cloned().zip(shares));
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
         self.is_changed = false;
         let epoch = self.epoch;

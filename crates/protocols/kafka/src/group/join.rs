@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use thetis_types::clock::Entropy;
+use thetis_types::set_of;
 
 use super::Code;
 use super::member::{Member, clipped, timeout};
@@ -410,7 +411,7 @@ impl Group {
         self.state = State::CompletingRebalance;
         let wait = self.rebalance_timeout().max(MIN_REBALANCE_WAIT);
         self.sync_deadline = Some(turn.now.monotonic + wait);
-        self.pending_sync = self.members.keys().cloned().collect();
+        self.pending_sync = set_of(self.members.keys().cloned());
         let responses: Vec<(ReplyTo, Joined)> = self
             .members
             .values()

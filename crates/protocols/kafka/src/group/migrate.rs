@@ -13,6 +13,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use thetis_types::set_of;
 
 use super::Code;
 use super::consumers::{Classic, Consumer, Consumers, Share, Topics};
@@ -56,7 +57,7 @@ impl Group {
                 client_id: member.client_id.clone(),
                 client_host: member.client_host.clone(),
                 rebalance_timeout_ms: milliseconds(member.rebalance_timeout),
-                topics: subscription.topics.into_iter().collect(),
+                topics: set_of(subscription.topics),
                 assigned: by_id(assignment.partitions, topics),
                 // A cooperative member may still read what it had before this assignment.
                 revoking: by_id(subscription.owned, topics),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use thetis_types::clock::Entropy;
-use thetis_types::set_of;
+use thetis_types::{map_of, set_of};
 
 use super::Code;
 use super::consumers::{Consumers, Topics};
@@ -150,16 +150,17 @@ impl Group {
         self.protocol_type = (!value.protocol_type.is_empty()).then_some(value.protocol_type);
         self.protocol = value.protocol;
         self.state_since_ms = value.state_since_ms;
-        self.members = value
-            .members
-            .into_iter()
-            .map(|m| (m.member_id.clone(), Member::from_record(m, &protocol)))
-            .collect();
-        self.static_members = self
-            .members
-            .values()
-            .filter_map(|m| Some((m.group_instance_id.clone()?, m.id.clone())))
-            .collect();
+        self.members = map_of(
+            value
+                .members
+                .into_iter()
+                .map(|m| (m.member_id.clone(), Member::from_record(m, &protocol))),
+        );
+        self.static_members = map_of(
+            self.members
+                .values()
+                .filter_map(|m| Some((m.group_instance_id.clone()?, m.id.clone()))),
+        );
         self.leader = value
             .leader
             .filter(|id| self.members.contains_key(id))
@@ -359,7 +360,7 @@ impl Group {
     /// Topics its members read; `None` when that cannot be known.
     pub(super) fn subscribed_topics(&self) -> Option<BTreeSet<String>> {
         if let Some(consumers) = self.present_consumers() {
-            return Some(consumers.subscribed().into_iter().map(str::to_owned).collect());
+            return Some(set_of(consumers.subscribed().into_iter().map(str::to_owned)));
         }
         if self.protocol_type.as_deref() != Some(CONSUMER_PROTOCOL_TYPE) || self.members.is_empty()
         {

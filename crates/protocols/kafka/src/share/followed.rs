@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use thetis_stream::{Follower, Following};
+use thetis_types::set_of;
 
 use super::Key;
 use super::queue::Queue;
@@ -52,7 +53,7 @@ impl FollowedQueues {
     pub(super) fn take_changed(&self) -> BTreeSet<Key> {
         let mut numbers = Vec::new();
         self.follower.take_marked(&mut numbers);
-        numbers.into_iter().filter_map(|number| Some(self.slots[number].as_ref()?.key)).collect()
+        set_of(numbers.into_iter().filter_map(|number| Some(self.slots[number].as_ref()?.key)))
     }
 
     pub(super) fn into_queues(self) -> Vec<Arc<Queue>> {

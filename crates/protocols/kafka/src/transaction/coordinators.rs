@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_catalog::{Catalog, CatalogError, Topic};
-use thetis_types::{boxed, set_of};
+use thetis_types::{boxed, map_of, set_of};
 use tokio::sync::mpsc::unbounded_channel;
 
 use super::record::decode_value;
@@ -154,7 +154,7 @@ impl Transactions {
         topic: &str,
         partition: i32,
     ) -> Result<(), ErrorCode> {
-        let partitions = Partitions::from([(topic.to_owned(), set_of([partition]))]);
+        let partitions = map_of([(topic.to_owned(), set_of([partition]))]);
         self.add_all(id, producer, partitions).await
     }
 

@@ -2,6 +2,7 @@
 //! schemas (`docs/formats/kafka.md`).
 
 use bytes::{Buf, Bytes};
+use thetis_types::{map_of, set_of};
 
 use super::{Partitions, Producer};
 use crate::wire::{DecodeError, ErrorCode, Reader, Wire, Writer, table::messages};
@@ -256,7 +257,7 @@ pub fn decode_value(bytes: &Bytes) -> Result<Transaction, RecordError> {
             .map(|it| Producer { id: it.producer_id, epoch: it.producer_epoch }),
         timeout_ms: value.timeout_ms,
         state: state.ok_or(RecordError::State(value.status))?,
-        partitions: topics.map(|it| (it.topic, it.partitions.into_iter().collect())).collect(),
+        partitions: map_of(topics.map(|it| (it.topic, set_of(it.partitions)))),
         updated_ms: value.updated_ms,
         started_ms: value.started_ms,
     })

@@ -16,7 +16,7 @@ use thetis_kafka::wire::{
 };
 use thetis_net::Address;
 use thetis_net::Socket;
-use thetis_types::set_of;
+use thetis_types::{map_of, set_of};
 
 use super::error::ClientError;
 use super::{Sasl, Target};
@@ -120,7 +120,7 @@ impl Connection {
         }
         let spoken = answer.api_keys.iter();
         connection.versions =
-            spoken.map(|api| (api.api_key, api.min_version..=api.max_version)).collect();
+            map_of(spoken.map(|api| (api.api_key, api.min_version..=api.max_version)));
         Ok(connection)
     }
 

@@ -11,6 +11,7 @@ use thetis_kafka::wire::{
     EARLIEST_TIMESTAMP, ErrorCode, FetchPartition, FetchPartitionResponse, FetchRequest,
     FetchTopic, LATEST_TIMESTAMP,
 };
+use thetis_types::map_of;
 
 use super::batches::{self, Unreadable};
 use super::topics::{Topic, by_leader, wait_ms};
@@ -175,10 +176,9 @@ impl Consumer {
 
     /// The offsets of the next records.
     pub(super) fn offsets(&self) -> Offsets {
-        let next =
-            |it: &Reading| it.positions.iter().map(|(index, at)| (*index, at.next)).collect();
+        let next = |it: &Reading| map_of(it.positions.iter().map(|(index, at)| (*index, at.next)));
         let read = self.topics.iter().filter(|(_, reading)| !reading.positions.is_empty());
-        read.map(|(name, reading)| (name.clone(), next(reading))).collect()
+        map_of(read.map(|(name, reading)| (name.clone(), next(reading))))
     }
 
     /// From now on reads only these partitions, from the committed offsets where there are some.

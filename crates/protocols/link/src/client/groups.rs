@@ -12,6 +12,7 @@ use thetis_kafka::wire::{
     OffsetDeleteRequest, OffsetDeleteTopic, OffsetFetchRequest, ShareGroupDescribeRequest,
 };
 use thetis_net::Address;
+use thetis_types::ColdSort;
 use thetis_types::spelling::nearest;
 
 use super::{Client, ClientError};
@@ -143,7 +144,7 @@ impl Client {
                 groups.extend(self.describe(node, listed)?);
             }
         }
-        groups.sort_by(|a: &Group, b| a.name.cmp(&b.name));
+        groups.cold_sort_by(|a: &Group, b| a.name.cmp(&b.name));
         Ok(groups)
     }
 

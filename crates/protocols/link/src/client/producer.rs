@@ -15,7 +15,7 @@ use thetis_kafka::wire::{
     ErrorCode, InitProducerIdRequest, ProducePartition, ProducePartitionResponse, ProduceRequest,
     ProduceTopic,
 };
-use thetis_types::Outcome;
+use thetis_types::{Outcome, map_of};
 
 use super::batches::{self, NewRecord, Stamp};
 use super::topics::{Topic, wait_ms};
@@ -97,7 +97,7 @@ impl Producer {
             topic.partition(partition)?;
         }
         let stamp = client.producer_id()?;
-        let lanes = topic.partitions.iter().map(|p| (p.index, Lane::new(p.index))).collect();
+        let lanes = map_of(topic.partitions.iter().map(|p| (p.index, Lane::new(p.index))));
         Ok(Producer { client, topic, options, stamp, lanes, sticky: 0, buffered_bytes: 0 })
     }
 

@@ -14,6 +14,7 @@ use thetis_kafka::wire::{
     MetadataRequestTopic, MetadataResponse, MetadataTopic,
 };
 use thetis_net::Address;
+use thetis_types::{ColdSort, map_of};
 
 use super::{Client, ClientError};
 use thetis_types::spelling::nearest;
@@ -100,7 +101,7 @@ impl Client {
     pub fn topics(&mut self) -> Result<Vec<Topic>, ClientError> {
         let answer = self.retrying(|client| client.metadata(None))?;
         let mut topics: Vec<Topic> = answer.topics.into_iter().map(topic_of).collect();
-        topics.sort_by(|a, b| a.name.cmp(&b.name));
+        topics.cold_sort_by(|a, b| a.name.cmp(&b.name));
         Ok(topics)
     }
 
@@ -183,14 +184,10 @@ impl Client {
         request: &MetadataRequest,
     ) -> Result<MetadataResponse, ClientError> {
         let answer = self.ask(request)?;
-        self.nodes = answer
-            .brokers
-            .iter()
-            .filter_map(|broker| {
-                let port = u16::try_from(broker.port).ok()?;
-                Some((broker.node_id, Address { host: broker.host.clone(), port }))
-            })
-            .collect();
+        self.nodes = map_of(answer.brokers.iter().filter_map(|broker| {
+            let port = u16::try_from(broker.port).ok()?;
+            Some((broker.node_id, Address { host: broker.host.clone(), port }))
+        }));
         if let ([only], true) = (&answer.brokers[..], self.target.keeps_address) {
             self.nodes.insert(only.node_id, self.bootstrap.clone());
         }
@@ -383,7 +380,7 @@ impl Client {
             let has_same_unit = default.name.rsplit('.').next() == config.name.rsplit('.').next();
             Some((config.name, default.value.filter(|_| has_same_unit)?))
         });
-        Ok(defaults.collect())
+        Ok(map_of(defaults))
     }
 
     /// Whether the server says that it is a `dev` build of Thetis. It tells those who may read the settings of `topic`.
@@ -519,6 +516,6 @@ fn topic_of(topic: MetadataTopic) -> Topic {
             replicas: partition.replica_nodes,
         })
         .collect();
-    partitions.sort_by_key(|partition| partition.index);
+    partitions.cold_sort_by_key(|partition| partition.index);
     Topic { name: topic.name.unwrap_or_default(), internal: topic.is_internal, partitions }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use thetis_schema::registry::{Draft, Error, Mode, RESERVED_IDS, Subject, Version, View, Which};
-use thetis_types::set_of;
+use thetis_types::{ColdSort, set_of};
 
 use super::listing::{SourceSchema, Versions};
 use crate::fault::Fault;
@@ -137,7 +137,7 @@ impl Imported {
             !is_here || self.done.get(&it.name()) != Some(&it.content())
         }));
         // This mostly has references before those that use them.
-        left.sort_by_key(|it| it.id);
+        left.cold_sort_by_key(|it| it.id);
         loop {
             let (count, mut invalid) = (left.len(), Vec::new());
             for told in left {
@@ -167,7 +167,7 @@ impl Imported {
 /// now, so they get subjects of their own. Returns what is not rescued.
 pub(super) fn rescue(view: &View<'_>, all: &Versions) -> Result<Vec<String>, Fault> {
     let (mut left, mut notes) = (Vec::from_iter(all.values()), Vec::new());
-    left.sort_by_key(|it| it.id);
+    left.cold_sort_by_key(|it| it.id);
     for told in left {
         match rescue_one(view, told, all) {
             Ok(()) => {}

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use thetis_schema::registry::{Config, Error, Subject, Version, View, Which};
-use thetis_types::{map_of, set_of};
+use thetis_types::{ColdSort, map_of, set_of};
 
 use super::import;
 use super::listing::{Lister, Listing, SourceSchema};
@@ -63,7 +63,7 @@ pub(super) fn copy(
     let known = set_of(items.iter().map(|it| (&it.scope[..], &it.name[..])));
     baseline.retain(|scope, name| listed.contains(scope) || known.contains(&(scope, name)));
     // Those that refer to others go first.
-    items.sort_by_key(|it| match &it.value.1 {
+    items.cold_sort_by_key(|it| match &it.value.1 {
         Change::Delete(version) => Reverse(version.id),
         _ => Reverse(0),
     });

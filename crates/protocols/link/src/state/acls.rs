@@ -390,7 +390,7 @@ fn note_what_lacks(here: &Here, wanted: &BTreeSet<Rule>, outcome: &mut Outcome) 
     let users = wanted.iter().filter_map(|it| it.principal.strip_prefix("User:"));
     let is_unknown =
         |it: &&str| *it != ANY_NAME && !state.users.contains_key(*it) && !here.access.is_admin(it);
-    let unknown = some_of(users.filter(is_unknown).map(str::to_owned).collect());
+    let unknown = some_of(set_of(users.filter(is_unknown).map(str::to_owned)));
     outcome.notes.extend(
         unknown.map(|it| format!("passwords cannot be copied; use `thetis user add` for {it}")),
     );

@@ -9,6 +9,7 @@ use thetis_kafka::wire::{
     OffsetDeleteRequest, OffsetDeleteTopic, OffsetFetchGroup, OffsetFetchRequest,
     OffsetFetchTopicResponse, ShareOffsetsGroup, ShareStart, ShareStartTopic, ShareTopicName,
 };
+use thetis_types::{map_of, set_of};
 
 use crate::client::ClientError;
 use crate::fault::Fault;
@@ -116,7 +117,7 @@ pub(super) fn offsets_of(
                     ((topic.topic_name.clone(), it.partition_index), (it.start_offset, None))
                 })
             });
-            all.insert(group.group_id.clone(), offsets.collect());
+            all.insert(group.group_id.clone(), map_of(offsets));
         }
     } else if cluster.speaks(node, ApiKey::OffsetFetch, OFFSETS_VERSION)? {
         let groups = names.into_iter().map(|group_id| OffsetFetchGroup {
@@ -321,5 +322,5 @@ pub(super) fn joined(mut here: &Here, node: i32) -> Result<BTreeSet<String>, Fau
         "share" => it.group_state != "Empty",
         _ => !it.protocol_type.is_empty(),
     });
-    Ok(joined.map(|it| it.group_id).collect())
+    Ok(set_of(joined.map(|it| it.group_id)))
 }

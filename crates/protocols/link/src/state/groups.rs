@@ -7,9 +7,9 @@ use std::sync::Arc;
 use thetis_access::Operation;
 use thetis_catalog::Topic;
 use thetis_kafka::wire::{DescribeClusterRequest, ErrorCode, LATEST_TIMESTAMP};
-use thetis_types::{map_of, set_of};
+use thetis_types::{ColdSort, map_of, set_of};
 
-use super::group_requests::{self as requests, Committed, Group};
+use super::group_requests::{self as requests, Group};
 use super::positions::{BEHIND, topic_scope};
 use super::{Purpose, Round, outputs};
 use crate::baseline::{Baseline, Named, Written};
@@ -188,7 +188,7 @@ pub(crate) fn copy(round: &Round<'_>, source: &mut Source) -> Result<Outcome, Fa
         differences.add(&it.group.name, round.why_different(verdict, memo));
     }
     let active = groups.iter().filter(|it| it.has_members && round.purpose == Purpose::Switch);
-    notes.extend(some_of(active.map(|it| it.name.clone()).collect()).map(|it| {
+    notes.extend(some_of(set_of(active.map(|it| it.name.clone()))).map(|it| {
         format!("the groups {it} still have members at the source; what those commit from now on is not copied")
     }));
     Ok(Outcome { notes, differences: differences.sentences("group") })
@@ -239,7 +239,7 @@ fn items<'a>(
         }
     }
     // Deleted groups first: another may need the name.
-    items.sort_by_key(|it| !it.value.group.offsets.is_empty());
+    items.cold_sort_by_key(|it| !it.value.group.offsets.is_empty());
     Ok(items)
 }
 
@@ -273,7 +273,7 @@ fn write(here: &Here, due: &[&Position<'_>], failure: &mut Option<Fault>) -> Vec
         let Position { group, node, .. } = *its[0];
         let at = |it: &Position<'_>| (it.topic.name.clone(), it.index);
         let gone = Vec::from_iter(its.iter().filter(|it| it.wanted.is_none()).map(|it| at(it)));
-        let offsets = its.iter().filter_map(|it| Some((at(it), it.wanted.clone()?))).collect();
+        let offsets = map_of(its.iter().filter_map(|it| Some((at(it), it.wanted.clone()?))));
         let done = [
             requests::delete(here, node, group, &gone),
             requests::commit(here, node, group, offsets),
@@ -297,7 +297,7 @@ pub(crate) fn set_back(round: &Round<'_>, topics: &[Arc<Topic>]) -> Result<(), F
                 let resume_at = memos.get(&at)?.resume_at(mark(Some(&ours)))?;
                 Some((at, (resume_at, None)))
             });
-            requests::commit(round.here(), node, group, Committed::from_iter(offsets))?;
+            requests::commit(round.here(), node, group, map_of(offsets))?;
         }
     }
     Ok(())

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Key, Write, write_all};
 use thetis_report::links::LinkTopic;
-use thetis_types::map_of;
+use thetis_types::{ColdSort, map_of, set_of};
 
 use super::Round;
 use crate::fault::Fault;
@@ -48,15 +48,15 @@ pub(super) fn note<'a>(
 ) -> Result<(), Fault> {
     let before = read(round)?;
     let lag = |(at, end): &(_, i64)| end - ends.get(at).unwrap_or(&0);
-    let mut lagging = Offsets::from_iter(before.ends.iter().filter(|it| lag(it) > 0).cloned());
+    let mut lagging = map_of(before.ends.iter().filter(|it| lag(it) > 0).cloned());
     lagging.retain(|(topic, _), _| round.here().catalog.get(topic).is_some());
     let mut all = if lagging.is_empty() { BTreeSet::new() } else { before.groups.clone() };
     lagging.extend(source_ends.clone().into_iter().filter(|it| lag(it) > 0));
     let groups = groups.filter(|_| !lagging.is_empty());
     all.extend(groups.map(|it| it[..it.floor_char_boundary(NAME_BYTES_MAX)].to_owned()));
     let mut now =
-        Ahead { groups: all.into_iter().take(NAMED_MAX).collect(), ends: Vec::from_iter(lagging) };
-    now.ends.sort_by_key(|it| -lag(it));
+        Ahead { groups: set_of(all.into_iter().take(NAMED_MAX)), ends: Vec::from_iter(lagging) };
+    now.ends.cold_sort_by_key(|it| -lag(it));
     now.ends.truncate(NAMED_MAX);
     if now != before {
         write_all(round.here().meta(), vec![Write::put(key(round), seal(AHEAD, &now))])?;
@@ -73,7 +73,7 @@ pub(crate) fn warning(round: &Round<'_>, topics: &[&LinkTopic]) -> Result<Option
             .get(topic)
             .is_some_and(|all| !all.iter().any(|it| it.partition == *index && it.end >= Some(*end)))
     });
-    let lacking = some_of(lacking.map(|((topic, _), _)| topic).collect());
+    let lacking = some_of(set_of(lacking.map(|((topic, _), _)| topic)));
     Ok(some_of(groups).zip(lacking).map(|(groups, topics)| {
         format!(
             "the offsets of the groups {groups} are ahead of the copied records of {topics}; if one of them writes there, set \

@@ -9,7 +9,7 @@ use thetis_catalog::{
 };
 use thetis_kafka::wire::{DescribeConfigsResult, ErrorCode};
 use thetis_kafka::{SITE, Site};
-use thetis_types::set_of;
+use thetis_types::{ColdSort, set_of};
 
 use super::policies::{self, Spaces};
 use super::{Purpose, Round, settings, uncopied};
@@ -84,8 +84,8 @@ impl Survey {
         let mut survey = Survey::of(here, round.remote, source)?;
         let spaces = survey.spaces(round, source, &mut outcome)?;
         let of_pulsar = survey.chosen.iter().filter(|it| it.policies.is_some());
-        let new = of_pulsar.clone().filter(|it| it.is_new()).map(|it| &it.spec.name[..]).collect();
-        let names = [of_pulsar.map(|it| &it.spec.name[..]).collect(), new];
+        let new = set_of(of_pulsar.clone().filter(|it| it.is_new()).map(|it| &it.spec.name[..]));
+        let names = [set_of(of_pulsar.map(|it| &it.spec.name[..])), new];
         outcome.differences = uncopied::differences(round, source, &survey.listing, names)?;
         let _writing = round.lock()?;
         let mut own_spaces = Spaces::new();
@@ -125,7 +125,7 @@ impl Survey {
             }
             survey.choose(here, remote, &result)
         })?;
-        survey.chosen.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+        survey.chosen.cold_sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
         let names = Vec::from_iter(of_thetis.iter().map(String::as_str));
         let keys = [SITE, SitePart::Policies.key()];
         source.describe(None, &names, Some(&keys), |result| survey.add_site(&result))?;

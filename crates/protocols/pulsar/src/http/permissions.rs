@@ -2,10 +2,11 @@
 
 use axum::http::{Method, StatusCode};
 use serde_json::json;
+use thetis_types::map_of;
 
 use super::message::{AdminRequest, AdminResponse, AdminResult, Failure};
 use crate::front::Front;
-use crate::permissions::{Grants, Scope};
+use crate::permissions::Scope;
 
 /// Shows, grants or revokes. The permissions on `inherited` are shown with those on `scope`.
 pub(super) fn act(
@@ -34,6 +35,6 @@ pub(super) fn act(
         (&Method::DELETE, [role]) => (role, Vec::new()),
         _ => return Err(Failure::nothing()),
     };
-    front.permissions.grant(scope, &Grants::from([((*role).to_owned(), actions)]))?;
+    front.permissions.grant(scope, &map_of([((*role).to_owned(), actions)]))?;
     Ok(AdminResponse::Done)
 }

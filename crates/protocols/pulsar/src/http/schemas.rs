@@ -3,6 +3,7 @@
 use axum::http::{Method, StatusCode};
 use serde_json::{Value, json};
 use thetis_schema::topic::{Registered, Schema, SchemaError, SchemaType};
+use thetis_types::map_of;
 
 use super::message::{AdminRequest, AdminResponse, AdminResult, Failure, number, topic_name};
 use crate::bounds;
@@ -108,7 +109,7 @@ fn read(asked: &AdminRequest<'_>) -> Result<Schema, Failure> {
         .map_err(|why| Failure::new(StatusCode::BAD_REQUEST, why.to_string()))?;
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let properties = said["properties"].as_object().into_iter().flatten();
-    let properties = properties.map(|(key, value)| (key.clone(), text(value))).collect();
+    let properties = map_of(properties.map(|(key, value)| (key.clone(), text(value))));
     let definition = said.get("schema").filter(|it| !it.is_null()).map(text).unwrap_or_default();
     let schema = Schema::from_text(kind, &definition, properties)?;
     bounds::check_schema(&to_wire(schema.clone()))?;

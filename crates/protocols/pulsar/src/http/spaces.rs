@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use thetis_access::{Caller, Operation};
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
+use thetis_types::{map_of, set_of};
 
 use super::message::{AdminRequest, AdminResponse, AdminResult, Failure};
 use super::permissions;
@@ -64,7 +65,7 @@ pub(super) fn checked(name: &str) -> Result<&str, Failure> {
 
 pub(super) fn names(front: &Front, kind: Kind, prefix: &str) -> Result<BTreeSet<String>, Failure> {
     let all = front.policies.owners(kind)?.into_iter().chain([built_in(kind).to_owned()]);
-    Ok(all.filter(|name| name.starts_with(prefix)).collect())
+    Ok(set_of(all.filter(|name| name.starts_with(prefix))))
 }
 
 /// The object in the body of a request, which may have none.
@@ -156,7 +157,7 @@ fn tenant(front: &Front, name: &str, asked: &AdminRequest<'_>) -> AdminResult {
             said.entry("allowedClusters").and_modify(|it| *it = renamed(front, it.take(), CLUSTER));
             check_room(front, "maxTenants", Kind::Tenant, "", name)?;
             save(front, Kind::Tenant, name, &asked.method, &said)?;
-            front.permissions.grant_only(&scope, grants.collect())?;
+            front.permissions.grant_only(&scope, map_of(grants))?;
         }
         Method::GET => {
             let mut all = existing(front, Kind::Tenant, name)?;

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use thetis_catalog::RetentionPolicies as _;
 use thetis_report::{Failure, SpacePolicies, Spaces};
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
-use thetis_types::map_of;
 use thetis_types::spelling::nearest;
+use thetis_types::{map_of, set_of};
 
 use super::{message, policies, spaces};
 use crate::error::Refused;
@@ -39,7 +39,7 @@ fn settable(stored: &Policies) -> SpacePolicies {
         let value = policy.check(Kind::Namespace, key, value).ok()?;
         (policy.stored_name(Kind::Namespace, key) == *name).then(|| (name.clone(), value))
     });
-    checked.collect()
+    map_of(checked)
 }
 
 impl Spaces for Front {
@@ -70,11 +70,9 @@ impl Spaces for Front {
     fn topics_keeping_backlog(&self) -> Result<BTreeSet<String>, Failure> {
         let (policies, topics) =
             (AllPolicies::read(self).map_err(unreadable)?, self.topics.catalog.list());
-        Ok(topics
-            .iter()
-            .filter(|it| policies.of(it).keeps_backlog)
-            .map(|it| it.name.clone())
-            .collect())
+        Ok(set_of(
+            topics.iter().filter(|it| policies.of(it).keeps_backlog).map(|it| it.name.clone()),
+        ))
     }
 
     fn keep_backlog(&self, topic: &str) -> Result<(), Failure> {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use thetis_meta::Key;
 use thetis_types::account::{Account, Charge, Purpose};
+use thetis_types::set_of;
 use thetis_types::sync::Mutex;
 
 use super::values::Policies;
@@ -51,7 +52,7 @@ impl Charges {
 
     /// The records that are counted.
     pub(super) fn keys(&self) -> BTreeSet<Key> {
-        self.by_key.lock().keys().cloned().collect()
+        set_of(self.by_key.lock().keys().cloned())
     }
 
     /// Refuses a record that has grown from `bytes_before` by more than the node has room for.

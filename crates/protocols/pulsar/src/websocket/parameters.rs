@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use axum::http::Uri;
 use percent_encoding::percent_decode_str;
+use thetis_types::map_of;
 
 /// The parameters that were not taken yet. Errors are messages for the client.
 pub(super) struct Parameters(BTreeMap<String, String>);
@@ -17,7 +18,7 @@ impl Parameters {
         };
         let pairs = uri.query().unwrap_or_default().split('&').filter(|it| !it.is_empty());
         let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-        Parameters(pairs.map(|(name, value)| (decode(name), decode(value))).collect())
+        Parameters(map_of(pairs.map(|(name, value)| (decode(name), decode(value)))))
     }
 
     /// None also if it is empty.

@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 
 use thetis_schema_formats::{ParseError, Parsed};
-use thetis_types::set_of;
+use thetis_types::{ColdSort, set_of};
 
 use super::config::merged;
 use super::index::By;
@@ -96,7 +96,7 @@ impl View<'_> {
         let mut found =
             Vec::from_iter(record.listed(with_deleted).rev().filter(|it| candidate.is_in(it)));
         found.retain(|it| takes_any || wanted.contains(&it.annotations));
-        found.sort_by_key(|it| {
+        found.cold_sort_by_key(|it| {
             (it.is_deleted, it.annotations != wanted[0], it.identity != candidate.identity)
         });
         match self.first_readable(found) {

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use thetis_schema_formats::Policy;
+use thetis_types::set_of;
 
 use crate::Level;
 
@@ -134,7 +135,7 @@ fn merge(into: &mut Value, layer: &Value) {
         (Value::Array(into), Value::Array(layer)) => {
             // A rule replaces the one of its name.
             let name = |item: &Value| item.get("name").unwrap_or(item).to_string();
-            let replaced = std::collections::BTreeSet::from_iter(layer.iter().map(name));
+            let replaced = set_of(layer.iter().map(name));
             into.retain(|item| !replaced.contains(&name(item)));
             into.extend_from_slice(layer);
         }

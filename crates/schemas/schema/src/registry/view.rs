@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use thetis_types::ColdSort;
+
 use super::index::{By, Index};
 use super::records::Record;
 use super::{Config, Error, Guid, Mode, Registry, Subject, Version, Which};
@@ -229,7 +231,7 @@ impl<'a> View<'a> {
         mut holders: Vec<&Version>,
         hint: &Subject,
     ) -> Result<Option<Version>, Vec<Version>> {
-        holders.sort_by_key(|it| {
+        holders.cold_sort_by_key(|it| {
             (it.subject != *hint, it.subject.context() != hint.context(), it.is_deleted)
         });
         match self.first_readable_in(index, holders.iter().copied()) {

@@ -12,7 +12,7 @@ use bytes::{Buf, BufMut, Bytes};
 use parking_lot::Mutex;
 use thetis_meta::record::{RecordError, RecordKind};
 use thetis_meta::{Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Write};
-use thetis_types::{Offset, StreamId};
+use thetis_types::{Offset, StreamId, map_of};
 
 use super::{Aborted, Isolation};
 
@@ -184,7 +184,7 @@ fn decode_open(mut bytes: &[u8]) -> Result<(Offset, BTreeMap<i64, Offset>), Load
     }
     let covered = Offset(bytes.get_u64_le());
     let open = bytes.chunks_exact(OPEN_BYTES);
-    Ok((covered, open.map(|mut one| (one.get_i64_le(), Offset(one.get_u64_le()))).collect()))
+    Ok((covered, map_of(open.map(|mut one| (one.get_i64_le(), Offset(one.get_u64_le()))))))
 }
 
 fn encode_aborted(page: &[Aborted]) -> Vec<u8> {

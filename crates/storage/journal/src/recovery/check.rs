@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use thetis_types::{Offset, StreamId};
+use thetis_types::{Offset, StreamId, map_of};
 
 use crate::files::JournalFile;
 use crate::journal::{Journal, Log};
@@ -48,7 +48,7 @@ impl Journal {
                 checked.damaged.extend(why.map(|why| (file.name(), why)));
             }
         }
-        *shared.garbage.damaged.lock() = checked.damaged.iter().cloned().collect();
+        *shared.garbage.damaged.lock() = map_of(checked.damaged.iter().cloned());
         Ok(checked)
     }
 

@@ -3,9 +3,10 @@
 //!
 //! The list may lack files, but never has one that the journal has removed. So only its removal has to be durable.
 
-use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
 use std::sync::atomic::Ordering;
+
+use thetis_types::set_of;
 
 use crate::disk::{Disk, Promise, read_vec};
 use crate::error::ReclaimError;
@@ -20,7 +21,7 @@ const VERSION: u64 = 1;
 /// The directory cannot be listed. A list that cannot be read counts as empty.
 pub fn missing_files(disk: &dyn Disk) -> io::Result<Vec<String>> {
     // The directory first: if the journal is in use after all, a file that it removes meanwhile has left the list.
-    let found = BTreeSet::from_iter(disk.list()?.iter().filter_map(|it| file::sequence(it)));
+    let found = set_of(disk.list()?.iter().filter_map(|it| file::sequence(it)));
     let bytes = disk.open(LIST).and_then(|io| read_vec(&*io, 0, io.len()?)).unwrap_or_default();
     let missing = decode(&bytes).into_iter().filter(|it| !found.contains(it)).map(file::name);
     Ok(missing.inspect(|file| tracing::error!(file, "a journal file is missing")).collect())

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use thetis_types::StreamId;
+use thetis_types::{ColdSort, StreamId};
 
 use crate::journal::Journal;
 use crate::space::reclaim_policy::Filling;
@@ -47,7 +47,7 @@ impl Journal {
                 (stream.id, bytes)
             });
             let mut streams: Vec<_> = live.filter(|(_, bytes)| *bytes > 0).collect();
-            streams.sort_by_key(|(id, bytes)| (std::cmp::Reverse(*bytes), *id));
+            streams.cold_sort_by_key(|(id, bytes)| (std::cmp::Reverse(*bytes), *id));
             let live_bytes = streams.iter().map(|(_, bytes)| bytes).sum::<u64>();
             let bytes = file.disk_bytes();
             FileUse {

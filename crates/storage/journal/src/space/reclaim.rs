@@ -19,7 +19,9 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use thetis_types::{BrokenInvariant, Durability, Offset, StreamId, invariant, jobs};
+use thetis_types::{
+    BrokenInvariant, ColdSort, Durability, Offset, StreamId, invariant, jobs, set_of,
+};
 
 use crate::error::{AppendError, ReclaimError};
 use crate::files::{Handles, JournalFile};
@@ -203,7 +205,7 @@ impl Journal {
         let sealed = sealed.map(|file| Filling::of(file, live_bytes(file)));
         let worth_it = self.shared.worth_evacuating(sealed, copied_bytes_max);
         files.retain(|file| live_bytes(file) == 0 || worth_it.contains(&file.header.sequence));
-        let sequences = BTreeSet::from_iter(files.iter().map(|file| file.header.sequence));
+        let sequences = set_of(files.iter().map(|file| file.header.sequence));
         let mut by_file = match sequences.is_empty() {
             true => FileRuns::new(),
             false => self.runs_in(|sequence| sequences.contains(&sequence)),
@@ -371,7 +373,7 @@ impl Journal {
         let with_runs =
             victims.iter().flat_map(|(_, runs)| runs.iter().map(|(stream, _)| Arc::clone(stream)));
         let mut streams: Vec<_> = with_runs.chain(with_marks).collect();
-        streams.sort_by_key(|stream| stream.id);
+        streams.cold_sort_by_key(|stream| stream.id);
         streams.dedup_by_key(|stream| stream.id);
         let firsts = first_offsets(victims);
         for stream in streams {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use thetis_types::ColdSort;
 use thetis_types::sync::{Mutex, quiet};
 
 use crate::disk::Disk;
@@ -163,7 +164,7 @@ pub(crate) fn worth_evacuating(
     dead_share: Option<u64>,
 ) -> BTreeSet<u64> {
     let mut files: Vec<_> = files.filter(|file| file.live_bytes > 0).collect();
-    files.sort_by_key(|file| {
+    files.cold_sort_by_key(|file| {
         // On a full disk, a file that is too large to copy now must not keep the smaller ones waiting.
         let excess = dead_share.map(|_| file.live_bytes.saturating_sub(copied_bytes_max));
         (excess, file.live_bytes.saturating_mul(1 << 20) / file.bytes.max(1), file.sequence)

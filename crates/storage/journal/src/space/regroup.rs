@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use thetis_types::{BrokenInvariant, Durability, Offset, planted, thread};
+use thetis_types::{BrokenInvariant, Durability, Offset, map_of, planted, set_of, thread};
 
 use crate::disk::RegroupReplicas;
 use crate::error::RegroupError;
@@ -112,7 +112,7 @@ impl Journal {
                 let in_order = runs.iter().take(count).filter(|it| shared.is_in_large_pieces(it.1));
                 let in_order = Vec::from_iter(in_order.map(|it| it.0));
                 if in_order.is_empty() {
-                    return Ok(runs.into_keys().take(count).collect());
+                    return Ok(set_of(runs.into_keys().take(count)));
                 }
                 in_order
             }
@@ -135,7 +135,7 @@ impl Journal {
 
     /// The runs in `files`, and a summary of each file that has any.
     fn contents_of(&self, files: &[Candidate]) -> (FileRuns, Vec<Due>) {
-        let live: BTreeMap<u64, u64> = files.iter().map(|it| (it.0, it.2)).collect();
+        let live: BTreeMap<u64, u64> = map_of(files.iter().map(|it| (it.0, it.2)));
         let runs = self.runs_in(|sequence| live.contains_key(&sequence));
         let due = Vec::from_iter(runs.iter().map(|(sequence, runs)| Due {
             live_bytes: live[sequence],
@@ -223,7 +223,7 @@ fn check_copies(built: &Regrouped, sources: &FileRuns) -> Result<(), BrokenInvar
         copies.entry(record.stream).or_default().push(record);
     }
     let streams = sources.values().flatten().map(|(stream, _)| (stream.id, stream));
-    BTreeMap::from_iter(streams).into_iter().try_for_each(|(id, stream)| {
+    map_of(streams).into_iter().try_for_each(|(id, stream)| {
         let is_source = |run: &Run| sources.contains_key(&run.file.header.sequence);
         stream.index.lock().check_copied(is_source, copies.remove(&id).into_iter().flatten())
     })
@@ -292,7 +292,7 @@ impl Shared {
                 && file.fences.lock().is_empty()
         });
         let since = |sequence| (sequence, seen.since.get(&sequence).copied().unwrap_or(Some(now)));
-        seen.since = sound.map(|file| since(file.header.sequence)).collect();
+        seen.since = map_of(sound.map(|file| since(file.header.sequence)));
         seen.note_trims(now, after, || {
             let trims = self.streams.all().into_iter().map(|it| (it.id, it.index.lock().trim));
             trims.filter(|(_, trim)| trim.0 > 0).collect()
@@ -370,7 +370,7 @@ impl Shared {
             self.files.write().insert(file.header.sequence, file);
         }
         let streams = sources.values().flatten().map(|(stream, _)| (stream.id, stream));
-        for (id, stream) in BTreeMap::from_iter(streams) {
+        for (id, stream) in map_of(streams) {
             let mut index = stream.index.lock();
             index.runs.retain(|run| !sources.contains_key(&run.file.header.sequence));
             index.runs.extend(copies.remove(&id).unwrap_or_default());

@@ -8,7 +8,7 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use thetis_types::crc::crc32c;
-use thetis_types::{HeadVersion, Offset, planted, within_reach};
+use thetis_types::{ColdSort, HeadVersion, Offset, planted, within_reach};
 
 use crate::disk::{Disk, File, Promise, ReadBuffer, read_vec};
 use crate::error::RegroupError;
@@ -86,7 +86,7 @@ pub fn build_regrouped(
     builder.check_room(2 * pieces.iter().map(|it| it.run.bytes).sum::<u64>())?;
     pieces.sort_by_key(|it| (it.run.stream, it.run.first, it.source));
     builder.lay_out(&sources, &mut pieces)?;
-    pieces.sort_by_key(|it| it.source);
+    pieces.cold_sort_by_key(|it| it.source);
     for pieces in pieces.chunk_by(|one, next| one.source == next.source) {
         builder.copy(&sources[pieces[0].source], pieces)?;
     }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use thetis_types::{Offset, StreamId};
+use thetis_types::{Offset, StreamId, map_of};
 
 use crate::format::file::TEMPORARY;
 use crate::space::regroup_policy::BATCH_FILES_MAX;
@@ -43,7 +43,7 @@ impl Plan {
         let ((first_id, first_sequence), (file_bytes, count)) = (pairs.next()?, pairs.next()?);
         let count = usize::try_from(count).ok().filter(|it| *it <= BATCH_FILES_MAX)?;
         let sources: Vec<(u64, u64)> = pairs.by_ref().take(count).collect();
-        let starts = pairs.map(|(stream, start)| (StreamId(stream), Offset(start))).collect();
+        let starts = map_of(pairs.map(|(stream, start)| (StreamId(stream), Offset(start))));
         let is_valid = sources.len() == count && first_sequence.checked_add(SEQUENCES).is_some();
         is_valid.then_some(Plan { first_id, first_sequence, file_bytes, sources, starts })
     }

@@ -10,6 +10,7 @@ use object_store::list::PaginatedListStore;
 use object_store::multipart::MultipartStore;
 use object_store::path::Path;
 use object_store::{ClientOptions, ObjectStoreExt as _, RetryConfig};
+use thetis_types::map_of;
 
 use super::renewal::Renewal;
 use super::wire::Connector;
@@ -102,7 +103,7 @@ pub(crate) fn environment() -> Variables {
     let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
         Some((name.into_string().ok()?, value.into_string().ok()?))
     };
-    std::env::vars_os().filter_map(text).collect()
+    map_of(std::env::vars_os().filter_map(text))
 }
 
 /// `options` with our waits, for requests to `endpoint`. Who names an endpoint without TLS wants it so.

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use thetis_meta::{MetaError, Refusal};
 use thetis_net::peer::Names;
 use thetis_net::{Connection, serve};
+use thetis_types::set_of;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -174,7 +175,7 @@ async fn check_leader(
 async fn ask_name(network: &dyn Network, seed: &str) -> Vec<Response> {
     let found = Names::default().resolve(seed, INQUIRY_WAIT_MAX).await;
     let addresses: BTreeSet<SocketAddr> = match found {
-        Ok(addresses) => addresses.into_iter().collect(),
+        Ok(addresses) => set_of(addresses),
         Err(error) => return vec![(seed.to_owned(), Err(error))],
     };
     if addresses.len() <= 1 {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use thetis_meta::{Condition, Key, KeyRange, MetaStore, Write, pages};
-use thetis_types::{Head, jobs};
+use thetis_types::{ColdSort, Head, jobs};
 
 use super::commit::{taken_over, untouched};
 use super::log::LogState;
@@ -69,7 +69,7 @@ impl Recorded {
     ) -> Result<Vec<Arc<Piece>>, OpenError> {
         let mut pieces = self.pieces.remove(&log).unwrap_or_default();
         pieces.retain(|piece| head.lacks(piece));
-        pieces.sort_by_key(|piece| piece.range.start);
+        pieces.cold_sort_by_key(|piece| piece.range.start);
         let mut before = head.head;
         for piece in &pieces {
             // Offsets may skip a trimmed range, but the byte count is always contiguous.
@@ -129,7 +129,7 @@ impl Shared {
         let pieces_max = self.options.head_pieces_max.max(1);
         let mut logs: Vec<Arc<LogState>> = self.logs.read().values().cloned().collect();
         logs.retain(|log| log.needs_saving(pieces_max));
-        logs.sort_by_key(|log| log.id);
+        logs.cold_sort_by_key(|log| log.id);
         self.save(&logs, &BTreeSet::new())?;
         let count = keys.len();
         self.write(keys.into_iter().map(Write::delete).collect()).ok_or(AppendError::Closed)?;

@@ -228,8 +228,7 @@ impl Shared {
                 if let Entry::Vacant(unknown) = named.entry(object) {
                     let record = self.object_record(object)?.map(|(record, _)| record);
                     let record = record.filter(|record| record.state == ObjectState::Named);
-                    unknown
-                        .insert(record.iter().flat_map(|it| &it.logs).map(|it| it.log).collect());
+                    unknown.insert(set_of(record.iter().flat_map(|it| &it.logs).map(|it| it.log)));
                 }
                 is_there &= named[&object].contains(&log);
             }

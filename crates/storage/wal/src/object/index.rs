@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
 use thetis_meta::Version;
-use thetis_types::{Epoch, Head, Offset, StreamId, set_of};
+use thetis_types::{ColdSort, Epoch, Head, Offset, StreamId, set_of};
 
 use super::backlog::{generation_after, level_of};
 use super::piece::{ObjectId, Piece};
@@ -374,7 +374,7 @@ fn cover(records: &[Arc<Filed>], shunned: &[ObjectId], start: Offset) -> Vec<Bes
         .flat_map(|filed| filed.record.pieces.iter().map(move |piece| (filed, piece)));
     let mut pieces: Vec<(&Arc<Filed>, &Arc<Piece>)> =
         pieces.filter(|(_, piece)| !shunned.contains(&piece.object)).collect();
-    pieces.sort_by_key(|(_, piece)| piece.range.start);
+    pieces.cold_sort_by_key(|(_, piece)| piece.range.start);
     let mut cover = Vec::new();
     let mut begun = BinaryHeap::new();
     let mut next = 0;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use thetis_meta::{KeyRange, MetaError, MetaStore, pages};
 use thetis_types::sync::{Mutex, MutexGuard};
-use thetis_types::{Head, Offset, StoredEntry, StreamId};
+use thetis_types::{ColdSort, Head, Offset, StoredEntry, StreamId};
 
 use super::index::{Filed, Index};
 use super::piece::{ObjectId, Piece};
@@ -265,6 +265,6 @@ pub(crate) fn load(meta: &dyn MetaStore, log: LogId, stream: StreamId) -> Result
             records.push(Filed { number, record });
         }
     }
-    records.sort_by_key(|filed| filed.record.range().start);
+    records.cold_sort_by_key(|filed| filed.record.range().start);
     Ok(Index::new(version, head, records))
 }

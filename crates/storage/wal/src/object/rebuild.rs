@@ -13,7 +13,7 @@ use thetis_meta::{MetaError, MetaStore, Write, write_all};
 use thetis_object::{ObjectError, ObjectInfo, ObjectKey, ObjectStore, pages};
 use thetis_types::clock::{Clock, Entropy};
 use thetis_types::thread::each;
-use thetis_types::{Head, Offset, OffsetRange, StreamId};
+use thetis_types::{Head, Offset, OffsetRange, StreamId, map_of, set_of};
 
 use super::backlog::LEVELS;
 use super::format::Flaw;
@@ -118,7 +118,7 @@ pub fn survey(
 ) -> Result<Survey, SurveyError> {
     let mut survey = Survey::default();
     let (starts, flawed) = trims::load(objects, Of::Streams)?;
-    survey.starts = starts.into_values().map(|trim| (trim.stream, trim.head)).collect();
+    survey.starts = map_of(starts.into_values().map(|trim| (trim.stream, trim.head)));
     for (key, flaw) in flawed {
         survey.damaged.push(Finding::whole(key.to_string(), 0, flaw.to_string()));
     }
@@ -176,7 +176,7 @@ fn survey_logs(
         let floor = survey.start_of(stream).end;
         (log, Surveyed::new(stream, pieces, trims.get(&log), floor, &present))
     });
-    survey.logs = logs.collect();
+    survey.logs = map_of(logs);
     Ok(survey)
 }
 
@@ -283,7 +283,7 @@ impl Survey {
         let mut writes = Vec::new();
         let mut named: BTreeMap<ObjectId, Vec<Share>> = BTreeMap::new();
         let merged = self.found.iter().filter(|found| found.bytes > APPENDED_BYTES_MAX);
-        let merged = merged.map(|found| found.object).collect();
+        let merged = set_of(merged.map(|found| found.object));
         let mut streams = BTreeSet::new();
         for (log, surveyed) in self.logs.iter().filter(|(log, _)| wanted.contains(log)) {
             streams.insert(surveyed.stream);

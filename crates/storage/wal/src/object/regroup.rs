@@ -11,7 +11,7 @@ use std::time::Duration;
 use thetis_meta::{Condition, Write};
 use thetis_object::ObjectStore;
 use thetis_object::metered::Purpose;
-use thetis_types::{Offset, jobs};
+use thetis_types::{Offset, jobs, map_of};
 
 use super::Shared;
 use super::backlog::{LEVELS, Pass, Source, generation_after, is_large};
@@ -133,7 +133,7 @@ impl Shared {
 
     fn prepare_pass(&self, pass: &mut Pass, collector: &mut Collector) -> Result<(), AppendError> {
         let logs = self.with_indexes(pass.logs.keys().filter_map(|log| self.open_log(*log)))?;
-        pass.logs = logs.iter().map(|log| (log.id, Offset(0))).collect();
+        pass.logs = map_of(logs.iter().map(|log| (log.id, Offset(0))));
         self.save(&logs, &pass.objects)?;
         // After other passes, the next one takes the neighbours.
         if pass.is_erasure {

@@ -98,7 +98,7 @@ impl Shared {
         let fates = self.write(writes).ok_or(AppendError::Closed)?;
         let done = parts.into_values().zip(fates);
         let done = done.filter(|(_, fate)| matches!(fate, ResolvedWrite::Done(_)));
-        Ok(done.flat_map(|(logs, _)| logs).collect())
+        Ok(set_of(done.flat_map(|(logs, _)| logs)))
     }
 
     fn gone_logs(&self, part: u64) -> Result<(GoneLogs, Option<Version>), AppendError> {

@@ -9,7 +9,7 @@ use thetis_meta::Write;
 use thetis_object::envelope::{Envelope, EnvelopeError};
 use thetis_object::metered::Purpose;
 use thetis_object::{ObjectError, ObjectKey, ObjectStore, pages};
-use thetis_types::{Head, Offset, StreamId, set_of};
+use thetis_types::{Head, Offset, StreamId, map_of, set_of};
 
 use super::Shared;
 use super::collect::Collector;
@@ -75,7 +75,7 @@ pub(super) fn of_streams(starts: &[(StreamId, Head)]) -> Trims {
     let trim = |&(stream, head): &(StreamId, Head)| {
         (LogId(stream.0), Trim { stream, start: head.end, head })
     };
-    starts.iter().map(trim).collect()
+    map_of(starts.iter().map(trim))
 }
 
 /// A hash of the trim offsets in `trims`, which appends do not change. Zero if there are no trims.
@@ -151,7 +151,7 @@ impl Shared {
             let start = inner.trim.min(inner.committed.end);
             (log.id, Trim { stream: log.stream, start, head: inner.committed })
         });
-        let trims: Trims = trims.filter(|(_, trim)| trim.start > Offset(0)).collect();
+        let trims: Trims = map_of(trims.filter(|(_, trim)| trim.start > Offset(0)));
         drop(logs);
         self.replace_trims(Of::Logs, &trims, told)
     }
@@ -170,7 +170,7 @@ impl Shared {
         let live: BTreeSet<StreamId> = set_of(self.logs.read().values().map(|log| log.stream));
         let deleted = collector.tombstones.iter().filter(|it| !live.contains(&it.stream));
         let row = |stream| Trim { stream, start: Offset(0), head: Head::default() };
-        let deleted = deleted.map(|it| (it.log, row(it.stream))).collect();
+        let deleted = map_of(deleted.map(|it| (it.log, row(it.stream))));
         self.replace_trims(Of::Deleted, &deleted, &mut collector.told_deleted)
     }
 

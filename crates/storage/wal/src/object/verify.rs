@@ -9,7 +9,7 @@ use thetis_journal::verify::{Finding, FindingKind};
 use thetis_meta::MetaStore;
 use thetis_object::ObjectStore;
 use thetis_object::metered::Purpose;
-use thetis_types::{Offset, OffsetRange, map_of};
+use thetis_types::{ColdSort, Offset, OffsetRange, map_of};
 
 use super::fetch::{Download, FetchError};
 use super::index::Index;
@@ -144,7 +144,7 @@ fn named_pieces<'a>(
 fn living(meta: &dyn MetaStore) -> Result<Vec<Arc<LogState>>, OpenError> {
     let mut logs: Vec<_> =
         found(meta)?.logs.into_values().filter(|log| log.recovered().is_some()).collect();
-    logs.sort_by_key(|log| log.id);
+    logs.cold_sort_by_key(|log| log.id);
     Ok(logs)
 }
 

@@ -7,7 +7,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thetis_journal::{AppendError, Journal};
 use thetis_types::sync::Mutex;
 use thetis_types::{
-    AttemptId, Durability, Entry, EntryFormat, Epoch, Head, HeadVersion, Offset, StreamId, thread,
+    AttemptId, Durability, Entry, EntryFormat, Epoch, Head, HeadVersion, Offset, StreamId, map_of,
+    thread,
 };
 
 use super::{Claim, Stamp};
@@ -224,7 +225,7 @@ impl StampLog {
 
     pub(crate) fn lineage(&self) -> Lineage {
         let contents = self.contents.lock();
-        let streams = contents.logs.iter().map(|(log, (stream, _))| (*log, *stream)).collect();
+        let streams = map_of(contents.logs.iter().map(|(log, (stream, _))| (*log, *stream)));
         Lineage { streams, events: contents.events.iter().copied().collect(), starts: Vec::new() }
     }
 

@@ -56,7 +56,7 @@ impl Listings {
         request: &Request,
         start: usize,
         bytes: usize,
-        items: impl Any + Send,
+        items: Box<dyn Any + Send>,
     ) {
         let (account, bytes) = (&request.backend.clients.account, BYTES_PER_BYTE * bytes);
         if bytes > account.free_bytes(Purpose::Caches) {
@@ -75,17 +75,17 @@ impl Listings {
         }));
         rests.push_back(Rest {
             key,
-            items: Box::new(items),
+            items,
             _memory: account.count(Purpose::Caches, bytes),
             _expiry: Expiry(expiry.abort_handle()),
         });
     }
 
     /// What was kept for this request. A first page ends the earlier walks through its list: they know an older state.
-    pub(super) fn take<T: Any>(&self, request: &Request, start: usize) -> Option<T> {
+    pub(super) fn take(&self, request: &Request, start: usize) -> Option<Box<dyn Any + Send>> {
         let (key, mut rests) = ((list_of(request), start), self.0.lock());
         rests.retain(|it| start > 0 || it.key.0 != key.0);
         let place = rests.iter().position(|it| it.key == key)?;
-        rests.remove(place)?.items.downcast().ok().map(|items| *items)
+        Some(rests.remove(place)?.items)
     }
 }

@@ -103,8 +103,9 @@ impl Paging {
     ) -> Result<Page<T>, Error> {
         let (start, listings) = (self.start()?, &request.backend.listings);
         request.is_list.store(true, Ordering::Relaxed);
-        let (mut rest, total, unanswered) = match listings.take(request, start) {
-            Some(kept) => kept,
+        let kept = listings.take(request, start).and_then(|it| it.downcast().ok());
+        let (mut rest, total, unanswered) = match kept {
+            Some(kept) => *kept,
             None => {
                 let Listed { mut items, total, unanswered } =
                     list(if start == 0 { self.limit() } else { usize::MAX })?;
@@ -115,7 +116,8 @@ impl Paging {
         let page = self.take(&mut rest, start, total, unanswered.clone());
         let next = start.saturating_add(self.limit());
         if next < total && rest.len() == total - next {
-            listings.keep(request, next, rest.len() * size_of::<T>(), (rest, total, unanswered));
+            let bytes = rest.len() * size_of::<T>();
+            listings.keep(request, next, bytes, Box::new((rest, total, unanswered)));
         }
         Ok(page)
     }

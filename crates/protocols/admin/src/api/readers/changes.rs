@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use thetis_access::Resource;
 use thetis_report::{Change, Position, ReaderKind, WriterProtocol, some_of};
+use thetis_types::map_of;
 use thetis_types::quantity::other_time_unit;
 
 use super::bounds::{AllBounds, Bounds, Wanted};
@@ -191,7 +192,7 @@ fn bounds_of(
     }
     let places = positions.iter().map(|it| (it.topic.as_str(), it.partition));
     let wanted = Wanted { time_ms: time_ms.map(|ms| (kind, ms)), ..Wanted::default() };
-    let wanted = places.clone().map(|place| (place, wanted.clone())).collect();
+    let wanted = map_of(places.clone().map(|place| (place, wanted.clone())));
     let AllBounds { mut of, unanswered } = AllBounds::ask(&request.backend, survey, &wanted);
     let why = unanswered.first().map_or("it has no leader", |it| it.why.as_str());
     let missing = |(topic, index)| Error::unavailable(format!("{topic}/{index}: {why}; try again"));

@@ -10,7 +10,7 @@ use thetis_report::{
     Position, Producer, Query, Reader, ReaderKind, ReaderMember, Report, Transaction,
     TransactionPartition, TransactionState, WriterProtocol,
 };
-use thetis_types::{map_of, set_of};
+use thetis_types::{ColdSort, map_of, set_of};
 
 use super::ReaderName;
 use crate::Backend;
@@ -160,7 +160,7 @@ impl Survey {
                 };
                 positions.extend((0..topic.partition_count()).map(empty));
             }
-            positions.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+            positions.cold_sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
             positions.dedup_by(|a, b| (&a.topic, a.partition) == (&b.topic, b.partition));
         }
     }
@@ -185,7 +185,7 @@ impl Survey {
             Vec::from_iter(open.into_values().filter(|_| self.is_complete).filter(is_silent));
         self.transactions.extend(orphans.chunk_by(|a, b| a.id == b.id).map(|it| (0, orphan(it))));
         self.transactions
-            .sort_by(|(_, a), (_, b)| (a.started_ms, &a.id).cmp(&(b.started_ms, &b.id)));
+            .cold_sort_by(|(_, a), (_, b)| (a.started_ms, &a.id).cmp(&(b.started_ms, &b.id)));
     }
 }
 

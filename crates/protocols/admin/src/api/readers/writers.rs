@@ -10,7 +10,7 @@ use thetis_access::{CLUSTER, Operation, Resource};
 use thetis_report::{
     Change, Producer, Query, ReaderKind, Transaction, TransactionState, WriterProtocol,
 };
-use thetis_types::set_of;
+use thetis_types::{ColdSort, set_of};
 
 use super::stuck::Diagnosis;
 use super::survey::Survey;
@@ -81,7 +81,7 @@ fn all_producers(request: &Request, topic: Option<String>) -> Listed<Producer> {
         WriterProtocol::Kafka => request.may(Resource::Topic, &it.topic),
         WriterProtocol::Pulsar => may_describe(request, &it.topic),
     });
-    all.sort_by(|a, b| (&a.topic, a.partition, &a.id).cmp(&(&b.topic, b.partition, &b.id)));
+    all.cold_sort_by(|a, b| (&a.topic, a.partition, &a.id).cmp(&(&b.topic, b.partition, &b.id)));
     Listed::whole(all, survey.unanswered)
 }
 

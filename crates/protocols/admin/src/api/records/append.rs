@@ -10,6 +10,7 @@ use thetis_access::Limit;
 use thetis_catalog::Topic;
 use thetis_records::kafka::{Attributes, BatchBuilder, Codec, Header, partition_of};
 use thetis_schema_records::Side;
+use thetis_types::map_of;
 
 use super::encode::{Encoders, encoding};
 use super::leaders::{self, Binary, ByPartition, TopicRef};
@@ -130,9 +131,8 @@ fn send(request: &Request, topic: &Topic, mut unsent: ByPartition<Binary>) -> Re
             APPEND.on(backend, node, &Batches { topic: TopicRef::of(topic), batches })
         };
         for reply in leaders::ask_each(backend, topic, unsent.clone(), ask) {
-            let failed = |error: Error| {
-                reply.partitions.iter().map(|it| (*it, Err(error.clone()))).collect()
-            };
+            let failed =
+                |error: Error| map_of(reply.partitions.iter().map(|it| (*it, Err(error.clone()))));
             results.extend(reply.result.unwrap_or_else(failed));
         }
         unsent.retain(|index, _| results[index].as_ref().is_err_and(leaders::is_retryable));
@@ -177,5 +177,5 @@ fn append_here(backend: &Backend, Batches { topic, batches }: Batches) -> Result
         let why = format!("the records were not committed within {COMMIT_WAIT_MAX:?}");
         Error::unavailable(why).with_outcome(Outcome::Unknown)
     })?;
-    Ok(batches.into_keys().zip(results).collect())
+    Ok(map_of(batches.into_keys().zip(results)))
 }

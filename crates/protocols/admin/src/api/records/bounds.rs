@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use thetis_catalog::{Format, Topic};
 use thetis_records::convert::visit_records;
 use thetis_stream::{Read, Stream};
-use thetis_types::Offset;
+use thetis_types::{Offset, map_of};
 
 use super::leaders::{self, ByPartition, Reply, TopicRef};
 use super::preview::{PREVIEW_BYTES_DEFAULT, PREVIEW_BYTES_MAX};
@@ -87,7 +87,7 @@ impl Selection {
         leaders::with_retries(request, topic, |topic| {
             let starts = cursor::partitions(topic, self.partition)?.map(|index| (index, start));
             let mut all = Bounds::new();
-            for reply in ask(&request.backend, topic, starts.collect()) {
+            for reply in ask(&request.backend, topic, map_of(starts)) {
                 all.extend(reply.result?);
             }
             Ok(all)

@@ -12,6 +12,7 @@ use axum::body::{Body, Bytes};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::StreamExt as _;
 use serde::Serialize;
+use thetis_types::map_of;
 
 use super::FollowedRecords;
 use super::bounds::{self, Selection, Start};
@@ -110,7 +111,7 @@ impl Follower {
 
         let mut waiting = None;
         let bounds = available(bounds::ask(backend, &topic, starts), &mut waiting)?;
-        let mut found = Found::new(bounds.into_iter().flatten().collect());
+        let mut found = Found::new(map_of(bounds.into_iter().flatten()));
         let replies = scan::ask(backend, &topic, found.left.clone(), &self.wanted);
         for part in available(replies, &mut waiting)? {
             found.merge(part, self.wanted.shape);

@@ -5,6 +5,7 @@ use serde::Deserialize;
 use thetis_access::Limit;
 use thetis_catalog::Topic;
 use thetis_pattern::Finder;
+use thetis_types::map_of;
 
 use super::bounds::{Selection, Start};
 use super::cursor::{Cursor, Kind};
@@ -62,7 +63,7 @@ fn page(
     };
     let follow_cursor = selection.cursor.is_none().then(|| {
         let ends = cursor.left.iter().map(|(partition, left)| (*partition, left.end..left.end));
-        Cursor::new(&topic, Kind::following(selection.partition), ends.collect()).text()
+        Cursor::new(&topic, Kind::following(selection.partition), map_of(ends)).text()
     });
 
     let shape = Shape {

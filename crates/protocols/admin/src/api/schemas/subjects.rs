@@ -190,7 +190,7 @@ pub(super) fn names(
         let names = some.iter().map(Subject::to_string).filter(|it| it.contains(search));
         let names = set_of(names);
         let count = if is_all { all } else { names.len() };
-        Ok((names.into_iter().take(needed).collect(), count))
+        Ok((set_of(names.into_iter().take(needed)), count))
     })
 }
 

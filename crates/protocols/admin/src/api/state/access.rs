@@ -7,7 +7,7 @@ use thetis_access::{
     ANY_NAME, CLUSTER, Change, Credential, Entity, Limit, Mechanism, NAME_BYTES_MAX, Operation,
     Pattern, Permission, Quotas, Resource, Rule, Rules, Users, Who,
 };
-use thetis_types::{quantity, set_of};
+use thetis_types::{map_of, quantity, set_of};
 
 use super::plan::{Plan, Problems, Refusal, Stage, Work};
 use super::topics::{SIZE_UNITS, typed, with_unit};
@@ -135,7 +135,7 @@ pub(super) fn export(
         let quotas::Quota { user, client_id, .. } = quotas::quota(entity, limits);
         let limits =
             limits.iter().map(|(it, rate)| (it.name().into(), shown_rate(it.name(), *rate).into()));
-        into.state.quota.push(QuotaEntry { user, client_id, limits: limits.collect() });
+        into.state.quota.push(QuotaEntry { user, client_id, limits: map_of(limits) });
     }
     Ok(())
 }
@@ -311,7 +311,7 @@ fn plan_quotas(plan: &mut Plan<'_>, entries: &[QuotaEntry], present: &Quotas) {
         check_cluster(plan.attempt, Operation::DescribeConfigs)?;
         let entity = entry.entity()?;
         let old = present.get(&entity).into_iter().flatten();
-        let old = Rates::from_iter(old.map(|(limit, rate)| (limit.name().to_owned(), *rate)));
+        let old = map_of(old.map(|(limit, rate)| (limit.name().to_owned(), *rate)));
         let name = quota_name(&entity);
         let (edits, details) =
             plan.compare(&name, &old, &entry.rates()?, |limit, rate| shown_rate(limit, *rate));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde_json::Value;
 use thetis_access::{Attempt, Change};
 use thetis_catalog::{Topic, TopicSpec};
-use thetis_types::set_of;
+use thetis_types::{ColdSort, set_of};
 
 use super::{Pruned, StateApplied, StateChange, StateProblem, topics};
 use crate::Backend;
@@ -244,7 +244,7 @@ impl<'a> Plan<'a> {
         if !self.problems.0.is_empty() {
             return StateApplied { problems: self.problems.0, ..StateApplied::default() };
         }
-        self.steps.sort_by_key(|step| step.stage);
+        self.steps.cold_sort_by_key(|step| step.stage);
         let go_together = |a: &Step, b: &Step| {
             a.stage == b.stage
                 && matches!(a.work, Work::Access(_) | Work::CreateTopic(_) | Work::DeleteTopic)

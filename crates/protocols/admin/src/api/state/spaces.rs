@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use thetis_access::Operation;
 use thetis_report::SpacePolicies;
-use thetis_types::set_of;
+use thetis_types::{map_of, set_of};
 
 use super::plan::{Plan, Problems, Refusal, Stage, Work};
 use super::{NamespaceEntry, Pruned, State, StateExport, TenantEntry, check_cluster};
@@ -35,7 +35,7 @@ pub(super) fn export(backend: &Backend, into: &mut StateExport) -> Result<(), Er
         if BUILT_IN.contains(&name.as_str()) && policies.is_empty() {
             continue;
         }
-        let policies = policies.into_iter().map(|(name, it)| (name, canonical(it))).collect();
+        let policies = map_of(policies.into_iter().map(|(name, it)| (name, canonical(it))));
         match tenant_of(&name) {
             Some(_) => into.state.namespace.push(NamespaceEntry { name, policies }),
             None => into.state.tenant.push(TenantEntry { name }),

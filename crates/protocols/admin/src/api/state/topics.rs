@@ -209,10 +209,7 @@ pub(super) fn export(
             replication_factor: factor.filter(|it| (*it as usize) < factor_max(catalog)),
             protocol: None,
             keeps_backlog: keeping_backlog.contains(&topic.name),
-            settings: settings
-                .iter()
-                .map(|(key, it)| (key.clone(), shown(key, it).into()))
-                .collect(),
+            settings: map_of(settings.iter().map(|(key, it)| (key.clone(), shown(key, it).into()))),
         };
         entry.protocol = (entry.format() != topic.format).then_some(match topic.format {
             Format::Kafka => TopicProtocol::Kafka,
@@ -310,7 +307,7 @@ pub(super) fn plan(plan: &mut Plan<'_>, state: &State) -> Result<BTreeSet<String
     }
     let staying =
         present.iter().map(|it| it.name.as_str()).filter(|it| !plan.deleted_topics.contains(*it));
-    Ok(staying.chain(listed.into_keys()).filter_map(|it| namespace_of(catalog, it)).collect())
+    Ok(set_of(staying.chain(listed.into_keys()).filter_map(|it| namespace_of(catalog, it))))
 }
 
 fn allow(plan: &Plan<'_>, operation: Operation, topic: &str) -> Result<(), Error> {

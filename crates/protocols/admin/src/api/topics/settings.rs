@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use thetis_catalog::config::KEYS;
 use thetis_catalog::{Catalog, CatalogError, ConfigKey, Topic};
+use thetis_types::ColdSort;
 use thetis_types::spelling::nearest;
 
 use super::{TopicSetting, TopicSettingOrigin};
@@ -87,6 +88,6 @@ pub(super) fn describe(catalog: &Catalog, topic: &Topic) -> Result<Vec<TopicSett
             note: instead.map(|it| format!("{}: {}", it.value, it.why)),
         }
     }));
-    all.sort_by(|one, other| one.key.cmp(&other.key));
+    all.cold_sort_by(|one, other| one.key.cmp(&other.key));
     Ok(all)
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use thetis_access::Resource;
 use thetis_catalog::{CatalogError, Location, Topic};
 use thetis_stream::Stream;
-use thetis_types::Offset;
+use thetis_types::{ColdSort, Offset};
 
 use super::{Changed, PartitionTrimmed, TopicKey, TopicTrimmed, current};
 use crate::Backend;
@@ -81,7 +81,7 @@ fn trim(
     }
     let planned = plans.into_iter().flat_map(|(_, plan)| plan.partitions);
     let mut partitions = Vec::from_iter(planned.map(|(trimmed, _)| trimmed));
-    partitions.sort_by_key(|it| it.partition);
+    partitions.cold_sort_by_key(|it| it.partition);
     Ok(TopicTrimmed { partitions, dry_run })
 }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
+use thetis_types::ColdSort;
 
 use super::lag::LAG_SERIES_MAX;
 
@@ -16,7 +17,7 @@ pub struct Backlogs(pub BTreeMap<(String, String), u64>);
 impl Collector for Backlogs {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let mut largest = Vec::from_iter(&self.0);
-        largest.sort_by_key(|(_, records)| Reverse(**records));
+        largest.cold_sort_by_key(|(_, records)| Reverse(**records));
         largest.truncate(LAG_SERIES_MAX);
         if !largest.is_empty() {
             let help =

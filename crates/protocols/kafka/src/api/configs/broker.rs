@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use thetis_catalog::config::ConfigType;
+use thetis_types::ColdSort;
 
 use super::defaults::{self, Layers, is_of_broker};
 use super::{BROKER, Fault, Shown, is_asked, source, synonym, wire_type};
@@ -126,7 +127,7 @@ fn broker_configs(broker: &Broker) -> Vec<Row> {
     ];
     rows.extend(settings.rack.clone().map(|rack| ("broker.rack", ConfigType::String, rack)));
     rows.extend(group_configs(settings));
-    rows.sort_by_key(|(name, ..)| *name);
+    rows.cold_sort_by_key(|(name, ..)| *name);
     rows
 }
 

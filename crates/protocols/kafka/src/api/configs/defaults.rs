@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use thetis_catalog::config::{KEYS, UNDO_MS};
 use thetis_catalog::{CatalogError, ConfigKey, Defaults, Level};
+use thetis_types::map_of;
 
 use super::{is_noted, source, synonym};
 use crate::broker::Broker;
@@ -73,7 +74,7 @@ pub(super) fn change(
     let for_topics = |set: Values| {
         let named = of_topics()
             .filter_map(|(name, key)| Some((name.to_owned(), set.get(key.name)?.clone())));
-        let wanted = to(named.collect())?.into_iter().filter(|(name, _)| !is_of_broker(name));
+        let wanted = to(map_of(named))?.into_iter().filter(|(name, _)| !is_of_broker(name));
         let renamed = wanted.map(|(name, value)| match of_topics().find(|it| it.0 == name) {
             Some((_, key)) => Ok((key.name.to_owned(), value)),
             None => Err(refusal(&name)),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use thetis_catalog::TopicId;
+use thetis_types::ColdSort;
 
 use super::Share;
 
@@ -69,7 +70,7 @@ fn all(topics: &BTreeSet<(TopicId, i32)>, reader: &Reader<'_>) -> Share {
 
 fn range(topics: &BTreeSet<(TopicId, i32)>, readers: &[Reader<'_>]) -> Vec<Share> {
     let mut order: Vec<usize> = (0..readers.len()).collect();
-    order.sort_by_key(|index| {
+    order.cold_sort_by_key(|index| {
         let (instance, id) = readers[*index].order;
         (instance.is_none(), instance, id)
     });

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use thetis_meta::{Item, KeyRange, MetaStore, delete_under, pages};
 use thetis_object::ObjectStore;
 use thetis_types::clock::{Clock, Entropy};
-use thetis_types::{Head, Offset, StreamId, map_of};
+use thetis_types::{Head, Offset, StreamId, map_of, set_of};
 
 use super::chain::Chain;
 use super::{Survey, Surveyed, survey_logs};
@@ -144,5 +144,5 @@ fn gone_among(
         let has = |item: &Item| GoneLogs::decode(&item.stored.value).is_ok_and(|it| it.has(*log));
         bitmaps.binary_search_by(|item| item.key.cmp(&key)).is_ok_and(|place| has(&bitmaps[place]))
     };
-    Ok(logs.filter(is_gone).collect())
+    Ok(set_of(logs.filter(is_gone)))
 }

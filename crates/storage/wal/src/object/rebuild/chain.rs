@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use thetis_types::{Epoch, Offset, OffsetRange};
+use thetis_types::{ColdSort, Epoch, Offset, OffsetRange};
 
 use crate::object::piece::{ObjectId, Piece};
 use crate::object::uploads::CREATES_WITHOUT_NOTE;
@@ -64,7 +64,7 @@ impl Present {
 /// it needs the fewest requests.
 pub(super) fn chain(mut slices: Vec<Piece>, dead_below: Offset, present: &Present) -> Chain {
     slices.retain(|piece| piece.range.end > dead_below);
-    slices.sort_by_key(|piece| piece.range.start);
+    slices.cold_sort_by_key(|piece| piece.range.start);
     let Some(first) = slices.first() else { return Chain::default() };
     // If no bytes precede the slice, the log began here.
     let is_first = first.head.bytes == first.payload_bytes;
