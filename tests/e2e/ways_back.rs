@@ -17,6 +17,7 @@ use thetis_e2e::wait::eventually;
 
 use crate::cluster::Written;
 use crate::drills::{await_whole, journal, node, step, write_to};
+use crate::links::copy_directory;
 
 /// Whether `thetis cluster force-new` succeeded, and all that it printed.
 fn force_new(node: &Server, more: &[&str]) -> (bool, String) {
@@ -254,4 +255,29 @@ fn elect_remove_and_verify_need_a_login_and_the_right() {
         assert_eq!(statuses, ["401", "401", "403"], "{path}");
         eventually(path, || post(server.admin(), path, Some(ADMIN)) == allowed);
     }
+}
+
+#[test]
+fn a_cluster_forced_on_a_copy_takes_nothing_from_the_nodes_that_run() {
+    let bucket = tempfile::tempdir().unwrap();
+    let builder = Server::builder().listen(&[Admin, Peer]);
+    let builder = builder.flags([format!("--objects=file://{}", bucket.path().display())]);
+    let mut cluster = builder.cluster(3);
+    // So that the other nodes hold all claims, and the copy knows those.
+    cluster[2].await_command("cluster drain 3");
+    cluster.await_takeover(3, 2);
+    cluster[2].stop(Stop::Term);
+    let mut copy = builder.build();
+    copy_directory(&cluster[2].data().unwrap(), &copy.data().unwrap());
+    assert!(force_new(&copy, &["--force"]).0);
+
+    copy.spawn_again();
+    for shard in ["shard-0", "shard-1", "shard-2"] {
+        let is_refusal = |line: &str| line.contains(shard) && line.contains("data.restored");
+        eventually("the shard is refused", || copy.latest_log().lines().any(is_refusal));
+    }
+    copy.stop(Stop::Kill);
+    copy.add_flags(["--data-restored=may-4"]);
+    copy.start_again();
+    eventually("the copy serves", || copy.latest_log().matches("serving a shard").count() >= 3);
 }

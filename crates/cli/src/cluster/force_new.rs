@@ -8,7 +8,7 @@ use std::sync::Arc;
 use clap::Args;
 use serde_json::{Value, json};
 use thetis_admin::loss_text;
-use thetis_cluster::{Loss, Survival};
+use thetis_cluster::{Claimant, Loss, Survival};
 use thetis_meta::MetaError;
 use thetis_raft::Survey;
 
@@ -64,7 +64,7 @@ pub(super) fn run(config: Option<&Path>, args: &ForceNewArgs) -> Result<Exit, Fa
     // With it, a former member that calls could stop the new cluster.
     thetis_node::storage::forget_origin(&directory)?;
     let forced = thetis_raft::force_new_cluster(&directory, &thetis::SystemEntropy, |meta| {
-        thetis_cluster::keep_only(meta, name)
+        thetis_cluster::keep_only(meta, name, &Claimant::of_command(&directory))
             .map_err(|error| MetaError::Unknown { cause: Arc::new(io::Error::other(error)) })
     });
     forced.map_err(|error| {

@@ -9,6 +9,7 @@ use thetis_replication::{Reach, ReplicaId};
 use thetis_stream::rebuild::skip_ids;
 use thetis_stream::{OpenError, Store};
 use thetis_types::{ShardId, thread};
+use thetis_wal::ownership::{Claim, Claimant};
 
 use crate::records::{
     Follower, ReplicaRecord, State, Term, alive_key, leaving_key, node_key, read_replicas,
@@ -253,14 +254,19 @@ pub fn survival(meta: &dyn MetaStore, name: u64) -> Result<Survival, Error> {
 
 /// Removes all nodes but the one of this name, and all replicas but its own. A shard of which it has none stays without a
 /// leader until an [election](Cluster::elect) is forced. No node may run. Calling it again does no harm.
+/// `claimant` has the node's directory. If that is a copy, the old cluster keeps its bucket and ledgers.
 ///
 /// # Errors
 /// As [`survival`].
-pub fn keep_only(meta: &dyn MetaStore, name: u64) -> Result<(), Error> {
+pub fn keep_only(meta: &dyn MetaStore, name: u64, claimant: &Claimant) -> Result<(), Error> {
     let state = State::read(meta)?;
     let node = survivor(&state, name)?;
+    let is_copy = state.nodes[&node].directory.is_some_and(|it| Some(it) != claimant.directory());
     let mut writes = Vec::new();
     for (&shard, (term, _)) in &state.terms {
+        if is_copy {
+            Claim::mark_all_forked(meta, shard_key(shard)).map_err(std::io::Error::from)?;
+        }
         skip_ids(meta, shard_key(shard))?;
         writes.push(Write::put(
             term_key(shard),

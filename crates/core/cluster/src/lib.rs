@@ -240,6 +240,7 @@ impl Cluster {
     ) -> Result<Cluster, Error> {
         let Options { mut environment, defaults, name, node, address, replica_service, .. } =
             options;
+        let directory = options.claimant.directory();
         let copies = copies::CopyCheck::new(&environment, options.claimant);
         let objects =
             options.objects.map(|it| objects::Bucket::open(it, &mut environment, &copies));
@@ -249,7 +250,8 @@ impl Cluster {
         environment.clock = clock.clone();
         let meta = Arc::clone(&environment.meta);
         let (boot, reboot_wait) = options.boot.map(|it| (it.id, it.wait)).unzip();
-        let record = NodeRecord::new(node, name, address).at_start(boot, clock.wall_ms());
+        let record =
+            NodeRecord::new(node, name, address).at_start(boot, directory, clock.wall_ms());
         retry(keep_waiting, || identity::refuse_clone(&*meta, name, &replica_service))?;
         let read_state = || retry(keep_waiting, || State::read(&*meta));
         let at_start = options.has_external_metadata.then(read_state).transpose()?;

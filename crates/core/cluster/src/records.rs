@@ -108,6 +108,9 @@ pub(crate) struct NodeRecord {
     /// Rises with each start, and tells two processes of the node apart: see [`crate::twin`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) generation: Option<u64>,
+    /// Tells the directory of its last start from a copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) directory: Option<u64>,
     /// Whether the record has the schema that keeps nodes of 0.2.0 out of the cluster.
     #[serde(skip)]
     pub(crate) bars_released: bool,
@@ -125,6 +128,7 @@ impl NodeRecord {
             boot: None,
             joined_ms: None,
             generation: None,
+            directory: None,
             has_rebooted: false,
             bars_released: false,
         }

@@ -12,9 +12,20 @@ use crate::{Error, Running, level, recovered, shards};
 
 impl NodeRecord {
     /// This record for a process that starts at `now_ms`. [`register`] compares it with that of the last start.
-    pub(crate) fn at_start(self, boot: Option<String>, now_ms: i64) -> NodeRecord {
+    pub(crate) fn at_start(
+        self,
+        boot: Option<String>,
+        directory: Option<u64>,
+        now_ms: i64,
+    ) -> NodeRecord {
         // A mere count would repeat itself after a release before 0.6.0 has dropped it.
-        NodeRecord { boot, joined_ms: Some(now_ms), generation: u64::try_from(now_ms).ok(), ..self }
+        NodeRecord {
+            boot,
+            directory,
+            joined_ms: Some(now_ms),
+            generation: u64::try_from(now_ms).ok(),
+            ..self
+        }
     }
 }
 

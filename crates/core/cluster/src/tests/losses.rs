@@ -154,7 +154,7 @@ fn one_node_goes_on_alone_though_its_metadata_is_older_than_its_replicas() {
         u64::from_le_bytes(payload[..].try_into().unwrap())
     };
     let known = next_id();
-    keep_only(meta, 12).unwrap();
+    keep_only(meta, 12, &crate::Claimant::default()).unwrap();
     assert_eq!(next_id(), known + 1_000, "the lost nodes may have used later ids");
     let second = place.start(12);
     appends(&[&second], "second");

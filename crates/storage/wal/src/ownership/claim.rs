@@ -108,6 +108,21 @@ impl Claim {
         record.write(meta, Some(self), None)
     }
 
+    /// Records that `meta` is a copy that has left its cluster. The shard whose keys begin with `shard` then takes no
+    /// part from a node that may still run.
+    ///
+    /// # Errors
+    /// Metadata failed.
+    pub fn mark_all_forked(meta: &dyn MetaStore, shard: Key) -> Result<(), OwnershipError> {
+        for mut record in ClaimRecord::all(meta, shard.join(&prefix()))? {
+            if record.origin == ClaimOrigin::Own {
+                record.origin = ClaimOrigin::Forked;
+                record.write(meta, record.confirmed, record.announced)?;
+            }
+        }
+        Ok(())
+    }
+
     /// The number of the confirmed claim on `part`, if there is one.
     pub(crate) fn confirmed_number(
         part: &'static str,
@@ -149,6 +164,14 @@ pub(super) enum ClaimOrigin {
     Adopted = 1,
     /// The same, but from a copy of the part. That gives no right to the original.
     AdoptedFromCopy = 2,
+    /// It was the store's own, until a new cluster was forced on a copy of one node. The old cluster may go on.
+    Forked = 3,
+}
+
+impl ClaimOrigin {
+    pub(super) fn is_adopted(self) -> bool {
+        matches!(self, ClaimOrigin::Adopted | ClaimOrigin::AdoptedFromCopy)
+    }
 }
 
 type Fields = (Option<Claim>, Option<Claim>, ClaimOrigin);
@@ -163,16 +186,23 @@ impl ClaimRecord {
 
     /// The confirmed claims on all parts, except adopted ones.
     pub(super) fn all_confirmed(meta: &dyn MetaStore) -> Result<Vec<Claim>, OwnershipError> {
-        let mut claims = Vec::new();
-        for page in pages(meta, KeyRange::under(prefix())) {
-            let records =
-                page?.into_iter().filter_map(|it| decode(CLAIMS.open(&it.stored.value).ok()?.1));
-            claims.extend(
-                records
-                    .filter_map(|(claim, _, origin)| claim.filter(|_| origin == ClaimOrigin::Own)),
-            );
+        let own =
+            ClaimRecord::all(meta, prefix())?.into_iter().filter(|it| !it.origin.is_adopted());
+        Ok(own.filter_map(|it| it.confirmed).collect())
+    }
+
+    /// The readable records under `prefix`.
+    fn all(meta: &dyn MetaStore, prefix: Key) -> Result<Vec<ClaimRecord>, OwnershipError> {
+        let mut records = Vec::new();
+        for page in pages(meta, KeyRange::under(prefix)) {
+            records.extend(page?.into_iter().filter_map(|item| {
+                let (confirmed, announced, origin) =
+                    decode(CLAIMS.open(&item.stored.value).ok()?.1)?;
+                let version = Some(item.stored.version);
+                Some(ClaimRecord { key: item.key, version, confirmed, announced, origin })
+            }));
         }
-        Ok(claims)
+        Ok(records)
     }
 
     pub(super) fn key(&self) -> &Key {
@@ -210,6 +240,7 @@ fn decode(mut payload: Bytes) -> Option<Fields> {
         _ => Claim::decode(&mut payload).map(Some),
     };
     let (confirmed, announced) = (optional()?, optional()?);
-    let origins = [ClaimOrigin::Own, ClaimOrigin::Adopted, ClaimOrigin::AdoptedFromCopy];
+    let origins =
+        [ClaimOrigin::Own, ClaimOrigin::Adopted, ClaimOrigin::AdoptedFromCopy, ClaimOrigin::Forked];
     Some((confirmed, announced, *origins.get(usize::from(payload.try_get_u8().ok()?))?))
 }

@@ -86,6 +86,12 @@ impl Claimant {
         Claimant { holder, cluster: Some(cluster), ..*self }
     }
 
+    /// A number for its directory that survives a rename, but not a copy.
+    #[must_use]
+    pub fn directory(&self) -> Option<u64> {
+        Some(self.holder.directory).filter(|it| *it != 0)
+    }
+
     /// See [`ClusterClaims::catch_up`].
     pub(super) fn catch_up_cluster(&self) -> Result<(), OwnershipError> {
         self.cluster.as_ref().map_or(Ok(()), |it| it.catch_up())
@@ -140,7 +146,7 @@ impl Claimant {
     }
 
     /// In the same directory, the lock proves that the holder has ended. On the same machine, its process id does.
-    fn may_run_elsewhere(&self, claim: &Claim) -> bool {
+    pub(super) fn may_run_elsewhere(&self, claim: &Claim) -> bool {
         let holder = claim.holder;
         let is_visible = holder.machine != 0 && holder.machine == self.holder.machine;
         let runs = || match holder.process == self.holder.process {

@@ -262,7 +262,7 @@ impl Owner {
         let is_declared = claimant.is_restore(0)
             && found.iter().chain(&record.confirmed).all(|it| claimant.is_restore(it.restored));
         let is_successor =
-            |claim: Claim| self.identity.has_seen(claim.stamp) && !claimant.may_be_twin(&claim);
+            |claim: Claim| self.identity.has_seen(claim.stamp) && !self.may_be_twin(record, &claim);
         let is_copy_of_part =
             found.is_none() && record.confirmed.is_some_and(|it| it.place != self.hash());
         Ok(match standing {
@@ -282,7 +282,7 @@ impl Owner {
                 Behind::Restored
             }
             Standing::Older if is_declared || is_copy_of_part => Behind::OtherBucket,
-            _ => return Err(self.mismatch(standing, found)),
+            _ => return Err(self.mismatch(standing, record, found)),
         })
     }
 
@@ -298,7 +298,7 @@ impl Owner {
     /// since is not lost.
     fn has_adopted(&self, record: &ClaimRecord, claim: &Claim) -> bool {
         let is_this_part = match record.origin {
-            ClaimOrigin::Own => false,
+            ClaimOrigin::Own | ClaimOrigin::Forked => false,
             ClaimOrigin::Adopted => true,
             ClaimOrigin::AdoptedFromCopy => claim.place != self.hash(),
         };
@@ -356,12 +356,10 @@ impl Owner {
                     false => Standing::Current,
                 }
             }
-            Some(_) if record.origin != ClaimOrigin::Own && found == record.confirmed => {
-                Standing::InUse
-            }
+            Some(_) if record.origin.is_adopted() && found == record.confirmed => Standing::InUse,
             Some(claim) if self.place.has_unrecorded(&claim)? => newer(),
             Some(claim) if self.identity.claimant.has_replaced(&claim) => Standing::Current,
-            Some(claim) if self.identity.claimant.may_be_twin(&claim) => Standing::InUse,
+            Some(claim) if self.may_be_twin(&record, &claim) => Standing::InUse,
             Some(_) => Standing::Current,
         };
         Ok((standing, record, found))
@@ -373,7 +371,7 @@ impl Owner {
             Some(record) => Ok(state.record.insert(record)),
             None => match self.compare()? {
                 (Standing::Current, record, _) => Ok(state.record.insert(record)),
-                (standing, _, found) => Err(self.mismatch(&standing, found)),
+                (standing, record, found) => Err(self.mismatch(&standing, &record, found)),
             },
         }
     }
@@ -421,11 +419,18 @@ impl Owner {
         invariant!("OWN-PARTS", new.number == next, "claim {} is not {next}", new.number)
             .map_err(|broken| OwnershipError::Mismatch(broken.to_string()))?;
         if !self.place.replace(record.confirmed.as_ref(), &new)? {
-            let (standing, _, found) = self.compare()?;
-            return Err(self.mismatch(&standing, found));
+            let (standing, record, found) = self.compare()?;
+            return Err(self.mismatch(&standing, &record, found));
         }
         record.origin = ClaimOrigin::Own;
         record.write(&*self.identity.meta()?, Some(new), None)
+    }
+
+    /// Whether the holder of `claim` may be the original of which this store is a copy.
+    fn may_be_twin(&self, record: &ClaimRecord, claim: &Claim) -> bool {
+        let claimant = &self.identity.claimant;
+        claimant.may_be_twin(claim)
+            || record.origin == ClaimOrigin::Forked && claimant.may_run_elsewhere(claim)
     }
 
     fn is_own(&self, claim: &Claim) -> bool {
@@ -447,11 +452,16 @@ impl Owner {
         })
     }
 
-    fn mismatch(&self, standing: &Standing, found: Option<Claim>) -> OwnershipError {
+    fn mismatch(
+        &self,
+        standing: &Standing,
+        record: &ClaimRecord,
+        found: Option<Claim>,
+    ) -> OwnershipError {
         const COPY: &str = "Give a copy for tests a bucket of its own; ledgers cannot be copied. If this one is to replace \
                             the original, stop the original and set data.restored to a new name";
         let address = self.place.address();
-        let is_twin = found.is_some_and(|it| it.is_held && self.identity.claimant.may_be_twin(&it));
+        let is_twin = found.is_some_and(|it| it.is_held && self.may_be_twin(record, &it));
         OwnershipError::Mismatch(match standing {
             Standing::Current => {
                 return OwnershipError::unavailable("another node has advanced the claim");
