@@ -80,6 +80,32 @@ fn without_a_bucket_a_lost_change_of_rights_needs_the_operator_s_word() {
     assert!(restore(&mut node, &second).unwrap_err().contains("users, ACLs"));
 }
 
+#[test]
+fn a_renamed_directory_still_records_changes_of_rights() {
+    let mut node = Server::builder().listen(&[Admin]).flags(OBEYS_ACLS).start();
+    let data = node.data().unwrap();
+    node.await_command(ADD_ACL);
+    let backup = back_up(&mut node);
+    fs::rename(&data, data.with_extension("moved")).unwrap();
+    node.await_command(DELETE_ACL);
+    node.stop(Stop::Kill);
+    fs::rename(data.with_extension("moved"), &data).unwrap();
+    assert!(restore(&mut node, &backup).unwrap_err().contains("users, ACLs"));
+}
+
+#[test]
+fn a_cluster_s_node_ends_before_its_renamed_directory_becomes_an_older_copy() {
+    let mut cluster = Server::builder().cluster(3);
+    let (data, node) = (cluster[2].data().unwrap(), &mut cluster[2]);
+    fs::rename(&data, data.with_extension("moved")).unwrap();
+    assert!(!node.await_exit().success());
+    assert!(node.latest_log().contains("was moved away"), "{}", node.latest_log());
+    assert!(!data.exists());
+    fs::rename(data.with_extension("moved"), &data).unwrap();
+    node.start_again();
+    cluster.await_replicas();
+}
+
 /// Stops a node that runs alone, and starts it again. Returns its metadata from between.
 fn back_up(node: &mut Server) -> Vec<u8> {
     node.stop(Stop::Term);

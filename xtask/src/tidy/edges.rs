@@ -66,6 +66,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("thetis", CORE),
     ("thetis", &["thetis-isolation"]),
     ("thetis-node", ANY),
+    ("thetis-node", &["thetis-os"]),
     ("thetis-cli", ANY),
     ("thetis-cli", &["thetis-node"]),
     ("thetis-sim", ANY),

@@ -246,6 +246,12 @@ impl Directory {
         // An absolute name ignores the descriptor.
         self.id().map_or(Ok(()), |id| self.check_name(&self.path, id).map(drop))
     }
+
+    /// Whether it still exists, but not at its path.
+    #[must_use]
+    pub fn has_moved(&self) -> bool {
+        self.check_path().is_err() && self.stat(".").is_ok_and(|it| it.st_nlink > 0)
+    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@
 mod file;
 mod notice;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +15,7 @@ use thetis_catalog::{
 };
 use thetis_meta::{MetaError, MetaStore};
 use thetis_net::peer::{self, Incoming};
+use thetis_os::Directory;
 use thetis_stream::hash;
 use thetis_types::jobs::{self, Job};
 use tokio::sync::Notify;
@@ -37,7 +37,7 @@ const SAVE_EVERY: Duration = Duration::from_secs(1);
 /// Keeps the file up to date.
 struct ChecksumWriter {
     meta: Arc<dyn MetaStore>,
-    path: PathBuf,
+    directory: Directory,
     feed: ChecksumFeed,
     seen: ChecksumFile,
     /// The file or the metadata's generation is out of date, even if no checksum changes.
@@ -84,7 +84,7 @@ impl ChecksumWriter {
             // CRASH: the metadata first, so only a restore leaves it behind the file.
             stored.write(&*self.meta, generation)?;
             self.confirmed = self.seen.generation;
-            self.seen.write(&self.path)?;
+            self.seen.write(&self.directory)?;
             self.is_due = false;
         }
         Ok(())
@@ -96,9 +96,14 @@ impl ChecksumWriter {
         settings: &Settings,
         startup: &Startup,
     ) -> Result<ChecksumWriter, Error> {
-        let (meta, path) = (&storage.catalog().environment().meta, settings.data_dir.join(FILE));
+        let meta = &storage.catalog().environment().meta;
+        // Like the journals: a cluster's node rebuilds a deleted directory, and one that runs alone follows a renamed one.
+        let open = if storage.clustered().is_some() { Directory::at_path } else { Directory::hold };
+        let directory = open(&settings.data_dir).map_err(|error| {
+            Error::failed(format!("could not open the directory of {FILE}: {error}"))
+        })?;
         let node = storage.node().unsigned_abs().into();
-        let old = ChecksumFile::read(&path, node);
+        let old = ChecksumFile::read(&directory.path().join(FILE), node);
         let restored = match &settings.data_restored[..] {
             "" => old.restored,
             name => hash(name.as_bytes()),
@@ -144,7 +149,7 @@ impl ChecksumWriter {
         let (meta, gone_back) = (meta.clone(), Arc::default());
         let mut writer = ChecksumWriter {
             meta,
-            path,
+            directory,
             feed,
             seen,
             is_due,

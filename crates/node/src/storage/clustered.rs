@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use thetis_journal::{Disk, OsDisk};
 use thetis_meta::MetaError;
 use thetis_net::Suspension;
 use thetis_net::peer::{Names, Peers, Service};
+use thetis_os::Directory;
 use thetis_types::clock::Clock;
 use thetis_types::measure::Samples;
 use thetis_types::{Fault, FaultCode, ShardId};
@@ -45,6 +46,9 @@ const DISCONNECT_AFTER: Duration = Duration::from_secs(2);
 
 /// How often a node looks in memory whether another process has taken its place.
 const TENURE_CHECK_EVERY: Duration = Duration::from_millis(500);
+
+/// How often it looks whether its data directory has moved.
+const MOVE_CHECK_EVERY: Duration = Duration::from_millis(500);
 
 /// The addresses that a node publishes to its cluster.
 pub(crate) struct Endpoints {
@@ -106,7 +110,7 @@ pub struct Clustered {
     _replicas: Serving,
     pub(super) metadata: Arc<Metadata>,
     warning: Option<String>,
-    data: PathBuf,
+    data: Arc<Directory>,
     peers: Peers,
 }
 
@@ -135,7 +139,8 @@ impl Clustered {
         if let (Metadata::External(_), Some(objects)) = (&metadata, &objects) {
             check_objects(objects, &*metadata.store(), startup)?;
         }
-        let replica_service = replica_service(settings, port);
+        let directory = Arc::new(Directory::hold(&data).map_err(failed)?);
+        let replica_service = replica_service(settings, port, Arc::clone(&directory));
         let defaults = Defaults::new(topic_defaults(settings));
         let node = endpoints.into_node(settings);
         let bookies = super::local::bookies(settings)?;
@@ -175,7 +180,15 @@ impl Clustered {
         port.follow(cluster.catalog());
         let peers = port.peers.clone();
         let warning = port.warning();
-        Ok(Clustered { cluster, racks, _replicas: serving, metadata, warning, data, peers })
+        Ok(Clustered {
+            cluster,
+            racks,
+            _replicas: serving,
+            metadata,
+            warning,
+            data: directory,
+            peers,
+        })
     }
 
     pub(crate) fn cluster(&self) -> &Cluster {
@@ -202,7 +215,8 @@ impl Clustered {
     /// then: it serves nothing any more, and others might go on giving it shards.
     pub(crate) async fn failed(&self) -> Error {
         tokio::select! {
-            error = self.metadata.failed(&self.data, &self.peers) => error,
+            error = self.metadata.failed(self.data.path(), &self.peers) => error,
+            error = until_moved(&self.data) => error,
             error = self.displaced() => error,
         }
     }
@@ -242,7 +256,7 @@ impl Clustered {
     /// Removes the nodes at whose address this one has joined as a new member. A member that has moved removes none:
     /// addresses are reused, and the other node may come back elsewhere.
     pub(crate) fn remove_replaced(&self) -> Result<(), Error> {
-        if Origin::read(&self.data)? != Some(Origin::Joined) {
+        if Origin::read(self.data.path())? != Some(Origin::Joined) {
             return Ok(());
         }
         let remove = || {
@@ -259,7 +273,7 @@ impl Clustered {
             Ok::<_, thetis_cluster::Error>(())
         };
         remove().map_err(|error| Error::failed(error.to_string()))?;
-        Origin::remove(&self.data)
+        Origin::remove(self.data.path())
     }
 
     /// Hands over what the node serves.
@@ -365,9 +379,13 @@ fn boot(settings: &Settings) -> Option<thetis_cluster::Boot> {
     Some(thetis_cluster::Boot { id: id.trim().to_owned(), wait: settings.cluster_reboot_wait })
 }
 
-fn replica_service(settings: &Settings, port: &NodePort) -> Arc<ReplicaService> {
+fn replica_service(
+    settings: &Settings,
+    port: &NodePort,
+    data: Arc<Directory>,
+) -> Arc<ReplicaService> {
     let network = Arc::new(Tcp(port.peers.clone()));
-    let replica_service = ReplicaService::new(shard_directory(settings.data_dir.clone()), network);
+    let replica_service = ReplicaService::new(shard_directory(data), network);
     replica_service.set_scrub_rate(settings.cluster_scrub_rate.0);
     replica_service.set_limits(thetis_cluster::ReplicationLimits {
         copied_bytes_per_second: settings.cluster_rebuild_rate.0,
@@ -388,8 +406,31 @@ fn make_room(data: &Path) {
 }
 
 /// The directory of a shard's journal.
-fn shard_directory(data: PathBuf) -> impl Fn(ShardId) -> io::Result<Arc<dyn Disk>> + Send + Sync {
-    move |shard| Ok(Arc::new(OsDisk::of_replica(data.join(super::journal_of(shard)))?))
+fn shard_directory(
+    data: Arc<Directory>,
+) -> impl Fn(ShardId) -> io::Result<Arc<dyn Disk>> + Send + Sync {
+    move |shard| {
+        if data.has_moved() {
+            return Err(io::Error::other("the data directory was moved"));
+        }
+        Ok(Arc::new(OsDisk::of_replica(data.path().join(super::journal_of(shard)))?))
+    }
+}
+
+/// Returns when the data directory has moved. Repairs would otherwise build a second one at its path, and leave the first
+/// behind as an older copy.
+async fn until_moved(data: &Arc<Directory>) -> Error {
+    loop {
+        tokio::time::sleep(MOVE_CHECK_EVERY).await;
+        let held = Arc::clone(data);
+        if blocking(move || held.has_moved()).await {
+            let path = data.path().display();
+            return Error::failed(format!(
+                "the data directory was moved away from {path} while the node ran"
+            ))
+            .hint("it is complete; move it back, or start the node with its new path");
+        }
+    }
 }
 
 /// The object store, if there is one. Checked once here, because a shard that cannot be opened later only says so in the

@@ -1,10 +1,12 @@
 //! The bytes of `changes.sums` (docs/formats/ownership.md#checksums).
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write as _};
 use std::path::Path;
 
+use rustix::fs::OFlags;
 use thetis_catalog::{Checksums, HighWaterMarks, KindSet};
+use thetis_os::Directory;
 use thetis_stream::hash;
 
 const VERSION: u64 = 1;
@@ -68,8 +70,8 @@ impl ChecksumFile {
     }
 
     /// In place, which needs no free space.
-    pub(super) fn write(&self, path: &Path) -> io::Result<()> {
-        let mut file = File::options().write(true).create(true).truncate(false).open(path)?;
+    pub(super) fn write(&self, directory: &Directory) -> io::Result<()> {
+        let mut file = directory.open(super::FILE, OFlags::WRONLY | OFlags::CREATE, 0o666)?;
         let bytes = self.encode();
         file.write_all(&bytes)?;
         file.set_len(bytes.len() as u64)?;
