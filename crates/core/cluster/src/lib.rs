@@ -128,7 +128,7 @@ pub use twin::Tenure;
 
 use presence::Presence;
 use records::{NodeRecord, ReplicaRecord, State, Term};
-use registration::{past_terms, register};
+use registration::{past_terms, register, retry};
 use served::Served;
 
 /// The longest time between two looks at the state of the cluster; a change wakes earlier.
@@ -297,6 +297,15 @@ impl Cluster {
             balancing: Mutex::default(),
             is_over: AtomicBool::new(false),
         });
+        Cluster::start(node, presence, keep_waiting)
+    }
+
+    /// Starts the threads and jobs of a node that has registered.
+    fn start(
+        node: Arc<Running>,
+        presence: Presence,
+        keep_waiting: &dyn Fn(&Error) -> bool,
+    ) -> Result<Cluster, Error> {
         node.prepare();
         retry(keep_waiting, || node.found_shards())?;
         let threads = node.start_threads()?;
@@ -388,19 +397,6 @@ impl Drop for Cluster {
 /// Metadata failed or cannot be understood.
 pub fn view(meta: &dyn MetaStore) -> Result<View, Error> {
     Ok(State::read(meta)?.view())
-}
-
-/// Calls `ask`, and retries while metadata is unavailable and `keep_waiting` agrees.
-fn retry<T>(
-    keep_waiting: &dyn Fn(&Error) -> bool,
-    ask: impl Fn() -> Result<T, Error>,
-) -> Result<T, Error> {
-    loop {
-        match ask() {
-            Err(error) if error.is_retryable() && keep_waiting(&error) => thread::sleep(LOOK_EVERY),
-            response => return response,
-        }
-    }
 }
 
 impl Running {

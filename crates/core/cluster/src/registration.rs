@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use thetis_catalog::Level;
 use thetis_meta::{Condition, MetaStore, Write};
-use thetis_types::{ShardId, map_of, planted};
+use thetis_types::{ShardId, map_of, planted, thread};
 
 use crate::records::{self, NodeRecord, State, Term};
-use crate::{Error, Running, level, recovered, shards};
+use crate::{Error, LOOK_EVERY, Running, level, recovered, shards};
 
 impl NodeRecord {
     /// This record for a process that starts at `now_ms`. [`register`] compares it with that of the last start.
@@ -88,6 +88,19 @@ pub(crate) fn past_terms(state: &State, me: u32) -> BTreeMap<ShardId, u64> {
     };
     let past = state.terms.iter().filter(|(_, term)| is_mine(term));
     map_of(past.map(|(shard, (term, _))| (*shard, term.epoch)))
+}
+
+/// Calls `ask`, and retries while metadata is unavailable and `keep_waiting` agrees.
+pub(crate) fn retry<T>(
+    keep_waiting: &dyn Fn(&Error) -> bool,
+    ask: impl Fn() -> Result<T, Error>,
+) -> Result<T, Error> {
+    loop {
+        match ask() {
+            Err(error) if error.is_retryable() && keep_waiting(&error) => thread::sleep(LOOK_EVERY),
+            response => return response,
+        }
+    }
 }
 
 impl Running {

@@ -132,15 +132,14 @@ impl Clustered {
         make_room(&settings.data_dir);
         let metadata =
             Metadata::start(settings, &endpoints.kafka, port, &clock, startup, &check_founding)?;
-        let data = settings.data_dir.clone();
+        let data = Arc::new(Directory::hold(&settings.data_dir).map_err(failed)?);
         let is_founder = settings.cluster_join.0.is_empty()
-            || Origin::read(&data)?.is_some_and(Origin::is_founder);
+            || Origin::read(data.path())?.is_some_and(Origin::is_founder);
         port.peers.set_cluster(metadata.cluster());
         if let (Metadata::External(_), Some(objects)) = (&metadata, &objects) {
             check_objects(objects, &*metadata.store(), startup)?;
         }
-        let directory = Arc::new(Directory::hold(&data).map_err(failed)?);
-        let replica_service = replica_service(settings, port, Arc::clone(&directory));
+        let replica_service = replica_service(settings, port, Arc::clone(&data));
         let defaults = Defaults::new(topic_defaults(settings));
         let node = endpoints.into_node(settings);
         let bookies = super::local::bookies(settings)?;
@@ -156,7 +155,7 @@ impl Clustered {
             is_founder,
             has_external_metadata: settings.metadata_url.is_some(),
             boot: boot(settings),
-            claimant: Claimant::at(&data, &settings.data_restored),
+            claimant: Claimant::at(data.path(), &settings.data_restored),
             node,
             address: port.address.to_string(),
             replica_service: Arc::clone(&replica_service),
@@ -164,7 +163,7 @@ impl Clustered {
             objects,
             bookkeeper: bookies.clone().map(|client| super::local::ledgers(client, settings)),
         };
-        let cluster = join(options, &metadata, &data, startup)?;
+        let cluster = join(options, &metadata, &settings.data_dir, startup)?;
         let clock = &cluster.catalog().environment().clock;
         let racks = Racks::open(&replica_service, self::objects(settings, clock)?, clock)
             .map_err(failed)?;
@@ -175,20 +174,12 @@ impl Clustered {
         // Only now: a node that the cluster refuses must not count for its quorum.
         metadata.take_vote();
         let metadata = Arc::new(metadata);
-        let host = NodeHost { data: data.clone(), metadata: Arc::clone(&metadata), bookies };
+        let host = NodeHost { data: data.path().into(), metadata: Arc::clone(&metadata), bookies };
         cluster.start_balancing(balancing(settings), Arc::new(host)).map_err(failed)?;
         port.follow(cluster.catalog());
         let peers = port.peers.clone();
         let warning = port.warning();
-        Ok(Clustered {
-            cluster,
-            racks,
-            _replicas: serving,
-            metadata,
-            warning,
-            data: directory,
-            peers,
-        })
+        Ok(Clustered { cluster, racks, _replicas: serving, metadata, warning, data, peers })
     }
 
     pub(crate) fn cluster(&self) -> &Cluster {
