@@ -272,12 +272,44 @@ fn a_cluster_forced_on_a_copy_takes_nothing_from_the_nodes_that_run() {
     assert!(force_new(&copy, &["--force"]).0);
 
     copy.spawn_again();
-    for shard in ["shard-0", "shard-1", "shard-2"] {
-        let is_refusal = |line: &str| line.contains(shard) && line.contains("data.restored");
-        eventually("the shard is refused", || copy.latest_log().lines().any(is_refusal));
-    }
+    await_refusal_of_all_shards(std::slice::from_ref(&copy));
     copy.stop(Stop::Kill);
     copy.add_flags(["--data-restored=may-4"]);
     copy.start_again();
     eventually("the copy serves", || copy.latest_log().matches("serving a shard").count() >= 3);
+}
+
+#[test]
+#[ignore = "ci: slow"]
+fn nodes_that_were_copied_in_turn_take_nothing_from_their_originals() {
+    let bucket = tempfile::tempdir().unwrap();
+    let builder = Server::builder().listen(&[Admin, Peer]);
+    let builder = builder.flags([format!("--objects=file://{}", bucket.path().display())]);
+    let mut cluster = builder.cluster(3);
+    let mut copies = [builder.build(), builder.build()];
+    let join = format!("--join={},{}", copies[0].address(Peer), copies[1].address(Peer));
+    for (index, copy) in copies.iter_mut().enumerate() {
+        cluster[index].await_command(&format!("cluster drain {}", index + 1));
+        cluster.await_takeover(index + 1, index);
+        cluster[index].stop(Stop::Term);
+        copy_directory(&cluster[index].data().unwrap(), &copy.data().unwrap());
+        copy.add_flags([&join]);
+        cluster[index].start_again();
+        cluster.await_balance();
+    }
+    // As in another network.
+    cluster.iter().for_each(|it| it.signal("STOP"));
+    copies.iter_mut().for_each(Server::spawn_again);
+    await_refusal_of_all_shards(&copies);
+}
+
+fn await_refusal_of_all_shards(copies: &[Server]) {
+    for shard in ["shard-0", "shard-1", "shard-2"] {
+        let is_refusal = |line: &str| line.contains(shard) && line.contains("data.restored");
+        eventually("the shard is refused", || {
+            let log = String::from_iter(copies.iter().map(Server::latest_log));
+            assert!(!log.contains("serving a shard"), "{log}");
+            log.lines().any(is_refusal)
+        });
+    }
 }

@@ -40,7 +40,7 @@ pub(crate) struct CopyCheck {
     me: OnceLock<u32>,
     /// Set if there is a bucket.
     backup: OnceLock<(Arc<Objects>, Defaults)>,
-    /// Set once no shard says that this node's directory is a copy. None will again.
+    /// Set once no shard says that this node's directory is a copy, if none can again.
     is_original: AtomicBool,
 }
 
@@ -75,21 +75,29 @@ impl CopyCheck {
         }
         let me =
             *self.me.get().ok_or_else(|| OwnershipError::unavailable("the node has not joined"))?;
+        let nodes = State::read(&*self.meta()?).map_err(OwnershipError::unavailable)?.nodes;
+        // A node that was stopped to be copied has handed its claims over, so only those of other copied nodes tell.
+        let was_copied = nodes.get(&me).is_some_and(|it| it.was_copied);
+        let others =
+            nodes.iter().filter(|_| was_copied).filter_map(|(id, it)| Some((*id, it.directory?)));
+        let directories = map_of(others.chain([(me, self.claimant.directory().unwrap_or(0))]));
         for meta in self.shards()?.into_values() {
-            if self.claimant.is_copy_in(me, &*meta)? {
+            if self.claimant.is_copy_in(&directories, &*meta)? {
                 return Ok(true);
             }
         }
-        self.is_original.store(true, Ordering::Relaxed);
+        // Other copied nodes may still start.
+        self.is_original.store(!was_copied, Ordering::Relaxed);
         Ok(false)
+    }
+
+    fn meta(&self) -> Result<Arc<dyn MetaStore>, OwnershipError> {
+        self.meta.upgrade().ok_or_else(|| OwnershipError::unavailable("the node has stopped"))
     }
 
     /// The shards that are not retired, each with its part of the metadata.
     fn shards(&self) -> Result<BTreeMap<ShardId, Arc<dyn MetaStore>>, OwnershipError> {
-        let meta = self
-            .meta
-            .upgrade()
-            .ok_or_else(|| OwnershipError::unavailable("the node has stopped"))?;
+        let meta = self.meta()?;
         // SUBTLE: first, because a shard gets its term before it leaves this list.
         let recovered = Recovered::read(&*meta).map_err(OwnershipError::unavailable)?;
         let state = State::read(&*meta).map_err(OwnershipError::unavailable)?;

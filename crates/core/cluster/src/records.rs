@@ -111,6 +111,9 @@ pub(crate) struct NodeRecord {
     /// Tells the directory of its last start from a copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) directory: Option<u64>,
+    /// Whether `directory` has ever changed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) was_copied: bool,
     /// Whether the record has the schema that keeps nodes of 0.2.0 out of the cluster.
     #[serde(skip)]
     pub(crate) bars_released: bool,
@@ -129,6 +132,7 @@ impl NodeRecord {
             joined_ms: None,
             generation: None,
             directory: None,
+            was_copied: false,
             has_rebooted: false,
             bars_released: false,
         }

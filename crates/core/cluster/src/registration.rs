@@ -49,6 +49,8 @@ pub(crate) fn register(
         let known = state.nodes.iter().find(|(_, known)| known.name == record.name);
         if let Some((_, before)) = known {
             record.note_reboot(before);
+            record.was_copied = before.was_copied
+                || before.directory.is_some_and(|it| Some(it) != record.directory);
             record.joined_ms = before.joined_ms;
             record.generation = record.generation.max(before.generation.map(|it| it + 1));
         }

@@ -1,6 +1,7 @@
 //! Which directory and process a claim belongs to. That tells a store that restarts after a crash from a copy whose
 //! original still runs.
 
+use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -97,15 +98,21 @@ impl Claimant {
         self.cluster.as_ref().map_or(Ok(()), |it| it.catch_up())
     }
 
-    /// Whether the shard with this metadata was last led by `node` from another directory, in a process that may still
-    /// run. In a sound cluster the next leader's claim ends that.
+    /// Whether the shard with this metadata was last led by one of these nodes from another directory than it has now, in a
+    /// process that may still run. In a sound cluster the next leader's claim ends that.
     ///
     /// # Errors
     /// Metadata failed.
-    pub fn is_copy_in(&self, node: u32, meta: &dyn MetaStore) -> Result<bool, OwnershipError> {
-        let is_own = |claim: &Claim| claim.holder.node == node;
+    pub fn is_copy_in(
+        &self,
+        directories: &BTreeMap<u32, u64>,
+        meta: &dyn MetaStore,
+    ) -> Result<bool, OwnershipError> {
+        let has_left = |holder: Holder| {
+            directories.get(&holder.node).is_some_and(|it| *it != holder.directory)
+        };
         let claims = ClaimRecord::all_confirmed(meta)?;
-        Ok(claims.iter().any(|claim| is_own(claim) && self.may_run_elsewhere(claim)))
+        Ok(claims.iter().any(|claim| has_left(claim.holder) && self.may_run_elsewhere(claim)))
     }
 
     /// Whether the operator has declared a restore that the store with this metadata has not had.
