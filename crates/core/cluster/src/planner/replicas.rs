@@ -115,6 +115,8 @@ impl Draft<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     /// Shard `n` has its home and leader on the first of the `n`th list.
