@@ -18,7 +18,7 @@
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::ops::Range;
-use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -53,10 +53,14 @@ const UNSUPPORTED: [Option<i32>; 4] = [
 /// A store in a directory. Several processes may share it.
 pub struct LocalObjects {
     root: PathBuf,
-    /// Whether the directory was missing when it was opened, and no object was created since.
-    is_new: Mutex<bool>,
+    /// The directory's device and inode. `None` if it was missing when it was opened, and no object was created since.
+    identity: Mutex<Option<(u64, u64)>>,
     /// The permissions of new files, before the umask.
     mode: u32,
+}
+
+fn identity_of(directory: &Path) -> io::Result<(u64, u64)> {
+    fs::metadata(directory).map(|it| (it.dev(), it.ino()))
 }
 
 impl LocalObjects {
@@ -69,7 +73,7 @@ impl LocalObjects {
         let root = std::path::absolute(Path::new(".").join(root.into()))?;
         let unfinished = root.join(UNFINISHED);
         let files = found(fs::read_dir(&unfinished))?;
-        let is_new = Mutex::new(files.is_none());
+        let identity = Mutex::new(files.as_ref().map(|_| identity_of(&root)).transpose()?);
         let old = clock.wall_ms().saturating_sub(ms(UNFINISHED_AGE_MIN));
         for file in files.into_iter().flatten() {
             let file = file?;
@@ -83,7 +87,7 @@ impl LocalObjects {
             // back after somebody has relied on them.
             rustix::fs::syncfs(directory)?;
         }
-        Ok(LocalObjects { root, is_new, mode: 0o600 })
+        Ok(LocalObjects { root, identity, mode: 0o600 })
     }
 
     /// Lets other users read new objects, as far as the umask allows.
@@ -114,20 +118,25 @@ impl LocalObjects {
 
     /// Makes the directory if it is new, and makes sure that it is there.
     fn make(&self) -> io::Result<()> {
-        let mut is_new = self.is_new.lock();
-        if *is_new {
+        let mut identity = self.identity.lock();
+        if identity.is_none() {
             fs::create_dir_all(self.root.join(UNFINISHED))?;
-            *is_new = false;
+            *identity = Some(identity_of(&self.root)?);
         }
-        drop(is_new);
+        drop(identity);
         self.must_be_there()
     }
 
     /// An object that is not found is missing only if the directory is there: a file system that is not
     /// mounted any more has its objects still.
     fn must_be_there(&self) -> io::Result<()> {
-        if *self.is_new.lock() || self.root.join(UNFINISHED).is_dir() {
+        let (identity, unfinished) = (*self.identity.lock(), self.root.join(UNFINISHED));
+        if identity.is_none() || unfinished.is_dir() {
             return Ok(());
+        }
+        // A job that removes empty directories has left the objects alone.
+        if identity_of(&self.root).ok() == identity && fs::read_dir(&self.root)?.next().is_some() {
+            return fs::create_dir_all(unfinished);
         }
         let root = self.root.display();
         Err(io::Error::other(format!(
@@ -452,6 +461,16 @@ mod tests {
         let store = reopen(ms(UNFINISHED_AGE_MIN) + 1);
         assert!(!left.exists());
         assert_eq!(store.read(&key("wal/a"), 0..5).unwrap(), "whole");
+    }
+
+    #[test]
+    fn removing_empty_directories_stops_nothing() {
+        let home = tempfile::tempdir().unwrap();
+        let store = open(home.path());
+        store.create(&key("log/a"), &[]).unwrap();
+        fs::remove_dir(home.path().join(UNFINISHED)).unwrap();
+        assert_eq!(store.head(&key("log/b")), Ok(None));
+        store.create(&key("log/b"), &[]).unwrap();
     }
 
     /// Where a file system was to be mounted, objects would lie beneath it, and be gone once it is.
