@@ -59,9 +59,21 @@ fn read(objects: &dyn ObjectStore, key: &ObjectKey) -> Result<Option<Claim>, Own
     Claim::decode(&mut payload).map(Some).ok_or_else(|| damaged(&"it has no claim"))
 }
 
+/// Skips what other programs have left among the claims, such as `.DS_Store`.
 fn newest_key(objects: &dyn ObjectStore) -> Result<Option<ObjectKey>, ObjectError> {
     let prefix = ObjectKey::new("owner").expect("one short segment");
-    Ok(objects.list(&prefix, None, 1)?.objects.pop().map(|it| it.key))
+    let mut stray = None;
+    loop {
+        match objects.list(&prefix, stray.as_ref(), 1)?.objects.pop().map(|it| it.key) {
+            Some(found) if !is_claim(&found) => stray = Some(found),
+            found => return Ok(found),
+        }
+    }
+}
+
+fn is_claim(found: &ObjectKey) -> bool {
+    let digits = found.as_str().trim_start_matches("owner/").trim_end_matches(".tht");
+    u64::from_str_radix(digits, 16).is_ok_and(|it| key(u64::MAX - it) == *found)
 }
 
 /// The newest claim, for a store that does not know its number.

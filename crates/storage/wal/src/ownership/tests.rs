@@ -246,3 +246,16 @@ fn the_first_claim_is_the_example() {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/claim-v1.tht");
     assert_eq!(object, std::fs::read(golden).unwrap());
 }
+
+#[test]
+fn files_of_other_programs_are_no_claims() {
+    let world = World::new(1);
+    for name in ["owner/.DS_Store", "owner/ffffffffffffff00.tht.bak", "owner/index.html"] {
+        world.bucket.create(&ObjectKey::new(name).unwrap(), &["x".into()]).unwrap();
+    }
+    let meta = world.meta(None);
+    for _ in 0..2 {
+        proves(&world.open(&meta, Claimant::default())).unwrap();
+    }
+    assert!(world.open(&world.meta(None), Claimant::default()).admit().is_err());
+}
