@@ -303,6 +303,37 @@ fn nodes_that_were_copied_in_turn_take_nothing_from_their_originals() {
     await_refusal_of_all_shards(&copies);
 }
 
+#[test]
+#[ignore = "ci: slow"]
+fn old_copies_of_nodes_take_nothing_from_a_cluster_that_has_stopped() {
+    let bucket = tempfile::tempdir().unwrap();
+    let builder = Server::builder().listen(&[Admin, Peer]);
+    let builder = builder.flags([format!("--objects=file://{}", bucket.path().display())]);
+    let mut cluster = builder.cluster(3);
+    let mut copies = [builder.build(), builder.build()];
+    let join = format!("--join={},{}", copies[0].address(Peer), copies[1].address(Peer));
+    let newest_claim = |shard: &str| {
+        let claims = fs::read_dir(bucket.path().join(shard).join("owner")).ok()?;
+        claims.flatten().map(|it| it.file_name()).min()
+    };
+    for (index, copy) in copies.iter_mut().enumerate() {
+        cluster[index].stop(Stop::Term);
+        copy_directory(&cluster[index].data().unwrap(), &copy.data().unwrap());
+        copy.add_flags([&join]);
+        let claims = ["", "shard-1", "shard-2"].map(|shard| (shard, newest_claim(shard)));
+        cluster[index].start_again();
+        cluster.await_balance();
+        eventually("all claims have advanced", || {
+            claims.iter().all(|(shard, before)| newest_claim(shard) != *before)
+        });
+    }
+    for index in 0..3 {
+        cluster[index].stop(Stop::Kill);
+    }
+    copies.iter_mut().for_each(Server::spawn_again);
+    await_refusal_of_all_shards(&copies);
+}
+
 fn await_refusal_of_all_shards(copies: &[Server]) {
     for shard in ["shard-0", "shard-1", "shard-2"] {
         let is_refusal = |line: &str| line.contains(shard) && line.contains("data.restored");

@@ -1,5 +1,8 @@
 //! Advances the stores' generations after changes of topics, settings, rights, schemas and links. Otherwise a snapshot of
 //! the metadata from before such a change would look current after a crash, if no record was written in between.
+//!
+//! The start of a node advances the claims of all shards. Otherwise a copy that was made while the node was down would have the
+//! current claims of the shards that other nodes lead, and could take those over after the cluster has stopped.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,6 +36,9 @@ pub(crate) struct GenerationJob {
     watches: Vec<Watch>,
     /// Counts the steps that have found a change.
     changes: u64,
+    nodes: Option<Watch>,
+    /// Counts the steps that have found a changed record of a node.
+    node_changes: u64,
     /// For each engine of each shard, the changes that its generation covers.
     covered: BTreeMap<(ShardId, &'static str), Arc<AtomicU64>>,
 }
@@ -41,27 +47,29 @@ impl GenerationJob {
     /// Does no I/O while nothing changes.
     pub(crate) fn step(&mut self, catalog: &Catalog) -> Result<(), MetaError> {
         self.watch(catalog)?;
-        let changed =
-            self.watches.iter().filter(|it| it.take_keys().is_none_or(|keys| !keys.is_empty()));
-        self.changes += u64::from(changed.count() > 0);
+        let has_changed = |it: &&Watch| it.take_keys().is_none_or(|keys| !keys.is_empty());
+        self.changes += u64::from(self.watches.iter().filter(has_changed).count() > 0);
+        self.node_changes += u64::from(self.nodes.as_ref().filter(has_changed).is_some());
         let changes = self.changes + catalog.restores.undone_trims.load(Ordering::Relaxed);
         let first = first_shard(catalog);
         let (mut before, mut parts) = (std::mem::take(&mut self.covered), Vec::new());
         for store in catalog.stores() {
             let (shard, engines) = (store.limits().shard, store.engines().clone());
             // Starting nodes look only at the first shard's claim. A node that runs alone needs only its journal.
-            let objects = engines.objects.filter(|_| shard == first && catalog.is_clustered());
+            let of_claim = self.node_changes + if shard == first { changes } else { 0 };
+            let objects = engines.objects.filter(|_| catalog.is_clustered());
+            // SUBTLE: the journal first. A copy whose journal has the claim's stamp looks like restored metadata.
             let all = [
-                ("journal", engines.journal),
-                ("ledgers", engines.bookkeeper),
-                ("bucket", objects),
+                ("journal", changes, None, engines.journal.clone()),
+                ("ledgers", changes, None, engines.bookkeeper),
+                ("bucket", of_claim, engines.journal, objects),
             ];
-            for (name, engine) in all {
+            for (name, changes, journal, engine) in all {
                 let covered = before.remove(&(shard, name)).unwrap_or_default();
                 self.covered.insert((shard, name), Arc::clone(&covered));
                 if let Some(engine) = engine.filter(|_| covered.load(Ordering::Relaxed) < changes) {
                     parts.push((format!("the {name} of {shard}"), move || {
-                        engine.advance_generation();
+                        journal.iter().chain([&engine]).for_each(|it| it.advance_generation());
                         covered.store(changes, Ordering::Relaxed);
                     }));
                 }
@@ -83,10 +91,14 @@ impl GenerationJob {
             Key::of("link"),
             super::lost::sessions_key(),
         ];
+        let open = |prefix: &Key| {
+            catalog.environment().meta.watch(prefix).inspect(|it| drop(it.take_keys()))
+        };
         for prefix in &prefixes[self.watches.len()..] {
-            let watch = catalog.environment().meta.watch(prefix)?;
-            let _unknown = watch.take_keys();
-            self.watches.push(watch);
+            self.watches.push(open(prefix)?);
+        }
+        if self.nodes.is_none() && catalog.is_clustered() {
+            self.nodes = Some(open(&Key::of("cluster").word("node"))?);
         }
         Ok(())
     }
