@@ -69,9 +69,10 @@ pub(crate) fn open(
     if catalog.is_clustered() {
         access.follow();
         let (here, follower) = (Arc::downgrade(catalog), Arc::downgrade(&access));
-        let prefix = access
-            .announce_with(move |keys| here.upgrade().iter().for_each(|it| it.announce(keys)));
-        catalog.follow_announcements(prefix, move |keys| {
+        let prefix = access.announce_with(move |keys| {
+            here.upgrade().iter().for_each(|it| it.announcements.send(keys))
+        });
+        catalog.announcements.follow(prefix, move |keys| {
             Ok(follower.upgrade().iter().try_for_each(|access| access.take_over(keys))?)
         });
     }
@@ -112,7 +113,7 @@ fn is_like_list(principal: &str) -> bool {
 /// Has the restore of a deleted topic notice ACLs that its name has got or lost meanwhile.
 pub(crate) fn guard_restores(catalog: &thetis_catalog::Catalog, access: &Arc<Access>) {
     let access = Arc::downgrade(access);
-    catalog.watch_acls(move |name| {
+    catalog.grace_periods.watch_acls(move |name| {
         let Some(access) = access.upgrade() else { return BTreeMap::new() };
         let state = access.state();
         let its = state.rules.about(Resource::Topic, name);

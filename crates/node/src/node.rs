@@ -220,7 +220,7 @@ impl Node {
         let (catalog, phase) = (self.storage.catalog(), self.phase.clone());
         catalog.limit_partitions(settings.topic_partitions_total_max as usize);
         catalog.charge_to(&clients.account);
-        catalog.search_readers_with(move |cuts| find_unread(&phase, cuts));
+        catalog.losses.search_readers_with(move |cuts| find_unread(&phase, cuts));
     }
 
     fn run(&mut self, mut service: impl Service) {

@@ -125,7 +125,7 @@ impl Thetis {
     }
 
     /// [`Thetis::open_with`] for servers, which returns before streams are loaded, of which there may be very many.
-    /// [`Catalog::find`] finds them, and [`Catalog::load`] MUST be called next, on a thread of its own.
+    /// [`thetis_catalog::Registry::find`] finds them, and [`Catalog::load`] MUST be called next, on a thread of its own.
     ///
     /// # Errors
     /// As [`Thetis::open`].

@@ -246,7 +246,9 @@ impl Stream {
         self.topic.check_not_copy("trimmed")?;
         let topic = self.catalog.get_by_id(self.topic.id).unwrap_or_else(|| self.topic.clone());
         topic.check_unprotected("trimmed")?;
-        Ok(self.inner.trim_until(before, self.catalog.undo_until(&topic, &self.inner))?)
+        Ok(self
+            .inner
+            .trim_until(before, self.catalog.grace_periods.records_until(&topic, &self.inner))?)
     }
 
     /// Makes the stream read-only for ever and returns its final end.

@@ -398,7 +398,7 @@ fn a_trim_that_was_undone_can_be_undone_again() {
     };
     let undo = |thetis: &Thetis| {
         let topic = thetis.catalog().get("orders").unwrap();
-        thetis.catalog().restore_records(topic.partition(0).unwrap(), Offset(0)).unwrap();
+        thetis.catalog().undo.restore_records(topic.partition(0).unwrap(), Offset(0)).unwrap();
     };
     for site in PROFILES.map(Site::new) {
         let thetis = site.restore_between(trim, undo);
@@ -416,7 +416,11 @@ fn a_topic_that_was_undeleted_is_neither_purged_nor_begun_again() {
         thetis.delete("orders").unwrap();
     };
     let undo = |thetis: &Thetis| {
-        thetis.catalog().restore(&thetis.catalog().kept_topics()[0], Default::default()).unwrap();
+        thetis
+            .catalog()
+            .undo
+            .restore(&thetis.catalog().kept_topics()[0], Default::default())
+            .unwrap();
     };
     let site = Site::new("WAL_ONLY");
     let thetis = site.restore_between(delete, undo);
@@ -543,7 +547,7 @@ fn a_later_trim_and_a_later_deletion_can_still_be_undone() {
     thetis.confirm_restore().unwrap();
     reclaim(&thetis);
     let topic = thetis.catalog().get("orders").unwrap();
-    thetis.catalog().restore_records(topic.partition(0).unwrap(), Offset(0)).unwrap();
+    thetis.catalog().undo.restore_records(topic.partition(0).unwrap(), Offset(0)).unwrap();
     check(&thetis, "orders", 0..10);
 
     let site = Site::new("OBJECT_WAL_SYNC_OBJECT");
@@ -552,7 +556,7 @@ fn a_later_trim_and_a_later_deletion_can_still_be_undone() {
         append(thetis, "orders", 0..1);
     });
     let how = thetis_catalog::Restoring { replaces: true, accepts_acls: false };
-    thetis.catalog().restore(&thetis.catalog().kept_topics()[0], how).unwrap();
+    thetis.catalog().undo.restore(&thetis.catalog().kept_topics()[0], how).unwrap();
     check(&thetis, "orders", 0..10);
 }
 

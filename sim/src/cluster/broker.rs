@@ -104,7 +104,7 @@ impl Broker {
         let mut partitions = self.partitions.lock();
         let stream = self.stream(TOPIC, index)?;
         if !partitions.get(&index).is_some_and(|known| known.stream().is_same(&stream)) {
-            let meta = self.catalog.fenced_meta(&stream).ok()?;
+            let meta = self.catalog.leadership.fenced_meta(&stream).ok()?;
             partitions.insert(index, Arc::new(Partition::new(stream, meta, EXPIRATION)));
         }
         partitions.get(&index).cloned()
@@ -157,7 +157,7 @@ impl Broker {
                 }
                 Err(Refused::Sequence(_)) => {
                     // Unlike Kafka's, these clients go back to a leader that was replaced and lacks their last batches.
-                    self.catalog.confirm_served(partition.stream()).ok()?;
+                    self.catalog.leadership.confirm_served(partition.stream()).ok()?;
                     return Some(Err(ErrorCode::OutOfOrderSequenceNumber));
                 }
                 Ok(Tried::Later | Tried::InFlight(_)) | Err(_) => return None,

@@ -187,7 +187,7 @@ fn move_first(site: &mut Site) {
     assert!(site.wait(HEALING_MAX, |_| left.materialized() == Some(left.committed_end())));
     let request = MoveRequest { to: ShardId(1), ..MoveRequest::default() };
     let catalog = site.node(A).expect("it runs").catalog();
-    catalog.request_moves(&[(left.id(), request)]).expect("nothing fails yet");
+    catalog.moves.request(&[(left.id(), request)]).expect("nothing fails yet");
     assert!(site.wait(HEALING_MAX, |_| local(site).is_some_and(|it| it.part() != left.part())));
     set_profile(site, LOCAL, Profile::ObjectWalSyncObject);
     thread::sleep(SECOND);

@@ -44,7 +44,7 @@ impl Site {
         let catalog = self.running().next().expect("all nodes run").catalog();
         operators.mistakes.check(self, catalog);
         retry("have its partitions moved", || {
-            let requests = catalog.requested_moves().ok()?;
+            let requests = catalog.moves.requested().ok()?;
             let shards = self.view().shards;
             // A request for a shard that has retired is kept for a minute.
             requests.iter().all(|(_, it)| !shards.contains_key(&it.to)).then_some(())
@@ -52,7 +52,7 @@ impl Site {
         let mut left = None;
         // A closed shard keeps a stream that no topic names for a minute, before it deletes that and retires.
         let is_tidy = self.wait(Duration::from_secs(60) + HEALING_MAX / 4, |view| {
-            self.running().for_each(|node| node.catalog().collect_parts());
+            self.running().for_each(|node| node.catalog().earlier_parts.collect());
             left = self.leftovers(catalog, view);
             left.as_ref().is_some_and(Vec::is_empty)
         });
@@ -63,11 +63,11 @@ impl Site {
 
     /// The places of deleted topics, the parts that no partition reads, and the closed shards that should have retired.
     fn leftovers(&self, catalog: &Catalog, cluster: &View) -> Option<Vec<String>> {
-        catalog.refresh_places().and_then(|()| catalog.refresh()).ok()?;
+        catalog.moves.refresh_places().and_then(|()| catalog.refresh()).ok()?;
         let (view, streams) = (catalog.view(), streams(catalog));
         let mut needed: BTreeSet<_> = streams.iter().map(|id| view.place(*id).part).collect();
         for id in &streams {
-            needed.extend(catalog.earlier_parts(*id).ok()??.iter().map(|it| it.part));
+            needed.extend(catalog.earlier_parts.of(*id).ok()??.iter().map(|it| it.part));
         }
         let stores = self.running().flat_map(|node| node.catalog().stores());
         let parts = stores.flat_map(|store| store.parts());

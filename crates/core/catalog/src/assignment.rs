@@ -1,28 +1,27 @@
 //! What protocols may ask of the cluster about leaders and replicas: a shard on certain nodes, and the return of a shard to
 //! its home. The cluster responds, through [`Assigner`]. In turn it asks which shards are in use.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use thetis_types::ShardId;
 
-use crate::{Catalog, CatalogError, Partition};
+use crate::Registry;
 
 /// Founds shards and hands them over. Every method blocks.
 pub trait Assigner: Send + Sync {
-    /// See [`Catalog::check_assignment`].
+    /// See [`Assignments::check`].
     ///
     /// # Errors
     /// As there.
     fn check(&self, replicas: &[u32]) -> Result<(), AssignError>;
 
-    /// See [`Catalog::shard_with`].
+    /// See [`Assignments::shard_with`].
     ///
     /// # Errors
     /// As there.
     fn shard_with(&self, replicas: &[u32]) -> Result<ShardId, AssignError>;
 
-    /// See [`Catalog::elect_preferred`].
+    /// See [`Assignments::elect_preferred`].
     ///
     /// # Errors
     /// As there.
@@ -43,44 +42,34 @@ pub enum AssignError {
     Failed(String),
 }
 
-impl Catalog {
+/// Asks the cluster for shards on certain nodes.
+pub struct Assignments {
+    registry: Arc<Registry>,
+    assigner: OnceLock<Arc<dyn Assigner>>,
+}
+
+impl Assignments {
+    pub(crate) fn new(registry: &Arc<Registry>) -> Arc<Assignments> {
+        Arc::new(Assignments { registry: registry.clone(), assigner: OnceLock::default() })
+    }
+
     /// Has `assigner` respond from now on. The first call counts.
     pub fn set_assigner(&self, assigner: Arc<dyn Assigner>) {
         self.assigner.get_or_init(|| assigner);
     }
 
     fn assigner(&self) -> Result<&dyn Assigner, AssignError> {
-        self.assigner.get().map(|it| &**it).ok_or_else(|| match self.is_clustered() {
+        self.assigner.get().map(|it| &**it).ok_or_else(|| match self.registry.is_clustered() {
             true => AssignError::Failed("the node is starting; try again".to_owned()),
             false => AssignError::Invalid("the node runs alone, and has all partitions".to_owned()),
         })
     }
 
-    /// The shards that need a leader, as far as this node has heard: those of partitions, and those that a deletion waits for.
-    /// Blocks, and looks at every partition.
-    ///
-    /// # Errors
-    /// Metadata failed or cannot be understood.
-    pub fn named_shards(&self) -> Result<BTreeSet<ShardId>, CatalogError> {
-        let places = &self.shards.places;
-        let mut named = places.shards();
-        for topic in self.list() {
-            for stream in topic.partitions.iter().map(Partition::id) {
-                if !named.contains(&stream.shard()) {
-                    named.insert(places.shard_of(stream));
-                }
-            }
-        }
-        named.extend(self.closing_shards()?);
-        named.extend(self.kept_streams().into_iter().map(|it| places.shard_of(it)));
-        Ok(named)
-    }
-
-    /// Fails as [`Catalog::shard_with`] would, and changes nothing.
+    /// Fails as [`Assignments::shard_with`] would, and changes nothing.
     ///
     /// # Errors
     /// [`AssignError`].
-    pub fn check_assignment(&self, replicas: &[u32]) -> Result<(), AssignError> {
+    pub fn check(&self, replicas: &[u32]) -> Result<(), AssignError> {
         self.assigner()?.check(replicas)
     }
 

@@ -12,13 +12,15 @@
 //! A topic that can be restored keeps its places, so it leaves a request for each shard to which a partition may be moving.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Component, Key, KeyRange, PAGE_ITEMS_MAX, Write, write_all};
 use thetis_types::{ShardId, StreamId, map_of, planted, set_of, thread};
 
-use crate::{Catalog, CatalogError, Level, Topic, TopicId};
+use crate::moves::Arrivals;
+use crate::{CatalogError, Leadership, Registry, Topic, TopicId};
 
 /// The envelope of a request, which has no payload.
 const REQUEST: RecordKind = RecordKind { kind: 0x0204, schema: 1 };
@@ -62,37 +64,53 @@ impl Request {
     }
 }
 
-impl Catalog {
-    /// Whether nodes of 0.2.0 may lead shards. They confirm nothing.
-    pub(crate) fn may_have_released_leaders(&self) -> bool {
-        self.view().level < Level::ONE_PORT
+/// Has the leaders of a deleted topic confirm that it takes no more records.
+pub struct Closings {
+    registry: Arc<Registry>,
+    leadership: Arc<Leadership>,
+    arrivals: Arc<Arrivals>,
+}
+
+impl Closings {
+    pub(crate) fn new(
+        registry: &Arc<Registry>,
+        leadership: &Arc<Leadership>,
+        arrivals: &Arc<Arrivals>,
+    ) -> Arc<Closings> {
+        Arc::new(Closings {
+            registry: registry.clone(),
+            leadership: leadership.clone(),
+            arrivals: arrivals.clone(),
+        })
     }
 
     /// The requests for `topic`. They are written before it is deleted, so a deleted topic without any is closed.
-    pub(crate) fn closing_requests(&self, topic: &Topic, is_kept: bool) -> Vec<Write> {
+    pub(crate) fn request_writes(&self, topic: &Topic, is_kept: bool) -> Vec<Write> {
         let mut shards = BTreeSet::new();
         let streams = topic.partitions.iter().map(crate::Partition::id);
         let put = |stream| {
             let request = Request { name: topic.name.clone(), topic: topic.id, stream };
-            Write::put(request.key(), REQUEST.seal(&[])).with_token(self.token())
+            Write::put(request.key(), REQUEST.seal(&[]))
+                .with_token(self.registry.environment().token())
         };
         if is_kept {
-            let view = self.view();
-            shards.extend(streams.map(|it| self.shards.places.shard_of(it)));
+            let view = self.registry.view();
+            shards.extend(streams.map(|it| self.registry.shards.places.shard_of(it)));
             shards.extend(
                 view.shards.iter().filter(|(_, it)| !it.is_closed).map(|(shard, _)| *shard),
             );
             return shards.into_iter().map(|it| put(it.first_stream())).collect();
         }
-        let unmoved = streams.filter(|stream| self.shards.places.key_of(*stream).is_none());
+        let unmoved =
+            streams.filter(|stream| self.registry.shards.places.key_of(*stream).is_none());
         unmoved.filter(|stream| shards.insert(stream.shard())).map(put).collect()
     }
 
     fn requests(&self) -> Result<Vec<Request>, CatalogError> {
         let mut all = Vec::new();
-        let mut range = self.is_clustered().then(|| KeyRange::under(requests_key()));
+        let mut range = self.registry.is_clustered().then(|| KeyRange::under(requests_key()));
         while let Some(part) = range {
-            let page = self.environment().meta.range(&part, PAGE_ITEMS_MAX)?;
+            let page = self.registry.environment().meta.range(&part, PAGE_ITEMS_MAX)?;
             for item in &page.items {
                 all.push(Request::at(&item.key)?);
             }
@@ -106,25 +124,28 @@ impl Catalog {
     ///
     /// # Errors
     /// Metadata failed or cannot be understood; call again.
-    pub fn confirm_deletions(&self) -> Result<(), CatalogError> {
-        let guarded =
-            |request: Request| Some((self.shard_guard(request.stream.shard()).ok()?, request));
+    pub fn confirm(&self) -> Result<(), CatalogError> {
+        let guarded = |request: Request| {
+            Some((self.leadership.shard_guard(request.stream.shard()).ok()?, request))
+        };
         let ours: Vec<_> = self.requests()?.into_iter().filter_map(guarded).collect();
-        self.refresh_topics(&ours.iter().map(|(_, it)| it.name.as_str()).collect::<Vec<_>>())?;
+        self.registry
+            .refresh_topics(&ours.iter().map(|(_, it)| it.name.as_str()).collect::<Vec<_>>())?;
         let mut confirmations = Vec::new();
         for (guard, request) in ours {
             // The deletion may be under way, or have failed. The request stays for the one that succeeds.
-            if self.get(&request.name).is_none_or(|now| now.id != request.topic) {
+            if self.registry.get(&request.name).is_none_or(|now| now.id != request.topic) {
                 confirmations.push(Write { guard, ..Write::delete(request.key()) });
             }
         }
-        write_all(&*self.environment().meta, confirmations)?;
-        self.apply_due_places()
+        write_all(&*self.registry.environment().meta, confirmations)?;
+        self.arrivals.apply_due_places()
     }
 
     /// The shards that have yet to confirm the deletion of a topic.
-    pub(crate) fn closing_shards(&self) -> Result<BTreeSet<ShardId>, CatalogError> {
-        let deleted = self.requests()?.into_iter().filter(|it| self.get_by_id(it.topic).is_none());
+    pub(crate) fn shards(&self) -> Result<BTreeSet<ShardId>, CatalogError> {
+        let deleted =
+            self.requests()?.into_iter().filter(|it| self.registry.get_by_id(it.topic).is_none());
         Ok(set_of(deleted.map(|request| request.stream.shard())))
     }
 
@@ -133,20 +154,20 @@ impl Catalog {
         &self,
         topics: &BTreeSet<TopicId>,
     ) -> Result<Unconfirmed, CatalogError> {
-        if topics.is_empty() || !self.is_clustered() {
+        if topics.is_empty() || !self.registry.is_clustered() {
             return Ok(Unconfirmed::new());
         }
         let theirs = self.requests()?.into_iter().filter(|it| topics.contains(&it.topic));
         let mut unconfirmed: Unconfirmed = map_of(theirs.map(|it| (it.topic, it.stream.shard())));
         if !planted("move: a deletion does not wait for places") {
-            unconfirmed.extend(self.placed(topics)?);
+            unconfirmed.extend(self.arrivals.placed(topics)?);
         }
         Ok(unconfirmed)
     }
 
     /// Waits for the confirmations of `left`, a limited time. Returns those that are still missing.
     pub(crate) fn await_confirmations(&self, mut left: Unconfirmed) -> Unconfirmed {
-        let clock = &self.environment().clock;
+        let clock = &self.registry.environment().clock;
         let deadline = clock.monotonic().saturating_add(CONFIRMATION_WAIT_MAX);
         let mut pause = LOOK_PAUSE_MIN;
         while !left.is_empty() && clock.monotonic() < deadline {
@@ -162,3 +183,7 @@ impl Catalog {
         left
     }
 }
+
+/// How long a deletion waits for the other nodes to hear of it at level 0, where nodes of 0.2.0 may lead. Those
+/// confirm nothing. From [`Level::ONE_PORT`](crate::Level::ONE_PORT) on it waits for confirmations instead.
+pub const FOLLOWED_WITHIN: Duration = Duration::from_secs(1);

@@ -13,6 +13,7 @@ use thetis_meta::record::RecordKind;
 use thetis_meta::{Condition, Guard, Key, Write, write_all};
 use thetis_types::set_of;
 
+use crate::names::ALIKE;
 use crate::record::topic_key;
 use crate::{Catalog, CatalogError, Format, TopicSpec, is_internal, is_kafka_name};
 
@@ -21,9 +22,6 @@ const CLAIM: RecordKind = RecordKind { kind: 0x0206, schema: 1 };
 
 /// With up to so many `.` and `_` in a name, all its spellings are looked up. With more, all topics are brought up to date.
 const SEPARATORS_LOOKED_UP_MAX: usize = 4;
-
-/// The characters that count as the same.
-const ALIKE: [char; 2] = ['.', '_'];
 
 /// The claims of one call, by spelling.
 pub(crate) type Claims = BTreeMap<String, Guard>;
@@ -51,10 +49,12 @@ impl Catalog {
             return Ok(Claims::new());
         }
         let key = |spelling: &str| Key::of("topic-spelling").text(spelling);
-        let put = |it: &String| Write::put(key(it), CLAIM.seal(&[])).with_token(self.token());
+        let put = |it: &String| {
+            Write::put(key(it), CLAIM.seal(&[])).with_token(self.environment().token())
+        };
         let mut claims = Claims::new();
         for (spelling, written) in
-            spellings.iter().zip(self.write_all(spellings.iter().map(put).collect()))
+            spellings.iter().zip(self.environment().write_all(spellings.iter().map(put).collect()))
         {
             // One that is overtaken already guards nothing: the write of its topic fails.
             let version = written?.unwrap_or_default();
@@ -77,19 +77,5 @@ impl Catalog {
     pub(crate) fn release_spellings(&self, claims: Claims) {
         let delete = |it: Guard| Write::delete(it.key).only_if(Condition::Version(it.version));
         let _ = write_all(&*self.environment().meta, claims.into_values().map(delete).collect());
-    }
-
-    /// Another topic that is known here, and whose name differs from `name` only in `.` and `_`.
-    #[must_use]
-    pub fn find_colliding(&self, name: &str) -> Option<String> {
-        let topics = self.topics.read();
-        let mut parts = name.split(ALIKE);
-        // The spellings of the parts so far with which some topic begins.
-        let mut spellings = vec![parts.next()?.to_owned()];
-        for part in parts {
-            let longer = spellings.iter().flat_map(|it| ALIKE.map(|c| format!("{it}{c}{part}")));
-            spellings = longer.filter(|it| topics.has_prefix(it)).collect();
-        }
-        spellings.into_iter().find(|it| it != name && topics.by_name(it).is_some())
     }
 }

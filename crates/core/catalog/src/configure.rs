@@ -5,19 +5,22 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use thetis_types::jobs;
+use thetis_meta::{Condition, Write};
 
-use crate::config::CLEANUP_POLICY;
+use crate::config::{CLEANUP_POLICY, UNDO_MS};
+use crate::defaults::{self, DEFAULTS, Values};
+use crate::error::until_uncontended;
 use crate::record::topic_key;
 use crate::retention::{Retention, combine, mark_as_chosen};
+use crate::streams::{admit, set_profile, unless_left};
 use crate::topics::text_bytes;
-use crate::{
-    Catalog, CatalogError, Configs, Topic, TopicId, admit, set_profile, unless_left,
-    until_uncontended,
-};
+use crate::{Catalog, CatalogError, ConfigKey, Configs, Level, Topic, TopicId};
 
 /// Bytes of settings that a topic may have without room in the node, so that its retention can always be changed.
 const USUAL_SETTINGS_BYTES: usize = 512;
+
+/// Bytes of one default of the cluster.
+const DEFAULT_BYTES_MAX: usize = 100;
 
 fn changed(
     mut configs: BTreeMap<String, String>,
@@ -48,7 +51,7 @@ impl Catalog {
             self.replace_configs(&self.get(name).ok_or_else(missing)?, configs.clone())
         })?;
         drop(act);
-        self.announce(&[topic_key(name)]);
+        self.announcements.send(&[topic_key(name)]);
         Ok(topic)
     }
 
@@ -72,7 +75,7 @@ impl Catalog {
             }
         })?;
         drop(act);
-        Ok(changed.inspect(|topic| self.announce(&[topic_key(&topic.name)])))
+        Ok(changed.inspect(|topic| self.announcements.send(&[topic_key(&topic.name)])))
     }
 
     /// Sets some keys of a topic's configuration, or takes them back with `None`; the others stay
@@ -122,8 +125,8 @@ impl Catalog {
 
     /// Whether records would go with the settings `new` that stay now. In doubt, they would.
     pub(crate) fn keeps_less(&self, topic: &Topic, new: &Configs) -> bool {
-        let hooks = self.hooks();
-        let Ok(policies) = self.policies(&hooks) else { return true };
+        let hooks = self.hooks.all();
+        let Ok(policies) = self.trimmer.policies(&hooks) else { return true };
         let policy = policies.of(topic).unwrap_or_default();
         let limits = |configs: &Configs| {
             let (Retention { age_ms, bytes }, it) =
@@ -151,7 +154,7 @@ impl Catalog {
     ) -> Result<Configs, CatalogError> {
         let parsed = Configs::parse(configs, &self.defaults())?;
         parsed.check_effect(Some(topic))?;
-        self.check_support(&topic.name, &parsed, Some(topic))?;
+        self.setting_support.check(&topic.name, &parsed, Some(topic))?;
         let allowed = text_bytes(topic.configs().set()).max(USUAL_SETTINGS_BYTES);
         self.topics.read().charge.check_more(text_bytes(configs).saturating_sub(allowed))?;
         let policy = parsed.get(CLEANUP_POLICY);
@@ -174,7 +177,7 @@ impl Catalog {
         topic: &Arc<Topic>,
         mut configs: BTreeMap<String, String>,
     ) -> Result<Arc<Topic>, CatalogError> {
-        self.drop_unreadable_defaults(&mut configs);
+        self.setting_support.drop_unreadable_defaults(&mut configs);
         if topic.origin().is_none() {
             mark_as_chosen(topic, &mut configs);
         }
@@ -216,20 +219,83 @@ impl Catalog {
         Ok(replaced)
     }
 
-    /// The streams of `topic` take its profile. They have another where a crash came between the two, and where the server has
-    /// another default now. One that cannot follow is served as it is.
-    pub(crate) fn keep_profile(&self, topic: &Topic) {
-        if let Err(error) = set_profile(topic, topic.configs().profile()) {
-            jobs::failed(format_args!("the profile of topic {:?}", topic.name), error);
-            self.profiles_due.lock().insert(topic.name.clone());
+    /// Whether [`Catalog::update_defaults`] would take `values`.
+    ///
+    /// # Errors
+    /// A value is invalid, cannot be a default, or would remove records of a protected topic or a copy.
+    pub fn check_defaults(&self, values: &Values) -> Result<(), CatalogError> {
+        Configs::parse(values, self.node_defaults())?.check_effect(None)?;
+        for (key, value) in
+            values.iter().filter_map(|(name, value)| Some((ConfigKey::find(name)?.name, value)))
+        {
+            let fault = if self.view().level < Level::SHARED_ACKS {
+                "older nodes would ignore it; finish the upgrade first, with `thetis cluster upgrade`"
+            } else if (key.starts_with("thetis.") && key != UNDO_MS)
+                || value.len() > DEFAULT_BYTES_MAX
+            {
+                "it cannot be a default of the running cluster; set it on each topic"
+            } else {
+                continue;
+            };
+            return Err(CatalogError::ConfigValue {
+                key,
+                value: value.clone(),
+                fault: fault.to_owned(),
+            });
         }
+        let defaults = self.node_defaults().with(values)?;
+        for topic in
+            self.list().iter().filter(|it| it.config().is_protected || it.origin().is_some())
+        {
+            let new = Configs::parse(topic.configs().set(), &defaults)?;
+            if topic.config().is_protected && self.keeps_less(topic, &new) {
+                topic.check_unprotected("given a shorter retention by a default")?;
+            }
+            // The link would set the source's value again, but compaction may run first.
+            let changed = [CLEANUP_POLICY, "min.compaction.lag.ms"]
+                .into_iter()
+                .find(|key| new.get(key) != topic.configs().get(key));
+            if let Some(key) =
+                changed.filter(|_| topic.origin().is_some() && new.typed().cleanup.compacts)
+            {
+                let fault = format!(
+                    "the copy {} would inherit it; first set it on the source topic",
+                    topic.name
+                );
+                return Err(CatalogError::ConfigValue {
+                    key,
+                    value: new.get(key).to_owned(),
+                    fault,
+                });
+            }
+        }
+        Ok(())
     }
 
-    pub(crate) fn retry_profiles(&self) {
-        let due = std::mem::take(&mut *self.profiles_due.lock());
-        for name in due {
-            let _act = self.acts.lock();
-            self.get(&name).inspect(|topic| self.keep_profile(topic));
-        }
+    /// Replaces the cluster's defaults by what `to` makes of them, as [`Catalog::update_configs`] does for a topic. Blocks.
+    ///
+    /// # Errors
+    /// As [`Catalog::check_defaults`], or metadata failed.
+    pub fn update_defaults<E>(
+        &self,
+        to: &dyn Fn(Values) -> Result<Values, E>,
+    ) -> Result<Result<(), E>, CatalogError> {
+        let meta = &self.environment().meta;
+        let changed = until_uncontended(|| {
+            let stored = meta.get(&defaults::key())?;
+            let before = defaults::decode(stored.as_ref())?;
+            let values = match to(before.clone()) {
+                Ok(values) if values != before => values,
+                unchanged => return Ok(unchanged.map(drop)),
+            };
+            self.check_defaults(&values)?;
+            let condition = stored.map_or(Condition::Absent, |it| Condition::Version(it.version));
+            let put = Write::put(defaults::key(), crate::record::seal_json(DEFAULTS, &values))
+                .only_if(condition);
+            self.environment().write_one(put, "<default>").map(|_| Ok(()))
+        })?;
+        self.refresh_defaults()?;
+        self.announcements.send(&[defaults::key()]);
+        Ok(changed)
     }
 }

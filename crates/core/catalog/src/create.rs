@@ -4,17 +4,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use thetis_meta::{Condition, MetaError, Write};
-use thetis_types::account::{Account, Purpose};
 
 use crate::collision::{Claims, spelling};
 use crate::copies::check_no_link;
+use crate::error::CHANGE_TRIES_MAX;
 use crate::names::{Claimed, check_name};
 use crate::restored::names::ReservedNames;
-use crate::shards::{Placement, Planned};
+use crate::shards::Placement;
+use crate::streams::{admit, stream_spec};
 use crate::topics::bytes_of;
 use crate::{
-    CHANGE_TRIES_MAX, Catalog, CatalogError, Configs, Format, PARTITIONS_MAX, Topic, TopicId,
-    TopicRecord, TopicSpec, Written, admit, is_internal, segments, stream_spec,
+    Catalog, CatalogError, Configs, Format, PARTITIONS_MAX, Topic, TopicId, TopicRecord, TopicSpec,
+    is_internal, segments,
 };
 
 type Created = Result<Arc<Topic>, CatalogError>;
@@ -39,41 +40,6 @@ impl Catalog {
         }
     }
 
-    /// Has no partitions made beyond so many in all. Those that exist stay. The first call counts.
-    pub fn limit_partitions(&self, total_max: usize) {
-        self.partitions_total_max.get_or_init(|| total_max);
-    }
-
-    /// Counts all topics in `account`, and has none made or grown for which that has no room.
-    pub fn charge_to(&self, account: &Account) {
-        let charge = &mut self.topics.write().charge;
-        *charge = account.count(Purpose::Topics, charge.bytes());
-    }
-
-    /// The partitions of all topics that are known here.
-    #[must_use]
-    pub fn partition_count(&self) -> usize {
-        self.topics.read().partition_count
-    }
-
-    /// Whether there may be `more` partitions, which take `bytes`. The server's own topics are always made.
-    pub(crate) fn check_total(
-        &self,
-        name: &str,
-        more: usize,
-        bytes: usize,
-    ) -> Result<(), CatalogError> {
-        if is_internal(name) {
-            return Ok(());
-        }
-        match self.partitions_total_max.get() {
-            Some(&max) if self.partition_count() + more > max => {
-                Err(CatalogError::PartitionsTotal { name: name.into(), max })
-            }
-            _ => Ok(self.topics.read().charge.check_more(bytes)?),
-        }
-    }
-
     /// [`Catalog::check`], but for topics that are not known here.
     fn check_known(&self, spec: &TopicSpec) -> Result<(), CatalogError> {
         check_name(&spec.name)?;
@@ -87,7 +53,7 @@ impl Catalog {
         }
         let configs = Configs::parse(&spec.configs, &self.defaults())?;
         configs.check_effect(None)?;
-        self.check_support(&spec.name, &configs, None)?;
+        self.setting_support.check(&spec.name, &configs, None)?;
         admit(&self.shards, &configs)?;
         match self.get(&spec.name) {
             Some(_) => Err(CatalogError::Exists { name: spec.name.clone() }),
@@ -128,17 +94,20 @@ impl Catalog {
         mut specs: Vec<TopicSpec>,
         placement: Placement,
     ) -> Vec<Result<Arc<Topic>, CatalogError>> {
-        if let Err(error) = self.hooks().iter().try_for_each(|hooks| hooks.creating(&mut specs)) {
+        if let Err(error) = self.hooks.all().iter().try_for_each(|hooks| hooks.creating(&mut specs))
+        {
             return vec![Err(error); specs.len()];
         }
-        specs.iter_mut().for_each(|spec| self.drop_unreadable_defaults(&mut spec.configs));
+        specs
+            .iter_mut()
+            .for_each(|spec| self.setting_support.drop_unreadable_defaults(&mut spec.configs));
         let names: Vec<&str> = specs.iter().map(|spec| spec.name.as_str()).collect();
         self.shards.await_confirmation();
         if self.stores().iter().any(|it| it.restore_hold().is_active()) {
             // Until the names that restored metadata lacks are reserved.
             self.loading.wait_for(|| None::<()>);
         }
-        let (_act, deleting) = match self.lock_after_deletions(&names) {
+        let (_act, deleting) = match self.deletions.lock_after_deletions(&names) {
             Ok(locked) => locked,
             Err(error) => return vec![Err(error); specs.len()],
         };
@@ -216,46 +185,6 @@ impl Catalog {
         checked.into_iter().map(|spec| spec.and_then(|_| made.next().expect("bound"))).collect()
     }
 
-    /// Makes `streams`, then writes `records`, each of which names so many of them, in order. They go in one batch where
-    /// they fit, so that a topic costs one flush. Returns what became of the records.
-    pub(crate) fn make(&self, streams: Vec<Planned>, records: Vec<(Write, usize)>) -> Vec<Written> {
-        let (records, counts): (Vec<_>, Vec<_>) = records.into_iter().unzip();
-        let puts = streams.iter().map(|stream| stream.write().with_token(self.token()));
-        let mut written = self.write_all(puts.chain(records).collect());
-        let records = written.split_off(streams.len());
-        // After an unknown outcome a record may name its streams, so they stay.
-        let has_failed = |it: &Written| matches!(it, Ok(None) | Err(MetaError::Refused(_)));
-        let are_unnamed = records
-            .iter()
-            .zip(counts)
-            .flat_map(|(it, count)| std::iter::repeat_n(has_failed(it), count));
-        let (mut served, mut abandoned, mut deletes) = (Vec::new(), Vec::new(), Vec::new());
-        for ((stream, written), is_unnamed) in streams.into_iter().zip(written).zip(are_unnamed) {
-            match written {
-                Err(MetaError::Refused(_)) => {}
-                // The leader of that shard hears of a stream only through its topic.
-                Ok(Some(version))
-                    if is_unnamed && self.shards.store(stream.id().shard()).is_none() =>
-                {
-                    deletes.push(
-                        Write::delete(stream.write().key).only_if(Condition::Version(version)),
-                    );
-                }
-                _ => {
-                    abandoned.extend(is_unnamed.then_some(stream.id()));
-                    served.push(stream);
-                }
-            }
-        }
-        self.shards.begin(served);
-        if !abandoned.is_empty() {
-            self.shards.abandon(&abandoned);
-        }
-        // What a failure leaves is deleted when its shard opens again.
-        self.write_all(deletes);
-        records
-    }
-
     /// Makes the streams of `specs` and binds the names. Streams whose topic certainly has not got its
     /// name are abandoned.
     fn bind(
@@ -289,10 +218,10 @@ impl Catalog {
             (Write { guard, ..self.put(record, Condition::Absent) }, record.partitions.len())
         });
         let puts = puts.collect();
-        let written = self.make(streams, puts);
+        let written = self.write_with_streams(streams, puts);
         let bound = records.into_iter().zip(written).map(|(record, written)| {
             let Some(version) = written? else {
-                return Err(match self.look_again(&record.name)? {
+                return Err(match self.reread(&record.name)? {
                     None if !claims.is_empty() => CatalogError::Contended { name: record.name },
                     _ => CatalogError::Exists { name: record.name },
                 });
@@ -302,7 +231,7 @@ impl Catalog {
             Ok(topic)
         });
         let bound: Vec<Result<Arc<Topic>, CatalogError>> = bound.collect();
-        self.tell(bound.iter().flatten().map(|topic| (topic.id, Some(topic.record()))));
+        self.publish(bound.iter().flatten().map(|topic| (topic.id, Some(topic.record()))));
         Ok(bound)
     }
 }

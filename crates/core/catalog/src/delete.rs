@@ -11,15 +11,17 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_meta::{Condition, Key, KeyRange, MetaError, PAGE_ITEMS_MAX, Version, Write, write_all};
-use thetis_types::sync::MutexGuard;
+use thetis_meta::{Condition, Key, KeyRange, MetaError, PAGE_ITEMS_MAX, Write, write_all};
+use thetis_types::sync::{Mutex, MutexGuard};
 use thetis_types::{jobs, map_of, planted, set_of, thread};
 
 use crate::closing::Unconfirmed;
 use crate::deletion::{After, DeletionRecord, Unfinished, deletions_key};
 use crate::record::{record_at, topic_key};
+use crate::undo::grace::Deleting;
 use crate::{
-    CHANGE_TRIES_MAX, Catalog, CatalogError, Deletion, FOLLOWED_WITHIN, Topic, TopicHooks, TopicId,
+    CatalogError, Closings, Deletion, FOLLOWED_WITHIN, GracePeriods, Hooks, Registry, Topic,
+    TopicHooks, TopicId,
 };
 
 /// How long other nodes leave a deletion to the node that began it, unless they need the name.
@@ -38,32 +40,21 @@ const RESUME_TRIES_MAX: u32 = 75;
 const RESUME_PAUSE: Duration = Duration::from_millis(200);
 
 type Deleted = Result<Arc<Topic>, CatalogError>;
-type Warned = (Arc<Topic>, Option<String>);
-
-/// Which topics a call deletes, and how long they can be restored.
-#[derive(Clone, Copy)]
-pub(crate) enum Deleting {
-    AsSet,
-    /// Only one whose record has this version, and for good.
-    Unchanged(Version),
-    /// For at least so many milliseconds.
-    KeptFor(i64),
-}
 
 /// The deletions on which a thread works. Other threads leave them alone until it is dropped.
 pub(crate) struct Claim<'a> {
-    catalog: &'a Catalog,
+    deletions: &'a Deletions,
     topics: Vec<TopicId>,
 }
 
 impl Claim<'_> {
-    pub(crate) fn new(catalog: &Catalog) -> Claim<'_> {
-        Claim { catalog, topics: Vec::new() }
+    pub(crate) fn new(deletions: &Deletions) -> Claim<'_> {
+        Claim { deletions, topics: Vec::new() }
     }
 
     /// False if a thread has it already.
     pub(crate) fn take(&mut self, topic: TopicId) -> bool {
-        let is_free = self.catalog.deleting.lock().insert(topic);
+        let is_free = self.deletions.deleting.lock().insert(topic);
         self.topics.extend(is_free.then_some(topic));
         is_free
     }
@@ -71,69 +62,43 @@ impl Claim<'_> {
 
 impl Drop for Claim<'_> {
     fn drop(&mut self) {
-        let mut deleting = self.catalog.deleting.lock();
+        let mut deleting = self.deletions.deleting.lock();
         for topic in &self.topics {
             deleting.remove(topic);
         }
     }
 }
 
-impl Catalog {
-    /// Deletes a topic and what the protocols keep for it. Blocks, in a cluster until no node takes records for it.
-    /// The name is free when this returns; the topic's bytes are reclaimed later.
-    ///
-    /// # Errors
-    /// No such topic, or metadata failed: call again. After [`CatalogError::Unconfirmed`] it is deleted, and maintenance
-    /// does the rest.
-    pub fn delete(&self, name: &str) -> Result<Arc<Topic>, CatalogError> {
-        self.delete_all(&[name]).pop().expect("one outcome for each name")
-    }
+/// Runs the steps of deletions, and finishes those that were interrupted.
+pub struct Deletions {
+    registry: Arc<Registry>,
+    hooks: Arc<Hooks>,
+    closings: Arc<Closings>,
+    grace_periods: Arc<GracePeriods>,
+    /// Topics whose deletion a thread of this process is working on.
+    deleting: Mutex<HashSet<TopicId>>,
+}
 
-    /// [`Catalog::delete`], unless the topic has changed since the caller has looked at it.
-    ///
-    /// # Errors
-    /// As [`Catalog::delete`], and [`CatalogError::Contended`].
-    pub fn delete_unchanged(&self, topic: &Topic) -> Result<Arc<Topic>, CatalogError> {
-        self.delete_at(&[&topic.name], Deleting::Unchanged(topic.version))
-            .pop()
-            .expect("one outcome for each name")
-    }
-
-    /// Deletes many topics with few flushes and one wait, each with its own outcome, in order.
-    pub fn delete_all(&self, names: &[&str]) -> Vec<Result<Arc<Topic>, CatalogError>> {
-        self.delete_with_warnings(names).into_iter().map(|it| it.map(|(topic, _)| topic)).collect()
-    }
-
-    /// [`Catalog::delete_all`], with a warning for each topic whose table may lack its last records.
-    pub fn delete_with_warnings(&self, names: &[&str]) -> Vec<Result<Warned, CatalogError>> {
-        let id_of = |name: &str| self.get(name).map(|topic| topic.id);
-        let ids: Vec<_> = names.iter().map(|name| id_of(name)).collect();
-        let mut warnings = self.flush_tables(names);
-        let mut outcomes = self.delete_at(names, Deleting::AsSet);
-        for ((name, id), outcome) in names.iter().zip(ids).zip(&mut outcomes) {
-            // Another node has changed the topic. If that has created a new one instead, the caller cannot have meant it.
-            for _ in 1..CHANGE_TRIES_MAX {
-                if !matches!(outcome, Err(CatalogError::Contended { .. })) || id_of(name) != id {
-                    break;
-                }
-                *outcome = self
-                    .delete_at(&[name], Deleting::AsSet)
-                    .pop()
-                    .expect("one outcome for each name");
-            }
-        }
-        let mut warned = |topic: Arc<Topic>| {
-            let warning = warnings.remove(&topic.name);
-            warning.iter().for_each(|it| tracing::warn!(topic = topic.name, "{it}"));
-            (topic, warning)
-        };
-        outcomes.into_iter().map(|outcome| outcome.map(&mut warned)).collect()
+impl Deletions {
+    pub(crate) fn new(
+        registry: &Arc<Registry>,
+        hooks: &Arc<Hooks>,
+        closings: &Arc<Closings>,
+        grace_periods: &Arc<GracePeriods>,
+    ) -> Arc<Deletions> {
+        Arc::new(Deletions {
+            registry: registry.clone(),
+            hooks: hooks.clone(),
+            closings: closings.clone(),
+            grace_periods: grace_periods.clone(),
+            deleting: Mutex::default(),
+        })
     }
 
     pub(crate) fn delete_at(&self, names: &[&str], how: Deleting) -> Vec<Deleted> {
         let mut claim = Claim::new(self);
-        let has_confirmations = self.is_clustered()
-            && !self.may_have_released_leaders()
+        let has_confirmations = self.registry.is_clustered()
+            && !self.registry.may_have_released_leaders()
             && !planted("catalog: a deletion waits only for a time");
         let (outcomes, mut unfinished) =
             match self.unbind(names, how, has_confirmations, &mut claim) {
@@ -143,15 +108,16 @@ impl Catalog {
         let mut unconfirmed = Unconfirmed::new();
         if has_confirmations {
             let first_shard = |it: &Arc<Topic>| {
-                Some((it.id, self.shards.places.shard_of(it.partitions.first()?.id())))
+                Some((it.id, self.registry.shards.places.shard_of(it.partitions.first()?.id())))
             };
-            unconfirmed =
-                self.await_confirmations(map_of(outcomes.iter().flatten().filter_map(first_shard)));
-        } else if self.is_clustered() && outcomes.iter().any(Result::is_ok) {
+            unconfirmed = self
+                .closings
+                .await_confirmations(map_of(outcomes.iter().flatten().filter_map(first_shard)));
+        } else if self.registry.is_clustered() && outcomes.iter().any(Result::is_ok) {
             thread::sleep(FOLLOWED_WITHIN);
         }
         unfinished.retain(|it| !unconfirmed.contains_key(&it.record.topic.id));
-        if let Err(error) = self.run_hooks(unfinished, &self.hooks()) {
+        if let Err(error) = self.run_hooks(unfinished, &self.hooks.all()) {
             tracing::warn!(%error, "a deletion is not finished; maintenance tries again");
         }
         let confirmed = |topic: Arc<Topic>| match unconfirmed.get(&topic.id) {
@@ -169,14 +135,14 @@ impl Catalog {
         has_confirmations: bool,
         claim: &mut Claim<'_>,
     ) -> Result<(Vec<Deleted>, Vec<Unfinished>), CatalogError> {
-        let _act = self.acts.lock();
-        let pending = self.protocols()?;
-        let deleted_ms = self.environment().clock.wall_ms();
+        let _act = self.registry.acts.lock();
+        let pending = self.hooks.protocols()?;
+        let deleted_ms = self.registry.environment().clock.wall_ms();
         let mut seen = HashSet::new();
         let topics: Vec<Deleted> =
             names.iter().map(|name| self.deletable(name, how, &mut seen)).collect();
         let named = Vec::from_iter(topics.iter().flatten().map(|it| (&it.name[..], it.id)));
-        self.read_kept_of(&named)?;
+        self.registry.read_kept_of(&named)?;
         // Without protocols nothing is left to do afterwards, so there is no record.
         let record_of = |topic: &Topic| {
             let record = || DeletionRecord {
@@ -191,12 +157,13 @@ impl Catalog {
         let mut requests = HashMap::new();
         for topic in topics.iter().flatten() {
             claim.take(topic.id);
-            let put =
-                |it: DeletionRecord| Write::put(it.key(), it.encode()).with_token(self.token());
+            let put = |it: DeletionRecord| {
+                Write::put(it.key(), it.encode()).with_token(self.registry.environment().token())
+            };
             writes.extend(record_of(topic).map(put));
-            let mut its = Vec::from_iter(self.keeping(topic, how));
+            let mut its = Vec::from_iter(self.grace_periods.keep_write(topic, how));
             if has_confirmations {
-                its.extend(self.closing_requests(topic, !its.is_empty()));
+                its.extend(self.closings.request_writes(topic, !its.is_empty()));
             }
             requests.insert(topic.id, its.len());
             writes.extend(its);
@@ -204,9 +171,10 @@ impl Catalog {
                 Write::delete(topic_key(&topic.name)).only_if(Condition::Version(topic.version)),
             );
         }
-        let mut written = self.write_all(writes).into_iter();
+        let mut written = self.registry.environment().write_all(writes).into_iter();
         // Another node may have deleted them first, with another default.
         let known = self
+            .registry
             .read_kept_of(&named)
             .map_err(|error| MetaError::Unknown { cause: Arc::new(error) });
         let mut next = || written.next().expect("one outcome for each write");
@@ -217,26 +185,26 @@ impl Catalog {
             // If the deletion behind them has happened, so have they.
             (0..requests.get(&topic.id).copied().unwrap_or(0)).for_each(|_| drop(next()));
             // A name that is gone was deleted by another node, or by a call whose outcome was unknown; this one goes on.
-            if next()?.is_none() && self.look_again(&topic.name)?.is_some() {
+            if next()?.is_none() && self.registry.reread(&topic.name)?.is_some() {
                 return Err(CatalogError::Contended { name: topic.name.clone() });
             }
             known.clone()?;
             if let Some((record, Ok(Some(version)))) = noted {
                 unfinished.push(Unfinished { record, version });
             }
-            self.topics.write().remove(&topic.name);
-            self.deleted(topic.clone());
+            self.registry.topics.write().remove(&topic.name);
+            self.registry.deleted(topic.clone());
             Ok(topic)
         });
         let outcomes: Vec<Deleted> = outcomes.collect();
-        self.tell(outcomes.iter().flatten().map(|topic| (topic.id, None)));
+        self.registry.publish(outcomes.iter().flatten().map(|topic| (topic.id, None)));
         Ok((outcomes, unfinished))
     }
 
     /// The topic of this name, if it may be deleted and is not among those `seen` before.
     fn deletable(&self, name: &str, how: Deleting, seen: &mut HashSet<TopicId>) -> Deleted {
-        let found = match self.get(name) {
-            None => self.look_again(name)?,
+        let found = match self.registry.get(name) {
+            None => self.registry.reread(name)?,
             known => known,
         };
         let topic = found.filter(|topic| seen.insert(topic.id));
@@ -261,7 +229,7 @@ impl Catalog {
             let its = unfinished.iter().filter(|it| it.record.pending.contains(protocol));
             let its: Vec<Unfinished> = its.cloned().collect();
             let Some(first) = its.first().map(|it| it.record.topic.name.clone()) else { continue };
-            if let Err(error) = hooks.deleted(&Deletion::new(self, its)) {
+            if let Err(error) = hooks.deleted(&Deletion::new(&self.registry, its)) {
                 jobs::failed(
                     format_args!("{protocol}'s state of the deleted topic {first:?}"),
                     error,
@@ -282,20 +250,21 @@ impl Catalog {
             };
             write.only_if(Condition::Version(*version))
         });
-        Ok(write_all(&*self.environment().meta, writes.collect())?)
+        Ok(write_all(&*self.registry.environment().meta, writes.collect())?)
     }
 
     /// Finishes the deletions that a crash, a failure or a process without some protocol has left. Blocks. Failures are logged
     /// and left for the next call.
-    pub fn finish_deletions(&self) {
-        self.finish_deletions_of(&self.hooks());
+    pub fn finish(&self) {
+        self.finish_for(&self.hooks.all());
     }
 
     /// The same for some protocols only. A protocol that keeps state by name calls this before it serves clients.
-    pub fn finish_deletions_of(&self, hooks: &[Arc<dyn TopicHooks>]) {
-        let now_ms = self.environment().clock.wall_ms();
+    pub fn finish_for(&self, hooks: &[Arc<dyn TopicHooks>]) {
+        let now_ms = self.registry.environment().clock.wall_ms();
         let is_left = |it: &Unfinished| {
-            !self.is_clustered() || it.record.deleted_ms.abs_diff(now_ms) >= TAKEOVER_AFTER_MS
+            !self.registry.is_clustered()
+                || it.record.deleted_ms.abs_diff(now_ms) >= TAKEOVER_AFTER_MS
         };
         let finished = self
             .unfinished(deletions_key(), hooks)
@@ -314,7 +283,7 @@ impl Catalog {
         let mut all = Vec::new();
         let mut range = (!hooks.is_empty()).then(|| KeyRange::under(under));
         while let Some(part) = range {
-            let page = self.environment().meta.range(&part, PAGE_ITEMS_MAX)?;
+            let page = self.registry.environment().meta.range(&part, PAGE_ITEMS_MAX)?;
             for item in &page.items {
                 let found = Unfinished::of(item)?;
                 if hooks.iter().any(|it| found.record.pending.contains(it.name())) {
@@ -333,10 +302,10 @@ impl Catalog {
         found: Vec<Unfinished>,
         hooks: &[Arc<dyn TopicHooks>],
     ) -> Result<(), CatalogError> {
-        let meta = &self.environment().meta;
+        let meta = &self.registry.environment().meta;
         let mut claim = Claim::new(self);
         let mut claimed = Vec::new();
-        let now_ms = self.environment().clock.wall_ms();
+        let now_ms = self.registry.environment().clock.wall_ms();
         let deleted = set_of(
             found
                 .iter()
@@ -357,7 +326,7 @@ impl Catalog {
                 continue;
             }
             if it.record.after == Some(After::Restore) {
-                self.fence_restore(&it.record.topic)?;
+                self.grace_periods.fence_restore(&it.record.topic)?;
             }
             let key = topic_key(&it.record.topic.name);
             let bound = meta.get(&key)?.map(|stored| record_at(&key, &stored)).transpose()?;
@@ -369,22 +338,22 @@ impl Catalog {
             }
         }
         if !claimed.is_empty() {
-            self.refresh_kept()?;
+            self.registry.refresh_kept()?;
         }
-        let unconfirmed = self.unconfirmed(&ids_of(&claimed))?;
+        let unconfirmed = self.closings.unconfirmed(&ids_of(&claimed))?;
         claimed.retain(|it| !unconfirmed.contains_key(&it.record.topic.id));
         self.run_hooks(claimed, hooks)
     }
 
     /// The unfinished deletions of topics with these names, which do not exist here.
     fn unfinished_of(&self, names: &[&str]) -> Result<Vec<Unfinished>, CatalogError> {
-        let hooks = self.hooks();
+        let hooks = self.hooks.all();
         let all = KeyRange::under(deletions_key());
-        if hooks.is_empty() || self.environment().meta.range(&all, 1)?.items.is_empty() {
+        if hooks.is_empty() || self.registry.environment().meta.range(&all, 1)?.items.is_empty() {
             return Ok(Vec::new());
         }
         let mut found = Vec::new();
-        for name in names.iter().filter(|name| self.get(name).is_none()) {
+        for name in names.iter().filter(|name| self.registry.get(name).is_none()) {
             found.extend(self.unfinished(deletions_key().text(name), &hooks)?);
         }
         found.retain(|it| it.record.after != Some(After::Purge));
@@ -397,7 +366,7 @@ impl Catalog {
         &self,
         names: &[&str],
     ) -> Result<(MutexGuard<'_, ()>, BTreeSet<String>), CatalogError> {
-        let act = self.acts.lock();
+        let act = self.registry.acts.lock();
         let found = self.unfinished_of(names)?;
         if found.is_empty() {
             return Ok((act, BTreeSet::new()));
@@ -408,24 +377,28 @@ impl Catalog {
             found.iter().any(|it| deleting.contains(&it.record.topic.id))
         };
         // Step 2: the deleting node may have begun a moment ago.
-        if self.may_have_released_leaders() && !is_claimed() {
+        if self.registry.may_have_released_leaders() && !is_claimed() {
             thread::sleep(FOLLOWED_WITHIN);
         }
-        let is_confirmed = self.await_confirmations(self.unconfirmed(&ids_of(&found))?).is_empty();
+        let is_confirmed = self
+            .closings
+            .await_confirmations(self.closings.unconfirmed(&ids_of(&found))?)
+            .is_empty();
         for _ in (0..LOOKS_MAX).take_while(|_| is_claimed()) {
             thread::sleep(LOOK_PAUSE);
         }
-        let clock = &self.environment().clock;
+        let clock = &self.registry.environment().clock;
         let deadline = clock.monotonic().saturating_add(RESUME_WAIT_MAX);
         for _ in 0..RESUME_TRIES_MAX {
-            self.resume(self.unfinished_of(names)?, &self.hooks())?;
-            let may_wait = self.is_clustered() && is_confirmed && clock.monotonic() < deadline;
+            self.resume(self.unfinished_of(names)?, &self.hooks.all())?;
+            let may_wait =
+                self.registry.is_clustered() && is_confirmed && clock.monotonic() < deadline;
             if !may_wait || self.unfinished_of(names)?.is_empty() {
                 break;
             }
             thread::sleep(RESUME_PAUSE);
         }
-        let act = self.acts.lock();
+        let act = self.registry.acts.lock();
         let left = self.unfinished_of(names)?;
         Ok((act, set_of(left.into_iter().map(|it| it.record.topic.name))))
     }

@@ -12,7 +12,7 @@ use thetis_meta::{
 use thetis_types::{ColdSort, StreamId, map_of, set_of};
 
 use crate::record::{open_json, seal_json, topic_key};
-use crate::{Catalog, CatalogError, KeptTopic, TopicId, TopicRecord};
+use crate::{CatalogError, KeptTopic, Registry, TopicId, TopicRecord};
 
 /// The envelope of a [`DeletionRecord`].
 const DELETION: RecordKind = RecordKind { kind: 0x0202, schema: 1 };
@@ -88,16 +88,16 @@ pub struct Deletion {
 }
 
 impl Deletion {
-    pub(crate) fn new(catalog: &Catalog, mut topics: Vec<Unfinished>) -> Deletion {
+    pub(crate) fn new(registry: &Registry, mut topics: Vec<Unfinished>) -> Deletion {
         topics.cold_sort_by(|one, other| one.record.topic.name.cmp(&other.record.topic.name));
         let records = topics.iter().map(|it| &it.record.topic);
         let kept = map_of(
-            records.clone().filter_map(|it| Some((it.id, catalog.kept_topic(&it.name, it.id)?))),
+            records.clone().filter_map(|it| Some((it.id, registry.kept_topic(&it.name, it.id)?))),
         );
         let streams = records.filter(|it| !kept.contains_key(&it.id)).flat_map(|it| &it.partitions);
         Deletion {
-            meta: catalog.environment().meta.clone(),
-            is_clustered: catalog.is_clustered(),
+            meta: registry.environment().meta.clone(),
+            is_clustered: registry.is_clustered(),
             streams: set_of(streams.copied().map(StreamId)),
             topics,
             kept,

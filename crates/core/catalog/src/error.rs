@@ -266,3 +266,19 @@ impl From<OpenError> for CatalogError {
         }
     }
 }
+
+/// How often a change of a topic is tried while other nodes change that topic, too.
+pub(crate) const CHANGE_TRIES_MAX: u32 = 16;
+
+/// Repeats a change that has lost against that of another node. [`crate::Registry::replace`] has read the winner's record by then.
+pub(crate) fn until_uncontended<T>(
+    change: impl Fn() -> Result<T, CatalogError>,
+) -> Result<T, CatalogError> {
+    for _ in 1..CHANGE_TRIES_MAX {
+        match change() {
+            Err(CatalogError::Contended { .. }) => {}
+            outcome => return outcome,
+        }
+    }
+    change()
+}

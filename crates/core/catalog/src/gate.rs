@@ -2,14 +2,14 @@
 //! A protocol that restricts writers registers a [`Gate`]; the others ask before they append.
 
 use std::collections::HashMap;
-use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 use thetis_stream::{Lifecycle, Stream};
 use thetis_types::sync::RwLock;
 use thetis_types::{ErrorKind, IdHashes, StreamId};
 
-use crate::{Catalog, Topic};
+use crate::Topic;
 
 /// Why a partition takes no records. Nothing was stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -66,23 +66,26 @@ pub trait Gate: Send + Sync {
     fn closed(&self) -> Option<Closed>;
 }
 
-/// The gates of a node.
-#[derive(Default)]
-pub(crate) struct Gates {
-    /// Most nodes never have one, and their appends take no lock.
+/// Decides whether a partition takes records.
+pub struct Admission {
+    /// Most nodes never have a gate, and their appends take no lock.
     has_any: AtomicBool,
     all: RwLock<HashMap<StreamId, Weak<dyn Gate>, IdHashes>>,
 }
 
-impl Catalog {
-    /// Has [`Catalog::check_open`] ask `gate` about a stream, for as long as the gate exists.
+impl Admission {
+    pub(crate) fn new() -> Arc<Admission> {
+        Arc::new(Admission { has_any: AtomicBool::default(), all: RwLock::default() })
+    }
+
+    /// Has [`Admission::check_open`] ask `gate` about a stream, for as long as the gate exists.
     pub fn set_gate(&self, stream: StreamId, gate: Weak<dyn Gate>) {
-        let mut all = self.gates.all.write();
+        let mut all = self.all.write();
         if all.len() == all.capacity() {
             all.retain(|_, it| it.strong_count() > 0);
         }
         all.insert(stream, gate);
-        self.gates.has_any.store(true, Ordering::Release);
+        self.has_any.store(true, Ordering::Release);
     }
 
     /// Whether a partition takes records. Not for segments, which are sealed one after the other.
@@ -96,10 +99,10 @@ impl Catalog {
         if stream.lifecycle() == Lifecycle::Sealed {
             return Err(Closed::Terminated);
         }
-        if !self.gates.has_any.load(Ordering::Acquire) {
+        if !self.has_any.load(Ordering::Acquire) {
             return Ok(());
         }
-        let gate = self.gates.all.read().get(&stream.id()).and_then(Weak::upgrade);
+        let gate = self.all.read().get(&stream.id()).and_then(Weak::upgrade);
         gate.and_then(|gate| gate.closed()).map_or(Ok(()), Err)
     }
 }

@@ -5,12 +5,11 @@ use std::sync::Arc;
 use thetis_stream::StreamSpec;
 
 use crate::config::REPLICAS;
+use crate::error::until_uncontended;
 use crate::shards::Placement;
+use crate::streams::{admit, stream_spec};
 use crate::topics::PARTITION_BYTES;
-use crate::{
-    Catalog, CatalogError, PARTITIONS_MAX, REPLICAS_MAX, Topic, admit, stream_spec,
-    until_uncontended,
-};
+use crate::{Catalog, CatalogError, PARTITIONS_MAX, REPLICAS_MAX, Topic};
 
 impl Catalog {
     /// Raises the number of partitions to `total`, and lets each protocol prepare the new ones. Blocks until they have.
@@ -19,14 +18,14 @@ impl Catalog {
     /// No such topic, not more than it has, another topic has the name of a new one, a protocol objects, or metadata failed.
     pub fn add_partitions(&self, name: &str, total: u32) -> Result<Arc<Topic>, CatalogError> {
         let topic = self.check_partitions(name, total)?;
-        if let Some(why) = self.hooks().iter().find_map(|it| it.objection_to_growth(&topic)) {
+        if let Some(why) = self.hooks.all().iter().find_map(|it| it.objection_to_growth(&topic)) {
             return Err(CatalogError::NotGrown { name: name.into(), why });
         }
         self.shards.await_confirmation();
         let act = self.acts.lock();
         let (grown, have) = until_uncontended(|| self.grow(name, total))?;
         drop(act);
-        for hooks in self.hooks() {
+        for hooks in self.hooks.all() {
             if let Err(error) = hooks.grown(&grown, have..total) {
                 tracing::warn!(topic = name, protocol = hooks.name(), %error, "new partitions were not prepared");
             }

@@ -2,14 +2,18 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Component, Key, KeyRange, MetaError, PAGE_ITEMS_MAX, Write};
 use thetis_stream::Stream;
-use thetis_types::set_of;
+use thetis_types::sync::RwLock;
+use thetis_types::{Entry, set_of};
 
-use crate::{Catalog, CatalogError, Deletion, KeptTopic, RetentionPolicies, Topic};
+use crate::{
+    CatalogError, Deletion, KeptTopic, RecordSchemas, Registry, RetentionPolicies, SiteState,
+    Topic, ValidationError,
+};
 
 /// The envelope of a protocol's registration, which has no payload.
 const REGISTRATION: RecordKind = RecordKind { kind: 0x0203, schema: 1 };
@@ -89,7 +93,7 @@ pub trait TopicHooks: Send + Sync {
     }
 
     /// What the protocol keeps for `stream` in its shard, because it is about to move; the next part gets it from
-    /// [`Catalog::handed_over`]. The stream takes no appends and gives no [`Hold`](thetis_stream::Hold)s meanwhile, and
+    /// [`crate::Handovers::get`]. The stream takes no appends and gives no [`Hold`](thetis_stream::Hold)s meanwhile, and
     /// producers wait. The move may still fail.
     ///
     /// # Errors
@@ -116,13 +120,41 @@ fn registrations() -> Key {
     Key::of("topic-hooks")
 }
 
-impl Catalog {
+/// What the protocols of this process have registered.
+pub struct Hooks {
+    registry: Arc<Registry>,
+    hooks: RwLock<Vec<Weak<dyn TopicHooks>>>,
+    record_schemas: OnceLock<Weak<dyn RecordSchemas>>,
+    site_state: OnceLock<Weak<dyn SiteState>>,
+}
+
+impl Hooks {
+    pub(crate) fn new(registry: &Arc<Registry>) -> Arc<Hooks> {
+        Arc::new(Hooks {
+            registry: registry.clone(),
+            hooks: RwLock::default(),
+            record_schemas: OnceLock::default(),
+            site_state: OnceLock::default(),
+        })
+    }
+
+    /// Has [`Hooks::site_state`] return `state`. Only the first call counts.
+    pub fn set_site_state(&self, state: Weak<dyn SiteState>) {
+        self.site_state.get_or_init(|| state);
+    }
+
+    /// The protocol that keeps state for topics, if this process has it.
+    #[must_use]
+    pub fn site_state(&self) -> Option<Arc<dyn SiteState>> {
+        self.site_state.get()?.upgrade()
+    }
+
     /// Calls `hooks` from now on, for as long as they exist. Blocks. Metadata remembers their name: a process without this
     /// protocol then leaves its part of a deletion to the next one that has it.
     pub fn register(&self, hooks: Weak<dyn TopicHooks>) {
         let Some(name) = hooks.upgrade().map(|hooks| hooks.name()) else { return };
         self.hooks.write().push(hooks);
-        let meta = &self.environment().meta;
+        let meta = &self.registry.environment().meta;
         let key = registrations().text(name);
         let stored = meta.get(&key).and_then(|known| match known {
             Some(_) => Ok(()),
@@ -139,23 +171,62 @@ impl Catalog {
     /// # Errors
     /// [`CatalogError::Unsaved`]: remove nothing.
     pub fn prepare_removal(&self, topic: &Topic, stream: &Stream) -> Result<(), CatalogError> {
-        let saved = self.hooks().iter().try_for_each(|hooks| hooks.removing(topic, stream));
+        let saved = self.all().iter().try_for_each(|hooks| hooks.removing(topic, stream));
         saved
             .map_err(|why| CatalogError::Unsaved { name: topic.name.clone(), why: why.to_string() })
     }
 
-    pub(crate) fn hooks(&self) -> Vec<Arc<dyn TopicHooks>> {
+    pub(crate) fn all(&self) -> Vec<Arc<dyn TopicHooks>> {
         self.hooks.read().iter().filter_map(Weak::upgrade).collect()
     }
 
     /// The protocols that may keep something for a topic: those of this process, and all that have ever registered.
     pub(crate) fn protocols(&self) -> Result<BTreeSet<String>, MetaError> {
         let range = KeyRange::under(registrations());
-        let page = self.environment().meta.range(&range, PAGE_ITEMS_MAX)?;
+        let page = self.registry.environment().meta.range(&range, PAGE_ITEMS_MAX)?;
         let stored = page.items.iter().filter_map(|item| match item.key.components().pop() {
             Some(Component::Text(name)) => Some(name),
             _ => None,
         });
-        Ok(set_of(stored.chain(self.hooks().iter().map(|hooks| hooks.name().to_owned()))))
+        Ok(set_of(stored.chain(self.all().iter().map(|hooks| hooks.name().to_owned()))))
     }
+
+    /// Uses `schemas` for as long as they exist. Only the first call counts.
+    pub fn set_record_schemas(&self, schemas: Weak<dyn RecordSchemas>) {
+        self.record_schemas.get_or_init(|| schemas);
+    }
+
+    /// What [`Hooks::set_record_schemas`] was given.
+    ///
+    /// # Errors
+    /// This process has none, or stops.
+    pub fn record_schemas(&self) -> Result<Arc<dyn RecordSchemas>, String> {
+        let schemas = self.record_schemas.get().and_then(Weak::upgrade);
+        schemas.ok_or_else(|| "this node serves no schemas".to_owned())
+    }
+
+    /// Checks a new entry of a topic that [validates](Topic::validates). Blocks.
+    ///
+    /// # Errors
+    /// It must not be stored.
+    pub fn validate(&self, topic: &Topic, entry: &Entry) -> Result<(), ValidationError> {
+        self.record_schemas().map_err(ValidationError::Unavailable)?.validate(topic, entry)
+    }
+}
+
+/// The consumers of a subscription or a share group in one partition.
+pub trait Consumers {
+    /// The partition.
+    fn stream(&self) -> &Stream;
+
+    /// How much they have got and not acknowledged, or only in an open transaction.
+    fn unfinished_count(&self) -> usize;
+
+    /// Whether they have acknowledged something in a transaction that is still open. That finishes nothing for a while.
+    fn are_in_transaction(&self) -> bool {
+        false
+    }
+
+    /// Whether they get no more records.
+    fn hold_back(&self, is_held_back: bool);
 }

@@ -13,7 +13,7 @@ use thetis_meta::{
 use thetis_stream::Stream;
 use thetis_types::Offset;
 
-use crate::{Catalog, HookError, Topic, start_of_last};
+use crate::{HookError, Registry, Topic, start_of_last};
 
 const HOLDS: RecordKind = RecordKind { kind: 0x0c10, schema: 1 };
 
@@ -83,20 +83,25 @@ impl Topic {
     }
 }
 
-impl Catalog {
+/// Which records the links of other sites still need.
+pub struct LinkHolds {
+    registry: Arc<Registry>,
+}
+
+impl LinkHolds {
+    pub(crate) fn new(registry: &Arc<Registry>) -> Arc<LinkHolds> {
+        Arc::new(LinkHolds { registry: registry.clone() })
+    }
+
     /// Notes for each topic the first offsets that the link `holder` lacks, by partition. Without offsets, its hold ends. Blocks.
     ///
     /// # Errors
     /// Some were not noted: a limit was reached, another link came first, or metadata failed.
-    pub fn hold_for_link(
-        &self,
-        holder: &str,
-        topics: Vec<(Arc<Topic>, Vec<u64>)>,
-    ) -> Result<(), HookError> {
+    pub fn set(&self, holder: &str, topics: Vec<(Arc<Topic>, Vec<u64>)>) -> Result<(), HookError> {
         if holder.len() > HOLDER_BYTES_MAX {
             return Err(format!("the link's name has more than {HOLDER_BYTES_MAX} bytes").into());
         }
-        let (meta, at_ms) = (&self.environment().meta, self.stamp_ms());
+        let (meta, at_ms) = (&self.registry.environment().meta, self.registry.stamp_ms());
         let (mut writes, mut outcome) = (Vec::new(), Ok(()));
         let keys = Vec::from_iter(topics.iter().map(|(topic, _)| key(topic)));
         for ((topic, mut offsets), stored) in topics.into_iter().zip(meta.get_all(&keys)?) {
@@ -126,8 +131,8 @@ impl Catalog {
     ///
     /// # Errors
     /// Metadata or the stream cannot be read.
-    pub fn held_for_links(&self, topic: &Topic, stream: &Stream) -> Result<Offset, HookError> {
-        let holds = self.environment().meta.get(&key(topic))?.as_ref().map(Holds::decode);
+    pub fn held_from(&self, topic: &Topic, stream: &Stream) -> Result<Offset, HookError> {
+        let holds = self.registry.environment().meta.get(&key(topic))?.as_ref().map(Holds::decode);
         Ok(match holds.as_ref().and_then(|it| it.first(topic, stream)) {
             Some((first, _)) => first.max(start_of_last(stream, topic.link_hold_bytes())?),
             None => stream.committed_end(),
@@ -135,18 +140,18 @@ impl Catalog {
     }
 
     /// By the [`key`] of their topics.
-    pub(crate) fn link_holds(&self) -> Result<BTreeMap<Key, Holds>, MetaError> {
+    pub(crate) fn read_all(&self) -> Result<BTreeMap<Key, Holds>, MetaError> {
         let mut all = BTreeMap::new();
-        for page in pages(&*self.environment().meta, KeyRange::under(all_key())) {
+        for page in pages(&*self.registry.environment().meta, KeyRange::under(all_key())) {
             all.extend(page?.into_iter().map(|it| (it.key, Holds::decode(&it.stored))));
         }
         Ok(all)
     }
 
     /// Ends the holds whose links have been silent for too long. Those of deleted topics end so too.
-    pub(crate) fn expire_link_holds(&self) -> Result<(), MetaError> {
-        let meta = &*self.environment().meta;
-        let Some(now_ms) = self.stores().iter().map(|it| it.believed_ms()).min() else {
+    pub(crate) fn expire(&self) -> Result<(), MetaError> {
+        let meta = &*self.registry.environment().meta;
+        let Some(now_ms) = self.registry.stores().iter().map(|it| it.believed_ms()).min() else {
             return Ok(());
         };
         let mut writes = Vec::new();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use thetis_stream::{Store, Stream};
 use thetis_types::StreamId;
 
-use crate::{Catalog, Node, Partition, Place, Shard, View};
+use crate::{Node, Partition, Place, Registry, Shard, View};
 
 /// Where a partition is served.
 #[derive(Clone)]
@@ -18,7 +18,7 @@ pub enum Location {
     Unavailable,
 }
 
-impl Catalog {
+impl Registry {
     /// Where `partition` is served.
     #[must_use]
     pub fn locate(&self, partition: &Partition) -> Location {

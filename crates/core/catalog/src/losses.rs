@@ -3,7 +3,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,7 @@ use thetis_stream::{Medium, Stream};
 use thetis_types::sync::Mutex;
 use thetis_types::{ColdSort, Offset, map_of};
 
-use crate::{Catalog, Topic, TopicId};
+use crate::{Registry, Topic, TopicId};
 
 const LOSSES: RecordKind = RecordKind { kind: 0x0207, schema: 1 };
 
@@ -95,21 +95,6 @@ struct Stored {
     losses: Vec<Loss>,
 }
 
-/// What a node keeps in memory about losses.
-#[derive(Default)]
-pub(crate) struct Losses {
-    search: OnceLock<Search>,
-    /// Held while records are rewritten.
-    writing: Mutex<()>,
-    /// Since the start, by kind of reader.
-    counts: Mutex<BTreeMap<String, u64>>,
-    /// When each reader was last logged, by topic, kind and name.
-    logged_ms: Mutex<BTreeMap<(String, String, String), i64>>,
-    /// For each medium's retention.
-    unknown_since: [Mutex<Option<Duration>>; Medium::ALL.len()],
-    swept_at: Mutex<Option<Duration>>,
-}
-
 fn all_key() -> Key {
     Key::of("losses")
 }
@@ -144,13 +129,40 @@ impl Stored {
     }
 }
 
-impl Catalog {
+/// Finds, counts and stores the records that were deleted before a reader had them.
+pub struct Losses {
+    registry: Arc<Registry>,
+    search: OnceLock<Search>,
+    /// Held while records are rewritten.
+    writing: Mutex<()>,
+    /// Since the start, by kind of reader.
+    counts: Mutex<BTreeMap<String, u64>>,
+    /// When each reader was last logged, by topic, kind and name.
+    logged_ms: Mutex<BTreeMap<(String, String, String), i64>>,
+    /// For each medium's retention.
+    unknown_since: [Mutex<Option<Duration>>; Medium::ALL.len()],
+    swept_at: Mutex<Option<Duration>>,
+}
+
+impl Losses {
+    pub(crate) fn new(registry: &Arc<Registry>) -> Arc<Losses> {
+        Arc::new(Losses {
+            registry: registry.clone(),
+            search: OnceLock::default(),
+            writing: Mutex::default(),
+            counts: Mutex::default(),
+            logged_ms: Mutex::default(),
+            unknown_since: Default::default(),
+            swept_at: Mutex::default(),
+        })
+    }
+
     /// Has retention call `search` before it deletes records. That may block. Only the first call counts.
     pub fn search_readers_with(
         &self,
         search: impl Fn(&[Cut<'_>]) -> Unread + Send + Sync + 'static,
     ) {
-        self.losses.search.get_or_init(|| Box::new(search));
+        self.search.get_or_init(|| Box::new(search));
     }
 
     /// What readers would lose by these cuts; none if the cuts have to wait.
@@ -160,9 +172,9 @@ impl Catalog {
         medium: Medium,
     ) -> Option<Vec<(Cut<'a>, Loss)>> {
         let Unread { losses, missing } =
-            self.losses.search.get().map(|search| search(cuts)).unwrap_or_default();
-        let now = self.environment().clock.monotonic();
-        let mut since = self.losses.unknown_since[medium as usize].lock();
+            self.search.get().map(|search| search(cuts)).unwrap_or_default();
+        let now = self.registry.environment().clock.monotonic();
+        let mut since = self.unknown_since[medium as usize].lock();
         *since = missing.as_ref().map(|_| since.unwrap_or(now));
         if since.is_some_and(|since| now < since + UNKNOWN_WAIT_MAX) {
             return None;
@@ -177,22 +189,22 @@ impl Catalog {
     }
 
     /// Counts, logs and stores losses. Blocks.
-    pub fn note_losses(&self, losses: &[(Cut<'_>, Loss)]) {
+    pub fn note(&self, losses: &[(Cut<'_>, Loss)]) {
         if losses.is_empty() {
             return;
         }
         for (_, loss) in losses {
-            *self.losses.counts.lock().entry(loss.kind.clone()).or_default() += loss.records;
+            *self.counts.lock().entry(loss.kind.clone()).or_default() += loss.records;
         }
-        self.log_losses(losses);
-        if let Err(error) = self.store_losses(losses) {
+        self.log(losses);
+        if let Err(error) = self.store(losses) {
             tracing::warn!(%error, "the descriptions of readers lack some records that they have lost");
         }
     }
 
-    fn log_losses(&self, losses: &[(Cut<'_>, Loss)]) {
-        let now_ms = self.environment().clock.wall_ms();
-        let mut logged = self.losses.logged_ms.lock();
+    fn log(&self, losses: &[(Cut<'_>, Loss)]) {
+        let now_ms = self.registry.environment().clock.wall_ms();
+        let mut logged = self.logged_ms.lock();
         logged.retain(|_, ms| now_ms - *ms < LOG_INTERVAL_MS);
         let mut sums = BTreeMap::new();
         for (cut, loss) in losses {
@@ -213,7 +225,7 @@ impl Catalog {
         logged.extend(sums.into_iter().map(|(reader, _)| (reader, now_ms)));
     }
 
-    fn store_losses(&self, losses: &[(Cut<'_>, Loss)]) -> Result<(), MetaError> {
+    fn store(&self, losses: &[(Cut<'_>, Loss)]) -> Result<(), MetaError> {
         let mut by_key: BTreeMap<Key, (TopicId, Vec<&Loss>)> = BTreeMap::new();
         for same in losses.chunk_by(|(a, _), (b, _)| a.stream.id() == b.stream.id()) {
             let cut = same[0].0;
@@ -221,8 +233,9 @@ impl Catalog {
             let (_, all) = by_key.entry(key).or_insert((cut.topic.id, Vec::new()));
             all.extend(same.iter().map(|(_, loss)| loss));
         }
-        let (meta, keys) = (&*self.environment().meta, Vec::from_iter(by_key.keys().cloned()));
-        let _writing = self.losses.writing.lock();
+        let (meta, keys) =
+            (&*self.registry.environment().meta, Vec::from_iter(by_key.keys().cloned()));
+        let _writing = self.writing.lock();
         for keys in keys.chunks(PAGE_ITEMS_MAX) {
             let writes = keys.iter().zip(meta.get_all(keys)?).map(|(key, before)| {
                 let (topic, new) = &by_key[key];
@@ -240,14 +253,14 @@ impl Catalog {
     /// The records that readers have lost on this node since its start, by their kinds.
     #[must_use]
     pub fn lost_records(&self) -> BTreeMap<String, u64> {
-        self.losses.counts.lock().clone()
+        self.counts.lock().clone()
     }
 
     /// The losses of the last week in all partitions of the cluster, or of one topic, each with its topic's name. Blocks.
     ///
     /// # Errors
     /// Metadata failed.
-    pub fn recent_losses(&self, topic: Option<&str>) -> Result<Vec<(String, Loss)>, MetaError> {
+    pub fn recent(&self, topic: Option<&str>) -> Result<Vec<(String, Loss)>, MetaError> {
         let mut all = Vec::new();
         self.each_loss_record(topic.map_or(all_key(), |it| all_key().text(it)), |_, recent| {
             all.extend(recent);
@@ -256,9 +269,9 @@ impl Catalog {
     }
 
     /// Deletes the records of deleted topics, and those without a recent loss, if that is due. Blocks.
-    pub(crate) fn forget_old_losses(&self) {
-        let now = self.environment().clock.monotonic();
-        let mut swept_at = self.losses.swept_at.lock();
+    pub(crate) fn forget_old(&self) {
+        let now = self.registry.environment().clock.monotonic();
+        let mut swept_at = self.swept_at.lock();
         if now < *swept_at.get_or_insert(now) + SWEEP_INTERVAL {
             return;
         }
@@ -268,7 +281,9 @@ impl Catalog {
             let unchanged = Condition::Version(item.stored.version);
             writes.extend(recent.is_empty().then(|| Write::delete(item.key).only_if(unchanged)));
         });
-        if let Err(error) = found.and_then(|()| write_all(&*self.environment().meta, writes)) {
+        if let Err(error) =
+            found.and_then(|()| write_all(&*self.registry.environment().meta, writes))
+        {
             tracing::debug!(%error, "old losses of readers stay for now");
         }
     }
@@ -279,17 +294,17 @@ impl Catalog {
         under: Key,
         mut show: impl FnMut(Item, Vec<(String, Loss)>),
     ) -> Result<(), MetaError> {
-        let now_ms = self.environment().clock.wall_ms();
+        let now_ms = self.registry.environment().clock.wall_ms();
         let recent = |item: &Item| {
             let Component::Text(name) = item.key.components().into_iter().nth(1)? else {
                 return None;
             };
             let stored = Stored::decode(&item.stored)?;
-            self.get(&name).filter(|it| it.id == stored.topic)?;
+            self.registry.get(&name).filter(|it| it.id == stored.topic)?;
             let recent = stored.losses.into_iter().filter(|it| now_ms - it.last_ms < KEPT_MS);
             Some(Vec::from_iter(recent.map(|it| (name.clone(), it))))
         };
-        for page in pages(&*self.environment().meta, KeyRange::under(under)) {
+        for page in pages(&*self.registry.environment().meta, KeyRange::under(under)) {
             for item in page? {
                 let recent = recent(&item).unwrap_or_default();
                 show(item, recent);

@@ -61,7 +61,7 @@ impl Catalog {
             start(Job::every("uploads", CHECK_EVERY), Catalog::check_uploads)?;
             start(Job::every("backups", CHECK_EVERY), Catalog::check_backups)?;
         }
-        start(job("profiles"), Catalog::retry_profiles)?;
+        start(job("profiles"), |it| it.retry_profiles())?;
         start(Job::every("rereads", REREAD_EVERY), |it| {
             it.stores().iter().for_each(|it| it.reread())
         })?;
@@ -91,7 +91,7 @@ impl Catalog {
                 catalog
                     .follow_kept()
                     .unwrap_or_else(|error| jobs::delayed("deleted topics", error));
-                if catalog.purge_for_space(&mut watch) {
+                if catalog.undo.purge_for_space(&mut watch) {
                     woken.iter().for_each(Waker::wake);
                 }
             })?;
@@ -119,7 +119,7 @@ impl Catalog {
             let retain = move || {
                 let applies = |topic: &Topic| how.applies_defaults || topic.sets_retention();
                 // Only now, or reclaiming would copy records that are about to expire.
-                if catalog.retain_in(Some(medium), applies) > 0 || medium == Medium::Disk {
+                if catalog.trimmer.retain_in(Some(medium), applies) > 0 || medium == Medium::Disk {
                     reclaiming.wake();
                 }
             };
@@ -182,12 +182,41 @@ impl Catalog {
                 store.damage_faults(repaired),
             ]
         };
-        self.stores().iter().flat_map(of).flatten().chain(self.following_fault()).collect()
+        self.stores().iter().flat_map(of).flatten().chain(self.moves.following_fault()).collect()
     }
 
     fn describe(&self, stream: StreamId) -> String {
         let found = self.topics.read().iter().find_map(|topic| topic.describe(stream));
         found.unwrap_or_else(|| stream.to_string())
+    }
+
+    /// Deletes what deleted topics have left, and trims every stream that is past its topic's limits; returns
+    /// how many were. Failures are [reported](jobs::failed) and left for the next call.
+    pub fn retain(&self) -> usize {
+        self.retain_where(|_| true)
+    }
+
+    /// [`Catalog::retain`] for the topics that set limits of their own; those that take the
+    /// defaults keep everything.
+    pub fn retain_chosen(&self) -> usize {
+        self.retain_where(Topic::sets_retention)
+    }
+
+    fn retain_where(&self, applies: impl Fn(&Topic) -> bool) -> usize {
+        self.clean_up();
+        self.stores().iter().for_each(|store| _ = store.keep_calendar());
+        self.trimmer.retain_in(None, applies)
+    }
+
+    /// Deletes what deleted topics have left, and old records of losses. Returns whether there were deleted streams.
+    pub(crate) fn clean_up(&self) -> bool {
+        self.undo.purge_expired();
+        self.deletions.finish();
+        let changed = self.stores().iter().filter(|store| store.delete_abandoned()).count();
+        self.remove_tombstones();
+        self.losses.forget_old();
+        self.link_holds.expire().unwrap_or_else(|error| jobs::delayed("the holds of links", error));
+        changed > 0
     }
 }
 

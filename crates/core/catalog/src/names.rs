@@ -6,15 +6,13 @@
 //! Both exist if an earlier release created them, or two nodes at the same moment. Then the name means the topic.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 
 use thetis_meta::{Component, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX};
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 
-use crate::record::{record_at, topic_key};
 use crate::topic::is_internal;
-use crate::{Catalog, CatalogError, Topic, TopicSpec, segments};
+use crate::{CatalogError, Topic, TopicSpec, segments};
 
 /// What stands between the name of a topic and the index of a partition.
 const SEPARATOR: &str = "-partition-";
@@ -52,18 +50,18 @@ pub struct Named {
 }
 
 impl Topic {
-    fn has_named_partition(&self, index: u32) -> bool {
+    pub(crate) fn has_named_partition(&self, index: u32) -> bool {
         index < self.partition_count() && self.segments().is_none() && !is_internal(&self.name)
     }
 }
 
 /// How many partitions of a new topic have names.
-fn named_partitions(spec: &TopicSpec) -> u32 {
+pub(crate) fn named_partitions(spec: &TopicSpec) -> u32 {
     let is_unnamed = is_internal(&spec.name) || !segments::first_of(spec).is_empty();
     if is_unnamed { 0 } else { spec.partitions }
 }
 
-fn clash(topic: &str, index: u32) -> CatalogError {
+pub(crate) fn clash(topic: &str, index: u32) -> CatalogError {
     CatalogError::NameClash { topic: topic.to_owned(), index }
 }
 
@@ -111,70 +109,6 @@ fn index_in(name: &str, topic: &str) -> Option<u32> {
     split_partition_name(name).filter(|(of, _)| *of == topic).map(|(_, index)| index)
 }
 
-impl Catalog {
-    /// The topic or partition of this name, also if another node has created it a moment ago. Blocks unless the name is that
-    /// of a topic which is known here.
-    ///
-    /// # Errors
-    /// Metadata failed or cannot be understood.
-    pub fn resolve(&self, name: &str) -> Result<Option<Named>, CatalogError> {
-        // A node of a cluster knows all topics, and only 0.2.0 creates one that hides a partition. So a partition
-        // that is known here costs no read of metadata.
-        let knows_all = self.is_clustered() && !self.may_have_released_leaders();
-        let is_known_partition = split_partition_name(name).is_some_and(|(topic, index)| {
-            knows_all && self.get(topic).is_some_and(|it| it.has_named_partition(index))
-        });
-        let topic = if is_known_partition { self.get(name) } else { self.find(name)? };
-        match topic {
-            Some(topic) => Ok(Some(Named { topic, partition: None })),
-            None => self.find_partition(name),
-        }
-    }
-
-    /// The partition of this name, even if a topic hides it. May block if the name has the form of a partition's.
-    ///
-    /// # Errors
-    /// Metadata failed or cannot be understood.
-    pub fn find_partition(&self, name: &str) -> Result<Option<Named>, CatalogError> {
-        let Some((topic, index)) = split_partition_name(name) else { return Ok(None) };
-        let has_it = |topic: &Arc<Topic>| topic.has_named_partition(index);
-        let found = match self.get(topic).filter(has_it) {
-            None => self.look(topic)?.filter(has_it),
-            known => known,
-        };
-        Ok(found.map(|topic| Named { topic, partition: Some(index) }))
-    }
-
-    /// Refuses a new topic that has the name of a partition, or whose partitions have the name of a topic. It asks metadata:
-    /// not all topics may be known here.
-    pub(crate) fn check_no_clash(&self, spec: &TopicSpec) -> Result<(), CatalogError> {
-        if let Some((topic, index)) = split_partition_name(&spec.name) {
-            let key = topic_key(topic);
-            if let Some(stored) = self.environment().meta.get(&key)? {
-                let record = record_at(&key, &stored)?;
-                let has_names = record.segments.is_empty() && !is_internal(topic);
-                if has_names && (index as usize) < record.partitions.len() {
-                    return Err(clash(topic, index));
-                }
-            }
-        }
-        self.check_partition_names(&spec.name, &(0..named_partitions(spec)))
-    }
-
-    /// Refuses new partitions of `topic` if another topic has the name of one.
-    pub(crate) fn check_partition_names(
-        &self,
-        topic: &str,
-        indexes: &Range<u32>,
-    ) -> Result<(), CatalogError> {
-        let taken = indexes_with_keys(&*self.environment().meta, Key::of("topic"), topic)?;
-        match taken.into_iter().find(|index| indexes.contains(index)) {
-            Some(index) => Err(clash(topic, index)),
-            None => Ok(()),
-        }
-    }
-}
-
 /// The indexes of those partitions of `topic` for whose names there is a key right below `under`.
 ///
 /// # Errors
@@ -204,3 +138,6 @@ pub fn indexes_with_keys(
     }
     Ok(indexes)
 }
+
+/// The characters that count as the same.
+pub(crate) const ALIKE: [char; 2] = ['.', '_'];

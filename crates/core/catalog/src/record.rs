@@ -9,14 +9,14 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Key, MetaError, MetaStore, Versioned, Write, write_all};
-use thetis_stream::StreamSpec;
+use thetis_stream::{StreamSpec, hash};
 use thetis_types::StreamId;
 use thetis_types::clock::Entropy;
 use uuid::{Builder, Uuid};
 
 use crate::config::{Configs, Defaults};
 use crate::error::CatalogError;
-use crate::stream_spec;
+use crate::streams::stream_spec;
 
 /// The envelope of topic records.
 const TOPIC: RecordKind = RecordKind { kind: 0x0201, schema: 1 };
@@ -185,6 +185,10 @@ pub(crate) fn record_at(key: &Key, stored: &Versioned) -> Result<TopicRecord, Ca
         return Err(CatalogError::Record { detail });
     }
     Ok(record)
+}
+
+pub(crate) fn hash_of(id: Option<TopicId>) -> u64 {
+    id.map_or(0, |it| hash(it.0.as_bytes()))
 }
 
 #[cfg(test)]

@@ -4,48 +4,21 @@
 //! stores hold back the deletions.
 
 pub(crate) mod checksums;
+pub(crate) mod findings;
 pub(crate) mod generations;
 pub(crate) mod lost;
 pub(crate) mod names;
 mod observed;
 pub(crate) mod trims;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-
-use thetis_meta::{Key, MetaError, MetaStore, Write, delete_under, write_all};
+use thetis_meta::{Key, MetaError, Write, delete_under, write_all};
 use thetis_stream::{RestoreHold, Store};
-use thetis_types::sync::quiet::Mutex;
 use thetis_types::{Fault, FaultCode, ShardId};
 
 use crate::{Catalog, CatalogError, Topic, TopicId, shard_key};
 
 /// Topics of one kind that a fault names.
 const NAMED_MAX: usize = 10;
-
-/// What a catalog keeps in memory for this module.
-#[derive(Default)]
-pub(crate) struct Restores {
-    /// For each shard, what its restored metadata lacked when it opened, in words.
-    findings: Mutex<BTreeMap<ShardId, Vec<String>>>,
-    /// For each shard, the topics that take no records because of a restore. A confirmation does not change that.
-    stranded: Mutex<BTreeMap<ShardId, Vec<TopicId>>>,
-    /// The topics that had partitions in unknown shards when a shard last opened here.
-    unplaced: Mutex<Vec<TopicId>>,
-    /// Counts the trims that were undone here. No record that `generations` watches shows them.
-    pub(crate) undone_trims: AtomicU64,
-    observer: observed::Observer,
-}
-
-impl Restores {
-    /// Replaces `meta` by a store whose changes can be observed.
-    pub(crate) fn over(meta: &mut Arc<dyn MetaStore>) -> Restores {
-        let restores = Restores::default();
-        *meta = Arc::new(observed::ObservedStore::new(meta.clone(), restores.observer.clone()));
-        restores
-    }
-}
 
 /// The records that a confirmation deletes, beside the holds.
 fn prefix() -> Key {
@@ -74,7 +47,7 @@ pub(crate) fn examine(catalog: &Catalog, store: &Store) -> Result<(), CatalogErr
         return Ok(());
     }
     differences.protect(catalog, store)?;
-    trims::renew_grace_periods(catalog, store)?;
+    trims::renew_grace_periods(catalog, &catalog.grace_periods, store)?;
     let mut found = Vec::from_iter(lost::note(&*catalog.environment().meta, store)?);
     found.extend(findings(catalog, store, &differences));
     catalog.restores.findings.lock().insert(store.limits().shard, found);

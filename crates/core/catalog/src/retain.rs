@@ -4,6 +4,7 @@
 mod copies;
 mod limits;
 mod outlook;
+mod segments;
 mod slack;
 
 use std::cell::OnceCell;
@@ -11,8 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use thetis_meta::{BATCH_WRITES_MAX, Key, KeyRange, MetaError};
-use thetis_stream::Read;
-use thetis_stream::{Medium, Stream};
+use thetis_stream::{Medium, Read, Stream};
+use thetis_types::sync::Mutex;
 use thetis_types::{Offset, jobs};
 
 pub use self::copies::Passed;
@@ -21,24 +22,46 @@ use self::limits::{Limits, beyond_hold, cut_of};
 pub use self::outlook::{Held, HeldRecords, Holder, Outlook, Threat};
 use crate::link_holds::{self, Holds};
 use crate::{
-    Catalog, CatalogError, Cut, Format, HookError, Retention, RetentionPolicies, RetentionPolicy,
-    Topic, TopicHooks, invariants,
+    CatalogError, Cut, Format, GracePeriods, HookError, Hooks, LinkHolds, Losses, Registry,
+    Retention, RetentionPolicies, RetentionPolicy, TableProgress, Topic, TopicHooks, invariants,
 };
 
-impl Catalog {
-    /// Deletes what deleted topics have left, and trims every stream that is past its topic's limits; returns
-    /// how many were. Failures are [reported](jobs::failed) and left for the next call.
-    pub fn retain(&self) -> usize {
-        self.retain_where(|_| true)
+/// With fewer reserves free, a disk is short of space. Producers are refused with less than one.
+pub(crate) const SHORT_RESERVES: u64 = 3;
+
+/// Deletes records: by retention, and on request.
+pub struct Trimmer {
+    registry: Arc<Registry>,
+    hooks: Arc<Hooks>,
+    tables: Arc<TableProgress>,
+    losses: Arc<Losses>,
+    link_holds: Arc<LinkHolds>,
+    grace_periods: Arc<GracePeriods>,
+    /// Held by retention from its last look at the subscriptions until the trim.
+    trimming: [Mutex<()>; Medium::ALL.len()],
+}
+
+impl Trimmer {
+    pub(crate) fn new(
+        registry: &Arc<Registry>,
+        hooks: &Arc<Hooks>,
+        tables: &Arc<TableProgress>,
+        losses: &Arc<Losses>,
+        link_holds: &Arc<LinkHolds>,
+        grace_periods: &Arc<GracePeriods>,
+    ) -> Arc<Trimmer> {
+        Arc::new(Trimmer {
+            registry: registry.clone(),
+            hooks: hooks.clone(),
+            tables: tables.clone(),
+            losses: losses.clone(),
+            link_holds: link_holds.clone(),
+            grace_periods: grace_periods.clone(),
+            trimming: Default::default(),
+        })
     }
 
-    /// [`Catalog::retain`] for the topics that set limits of their own; those that take the
-    /// defaults keep everything.
-    pub fn retain_chosen(&self) -> usize {
-        self.retain_where(Topic::sets_retention)
-    }
-
-    /// Trims the partitions of one topic that this node leads, as [`Catalog::retain`] would; returns how many were.
+    /// Trims the partitions of one topic that this node leads, as [`crate::Catalog::retain`] would; returns how many were.
     ///
     /// # Errors
     /// The retention policies cannot be read.
@@ -50,7 +73,7 @@ impl Catalog {
     /// outlives retention. Returns where the stream begins then. Blocks.
     ///
     /// # Errors
-    /// As [`Catalog::prepare_removal`] and [`Stream::trim`]. After a failure of metadata, call again.
+    /// As [`Hooks::prepare_removal`] and [`Stream::trim`]. After a failure of metadata, call again.
     pub fn delete_records(
         &self,
         topic: &Topic,
@@ -59,11 +82,15 @@ impl Catalog {
     ) -> Result<Offset, CatalogError> {
         topic.check_not_copy("trimmed")?;
         // A node that was paused has not heard of a new protection yet.
-        self.look(&topic.name)?.as_deref().unwrap_or(topic).check_unprotected("trimmed")?;
-        self.prepare_removal(topic, stream)?;
-        let until_ms = self.undo_until(topic, stream);
+        self.registry
+            .look(&topic.name)?
+            .as_deref()
+            .unwrap_or(topic)
+            .check_unprotected("trimmed")?;
+        self.hooks.prepare_removal(topic, stream)?;
+        let until_ms = self.grace_periods.records_until(topic, stream);
         if until_ms.is_some()
-            && let Some(view) = self.compacted_view(stream)?
+            && let Some(view) = self.registry.compacted_view(stream)?
         {
             self.fill_view(topic, stream, &view, before).map_err(|why| CatalogError::Unsaved {
                 name: topic.name.clone(),
@@ -71,9 +98,9 @@ impl Catalog {
             })?;
         }
         let start = stream.trim_until(before, until_ms)?;
-        if let Some(view) = self.compacted_view(stream)? {
+        if let Some(view) = self.registry.compacted_view(stream)? {
             // A copy that has read the deleted records would add them behind the end that is trimmed here.
-            self.hooks().iter().for_each(|hooks| hooks.await_view(stream));
+            self.hooks.all().iter().for_each(|hooks| hooks.await_view(stream));
             view.trim_until(before.min(view.committed_end()), until_ms)?;
         }
         Ok(start)
@@ -100,7 +127,7 @@ impl Catalog {
             );
             return Ok(());
         }
-        let (hooks, mut reached) = (self.hooks(), None);
+        let (hooks, mut reached) = (self.hooks.all(), None);
         let policies = self.policies(&hooks)?;
         // The view takes only whole entries.
         let end = match stream.read(Offset(before.0 - 1), 1)? {
@@ -129,12 +156,12 @@ impl Catalog {
         topic: &Topic,
         streams: &[&Stream],
     ) -> Result<bool, HookError> {
-        let hooks = self.hooks();
+        let hooks = self.hooks.all();
         let retention =
             self.policies(&hooks)?.rule(topic).map_or(Retention::FOREVER, |it| it.retention);
         for stream in streams {
             // Retention leaves a compacted view alone.
-            if self.compacted_view(stream)?.is_some_and(|it| !it.hidden().is_empty()) {
+            if self.registry.compacted_view(stream)?.is_some_and(|it| !it.hidden().is_empty()) {
                 return Ok(false);
             }
             if stream.hidden().is_empty() {
@@ -148,34 +175,10 @@ impl Catalog {
         Ok(true)
     }
 
-    /// [`Stream::stamp_ms`] for a record whose partition is not chosen yet, or is on another node.
-    #[must_use]
-    pub fn stamp_ms(&self) -> i64 {
-        let latest = self.stores().iter().map(|store| store.stamp_ms()).max();
-        latest.unwrap_or_else(|| self.environment().clock.wall_ms())
-    }
-
     /// Waits for the trims that are under way. Call it after a subscription was created or set back, and before its client is
     /// told: later trims see the subscription, and the running ones may not have.
     pub fn await_trims(&self) {
         self.trimming.iter().for_each(|of_medium| drop(of_medium.lock()));
-    }
-
-    fn retain_where(&self, applies: impl Fn(&Topic) -> bool) -> usize {
-        self.clean_up();
-        self.stores().iter().for_each(|store| _ = store.keep_calendar());
-        self.retain_in(None, applies)
-    }
-
-    /// Deletes what deleted topics have left, and old records of losses. Returns whether there were deleted streams.
-    pub(crate) fn clean_up(&self) -> bool {
-        self.purge_expired();
-        self.finish_deletions();
-        let changed = self.stores().iter().filter(|store| store.delete_abandoned()).count();
-        self.remove_tombstones();
-        self.forget_old_losses();
-        self.expire_link_holds().unwrap_or_else(|error| jobs::delayed("the holds of links", error));
-        changed > 0
     }
 
     /// Trims the streams that depend on `medium` and whose slack is used up, or else all. Returns how many.
@@ -184,7 +187,7 @@ impl Catalog {
         medium: Option<Medium>,
         applies: impl Fn(&Topic) -> bool,
     ) -> usize {
-        let mut topics = self.list();
+        let mut topics = self.registry.list();
         topics.retain(|topic| applies(topic));
         let trimmed = self.trim_all(&topics, medium).unwrap_or_else(|error| {
             jobs::failed("retention policies", error);
@@ -204,7 +207,7 @@ impl Catalog {
     /// Whether metadata has any of Pulsar's policies (docs/formats/pulsar.md).
     fn has_policies(&self) -> Result<bool, MetaError> {
         let all = KeyRange::under(Key::of("pulsar").word("policies"));
-        Ok(!self.environment().meta.range(&all, 1)?.items.is_empty())
+        Ok(!self.registry.environment().meta.range(&all, 1)?.items.is_empty())
     }
 
     pub(crate) fn policies<'a>(
@@ -214,7 +217,7 @@ impl Catalog {
         let known = hooks.iter().find_map(|it| it.retention().transpose()).transpose()?;
         let are_unread = known.is_none() && self.has_policies()?;
         let mut has_unread_subscriptions = false;
-        for store in self.stores().iter().filter(|_| known.is_none()) {
+        for store in self.registry.stores().iter().filter(|_| known.is_none()) {
             has_unread_subscriptions |= store.has_own("cursors")?;
         }
         Ok(Policies { known, are_unread, has_unread_subscriptions, link_holds: OnceCell::new() })
@@ -227,7 +230,7 @@ impl Catalog {
             return Ok(0);
         }
         // SUBTLE: read after the topics. A protocol protects the backlog before it shortens the settings.
-        let hooks = self.hooks();
+        let hooks = self.hooks.all();
         let policies = self.policies(&hooks)?;
         let plans: Vec<Plan<'_>> = topics
             .iter()
@@ -240,7 +243,7 @@ impl Catalog {
         // A command covers all media, and so may wait for the most remote one.
         let medium = medium.unwrap_or(Medium::Bucket);
         // Before the trim: afterwards a reader soon goes on at the new start, and nothing shows what it has missed.
-        let Some(mut unread) = self.find_unread(&cuts, medium) else {
+        let Some(mut unread) = self.losses.find_unread(&cuts, medium) else {
             jobs::delayed("readers", "the positions of some are unknown");
             return Ok(0);
         };
@@ -248,15 +251,15 @@ impl Catalog {
         // they still hold afterwards, so no record goes that was within a retention when that was raised.
         let policies = self.policies(&hooks)?;
         let names: Vec<&str> = plans.iter().map(|plan| plan.topic.name.as_str()).collect();
-        if self.is_clustered() {
-            self.refresh_defaults()?;
+        if self.registry.is_clustered() {
+            self.registry.refresh_defaults()?;
         }
-        let are_current = self.refresh_topics(&names).is_ok();
+        let are_current = self.registry.refresh_topics(&names).is_ok();
         let mut due = Vec::new();
         for Plan { topic, rule, trims } in plans {
             let now = match are_current {
-                true => Ok(self.get(&topic.name)),
-                false => self.refresh_topic(&topic.name),
+                true => Ok(self.registry.get(&topic.name)),
+                false => self.registry.refresh_topic(&topic.name),
             };
             match now {
                 Ok(Some(now)) if now.id == topic.id && policies.rule(&now) == Some(rule) => {}
@@ -276,7 +279,7 @@ impl Catalog {
         };
         let count = due.chunks(BATCH_WRITES_MAX).map(trim_batch).sum();
         unread.retain(|(cut, _)| cut.stream.trim_offset() >= cut.before);
-        self.note_losses(&unread);
+        self.losses.note(&unread);
         Ok(count)
     }
 
@@ -294,7 +297,7 @@ impl Catalog {
                     .is_some_and(|end| cut.before <= end)
         };
         let is_bounded = |Trim { cut, bound, .. }: &&Trim<'_>| {
-            invariants::check_trim(&self.shards, cut.stream, cut.before, *bound).is_ok()
+            invariants::check_trim(&self.registry.shards, cut.stream, cut.before, *bound).is_ok()
         };
         let mut due: Vec<Cut<'_>> =
             due.iter().filter(is_bounded).filter(is_free).map(|it| it.cut).collect();
@@ -302,18 +305,37 @@ impl Catalog {
         let streams: Vec<(&Topic, &Stream)> = due.iter().map(|it| (it.topic, it.stream)).collect();
         if hooks.iter().any(|hooks| hooks.removing_all(&streams).is_err()) {
             due.retain(|it| {
-                let saved = self.prepare_removal(it.topic, it.stream);
+                let saved = self.hooks.prepare_removal(it.topic, it.stream);
                 or_report(it.topic, it.stream, saved.map_err(HookError::from)).is_some()
             });
         }
-        let cuts = Vec::from_iter(
-            due.iter().map(|it| (it.stream, it.before, self.undo_until(it.topic, it.stream))),
-        );
+        let cuts = Vec::from_iter(due.iter().map(|it| {
+            (it.stream, it.before, self.grace_periods.records_until(it.topic, it.stream))
+        }));
         let outcomes = due.iter().zip(Stream::trim_all(&cuts));
         outcomes
             .filter_map(|(it, done)| or_report(it.topic, it.stream, done.map_err(HookError::from)))
             .count()
     }
+
+    /// Whether the disks of `stream` are so full that retention and compaction must not wait.
+    #[must_use]
+    pub fn is_short_of_space(&self, stream: &Stream) -> bool {
+        !self.has_room(stream, 0)
+    }
+
+    /// Whether the disks of `stream` can take so many more bytes without being short of space.
+    pub(crate) fn has_room(&self, stream: &Stream, bytes: u64) -> bool {
+        !is_on_disk(stream)
+            || self
+                .registry
+                .store_of(stream.id())
+                .is_none_or(|it| it.lacking_bytes(SHORT_RESERVES, bytes) == 0)
+    }
+}
+
+pub(crate) fn is_on_disk(stream: &Stream) -> bool {
+    matches!(stream.medium(), Medium::Disk | Medium::OtherShard)
 }
 
 fn has_records(stream: &Stream) -> bool {
@@ -408,11 +430,12 @@ impl Policies<'_> {
     /// The first offset of `stream` that the link of another site lacks, and that link.
     fn link_hold(
         &self,
-        catalog: &Catalog,
+        trimmer: &Trimmer,
         topic: &Topic,
         stream: &Stream,
     ) -> Result<Option<(Offset, &str)>, MetaError> {
-        let read = self.link_holds.get().is_none().then(|| catalog.link_holds()).transpose()?;
+        let read =
+            self.link_holds.get().is_none().then(|| trimmer.link_holds.read_all()).transpose()?;
         let all = self.link_holds.get_or_init(|| read.unwrap_or_default());
         Ok(all.get(&link_holds::key(topic)).and_then(|it| it.first(topic, stream)))
     }
@@ -432,18 +455,18 @@ impl Policies<'_> {
     /// None if nothing of the topic is to go.
     fn plan<'t>(
         &self,
-        catalog: &Catalog,
+        trimmer: &Trimmer,
         topic: &'t Topic,
         is_chosen: &dyn Fn(&Stream) -> bool,
         has_slack: bool,
     ) -> Option<Plan<'t>> {
         let rule = self.rule(topic)?;
         jobs::work_on(format_args!("topic {:?}", topic.name));
-        let trim = |stream| or_report(topic, stream, self.trim(catalog, topic, stream, rule))?;
+        let trim = |stream| or_report(topic, stream, self.trim(trimmer, topic, stream, rule))?;
         let waits = |it: &Stream| {
             has_slack
                 && slack::can_wait(topic, it, rule.retention).unwrap_or(false)
-                && !catalog.is_short_of_space(it)
+                && !trimmer.is_short_of_space(it)
         };
         let trims = Vec::from_iter(
             topic
@@ -457,14 +480,14 @@ impl Policies<'_> {
     /// None if nothing of the stream is to go.
     fn trim<'t>(
         &self,
-        catalog: &Catalog,
+        trimmer: &Trimmer,
         topic: &'t Topic,
         stream: &'t Stream,
         rule: Rule,
     ) -> Result<Option<Trim<'t>>, HookError> {
         let limits = Limits::now(rule.retention, stream);
         let mut end = stream.committed_end();
-        let table = catalog.table_offset(topic, stream).zip(rule.table_hold_bytes);
+        let table = trimmer.tables.offset(topic, stream).zip(rule.table_hold_bytes);
         if let Some((needed, hold_bytes)) = table.filter(|(needed, _)| *needed < end) {
             end = needed.max(beyond_hold(stream, limits, hold_bytes, end)?);
         }
@@ -477,7 +500,7 @@ impl Policies<'_> {
             false => cut_of(stream, limits, end.min(self.acknowledged_end(stream)?))?,
         };
         let Some(mut cut) = forced.max(acknowledged) else { return Ok(None) };
-        if let Some((needed, _)) = self.link_hold(catalog, topic, stream)?.filter(|it| it.0 < cut) {
+        if let Some((needed, _)) = self.link_hold(trimmer, topic, stream)?.filter(|it| it.0 < cut) {
             cut = needed.max(beyond_hold(stream, limits, topic.link_hold_bytes(), cut)?);
         }
         let before = self.released(topic, stream, cut)?;

@@ -1,12 +1,10 @@
 //! How the protocols reach the schemas of records, for the topics whose settings ask for them. Knows no schema itself.
 
-use std::sync::{Arc, Weak};
-
 use bytes::Bytes;
 use thetis_types::{Entry, ErrorKind, Offset, StoredEntry, StreamId};
 
+use crate::Topic;
 use crate::config::Validation;
-use crate::{Catalog, Topic};
 
 /// A record that its topic's validation refuses.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -65,34 +63,10 @@ pub trait RecordSchemas: Send + Sync {
 }
 
 impl Topic {
-    /// Whether a writer has to call [`Catalog::validate`].
+    /// Whether a writer has to call [`crate::Hooks::validate`].
     #[must_use]
     #[inline]
     pub fn validates(&self) -> bool {
         self.config().schema_validation != Validation::Off && !self.is_internal()
-    }
-}
-
-impl Catalog {
-    /// Uses `schemas` for as long as they exist. Only the first call counts.
-    pub fn set_record_schemas(&self, schemas: Weak<dyn RecordSchemas>) {
-        self.record_schemas.get_or_init(|| schemas);
-    }
-
-    /// What [`Catalog::set_record_schemas`] was given.
-    ///
-    /// # Errors
-    /// This process has none, or stops.
-    pub fn record_schemas(&self) -> Result<Arc<dyn RecordSchemas>, String> {
-        let schemas = self.record_schemas.get().and_then(Weak::upgrade);
-        schemas.ok_or_else(|| "this node serves no schemas".to_owned())
-    }
-
-    /// Checks a new entry of a topic that [validates](Topic::validates). Blocks.
-    ///
-    /// # Errors
-    /// It must not be stored.
-    pub fn validate(&self, topic: &Topic, entry: &Entry) -> Result<(), ValidationError> {
-        self.record_schemas().map_err(ValidationError::Unavailable)?.validate(topic, entry)
     }
 }

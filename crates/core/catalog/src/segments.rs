@@ -1,5 +1,5 @@
 //! Topics whose records are spread over segments: each is a stream of its own, which begins at the offset where the
-//! one before ends, on the next node. Owns how a topic gets its next segment, and when an old one goes.
+//! one before ends, on the next node. Owns how a topic gets its next segment.
 //!
 //! | step | after a crash behind it |
 //! |---|---|
@@ -9,14 +9,15 @@
 use std::sync::Arc;
 
 use thetis_stream::{Stream, StreamSpec};
-use thetis_types::{Offset, StreamId};
+use thetis_types::Offset;
 
 use crate::config::SEGMENT_RECORDS;
 use crate::error::CatalogError;
 use crate::partition::Partition;
 use crate::record::TopicSegment;
+use crate::streams::stream_spec;
 use crate::topic::Topic;
-use crate::{Catalog, TopicSpec, stream_spec};
+use crate::{Catalog, TopicSpec};
 
 /// Segments of one topic: its record names each of them. Beyond, the open one grows.
 pub const SEGMENTS_MAX: usize = 1_000;
@@ -57,7 +58,7 @@ impl Catalog {
         }
         let end = open.seal()?;
         let _act = self.acts.lock();
-        let Some(topic) = self.look_again(name)?.filter(is_open) else { return Ok(()) };
+        let Some(topic) = self.reread(name)?.filter(is_open) else { return Ok(()) };
         let mut record = topic.record();
         let last = record.segments.last_mut().expect("it has an open one");
         last.end = Some(end.0);
@@ -71,38 +72,6 @@ impl Catalog {
         self.shards
             .store(open.part().shard())
             .inspect(|it| it.engines().note(thetis_stream::Note::Ended(open.part())));
-        Ok(())
-    }
-
-    /// Takes the segments out of `topic` whose records were all trimmed, if this node serves them. The first one stays:
-    /// what is kept beside a topic is kept under its number.
-    pub(crate) fn drop_trimmed(&self, topic: &Topic) -> Result<(), CatalogError> {
-        let Some(segments) = topic.segments() else { return Ok(()) };
-        let is_trimmed = |(segment, stream): (&TopicSegment, &Partition)| {
-            let stream = stream.here()?;
-            let is_whole =
-                segment.end.is_some_and(|end| stream.with_hidden().trim_offset().0 >= end);
-            // A table has to count what it has lost of the segment first.
-            let in_table = self.table_offsets.lock().get(&stream.id()).map(|it| it.0);
-            (is_whole && (!topic.has_table() || in_table >= segment.end)).then_some(stream.id())
-        };
-        let pairs = segments.all().iter().zip(segments.streams()).skip(1);
-        let gone: Vec<StreamId> = pairs.filter_map(is_trimmed).collect();
-        if gone.is_empty() {
-            return Ok(());
-        }
-        let _act = self.acts.lock();
-        let is_same = |now: &Arc<Topic>| now.id == topic.id;
-        let Some(topic) = self.look_again(&topic.name)?.filter(is_same) else { return Ok(()) };
-        for stream in topic.here().filter(|it| gone.contains(&it.id())) {
-            crate::invariants::check_dropped(&self.shards, &topic, stream)?;
-        }
-        let mut record = topic.record();
-        let all = record.partitions.into_iter().zip(record.segments);
-        let left = all.filter(|(id, _)| !gone.contains(&StreamId(*id)));
-        (record.partitions, record.segments) = left.unzip();
-        self.replace(&topic, record, Vec::new())?;
-        self.shards.abandon(&gone);
         Ok(())
     }
 }

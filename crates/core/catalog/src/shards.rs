@@ -6,44 +6,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use thetis_meta::{Key, MetaError, MetaStore, ScopedStore, Write};
+use thetis_meta::{MetaError, ScopedStore, Write};
 use thetis_stream::{NewStream, Store, StreamError, StreamSpec, plan_elsewhere};
-use thetis_types::clock::{Clock, Entropy};
 use thetis_types::sync::RwLock;
-use thetis_types::{Durability, Profile, ShardId, StreamId, planted, thread};
+use thetis_types::{Profile, ShardId, StreamId, planted, thread};
 
-use crate::Places;
 use crate::partition::Partition;
 use crate::view::{Shard, View};
+use crate::{Environment, Places, shard_key};
 
 /// For how long after the node's start new partitions wait until all shards are confirmed.
 const WAIT_FOR_ALL: Duration = Duration::from_secs(10);
 /// The same for the first shard. Clients give up after 30 s.
 const WAIT_FOR_ANY: Duration = Duration::from_secs(20);
 const CONFIRMATION_POLL: Duration = Duration::from_millis(50);
-
-/// What a node has besides its shards.
-#[derive(Clone)]
-pub struct Environment {
-    /// Metadata of the whole cluster.
-    pub meta: Arc<dyn MetaStore>,
-    /// The clock.
-    pub clock: Arc<dyn Clock>,
-    /// The source of randomness.
-    pub entropy: Arc<dyn Entropy>,
-    /// Durability of streams that do not choose their own.
-    pub durability: Durability,
-}
-
-/// The part of metadata that belongs to a shard. The first one has no prefix, since it may be older than all
-/// others.
-#[must_use]
-pub fn shard_key(shard: ShardId) -> Key {
-    match shard {
-        ShardId(0) => Key::root(),
-        ShardId(number) => Key::of("shard").number(number.into()),
-    }
-}
 
 pub(crate) struct Shards {
     pub(crate) environment: Environment,

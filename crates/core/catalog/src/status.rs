@@ -47,7 +47,7 @@ impl Catalog {
     /// Lets `show` ask for what topics inherit. The policies are read once, when they are first needed; if that fails, nothing
     /// is inherited. Blocks.
     pub fn with_inherited<T>(&self, show: impl FnOnce(Inherited<'_>) -> T) -> T {
-        let hooks = self.hooks();
+        let hooks = self.hooks.all();
         let policies = LazyCell::new(|| hooks.iter().find_map(|it| it.retention().ok()?));
         show(&|topic| {
             let Some(policies) = &*policies else { return Vec::new() };
@@ -67,8 +67,8 @@ impl Catalog {
     /// # Errors
     /// A protocol's policies cannot be read.
     pub fn status(&self, topic: &Topic) -> Result<Status, HookError> {
-        let hooks = self.hooks();
-        let mut all = match self.policies(&hooks)?.of(topic) {
+        let hooks = self.hooks.all();
+        let mut all = match self.trimmer.policies(&hooks)?.of(topic) {
             _ if topic.origin().is_some() => {
                 let why = "a copy keeps what its source keeps";
                 vec![applied(RETENTION_MS, -1, why), applied(RETENTION_BYTES, -1, why)]
@@ -82,7 +82,7 @@ impl Catalog {
         all.extend(settings(topic.configs()));
         let partitions = (0..).zip(&topic.partitions).filter(|_| topic.segments().is_none());
         let closed = partitions.filter_map(|(index, it)| {
-            Some((index, self.check_open(topic, it.here()?).err()?.state()))
+            Some((index, self.admission.check_open(topic, it.here()?).err()?.state()))
         });
         Ok(Status { applied: all, closed: map_of(closed), held: HeldRecords::default() })
     }

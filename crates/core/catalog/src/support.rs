@@ -1,27 +1,20 @@
 //! Refuses topic settings that this process or its cluster cannot put into effect.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use thetis_types::sync::RwLock;
 
 use crate::config::{
     ASSUME_MESSAGE, KEYS, LINK, LINK_HOLD_BYTES, PLACEHOLDER, PROTECTED, TABLE, UNDO_MS,
 };
-use crate::{Catalog, CatalogError, ConfigKey, Configs, Level, Topic, is_internal};
+use crate::{CatalogError, ConfigKey, Configs, Level, Registry, Topic, is_internal};
 
 /// Prefixes of the keys that 0.2.0 does not know. It cannot read a topic that sets one.
 const OF_LEVEL_ONE: [&str; 2] = ["thetis.schema.", TABLE];
 
-/// Why settings are refused, by the prefix of their keys.
-pub(crate) struct Refusals(RwLock<BTreeMap<&'static str, String>>);
-
-impl Default for Refusals {
-    fn default() -> Refusals {
-        let why =
-            "this program keeps no tables; use a server that was built with the feature `tables`";
-        Refusals(RwLock::new([(TABLE, why.to_owned())].into()))
-    }
-}
+const NO_TABLES: &str =
+    "this program keeps no tables; use a server that was built with the feature `tables`";
 
 fn is_of_level_one(key: &str) -> bool {
     OF_LEVEL_ONE.iter().any(|prefix| key.starts_with(prefix))
@@ -37,19 +30,33 @@ fn level_of(key: &str, value: &str) -> Level {
     }
 }
 
-impl Catalog {
+/// Which topic settings this process and its cluster can put into effect.
+pub struct SettingSupport {
+    registry: Arc<Registry>,
+    /// Why settings are refused, by the prefix of their keys.
+    refusals: RwLock<BTreeMap<&'static str, String>>,
+}
+
+impl SettingSupport {
+    pub(crate) fn new(registry: &Arc<Registry>) -> Arc<SettingSupport> {
+        Arc::new(SettingSupport {
+            registry: registry.clone(),
+            refusals: RwLock::new([(TABLE, NO_TABLES.to_owned())].into()),
+        })
+    }
+
     /// Refuses new values, except for the default, of the settings whose keys begin with `prefix`. `why` gives the reason and
     /// the remedy; `None` accepts them. At first only those of [`TABLE`] are refused.
-    pub fn refuse_settings(&self, prefix: &'static str, why: Option<String>) {
+    pub fn refuse(&self, prefix: &'static str, why: Option<String>) {
         match why {
-            Some(why) => self.refusals.0.write().insert(prefix, why),
-            None => self.refusals.0.write().remove(prefix),
+            Some(why) => self.refusals.write().insert(prefix, why),
+            None => self.refusals.write().remove(prefix),
         };
     }
 
     /// Drops the defaults that an older node could not read: tools write back all that they have read.
     pub fn drop_unreadable_defaults(&self, configs: &mut BTreeMap<String, String>) {
-        let level = self.view().level;
+        let level = self.registry.view().level;
         configs.retain(|name, value| {
             !(level < level_of(name, value)
                 && ConfigKey::find(name).is_some_and(|key| key.default == value))
@@ -57,7 +64,7 @@ impl Catalog {
     }
 
     /// Checks the settings that the topic of this name is to have. `before` is the topic, if it exists.
-    pub(crate) fn check_support(
+    pub(crate) fn check(
         &self,
         name: &str,
         configs: &Configs,
@@ -81,7 +88,7 @@ impl Catalog {
     }
 
     fn objection(&self, topic: &str, key: &str, value: &str) -> Option<String> {
-        let level = self.view().level;
+        let level = self.registry.view().level;
         if level < level_of(key, value) {
             return Some(format!(
                 "the cluster is at level {}, so it may have nodes that do not know this setting; finish the upgrade first, with `thetis cluster upgrade`",
@@ -93,7 +100,7 @@ impl Catalog {
         } else if key == TABLE && topic.starts_with("non-persistent://") {
             "a non-persistent topic keeps no records for a table; use a persistent one"
         } else {
-            let refusals = self.refusals.0.read();
+            let refusals = self.refusals.read();
             return refusals.iter().find(|it| key.starts_with(it.0)).map(|it| it.1.clone());
         };
         Some(why.to_owned())

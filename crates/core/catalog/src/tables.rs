@@ -2,13 +2,14 @@
 //! the table service has read a table, all records count as missing from it. Also lets a table finish before its topic goes.
 
 use std::collections::BTreeMap;
-use std::sync::Weak;
+use std::sync::{Arc, OnceLock, Weak};
 
 use thetis_stream::Stream;
+use thetis_types::sync::Mutex;
 use thetis_types::{Offset, StreamId};
 
 use crate::config::TableMode;
-use crate::{Catalog, Topic};
+use crate::{Registry, Topic};
 
 /// What has the tables of topics commit their last records, on all nodes.
 pub trait TableFlusher: Send + Sync {
@@ -24,34 +25,56 @@ impl Topic {
     }
 }
 
-impl Catalog {
+/// Which records the tables of topics still need.
+pub struct TableProgress {
+    registry: Arc<Registry>,
+    /// The first offset that each stream's table still needs, where that is known.
+    offsets: Mutex<BTreeMap<StreamId, Offset>>,
+    flusher: OnceLock<Weak<dyn TableFlusher>>,
+}
+
+impl TableProgress {
+    pub(crate) fn new(registry: &Arc<Registry>) -> Arc<TableProgress> {
+        Arc::new(TableProgress {
+            registry: registry.clone(),
+            offsets: Mutex::default(),
+            flusher: OnceLock::default(),
+        })
+    }
+
     /// Uses `flusher` for as long as it exists. Only the first call counts.
-    pub fn set_table_flusher(&self, flusher: Weak<dyn TableFlusher>) {
-        self.table_flusher.get_or_init(|| flusher);
+    pub fn set_flusher(&self, flusher: Weak<dyn TableFlusher>) {
+        self.flusher.get_or_init(|| flusher);
     }
 
     /// Call it before these topics are deleted. Afterwards their schemas and transactions are gone.
-    pub(crate) fn flush_tables(&self, names: &[&str]) -> BTreeMap<String, String> {
-        let topics = names.iter().filter_map(|name| self.get(name)).filter(|it| it.has_table());
+    pub(crate) fn flush(&self, names: &[&str]) -> BTreeMap<String, String> {
+        let topics =
+            names.iter().filter_map(|name| self.registry.get(name)).filter(|it| it.has_table());
         let names = Vec::from_iter(topics.map(|it| it.name.clone()));
-        let flusher = self.table_flusher.get().and_then(Weak::upgrade);
+        let flusher = self.flusher.get().and_then(Weak::upgrade);
         flusher.filter(|_| !names.is_empty()).map(|it| it.flush(names)).unwrap_or_default()
     }
 
     /// Notes the first offset of a stream that its table still needs; `None` if that is no longer known.
-    pub fn set_table_offset(&self, stream: StreamId, offset: Option<Offset>) {
+    pub fn set_offset(&self, stream: StreamId, offset: Option<Offset>) {
         match offset {
-            Some(offset) => self.table_offsets.lock().insert(stream, offset),
-            None => self.table_offsets.lock().remove(&stream),
+            Some(offset) => self.offsets.lock().insert(stream, offset),
+            None => self.offsets.lock().remove(&stream),
         };
     }
 
     /// The first offset of `stream` that the table of `topic` may still need; `None` without a table.
     #[must_use]
-    pub fn table_offset(&self, topic: &Topic, stream: &Stream) -> Option<Offset> {
+    pub fn offset(&self, topic: &Topic, stream: &Stream) -> Option<Offset> {
         topic.has_table().then(|| {
-            let known = self.table_offsets.lock().get(&stream.id()).copied();
+            let known = self.offsets.lock().get(&stream.id()).copied();
             known.unwrap_or_default().max(stream.trim_offset())
         })
+    }
+
+    /// What [`TableProgress::set_offset`] was last given.
+    pub(crate) fn reported_offset(&self, stream: StreamId) -> Option<Offset> {
+        self.offsets.lock().get(&stream).copied()
     }
 }

@@ -1,15 +1,16 @@
 //! A topic as the protocols see it: an unchanging snapshot, replaced as a whole when the topic changes.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
-use thetis_meta::{Guard, Version};
+use thetis_meta::{Guard, Key, Version, Versioned};
 use thetis_stream::Stream;
 use thetis_types::StreamId;
 
 use crate::config::{Configs, Defaults, TopicConfig};
 use crate::error::CatalogError;
 use crate::partition::{Partition, Partitions, Segments};
-use crate::record::{Format, TopicId, TopicRecord, topic_key};
+use crate::record::{Format, TopicId, TopicRecord, record_at, topic_key};
 use crate::shards::Shards;
 
 /// Names of topics in which the Kafka server keeps its own state. If a client wrote to them, trimmed them or added
@@ -178,4 +179,30 @@ impl fmt::Debug for Topic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "topic {} ({}, {} partitions)", self.name, self.id, self.partitions.len())
     }
+}
+
+/// Partitions of one topic: its record must fit a metadata value.
+pub const PARTITIONS_MAX: u32 = 10_000;
+
+/// What a new topic is to be.
+#[derive(Clone, Debug)]
+pub struct TopicSpec {
+    /// Its name.
+    pub name: String,
+    /// Its partitions, at least one.
+    pub partitions: u32,
+    /// Who creates it.
+    pub format: Format,
+    /// Configuration that differs from the defaults.
+    pub configs: BTreeMap<String, String>,
+}
+
+/// The topic whose record lies at `key`.
+pub(crate) fn topic_at(
+    key: &Key,
+    stored: &Versioned,
+    shards: &Shards,
+    defaults: &Defaults,
+) -> Result<Topic, CatalogError> {
+    Topic::new(record_at(key, stored)?, stored.version, shards, defaults)
 }

@@ -44,13 +44,13 @@ impl RetentionPolicies for Subscribed {
 #[test]
 fn a_subscription_that_the_link_has_not_seen_yet_keeps_its_records() {
     let (catalog, hooks) = (Rig::new().open(), Arc::new(Subscribed));
-    catalog.register(Arc::<Subscribed>::downgrade(&hooks));
+    catalog.hooks.register(Arc::<Subscribed>::downgrade(&hooks));
     let topic = catalog.create(spec("orders", 1)).unwrap();
     let stream = topic.partition(0).unwrap();
     let before = append(stream, 0, 0).range.end;
     for (name, start) in [("early", Offset(0)), ("late", before)] {
         let passed = Passed { subscriptions: vec![name.to_owned()], until: before };
-        catalog.trim_copies(&[(Cut { topic: &topic, stream, before }, passed)]).unwrap();
+        catalog.trimmer.trim_copies(&[(Cut { topic: &topic, stream, before }, passed)]).unwrap();
         assert_eq!(stream.trim_offset(), start);
     }
 }

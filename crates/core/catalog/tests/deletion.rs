@@ -48,7 +48,7 @@ impl TopicHooks for Protocol {
 fn serve(catalog: &Catalog, fails: bool) -> Arc<Protocol> {
     let failures = if fails { u32::MAX } else { 0 };
     let protocol = Arc::new(Protocol { failures: failures.into(), ..Protocol::default() });
-    catalog.register(Arc::<Protocol>::downgrade(&protocol));
+    catalog.hooks.register(Arc::<Protocol>::downgrade(&protocol));
     protocol
 }
 
@@ -120,7 +120,7 @@ fn a_process_without_the_protocol_leaves_its_part_for_later() {
     assert_eq!(left(&library), [KEYS, 1]);
     let server = rig.open();
     let _protocol = serve(&server, false);
-    server.finish_deletions();
+    server.deletions.finish();
     assert_eq!(left(&server), [0, 0]);
     assert!(server.get("a").is_some());
 }
@@ -138,7 +138,7 @@ fn a_deletion_that_ended_before_the_topic_was_gone_removes_nothing() {
     let _ = rig.meta.write(Write::put(key, record)).unwrap();
     let catalog = rig.open();
     let _protocol = serve(&catalog, false);
-    catalog.finish_deletions();
+    catalog.deletions.finish();
     assert_eq!(left(&catalog), [KEYS, 0]);
 }
 
@@ -157,14 +157,14 @@ fn another_node_finishes_a_deletion_before_it_uses_the_name() {
     }
     assert!(first.delete_all(&["a", "b"]).iter().all(Result::is_ok));
     create_with_state(second, "a");
-    second.finish_deletions();
+    second.deletions.finish();
     assert_eq!(
         left(second),
         [2 * KEYS, 1],
         "the new a, and b, which is still left to the first node"
     );
     clock.advance(Duration::from_secs(10));
-    second.finish_deletions();
+    second.deletions.finish();
     assert_eq!(left(second), [KEYS, 0]);
 }
 

@@ -84,10 +84,12 @@ impl House {
     /// Drains and collects; returns the parts that are left in each shard.
     fn tidy(&self) -> [usize; 2] {
         for node in &self.nodes {
-            while node.drain_some(Drains::Unthrottled, &|| true) {}
+            while node.earlier_parts.drain_some(Drains::Unthrottled, &|| true) {}
         }
-        self.nodes.iter().for_each(|node| node.collect_parts());
-        [0, 1].map(|shard| self.nodes.iter().map(|it| it.parts_left_in(ShardId(shard))).sum())
+        self.nodes.iter().for_each(|node| node.earlier_parts.collect());
+        [0, 1].map(|shard| {
+            self.nodes.iter().map(|it| it.earlier_parts.count_in(ShardId(shard))).sum()
+        })
     }
 
     fn keys(&self, prefix: Key) -> usize {
@@ -110,7 +112,9 @@ fn a_partition_keeps_its_id_and_offsets_wherever_it_goes() {
         first.append(&entry()),
         Err(AppendError::Refused { why: Refusal::Moved, .. })
     ));
-    assert!(first.trim(Offset(1)).is_err() && house.nodes[0].confirm(first.id()).is_err());
+    assert!(
+        first.trim(Offset(1)).is_err() && house.nodes[0].leadership.confirm(first.id()).is_err()
+    );
     house.write(&[4]);
     house.move_to(0);
     // What was acknowledged in memory is lost in a restart, but for what a move has flushed.
@@ -159,7 +163,7 @@ fn no_partition_goes_to_an_unconfirmed_shard() {
     view.shards.get_mut(&ShardId(1)).unwrap().is_unconfirmed = true;
     node.set_view(view);
     let topic = node.get("t").unwrap();
-    let refused = node.move_now(&topic, topic.partition(0).unwrap(), &to(1)).unwrap_err();
+    let refused = node.moves.move_now(&topic, topic.partition(0).unwrap(), &to(1)).unwrap_err();
     assert!(refused.to_string().contains("has not opened"), "{refused}");
 
     house.rig.clock.advance(Duration::from_secs(10));
@@ -172,7 +176,7 @@ fn a_former_leader_moves_nothing() {
     let mut house = House::new();
     let topic = house.nodes[0].get("t").unwrap();
     house.shards.depose(0);
-    house.nodes[0].move_now(&topic, topic.partition(0).unwrap(), &to(1)).unwrap_err();
+    house.nodes[0].moves.move_now(&topic, topic.partition(0).unwrap(), &to(1)).unwrap_err();
     assert_eq!(house.keys(places_key()), 0);
 }
 
@@ -197,7 +201,7 @@ fn a_commit_without_a_response_keeps_the_partition_closed_until_it_is_known() {
 #[test]
 fn a_former_part_writes_no_metadata_for_its_partition() {
     let house = House::new();
-    let meta = house.nodes[0].fenced_meta(&house.stream()).unwrap();
+    let meta = house.nodes[0].leadership.fenced_meta(&house.stream()).unwrap();
     let write = || meta.write(Write::put(Key::of("note"), ""));
     assert!(write().is_ok());
     house.move_to(1);
@@ -359,7 +363,7 @@ impl TopicHooks for Throttle {
 fn a_throttled_drain_holds_up_no_other() {
     let house = House::new();
     let (node, throttle) = (&house.nodes[1], Arc::new(Throttle));
-    house.nodes.iter().for_each(|node| node.register(Arc::<Throttle>::downgrade(&throttle)));
+    house.nodes.iter().for_each(|node| node.hooks.register(Arc::<Throttle>::downgrade(&throttle)));
     house.nodes[0].create_here(spec("u", 1)).unwrap();
     node.refresh().unwrap();
     for name in ["t", "u"] {
@@ -369,9 +373,9 @@ fn a_throttled_drain_holds_up_no_other() {
     house.shards.follow();
     let earlier =
         || ["t", "u"].map(|it| node.get(it).unwrap().partition(0).unwrap().earlier().len());
-    assert!(node.drain_some(Drains::Unthrottled, &|| true));
+    assert!(node.earlier_parts.drain_some(Drains::Unthrottled, &|| true));
     assert_eq!(earlier(), [1, 0]);
-    assert!(node.drain_some(Drains::Throttled, &|| true));
+    assert!(node.earlier_parts.drain_some(Drains::Throttled, &|| true));
     assert_eq!(earlier(), [0, 0]);
 }
 
@@ -381,15 +385,15 @@ fn a_handover_travels_on_until_it_is_cleared() {
     let state: Vec<u8> = (0..=250).cycle().take(3 << 20).collect();
     let protocol = Arc::new(Protocol(Mutex::new(Some(state.clone()))));
     let hooks: Weak<Protocol> = Arc::downgrade(&protocol);
-    house.nodes[0].register(hooks.clone());
+    house.nodes[0].hooks.register(hooks.clone());
     house.move_to(1);
     let refused = house.shards.try_move("t", 0, &to(0)).unwrap_err();
     assert!(refused.to_string().contains("test has not started"), "{refused}");
-    house.nodes[1].register(hooks);
+    house.nodes[1].hooks.register(hooks);
     house.move_to(0);
-    assert_eq!(house.nodes[0].handed_over(&house.stream(), "test").unwrap(), Some(state));
-    house.nodes[0].clear_handover(&house.stream(), "test").unwrap();
-    assert_eq!(house.nodes[0].handed_over(&house.stream(), "test").unwrap(), None);
+    assert_eq!(house.nodes[0].handovers.get(&house.stream(), "test").unwrap(), Some(state));
+    house.nodes[0].handovers.clear(&house.stream(), "test").unwrap();
+    assert_eq!(house.nodes[0].handovers.get(&house.stream(), "test").unwrap(), None);
     assert_eq!(house.keys(Key::of("handover")), 0);
 }
 
@@ -417,20 +421,20 @@ fn a_deletion_waits_for_the_shard_that_a_partition_has_moved_to() {
 fn a_request_follows_its_partition_and_is_dropped_with_it() {
     let house = House::new();
     let id = house.stream().id();
-    let unknown = house.nodes[1].request_moves(&[(id, to(7))]).unwrap_err();
+    let unknown = house.nodes[1].moves.request(&[(id, to(7))]).unwrap_err();
     assert!(matches!(unknown, CatalogError::NotMoved { .. }), "{unknown}");
     let pinned = MoveRequest { replicas: vec![1, 0], ..to(1) };
     house.shards.try_move("t", 0, &to(1)).unwrap();
     // This node has not heard of that.
-    house.nodes[1].request_moves(&[(id, pinned.clone())]).unwrap();
-    assert_eq!(house.nodes[0].requested_moves().unwrap(), [(id, pinned)]);
-    let run = || house.nodes.each_ref().map(|node| node.run_moves(&|| true).unwrap());
+    house.nodes[1].moves.request(&[(id, pinned.clone())]).unwrap();
+    assert_eq!(house.nodes[0].moves.requested().unwrap(), [(id, pinned)]);
+    let run = || house.nodes.each_ref().map(|node| node.moves.run(&|| true).unwrap());
     assert_eq!((run(), run()), ([false; 2], [true; 2]));
     house.shards.follow();
     assert_eq!(house.nodes[0].view().place(id).replicas, [1, 0]);
-    house.nodes[0].request_moves(&[(id, to(0))]).unwrap();
-    assert!(house.nodes[1].cancel_move(id).unwrap());
-    house.nodes[0].request_moves(&[(id, to(0))]).unwrap();
+    house.nodes[0].moves.request(&[(id, to(0))]).unwrap();
+    assert!(house.nodes[1].moves.cancel(id).unwrap());
+    house.nodes[0].moves.request(&[(id, to(0))]).unwrap();
     house.nodes[1].delete("t").unwrap();
     house.shards.follow();
     run();

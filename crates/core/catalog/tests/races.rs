@@ -28,7 +28,7 @@ struct Protocol {
 impl Protocol {
     fn join(self, catalog: &Catalog) -> Arc<Protocol> {
         let this = Arc::new(self);
-        catalog.register(Arc::<Protocol>::downgrade(&this));
+        catalog.hooks.register(Arc::<Protocol>::downgrade(&this));
         this
     }
 }
@@ -132,7 +132,7 @@ fn state_that_is_saved_after_the_purge_of_its_topic_does_not_stay() {
         rig.meta.get(&key).unwrap().is_some()
     };
     assert!(stays(kept.state_key("early")));
-    catalog.purge(&kept).unwrap();
+    catalog.undo.purge(&kept).unwrap();
     assert!(!stays(kept.state_key("late")));
 }
 
@@ -142,7 +142,7 @@ fn a_changed_setting_holds_at_the_other_node_when_its_client_is_told() {
     nodes[0].create(spec("orders", 2)).unwrap();
     nodes[1].refresh().unwrap();
     let other = nodes[1].clone();
-    nodes[0].announce_with(move |it| other.hear(it));
+    nodes[0].announcements.send_with(move |it| other.announcements.receive(it));
     nodes[0].set_configs("orders", configs(&[("max.message.bytes", "77")])).unwrap();
     assert_eq!(nodes[1].get("orders").unwrap().configs().get("max.message.bytes"), "77");
 }
@@ -157,7 +157,7 @@ fn deleted_records_leave_a_view_that_they_were_on_their_way_to() {
     let copied = view.clone();
     let copy: Act = Box::new(move |_| _ = append(&copied, 1, 0));
     let _protocol = Protocol { awaiting_view: Some(copy), ..Protocol::default() }.join(&catalog);
-    catalog.delete_records(&topic, stream, Offset(2)).unwrap();
+    catalog.trimmer.delete_records(&topic, stream, Offset(2)).unwrap();
     assert_eq!((view.trim_offset(), view.committed_end()), (Offset(1), Offset(1)));
 }
 
@@ -172,7 +172,7 @@ fn a_seek_waits_for_the_trim_that_has_not_seen_it() {
         let (begin, has_begun) = mpsc::channel();
         thread::spawn(move || {
             begin.send(()).unwrap();
-            catalog.await_trims();
+            catalog.trimmer.await_trims();
             tell.send(stream.trim_offset()).unwrap();
         });
         has_begun.recv().unwrap();
@@ -191,7 +191,7 @@ fn consumers_finish_their_records_before_a_move_and_get_no_more_there() {
     let slow = Arc::new(Slow { stream, unfinished: 70.into(), is_held_back: Mutex::new(false) });
     let _protocol =
         Protocol { consumers: vec![slow.clone()], ..Protocol::default() }.join(&nodes[0]);
-    drop(nodes[0].settle_consumers(std::slice::from_ref(&slow.stream)));
+    drop(nodes[0].moves.settle_consumers(std::slice::from_ref(&slow.stream)));
     assert_eq!((slow.unfinished.swap(3, Ordering::SeqCst), *slow.is_held_back.lock()), (0, false));
     shards.move_partition("orders", 0, 1);
     assert_eq!((slow.unfinished_count(), *slow.is_held_back.lock()), (0, true));

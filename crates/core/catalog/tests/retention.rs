@@ -340,7 +340,7 @@ fn a_trim_beyond_the_limits_is_not_made_and_stops_the_store() {
     let rig = Rig::new();
     let catalog = rig.open();
     let hooks: Arc<dyn TopicHooks> = Arc::new(ReleasesAll);
-    catalog.register(Arc::downgrade(&hooks));
+    catalog.hooks.register(Arc::downgrade(&hooks));
     let stream = topic(&catalog, &[("retention.ms", "3600000")]);
     append(&stream, NOW - 2 * HOUR, 0);
     append(&stream, NOW, 0);

@@ -264,14 +264,14 @@ fn a_deletion_is_not_acknowledged_while_a_leader_may_take_records() {
     let clock = Arc::new(ManualClock::default());
     let (nodes, mut shards) = cluster_over(Environment { clock: clock.clone(), ..environment() });
     let protocol = Arc::new(Stateless);
-    nodes[0].register(Arc::<Stateless>::downgrade(&protocol));
+    nodes[0].hooks.register(Arc::<Stateless>::downgrade(&protocol));
     nodes[0].create(spec("orders", 2)).unwrap();
     nodes[1].refresh().unwrap();
     shards.is_paused[1].store(true, Ordering::SeqCst);
     let deleted = in_a_hurry(&clock, || nodes[0].delete("orders"));
     assert!(matches!(deleted, Err(CatalogError::Unconfirmed { .. })), "{deleted:?}");
     assert_eq!(append(&nodes[1], 1), Offset(0), "the leader has not heard of it");
-    nodes[0].finish_deletions();
+    nodes[0].deletions.finish();
     let created = in_a_hurry(&clock, || nodes[0].create(spec("orders", 1)));
     assert!(matches!(created, Err(CatalogError::Deleting { .. })), "{created:?}");
 
@@ -293,9 +293,9 @@ fn only_the_current_leader_confirms_a_deletion() {
         let all = thetis_meta::KeyRange::under(thetis_meta::Key::of("closing-topic"));
         nodes[0].environment().meta.range(&all, 9).unwrap().items.len()
     };
-    nodes[0].confirm_deletions().unwrap();
+    nodes[0].closings.confirm().unwrap();
     assert_eq!(requests(), 1);
-    nodes[1].confirm_deletions().unwrap();
+    nodes[1].closings.confirm().unwrap();
     assert_eq!(requests(), 0);
     assert!(nodes[1].get("orders").is_none());
 }

@@ -25,7 +25,11 @@ fn stream(catalog: &Catalog) -> Stream {
 }
 
 fn trim(catalog: &Catalog, before: u64) -> Result<Offset, CatalogError> {
-    catalog.delete_records(&catalog.get("orders").unwrap(), &stream(catalog), Offset(before))
+    catalog.trimmer.delete_records(
+        &catalog.get("orders").unwrap(),
+        &stream(catalog),
+        Offset(before),
+    )
 }
 
 #[test]
@@ -40,11 +44,11 @@ fn a_deleted_topic_outlasts_a_restart_and_a_successor_but_not_its_time() {
     catalog.retain();
     let kept = catalog.kept_topics().remove(0);
     assert!(matches!(
-        catalog.restore(&kept, Restoring::default()),
+        catalog.undo.restore(&kept, Restoring::default()),
         Err(CatalogError::NotRestored { .. })
     ));
-    catalog.restore(&kept, Restoring { replaces: true, accepts_acls: false }).unwrap();
-    assert!(matches!(catalog.purge(&kept), Err(CatalogError::Exists { .. })));
+    catalog.undo.restore(&kept, Restoring { replaces: true, accepts_acls: false }).unwrap();
+    assert!(matches!(catalog.undo.purge(&kept), Err(CatalogError::Exists { .. })));
     assert!(catalog.stream(new).is_some());
     rig.clock.advance(Duration::from_secs(61));
     catalog.retain();
@@ -68,7 +72,7 @@ fn each_trim_can_be_undone_for_its_own_time() {
     let catalog = rig.open();
     assert_eq!(stream(&catalog).read(Offset(1), 9).unwrap(), Read::Trimmed(Offset(3)));
     for (from, start) in [(2, 2), (0, 1)] {
-        catalog.restore_records(&stream(&catalog), Offset(from)).unwrap();
+        catalog.undo.restore_records(&stream(&catalog), Offset(from)).unwrap();
         assert_eq!(stream(&catalog).trim_offset(), Offset(start));
     }
     assert!(

@@ -12,10 +12,14 @@ impl Running {
     pub(crate) fn share_announcements(self: &Arc<Running>) {
         let node = Arc::downgrade(self);
         self.catalog
-            .announce_with(move |it| node.upgrade().iter().for_each(|node| node.call_all(it)));
+            .announcements
+            .send_with(move |it| node.upgrade().iter().for_each(|node| node.call_all(it)));
         let catalog = Arc::downgrade(&self.catalog);
         self.replica_service.answer_calls(CallKind::CatchUp, move |announcement| {
-            catalog.upgrade().iter().for_each(|catalog| catalog.hear(announcement));
+            catalog
+                .upgrade()
+                .iter()
+                .for_each(|catalog| catalog.announcements.receive(announcement));
             Vec::new()
         });
     }

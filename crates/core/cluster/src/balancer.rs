@@ -162,8 +162,8 @@ impl Cluster {
     pub fn start_balancing(&self, settings: Balancing, host: Arc<dyn Host>) -> Result<(), Error> {
         let node = Arc::clone(&self.node);
         node.balancing.lock().settings = settings;
-        node.catalog.set_drain_rate(settings.drain_bytes_per_second);
-        node.catalog.set_assigner(Arc::new(Assigning::of(&node)));
+        node.catalog.earlier_parts.set_drain_rate(settings.drain_bytes_per_second);
+        node.catalog.assignments.set_assigner(Arc::new(Assigning::of(&node)));
         node.share_load();
         node.note_moves(settings.interval);
         let mut balancer = Balancer {
@@ -204,7 +204,7 @@ impl Running {
 
     /// Reads the moves that are requested, and keeps them for operators.
     pub(crate) fn read_requested(&self) -> Result<Vec<(StreamId, MoveRequest)>, Error> {
-        let requested = self.catalog.requested_moves()?;
+        let requested = self.catalog.moves.requested()?;
         self.balancing.lock().requested.clone_from(&requested);
         Ok(requested)
     }
@@ -257,7 +257,10 @@ impl Balancer {
         for served in self.node.all_served() {
             if is_round || has_changed || is_closing || served.draining.load(Ordering::Relaxed) > 0
             {
-                served.draining.store(self.node.catalog.drains_in(served.shard), Ordering::Relaxed);
+                served.draining.store(
+                    self.node.catalog.earlier_parts.drains_in(served.shard),
+                    Ordering::Relaxed,
+                );
             }
         }
         report("retiring a shard", self.retiring.retire_empty(&self.node, Purpose::Closed, state));

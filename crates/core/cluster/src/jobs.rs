@@ -44,7 +44,7 @@ impl Cluster {
         self.start_job("topic-changes", Duration::ZERO, follow_topics)?;
         self.start_job("place-changes", Duration::ZERO, follow_places)?;
         self.start_job("moves", Duration::ZERO, mover())?;
-        self.start_job("earlier-parts", COLLECT_EVERY, Catalog::collect_parts)?;
+        self.start_job("earlier-parts", COLLECT_EVERY, |it| it.earlier_parts.collect())?;
         self.start_job("drains", LOOK_EVERY, |it| drain(it, Drains::Unthrottled))?;
         self.start_job("throttled-drains", LOOK_EVERY, |it| drain(it, Drains::Throttled))?;
         self.start_scrubbing()
@@ -66,17 +66,17 @@ fn follow_topics(catalog: &Catalog) {
         jobs::failed("topics", error);
     }
     // Also without a change: this node may have taken over a shard whose leader had not confirmed.
-    if let Err(error) = catalog.confirm_deletions() {
+    if let Err(error) = catalog.closings.confirm() {
         jobs::delayed("deleted topics", error);
     }
     catalog.wait_for_topics(LOOK_EVERY);
 }
 
 fn follow_places(catalog: &Catalog) {
-    if let Err(error) = catalog.follow_places() {
+    if let Err(error) = catalog.moves.follow_places() {
         jobs::failed("moved partitions", error);
     }
-    catalog.wait_for_places(LOOK_EVERY);
+    catalog.moves.wait_for_places(LOOK_EVERY);
 }
 
 /// The step that carries out requests to move.
@@ -89,7 +89,7 @@ fn mover() -> impl FnMut(&Catalog) {
         }
         // While there are any: this node may get their shard, or what they wait for may come.
         if !has_none {
-            let done = catalog.run_moves(&jobs::advance);
+            let done = catalog.moves.run(&jobs::advance);
             has_none = done.inspect_err(|it| jobs::delayed("requests", it)).unwrap_or(false);
         }
         match &watch {
@@ -102,7 +102,7 @@ fn mover() -> impl FnMut(&Catalog) {
 fn drain(catalog: &Catalog, queue: Drains) -> Next {
     let clock = &catalog.environment().clock;
     let begun = clock.monotonic();
-    if catalog.drain_some(queue, &jobs::advance) {
+    if catalog.earlier_parts.drain_some(queue, &jobs::advance) {
         return Next::After(Duration::ZERO);
     }
     let took = clock.monotonic().saturating_sub(begun);

@@ -17,7 +17,7 @@ impl ShardCalls for Leaders {
         let node = self.0.upgrade().ok_or_else(|| io::Error::other("this node stops"))?;
         let leader = node.catalog.view().owner(shard).map(|leader| leader.id);
         if leader == Some(node.me) {
-            return Ok(node.catalog.answer_part(request));
+            return Ok(node.catalog.earlier_parts.respond(request));
         }
         let state = Arc::clone(&node.seen.lock().0);
         let leader = leader.and_then(|leader| state.nodes.get(&leader));
@@ -29,10 +29,13 @@ impl ShardCalls for Leaders {
 impl Running {
     /// From now on this node reads earlier parts on other nodes, and they read those here.
     pub(crate) fn share_parts(self: &Arc<Running>) {
-        self.catalog.set_calls(Arc::new(Leaders(Arc::downgrade(self))));
+        self.catalog.earlier_parts.set_calls(Arc::new(Leaders(Arc::downgrade(self))));
         let catalog = Arc::downgrade(&self.catalog);
         self.replica_service.answer_calls(CallKind::EarlierPart, move |request| {
-            catalog.upgrade().map(|catalog| catalog.answer_part(request)).unwrap_or_default()
+            catalog
+                .upgrade()
+                .map(|catalog| catalog.earlier_parts.respond(request))
+                .unwrap_or_default()
         });
     }
 }

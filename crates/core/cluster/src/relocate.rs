@@ -69,7 +69,7 @@ impl Cluster {
         let state = State::read(&*self.node.environment.meta)?;
         state.check_level()?;
         let to = target(node, &state)?;
-        self.node.catalog.refresh_places()?;
+        self.node.catalog.moves.refresh_places()?;
         let requested = map_of(self.node.read_requested()?);
         let view = self.node.catalog.view();
         let request = MoveRequest { to, drains, replicas: Vec::new() };
@@ -82,7 +82,7 @@ impl Cluster {
             }
         };
         let moves = streams.iter().filter(is_due).map(|stream| (*stream, request.clone()));
-        self.node.catalog.request_moves(&Vec::from_iter(moves))?;
+        self.node.catalog.moves.request(&Vec::from_iter(moves))?;
         self.node.read_requested().map(drop)
     }
 
@@ -107,7 +107,7 @@ impl Cluster {
                 let is_led = catalog.view().server_of(stream).is_some_and(|it| it.id == node);
                 let is_there = is_led
                     && !requested.contains_key(&stream)
-                    && catalog.earlier_parts(stream)?.is_some_and(|it| !drains || it.is_empty());
+                    && catalog.earlier_parts.of(stream)?.is_some_and(|it| !drains || it.is_empty());
                 left.extend((!is_there).then_some(stream));
             }
             if left.is_empty() || clock.monotonic() >= until || self.node.is_over() {
@@ -127,7 +127,7 @@ impl Cluster {
         let state = State::read(&*self.node.environment.meta)?;
         state.check_level()?;
         self.node.catalog.refresh()?;
-        self.node.catalog.refresh_places()?;
+        self.node.catalog.moves.refresh_places()?;
         let survey = self.node.survey(Detail::All, &state)?;
         let moves = planner::plan(&survey.picture, Steps { disks: true, load: true, counts: true });
         let replicas = survey.replica_moves(true, &state);

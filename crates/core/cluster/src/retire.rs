@@ -69,13 +69,13 @@ impl Retiring {
         if ending.is_empty() {
             return Ok(());
         }
-        node.catalog.collect_parts();
+        node.catalog.earlier_parts.collect();
         if planted("retire: earlier parts do not count") {
             ending.drain(..).for_each(|served| {
                 node.begin(served.shard, state, move |node, _| node.retire(&served))
             });
         }
-        ending.retain(|served| node.catalog.parts_left_in(served.shard) == 0);
+        ending.retain(|served| node.catalog.earlier_parts.count_in(served.shard) == 0);
         let named =
             if ending.is_empty() { BTreeSet::new() } else { node.catalog.named_shards()? };
         for served in ending {

@@ -327,7 +327,7 @@ impl Running {
         let store = Arc::new(store);
         *served.store.lock() = Some(Arc::clone(&store));
         let replicas = served.replicas(&self.environment.meta, self.bookkeeper.is_some());
-        self.catalog.set_replicas(shard, Some(replicas));
+        self.catalog.leadership.set_replicas(shard, Some(replicas));
         self.catalog.serve(store)?;
         served.is_open.store(true, Ordering::Relaxed);
         tracing::info!(%shard, epoch = served.epoch, streams = report.streams, "serving a shard");
@@ -339,7 +339,7 @@ impl Running {
         served.is_open.store(false, Ordering::Relaxed);
         served.disk.stop();
         self.catalog.leave(shard);
-        self.catalog.set_replicas(shard, None);
+        self.catalog.leadership.set_replicas(shard, None);
         served.stop();
         let mut all = self.served.lock();
         if all.get(&shard).is_some_and(|it| it.epoch == served.epoch) {
@@ -362,7 +362,7 @@ impl Running {
                     node.catalog.stores().into_iter().find(|it| it.limits().shard == served.shard);
                 let streams =
                     store.filter(|_| !is_in_the_way).map(|it| it.parts()).unwrap_or_default();
-                let _settled = node.catalog.settle_consumers(&streams);
+                let _settled = node.catalog.moves.settle_consumers(&streams);
                 node.hand_over(&served, better);
                 Ok(())
             });

@@ -47,7 +47,8 @@ impl Running {
         self.past.lock().insert(shard, epoch);
         let guard = Guard { key: term_key(shard), version };
         let store = Arc::new(self.open_store(shard, None, guard.clone())?);
-        let is_needed = self.catalog.withhold_local_streams(&store).map_err(Error::from);
+        let is_needed =
+            self.catalog.earlier_parts.withhold_local_streams(&store).map_err(Error::from);
         if matches!(is_needed, Ok(false)) || planted("empty nodes: any journal begins again") {
             // Nothing was appended.
             let _ = store.close();
@@ -56,7 +57,7 @@ impl Running {
         let outcome = is_needed.and_then(|_| {
             store.load().map_err(io::Error::other)?;
             let term = TermOnly { meta: Arc::clone(&self.environment.meta), term: guard };
-            self.catalog.set_replicas(shard, Some(Arc::new(term)));
+            self.catalog.leadership.set_replicas(shard, Some(Arc::new(term)));
             self.catalog.serve(Arc::clone(&store))?;
             let waiting = store.withheld().len();
             tracing::error!(%shard, epoch, waiting, "serving a shard without its journal; partitions that need it wait");
@@ -64,7 +65,7 @@ impl Running {
             Ok(())
         });
         self.catalog.leave(shard);
-        self.catalog.set_replicas(shard, None);
+        self.catalog.leadership.set_replicas(shard, None);
         // What was acknowledged is in shared storage; what was not fails now.
         let _ = store.close();
         outcome
@@ -82,7 +83,9 @@ impl Running {
             }
             if clock.monotonic() >= next_check {
                 next_check = clock.monotonic() + CHECK_EVERY;
-                if self.catalog.abandon_withheld(store).is_ok() && store.withheld().is_empty() {
+                if self.catalog.earlier_parts.abandon_withheld(store).is_ok()
+                    && store.withheld().is_empty()
+                {
                     return;
                 }
                 let named = state.replicas.get(&shard).map(Vec::as_slice).unwrap_or_default();

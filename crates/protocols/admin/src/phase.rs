@@ -58,7 +58,7 @@ impl Phase {
 
     /// The node accepts clients.
     pub fn run(&self, backend: Arc<Backend>) {
-        backend.catalog.set_table_flusher(Arc::<Backend>::downgrade(&backend));
+        backend.catalog.tables.set_flusher(Arc::<Backend>::downgrade(&backend));
         self.0.send_replace(Current::Running(backend.clone(), operations::all().over(backend)));
     }
 

@@ -77,11 +77,11 @@ impl Broker {
         broker.committed.register_kafka(broker.partitions.clone());
         broker.upgrade_profiles();
         broker.follow_catalog();
-        broker.catalog.register(Arc::<Cleanup>::downgrade(&broker.cleanup));
+        broker.catalog.hooks.register(Arc::<Cleanup>::downgrade(&broker.cleanup));
         // In a cluster that needs other nodes, and is left to maintenance.
         if !broker.catalog.is_clustered() {
             let cleanup: Arc<dyn TopicHooks> = broker.cleanup.clone();
-            broker.catalog.finish_deletions_of(&[cleanup]);
+            broker.catalog.deletions.finish_for(&[cleanup]);
         }
         Ok(broker)
     }

@@ -62,8 +62,8 @@ pub(crate) fn in_progress(
         return Ok(BTreeMap::new());
     }
     // In this order: a request goes after its place is written.
-    let requests: HashMap<_, _> = catalog.requested_moves()?.into_iter().collect();
-    catalog.refresh_places()?;
+    let requests: HashMap<_, _> = catalog.moves.requested()?.into_iter().collect();
+    catalog.moves.refresh_places()?;
     let now_ms = catalog.environment().clock.wall_ms();
     let (mut found, mut removals) = (BTreeMap::new(), Vec::new());
     for (id, item) in stored {
@@ -91,7 +91,7 @@ fn is_arriving(catalog: &Catalog, id: StreamId, replicas: &[u32]) -> Result<bool
     if view.placement(id).is_none_or(|shard| replicas.iter().any(|it| shard.awaited.contains(it))) {
         return Ok(true);
     }
-    Ok(catalog.earlier_parts(id)?.is_none_or(|earlier| place.drains && !earlier.is_empty()))
+    Ok(catalog.earlier_parts.of(id)?.is_none_or(|earlier| place.drains && !earlier.is_empty()))
 }
 
 fn is_within(nodes: &[u32], others: &[u32]) -> bool {
@@ -169,7 +169,7 @@ impl<'a> Plan<'a> {
             return Ok(present);
         }
         let found = self.shards.entry(replicas.to_vec());
-        found.or_insert_with(|| self.catalog.shard_with(replicas)).clone()
+        found.or_insert_with(|| self.catalog.assignments.shard_with(replicas)).clone()
     }
 
     /// Whether a node without a replica of `to` has records of the partition. A plan that only changes the leader copies
@@ -177,7 +177,7 @@ impl<'a> Plan<'a> {
     fn needs_drain(&self, id: StreamId, to: ShardId) -> Result<bool, CatalogError> {
         let view = self.catalog.view();
         let place = view.place(id);
-        let Some(earlier) = self.catalog.earlier_parts(id)? else { return Ok(true) };
+        let Some(earlier) = self.catalog.earlier_parts.of(id)? else { return Ok(true) };
         let nodes = |shard| view.shards.get(&shard).map_or(&[][..], |it| &it.replicas[..]);
         let mut shards = earlier.iter().map(|it| it.part.shard()).chain([place.shard()]);
         Ok(shards.any(|shard| !is_within(nodes(shard), nodes(to))))
@@ -199,7 +199,7 @@ impl<'a> Plan<'a> {
         let meta = &*self.catalog.environment().meta;
         // In this order: a reassignment that takes place has its record.
         write_all(meta, puts)?;
-        self.catalog.request_moves(&self.moves.into_iter().collect::<Vec<_>>())?;
+        self.catalog.moves.request(&self.moves.into_iter().collect::<Vec<_>>())?;
         Ok(write_all(meta, removals)?)
     }
 }

@@ -247,7 +247,7 @@ fn halt(run: &Run, topics: &BTreeSet<String>, aborts: bool) -> Result<Vec<Halted
     }
     // Afterwards: a later leader has then begun after the switch was written.
     let shards = set_of(partitions.iter().map(|it| it.stream.part().shard()));
-    shards.into_iter().try_for_each(|shard| here.catalog.confirm_shard(shard))?;
+    shards.into_iter().try_for_each(|shard| here.catalog.leadership.confirm_shard(shard))?;
     let is_served =
         |it: &CopiedPartition| here.catalog.serves(&it.stream) && !it.stream.is_leaving();
     Ok(halted.into_iter().zip(&partitions).filter(|it| is_served(it.1)).map(|it| it.0).collect())

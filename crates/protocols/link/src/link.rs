@@ -122,7 +122,7 @@ impl Link {
         let cuts = due.iter().map(|(topic, it, before)| {
             (Cut { topic, stream: &it.stream, before: *before }, it.progress().passed.clone())
         });
-        self.here.catalog.trim_copies(&Vec::from_iter(cuts))
+        self.here.catalog.trimmer.trim_copies(&Vec::from_iter(cuts))
     }
 
     /// Notes how a part of the work has ended.

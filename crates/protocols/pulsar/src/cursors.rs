@@ -61,8 +61,8 @@ impl CursorLogs {
     pub(crate) fn of(&self, stream: &Stream) -> Result<Arc<Cursors>, Refused> {
         let cursors = self.of_shard(stream)?;
         if stream.part() != stream.id() {
-            let read = || Ok::<_, Refused>(self.topics.catalog.handed_over(stream, PROTOCOL)?);
-            let clear = || Ok(self.topics.catalog.clear_handover(stream, PROTOCOL)?);
+            let read = || Ok::<_, Refused>(self.topics.catalog.handovers.get(stream, PROTOCOL)?);
+            let clear = || Ok(self.topics.catalog.handovers.clear(stream, PROTOCOL)?);
             block_in_place(|| cursors.take_over(stream, read, clear))?;
         }
         Ok(cursors)
@@ -71,7 +71,7 @@ impl CursorLogs {
     /// The same; none if `stream` has none, and their log would have to be created. Blocks.
     pub(crate) fn if_any(&self, stream: &Stream) -> Result<Option<Arc<Cursors>>, Refused> {
         // In this order: a handover is cleared only when the log exists.
-        let has_any = self.topics.catalog.handed_over(stream, PROTOCOL)?.is_some()
+        let has_any = self.topics.catalog.handovers.get(stream, PROTOCOL)?.is_some()
             || self.topics.store_of(stream)?.has_own("cursors")?;
         has_any.then(|| self.of(stream)).transpose()
     }
@@ -89,7 +89,7 @@ impl CursorLogs {
             None => self.topics.store_of(stream)?.has_own("cursors")?,
         };
         shards.insert(shard, has_log);
-        let has_any = has_log || self.topics.catalog.handed_over(stream, PROTOCOL)?.is_some();
+        let has_any = has_log || self.topics.catalog.handovers.get(stream, PROTOCOL)?.is_some();
         has_any.then(|| self.of(stream)).transpose()
     }
 
@@ -104,7 +104,7 @@ impl CursorLogs {
     /// Takes the subscriptions of those of `streams` that have come here, while their clients are on their way. Blocks.
     pub(crate) fn receive(&self, streams: &[StreamId]) {
         for stream in streams.iter().filter_map(|id| self.topics.catalog.stream(*id)) {
-            let taken = match self.topics.catalog.handed_over(&stream, PROTOCOL) {
+            let taken = match self.topics.catalog.handovers.get(&stream, PROTOCOL) {
                 Ok(handover) => handover.map(|_| self.of(&stream)).transpose(),
                 Err(error) => Err(error.into()),
             };

@@ -96,7 +96,7 @@ impl TopicHooks for Front {
             && dedup::is_enabled(&self.policies.applied(&name)?)
             && !planted("deduplication: nothing is saved before a removal")
         {
-            Sequences::catch_up(&*self.catalog.fenced_meta(stream)?, stream)?;
+            Sequences::catch_up(&*self.catalog.leadership.fenced_meta(stream)?, stream)?;
         }
         Ok(())
     }

@@ -153,7 +153,7 @@ impl Partition {
         context: &Arc<Context>,
     ) -> Result<Arc<Partition>, Refused> {
         Ok(Arc::new(Partition {
-            meta: context.topics.catalog.fenced_meta(&stream)?,
+            meta: context.topics.catalog.leadership.fenced_meta(&stream)?,
             ledgers,
             stream,
             topic: topic.name.clone(),
@@ -388,10 +388,10 @@ impl Partition {
         Ok(subscriptions.entry(name.to_owned()).or_insert_with(made).clone())
     }
 
-    /// [`thetis_catalog::Catalog::await_trims`].
+    /// [`thetis_catalog::Trimmer::await_trims`].
     pub(crate) fn await_trims(&self) {
         let Some(context) = self.context.upgrade() else { return };
-        tokio::task::block_in_place(|| context.topics.catalog.await_trims());
+        tokio::task::block_in_place(|| context.topics.catalog.trimmer.await_trims());
     }
 
     /// The subscriptions that are in memory.

@@ -147,8 +147,10 @@ impl Partitions {
         let mut confirmed: BTreeMap<ShardId, bool> = BTreeMap::new();
         for partition in all.iter().filter(|it| it.is_used()) {
             let shard = partition.stream.part().shard();
-            let confirm =
-                || (0..FAILURES_MAX).any(|_| self.topics.catalog.confirm_shard(shard).is_ok());
+            let confirm = || {
+                (0..FAILURES_MAX)
+                    .any(|_| self.topics.catalog.leadership.confirm_shard(shard).is_ok())
+            };
             if !*confirmed.entry(shard).or_insert_with(confirm) {
                 partition.dismiss();
             }

@@ -136,14 +136,14 @@ pub(crate) fn announce(front: &Front, kind: Kind, name: &str) {
         let key = Key::of(kind.word()).text(name);
         // The task of `follow_policies` tries again, and logs a failure.
         let _ = reload(front, Some(&[key].into()));
-        front.catalog.announce(&[kind.key_of(name)]);
+        front.catalog.announcements.send(&[kind.key_of(name)]);
     });
 }
 
 /// Takes over what [`announce`] says on other nodes.
 pub(crate) fn follow_announcements(front: &Front) {
     let this = front.this.clone();
-    front.catalog.follow_announcements(all_policies_key(), move |keys| {
+    front.catalog.announcements.follow(all_policies_key(), move |keys| {
         let keys = set_of(keys.iter().cloned());
         Ok(this.upgrade().iter().try_for_each(|front| reload(front, Some(&keys)))?)
     });

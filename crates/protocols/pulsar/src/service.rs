@@ -38,11 +38,11 @@ impl Front {
         let front = Front::assemble(catalog, settings, committed, compactor);
         front.compactor.register(front.this.clone());
         tokio::task::block_in_place(|| {
-            front.catalog.register(front.this.clone());
+            front.catalog.hooks.register(front.this.clone());
             let own: Arc<dyn TopicHooks> = front.clone();
-            front.catalog.finish_deletions_of(&[own]);
+            front.catalog.deletions.finish_for(&[own]);
         });
-        front.catalog.set_site_state(front.this.clone());
+        front.catalog.hooks.set_site_state(front.this.clone());
         reload::follow_policies(&front);
         if front.catalog.is_clustered() {
             reload::follow_announcements(&front);

@@ -179,7 +179,7 @@ impl Topics {
             return Ok(found);
         }
         let id = topic.place(index).ok_or_else(Refused::elsewhere)?.id();
-        block_in_place(|| self.catalog.refresh_place(&topic, id))?;
+        block_in_place(|| self.catalog.moves.refresh_place(&topic, id))?;
         let now = self.resolve(name)?.map(|Named { topic, .. }| topic);
         now.filter(|now| now.id == topic.id).and_then(here).ok_or_else(Refused::elsewhere)
     }
@@ -195,7 +195,7 @@ impl Topics {
     /// trip in a cluster.
     pub(crate) fn confirm(&self, stream: &Stream) -> Result<(), Refused> {
         if self.catalog.is_clustered() {
-            block_in_place(|| self.catalog.confirm_served(stream))?;
+            block_in_place(|| self.catalog.leadership.confirm_served(stream))?;
         }
         Ok(())
     }

@@ -405,7 +405,7 @@ impl Transactions {
             (None, None) => None,
             (Some(Place::Here(stream)), None) => {
                 // A later leader may have messages of the transaction behind the end that this node knows.
-                if part.end.is_none() && self.catalog.confirm_served(&stream).is_err() {
+                if part.end.is_none() && self.catalog.leadership.confirm_served(&stream).is_err() {
                     return Ok(Some(part.clone()));
                 }
                 let end = part.end.unwrap_or(stream.committed_end().0);

@@ -167,6 +167,6 @@ fn expire_unread(
         losses.extend((records > 0).then_some((Cut { topic: &topic, stream, before: end }, loss)));
         Ok(())
     });
-    front.catalog.note_losses(&losses);
+    front.catalog.losses.note(&losses);
     expired
 }

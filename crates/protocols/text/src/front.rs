@@ -180,7 +180,7 @@ impl Front {
             queues: Mutex::default(),
             loaded: Mutex::default(),
         });
-        front.catalog.register(Arc::<Front>::downgrade(&front));
+        front.catalog.hooks.register(Arc::<Front>::downgrade(&front));
         if front.catalog.is_clustered() {
             front.follow_catalog();
         }
@@ -227,7 +227,8 @@ impl Front {
             let mut loaded = self.loaded.lock();
             if !loaded.get(&stream.id()).is_some_and(|known| known.is_same(stream)) {
                 let entropy = self.catalog.environment().entropy.clone();
-                let home = Bookmarks::new(self.catalog.fenced_meta(stream)?, entropy, CURSOR);
+                let home =
+                    Bookmarks::new(self.catalog.leadership.fenced_meta(stream)?, entropy, CURSOR);
                 self.queues.lock().remove(&stream.id());
                 tokio::task::block_in_place(|| self.cursors.load(stream.id(), home))?;
                 loaded.insert(stream.id(), stream.clone());
@@ -414,7 +415,7 @@ pub(crate) fn confirm(catalog: &Catalog, stream: &Stream) -> Result<(), Error> {
     if catalog.is_clustered() {
         // Other readers do not wait for the round trip.
         thetis_types::turn::end_if(|| true);
-        tokio::task::block_in_place(|| catalog.confirm_served(stream))?;
+        tokio::task::block_in_place(|| catalog.leadership.confirm_served(stream))?;
     }
     Ok(())
 }

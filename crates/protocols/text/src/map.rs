@@ -127,7 +127,7 @@ async fn place(
     };
     topic.check_size(entry.payload.len())?;
     if topic.validates() {
-        let check = || front.catalog.validate(&topic, &entry);
+        let check = || front.catalog.hooks.validate(&topic, &entry);
         Box::pin(front.settings.clients.decode(entry.payload.len(), check)).await?;
     }
     let (expected, session, attempt) = (append.expected, append.session, append.attempt);
@@ -136,7 +136,7 @@ async fn place(
     let mut backoff = AppendBackoff::default();
     loop {
         if topic.segments().is_none() {
-            front.catalog.check_open(&topic, &stream)?;
+            front.catalog.admission.check_open(&topic, &stream)?;
         }
         if let Some(appending) = stream.try_append(&append, &mut backoff)? {
             return Ok((appending, replicas));
@@ -206,7 +206,7 @@ pub(crate) fn act(front: &Front, command: Command) -> Result<Reply, Error> {
         Command::Trim { topic, before } => {
             let whole = front.plain(names::topic_of(&topic))?;
             Ok(Reply::ok_with(
-                front.catalog.delete_records(&whole, &front.confirmed(&topic)?, before)?.0,
+                front.catalog.trimmer.delete_records(&whole, &front.confirmed(&topic)?, before)?.0,
             ))
         }
         Command::Drop { topic } => {

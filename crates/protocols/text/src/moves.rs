@@ -65,7 +65,7 @@ impl Route {
         };
         let (catalog, topic) = (front.catalog.clone(), self.topic.clone());
         let id = self.partition().id();
-        let look = spawn_blocking(move || catalog.refresh_place(&topic, id));
+        let look = spawn_blocking(move || catalog.moves.refresh_place(&topic, id));
         // If this fails, nothing has moved as far as is known, and the client gets the refusal.
         let _ = timeout(LOOK_WAIT_MAX, look).await;
         has_paused

@@ -117,7 +117,7 @@ impl Resolver {
         account: Account,
     ) -> Arc<Resolver> {
         Arc::new_cyclic(|this: &Weak<Resolver>| {
-            catalog.set_record_schemas(this.clone());
+            catalog.hooks.set_record_schemas(this.clone());
             registry.set_guard(this.clone());
             Resolver {
                 catalog,

@@ -36,7 +36,7 @@ pub struct Compactor {
     protocols: Mutex<Vec<Weak<dyn Protocol>>>,
     /// Each is locked during its round.
     partitions: Mutex<HashMap<StreamId, (Stream, Slot)>>,
-    /// [`Catalog::changes`] when the stores were last searched for views and for what deleted topics have left.
+    /// [`thetis_catalog::Registry::changes`] when the stores were last searched for views and for what deleted topics have left.
     searched_at: Mutex<Option<u64>>,
     /// By the stream of their partition.
     views: Mutex<HashMap<StreamId, Arc<View>>>,
@@ -115,7 +115,7 @@ impl Compactor {
                 let done = self.load(&mut slot, stream).and_then(|partition| {
                     let spares = medium.is_some()
                         && !topic.is_internal()
-                        && !self.catalog.is_short_of_space(stream);
+                        && !self.catalog.trimmer.is_short_of_space(stream);
                     let done = self.compact(topic, partition, &protocols, spares, goes_on);
                     done.or_else(|error| partition.note_damage(&error).and(Err(error)))
                 });
@@ -261,7 +261,7 @@ impl Compactor {
             spared_from,
         };
         let Some(written) = round.write(progress, goes_on)? else { return Ok(false) };
-        self.catalog.prepare_removal(topic, stream).map_err(HookError::from)?;
+        self.catalog.hooks.prepare_removal(topic, stream).map_err(HookError::from)?;
         let view = self.view(stream, false)?;
         // Behind its horizon a view's consumers read the partition, and would miss the tombstones that go now.
         if let Some(view) = &view {

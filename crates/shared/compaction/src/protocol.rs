@@ -62,9 +62,9 @@ pub(crate) struct Copies {
 impl Protocol for Copies {
     fn needed_from(&self, stream: &Stream) -> Result<Offset, HookError> {
         let Copies { catalog, topic } = self;
-        let for_links = catalog.held_for_links(topic, stream)?;
+        let for_links = catalog.link_holds.held_from(topic, stream)?;
         let unread =
-            catalog.table_offset(topic, stream).filter(|_| topic.config().table == TableMode::Cdc);
+            catalog.tables.offset(topic, stream).filter(|_| topic.config().table == TableMode::Cdc);
         let Some(unread) = unread.filter(|it| *it < for_links) else { return Ok(for_links) };
         let hold_bytes = u64::try_from(topic.config().table_hold_bytes).unwrap_or(u64::MAX);
         Ok(unread.max(start_of_last(stream, hold_bytes)?).min(for_links))

@@ -48,7 +48,7 @@ impl Node {
         let clock = Arc::new(ManualClock::default());
         let meta = Arc::new(MemoryStore::new(clock.clone()));
         let node = Node::open(MemoryWal::default(), meta, clock);
-        node.catalog.refuse_settings(thetis_catalog::config::TABLE, None);
+        node.catalog.setting_support.refuse(thetis_catalog::config::TABLE, None);
         let configs = configs.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
         let spec = TopicSpec { name: name.into(), partitions: 1, format: Format::Kafka, configs };
         node.catalog.create(spec).unwrap();

@@ -31,7 +31,7 @@ impl Hold {
         stream: &Stream,
         dropped_until: Offset,
     ) -> Option<Hold> {
-        let from = catalog.table_offset(topic, stream)?.max(dropped_until);
+        let from = catalog.tables.offset(topic, stream)?.max(dropped_until);
         let bytes_left = u64::try_from(topic.config().table_hold_bytes).unwrap_or(u64::MAX);
         Some(Hold { from, bytes_left })
     }

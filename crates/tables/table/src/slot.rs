@@ -232,7 +232,7 @@ impl Slot {
             let lane = known.unwrap_or_else(|| {
                 // Its records may have waited on another node.
                 self.append.begun = None;
-                catalog.set_table_offset(stream.id(), None);
+                catalog.tables.set_offset(stream.id(), None);
                 let first_start = Some(stream.trim_offset().0);
                 Lane {
                     stream: stream.clone(),
@@ -249,7 +249,7 @@ impl Slot {
     }
 
     pub(crate) fn release(&self, catalog: &Catalog) {
-        self.lanes.values().for_each(|it| catalog.set_table_offset(it.stream.id(), None));
+        self.lanes.values().for_each(|it| catalog.tables.set_offset(it.stream.id(), None));
     }
 
     /// The offsets of this node's partitions that the table lacks.
@@ -310,10 +310,9 @@ impl Slot {
             let Some(lane) = lane.filter(|it| it.stream.is_same(&spans[&partition].stream)) else {
                 continue;
             };
-            catalog.set_table_offset(
-                lane.stream.id(),
-                Some(Offset(position.needed(clock.expiry_ms()))),
-            );
+            catalog
+                .tables
+                .set_offset(lane.stream.id(), Some(Offset(position.needed(clock.expiry_ms()))));
             lane.first_start.take_if(|start| position.next > *start);
             // Until it has caught up, the oldest record counts as waiting since the table fell behind.
             lane.waiting = lane.waiting.map(|(_, since)| (spans[&partition].end, since));

@@ -77,7 +77,7 @@ impl Brokers {
             cursor_logs: Mutex::default(),
             subscription: Mutex::default(),
         });
-        broker.catalog.register(Arc::<Broker>::downgrade(&broker));
+        broker.catalog.hooks.register(Arc::<Broker>::downgrade(&broker));
         self.by_node.lock().insert(broker.node, Arc::downgrade(&broker));
         if self.compacts {
             let broker = broker.clone();

@@ -141,7 +141,7 @@ impl<M: Machine> Running<M> {
         self.apply(broker, &mut state, Event::Request { reply_to, request });
         drop(state);
         let response = response.recv_timeout(deadline.left()).ok()?;
-        broker.catalog.confirm_served(&self.log).ok().map(|()| response)
+        broker.catalog.leadership.confirm_served(&self.log).ok().map(|()| response)
     }
 
     /// A request that needs no response.

@@ -51,8 +51,8 @@ impl Broker {
     /// [`Broker::cursors`], with those that have come with `stream`.
     pub(in crate::cluster) fn take_handover(&self, stream: &Stream) -> Option<Arc<Cursors>> {
         let cursors = self.cursors(stream)?;
-        let read = || Ok::<_, HookError>(self.catalog.handed_over(stream, PROTOCOL)?);
-        let clear = || Ok(self.catalog.clear_handover(stream, PROTOCOL)?);
+        let read = || Ok::<_, HookError>(self.catalog.handovers.get(stream, PROTOCOL)?);
+        let clear = || Ok(self.catalog.handovers.clear(stream, PROTOCOL)?);
         cursors.take_over(stream, read, clear).ok().map(|()| cursors)
     }
 
@@ -89,6 +89,6 @@ impl Broker {
     pub(in crate::cluster) fn cursor(&self) -> Option<Cursor> {
         let (stream, position) = self.subscribe()?;
         let cursor = position.with_cursor(Cursor::clone);
-        self.catalog.confirm_served(&stream).ok().map(|()| cursor)
+        self.catalog.leadership.confirm_served(&stream).ok().map(|()| cursor)
     }
 }

@@ -92,8 +92,8 @@ impl Operators {
         let request = MoveRequest { to: *to, drains: once_in(3), replicas };
         let done = match partition.here() {
             // Beside the node's own thread, which may be moving the same partition.
-            Some(stream) if once_in(2) => catalog.move_now(&topic, stream, &request),
-            _ => catalog.request_moves(&[(partition.id(), request.clone())]),
+            Some(stream) if once_in(2) => catalog.moves.move_now(&topic, stream, &request),
+            _ => catalog.moves.request(&[(partition.id(), request.clone())]),
         };
         schedule::note(format_args!("{} {}: {request:?}: {done:?}", topic.name, partition.id()));
         done.ok()

@@ -77,10 +77,10 @@ pub(in crate::cluster) fn a_request_follows_the_retirement(site: &mut Site) {
     thread::sleep(SECOND);
     let catalog = site.node(B).expect("it runs").catalog();
     site.access(B, Access::LateOnce(move_requests_key()));
-    let _ = catalog.request_moves(&[(stream.id(), MoveRequest::default())]);
+    let _ = catalog.moves.request(&[(stream.id(), MoveRequest::default())]);
     decommission(site);
     await_retirement(site);
     site.deliver(B);
-    let is_done = || catalog.requested_moves().is_ok_and(|it| it.is_empty());
+    let is_done = || catalog.moves.requested().is_ok_and(|it| it.is_empty());
     assert!(site.wait(STEP_MAX, |_| is_done()), "the request is never carried out");
 }

@@ -222,7 +222,7 @@ impl Site {
         let Some((topic, stream)) = self.partition(from, name) else { return };
         let catalog = self.catalog(from);
         let request = MoveRequest { to: ShardId(to - 1), drains, replicas: Vec::new() };
-        begin(move || catalog.move_now(&topic, &stream, &request))(MOMENT);
+        begin(move || catalog.moves.move_now(&topic, &stream, &request))(MOMENT);
     }
 
     pub(in crate::cluster) fn move_to(&self, from: u32, to: u32) {
@@ -235,7 +235,7 @@ impl Site {
             (self.catalog(A), self.partition(A, TOPIC).expect("it is on A"));
         self.move_topic(TOPIC, (A, B), true);
         let is_drained =
-            || catalog.earlier_parts(stream.id()).is_ok_and(|it| it == Some(Vec::new()));
+            || catalog.earlier_parts.of(stream.id()).is_ok_and(|it| it == Some(Vec::new()));
         self.wait_under(&streams_key(B), STEP_MAX, |_| is_drained());
     }
 
@@ -246,7 +246,7 @@ impl Site {
     }
 
     fn collect_on(&self, node: u32) {
-        self.catalog(node).collect_parts();
+        self.catalog(node).earlier_parts.collect();
         reclaim(&self.catalog(node));
     }
 
@@ -378,7 +378,7 @@ fn a_read_of_the_place_is_slow(site: &mut Site) {
     site.write(B, RECORD);
     let (catalog, (topic, stream)) = (site.catalog(B), site.partition(B, TOPIC).expect("it moved"));
     site.access(B, Access::SlowOnce(places_key(), SECOND));
-    let refreshed = begin(move || catalog.refresh_place(&topic, stream.id()));
+    let refreshed = begin(move || catalog.moves.refresh_place(&topic, stream.id()));
     thread::sleep(MOMENT);
     site.move_to(B, A);
     refreshed(STEP_MAX);

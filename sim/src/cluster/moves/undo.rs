@@ -31,8 +31,8 @@ impl Mistakes {
         for stream in topic.here() {
             clients.write(stream, 900);
             match below(4) {
-                0 => drop(catalog.delete_records(&topic, stream, stream.committed_end())),
-                1 => drop(catalog.restore_records(stream, Offset(0))),
+                0 => drop(catalog.trimmer.delete_records(&topic, stream, stream.committed_end())),
+                1 => drop(catalog.undo.restore_records(stream, Offset(0))),
                 _ => {}
             }
         }
@@ -60,9 +60,9 @@ impl Mistakes {
         };
         if once_in(6) {
             self.purged.lock().insert(kept.topic.id);
-            return catalog.purge(&kept).ok();
+            return catalog.undo.purge(&kept).ok();
         }
-        let restored = catalog.restore(&kept, REPLACING);
+        let restored = catalog.undo.restore(&kept, REPLACING);
         schedule::note(format_args!("restore {}: {restored:?}", kept.topic.id));
         restored.ok().map(|_| tally.count("topic: restored"))
     }
@@ -76,6 +76,7 @@ impl Mistakes {
                 catalog.refresh_kept().ok()?;
                 live.or_else(|| {
                     catalog
+                        .undo
                         .restore(
                             &catalog
                                 .kept_topic(NAME, id)
@@ -89,8 +90,12 @@ impl Mistakes {
                 let find = || {
                     site.running().find_map(|node| {
                         let stream = node.catalog().stream(partition.id())?;
-                        node.catalog().confirm_served(&stream).ok()?;
-                        node.catalog().restore_records(&stream, Offset(0)).ok().map(|()| stream)
+                        node.catalog().leadership.confirm_served(&stream).ok()?;
+                        node.catalog()
+                            .undo
+                            .restore_records(&stream, Offset(0))
+                            .ok()
+                            .map(|()| stream)
                     })
                 };
                 site.shared.clients.check(retry("restore deleted records", find), find);
@@ -98,7 +103,7 @@ impl Mistakes {
         }
         retry("purge the deleted topics", || {
             catalog.refresh().and_then(|_| catalog.refresh_kept()).ok()?;
-            catalog.kept_topics().iter().try_for_each(|it| catalog.purge(it)).ok()?;
+            catalog.kept_topics().iter().try_for_each(|it| catalog.undo.purge(it)).ok()?;
             site.running().try_for_each(|node| node.catalog().refresh_kept()).ok()
         });
     }

@@ -166,7 +166,9 @@ impl Server {
         self.front.shorten_cursor_logs();
         // Only this topic: the records of the cluster's other clients are dated 1970.
         let topic = self.catalog.get(TOPIC);
-        if topic.is_some_and(|it| self.catalog.retain_topic(&it).is_ok_and(|count| count > 0)) {
+        if topic
+            .is_some_and(|it| self.catalog.trimmer.retain_topic(&it).is_ok_and(|count| count > 0))
+        {
             tally.count("pulsar: trimmed");
         }
         if self.compactor.compact_all(&mut || !self.line.is_cut()) > 0 {

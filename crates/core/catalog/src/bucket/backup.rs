@@ -76,7 +76,7 @@ pub(super) struct Shared {
     state: Mutex<State>,
     requested: Condvar,
     attempted: Condvar,
-    /// The topics and places whose backup was requested, as of which [`Catalog::changes`].
+    /// The topics and places whose backup was requested, as of which [`crate::Registry::changes`].
     topics: Mutex<(Option<u64>, HashMap<Key, Version>)>,
     /// The version of [`behind_key`] for which a full backup was requested.
     behind: Mutex<Option<Version>>,

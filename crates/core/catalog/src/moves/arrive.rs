@@ -3,16 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
-use thetis_meta::{Condition, Key, KeyRange, Version, Versioned, Write};
+use thetis_meta::{Condition, Feed, Key, KeyRange, Version, Versioned, Write};
 use thetis_stream::{Store, Stream};
-use thetis_types::{Fault, FaultCode, ShardId, StreamId, planted, set_of};
+use thetis_types::sync::Mutex;
+use thetis_types::{ShardId, StreamId, planted, set_of};
 
 use super::places::Known;
 use super::record::{self, StoredPlace, place_key, places_key};
 use crate::closing::Unconfirmed;
-use crate::{Catalog, CatalogError, Change, Topic, TopicId};
+use crate::{CatalogError, Change, Handovers, Leadership, Registry, Topic, TopicId};
 
 /// Topics whose places are looked for one by one; for more, all places are read.
 const FEW_TOPICS: usize = 32;
@@ -20,85 +20,55 @@ const FEW_TOPICS: usize = 32;
 /// Places of deleted topics that one round reads again.
 const ORPHANS_MAX: usize = 64;
 
-/// A longer step of [`Catalog::follow_places`] is a fault, because clients give up after 30 s.
-const FOLLOWING_MAX: Duration = Duration::from_secs(20);
+/// Opens and closes parts on this node as the places of partitions change.
+pub(crate) struct Arrivals {
+    registry: Arc<Registry>,
+    leadership: Arc<Leadership>,
+    handovers: Arc<Handovers>,
+    /// What other nodes change about places.
+    pub(super) feed: Feed,
+    /// Held while a place is taken over in memory.
+    learning: Mutex<()>,
+    /// The parts in this node's shards that their stream has left, by number.
+    pub(super) left: Mutex<BTreeMap<StreamId, Stream>>,
+}
 
-impl Catalog {
-    /// Takes over the changes of places that this node has heard of, and goes on with moves whose outcome is open. Blocks.
-    ///
-    /// # Errors
-    /// Metadata failed or cannot be understood; call again.
-    pub fn follow_places(&self) -> Result<(), CatalogError> {
-        *self.moves.following_since.lock() = Some(self.environment().clock.monotonic());
-        self.settle_commits();
-        let _act = self.acts.lock();
-        let learn = |key: &Key, stored| self.learn_key(key, stored);
-        let read = self.moves.feed.read(|| self.shards.places.keys(), learn);
-        let applied = self.apply_places();
-        *self.moves.following_since.lock() = None;
-        applied.and(read)
-    }
-
-    /// The fault of a node that cannot follow changes. Any change of a topic that hangs on this node has that effect.
-    /// No store notices it, because the partitions that wait are not open yet.
-    pub(crate) fn following_fault(&self) -> Option<Fault> {
-        let since = (*self.moves.following_since.lock())?;
-        let age = self.environment().clock.monotonic().saturating_sub(since);
-        (age >= FOLLOWING_MAX && !planted("health: a hanging change of a topic is not reported")).then(|| {
-            let what = format!(
-                "a change of topics has waited {} s for the metadata; new and moved partitions are not served here until it ends",
-                age.as_secs()
-            );
-            Fault::new(FaultCode::MetadataUnavailable, "topics", what).aged(age)
+impl Arrivals {
+    pub(crate) fn new(
+        registry: &Arc<Registry>,
+        leadership: &Arc<Leadership>,
+        handovers: &Arc<Handovers>,
+    ) -> Arc<Arrivals> {
+        Arc::new(Arrivals {
+            registry: registry.clone(),
+            leadership: leadership.clone(),
+            handovers: handovers.clone(),
+            feed: Feed::new(registry.environment().meta.clone(), places_key()),
+            learning: Mutex::default(),
+            left: Mutex::default(),
         })
-    }
-
-    /// Blocks until [`Catalog::follow_places`] may have something new to do, or `at_most` has passed.
-    pub fn wait_for_places(&self, at_most: Duration) {
-        self.moves.feed.wait(at_most);
-    }
-
-    /// [`Catalog::follow_places`] with every change that was made before the call.
-    ///
-    /// # Errors
-    /// Metadata failed or cannot be understood; call again.
-    pub fn refresh_places(&self) -> Result<(), CatalogError> {
-        self.settle_commits();
-        let _act = self.acts.lock();
-        self.read_places()?;
-        self.apply_places()
-    }
-
-    /// The same for one partition: for a client that knows of a move before this node does. Blocks.
-    ///
-    /// # Errors
-    /// Metadata failed or cannot be understood; call again.
-    pub fn refresh_place(&self, topic: &Topic, stream: StreamId) -> Result<(), CatalogError> {
-        let key = place_key(topic.id, stream);
-        let stored = self.environment().meta.get(&key)?;
-        let Some(stored) = stored else { return Ok(()) };
-        self.learn(&StoredPlace::decode(&key, &stored.value)?, stored.version);
-        // Also if it was known: another thread may be opening the part.
-        let _act = self.acts.lock();
-        self.apply_places()
     }
 
     /// Reads all places that have changed. The caller holds the lock of acts.
     pub(crate) fn read_places(&self) -> Result<(), CatalogError> {
         let learn = |key: &Key, stored| self.learn_key(key, stored);
-        self.moves.feed.catch_up(|| self.shards.places.keys(), learn)
+        self.feed.catch_up(|| self.registry.shards.places.keys(), learn)
     }
 
-    fn learn_key(&self, key: &Key, stored: Option<Versioned>) -> Result<(), CatalogError> {
+    pub(super) fn learn_key(
+        &self,
+        key: &Key,
+        stored: Option<Versioned>,
+    ) -> Result<(), CatalogError> {
         if let Some(stored) = stored {
             self.learn(&StoredPlace::decode(key, &stored.value)?, stored.version);
             return Ok(());
         }
         let Some((_, stream)) = record::owner_of(key) else { return Ok(()) };
-        let Some(known) = self.shards.places.known(stream) else { return Ok(()) };
+        let Some(known) = self.registry.shards.places.known(stream) else { return Ok(()) };
         // SUBTLE: the topic goes first. Otherwise the stream's first part would count as its current one again.
         if !self.streams_now(&known)?.contains(&stream.0) {
-            self.shards.places.remove(stream);
+            self.registry.shards.places.remove(stream);
         }
         Ok(())
     }
@@ -109,24 +79,23 @@ impl Catalog {
     /// 2. A late copy of the first commit creates the place again.
     /// 3. Its shard's leader has missed the removal, and ignores that place as older than the one it knows.
     pub(super) fn reread_orphaned_places(&self) -> Result<(), CatalogError> {
-        let places = &self.shards.places;
-        let kept = set_of(self.kept_streams());
-        let orphans = places
-            .topics()
-            .into_iter()
-            .filter(|(stream, it)| self.get_by_id(*it).is_none() && !kept.contains(stream));
+        let places = &self.registry.shards.places;
+        let kept = set_of(self.registry.kept_streams());
+        let orphans = places.topics().into_iter().filter(|(stream, it)| {
+            self.registry.get_by_id(*it).is_none() && !kept.contains(stream)
+        });
         for (stream, topic) in orphans.take(ORPHANS_MAX) {
-            let _act = self.acts.lock();
+            let _act = self.registry.acts.lock();
             let Some(known) = places.known(stream) else { continue };
             if self.streams_now(&known)?.contains(&stream.0) {
                 continue;
             }
             let key = place_key(topic, stream);
-            let stored = self.environment().meta.get(&key)?;
+            let stored = self.registry.environment().meta.get(&key)?;
             places.remove(stream);
             self.learn_key(&key, stored)?;
             // Its part may have been opened although this node never took the topic over.
-            self.shards.abandon(&[stream]);
+            self.registry.shards.abandon(&[stream]);
         }
         Ok(())
     }
@@ -134,48 +103,52 @@ impl Catalog {
     /// Takes over a record of metadata, unless a later one is known. Does not block.
     pub(super) fn learn(&self, stored: &StoredPlace, version: Version) {
         // A thread that finds the place known must also find it due, or it would go on with a topic that does not follow it.
-        let _learning = self.moves.learning.lock();
-        let Some(before) = self.shards.places.set(stored, version) else { return };
-        let store = self.shards.store(before.shard()).filter(|_| before != stored.place.part);
+        let _learning = self.learning.lock();
+        let Some(before) = self.registry.shards.places.set(stored, version) else { return };
+        let store =
+            self.registry.shards.store(before.shard()).filter(|_| before != stored.place.part);
         if let Some(part) = store.and_then(|store| store.get(before)) {
             self.note_left(part);
         }
-        self.shards.places.make_due([stored.stream]);
+        self.registry.shards.places.make_due([stored.stream]);
     }
 
     fn note_left(&self, part: Stream) {
         if !planted("move: the first part is served") {
             part.leave();
         }
-        self.moves.left.lock().insert(part.part(), part);
+        self.left.lock().insert(part.part(), part);
     }
 
     /// The streams of a place's topic as metadata has them now; none if it is deleted for good. The caller holds the lock of acts.
     fn streams_now(&self, known: &Known) -> Result<Vec<u64>, CatalogError> {
-        let stored = self.environment().meta.get(&crate::record::topic_key(&known.name))?;
-        self.follow_topic(&known.name, stored)?;
-        if let Some(topic) = self.get(&known.name).filter(|topic| topic.id == known.topic) {
+        let stored =
+            self.registry.environment().meta.get(&crate::record::topic_key(&known.name))?;
+        self.registry.follow_topic(&known.name, stored)?;
+        if let Some(topic) = self.registry.get(&known.name).filter(|topic| topic.id == known.topic)
+        {
             return Ok(topic.record().partitions);
         }
-        self.read_kept_of(&[(&known.name, known.topic)])?;
+        self.registry.read_kept_of(&[(&known.name, known.topic)])?;
         Ok(self
+            .registry
             .kept_topic(&known.name, known.topic)
             .map(|it| it.topic.partitions.clone())
             .unwrap_or_default())
     }
 
-    /// [`Catalog::apply_places`], if there is anything to do.
+    /// [`Arrivals::apply_places`], if there is anything to do.
     pub(crate) fn apply_due_places(&self) -> Result<(), CatalogError> {
-        if !self.shards.places.has_due() {
+        if !self.registry.shards.places.has_due() {
             return Ok(());
         }
-        let _act = self.acts.lock();
+        let _act = self.registry.acts.lock();
         self.apply_places()
     }
 
     /// Has stores and topics follow the places in memory. What fails stays due. The caller holds the lock of acts.
     pub(crate) fn apply_places(&self) -> Result<(), CatalogError> {
-        let places = &self.shards.places;
+        let places = &self.registry.shards.places;
         let mut by_topic: BTreeMap<TopicId, Vec<(StreamId, Known)>> = BTreeMap::new();
         for (stream, known) in
             places.take_due().into_iter().filter_map(|it| Some((it, places.known(it)?)))
@@ -194,18 +167,22 @@ impl Catalog {
             moved.extend(ids);
         }
         if !moved.is_empty() {
-            self.tell_of(&Change::PartitionsMoved(moved));
+            self.registry.notify(&Change::PartitionsMoved(moved));
         }
         outcome
     }
 
     fn place_topic_anew(&self, topic: TopicId) -> Result<(), CatalogError> {
-        let Some(topic) = self.get_by_id(topic) else { return Ok(()) };
-        let topic =
-            Arc::new(Topic::new(topic.record(), topic.version, &self.shards, &self.defaults())?);
-        self.topics.write().insert(topic.clone());
+        let Some(topic) = self.registry.get_by_id(topic) else { return Ok(()) };
+        let topic = Arc::new(Topic::new(
+            topic.record(),
+            topic.version,
+            &self.registry.shards,
+            &self.registry.defaults(),
+        )?);
+        self.registry.topics.write().insert(topic.clone());
         // Its settings may have changed while a partition was on its way.
-        self.replaced(&topic)
+        self.registry.replaced(&topic)
     }
 
     /// Of the places of one topic, those that name a part in a shard here which is not served: begins the part, or removes
@@ -213,10 +190,15 @@ impl Catalog {
     fn open_arrivals(&self, streams: &[(StreamId, Known)]) -> Result<(), CatalogError> {
         let mut arrivals = Vec::new();
         for (stream, known) in streams {
-            let store = self.shards.store(known.place.shard());
-            if planted("move: any node removes a place") && self.get_by_id(known.topic).is_none() {
-                let _ =
-                    self.environment().meta.write(Write::delete(place_key(known.topic, *stream)));
+            let store = self.registry.shards.store(known.place.shard());
+            if planted("move: any node removes a place")
+                && self.registry.get_by_id(known.topic).is_none()
+            {
+                let _ = self
+                    .registry
+                    .environment()
+                    .meta
+                    .write(Write::delete(place_key(known.topic, *stream)));
             }
             let part = known.place.part;
             let store = store.filter(|store| store.get(part).is_none() && !store.is_withheld(part));
@@ -225,9 +207,11 @@ impl Catalog {
         let Some((_, first, _)) = arrivals.first() else { return Ok(()) };
         // SUBTLE: read after the places. A deletion that this misses finds them, and waits for this shard.
         let bound = match planted("move: the target does not reread the topic") {
-            true => {
-                self.get_by_id(first.topic).map(|it| it.record().partitions).unwrap_or_default()
-            }
+            true => self
+                .registry
+                .get_by_id(first.topic)
+                .map(|it| it.record().partitions)
+                .unwrap_or_default(),
             false => self.streams_now(first)?,
         };
         let mut outcome = Ok(());
@@ -248,7 +232,7 @@ impl Catalog {
         store: &Store,
     ) -> Result<(), CatalogError> {
         let key = place_key(known.topic, stream);
-        let Some(stored) = self.environment().meta.get(&key)? else { return Ok(()) };
+        let Some(stored) = self.registry.environment().meta.get(&key)? else { return Ok(()) };
         let stored = StoredPlace::decode(&key, &stored.value)?;
         match stored.next.split_first() {
             Some((next, view)) if next.part == known.place.part => {
@@ -263,20 +247,20 @@ impl Catalog {
 
     /// Confirms for this shard that the stream takes no more records.
     fn remove_place(&self, stream: StreamId, known: &Known) -> Result<(), CatalogError> {
-        let Ok(guard) = self.shard_guard(known.place.shard()) else { return Ok(()) };
-        self.remove_handovers(stream, |_, _| false)?;
+        let Ok(guard) = self.leadership.shard_guard(known.place.shard()) else { return Ok(()) };
+        self.handovers.remove(stream, |_, _| false)?;
         let write = Write::delete(place_key(known.topic, stream));
         let condition = match planted("move: any place is removed") {
             true => Condition::Any,
             false => Condition::Version(known.version),
         };
         let write = Write { guard, ..write.only_if(condition) };
-        Ok(self.environment().meta.write(write).map(drop)?)
+        Ok(self.registry.environment().meta.write(write).map(drop)?)
     }
 
     /// A store is served from now on: finds the parts that their streams have left, and the places that it has yet to follow.
     pub(crate) fn find_parts(&self, store: &Store) {
-        let places = &self.shards.places;
+        let places = &self.registry.shards.places;
         for part in store.parts() {
             // A later part without a place is that of a view, or of a deleted topic.
             if places.key_of(part.id()).is_some() && places.part_of(part.id()) != part.part() {
@@ -293,20 +277,25 @@ impl Catalog {
     pub(crate) fn placed(&self, topics: &BTreeSet<TopicId>) -> Result<Unconfirmed, CatalogError> {
         let mut items = Vec::new();
         if topics.len() > FEW_TOPICS {
-            items = self.read_under(places_key())?;
+            items = self.registry.environment().read_under(places_key())?;
         } else {
             for topic in topics {
                 let its = KeyRange::under(record::topic_key(*topic));
-                items.extend(self.environment().meta.range(&its, 1)?.items);
+                items.extend(self.registry.environment().meta.range(&its, 1)?.items);
             }
         }
         let mut placed = BTreeMap::<TopicId, ShardId>::new();
         for item in items {
             let stored = StoredPlace::decode(&item.key, &item.stored.value)?;
-            if self.kept_topic(&stored.name, stored.topic).is_none() {
+            if self.registry.kept_topic(&stored.name, stored.topic).is_none() {
                 placed.extend(topics.get(&stored.topic).map(|it| (*it, stored.place.shard())));
             }
         }
         Ok(placed)
+    }
+
+    /// The shard is not served here any more.
+    pub(crate) fn forget_parts(&self, shard: ShardId) {
+        self.left.lock().retain(|part, _| part.shard() != shard);
     }
 }

@@ -8,13 +8,13 @@ use thetis_types::{ShardId, StreamId, planted};
 
 use super::record::{StoredPlace, place_key};
 use super::{MoveRequest, Place};
-use crate::{Catalog, CatalogError, Topic, invariants};
+use crate::{CatalogError, Moves, Topic, invariants};
 
 /// What a move adds to the leader epoch. Clients ignore a lower epoch than they know, and a node that has not heard of the
 /// move goes on telling that of the old shard, which may still rise.
 const EPOCH_STEP: u32 = 1_024;
 
-/// How often a commit whose response was lost is sent at once. After that, [`Catalog::follow_places`] sends it.
+/// How often a commit whose response was lost is sent at once. After that, [`Moves::follow_places`] sends it.
 const COMMIT_TRIES_MAX: u32 = 3;
 
 /// The write that commits a move, and the streams that stay closed until its outcome is known.
@@ -34,13 +34,13 @@ enum Verdict {
     Open(CatalogError),
 }
 
-impl Catalog {
+impl Moves {
     /// Moves a partition that this node serves. Blocks until its next leader may serve it. To the shard that it is in, it only
     /// takes the request's replicas, and whether to drain.
     ///
     /// # Errors
     /// The partition has not moved, and goes on here. After an unknown outcome of metadata it takes no records until that is
-    /// known, which [`Catalog::follow_places`] sees to.
+    /// known, which [`Moves::follow_places`] sees to.
     pub fn move_now(
         &self,
         topic: &Topic,
@@ -49,18 +49,18 @@ impl Catalog {
     ) -> Result<(), CatalogError> {
         let not_led = || CatalogError::not_moved(true, "this node does not lead it");
         let shard = stream.part().shard();
-        let store = self.shards.store(shard).ok_or_else(not_led)?;
-        let guard = self.shard_guard(shard).map_err(|_| not_led())?;
-        let before = self.shards.places.known(stream.id());
+        let store = self.registry.shards.store(shard).ok_or_else(not_led)?;
+        let guard = self.leadership.shard_guard(shard).map_err(|_| not_led())?;
+        let before = self.registry.shards.places.known(stream.id());
         // Last, so that the others belong to the term and the part of this handle.
-        if !self.serves(stream) {
+        if !self.registry.serves(stream) {
             return Err(not_led());
         }
         self.check_target(request.to, request.to == shard)?;
         if request.to == shard {
             return self.change_place(topic, stream, request, guard);
         }
-        if self.view().is_unconfirmed(request.to) {
+        if self.registry.view().is_unconfirmed(request.to) {
             let why = format!("{} has not opened its journal yet; try again", request.to);
             return Err(CatalogError::not_moved(true, why));
         }
@@ -84,18 +84,19 @@ impl Catalog {
         store: &Store,
         request: &MoveRequest,
     ) -> Result<Commit, CatalogError> {
-        let hooks = self.hooks();
+        let hooks = self.hooks.all();
         let is_here = |name: &&String| hooks.iter().any(|hooks| hooks.name() == *name);
-        if let Some(name) = self.protocols()?.iter().find(|name| !is_here(name)) {
+        if let Some(name) = self.hooks.protocols()?.iter().find(|name| !is_here(name)) {
             return Err(CatalogError::not_moved(
                 true,
                 format!("{name} has not started on its leader"),
             ));
         }
-        let entropy = &*self.environment().entropy;
-        let parts = reserve_parts(request.to, &self.meta_of(request.to), entropy)?;
+        let entropy = &*self.registry.environment().entropy;
+        let parts =
+            reserve_parts(request.to, &self.registry.environment().meta_of(request.to), entropy)?;
         // Ahead, so that little is left for the pause.
-        self.prepare_removal(topic, stream)?;
+        self.hooks.prepare_removal(topic, stream)?;
         if !planted("move: the source does not flush") {
             stream.flush()?;
         }
@@ -103,10 +104,10 @@ impl Catalog {
         let mut departures = vec![stream.depart()?];
         // Only now: retention may have created the view, and trimmed what it has copied there.
         departures.extend(store.view_of(stream.part())?.map(|view| view.depart()).transpose()?);
-        self.prepare_removal(topic, stream)?;
+        self.hooks.prepare_removal(topic, stream)?;
         departures.iter().try_for_each(Departure::close)?;
         let place = self.next_place(stream, parts[0], request);
-        let has_handover = self.hand_over(topic, stream, &place, &hooks)?;
+        let has_handover = self.handovers.write(topic, stream, &place, &hooks)?;
         let next = |(it, part): (&Departure, _)| NextPart { part, record: it.next_record(part) };
         let stored = StoredPlace {
             stream: stream.id(),
@@ -116,10 +117,10 @@ impl Catalog {
             has_handover,
             next: departures.iter().zip(parts).map(next).collect(),
         };
-        invariants::check_continued(&self.shards, stream, stored.place.first_offset)?;
+        invariants::check_continued(&self.registry.shards, stream, stored.place.first_offset)?;
         for (departure, next) in departures.iter().zip(&stored.next) {
             invariants::check_continued(
-                &self.shards,
+                &self.registry.shards,
                 departure.stream(),
                 next.record.checkpoint.end,
             )?;
@@ -129,7 +130,7 @@ impl Catalog {
     }
 
     fn next_place(&self, stream: &Stream, part: StreamId, request: &MoveRequest) -> Place {
-        let view = self.view();
+        let view = self.registry.view();
         let (_, epoch) = view.leader_of(stream.id());
         let epoch_there = view.shards.get(&request.to).map_or(0, |shard| shard.epoch);
         Place {
@@ -152,19 +153,19 @@ impl Catalog {
             match self.send(&mut commit) {
                 Verdict::Left(outcome) => {
                     commit.departures.iter().for_each(|it| it.stream().leave());
-                    if let Err(error) = self.apply_due_places() {
+                    if let Err(error) = self.arrivals.apply_due_places() {
                         tracing::debug!(%stream, %error, "a move is not followed here yet");
                     }
                     if outcome.is_ok() {
                         tracing::info!(topic = commit.stored.name, %stream, to = %part.shard(), "moved a partition");
                         let moves = commit.stored.place.moves;
-                        self.tidy_handovers(stream, |at, its| at > moves || its == part);
+                        self.handovers.try_remove(stream, |at, its| at > moves || its == part);
                     }
                     return outcome;
                 }
                 Verdict::Stays(error) => {
                     drop(commit);
-                    self.tidy_handovers(stream, |_, its| its != part);
+                    self.handovers.try_remove(stream, |_, its| its != part);
                     return Err(error);
                 }
                 Verdict::Open(error)
@@ -173,7 +174,7 @@ impl Catalog {
                     return Err(error);
                 }
                 Verdict::Open(error) if tries == COMMIT_TRIES_MAX => {
-                    self.moves.unsettled.lock().push(commit);
+                    self.unsettled.lock().push(commit);
                     return Err(error);
                 }
                 Verdict::Open(_) => {}
@@ -183,7 +184,7 @@ impl Catalog {
 
     /// Goes on with the commits whose outcome is not known.
     pub(super) fn settle_commits(&self) {
-        let unsettled = std::mem::take(&mut *self.moves.unsettled.lock());
+        let unsettled = std::mem::take(&mut *self.unsettled.lock());
         for commit in unsettled {
             let stream = commit.stored.stream;
             if let Err(error) = self.settle(commit) {
@@ -194,9 +195,9 @@ impl Catalog {
 
     fn send(&self, commit: &mut Commit) -> Verdict {
         let here = commit.departures[0].stream().part();
-        let current = match self.environment().meta.write(commit.write.clone()) {
+        let current = match self.registry.environment().meta.write(commit.write.clone()) {
             Ok(WriteOutcome::Done { version }) => {
-                self.learn(&commit.stored, version);
+                self.arrivals.learn(&commit.stored, version);
                 return Verdict::Left(Ok(()));
             }
             Ok(WriteOutcome::Lost { current }) => current,
@@ -219,7 +220,7 @@ impl Catalog {
         };
         match StoredPlace::decode(&commit.write.key, &current.value) {
             Ok(stored) => {
-                self.learn(&stored, current.version);
+                self.arrivals.learn(&stored, current.version);
                 match stored.place.part == here {
                     true => Verdict::Stays(CatalogError::Contended { name }),
                     false => Verdict::Left(Ok(())),
@@ -237,7 +238,7 @@ impl Catalog {
         request: &MoveRequest,
         guard: Option<Guard>,
     ) -> Result<(), CatalogError> {
-        let (meta, key) = (&self.environment().meta, place_key(topic.id, stream.id()));
+        let (meta, key) = (&self.registry.environment().meta, place_key(topic.id, stream.id()));
         let found = meta.get(&key)?;
         let condition =
             found.as_ref().map_or(Condition::Absent, |it| Condition::Version(it.version));
@@ -259,17 +260,17 @@ impl Catalog {
         stored.place.drains = request.drains && stored.place.moves > 0;
         if stored.place != before {
             let write = Write { guard, ..Write::put(key, stored.encode()).only_if(condition) };
-            self.learn(&stored, meta.write(write)?.done().ok_or_else(contended)?);
+            self.arrivals.learn(&stored, meta.write(write)?.done().ok_or_else(contended)?);
         }
-        self.apply_due_places()
+        self.arrivals.apply_due_places()
     }
 
     /// Whether a partition may go to `shard`, or stay there.
     pub(super) fn check_target(&self, shard: ShardId, stays: bool) -> Result<(), CatalogError> {
-        let view = self.view();
+        let view = self.registry.view();
         let (is_retryable, why) = match view.shards.get(&shard) {
-            _ if !self.is_clustered() => (false, "the node runs alone; partitions move in a cluster".into()),
-            _ if self.may_have_released_leaders() => {
+            _ if !self.registry.is_clustered() => (false, "the node runs alone; partitions move in a cluster".into()),
+            _ if self.registry.may_have_released_leaders() => {
                 (false, "older nodes could not follow it; upgrade all nodes, and run `thetis cluster upgrade`".into())
             }
             _ if stays => return Ok(()),

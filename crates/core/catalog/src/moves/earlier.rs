@@ -1,8 +1,8 @@
 //! The parts that partitions have left behind. Owns when their records are drained into the current part, and when such a
 //! part is trimmed or deleted. Nobody tells its shard: that reads what the current part still needs.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use thetis_stream::{Earlier, ShardCalls, Store, Stream, answer_earlier, earlier_parts};
@@ -10,7 +10,8 @@ use thetis_types::{ErrorKind, Offset, ShardId, StreamId, jobs, planted, thread, 
 
 use super::places::Known;
 use super::record::place_key;
-use crate::{Catalog, CatalogError, View, invariants};
+use crate::moves::Arrivals;
+use crate::{CatalogError, Hooks, Leadership, Registry, View, invariants};
 
 /// What one node drains, unless it is told otherwise.
 pub const DRAIN_BYTES_PER_SECOND: u64 = 64 << 20;
@@ -37,24 +38,53 @@ pub enum Drains {
     Throttled,
 }
 
-impl Catalog {
+/// Reads, drains and deletes the parts that partitions have left.
+pub struct EarlierParts {
+    pub(super) registry: Arc<Registry>,
+    pub(super) hooks: Arc<Hooks>,
+    pub(super) leadership: Arc<Leadership>,
+    pub(super) arrivals: Arc<Arrivals>,
+    /// The last part that a collection has looked at.
+    collected: AtomicU64,
+    drain_bytes_per_second: AtomicU64,
+    calls: OnceLock<Arc<dyn ShardCalls>>,
+}
+
+impl EarlierParts {
+    pub(crate) fn new(
+        registry: &Arc<Registry>,
+        hooks: &Arc<Hooks>,
+        leadership: &Arc<Leadership>,
+        arrivals: &Arc<Arrivals>,
+    ) -> Arc<EarlierParts> {
+        Arc::new(EarlierParts {
+            registry: registry.clone(),
+            hooks: hooks.clone(),
+            leadership: leadership.clone(),
+            arrivals: arrivals.clone(),
+            collected: AtomicU64::default(),
+            drain_bytes_per_second: AtomicU64::new(DRAIN_BYTES_PER_SECOND),
+            calls: OnceLock::default(),
+        })
+    }
+
     /// How earlier parts in any shard are reached. Call it before a shard is served.
     pub fn set_calls(&self, calls: Arc<dyn ShardCalls>) {
-        self.moves.calls.get_or_init(|| calls);
+        self.calls.get_or_init(|| calls);
     }
 
     /// Has the streams of `store` use them.
     pub(crate) fn share_calls(&self, store: &Store) {
-        if let Some(calls) = self.moves.calls.get() {
+        if let Some(calls) = self.calls.get() {
             store.set_calls(calls.clone());
         }
     }
 
     /// The response to such a call. Blocks.
     #[must_use]
-    pub fn answer_part(&self, request: &[u8]) -> Vec<u8> {
-        let find = |part: StreamId| self.shards.store(part.shard())?.get(part);
-        answer_earlier(request, find, |shard| self.confirm_shard(shard).is_ok())
+    pub fn respond(&self, request: &[u8]) -> Vec<u8> {
+        let find = |part: StreamId| self.registry.shards.store(part.shard())?.get(part);
+        answer_earlier(request, find, |shard| self.leadership.confirm_shard(shard).is_ok())
     }
 
     /// What a partition and its compacted view still read from earlier parts; `None` until its current part has begun. Any
@@ -62,8 +92,8 @@ impl Catalog {
     ///
     /// # Errors
     /// Metadata failed or cannot be understood.
-    pub fn earlier_parts(&self, stream: StreamId) -> Result<Option<Vec<Earlier>>, CatalogError> {
-        match self.shards.places.known(stream).filter(|known| known.place.moves > 0) {
+    pub fn of(&self, stream: StreamId) -> Result<Option<Vec<Earlier>>, CatalogError> {
+        match self.registry.shards.places.known(stream).filter(|known| known.place.moves > 0) {
             Some(known) => self.needed_by(&known),
             None => Ok(Some(Vec::new())),
         }
@@ -71,7 +101,7 @@ impl Catalog {
 
     fn needed_by(&self, known: &Known) -> Result<Option<Vec<Earlier>>, CatalogError> {
         Ok(earlier_parts(
-            &self.meta_of(known.place.shard()),
+            &self.registry.environment().meta_of(known.place.shard()),
             known.place.part,
             known.view.is_some(),
         )?)
@@ -80,44 +110,39 @@ impl Catalog {
     /// The offset up to which `stream` reads a `part` that it has left: 0 if it needs neither the part nor its view. `None`
     /// for its current part, and in any doubt. Blocks if the partition has moved.
     pub(crate) fn left_end(&self, part: StreamId, stream: StreamId) -> Option<Offset> {
-        let known = self.shards.places.known(stream).filter(|it| it.place.part != part)?;
+        let known = self.registry.shards.places.known(stream).filter(|it| it.place.part != part)?;
         let needed = self.needed_by(&known).ok()??;
         // As in `collect`, the record counts only if its part was still the current one.
-        let now = self.environment().meta.get(&place_key(known.topic, stream)).ok()??;
+        let now = self.registry.environment().meta.get(&place_key(known.topic, stream)).ok()??;
         let end = needed.iter().find(|it| it.part == part).map(|it| it.range.end);
         end.or(known.view.is_none().then_some(Offset(0))).filter(|_| now.version == known.version)
     }
 
     /// How many parts in a shard that this node serves were left by their partitions, and are not deleted yet.
     #[must_use]
-    pub fn parts_left_in(&self, shard: ShardId) -> usize {
-        self.moves.left.lock().keys().filter(|part| part.shard() == shard).count()
-    }
-
-    /// The shard is not served here any more.
-    pub(crate) fn forget_parts(&self, shard: ShardId) {
-        self.moves.left.lock().retain(|part, _| part.shard() != shard);
+    pub fn count_in(&self, shard: ShardId) -> usize {
+        self.arrivals.left.lock().keys().filter(|part| part.shard() == shard).count()
     }
 
     /// Trims and deletes parts that were left, as far as their partitions do not need them: all of closed shards, and some of
     /// the others in turn. Blocks. Failures are logged and left for a later call.
-    pub fn collect_parts(&self) {
+    pub fn collect(&self) {
         if !planted("move: the place of a deleted topic is not read again")
-            && let Err(error) = self.reread_orphaned_places()
+            && let Err(error) = self.arrivals.reread_orphaned_places()
         {
             jobs::delayed("the places of deleted topics", error);
         }
-        let view = self.view();
-        let last = StreamId(self.moves.collected.load(Ordering::Relaxed));
-        let left: Vec<Stream> = self.moves.left.lock().values().cloned().collect();
+        let view = self.registry.view();
+        let last = StreamId(self.collected.load(Ordering::Relaxed));
+        let left: Vec<Stream> = self.arrivals.left.lock().values().cloned().collect();
         let (closed, mut open): (Vec<_>, Vec<_>) =
             left.into_iter().partition(|it| is_closed(&view, it.part()));
         let looked_at = open.partition_point(|it| it.part() <= last);
         open.rotate_left(looked_at);
         open.truncate(COLLECTED_MAX);
-        self.moves.collected.store(open.last().map_or(0, |it| it.part().0), Ordering::Relaxed);
+        self.collected.store(open.last().map_or(0, |it| it.part().0), Ordering::Relaxed);
         for part in closed.iter().chain(&open).take_while(|_| jobs::advance()) {
-            if let Err(error) = self.collect(part) {
+            if let Err(error) = self.collect_part(part) {
                 jobs::delayed(part.id(), &error);
                 if matches!(error, CatalogError::Meta(_)) {
                     return;
@@ -126,18 +151,18 @@ impl Catalog {
         }
     }
 
-    fn collect(&self, left: &Stream) -> Result<(), CatalogError> {
-        let store = self.shards.store(left.part().shard());
+    fn collect_part(&self, left: &Stream) -> Result<(), CatalogError> {
+        let store = self.registry.shards.store(left.part().shard());
         let is_its = |store: &Arc<Store>| store.get(left.part()).is_some_and(|it| it.is_same(left));
         let Some(store) = store.filter(is_its) else {
-            let mut all = self.moves.left.lock();
+            let mut all = self.arrivals.left.lock();
             if all.get(&left.part()).is_some_and(|it| it.is_same(left)) {
                 all.remove(&left.part());
             }
             return Ok(());
         };
         // It had a place, and that goes only with the partition.
-        let Some(known) = self.shards.places.known(left.id()) else {
+        let Some(known) = self.registry.shards.places.known(left.id()) else {
             return self.delete_part(&store, left);
         };
         let needed = match self.needed_by(&known)? {
@@ -158,15 +183,15 @@ impl Catalog {
         }
         // SUBTLE: the record counts only if its part was still the current one. Afterwards it is trimmed like this one, and
         // says nothing about what later parts need.
-        let now = || self.environment().meta.get(&place_key(known.topic, left.id()));
+        let now = || self.registry.environment().meta.get(&place_key(known.topic, left.id()));
         if !planted("move: a part is collected by an old place")
             && now()?.is_none_or(|now| now.version != known.version)
         {
             return Ok(());
         }
         // A late commit may bring an older place of a deleted topic back.
-        if self.get_by_id(known.topic).is_some() {
-            invariants::check_left(&self.shards, left, known.place.part)?;
+        if self.registry.get_by_id(known.topic).is_some() {
+            invariants::check_left(&self.registry.shards, left, known.place.part)?;
         }
         match is_needed {
             true => Ok(cuts.into_iter().try_for_each(|(part, cut)| part.trim_left(cut))?),
@@ -179,15 +204,15 @@ impl Catalog {
             store.delete_view(left.part())?;
         }
         store.abandon(&[left.part()]);
-        self.moves.left.lock().remove(&left.part());
+        self.arrivals.left.lock().remove(&left.part());
         Ok(())
     }
 
     /// How many partitions of a shard that this node serves are to be drained.
     #[must_use]
     pub fn drains_in(&self, shard: ShardId) -> usize {
-        let (view, places) = (self.view(), &self.shards.places);
-        let Some(store) = self.shards.store(shard) else { return 0 };
+        let (view, places) = (self.registry.view(), &self.registry.shards.places);
+        let Some(store) = self.registry.shards.store(shard) else { return 0 };
         let known = places.streams_in(shard).into_iter().filter_map(|id| places.known(id));
         let drains = |known: &Known| {
             store.get(known.place.part).is_some_and(|it| is_due(known, &it.earlier(), &view))
@@ -197,15 +222,15 @@ impl Catalog {
 
     /// Limits what this node drains.
     pub fn set_drain_rate(&self, bytes_per_second: u64) {
-        self.moves.drain_bytes_per_second.store(bytes_per_second.max(1), Ordering::Relaxed);
+        self.drain_bytes_per_second.store(bytes_per_second.max(1), Ordering::Relaxed);
     }
 
     /// Takes one step for each partition here that is in `queue`, while `goes_on`. Returns whether a step was taken. May
     /// take long. Failures are logged and left for a later call.
     pub fn drain_some(&self, queue: Drains, goes_on: &dyn Fn() -> bool) -> bool {
         let mut has_drained = false;
-        for store in self.stores() {
-            let streams = self.shards.places.streams_in(store.limits().shard);
+        for store in self.registry.stores() {
+            let streams = self.registry.shards.places.streams_in(store.limits().shard);
             for id in streams.into_iter().take_while(|_| goes_on()) {
                 match self.drain(&store, id, queue, goes_on) {
                     Ok(drained) => has_drained |= drained,
@@ -231,10 +256,10 @@ impl Catalog {
         queue: Drains,
         goes_on: &dyn Fn() -> bool,
     ) -> Result<bool, CatalogError> {
-        let Some(known) = self.shards.places.known(id) else { return Ok(false) };
+        let Some(known) = self.registry.shards.places.known(id) else { return Ok(false) };
         let Some(partition) = store.get(known.place.part) else { return Ok(false) };
         let view = known.view.and_then(|view| store.get(view));
-        let cluster = self.view();
+        let cluster = self.registry.view();
         let mut has_drained = false;
         for stream in [Some(&partition), view.as_ref()].into_iter().flatten() {
             stream.settle()?;
@@ -254,15 +279,19 @@ impl Catalog {
 
     /// The bytes per second at which `queue` drains a partition; none if that is gone, or in the other queue.
     fn drain_rate(&self, known: &Known, stream: &Stream, queue: Drains) -> Option<u64> {
-        let topic = self.get_by_id(known.topic);
+        let topic = self.registry.get_by_id(known.topic);
         if stream.has_left()
-            || (topic.is_none() && self.kept_topic(&known.name, known.topic).is_none())
+            || (topic.is_none() && self.registry.kept_topic(&known.name, known.topic).is_none())
         {
             return None;
         }
-        let limit =
-            self.hooks().iter().filter_map(|it| it.drain_rate_max(topic.as_ref()?, stream)).min();
-        let own = self.moves.drain_bytes_per_second.load(Ordering::Relaxed);
+        let limit = self
+            .hooks
+            .all()
+            .iter()
+            .filter_map(|it| it.drain_rate_max(topic.as_ref()?, stream))
+            .min();
+        let own = self.drain_bytes_per_second.load(Ordering::Relaxed);
         match (queue, limit) {
             (Drains::Unthrottled, None) => Some(own),
             (Drains::Throttled, Some(limit)) => Some(limit.clamp(1, own)),

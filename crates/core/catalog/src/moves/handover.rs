@@ -10,7 +10,7 @@ use thetis_stream::Stream;
 use thetis_types::{StreamId, map_of, planted};
 
 use super::Place;
-use crate::{Catalog, CatalogError, Topic, TopicHooks};
+use crate::{CatalogError, Leadership, Registry, Topic, TopicHooks};
 
 /// The envelope of a piece.
 const PIECE: RecordKind = RecordKind { kind: 0x0221, schema: 1 };
@@ -29,19 +29,25 @@ fn part_key(stream: StreamId, place: &Place) -> Key {
     stream_key(stream).number(place.moves.into()).number(place.part.0)
 }
 
-impl Catalog {
+/// The state that protocols pass on when a partition moves.
+pub struct Handovers {
+    registry: Arc<Registry>,
+    leadership: Arc<Leadership>,
+}
+
+impl Handovers {
+    pub(crate) fn new(registry: &Arc<Registry>, leadership: &Arc<Leadership>) -> Arc<Handovers> {
+        Arc::new(Handovers { registry: registry.clone(), leadership: leadership.clone() })
+    }
+
     /// What `protocol` has handed over to this part of a partition with [`TopicHooks::leaving`], until it is cleared. Blocks
     /// only if anything came with the part.
     ///
     /// # Errors
     /// Metadata failed or cannot be understood.
-    pub fn handed_over(
-        &self,
-        stream: &Stream,
-        protocol: &str,
-    ) -> Result<Option<Vec<u8>>, CatalogError> {
+    pub fn get(&self, stream: &Stream, protocol: &str) -> Result<Option<Vec<u8>>, CatalogError> {
         let Some(key) = self.handover_key(stream)? else { return Ok(None) };
-        Ok(self.read_handovers(key.text(protocol))?.remove(protocol))
+        Ok(self.read(key.text(protocol))?.remove(protocol))
     }
 
     /// The protocol has made its handover durable in this shard. It MUST NOT change any of it before this has returned: after
@@ -49,16 +55,16 @@ impl Catalog {
     ///
     /// # Errors
     /// The partition has left, or metadata failed: call again.
-    pub fn clear_handover(&self, stream: &Stream, protocol: &str) -> Result<(), CatalogError> {
+    pub fn clear(&self, stream: &Stream, protocol: &str) -> Result<(), CatalogError> {
         let Some(key) = self.handover_key(stream)? else { return Ok(()) };
-        let meta = self.fenced_meta(stream).map_err(|_| has_left(stream))?;
-        let pieces = self.read_under(key.text(protocol))?.into_iter();
+        let meta = self.leadership.fenced_meta(stream).map_err(|_| has_left(stream))?;
+        let pieces = self.registry.environment().read_under(key.text(protocol))?.into_iter();
         Ok(write_all(&*meta, pieces.map(|item| Write::delete(item.key)).collect())?)
     }
 
     /// Under which the handovers to this part are, if it got any.
     fn handover_key(&self, stream: &Stream) -> Result<Option<Key>, CatalogError> {
-        match self.shards.places.known(stream.id()) {
+        match self.registry.shards.places.known(stream.id()) {
             Some(known) if known.place.part != stream.part() => Err(has_left(stream)),
             Some(known) if known.has_handover => Ok(Some(part_key(stream.id(), &known.place))),
             _ => Ok(None),
@@ -66,9 +72,9 @@ impl Catalog {
     }
 
     /// Those under `key`, by protocol. One that lacks a piece is being cleared.
-    fn read_handovers(&self, key: Key) -> Result<BTreeMap<String, Vec<u8>>, CatalogError> {
+    fn read(&self, key: Key) -> Result<BTreeMap<String, Vec<u8>>, CatalogError> {
         let mut found: BTreeMap<String, (u64, Vec<u8>)> = BTreeMap::new();
-        for item in self.read_under(key)? {
+        for item in self.registry.environment().read_under(key)? {
             let odd = || CatalogError::Record { detail: format!("{} is no handover", item.key) };
             let [.., Component::Text(protocol), Component::Number(count), Component::Number(_)] =
                 &item.key.components()[..]
@@ -88,7 +94,7 @@ impl Catalog {
     ///
     /// SUBTLE: it is never written twice. A write that arrived late would bring back what was cleared. After an unknown
     /// outcome the move fails, and the next try has another part.
-    pub(super) fn hand_over(
+    pub(super) fn write(
         &self,
         topic: &Topic,
         stream: &Stream,
@@ -98,8 +104,7 @@ impl Catalog {
         let uncleared = self.handover_key(stream)?;
         let uncleared =
             uncleared.filter(|_| !planted("move: a handover that is not cleared is dropped"));
-        let mut all =
-            uncleared.map(|key| self.read_handovers(key)).transpose()?.unwrap_or_default();
+        let mut all = uncleared.map(|key| self.read(key)).transpose()?.unwrap_or_default();
         for hooks in hooks {
             if !all.contains_key(hooks.name()) {
                 let bytes = hooks.leaving(topic, stream);
@@ -117,14 +122,14 @@ impl Catalog {
             }));
         }
         if planted("move: the write of a handover is repeated") {
-            let _ = write_all(&*self.environment().meta, writes.clone());
+            let _ = write_all(&*self.registry.environment().meta, writes.clone());
         }
-        write_all(&*self.environment().meta, writes)?;
+        write_all(&*self.registry.environment().meta, writes)?;
         Ok(!all.is_empty())
     }
 
     /// Removes the handovers of a stream but for those that `stays` names by their count of moves and their part.
-    pub(super) fn remove_handovers(
+    pub(super) fn remove(
         &self,
         stream: StreamId,
         stays: impl Fn(u32, StreamId) -> bool,
@@ -135,13 +140,21 @@ impl Catalog {
             }
             _ => true,
         };
-        let gone = self.read_under(stream_key(stream))?.into_iter().filter(|it| !stays(&it.key));
-        Ok(write_all(&*self.environment().meta, gone.map(|it| Write::delete(it.key)).collect())?)
+        let gone = self
+            .registry
+            .environment()
+            .read_under(stream_key(stream))?
+            .into_iter()
+            .filter(|it| !stays(&it.key));
+        Ok(write_all(
+            &*self.registry.environment().meta,
+            gone.map(|it| Write::delete(it.key)).collect(),
+        )?)
     }
 
     /// The same, if it can be done now. The next move does it otherwise.
-    pub(super) fn tidy_handovers(&self, stream: StreamId, stays: impl Fn(u32, StreamId) -> bool) {
-        if let Err(error) = self.remove_handovers(stream, stays) {
+    pub(super) fn try_remove(&self, stream: StreamId, stays: impl Fn(u32, StreamId) -> bool) {
+        if let Err(error) = self.remove(stream, stays) {
             tracing::debug!(%stream, %error, "unused handovers stay for now");
         }
     }

@@ -6,7 +6,7 @@ use thetis_meta::record::RecordKind;
 use thetis_meta::{Component, Condition, Item, Key, KeyRange, Write, write_all};
 use thetis_types::{ColdSort, ErrorKind, ShardId, StreamId, jobs, map_of, planted, set_of, thread};
 
-use crate::{Catalog, CatalogError, TopicId};
+use crate::{CatalogError, Moves, TopicId};
 
 const REQUEST: RecordKind = RecordKind { kind: 0x0222, schema: 1 };
 
@@ -74,7 +74,7 @@ impl Found {
     }
 }
 
-impl Catalog {
+impl Moves {
     /// Asks the leaders of these partitions to move them, in place of earlier requests. Blocks, but not until they have moved.
     ///
     /// # Errors
@@ -82,27 +82,27 @@ impl Catalog {
     ///
     /// # Panics
     /// Never: numbers can be written as JSON.
-    pub fn request_moves(&self, moves: &[(StreamId, MoveRequest)]) -> Result<(), CatalogError> {
-        let requested_ms = self.environment().clock.wall_ms();
+    pub fn request(&self, moves: &[(StreamId, MoveRequest)]) -> Result<(), CatalogError> {
+        let requested_ms = self.registry.environment().clock.wall_ms();
         let mut writes = Vec::with_capacity(moves.len());
         for (stream, MoveRequest { to, drains, replicas }) in moves {
-            let shard = self.shards.places.shard_of(*stream);
+            let shard = self.registry.shards.places.shard_of(*stream);
             // The request waits for a shard that has no leader yet, such as one that was just founded.
-            let is_open = self.view().shards.get(to).is_some_and(|it| !it.is_closed);
+            let is_open = self.registry.view().shards.get(to).is_some_and(|it| !it.is_closed);
             self.check_target(*to, *to == shard || is_open)?;
             let stored =
                 Stored { to: to.0, drains: *drains, replicas: replicas.clone(), requested_ms };
             let value = REQUEST.seal(&serde_json::to_vec(&stored).expect("plain numbers"));
             writes.push(Write::put(shard_key(shard).number(stream.0), value));
         }
-        Ok(write_all(&*self.environment().meta, writes)?)
+        Ok(write_all(&*self.registry.environment().meta, writes)?)
     }
 
     /// The requests that are not carried out yet, by stream. Blocks.
     ///
     /// # Errors
     /// Metadata failed or cannot be understood.
-    pub fn requested_moves(&self) -> Result<Vec<(StreamId, MoveRequest)>, CatalogError> {
+    pub fn requested(&self) -> Result<Vec<(StreamId, MoveRequest)>, CatalogError> {
         let mut found = self.requests_under(move_requests_key())?;
         found.cold_sort_by_key(|it| it.requested_ms);
         let latest = map_of(found.into_iter().map(|it| (it.stream, it.request)));
@@ -113,16 +113,16 @@ impl Catalog {
     ///
     /// # Errors
     /// Metadata failed.
-    pub fn cancel_move(&self, stream: StreamId) -> Result<bool, CatalogError> {
-        let key = shard_key(self.shards.places.shard_of(stream)).number(stream.0);
-        let meta = &self.environment().meta;
+    pub fn cancel(&self, stream: StreamId) -> Result<bool, CatalogError> {
+        let key = shard_key(self.registry.shards.places.shard_of(stream)).number(stream.0);
+        let meta = &self.registry.environment().meta;
         let is_there = meta.get(&key)?.is_some();
         write_all(&**meta, is_there.then(|| Write::delete(key)).into_iter().collect())?;
         Ok(is_there)
     }
 
     fn requests_under(&self, key: Key) -> Result<Vec<Found>, CatalogError> {
-        self.read_under(key)?.into_iter().map(Found::of).collect()
+        self.registry.environment().read_under(key)?.into_iter().map(Found::of).collect()
     }
 
     /// Carries out the requests for the shards that this node serves, while `goes_on`. Those that fail for a while stay.
@@ -130,15 +130,15 @@ impl Catalog {
     ///
     /// # Errors
     /// Metadata failed or cannot be understood; call again.
-    pub fn run_moves(&self, goes_on: &dyn Fn() -> bool) -> Result<bool, CatalogError> {
+    pub fn run(&self, goes_on: &dyn Fn() -> bool) -> Result<bool, CatalogError> {
         let all = KeyRange::under(move_requests_key());
-        if self.environment().meta.range(&all, 1)?.items.is_empty() {
+        if self.registry.environment().meta.range(&all, 1)?.items.is_empty() {
             return Ok(true);
         }
-        for shard in self.stores().iter().map(|store| store.limits().shard) {
+        for shard in self.registry.stores().iter().map(|store| store.limits().shard) {
             let found = self.requests_under(shard_key(shard))?;
             // The requesting node may know before this one that a partition has come here.
-            if found.iter().any(|it| self.shards.places.shard_of(it.stream) != shard) {
+            if found.iter().any(|it| self.registry.shards.places.shard_of(it.stream) != shard) {
                 self.refresh_places()?;
             }
             for some in found.chunks(MOVES_AT_ONCE).take_while(|_| goes_on()) {
@@ -154,7 +154,7 @@ impl Catalog {
                         Err(error) => jobs::delayed(found.stream, error),
                     }
                 }
-                write_all(&*self.environment().meta, writes)?;
+                write_all(&*self.registry.environment().meta, writes)?;
             }
         }
         if !planted("move: a request stays with a retired shard") {
@@ -166,8 +166,13 @@ impl Catalog {
     /// Forwards the requests that were addressed to a shard that has retired, and so has no leader to read them. The leader
     /// of the first shard does this.
     fn forward_stranded(&self) -> Result<(), CatalogError> {
-        let view = self.view();
-        if view.shards.keys().next().is_none_or(|first| self.shards.store(*first).is_none()) {
+        let view = self.registry.view();
+        if view
+            .shards
+            .keys()
+            .next()
+            .is_none_or(|first| self.registry.shards.store(*first).is_none())
+        {
             return Ok(());
         }
         let mut from = ShardId(0);
@@ -177,9 +182,9 @@ impl Catalog {
                 continue;
             }
             let found = self.requests_under(shard_key(shard))?;
-            self.refresh()?;
+            self.registry.refresh()?;
             self.refresh_places()?;
-            let topics = self.list();
+            let topics = self.registry.list();
             let streams = set_of(topics.iter().flat_map(|it| &it.partitions).map(|it| it.id()));
             let writes = found.iter().flat_map(|it| match streams.contains(&it.stream) {
                 true => self
@@ -188,14 +193,14 @@ impl Catalog {
                     .unwrap_or_default(),
                 false => vec![it.removal()],
             });
-            write_all(&*self.environment().meta, writes.collect())?;
+            write_all(&*self.registry.environment().meta, writes.collect())?;
         }
         Ok(())
     }
 
     fn next_shard_with_requests(&self, from: ShardId) -> Result<Option<ShardId>, CatalogError> {
         let rest = KeyRange::under(move_requests_key()).starting_at(shard_key(from));
-        let first = self.environment().meta.range(&rest, 1)?.items.pop();
+        let first = self.registry.environment().meta.range(&rest, 1)?.items.pop();
         Ok(first.and_then(|item| match item.key.components().get(1)? {
             Component::Number(shard) => u32::try_from(*shard).ok().map(ShardId),
             _ => None,
@@ -205,7 +210,7 @@ impl Catalog {
     /// Returns the writes that are due to the request, or why the partition has not moved yet.
     fn run_move(&self, shard: ShardId, found: &Found) -> Result<Vec<Write>, CatalogError> {
         let Found { stream, request, .. } = found;
-        let place = self.shards.places.get(*stream);
+        let place = self.registry.shards.places.get(*stream);
         if place.shard() != shard {
             let key = shard_key(place.shard()).number(stream.0);
             let put = Write::put(key, found.item.stored.value.clone()).only_if(Condition::Absent);
@@ -216,9 +221,9 @@ impl Catalog {
         let Err(error) = self.move_requested(*stream, request) else {
             return Ok(vec![found.removal()]);
         };
-        let age_ms = self.environment().clock.wall_ms().abs_diff(found.requested_ms);
+        let age_ms = self.registry.environment().clock.wall_ms().abs_diff(found.requested_ms);
         let is_unknown =
-            !self.view().shards.contains_key(&request.to) && age_ms > UNKNOWN_TARGET_MS;
+            !self.registry.view().shards.contains_key(&request.to) && age_ms > UNKNOWN_TARGET_MS;
         if is_unknown || matches!(error.kind(), ErrorKind::Invalid | ErrorKind::NotFound) {
             tracing::warn!(%stream, to = %request.to, %error, "a request to move is dropped");
             return Ok(vec![found.removal()]);
@@ -228,8 +233,8 @@ impl Catalog {
 
     fn move_requested(&self, id: StreamId, request: &MoveRequest) -> Result<(), CatalogError> {
         let not_yet = || CatalogError::not_moved(true, "this node does not lead it yet");
-        let store = self.store_of(id).ok_or_else(not_yet)?;
-        let part = self.shards.places.part_of(id);
+        let store = self.registry.store_of(id).ok_or_else(not_yet)?;
+        let part = self.registry.shards.places.part_of(id);
         let label = match store.label(part) {
             Err(_) if part != id => return Err(not_yet()),
             label => label?,
@@ -237,10 +242,10 @@ impl Catalog {
         let gone = || CatalogError::NotFound { name: label.clone() };
         let topic = TopicId::of_label(&label).ok_or_else(gone)?;
         // It may have been created a moment ago.
-        if self.get_by_id(topic).is_none() {
-            self.refresh()?;
+        if self.registry.get_by_id(topic).is_none() {
+            self.registry.refresh()?;
         }
-        let topic = self.get_by_id(topic).ok_or_else(gone)?;
+        let topic = self.registry.get_by_id(topic).ok_or_else(gone)?;
         let partition = topic.partitions.iter().find(|it| it.id() == id).ok_or_else(gone)?;
         self.move_now(&topic, partition.here().ok_or_else(not_yet)?, request)
     }

@@ -50,7 +50,7 @@ impl GenerationJob {
         let has_changed = |it: &&Watch| it.take_keys().is_none_or(|keys| !keys.is_empty());
         self.changes += u64::from(self.watches.iter().filter(has_changed).count() > 0);
         self.node_changes += u64::from(self.nodes.as_ref().filter(has_changed).is_some());
-        let changes = self.changes + catalog.restores.undone_trims.load(Ordering::Relaxed);
+        let changes = self.changes + catalog.undo.undone_trims.load(Ordering::Relaxed);
         let first = first_shard(catalog);
         let (mut before, mut parts) = (std::mem::take(&mut self.covered), Vec::new());
         for store in catalog.stores() {

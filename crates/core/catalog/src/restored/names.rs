@@ -7,7 +7,8 @@ use thetis_meta::{Key, KeyRange, MetaError, MetaStore, Write, pages, write_all};
 use thetis_stream::{Engines, NAMES_MAX, NameBinding, Note, Store, hash};
 use thetis_types::{map_of, set_of};
 
-use crate::{Catalog, CatalogError, TopicId, is_internal};
+use crate::record::hash_of;
+use crate::{CatalogError, Registry, TopicId, is_internal};
 
 /// In place of the hash of a name.
 const EVERY_NAME: u64 = 0;
@@ -31,19 +32,6 @@ pub(crate) fn check_growth(meta: &dyn MetaStore, name: &str) -> Result<(), Catal
     }
 }
 
-fn hash_of(id: Option<TopicId>) -> u64 {
-    id.map_or(0, |it| hash(it.0.as_bytes()))
-}
-
-/// Tells this node's journals which topic has `name` now. The caller holds the lock of acts. Does not block.
-pub(crate) fn note(catalog: &Catalog, name: &str, id: Option<TopicId>) {
-    // No group or transaction could work without those.
-    if !is_internal(name) {
-        let binding = NameBinding { name: hash(name.as_bytes()), topic: hash_of(id) };
-        catalog.stores().iter().for_each(|it| it.engines().note(Note::Name(binding)));
-    }
-}
-
 /// Where the topics differ from what the journals of one store say.
 #[derive(Default)]
 pub(super) struct Differences {
@@ -60,7 +48,7 @@ pub(super) struct Differences {
 }
 
 impl Differences {
-    pub(super) fn of(catalog: &Catalog, store: &Store) -> Differences {
+    pub(super) fn of(registry: &Registry, store: &Store) -> Differences {
         let Engines { journal, bookkeeper, .. } = store.engines();
         // The local journal may be unused.
         let noted = journal
@@ -70,7 +58,7 @@ impl Differences {
             .max_by_key(Vec::len)
             .unwrap_or_default();
         let mut ids = map_of(noted.iter().map(|it| (it.name, None)));
-        for topic in catalog.topics.read().iter() {
+        for topic in registry.topics.read().iter() {
             ids.entry(hash(topic.name.as_bytes())).and_modify(|id| *id = Some(topic.id));
         }
         let mut found = Differences::default();
@@ -97,17 +85,17 @@ impl Differences {
     }
 
     /// Keeps the names from giving out offsets that they have given out since the backup.
-    pub(super) fn protect(&self, catalog: &Catalog, store: &Store) -> Result<(), CatalogError> {
+    pub(super) fn protect(&self, registry: &Registry, store: &Store) -> Result<(), CatalogError> {
         let has_unknown_records = store.restore_hold().unknown_logs() > 0;
         let others = (self.is_incomplete && has_unknown_records).then_some(&EVERY_NAME);
         let no_growth = has_unknown_records.then(|| Write::put(unknown_logs_key(), ""));
         let reserve = |name: &u64| Write::put(reserved_prefix().number(*name), "");
         write_all(
-            &*catalog.environment().meta,
+            &*registry.environment().meta,
             self.missing.iter().chain(others).map(reserve).chain(no_growth).collect(),
         )?;
         let replaced = self.replaced.iter().filter(|_| has_unknown_records);
-        for topic in replaced.filter_map(|it| catalog.get_by_id(*it)) {
+        for topic in replaced.filter_map(|it| registry.get_by_id(*it)) {
             for stream in
                 topic.here().filter(|it| it.lifecycle() == thetis_stream::Lifecycle::Active)
             {

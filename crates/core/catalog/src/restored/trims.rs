@@ -3,15 +3,19 @@
 
 use thetis_stream::{Store, Stream, part_record};
 
-use crate::{Catalog, CatalogError};
+use crate::{CatalogError, GracePeriods, Registry};
 
 /// Lets the last trim of each partition in `store` be undone for a whole grace period from now.
-pub(super) fn renew_grace_periods(catalog: &Catalog, store: &Store) -> Result<(), CatalogError> {
-    let topics = Vec::from_iter(catalog.topics.read().iter().cloned());
+pub(super) fn renew_grace_periods(
+    registry: &Registry,
+    periods: &GracePeriods,
+    store: &Store,
+) -> Result<(), CatalogError> {
+    let topics = Vec::from_iter(registry.topics.read().iter().cloned());
     for topic in &topics {
         for stream in topic.here().filter(|it| it.part().shard() == store.limits().shard) {
             let Some(last) = stream.hidden().pop() else { continue };
-            match catalog.undo_until(topic, stream) {
+            match periods.records_until(topic, stream) {
                 Some(until_ms) => stream.keep_hidden_until(until_ms)?,
                 None if last.until_ms == 0 => stream.purge(last.before)?,
                 None => {}
@@ -23,12 +27,16 @@ pub(super) fn renew_grace_periods(catalog: &Catalog, store: &Store) -> Result<()
 
 /// Purges the hidden records that the earlier parts of `stream` no longer have, or an undo would bring back offsets that
 /// cannot be read. Not done at the opening, because the shards of those parts may catch up later.
-pub(crate) fn follow_earlier_parts(catalog: &Catalog, stream: &Stream) -> Result<(), CatalogError> {
+pub(crate) fn follow_earlier_parts(
+    registry: &Registry,
+    stream: &Stream,
+) -> Result<(), CatalogError> {
     if stream.hidden().is_empty() {
         return Ok(());
     }
     for earlier in stream.earlier() {
-        let record = part_record(&catalog.meta_of(earlier.part.shard()), earlier.part)?;
+        let record =
+            part_record(&registry.environment().meta_of(earlier.part.shard()), earlier.part)?;
         if let Some(record) = record.filter(|it| it.trim > earlier.range.start) {
             stream.purge(record.trim)?;
         }

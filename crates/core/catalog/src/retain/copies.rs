@@ -5,7 +5,7 @@ use thetis_types::Offset;
 
 use super::limits::{Limits, beyond_hold, cut_of};
 use super::{Policies, Trim};
-use crate::{Catalog, Cut, HookError, Retention};
+use crate::{Cut, HookError, Retention, Trimmer};
 
 /// The subscriptions whose unacknowledged records the source has deleted, so that they keep none here either.
 #[derive(Clone, Default)]
@@ -26,14 +26,14 @@ impl Passed {
     }
 }
 
-impl Catalog {
+impl Trimmer {
     /// Moves the starts of copies towards those of their sources. What a subscription, a table or a further site lacks stays, as
     /// it would in any topic with these settings. Blocks.
     ///
     /// # Errors
     /// Some were not moved; call again.
     pub fn trim_copies(&self, cuts: &[(Cut<'_>, Passed)]) -> Result<(), HookError> {
-        let hooks = self.hooks();
+        let hooks = self.hooks.all();
         for cuts in cuts.chunks(BATCH_WRITES_MAX) {
             let policies = self.policies(&hooks)?;
             let mut due = Vec::new();
@@ -52,14 +52,14 @@ impl Catalog {
 impl Policies<'_> {
     fn trim_of_copy<'t>(
         &self,
-        catalog: &Catalog,
+        trimmer: &Trimmer,
         Cut { topic, stream, before: start }: Cut<'t>,
         passed: &'t Passed,
     ) -> Result<Option<Trim<'t>>, HookError> {
         let table_bytes = u64::try_from(topic.config().table_hold_bytes).unwrap_or(u64::MAX);
-        let table = catalog.table_offset(topic, stream).map(|it| (it, table_bytes));
+        let table = trimmer.tables.offset(topic, stream).map(|it| (it, table_bytes));
         let link =
-            self.link_hold(catalog, topic, stream)?.map(|it| (it.0, topic.link_hold_bytes()));
+            self.link_hold(trimmer, topic, stream)?.map(|it| (it.0, topic.link_hold_bytes()));
         let mut end = start;
         for (needed, hold_bytes) in table.into_iter().chain(link).filter(|it| it.0 < start) {
             let bytes = Some(stream.bytes_between(start, stream.committed_end())?);

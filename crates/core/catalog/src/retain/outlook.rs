@@ -8,7 +8,7 @@ use thetis_types::{ColdSort, Offset};
 
 use super::limits::Limits;
 use super::{Policies, has_records};
-use crate::{Catalog, HookError, Level, Retention, Topic};
+use crate::{HookError, Level, Retention, Topic, Trimmer};
 
 /// Holds of one topic that are listed.
 const HELD_MAX: usize = 20;
@@ -83,18 +83,18 @@ pub struct Threat {
 
 /// The retention of all topics at one moment. Its methods block.
 pub struct Outlook<'a> {
-    catalog: &'a Catalog,
+    trimmer: &'a Trimmer,
     policies: Policies<'a>,
 }
 
-impl Catalog {
+impl Trimmer {
     /// Reads the policies once, for any number of questions. Blocks.
     ///
     /// # Errors
     /// They cannot be read.
     pub fn with_outlook<T>(&self, ask: impl FnOnce(&Outlook<'_>) -> T) -> Result<T, HookError> {
-        let hooks = self.hooks();
-        Ok(ask(&Outlook { catalog: self, policies: self.policies(&hooks)? }))
+        let hooks = self.hooks.all();
+        Ok(ask(&Outlook { trimmer: self, policies: self.policies(&hooks)? }))
     }
 }
 
@@ -161,16 +161,16 @@ impl Outlook<'_> {
             let due = self.past_retention(topic, stream, &mut add)?;
             let compacts = topic.config().cleanup.compacts;
             let until = if compacts { end } else { due };
-            if let Some(from) = self.catalog.table_offset(topic, stream).filter(|it| *it < until) {
+            if let Some(from) = self.trimmer.tables.offset(topic, stream).filter(|it| *it < until) {
                 let why = format!(
                     "its table lacks the records from offset {} on; `thetis table describe` says why",
                     from.0
                 );
                 add(Holder::Table, from, until, why)?;
             }
-            let link = self.policies.link_hold(self.catalog, topic, stream)?;
+            let link = self.policies.link_hold(self.trimmer, topic, stream)?;
             // A node of 0.4.0 cannot read this holder.
-            let is_known = self.catalog.view().level >= Level::SHARED_ACKS;
+            let is_known = self.trimmer.registry.view().level >= Level::SHARED_ACKS;
             if let Some((from, link)) = link.filter(|it| it.0 < until && is_known) {
                 let why = format!(
                     "the link {link:?} of another site lacks the records from offset {} on; let it catch up, or lower \

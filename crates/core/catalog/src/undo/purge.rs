@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 
 use thetis_meta::{Condition, Write, delete_under, write_all};
-use thetis_stream::{Medium, Store, Stream};
+use thetis_stream::{Store, Stream};
 use thetis_types::{ColdSort, Offset, ShardId, StreamId, jobs};
 
-use super::{KeptTopic, states_key};
 use crate::deletion::{After, DeletionRecord};
+use crate::retain::{SHORT_RESERVES, is_on_disk};
 use crate::topics::bytes_of;
-use crate::{Catalog, CatalogError};
+use crate::undo::kept_topic::states_key;
+use crate::{CatalogError, KeptTopic, Undo};
 
-/// With fewer reserves free, a disk is short of space. Producers are refused with less than one.
-const SHORT_RESERVES: u64 = 3;
 /// Deleted topics go later than deleted records, most of which have simply expired.
 const TOPIC_RESERVES: u64 = 2;
 /// Looks for which a disk must have room at the rate at which it is filling. Reclaiming takes time.
@@ -28,10 +27,6 @@ pub(crate) struct SpaceWatch {
     reclaiming: u64,
 }
 
-fn is_on_disk(stream: &Stream) -> bool {
-    matches!(stream.medium(), Medium::Disk | Medium::OtherShard)
-}
-
 fn purge_or_report(stream: &Stream, before: Offset) {
     if stream.allows_expiry()
         && let Err(error) = stream.purge(before)
@@ -40,31 +35,34 @@ fn purge_or_report(stream: &Stream, before: Offset) {
     }
 }
 
-impl Catalog {
+impl Undo {
     /// Removes a deleted topic for good. Blocks.
     ///
     /// # Errors
     /// It was restored or changed since `kept` was read, or metadata failed.
     pub fn purge(&self, kept: &KeptTopic) -> Result<(), CatalogError> {
-        let (name, meta) = (&kept.topic.name, &*self.environment().meta);
-        let check_deleted = || match self.environment().meta.get(&crate::record::topic_key(name))? {
-            Some(it) if crate::TopicRecord::decode(&it.value)?.id == kept.topic.id => {
-                Err(CatalogError::Exists { name: name.clone() })
-            }
-            _ => Ok(()),
-        };
+        let (name, meta) = (&kept.topic.name, &*self.registry.environment().meta);
+        let check_deleted =
+            || match self.registry.environment().meta.get(&crate::record::topic_key(name))? {
+                Some(it) if crate::TopicRecord::decode(&it.value)?.id == kept.topic.id => {
+                    Err(CatalogError::Exists { name: name.clone() })
+                }
+                _ => Ok(()),
+            };
         check_deleted()?;
-        let guard = self.take_over(&KeptTopic { until_ms: 0, ..kept.clone() })?;
+        let guard = self.grace_periods.take_over(&KeptTopic { until_ms: 0, ..kept.clone() })?;
         // SUBTLE: again. A restore may have finished just before, and none can from now on.
         check_deleted()?;
         delete_under(meta, states_key(kept.topic.id), |_| true)?;
         // An unfinished deletion or restore still has state under the name.
-        let after =
-            self.unfinished_deletion(kept)?.map_or(Some(After::Purge), |it| it.record.after);
+        let after = self
+            .grace_periods
+            .unfinished_deletion(kept)?
+            .map_or(Some(After::Purge), |it| it.record.after);
         let record = DeletionRecord {
             topic: kept.topic.clone(),
             deleted_ms: 0,
-            pending: self.protocols()?,
+            pending: self.hooks.protocols()?,
             after,
         };
         let put = (!record.pending.is_empty())
@@ -75,8 +73,8 @@ impl Catalog {
                 .chain([Write::delete(guard.key).only_if(Condition::Version(guard.version))])
                 .collect(),
         )?;
-        let _act = self.acts.lock();
-        self.read_kept_of(&[(name, kept.topic.id)])
+        let _act = self.registry.acts.lock();
+        self.registry.read_kept_of(&[(name, kept.topic.id)])
     }
 
     /// Purges a topic before its time, for a reason, or at its time.
@@ -95,20 +93,22 @@ impl Catalog {
 
     /// Purges what has been kept for long enough, and the oldest topics for which the limits on partitions have no room.
     pub(crate) fn purge_expired(&self) {
-        self.follow_kept().unwrap_or_else(|error| jobs::delayed("deleted topics", error));
-        self.loading.wait_for(|| None::<()>);
+        self.registry.follow_kept().unwrap_or_else(|error| jobs::delayed("deleted topics", error));
+        self.registry.loading.wait_for(|| None::<()>);
         let (mut partitions, mut bytes) = (0, 0);
-        for kept in self.kept_topics().iter().rev().take_while(|_| jobs::advance()) {
+        for kept in self.registry.kept_topics().iter().rev().take_while(|_| jobs::advance()) {
             let topic = &kept.topic;
             let (count, size) = (
                 topic.partitions.len(),
                 bytes_of(&topic.name, topic.partitions.len(), &topic.configs),
             );
-            let fits = self.check_total(&topic.name, partitions + count, bytes + size).is_ok();
+            let fits =
+                self.registry.check_total(&topic.name, partitions + count, bytes + size).is_ok();
             if fits {
                 (partitions, bytes) = (partitions + count, bytes + size);
             }
-            let Some(store) = topic.partitions.first().and_then(|it| self.store_of(StreamId(*it)))
+            let Some(store) =
+                topic.partitions.first().and_then(|it| self.registry.store_of(StreamId(*it)))
             else {
                 continue;
             };
@@ -120,7 +120,7 @@ impl Catalog {
                 );
             }
         }
-        for store in self.stores() {
+        for store in self.registry.stores() {
             let now_ms = store.believed_ms();
             let expired = |it: Stream| {
                 Some((it.hidden().iter().rfind(|step| step.until_ms <= now_ms)?.before, it))
@@ -133,45 +133,15 @@ impl Catalog {
         }
     }
 
-    /// Whether the disks of `stream` are so full that retention and compaction must not wait.
-    #[must_use]
-    pub fn is_short_of_space(&self, stream: &Stream) -> bool {
-        !self.has_room(stream, 0)
-    }
-
-    /// Whether the disks of `stream` can take so many more bytes without being short of space.
-    pub(crate) fn has_room(&self, stream: &Stream, bytes: u64) -> bool {
-        !is_on_disk(stream)
-            || self
-                .store_of(stream.id())
-                .is_none_or(|it| it.lacking_bytes(SHORT_RESERVES, bytes) == 0)
-    }
-
-    /// Deletes the compacted views of purged partitions at once, because their space may be needed.
-    pub(super) fn delete_views(&self, partitions: &[u64]) -> Result<(), CatalogError> {
-        let parts =
-            Vec::from_iter(partitions.iter().map(|it| self.shards.places.part_of(StreamId(*it))));
-        for store in
-            self.stores().iter().filter(|store| parts.iter().any(|it| store.get(*it).is_some()))
-        {
-            store
-                .viewed()?
-                .into_iter()
-                .filter(|it| parts.contains(it))
-                .try_for_each(|it| store.delete_view(it))?;
-        }
-        Ok(())
-    }
-
     /// Gives up what is kept on disks that are short of space, the oldest first. Returns whether a disk has just become short,
     /// or something was given up.
     pub(crate) fn purge_for_space(&self, watch: &mut SpaceWatch) -> bool {
         let (before, mut has_news) = (std::mem::take(&mut watch.free), false);
-        let count = self.kept_topics().len();
+        let count = self.registry.kept_topics().len();
         let has_purged = std::mem::replace(&mut watch.kept_count, count) > count;
         watch.reclaiming =
             if has_purged { LOOKS_AHEAD } else { watch.reclaiming.saturating_sub(1) };
-        for store in self.stores().iter().filter(|_| self.loading.is_done()) {
+        for store in self.registry.stores().iter().filter(|_| self.registry.loading.is_done()) {
             let (shard, free) = (store.limits().shard, store.free_bytes());
             let (was_free, had_fallen) = before.get(&shard).copied().unwrap_or((free, 0));
             let fallen = was_free.saturating_sub(free);
@@ -201,15 +171,17 @@ impl Catalog {
     /// Returns whether it has purged any. Unless it is urgent, an older topic in another shard goes first: it may share the disk.
     fn purge_oldest_topics(&self, store: &Store, wanted_bytes: u64, is_urgent: bool) -> bool {
         let mut freed = 0;
-        for kept in self.kept_topics() {
+        for kept in self.registry.kept_topics() {
             let all = &kept.topic.partitions;
-            let here = Vec::from_iter(
-                all.iter().filter_map(|it| store.get(self.shards.places.part_of(StreamId(*it)))),
-            );
+            let here =
+                Vec::from_iter(all.iter().filter_map(|it| {
+                    store.get(self.registry.shards.places.part_of(StreamId(*it)))
+                }));
             if freed >= wanted_bytes || (here.is_empty() && !is_urgent) {
                 break;
             }
-            let views = Vec::from_iter(here.iter().filter_map(|it| self.compacted_view(it).ok()?));
+            let views =
+                Vec::from_iter(here.iter().filter_map(|it| self.registry.compacted_view(it).ok()?));
             let bytes: u64 = here
                 .iter()
                 .chain(&views)

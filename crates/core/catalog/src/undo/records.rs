@@ -2,14 +2,11 @@
 
 use std::sync::atomic::Ordering;
 
-use thetis_stream::{Stream, StreamError};
+use thetis_stream::Stream;
 use thetis_types::{Offset, OffsetRange};
 
 use crate::restored::trims;
-use crate::{Catalog, CatalogError, Topic};
-
-/// The hidden records of a partition expire in about so many steps. Each takes room in its record.
-const STEPS: i64 = 16;
+use crate::{CatalogError, Undo};
 
 /// The deleted records of a partition that can be restored.
 pub struct HiddenRecords {
@@ -34,41 +31,22 @@ impl HiddenRecords {
     }
 }
 
-impl Catalog {
-    /// Until when the records that are deleted from `stream` now can be restored, if at all.
-    #[must_use]
-    pub fn undo_until(&self, topic: &Topic, stream: &Stream) -> Option<i64> {
-        let undo_ms = Some(self.undo_ms(topic)).filter(|it| *it > 0)?;
-        let (until_ms, step_ms) =
-            (stream.stamp_ms().saturating_add(undo_ms), (undo_ms / STEPS).max(1));
-        Some(until_ms.saturating_add(step_ms - until_ms % step_ms))
-    }
-
-    /// The stream with the compacted view of a partition, if it has one. Blocks.
-    ///
-    /// # Errors
-    /// Metadata failed.
-    pub fn compacted_view(&self, stream: &Stream) -> Result<Option<Stream>, StreamError> {
-        self.shards
-            .store(stream.part().shard())
-            .map_or(Ok(None), |store| store.view_of(stream.part()))
-    }
-
+impl Undo {
     /// Brings back the deleted records of `stream` from an offset on. Blocks.
     ///
     /// # Errors
     /// The partition has moved, or metadata failed: call again.
     pub fn restore_records(&self, stream: &Stream, from: Offset) -> Result<(), CatalogError> {
-        self.await_trims();
-        let view = self.compacted_view(stream)?;
+        self.trimmer.await_trims();
+        let view = self.registry.compacted_view(stream)?;
         for part in view.iter().chain([stream]) {
-            trims::follow_earlier_parts(self, part)?;
+            trims::follow_earlier_parts(&self.registry, part)?;
             part.restore(from)?;
         }
-        self.restores.undone_trims.fetch_add(1, Ordering::Relaxed);
+        self.undone_trims.fetch_add(1, Ordering::Relaxed);
         // A view that began after the trim lacks these records, and has none that the partition lacks. It begins again.
         if view.is_some_and(|it| it.kept_from() > stream.trim_offset())
-            && let Some(store) = self.shards.store(stream.part().shard())
+            && let Some(store) = self.registry.shards.store(stream.part().shard())
         {
             store.delete_view(stream.part())?;
             store.create_view(stream.part(), stream.profile())?;
@@ -79,9 +57,9 @@ impl Catalog {
     /// Removes the deleted records of `stream` for good. Blocks.
     ///
     /// # Errors
-    /// As [`Catalog::restore_records`].
+    /// As [`Undo::restore_records`].
     pub fn purge_records(&self, stream: &Stream) -> Result<(), CatalogError> {
-        let view = self.compacted_view(stream)?;
+        let view = self.registry.compacted_view(stream)?;
         let mut both = view.iter().chain([stream]).filter(|it| !it.hidden().is_empty());
         Ok(both.try_for_each(|it| it.purge(it.trim_offset()))?)
     }

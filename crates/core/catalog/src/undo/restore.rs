@@ -13,17 +13,22 @@ use std::time::Duration;
 use thetis_meta::{Component, Condition, Guard, Item, Key, Write, delete_under, write_all};
 use thetis_types::thread;
 
-use super::KeptTopic;
 use crate::config::LINK;
-use crate::delete::{Claim, Deleting};
+use crate::delete::Claim;
 use crate::deletion::{After, DeletionRecord, deletions_key};
 use crate::record::topic_key;
 use crate::topics::bytes_of;
-use crate::{Catalog, CatalogError, Topic, TopicRecord, TopicSpec, collision};
+use crate::undo::grace::Deleting;
+use crate::undo::kept_topic::states_key;
+use crate::{CatalogError, KeptTopic, Topic, TopicRecord, TopicSpec, Undo, collision};
 
 /// How often, and with what pause, a step is tried that needs leaders. One may be failing over.
 const TRIES_MAX: u32 = 100;
 const TRY_PAUSE: Duration = Duration::from_millis(200);
+
+const NAME_TAKEN: &str = "a new topic has its name, perhaps because a client has created it automatically; copy what you \
+                          need from that, stop its clients, and add --replace; for the new topic's own deleted records, \
+                          add --from 0";
 
 /// What a restore may do.
 #[derive(Clone, Copy, Default)]
@@ -50,21 +55,25 @@ fn with_retries(step: impl Fn() -> Result<(), CatalogError>) -> Result<(), Catal
     step()
 }
 
-impl Catalog {
-    /// Whether [`Catalog::restore`] would be done. Blocks.
+impl Undo {
+    /// Whether [`Undo::restore`] would be done. Blocks.
     ///
     /// # Errors
     /// Why not.
     pub fn check_restore(&self, kept: &KeptTopic, how: Restoring) -> Result<(), CatalogError> {
         let TopicRecord { name, id, format, partitions, configs, segments } = kept.topic.clone();
-        match self.look(&name)? {
-Some(it) if it.id == id => return Err(CatalogError::Exists { name }),
-_ if kept.until_ms == 0 => return Err(kept.refusal("it is being purged")),
-Some(successor) if how.replaces => successor.check_unprotected("replaced")?,
-Some(_) => return Err(kept.refusal("a new topic has its name, perhaps because a client has created it automatically; copy what you need from that, stop its clients, and add --replace; for the new topic's own deleted records, add --from 0")),
-None => self.check_total(&name, partitions.len(), bytes_of(&name, partitions.len(), &configs))?,
-}
-        let now = self.kept.acls(&name);
+        match self.registry.look(&name)? {
+            Some(it) if it.id == id => return Err(CatalogError::Exists { name }),
+            _ if kept.until_ms == 0 => return Err(kept.refusal("it is being purged")),
+            Some(successor) if how.replaces => successor.check_unprotected("replaced")?,
+            Some(_) => return Err(kept.refusal(NAME_TAKEN)),
+            None => self.registry.check_total(
+                &name,
+                partitions.len(),
+                bytes_of(&name, partitions.len(), &configs),
+            )?,
+        }
+        let now = self.grace_periods.acls(&name);
         let added = now
             .iter()
             .filter(|(acl, allows)| **allows && !kept.acls.contains_key(*acl))
@@ -77,9 +86,9 @@ None => self.check_total(&name, partitions.len(), bytes_of(&name, partitions.len
         if let Some((acl, change)) = added.chain(removed).next().filter(|_| !how.accepts_acls) {
             return Err(kept.refusal(format_args!("the ACL ({acl}) was {change} since the deletion, and that would open the old records; undo it, or add --accept-acls")));
         }
-        let hooks = self.hooks();
+        let hooks = self.hooks.all();
         if hooks.iter().all(|it| it.name() != "kafka")
-            && !self.read_under(kept.state_key("kafka"))?.is_empty()
+            && !self.registry.environment().read_under(kept.state_key("kafka"))?.is_empty()
         {
             return Err(kept.refusal(
                 "this node has no Kafka server to restore its groups' offsets; ask one that has",
@@ -91,8 +100,9 @@ None => self.check_total(&name, partitions.len(), bytes_of(&name, partitions.len
             1
         };
         let spec = TopicSpec { name, partitions: count, format, configs };
-        self.check_no_clash(&spec)?;
-        let colliding = collision::spelling(&spec).and_then(|_| self.find_colliding(&spec.name));
+        self.registry.check_no_clash(&spec)?;
+        let colliding =
+            collision::spelling(&spec).and_then(|_| self.registry.find_colliding(&spec.name));
         let colliding = colliding.map(|it| {
             format!("its name differs from {it:?} only in '.' and '_'; delete that topic")
         });
@@ -104,22 +114,24 @@ None => self.check_total(&name, partitions.len(), bytes_of(&name, partitions.len
     /// Brings a deleted topic back, with its id, records, settings and readers. Blocks.
     ///
     /// # Errors
-    /// As [`Catalog::check_restore`]; the topic has changed since `kept` was read; or metadata failed.
+    /// As [`Undo::check_restore`]; the topic has changed since `kept` was read; or metadata failed.
     pub fn restore(&self, kept: &KeptTopic, how: Restoring) -> Result<Arc<Topic>, CatalogError> {
-        let (name, meta) = (&kept.topic.name, &*self.environment().meta);
+        let (name, meta) = (&kept.topic.name, &*self.registry.environment().meta);
         self.check_restore(kept, how)?;
         self.finish_deletions_as(kept)?;
-        let mut claim = Claim::new(self);
+        let mut claim = Claim::new(&self.deletions);
         claim.take(kept.topic.id);
-        let guard = self.take_over(kept)?;
-        let deleted_ms = self.environment().clock.wall_ms();
+        let guard = self.grace_periods.take_over(kept)?;
+        let deleted_ms = self.registry.environment().clock.wall_ms();
         let mut record = DeletionRecord {
             topic: kept.topic.clone(),
             deleted_ms,
-            pending: self.protocols()?,
+            pending: self.hooks.protocols()?,
             after: Some(After::Restore),
         };
         let reserved = self
+            .registry
+            .environment()
             .write_one(Write::put(record.key(), record.encode()).guarded_by(guard.clone()), name)?;
         let restored = self.restore_reserved(kept, how, &guard);
         // With this time, the next creation or round of maintenance cleans up. If the write fails, that happens later.
@@ -131,9 +143,9 @@ None => self.check_total(&name, partitions.len(), bytes_of(&name, partitions.len
         };
         let _ = meta.write(release.only_if(Condition::Version(reserved)));
         let topic = restored?;
-        self.announce(&[topic_key(name)]);
+        self.announcements.send(&[topic_key(name)]);
         // What stays goes with the topic.
-        let _ = delete_under(meta, super::states_key(topic.id).number(kept.deletion), |_| true);
+        let _ = delete_under(meta, states_key(topic.id).number(kept.deletion), |_| true);
         tracing::info!(topic = name, "a deleted topic is restored");
         Ok(topic)
     }
@@ -144,12 +156,12 @@ None => self.check_total(&name, partitions.len(), bytes_of(&name, partitions.len
         how: Restoring,
         guard: &Guard,
     ) -> Result<Arc<Topic>, CatalogError> {
-        let (name, meta) = (&kept.topic.name, &*self.environment().meta);
+        let (name, meta) = (&kept.topic.name, &*self.registry.environment().meta);
         self.check_restore(kept, how)?;
-        if how.replaces && self.get(name).is_some() {
-            self.flush_tables(&[name]);
+        if how.replaces && self.registry.get(name).is_some() {
+            self.tables.flush(&[name]);
             let kept_for = Deleting::KeptFor(kept.until_ms - kept.deleted_ms);
-            self.delete_at(&[name], kept_for).pop().transpose()?;
+            self.deletions.delete_at(&[name], kept_for).pop().transpose()?;
         }
         self.finish_deletions_as(kept)?;
         let saved = self.saved_keys(kept)?;
@@ -158,8 +170,8 @@ None => self.check_total(&name, partitions.len(), bytes_of(&name, partitions.len
         };
         write_all(meta, saved.iter().map(put).collect())?;
         let keys = Vec::from_iter(saved.into_iter().map(|it| it.0));
-        self.announce(&keys);
-        for hooks in self.hooks() {
+        self.announcements.send(&keys);
+        for hooks in self.hooks.all() {
             with_retries(|| {
                 hooks.restoring(kept).map_err(|why| kept.refusal(format_args!("{why}; try again")))
             })?;
@@ -171,14 +183,21 @@ None => self.check_total(&name, partitions.len(), bytes_of(&name, partitions.len
         {
             record.configs.remove(LINK);
         }
-        let _act = self.acts.lock();
+        let _act = self.registry.acts.lock();
         // A record that names a missing stream would keep the node from starting.
-        Topic::new(kept.topic.clone(), kept.version, &self.shards, &self.defaults())?;
-        let written =
-            self.write_one(self.put(&record, Condition::Absent).guarded_by(guard.clone()), name);
-        match self.look_again(name)? {
+        Topic::new(
+            kept.topic.clone(),
+            kept.version,
+            &self.registry.shards,
+            &self.registry.defaults(),
+        )?;
+        let written = self.registry.environment().write_one(
+            self.registry.put(&record, Condition::Absent).guarded_by(guard.clone()),
+            name,
+        );
+        match self.registry.reread(name)? {
             Some(topic) if topic.id == kept.topic.id => {
-                self.tell([(topic.id, Some(topic.record()))]);
+                self.registry.publish([(topic.id, Some(topic.record()))]);
                 Ok(topic)
             }
             // Its creation had begun before the name was reserved. It must not get the old topic's permissions.
@@ -201,28 +220,28 @@ None => self.check_total(&name, partitions.len(), bytes_of(&name, partitions.len
             let odd = || CatalogError::Record { detail: format!("{} names no key", item.key) };
             Ok((key.ok_or_else(odd)?, item.stored.value))
         };
-        self.read_under(kept.state_key("keys"))?.into_iter().map(original).collect()
+        self.registry
+            .environment()
+            .read_under(kept.state_key("keys"))?
+            .into_iter()
+            .map(original)
+            .collect()
     }
 
     /// Waits until the deleted topics of this name are closed, and have saved their state.
     fn finish_deletions_as(&self, kept: &KeptTopic) -> Result<(), CatalogError> {
-        let hooks = self.hooks();
+        let hooks = self.hooks.all();
         with_retries(|| {
-            let mut found = self.unfinished(deletions_key().text(&kept.topic.name), &hooks)?;
+            let mut found =
+                self.deletions.unfinished(deletions_key().text(&kept.topic.name), &hooks)?;
             found.retain(|it| it.record.after.is_none());
-            if found.is_empty() && self.unconfirmed(&[kept.topic.id].into())?.is_empty() {
+            if found.is_empty() && self.closings.unconfirmed(&[kept.topic.id].into())?.is_empty() {
                 return Ok(());
             }
-            self.resume(found, &hooks)?;
+            self.deletions.resume(found, &hooks)?;
             Err(kept.refusal(
                 "a deletion of this name waits for a leader or an open transaction; try again",
             ))
         })
-    }
-
-    /// Keeps a restore that has stalled from finishing, because its work is about to be undone.
-    pub(crate) fn fence_restore(&self, topic: &TopicRecord) -> Result<(), CatalogError> {
-        self.refresh_kept()?;
-        self.kept_topic(&topic.name, topic.id).map_or(Ok(()), |it| self.take_over(&it).map(drop))
     }
 }

@@ -73,8 +73,11 @@ struct Calls([Weak<Catalog>; 2]);
 impl ShardCalls for Calls {
     fn call(&self, shard: ShardId, request: &[u8]) -> std::io::Result<Vec<u8>> {
         let mut catalogs = self.0.iter().filter_map(Weak::upgrade);
-        let leader = catalogs.find(|catalog| catalog.confirm_shard(shard).is_ok());
-        Ok(leader.ok_or_else(|| std::io::Error::other("it has no leader"))?.answer_part(request))
+        let leader = catalogs.find(|catalog| catalog.leadership.confirm_shard(shard).is_ok());
+        Ok(leader
+            .ok_or_else(|| std::io::Error::other("it has no leader"))?
+            .earlier_parts
+            .respond(request))
     }
 }
 
@@ -113,7 +116,7 @@ impl Nodes {
             is_paused,
         };
         let calls = Arc::new(Calls(nodes.catalogs.each_ref().map(Arc::downgrade)));
-        nodes.catalogs.iter().for_each(|catalog| catalog.set_calls(calls.clone()));
+        nodes.catalogs.iter().for_each(|catalog| catalog.earlier_parts.set_calls(calls.clone()));
         nodes.serve(0, 0);
         nodes.serve(1, 1);
         nodes.confirm_deletions();
@@ -138,7 +141,7 @@ impl Nodes {
                     let is_due = (has_begun || has_places) && !is_paused.load(Ordering::SeqCst);
                     if let Some(catalog) = is_due.then(|| catalog.upgrade()).flatten() {
                         let _ = has_places.then(|| catalog.refresh());
-                        let _ = catalog.confirm_deletions();
+                        let _ = catalog.closings.confirm();
                     }
                 }
                 std::thread::sleep(Duration::from_millis(10));
@@ -184,9 +187,9 @@ impl Nodes {
             let topic = catalog.find(topic)?.unwrap();
             let stream = topic
                 .partition(index)
-                .filter(|it| catalog.confirm_shard(it.part().shard()).is_ok());
+                .filter(|it| catalog.leadership.confirm_shard(it.part().shard()).is_ok());
             if let Some(stream) = stream {
-                return catalog.move_now(&topic, stream, request);
+                return catalog.moves.move_now(&topic, stream, request);
             }
         }
         panic!("no node leads partition {index} of {topic}");
@@ -194,7 +197,7 @@ impl Nodes {
 
     /// Has both nodes follow the places of partitions.
     pub(crate) fn follow(&self) {
-        self.catalogs.iter().for_each(|catalog| catalog.refresh_places().unwrap());
+        self.catalogs.iter().for_each(|catalog| catalog.moves.refresh_places().unwrap());
     }
 
     /// The shard takes no more partitions.
@@ -258,7 +261,7 @@ impl Nodes {
             in_sync: self.in_sync.clone(),
             reached: self.reached.clone(),
         };
-        self.catalogs[node as usize].set_replicas(id, Some(Arc::new(term)));
+        self.catalogs[node as usize].leadership.set_replicas(id, Some(Arc::new(term)));
         // As in a real cluster: what a former leader still has under way in the background must not be written.
         let meta = Arc::new(ScopedStore::new(meta, shard_key(id), Some(guard)));
         let limits = Limits { shard: id, ..Limits::default() };

@@ -148,7 +148,7 @@ impl Running {
             let (to, drains) = (planned.shard, planned.drains);
             (planned.stream, MoveRequest { to, drains, replicas: Vec::new() })
         };
-        self.catalog.request_moves(&Vec::from_iter(moves.iter().map(request)))?;
+        self.catalog.moves.request(&Vec::from_iter(moves.iter().map(request)))?;
         self.balancing.lock().planned += moves.len() as u64;
         tracing::info!(partitions = moves.len(), first = %first.reason, "partition moves were requested");
         self.read_requested().map(drop)

@@ -14,26 +14,26 @@ fn every_node_knows_the_replicas_in_sync_and_the_leader_counts_them() {
     let orders = stream(&[&first], 0);
     let (catalog, id, shard) = (first.catalog(), orders.id(), ShardId(0));
     let too_few = |in_sync, wanted| Err(ReplicaError::TooFew { shard, in_sync, wanted });
-    assert_eq!(catalog.check_replicas(id, 1), Ok(()));
-    assert_eq!(catalog.check_replicas(id, 2), too_few(1, 2));
+    assert_eq!(catalog.leadership.check_replicas(id, 1), Ok(()));
+    assert_eq!(catalog.leadership.check_replicas(id, 2), too_few(1, 2));
 
     let second = place.start(12);
     let third = place.start(13);
     replicas_are(&first, 3);
     let in_sync = || second.catalog().view().shards[&shard].in_sync.len();
     eventually("another node sees three in sync", || (in_sync() == 3).then_some(()));
-    eventually("the leader counts three", || catalog.check_replicas(id, 7).ok());
+    eventually("the leader counts three", || catalog.leadership.check_replicas(id, 7).ok());
     append(&orders, "on all").unwrap();
-    eventually("all have it", || catalog.wait_for_replicas(id, 3).ok());
+    eventually("all have it", || catalog.leadership.wait_for_replicas(id, 3).ok());
 
     drop(third);
     append(&orders, "on two").unwrap();
     eventually("the leader counts two", || {
-        (catalog.check_replicas(id, 3) == too_few(2, 3)).then_some(())
+        (catalog.leadership.check_replicas(id, 3) == too_few(2, 3)).then_some(())
     });
     append(&orders, "surely on two").unwrap();
-    assert_eq!(catalog.wait_for_replicas(id, 3), too_few(2, 3));
-    assert_eq!(catalog.wait_for_replicas(id, 2), Ok(()));
+    assert_eq!(catalog.leadership.wait_for_replicas(id, 3), too_few(2, 3));
+    assert_eq!(catalog.leadership.wait_for_replicas(id, 2), Ok(()));
     eventually("another node sees two in sync", || (in_sync() == 2).then_some(()));
 }
 
@@ -45,8 +45,8 @@ fn a_leader_that_has_not_heard_of_its_successor_is_not_confirmed() {
     let others = [place.start(12), place.start(13)];
     replicas_are(&first, 3);
     let (id, shard) = (stream(&[&first], 0).id(), ShardId(0));
-    eventually("the leader is confirmed", || first.catalog().confirm(id).ok());
-    assert_eq!(others[0].catalog().confirm(id), Err(ReplicaError::NotLeader { shard }));
+    eventually("the leader is confirmed", || first.catalog().leadership.confirm(id).ok());
+    assert_eq!(others[0].catalog().leadership.confirm(id), Err(ReplicaError::NotLeader { shard }));
 
     // As if it were cut off from metadata: it goes on serving, and only the followers know better.
     first.end();
@@ -54,5 +54,5 @@ fn a_leader_that_has_not_heard_of_its_successor_is_not_confirmed() {
         other.node.replica_service.fence(shard, 1000).unwrap();
     }
     assert!(first.catalog().get("orders").unwrap().partition(0).is_some());
-    assert_eq!(first.catalog().confirm(id), Err(ReplicaError::NotLeader { shard }));
+    assert_eq!(first.catalog().leadership.confirm(id), Err(ReplicaError::NotLeader { shard }));
 }

@@ -121,13 +121,13 @@ fn a_reassignment_gets_a_shard_on_its_nodes_until_it_is_decommissioned() {
     let fourth = start(&place, 14, u64::MAX);
     let (nodes, catalog) = ([&first, &second, &third, &fourth], first.catalog());
     whole(&nodes);
-    assert_eq!(catalog.shard_with(&[2, 3, 1]), Ok(ShardId(1)));
+    assert_eq!(catalog.assignments.shard_with(&[2, 3, 1]), Ok(ShardId(1)));
     let replicas = vec![2, 4, 3];
-    let to = eventually("it is founded", || catalog.shard_with(&replicas).ok());
-    assert_eq!((to, second.catalog().shard_with(&[2, 3, 4])), (FURTHER_SHARDS, Ok(to)));
+    let to = eventually("it is founded", || catalog.assignments.shard_with(&replicas).ok());
+    assert_eq!((to, second.catalog().assignments.shard_with(&[2, 3, 4])), (FURTHER_SHARDS, Ok(to)));
     assert!(!catalog.view().open_shards().contains(&to));
     let request = [(id, MoveRequest { to, drains: true, replicas: replicas.clone() })];
-    eventually("it has a leader", || catalog.request_moves(&request).ok());
+    eventually("it has a leader", || catalog.moves.request(&request).ok());
     await_contents(&nodes, to, &["first".to_owned()]);
     assert_eq!(state(&place).replica_nodes(to), replicas);
     let mut lacking = state(&place);
@@ -142,14 +142,15 @@ fn a_reassignment_gets_a_shard_on_its_nodes_until_it_is_decommissioned() {
     eventually("another node leads", || state(&place).leader(to).filter(|leader| *leader != 2));
     assert!(
         catalog
+            .assignments
             .elect_preferred(to)
             .unwrap_err()
             .to_string()
             .contains("node 2 is unavailable, draining")
     );
     first.drain(2, false).unwrap();
-    eventually("its home leads", || catalog.elect_preferred(to).ok());
-    assert_eq!(catalog.elect_preferred(to), Ok(false));
+    eventually("its home leads", || catalog.assignments.elect_preferred(to).ok());
+    assert_eq!(catalog.assignments.elect_preferred(to), Ok(false));
 
     first.decommission(2, false).unwrap();
     assert!(matches!(first.decommission(3, true), Err(Error::TooFewNodes { left: 2, .. })));

@@ -41,7 +41,7 @@ pub(super) fn open(settings: &Settings, catalog: &Catalog) -> Result<Place, Erro
     // Such a catalog has its tables in buckets, which all nodes reach.
     let has_buckets = foreign.as_ref().is_some_and(|it| it.signing.is_some() || it.prefers_vended);
     let has_place = location.is_some() || has_buckets;
-    catalog.refuse_settings(TABLE, (!has_place).then(|| NO_PLACE.to_owned()));
+    catalog.setting_support.refuse(TABLE, (!has_place).then(|| NO_PLACE.to_owned()));
     let directory = match &location {
         Some(TableLocation::Directory(path)) => Some(path.clone()),
         Some(TableLocation::Bucket(_)) | None => None,

@@ -108,7 +108,7 @@ fn here(backend: &Backend, (): ()) -> Result<Vec<Part>, Error> {
         })
     };
     let topics = backend.catalog.list();
-    let parts = backend.catalog.with_outlook(|outlook| {
+    let parts = backend.catalog.trimmer.with_outlook(|outlook| {
         topics.iter().map(|topic| part(outlook, topic)).collect::<Result<Vec<_>, Error>>()
     });
     let mut parts = parts.map_err(Error::unavailable)??;

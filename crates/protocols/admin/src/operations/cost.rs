@@ -134,7 +134,8 @@ fn bill_of_logs(backend: &Backend, topic: &Topic) -> Result<Bill, Error> {
     }
     let stores = backend.catalog.stores();
     for partition in topic.partitions.iter() {
-        let earlier = backend.catalog.earlier_parts(partition.id()).map_err(Error::unavailable)?;
+        let earlier =
+            backend.catalog.earlier_parts.of(partition.id()).map_err(Error::unavailable)?;
         for part in set_of(earlier.into_iter().flatten().map(|it| it.part)) {
             let store = stores.iter().find(|it| it.limits().shard == part.shard());
             if let Some(stream) = store.and_then(|it| it.get(part)) {

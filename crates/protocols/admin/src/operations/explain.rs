@@ -132,7 +132,7 @@ pub(crate) fn part_with(backend: &Backend, record: &RecordName) -> Result<(u32, 
     let topic = backend.topic(&record.topic)?;
     let index = partition_of(&topic, record.partition).map_err(Error::NotFound)?;
     let partition = topic.partitions[index as usize].id();
-    let earlier = catalog.earlier_parts(partition).map_err(Error::unavailable)?;
+    let earlier = catalog.earlier_parts.of(partition).map_err(Error::unavailable)?;
     let earlier = earlier.into_iter().flatten().find(|it| it.range.contains(Offset(record.offset)));
     Ok((index, earlier.map_or_else(|| catalog.view().place(partition).part, |it| it.part)))
 }

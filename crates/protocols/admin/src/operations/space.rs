@@ -196,7 +196,7 @@ fn table_holds(catalog: &Catalog) -> Result<Vec<TableHold>, String> {
                 continue;
             };
             let end = stream.committed_end();
-            if let Some(from) = catalog.table_offset(topic, stream).filter(|it| *it < end) {
+            if let Some(from) = catalog.tables.offset(topic, stream).filter(|it| *it < end) {
                 let bytes = stream.bytes_between(from, end).map_err(|error| error.to_string())?;
                 holds.push(TableHold {
                     topic: topic.name.clone(),

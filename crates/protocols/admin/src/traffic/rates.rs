@@ -29,7 +29,7 @@ pub(crate) struct Rates {
     of_node: VecDeque<RecordRates>,
     of_topics: VecDeque<Sample>,
     totals: HashMap<TopicId, Traffic>,
-    /// [`Catalog::changes`] when deleted topics were last forgotten.
+    /// [`thetis_catalog::Registry::changes`] when deleted topics were last forgotten.
     changes: u64,
 }
 

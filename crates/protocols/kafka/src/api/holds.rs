@@ -22,7 +22,7 @@ pub(super) fn hold(broker: &Broker, request: &FetchRequest) -> FetchResponse {
         let offsets = asked.partitions.iter().map(|it| u64::try_from(it.fetch_offset).unwrap_or(0));
         Some((topic, offsets.collect()))
     });
-    match broker.catalog.hold_for_link(&request.rack_id, topics.collect()) {
+    match broker.catalog.link_holds.set(&request.rack_id, topics.collect()) {
         Ok(()) => response(ErrorCode::None),
         Err(why) => {
             tracing::info!(%why, "records are not held for the link of another site");

@@ -232,7 +232,7 @@ async fn place_one(
             .await?;
     let Entry { record_count, max_timestamp, .. } = entry;
     let replicas_min = if before.acks == ACKS_ALL { topic.config().min_insync_replicas } else { 1 };
-    let enough = broker.catalog.check_replicas(stream.id(), replicas_min);
+    let enough = broker.catalog.leadership.check_replicas(stream.id(), replicas_min);
     enough.map_err(|error| Refused::from_replicas(&error, ErrorCode::NotEnoughReplicas))?;
     let mut kept = broker.partitions.load_ahead(topic, stream);
     if topic.validates() {
@@ -310,7 +310,9 @@ fn check_open(
     header: &BatchHeader,
     max_timestamp: i64,
 ) -> Result<(), Refused> {
-    let Err(closed) = broker.catalog.check_open(topic, partition.stream()) else { return Ok(()) };
+    let Err(closed) = broker.catalog.admission.check_open(topic, partition.stream()) else {
+        return Ok(());
+    };
     if partition.is_repeat(header, max_timestamp).map_err(|it| Refused::from_partition(&it))? {
         return Ok(());
     }
@@ -478,7 +480,8 @@ impl PlacedBatch {
                     let settled =
                         leadership.while_leading(stream, pin!(appending.committed())).await;
                     settled.map_err(|error| {
-                        let enough = broker.catalog.check_replicas(id, self.replicas_min);
+                        let enough =
+                            broker.catalog.leadership.check_replicas(id, self.replicas_min);
                         enough.map_or_else(too_few, |()| error.into())
                     })?
                 } else {
@@ -492,7 +495,8 @@ impl PlacedBatch {
             }
             None => false,
         };
-        let replicated = || broker.catalog.wait_for_replicas_of(stream.part(), self.replicas_min);
+        let replicated =
+            || broker.catalog.leadership.wait_for_replicas_of(stream.part(), self.replicas_min);
         if self.replicas_min >= REPLICAS_MAX {
             blocking(replicated).map_err(too_few)?;
         } else if let Err(error @ ReplicaError::TooFew { .. }) = replicated() {

@@ -283,7 +283,8 @@ impl Elections<'_> {
         }
         let catalog = &self.broker.catalog;
         let shard = catalog.view().place(partition.id()).shard();
-        match self.shards.entry(shard).or_insert_with(|| catalog.elect_preferred(shard)) {
+        match self.shards.entry(shard).or_insert_with(|| catalog.assignments.elect_preferred(shard))
+        {
             Ok(true) => Ok(()),
             Ok(false) => Err(not_needed()),
             Err(AssignError::Failed(why)) => Err((ErrorCode::RequestTimedOut, why.clone())),

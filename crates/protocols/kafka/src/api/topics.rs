@@ -388,7 +388,7 @@ fn cut(
         -1 => stream.visible_end(),
         offset => Offset(u64::try_from(offset).map_err(|_| ErrorCode::OffsetOutOfRange)?),
     };
-    broker.catalog.delete_records(topic, stream, before).map_err(|failed| {
+    broker.catalog.trimmer.delete_records(topic, stream, before).map_err(|failed| {
         match error_codes::of_catalog(&failed) {
             // It is paused, as for a move. Admin clients try again only after the second code.
             ErrorCode::ThrottlingQuotaExceeded => ErrorCode::NotLeaderOrFollower,

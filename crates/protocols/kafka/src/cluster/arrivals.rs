@@ -103,7 +103,7 @@ impl Lookups {
             recent.insert(id, None);
             let (catalog, recent) = (cluster.catalog.clone(), self.0.clone());
             begun.push(spawn_blocking(move || {
-                if let Err(error) = catalog.refresh_place(&topic, id) {
+                if let Err(error) = catalog.moves.refresh_place(&topic, id) {
                     tracing::debug!(topic = topic.name, %error, "a partition was not looked up");
                 }
                 recent.lock().insert(id, Some(now));

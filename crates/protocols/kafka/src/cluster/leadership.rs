@@ -1,7 +1,7 @@
 //! Proves that this node still leads a stream before it responds from memory. A node that is paused or cut off does not
 //! know that it was replaced, so what it has in memory may be any age.
 //!
-//! A proof is a round trip to the replicas ([`Catalog::confirm_shard`]). It holds for every request that arrived before it began,
+//! A proof is a round trip to the replicas ([`thetis_catalog::Leadership::confirm_shard`]). It holds for every request that arrived before it began,
 //! so concurrent requests share one. No clock is involved.
 
 use std::collections::HashMap;
@@ -84,7 +84,7 @@ impl Leadership {
         if last.began <= since {
             let began = Moment(self.begun.fetch_add(1, Ordering::SeqCst) + 1);
             let catalog = self.catalog.clone();
-            let confirmed = spawn_blocking(move || catalog.confirm_shard(shard)).await;
+            let confirmed = spawn_blocking(move || catalog.leadership.confirm_shard(shard)).await;
             *last = Confirmation { began, has_succeeded: matches!(confirmed, Ok(Ok(()))) };
         }
         last.has_succeeded.then_some(()).ok_or(NotLeader)

@@ -135,8 +135,10 @@ impl Source<'_> {
             return shared::for_kafka(stream, entry, from)
                 .map_err(|it| self.unreadable(entry, &it));
         };
-        let batch =
-            catalog.record_schemas().and_then(|it| it.kafka_batch(topic, stream, entry, from));
+        let batch = catalog
+            .hooks
+            .record_schemas()
+            .and_then(|it| it.kafka_batch(topic, stream, entry, from));
         batch.map_err(|why| {
             tracing::warn!(
                 topic = topic.name,

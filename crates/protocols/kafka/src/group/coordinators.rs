@@ -104,7 +104,7 @@ impl Machine for Coordinator {
 
 impl Topics for Catalog {
     fn changes(&self) -> u64 {
-        Catalog::changes(self)
+        self.registry.changes()
     }
 
     fn find(&self, name: &str) -> Option<(TopicId, i32)> {
@@ -267,7 +267,8 @@ impl Groups {
                 tokio::time::sleep(SETTLE_PAUSE).await;
             };
             if !offsets.is_empty()
-                && let Some(kept) = tokio::task::block_in_place(|| self.catalog.being_kept(topic))?
+                && let Some(kept) =
+                    tokio::task::block_in_place(|| self.catalog.grace_periods.being_kept(topic))?
             {
                 let puts = offsets.iter().map(|it| it.put(&kept)).collect();
                 tokio::task::block_in_place(|| kept.save(&*self.catalog.environment().meta, puts))?;

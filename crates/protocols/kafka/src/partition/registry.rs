@@ -115,7 +115,7 @@ impl Registry {
 
     /// Metadata that takes writes only during the term in which `stream` was opened, and until it moves.
     fn meta_of(&self, stream: &Stream) -> Arc<dyn MetaStore> {
-        self.catalog.fenced_meta(stream).unwrap_or_else(|_not_leader| {
+        self.catalog.leadership.fenced_meta(stream).unwrap_or_else(|_not_leader| {
             let meta = self.catalog.environment().meta.clone();
             Arc::new(ScopedStore::new(meta, Key::root(), Some(never_holds())))
         })
@@ -124,7 +124,7 @@ impl Registry {
     /// The guard of that term, in a cluster.
     fn guard_of(&self, stream: &Stream) -> Option<Guard> {
         // In this order: if the stream is still served afterwards, the guard is of its term.
-        match self.catalog.guard(stream.id()) {
+        match self.catalog.leadership.guard(stream.id()) {
             Ok(guard) if is_served(&self.catalog, stream) => guard,
             _ => Some(never_holds()),
         }

@@ -24,7 +24,9 @@ pub(crate) fn copy_schemas(
     node: Option<i32>,
     copies: &BTreeMap<&str, &str>,
 ) -> Result<(), Fault> {
-    let (Some(site), part) = (here.catalog.site_state(), SitePart::Schemas) else { return Ok(()) };
+    let (Some(site), part) = (here.catalog.hooks.site_state(), SitePart::Schemas) else {
+        return Ok(());
+    };
     let names = Vec::from_iter(copies.keys().copied());
     source.describe(node, &names, Some(&[part.key()]), |result| {
         let schemas = told(&result, part.key())?.ok_or("the source reports no schemas")?;
@@ -50,7 +52,7 @@ pub(super) fn of_site(
 
 /// Copies the schemas of all topics that the link follows, also those that no message has used yet.
 pub(crate) fn copy_all_schemas(round: &Round<'_>, source: &mut Source) -> Result<Outcome, Fault> {
-    let (Some(site), part) = (round.here().catalog.site_state(), SitePart::Schemas) else {
+    let (Some(site), part) = (round.here().catalog.hooks.site_state(), SitePart::Schemas) else {
         return Ok(Outcome::default());
     };
     let (topics, _) = of_site(source, round.followed())?;

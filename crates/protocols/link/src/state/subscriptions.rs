@@ -87,7 +87,7 @@ fn behind(all: &[(Arc<Topic>, Subscriptions)]) -> Option<String> {
 }
 
 pub(crate) fn copy(round: &Round<'_>, source: &mut Source) -> Result<Outcome, Fault> {
-    let Some(site) = round.here().catalog.site_state() else { return Ok(Outcome::default()) };
+    let Some(site) = round.here().catalog.hooks.site_state() else { return Ok(Outcome::default()) };
     let mut baseline = round.baseline_of_positions(KIND)?;
     let partitions = round.link.partitions();
     let starts = Vec::from_iter(partitions.iter().map(|it| it.progress().source_start.max(0)));
@@ -253,7 +253,7 @@ fn first_skipped(theirs: &SiteSubscription, ours: &SiteSubscription, end: Offset
 
 /// Sets back the subscriptions that have read at both sites, and would skip messages after the switch of these topics.
 pub(crate) fn set_back(round: &Round<'_>, topics: &BTreeSet<String>) -> Result<(), Fault> {
-    let Some(site) = round.here().catalog.site_state() else { return Ok(()) };
+    let Some(site) = round.here().catalog.hooks.site_state() else { return Ok(()) };
     let baseline = round.baseline(KIND)?;
     for topic in topics.iter().filter_map(|it| round.here().catalog.get(it)) {
         for (index, its) in own(&*site, &topic)? {

@@ -89,7 +89,7 @@ impl Survey {
         outcome.differences = uncopied::differences(round, source, &survey.listing, names)?;
         let _writing = round.lock()?;
         let mut own_spaces = Spaces::new();
-        if let Some(site) = here.catalog.site_state() {
+        if let Some(site) = here.catalog.hooks.site_state() {
             outcome.add(policies::copy(round, &*site, baseline, &spaces)?);
             own_spaces = site.spaces()?;
         }
@@ -141,7 +141,7 @@ impl Survey {
         outcome: &mut Outcome,
     ) -> Result<Spaces, Fault> {
         let has_pulsar = self.chosen.iter().any(|it| it.policies.is_some());
-        let Some(site) = round.here().catalog.site_state() else {
+        let Some(site) = round.here().catalog.hooks.site_state() else {
             let note = "Pulsar's subscriptions, schemas and policies are not copied; set pulsar.listen on the nodes here";
             outcome.notes.extend(has_pulsar.then(|| note.to_owned()));
             return Ok(Spaces::new());
@@ -295,7 +295,8 @@ impl Chosen {
 
     /// A default of Kafka's becomes a setting here, and must spare unacknowledged messages as any default does.
     fn spare_backlog(&self, round: &Round<'_>) -> Result<(), Fault> {
-        if let Some(pulsar) = round.here().catalog.site_state().filter(|_| self.inherits_limit)
+        if let Some(pulsar) =
+            round.here().catalog.hooks.site_state().filter(|_| self.inherits_limit)
             && let Some(copy) = &self.copy
             && let Some(own) = serde_json::from_value(pulsar.export(copy, SitePart::Policies)?)?
         {
@@ -307,7 +308,7 @@ impl Chosen {
     /// Returns whether the copy had other policies.
     fn follow_policies(&mut self, round: &Round<'_>, own_spaces: &Spaces) -> Result<bool, Fault> {
         let Some(site) = &self.site else { return self.spare_backlog(round).map(|()| false) };
-        let (pulsar, name) = (round.here().catalog.site_state(), &self.spec.name);
+        let (pulsar, name) = (round.here().catalog.hooks.site_state(), &self.spec.name);
         let theirs = self.policies.as_ref().and_then(|it| it.namespace.as_ref());
         let ours = pulsar.as_ref().and_then(|it| own_spaces.get(&it.namespace_of(name)?));
         let policies = [theirs, ours].map(|it| it?.get("retention"));

@@ -52,10 +52,10 @@ pub(super) async fn act(
             let topic = front.catalog.get(&partition.topic).ok_or_else(Refused::elsewhere)?;
             topic.check_unprotected("truncated").map_err(Refused::from)?;
             // Subscriptions skip trimmed messages when they reach them. Until then, a restore gives them their backlog again.
-            if front.catalog.undo_ms(&topic) == 0 {
+            if front.catalog.grace_periods.period_ms(&topic) == 0 {
                 partition.expire(end).await?;
             }
-            block_in_place(|| front.catalog.delete_records(&topic, stream, end))
+            block_in_place(|| front.catalog.trimmer.delete_records(&topic, stream, end))
                 .map_err(Refused::from)?;
         }
         (&Method::POST, ["trim"]) => trim(front, partition)?,
@@ -136,7 +136,7 @@ fn show(front: &Front, partition: &Partition, asked: &AdminRequest<'_>) -> Admin
 fn trim(front: &Front, partition: &Partition) -> Result<(), Refused> {
     let topic = front.catalog.get(&partition.topic).ok_or_else(Refused::elsewhere)?;
     let (trimmed, skipped) =
-        block_in_place(|| jobs::failures_of(|| front.catalog.retain_topic(&topic)));
+        block_in_place(|| jobs::failures_of(|| front.catalog.trimmer.retain_topic(&topic)));
     let failure = trimmed.err().map(|it| it.to_string()).or(skipped.into_iter().next());
     failure.map_or(Ok(()), |why| Err(Refused::new(ServerError::ServiceNotReady, why)))
 }

@@ -46,7 +46,8 @@ pub(super) fn unload(
     })?;
     let topic = front.catalog.get(&partition.topic).ok_or_else(Refused::elsewhere)?;
     let request = MoveRequest { to, drains: false, replicas: Vec::new() };
-    let moved = block_in_place(|| front.catalog.move_now(&topic, &partition.stream, &request));
+    let moved =
+        block_in_place(|| front.catalog.moves.move_now(&topic, &partition.stream, &request));
     Ok(moved.map_err(Refused::from)?)
 }
 

@@ -40,7 +40,11 @@ impl Partition {
     /// Has the writers of other protocols ask this partition from now on.
     pub(super) fn set_gate(self: &Arc<Self>) {
         if let Some(context) = self.context.upgrade() {
-            context.topics.catalog.set_gate(self.stream.id(), Arc::<Partition>::downgrade(self));
+            context
+                .topics
+                .catalog
+                .admission
+                .set_gate(self.stream.id(), Arc::<Partition>::downgrade(self));
         }
     }
 

@@ -15,7 +15,11 @@ async fn the_next_leader_knows_the_sequence_numbers_of_deleted_messages() {
     };
     front.policies.change(Kind::Topic, &name("t").to_string(), enable).unwrap();
     write(&cluster, 0, 3).await;
-    front.catalog.delete_records(&front.catalog.get("t").unwrap(), &stream, Offset(3)).unwrap();
+    front
+        .catalog
+        .trimmer
+        .delete_records(&front.catalog.get("t").unwrap(), &stream, Offset(3))
+        .unwrap();
     cluster.shards.serve(0, 1);
 
     let mut client = cluster.client(1).await;

@@ -266,7 +266,7 @@ async fn a_late_clean_up_revokes_no_permission_of_a_successor() {
     };
     assert!(create_and_delete().is_empty());
     let late = Arc::new(LateCleanUp(front.clone(), grants.clone()));
-    front.catalog.register(Arc::<LateCleanUp>::downgrade(&late));
+    front.catalog.hooks.register(Arc::<LateCleanUp>::downgrade(&late));
     assert_eq!(create_and_delete(), grants);
 }
 

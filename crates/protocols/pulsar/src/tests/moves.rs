@@ -116,7 +116,7 @@ async fn a_backlog_counts_at_the_target_before_any_client_comes() {
     let front = &cluster.fronts[0];
     let stream = front.catalog.get("t").unwrap().partition(0).unwrap().clone();
     assert_eq!(block_in_place(|| front.needed_from(&stream)).unwrap(), Offset(1));
-    assert_eq!(front.catalog.handed_over(&stream, PROTOCOL).unwrap(), None);
+    assert_eq!(front.catalog.handovers.get(&stream, PROTOCOL).unwrap(), None);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -130,12 +130,12 @@ async fn an_acknowledgement_behind_the_handover_has_a_receipt_only_if_the_partit
         let (go_on, goes_on) = mpsc::channel();
         let halt = Arc::new(Halt { reached: Default::default(), goes_on: goes_on.into() });
         let catalog = cluster.fronts[0].catalog.clone();
-        catalog.register(Arc::<Halt>::downgrade(&halt));
+        catalog.hooks.register(Arc::<Halt>::downgrade(&halt));
         let ack = Command::Ack(cluster.ack(0, 1));
         let moving = tokio::task::spawn_blocking(move || {
             let topic = catalog.get("t").unwrap();
             let request = MoveRequest { to: ShardId(1), drains: false, replicas: Vec::new() };
-            catalog.move_now(&topic, topic.partition(0).unwrap(), &request).is_ok()
+            catalog.moves.move_now(&topic, topic.partition(0).unwrap(), &request).is_ok()
         });
         halt.reached.notified().await;
         consumer.socket.write_all(&ack.frame(0)).await.unwrap();

@@ -371,14 +371,14 @@ impl Cluster {
     /// Moves a stream of the topic "t" to the other shard. Only its leader hears of that.
     fn move_on(&self, index: usize) {
         let led = self.shards.catalogs.iter().find_map(|catalog| {
-            catalog.refresh_places().unwrap();
+            catalog.moves.refresh_places().unwrap();
             let topic = catalog.look("t").unwrap()?;
             Some((catalog, topic.partitions[index].here()?.clone(), topic))
         });
         let (catalog, stream, topic) = led.unwrap();
         let to = ShardId(1 - stream.part().shard().0);
         let request = MoveRequest { to, drains: false, replicas: Vec::new() };
-        catalog.move_now(&topic, &stream, &request).unwrap();
+        catalog.moves.move_now(&topic, &stream, &request).unwrap();
     }
 }
 

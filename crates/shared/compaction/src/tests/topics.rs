@@ -279,12 +279,12 @@ fn only_tombstones_wait_for_a_table_and_make_no_round_due_meanwhile() {
     let (topic, stream) = (node.catalog.get("t").unwrap(), node.stream());
     let dropped = || node.compactor.tombstones_dropped_until(&topic, &stream).unwrap().0;
     node.kafka(&["a=", "b=1", "b=", "c=1"]);
-    node.catalog.set_table_offset(stream.id(), Some(Offset(1)));
+    node.catalog.tables.set_offset(stream.id(), Some(Offset(1)));
     assert_eq!((node.compact(), dropped()), (1, 0));
     node.clock.advance(DAY);
     assert_eq!((node.compact(), node.compact(), dropped()), (1, 0, 1));
     assert_eq!(node.left(), "2b- 3c");
-    node.catalog.set_table_offset(stream.id(), Some(Offset(3)));
+    node.catalog.tables.set_offset(stream.id(), Some(Offset(3)));
     assert_eq!((node.compact(), dropped(), &*node.left()), (1, 3, "3c"));
     node.compactor.forget_table("t").unwrap();
     assert_eq!(dropped(), 0);
@@ -296,8 +296,8 @@ fn all_records_wait_for_a_cdc_table_and_for_a_link() {
     let (topic, stream) = (node.catalog.get("t").unwrap(), node.stream());
     (0..4).for_each(|_| node.kafka(&["a=1"]));
     for (table, link, left) in [(2, 3, "1a 2a 3a"), (4, 3, "2a 3a"), (4, 4, "3a")] {
-        node.catalog.set_table_offset(stream.id(), Some(Offset(table)));
-        node.catalog.hold_for_link("up", vec![(topic.clone(), vec![link])]).unwrap();
+        node.catalog.tables.set_offset(stream.id(), Some(Offset(table)));
+        node.catalog.link_holds.set("up", vec![(topic.clone(), vec![link])]).unwrap();
         node.compact();
         assert_eq!(node.left(), left);
     }

@@ -91,7 +91,7 @@ fn deleted_records_leave_the_view_too() {
     let node = Node::new(&[]);
     let delete = |before| {
         let topic = node.catalog.get("t").unwrap();
-        node.catalog.delete_records(&topic, &node.stream(), Offset(before)).unwrap();
+        node.catalog.trimmer.delete_records(&topic, &node.stream(), Offset(before)).unwrap();
     };
     for record in ["a=1", "b=1", "c=1"] {
         node.pulsar(&[record]);

@@ -65,6 +65,7 @@ fn bounds(backend: &Backend, all: ByStream<Wanted>) -> Result<ByStream<Bounds>, 
     match all.iter().any(is_behind) {
         true => backend
             .catalog
+            .trimmer
             .with_outlook(|it| bounds_with(backend, all, Some(it)))
             .map_err(Error::unavailable)?,
         false => bounds_with(backend, all, None),

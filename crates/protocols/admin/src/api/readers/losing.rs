@@ -22,7 +22,7 @@ impl Losses {
         unanswered: &mut Vec<Unanswered>,
     ) -> Losses {
         let mut all: HashMap<_, Vec<_>> = HashMap::new();
-        let found = backend.catalog.recent_losses(topic).unwrap_or_else(|error| {
+        let found = backend.catalog.losses.recent(topic).unwrap_or_else(|error| {
             let why = format!("the losses of readers are not known: {error}");
             unanswered.push(Unanswered { node: backend.node_id(), why });
             Vec::new()

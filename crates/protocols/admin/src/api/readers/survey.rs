@@ -42,7 +42,7 @@ fn report(backend: &Backend, query: Query) -> Result<NodeReport, Error> {
     // invariant CONFIRM
     shards
         .iter()
-        .try_for_each(|it| backend.catalog.confirm_shard(*it))
+        .try_for_each(|it| backend.catalog.leadership.confirm_shard(*it))
         .map_err(Error::unavailable)?;
     Ok(NodeReport { report, shards: shards.iter().map(|it| it.0).collect() })
 }

@@ -152,7 +152,7 @@ fn replicas_setting(catalog: &Catalog, factor: u32) -> Result<Option<String>, Re
 }
 
 fn namespace_of(catalog: &Catalog, topic: &str) -> Option<String> {
-    catalog.site_state()?.namespace_of(topic)
+    catalog.hooks.site_state()?.namespace_of(topic)
 }
 
 fn refresh(catalog: &Catalog) -> Result<(), Error> {
@@ -406,7 +406,7 @@ fn plan_update(plan: &mut Plan<'_>, entry: &TopicEntry, topic: &Arc<Topic>) -> R
     }
 
     let mut wanted = entry.stored_settings()?;
-    catalog.drop_unreadable_defaults(&mut wanted);
+    catalog.setting_support.drop_unreadable_defaults(&mut wanted);
     let (mut present, described) = (topic.configs().set().clone(), described(topic));
     present.extend(NEVER_PRUNED.map(|key| (key.to_owned(), topic.configs().get(key).to_owned())));
     present.retain(|key, _| match key.as_str() {

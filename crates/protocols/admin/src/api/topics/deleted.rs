@@ -268,8 +268,8 @@ fn restore(
             }
             let how = Restoring { replaces: asked.replace, accepts_acls: asked.accept_acls };
             match dry_run {
-                true => backend.catalog.check_restore(kept, how)?,
-                false => drop(backend.catalog.restore(kept, how)?),
+                true => backend.catalog.undo.check_restore(kept, how)?,
+                false => drop(backend.catalog.undo.restore(kept, how)?),
             }
             listed.clone()
         }
@@ -311,7 +311,11 @@ fn purge(
     let mut items = Vec::from_iter(records.flatten());
     for (kept, listed) in kept {
         if !dry_run {
-            backend.catalog.purge(&kept).map_err(|error| after_steps(items.len(), error.into()))?;
+            backend
+                .catalog
+                .undo
+                .purge(&kept)
+                .map_err(|error| after_steps(items.len(), error.into()))?;
         }
         items.push(listed);
     }
@@ -351,7 +355,10 @@ fn change_here(backend: &Backend, wanted: Wanted) -> Result<(Deleted, bool), Err
     let (catalog, topic) = (&backend.catalog, wanted.topic.find(backend)?);
     let mut streams =
         wanted.partitions.iter().map(|it| stream_of(&topic, *it)).collect::<Result<Vec<_>, _>>()?;
-    streams.iter().try_for_each(|it| catalog.confirm_served(it)).map_err(Error::unavailable)?;
+    streams
+        .iter()
+        .try_for_each(|it| catalog.leadership.confirm_served(it))
+        .map_err(Error::unavailable)?;
     let from = wanted.restored_from.map(Offset);
     let views = views_with_more(backend, streams.iter().copied())?;
     let found = Deleted::of_records(
@@ -359,11 +366,12 @@ fn change_here(backend: &Backend, wanted: Wanted) -> Result<(Deleted, bool), Err
         streams.iter().copied().chain(&views),
         from.unwrap_or_default(),
     );
-    let is_lasting = !catalog.would_expire_again(&topic, &streams).map_err(Error::unavailable)?;
+    let is_lasting =
+        !catalog.trimmer.would_expire_again(&topic, &streams).map_err(Error::unavailable)?;
     streams.retain(|_| !wanted.dry_run);
     let outcomes = thetis_types::thread::each(&streams, PARTITIONS_AT_ONCE, |stream| match from {
-        Some(from) => catalog.restore_records(stream, from),
-        None => catalog.purge_records(stream),
+        Some(from) => catalog.undo.restore_records(stream, from),
+        None => catalog.undo.purge_records(stream),
     });
     let done = outcomes.iter().flatten().count();
     outcomes.into_iter().try_for_each(|it| it.map_err(|error| after_steps(done, error.into())))?;

@@ -45,7 +45,7 @@ fn logs_here(backend: &Backend, wanted: Wanted) -> Result<Vec<(u32, PartitionLog
             end: stream.committed_end().0,
             size: StoredSize::of(stream, &ranges),
             ranges,
-            closed: catalog.check_open(&topic, stream).err().map(|closed| closed.state()),
+            closed: catalog.admission.check_open(&topic, stream).err().map(|closed| closed.state()),
         }
     };
     Ok(streams.into_iter().map(|(index, stream)| (index, log(stream))).collect())

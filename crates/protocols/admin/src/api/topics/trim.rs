@@ -145,7 +145,7 @@ fn plan_here(backend: &Backend, wanted: Wanted) -> Result<Plan, Error> {
     for partition in wanted.partitions {
         let stream = stream_of(&topic, partition)?;
         // Metadata fences a trim, but not the response that there is nothing to trim (invariant CONFIRM).
-        backend.catalog.confirm(stream.id()).map_err(|_| no_leader(partition))?;
+        backend.catalog.leadership.confirm(stream.id()).map_err(|_| no_leader(partition))?;
         let (start, end) = (stream.trim_offset().0, stream.committed_end().0);
         let before = match wanted.before {
             Before::End => stream.visible_end().0,
@@ -169,7 +169,11 @@ fn plan_here(backend: &Backend, wanted: Wanted) -> Result<Plan, Error> {
 fn trim_here(backend: &Backend, plan: Plan) -> Result<(), Error> {
     let topic = plan.topic.find(backend)?;
     let trim = |partition, before| -> Result<Offset, Error> {
-        Ok(backend.catalog.delete_records(&topic, stream_of(&topic, partition)?, Offset(before))?)
+        Ok(backend.catalog.trimmer.delete_records(
+            &topic,
+            stream_of(&topic, partition)?,
+            Offset(before),
+        )?)
     };
     for (done, (trimmed, before)) in plan.partitions.iter().enumerate() {
         trim(trimmed.partition, *before).map_err(|error| after_steps(done, error))?;

@@ -43,7 +43,7 @@ impl Usage {
         usage.add_topics(backend);
         usage.add_tables(backend.tables.as_ref().map(|it| it.status(None)).unwrap_or_default());
         usage.add_clients(backend.traffic.clients.clients().items);
-        let lost = backend.catalog.lost_records();
+        let lost = backend.catalog.losses.lost_records();
         for kind in thetis_report::ReaderKind::ALL.map(thetis_report::ReaderKind::name) {
             let help = "Records that retention, a TTL or a quota deleted before a reader had them, once for each reader";
             usage.counter(

@@ -42,7 +42,8 @@ pub(super) fn if_asked(
         configs.extend(pieces(SITE, &site));
     }
     for part in SitePart::ALL.into_iter().filter(|part| is_asked(part.key())) {
-        let exported = broker.catalog.site_state().map(|it| it.export(topic, part)).transpose();
+        let exported =
+            broker.catalog.hooks.site_state().map(|it| it.export(topic, part)).transpose();
         let exported = exported.map_err(|it| (ErrorCode::KafkaStorageError, it.to_string()))?;
         configs.extend(pieces(part.key(), &exported));
     }
@@ -55,7 +56,7 @@ pub(super) fn spaces_if_asked(
     resource: &DescribeConfigsResource,
 ) -> Result<Vec<DescribedConfig>, Fault> {
     let is_asked = resource.configuration_keys.iter().flatten().any(|it| it == SITE_SPACES);
-    let Some(site) = broker.catalog.site_state().filter(|_| is_asked) else {
+    let Some(site) = broker.catalog.hooks.site_state().filter(|_| is_asked) else {
         return Ok(Vec::new());
     };
     let spaces = site.spaces().map_err(|it| (ErrorCode::KafkaStorageError, it.to_string()))?;

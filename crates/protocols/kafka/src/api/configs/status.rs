@@ -29,7 +29,7 @@ pub(super) fn if_asked(
     let stable_end = |stream: &Stream| broker.committed.known_stable_end(stream).ok();
     let status = broker.catalog.status(topic).and_then(|status| {
         // The rest is worth telling also while some records cannot be read.
-        let held = broker.catalog.with_outlook(|it| it.held(topic, &stable_end))?;
+        let held = broker.catalog.trimmer.with_outlook(|it| it.held(topic, &stable_end))?;
         Ok(Status { held: held.unwrap_or_default(), ..status })
     });
     let status = status.map_err(|error| (ErrorCode::KafkaStorageError, error.to_string()))?;

@@ -19,7 +19,7 @@ pub(super) async fn validate(
     entry: &Entry,
     acks: i16,
 ) -> Result<(), Refused> {
-    let check = || broker.catalog.validate(topic, entry);
+    let check = || broker.catalog.hooks.validate(topic, entry);
     // A producer that wants no response may close its connection at once.
     let client = if acks == 0 { Presence::default() } else { Presence::current() };
     let checked = client.scope(broker.settings.clients.decode(entry.payload.len(), check));

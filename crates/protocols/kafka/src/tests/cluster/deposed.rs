@@ -37,7 +37,7 @@ impl Followers {
             term: Guard { key, version: written.unwrap().done().unwrap() },
         });
         let shard = ShardId(u32::try_from(shard).unwrap());
-        node.catalog.set_replicas(shard, Some(followers.clone()));
+        node.catalog.leadership.set_replicas(shard, Some(followers.clone()));
         followers
     }
 

@@ -49,7 +49,7 @@ impl Cluster {
                 shard.in_sync = replicas.to_vec();
             }
             node.catalog.set_view(view);
-            node.catalog.set_assigner(assigner.clone());
+            node.catalog.assignments.set_assigner(assigner.clone());
         }
         assigner
     }
@@ -65,14 +65,16 @@ impl Cluster {
 
     fn run_moves(&self) {
         for node in &self.nodes {
-            block_in_place(|| node.catalog.run_moves(&|| true)).unwrap();
+            block_in_place(|| node.catalog.moves.run(&|| true)).unwrap();
         }
         self.shards.follow();
     }
 
     fn drain(&self) {
         for node in &self.nodes {
-            while block_in_place(|| node.catalog.drain_some(Drains::Unthrottled, &|| true)) {}
+            while block_in_place(|| {
+                node.catalog.earlier_parts.drain_some(Drains::Unthrottled, &|| true)
+            }) {}
         }
     }
 
@@ -181,7 +183,7 @@ async fn a_plan_that_cannot_be_followed_is_refused() {
         assert_eq!(cluster.alter(index, Some(replicas), false).await, code, "{replicas:?}");
     }
     assert_eq!(cluster.alter(9, Some(&[0]), true).await, ErrorCode::UnknownTopicOrPartition);
-    assert!(cluster.nodes[0].catalog.requested_moves().unwrap().is_empty());
+    assert!(cluster.nodes[0].catalog.moves.requested().unwrap().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use thetis_stream::Stream;
 use thetis_types::{thread, within_reach};
 
-use crate::Catalog;
+use crate::{Consumers, Moves, Registry};
 
 /// Time between two looks at the consumers.
 const LOOK_MS: u64 = 10;
@@ -21,42 +21,25 @@ const SLOW_MS: u64 = 30_000;
 /// The time after which that pace is first judged.
 const PACE_KNOWN_AFTER_MS: u64 = 3_000;
 
-/// The consumers of a subscription or a share group in one partition.
-pub trait Consumers {
-    /// The partition.
-    fn stream(&self) -> &Stream;
-
-    /// How much they have got and not acknowledged, or only in an open transaction.
-    fn unfinished_count(&self) -> usize;
-
-    /// Whether they have acknowledged something in a transaction that is still open. That finishes nothing for a while.
-    fn are_in_transaction(&self) -> bool {
-        false
-    }
-
-    /// Whether they get no more records.
-    fn hold_back(&self, is_held_back: bool);
-}
-
 /// Consumers that get nothing until this is dropped.
 pub struct Settled<'a> {
-    catalog: &'a Catalog,
+    registry: &'a Registry,
     held: Vec<Arc<dyn Consumers>>,
 }
 
 impl Drop for Settled<'_> {
     fn drop(&mut self) {
         // The others have left, and what they got now would come again.
-        let staying = self.held.iter().filter(|it| self.catalog.serves(it.stream()));
+        let staying = self.held.iter().filter(|it| self.registry.serves(it.stream()));
         staying.for_each(|it| it.hold_back(false));
     }
 }
 
-impl Catalog {
+impl Moves {
     /// Lets the consumers of `streams` finish their records. Keep the result until the streams have left. Blocks.
     #[must_use]
     pub fn settle_consumers(&self, streams: &[Stream]) -> Settled<'_> {
-        let held = Vec::from_iter(self.hooks().iter().flat_map(|it| it.consumers(streams)));
+        let held = Vec::from_iter(self.hooks.all().iter().flat_map(|it| it.consumers(streams)));
         let await_quick = || wait(QUICK_MS, |_| held.iter().any(|it| it.unfinished_count() > 0));
         held.iter().for_each(|it| it.hold_back(true));
         let before = Vec::from_iter(held.iter().map(|it| it.unfinished_count()));
@@ -75,7 +58,7 @@ impl Catalog {
             others.iter().for_each(|(it, ..)| it.hold_back(true));
             await_quick();
         }
-        Settled { catalog: self, held }
+        Settled { registry: &self.registry, held }
     }
 }
 

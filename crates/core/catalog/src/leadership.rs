@@ -1,12 +1,16 @@
 //! What protocols may ask about the replicas of a stream that this node serves: whether the node still leads, and whether
 //! enough replicas keep up. The cluster answers, through [`ShardReplicas`].
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use thetis_meta::Guard;
+use thetis_meta::{Guard, Key, MetaStore, ScopedStore};
+use thetis_stream::Stream;
+use thetis_types::sync::RwLock;
 use thetis_types::{ErrorKind, Home, ShardId, StreamId, planted};
 
-use crate::Catalog;
+use crate::Registry;
+use crate::held::HeldMeta;
 
 /// Replicas of each shard, where there are so many nodes.
 pub const REPLICAS_MAX: usize = 3;
@@ -61,7 +65,17 @@ impl ReplicaError {
     }
 }
 
-impl Catalog {
+/// Whether this node still leads a partition, and how many replicas are in sync.
+pub struct Leadership {
+    registry: Arc<Registry>,
+    replicas: RwLock<BTreeMap<ShardId, Arc<dyn ShardReplicas>>>,
+}
+
+impl Leadership {
+    pub(crate) fn new(registry: &Arc<Registry>) -> Arc<Leadership> {
+        Arc::new(Leadership { registry: registry.clone(), replicas: RwLock::default() })
+    }
+
     /// These are the replicas of a shard from before it is served until it has left.
     pub fn set_replicas(&self, shard: ShardId, replicas: Option<Arc<dyn ShardReplicas>>) {
         let mut all = self.replicas.write();
@@ -80,20 +94,20 @@ impl Catalog {
     /// # Errors
     /// [`ReplicaError::NotLeader`].
     pub fn confirm(&self, stream: StreamId) -> Result<(), ReplicaError> {
-        let part = self.shards.places.part_of(stream);
+        let part = self.registry.shards.places.part_of(stream);
         self.confirm_shard(part.shard())?;
         // Second: its next part may take appends before this node knows that the move is committed.
-        let handle = self.shards.store(part.shard()).and_then(|store| store.get(part));
-        let is_here = match handle.filter(|_| self.is_clustered()) {
+        let handle = self.registry.shards.store(part.shard()).and_then(|store| store.get(part));
+        let is_here = match handle.filter(|_| self.registry.is_clustered()) {
             Some(handle) => {
                 handle.hold().is_ok() || planted("move: a closed partition is confirmed")
             }
-            None => self.shards.places.part_of(stream) == part,
+            None => self.registry.shards.places.part_of(stream) == part,
         };
         if is_here { Ok(()) } else { Err(ReplicaError::NotLeader { shard: part.shard() }) }
     }
 
-    /// The round trip of [`Catalog::confirm`], for all streams of a shard. The caller then checks with
+    /// The round trip of [`Leadership::confirm`], for all streams of a shard. The caller then checks with
     /// [`Stream::try_hold`](thetis_stream::Stream::try_hold) that its stream has not moved.
     ///
     /// # Errors
@@ -112,7 +126,7 @@ impl Catalog {
     /// # Errors
     /// [`ReplicaError::NotLeader`].
     pub fn guard(&self, stream: StreamId) -> Result<Option<Guard>, ReplicaError> {
-        self.shard_guard(self.shards.places.shard_of(stream))
+        self.shard_guard(self.registry.shards.places.shard_of(stream))
     }
 
     pub(crate) fn shard_guard(&self, shard: ShardId) -> Result<Option<Guard>, ReplicaError> {
@@ -127,7 +141,7 @@ impl Catalog {
     /// # Errors
     /// [`ReplicaError`].
     pub fn check_replicas(&self, stream: StreamId, min: usize) -> Result<(), ReplicaError> {
-        self.check_replicas_of(self.shards.places.part_of(stream), min)
+        self.check_replicas_of(self.registry.shards.places.part_of(stream), min)
     }
 
     pub(crate) fn check_replicas_of(&self, part: StreamId, min: usize) -> Result<(), ReplicaError> {
@@ -139,10 +153,10 @@ impl Catalog {
     /// # Errors
     /// [`ReplicaError`]. The append stays committed.
     pub fn wait_for_replicas(&self, stream: StreamId, min: usize) -> Result<(), ReplicaError> {
-        self.wait_for_replicas_of(self.shards.places.part_of(stream), min)
+        self.wait_for_replicas_of(self.registry.shards.places.part_of(stream), min)
     }
 
-    /// [`Catalog::wait_for_replicas`] for an append to this part of a stream, which may have moved on since.
+    /// [`Leadership::wait_for_replicas`] for an append to this part of a stream, which may have moved on since.
     ///
     /// # Errors
     /// [`ReplicaError`]. The append stays committed.
@@ -162,7 +176,7 @@ impl Catalog {
         }
         let shard = part.shard();
         let Some(replicas) = self.replicas_of(shard)? else { return Ok(()) };
-        let served = self.shards.store(shard).and_then(|store| store.get(part));
+        let served = self.registry.shards.store(shard).and_then(|store| store.get(part));
         if served.is_some_and(|stream| stream.profile().home() != Home::Journal) {
             return Ok(());
         }
@@ -177,9 +191,42 @@ impl Catalog {
     fn replicas_of(&self, shard: ShardId) -> Result<Option<Arc<dyn ShardReplicas>>, ReplicaError> {
         // In this order: the replicas are taken away only after the store.
         let replicas = self.replicas.read().get(&shard).cloned();
-        match self.shards.store(shard) {
+        match self.registry.shards.store(shard) {
             Some(_) => Ok(replicas),
             None => Err(ReplicaError::NotLeader { shard }),
+        }
+    }
+
+    /// [`Leadership::confirm`], and that the shard has not been away since `stream` was given out.
+    ///
+    /// # Errors
+    /// [`ReplicaError::NotLeader`].
+    pub fn confirm_served(&self, stream: &Stream) -> Result<(), ReplicaError> {
+        self.confirm(stream.id())?;
+        self.check_served(stream)
+    }
+
+    /// All metadata, for the leader of `stream`: writes are refused with `Refusal::Fenced` once its term has ended, or it
+    /// has moved.
+    ///
+    /// # Errors
+    /// [`ReplicaError::NotLeader`].
+    pub fn fenced_meta(&self, stream: &Stream) -> Result<Arc<dyn MetaStore>, ReplicaError> {
+        let guard = self.shard_guard(stream.part().shard())?;
+        // Second, or the guard could be that of a later term.
+        self.check_served(stream)?;
+        let meta = self.registry.environment().meta.clone();
+        if !self.registry.is_clustered() {
+            return Ok(meta);
+        }
+        let meta = Arc::new(ScopedStore::new(meta, Key::root(), guard));
+        Ok(Arc::new(HeldMeta { meta, stream: stream.clone() }))
+    }
+
+    fn check_served(&self, stream: &Stream) -> Result<(), ReplicaError> {
+        match !self.registry.is_clustered() || self.registry.serves(stream) {
+            true => Ok(()),
+            false => Err(ReplicaError::NotLeader { shard: stream.part().shard() }),
         }
     }
 }
