@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use thetis::SystemEntropy;
 use thetis_meta::replica::{Founding, Replica};
 use thetis_meta::{
-    Condition, EMBEDDED_FILE, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Refusal, Write,
+    EMBEDDED_FILE, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Refusal, Write, update,
 };
 use thetis_meta_external::{ExternalError, ExternalStore, StoreId, StoreUrl, Trouble};
 use thetis_types::clock::Entropy;
@@ -74,12 +74,12 @@ impl Membership {
     /// Writes this node's address, unless the node was removed. Call it only once the cluster has accepted this process: a
     /// copy of a running node must leave nothing behind.
     pub(crate) fn record_address(&self) -> Result<(), MetaError> {
-        let key = members().number(self.name);
-        while let Some(stored) = self.store.get(&key)?.filter(|it| it.value != self.address) {
-            let write = Write::put(key.clone(), self.address.clone());
-            let _ = self.store.write(write.only_if(Condition::Version(stored.version)))?;
-        }
-        Ok(())
+        update(&*self.store, &members().number(self.name), &|value| {
+            if let Some(address) = value {
+                *address = self.address.clone().into();
+            }
+            Ok(())
+        })
     }
 
     /// The names of other nodes that had this one's address.

@@ -7,12 +7,9 @@ use std::collections::BTreeMap;
 
 use thetis_catalog::config::{Allowed, ConfigKey, ConfigType, check_all};
 use thetis_meta::record::RecordKind;
-use thetis_meta::{
-    Component, Condition, Key, KeyRange, MetaError, MetaStore, Refusal, Write, pages,
-};
+use thetis_meta::{Component, Key, KeyRange, MetaError, MetaStore, Refusal, pages, update};
 
 use crate::wire::ErrorCode;
-
 pub use group::ConsumerTimes;
 pub(crate) use group::{GroupConfig, GroupConfigs};
 
@@ -221,31 +218,19 @@ impl Kind {
         if name.is_empty() {
             return Err((ErrorCode::InvalidRequest, "the resource has no name".to_owned()));
         }
-        let failed = |error: MetaError| (ErrorCode::KafkaStorageError, error.to_string());
-        let key = self.prefix().text(name);
-        loop {
-            let stored = meta.get(&key).map_err(failed)?;
-            let (set, condition) = match &stored {
-                None => (BTreeMap::new(), Condition::Absent),
-                Some(stored) => {
-                    (decode(&stored.value).map_err(failed)?, Condition::Version(stored.version))
-                }
-            };
+        let check = |set| {
             let set = to(set)?;
             check_all(self.keys, &set).map_err(|why| (self.refusal, why.to_string()))?;
-            if validate_only || (set.is_empty() && stored.is_none()) {
-                return Ok(());
+            Ok(set)
+        };
+        let changed = update(meta, &self.prefix().text(name), &|value| {
+            let checked = check(value.as_ref().map(decode).transpose()?.unwrap_or_default());
+            if !validate_only && let Ok(set) = &checked {
+                *value = (!set.is_empty()).then(|| encode(set));
             }
-            let write = match set.is_empty() {
-                true => Write::delete(key.clone()),
-                false => Write::put(key.clone(), encode(&set)),
-            };
-            // Someone else may have been faster; then it begins again from what is there.
-            let written = meta.write(write.only_if(condition)).map_err(failed)?;
-            if written.done().is_some() {
-                return Ok(());
-            }
-        }
+            Ok(checked.map(drop))
+        });
+        changed.map_err(|error: MetaError| (ErrorCode::KafkaStorageError, error.to_string()))?
     }
 }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thetis_meta::record::RecordKind;
-use thetis_meta::{Condition, Key, KeyRange, MetaStore, PAGE_ITEMS_MAX, Write};
+use thetis_meta::{Key, KeyRange, MetaStore, PAGE_ITEMS_MAX, Write, update};
 use tokio::task::block_in_place;
 
 use crate::error::Refused;
@@ -34,22 +34,14 @@ impl Stored<'_> {
         key: &Key,
         change: impl Fn(&mut Option<T>) -> Result<R, Refused>,
     ) -> Result<R, Refused> {
-        loop {
-            let before = block_in_place(|| self.0.get(key))?;
-            let mut record = before.as_ref().map(|it| self.open(&it.value)).transpose()?;
-            let result = change(&mut record)?;
-            let write = match record.map(|it| self.seal(&it)) {
-                after if after.as_ref() == before.as_ref().map(|it| &it.value) => {
-                    return Ok(result);
-                }
-                Some(after) => Write::put(key.clone(), after),
-                None => Write::delete(key.clone()),
-            };
-            let unchanged = before.map_or(Condition::Absent, |it| Condition::Version(it.version));
-            if block_in_place(|| self.0.write(write.only_if(unchanged)))?.done().is_some() {
-                return Ok(result);
-            }
-        }
+        block_in_place(|| {
+            update(self.0, key, &|value| {
+                let mut record = value.as_ref().map(|it| self.open(it)).transpose()?;
+                let result = change(&mut record)?;
+                *value = record.map(|it| self.seal(&it));
+                Ok(result)
+            })
+        })
     }
 
     pub(crate) fn delete(&self, key: Key) -> Result<(), Refused> {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thetis_meta::record::RecordKind;
-use thetis_meta::{Condition, Key, KeyRange, MetaError, MetaStore, Refusal, Write, pages};
+use thetis_meta::{Key, KeyRange, MetaError, MetaStore, Refusal, pages, update};
 use thetis_records::pulsar;
 use thetis_stream::{Read, Stream};
 use thetis_types::clock::Clock;
@@ -130,20 +130,17 @@ impl Transactions {
     /// # Errors
     /// Metadata failed or cannot be understood.
     pub fn get(&self, id: TransactionId) -> Result<Option<Transaction>, MetaError> {
-        while let Some(stored) = self.meta.get(&key(id))? {
-            let (found, now_ms) = (decode(&stored.value)?, self.clock.wall_ms());
-            if found.aborted_ms.is_some() || now_ms < found.deadline_ms {
-                return Ok(Some(found));
+        update(&*self.meta, &key(id), &|value| {
+            let (mut record, now_ms) =
+                (value.as_ref().map(decode).transpose()?, self.clock.wall_ms());
+            if record.as_ref().is_some_and(|it| it.aborted_ms.is_none() && now_ms >= it.deadline_ms)
+            {
+                abort(&mut record, now_ms);
+                let json = |it| serde_json::to_vec(it).expect("text and numbers are always JSON");
+                *value = record.as_ref().map(|it| TRANSACTION.seal(&json(it)));
             }
-            let mut record = Some(found);
-            abort(&mut record, now_ms);
-            let write = record.map_or(Write::delete(key(id)), |aborted| {
-                let json = serde_json::to_vec(&aborted).expect("text and numbers are always JSON");
-                Write::put(key(id), TRANSACTION.seal(&json))
-            });
-            let _ = self.meta.write(write.only_if(Condition::Version(stored.version)))?;
-        }
-        Ok(None)
+            Ok(record)
+        })
     }
 
     /// The state of a transaction whose id a message or an acknowledgement carries.

@@ -38,6 +38,7 @@ pub mod replica;
 mod resolve;
 mod scoped;
 mod timeout;
+mod update;
 mod watch;
 mod write;
 
@@ -56,6 +57,7 @@ pub use pages::pages;
 pub use resolve::{Resolved, resolve};
 pub use scoped::ScopedStore;
 pub use timeout::AdaptiveTimeout;
+pub use update::{UPDATE_ATTEMPTS_MAX, contended, update};
 pub use watch::{Wake, Watch, Watches};
 pub use write::{
     Change, Condition, Guard, Write, WriteOutcome, batches, check_batch, check_key, delete_under,

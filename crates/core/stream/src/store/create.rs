@@ -4,7 +4,10 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use thetis_meta::{Condition, KeyRange, MetaError, MetaStore, Refusal, Write, batches, pages};
+use thetis_meta::{
+    Condition, KeyRange, MetaError, MetaStore, Refusal, UPDATE_ATTEMPTS_MAX, Write, batches,
+    contended, pages,
+};
 use thetis_types::clock::Entropy;
 use thetis_types::{Durability, ErrorKind, Head, Offset, Profile, ShardId, StreamId};
 use thetis_wal::LogId;
@@ -220,7 +223,7 @@ pub(super) fn reserve(
     count: u64,
 ) -> Result<Range<u64>, MetaError> {
     let key = store_key("next-stream");
-    loop {
+    for _ in 0..UPDATE_ATTEMPTS_MAX {
         let stored = meta.get(&key)?;
         let (next, condition) = match &stored {
             None => (1, Condition::Absent),
@@ -247,4 +250,5 @@ pub(super) fn reserve(
             return Ok(next..after);
         }
     }
+    Err(contended(&key))
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use parking_lot::Mutex;
 use thetis_catalog::Environment;
 use thetis_meta::record::RecordKind;
-use thetis_meta::{Condition, Key, MetaError, Refusal, Write};
+use thetis_meta::{Key, MetaError, Refusal, update};
 
 /// The envelope of the smallest producer id never given to a producer.
 const NEXT_PRODUCER: RecordKind = RecordKind { kind: 0x0401, schema: 1 };
@@ -51,29 +51,17 @@ impl ProducerIds {
     /// A lost response costs a block of ids, of which there are enough: the next try reads what is
     /// there and goes on behind it.
     fn reserve(&self, least: i64) -> Result<Range<i64>, MetaError> {
-        let meta = &self.environment.meta;
-        let key = Key::of("kafka").word("next-producer");
-        loop {
-            let stored = meta.get(&key)?;
-            let (next, condition) = match &stored {
-                None => (0, Condition::Absent),
-                Some(stored) => {
-                    let next = NEXT_PRODUCER.open(&stored.value).ok().and_then(|(_, payload)| {
-                        Some(i64::from_le_bytes(payload[..].try_into().ok()?))
-                    });
-                    let next = next.ok_or_else(|| Refusal::Corrupt {
-                        what: "the record kafka/next-producer is not a number".into(),
-                    })?;
-                    (next, Condition::Version(stored.version))
-                }
-            };
+        update(&*self.environment.meta, &Key::of("kafka").word("next-producer"), &|value| {
+            let decode =
+                |it| Some(i64::from_le_bytes(NEXT_PRODUCER.open(it).ok()?.1[..].try_into().ok()?));
+            let next = value.as_ref().map_or(Some(0), decode).ok_or_else(|| Refusal::Corrupt {
+                what: "the record kafka/next-producer is not a number".into(),
+            })?;
             let next = next.max(self.first()).max(least);
             let end = next + PRODUCER_IDS_PER_BLOCK;
-            let write = Write::put(key.clone(), NEXT_PRODUCER.seal(&end.to_le_bytes()));
-            if meta.write(write.only_if(condition))?.done().is_some() {
-                return Ok(next..end);
-            }
-        }
+            *value = Some(NEXT_PRODUCER.seal(&end.to_le_bytes()));
+            Ok(next..end)
+        })
     }
 
     /// The logs may know more producers than metadata, which was lost and made again, or is an older copy that was

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 use thetis_meta::record::RecordKind;
-use thetis_meta::{Condition, Key, Version, Write};
+use thetis_meta::{Condition, Key, UPDATE_ATTEMPTS_MAX, Version, Write, contended};
 
 use crate::Backend;
 use crate::api::{Code, Error, Outcome};
@@ -225,7 +225,7 @@ impl Sessions {
         if self.own.lock().get(user).is_some_and(|it| token.is_signed_with(it)) {
             return Ok(false);
         }
-        loop {
+        for _ in 0..UPDATE_ATTEMPTS_MAX {
             let found = Record::read(backend, user)?.filter(|(it, _)| token.is_signed_with(it));
             let Some((mut record, version)) = found else { return Ok(false) };
             record.end(&token.claim, backend.now_ms())?;
@@ -233,6 +233,7 @@ impl Sessions {
                 return Ok(true);
             }
         }
+        Err(Error::unavailable(contended(&key(user))))
     }
 
     /// Ends a session that only this node knows, and says whether it was one. For any other, metadata is read again.
