@@ -7,10 +7,11 @@ use thetis_replication::CallKind;
 use thetis_types::thread;
 
 use crate::Running;
+use crate::local::LocalNode;
 
 impl Running {
-    pub(crate) fn share_announcements(self: &Arc<Running>) {
-        let node = Arc::downgrade(self);
+    pub(crate) fn share_announcements(&self) {
+        let node = Arc::downgrade(&self.local);
         self.catalog
             .announcements
             .send_with(move |it| node.upgrade().iter().for_each(|node| node.call_all(it)));
@@ -23,10 +24,12 @@ impl Running {
             Vec::new()
         });
     }
+}
 
+impl LocalNode {
     /// A call is given up later than the lease of a silent node ends, and a node reads its topics again before it leads.
     fn call_all(&self, announcement: &[u8]) {
-        let state = Arc::clone(&self.seen.lock().0);
+        let state = self.state();
         if state.level < Level::ONE_PORT {
             return;
         }

@@ -97,7 +97,7 @@ impl Running {
         let clock = &self.environment.clock;
         let until = clock.monotonic().saturating_add(timeout);
         while !is_so(&self.catalog.view()) {
-            if clock.monotonic() >= until || self.is_over() {
+            if clock.monotonic() >= until || self.local.is_over() {
                 return false;
             }
             thread::sleep(LOOK_EVERY);

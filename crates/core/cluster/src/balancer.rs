@@ -220,7 +220,7 @@ fn report(what: &str, outcome: Result<(), Error>) {
 
 impl Balancer {
     fn step(&mut self) {
-        let (state, seen_at) = self.node.seen.lock().clone();
+        let (state, seen_at) = self.node.local.seen.lock().clone();
         let now = self.node.environment.clock.monotonic();
         let is_round = now >= self.next_round;
         if is_round {

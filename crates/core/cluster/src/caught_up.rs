@@ -1,7 +1,5 @@
 //! Whether this node's replicas have caught up, so that a rolling restart may stop the next node. Uses only cached state.
 
-use std::sync::Arc;
-
 use thetis_catalog::REPLICAS_MAX;
 use thetis_types::ShardId;
 
@@ -17,7 +15,7 @@ impl Cluster {
             return Some("a quorum of the cluster's metadata".to_owned());
         }
         let node = &self.node;
-        let state = Arc::clone(&node.seen.lock().0);
+        let state = node.local.state();
         // Those may wait for an operator, and clients must reach the other topics meanwhile.
         state.terms.keys().filter(|it| !state.is_without_journal(**it)).find_map(|&shard| {
             missing_replica(shard, node.me, &state).or_else(|| node.lagging_replica(shard, &state))

@@ -22,7 +22,7 @@ const REPAIR_LOOK_EVERY: Duration = Duration::from_millis(100);
 impl Running {
     /// The shards of which this node has a replica.
     fn replicated_shards(&self) -> Shards {
-        let state = Arc::clone(&self.seen.lock().0);
+        let state = self.local.state();
         let own = state.replicas.iter().filter(|(_, all)| all.iter().any(|it| it.node == self.me));
         let live_first = |replicas: &[ReplicaRecord]| {
             let mut replicas = replicas.to_vec();
@@ -61,7 +61,9 @@ impl Cluster {
         let scrubbed = self.node.replica_service.scrub_now(&self.node.replicated_shards())?;
         let clock = &self.node.environment.clock;
         let until = clock.monotonic().saturating_add(REPAIR_WAIT_MAX);
-        while !self.damage().damaged.is_empty() && clock.monotonic() < until && !self.node.is_over()
+        while !self.damage().damaged.is_empty()
+            && clock.monotonic() < until
+            && !self.node.local.is_over()
         {
             thread::sleep(REPAIR_LOOK_EVERY);
         }

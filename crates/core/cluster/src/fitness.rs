@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use thetis_journal::Refusal;
 use thetis_replication::ReplicatedDisk;
+use thetis_types::clock::Clock;
+use thetis_types::sync::Mutex;
 use thetis_types::{ShardId, planted, set_of, thread};
 
 use crate::records::{Follower, NodeRecord, State, change_node};
@@ -38,10 +40,38 @@ enum Hindrance {
 }
 
 /// A term that ended on this node though metadata still named it.
-pub(crate) struct Failure {
+struct Failure {
     shard: ShardId,
     epoch: u64,
     at: Duration,
+}
+
+/// The recent terms that this node could not serve.
+pub(crate) struct TermFailures {
+    clock: Arc<dyn Clock>,
+    failures: Mutex<Vec<Failure>>,
+}
+
+impl TermFailures {
+    pub(crate) fn new(clock: Arc<dyn Clock>) -> TermFailures {
+        TermFailures { clock, failures: Mutex::default() }
+    }
+
+    /// Notes that a term of this node has failed.
+    pub(crate) fn note(&self, shard: ShardId, epoch: u64) {
+        let mut failures = self.failures.lock();
+        if !failures.iter().any(|it| it.shard == shard && it.epoch == epoch) {
+            failures.push(Failure { shard, epoch, at: self.clock.monotonic() });
+        }
+    }
+
+    fn are_repeated(&self) -> bool {
+        let now = self.clock.monotonic();
+        let mut failures = self.failures.lock();
+        failures.retain(|failure| now.saturating_sub(failure.at) < FAILURES_WITHIN);
+        let of = |shard| failures.iter().filter(|failure| failure.shard == shard).count();
+        failures.iter().any(|failure| of(failure.shard) >= FAILURES_MAX)
+    }
 }
 
 impl Hindrance {
@@ -81,21 +111,13 @@ fn is_shut_out(me: u32, state: &State) -> bool {
 }
 
 impl Running {
-    /// Notes that a term of this node has failed.
-    pub(crate) fn note_failure(&self, shard: ShardId, epoch: u64) {
-        let mut failures = self.failures.lock();
-        if !failures.iter().any(|it| it.shard == shard && it.epoch == epoch) {
-            failures.push(Failure { shard, epoch, at: self.environment.clock.monotonic() });
-        }
-    }
-
     /// Keeps the node's record true until the node leaves.
     pub(crate) fn watch_fitness(self: &Arc<Running>) {
         let mut hindrance: Option<Hindrance> = None;
         let mut since = None;
         let mut next_probe = Duration::ZERO;
-        while !self.is_over() {
-            let state = Arc::clone(&self.seen.lock().0);
+        while !self.local.is_over() {
+            let state = self.local.state();
             let now = self.environment.clock.monotonic();
             let mut network = self.network_hindrance(&state);
             if network.is_none() && hindrance.is_none() && (since.is_some() || now >= next_probe) {
@@ -104,7 +126,7 @@ impl Running {
             }
             let network = network.filter(|_| !planted("cluster: the network is no hindrance"));
             // If all disks stall, all replicas fall silent, and that says nothing about the network.
-            let network = network.filter(|_| self.disk_delay() < LOOK_EVERY * 2);
+            let network = network.filter(|_| self.disk_watch.delay() < LOOK_EVERY * 2);
             since = network.as_ref().and(since.or(Some(now)));
             let has_lasted = since.is_some_and(|it| now.saturating_sub(it) >= NETWORK_FAULT_MIN);
             hindrance = hindrance
@@ -145,15 +167,7 @@ impl Running {
         let full = self.all_served().into_iter().find(is_full);
         let full = full.filter(|_| !planted("cluster: a full disk is no hindrance"));
         let full = full.map(|served| Hindrance::NoRoom(Arc::clone(&served.disk)));
-        full.or_else(|| self.fails_repeatedly().then_some(Hindrance::Failures))
-    }
-
-    fn fails_repeatedly(&self) -> bool {
-        let now = self.environment.clock.monotonic();
-        let mut failures = self.failures.lock();
-        failures.retain(|failure| now.saturating_sub(failure.at) < FAILURES_WITHIN);
-        let of = |shard| failures.iter().filter(|failure| failure.shard == shard).count();
-        failures.iter().any(|failure| of(failure.shard) >= FAILURES_MAX)
+        full.or_else(|| self.failures.are_repeated().then_some(Hindrance::Failures))
     }
 
     fn network_hindrance(&self, state: &State) -> Option<Hindrance> {
@@ -193,7 +207,7 @@ impl Running {
     fn lasts(&self, hindrance: &Hindrance, state: &State) -> bool {
         match hindrance {
             Hindrance::NoRoom(disk) => !disk.has_room_here(self.journal.file_bytes),
-            Hindrance::Failures => self.fails_repeatedly(),
+            Hindrance::Failures => self.failures.are_repeated(),
             Hindrance::SlowDisk => self.disk_watch.is_slow(),
             Hindrance::CannotCall(nodes) => {
                 nodes.iter().any(|node| state.alive.contains(node) && !self.can_call(*node, state))

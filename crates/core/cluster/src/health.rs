@@ -2,7 +2,6 @@
 //! metadata is unreachable.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_catalog::REPLICAS_MAX;
@@ -159,7 +158,7 @@ impl Cluster {
     }
 
     fn since_metadata(&self) -> Duration {
-        let seen_at = self.node.seen.lock().1;
+        let seen_at = self.node.local.seen.lock().1;
         self.node.environment.clock.monotonic().saturating_sub(seen_at)
     }
 
@@ -181,9 +180,9 @@ impl Cluster {
             |(node, what)| Fault::new(FaultCode::ClockWrong, format_args!("node {node}"), what);
         silent
             .into_iter()
-            .chain(self.node.stopped_faults())
+            .chain(self.node.local.stopped_faults())
             .chain([without_quorum, unserved, nodes_away, unfit, underreplicated].concat())
-            .chain(self.node.clock_faults().into_iter().map(clock))
+            .chain(self.node.time_keeper.clock_faults().into_iter().map(clock))
             .chain(self.damage_faults())
             .map(|fault| self.node.opening_failure.explain(fault, self.node.me))
             .collect()
@@ -212,7 +211,7 @@ impl Cluster {
             self.node.served.lock().values().map(|it| it.disk.underreplicated_files()).sum();
         let help = "Journal files that not all of their replicas have, of the shards that this node serves";
         into.gauge("cluster_underreplicated_files", help, files as u64);
-        self.node.measure_time(into);
+        self.node.time_keeper.measure_time(into);
         self.measure_damage(into);
         self.measure_balance(into);
     }
@@ -223,7 +222,7 @@ impl Cluster {
         if self.node.objects.is_none() {
             return;
         }
-        let state = Arc::clone(&self.node.seen.lock().0);
+        let state = self.node.local.state();
         // A leader reports a status only after it has opened its shard.
         let is_open_elsewhere =
             |shard| state.leader(shard) != Some(self.node.me) && state.status(shard).is_some();
@@ -252,7 +251,7 @@ impl Cluster {
     }
 
     fn health(&self) -> Health {
-        let state = Arc::clone(&self.node.seen.lock().0);
+        let state = self.node.local.state();
         let mut health = Health::default();
         health.look_at_nodes(&state, &self.hung_nodes());
         for &shard in state.terms.keys() {

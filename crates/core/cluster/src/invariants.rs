@@ -6,9 +6,10 @@ use thetis_replication::fences_needed;
 use thetis_stream::{Lifecycle, Stream};
 use thetis_types::{BrokenInvariant, Fault, FaultCode, ShardId, invariant};
 
+use crate::Error;
+use crate::local::LocalNode;
 use crate::records::Term;
 use crate::served::Served;
-use crate::{Error, Running};
 
 /// An epoch has one leader, and a retired shard returns only in a later epoch.
 fn check_successor(old: &Term, new: &Term) -> Result<(), BrokenInvariant> {
@@ -20,7 +21,7 @@ fn check_successor(old: &Term, new: &Term) -> Result<(), BrokenInvariant> {
     )
 }
 
-impl Running {
+impl LocalNode {
     fn check(&self, shard: ShardId, holds: Result<(), BrokenInvariant>) -> Result<(), Error> {
         Ok(holds.inspect_err(|broken| self.replica_service.stop(shard, broken))?)
     }

@@ -20,6 +20,7 @@
 //! | module | contains |
 //! |---|---|
 //! | `records` | what metadata says of nodes and shards |
+//! | `local` | this node, and what it last read of the others |
 //! | `presence` | the lease by which others see that a node is there |
 //! | `level` | which records and messages the nodes may use, and raising that |
 //! | `registration` | the number and the record of a starting node |
@@ -68,6 +69,7 @@ mod invariants;
 mod jobs;
 mod level;
 mod load;
+mod local;
 mod moving;
 mod objects;
 mod operator;
@@ -96,7 +98,7 @@ mod twin;
 mod without_journal;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -114,7 +116,7 @@ pub use records::Purpose;
 pub use relocate::{NodeLoad, Rebalancing};
 pub use slow_disk::DiskState;
 use thetis_catalog::{Catalog, Defaults, Environment, Node, View};
-use thetis_meta::{Condition, Key, MetaStore, Write};
+use thetis_meta::MetaStore;
 pub use thetis_replication::{
     Limits as ReplicationLimits, ReplicaService, Serving, Tcp, make_room_to_start, verify_replica,
 };
@@ -126,8 +128,9 @@ use thetis_types::thread::{self, JoinHandle};
 pub use thetis_wal::ownership::Claimant;
 pub use twin::Tenure;
 
+use local::LocalNode;
 use presence::Presence;
-use records::{NodeRecord, ReplicaRecord, State, Term};
+use records::{NodeRecord, State};
 use registration::{past_terms, register, retry};
 use served::Served;
 
@@ -178,8 +181,8 @@ struct Running {
     me: u32,
     claim: twin::OwnRecord,
     environment: Environment,
-    /// The clock of `environment`.
-    clock: Arc<time::ClusterClock>,
+    local: Arc<LocalNode>,
+    time_keeper: time::TimeKeeper,
     catalog: Arc<Catalog>,
     replica_service: Arc<ReplicaService>,
     journal: thetis_journal::Options,
@@ -201,23 +204,19 @@ struct Running {
     served: Mutex<BTreeMap<ShardId, Arc<Served>>>,
     unopened: health::Unopened,
     opening_failure: health::OpeningFailure,
-    /// What metadata said last, and when by the monotonic clock.
-    seen: Mutex<(Arc<State>, Duration)>,
     /// Told when the journal of a shard has much to reclaim.
     reclaimer: Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>,
     /// Shards that a thread is busy with.
     busy: Mutex<BTreeSet<ShardId>>,
     /// Nodes whose lease this node has ended, and which it has not reached since.
     missed: Mutex<BTreeSet<u32>>,
-    /// Recent terms that this node could not serve.
-    failures: Mutex<Vec<fitness::Failure>>,
-    disk_watch: slow_disk::DiskWatch,
+    failures: fitness::TermFailures,
+    disk_watch: Arc<slow_disk::DiskWatch>,
     /// See [`Cluster::set_replace_after`].
     replace_after: Mutex<Duration>,
     /// When [`Boot::wait`] has passed, by the monotonic clock.
     reboot_wait_ends: Duration,
     balancing: Mutex<balancer::Shared>,
-    is_over: AtomicBool,
 }
 
 impl Cluster {
@@ -266,6 +265,7 @@ impl Cluster {
         level::check_known(&state)?;
         let open = || Ok(Catalog::open_clustered(environment.clone(), defaults.clone())?);
         let catalog = Arc::new(retry(keep_waiting, open)?);
+        let local = Arc::new(LocalNode::new(me, &environment, &replica_service, state));
         let node = Arc::new(Running {
             me,
             claim: twin::OwnRecord::new(record),
@@ -279,23 +279,25 @@ impl Cluster {
             is_disposable: options.has_external_metadata && has_shared_storage,
             confirmed: at_start.map(confirmed::Confirmed::since),
             absences: replaced::Absences::default(),
-            past: Mutex::new(past_terms(&state, me)),
+            past: Mutex::new(past_terms(&local.state(), me)),
             given: Mutex::default(),
             lost: Mutex::default(),
             served: Mutex::default(),
             unopened: health::Unopened::default(),
             opening_failure: health::OpeningFailure::default(),
-            seen: Mutex::new((Arc::new(state), clock.monotonic())),
             reboot_wait_ends: clock.monotonic() + reboot_wait.unwrap_or_default(),
-            clock,
+            time_keeper: time::TimeKeeper::new(local.clone(), clock.clone()),
             reclaimer: Arc::default(),
             busy: Mutex::default(),
             missed: Mutex::default(),
-            failures: Mutex::default(),
-            disk_watch: slow_disk::DiskWatch::new(Arc::clone(&presence.control)),
+            failures: fitness::TermFailures::new(clock),
+            disk_watch: Arc::new(slow_disk::DiskWatch::new(
+                local.clone(),
+                presence.control.clone(),
+            )),
             replace_after: Mutex::new(placement::REPLACED_AFTER),
             balancing: Mutex::default(),
-            is_over: AtomicBool::new(false),
+            local,
         });
         Cluster::start(node, presence, keep_waiting)
     }
@@ -309,7 +311,7 @@ impl Cluster {
         node.prepare();
         retry(keep_waiting, || node.found_shards())?;
         let threads = node.start_threads()?;
-        let jobs = Jobs::new(node.clock.clone());
+        let jobs = Jobs::new(node.environment.clock.clone());
         let (threads, presence) = (Mutex::new(threads), Mutex::new(Some(presence)));
         let cluster = Cluster { node, threads, jobs, presence };
         cluster.start_jobs()?;
@@ -370,7 +372,7 @@ impl Cluster {
     }
 
     fn end(&self) {
-        self.node.is_over.store(true, Ordering::Release);
+        self.node.local.end();
         self.jobs.signal_stop();
         for thread in std::mem::take(&mut *self.threads.lock()) {
             let _ = thread.join();
@@ -381,7 +383,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        self.node.is_over.store(true, Ordering::Release);
+        self.node.local.end();
         // First: a thread that moves or drains a partition may be waiting for a quorum that never comes.
         self.node.all_served().iter().for_each(|served| served.disk.stop());
         self.end();
@@ -408,62 +410,18 @@ impl Running {
         Ok(vec![
             spawn("cluster", Running::keep_up)?,
             spawn("cluster-fitness", Running::watch_fitness)?,
-            spawn("cluster-time", Running::keep_time)?,
-            spawn("cluster-disk", Running::watch_disk)?,
+            spawn("cluster-time", |it| it.time_keeper.keep_time())?,
+            spawn("cluster-disk", |it| it.disk_watch.run())?,
         ])
     }
 
-    /// Gives a shard without a term its first one, with this node as its leader and only replica.
-    fn found_shard(&self, shard: ShardId, epoch: u64) -> Result<(), Error> {
-        let meta = &*self.environment.meta;
-        if meta.get(&records::term_key(shard))?.is_some() {
-            return Ok(());
-        }
-        // SUBTLE: a try whose response was lost may still arrive. It must not replace what the leader has written since.
-        let known = meta.get(&records::replicas_key(shard))?;
-        let known = known.map_or(Condition::Absent, |it| Condition::Version(it.version));
-        let (replica, _) = self.replica_service.fence(shard, epoch)?;
-        let replicas = [ReplicaRecord { node: self.me, copy: replica.0 }];
-        let term = records::seal_term(&Term::new(epoch, Some(self.me)));
-        // The term comes last: without it there is no shard, and the next start writes both again.
-        let writes = vec![
-            Write::put(records::replicas_key(shard), records::seal_replicas(&replicas))
-                .only_if(known),
-            Write::put(records::term_key(shard), term).only_if(Condition::Absent),
-        ];
-        let _ = meta.batch(writes)?;
-        Ok(())
-    }
-
-    fn is_over(&self) -> bool {
-        self.is_over.load(Ordering::Acquire)
-    }
-
-    /// Calls `act` now and after each change under `prefix`, until the node leaves; again after a while where it returns
-    /// false, since it has more to do.
-    fn follow(&self, prefix: &Key, act: impl Fn() -> bool) {
-        let mut watch = None;
-        let mut is_done = false;
-        while !self.is_over() {
-            if watch.is_none() {
-                watch = self.environment.meta.watch(prefix).ok();
-                is_done = false;
-            }
-            is_done = is_done || act();
-            match &watch {
-                Some(watch) => is_done &= watch.wait(LOOK_EVERY).is_none(),
-                None => thread::sleep(LOOK_EVERY),
-            }
-        }
-    }
-
     fn keep_up(self: &Arc<Running>) {
-        self.follow(&records::all(), || {
+        self.local.follow(&records::all(), || {
             match State::read(&*self.environment.meta) {
                 Ok(state) => {
                     let state = Arc::new(state);
                     let seen = (Arc::clone(&state), self.environment.clock.monotonic());
-                    let (before, _) = std::mem::replace(&mut *self.seen.lock(), seen);
+                    let (before, _) = std::mem::replace(&mut *self.local.seen.lock(), seen);
                     self.note_twin(&state);
                     self.act(&state);
                     self.settle_twin(&state);
@@ -481,7 +439,7 @@ impl Running {
 
     /// Stops serving the shards whose replicas have told this node of a later leader. Metadata would, if it responded.
     fn let_go_of_fenced(self: &Arc<Running>) {
-        let state = Arc::clone(&self.seen.lock().0);
+        let state = self.local.state();
         let (fenced, others): (Vec<_>, Vec<_>) =
             self.all_served().into_iter().partition(|served| served.disk.is_stopped());
         // An opening that has failed for lack of metadata leaves nothing to fence, and clients would keep coming here.
@@ -539,8 +497,8 @@ impl Running {
                     self.offer(served, state);
                 } else {
                     if is_current && served.has_stopped() {
-                        self.note_failure(shard, term.epoch);
-                        self.stop_replica_if_broken(&served);
+                        self.failures.note(shard, term.epoch);
+                        self.local.stop_replica_if_broken(&served);
                     }
                     // SUBTLE: an opening under way ends first. Otherwise it could give its streams to the catalog after
                     // they were taken out.
@@ -557,10 +515,10 @@ impl Running {
             if is_mine && !is_past {
                 let (term, version) = (term.clone(), *version);
                 self.begin(shard, state, move |node, state| {
-                    node.seek_agreed_time(state);
+                    node.time_keeper.seek_agreed_time(state);
                     let served = node.serve(shard, &term, version, state);
                     node.opening_failure.note(shard, &served);
-                    served.inspect_err(|_| node.note_failure(shard, term.epoch))
+                    served.inspect_err(|_| node.failures.note(shard, term.epoch))
                 });
             } else if (is_mine && is_past) || is_due {
                 self.begin(shard, state, move |node, state| node.take_over(shard, state));

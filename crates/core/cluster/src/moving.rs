@@ -19,7 +19,7 @@ impl ShardCalls for Leaders {
         if leader == Some(node.me) {
             return Ok(node.catalog.earlier_parts.respond(request));
         }
-        let state = Arc::clone(&node.seen.lock().0);
+        let state = node.local.state();
         let leader = leader.and_then(|leader| state.nodes.get(&leader));
         let leader = leader.ok_or_else(|| io::Error::other("it has no leader at the moment"))?;
         node.replica_service.call(&leader.peer(), CallKind::EarlierPart, request)

@@ -132,7 +132,7 @@ impl Cluster {
     /// The highest level that all nodes know, whether they run or not.
     #[must_use]
     pub fn level_known_to_all(&self) -> Level {
-        let state = &self.node.seen.lock().0;
+        let state = &self.node.local.seen.lock().0;
         state.nodes.values().map(|record| record.level).min().unwrap_or(Level::NEWEST)
     }
 

@@ -2,7 +2,6 @@
 //! knows its replicas a moment earlier. Uses cached state, so it works while metadata is unreachable.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use thetis_catalog::Node;
 use thetis_types::{ShardId, set_of};
@@ -54,7 +53,7 @@ impl Cluster {
     /// All nodes, also those that are away.
     #[must_use]
     pub fn nodes(&self) -> Vec<NodeOverview> {
-        let state = &self.node.seen.lock().0;
+        let state = &self.node.local.seen.lock().0;
         let overview = state.nodes.iter().map(|(id, record)| NodeOverview {
             node: record.node.clone(),
             name: record.name,
@@ -68,7 +67,7 @@ impl Cluster {
     /// All shards that are not retired.
     #[must_use]
     pub fn shards(&self) -> Vec<ShardOverview> {
-        let state = Arc::clone(&self.node.seen.lock().0);
+        let state = self.node.local.state();
         let overview = state.terms.iter().map(|(&shard, (term, _))| {
             let status = self.newest_status(shard, &state);
             let nodes = state.replica_nodes(shard);

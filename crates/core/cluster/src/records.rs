@@ -10,12 +10,13 @@ use serde::{Deserialize, Serialize};
 use thetis_catalog::{Level, Node, Shard, View};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{
-    Component, Condition, Key, KeyRange, MetaStore, Version, Versioned, Write, pages,
+    Component, Condition, Key, KeyRange, MetaStore, UPDATE_ATTEMPTS_MAX, Version, Versioned, Write,
+    contended, pages,
 };
-pub(crate) use thetis_replication::Floor;
 use thetis_types::{ShardId, map_of};
 
 use crate::Error;
+pub(crate) use thetis_replication::Floor;
 
 const NODE: RecordKind = RecordKind { kind: 0x0801, schema: 2 };
 /// The same fields, under the schema that 0.2.0 reads.
@@ -379,7 +380,7 @@ pub(crate) fn change_node(
     node: u32,
     change: impl Fn(&mut NodeRecord),
 ) -> Result<bool, Error> {
-    loop {
+    for _ in 0..UPDATE_ATTEMPTS_MAX {
         let Some((mut record, version)) = read_node(meta, node)? else { return Ok(false) };
         change(&mut record);
         let write = Write::put(node_key(node), seal_node(&record));
@@ -387,6 +388,7 @@ pub(crate) fn change_node(
             return Ok(true);
         }
     }
+    Err(contended(&node_key(node)).into())
 }
 
 impl State {

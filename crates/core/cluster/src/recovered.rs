@@ -77,7 +77,7 @@ impl Running {
             // The bucket may have heard of its retirement, and not that it was founded again.
             if term.retired.is_none() || thetis_stream::has_streams(&*self.shard_meta(shard, None))?
             {
-                self.found_shard(shard, term.epoch)?;
+                self.local.found_shard(shard, term.epoch)?;
                 continue;
             }
             let retired = Write::put(term_key(shard), seal_term(term)).only_if(Condition::Absent);
@@ -85,7 +85,7 @@ impl Running {
         }
         // That of the first node has what it stored when it ran alone.
         let own = first_shard(self.me);
-        self.found_shard(own, 1)?;
+        self.local.found_shard(own, 1)?;
         if recovered.has(own) {
             let _ = meta.write(Write::delete(key(own)))?;
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use thetis_catalog::Level;
-use thetis_meta::{Condition, MetaStore, Write};
+use thetis_meta::{Condition, MetaStore, UPDATE_ATTEMPTS_MAX, Write, contended};
 use thetis_types::{ShardId, map_of, planted, thread};
 
 use crate::records::{self, NodeRecord, State, Term};
@@ -37,7 +37,7 @@ pub(crate) fn register(
     is_founder: bool,
 ) -> Result<NodeRecord, Error> {
     let wanted = record.node.id;
-    loop {
+    for _ in 0..UPDATE_ATTEMPTS_MAX {
         let state = State::read(meta)?;
         level::check_known(&state)?;
         let is_new_cluster = is_founder && state.nodes.is_empty() && state.terms.is_empty();
@@ -81,6 +81,7 @@ pub(crate) fn register(
             return Ok(record);
         }
     }
+    Err(contended(&records::node_key(record.node.id)).into())
 }
 
 /// The epochs of the terms that an earlier process of the node `me` may have begun.
@@ -108,10 +109,10 @@ pub(crate) fn retry<T>(
 impl Running {
     /// Makes a node that has just registered ready for the calls of other nodes.
     pub(crate) fn prepare(self: &Arc<Running>) {
-        let state = Arc::clone(&self.seen.lock().0);
+        let state = self.local.state();
         self.catalog.set_view(self.view_of(&state));
         self.fence_own(&state);
-        self.share_time();
+        self.time_keeper.share_time();
         self.share_parts();
         self.share_announcements();
     }

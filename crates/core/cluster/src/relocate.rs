@@ -110,7 +110,7 @@ impl Cluster {
                     && catalog.earlier_parts.of(stream)?.is_some_and(|it| !drains || it.is_empty());
                 left.extend((!is_there).then_some(stream));
             }
-            if left.is_empty() || clock.monotonic() >= until || self.node.is_over() {
+            if left.is_empty() || clock.monotonic() >= until || self.node.local.is_over() {
                 return Ok(left);
             }
             thread::sleep(pause);

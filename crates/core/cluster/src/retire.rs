@@ -153,7 +153,7 @@ impl Running {
         if is_checked && thetis_stream::has_streams(&*self.shard_meta(shard, None))? {
             return Ok(());
         }
-        self.check_empty(shard, &partitions)?;
+        self.local.check_empty(shard, &partitions)?;
         let term = Term { retired: Some(Retirement::Erasing), ..Term::new(served.epoch + 1, None) };
         if self.write_term(shard, &term, served.guard.version)?.is_some() {
             tracing::info!(%shard, "retired a shard");
@@ -202,7 +202,7 @@ impl Running {
         let guard = Guard { key: records::term_key(shard), version };
         let meta = self.shard_meta(shard, Some(guard.clone()));
         let check_retired = || match whole.get(&guard.key).map_err(io::Error::other)? {
-            Some(stored) if stored.version == version && !self.is_over() => Ok(()),
+            Some(stored) if stored.version == version && !self.local.is_over() => Ok(()),
             _ => Err(io::Error::other("another node erases the shard")),
         };
         check_retired()?;

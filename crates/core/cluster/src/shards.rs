@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use thetis_catalog::Level;
-use thetis_meta::{Condition, Write};
+use thetis_meta::{Condition, UPDATE_ATTEMPTS_MAX, Write, contended};
 use thetis_types::{ShardId, set_of};
 
 use crate::records::{self, Purpose, ReplicaRecord, ShardRecord, State, Term};
@@ -71,7 +71,7 @@ impl Running {
         change: impl Fn(&mut ShardRecord),
     ) -> Result<(), Error> {
         let meta = &*self.environment.meta;
-        loop {
+        for _ in 0..UPDATE_ATTEMPTS_MAX {
             let (known, condition) = match records::read_shard(meta, shard)? {
                 Some((known, version)) => (known, Condition::Version(version)),
                 None => (ShardRecord::implied(shard), Condition::Absent),
@@ -83,6 +83,7 @@ impl Running {
                 return Ok(());
             }
         }
+        Err(contended(&records::shard_record_key(shard)).into())
     }
 
     /// Has a shard give up its partitions and their records, for ever.

@@ -21,8 +21,9 @@ use thetis_types::{planted, set_of, thread};
 
 pub use self::rules::DiskState;
 use self::rules::{Rules, SLOW_MIN};
+use crate::local::LocalNode;
 use crate::presence::Control;
-use crate::{Cluster, LOOK_EVERY, Running};
+use crate::{Cluster, LOOK_EVERY};
 
 /// Replication and recovery ignore a file of this name.
 const PROBE_FILE: &str = "copy.probe.prepare";
@@ -45,13 +46,14 @@ type Listener = Box<dyn Fn(DiskState, Duration) + Send + Sync>;
 
 /// What a node knows of its own disk and of the others.
 pub(crate) struct DiskWatch {
+    local: Arc<LocalNode>,
     pub(crate) presence: Arc<Control>,
     listener: OnceLock<Listener>,
-    known: Mutex<Known>,
+    readings: Mutex<DiskReadings>,
 }
 
 #[derive(Default)]
-struct Known {
+struct DiskReadings {
     state: DiskState,
     withdrawn: Option<LeaseId>,
     /// The time of the slowest directory in the last probe.
@@ -72,13 +74,13 @@ enum Job {
 }
 
 impl DiskWatch {
-    pub(crate) fn new(presence: Arc<Control>) -> DiskWatch {
-        DiskWatch { presence, listener: OnceLock::new(), known: Mutex::default() }
+    pub(crate) fn new(local: Arc<LocalNode>, presence: Arc<Control>) -> DiskWatch {
+        DiskWatch { local, presence, listener: OnceLock::new(), readings: Mutex::default() }
     }
 
     /// Whether the node should lead nothing.
     pub(crate) fn is_slow(&self) -> bool {
-        self.known.lock().state != DiskState::Sound
+        self.readings.lock().state != DiskState::Sound
             && !planted("cluster: a slow disk is no hindrance")
     }
 }
@@ -91,55 +93,52 @@ fn probe(disk: &dyn Disk) -> io::Result<()> {
     file.sync()
 }
 
-impl Running {
+impl DiskWatch {
     /// Watches the disk until the node leaves.
-    pub(crate) fn watch_disk(self: &Arc<Running>) {
-        let node = Arc::downgrade(self);
-        self.replica_service.answer_calls(CallKind::DiskDelay, move |request| {
-            let Some(node) = node.upgrade().filter(|it| !it.is_over()) else { return Vec::new() };
-            node.note_disk_report(request);
+    pub(crate) fn run(self: &Arc<DiskWatch>) {
+        let watch = Arc::downgrade(self);
+        self.local.replica_service.answer_calls(CallKind::DiskDelay, move |request| {
+            let Some(watch) = watch.upgrade().filter(|it| !it.local.is_over()) else {
+                return Vec::new();
+            };
+            watch.note_report(request);
             // For the caller's next request.
-            node.start_job(Job::Probe, Running::probe_disks);
-            node.disk_report()
+            watch.start_job(Job::Probe, DiskWatch::probe_disks);
+            watch.report()
         });
         let mut rules = Rules::default();
         let mut changed_at = Duration::ZERO;
-        while !self.is_over() {
-            let now = self.environment.clock.monotonic();
-            let delay = self.disk_delay();
-            let others =
-                self.disk_reports().into_iter().map(|it| Duration::from_millis(it.delay_ms));
+        while !self.local.is_over() {
+            let now = self.local.environment.clock.monotonic();
+            let delay = self.delay();
+            let others = self.reports().into_iter().map(|it| Duration::from_millis(it.delay_ms));
             let state = rules.update(now, delay, others.collect());
-            if self.set_disk_state(state, delay) {
+            if self.set_state(state, delay) {
                 changed_at = now;
             }
-            self.disk_watch
-                .listener
-                .get()
-                .inspect(|tell| tell(state, now.saturating_sub(changed_at)));
-            let disks = self.replica_service.disks();
+            self.listener.get().inspect(|tell| tell(state, now.saturating_sub(changed_at)));
+            let disks = self.local.replica_service.disks();
             let timers = disks.iter().filter_map(|disk| disk.timer());
             let longest = timers.map(|it| it.take_longest().max(it.stall())).fold(delay, Ord::max);
-            let is_silent = now.saturating_sub(self.seen.lock().1) > METADATA_SILENCE_MAX;
+            let is_silent = now.saturating_sub(self.local.seen.lock().1) > METADATA_SILENCE_MAX;
             let is_suspect = longest >= SLOW_MIN || state != DiskState::Sound;
             if is_suspect || is_silent {
-                self.start_job(Job::Probe, Running::probe_disks);
+                self.start_job(Job::Probe, DiskWatch::probe_disks);
             }
             if is_suspect {
-                self.ask_for_disk_reports();
+                self.ask_for_reports();
             }
             thread::sleep(LOOK_EVERY);
         }
     }
 
     /// Returns whether the state has changed.
-    fn set_disk_state(&self, state: DiskState, delay: Duration) -> bool {
-        let watch = &self.disk_watch;
-        let withdrawn = watch.presence.withdraw(state == DiskState::Hung);
+    fn set_state(&self, state: DiskState, delay: Duration) -> bool {
+        let withdrawn = self.presence.withdraw(state == DiskState::Hung);
         let before = {
-            let mut known = watch.known.lock();
-            known.withdrawn = withdrawn;
-            std::mem::replace(&mut known.state, state)
+            let mut readings = self.readings.lock();
+            readings.withdrawn = withdrawn;
+            std::mem::replace(&mut readings.state, state)
         };
         match (before, state) {
             _ if before == state => {}
@@ -162,27 +161,31 @@ impl Running {
     }
 
     /// Does `work` in a thread of its own, unless the same job is still running.
-    fn start_job(self: &Arc<Running>, job: Job, work: impl FnOnce(&Arc<Running>) + Send + 'static) {
-        if !self.disk_watch.known.lock().jobs.insert(job) {
+    fn start_job(
+        self: &Arc<DiskWatch>,
+        job: Job,
+        work: impl FnOnce(&Arc<DiskWatch>) + Send + 'static,
+    ) {
+        if !self.readings.lock().jobs.insert(job) {
             return;
         }
-        let node = Arc::clone(self);
+        let watch = Arc::clone(self);
         let run = move || {
-            work(&node);
-            node.disk_watch.known.lock().jobs.remove(&job);
+            work(&watch);
+            watch.readings.lock().jobs.remove(&job);
         };
         if thread::Builder::new().name("cluster-probe".into()).spawn(run).is_err() {
-            self.disk_watch.known.lock().jobs.remove(&job);
+            self.readings.lock().jobs.remove(&job);
         }
     }
 
     /// Probes the directory of each replica, because they may be on different devices.
-    fn probe_disks(self: &Arc<Running>) {
-        let (clock, known) = (&self.environment.clock, &self.disk_watch.known);
+    fn probe_disks(self: &Arc<DiskWatch>) {
+        let (clock, readings) = (&self.local.environment.clock, &self.readings);
         let mut slowest = Duration::ZERO;
-        for disk in self.replica_service.disks() {
+        for disk in self.local.replica_service.disks() {
             let began = clock.monotonic();
-            known.lock().probing = Some(began);
+            readings.lock().probing = Some(began);
             // Only the time counts here. Even a full disk can flush.
             let _ = probe(&*disk).or_else(|_| disk.sync_dir());
             slowest = slowest.max(clock.monotonic().saturating_sub(began));
@@ -190,65 +193,65 @@ impl Running {
                 break;
             }
         }
-        let mut known = known.lock();
-        (known.probed, known.probing) = (slowest, None);
+        let mut readings = readings.lock();
+        (readings.probed, readings.probing) = (slowest, None);
     }
 
-    fn disk_stall(&self) -> Duration {
-        let disks = self.replica_service.disks();
+    fn stall(&self) -> Duration {
+        let disks = self.local.replica_service.disks();
         disks.iter().filter_map(|disk| Some(disk.timer()?.stall())).max().unwrap_or_default()
     }
 
     /// How long the disk makes a write wait.
-    pub(crate) fn disk_delay(&self) -> Duration {
-        let (now, stall) = (self.environment.clock.monotonic(), self.disk_stall());
-        let known = self.disk_watch.known.lock();
-        let running = known.probing.map_or(Duration::ZERO, |began| now.saturating_sub(began));
-        rules::delay(known.probed.max(running), stall)
+    pub(crate) fn delay(&self) -> Duration {
+        let (now, stall) = (self.local.environment.clock.monotonic(), self.stall());
+        let readings = self.readings.lock();
+        let running = readings.probing.map_or(Duration::ZERO, |began| now.saturating_sub(began));
+        rules::delay(readings.probed.max(running), stall)
     }
 
-    fn disk_report(&self) -> Vec<u8> {
-        let delay_ms = u64::try_from(self.disk_delay().as_millis()).unwrap_or(u64::MAX);
-        let withdrawn = self.disk_watch.known.lock().withdrawn;
-        let report = Report { node: self.me, delay_ms, withdrawn };
+    fn report(&self) -> Vec<u8> {
+        let delay_ms = u64::try_from(self.delay().as_millis()).unwrap_or(u64::MAX);
+        let withdrawn = self.readings.lock().withdrawn;
+        let report = Report { node: self.local.me, delay_ms, withdrawn };
         serde_json::to_vec(&report).expect("numbers are always JSON")
     }
 
     /// The recent reports of other nodes.
-    fn disk_reports(&self) -> Vec<Report> {
-        let now = self.environment.clock.monotonic();
-        let reports = &mut self.disk_watch.known.lock().reports;
+    fn reports(&self) -> Vec<Report> {
+        let now = self.local.environment.clock.monotonic();
+        let reports = &mut self.readings.lock().reports;
         reports.retain(|_, (_, at)| now.saturating_sub(*at) <= REPORT_AGE_MAX);
         reports.values().map(|(report, _)| *report).collect()
     }
 
     /// Exchanges reports with the nodes that share a shard with this one.
-    fn ask_for_disk_reports(self: &Arc<Running>) {
-        let state = Arc::clone(&self.seen.lock().0);
+    fn ask_for_reports(self: &Arc<DiskWatch>) {
+        let state = self.local.state();
         let sets = state.replicas.keys().map(|shard| state.replica_nodes(*shard));
-        let others: BTreeSet<u32> = set_of(sets.filter(|it| it.contains(&self.me)).flatten());
-        for other in others.into_iter().filter(|it| *it != self.me) {
+        let others: BTreeSet<u32> = set_of(sets.filter(|it| it.contains(&self.local.me)).flatten());
+        for other in others.into_iter().filter(|it| *it != self.local.me) {
             let Some(peer) = state.nodes.get(&other).map(|it| it.peer()) else {
                 continue;
             };
-            self.start_job(Job::Ask(other), move |node| {
+            self.start_job(Job::Ask(other), move |watch| {
                 let response =
-                    node.replica_service.call(&peer, CallKind::DiskDelay, &node.disk_report());
-                node.note_disk_report(&response.unwrap_or_default());
+                    watch.local.replica_service.call(&peer, CallKind::DiskDelay, &watch.report());
+                watch.note_report(&response.unwrap_or_default());
             });
         }
     }
 
     /// Also ends the lease of a node that has withdrawn. That node may be unable to, and the lapse takes seconds.
-    fn note_disk_report(self: &Arc<Running>, report: &[u8]) {
+    fn note_report(self: &Arc<DiskWatch>, report: &[u8]) {
         let Ok(report) = serde_json::from_slice::<Report>(report) else { return };
-        let now = self.environment.clock.monotonic();
-        self.disk_watch.known.lock().reports.insert(report.node, (report, now));
-        let is_alive = self.seen.lock().0.alive.contains(&report.node);
+        let now = self.local.environment.clock.monotonic();
+        self.readings.lock().reports.insert(report.node, (report, now));
+        let is_alive = self.local.seen.lock().0.alive.contains(&report.node);
         if let Some(lease) = report.withdrawn.filter(|_| is_alive) {
             // After a failure, the next report repeats it.
-            self.start_job(Job::Revoke(lease), move |node| {
-                drop(node.environment.meta.revoke_lease(lease))
+            self.start_job(Job::Revoke(lease), move |watch| {
+                drop(watch.local.environment.meta.revoke_lease(lease))
             });
         }
     }
@@ -267,18 +270,18 @@ impl Cluster {
     /// How this node's disk compares with those of the other nodes.
     #[must_use]
     pub fn disk_state(&self) -> DiskState {
-        self.node.disk_watch.known.lock().state
+        self.node.disk_watch.readings.lock().state
     }
 
     /// The age of the oldest unfinished change of a replica on this node.
     #[must_use]
     pub fn disk_stall(&self) -> Duration {
-        self.node.disk_stall()
+        self.node.disk_watch.stall()
     }
 
     /// The other nodes that have given up their lease because their disk hangs.
     pub(crate) fn hung_nodes(&self) -> Vec<u32> {
-        let reports = self.node.disk_reports().into_iter();
+        let reports = self.node.disk_watch.reports().into_iter();
         reports.filter(|it| it.withdrawn.is_some()).map(|it| it.node).collect()
     }
 }

@@ -115,9 +115,9 @@ impl Served {
     pub(crate) fn keep_reporting(&self, node: &Running) {
         let mut last: Option<(Status, Duration)> = None;
         let mut node_versions = Vec::new();
-        while !self.disk.is_stopped() && !node.is_over() {
+        while !self.disk.is_stopped() && !node.local.is_over() {
             if node.confirmed.is_some() {
-                let now = node.seen.lock().0.node_versions.clone();
+                let now = node.local.seen.lock().0.node_versions.clone();
                 if now != node_versions {
                     // A node may have started, and waits for a report that cannot be from a backup.
                     (node_versions, last) = (now, None);

@@ -141,7 +141,7 @@ impl Running {
             );
             return Ok(());
         };
-        self.check_fenced(shard, fenced.replicas.len(), replicas.len())?;
+        self.local.check_fenced(shard, fenced.replicas.len(), replicas.len())?;
         if self.write_term(shard, &Term::new(epoch, Some(best)), version)?.is_some() {
             let now = self.environment.clock.monotonic();
             self.given.lock().insert(shard, (epoch, now));
@@ -209,7 +209,7 @@ impl Running {
         term: &Term,
         expected: Version,
     ) -> Result<Option<Version>, Error> {
-        self.check_term(shard, term, expected)?;
+        self.local.check_term(shard, term, expected)?;
         let write = Write::put(term_key(shard), seal_term(term));
         let outcome = self.environment.meta.write(write.only_if(Condition::Version(expected)))?;
         Ok(outcome.done())
@@ -285,10 +285,13 @@ impl Running {
             let has_heard_enough = awaited.is_empty() || waited >= LIVE_MAX;
             let mut floors = state.floors(shard);
             // The wait after a reboot may have ended meanwhile.
-            floors.rebooted.retain(|it| self.seen.lock().0.floors(shard).rebooted.contains(it));
+            floors
+                .rebooted
+                .retain(|it| self.local.seen.lock().0.floors(shard).rebooted.contains(it));
             let is_done =
                 has_heard_enough && !fenced.candidates(replicas.len(), &floors).is_empty();
-            if is_done || waited >= timeout || self.is_over() || self.is_decided(shard, epoch) {
+            if is_done || waited >= timeout || self.local.is_over() || self.is_decided(shard, epoch)
+            {
                 return fenced;
             }
         }
@@ -296,7 +299,7 @@ impl Running {
 
     /// Whether this node has seen a leader of `epoch`, or a later epoch.
     fn is_decided(&self, shard: ShardId, epoch: u64) -> bool {
-        let seen = self.seen.lock();
+        let seen = self.local.seen.lock();
         let term = seen.0.terms.get(&shard).map(|(term, _)| term);
         term.is_some_and(|term| term.epoch > epoch || (term.epoch == epoch && term.owner.is_some()))
     }

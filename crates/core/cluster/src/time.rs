@@ -20,8 +20,9 @@ use thetis_types::{map_of, thread};
 
 pub(crate) use self::clock::ClusterClock;
 use self::vote::{Reading, Readings, SKEW_MS_MAX};
+use crate::LOOK_EVERY;
+use crate::local::LocalNode;
 use crate::records::State;
-use crate::{LOOK_EVERY, Running};
 
 /// The longest time between two comparisons.
 const COMPARE_EVERY: Duration = Duration::from_secs(5);
@@ -36,11 +37,21 @@ struct TimeResponse {
     agreed_ms: Option<i64>,
 }
 
-impl Running {
+/// Keeps this node's [`ClusterClock`] at the time of the majority.
+pub(crate) struct TimeKeeper {
+    local: Arc<LocalNode>,
+    clock: Arc<ClusterClock>,
+}
+
+impl TimeKeeper {
+    pub(crate) fn new(local: Arc<LocalNode>, clock: Arc<ClusterClock>) -> TimeKeeper {
+        TimeKeeper { local, clock }
+    }
+
     /// From now on other nodes can read this node's clock.
     pub(crate) fn share_time(&self) {
         let clock = Arc::clone(&self.clock);
-        self.replica_service.answer_calls(CallKind::Time, move |_| {
+        self.local.replica_service.answer_calls(CallKind::Time, move |_| {
             let Reading { system, agreed } = clock.own_reading();
             let agreed_ms = agreed.map(|it| clock.time_of(it));
             let response = TimeResponse { system_ms: clock.time_of(system), agreed_ms };
@@ -50,19 +61,19 @@ impl Running {
 
     /// Compares clocks until the node leaves: at intervals, when the system clock jumps, and when nodes or leaders
     /// change. A change of leaders is all that a machine notices of having been paused together with its clocks.
-    pub(crate) fn keep_time(self: &Arc<Running>) {
+    pub(crate) fn keep_time(&self) {
         let mut logged = BTreeMap::new();
-        while !self.is_over() {
-            let state = Arc::clone(&self.seen.lock().0);
+        while !self.local.is_over() {
+            let state = self.local.state();
             let system = self.clock.own_reading().system;
             let due = self.clock.monotonic() + COMPARE_EVERY;
             self.compare_clocks(&state, |_| false);
             let faults = self.clock_faults();
             log_changes(&logged, &faults);
             logged = faults;
-            while !self.is_over() {
+            while !self.local.is_over() {
                 thread::sleep(LOOK_EVERY);
-                let now = Arc::clone(&self.seen.lock().0);
+                let now = self.local.state();
                 let has_changed = now.alive != state.alive || now.terms != state.terms;
                 let has_jumped = !self.clock.own_reading().system.agrees_with(system);
                 if has_changed || has_jumped || self.clock.monotonic() >= due {
@@ -77,7 +88,7 @@ impl Running {
     pub(crate) fn seek_agreed_time(&self, state: &State) {
         if self.clock.agreement() != Agreement::Majority {
             self.compare_clocks(state, |it| {
-                vote::majority(it, self.me, state.nodes.len()).is_some()
+                vote::majority(it, self.local.me, state.nodes.len()).is_some()
             });
         }
     }
@@ -89,7 +100,7 @@ impl Running {
     fn compare_clocks(&self, state: &State, suffice: impl Fn(&Readings) -> bool) {
         let until = self.clock.monotonic() + RESPONSE_WAIT_MAX;
         let system = self.clock.own_reading().system;
-        let mut readings = map_of([(self.me, Reading { system, agreed: None })]);
+        let mut readings = map_of([(self.local.me, Reading { system, agreed: None })]);
         let responses = self.ask_for_time(state);
         while !suffice(&readings)
             && let Some(left) = until.checked_sub(self.clock.monotonic())
@@ -98,20 +109,20 @@ impl Running {
             readings.insert(node, reading);
         }
         // Only now, because another thread may have found a majority meanwhile.
-        readings.insert(self.me, Reading { system, agreed: self.clock.own_reading().agreed });
-        self.clock.set(readings, self.me, state.nodes.len());
+        readings.insert(self.local.me, Reading { system, agreed: self.clock.own_reading().agreed });
+        self.clock.set(readings, self.local.me, state.nodes.len());
     }
 
     fn ask_for_time(&self, state: &State) -> mpsc::Receiver<(u32, Reading)> {
         let (sender, responses) = mpsc::sync_channel(state.nodes.len());
         let sender = Arc::new(sender);
         let is_asked = |node: &u32| {
-            *node != self.me
+            *node != self.local.me
                 && state.alive.contains(node)
                 && state.nodes[node].level >= Level::ONE_PORT
         };
         for (&node, record) in state.nodes.iter().filter(|(node, _)| is_asked(node)) {
-            let service = Arc::clone(&self.replica_service);
+            let service = Arc::clone(&self.local.replica_service);
             let peer = record.peer();
             let call = move || service.call(&peer, CallKind::Time, b"");
             let clock = Arc::clone(&self.clock);
@@ -133,7 +144,7 @@ impl Running {
         let consequence = match self.clock.lacks_agreement() {
             true => format!(
                 "that of node {}, and no majority agrees on the time, so expiry is delayed; set the clock that is wrong",
-                self.me
+                self.local.me
             ),
             false => "the cluster's time, which the node uses instead; set its clock".to_owned(),
         };
@@ -145,11 +156,14 @@ impl Running {
     }
 
     fn wrong_clocks(&self) -> impl Iterator<Item = (u32, i64)> {
-        self.clock.skews_ms(self.me).into_iter().filter(|(_, ms)| ms.unsigned_abs() > SKEW_MS_MAX)
+        self.clock
+            .skews_ms(self.local.me)
+            .into_iter()
+            .filter(|(_, ms)| ms.unsigned_abs() > SKEW_MS_MAX)
     }
 
     pub(crate) fn measure_time(&self, into: &mut Samples) {
-        let own = self.wrong_clocks().find(|(node, _)| *node == self.me);
+        let own = self.wrong_clocks().find(|(node, _)| *node == self.local.me);
         let help = "How far this node's system clock is from the cluster's time; 0 within a second";
         into.gauge("cluster_clock_skew_seconds", help, own.map_or(0, |(_, ms)| seconds(ms)));
         let help = "1 if this node has a time that a majority of the nodes agreed on";

@@ -75,9 +75,11 @@ impl Running {
     fn await_journal(&self, store: &Store, epoch: u64) {
         let (shard, clock) = (store.limits().shard, &self.environment.clock);
         let mut next_check = Duration::ZERO;
-        while !self.is_over() && !self.is_fenced() && !store.faults().iter().any(Fault::is_stopped)
+        while !self.local.is_over()
+            && !self.is_fenced()
+            && !store.faults().iter().any(Fault::is_stopped)
         {
-            let state = Arc::clone(&self.seen.lock().0);
+            let state = self.local.state();
             if state.terms.get(&shard).is_none_or(|(term, _)| term.epoch != epoch) {
                 return;
             }

@@ -1,6 +1,5 @@
 //! The steps by which a leader brings its shard's replicas to those that are planned.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_meta::{Condition, MetaStore, Version, Write, WriteOutcome};
@@ -33,10 +32,10 @@ impl Served {
     pub(crate) fn keep_replicas(&self, node: &Running, mut plan: Plan) {
         loop {
             thread::sleep(STEP_EVERY);
-            if self.disk.is_stopped() || node.is_over() {
+            if self.disk.is_stopped() || node.local.is_over() {
                 return;
             }
-            let state = Arc::clone(&node.seen.lock().0);
+            let state = node.local.state();
             let now = node.environment.clock.monotonic();
             let since = self
                 .placing
