@@ -126,7 +126,7 @@ impl Shared {
         // object as abandoned if only a commit record of an earlier run references it.
         self.checkpoint()?;
         if !collector.has_looked {
-            self.look_for_unfinished(&mut collector.erasure)?;
+            collector.erasure.look_for_unfinished(self)?;
             collector.has_looked = true;
         }
         let now = self.clock.wall_ms();
@@ -140,28 +140,28 @@ impl Shared {
             .with_indexes(wanted.iter().filter_map(|log| self.known(*log)))
             .inspect_err(retry)?;
         for logs in logs.chunks(LOGS_AT_ONCE) {
-            self.retire(logs, &mut collector).inspect_err(retry)?;
+            collector.retire(self, logs).inspect_err(retry)?;
             logs.iter()
-                .try_for_each(|log| self.note_trimmed(&mut collector.erasure, log))
+                .try_for_each(|log| collector.erasure.note_trimmed(self, log))
                 .inspect_err(retry)?;
         }
         self.tell_starts(&mut collector.told_starts)?;
-        self.tell_deleted(&mut collector)?;
+        collector.tell_deleted(self)?;
         if !collector.retired.is_empty() {
             self.tell_trims(&mut collector.told)?;
         }
-        self.release(&mut collector)?;
-        self.look_at_unclaimed(&mut collector.erasure)?;
+        collector.release(self)?;
+        collector.erasure.look_at_unclaimed(self)?;
         collector.erasure.knows_earlier = true;
-        self.drop_tombstones(&mut collector)?;
+        collector.drop_tombstones(self)?;
         let mut reclaimed = Reclaimed::default();
-        let finished = self.finish_due(now, &mut collector, &mut reclaimed);
-        let listed = self.list_some(&mut collector.listing, &mut reclaimed);
+        let finished = collector.finish_due(self, now, &mut reclaimed);
+        let listed = collector.listing.list_some(self, &mut reclaimed);
         self.figures.deleted.fetch_add(reclaimed.files, Ordering::Relaxed);
         // Last, so that no deletion waits for it.
-        self.schedule_erasure(&mut collector.erasure);
-        let merging = self.merge_due(&mut collector);
-        self.forget_idle(&collector);
+        collector.erasure.schedule_erasure(self);
+        let merging = collector.merge_due(self);
+        collector.forget_idle(self);
         merging.and(finished).and(listed).map(|()| reclaimed)
     }
 
@@ -192,24 +192,6 @@ impl Shared {
         self.write(settled).map(drop).ok_or(AppendError::Closed)
     }
 
-    /// Checks objects with a slice that its log has released, or has never referred to.
-    fn look_at_unclaimed(&self, erasure: &mut Erasure) -> Result<(), AppendError> {
-        let unclaimed = self.unclaimed.lock().clone();
-        for object in unclaimed {
-            match self.object_record(object)? {
-                // The outcome of its commit is not written yet.
-                Some((record, _)) if record.state == ObjectState::Prepared => continue,
-                Some((record, _)) if record.state == ObjectState::Named => {
-                    self.note_released(erasure, object, &record)?;
-                }
-                Some(_) => drop(self.unfinished.lock().insert(object, 0)),
-                None => {}
-            }
-            self.unclaimed.lock().remove(&object);
-        }
-        Ok(())
-    }
-
     /// The index records of a log that are no longer needed: their merged replacements are old
     /// enough and are known to exist.
     fn unneeded(
@@ -238,34 +220,56 @@ impl Shared {
         }
         Ok(unneeded)
     }
+}
 
+impl Erasure {
+    /// Checks objects with a slice that its log has released, or has never referred to.
+    fn look_at_unclaimed(&mut self, shared: &Shared) -> Result<(), AppendError> {
+        let unclaimed = shared.unclaimed.lock().clone();
+        for object in unclaimed {
+            match shared.object_record(object)? {
+                // The outcome of its commit is not written yet.
+                Some((record, _)) if record.state == ObjectState::Prepared => continue,
+                Some((record, _)) if record.state == ObjectState::Named => {
+                    self.note_released(shared, object, &record)?;
+                }
+                Some(_) => drop(shared.unfinished.lock().insert(object, 0)),
+                None => {}
+            }
+            shared.unclaimed.lock().remove(&object);
+        }
+        Ok(())
+    }
+}
+
+impl Collector {
     /// Removes from the indexes of `logs` the data that is trimmed, discarded or replaced by a
     /// merge.
-    fn retire(&self, logs: &[Arc<LogState>], collector: &mut Collector) -> Result<(), AppendError> {
+    fn retire(&mut self, shared: &Shared, logs: &[Arc<LogState>]) -> Result<(), AppendError> {
         let (mut unneeded, mut named) = (Vec::new(), NamedLogs::new());
         for log in logs {
             jobs::advance();
-            let index = log.index(&*self.meta).map_err(|error| refused(&error))?;
-            let its = self.unneeded(log.id, &index, &mut named)?;
+            let index = log.index(&*shared.meta).map_err(|error| refused(&error))?;
+            let its = shared.unneeded(log.id, &index, &mut named)?;
             if its.iter().flat_map(|it| &it.record.pieces).any(|it| index.is_shunned(it.object)) {
                 // A merged slice is damaged, so its sources must be found and merged again.
-                collector.has_looked = false;
+                self.has_looked = false;
             }
             if index.superseded(i64::MAX).len() > its.len() {
                 // Some replacements are too recent or not yet known to exist, so check again later.
-                let later = self.clock.wall_ms().saturating_add(self.options.sources_kept_ms());
-                collector.merged.push((later, log.id));
+                let later = shared.clock.wall_ms().saturating_add(shared.options.sources_kept_ms());
+                self.merged.push((later, log.id));
             }
             unneeded.push(its);
         }
-        let _publishing = self.publishing.lock();
+        let _publishing = shared.publishing.lock();
         let mut writes = Vec::new();
         let mut steps = Vec::new();
         for (log, unneeded) in logs.iter().zip(unneeded) {
-            steps.extend(self.leave(log, unneeded, collector, &mut writes)?);
+            steps.extend(self.leave(shared, log, unneeded, &mut writes)?);
         }
         let mut fates: Vec<Option<ResolvedWrite>> =
-            self.write(writes).ok_or(AppendError::Closed)?.into_iter().map(Some).collect();
+            shared.write(writes).ok_or(AppendError::Closed)?.into_iter().map(Some).collect();
         for Leaving { before, mut after, place, retired } in steps {
             let log = &retired.log;
             match place.and_then(|place| fates[place].take()) {
@@ -278,7 +282,7 @@ impl Shared {
                     match untouched(log, &before, current.as_ref()) {
                         Some(same) => {
                             log.lock().install(same);
-                            self.wants_collecting(log);
+                            shared.wants_collecting(log);
                         }
                         None => log.fence(taken_over(log, current.as_ref())),
                     }
@@ -287,19 +291,19 @@ impl Shared {
             }
             if let (true, Some(version)) = (after.head.discarded_ms != 0, after.version) {
                 let until_ms = after.head.discarded_ms.saturating_add(TOMBSTONE_KEPT_MS);
-                collector.tombstones.push(Tombstone {
+                self.tombstones.push(Tombstone {
                     until_ms,
                     log: log.id,
                     stream: log.stream,
                     version,
                 });
-                self.logs.write().remove(&log.id);
-                self.ledger.forget(log.id);
+                shared.logs.write().remove(&log.id);
+                shared.ledger.forget(log.id);
             }
             drop(before);
             log.lock().install(after);
             if !retired.objects().is_empty() {
-                collector.retired.push(retired);
+                self.retired.push(retired);
             }
         }
         Ok(())
@@ -308,12 +312,12 @@ impl Shared {
     /// Computes what one log releases, and adds a write of its head if one is needed.
     fn leave(
         &self,
+        shared: &Shared,
         log: &Arc<LogState>,
         unneeded: Vec<Arc<Filed>>,
-        collector: &Collector,
         writes: &mut Vec<Write>,
     ) -> Result<Option<Leaving>, AppendError> {
-        let index = log.index(&*self.meta).map_err(|error| refused(&error))?;
+        let index = log.index(&*shared.meta).map_err(|error| refused(&error))?;
         let (trim, is_discarded, is_ours) = {
             let inner = log.lock();
             (inner.trim, inner.discarded, inner.committed == index.head.head)
@@ -327,7 +331,7 @@ impl Shared {
         let is_trimmed = !records.is_empty() && !is_discarded;
         // This run's releases are already tracked with their readers. The rest are from an earlier
         // run.
-        let retired = if index.head.left.is_empty() { &[][..] } else { &collector.retired };
+        let retired = if index.head.left.is_empty() { &[][..] } else { &self.retired };
         let known = retired.iter().filter(|retired| retired.log.id == log.id);
         let known: BTreeSet<ObjectId> = set_of(known.flat_map(Retired::objects));
         let left =
@@ -340,13 +344,13 @@ impl Shared {
             let leaves = pieces.iter().map(|piece| piece.object);
             after.head = IndexHead {
                 start: index.head.start.max(trim),
-                discarded_ms: if is_discarded { self.clock.wall_ms().max(1) } else { 0 },
+                discarded_ms: if is_discarded { shared.clock.wall_ms().max(1) } else { 0 },
                 left: index.head.left.iter().copied().chain(leaves).collect(),
                 pieces: index.head.pieces.iter().filter(|piece| is_kept(piece)).cloned().collect(),
                 ..index.head.clone()
             };
             place = Some(writes.len());
-            writes.push(self.head_write(log.id, &index, &after.head));
+            writes.push(shared.head_write(log.id, &index, &after.head));
         }
         let retired = Retired { log: Arc::clone(log), pieces, records, left };
         Ok(Some(Leaving { before: index, after, place, retired }))
@@ -354,28 +358,28 @@ impl Shared {
 
     /// Updates the metadata records of released objects, so that they no longer list the logs that
     /// released them. Skips pieces that a reader still holds.
-    fn release(&self, collector: &mut Collector) -> Result<(), AppendError> {
-        let retired = std::mem::take(&mut collector.retired);
+    fn release(&mut self, shared: &Shared) -> Result<(), AppendError> {
+        let retired = std::mem::take(&mut self.retired);
         let (free, held): (Vec<_>, Vec<_>) = retired.into_iter().partition(Retired::is_free);
-        collector.retired = held;
-        let kept = match self.strike_off(&free, collector) {
+        self.retired = held;
+        let kept = match self.strike_off(shared, &free) {
             Ok(kept) => kept,
             Err(error) => {
-                collector.retired.extend(free);
+                self.retired.extend(free);
                 return Err(error);
             }
         };
         let is_kept = |retired: &Retired| !retired.objects().is_disjoint(&kept);
         let (again, done): (Vec<_>, Vec<_>) = free.into_iter().partition(is_kept);
-        collector.retired.extend(again);
+        self.retired.extend(again);
         let keys = done.iter().flat_map(|retired| {
             retired.records.iter().map(|filed| record::record_key(retired.log.id, filed.number))
         });
         let deletes: Vec<Write> = keys.map(Write::delete).collect();
         let count = deletes.len() as u64;
-        self.write(deletes).ok_or(AppendError::Closed)?;
-        self.figures.unfiled.fetch_add(count, Ordering::Relaxed);
-        let _publishing = self.publishing.lock();
+        shared.write(deletes).ok_or(AppendError::Closed)?;
+        shared.figures.unfiled.fetch_add(count, Ordering::Relaxed);
+        let _publishing = shared.publishing.lock();
         for retired in done {
             let mut inner = retired.log.lock();
             if let Some(index) = inner.index.clone().filter(|index| !index.head.left.is_empty()) {
@@ -393,13 +397,13 @@ impl Shared {
     /// Removes logs from the metadata records of the objects that they released. Returns the
     /// objects whose records were changed concurrently.
     fn strike_off(
-        &self,
+        &mut self,
+        shared: &Shared,
         free: &[Retired],
-        collector: &mut Collector,
     ) -> Result<BTreeSet<ObjectId>, AppendError> {
         let mut leaving: BTreeMap<ObjectId, BTreeSet<LogId>> = BTreeMap::new();
         for retired in free {
-            let index = retired.log.index(&*self.meta).map_err(|error| refused(&error))?;
+            let index = retired.log.index(&*shared.meta).map_err(|error| refused(&error))?;
             // SUBTLE: a reader may have reloaded the index, and the retired records are still in
             // metadata.
             let index = index.unfiled(&retired.records);
@@ -412,38 +416,38 @@ impl Shared {
         let mut writes = Vec::new();
         let mut struck = Vec::new();
         for (object, logs) in leaving {
-            let Some((record, version)) = self.object_record(object)? else { continue };
+            let Some((record, version)) = shared.object_record(object)? else { continue };
             let stays = |share: &&Share| !logs.contains(&share.log);
             let left = record.logs.iter().filter(stays).copied().collect();
-            let record = record.left_to(left, self.clock.wall_ms());
-            writes.push(self.object_write(object, version, &record));
+            let record = record.left_to(left, shared.clock.wall_ms());
+            writes.push(shared.object_write(object, version, &record));
             struck.push((object, record, logs));
         }
-        let fates = self.write(writes).ok_or(AppendError::Closed)?;
+        let fates = shared.write(writes).ok_or(AppendError::Closed)?;
         let (mut kept, mut gone) = (BTreeSet::new(), BTreeSet::new());
         for ((object, record, logs), fate) in struck.into_iter().zip(fates) {
             match fate {
                 ResolvedWrite::Lost { .. } => drop(kept.insert(object)),
                 ResolvedWrite::Done(_) if record.logs.is_empty() => {
-                    self.unfinished.lock().insert(object, 0);
-                    collector.erasure.forget(object);
+                    shared.unfinished.lock().insert(object, 0);
+                    self.erasure.forget(object);
                     gone.insert(object);
                     // A deleted log needs no cost accounting.
-                    let alive = logs.into_iter().filter(|log| self.known(*log).is_some());
-                    collector.last.insert(object, alive.map(|log| (log, 1)).collect());
+                    let alive = logs.into_iter().filter(|log| shared.known(*log).is_some());
+                    self.last.insert(object, alive.map(|log| (log, 1)).collect());
                 }
-                ResolvedWrite::Done(_) => drop(self.unclaimed.lock().insert(object)),
+                ResolvedWrite::Done(_) => drop(shared.unclaimed.lock().insert(object)),
             }
         }
-        self.backlog.lock().remove(&gone);
+        shared.backlog.lock().remove(&gone);
         Ok(kept)
     }
 
     /// Drops from memory each index that was not used since the last round.
-    fn forget_idle(&self, collector: &Collector) {
-        let _publishing = self.publishing.lock();
-        let busy: BTreeSet<LogId> = set_of(collector.retired.iter().map(|retired| retired.log.id));
-        for log in self.logs.read().values().filter(|log| !busy.contains(&log.id)) {
+    fn forget_idle(&self, shared: &Shared) {
+        let _publishing = shared.publishing.lock();
+        let busy: BTreeSet<LogId> = set_of(self.retired.iter().map(|retired| retired.log.id));
+        for log in shared.logs.read().values().filter(|log| !busy.contains(&log.id)) {
             log.lock().forget_index();
         }
     }

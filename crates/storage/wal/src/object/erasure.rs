@@ -49,18 +49,11 @@ impl Erasure {
     pub(crate) fn forget(&mut self, object: ObjectId) {
         self.objects.remove(&object);
     }
-}
-
-impl Shared {
-    /// How long dead bytes stay, in milliseconds. The other half of the deadline is for the work.
-    pub(crate) fn erasure_delay_ms(&self) -> i64 {
-        millis(self.options.erase_within / 2)
-    }
 
     /// Notes `object` if its current `record` shows that logs have released slices of it.
     pub(crate) fn note_released(
-        &self,
-        erasure: &mut Erasure,
+        &mut self,
+        shared: &Shared,
         object: ObjectId,
         record: &ObjectRecord,
     ) -> Result<(), AppendError> {
@@ -68,8 +61,8 @@ impl Shared {
         if record.state != ObjectState::Named || live == record.bytes {
             return Ok(());
         }
-        self.note_dead(erasure, object)?;
-        if let Some(dead) = erasure.objects.get_mut(&object).filter(|dead| !dead.had_pass)
+        self.note_dead(shared, object)?;
+        if let Some(dead) = self.objects.get_mut(&object).filter(|dead| !dead.had_pass)
             && live.saturating_mul(100) <= record.bytes.saturating_mul(LIVE_PERCENT_MAX)
         {
             dead.hollow_bytes = record.bytes - live;
@@ -80,57 +73,56 @@ impl Shared {
     /// Notes the objects with trimmed records that `log` cannot release, because live records share
     /// their slice or their index record.
     pub(crate) fn note_trimmed(
-        &self,
-        erasure: &mut Erasure,
+        &mut self,
+        shared: &Shared,
         log: &LogState,
     ) -> Result<(), AppendError> {
         let start = log.dead_before();
-        let cut = erasure.cuts.remove(&log.id).filter(|(_, at)| *at == start);
-        erasure.cuts.extend(cut.map(|cut| (log.id, cut)));
+        let cut = self.cuts.remove(&log.id).filter(|(_, at)| *at == start);
+        self.cuts.extend(cut.map(|cut| (log.id, cut)));
         if log.is_fenced() {
             return Ok(());
         }
-        let index = log.index(&*self.meta).map_err(|error| refused(&error))?;
+        let index = log.index(&*shared.meta).map_err(|error| refused(&error))?;
         let mut trimmed =
             index.pieces().filter(|it| it.range.start < start && cut != Some((it.object, start)));
-        trimmed.try_for_each(|piece| self.note_dead(erasure, piece.object))
+        trimmed.try_for_each(|piece| self.note_dead(shared, piece.object))
     }
 
     /// The delay counts from the time in the object's record, so that no restart begins it anew.
-    fn note_dead(&self, erasure: &mut Erasure, object: ObjectId) -> Result<(), AppendError> {
-        if erasure.objects.contains_key(&object) {
+    fn note_dead(&mut self, shared: &Shared, object: ObjectId) -> Result<(), AppendError> {
+        if self.objects.contains_key(&object) {
             return Ok(());
         }
-        let Some((mut record, version)) = self.object_record(object)? else { return Ok(()) };
-        let (now, delay) = (self.clock.wall_ms(), self.erasure_delay_ms());
+        let Some((mut record, version)) = shared.object_record(object)? else { return Ok(()) };
+        let (now, delay) = (shared.clock.wall_ms(), shared.erasure_delay_ms());
         let is_old = now.saturating_sub(record.since_ms) > delay / 4;
-        if is_old && erasure.knows_earlier && record.state == ObjectState::Named {
+        if is_old && self.knows_earlier && record.state == ObjectState::Named {
             record.since_ms = now;
-            self.replace(object, version, &record)?;
+            shared.replace(object, version, &record)?;
         }
         let next_pass_ms = record.since_ms.min(now).saturating_add(delay).max(now);
         let deadline_ms = next_pass_ms.saturating_add(delay);
-        erasure
-            .objects
+        self.objects
             .insert(object, Dead { deadline_ms, next_pass_ms, had_pass: false, hollow_bytes: 0 });
         Ok(())
     }
 
     /// Makes objects due that need not wait for the delay, and reports a missed deadline.
-    pub(crate) fn schedule_erasure(&self, erasure: &mut Erasure) {
-        let now = self.clock.wall_ms();
-        let is_ordered = self.is_erasure_ordered.swap(false, Ordering::Relaxed);
-        let hollow_bytes: u64 = erasure.objects.values().map(|dead| dead.hollow_bytes).sum();
-        let is_worthwhile = hollow_bytes >= self.options.merged_bytes_min;
+    pub(crate) fn schedule_erasure(&mut self, shared: &Shared) {
+        let now = shared.clock.wall_ms();
+        let is_ordered = shared.is_erasure_ordered.swap(false, Ordering::Relaxed);
+        let hollow_bytes: u64 = self.objects.values().map(|dead| dead.hollow_bytes).sum();
+        let is_worthwhile = hollow_bytes >= shared.options.merged_bytes_min;
         // Objects that would soon be due share the pass of one that is.
-        let is_any_due = erasure.objects.values().any(|dead| dead.next_pass_ms <= now);
-        let soon = now.saturating_add(if is_any_due { self.erasure_delay_ms() / 4 } else { 0 });
-        for dead in erasure.objects.values_mut().filter(|dead| !dead.had_pass) {
+        let is_any_due = self.objects.values().any(|dead| dead.next_pass_ms <= now);
+        let soon = now.saturating_add(if is_any_due { shared.erasure_delay_ms() / 4 } else { 0 });
+        for dead in self.objects.values_mut().filter(|dead| !dead.had_pass) {
             if is_ordered || (is_worthwhile && dead.hollow_bytes > 0) || dead.next_pass_ms <= soon {
                 dead.next_pass_ms = now;
             }
         }
-        if let Some((object, _)) = erasure.objects.iter().find(|(_, dead)| dead.deadline_ms < now) {
+        if let Some((object, _)) = self.objects.iter().find(|(_, dead)| dead.deadline_ms < now) {
             let what = format!(
                 "{} has kept deleted records for longer than objects.erase_within",
                 object.key()
@@ -141,28 +133,29 @@ impl Shared {
 
     /// Takes the objects that are due, except those in one of the `others`.
     pub(crate) fn take_erasure(
-        &self,
-        erasure: &mut Erasure,
+        &mut self,
+        shared: &Shared,
         others: &[Option<Pass>],
     ) -> Result<Option<Pass>, AppendError> {
-        let now = self.clock.wall_ms();
+        let now = shared.clock.wall_ms();
         let is_free = |object| others.iter().flatten().all(|it| !it.objects.contains(object));
-        let due =
-            erasure.objects.iter().filter(|(it, dead)| dead.next_pass_ms <= now && is_free(*it));
+        let due = self.objects.iter().filter(|(it, dead)| dead.next_pass_ms <= now && is_free(*it));
         let mut pass = Pass { is_erasure: true, ..Pass::default() };
         for object in Vec::from_iter(due.map(|(object, _)| *object).take(OBJECTS_MAX)) {
-            match self.object_record(object)?.filter(|(record, _)| !record.logs.is_empty()) {
-                Some((record, _)) if record.logs.iter().all(|it| self.known(it.log).is_none()) => {
+            match shared.object_record(object)?.filter(|(record, _)| !record.logs.is_empty()) {
+                Some((record, _))
+                    if record.logs.iter().all(|it| shared.known(it.log).is_none()) =>
+                {
                     tracing::warn!(key = %object.key(), "an object is not erased, because it has records of a topic that was not recovered");
-                    erasure.forget(object);
+                    self.forget(object);
                 }
                 Some((record, _)) => pass.add(Source::new(object, &record)),
-                None => erasure.forget(object),
+                None => self.forget(object),
             }
         }
-        let retry_ms = (self.erasure_delay_ms() / 4).clamp(1000, millis(RETRY_AFTER_MAX));
+        let retry_ms = (shared.erasure_delay_ms() / 4).clamp(1000, millis(RETRY_AFTER_MAX));
         for object in &pass.objects {
-            erasure.objects.entry(*object).and_modify(|dead| {
+            self.objects.entry(*object).and_modify(|dead| {
                 *dead =
                     Dead { next_pass_ms: now + retry_ms, had_pass: true, hollow_bytes: 0, ..*dead };
             });
@@ -170,7 +163,14 @@ impl Shared {
         if pass.objects.is_empty() {
             return Ok(None);
         }
-        self.backlog.lock().hand_to(&mut pass);
+        shared.backlog.lock().hand_to(&mut pass);
         Ok(Some(pass))
+    }
+}
+
+impl Shared {
+    /// How long dead bytes stay, in milliseconds. The other half of the deadline is for the work.
+    pub(crate) fn erasure_delay_ms(&self) -> i64 {
+        millis(self.options.erase_within / 2)
     }
 }

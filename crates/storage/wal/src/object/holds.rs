@@ -47,7 +47,7 @@ impl Shared {
             if objects.len() >= candidates_max {
                 break;
             }
-            self.about_to_leave(&log, &collector, &mut objects)?;
+            collector.about_to_leave(self, &log, &mut objects)?;
         }
         let now = self.clock.wall_ms();
         let mut candidates = Vec::new();
@@ -74,21 +74,23 @@ impl Shared {
         }
         Ok(candidates)
     }
+}
 
+impl Collector {
     /// Adds the objects that `log` will release in one of the next rounds.
     fn about_to_leave(
         &self,
+        shared: &Shared,
         log: &LogState,
-        collector: &Collector,
         objects: &mut Objects,
     ) -> Result<(), AppendError> {
-        let index = log.index(&*self.meta).map_err(|error| refused(&error))?;
+        let index = log.index(&*shared.meta).map_err(|error| refused(&error))?;
         let (pieces, records) = index.dead(log.dead_before());
         let filed = records.iter().flat_map(|filed| &filed.record.pieces);
         for piece in pieces.iter().chain(filed) {
             objects.entry(piece.object).or_default().by.insert(log.id);
         }
-        let due = collector.merged.iter().filter(|(_, its)| *its == log.id).map(|(at, _)| *at);
+        let due = self.merged.iter().filter(|(_, its)| *its == log.id).map(|(at, _)| *at);
         let until_ms = due.max().unwrap_or(0);
         for (filed, _) in index.superseded(i64::MAX) {
             for piece in &filed.record.pieces {

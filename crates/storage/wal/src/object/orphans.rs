@@ -45,97 +45,6 @@ pub(crate) struct Listing {
 }
 
 impl Shared {
-    /// Continues the listing if it is due, and deletes late objects.
-    pub(crate) fn list_some(
-        &self,
-        listing: &mut Listing,
-        reclaimed: &mut Reclaimed,
-    ) -> Result<(), AppendError> {
-        let now = self.clock.wall_ms();
-        let every = self.options.listed_every;
-        let first = now.saturating_add(millis(every.min(FIRST_AFTER)));
-        if now < *listing.due_ms.get_or_insert(first) {
-            return Ok(());
-        }
-        let objects = self.metered.for_purpose(Purpose::Collect);
-        for _ in 0..PAGES_AT_ONCE {
-            let page = objects.list(&ObjectId::prefix(), listing.after.as_ref(), PAGE_KEYS_MAX);
-            let page = page.map_err(|error| refused(&error))?;
-            for info in &page.objects {
-                if self.is_late(info, listing, self.clock.expiry_ms())? {
-                    objects.delete(&info.key).map_err(|error| refused(&error))?;
-                    tracing::info!(key = %info.key, "an object that came too late was deleted");
-                    reclaimed.files += 1;
-                    reclaimed.bytes += info.size;
-                }
-            }
-            listing.after =
-                page.objects.last().map(|info| info.key.clone()).or(listing.after.take());
-            if !page.is_cut {
-                return self.end_listing(listing, now.saturating_add(millis(every)));
-            }
-        }
-        Ok(())
-    }
-
-    /// Whether an object was created after its final deletion, and is old enough to delete. Reads
-    /// the object's metadata record after the listing. That record is written before the object, so
-    /// a live object always has it by then.
-    fn is_late(
-        &self,
-        info: &ObjectInfo,
-        listing: &mut Listing,
-        now: i64,
-    ) -> Result<bool, AppendError> {
-        let mut had_record = false;
-        if let Some(object) = ObjectId::of(&info.key) {
-            listing.runs.insert(object.run);
-            if self.object_record(object)?.is_some() {
-                return Ok(false);
-            }
-            had_record =
-                self.run_record(object.run)?.is_some_and(|run| object.sequence <= run.sequence);
-        }
-        if !had_record {
-            listing.strangers.0 += 1;
-            listing.strangers.1 += info.size;
-        }
-        let grace = millis(self.options.abandoned_after);
-        Ok(had_record && info.created_ms.saturating_add(grace) <= now)
-    }
-
-    /// Ends a listing, and deletes the run records of old runs that have no objects left.
-    fn end_listing(&self, listing: &mut Listing, next_ms: i64) -> Result<(), AppendError> {
-        let grace = millis(self.options.abandoned_after).saturating_mul(2);
-        let old = self.clock.expiry_ms().saturating_sub(grace);
-        let mut over = Vec::new();
-        let mut runs = BTreeSet::new();
-        for page in pages(&*self.meta, KeyRange::under(record::runs())) {
-            for item in page.map_err(|error| refused(&error))? {
-                let (_, run) = record::numbers_in(&item.key).map_err(|error| refused(&error))?;
-                let known = RunRecord::decode(&item.stored.value).map_err(|e| refused(&e))?;
-                if run != self.run && !listing.runs.contains(&run) && known.since_ms < old {
-                    let its = Condition::Version(item.stored.version);
-                    over.push(Write::delete(item.key).only_if(its));
-                    runs.insert(run);
-                }
-            }
-        }
-        self.delete_notes(&runs).map_err(|error| refused(&error))?;
-        self.write(over).ok_or(AppendError::Closed)?;
-        let (objects, bytes) = listing.strangers;
-        self.figures.strangers.store(objects, Ordering::Relaxed);
-        if objects > 0 {
-            tracing::warn!(
-                objects,
-                bytes,
-                "the object store has objects that metadata never knew; they are kept"
-            );
-        }
-        *listing = Listing { due_ms: Some(next_ms), ..Listing::default() };
-        Ok(())
-    }
-
     /// Deletes the upload notes of `runs`.
     fn delete_notes(&self, runs: &BTreeSet<u64>) -> Result<(), ObjectError> {
         if runs.is_empty() {
@@ -151,5 +60,97 @@ impl Shared {
         let stored = self.meta.get(&record::run_key(run)).map_err(|error| refused(&error))?;
         let decoded = stored.map(|stored| RunRecord::decode(&stored.value)).transpose();
         decoded.map_err(|error| refused(&error))
+    }
+}
+
+impl Listing {
+    /// Continues the listing if it is due, and deletes late objects.
+    pub(crate) fn list_some(
+        &mut self,
+        shared: &Shared,
+        reclaimed: &mut Reclaimed,
+    ) -> Result<(), AppendError> {
+        let now = shared.clock.wall_ms();
+        let every = shared.options.listed_every;
+        let first = now.saturating_add(millis(every.min(FIRST_AFTER)));
+        if now < *self.due_ms.get_or_insert(first) {
+            return Ok(());
+        }
+        let objects = shared.metered.for_purpose(Purpose::Collect);
+        for _ in 0..PAGES_AT_ONCE {
+            let page = objects.list(&ObjectId::prefix(), self.after.as_ref(), PAGE_KEYS_MAX);
+            let page = page.map_err(|error| refused(&error))?;
+            for info in &page.objects {
+                if self.is_late(shared, info, shared.clock.expiry_ms())? {
+                    objects.delete(&info.key).map_err(|error| refused(&error))?;
+                    tracing::info!(key = %info.key, "an object that came too late was deleted");
+                    reclaimed.files += 1;
+                    reclaimed.bytes += info.size;
+                }
+            }
+            self.after = page.objects.last().map(|info| info.key.clone()).or(self.after.take());
+            if !page.is_cut {
+                return self.end_listing(shared, now.saturating_add(millis(every)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether an object was created after its final deletion, and is old enough to delete. Reads
+    /// the object's metadata record after the listing. That record is written before the object, so
+    /// a live object always has it by then.
+    fn is_late(
+        &mut self,
+        shared: &Shared,
+        info: &ObjectInfo,
+        now: i64,
+    ) -> Result<bool, AppendError> {
+        let mut had_record = false;
+        if let Some(object) = ObjectId::of(&info.key) {
+            self.runs.insert(object.run);
+            if shared.object_record(object)?.is_some() {
+                return Ok(false);
+            }
+            had_record =
+                shared.run_record(object.run)?.is_some_and(|run| object.sequence <= run.sequence);
+        }
+        if !had_record {
+            self.strangers.0 += 1;
+            self.strangers.1 += info.size;
+        }
+        let grace = millis(shared.options.abandoned_after);
+        Ok(had_record && info.created_ms.saturating_add(grace) <= now)
+    }
+
+    /// Ends a listing, and deletes the run records of old runs that have no objects left.
+    fn end_listing(&mut self, shared: &Shared, next_ms: i64) -> Result<(), AppendError> {
+        let grace = millis(shared.options.abandoned_after).saturating_mul(2);
+        let old = shared.clock.expiry_ms().saturating_sub(grace);
+        let mut over = Vec::new();
+        let mut runs = BTreeSet::new();
+        for page in pages(&*shared.meta, KeyRange::under(record::runs())) {
+            for item in page.map_err(|error| refused(&error))? {
+                let (_, run) = record::numbers_in(&item.key).map_err(|error| refused(&error))?;
+                let known = RunRecord::decode(&item.stored.value).map_err(|e| refused(&e))?;
+                if run != shared.run && !self.runs.contains(&run) && known.since_ms < old {
+                    let its = Condition::Version(item.stored.version);
+                    over.push(Write::delete(item.key).only_if(its));
+                    runs.insert(run);
+                }
+            }
+        }
+        shared.delete_notes(&runs).map_err(|error| refused(&error))?;
+        shared.write(over).ok_or(AppendError::Closed)?;
+        let (objects, bytes) = self.strangers;
+        shared.figures.strangers.store(objects, Ordering::Relaxed);
+        if objects > 0 {
+            tracing::warn!(
+                objects,
+                bytes,
+                "the object store has objects that metadata never knew; they are kept"
+            );
+        }
+        *self = Listing { due_ms: Some(next_ms), ..Listing::default() };
+        Ok(())
     }
 }

@@ -73,80 +73,8 @@ impl Step {
 }
 
 impl Shared {
-    /// Lets the passes take steps in turn, until none is due or the round's limits are reached.
-    pub(crate) fn merge_due(&self, collector: &mut Collector) -> Result<(), AppendError> {
-        let new_bytes = std::mem::take(&mut self.backlog.lock().new_bytes);
-        let mut bytes_left =
-            self.options.round_bytes_max.saturating_add(new_bytes * u64::from(LEVELS));
-        let until = self.clock.monotonic() + ROUND_TIME_MAX;
-        let (mut idle_turns, mut outcome) = (0, Ok(()));
-        let mut failed = Vec::new();
-        while idle_turns <= LEVELS
-            && bytes_left > 0
-            && self.clock.monotonic() < until
-            && jobs::advance()
-        {
-            let turn = collector.turn;
-            collector.turn = (turn + 1) % (LEVELS + 1);
-            idle_turns += 1;
-            if failed.contains(&turn) {
-                continue;
-            }
-            let pass = match collector.passes[turn as usize].take() {
-                None if turn == LEVELS => {
-                    self.take_erasure(&mut collector.erasure, &collector.passes)?
-                }
-                None => self.backlog.lock().take_due(turn, &self.options),
-                begun => begun,
-            };
-            let Some(mut pass) = pass else { continue };
-            idle_turns = 0;
-            match self.merge_step(&mut pass, collector) {
-                Ok(bytes) => bytes_left = bytes_left.saturating_sub(bytes),
-                Err(error) => {
-                    failed.push(turn);
-                    outcome = Err(error);
-                }
-            }
-            collector.passes[turn as usize] = Some(pass).filter(|pass| !pass.logs.is_empty());
-        }
-        outcome
-    }
-
-    /// Returns the bytes that the step has read. After an error, it can be repeated.
-    fn merge_step(&self, pass: &mut Pass, collector: &mut Collector) -> Result<u64, AppendError> {
-        if !pass.is_prepared {
-            self.prepare_pass(pass, collector)?;
-            pass.is_prepared = true;
-        }
-        let step = self.plan(pass)?;
-        let act = self.metered.for_act(Purpose::Merge);
-        let copied = self.copy(&step, &*act.store, pass, collector);
-        let shares = Vec::from_iter(step.runs().map(|(log, run)| (log.id, run.bytes)));
-        self.ledger.share(Purpose::Merge, &act.asked(), &shares);
-        copied.map(|()| step.bytes)
-    }
-
     fn open_log(&self, log: LogId) -> Option<Arc<LogState>> {
         self.known(log).filter(|log| !log.is_fenced() && !log.lock().discarded)
-    }
-
-    fn prepare_pass(&self, pass: &mut Pass, collector: &mut Collector) -> Result<(), AppendError> {
-        let logs = self.with_indexes(pass.logs.keys().filter_map(|log| self.open_log(*log)))?;
-        pass.logs = map_of(logs.iter().map(|log| (log.id, Offset(0))));
-        self.save(&logs, &pass.objects)?;
-        // After other passes, the next one takes the neighbours.
-        if pass.is_erasure {
-            let mut records = Vec::new();
-            for log in logs {
-                let index = log.index(&*self.meta).map_err(|error| refused(&error))?;
-                let neighbours = index.neighbours(&pass.objects, self.clock.wall_ms());
-                records.extend(neighbours.into_iter().map(|record| (log.id, record)));
-                self.wants_collecting(&log);
-            }
-            self.publish(&records, collector)?;
-        }
-        Ok(())
     }
 
     /// Takes the runs of the next logs, up to the size of one merged object.
@@ -171,60 +99,6 @@ impl Shared {
             step.finished.push(*id);
         }
         Ok(step)
-    }
-
-    fn copy(
-        &self,
-        step: &Step,
-        objects: &dyn ObjectStore,
-        pass: &mut Pass,
-        collector: &mut Collector,
-    ) -> Result<(), AppendError> {
-        // Only the collector deletes objects, so the sources stay.
-        let pieces = step.runs().flat_map(|(_, run)| &run.pieces).map(Arc::as_ref);
-        let download = Download::new(objects, pieces).map_err(|error| refused(&error))?;
-        for planned in &step.objects {
-            jobs::advance();
-            let object = self.next_object();
-            let runs = planned.runs.iter().map(|(log, run)| (log.stream, run));
-            let Ok((parts, pieces)) = merge::build(&download, object, runs) else {
-                self.unprepared.lock().remove(&object.sequence);
-                // The next step plans around the damage.
-                return self.quarantine_damaged(step, &download, objects);
-            };
-            let mut record = ObjectRecord {
-                state: ObjectState::Prepared,
-                // `merge` does not report lost responses, so assume that there was one.
-                may_come_late: true,
-                since_ms: self.clock.wall_ms(),
-                bytes: parts.iter().map(|part| part.len() as u64).sum(),
-                logs: pieces.iter().map(Piece::share).collect(),
-            };
-            let Some(version) = self.prepare(object, &record).ok_or(AppendError::Closed)? else {
-                return Ok(());
-            };
-            if let Err(error) = merge::store(objects, &parts, &pieces) {
-                self.settle(object, version, ObjectRecord { logs: Vec::new(), ..record });
-                return Err(refused(&error));
-            }
-            // If this fails, the collector finds out which logs refer to the object.
-            let in_doubt = |_: &AppendError| _ = self.unfinished.lock().insert(object, 0);
-            let published =
-                self.publish_slices(planned, pieces, collector).inspect_err(in_doubt)?;
-            record.logs.retain(|share| published.binary_search(&share.log).is_ok());
-            if !planned.is_final {
-                self.backlog.lock().add(planned.level, Source::new(object, &record), &self.options);
-            }
-            self.settle(object, version, record);
-            self.write_settled()?;
-        }
-        for (log, run) in step.runs() {
-            pass.logs.entry(log.id).and_modify(|done: &mut Offset| *done = run.end.max(*done));
-        }
-        for log in &step.finished {
-            pass.logs.remove(log);
-        }
-        Ok(())
     }
 
     fn quarantine_damaged(
@@ -254,64 +128,6 @@ impl Shared {
         Ok(())
     }
 
-    /// Publishes the slices of a merged object, and returns the logs that now refer to it, in order.
-    fn publish_slices(
-        &self,
-        planned: &Planned,
-        pieces: Vec<Piece>,
-        collector: &mut Collector,
-    ) -> Result<Vec<LogId>, AppendError> {
-        let since_ms = self.clock.wall_ms();
-        let mut records = Vec::new();
-        for ((log, run), piece) in planned.runs.iter().zip(pieces) {
-            if piece.range.start < run.from {
-                collector.erasure.cuts.insert(log.id, (piece.object, run.from));
-            }
-            let generation = generation_after(run.generation, planned.level);
-            records.push((
-                log.id,
-                IndexRecord { generation, since_ms, pieces: vec![Arc::new(piece)] },
-            ));
-            self.figures.merged_pieces.fetch_add(run.pieces.len() as u64, Ordering::Relaxed);
-        }
-        self.figures.merges.fetch_add(1, Ordering::Relaxed);
-        self.publish(&records, collector)
-    }
-
-    /// Writes index records, except for fenced and discarded logs. Returns the logs that got theirs.
-    fn publish(
-        &self,
-        records: &[(LogId, IndexRecord)],
-        collector: &mut Collector,
-    ) -> Result<Vec<LogId>, AppendError> {
-        let kept_until = self.clock.wall_ms().saturating_add(self.options.sources_kept_ms());
-        let mut published = Vec::new();
-        for records in records.chunks(RECORDS_AT_ONCE) {
-            let _publishing = self.publishing.lock();
-            let (mut writes, mut filed) = (Vec::new(), Vec::new());
-            for (log, record) in records {
-                let Some(log) = self.open_log(*log) else { continue };
-                // Loaded now, or it would have the new record twice.
-                log.index(&*self.meta).map_err(|error| refused(&error))?;
-                let number = self.entropy.next_u64();
-                let put = Write::put(record::record_key(log.id, number), record.encode());
-                writes.push(self.with_token(put.only_if(Condition::Absent)));
-                filed.push((log, Arc::new(Filed { number, record: record.clone() })));
-            }
-            let fates = self.write(writes).ok_or(AppendError::Closed)?;
-            for ((log, filed), fate) in filed.into_iter().zip(fates) {
-                if matches!(fate, ResolvedWrite::Done(_)) {
-                    let index = log.index(&*self.meta).map_err(|error| refused(&error))?;
-                    log.lock().install(index.filed(filed));
-                    self.figures.filed.fetch_add(1, Ordering::Relaxed);
-                    collector.merged.push((kept_until, log.id));
-                    published.push(log.id);
-                }
-            }
-        }
-        Ok(published)
-    }
-
     /// Reloads a log's index from metadata.
     pub(crate) fn reload(&self, log: &LogState) -> Result<Arc<Index>, LoadError> {
         // During a commit, the loaded index may already be stale. Cache it only if we hold the
@@ -328,5 +144,192 @@ impl Shared {
     pub(crate) fn quarantine(&self, log: &LogState, object: ObjectId) {
         let is_new = log.quarantine(object);
         self.figures.quarantined.fetch_add(u64::from(is_new), Ordering::Relaxed);
+    }
+}
+
+impl Collector {
+    /// Lets the passes take steps in turn, until none is due or the round's limits are reached.
+    pub(crate) fn merge_due(&mut self, shared: &Shared) -> Result<(), AppendError> {
+        let new_bytes = std::mem::take(&mut shared.backlog.lock().new_bytes);
+        let mut bytes_left =
+            shared.options.round_bytes_max.saturating_add(new_bytes * u64::from(LEVELS));
+        let until = shared.clock.monotonic() + ROUND_TIME_MAX;
+        let (mut idle_turns, mut outcome) = (0, Ok(()));
+        let mut failed = Vec::new();
+        while idle_turns <= LEVELS
+            && bytes_left > 0
+            && shared.clock.monotonic() < until
+            && jobs::advance()
+        {
+            let turn = self.turn;
+            self.turn = (turn + 1) % (LEVELS + 1);
+            idle_turns += 1;
+            if failed.contains(&turn) {
+                continue;
+            }
+            let pass = match self.passes[turn as usize].take() {
+                None if turn == LEVELS => self.erasure.take_erasure(shared, &self.passes)?,
+                None => shared.backlog.lock().take_due(turn, &shared.options),
+                begun => begun,
+            };
+            let Some(mut pass) = pass else { continue };
+            idle_turns = 0;
+            match self.merge_step(shared, &mut pass) {
+                Ok(bytes) => bytes_left = bytes_left.saturating_sub(bytes),
+                Err(error) => {
+                    failed.push(turn);
+                    outcome = Err(error);
+                }
+            }
+            self.passes[turn as usize] = Some(pass).filter(|pass| !pass.logs.is_empty());
+        }
+        outcome
+    }
+
+    /// Returns the bytes that the step has read. After an error, it can be repeated.
+    fn merge_step(&mut self, shared: &Shared, pass: &mut Pass) -> Result<u64, AppendError> {
+        if !pass.is_prepared {
+            self.prepare_pass(shared, pass)?;
+            pass.is_prepared = true;
+        }
+        let step = shared.plan(pass)?;
+        let act = shared.metered.for_act(Purpose::Merge);
+        let copied = self.copy(shared, &step, &*act.store, pass);
+        let shares = Vec::from_iter(step.runs().map(|(log, run)| (log.id, run.bytes)));
+        shared.ledger.share(Purpose::Merge, &act.asked(), &shares);
+        copied.map(|()| step.bytes)
+    }
+
+    fn prepare_pass(&mut self, shared: &Shared, pass: &mut Pass) -> Result<(), AppendError> {
+        let logs = shared.with_indexes(pass.logs.keys().filter_map(|log| shared.open_log(*log)))?;
+        pass.logs = map_of(logs.iter().map(|log| (log.id, Offset(0))));
+        shared.save(&logs, &pass.objects)?;
+        // After other passes, the next one takes the neighbours.
+        if pass.is_erasure {
+            let mut records = Vec::new();
+            for log in logs {
+                let index = log.index(&*shared.meta).map_err(|error| refused(&error))?;
+                let neighbours = index.neighbours(&pass.objects, shared.clock.wall_ms());
+                records.extend(neighbours.into_iter().map(|record| (log.id, record)));
+                shared.wants_collecting(&log);
+            }
+            self.publish(shared, &records)?;
+        }
+        Ok(())
+    }
+
+    fn copy(
+        &mut self,
+        shared: &Shared,
+        step: &Step,
+        objects: &dyn ObjectStore,
+        pass: &mut Pass,
+    ) -> Result<(), AppendError> {
+        // Only the collector deletes objects, so the sources stay.
+        let pieces = step.runs().flat_map(|(_, run)| &run.pieces).map(Arc::as_ref);
+        let download = Download::new(objects, pieces).map_err(|error| refused(&error))?;
+        for planned in &step.objects {
+            jobs::advance();
+            let object = shared.next_object();
+            let runs = planned.runs.iter().map(|(log, run)| (log.stream, run));
+            let Ok((parts, pieces)) = merge::build(&download, object, runs) else {
+                shared.unprepared.lock().remove(&object.sequence);
+                // The next step plans around the damage.
+                return shared.quarantine_damaged(step, &download, objects);
+            };
+            let mut record = ObjectRecord {
+                state: ObjectState::Prepared,
+                // `merge` does not report lost responses, so assume that there was one.
+                may_come_late: true,
+                since_ms: shared.clock.wall_ms(),
+                bytes: parts.iter().map(|part| part.len() as u64).sum(),
+                logs: pieces.iter().map(Piece::share).collect(),
+            };
+            let Some(version) = shared.prepare(object, &record).ok_or(AppendError::Closed)? else {
+                return Ok(());
+            };
+            if let Err(error) = merge::store(objects, &parts, &pieces) {
+                shared.settle(object, version, ObjectRecord { logs: Vec::new(), ..record });
+                return Err(refused(&error));
+            }
+            // If this fails, the collector finds out which logs refer to the object.
+            let in_doubt = |_: &AppendError| _ = shared.unfinished.lock().insert(object, 0);
+            let published = self.publish_slices(shared, planned, pieces).inspect_err(in_doubt)?;
+            record.logs.retain(|share| published.binary_search(&share.log).is_ok());
+            if !planned.is_final {
+                shared.backlog.lock().add(
+                    planned.level,
+                    Source::new(object, &record),
+                    &shared.options,
+                );
+            }
+            shared.settle(object, version, record);
+            shared.write_settled()?;
+        }
+        for (log, run) in step.runs() {
+            pass.logs.entry(log.id).and_modify(|done: &mut Offset| *done = run.end.max(*done));
+        }
+        for log in &step.finished {
+            pass.logs.remove(log);
+        }
+        Ok(())
+    }
+
+    /// Publishes the slices of a merged object, and returns the logs that now refer to it, in order.
+    fn publish_slices(
+        &mut self,
+        shared: &Shared,
+        planned: &Planned,
+        pieces: Vec<Piece>,
+    ) -> Result<Vec<LogId>, AppendError> {
+        let since_ms = shared.clock.wall_ms();
+        let mut records = Vec::new();
+        for ((log, run), piece) in planned.runs.iter().zip(pieces) {
+            if piece.range.start < run.from {
+                self.erasure.cuts.insert(log.id, (piece.object, run.from));
+            }
+            let generation = generation_after(run.generation, planned.level);
+            records.push((
+                log.id,
+                IndexRecord { generation, since_ms, pieces: vec![Arc::new(piece)] },
+            ));
+            shared.figures.merged_pieces.fetch_add(run.pieces.len() as u64, Ordering::Relaxed);
+        }
+        shared.figures.merges.fetch_add(1, Ordering::Relaxed);
+        self.publish(shared, &records)
+    }
+
+    /// Writes index records, except for fenced and discarded logs. Returns the logs that got theirs.
+    fn publish(
+        &mut self,
+        shared: &Shared,
+        records: &[(LogId, IndexRecord)],
+    ) -> Result<Vec<LogId>, AppendError> {
+        let kept_until = shared.clock.wall_ms().saturating_add(shared.options.sources_kept_ms());
+        let mut published = Vec::new();
+        for records in records.chunks(RECORDS_AT_ONCE) {
+            let _publishing = shared.publishing.lock();
+            let (mut writes, mut filed) = (Vec::new(), Vec::new());
+            for (log, record) in records {
+                let Some(log) = shared.open_log(*log) else { continue };
+                // Loaded now, or it would have the new record twice.
+                log.index(&*shared.meta).map_err(|error| refused(&error))?;
+                let number = shared.entropy.next_u64();
+                let put = Write::put(record::record_key(log.id, number), record.encode());
+                writes.push(shared.with_token(put.only_if(Condition::Absent)));
+                filed.push((log, Arc::new(Filed { number, record: record.clone() })));
+            }
+            let fates = shared.write(writes).ok_or(AppendError::Closed)?;
+            for ((log, filed), fate) in filed.into_iter().zip(fates) {
+                if matches!(fate, ResolvedWrite::Done(_)) {
+                    let index = log.index(&*shared.meta).map_err(|error| refused(&error))?;
+                    log.lock().install(index.filed(filed));
+                    shared.figures.filed.fetch_add(1, Ordering::Relaxed);
+                    self.merged.push((kept_until, log.id));
+                    published.push(log.id);
+                }
+            }
+        }
+        Ok(published)
     }
 }

@@ -59,30 +59,6 @@ impl Shared {
         Some(())
     }
 
-    /// Deletes the heads of discarded logs that have been kept long enough.
-    pub(crate) fn drop_tombstones(&self, collector: &mut Collector) -> Result<(), AppendError> {
-        let now = self.clock.expiry_ms();
-        let busy: BTreeSet<LogId> = set_of(collector.retired.iter().map(|retired| retired.log.id));
-        let is_due = |it: &Tombstone| it.until_ms <= now && !busy.contains(&it.log);
-        let (due, left): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut collector.tombstones).into_iter().partition(is_due);
-        collector.tombstones = left;
-        let noted = match self.note_gone(due.iter().map(|it| it.log)) {
-            Ok(noted) => noted,
-            Err(error) => {
-                collector.tombstones.extend(due);
-                return Err(error);
-            }
-        };
-        let (due, again): (Vec<_>, Vec<_>) =
-            due.into_iter().partition(|it| noted.contains(&it.log));
-        collector.tombstones.extend(again);
-        let delete = |Tombstone { log, version, .. }: &Tombstone| {
-            Write::delete(record::head_key(*log)).only_if(Condition::Version(*version))
-        };
-        self.write(due.iter().map(delete).collect()).ok_or(AppendError::Closed).map(drop)
-    }
-
     /// Sets the bits of `logs`; returns those for which it was done.
     fn note_gone(&self, logs: impl Iterator<Item = LogId>) -> Result<BTreeSet<LogId>, AppendError> {
         let mut parts: BTreeMap<u64, Vec<LogId>> = BTreeMap::new();
@@ -106,5 +82,31 @@ impl Shared {
         let Some(stored) = stored else { return Ok((GoneLogs::default(), None)) };
         let gone = GoneLogs::decode(&stored.value).map_err(|error| refused(&error))?;
         Ok((gone, Some(stored.version)))
+    }
+}
+
+impl Collector {
+    /// Deletes the heads of discarded logs that have been kept long enough.
+    pub(crate) fn drop_tombstones(&mut self, shared: &Shared) -> Result<(), AppendError> {
+        let now = shared.clock.expiry_ms();
+        let busy: BTreeSet<LogId> = set_of(self.retired.iter().map(|retired| retired.log.id));
+        let is_due = |it: &Tombstone| it.until_ms <= now && !busy.contains(&it.log);
+        let (due, left): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.tombstones).into_iter().partition(is_due);
+        self.tombstones = left;
+        let noted = match shared.note_gone(due.iter().map(|it| it.log)) {
+            Ok(noted) => noted,
+            Err(error) => {
+                self.tombstones.extend(due);
+                return Err(error);
+            }
+        };
+        let (due, again): (Vec<_>, Vec<_>) =
+            due.into_iter().partition(|it| noted.contains(&it.log));
+        self.tombstones.extend(again);
+        let delete = |Tombstone { log, version, .. }: &Tombstone| {
+            Write::delete(record::head_key(*log)).only_if(Condition::Version(*version))
+        };
+        shared.write(due.iter().map(delete).collect()).ok_or(AppendError::Closed).map(drop)
     }
 }

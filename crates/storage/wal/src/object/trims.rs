@@ -162,18 +162,6 @@ impl Shared {
         starts.map_or(Ok(()), |starts| self.replace_trims(Of::Streams, &starts, told))
     }
 
-    /// Writes to the bucket which of the discarded logs belong to streams that have no other log.
-    pub(crate) fn tell_deleted(&self, collector: &mut Collector) -> Result<(), AppendError> {
-        if collector.tombstones.is_empty() {
-            return Ok(());
-        }
-        let live: BTreeSet<StreamId> = set_of(self.logs.read().values().map(|log| log.stream));
-        let deleted = collector.tombstones.iter().filter(|it| !live.contains(&it.stream));
-        let row = |stream| Trim { stream, start: Offset(0), head: Head::default() };
-        let deleted = map_of(deleted.map(|it| (it.log, row(it.stream))));
-        self.replace_trims(Of::Deleted, &deleted, &mut collector.told_deleted)
-    }
-
     /// Writes the streams' trim offsets when the engine closes. It deletes no older object, because
     /// that needs metadata, which may have stopped already.
     pub(crate) fn tell_last_starts(&self) {
@@ -230,6 +218,20 @@ impl Shared {
             }
         }
         Ok(())
+    }
+}
+
+impl Collector {
+    /// Writes to the bucket which of the discarded logs belong to streams that have no other log.
+    pub(crate) fn tell_deleted(&mut self, shared: &Shared) -> Result<(), AppendError> {
+        if self.tombstones.is_empty() {
+            return Ok(());
+        }
+        let live: BTreeSet<StreamId> = set_of(shared.logs.read().values().map(|log| log.stream));
+        let deleted = self.tombstones.iter().filter(|it| !live.contains(&it.stream));
+        let row = |stream| Trim { stream, start: Offset(0), head: Head::default() };
+        let deleted = map_of(deleted.map(|it| (it.log, row(it.stream))));
+        shared.replace_trims(Of::Deleted, &deleted, &mut self.told_deleted)
     }
 }
 

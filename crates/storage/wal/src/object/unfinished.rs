@@ -26,44 +26,6 @@ const FAILURES_MAX: usize = 8;
 const DELETIONS_AT_ONCE: usize = 8;
 
 impl Shared {
-    /// Finds the work that earlier runs have left: objects to finish, to merge and to erase, and
-    /// logs that may have pieces to release.
-    pub(crate) fn look_for_unfinished(&self, erasure: &mut Erasure) -> Result<(), AppendError> {
-        let (mut levels, mut last) = (BTreeMap::new(), None);
-        self.scan(record::records(), |(log, _), item| {
-            if last.replace(log) == Some(log) {
-                self.wanted.lock().insert(LogId(log));
-            }
-            // A damaged record is reported when its log is read.
-            if let Ok(record) = IndexRecord::decode(&item.stored.value, LogId(log)) {
-                levels.extend(
-                    record.pieces.iter().map(|it| (it.object, level_of(record.generation))),
-                );
-            }
-            Ok(())
-        })?;
-        let mut sources = BTreeMap::new();
-        self.scan(record::objects(), |(run, sequence), item| {
-            let record =
-                ObjectRecord::decode(&item.stored.value).map_err(|error| refused(&error))?;
-            let object = ObjectId { run, sequence };
-            if record.state != ObjectState::Named {
-                if run == self.run {
-                    return Ok(());
-                }
-                self.unfinished.lock().insert(object, 0);
-            }
-            let (level, source) =
-                (levels.remove(&object).unwrap_or(0), Source::new(object, &record));
-            if source.is_small(level, &self.options) {
-                sources.insert((record.since_ms, object), (level, source));
-            }
-            self.note_released(erasure, object, &record)
-        })?;
-        self.backlog.lock().add_older(sources.into_values());
-        Ok(())
-    }
-
     /// Visits the records under `prefix`, each with the last two numbers of its key.
     fn scan(
         &self,
@@ -80,41 +42,6 @@ impl Shared {
             range = page.next;
         }
         Ok(())
-    }
-
-    /// Performs the next step for each object that is due. A failure to delete one object does not
-    /// stop the others.
-    pub(crate) fn finish_due(
-        &self,
-        now: i64,
-        collector: &mut Collector,
-        reclaimed: &mut Reclaimed,
-    ) -> Result<(), AppendError> {
-        let mut due: Vec<ObjectId> = Vec::new();
-        due.extend(self.unfinished.lock().iter().filter(|(_, at)| **at <= now).map(|(id, _)| *id));
-        let mut failures = Vec::new();
-        for objects in due.chunks(DELETIONS_AT_ONCE).take_while(|_| jobs::advance()) {
-            let steps = each(objects, DELETIONS_AT_ONCE, |object| {
-                let (act, mut freed) =
-                    (self.metered.for_act(Purpose::Collect), Reclaimed::default());
-                (self.finish(*object, now, &*act.store, &mut freed), act.asked(), freed)
-            });
-            for (object, (step, asked, freed)) in objects.iter().zip(steps) {
-                let last = collector.last.remove(object).unwrap_or_default();
-                self.ledger.share(Purpose::Collect, &asked, &last);
-                reclaimed.files += freed.files;
-                reclaimed.bytes += freed.bytes;
-                match step {
-                    Ok(Some(later)) => drop(self.unfinished.lock().insert(*object, later)),
-                    Ok(None) => drop(self.unfinished.lock().remove(object)),
-                    Err(error) => failures.push(error),
-                }
-            }
-            if failures.len() >= FAILURES_MAX {
-                break;
-            }
-        }
-        failures.into_iter().next().map_or(Ok(()), Err)
     }
 
     /// Performs the next step for an object that is not known to be in use and is not deleted yet.
@@ -227,5 +154,84 @@ impl Shared {
             Some(ResolvedWrite::Done(version)) => Ok(Some(version)),
             Some(ResolvedWrite::Lost { .. }) => Ok(None),
         }
+    }
+}
+
+impl Erasure {
+    /// Finds the work that earlier runs have left: objects to finish, to merge and to erase, and
+    /// logs that may have pieces to release.
+    pub(crate) fn look_for_unfinished(&mut self, shared: &Shared) -> Result<(), AppendError> {
+        let (mut levels, mut last) = (BTreeMap::new(), None);
+        shared.scan(record::records(), |(log, _), item| {
+            if last.replace(log) == Some(log) {
+                shared.wanted.lock().insert(LogId(log));
+            }
+            // A damaged record is reported when its log is read.
+            if let Ok(record) = IndexRecord::decode(&item.stored.value, LogId(log)) {
+                levels.extend(
+                    record.pieces.iter().map(|it| (it.object, level_of(record.generation))),
+                );
+            }
+            Ok(())
+        })?;
+        let mut sources = BTreeMap::new();
+        shared.scan(record::objects(), |(run, sequence), item| {
+            let record =
+                ObjectRecord::decode(&item.stored.value).map_err(|error| refused(&error))?;
+            let object = ObjectId { run, sequence };
+            if record.state != ObjectState::Named {
+                if run == shared.run {
+                    return Ok(());
+                }
+                shared.unfinished.lock().insert(object, 0);
+            }
+            let (level, source) =
+                (levels.remove(&object).unwrap_or(0), Source::new(object, &record));
+            if source.is_small(level, &shared.options) {
+                sources.insert((record.since_ms, object), (level, source));
+            }
+            self.note_released(shared, object, &record)
+        })?;
+        shared.backlog.lock().add_older(sources.into_values());
+        Ok(())
+    }
+}
+
+impl Collector {
+    /// Performs the next step for each object that is due. A failure to delete one object does not
+    /// stop the others.
+    pub(crate) fn finish_due(
+        &mut self,
+        shared: &Shared,
+        now: i64,
+        reclaimed: &mut Reclaimed,
+    ) -> Result<(), AppendError> {
+        let mut due: Vec<ObjectId> = Vec::new();
+        due.extend(
+            shared.unfinished.lock().iter().filter(|(_, at)| **at <= now).map(|(id, _)| *id),
+        );
+        let mut failures = Vec::new();
+        for objects in due.chunks(DELETIONS_AT_ONCE).take_while(|_| jobs::advance()) {
+            let steps = each(objects, DELETIONS_AT_ONCE, |object| {
+                let (act, mut freed) =
+                    (shared.metered.for_act(Purpose::Collect), Reclaimed::default());
+                (shared.finish(*object, now, &*act.store, &mut freed), act.asked(), freed)
+            });
+            for (object, (step, asked, freed)) in objects.iter().zip(steps) {
+                let last = self.last.remove(object).unwrap_or_default();
+                shared.ledger.share(Purpose::Collect, &asked, &last);
+                reclaimed.files += freed.files;
+                reclaimed.bytes += freed.bytes;
+                match step {
+                    Ok(Some(later)) => drop(shared.unfinished.lock().insert(*object, later)),
+                    Ok(None) => drop(shared.unfinished.lock().remove(object)),
+                    Err(error) => failures.push(error),
+                }
+            }
+            if failures.len() >= FAILURES_MAX {
+                break;
+            }
+        }
+        failures.into_iter().next().map_or(Ok(()), Err)
     }
 }
