@@ -50,6 +50,7 @@ pub mod record;
 mod replay;
 mod report;
 mod restarts;
+mod roster;
 pub mod settings;
 mod settle;
 mod share_groups;
@@ -389,7 +390,8 @@ impl Coordinator {
         let counted_bytes = group.counted_bytes;
         act(group, &mut turn);
         self.by_topic.follow(group_id, &mut group.offsets);
-        let members = group.present_consumers().map_or(group.members.len(), |it| it.members.len());
+        let members =
+            group.present_consumers().map_or(group.roster.members.len(), |it| it.members.len());
         group.restarts.follow(members, now.wall_ms);
         let vacant = group.is_vacant();
         group.counted_bytes = if vacant { 0 } else { group.bytes() };

@@ -28,8 +28,8 @@ impl Group {
             turn.outbox.reply(to, Response::Commit(refuse_commit(commit, code)));
             return;
         }
-        if self.members.contains_key(&commit.member_id) {
-            self.touch(turn, &commit.member_id);
+        if self.roster.members.contains_key(&commit.member_id) {
+            self.roster.touch(turn, &commit.member_id);
         }
         let (mut records, mut offsets, mut codes) = (Vec::new(), Vec::new(), Vec::new());
         for (topic, partitions) in &commit.topics {
@@ -102,7 +102,7 @@ impl Group {
         if let Some(consumers) = self.present_consumers() {
             return consumers.check_commit(commit, topics);
         }
-        self.check_member(&commit.member_id, commit.group_instance_id.as_deref())?;
+        self.roster.check_member(&commit.member_id, commit.group_instance_id.as_deref())?;
         if commit.generation != self.generation {
             return Err(Code::IllegalGeneration);
         }

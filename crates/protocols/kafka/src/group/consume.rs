@@ -148,8 +148,8 @@ impl Group {
     ) {
         let now = turn.now.monotonic;
         if let Some(next) = next {
-            for id in self.members.keys().cloned().collect::<Vec<_>>() {
-                self.answer_waiting(turn, &id, Code::RebalanceInProgress);
+            for id in self.roster.members.keys().cloned().collect::<Vec<_>>() {
+                self.roster.answer_waiting(turn, &id, Code::RebalanceInProgress);
             }
             self.forget_classic();
             self.presences.retain(|id, _| next.members.contains_key(id));
@@ -245,7 +245,9 @@ impl Group {
 
     /// Whether it has members of the classic protocol, or is about to.
     fn has_classic_members(&self) -> bool {
-        self.state != State::Empty || !self.pending_members.is_empty() || self.record_due.is_some()
+        self.state != State::Empty
+            || !self.roster.pending_members.is_empty()
+            || self.record_due.is_some()
     }
 
     pub(super) fn consumers_description(&self) -> Option<ConsumersDescription> {

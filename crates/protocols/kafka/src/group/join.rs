@@ -7,16 +7,16 @@ use bytes::Bytes;
 use thetis_types::clock::Entropy;
 use thetis_types::set_of;
 
-use super::Code;
 use super::member::{Member, clipped, timeout};
-use super::message::{Join, Joined, Protocol, Record, ReplyTo, Response, State, Synced};
+use super::message::{Join, Joined, Record, ReplyTo, Response, State};
 use super::outbox::{Pending, StaticRejoin};
-use super::record;
+use super::roster::{detached, rebalance_timeout};
 use super::settings::{
     GROUP_ID_BYTES_MAX, GROUP_RECORD_BYTES_MAX, INSTANCE_ID_BYTES_MAX, NEW_MEMBER_JOIN_TIMEOUT,
     PROTOCOLS_PER_MEMBER_MAX, Settings,
 };
 use super::state::{Group, Rebalance, Turn};
+use super::{Code, record};
 
 /// Checks what can be said of a join without its group.
 pub(super) fn check(join: &Join, settings: &Settings) -> Result<(), Code> {
@@ -57,7 +57,7 @@ impl Group {
             return self.join_consumers(turn, to, join);
         }
         let refused = if !self.has_room_for(&join.member_id, turn.settings) {
-            let held = self.members.contains_key(&join.member_id);
+            let held = self.roster.members.contains_key(&join.member_id);
             if held {
                 self.expel(turn, &join.member_id, Code::GroupMaxSizeReached);
             }
@@ -80,15 +80,15 @@ impl Group {
     /// Whether the size limit admits this join. While members rejoin, those who wait count, so
     /// that a limit that was lowered throws out those who come last.
     fn has_room_for(&self, member_id: &str, settings: &Settings) -> bool {
-        let member = self.members.get(member_id);
+        let member = self.roster.members.get(member_id);
         match self.state {
             State::Empty | State::Dead => true,
             State::PreparingRebalance => {
                 member.is_some_and(|m| m.awaiting_join.is_some())
-                    || self.awaiting_join_count() < settings.group_size_max
+                    || self.roster.awaiting_join_count() < settings.group_size_max
             }
             State::CompletingRebalance | State::Stable => {
-                member.is_some() || self.members.len() < settings.group_size_max
+                member.is_some() || self.roster.members.len() < settings.group_size_max
             }
         }
     }
@@ -96,13 +96,14 @@ impl Group {
     fn join_unknown(&mut self, turn: &mut Turn<'_>, to: ReplyTo, join: Join) {
         let named = join.group_instance_id.as_deref().unwrap_or(&join.client_id);
         let member_id = new_member_id(named, turn.entropy);
-        let holder = join.group_instance_id.as_ref().and_then(|i| self.static_members.get(i));
+        let holder =
+            join.group_instance_id.as_ref().and_then(|i| self.roster.static_members.get(i));
         if let Some(holder) = holder.cloned() {
             self.replace_static_member(turn, to, join, holder, member_id);
         } else if join.requires_known_member_id && join.group_instance_id.is_none() {
-            let refused = if self.pending_members.len() < turn.settings.group_size_max {
+            let refused = if self.roster.pending_members.len() < turn.settings.group_size_max {
                 let lapses = turn.now.monotonic + timeout(join.session_timeout_ms);
-                self.pending_members.insert(member_id.clone(), lapses);
+                self.roster.pending_members.insert(member_id.clone(), lapses);
                 Joined::refused(Code::MemberIdRequired, &member_id)
             } else {
                 Joined::refused(Code::CoordinatorLoadInProgress, "")
@@ -115,26 +116,28 @@ impl Group {
 
     fn join_known(&mut self, turn: &mut Turn<'_>, to: ReplyTo, join: Join) {
         let member_id = join.member_id.clone();
-        if self.pending_members.contains_key(&member_id) && join.group_instance_id.is_none() {
+        if self.roster.pending_members.contains_key(&member_id) && join.group_instance_id.is_none()
+        {
             self.add_and_rebalance(turn, to, join, member_id);
             return;
         }
-        if let Err(code) = self.check_member(&member_id, join.group_instance_id.as_deref()) {
+        if let Err(code) = self.roster.check_member(&member_id, join.group_instance_id.as_deref()) {
             turn.outbox.reply(to, Response::Join(Joined::refused(code, &member_id)));
             return;
         }
-        let unchanged = self.members.get(&member_id).is_some_and(|m| m.protocols == join.protocols);
+        let unchanged =
+            self.roster.members.get(&member_id).is_some_and(|m| m.protocols == join.protocols);
         let answered_from_present = match self.state {
             State::CompletingRebalance => unchanged,
             // The leader joins anew to have partitions assigned again, for a reason of its own.
-            State::Stable => unchanged && !self.is_leader(&member_id),
+            State::Stable => unchanged && !self.roster.is_leader(&member_id),
             State::PreparingRebalance | State::Empty | State::Dead => false,
         };
         if answered_from_present {
             let response = Response::Join(self.joined(&member_id));
             turn.outbox.reply(to, response);
         } else {
-            self.update_member(turn, &member_id, &join, Some(to));
+            self.roster.update_member(turn, &member_id, &join, Some(to));
             self.prepare_rebalance(turn);
         }
     }
@@ -146,10 +149,14 @@ impl Group {
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),
             protocol: self.protocol.clone(),
-            leader: self.leader.clone().unwrap_or_default(),
+            leader: self.roster.leader.clone().unwrap_or_default(),
             skip_assignment: false,
             member_id: member_id.to_owned(),
-            members: if self.is_leader(member_id) { self.joined_members() } else { Vec::new() },
+            members: if self.roster.is_leader(member_id) {
+                self.joined_members()
+            } else {
+                Vec::new()
+            },
         }
     }
 
@@ -188,25 +195,6 @@ impl Group {
         }
     }
 
-    /// Takes over what a member says of itself in a join, and whom to answer. An earlier join of
-    /// the same member that still waits is answered: its sender has given it up.
-    fn update_member(
-        &mut self,
-        turn: &mut Turn<'_>,
-        member_id: &str,
-        join: &Join,
-        awaiting_join: Option<ReplyTo>,
-    ) {
-        let Some(member) = self.members.get_mut(member_id) else { return };
-        member.protocols = detached(&join.protocols);
-        member.session_timeout = timeout(join.session_timeout_ms);
-        member.rebalance_timeout = rebalance_timeout(join);
-        if let Some(superseded) = std::mem::replace(&mut member.awaiting_join, awaiting_join) {
-            let response = Joined::refused(Code::RebalanceInProgress, member_id);
-            turn.outbox.reply(superseded, Response::Join(response));
-        }
-    }
-
     /// A static member without id comes back: it takes the place of the one that holds its
     /// instance id, which is fenced.
     fn replace_static_member(
@@ -217,21 +205,21 @@ impl Group {
         holder: String,
         member_id: String,
     ) {
-        let leader_before = self.leader.clone();
-        self.answer_waiting(turn, &holder, Code::FencedInstanceId);
-        let Some(before) = self.members.get(&holder).cloned() else { return };
-        self.rename_member(&holder, &member_id);
+        let leader_before = self.roster.leader.clone();
+        self.roster.answer_waiting(turn, &holder, Code::FencedInstanceId);
+        let Some(before) = self.roster.members.get(&holder).cloned() else { return };
+        self.roster.rename_member(&holder, &member_id);
         // In a stable group the response goes out when the new id is durable, not by a rebalance.
-        self.update_member(turn, &member_id, &join, None);
-        if let Some(member) = self.members.get_mut(&member_id) {
+        self.roster.update_member(turn, &member_id, &join, None);
+        if let Some(member) = self.roster.members.get_mut(&member_id) {
             member.client_id = clipped(&join.client_id);
             member.client_host = clipped(&join.client_host);
             member.touch(turn.now.monotonic);
         }
-        if self.state == State::Stable && self.select_protocol() == self.protocol {
+        if self.state == State::Stable && self.roster.select_protocol() == self.protocol {
             let value = self.to_record(|m| m.assignment.clone());
             if value.len() > GROUP_RECORD_BYTES_MAX {
-                self.undo_static_rejoin(&member_id, before, leader_before);
+                self.roster.undo_static_rejoin(&member_id, before, leader_before);
                 let response = Joined::refused(Code::UnknownServerError, "");
                 turn.outbox.reply(to, Response::Join(response));
                 return;
@@ -248,7 +236,7 @@ impl Group {
             self.persist_group(turn, value, Pending::StaticRejoin(Box::new(rejoin)));
             return;
         }
-        if let Some(member) = self.members.get_mut(&member_id) {
+        if let Some(member) = self.roster.members.get_mut(&member_id) {
             member.awaiting_join = Some(to);
         }
         self.prepare_rebalance(turn);
@@ -258,7 +246,7 @@ impl Group {
     pub(super) fn static_rejoined(&mut self, turn: &mut Turn<'_>, rejoin: StaticRejoin) {
         let mut response = self.joined(&rejoin.member_id);
         if rejoin.can_skip_assignment {
-            response.skip_assignment = self.is_leader(&rejoin.member_id);
+            response.skip_assignment = self.roster.is_leader(&rejoin.member_id);
         } else {
             // A client that does not know the field must not take itself for the leader: it would
             // assign, and a stable group would not hand that on. The old id is nobody's any more.
@@ -266,19 +254,6 @@ impl Group {
             response.members = Vec::new();
         }
         turn.outbox.reply(rejoin.reply_to, Response::Join(response));
-    }
-
-    /// Puts a static member back as it was before its return, which the log did not take.
-    pub(super) fn undo_static_rejoin(
-        &mut self,
-        member_id: &str,
-        before: Member,
-        leader_before: Option<String>,
-    ) {
-        let holder = before.id.clone();
-        self.rename_member(member_id, &holder);
-        self.members.insert(holder, before);
-        self.leader = leader_before;
     }
 
     /// Hands a value of the group to the log; until it settles the group stands still.
@@ -291,21 +266,10 @@ impl Group {
         turn.outbox.persist(records, pending);
     }
 
-    /// Answers whatever a member waits for with an error.
-    pub(super) fn answer_waiting(&mut self, turn: &mut Turn<'_>, member_id: &str, code: Code) {
-        let Some(member) = self.members.get_mut(member_id) else { return };
-        if let Some(to) = member.awaiting_join.take() {
-            turn.outbox.reply(to, Response::Join(Joined::refused(code, member_id)));
-        }
-        if let Some(to) = member.awaiting_sync.take() {
-            turn.outbox.reply(to, Response::Sync(Synced::refused(code)));
-        }
-    }
-
     /// Removes a member, and draws the consequence: a rebalance, or the end of one.
     pub(super) fn expel(&mut self, turn: &mut Turn<'_>, member_id: &str, code: Code) {
-        self.answer_waiting(turn, member_id, code);
-        if self.take_member(member_id).is_none() {
+        self.roster.answer_waiting(turn, member_id, code);
+        if self.roster.take_member(member_id).is_none() {
             return;
         }
         match self.state {
@@ -323,7 +287,7 @@ impl Group {
         self.rebalance = Some(Rebalance {
             since: turn.now.monotonic,
             deadline: turn.now.monotonic + delay,
-            extendable_by: Some(self.rebalance_timeout().saturating_sub(delay)),
+            extendable_by: Some(self.roster.rebalance_timeout().saturating_sub(delay)),
         });
         self.state = State::PreparingRebalance;
     }
@@ -333,29 +297,20 @@ impl Group {
         if self.state == State::PreparingRebalance {
             return;
         }
-        self.fail_waiting_syncs(turn, Code::RebalanceInProgress);
-        self.pending_sync.clear();
+        self.roster.fail_waiting_syncs(turn, Code::RebalanceInProgress);
+        self.roster.pending_sync.clear();
         self.sync_deadline = None;
-        let deadline = turn.now.monotonic + self.rebalance_timeout();
+        let deadline = turn.now.monotonic + self.roster.rebalance_timeout();
         self.rebalance =
             Some(Rebalance { since: turn.now.monotonic, deadline, extendable_by: None });
         self.state = State::PreparingRebalance;
     }
 
-    pub(super) fn fail_waiting_syncs(&mut self, turn: &mut Turn<'_>, code: Code) {
-        for member in self.members.values_mut() {
-            if let Some(to) = member.awaiting_sync.take() {
-                turn.outbox.reply(to, Response::Sync(Synced::refused(code)));
-                member.touch(turn.now.monotonic);
-            }
-        }
-    }
-
     /// Ends the rebalance when there is nobody left to wait for.
     pub(super) fn complete_join_if_all_joined(&mut self, turn: &mut Turn<'_>) {
         let waits_for_members = self.rebalance.is_some_and(|r| r.extendable_by.is_none());
-        let all_joined = self.awaiting_join_count() == self.members.len();
-        if waits_for_members && all_joined && self.pending_members.is_empty() {
+        let all_joined = self.roster.awaiting_join_count() == self.roster.members.len();
+        if waits_for_members && all_joined && self.roster.pending_members.is_empty() {
             self.complete_join(turn);
         }
     }
@@ -382,42 +337,45 @@ impl Group {
     /// Leaves behind the dynamic members that have not joined, and begins the next generation.
     fn complete_join(&mut self, turn: &mut Turn<'_>) {
         let absent: Vec<String> = self
+            .roster
             .members
             .values()
             .filter(|m| m.awaiting_join.is_none() && m.group_instance_id.is_none())
             .map(|m| m.id.clone())
             .collect();
         for member_id in absent {
-            self.take_member(&member_id);
+            self.roster.take_member(&member_id);
         }
-        if !self.members.is_empty() && !self.elect_joined_leader() {
+        if !self.roster.members.is_empty() && !self.roster.elect_joined_leader() {
             // Only static members, none of them back: wait on, until they come or their sessions end.
-            let deadline = turn.now.monotonic + self.rebalance_timeout().max(MIN_REBALANCE_WAIT);
+            let deadline =
+                turn.now.monotonic + self.roster.rebalance_timeout().max(MIN_REBALANCE_WAIT);
             self.rebalance =
                 Some(Rebalance { since: turn.now.monotonic, deadline, extendable_by: None });
             return;
         }
         self.rebalance = None;
         self.member_added = false;
-        self.pending_sync.clear();
+        self.roster.pending_sync.clear();
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         self.state_since_ms = Some(turn.now.wall_ms);
-        self.protocol = self.select_protocol();
-        if self.members.is_empty() {
+        self.protocol = self.roster.select_protocol();
+        if self.roster.members.is_empty() {
             self.state = State::Empty;
             self.record_emptied(turn);
             return;
         }
         self.state = State::CompletingRebalance;
-        let wait = self.rebalance_timeout().max(MIN_REBALANCE_WAIT);
+        let wait = self.roster.rebalance_timeout().max(MIN_REBALANCE_WAIT);
         self.sync_deadline = Some(turn.now.monotonic + wait);
-        self.pending_sync = set_of(self.members.keys().cloned());
+        self.roster.pending_sync = set_of(self.roster.members.keys().cloned());
         let responses: Vec<(ReplyTo, Joined)> = self
+            .roster
             .members
             .values()
             .filter_map(|m| Some((m.awaiting_join?, self.joined(&m.id))))
             .collect();
-        for member in self.members.values_mut() {
+        for member in self.roster.members.values_mut() {
             member.awaiting_join = None;
             member.is_new = false;
             member.touch(turn.now.monotonic);
@@ -434,38 +392,11 @@ impl Group {
         let pending = Pending::Emptied { group_id: self.id.clone(), value: value.clone() };
         self.persist_group(turn, value, pending);
     }
-
-    /// Makes sure that the leader is one of those who have joined; false when nobody has.
-    fn elect_joined_leader(&mut self) -> bool {
-        let joined = |m: &&Member| m.awaiting_join.is_some();
-        let leader = self.leader.as_ref().and_then(|id| self.members.get(id)).filter(joined);
-        let leader = leader.or_else(|| self.members.values().find(joined)).map(|m| m.id.clone());
-        let elected = leader.is_some();
-        if elected {
-            self.leader = leader;
-        }
-        elected
-    }
 }
 
 /// Shortest wait for static members that are all away, and for members that are to sync, which some clients give no time
 /// at all. A timer would always be due.
 pub(super) const MIN_REBALANCE_WAIT: Duration = Duration::from_secs(1);
-
-pub(super) fn rebalance_timeout(join: &Join) -> Duration {
-    let given = join.rebalance_timeout_ms;
-    timeout(if given < 0 { join.session_timeout_ms } else { given })
-}
-
-/// SUBTLE: the bytes of a request are slices of its frame; kept as they are, a member would hold
-/// the whole frame in memory.
-pub(super) fn detached(protocols: &[Protocol]) -> Vec<Protocol> {
-    let detach = |p: &Protocol| Protocol {
-        name: p.name.clone(),
-        metadata: Bytes::copy_from_slice(&p.metadata),
-    };
-    protocols.iter().map(detach).collect()
-}
 
 /// The client's or the instance's name, for people, and 122 random bits in the shape of a UUID.
 pub(super) fn new_member_id(named: &str, entropy: &dyn Entropy) -> String {

@@ -18,12 +18,13 @@ use thetis_types::set_of;
 use super::Code;
 use super::consumers::{Classic, Consumer, Consumers, Share, Topics};
 use super::embedded::{Assignment, Named, Subscription};
-use super::join::{detached, new_member_id, rebalance_timeout};
+use super::join::new_member_id;
 use super::member::{Member, milliseconds, timeout};
 use super::message::{
     ConsumerHeartbeat, Heartbeat, Join, Joined, Leave, Left, ReplyTo, Response, State, Sync, Synced,
 };
 use super::presence::{Heard, Rebalancing, Seen};
+use super::roster::{detached, rebalance_timeout};
 use super::state::{CONSUMER_PROTOCOL_TYPE, Group, Turn};
 
 /// Assignors whose members can do without the user data of an assignment, which the server does not make.
@@ -38,7 +39,8 @@ impl Group {
     /// The classic members with their partitions, as a group of the consumer protocol; `None` if the server cannot assign for
     /// them.
     pub(super) fn upgraded(&self, topics: &dyn Topics) -> Option<Consumers> {
-        if !self.members.is_empty() && self.protocol_type.as_deref() != Some(CONSUMER_PROTOCOL_TYPE)
+        if !self.roster.members.is_empty()
+            && self.protocol_type.as_deref() != Some(CONSUMER_PROTOCOL_TYPE)
         {
             return None;
         }
@@ -46,7 +48,7 @@ impl Group {
             self.protocol.as_deref().is_some_and(|it| STANDARD_ASSIGNORS.contains(&it));
         let mut members = Vec::new();
         // A new member has no partitions and may not know its id. It joins again.
-        for member in self.members.values().filter(|member| !member.is_new) {
+        for member in self.roster.members.values().filter(|member| !member.is_new) {
             let subscription = Subscription::read(&member.protocols.first()?.metadata)?;
             let assignment = Assignment::read(&member.assignment)
                 .filter(|it| is_standard || !it.has_user_data)?;
@@ -104,7 +106,7 @@ impl Group {
         }
         self.presences.clear();
         self.generation = generation;
-        self.protocol = self.select_protocol();
+        self.protocol = self.roster.select_protocol();
         self.state = State::Stable;
         self.prepare_rebalance(turn);
     }

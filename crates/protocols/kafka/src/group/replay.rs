@@ -110,11 +110,11 @@ impl Loading {
         let group_ids: Vec<String> = coordinator.groups.keys().cloned().collect();
         for group_id in group_ids {
             coordinator.with_group(now, &group_id, |group, turn| {
-                for member in group.members.values_mut() {
+                for member in group.roster.members.values_mut() {
                     member.touch(now.monotonic);
                 }
                 group.await_consumers(now.monotonic, &timeout_of);
-                if group.members.len() > turn.settings.group_size_max {
+                if group.roster.members.len() > turn.settings.group_size_max {
                     group.prepare_rebalance(turn);
                 }
             });

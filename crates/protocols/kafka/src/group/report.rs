@@ -106,15 +106,16 @@ impl Reporter<'_> {
         let now = self.catalog.environment().clock.monotonic();
         let reads_topics = group.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE);
         let generation_ms = self.ms_since(group.state_since_ms.unwrap_or(0));
-        let members = group.members.values().map(|it| {
+        let members = group.roster.members.values().map(|it| {
             let assignment = reads_topics.then(|| Assignment::read(&it.assignment));
             let assigned = assignment.flatten().unwrap_or_default().partitions;
             let awaited = match group.rebalance {
                 Some(rebalance) => {
                     it.awaiting_join.is_none().then(|| now.saturating_sub(rebalance.since))
                 }
-                None => (group.state == State::CompletingRebalance && group.is_leader(&it.id))
-                    .then(|| Duration::from_millis(generation_ms)),
+                None => (group.state == State::CompletingRebalance
+                    && group.roster.is_leader(&it.id))
+                .then(|| Duration::from_millis(generation_ms)),
             };
             let member = ReaderMember {
                 instance: it.group_instance_id.clone(),

@@ -153,8 +153,12 @@ impl Coordinator {
                 group.static_rejoined(turn, rejoin);
             } else {
                 let holder = rejoin.before.id.clone();
-                group.undo_static_rejoin(&rejoin.member_id, rejoin.before, rejoin.leader_before);
-                group.touch(turn, &holder);
+                group.roster.undo_static_rejoin(
+                    &rejoin.member_id,
+                    rejoin.before,
+                    rejoin.leader_before,
+                );
+                group.roster.touch(turn, &holder);
                 let response = Joined::refused(Code::CoordinatorNotAvailable, "");
                 turn.outbox.reply(rejoin.reply_to, Response::Join(response));
             }
@@ -243,7 +247,7 @@ impl Coordinator {
                 && !group.is_settling
                 && group.offsets.is_empty()
                 && group.in_transactions.is_empty()
-                && group.pending_members.is_empty();
+                && group.roster.pending_members.is_empty();
             if unused {
                 group.delete(turn, None);
             }

@@ -15,7 +15,7 @@ const ID_COPIES: usize = 3;
 
 impl Group {
     pub(super) fn bytes(&self) -> usize {
-        let members: usize = self.members.values().map(Member::bytes).sum();
+        let members: usize = self.roster.members.values().map(Member::bytes).sum();
         let consumers = self.consumers.as_ref().map_or(0, |it| {
             let members =
                 it.members.iter().map(|(id, member)| ID_COPIES * id.len() + member.bytes());
@@ -26,7 +26,7 @@ impl Group {
             + ID_COPIES * names
             + members
             + consumers
-            + MEMBER_BYTES * self.pending_members.len()
+            + MEMBER_BYTES * self.roster.pending_members.len()
             + self.durable.as_ref().map_or(0, |value| value.len())
             + self.offsets.bytes(&self.id)
             + self.pending_bytes
@@ -61,7 +61,7 @@ impl Coordinator {
         let consumer = |id: &str| group?.consumers.as_ref()?.members.get(id).map(|it| &**it);
         let (growth, bytes) = match request {
             Request::Join(join) => {
-                let member = group.and_then(|it| it.members.get(&join.member_id));
+                let member = group.and_then(|it| it.roster.members.get(&join.member_id));
                 let before = member.map(|it| MEMBER_BYTES + bytes_of(&it.protocols));
                 let before = before.or_else(|| consumer(&join.member_id).map(Consumer::bytes));
                 let after = MEMBER_BYTES + bytes_of(&join.protocols);
@@ -69,7 +69,8 @@ impl Coordinator {
             }
             Request::Sync(sync) if !sync.assignments.is_empty() => {
                 let Some(group) = group else { return true };
-                let before: usize = group.members.values().map(|it| it.assignment.len()).sum();
+                let before: usize =
+                    group.roster.members.values().map(|it| it.assignment.len()).sum();
                 let after: usize = sync.assignments.iter().map(|(_, it)| it.len()).sum();
                 (Growth::Existing, after.saturating_sub(before))
             }

@@ -19,6 +19,7 @@ use super::offsets::{OffsetTable, PendingOffsets};
 use super::outbox::Outbox;
 use super::presence::Presence;
 use super::record::{self, GroupValue};
+use super::roster::Roster;
 use super::settings::Settings;
 
 /// Type of the protocols of ordinary consumers; the only one whose metadata is understood here.
@@ -65,21 +66,14 @@ pub(super) struct Group {
     pub(super) generation: i32,
     pub(super) protocol_type: Option<String>,
     pub(super) protocol: Option<String>,
-    pub(super) leader: Option<String>,
     /// Start of the present generation, by the wall clock; as recorded.
     pub(super) state_since_ms: Option<i64>,
-    pub(super) members: BTreeMap<String, Member>,
-    /// Instance id to member id; exactly the members that have one.
-    pub(super) static_members: BTreeMap<String, String>,
-    /// Ids given out but not yet joined with, and when they lapse.
-    pub(super) pending_members: BTreeMap<String, Duration>,
+    pub(super) roster: Roster,
     /// Present exactly in `PreparingRebalance`.
     pub(super) rebalance: Option<Rebalance>,
     /// A member came since the initial delay was last put off.
     pub(super) member_added: bool,
-    /// Members that have joined the generation but not yet synced.
-    pub(super) pending_sync: BTreeSet<String>,
-    /// When those are thrown out.
+    /// When the members that have not synced are thrown out.
     pub(super) sync_deadline: Option<Duration>,
     /// The members of a group of the consumer protocol. While the classic protocol takes over, they are only what the log
     /// says; its first record ends this.
@@ -117,14 +111,10 @@ impl Group {
             generation: 0,
             protocol_type: None,
             protocol: None,
-            leader: None,
             state_since_ms: None,
-            members: BTreeMap::new(),
-            static_members: BTreeMap::new(),
-            pending_members: BTreeMap::new(),
+            roster: Roster::default(),
             rebalance: None,
             member_added: false,
-            pending_sync: BTreeSet::new(),
             sync_deadline: None,
             consumers: None,
             presences: BTreeMap::new(),
@@ -150,21 +140,22 @@ impl Group {
         self.protocol_type = (!value.protocol_type.is_empty()).then_some(value.protocol_type);
         self.protocol = value.protocol;
         self.state_since_ms = value.state_since_ms;
-        self.members = map_of(
+        self.roster.members = map_of(
             value
                 .members
                 .into_iter()
                 .map(|m| (m.member_id.clone(), Member::from_record(m, &protocol))),
         );
-        self.static_members = map_of(
-            self.members
+        self.roster.static_members = map_of(
+            self.roster
+                .members
                 .values()
                 .filter_map(|m| Some((m.group_instance_id.clone()?, m.id.clone()))),
         );
-        self.leader = value
+        self.roster.leader = value
             .leader
-            .filter(|id| self.members.contains_key(id))
-            .or_else(|| self.members.keys().next().cloned());
+            .filter(|id| self.roster.members.contains_key(id))
+            .or_else(|| self.roster.members.keys().next().cloned());
         // In the present version, whatever version was read.
         self.durable = Some(self.to_record(|m| m.assignment.clone()));
     }
@@ -190,11 +181,11 @@ impl Group {
     /// The group goes on with the consumer protocol.
     pub(super) fn forget_classic(&mut self) {
         self.state = State::Empty;
-        self.members.clear();
-        self.static_members.clear();
-        self.pending_members.clear();
-        self.pending_sync.clear();
-        self.leader = None;
+        self.roster.members.clear();
+        self.roster.static_members.clear();
+        self.roster.pending_members.clear();
+        self.roster.pending_sync.clear();
+        self.roster.leader = None;
         self.rebalance = None;
         self.member_added = false;
         self.sync_deadline = None;
@@ -226,8 +217,8 @@ impl Group {
     /// Nothing of it is in the log, on its way there, or in use.
     pub(super) fn is_vacant(&self) -> bool {
         self.state == State::Empty
-            && self.members.is_empty()
-            && self.pending_members.is_empty()
+            && self.roster.members.is_empty()
+            && self.roster.pending_members.is_empty()
             && self.offsets.is_empty()
             && self.in_transactions.is_empty()
             && self.durable.is_none()
@@ -237,111 +228,31 @@ impl Group {
             && self.deferred.is_empty()
     }
 
-    pub(super) fn is_leader(&self, member_id: &str) -> bool {
-        self.leader.as_deref() == Some(member_id)
-    }
-
-    /// Whether `member_id` is a member and, if it names an instance, the one that holds it.
-    pub(super) fn check_member(
-        &self,
-        member_id: &str,
-        group_instance_id: Option<&str>,
-    ) -> Result<(), Code> {
-        if let Some(instance) = group_instance_id {
-            match self.static_members.get(instance) {
-                None => return Err(Code::UnknownMemberId),
-                Some(holder) if holder != member_id => return Err(Code::FencedInstanceId),
-                Some(_) => {}
-            }
-        }
-        if self.members.contains_key(member_id) { Ok(()) } else { Err(Code::UnknownMemberId) }
-    }
-
-    pub(super) fn awaiting_join_count(&self) -> usize {
-        self.members.values().filter(|m| m.awaiting_join.is_some()).count()
-    }
-
-    /// Longest rebalance timeout of its members.
-    pub(super) fn rebalance_timeout(&self) -> Duration {
-        self.members.values().map(|m| m.rebalance_timeout).max().unwrap_or_default()
-    }
-
     /// Whether a member that offers `protocols` could take part.
     pub(super) fn admits(&self, protocol_type: &str, protocols: &[Protocol]) -> bool {
-        if self.members.is_empty() {
+        if self.roster.members.is_empty() {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
         self.protocol_type.as_deref() == Some(protocol_type)
-            && protocols.iter().any(|p| self.members.values().all(|m| m.supports(&p.name)))
-    }
-
-    /// The protocol with the most votes among those all members support; of equals, the one the
-    /// leader wants most. `None` without members.
-    pub(super) fn select_protocol(&self) -> Option<String> {
-        let leader = self.members.get(self.leader.as_deref()?)?;
-        let candidates: BTreeSet<&str> = set_of(
-            leader
-                .protocols
-                .iter()
-                .map(|p| p.name.as_str())
-                .filter(|name| self.members.values().all(|m| m.supports(name))),
-        );
-        let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
-        for vote in self.members.values().filter_map(|m| m.vote(&candidates)) {
-            *votes.entry(vote).or_default() += 1;
-        }
-        let most = votes.values().max()?;
-        let wanted = leader.protocols.iter().find(|p| votes.get(p.name.as_str()) == Some(most))?;
-        Some(wanted.name.clone())
+            && protocols.iter().any(|p| self.roster.members.values().all(|m| m.supports(&p.name)))
     }
 
     pub(super) fn add_member(&mut self, member: Member, protocol_type: &str) {
-        if self.members.is_empty() {
+        if self.roster.members.is_empty() {
             self.protocol_type = Some(protocol_type.to_owned());
         }
-        self.leader.get_or_insert_with(|| member.id.clone());
-        self.pending_members.remove(&member.id);
+        self.roster.leader.get_or_insert_with(|| member.id.clone());
+        self.roster.pending_members.remove(&member.id);
         if let Some(instance) = &member.group_instance_id {
-            self.static_members.insert(instance.clone(), member.id.clone());
+            self.roster.static_members.insert(instance.clone(), member.id.clone());
         }
-        self.members.insert(member.id.clone(), member);
-    }
-
-    /// Takes a member out; another leads if it was the leader. The caller answers what it awaited.
-    pub(super) fn take_member(&mut self, member_id: &str) -> Option<Member> {
-        let member = self.members.remove(member_id)?;
-        if let Some(instance) = &member.group_instance_id {
-            self.static_members.remove(instance);
-        }
-        self.pending_sync.remove(member_id);
-        if self.is_leader(member_id) {
-            self.leader = self.members.keys().next().cloned();
-        }
-        Some(member)
-    }
-
-    /// Gives a static member a new id, and with it the leadership if it had that.
-    pub(super) fn rename_member(&mut self, from: &str, to: &str) {
-        let was_leader = self.is_leader(from);
-        let was_pending_sync = self.pending_sync.contains(from);
-        let Some(mut member) = self.take_member(from) else { return };
-        to.clone_into(&mut member.id);
-        if let Some(instance) = &member.group_instance_id {
-            self.static_members.insert(instance.clone(), to.to_owned());
-        }
-        self.members.insert(to.to_owned(), member);
-        if was_leader {
-            self.leader = Some(to.to_owned());
-        }
-        if was_pending_sync {
-            self.pending_sync.insert(to.to_owned());
-        }
+        self.roster.members.insert(member.id.clone(), member);
     }
 
     /// The members as the leader is told of them.
     pub(super) fn joined_members(&self) -> Vec<JoinedMember> {
         let protocol = self.protocol.as_deref().unwrap_or_default();
-        self.members.values().map(|m| m.as_joined(protocol)).collect()
+        self.roster.members.values().map(|m| m.as_joined(protocol)).collect()
     }
 
     /// The group as it would be recorded with these assignments.
@@ -351,9 +262,14 @@ impl Group {
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
             generation: self.generation,
             protocol: self.protocol.clone(),
-            leader: self.leader.clone(),
+            leader: self.roster.leader.clone(),
             state_since_ms: self.state_since_ms,
-            members: self.members.values().map(|m| m.to_record(protocol, assignment(m))).collect(),
+            members: self
+                .roster
+                .members
+                .values()
+                .map(|m| m.to_record(protocol, assignment(m)))
+                .collect(),
         })
     }
 
@@ -362,13 +278,14 @@ impl Group {
         if let Some(consumers) = self.present_consumers() {
             return Some(set_of(consumers.subscribed().into_iter().map(str::to_owned)));
         }
-        if self.protocol_type.as_deref() != Some(CONSUMER_PROTOCOL_TYPE) || self.members.is_empty()
+        if self.protocol_type.as_deref() != Some(CONSUMER_PROTOCOL_TYPE)
+            || self.roster.members.is_empty()
         {
             return None;
         }
         let protocol = self.protocol.as_deref()?;
         let mut topics = BTreeSet::new();
-        for member in self.members.values() {
+        for member in self.roster.members.values() {
             topics.extend(record::subscribed_topics(member.metadata(protocol)?)?);
         }
         Some(topics)
@@ -376,8 +293,8 @@ impl Group {
 
     /// The earliest of its timers.
     pub(super) fn earliest_timer(&self) -> Option<Duration> {
-        let sessions = self.members.values().filter_map(|m| m.session_deadline).min();
-        let pending = self.pending_members.values().copied().min();
+        let sessions = self.roster.members.values().filter_map(|m| m.session_deadline).min();
+        let pending = self.roster.pending_members.values().copied().min();
         let rebalance = self.rebalance.map(|r| r.deadline);
         [sessions, pending, rebalance, self.sync_deadline, self.record_due, self.next_absence()]
             .into_iter()
@@ -399,7 +316,7 @@ impl Group {
     pub(super) fn description(&self) -> Description {
         let stable = self.state == State::Stable;
         let protocol = self.protocol.as_deref().filter(|_| stable).unwrap_or_default();
-        let members = self.members.values().map(|m| DescribedMember {
+        let members = self.roster.members.values().map(|m| DescribedMember {
             member_id: m.id.clone(),
             group_instance_id: m.group_instance_id.clone(),
             client_id: m.client_id.clone(),
@@ -423,10 +340,17 @@ impl Group {
     /// When it does not: a fault in this module.
     pub(super) fn validate(&self) {
         match self.state {
-            State::Empty => assert!(self.members.is_empty(), "{}: empty with members", self.id),
+            State::Empty => {
+                assert!(self.roster.members.is_empty(), "{}: empty with members", self.id)
+            }
             State::PreparingRebalance => {}
             State::CompletingRebalance | State::Stable => {
-                assert!(!self.members.is_empty(), "{}: {} without members", self.id, self.state);
+                assert!(
+                    !self.roster.members.is_empty(),
+                    "{}: {} without members",
+                    self.id,
+                    self.state
+                );
                 assert!(self.protocol.is_some(), "{}: {} without protocol", self.id, self.state);
             }
             State::Dead => panic!("{}: a dead group is kept", self.id),
@@ -438,13 +362,13 @@ impl Group {
             self.id,
             self.state
         );
-        let leads = self.leader.as_ref().map(|id| self.members.contains_key(id));
-        assert_eq!(leads, (!self.members.is_empty()).then_some(true), "{}: leader", self.id);
-        for (instance, id) in &self.static_members {
-            let holder = self.members.get(id).and_then(|m| m.group_instance_id.as_ref());
+        let leads = self.roster.leader.as_ref().map(|id| self.roster.members.contains_key(id));
+        assert_eq!(leads, (!self.roster.members.is_empty()).then_some(true), "{}: leader", self.id);
+        for (instance, id) in &self.roster.static_members {
+            let holder = self.roster.members.get(id).and_then(|m| m.group_instance_id.as_ref());
             assert_eq!(holder, Some(instance), "{}: instance {instance}", self.id);
         }
-        for (id, member) in &self.members {
+        for (id, member) in &self.roster.members {
             assert_eq!(id, &member.id);
             let may_wait_join = self.state == State::PreparingRebalance;
             let may_wait_sync = self.state == State::CompletingRebalance;

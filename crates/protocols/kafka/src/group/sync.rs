@@ -7,9 +7,7 @@ use bytes::Bytes;
 use thetis_types::map_of;
 
 use super::Code;
-use super::message::{
-    Heartbeat, Leave, Left, MemberIdentity, ReplyTo, Response, State, Sync, Synced,
-};
+use super::message::{Heartbeat, Leave, Left, ReplyTo, Response, State, Sync, Synced};
 use super::outbox::Pending;
 use super::settings::GROUP_RECORD_BYTES_MAX;
 use super::state::{Group, Turn};
@@ -29,9 +27,9 @@ impl Group {
             turn.outbox.reply(to, Response::Sync(Synced::refused(code)));
             return;
         }
-        self.pending_sync.remove(&sync.member_id);
+        self.roster.pending_sync.remove(&sync.member_id);
         let stable = self.state == State::Stable;
-        let Some(member) = self.members.get_mut(&sync.member_id) else { return };
+        let Some(member) = self.roster.members.get_mut(&sync.member_id) else { return };
         if stable {
             member.touch(turn.now.monotonic);
             let assignment = member.assignment.clone();
@@ -43,13 +41,13 @@ impl Group {
             let response = Synced::refused(Code::RebalanceInProgress);
             turn.outbox.reply(superseded, Response::Sync(response));
         }
-        if self.is_leader(&sync.member_id) {
+        if self.roster.is_leader(&sync.member_id) {
             self.assign(turn, sync.assignments);
         }
     }
 
     fn check_sync(&self, sync: &Sync) -> Result<(), Code> {
-        self.check_member(&sync.member_id, sync.group_instance_id.as_deref())?;
+        self.roster.check_member(&sync.member_id, sync.group_instance_id.as_deref())?;
         if sync.generation != self.generation {
             return Err(Code::IllegalGeneration);
         }
@@ -68,7 +66,7 @@ impl Group {
         let assignments: BTreeMap<String, Bytes> = map_of(
             assignments
                 .into_iter()
-                .filter(|(id, _)| self.members.contains_key(id))
+                .filter(|(id, _)| self.roster.members.contains_key(id))
                 .map(|(id, bytes)| (id, Bytes::copy_from_slice(&bytes))),
         );
         let bytes: usize = assignments.values().map(Bytes::len).sum();
@@ -92,7 +90,7 @@ impl Group {
     ) {
         self.state = State::Stable;
         let mut responses = Vec::new();
-        for member in self.members.values_mut() {
+        for member in self.roster.members.values_mut() {
             member.assignment = assignments.remove(&member.id).unwrap_or_default();
             if let Some(to) = member.awaiting_sync.take() {
                 member.touch(turn.now.monotonic);
@@ -107,7 +105,7 @@ impl Group {
 
     /// The assignment could not be recorded: everybody joins anew.
     pub(super) fn assignment_failed(&mut self, turn: &mut Turn<'_>, code: Code) {
-        self.fail_waiting_syncs(turn, code);
+        self.roster.fail_waiting_syncs(turn, code);
         self.prepare_rebalance(turn);
     }
 
@@ -125,12 +123,12 @@ impl Group {
         if self.has_consumers() {
             return self.heartbeat_consumers(turn, to, beat);
         }
-        let checked = self.check_member(&beat.member_id, beat.group_instance_id.as_deref());
+        let checked = self.roster.check_member(&beat.member_id, beat.group_instance_id.as_deref());
         let code = match checked {
             Err(code) => code,
             Ok(()) if beat.generation != self.generation => Code::IllegalGeneration,
             Ok(()) => {
-                self.touch(turn, &beat.member_id);
+                self.roster.touch(turn, &beat.member_id);
                 match self.state {
                     State::PreparingRebalance => Code::RebalanceInProgress,
                     State::CompletingRebalance | State::Stable => Code::None,
@@ -141,20 +139,13 @@ impl Group {
         turn.outbox.reply(to, Response::Heartbeat(code));
     }
 
-    /// Starts a member's session anew.
-    pub(super) fn touch(&mut self, turn: &Turn<'_>, member_id: &str) {
-        if let Some(member) = self.members.get_mut(member_id) {
-            member.touch(turn.now.monotonic);
-        }
-    }
-
     pub(super) fn leave(&mut self, turn: &mut Turn<'_>, to: ReplyTo, leave: Leave) {
         if self.has_consumers() {
             return self.leave_consumers(turn, to, leave);
         }
         let mut members = Vec::with_capacity(leave.members.len());
         for identity in leave.members {
-            let code = match self.find_leaving(&identity) {
+            let code = match self.roster.find_leaving(&identity) {
                 Ok(member_id) => {
                     self.take_leaving(turn, &member_id);
                     Code::None
@@ -169,25 +160,12 @@ impl Group {
         turn.outbox.reply(to, Response::Leave(Left { code: Code::None, members }));
     }
 
-    /// The id of a member that leaves. An operator names a static member by instance id alone.
-    fn find_leaving(&self, identity: &MemberIdentity) -> Result<String, Code> {
-        let instance = identity.group_instance_id.as_deref();
-        if identity.member_id.is_empty() {
-            let holder = instance.and_then(|i| self.static_members.get(i));
-            return holder.cloned().ok_or(Code::UnknownMemberId);
-        }
-        if !self.pending_members.contains_key(&identity.member_id) {
-            self.check_member(&identity.member_id, instance)?;
-        }
-        Ok(identity.member_id.clone())
-    }
-
     fn take_leaving(&mut self, turn: &mut Turn<'_>, member_id: &str) {
-        if self.pending_members.remove(member_id).is_some() {
+        if self.roster.pending_members.remove(member_id).is_some() {
             return;
         }
-        self.answer_waiting(turn, member_id, Code::UnknownMemberId);
-        self.take_member(member_id);
+        self.roster.answer_waiting(turn, member_id, Code::UnknownMemberId);
+        self.roster.take_member(member_id);
         if matches!(self.state, State::Stable | State::CompletingRebalance) {
             self.prepare_rebalance(turn);
         }
@@ -197,11 +175,12 @@ impl Group {
     pub(super) fn fire_timers(&mut self, turn: &mut Turn<'_>) {
         let now = turn.now.monotonic;
         let due = |deadline: Option<Duration>| deadline.is_some_and(|at| at <= now);
-        self.pending_members.retain(|_, lapses| *lapses > now);
+        self.roster.pending_members.retain(|_, lapses| *lapses > now);
         self.complete_join_if_all_joined(turn);
         self.remove_absent(turn);
 
         let silent: Vec<String> = self
+            .roster
             .members
             .values()
             .filter(|m| due(m.session_deadline))
@@ -211,7 +190,7 @@ impl Group {
             if self.is_settling {
                 return;
             }
-            let Some(member) = self.members.get_mut(&member_id) else { continue };
+            let Some(member) = self.roster.members.get_mut(&member_id) else { continue };
             let waits_for_us = member.awaiting_join.is_some() || member.awaiting_sync.is_some();
             if !due(member.session_deadline) {
                 // An earlier one's end completed the rebalance, which started this one's session.
@@ -231,10 +210,10 @@ impl Group {
         }
         if !self.is_settling && due(self.sync_deadline) {
             self.sync_deadline = None;
-            let late: Vec<String> = self.pending_sync.iter().cloned().collect();
+            let late: Vec<String> = self.roster.pending_sync.iter().cloned().collect();
             for member_id in &late {
-                self.answer_waiting(turn, member_id, Code::UnknownMemberId);
-                self.take_member(member_id);
+                self.roster.answer_waiting(turn, member_id, Code::UnknownMemberId);
+                self.roster.take_member(member_id);
             }
             if !late.is_empty() {
                 self.prepare_rebalance(turn);
