@@ -16,6 +16,7 @@ use crate::allowance::{CONSUMER_BYTES, Charge, READER_BYTES, RING_BYTES};
 use crate::bounds;
 use crate::compaction;
 use crate::error::Refused;
+use crate::front::Front;
 use crate::names::TopicName;
 use crate::partition::Partition;
 use crate::partition::subscription::{Link, Subscription};
@@ -44,7 +45,7 @@ impl Session {
         self.front.configurations.of(&name)?.check_type(subscribe.sub_type())?;
         let is_shared = subscribe.sub_type().is_shared();
         check_compacted(&subscribe, !is_shared && name.is_persistent)?;
-        let unacked_max = self.unacked_max(&name)?;
+        let unacked_max = unacked_max(&self.front, &name)?;
         // It may have come back before the server noticed that it was gone.
         self.close_consumer(subscribe.consumer_id);
         let creates = subscribe.force_topic_creation.unwrap_or(true);
@@ -104,11 +105,6 @@ impl Session {
         resumption.into_iter().for_each(|it| it.end(&*self.front.catalog.environment().meta));
         self.consumers.insert(subscribe.consumer_id, (id, subscription, charge));
         Ok(())
-    }
-
-    fn unacked_max(&self, name: &TopicName) -> Result<Option<usize>, Refused> {
-        let policy = self.front.policies.applied(name)?.remove("maxUnackedMessagesOnConsumer");
-        Ok(policy.and_then(|it| usize::try_from(it.as_u64()?).ok()))
     }
 
     /// Where an earlier leader has left a subscription that is not durable.
@@ -320,4 +316,9 @@ fn first_offset(
         (None, None) if subscribe.initial_position == Some(EARLIEST_POSITION) => Ok(source.start()),
         (None, None) => Ok(stream.visible_end()),
     }
+}
+
+fn unacked_max(front: &Front, name: &TopicName) -> Result<Option<usize>, Refused> {
+    let policy = front.policies.applied(name)?.remove("maxUnackedMessagesOnConsumer");
+    Ok(policy.and_then(|it| usize::try_from(it.as_u64()?).ok()))
 }

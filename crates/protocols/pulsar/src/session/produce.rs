@@ -52,16 +52,16 @@ impl Session {
         let name = name_of(&producer.topic)?;
         let charge = self.charge_producer(&producer)?;
         self.allow_producer(caller, &name, &producer)?;
-        let name = self.name_for(name, &producer)?;
+        let name = name_for(&self.front, name, &producer)?;
         let mode = producer.producer_access_mode();
         let attempt = caller.attempt(pulsar::PRODUCER);
         let partition = self.front.partitions.open_for(attempt, &name, true)?;
-        self.check_may_write(&partition, &producer)?;
+        check_may_write(&self.front, &partition, &producer)?;
         let turn = self.front.admitter.admit_producer(&partition, &producer, &self.outbox).await?;
         if partition.index.is_none() && name.partition().is_some() {
             self.front.topics.check_hides_nothing(&partition.topic)?;
         }
-        let policies = self.check_open(&partition, &name)?;
+        let policies = check_open(&self.front, &partition, &name)?;
         reload::load_limits(&self.front, std::slice::from_ref(&partition))?;
         let (_turn, schema_version) = self.version_for(&partition, &producer, turn).await?;
         if let Some(first) =
@@ -72,7 +72,7 @@ impl Session {
             subscribe_for(attempt, &partition, first, true, || Ok(start)).await?.saved().await?;
         }
         let given = producer.producer_name.filter(|name| !name.is_empty());
-        let producer_name = given.unwrap_or_else(|| self.new_producer_name());
+        let producer_name = given.unwrap_or_else(|| new_producer_name(&self.front));
         let last = last_sequence(&self.front, &partition, &policies, &producer_name)?;
         let success = ProducerSuccess {
             request_id: producer.request_id,
@@ -113,75 +113,12 @@ impl Session {
         seated
     }
 
-    /// Refuses a producer of a partition that is terminated, a copy, or over its quota. Returns the policies that apply.
-    fn check_open(
-        &self,
-        partition: &Arc<Partition>,
-        name: &TopicName,
-    ) -> Result<Policies, Refused> {
-        if partition.stream.lifecycle() == Lifecycle::Sealed {
-            let message = format!("{name} was terminated");
-            return Err(Refused::new(ServerError::TopicTerminatedError, message));
-        }
-        partition.check_not_copy("written")?;
-        let policies = self.front.policies.applied(name)?;
-        if let Some(refused) = partition.over_quota(&policies)? {
-            partition.close_for_quota();
-            return Err(refused);
-        }
-        Ok(policies)
-    }
-
     /// Refuses a producer that exceeds a limit of its own, of the connection or of the node.
     fn charge_producer(&self, producer: &Producer) -> Result<Charge, Refused> {
         let is_new = !self.producers.contains_key(&producer.producer_id);
         let count = self.producers.len() + usize::from(is_new);
         bounds::at_most("producers on a connection", count, bounds::ENDPOINTS_MAX)?;
         self.front.allowances.clients.charge(PRODUCER_BYTES + bounds::check_producer(producer)?)
-    }
-
-    fn new_producer_name(&self) -> String {
-        let entropy = &self.front.catalog.environment().entropy;
-        format!("thetis-{:08x}-{}", entropy.next_u64() >> 32, self.front.number())
-    }
-
-    /// The name that a producer writes to. One that reconnects never asks again whether its topic has got partitions, so it
-    /// goes on with the first.
-    fn name_for(&self, name: TopicName, producer: &Producer) -> Result<TopicName, Refused> {
-        if producer.epoch() > 0
-            && let Some(Named { topic, partition: None }) = self.front.topics.resolve(&name)?
-            && partition_count(&topic) > 0
-        {
-            return Ok(name.with_partition(0));
-        }
-        Ok(name)
-    }
-
-    /// Refuses a producer if another node may lead the partition.
-    fn check_may_write(&self, partition: &Partition, producer: &Producer) -> Result<(), Refused> {
-        self.front.topics.confirm(&partition.stream)?;
-        // One that was disconnected for too few replicas or a full disk backs off only if it is refused.
-        if producer.epoch() > 0 {
-            self.min_in_sync(self.front.catalog.get(&partition.topic).as_deref(), partition)?;
-            partition.stream.check_space()?;
-        }
-        match producer.producer_access_mode() {
-            AccessMode::Shared => Ok(()),
-            _ => partition.load_epoch(),
-        }
-    }
-
-    /// Refuses a message while fewer than `min.insync.replicas` are in sync. Returns what its receipt has to wait for.
-    fn min_in_sync(
-        &self,
-        topic: Option<&Topic>,
-        partition: &Partition,
-    ) -> Result<Option<MinInSync>, Refused> {
-        let catalog = &self.front.catalog;
-        match topic.filter(|_| catalog.is_clustered()) {
-            Some(topic) => Ok(MinInSync::check(catalog, topic, partition.stream.id())?),
-            None => Ok(None),
-        }
     }
 
     pub(super) fn close_producer(&mut self, id: u64) {
@@ -201,7 +138,7 @@ impl Session {
         let bytes = message.len();
         let placed = async {
             let topic = self.front.catalog.get(&partition.topic);
-            let replicas = self.min_in_sync(topic.as_deref(), &partition)?;
+            let replicas = min_in_sync(&self.front, topic.as_deref(), &partition)?;
             let (mut entry, metadata) =
                 self.entry_of(&send, message, topic.as_deref(), &partition)?;
             if let Some(topic) = topic.filter(|it| validate::is_needed(it, &partition)) {
@@ -472,5 +409,72 @@ fn answer(send: &Send, placed: Result<Option<Offset>, Refused>, partition: &Part
             let error = error.into();
             Command::SendError(SendError { producer_id, sequence_id, error, message })
         }
+    }
+}
+
+/// Refuses a producer of a partition that is terminated, a copy, or over its quota. Returns the policies that apply.
+fn check_open(
+    front: &Front,
+    partition: &Arc<Partition>,
+    name: &TopicName,
+) -> Result<Policies, Refused> {
+    if partition.stream.lifecycle() == Lifecycle::Sealed {
+        let message = format!("{name} was terminated");
+        return Err(Refused::new(ServerError::TopicTerminatedError, message));
+    }
+    partition.check_not_copy("written")?;
+    let policies = front.policies.applied(name)?;
+    if let Some(refused) = partition.over_quota(&policies)? {
+        partition.close_for_quota();
+        return Err(refused);
+    }
+    Ok(policies)
+}
+
+fn new_producer_name(front: &Front) -> String {
+    let entropy = &front.catalog.environment().entropy;
+    format!("thetis-{:08x}-{}", entropy.next_u64() >> 32, front.number())
+}
+
+/// The name that a producer writes to. One that reconnects never asks again whether its topic has got partitions, so it
+/// goes on with the first.
+fn name_for(front: &Front, name: TopicName, producer: &Producer) -> Result<TopicName, Refused> {
+    if producer.epoch() > 0
+        && let Some(Named { topic, partition: None }) = front.topics.resolve(&name)?
+        && partition_count(&topic) > 0
+    {
+        return Ok(name.with_partition(0));
+    }
+    Ok(name)
+}
+
+/// Refuses a producer if another node may lead the partition.
+fn check_may_write(
+    front: &Front,
+    partition: &Partition,
+    producer: &Producer,
+) -> Result<(), Refused> {
+    front.topics.confirm(&partition.stream)?;
+    // One that was disconnected for too few replicas or a full disk backs off only if it is refused.
+    if producer.epoch() > 0 {
+        min_in_sync(front, front.catalog.get(&partition.topic).as_deref(), partition)?;
+        partition.stream.check_space()?;
+    }
+    match producer.producer_access_mode() {
+        AccessMode::Shared => Ok(()),
+        _ => partition.load_epoch(),
+    }
+}
+
+/// Refuses a message while fewer than `min.insync.replicas` are in sync. Returns what its receipt has to wait for.
+fn min_in_sync(
+    front: &Front,
+    topic: Option<&Topic>,
+    partition: &Partition,
+) -> Result<Option<MinInSync>, Refused> {
+    let catalog = &front.catalog;
+    match topic.filter(|_| catalog.is_clustered()) {
+        Some(topic) => Ok(MinInSync::check(catalog, topic, partition.stream.id())?),
+        None => Ok(None),
     }
 }

@@ -6,9 +6,10 @@ use thetis_access::rights::pulsar;
 use thetis_access::{Caller, Resource};
 use tokio::task::block_in_place;
 
-use super::Session;
+use super::{Session, schemas, transact};
 use crate::bounds;
 use crate::error::Refused;
+use crate::front::Front;
 use crate::lookup;
 use crate::names::TopicName;
 use crate::wire::{
@@ -95,8 +96,9 @@ impl Session {
     }
 
     async fn send_topics(&self, of: &GetTopics, caller: &Caller) -> Result<(), Refused> {
-        let list =
-            || self.outbox.send_list(&Command::GetTopicsResponse(self.topics_of(of, caller)));
+        let list = || {
+            self.outbox.send_list(&Command::GetTopicsResponse(topics_of(&self.front, of, caller)))
+        };
         self.front.settings.clients.turns.long(list).await
     }
 
@@ -174,38 +176,25 @@ impl Session {
                     },
                 })
             }
-            Command::GetSchema(of) => Command::GetSchemaResponse(self.tell_schema(&of, caller)),
+            Command::GetSchema(of) => {
+                Command::GetSchemaResponse(schemas::tell_schema(&self.front, &of, caller))
+            }
             Command::TransactionCoordinator(of) => Command::TransactionCoordinatorResponse(of),
-            Command::NewTransaction(of) => Command::NewTransactionResponse(self.begin(&of, caller)),
+            Command::NewTransaction(of) => {
+                Command::NewTransactionResponse(transact::begin(&self.front, &of, caller))
+            }
             Command::AddPartitions(of) => {
-                Command::AddPartitionsResponse(self.add_partitions(&of, caller))
+                Command::AddPartitionsResponse(transact::add_partitions(&self.front, &of, caller))
             }
-            Command::AddSubscriptions(of) => {
-                Command::AddSubscriptionsResponse(self.add_subscriptions(&of, caller))
-            }
+            Command::AddSubscriptions(of) => Command::AddSubscriptionsResponse(
+                transact::add_subscriptions(&self.front, &of, caller),
+            ),
             Command::WatchTopicsClose(of) => {
                 self.unwatch(of.watcher_id);
                 success(of.request_id)
             }
             // Answers, which are the server's to give.
             _ => Command::Ping(Nothing {}),
-        }
-    }
-
-    /// The topics of a namespace that the client may know of.
-    fn topics_of(&self, of: &GetTopics, caller: &Caller) -> GetTopicsResponse {
-        let mode = of.mode.unwrap_or(0);
-        let is_wanted = |name: &TopicName| {
-            name.namespace == of.namespace
-                && (mode == ALL || name.is_persistent == (mode != NON_PERSISTENT))
-                && caller.attempt(pulsar::GET_TOPICS).may(Resource::Topic, &name.stored())
-        };
-        GetTopicsResponse {
-            request_id: of.request_id,
-            topics: self.front.topics.names(is_wanted).iter().map(ToString::to_string).collect(),
-            filtered: Some(false),
-            topics_hash: None,
-            changed: Some(true),
         }
     }
 }
@@ -218,4 +207,21 @@ pub(super) fn name_of(topic: &str) -> Result<TopicName, Refused> {
 
 fn success(request_id: u64) -> Command {
     Command::Success(Success { request_id, schema: None })
+}
+
+/// The topics of a namespace that the client may know of.
+fn topics_of(front: &Front, of: &GetTopics, caller: &Caller) -> GetTopicsResponse {
+    let mode = of.mode.unwrap_or(0);
+    let is_wanted = |name: &TopicName| {
+        name.namespace == of.namespace
+            && (mode == ALL || name.is_persistent == (mode != NON_PERSISTENT))
+            && caller.attempt(pulsar::GET_TOPICS).may(Resource::Topic, &name.stored())
+    };
+    GetTopicsResponse {
+        request_id: of.request_id,
+        topics: front.topics.names(is_wanted).iter().map(ToString::to_string).collect(),
+        filtered: Some(false),
+        topics_hash: None,
+        changed: Some(true),
+    }
 }

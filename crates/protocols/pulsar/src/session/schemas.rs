@@ -10,6 +10,7 @@ use super::Session;
 use super::requests::name_of;
 use crate::bounds;
 use crate::error::Refused;
+use crate::front::Front;
 use crate::partition::Partition;
 use crate::rules::Turn;
 use crate::schemas::{ConsumerSchema, from_wire, to_wire, version_bytes, version_number};
@@ -60,32 +61,6 @@ impl Session {
         Ok((self.front.admitter.admit_consumer(partition, subscribe).await?, is_settled))
     }
 
-    /// After a soft deletion, the latest version is one of plain bytes.
-    pub(super) fn tell_schema(&self, of: &GetSchema, caller: &Caller) -> GetSchemaResponse {
-        let found = name_of(&of.topic).and_then(|name| {
-            self.front.topics.allow(caller, pulsar::GET_SCHEMA, &name)?;
-            let version = of.schema_version.as_deref().map(version_number).transpose()?;
-            if version.is_none()
-                && let Some(version) = self.front.schemas.of(&name)?.deletion()?
-            {
-                return Ok(Registered { version, schema: Schema::default(), registered_ms: 0 });
-            }
-            self.front.schemas.get(&name, version)
-        });
-        let mut response = GetSchemaResponse { request_id: of.request_id, ..Default::default() };
-        match found {
-            Ok(found) => {
-                response.schema = Some(to_wire(found.schema));
-                response.schema_version = Some(version_bytes(found.version));
-            }
-            Err(Refused { error, message }) => {
-                response.error_code = Some(error.into());
-                response.error_message = Some(message);
-            }
-        }
-        response
-    }
-
     pub(super) async fn take_schema(&self, of: &GetOrCreateSchema, caller: &Caller) {
         let version = async {
             let name = name_of(&of.topic)?;
@@ -107,4 +82,30 @@ impl Session {
         }
         self.outbox.send(&Command::GetOrCreateSchemaResponse(response));
     }
+}
+
+/// After a soft deletion, the latest version is one of plain bytes.
+pub(super) fn tell_schema(front: &Front, of: &GetSchema, caller: &Caller) -> GetSchemaResponse {
+    let found = name_of(&of.topic).and_then(|name| {
+        front.topics.allow(caller, pulsar::GET_SCHEMA, &name)?;
+        let version = of.schema_version.as_deref().map(version_number).transpose()?;
+        if version.is_none()
+            && let Some(version) = front.schemas.of(&name)?.deletion()?
+        {
+            return Ok(Registered { version, schema: Schema::default(), registered_ms: 0 });
+        }
+        front.schemas.get(&name, version)
+    });
+    let mut response = GetSchemaResponse { request_id: of.request_id, ..Default::default() };
+    match found {
+        Ok(found) => {
+            response.schema = Some(to_wire(found.schema));
+            response.schema_version = Some(version_bytes(found.version));
+        }
+        Err(Refused { error, message }) => {
+            response.error_code = Some(error.into());
+            response.error_message = Some(message);
+        }
+    }
+    response
 }

@@ -8,6 +8,7 @@ use thetis_access::{Caller, Operation, Resource};
 use super::Session;
 use crate::bounds;
 use crate::error::Refused;
+use crate::front::Front;
 use crate::names::TopicName;
 use crate::partition::Partition;
 use crate::transactions::{Ended, PARTS_MAX, Part, TransactionId};
@@ -39,65 +40,6 @@ fn check_count(parts: usize) -> Result<(), Refused> {
 }
 
 impl Session {
-    pub(super) fn begin(&self, of: &NewTransaction, caller: &Caller) -> TransactionResponse {
-        let may = |operation| caller.may_with_any(operation, Resource::Topic);
-        let begun = match may(Operation::Write) || may(Operation::Read) {
-            true => self.front.transactions.begin(caller.principal(), of.timeout_ms),
-            false => {
-                let attempt = caller.attempt(pulsar::NEW_TRANSACTION);
-                Err(attempt.deny(Resource::Topic, "*", "may not use any topic").into())
-            }
-        };
-        answer(of.request_id, begun.clone().unwrap_or(0), begun.map(drop))
-    }
-
-    pub(super) fn add_partitions(
-        &self,
-        of: &AddPartitions,
-        caller: &Caller,
-    ) -> TransactionResponse {
-        let id = of.txnid_least_bits();
-        let add = |topic: &String| self.add_part(id, topic, None, caller);
-        let done =
-            check_count(of.partitions.len()).and_then(|()| of.partitions.iter().try_for_each(add));
-        answer(of.request_id, id, done)
-    }
-
-    pub(super) fn add_subscriptions(
-        &self,
-        of: &AddSubscriptions,
-        caller: &Caller,
-    ) -> TransactionResponse {
-        let id = of.txnid_least_bits();
-        let add = |it: &SubscriptionName| {
-            bounds::check_name("subscription", &it.subscription)?;
-            self.add_part(id, &it.topic, Some(it.subscription.clone()), caller)
-        };
-        let all = &of.subscriptions;
-        let done = check_count(all.len()).and_then(|()| all.iter().try_for_each(add));
-        answer(of.request_id, id, done)
-    }
-
-    fn add_part(
-        &self,
-        id: TransactionId,
-        topic: &str,
-        subscription: Option<String>,
-        caller: &Caller,
-    ) -> Result<(), Refused> {
-        let name = TopicName::parse(topic).ok_or_else(|| Refused::topic(topic))?;
-        let row =
-            if subscription.is_some() { pulsar::ADD_SUBSCRIPTIONS } else { pulsar::ADD_PARTITIONS };
-        self.front.topics.allow(caller, row, &name)?;
-        if let Some(subscription) = &subscription {
-            self.front.permissions.allow_subscription(caller.attempt(row), &name, subscription)?;
-        }
-        let stream =
-            self.front.topics.place_of(&name)?.ok_or_else(|| Refused::topic(topic))?.id().0;
-        let part = Part { topic: topic.to_owned(), stream, subscription, start: None, end: None };
-        self.front.transactions.join(id, caller.principal(), &part)
-    }
-
     pub(super) async fn end_transaction(&mut self, of: &EndTransaction, caller: &Caller) {
         let id = of.txnid_least_bits();
         self.joined.retain(|(joined, ..), _| *joined != id);
@@ -141,4 +83,62 @@ impl Session {
         self.joined.insert(key, now_ms);
         Ok(())
     }
+}
+
+pub(super) fn begin(front: &Front, of: &NewTransaction, caller: &Caller) -> TransactionResponse {
+    let may = |operation| caller.may_with_any(operation, Resource::Topic);
+    let begun = match may(Operation::Write) || may(Operation::Read) {
+        true => front.transactions.begin(caller.principal(), of.timeout_ms),
+        false => {
+            let attempt = caller.attempt(pulsar::NEW_TRANSACTION);
+            Err(attempt.deny(Resource::Topic, "*", "may not use any topic").into())
+        }
+    };
+    answer(of.request_id, begun.clone().unwrap_or(0), begun.map(drop))
+}
+
+pub(super) fn add_partitions(
+    front: &Front,
+    of: &AddPartitions,
+    caller: &Caller,
+) -> TransactionResponse {
+    let id = of.txnid_least_bits();
+    let add = |topic: &String| add_part(front, id, topic, None, caller);
+    let done =
+        check_count(of.partitions.len()).and_then(|()| of.partitions.iter().try_for_each(add));
+    answer(of.request_id, id, done)
+}
+
+pub(super) fn add_subscriptions(
+    front: &Front,
+    of: &AddSubscriptions,
+    caller: &Caller,
+) -> TransactionResponse {
+    let id = of.txnid_least_bits();
+    let add = |it: &SubscriptionName| {
+        bounds::check_name("subscription", &it.subscription)?;
+        add_part(front, id, &it.topic, Some(it.subscription.clone()), caller)
+    };
+    let all = &of.subscriptions;
+    let done = check_count(all.len()).and_then(|()| all.iter().try_for_each(add));
+    answer(of.request_id, id, done)
+}
+
+fn add_part(
+    front: &Front,
+    id: TransactionId,
+    topic: &str,
+    subscription: Option<String>,
+    caller: &Caller,
+) -> Result<(), Refused> {
+    let name = TopicName::parse(topic).ok_or_else(|| Refused::topic(topic))?;
+    let row =
+        if subscription.is_some() { pulsar::ADD_SUBSCRIPTIONS } else { pulsar::ADD_PARTITIONS };
+    front.topics.allow(caller, row, &name)?;
+    if let Some(subscription) = &subscription {
+        front.permissions.allow_subscription(caller.attempt(row), &name, subscription)?;
+    }
+    let stream = front.topics.place_of(&name)?.ok_or_else(|| Refused::topic(topic))?.id().0;
+    let part = Part { topic: topic.to_owned(), stream, subscription, start: None, end: None };
+    front.transactions.join(id, caller.principal(), &part)
 }
