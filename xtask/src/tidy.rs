@@ -8,6 +8,7 @@ mod formats;
 mod invariants;
 mod licences;
 pub(crate) mod links;
+mod methods;
 mod order;
 mod shape;
 mod source;
@@ -67,6 +68,7 @@ pub(crate) fn run(repository: &Path) -> Result<bool> {
     findings.extend(assertions::check(&files, &metadata, &text_of(&files, "Cargo.toml")?));
     findings.extend(edges::check(&metadata));
     findings.extend(features::check(repository)?);
+    findings.extend(methods::check(&files));
     findings.extend(order::check(&files));
     findings.extend(licences::check(&metadata, &text_of(&files, "deny.toml")?)?);
     findings.extend(invariants::check(&files));
