@@ -7,6 +7,7 @@ use std::net::TcpStream;
 use std::process::Command;
 
 use thetis_e2e::apache::Java;
+use thetis_e2e::bookies::Bookies;
 use thetis_e2e::builder::Builder;
 use thetis_e2e::builder::Listener::{Admin, Peer};
 use thetis_e2e::cluster::Cluster;
@@ -307,31 +308,62 @@ fn nodes_that_were_copied_in_turn_take_nothing_from_their_originals() {
 #[ignore = "ci: slow"]
 fn old_copies_of_nodes_take_nothing_from_a_cluster_that_has_stopped() {
     let bucket = tempfile::tempdir().unwrap();
+    let flag = format!("--objects=file://{}", bucket.path().display());
+    old_copies_are_refused(&flag, "the bucket's claim");
+}
+
+#[test]
+#[ignore = "ci: nightly, bookkeeper"]
+fn old_copies_of_nodes_take_no_ledgers_from_a_cluster_that_has_stopped() {
+    let bookies = Bookies::start(1);
+    let flag = format!("--bookkeeper={}?ensemble=1", bookies.url());
+    old_copies_are_refused(&flag, "the ledgers' claim");
+}
+
+fn old_copies_are_refused(shared_part: &str, claim: &str) {
     let builder = Server::builder().listen(&[Admin, Peer]);
-    let builder = builder.flags([format!("--objects=file://{}", bucket.path().display())]);
+    let builder = builder.flags([shared_part, "--log-level=debug"]);
     let mut cluster = builder.cluster(3);
     let mut copies = [builder.build(), builder.build()];
     let join = format!("--join={},{}", copies[0].address(Peer), copies[1].address(Peer));
-    let newest_claim = |shard: &str| {
-        let claims = fs::read_dir(bucket.path().join(shard).join("owner")).ok()?;
-        claims.flatten().map(|it| it.file_name()).min()
+    let advances = |cluster: &Cluster, node: usize| {
+        cluster[node].latest_log().matches(&format!("advanced {claim} of shard-{node}")).count()
     };
     for (index, copy) in copies.iter_mut().enumerate() {
+        cluster.await_balance();
         cluster[index].stop(Stop::Term);
         copy_directory(&cluster[index].data().unwrap(), &copy.data().unwrap());
         copy.add_flags([&join]);
-        let claims = ["", "shard-1", "shard-2"].map(|shard| (shard, newest_claim(shard)));
+        let others = [1 - index, 2].map(|node| (node, advances(&cluster, node)));
         cluster[index].start_again();
-        cluster.await_balance();
-        eventually("all claims have advanced", || {
-            claims.iter().all(|(shard, before)| newest_claim(shard) != *before)
+        eventually("the other nodes have advanced their claims", || {
+            others.iter().all(|(node, before)| advances(&cluster, *node) > *before)
         });
     }
+    cluster.await_balance();
     for index in 0..3 {
         cluster[index].stop(Stop::Kill);
     }
     copies.iter_mut().for_each(Server::spawn_again);
     await_refusal_of_all_shards(&copies);
+}
+
+#[test]
+fn a_claim_advances_when_its_bucket_is_back() {
+    let home = tempfile::tempdir().unwrap();
+    let (bucket, away) = (home.path().join("bucket"), home.path().join("away"));
+    let builder = Server::builder().listen(&[Admin, Peer]).flags(["--log-level=debug"]);
+    let cluster = builder.flags([format!("--objects=file://{}", bucket.display())]).cluster(1);
+    let count = |words: &str| {
+        let is_it = |line: &&str| line.contains(words) && line.contains("bucket's claim");
+        cluster[0].latest_log().lines().filter(is_it).count()
+    };
+    fs::rename(&bucket, &away).unwrap();
+    cluster[0].await_command("topic create orders");
+    eventually("the claim fails to advance", || count("is delayed") > 0);
+    let before = count("advanced ");
+    fs::rename(&away, &bucket).unwrap();
+    eventually("the claim advances", || count("advanced ") > before);
 }
 
 fn await_refusal_of_all_shards(copies: &[Server]) {

@@ -1,4 +1,4 @@
-//! The entrance to the crate. `open`, `create`, `grow`, `configure` and `maintenance` have its other methods.
+//! The entrance to the crate, and the deletion of topics. Its other methods are by subject, in `open`, `create`, `grow` and the like.
 
 use std::collections::BTreeSet;
 use std::ops::Deref;

@@ -5,9 +5,12 @@
 //! | `record`, `places` | where a partition is, in metadata and in memory |
 //! | `requests` | what is asked to move |
 //! | `depart` | the steps in the shard that a partition leaves, up to the commit |
-//! | `arrive` | following places: beginning a part that has come here, and removing the places of deleted topics |
+//! | `mover` | the moves that this node has begun, and following those of other nodes |
+//! | `settling` | letting consumers finish their records before a partition leaves |
+//! | `arrive` | beginning a part that has come here, and removing the places of deleted topics |
 //! | `handover` | the state that protocols pass on |
 //! | `earlier` | the parts that a partition has left: reading, draining and deleting them |
+//! | `withheld` | the parts that wait for a lost journal |
 
 mod arrive;
 mod depart;

@@ -119,6 +119,14 @@ impl Catalog {
         self.registry.get(name)
     }
 
+    /// See [`Registry::find`](crate::Registry::find).
+    ///
+    /// # Errors
+    /// As there.
+    pub fn find(&self, name: &str) -> Result<Option<Arc<Topic>>, CatalogError> {
+        self.registry.find(name)
+    }
+
     /// See [`Registry::list`](crate::Registry::list).
     #[must_use]
     pub fn list(&self) -> Vec<Arc<Topic>> {

@@ -23,6 +23,7 @@
 //! | `recover` | opening a store after a stop or a crash |
 //! | [`rebuild`] | rebuilding streams from the bucket alone |
 //! | `engines` | the WAL engines of a store |
+//! | `generation` | advancing the stamps and claims of those engines |
 //! | `lane` | one stream: locking, I/O, answering callers |
 //! | `earlier` | reading what a stream wrote in other shards, before it moved |
 //! | `plan` | the choice of the copy to read from |
@@ -38,6 +39,7 @@ mod earlier;
 mod engines;
 pub mod error;
 mod follower;
+mod generation;
 pub mod invariants;
 mod lane;
 mod materialize;
@@ -53,6 +55,7 @@ pub use earlier::{ShardCalls, answer_earlier, fuzz_earlier};
 pub use engines::Engines;
 pub use error::{AppendError, ExplainError, ReadError, StreamError};
 pub use follower::{Changes, Follower, Following};
+pub use generation::GenerationKind;
 pub use lane::{
     Append, AppendBackoff, Appending, Departure, Explained, Extent, Fate, Hold, MOVE_WAIT_MAX,
     PAUSE_WAIT_MAX, Read, Rewriting, Stream, Traffic,

@@ -12,7 +12,7 @@ use thetis_meta::MetaStore;
 use thetis_types::measure::{Figure, Samples};
 use thetis_types::{Durability, Fault, FaultCode, StreamId};
 use thetis_wal::journal::{JournalWal, Medium};
-use thetis_wal::ownership::{Expected, Identity, Lineage, NameBinding, Note};
+use thetis_wal::ownership::{Expected, Identity, Lineage, NameBinding, Note, OwnershipError};
 use thetis_wal::{AppendError, Candidate, FlushError, Log, LogId, Reclaimed, RecoveredLog, Wal};
 
 use crate::admit::{admit, node_name};
@@ -131,8 +131,12 @@ impl Wal for LedgerWal {
         self.journal.names()
     }
 
-    fn advance_generation(&self) {
-        self.journal.advance_generation();
+    fn advance_stamp(&self) -> Result<(), OwnershipError> {
+        self.journal.advance_stamp()
+    }
+
+    fn advance_claim(&self) -> Result<(), OwnershipError> {
+        self.owned.owner.prove_anew()
     }
 
     fn release(&self) {

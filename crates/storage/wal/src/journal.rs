@@ -140,11 +140,11 @@ impl Wal for JournalWal {
     }
 
     fn release(&self) {
-        self.advance_generation();
+        self.stamps.get().inspect(|it| it.try_advance(&self.stamp_log, true));
     }
 
-    fn advance_generation(&self) {
-        self.stamps.get().inspect(|it| it.advance(&self.stamp_log, true));
+    fn advance_stamp(&self) -> Result<(), OwnershipError> {
+        self.stamps.get().map_or(Ok(()), |it| it.advance(&self.stamp_log, true))
     }
 
     fn keep_pace(&self, level: Durability) -> Result<(), AppendError> {
@@ -152,7 +152,7 @@ impl Wal for JournalWal {
     }
 
     fn reclaim(&self) -> Result<Reclaimed, AppendError> {
-        let stamps = self.stamps.get().inspect(|it| it.advance(&self.stamp_log, false));
+        let stamps = self.stamps.get().inspect(|it| it.try_advance(&self.stamp_log, false));
         let report = self
             .journal
             .reclaim()

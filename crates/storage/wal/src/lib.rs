@@ -25,7 +25,7 @@ use thetis_types::measure::Samples;
 use thetis_types::{Durability, Epoch, Fault, Head, Offset, OffsetRange, StoredEntry, StreamId};
 
 pub use error::{AppendError, FlushError, ReadError};
-use ownership::{Identity, Lineage, Note};
+use ownership::{Identity, Lineage, Note, OwnershipError};
 pub use space::{Bill, Candidate, Hold, Spending};
 pub use thetis_journal::{Append, Backoff, EntryHeader, EntrySummary, Position, Priority};
 pub use thetis_object::{Request, billing, metered::Purpose};
@@ -101,9 +101,21 @@ pub trait Wal: Send + Sync {
         Vec::new()
     }
 
-    /// Advances the engine's generation, so that all earlier copies of the metadata are known to be older. Blocks. After a
-    /// failure, the next generation does that.
-    fn advance_generation(&self) {}
+    /// Stamps the engine's journal, if it has one, so that all earlier copies of the metadata are known to be older. Blocks.
+    ///
+    /// # Errors
+    /// The journal or the metadata failed, so those copies may still look current. Call again.
+    fn advance_stamp(&self) -> Result<(), OwnershipError> {
+        Ok(())
+    }
+
+    /// The same for the claim on a part that copies of the store can reach: a bucket or BookKeeper.
+    ///
+    /// # Errors
+    /// As [`Wal::advance_stamp`], or the part is not this store's.
+    fn advance_claim(&self) -> Result<(), OwnershipError> {
+        Ok(())
+    }
 
     /// The logs, with their streams, that were begun too shortly before the last crash for the metadata's generation to
     /// cover them. If the metadata lacks one that has records, it is from a backup.

@@ -82,7 +82,7 @@ use thetis_types::sync::{Condvar, Mutex, RwLock};
 use thetis_types::thread::{self, JoinHandle};
 use thetis_types::{Fault, FaultCode, Head, Offset, StreamId, map_of};
 
-use crate::ownership::Lineage;
+use crate::ownership::{Lineage, OwnershipError};
 use crate::{
     AppendError, Bill, Candidate, FlushError, Log, LogId, Position, ReadError, Reclaimed,
     RecoveredLog, Then, Wal,
@@ -294,8 +294,8 @@ impl Wal for ObjectWal {
         Lineage { streams, starts: self.starts.clone(), ..Lineage::default() }
     }
 
-    fn advance_generation(&self) {
-        self.bucket.iter().for_each(OwnedBucket::advance);
+    fn advance_claim(&self) -> Result<(), OwnershipError> {
+        self.bucket.iter().try_for_each(OwnedBucket::advance)
     }
 
     fn release(&self) {

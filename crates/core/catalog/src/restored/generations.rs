@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use thetis_meta::{Key, MetaError, Watch};
+use thetis_stream::GenerationKind;
 use thetis_types::{ShardId, jobs};
 
 use crate::{Catalog, places_key};
@@ -22,7 +23,11 @@ pub fn advance_first_generation(catalog: &Catalog) -> bool {
     };
     let engines = store.engines();
     let journal = engines.journal.iter().filter(|_| !catalog.is_clustered());
-    journal.chain(&engines.objects).for_each(|it| it.advance_generation());
+    let stamped = journal.map(|it| it.advance_stamp());
+    let claimed = engines.objects.iter().map(|it| it.advance_claim());
+    for error in stamped.chain(claimed).filter_map(Result::err) {
+        tracing::debug!(%error, "a generation is not advanced");
+    }
     true
 }
 
@@ -39,8 +44,8 @@ pub(crate) struct GenerationJob {
     nodes: Option<Watch>,
     /// Counts the steps that have found a changed record of a node.
     node_changes: u64,
-    /// For each engine of each shard, the changes that its generation covers.
-    covered: BTreeMap<(ShardId, &'static str), Arc<AtomicU64>>,
+    /// The changes that each generation covers. One that fails to advance is tried again in the next step.
+    covered: BTreeMap<(ShardId, GenerationKind), Arc<AtomicU64>>,
 }
 
 impl GenerationJob {
@@ -54,25 +59,29 @@ impl GenerationJob {
         let first = first_shard(catalog);
         let (mut before, mut parts) = (std::mem::take(&mut self.covered), Vec::new());
         for store in catalog.stores() {
-            let (shard, engines) = (store.limits().shard, store.engines().clone());
+            let shard = store.limits().shard;
             // Starting nodes look only at the first shard's claim. A node that runs alone needs only its journal.
-            let of_claim = self.node_changes + if shard == first { changes } else { 0 };
-            let objects = engines.objects.filter(|_| catalog.is_clustered());
-            // SUBTLE: the journal first. A copy whose journal has the claim's stamp looks like restored metadata.
+            let of_bucket = if shard == first && catalog.is_clustered() { changes } else { 0 };
             let all = [
-                ("journal", changes, None, engines.journal.clone()),
-                ("ledgers", changes, None, engines.bookkeeper),
-                ("bucket", of_claim, engines.journal, objects),
+                (GenerationKind::JournalStamp, changes),
+                (GenerationKind::LedgerStamp, changes),
+                (GenerationKind::BucketClaim, self.node_changes + of_bucket),
+                (GenerationKind::LedgerClaim, self.node_changes),
             ];
-            for (name, changes, journal, engine) in all {
-                let covered = before.remove(&(shard, name)).unwrap_or_default();
-                self.covered.insert((shard, name), Arc::clone(&covered));
-                if let Some(engine) = engine.filter(|_| covered.load(Ordering::Relaxed) < changes) {
-                    parts.push((format!("the {name} of {shard}"), move || {
-                        journal.iter().chain([&engine]).for_each(|it| it.advance_generation());
-                        covered.store(changes, Ordering::Relaxed);
-                    }));
+            for (kind, changes) in all {
+                let covered = before.remove(&(shard, kind)).unwrap_or_default();
+                self.covered.insert((shard, kind), Arc::clone(&covered));
+                if covered.load(Ordering::Relaxed) >= changes || !kind.is_in(store.engines()) {
+                    continue;
                 }
+                let (part, engines) = (format!("{kind} of {shard}"), store.engines().clone());
+                parts.push((part.clone(), move || match kind.advance(&engines) {
+                    Ok(()) => {
+                        covered.store(changes, Ordering::Relaxed);
+                        tracing::debug!("advanced {part}");
+                    }
+                    Err(error) => jobs::delayed(part, error),
+                }));
             }
         }
         jobs::each(parts);

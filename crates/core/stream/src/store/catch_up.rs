@@ -119,8 +119,11 @@ impl Shared {
         if is_complete {
             Behind::clear(&*self.meta)?;
             // Until their next stamps, another opening would take the metadata for restored again.
-            let journals = self.engines.all().filter(|(home, _)| home.is_journal());
-            journals.for_each(|(_, journal)| journal.advance_generation());
+            for (_, engine) in self.engines.all() {
+                if let Err(error) = engine.advance_stamp() {
+                    tracing::debug!(%error, "a journal is not stamped after catching up");
+                }
+            }
         }
         Ok(())
     }

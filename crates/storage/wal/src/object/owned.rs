@@ -119,12 +119,8 @@ impl OwnedBucket {
         self.owner.as_ref().map_or(Ok(()), |owner| owner.renew())
     }
 
-    pub(super) fn advance(&self) {
-        let Some(owner) = &self.owner else { return };
-        owner.begin_round();
-        if let Err(error) = owner.prove() {
-            tracing::debug!(%error, "the claim on the bucket is not advanced");
-        }
+    pub(super) fn advance(&self) -> Result<(), OwnershipError> {
+        self.owner.as_ref().map_or(Ok(()), |owner| owner.prove_anew())
     }
 
     pub(super) fn release(&self) {

@@ -215,6 +215,14 @@ impl Owner {
         if self.is_recent(state.proved) { Ok(()) } else { self.advance(&mut state, true) }
     }
 
+    /// [`Owner::prove`], without relying on a recent proof.
+    ///
+    /// # Errors
+    /// As [`Owner::check`].
+    pub fn prove_anew(&self) -> Result<(), OwnershipError> {
+        self.advance(&mut self.state.lock(), true)
+    }
+
     /// Advances the claim in the name of its holder, which does not respond. Only the number changes, so this takes nothing
     /// over, but it makes earlier copies of the metadata recognisable.
     ///

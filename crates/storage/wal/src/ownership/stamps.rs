@@ -151,14 +151,21 @@ impl Stamps {
             Stamps { identity: Arc::clone(identity), engine, store, unstamped, is_older, state };
         // Otherwise the starts that fail while the bucket is away would make the journal forget the claim's opening.
         if !is_restored {
-            stamps.advance(log, false);
+            stamps.try_advance(log, false);
         }
         Ok(stamps)
     }
 
-    /// Stamps the journal if it has changed since the last stamp, or if `is_forced` and it is in use. A failure is left to the next call:
-    /// a store without room or without metadata must still be read, and reclaim its space.
-    pub(crate) fn advance(&self, log: &StampLog, is_forced: bool) {
+    /// [`Stamps::advance`], but a failure is left to the next call: a store without room or without metadata must still be
+    /// read, and reclaim its space.
+    pub(crate) fn try_advance(&self, log: &StampLog, is_forced: bool) {
+        if let Err(error) = self.advance(log, is_forced) {
+            tracing::debug!(%error, engine = self.engine, "the journal is not stamped");
+        }
+    }
+
+    /// Stamps the journal if it has changed since the last stamp, or if `is_forced` and it is in use.
+    pub(crate) fn advance(&self, log: &StampLog, is_forced: bool) -> Result<(), OwnershipError> {
         let mut state = self.state.lock();
         let now = self.identity.clock.monotonic();
         let has_changed = state.flushed != Some(log.journal().flushed());
@@ -167,16 +174,12 @@ impl Stamps {
             false => has_changed && state.at.is_none_or(|at| now >= at + STAMP_EVERY_MIN),
         };
         if !is_due {
-            return;
+            return Ok(());
         }
         state.at = Some(now);
-        match self.stamp(log, &mut state.record) {
-            Ok(()) => state.flushed = Some(log.journal().flushed()),
-            Err(error) => {
-                state.flushed = None;
-                tracing::debug!(%error, engine = self.engine, "the journal is not stamped")
-            }
-        }
+        let outcome = self.stamp(log, &mut state.record);
+        state.flushed = outcome.is_ok().then(|| log.journal().flushed());
+        outcome
     }
 
     /// Makes the next [`Stamps::advance`] stamp the journal, because files were removed.
