@@ -27,6 +27,7 @@ pub mod refresh;
 pub mod series;
 mod tail;
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -228,7 +229,7 @@ fn listed(objects: &dyn ObjectStore) -> Result<BTreeMap<TopicId, Named>, ObjectE
 /// An object that cannot be read, and why.
 pub type Flawed = (ObjectKey, String);
 
-/// All topics that a bucket knows, and what it has of others.
+/// All topics that a bucket knows, by name, and what it has of others.
 ///
 /// # Errors
 /// The store did not answer.
@@ -238,12 +239,28 @@ pub fn topics(objects: &dyn ObjectStore) -> Result<(Vec<TopicRecord>, Vec<Flawed
     let read = each(&names, CALLS_AT_ONCE, |name| read(objects, &name.key()));
     for (name, read) in names.iter().zip(read) {
         match read? {
-            Ok(topic) => topics.push(topic),
+            Ok(topic) => topics.push((name, topic)),
             Err(why) => flawed.push((name.key(), why)),
         }
     }
-    topics.cold_sort_by(|one, other| one.name.cmp(&other.name));
-    Ok((topics, flawed))
+    // A crash, or a copy of the bucket that keeps deleted objects, leaves a topic beside its successor. That has later streams.
+    topics.cold_sort_by_key(|(_, topic)| Reverse(topic.partitions.first().copied()));
+    let mut current: BTreeMap<String, TopicRecord> = BTreeMap::new();
+    for (name, topic) in topics {
+        match current.get(&topic.name) {
+            Some(later) => flawed.push((name.key(), replaced_by(later))),
+            None => drop(current.insert(topic.name.clone(), topic)),
+        }
+    }
+    Ok((current.into_values().collect(), flawed))
+}
+
+fn replaced_by(later: &TopicRecord) -> String {
+    format!(
+        "an earlier topic of the name {}, which is left out. To get it instead, recover from a copy without {}",
+        later.name,
+        prefix_of(later.id)
+    )
 }
 
 fn read(
