@@ -57,12 +57,12 @@ impl Site {
         self.try_open("data", "bucket", "").unwrap()
     }
 
+    /// Begins again if a file vanishes meanwhile.
     fn copy(&self, from: &str, to: &str) {
-        let copied = std::process::Command::new("cp")
-            .arg("-aT")
-            .args([self.path(from), self.path(to)])
-            .status();
-        assert!(copied.unwrap().success());
+        let paths = [self.path(from), self.path(to)];
+        eventually("it is copied", || {
+            std::process::Command::new("cp").arg("-aT").args(&paths).status().unwrap().success()
+        });
     }
 
     /// Closes the store after ten records, and copies its metadata.
@@ -607,4 +607,44 @@ fn metadata_from_before_the_bucket_catches_up_with_it() {
     let thetis = site.restore();
     check(&thetis, "orders", 0..10);
     check(&thetis, "later", 0..5);
+}
+
+#[test]
+fn a_copy_of_the_bucket_that_lacks_records_is_refused() {
+    for has_claims in [false, true] {
+        let site = Site::new("OBJECT_WAL_SYNC_OBJECT");
+        let thetis = site.open();
+        append(&thetis, "orders", 0..10);
+        site.copy("bucket", "copy");
+        append(&thetis, "orders", 10..20);
+        crash(thetis);
+        if !has_claims {
+            std::fs::remove_dir_all(site.path("copy/owner")).unwrap();
+        }
+        let refusal = site.try_open("data", "copy", "").err().unwrap();
+        assert!(refusal.contains("it is an older copy"), "{refusal}");
+        let thetis = site.open();
+        check(&thetis, "orders", 0..20);
+        thetis.close().unwrap();
+
+        site.copy("bucket", "complete");
+        check(&site.try_open("data", "complete", "").unwrap(), "orders", 0..20);
+    }
+}
+
+#[test]
+fn a_recovery_prefers_a_topic_to_its_deleted_namesakes() {
+    let site = Site::new("OBJECT_WAL_SYNC_OBJECT");
+    for records in 1..=6 {
+        let thetis = site.open();
+        let _absent = thetis.delete("orders");
+        append(&thetis, "orders", 0..records);
+        thetis.close().unwrap();
+        site.copy("bucket", "copy");
+    }
+    let bucket = site.options("copy").objects.unwrap().store;
+    let found =
+        thetis::recover(&site.path("new"), &*bucket, Default::default(), |_, _| {}).unwrap();
+    assert_eq!((found.topics.len(), found.damaged.len()), (1, 5));
+    check(&site.try_open("new", "copy", "").unwrap(), "orders", 0..6);
 }

@@ -25,7 +25,7 @@ use thetis_types::clock::{Clock, Entropy};
 use thetis_types::sync::Mutex;
 
 pub use claim::{CLAIM_BYTES, Claim};
-pub use holder::{Claimant, ClusterClaims};
+pub use holder::{Claimant, ClusterClaims, file_identity};
 pub use owner::{ClaimPlace, Owner, Standing};
 pub use stamp_log::{Lineage, NAMES_MAX, NameBinding, Note};
 pub(crate) use stamp_log::{STAMP_LOG, StampLog};

@@ -4,13 +4,14 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
+use bytes::Bytes;
 use thetis_meta::record::RecordKind;
-use thetis_meta::{Key, MetaStore, Write};
+use thetis_meta::{Key, KeyRange, MetaStore, Write, pages};
 use thetis_object::envelope::{ENVELOPE_BYTES, Envelope};
 use thetis_object::{ObjectError, ObjectKey, ObjectStore, Place};
 
 use super::piece::ObjectId;
-use super::record::{self, RunRecord};
+use super::record::{self, ObjectRecord, ObjectState, RunRecord};
 use crate::ownership::{CLAIM_BYTES, Claim, ClaimPlace, OwnershipError};
 
 const CLAIM: Envelope = Envelope { magic: *b"THTSCLAM", version: 1 };
@@ -85,6 +86,23 @@ pub(super) fn newest(objects: &dyn ObjectStore) -> Result<Option<Claim>, Ownersh
         .ok_or_else(|| OwnershipError::unavailable("the bucket's claim is being replaced"))
 }
 
+fn is_named(record: &Bytes) -> bool {
+    ObjectRecord::decode(record).is_ok_and(|it| it.state == ObjectState::Named)
+}
+
+/// Of each run, the last object that is in use. Reads the records of all objects.
+fn last_named_of_runs(meta: &dyn MetaStore) -> Result<Vec<ObjectId>, OwnershipError> {
+    let mut last: Vec<ObjectId> = Vec::new();
+    for page in pages(meta, KeyRange::under(record::objects())) {
+        let named = page?.into_iter().filter(|it| is_named(&it.stored.value));
+        for (run, sequence) in named.filter_map(|it| record::numbers_in(&it.key).ok()) {
+            last.pop_if(|it| it.run == run);
+            last.push(ObjectId { run, sequence });
+        }
+    }
+    Ok(last)
+}
+
 fn surveyed_key(run: u64) -> Key {
     Key::of("store").word("surveyed").number(run)
 }
@@ -124,6 +142,12 @@ impl BucketClaims {
 
     fn read(&self, number: u64) -> Result<Option<Claim>, OwnershipError> {
         read(&*self.objects, &key(number))
+    }
+
+    /// Whether the run of `last` has a later object. A listing, because those that followed at once may have been deleted.
+    fn has_later(&self, last: ObjectId) -> Result<bool, OwnershipError> {
+        let next = self.objects.list(&ObjectId::prefix(), Some(&last.key()), 1)?.objects.pop();
+        Ok(next.and_then(|it| ObjectId::of(&it.key)).is_some_and(|it| it.run == last.run))
     }
 
     /// The first object of `run` that never had a metadata record.
@@ -197,10 +221,25 @@ impl ClaimPlace for BucketClaims {
         let stored = self.meta()?.get(&surveyed_key(run))?;
         let bytes = stored.and_then(|it| SURVEYED.open(&it.value).ok()?.1[..].try_into().ok());
         let Some(sequence) = bytes.map(u64::from_le_bytes) else { return Ok(false) };
-        // A listing, because the objects that followed at once may have been deleted.
-        let last = ObjectId { run, sequence }.key();
-        let next = self.objects.list(&ObjectId::prefix(), Some(&last), 1)?.objects.pop();
-        Ok(next.and_then(|it| ObjectId::of(&it.key)).is_some_and(|it| it.run == run))
+        self.has_later(ObjectId { run, sequence })
+    }
+
+    fn lacks_recorded(&self, claim: &Claim) -> Result<bool, OwnershipError> {
+        let next = self.first_unrecorded(claim.opening())?;
+        // The copy is newer than the metadata, so the original may have deleted what it lacks.
+        if self.has_later(ObjectId { sequence: next.sequence - 1, ..next })? {
+            return Ok(false);
+        }
+        let meta = self.meta()?;
+        for object in last_named_of_runs(&*meta)? {
+            // The record again, because a leader may have deleted the object meanwhile.
+            if self.objects.head(&object.key())?.is_none()
+                && meta.get(&record::object_key(object))?.is_some_and(|it| is_named(&it.value))
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// An object is recorded before it is created.

@@ -101,9 +101,9 @@ impl Claim {
             write_id(meta, self.store)?;
         }
         let mut record = ClaimRecord::read(meta, part)?;
-        record.origin = match self.place == hash(address.as_bytes()) {
-            true => ClaimOrigin::Adopted,
-            false => ClaimOrigin::AdoptedFromCopy,
+        record.origin = match hash(address.as_bytes()) {
+            place if place == self.place => ClaimOrigin::Adopted,
+            place => ClaimOrigin::AdoptedFromCopy { place },
         };
         record.write(meta, Some(self), None)
     }
@@ -155,22 +155,44 @@ pub(super) struct ClaimRecord {
     pub(super) origin: ClaimOrigin,
 }
 
-/// How the metadata got its confirmed claim. The numbers are stored.
+/// How the metadata got its confirmed claim.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum ClaimOrigin {
     #[default]
-    Own = 0,
+    Own,
     /// A recovery has taken it from the part, so its holder and its objects are accounted for.
-    Adopted = 1,
-    /// The same, but from a copy of the part. That gives no right to the original.
-    AdoptedFromCopy = 2,
+    Adopted,
+    /// The same, but from a copy of the part, at `place`. That gives no right to the original, however its address is spelled.
+    AdoptedFromCopy { place: u64 },
     /// It was the store's own, until a new cluster was forced on a copy of one node. The old cluster may go on.
-    Forked = 3,
+    Forked,
 }
 
 impl ClaimOrigin {
     pub(super) fn is_adopted(self) -> bool {
-        matches!(self, ClaimOrigin::Adopted | ClaimOrigin::AdoptedFromCopy)
+        matches!(self, ClaimOrigin::Adopted | ClaimOrigin::AdoptedFromCopy { .. })
+    }
+
+    fn encode(self, out: &mut BytesMut) {
+        match self {
+            ClaimOrigin::Own => out.put_u8(0),
+            ClaimOrigin::Adopted => out.put_u8(1),
+            ClaimOrigin::AdoptedFromCopy { place } => {
+                out.put_u8(2);
+                out.put_u64_le(place);
+            }
+            ClaimOrigin::Forked => out.put_u8(3),
+        }
+    }
+
+    fn decode(mut bytes: Bytes) -> Option<ClaimOrigin> {
+        match bytes.try_get_u8().ok()? {
+            0 => Some(ClaimOrigin::Own),
+            1 => Some(ClaimOrigin::Adopted),
+            2 => Some(ClaimOrigin::AdoptedFromCopy { place: bytes.try_get_u64_le().ok()? }),
+            3 => Some(ClaimOrigin::Forked),
+            _ => None,
+        }
     }
 }
 
@@ -226,7 +248,7 @@ impl ClaimRecord {
             out.put_u8(claim.is_some().into());
             out.extend(claim.map(|it| it.encode()));
         }
-        out.put_u8(self.origin as u8);
+        self.origin.encode(&mut out);
         let condition = self.version.map_or(Condition::Absent, Condition::Version);
         self.version = Some(write_record(meta, self.key.clone(), CLAIMS.seal(&out), condition)?);
         (self.confirmed, self.announced) = (confirmed, announced);
@@ -240,7 +262,5 @@ fn decode(mut payload: Bytes) -> Option<Fields> {
         _ => Claim::decode(&mut payload).map(Some),
     };
     let (confirmed, announced) = (optional()?, optional()?);
-    let origins =
-        [ClaimOrigin::Own, ClaimOrigin::Adopted, ClaimOrigin::AdoptedFromCopy, ClaimOrigin::Forked];
-    Some((confirmed, announced, *origins.get(usize::from(payload.try_get_u8().ok()?))?))
+    Some((confirmed, announced, ClaimOrigin::decode(payload)?))
 }

@@ -63,7 +63,7 @@ impl Claimant {
     pub fn at(dir: &Path, restored: &str) -> Claimant {
         let holder = Holder {
             node: 0,
-            directory: directory(dir).unwrap_or(0),
+            directory: dir.metadata().map_or(0, |it| file_identity(&it)),
             machine: machine().unwrap_or(0),
             process: std::process::id(),
             path: dir
@@ -164,11 +164,11 @@ impl Claimant {
     }
 }
 
-/// Survives a rename and a new mount, but not a copy.
-fn directory(dir: &Path) -> Option<u64> {
-    let found = std::fs::metadata(dir).ok()?;
+/// A number for a file or directory that survives a rename and a new mount, but not a copy.
+#[must_use]
+pub fn file_identity(found: &std::fs::Metadata) -> u64 {
     let born = found.created().ok().and_then(|it| it.duration_since(UNIX_EPOCH).ok());
-    Some(hash(format!("{} {}", found.ino(), born.unwrap_or_default().as_nanos()).as_bytes()))
+    hash(format!("{} {}", found.ino(), born.unwrap_or_default().as_nanos()).as_bytes())
 }
 
 /// Equal for processes that can see each other's ids.

@@ -64,6 +64,15 @@ pub trait ClaimPlace: Send + Sync {
         Ok(false)
     }
 
+    /// Whether the part was copied before the last records that the metadata has with `claim`.
+    ///
+    /// # Errors
+    /// The part or the metadata did not respond.
+    fn lacks_recorded(&self, claim: &Claim) -> Result<bool, OwnershipError> {
+        let _ = claim;
+        Ok(false)
+    }
+
     /// Whether the holder of `claim` has stored something that the metadata lacks.
     ///
     /// # Errors
@@ -83,7 +92,7 @@ pub enum Standing {
     InUse,
     /// The part has changed since the metadata was copied. The guard holds until the store has taken the part.
     Newer(Option<Guard>),
-    /// The part lacks the store's last claim.
+    /// The part lacks the store's last claim, or records that came after it.
     Older,
 }
 
@@ -271,8 +280,12 @@ impl Owner {
             && found.iter().chain(&record.confirmed).all(|it| claimant.is_restore(it.restored));
         let is_successor =
             |claim: Claim| self.identity.has_seen(claim.stamp) && !self.may_be_twin(record, &claim);
-        let is_copy_of_part =
-            found.is_none() && record.confirmed.is_some_and(|it| it.place != self.hash());
+        let is_copy_of_part = || match record.confirmed {
+            Some(claim) if found.is_none() && claim.place != self.hash() => {
+                self.place.lacks_recorded(&claim).map(|lacks| !lacks)
+            }
+            _ => Ok(false),
+        };
         Ok(match standing {
             Standing::Newer(_) | Standing::InUse if is_declared => Behind::Restored,
             Standing::Newer(_) if self.is_older_than_journal(found) => {
@@ -289,7 +302,7 @@ impl Owner {
             {
                 Behind::Restored
             }
-            Standing::Older if is_declared || is_copy_of_part => Behind::OtherBucket,
+            Standing::Older if is_declared || is_copy_of_part()? => Behind::OtherBucket,
             _ => return Err(self.mismatch(standing, record, found)),
         })
     }
@@ -308,7 +321,7 @@ impl Owner {
         let is_this_part = match record.origin {
             ClaimOrigin::Own | ClaimOrigin::Forked => false,
             ClaimOrigin::Adopted => true,
-            ClaimOrigin::AdoptedFromCopy => claim.place != self.hash(),
+            ClaimOrigin::AdoptedFromCopy { place } => place == self.hash(),
         };
         is_this_part
             && !self.identity.claimant.is_command
@@ -366,8 +379,16 @@ impl Owner {
             }
             Some(_) if record.origin.is_adopted() && found == record.confirmed => Standing::InUse,
             Some(claim) if self.place.has_unrecorded(&claim)? => newer(),
-            Some(claim) if self.identity.claimant.has_replaced(&claim) => Standing::Current,
-            Some(claim) if self.may_be_twin(&record, &claim) => Standing::InUse,
+            Some(claim)
+                if !self.identity.claimant.has_replaced(&claim)
+                    && self.may_be_twin(&record, &claim) =>
+            {
+                Standing::InUse
+            }
+            // A claim does not advance with each object, so a copy of the part may have it without all records.
+            Some(claim) if claim.place != self.hash() && self.place.lacks_recorded(&claim)? => {
+                Standing::Older
+            }
             Some(_) => Standing::Current,
         };
         Ok((standing, record, found))
@@ -475,9 +496,9 @@ impl Owner {
                 return OwnershipError::unavailable("another node has advanced the claim");
             }
             Standing::Older => format!(
-                "{address} lacks this store's last claim: it is an older copy, was emptied or is not mounted, or the \
-                 store has run with another address since. Put the current one back. To go on without its newer \
-                 records, set data.restored to a new name"
+                "{address} lacks this store's last claim or records: it is an older copy, was emptied or is not mounted, or \
+                 the store has run with another address since. Put the current one back. To go on with this one, and \
+                 without the records that it lacks, set data.restored to a new name"
             ),
             Standing::Newer(_)
                 if !is_twin && found.is_some_and(|it| self.identity.has_seen(it.stamp)) =>
@@ -500,7 +521,7 @@ impl Owner {
                  original. If the directory has moved here or was recovered, start its node once"
             ),
             Standing::InUse if !is_twin => format!(
-                "{address} is the original's, and this data directory was recovered from a copy of it. {COPY}"
+                "{address} may be the original's: this data directory was recovered from a copy of it, at another address. {COPY}"
             ),
             Standing::Newer(_) | Standing::InUse => format!(
                 "{address} is in use by this store in another data directory, which was not shut down. It may still \

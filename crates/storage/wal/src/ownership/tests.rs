@@ -39,8 +39,12 @@ impl World {
     }
 
     fn open(&self, meta: &Arc<dyn MetaStore>, claimant: Claimant) -> Owner {
+        self.open_at("s3://bucket", meta, claimant)
+    }
+
+    fn open_at(&self, address: &str, meta: &Arc<dyn MetaStore>, claimant: Claimant) -> Owner {
         let identity = Identity::new(meta, self.clock.clone(), self.entropy.clone(), claimant);
-        let (objects, place) = (self.bucket.clone(), Place::Bucket("s3://bucket".into()));
+        let (objects, place) = (self.bucket.clone(), Place::Bucket(address.into()));
         Owner::new(identity, Box::new(BucketClaims::new(objects, place, meta)))
     }
 }
@@ -178,10 +182,13 @@ fn a_recovery_takes_over_only_the_part_and_the_opening_that_it_has_read() {
     let original = world.open(&meta, Claimant::at(dirs[0].path(), ""));
     original.check().unwrap();
     let claim = claim::ClaimRecord::read(&*meta, "bucket").unwrap().confirmed.unwrap();
-    let may_take = |recovered_from, claimant| {
+    let may_take = |recovered_from: &str, claimant: Claimant| {
         let meta = world.meta(None);
         let address = format!("the bucket {}", Place::Bucket(String::from(recovered_from)));
         claim.adopt("bucket", &address, &*meta).unwrap();
+        let is_foreign =
+            world.open_at("s3://alias", &meta, claimant.clone()).check_admission().is_err();
+        assert!(is_foreign || recovered_from == "s3://bucket" || claimant.restored != 0);
         world.open(&meta, claimant).check_admission().is_ok()
     };
     let node = |restored| Claimant::at(dirs[1].path(), restored);
