@@ -26,6 +26,7 @@ fn only_the_current_store_uses_its_ledgers() {
     let client = connect(&url);
     a_copy_of_a_store_without_a_claim_is_refused(&client);
     only_the_owner_erases(&bookies, &client);
+    ids_that_bookkeeper_has_forgotten_are_skipped(&client);
     copies_are_refused_unless_they_replace_the_original(&url, &client);
     let (mut node, offsets) = older_metadata_catches_up(&url, &client);
     assert_kept(&node, "kept", &offsets);
@@ -80,6 +81,14 @@ fn only_the_owner_erases(bookies: &Bookies, client: &Arc<Client>) {
         thetis_bookkeeper::erase(client, &meta, &identity).expect("it is the owner");
         assert_eq!(bookies.nodes(), before);
     }
+}
+
+/// As after a restore of ZooKeeper.
+fn ids_that_bookkeeper_has_forgotten_are_skipped(client: &Arc<Client>) {
+    let meta = new_meta();
+    let last = client.new_id().expect("there are ids");
+    (1..=5).for_each(|ahead| record_ledger(&meta, last + ahead, &json!({"planned": i64::MAX / 2})));
+    append(&*take_over(client, &meta), 0, "first").expect("it has a ledger");
 }
 
 fn copy_files(from: &Path, to: &Path) {

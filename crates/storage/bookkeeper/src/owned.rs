@@ -244,6 +244,19 @@ impl Owned {
         }
     }
 
+    /// After a restore of BookKeeper's metadata, it gives out ids again that the store has records of.
+    fn unused_id(&self) -> Result<i64, Error> {
+        let mut id = self.client.new_id()?;
+        let known = self.records.lock().len();
+        for _ in 0..=known {
+            if !self.records.lock().contains_key(&id) {
+                return Ok(id);
+            }
+            id = self.client.new_id()?;
+        }
+        Err(Error::NoLedger(id))
+    }
+
     /// Creates a ledger, which is [in use](Owned::in_use). If it `waits`, then also for a BookKeeper that is away.
     pub(crate) fn create(
         &self,
@@ -252,10 +265,7 @@ impl Owned {
         label: Option<(&str, &str)>,
     ) -> io::Result<Writer> {
         let create = || {
-            let (id, mark) = (self.client.new_id()?, self.client.entropy.next_u64());
-            if self.records.lock().contains_key(&id) {
-                return Err(Error::NoLedger(id));
-            }
+            let (id, mark) = (self.unused_id()?, self.client.entropy.next_u64());
             self.in_use.lock().insert(id);
             let record = Record { mark, role: Role::Planned(self.client.clock.wall_ms()) };
             let planned = self
