@@ -332,7 +332,8 @@ fn old_copies_are_refused(shared_part: &str, claim: &str) {
     for (index, copy) in copies.iter_mut().enumerate() {
         cluster.await_balance();
         cluster[index].stop(Stop::Term);
-        copy_directory(&cluster[index].data().unwrap(), &copy.data().unwrap());
+        let [from, to] = [&cluster[index], copy].map(|it| it.data().expect("it has a directory"));
+        copy_directory(&from, &to);
         copy.add_flags([&join]);
         let others = [1 - index, 2].map(|node| (node, advances(&cluster, node)));
         cluster[index].start_again();
@@ -358,8 +359,9 @@ fn a_claim_advances_when_its_bucket_is_back() {
         let is_it = |line: &&str| line.contains(words) && line.contains("bucket's claim");
         cluster[0].latest_log().lines().filter(is_it).count()
     };
+    cluster[0].await_log("serving a shard");
     fs::rename(&bucket, &away).unwrap();
-    cluster[0].await_command("topic create orders");
+    cluster[0].connect().request_topic("orders", 1, &[]);
     eventually("the claim fails to advance", || count("is delayed") > 0);
     let before = count("advanced ");
     fs::rename(&away, &bucket).unwrap();
