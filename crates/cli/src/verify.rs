@@ -152,6 +152,9 @@ fn verify_journals(data: &Path) -> Result<Report, Failure> {
         for file in thetis_journal::missing_files(&disk).map_err(|error| failed(&path, &error))? {
             report.findings.push(whole_file(&path, &file, "it is missing".to_owned()));
         }
+        for file in thetis_journal::foreign_files(&disk).map_err(|error| failed(&path, &error))? {
+            report.findings.push(whole_file(&path, &file, "it is another store's".to_owned()));
+        }
         let replica = thetis_cluster::verify_replica(&disk);
         for (file, why) in replica.map_err(|error| failed(&path, &error))? {
             report.findings.push(whole_file(&path, &file, why));

@@ -33,6 +33,7 @@ use crate::clock::{SystemClock, SystemEntropy};
 use crate::error::Error;
 use crate::open::{Objects, Options};
 use crate::recover::RECOVERED_CLUSTER_FILE;
+use crate::shared_parts::{check_own_parts, note_directory};
 
 const JOURNAL: &str = "journal";
 
@@ -94,6 +95,7 @@ pub(crate) fn assemble(
     let identity = Identity::new(&meta, clock.clone(), entropy.clone(), opener.claimant(dir));
     // Closing removes the file that the open has added to a journal that is refused.
     let is_older = wal.identify(&identity, Expected::Current).inspect_err(|_| drop(wal.close()))?;
+    note_directory(dir);
     let materializing = options.objects.as_ref().map(|objects| objects.materializing.clone());
     let limits = Limits {
         durability: options.durability,
@@ -169,7 +171,7 @@ fn check_directory(dir: &Path, options: &Options, opener: Opener<'_>) -> Result<
     Ok(())
 }
 
-/// Checks that the directory of a store that is in no cluster has all its files. Changes nothing.
+/// Checks that the directory of a store that is in no cluster has all its files, and only its own. Changes nothing.
 ///
 /// # Errors
 /// It has not, or its metadata cannot be read.
@@ -186,6 +188,8 @@ pub fn check_complete(dir: &Path, opener: Opener<'_>) -> Result<(), Error> {
         ))
         .into());
     }
+    check_own_parts(dir)?;
+    check_own_files(&journal)?;
     let Some(loss) = loss_of(&journal).filter(|_| meta.exists()) else { return Ok(()) };
     let clock = Arc::new(SystemClock::default());
     let meta = when_free(|| EmbeddedStore::look(dir, clock.clone()), is_meta_in_use)?;
@@ -196,6 +200,21 @@ pub fn check_complete(dir: &Path, opener: Opener<'_>) -> Result<(), Error> {
         "the journal {} {loss}. To go on without those records, whose offsets are then used again, set data.restored to \
          a new name",
         journal.display()
+    ))
+    .into())
+}
+
+/// No `data.restored` accepts a foreign file, because its records would be served as this store's.
+fn check_own_files(journal: &Path) -> Result<(), Error> {
+    let foreign = OsDisk::existing(journal).and_then(|it| thetis_journal::foreign_files(&it));
+    // Opening the journal reports a directory that cannot be read.
+    let foreign = foreign.unwrap_or_default();
+    let Some(first) = foreign.first() else { return Ok(()) };
+    Err(OwnershipError::Mismatch(format!(
+        "the journal {} has {} of the files of another store, such as {first}: one directory was copied over another. \
+         Restore into an empty directory, or move out those that `thetis verify` names, with their spares",
+        journal.display(),
+        foreign.len()
     ))
     .into())
 }

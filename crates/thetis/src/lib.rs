@@ -80,6 +80,7 @@ mod open;
 mod readers;
 mod records;
 mod recover;
+mod shared_parts;
 mod source;
 mod stream;
 pub mod walrus;
@@ -99,6 +100,8 @@ pub use recover::{
     PerhapsLost, RECOVERED_CLUSTER_FILE, RecoverError, Recovered, RecoveredPartition,
     RecoveredTopic, RecoveryPlan, check_vacant, recover,
 };
+#[doc(hidden)]
+pub use shared_parts::{check_own_parts, note_directory};
 pub use stream::{Appending, Follow, FollowAsync, Records, Retention, Stream};
 pub use thetis_stream::{Fate, Session};
 pub use thetis_types::jobs::JobReport;

@@ -4,6 +4,7 @@
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -178,5 +179,75 @@ fn a_lost_journal_file_is_refused_and_a_reclaimed_one_is_not() {
         assert!(restore("may-4").err().unwrap().to_string().contains("a new name"));
         restore("may-5").unwrap().0.close().unwrap();
         Thetis::open(&dir).unwrap();
+    }
+}
+
+fn filled(dir: &Path, byte: u8, rounds: usize) {
+    let thetis = open(dir, Flush::Each);
+    (0..rounds).for_each(|_| fill(&thetis.stream("s").unwrap(), byte));
+    thetis.close().unwrap();
+}
+
+fn copy(options: &str, from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg(options).args([from, to]).status().unwrap().success());
+}
+
+#[test]
+fn files_of_another_journal_are_refused() {
+    let home = tempfile::tempdir().unwrap();
+    let [own, other, mixed] = ["own", "other", "mixed"].map(|it| home.path().join(it));
+    filled(&own, b'a', 1);
+    let file = |dir: &Path, sequence: u8| dir.join(format!("journal/{sequence:016x}.journal"));
+    let family = |dir: &Path| fs::read(file(dir, 1)).unwrap()[22..24].to_vec();
+    // One in 65 536 stores has the same family.
+    eventually("another store", || {
+        let _absent = fs::remove_dir_all(&other);
+        filled(&other, b'b', 3);
+        family(&other) != family(&own)
+    });
+    let is_refused = || {
+        let opened = Thetis::open_restored(&mixed, Options::default(), "may-4");
+        let refusal = opened.err().unwrap().to_string();
+        assert!(refusal.contains("files of another store"), "{refusal}");
+        fs::remove_dir_all(&mixed).unwrap();
+    };
+    copy("-aT", &other, &mixed);
+    copy("-aT", &own, &mixed);
+    is_refused();
+    copy("-aT", &own, &mixed);
+    copy("-aT", &file(&other, 2), &file(&mixed, 2));
+    is_refused();
+
+    // Later files of its own are welcome.
+    copy("-aT", &own, &mixed);
+    filled(&own, b'a', 1);
+    copy("-aT", &mixed, &own);
+    assert_eq!(stored(&own), [b'a'; 60]);
+}
+
+#[test]
+fn a_copy_that_shares_a_part_with_its_original_is_refused() {
+    for (linked, options) in [(Some("journal"), "-aT"), (Some("meta.redb"), "-aT"), (None, "-alT")]
+    {
+        let home = tempfile::tempdir().unwrap();
+        let [own, disk, shallow, deep] =
+            ["own", "disk", "shallow", "deep"].map(|it| home.path().join(it));
+        filled(&own, b'a', 1);
+        if let Some(part) = linked {
+            fs::rename(own.join(part), &disk).unwrap();
+            std::os::unix::fs::symlink(&disk, own.join(part)).unwrap();
+        }
+        copy(options, &own, &shallow);
+        let refusal = Thetis::open(&shallow).err().unwrap().to_string();
+        assert!(refusal.contains("is a link or a mount"), "{refusal}");
+        copy("-aLT", &own, &deep);
+        filled(&deep, b'b', 1);
+        assert_eq!(stored(&own), [b'a'; 30]);
+
+        fs::remove_dir_all(&shallow).unwrap();
+        copy(options, &own, &shallow);
+        fs::remove_dir_all(&own).unwrap();
+        fs::remove_file(shallow.join("directory.id")).unwrap();
+        assert_eq!(stored(&shallow), [b'a'; 30]);
     }
 }

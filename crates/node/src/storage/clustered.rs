@@ -129,10 +129,12 @@ impl Clustered {
             Some(objects) if is_new => prepare_founding(settings, objects, startup),
             _ => Ok(()),
         };
+        thetis::check_own_parts(&settings.data_dir).map_err(failed)?;
         make_room(&settings.data_dir);
         let metadata =
             Metadata::start(settings, &endpoints.kafka, port, &clock, startup, &check_founding)?;
         let data = Arc::new(Directory::hold(&settings.data_dir).map_err(failed)?);
+        thetis::note_directory(data.path());
         let is_founder = settings.cluster_join.0.is_empty()
             || Origin::read(data.path())?.is_some_and(Origin::is_founder);
         port.peers.set_cluster(metadata.cluster());

@@ -2,6 +2,7 @@
 //! encodes and decodes it. There is no I/O and no policy here: `recover` decides whether a flaw is a torn write or
 //! damage.
 
+pub(crate) mod family;
 pub(crate) mod file;
 pub(crate) mod footer;
 pub(crate) mod frame;

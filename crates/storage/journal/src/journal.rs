@@ -16,6 +16,7 @@ use crate::disk::{Disk, IoPath, is_full};
 use crate::error::{AppendError, FlushError, OpenError};
 use crate::files::{Handles, JournalFile};
 use crate::format::block_ceil;
+use crate::format::family::FileFamily;
 use crate::format::file::FileHeader;
 use crate::index::Stream;
 use crate::options::Options;
@@ -150,8 +151,12 @@ impl Journal {
         let mut writer =
             Writer::new(found.next_sequence, found.next_base, &options, Arc::clone(&marks));
         writer.unsealed = found.unsealed.into();
+        let random = disk.random();
+        let newest = found.files.values().next_back().map_or(random, |it| it.header.id);
+        let family = FileFamily::of(newest, found.next_sequence);
         let files = RwLock::new(found.files);
-        if let Some(first) = first_file(&*disk, &options, &mut writer, &marks)? {
+        let id = family.new_id(random);
+        if let Some(first) = first_file(&*disk, &options, id, &mut writer, &marks)? {
             files.write().insert(first.header.sequence, first);
         }
         let shared = Arc::new(Shared {
@@ -162,6 +167,7 @@ impl Journal {
             io_path,
             streams: found.streams,
             files,
+            family,
             handles,
             writer: Mutex::new(writer),
             marks,
@@ -419,12 +425,13 @@ impl Journal {
 fn first_file(
     disk: &dyn Disk,
     options: &Options,
+    id: u64,
     writer: &mut Writer,
     marks: &Marks,
 ) -> Result<Option<Arc<JournalFile>>, OpenError> {
     let bytes_max = options.file_bytes.min(disk.space(options.file_bytes).file_bytes_max());
     let header = FileHeader {
-        id: disk.random(),
+        id,
         sequence: writer.next_sequence,
         base: writer.next_base,
         bytes: block_ceil(bytes_max.min(options.first_file_bytes.max(FILE_BYTES_MIN))),

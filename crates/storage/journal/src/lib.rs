@@ -59,7 +59,7 @@
 //! | `write::halt` | stopping after a lost file or a broken invariant |
 //! | `write::background_flush` | background flushes, and the throttling of appends until they are done |
 //! | `write::prepare` | the next file, made ahead |
-//! | `space::file_list` | which sealed files must exist |
+//! | `space::file_list` | which sealed files must exist, and which files are foreign |
 //! | `write::seal` | the footers of full files |
 //! | `recovery::progress` | logging the progress of recovery |
 //! | `recovery::recover` | recovery: truncates torn tails, keeps damaged ranges |
@@ -119,7 +119,7 @@ pub use recovery::extent::{Extent, Seal, durable_extent, extent, is_blank, seal_
 pub use recovery::integrity::{Depth, Integrity, SealedFile, is_damage};
 pub use recovery::repair::{Repaired, repair_open};
 pub use recovery::sources::LocalSource;
-pub use space::file_list::missing_files;
+pub use space::file_list::{foreign_files, missing_files};
 pub use space::file_usage::FileUse;
 pub use space::pace::Pace;
 pub use space::reclaim::ReclaimReport;

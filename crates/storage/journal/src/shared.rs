@@ -14,6 +14,7 @@ use thetis_types::sync::{Condvar, Mutex, RwLock};
 
 use crate::disk::{Disk, File, IoPath};
 use crate::files::{Handles, JournalFile};
+use crate::format::family::FileFamily;
 use crate::index::Streams;
 use crate::options::Options;
 use crate::space::free_space::{Measured, Room};
@@ -32,6 +33,7 @@ pub(crate) struct Shared {
     pub(crate) io_path: IoPath,
     pub(crate) streams: Streams,
     pub(crate) files: RwLock<BTreeMap<u64, Arc<JournalFile>>>,
+    pub(crate) family: FileFamily,
     pub(crate) handles: Handles,
     pub(crate) writer: Mutex<Writer>,
     pub(crate) marks: Arc<Marks>,

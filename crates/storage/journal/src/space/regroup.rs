@@ -164,7 +164,7 @@ impl Journal {
         let bytes: u64 = files.iter().map(|file| file.data_end()).sum();
         let mut writer = shared.writer.lock();
         let plan = Plan {
-            first_id: shared.disk.random(),
+            first_id: shared.family.new_id(shared.disk.random()),
             first_sequence: writer.next_sequence,
             // The sources may have been written with a larger `file_bytes`.
             file_bytes: shared.options.file_bytes.max(bytes / (SEQUENCES / 2)),

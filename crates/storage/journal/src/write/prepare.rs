@@ -284,7 +284,7 @@ impl Shared {
         };
         let bytes = block_ceil(file_bytes_for(bytes));
         let header = FileHeader {
-            id: self.disk.random(),
+            id: self.family.new_id(self.disk.random()),
             sequence: writer.next_sequence,
             base: writer.next_base,
             bytes: bytes.max(block_ceil(usual.min(bytes_max))),
