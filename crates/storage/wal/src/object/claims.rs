@@ -36,8 +36,8 @@ impl From<ObjectError> for OwnershipError {
 }
 
 /// Each claim has a hash of this text.
-pub(super) fn address(place: &Place) -> String {
-    format!("the bucket {place}")
+pub(crate) fn address(place: &Place) -> String {
+    format!("the bucket {place}").trim_end_matches('/').to_owned()
 }
 
 /// The newest comes first in a listing, before the delete markers of a bucket with versions.

@@ -203,6 +203,12 @@ fn a_recovery_takes_over_only_the_part_and_the_opening_that_it_has_read() {
 }
 
 #[test]
+fn a_final_slash_makes_no_other_address() {
+    let address = |path: &str| crate::object::claims::address(&Place::Directory(path.into()));
+    assert_eq!(address("/bucket/"), address("/bucket"));
+}
+
+#[test]
 fn a_renewal_outdates_copies_of_the_metadata_and_leaves_the_claim_to_its_holder() {
     let world = World::new(1);
     let meta = world.meta(None);
