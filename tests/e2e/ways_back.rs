@@ -350,6 +350,18 @@ fn old_copies_are_refused(shared_part: &str, claim: &str) {
 }
 
 #[test]
+fn a_node_s_directory_that_is_copied_over_another_cluster_s_is_refused() {
+    let builder = Server::builder().listen(&[Admin, Peer]);
+    let [mut production, mut staging] = [(); 2].map(|()| builder.cluster(1));
+    production[0].stop(Stop::Term);
+    staging[0].stop(Stop::Term);
+    let paths = [&production[0], &staging[0]].map(|it| it.data().unwrap());
+    assert!(Command::new("cp").arg("-aT").args(paths).status().unwrap().success());
+    let said = staging[0].try_start_again().expect_err("it has the files of both");
+    assert!(said.contains("was copied over another"), "{said}");
+}
+
+#[test]
 fn a_claim_advances_when_its_bucket_is_back() {
     let home = tempfile::tempdir().unwrap();
     let (bucket, away) = (home.path().join("bucket"), home.path().join("away"));

@@ -30,10 +30,10 @@ use thetis_wal::ownership::{
 use thetis_wal::{OpenWal, Wal};
 
 use crate::clock::{SystemClock, SystemEntropy};
+use crate::directory_id::{check_own_parts, note_directory};
 use crate::error::Error;
 use crate::open::{Objects, Options};
 use crate::recover::RECOVERED_CLUSTER_FILE;
-use crate::shared_parts::{check_own_parts, note_directory};
 
 const JOURNAL: &str = "journal";
 
@@ -211,8 +211,8 @@ fn check_own_files(journal: &Path) -> Result<(), Error> {
     let foreign = foreign.unwrap_or_default();
     let Some(first) = foreign.first() else { return Ok(()) };
     Err(OwnershipError::Mismatch(format!(
-        "the journal {} has {} of the files of another store, such as {first}: one directory was copied over another. \
-         Restore into an empty directory, or move out those that `thetis verify` names, with their spares",
+        "the journal {} has {} of the files of another store, such as {first}. Restore it from one backup, into \
+         an empty directory",
         journal.display(),
         foreign.len()
     ))

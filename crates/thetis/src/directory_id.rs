@@ -1,7 +1,8 @@
-//! Refuses a copy of a data directory that still shares a part with its original (docs/formats/ownership.md#the-directory).
-//! `cp -a` copies a link and not its target, and stamps cannot tell which directory has written them.
+//! The file by which a data directory notices that it is a bad copy (docs/formats/ownership.md#the-directory): one that was
+//! laid over another directory, or that still shares a part with its original. Stamps show neither, because they do not say
+//! which directory has written a file.
 
-use std::fs::{self, Metadata};
+use std::fs::{self, DirEntry, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -10,37 +11,32 @@ use thetis_wal::ownership::{OwnershipError, file_identity};
 
 use crate::error::Error;
 
-const FILE: &str = "directory.id";
 const VERSION: u64 = 1;
 
-/// Checks that `dir` is the directory that [`note_directory`] last ran in, or has parts of its own. Changes nothing.
+/// Checks that `dir` is the directory that [`note_directory`] last ran in, or a whole copy of one. Changes nothing.
 ///
 /// # Errors
-/// It is a copy, and may share its journal or metadata with the original.
+/// It has the files of two directories, or may share its journal or metadata with its original.
 pub fn check_own_parts(dir: &Path) -> Result<(), Error> {
-    let noted = fs::read(dir.join(FILE)).unwrap_or_default();
-    let noted = Vec::from_iter(noted.as_chunks().0.iter().copied().map(u64::from_le_bytes));
-    let ([VERSION, original, mounted @ ..], Ok(own)) = (&noted[..], fs::metadata(dir)) else {
-        return Ok(());
+    let Ok(own) = fs::metadata(dir) else { return Ok(()) };
+    let refusal = match &id_files(dir)[..] {
+        [] => None,
+        [id_file] if *id_file == own_id_file(dir, &own) => None,
+        [id_file] => shared_part(dir, &own, id_file).map(|part| {
+            format!(
+                "this data directory is a copy, and {} is a link or a mount that its original may use too. Give the copy \
+                 a journal and metadata of its own, as `cp -aL` does. If no other directory uses them, delete {}",
+                part.display(),
+                id_file.display()
+            )
+        }),
+        [..] => Some(format!(
+            "one data directory was copied over another, so the journal in {0} may have records of both. Copy into an \
+             empty directory. If both were this store, before and after a move, delete {0}/directory-*.id",
+            dir.display()
+        )),
     };
-    if *original == file_identity(&own) {
-        return Ok(());
-    }
-    let is_shared = |part: &Metadata| {
-        part.is_symlink()
-            || part.is_file() && part.nlink() > 1
-            || part.dev() != own.dev() && mounted.contains(&file_identity(part))
-    };
-    let Some((path, _)) = parts(dir).into_iter().find(|(_, part)| is_shared(part)) else {
-        return Ok(());
-    };
-    Err(OwnershipError::Mismatch(format!(
-        "this data directory is a copy, and {} is a link or a mount that its original may use too. Give the copy a journal \
-         and metadata of its own, as `cp -aL` does. If no other directory uses them, delete {}",
-        path.display(),
-        dir.join(FILE).display()
-    ))
-    .into())
+    refusal.map_or(Ok(()), |why| Err(OwnershipError::Mismatch(why).into()))
 }
 
 /// Records `dir` as the user of its parts. A failure is left to the next open, because a full disk must still be read.
@@ -51,16 +47,40 @@ pub fn note_directory(dir: &Path) {
 fn try_note(dir: &Path) -> io::Result<()> {
     let own = fs::metadata(dir)?;
     let mounted = parts(dir).into_iter().map(|(_, part)| part).filter(|it| it.dev() != own.dev());
-    let numbers = [VERSION, file_identity(&own)].into_iter();
-    let numbers = numbers.chain(mounted.map(|it| file_identity(&it)));
+    let numbers = [VERSION].into_iter().chain(mounted.map(|it| file_identity(&it)));
     let bytes = Vec::from_iter(numbers.flat_map(u64::to_le_bytes));
-    let path = dir.join(FILE);
+    let path = own_id_file(dir, &own);
     if fs::read(&path).is_ok_and(|it| it == bytes) {
         return Ok(());
     }
-    // The file itself may be a link to the original's.
-    let _absent = fs::remove_file(&path);
+    // CRASH: two files would be refused.
+    id_files(dir).iter().try_for_each(fs::remove_file)?;
     fs::write(path, bytes)
+}
+
+/// A part that the directory with `id_file`, of which `dir` is a copy, may use too.
+fn shared_part(dir: &Path, own: &Metadata, id_file: &Path) -> Option<PathBuf> {
+    let bytes = fs::read(id_file).unwrap_or_default();
+    let mounted =
+        Vec::from_iter(bytes.as_chunks().0.iter().skip(1).copied().map(u64::from_le_bytes));
+    let is_shared = |part: &Metadata| {
+        part.is_symlink()
+            || part.is_file() && part.nlink() > 1
+            || part.dev() != own.dev() && mounted.contains(&file_identity(part))
+    };
+    parts(dir).into_iter().find(|(_, part)| is_shared(part)).map(|(path, _)| path)
+}
+
+fn own_id_file(dir: &Path, own: &Metadata) -> PathBuf {
+    dir.join(format!("directory-{:016x}.id", file_identity(own)))
+}
+
+fn id_files(dir: &Path) -> Vec<PathBuf> {
+    let is_id_file = |name: &str| {
+        let digits = name.strip_prefix("directory-").and_then(|it| it.strip_suffix(".id"));
+        digits.is_some_and(|it| it.len() == 16)
+    };
+    Vec::from_iter(entries(dir, is_id_file).iter().map(DirEntry::path))
 }
 
 /// The journals, the metadata and the Raft log, without following links.
@@ -69,7 +89,11 @@ fn parts(dir: &Path) -> Vec<(PathBuf, Metadata)> {
         let is_of_shard = name.strip_prefix("journal-").is_some_and(|it| it.parse::<u32>().is_ok());
         is_of_shard || ["journal", thetis_meta::EMBEDDED_FILE, "raft.redb"].contains(&name)
     };
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    let entries = entries.filter(|it| it.file_name().to_str().is_some_and(is_part));
-    entries.filter_map(|it| Some((it.path(), it.metadata().ok()?))).collect()
+    entries(dir, is_part).iter().filter_map(|it| Some((it.path(), it.metadata().ok()?))).collect()
+}
+
+/// Opening the store reports a directory that cannot be read.
+fn entries(dir: &Path, is_wanted: fn(&str) -> bool) -> Vec<DirEntry> {
+    let all = fs::read_dir(dir).into_iter().flatten().flatten();
+    all.filter(|it| it.file_name().to_str().is_some_and(is_wanted)).collect()
 }

@@ -74,13 +74,13 @@
 mod assemble;
 mod background;
 mod clock;
+mod directory_id;
 mod error;
 mod keyed;
 mod open;
 mod readers;
 mod records;
 mod recover;
-mod shared_parts;
 mod source;
 mod stream;
 pub mod walrus;
@@ -89,6 +89,8 @@ pub mod walrus;
 pub use assemble::{Opener, check_complete};
 pub use background::Maintenance;
 pub use clock::{SystemClock, SystemEntropy};
+#[doc(hidden)]
+pub use directory_id::{check_own_parts, note_directory};
 pub use error::Error;
 pub use keyed::keyed_dir;
 pub use open::{Flush, Objects, Opened, Options, Thetis};
@@ -100,8 +102,6 @@ pub use recover::{
     PerhapsLost, RECOVERED_CLUSTER_FILE, RecoverError, Recovered, RecoveredPartition,
     RecoveredTopic, RecoveryPlan, check_vacant, recover,
 };
-#[doc(hidden)]
-pub use shared_parts::{check_own_parts, note_directory};
 pub use stream::{Appending, Follow, FollowAsync, Records, Retention, Stream};
 pub use thetis_stream::{Fate, Session};
 pub use thetis_types::jobs::JobReport;

@@ -211,11 +211,26 @@ fn files_of_another_journal_are_refused() {
         assert!(refusal.contains("files of another store"), "{refusal}");
         fs::remove_dir_all(&mixed).unwrap();
     };
-    copy("-aT", &other, &mixed);
+    fs::create_dir(&mixed).unwrap();
+    copy("-aT", &other.join("journal"), &mixed.join("journal"));
     copy("-aT", &own, &mixed);
     is_refused();
     copy("-aT", &own, &mixed);
     copy("-aT", &file(&other, 2), &file(&mixed, 2));
+    is_refused();
+
+    // A file in the place of one that was reclaimed.
+    let thetis = open(&other, Flush::Each);
+    let stream = thetis.stream("s").unwrap();
+    stream.trim(stream.end()).unwrap();
+    eventually("the first file is reclaimed", || {
+        thetis.reclaim().is_ok() && !file(&other, 1).exists()
+    });
+    drop(stream);
+    thetis.close().unwrap();
+    filled(&other, b'b', 1);
+    copy("-aT", &other, &mixed);
+    copy("-aT", &file(&own, 1), &file(&mixed, 1));
     is_refused();
 
     // Later files of its own are welcome.
@@ -223,6 +238,18 @@ fn files_of_another_journal_are_refused() {
     filled(&own, b'a', 1);
     copy("-aT", &mixed, &own);
     assert_eq!(stored(&own), [b'a'; 60]);
+}
+
+#[test]
+fn a_directory_that_is_copied_over_its_clone_is_refused() {
+    let home = tempfile::tempdir().unwrap();
+    let [own, clone] = ["own", "clone"].map(|it| home.path().join(it));
+    filled(&own, b'a', 1);
+    copy("-aT", &own, &clone);
+    filled(&clone, b'b', 2);
+    copy("-aT", &own, &clone);
+    let refusal = Thetis::open(&clone).err().unwrap().to_string();
+    assert!(refusal.contains("was copied over another"), "{refusal}");
 }
 
 #[test]
@@ -247,7 +274,7 @@ fn a_copy_that_shares_a_part_with_its_original_is_refused() {
         fs::remove_dir_all(&shallow).unwrap();
         copy(options, &own, &shallow);
         fs::remove_dir_all(&own).unwrap();
-        fs::remove_file(shallow.join("directory.id")).unwrap();
+        fs::remove_file(refusal.rsplit_once("delete ").unwrap().1).unwrap();
         assert_eq!(stored(&shallow), [b'a'; 30]);
     }
 }

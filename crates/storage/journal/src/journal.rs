@@ -152,8 +152,8 @@ impl Journal {
             Writer::new(found.next_sequence, found.next_base, &options, Arc::clone(&marks));
         writer.unsealed = found.unsealed.into();
         let random = disk.random();
-        let newest = found.files.values().next_back().map_or(random, |it| it.header.id);
-        let family = FileFamily::of(newest, found.next_sequence);
+        let headers = Vec::from_iter(found.files.values().map(|it| it.header));
+        let family = FileFamily::of(&headers, random);
         let files = RwLock::new(found.files);
         let id = family.new_id(random);
         if let Some(first) = first_file(&*disk, &options, id, &mut writer, &marks)? {

@@ -5,19 +5,21 @@ use super::file::FileHeader;
 
 const RANDOM_BITS: u32 = 48;
 
-/// What the files that an opening creates have in common.
+/// What the files of one journal have in common.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FileFamily {
     /// The bits of their ids above [`RANDOM_BITS`].
     pub(crate) prefix: u64,
-    /// The sequence number of the first. Earlier files may be from a release that chose all bits at random.
+    /// Files with lower sequence numbers are from a release that chose all bits at random.
     pub(crate) since: u64,
 }
 
 impl FileFamily {
-    /// That of the file with this id.
-    pub(crate) fn of(id: u64, since: u64) -> FileFamily {
-        FileFamily { prefix: id >> RANDOM_BITS, since }
+    /// That of the newest of these files, which are in order. A journal without files takes its own from `random`.
+    pub(crate) fn of(files: &[FileHeader], random: u64) -> FileFamily {
+        let prefix = files.last().map_or(random, |it| it.id) >> RANDOM_BITS;
+        let last_other = files.iter().rfind(|it| it.id >> RANDOM_BITS != prefix);
+        FileFamily { prefix, since: last_other.map_or(0, |it| it.sequence + 1) }
     }
 
     /// Leaves one bit free, so that regrouping can count up from the id.
