@@ -382,7 +382,11 @@ fn a_claim_advances_when_its_bucket_is_back() {
 
 fn await_refusal_of_all_shards(copies: &[Server]) {
     for shard in ["shard-0", "shard-1", "shard-2"] {
-        let is_refusal = |line: &str| line.contains(shard) && line.contains("data.restored");
+        // If the metadata knows that the earlier copy's replica went on, two copies do not even get to the claim.
+        let lacks_replica = format!("waits for more of them shard={shard} replicas=3 responded=2");
+        let is_refusal = |line: &str| {
+            line.contains(shard) && line.contains("data.restored") || line.contains(&lacks_replica)
+        };
         eventually("the shard is refused", || {
             let log = String::from_iter(copies.iter().map(Server::latest_log));
             assert!(!log.contains("serving a shard"), "{log}");
