@@ -76,7 +76,7 @@ impl Catalog {
         let retention = jobs.start(job("retention"), move || catalog.retain_apart(how, &local))?;
         let wakers = vec![deletions, retention];
         if how.applies_defaults {
-            let (catalog, mut generations) = (Arc::clone(self), GenerationJob::default());
+            let (catalog, mut generations) = (Arc::clone(self), GenerationJob::new(self));
             jobs.start(Job::every("generations", LOOK_EVERY), move || {
                 let step = restored::follow_confirmation(&catalog)
                     .and_then(|()| Ok(generations.step(&catalog)?));

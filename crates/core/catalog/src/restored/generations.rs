@@ -49,6 +49,17 @@ pub(crate) struct GenerationJob {
 }
 
 impl GenerationJob {
+    /// Call it before the node serves clients: the job's first step may come after their first change.
+    pub(crate) fn new(catalog: &Catalog) -> GenerationJob {
+        let mut job = GenerationJob::default();
+        if let Err(error) = job.watch(catalog) {
+            tracing::debug!(%error, "changes of the metadata are not watched yet");
+        }
+        // A watch that a step opens later starts as changed, since it may have missed a change.
+        job.watches.iter().chain(&job.nodes).for_each(|watch| drop(watch.take_keys()));
+        job
+    }
+
     /// Does no I/O while nothing changes.
     pub(crate) fn step(&mut self, catalog: &Catalog) -> Result<(), MetaError> {
         self.watch(catalog)?;
@@ -100,9 +111,7 @@ impl GenerationJob {
             Key::of("link"),
             super::lost::sessions_key(),
         ];
-        let open = |prefix: &Key| {
-            catalog.environment().meta.watch(prefix).inspect(|it| drop(it.take_keys()))
-        };
+        let open = |prefix: &Key| catalog.environment().meta.watch(prefix);
         for prefix in &prefixes[self.watches.len()..] {
             self.watches.push(open(prefix)?);
         }
@@ -110,5 +119,39 @@ impl GenerationJob {
             self.nodes = Some(open(&Key::of("cluster").word("node"))?);
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use thetis_meta::MemoryStore;
+    use thetis_stream::{Engines, Limits, Store};
+    use thetis_types::clock::{ManualClock, SeededEntropy};
+    use thetis_wal::memory::MemoryWal;
+
+    use super::*;
+    use crate::{Defaults, Format, TopicSpec};
+
+    #[test]
+    fn a_change_before_the_first_step_advances_the_stamp_once() {
+        let clock = Arc::new(ManualClock::default());
+        let (meta, entropy) = (Arc::new(MemoryStore::new(clock.clone())), SeededEntropy::new(1));
+        let engines = Engines::new(Arc::new(MemoryWal::default()), None);
+        let store =
+            Store::open_unloaded(engines, meta, clock, Arc::new(entropy), Limits::default());
+        let defaults = Defaults::new(BTreeMap::new()).unwrap();
+        let catalog = Catalog::open_unloaded(Arc::new(store.unwrap()), defaults, None).unwrap();
+        catalog.load().unwrap();
+        let covered_after_step = |job: &mut GenerationJob| {
+            job.step(&catalog).unwrap();
+            job.covered[&(ShardId(0), GenerationKind::JournalStamp)].load(Ordering::Relaxed)
+        };
+        assert_eq!(covered_after_step(&mut GenerationJob::new(&catalog)), 0);
+
+        let mut job = GenerationJob::new(&catalog);
+        let (name, configs) = ("orders".into(), BTreeMap::new());
+        catalog.create(TopicSpec { name, partitions: 1, format: Format::Kafka, configs }).unwrap();
+        assert_eq!(covered_after_step(&mut job), 1);
+        assert_eq!(covered_after_step(&mut job), 1);
     }
 }
