@@ -1,14 +1,13 @@
-//! `thetis consume`: records of topics to stdout. Owns when to stop and how records
-//! are written (`consume/format.rs`).
+//! `thetis consume`: records of topics to stdout. Owns when to stop; `thetis_stdio` writes the records.
 
 mod decode;
-mod format;
 
-use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
 use bytes::Bytes;
 use clap::Args;
+use thetis_stdio::format::Format;
+use thetis_stdio::input;
 use thetis_types::quantity;
 
 use crate::admin::{Addresses, Node};
@@ -16,8 +15,6 @@ use crate::exit::{Exit, Failure};
 use crate::place::Place;
 use crate::server::ServerArgs;
 use crate::stop::Stop;
-use crate::{output, produce};
-use format::Format;
 use thetis_link::client::{Consumer, ConsumerOptions, Membership};
 
 /// Arguments of `thetis consume`.
@@ -86,7 +83,7 @@ pub(crate) struct ConsumeArgs {
     #[arg(long, value_name = "FORMAT", conflicts_with_all = ["length_prefixed", "json"])]
     format: Option<Format>,
     /// Write the key and this separator before each value; \t is a tab.
-    #[arg(long, short = 'K', value_name = "SEPARATOR", value_parser = produce::separator)]
+    #[arg(long, short = 'K', value_name = "SEPARATOR", value_parser = input::separator)]
     #[arg(conflicts_with_all = ["format", "length_prefixed", "json"])]
     key_separator: Option<Bytes>,
     /// Write each value as its length (four bytes, big-endian) and its bytes.
@@ -152,7 +149,6 @@ fn print(
         _ => Format::values(),
     };
     let mut left = args.count.and_then(|count| count.try_into().ok()).unwrap_or(usize::MAX);
-    let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
     while left > 0 && !stop.is_set() {
         let records = match &mut member {
             Some(member) => member.next(consumer, left)?,
@@ -163,13 +159,7 @@ fn print(
             records = decode::decoded(node, records)?;
         }
         left -= records.len();
-        for mut fetched in records {
-            if output::is_terminal() {
-                format.escape(&mut fetched);
-            }
-            format.write(&mut out, &fetched)?;
-        }
-        out.flush()?;
+        format.print(records)?;
         if let Some(member) = &mut member {
             member.finish(consumer);
         }

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use thetis_input::escape;
 use thetis_node::config::ConfigError;
+use thetis_stdio::input::InputError;
 
 use crate::output;
 
@@ -120,6 +121,12 @@ impl From<thetis_node::Error> for Failure {
             _ => Exit::Failed,
         };
         Failure { exit, message: error.to_string(), hint: error.remedy().map(str::to_owned) }
+    }
+}
+
+impl From<InputError> for Failure {
+    fn from(error: InputError) -> Failure {
+        Failure { hint: error.hint.map(str::to_owned), ..Failure::new(Exit::Failed, error.message) }
     }
 }
 

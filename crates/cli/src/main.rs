@@ -2,8 +2,9 @@
 //! `group`, `produce`, `consume`) and the tools that look at a data directory (`inspect`, `verify`).
 //!
 //! This file turns an outcome into an exit code and a message. Data goes to stdout, everything
-//! else to stderr. Commands are one module each; what they share is `output`, `exit` and
-//! `client`. The node itself and its settings are in `thetis_node`.
+//! else to stderr. Commands are one module each. The node itself and its settings are in `thetis_node`.
+//!
+//! A release build does not optimise this crate, so loops over records or bytes belong in another, such as `thetis_stdio`.
 
 mod acl;
 mod admin;
@@ -33,7 +34,6 @@ mod login;
 mod manual;
 #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
 mod names;
-mod output;
 mod place;
 mod probe;
 mod produce;
@@ -63,6 +63,7 @@ mod version;
 use std::process::ExitCode;
 
 use clap::Parser;
+use thetis_stdio::output;
 
 use serve::walrus;
 

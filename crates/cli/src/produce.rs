@@ -1,9 +1,7 @@
-//! `thetis produce`: records from stdin or a file into topics. Owns how bytes become records
-//! (`produce/input.rs`, `produce/json.rs`) and the summary; batching and certainty are the client's.
+//! `thetis produce`: records from stdin or a file into topics. Owns what the flags give each record, and the summary.
+//! `thetis_stdio` splits the input; batching and certainty are the client's.
 
 mod encode;
-mod input;
-mod json;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,6 +16,8 @@ use thetis_admin::api::records::Encode;
 use thetis_kafka::records::{Codec, Header};
 use thetis_node::config::value::{ByteSize, Value};
 use thetis_node::encoding::Decoded;
+use thetis_stdio::input::{self, Input, Item, LineEnd, Split};
+use thetis_stdio::json_input;
 use thetis_types::clock::Clock;
 use thetis_types::quantity::bare;
 
@@ -27,8 +27,6 @@ use crate::output::{self, Table};
 use crate::place;
 use crate::server::ServerArgs;
 use encode::Encoder;
-pub(crate) use input::separator;
-use input::{Input, Item, LineEnd, Split};
 use thetis::SystemClock;
 use thetis_link::client::{Client, ClientError, NewRecord, Producer, ProducerOptions, Written};
 
@@ -301,7 +299,7 @@ fn send(
     let fixed_key = args.key.as_ref().map(|key| Bytes::from(key.clone()));
     let mut input =
         Input::new(source, split, if args.raw { LineEnd::Lf } else { LineEnd::LfOrCrLf });
-    while let Some(item) = input.next()? {
+    while let Some(item) = input.read()? {
         let line = input.count();
         producers.read = line;
         if is_skipped(args, &item) {
@@ -314,7 +312,7 @@ fn send(
                 .add(&topic, record)
                 .map_err(|it| if args.encode { it } else { at_line(it) })?;
         } else {
-            if line == 1 && json::is_consumed(&item.value) {
+            if line == 1 && json_input::is_consumed(&item.value) {
                 output::note(
                     "each line becomes one value; --from-json makes a copy of the records",
                 );
@@ -345,16 +343,18 @@ fn is_skipped(args: &ProduceArgs, item: &Item) -> bool {
 
 /// The topic and the record of a line under `--from-json`.
 fn of_json(args: &ProduceArgs, line: &[u8], now_ms: i64) -> Result<(String, NewRecord), Failure> {
-    let mut record = json::record(line, now_ms).map_err(|why| {
+    let mut record = json_input::record(line, now_ms).map_err(|why| {
         Failure::new(Exit::Failed, why)
             .hint("write lines as `thetis consume --json` does; without --from-json, each line is one value")
     })?;
     if args.repartition {
         record.partition = None;
     }
-    let topic = args.topic().map(str::to_owned).or_else(|| json::topic(line)).ok_or_else(|| {
-        Failure::new(Exit::Failed, "topic is missing").hint("name one in place of --keep-topics")
-    })?;
+    let topic =
+        args.topic().map(str::to_owned).or_else(|| json_input::topic(line)).ok_or_else(|| {
+            Failure::new(Exit::Failed, "topic is missing")
+                .hint("name one in place of --keep-topics")
+        })?;
     Ok((topic, record))
 }
 

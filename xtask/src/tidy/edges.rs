@@ -67,8 +67,9 @@ const TABLE: &[(&str, &[&str])] = &[
     ("thetis", &["thetis-isolation"]),
     ("thetis-node", ANY),
     ("thetis-node", &["thetis-os"]),
+    ("thetis-stdio", &["thetis-types", "thetis-input", "thetis-kafka", "thetis-link"]),
     ("thetis-cli", ANY),
-    ("thetis-cli", &["thetis-node"]),
+    ("thetis-cli", &["thetis-node", "thetis-stdio"]),
     ("thetis-sim", ANY),
     // From outside only.
     ("thetis-e2e", &[]),

@@ -11,27 +11,27 @@ use thetis_input::escape;
 use thetis_types::quantity::TIME_UNITS;
 
 /// The end of the year 9999, in milliseconds since 1970. Later times cannot be written.
-pub(crate) const TIME_MS_MAX: i64 = 253_402_300_799_999;
+pub const TIME_MS_MAX: i64 = 253_402_300_799_999;
 
 /// Rows under headings; each column as wide as its widest cell, numbers to the right.
-pub(crate) struct Table {
+pub struct Table {
     headings: Vec<&'static str>,
     rows: Vec<Vec<String>>,
 }
 
 impl Table {
     /// An empty table.
-    pub(crate) fn new(headings: &[&'static str]) -> Table {
+    pub fn new(headings: &[&'static str]) -> Table {
         Table { headings: headings.to_vec(), rows: Vec::new() }
     }
 
     /// Adds a row with a cell for each heading.
-    pub(crate) fn row(&mut self, cells: impl IntoIterator<Item = String>) {
+    pub fn row(&mut self, cells: impl IntoIterator<Item = String>) {
         self.rows.push(cells.into_iter().map(|cell| escape::line(&cell).into_owned()).collect());
     }
 
     /// The table as text, every line ended.
-    pub(crate) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         let cells = |column: usize| self.rows.iter().filter_map(move |row| row.get(column));
         let columns: Vec<(usize, bool)> = (0..self.headings.len())
             .map(|column| {
@@ -64,13 +64,13 @@ fn is_numeric(cell: &str) -> bool {
 }
 
 /// Whether a person reads stdout.
-pub(crate) fn is_terminal() -> bool {
+pub fn is_terminal() -> bool {
     static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
     *IS_TERMINAL
 }
 
 /// Writes lines to stdout. Control characters other than line ends and tabs are escaped.
-pub(crate) fn text(text: &str) -> io::Result<()> {
+pub fn text(text: &str) -> io::Result<()> {
     let lines = Vec::from_iter(text.split('\n').map(|line| record(line.as_bytes())));
     let mut out = io::stdout().lock();
     out.write_all(lines.join("\n").as_bytes())?;
@@ -78,29 +78,29 @@ pub(crate) fn text(text: &str) -> io::Result<()> {
 }
 
 /// Writes one line to stdout, whatever the names in it contain.
-pub(crate) fn line(line: &str) -> io::Result<()> {
+pub fn line(line: &str) -> io::Result<()> {
     text(&format!("{}\n", escape::line(line)))
 }
 
 /// Writes one line to stderr.
-pub(crate) fn note(line: &str) {
+pub fn note(line: &str) {
     eprintln!("{}", escape::line(line));
 }
 
 /// Says what a command that deletes has done, or under `--dry-run` would do.
-pub(crate) fn deleted(is_dry_run: bool, what: &str) -> io::Result<()> {
+pub fn deleted(is_dry_run: bool, what: &str) -> io::Result<()> {
     line(&format!("{} {what}", if is_dry_run { "would delete" } else { "deleted" }))
 }
 
 /// The last words of a command under `--dry-run`.
-pub(crate) fn end_dry_run(is_dry_run: bool) {
+pub fn end_dry_run(is_dry_run: bool) {
     if is_dry_run {
         note("nothing was changed; leave out --dry-run to do it");
     }
 }
 
 /// A key or a value on one line. Tabs stay; bytes that are not UTF-8 become `\xff`.
-pub(crate) fn record(bytes: &[u8]) -> String {
+pub fn record(bytes: &[u8]) -> String {
     let mut shown = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         shown += &Vec::from_iter(chunk.valid().split('\t').map(escape::line)).join("\t");
@@ -110,7 +110,7 @@ pub(crate) fn record(bytes: &[u8]) -> String {
 }
 
 /// Writes each item as one line of JSON to stdout.
-pub(crate) fn json<T: Serialize>(items: impl IntoIterator<Item = T>) -> io::Result<()> {
+pub fn json<T: Serialize>(items: impl IntoIterator<Item = T>) -> io::Result<()> {
     let mut out = io::stdout().lock();
     for item in items {
         json_line(&mut out, &item)?;
@@ -119,7 +119,7 @@ pub(crate) fn json<T: Serialize>(items: impl IntoIterator<Item = T>) -> io::Resu
 }
 
 /// Writes one item as a line of JSON.
-pub(crate) fn json_line(out: &mut impl Write, item: &impl Serialize) -> io::Result<()> {
+pub fn json_line(out: &mut impl Write, item: &impl Serialize) -> io::Result<()> {
     if is_terminal() {
         out.write_all(escape::json(&serde_json::to_string(item)?).as_bytes())?;
     } else {
@@ -129,7 +129,7 @@ pub(crate) fn json_line(out: &mut impl Write, item: &impl Serialize) -> io::Resu
 }
 
 /// `1.5 MiB`: bytes for people, three digits.
-pub(crate) fn bytes(count: u64) -> String {
+pub fn bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
     if count < 1024 {
         return format!("{count} B");
@@ -151,24 +151,24 @@ pub(crate) fn bytes(count: u64) -> String {
 }
 
 /// A variant of an enumeration, as the API spells it.
-pub(crate) fn word(variant: impl Serialize) -> String {
+pub fn word(variant: impl Serialize) -> String {
     serde_json::json!(variant).as_str().unwrap_or_default().to_owned()
 }
 
 /// `3 records`, `1 record`.
-pub(crate) fn counted<T: std::fmt::Display>(count: T, noun: &str) -> String {
+pub fn counted<T: std::fmt::Display>(count: T, noun: &str) -> String {
     let count = count.to_string();
     format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }
 
 /// Milliseconds since 1970 in RFC 3339.
-pub(crate) fn time(ms: i64) -> String {
+pub fn time(ms: i64) -> String {
     let since = Duration::from_millis(ms.clamp(0, TIME_MS_MAX).unsigned_abs());
     humantime::format_rfc3339_millis(UNIX_EPOCH + since).to_string()
 }
 
 /// `1h30m`: a duration for people, exactly.
-pub(crate) fn duration(ms: u64) -> String {
+pub fn duration(ms: u64) -> String {
     let mut rest_ms = ms;
     let mut text = String::new();
     for (name, unit_ms) in TIME_UNITS {
@@ -181,7 +181,7 @@ pub(crate) fn duration(ms: u64) -> String {
 }
 
 /// `3h`: a time for people, in the largest unit that it has.
-pub(crate) fn span(ms: i64) -> String {
+pub fn span(ms: i64) -> String {
     let seconds = ms.max(0) / 1000;
     let units = [(86_400, "d"), (3_600, "h"), (60, "m")];
     let unit = units.into_iter().find(|(length, _)| seconds >= *length);

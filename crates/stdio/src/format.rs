@@ -1,7 +1,6 @@
-//! How a record is written: by a format string, length-prefixed, or as JSON. Pure but for the
-//! writer it is given.
+//! How `thetis consume` writes a record: by a format string, length-prefixed, or as JSON.
 
-use std::io::{self, Write};
+use std::io::{self, BufWriter, Write};
 use std::str::FromStr;
 
 use base64::Engine as _;
@@ -12,9 +11,12 @@ use thetis_kafka::records::{Header, Record};
 use crate::output;
 use thetis_link::client::Fetched;
 
+/// Bytes written to stdout at once.
+const WRITE_BYTES: usize = 64 << 10;
+
 /// The form of the output.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Format {
+pub enum Format {
     /// Text with fields in it.
     Template(Vec<Piece>),
     /// The value behind its length, four bytes, big-endian.
@@ -25,7 +27,7 @@ pub(super) enum Format {
 
 /// A part of a template.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Piece {
+pub enum Piece {
     /// Bytes written as they are.
     Text(Vec<u8>),
     /// The value.
@@ -96,18 +98,18 @@ impl Serialize for JsonBytes<'_> {
 
 impl Format {
     /// The value and a newline.
-    pub(super) fn values() -> Format {
+    pub fn values() -> Format {
         Format::Template(vec![Piece::Value, Piece::Text(b"\n".to_vec())])
     }
 
     /// The key, a separator, the value and a newline.
-    pub(super) fn pairs(separator: &[u8]) -> Format {
+    pub fn pairs(separator: &[u8]) -> Format {
         let [between, end] = [separator, b"\n"].map(|text| Piece::Text(text.to_vec()));
         Format::Template(vec![Piece::Key, between, Piece::Value, end])
     }
 
     /// Makes a record fit for a terminal. JSON has its own escapes.
-    pub(super) fn escape(&self, fetched: &mut Fetched) {
+    fn escape(&self, fetched: &mut Fetched) {
         if *self != Format::Json {
             let Record { key, value, headers, .. } = &mut fetched.record;
             let headers =
@@ -118,8 +120,19 @@ impl Format {
         }
     }
 
-    /// Writes one record.
-    pub(super) fn write(&self, out: &mut impl Write, fetched: &Fetched) -> io::Result<()> {
+    /// Writes records to stdout, and flushes it.
+    pub fn print(&self, records: Vec<Fetched>) -> io::Result<()> {
+        let mut out = BufWriter::with_capacity(WRITE_BYTES, io::stdout().lock());
+        for mut fetched in records {
+            if output::is_terminal() {
+                self.escape(&mut fetched);
+            }
+            self.write(&mut out, &fetched)?;
+        }
+        out.flush()
+    }
+
+    fn write(&self, out: &mut impl Write, fetched: &Fetched) -> io::Result<()> {
         let Fetched { topic, record, .. } = fetched;
         let value = record.value.as_deref();
         match self {

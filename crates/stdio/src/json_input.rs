@@ -25,12 +25,12 @@ const RECORD_FIELDS: [&str; 9] = [
 const HEADER_FIELDS: [&str; 4] = ["name", "name_base64", "value", "value_base64"];
 
 /// Whether `thetis consume --json` has written this line.
-pub(super) fn is_consumed(line: &[u8]) -> bool {
+pub fn is_consumed(line: &[u8]) -> bool {
     line.starts_with(b"{\"topic\":") && record(line, 0).is_ok()
 }
 
 /// The topic that a line names.
-pub(super) fn topic(line: &[u8]) -> Option<String> {
+pub fn topic(line: &[u8]) -> Option<String> {
     #[derive(serde::Deserialize)]
     struct Line {
         topic: String,
@@ -39,7 +39,7 @@ pub(super) fn topic(line: &[u8]) -> Option<String> {
 }
 
 /// The record of a line. One without a timestamp gets `now_ms`.
-pub(super) fn record(line: &[u8], now_ms: i64) -> Result<NewRecord, String> {
+pub fn record(line: &[u8], now_ms: i64) -> Result<NewRecord, String> {
     let value = serde_json::from_slice(line)
         .map_err(|error| format!("no whole JSON object in UTF-8; see column {}", error.column()))?;
     let mut fields = Fields::of(value, &RECORD_FIELDS)?;

@@ -5,13 +5,20 @@ use std::io::{BufRead, ErrorKind, Read};
 
 use bytes::Bytes;
 
-use crate::exit::{Exit, Failure};
-
 /// Bytes of one record; no server takes larger ones in one frame.
 const RECORD_BYTES_MAX: usize = 64 << 20;
 
+/// Input that cannot be split into records.
+#[derive(Debug)]
+pub struct InputError {
+    /// What is wrong, and in which line or record.
+    pub message: String,
+    /// What to do about it.
+    pub hint: Option<&'static str>,
+}
+
 /// How the input falls into records.
-pub(super) enum Split {
+pub enum Split {
     /// Each line is a value; the line's end is not part of it.
     Lines,
     /// Each line is a key, this separator and a value.
@@ -24,7 +31,7 @@ pub(super) enum Split {
 
 /// What ends a line.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum LineEnd {
+pub enum LineEnd {
     /// As in text of any system.
     LfOrCrLf,
     /// A CR before it belongs to the record.
@@ -33,14 +40,16 @@ pub(super) enum LineEnd {
 
 /// One record of the input.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Item {
-    pub(super) key: Option<Bytes>,
-    pub(super) value: Bytes,
+pub struct Item {
+    /// Only of keyed lines.
+    pub key: Option<Bytes>,
+    /// Without the line's end or the length.
+    pub value: Bytes,
 }
 
 /// The records of an input, in order.
-pub(super) struct Input<R> {
-    source: Watched<R>,
+pub struct Input {
+    source: Watched,
     split: Split,
     line_end: LineEnd,
     /// Records, or lines, read so far, for messages.
@@ -49,30 +58,30 @@ pub(super) struct Input<R> {
 }
 
 /// A reader that knows whether what it has read from the system is used up.
-struct Watched<R> {
-    inner: R,
+struct Watched {
+    inner: Box<dyn BufRead>,
     buffered: usize,
 }
 
-impl<R: BufRead> Input<R> {
+impl Input {
     /// The records of `source`.
-    pub(super) fn new(source: R, split: Split, line_end: LineEnd) -> Input<R> {
+    pub fn new(source: Box<dyn BufRead>, split: Split, line_end: LineEnd) -> Input {
         let source = Watched { inner: source, buffered: 0 };
         Input { source, split, line_end, count: 0, ended: false }
     }
 
     /// The number of the last record or line, from one.
-    pub(super) fn count(&self) -> u64 {
+    pub fn count(&self) -> u64 {
         self.count
     }
 
     /// Whether reading on means asking the system for more, which may wait.
-    pub(super) fn would_wait(&self) -> bool {
+    pub fn would_wait(&self) -> bool {
         self.source.buffered == 0
     }
 
     /// The next record; `None` at the end.
-    pub(super) fn next(&mut self) -> Result<Option<Item>, Failure> {
+    pub fn read(&mut self) -> Result<Option<Item>, InputError> {
         if self.ended {
             return Ok(None);
         }
@@ -102,7 +111,7 @@ impl<R: BufRead> Input<R> {
         Ok(item)
     }
 
-    fn line(&mut self) -> Result<Option<Bytes>, Failure> {
+    fn line(&mut self) -> Result<Option<Bytes>, InputError> {
         let mut line = self.up_to(|source, line| source.read_until(b'\n', line))?;
         if line.is_empty() {
             return Ok(None);
@@ -111,27 +120,29 @@ impl<R: BufRead> Input<R> {
         if line.pop_if(|last| *last == b'\n').is_some() {
             line.pop_if(|last| is_text && *last == b'\r');
         } else if is_text && self.count == 0 && line.trim_ascii_end().contains(&b'\r') {
-            return Err(Failure::new(Exit::Failed, "the lines of the input end with CR alone")
-                .hint(
+            return Err(InputError {
+                message: "the lines of the input end with CR alone".to_owned(),
+                hint: Some(
                     "convert them with `tr '\\r' '\\n'`, or write all as one record with --whole",
-                ));
+                ),
+            });
         }
         Ok(Some(Bytes::from(line)))
     }
 
-    fn keyed(&self, separator: &[u8], line: &Bytes) -> Result<Item, Failure> {
+    fn keyed(&self, separator: &[u8], line: &Bytes) -> Result<Item, InputError> {
         let at = line.windows(separator.len()).position(|window| window == separator);
         let Some(at) = at else {
             let shown = String::from_utf8_lossy(separator);
             let message = format!("line {} has no separator {shown:?}", self.count + 1);
-            return Err(Failure::new(Exit::Failed, message)
-                .hint("write KEY, the separator and VALUE on each line, or leave the flag out"));
+            let hint = "write KEY, the separator and VALUE on each line, or leave the flag out";
+            return Err(InputError { message, hint: Some(hint) });
         };
         let value = line.slice(at + separator.len()..);
         Ok(Item { key: Some(line.slice(..at)), value })
     }
 
-    fn prefixed(&mut self) -> Result<Option<Bytes>, Failure> {
+    fn prefixed(&mut self) -> Result<Option<Bytes>, InputError> {
         let mut length = [0; 4];
         let first = self.source.read(&mut length).map_err(|error| self.unreadable(&error))?;
         if first == 0 {
@@ -155,8 +166,8 @@ impl<R: BufRead> Input<R> {
     /// Reads with `read`, and no more than one record may hold.
     fn up_to(
         &mut self,
-        read: impl FnOnce(&mut std::io::Take<&mut Watched<R>>, &mut Vec<u8>) -> std::io::Result<usize>,
-    ) -> Result<Vec<u8>, Failure> {
+        read: impl FnOnce(&mut std::io::Take<&mut Watched>, &mut Vec<u8>) -> std::io::Result<usize>,
+    ) -> Result<Vec<u8>, InputError> {
         let mut bytes = Vec::new();
         let limit = u64::try_from(RECORD_BYTES_MAX + 1).unwrap_or(u64::MAX);
         let outcome = read(&mut (&mut self.source).take(limit), &mut bytes);
@@ -167,29 +178,29 @@ impl<R: BufRead> Input<R> {
         Ok(bytes)
     }
 
-    fn too_large(&self, found: &str) -> Failure {
+    fn too_large(&self, found: &str) -> InputError {
         let number = self.count + 1;
         let message = format!("record {number} has {found} than the {RECORD_BYTES_MAX} allowed");
-        Failure::new(Exit::Failed, message.replace(" bytes than", " bytes, more than"))
-            .hint("split the input into smaller records")
+        let message = message.replace(" bytes than", " bytes, more than");
+        InputError { message, hint: Some("split the input into smaller records") }
     }
 
-    fn unreadable(&self, error: &std::io::Error) -> Failure {
+    fn unreadable(&self, error: &std::io::Error) -> InputError {
         let number = self.count + 1;
         let message = if error.kind() == ErrorKind::UnexpectedEof {
             format!("the input ends inside record {number}")
         } else {
             format!("could not read record {number}: {error}")
         };
-        let failure = Failure::new(Exit::Failed, message);
-        match error.kind() {
-            ErrorKind::InvalidData => failure.hint("or keep its bytes as they are with --raw"),
-            _ => failure,
+        let is_not_text = error.kind() == ErrorKind::InvalidData;
+        InputError {
+            message,
+            hint: is_not_text.then_some("or keep its bytes as they are with --raw"),
         }
     }
 }
 
-impl<R: BufRead> Read for Watched<R> {
+impl Read for Watched {
     fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
         let taken = self.fill_buf()?.read(buffer)?;
         self.consume(taken);
@@ -197,7 +208,7 @@ impl<R: BufRead> Read for Watched<R> {
     }
 }
 
-impl<R: BufRead> BufRead for Watched<R> {
+impl BufRead for Watched {
     fn fill_buf(&mut self) -> std::io::Result<&[u8]> {
         let bytes = self.inner.fill_buf()?;
         self.buffered = bytes.len();
@@ -211,7 +222,7 @@ impl<R: BufRead> BufRead for Watched<R> {
 }
 
 /// Reads a separator from the command line; `\t` is a tab.
-pub(crate) fn separator(text: &str) -> Result<Bytes, String> {
+pub fn separator(text: &str) -> Result<Bytes, String> {
     if text.is_empty() {
         return Err("the separator is empty; name at least one character, such as \\t".to_owned());
     }
@@ -222,10 +233,10 @@ pub(crate) fn separator(text: &str) -> Result<Bytes, String> {
 mod tests {
     use super::*;
 
-    fn items(source: &[u8], split: Split) -> Vec<(Option<Bytes>, Bytes)> {
-        let mut input = Input::new(source, split, LineEnd::LfOrCrLf);
+    fn items(source: &'static [u8], split: Split) -> Vec<(Option<Bytes>, Bytes)> {
+        let mut input = Input::new(Box::new(source), split, LineEnd::LfOrCrLf);
         let mut items = Vec::new();
-        while let Some(item) = input.next().unwrap() {
+        while let Some(item) = input.read().unwrap() {
             items.push((item.key, item.value));
         }
         items
@@ -240,11 +251,11 @@ mod tests {
 
     #[test]
     fn a_cr_stays_if_asked_for_and_ends_no_line_alone() {
-        let first = |bytes: &[u8], line_end| Input::new(bytes, Split::Lines, line_end).next();
+        let first = |bytes: &'static [u8], line_end| {
+            Input::new(Box::new(bytes), Split::Lines, line_end).read()
+        };
         assert_eq!(first(b"a\r\nb\r\n", LineEnd::Lf).unwrap().unwrap().value, "a\r");
-        assert!(
-            first(b"a\rb\r", LineEnd::LfOrCrLf).unwrap_err().into_message().contains("CR alone")
-        );
+        assert!(first(b"a\rb\r", LineEnd::LfOrCrLf).unwrap_err().message.contains("CR alone"));
     }
 
     #[test]
@@ -254,9 +265,10 @@ mod tests {
         assert_eq!(found.len(), 2);
         assert_eq!(found[0], (Some(Bytes::from("k")), Bytes::from("v\tw")));
         assert_eq!(found[1], (Some(Bytes::new()), Bytes::new()));
-        let mut input = Input::new(&b"k\tv\nnone\n"[..], Split::KeyedLines(tab), LineEnd::Lf);
-        input.next().unwrap();
-        let failure = format!("{:?}", input.next().unwrap_err());
+        let mut input =
+            Input::new(Box::new(&b"k\tv\nnone\n"[..]), Split::KeyedLines(tab), LineEnd::Lf);
+        input.read().unwrap();
+        let failure = format!("{:?}", input.read().unwrap_err());
         assert!(failure.contains("line 2 has no separator"), "{failure}");
     }
 
@@ -266,7 +278,10 @@ mod tests {
         let values: Vec<&[u8]> = found.iter().map(|(_, value)| value.as_ref()).collect();
         assert_eq!(values, [&b"a\nb"[..], b""]);
         for cut in [&b"\0\0"[..], b"\0\0\0\x03a", b"\xff\xff\xff\xffa"] {
-            assert!(Input::new(cut, Split::LengthPrefixed, LineEnd::Lf).next().is_err(), "{cut:?}");
+            assert!(
+                Input::new(Box::new(cut), Split::LengthPrefixed, LineEnd::Lf).read().is_err(),
+                "{cut:?}"
+            );
         }
     }
 
@@ -278,9 +293,9 @@ mod tests {
     #[test]
     fn the_end_of_what_was_read_is_seen() {
         let source = std::io::BufReader::with_capacity(4, &b"a\nb\nc\n"[..]);
-        let mut input = Input::new(source, Split::Lines, LineEnd::Lf);
+        let mut input = Input::new(Box::new(source), Split::Lines, LineEnd::Lf);
         let mut waits = Vec::new();
-        while input.next().unwrap().is_some() {
+        while input.read().unwrap().is_some() {
             waits.push(input.would_wait());
         }
         assert_eq!(waits, [false, true, true]);
