@@ -65,9 +65,9 @@ impl fmt::Display for Sent {
 pub(crate) struct Oracle(Mutex<BTreeMap<StreamId, Known>>);
 
 fn payload(stream: StreamId, value: u64, bytes: usize) -> Bytes {
-    let mut out = format!("{}/{value}/{bytes}/", stream.0).into_bytes();
-    let name = out.clone();
-    out.extend(name.iter().cycle().take(bytes));
+    let name = format!("{}/{value}/{bytes}/", stream.0).into_bytes();
+    let mut out = name.repeat(1 + bytes.div_ceil(name.len()));
+    out.truncate(name.len() + bytes);
     out.into()
 }
 

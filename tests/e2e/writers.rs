@@ -42,7 +42,7 @@ impl Sent {
         let record = |number: i32| {
             let size = usize::try_from(dice.between(0, self.value_bytes_max)).expect("it is small");
             let fill = dice.next_u64().to_le_bytes();
-            let value: Vec<u8> = fill.iter().copied().cycle().take(size).collect();
+            let value = fill.repeat(size.div_ceil(fill.len()))[..size].to_vec();
             let key = format!("{}", self.sequence + number);
             Record { timestamp: self.timestamp, key: Some(key.into_bytes()), value: Some(value) }
         };

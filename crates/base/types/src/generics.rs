@@ -1,4 +1,4 @@
-//! Substitutes for generic code of which the compiler makes a large copy for each caller (CONTRIBUTING.md#builds).
+//! Substitutes for generic code of which the compiler makes a large or slow copy for each caller (CONTRIBUTING.md#builds).
 
 use std::any::Any;
 use std::cmp::Ordering;
@@ -25,6 +25,12 @@ pub fn set_of<T: Ord>(items: impl IntoIterator<Item = T>) -> BTreeSet<T> {
         set.insert(item);
     }
     set
+}
+
+/// As `bytes.resize(len, 0)`, which the `dev` build does byte by byte. That holds even in an optimised crate, if an unoptimised
+/// one below it has a copy of `resize`.
+pub fn resize_zeroed(bytes: &mut Vec<u8>, len: usize) {
+    bytes.resize(len, 0);
 }
 
 /// Stable sorts for code off the path of a record. They share one compiled sort, and pay an indirect call for each

@@ -50,7 +50,9 @@ pub use durability::Durability;
 pub use entry::{Entry, EntryFormat, StoredEntry};
 pub use error::{ErrorKind, Outcome};
 pub use fault::{Fault, FaultCode, Severity};
-pub use generics::{ColdSort, ResponseReceiver, boxed, boxed_fn, map_of, response_channel, set_of};
+pub use generics::{
+    ColdSort, ResponseReceiver, boxed, boxed_fn, map_of, resize_zeroed, response_channel, set_of,
+};
 pub use head::{Head, Receipt};
 pub use ids::{
     AttemptId, Epoch, HeadVersion, IdHashes, Offset, OffsetRange, SHARDS_MAX, ShardId, StreamId,

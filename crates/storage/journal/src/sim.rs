@@ -26,6 +26,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use thetis_types::resize_zeroed;
 use thetis_types::sync::Mutex;
 
 use crate::disk::{Disk, File, IoChoice, IoPath, Mapping, Promise};
@@ -191,7 +192,7 @@ impl State {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let before = inode.now.len();
-        inode.now.resize(mem(bytes), 0);
+        resize_zeroed(&mut inode.now, mem(bytes));
         inode.dirty.retain(|sector| sector * SECTOR < mem(bytes));
         if before < mem(bytes) {
             // The medium may still hold the bytes from before an earlier truncation.
@@ -212,7 +213,7 @@ fn power_failure() -> io::Error {
 impl Inode {
     fn sync(&mut self) {
         let len = self.now.len();
-        self.durable.resize(len, 0);
+        resize_zeroed(&mut self.durable, len);
         for sector in std::mem::take(&mut self.dirty) {
             self.keep(sector);
         }
@@ -226,7 +227,7 @@ impl Inode {
             return;
         }
         if self.durable.len() < end {
-            self.durable.resize(end, 0);
+            resize_zeroed(&mut self.durable, end);
         }
         self.durable[start..end].copy_from_slice(&self.now[start..end]);
     }
@@ -363,7 +364,7 @@ impl SimDisk {
             let longer = inode.now.len() != inode.durable.len();
             if longer && state.coin() {
                 let len = inode.now.len();
-                inode.durable.resize(len, 0);
+                resize_zeroed(&mut inode.durable, len);
             }
             // A whole write may be lost or kept, or any of its sectors.
             let (none, all) = (state.next().is_multiple_of(4), state.next().is_multiple_of(4));

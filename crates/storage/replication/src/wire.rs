@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thetis_journal::Seal;
 use thetis_journal::disk::{Promise, ReadBuffer};
+use thetis_types::resize_zeroed;
 
 use crate::ids::{Reach, ReplicaId};
 use crate::network::Socket;
@@ -368,7 +369,7 @@ impl<R: Read> Receiver<R> {
             &mut self.huge.get_or_insert_default()[..data]
         } else {
             if self.data.len() < data + BLOCK {
-                self.data.resize(data + BLOCK, 0);
+                resize_zeroed(&mut self.data, data + BLOCK);
             }
             let start = self.data.as_ptr().addr().wrapping_neg() % BLOCK;
             &mut self.data[start..start + data]

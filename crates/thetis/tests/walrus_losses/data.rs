@@ -137,7 +137,7 @@ fn bytes_in_an_entry_never_become_an_entry() {
         let files: Vec<_> = files.filter(|path| path.metadata().unwrap().len() > 4_096).collect();
         std::fs::read(&files[0]).unwrap()
     };
-    let forged: Vec<u8> = file.iter().copied().cycle().take(25 * MIB).collect();
+    let forged = file.repeat((25 * MIB).div_ceil(file.len()))[..25 * MIB].to_vec();
     let real = dir.path().join("real");
     {
         let wal = open(&real);

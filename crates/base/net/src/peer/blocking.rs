@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rustix::net::{SendAncillaryBuffer, SendFlags};
+use thetis_types::resize_zeroed;
 use tokio_rustls::TlsStream;
 
 use crate::Connection;
@@ -148,7 +149,7 @@ impl Session {
                     state.process_new_packets().map_err(io::Error::other)?;
                 }
             }
-            bytes.resize(READ_BYTES, 0);
+            resize_zeroed(bytes, READ_BYTES);
             let read = socket.read(bytes);
             bytes.truncate(*read.as_ref().unwrap_or(&0));
             *taken = 0;

@@ -9,6 +9,7 @@ mod small;
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
+use thetis_types::resize_zeroed;
 
 use super::{BatchError, Codec};
 
@@ -102,7 +103,7 @@ fn snappy_block(block: &[u8], bytes_max: usize, expanded: &mut Vec<u8>) -> Resul
         return Err(failed(io::ErrorKind::InvalidData.into()));
     }
     let start = expanded.len();
-    expanded.resize(start + length, 0);
+    resize_zeroed(expanded, start + length);
     let written = snap::raw::Decoder::new()
         .decompress(block, &mut expanded[start..])
         .map_err(|error| failed(error.into()))?;

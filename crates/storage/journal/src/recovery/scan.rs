@@ -5,6 +5,7 @@
 use std::io;
 
 use thetis_types::crc::crc32c;
+use thetis_types::resize_zeroed;
 
 use crate::disk::File;
 use crate::format::file::FRAMES_AT;
@@ -77,7 +78,7 @@ impl Window<'_> {
         let held = self.start..self.start + self.bytes.len() as u64;
         if at < held.start || end > held.end {
             let want = bytes.max(WINDOW).min(self.len - at);
-            self.bytes.resize(mem(want), 0);
+            resize_zeroed(&mut self.bytes, mem(want));
             self.start = at;
             self.file.read_at(&mut self.bytes, at)?;
         }

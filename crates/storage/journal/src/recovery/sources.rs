@@ -5,6 +5,8 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use thetis_types::resize_zeroed;
+
 use crate::disk::{Disk, File, Source};
 use crate::format::{BLOCK, all_zero, mem};
 
@@ -123,7 +125,7 @@ impl Sources {
         let mut versions = Vec::new();
         for version in self.each(at, bytes) {
             let mut version = version.to_vec();
-            version.resize(mem(bytes), 0);
+            resize_zeroed(&mut version, mem(bytes));
             if is_sound(&version) {
                 return Some(version);
             }

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use thetis_types::resize_zeroed;
+
 use super::SimDisk;
 use crate::format::mem;
 
@@ -44,8 +46,8 @@ impl SimDisk {
         let mut state = self.0.state.lock();
         let number = *state.names.get(name).ok_or(io::ErrorKind::NotFound)?;
         let inode = state.inode(number)?;
-        inode.now.resize(mem(bytes), 0);
-        inode.durable.resize(mem(bytes), 0);
+        resize_zeroed(&mut inode.now, mem(bytes));
+        resize_zeroed(&mut inode.durable, mem(bytes));
         Ok(())
     }
 }

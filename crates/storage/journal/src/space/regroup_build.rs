@@ -8,7 +8,7 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use thetis_types::crc::crc32c;
-use thetis_types::{ColdSort, HeadVersion, Offset, planted, within_reach};
+use thetis_types::{ColdSort, HeadVersion, Offset, planted, resize_zeroed, within_reach};
 
 use crate::disk::{Disk, File, Promise, ReadBuffer, read_vec};
 use crate::error::RegroupError;
@@ -307,10 +307,10 @@ impl Builder<'_> {
         }
         let salt = Salt { file: self.built.files[lane.file].header.id, at };
         let header = FrameHeader { kind: Kind::Relocated, durable: 0, ..header };
-        lane.buffer.resize(mem(at - lane.at), 0);
+        resize_zeroed(&mut lane.buffer, mem(at - lane.at));
         lane.buffer.extend_from_slice(&header.encode(salt));
         lane.buffer.extend_from_slice(payload);
-        lane.buffer.resize(mem(end - lane.at), 0);
+        resize_zeroed(&mut lane.buffer, mem(end - lane.at));
         if end < lane.end && end + header.bytes() - lane.at <= share {
             return Ok(());
         }

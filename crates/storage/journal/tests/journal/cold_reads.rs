@@ -16,6 +16,8 @@ use thetis_journal::sim::append_next;
 use thetis_journal::{IoChoice, Journal, Options, OsDisk, Position};
 use thetis_types::{Durability, Offset, StreamId};
 
+use crate::payloads::counting;
+
 const STREAMS: u64 = 8;
 const DIR: &str = "JOURNAL_COLD_DIR";
 
@@ -26,7 +28,7 @@ fn open(dir: &Path, io: IoChoice) -> Journal {
 
 /// Of a size that begins and ends anywhere in a block.
 fn payload(stream: u64, n: u64) -> Bytes {
-    (0..4_000 + n * 7 % 3_000).map(|at| u8::try_from((at + stream + n) % 251).unwrap()).collect()
+    counting(0..=250, stream + n, 4_000 + n * 7 % 3_000)
 }
 
 /// Appends to each stream once.

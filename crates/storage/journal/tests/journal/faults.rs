@@ -15,6 +15,8 @@ use thetis_journal::{AppendError, Journal, Log, OpenError, Options, OsDisk, Posi
 use thetis_types::testing::eventually;
 use thetis_types::{Durability, HeadVersion, Offset, StreamId};
 
+use crate::payloads::counting;
+
 const FILE: u64 = 16 << 10;
 const STREAMS: u64 = 3;
 
@@ -24,7 +26,7 @@ fn open(disk: &SimDisk) -> Result<Journal, OpenError> {
 }
 
 fn payload(n: u64) -> Bytes {
-    (0..800_u64).map(|i| u8::try_from((n * 11 + i) % 250).unwrap() + 1).collect()
+    counting(1..=250, n * 11, 800)
 }
 
 fn append(log: &Log) -> Result<Position, AppendError> {

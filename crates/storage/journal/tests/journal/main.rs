@@ -15,6 +15,7 @@ mod hooked_disk;
 mod lost_files;
 mod next_file;
 mod orderings;
+mod payloads;
 mod real_disk;
 mod recent;
 mod regroup;

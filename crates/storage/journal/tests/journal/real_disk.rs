@@ -40,7 +40,7 @@ fn append(log: &Log, entry: &Entry) -> Result<Position, AppendError> {
 }
 
 fn payload(n: u64, bytes: usize) -> Vec<u8> {
-    n.to_le_bytes().into_iter().cycle().take(bytes).collect()
+    n.to_le_bytes().repeat(bytes.div_ceil(8))[..bytes].to_vec()
 }
 
 /// Reads everything back and compares; 2 records an entry.

@@ -12,6 +12,8 @@ use thetis_types::{
     AttemptId, Durability, Entry, EntryFormat, Epoch, HeadVersion, Offset, StreamId,
 };
 
+use crate::payloads::counting;
+
 const STREAMS: u64 = 3;
 
 fn options() -> Options {
@@ -25,7 +27,7 @@ fn open(disk: &SimDisk) -> (Journal, Recovery) {
 }
 
 fn payload(n: u64) -> Bytes {
-    (0..900_u64).map(|i| u8::try_from((n * 7 + i) % 250).unwrap() + 1).collect()
+    counting(1..=250, n * 7, 900)
 }
 
 fn append(log: &Log, n: u64) -> Position {

@@ -7,6 +7,8 @@ use thetis_journal::sim::{Call, Fault, SimDisk, append_next};
 use thetis_journal::{Journal, Options, ReadError};
 use thetis_types::{Offset, StreamId};
 
+use crate::payloads::counting;
+
 const STREAMS: u64 = 100;
 const ENTRIES: u64 = 120;
 
@@ -24,7 +26,7 @@ fn open(disk: &SimDisk) -> Journal {
 /// A few are too large for a section.
 fn payload(stream: u64, n: u64) -> Bytes {
     let bytes = if (stream + n).is_multiple_of(97) { 9_000 } else { 900 + (stream + n) % 200 };
-    (0..bytes).map(|at| u8::try_from((at + 7 * stream + n) % 251).unwrap()).collect()
+    counting(0..=250, 7 * stream + n, bytes)
 }
 
 fn written() -> (SimDisk, Journal) {
