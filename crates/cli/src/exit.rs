@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use thetis_input::escape;
 use thetis_node::config::ConfigError;
 use thetis_stdio::input::InputError;
+use thetis_stdio::send::SendError;
 
 use crate::output;
 
@@ -127,6 +128,15 @@ impl From<thetis_node::Error> for Failure {
 impl From<InputError> for Failure {
     fn from(error: InputError) -> Failure {
         Failure { hint: error.hint.map(str::to_owned), ..Failure::new(Exit::Failed, error.message) }
+    }
+}
+
+impl From<SendError> for Failure {
+    fn from(error: SendError) -> Failure {
+        match error {
+            SendError::Input(error) => error.into(),
+            SendError::Client(error) => error.into(),
+        }
     }
 }
 

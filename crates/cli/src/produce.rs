@@ -1,4 +1,4 @@
-//! `thetis produce`: records from stdin or a file into topics. Owns what the flags give each record, and the summary.
+//! `thetis produce`: records from stdin or a file into topics. Owns the producers and the summary.
 //! `thetis_stdio` splits the input; batching and certainty are the client's.
 
 mod encode;
@@ -18,6 +18,7 @@ use thetis_node::config::value::{ByteSize, Value};
 use thetis_node::encoding::Decoded;
 use thetis_stdio::input::{self, Input, Item, LineEnd, Split};
 use thetis_stdio::json_input;
+use thetis_stdio::send::{RecordOptions, add_until_waiting};
 use thetis_types::clock::Clock;
 use thetis_types::quantity::bare;
 
@@ -178,11 +179,7 @@ impl Producers<'_> {
         Ok(self.by_topic.get_mut(topic).expect("inserted above when it was missing"))
     }
 
-    /// Takes a record, with what the flags give every record.
-    fn add(&mut self, topic: &str, mut record: NewRecord) -> Result<(), Failure> {
-        record.headers.extend_from_slice(&self.args.header);
-        record.timestamp = self.args.timestamp.unwrap_or(record.timestamp);
-        record.value.take_if(|value| self.args.tombstone && value.is_empty());
+    fn add(&mut self, topic: &str, record: NewRecord) -> Result<(), Failure> {
         let Some(encoder) = &mut self.encoder else { return self.add_encoded(topic, record) };
         if encoder.add(record, self.read) { self.flush() } else { Ok(()) }
     }
@@ -296,9 +293,21 @@ fn send(
     let clock = SystemClock::default();
     let is_text = args.has_lines() || (args.whole && args.encode);
     let source = if is_text && !args.raw { Box::new(Decoded::new(source)) } else { source };
-    let fixed_key = args.key.as_ref().map(|key| Bytes::from(key.clone()));
+    let options = RecordOptions {
+        key: args.key.clone().map(Bytes::from),
+        headers: args.header.clone(),
+        timestamp: args.timestamp,
+        is_empty_null: args.tombstone,
+    };
     let mut input =
         Input::new(source, split, if args.raw { LineEnd::Lf } else { LineEnd::LfOrCrLf });
+    if let Some(topic) = args.topic().filter(|_| !args.from_json && !args.encode) {
+        while add_until_waiting(&mut input, &options, &clock, producers.of(topic)?)? {
+            producers.read = input.count();
+            producers.flush()?;
+        }
+        return producers.flush();
+    }
     while let Some(item) = input.read()? {
         let line = input.count();
         producers.read = line;
@@ -309,20 +318,10 @@ fn send(
             let (topic, record) = of_json(args, &item.value, clock.wall_ms()).map_err(at_line)?;
             // The encoder works on earlier lines too, and names the line itself.
             producers
-                .add(&topic, record)
+                .add(&topic, options.apply(record))
                 .map_err(|it| if args.encode { it } else { at_line(it) })?;
         } else {
-            if line == 1 && json_input::is_consumed(&item.value) {
-                output::note(
-                    "each line becomes one value; --from-json makes a copy of the records",
-                );
-            }
-            let record = NewRecord {
-                key: item.key.or_else(|| fixed_key.clone()),
-                value: Some(item.value),
-                timestamp: clock.wall_ms(),
-                ..NewRecord::default()
-            };
+            let record = options.record_of(item, line, clock.wall_ms());
             producers.add(args.topic().unwrap_or_default(), record)?;
         }
         // The next read may wait for someone to type: what is here goes first.

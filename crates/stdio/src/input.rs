@@ -152,7 +152,7 @@ impl Input {
         let length = u32::from_be_bytes(length);
         let bytes = usize::try_from(length).unwrap_or(usize::MAX);
         if bytes > RECORD_BYTES_MAX {
-            return Err(self.too_large(&format!("{bytes} bytes")));
+            return Err(self.too_large(&format!("{bytes} bytes, more")));
         }
         let mut value = Vec::new();
         let read = (&mut self.source).take(u64::from(length)).read_to_end(&mut value);
@@ -181,7 +181,6 @@ impl Input {
     fn too_large(&self, found: &str) -> InputError {
         let number = self.count + 1;
         let message = format!("record {number} has {found} than the {RECORD_BYTES_MAX} allowed");
-        let message = message.replace(" bytes than", " bytes, more than");
         InputError { message, hint: Some("split the input into smaller records") }
     }
 
@@ -283,6 +282,18 @@ mod tests {
                 "{cut:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_record_that_is_too_large_is_refused_in_plain_words() {
+        let refusal = |source: Box<dyn BufRead>, split| {
+            Input::new(source, split, LineEnd::Lf).read().unwrap_err()
+        };
+        let large = Box::new(std::io::Cursor::new(vec![0; RECORD_BYTES_MAX + 1]));
+        let whole = refusal(large, Split::Whole).message;
+        assert_eq!(whole, "record 1 has more bytes than the 67108864 allowed");
+        let prefixed = refusal(Box::new(&b"\x04\0\0\x01"[..]), Split::LengthPrefixed).message;
+        assert_eq!(prefixed, "record 1 has 67108865 bytes, more than the 67108864 allowed");
     }
 
     #[test]

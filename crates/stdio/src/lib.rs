@@ -7,3 +7,4 @@ pub mod format;
 pub mod input;
 pub mod json_input;
 pub mod output;
+pub mod send;

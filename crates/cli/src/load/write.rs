@@ -121,6 +121,14 @@ impl Run<'_> {
 
 /// Random letters out of 16, which compress to a half at best.
 fn letters(count: usize) -> Bytes {
-    let random = std::iter::repeat_with(|| SystemEntropy.next_u64().to_le_bytes()).flatten();
-    random.map(|byte| b'a' + byte % 16).take(count).collect()
+    // Eight at a time, since this crate is not optimised.
+    const LOW_BITS: u64 = u64::from_le_bytes([0x0f; 8]);
+    const FIRST_LETTERS: u64 = u64::from_le_bytes([b'a'; 8]);
+    let mut letters = Vec::with_capacity(count.next_multiple_of(8));
+    while letters.len() < count {
+        let eight = FIRST_LETTERS + (SystemEntropy.next_u64() & LOW_BITS);
+        letters.extend_from_slice(&eight.to_le_bytes());
+    }
+    letters.truncate(count);
+    letters.into()
 }
