@@ -6,7 +6,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use clap::Args;
-use thetis_stdio::format::Format;
+use thetis_stdio::format::RecordFormat;
 use thetis_stdio::input;
 use thetis_types::quantity;
 
@@ -81,7 +81,7 @@ pub(crate) struct ConsumeArgs {
     committed: bool,
     /// Write records in this form instead of the value and a newline.
     #[arg(long, value_name = "FORMAT", conflicts_with_all = ["length_prefixed", "json"])]
-    format: Option<Format>,
+    format: Option<RecordFormat>,
     /// Write the key and this separator before each value; \t is a tab.
     #[arg(long, short = 'K', value_name = "SEPARATOR", value_parser = input::separator)]
     #[arg(conflicts_with_all = ["format", "length_prefixed", "json"])]
@@ -143,10 +143,10 @@ fn print(
     let stop = if member.is_some() { Stop::at_signal()? } else { Stop::default() };
     let format = match (&args.format, &args.key_separator) {
         (Some(format), _) => format.clone(),
-        (_, Some(separator)) => Format::pairs(separator),
-        _ if args.length_prefixed => Format::LengthPrefixed,
-        _ if args.json => Format::Json,
-        _ => Format::values(),
+        (_, Some(separator)) => RecordFormat::pairs(separator),
+        _ if args.length_prefixed => RecordFormat::LengthPrefixed,
+        _ if args.json => RecordFormat::Json,
+        _ => RecordFormat::values(),
     };
     let mut left = args.count.and_then(|count| count.try_into().ok()).unwrap_or(usize::MAX);
     while left > 0 && !stop.is_set() {

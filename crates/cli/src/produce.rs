@@ -16,7 +16,7 @@ use thetis_admin::api::records::Encode;
 use thetis_kafka::records::{Codec, Header};
 use thetis_node::config::value::{ByteSize, Value};
 use thetis_node::encoding::Decoded;
-use thetis_stdio::input::{self, Input, Item, LineEnd, Split};
+use thetis_stdio::input::{self, InputItem, InputSplit, LineEnd, RecordInput};
 use thetis_stdio::json_input;
 use thetis_stdio::send::{RecordOptions, add_until_waiting};
 use thetis_types::clock::Clock;
@@ -285,10 +285,10 @@ fn send(
     producers: &mut Producers<'_>,
 ) -> Result<(), Failure> {
     let split = match (&args.key_separator, args.length_prefixed, args.whole) {
-        (Some(separator), ..) => Split::KeyedLines(separator.clone()),
-        (None, true, _) => Split::LengthPrefixed,
-        (None, false, true) => Split::Whole,
-        (None, false, false) => Split::Lines,
+        (Some(separator), ..) => InputSplit::KeyedLines(separator.clone()),
+        (None, true, _) => InputSplit::LengthPrefixed,
+        (None, false, true) => InputSplit::Whole,
+        (None, false, false) => InputSplit::Lines,
     };
     let clock = SystemClock::default();
     let is_text = args.has_lines() || (args.whole && args.encode);
@@ -300,7 +300,7 @@ fn send(
         is_empty_null: args.tombstone,
     };
     let mut input =
-        Input::new(source, split, if args.raw { LineEnd::Lf } else { LineEnd::LfOrCrLf });
+        RecordInput::new(source, split, if args.raw { LineEnd::Lf } else { LineEnd::LfOrCrLf });
     if let Some(topic) = args.topic().filter(|_| !args.from_json && !args.encode) {
         while add_until_waiting(&mut input, &options, &clock, producers.of(topic)?)? {
             producers.read = input.count();
@@ -334,7 +334,7 @@ fn send(
 }
 
 /// Whether it is a blank line where JSON is expected. Under `--tombstone`, an empty line is a record.
-fn is_skipped(args: &ProduceArgs, item: &Item) -> bool {
+fn is_skipped(args: &ProduceArgs, item: &InputItem) -> bool {
     let is_blank = args.has_lines() && item.key.is_none() && item.value.trim_ascii().is_empty();
     let is_tombstone = args.tombstone && item.value.is_empty();
     is_blank && (args.from_json || (args.encode && !is_tombstone))

@@ -16,9 +16,9 @@ const WRITE_BYTES: usize = 64 << 10;
 
 /// The form of the output.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Format {
+pub enum RecordFormat {
     /// Text with fields in it.
-    Template(Vec<Piece>),
+    Template(Vec<TemplatePiece>),
     /// The value behind its length, four bytes, big-endian.
     LengthPrefixed,
     /// One object a line.
@@ -27,7 +27,7 @@ pub enum Format {
 
 /// A part of a template.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Piece {
+pub enum TemplatePiece {
     /// Bytes written as they are.
     Text(Vec<u8>),
     /// The value.
@@ -96,21 +96,21 @@ impl Serialize for JsonBytes<'_> {
     }
 }
 
-impl Format {
+impl RecordFormat {
     /// The value and a newline.
-    pub fn values() -> Format {
-        Format::Template(vec![Piece::Value, Piece::Text(b"\n".to_vec())])
+    pub fn values() -> RecordFormat {
+        RecordFormat::Template(vec![TemplatePiece::Value, TemplatePiece::Text(b"\n".to_vec())])
     }
 
     /// The key, a separator, the value and a newline.
-    pub fn pairs(separator: &[u8]) -> Format {
-        let [between, end] = [separator, b"\n"].map(|text| Piece::Text(text.to_vec()));
-        Format::Template(vec![Piece::Key, between, Piece::Value, end])
+    pub fn pairs(separator: &[u8]) -> RecordFormat {
+        let [between, end] = [separator, b"\n"].map(|text| TemplatePiece::Text(text.to_vec()));
+        RecordFormat::Template(vec![TemplatePiece::Key, between, TemplatePiece::Value, end])
     }
 
     /// Makes a record fit for a terminal. JSON has its own escapes.
     fn escape(&self, fetched: &mut Fetched) {
-        if *self != Format::Json {
+        if *self != RecordFormat::Json {
             let Record { key, value, headers, .. } = &mut fetched.record;
             let headers =
                 headers.iter_mut().flat_map(|it| it.value.iter_mut().chain([&mut it.key]));
@@ -136,24 +136,24 @@ impl Format {
         let Fetched { topic, record, .. } = fetched;
         let value = record.value.as_deref();
         match self {
-            Format::Json => output::json_line(out, &json(topic, fetched)),
-            Format::LengthPrefixed => {
+            RecordFormat::Json => output::json_line(out, &json(topic, fetched)),
+            RecordFormat::LengthPrefixed => {
                 let value = value.unwrap_or_default();
                 let length = u32::try_from(value.len())
                     .map_err(|_| io::Error::other("a value is too long for its length"))?;
                 out.write_all(&length.to_be_bytes())?;
                 out.write_all(value)
             }
-            Format::Template(pieces) => pieces.iter().try_for_each(|piece| match piece {
-                Piece::Text(text) => out.write_all(text),
-                Piece::Value => out.write_all(value.unwrap_or_default()),
-                Piece::Key => out.write_all(record.key.as_deref().unwrap_or_default()),
-                Piece::Headers => write_headers(out, &record.headers),
-                Piece::Time => out.write_all(output::time(record.timestamp).as_bytes()),
-                Piece::Offset => write!(out, "{}", record.offset),
-                Piece::Partition => write!(out, "{}", fetched.partition),
-                Piece::Topic => out.write_all(topic.as_bytes()),
-                Piece::Timestamp => write!(out, "{}", record.timestamp),
+            RecordFormat::Template(pieces) => pieces.iter().try_for_each(|piece| match piece {
+                TemplatePiece::Text(text) => out.write_all(text),
+                TemplatePiece::Value => out.write_all(value.unwrap_or_default()),
+                TemplatePiece::Key => out.write_all(record.key.as_deref().unwrap_or_default()),
+                TemplatePiece::Headers => write_headers(out, &record.headers),
+                TemplatePiece::Time => out.write_all(output::time(record.timestamp).as_bytes()),
+                TemplatePiece::Offset => write!(out, "{}", record.offset),
+                TemplatePiece::Partition => write!(out, "{}", fetched.partition),
+                TemplatePiece::Topic => out.write_all(topic.as_bytes()),
+                TemplatePiece::Timestamp => write!(out, "{}", record.timestamp),
             }),
         }
     }
@@ -174,10 +174,10 @@ fn write_headers(out: &mut impl Write, headers: &[Header]) -> io::Result<()> {
     Ok(())
 }
 
-impl FromStr for Format {
+impl FromStr for RecordFormat {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Format, String> {
+    fn from_str(text: &str) -> Result<RecordFormat, String> {
         let mut pieces = Vec::new();
         let mut plain = Vec::new();
         let mut chars = text.chars();
@@ -185,7 +185,7 @@ impl FromStr for Format {
             let literal = match c {
                 '%' => match field(chars.next())? {
                     Some(piece) => {
-                        pieces.push(Piece::Text(std::mem::take(&mut plain)));
+                        pieces.push(TemplatePiece::Text(std::mem::take(&mut plain)));
                         pieces.push(piece);
                         continue;
                     }
@@ -202,23 +202,23 @@ impl FromStr for Format {
             };
             plain.extend_from_slice(literal.encode_utf8(&mut [0; 4]).as_bytes());
         }
-        pieces.push(Piece::Text(plain));
-        pieces.retain(|piece| *piece != Piece::Text(Vec::new()));
-        Ok(Format::Template(pieces))
+        pieces.push(TemplatePiece::Text(plain));
+        pieces.retain(|piece| *piece != TemplatePiece::Text(Vec::new()));
+        Ok(RecordFormat::Template(pieces))
     }
 }
 
 /// The field a letter after the percent sign stands for; `None` for the percent sign itself.
-fn field(letter: Option<char>) -> Result<Option<Piece>, String> {
+fn field(letter: Option<char>) -> Result<Option<TemplatePiece>, String> {
     match letter {
-        Some('v' | 's') => Ok(Some(Piece::Value)),
-        Some('k') => Ok(Some(Piece::Key)),
-        Some('h') => Ok(Some(Piece::Headers)),
-        Some('d') => Ok(Some(Piece::Time)),
-        Some('o') => Ok(Some(Piece::Offset)),
-        Some('p') => Ok(Some(Piece::Partition)),
-        Some('t') => Ok(Some(Piece::Topic)),
-        Some('T') => Ok(Some(Piece::Timestamp)),
+        Some('v' | 's') => Ok(Some(TemplatePiece::Value)),
+        Some('k') => Ok(Some(TemplatePiece::Key)),
+        Some('h') => Ok(Some(TemplatePiece::Headers)),
+        Some('d') => Ok(Some(TemplatePiece::Time)),
+        Some('o') => Ok(Some(TemplatePiece::Offset)),
+        Some('p') => Ok(Some(TemplatePiece::Partition)),
+        Some('t') => Ok(Some(TemplatePiece::Topic)),
+        Some('T') => Ok(Some(TemplatePiece::Timestamp)),
         Some('%') => Ok(None),
         _ => Err("after % write v, k, h, o, p, t, T, d or %".to_owned()),
     }
@@ -255,7 +255,7 @@ mod tests {
 
     use super::*;
 
-    fn written(format: &Format, key: Option<&[u8]>, value: Option<&[u8]>) -> Vec<u8> {
+    fn written(format: &RecordFormat, key: Option<&[u8]>, value: Option<&[u8]>) -> Vec<u8> {
         let bytes = |bytes: &[u8]| Bytes::copy_from_slice(bytes);
         let record = Record {
             offset: 7,
@@ -271,16 +271,17 @@ mod tests {
 
     #[test]
     fn templates_place_fields() {
-        let format: Format = "%t/%p/%o@%T %k=%v 100%%\\t\\n".parse().unwrap();
+        let format: RecordFormat = "%t/%p/%o@%T %k=%v 100%%\\t\\n".parse().unwrap();
         assert_eq!(written(&format, Some(b"k"), Some(b"\xff")), b"t/3/7@1000 k=\xff 100%\t\n");
         for bad in ["%", "%x", "\\", "\\x"] {
-            assert!(bad.parse::<Format>().unwrap_err().contains("write"), "{bad}");
+            assert!(bad.parse::<RecordFormat>().unwrap_err().contains("write"), "{bad}");
         }
     }
 
     #[test]
     fn json_keeps_null_text_and_other_bytes_apart() {
-        let text = String::from_utf8(written(&Format::Json, None, Some(b"\xff\x00"))).unwrap();
+        let text =
+            String::from_utf8(written(&RecordFormat::Json, None, Some(b"\xff\x00"))).unwrap();
         assert_eq!(
             text,
             "{\"topic\":\"t\",\"partition\":3,\"offset\":7,\"timestamp\":1000,\"key\":null,\
@@ -290,7 +291,7 @@ mod tests {
 
     #[test]
     fn length_prefixed_values_hold_any_bytes() {
-        assert_eq!(written(&Format::LengthPrefixed, None, Some(b"a\n")), b"\0\0\0\x02a\n");
+        assert_eq!(written(&RecordFormat::LengthPrefixed, None, Some(b"a\n")), b"\0\0\0\x02a\n");
     }
 
     #[test]
@@ -298,7 +299,7 @@ mod tests {
         let (key, value) = (Bytes::from("\u{9b}"), Bytes::from_static(b"a\tb\n\x1b[2J\xff"));
         let record = Record { key: Some(key), value: Some(value), ..Record::default() };
         let mut fetched = Fetched { topic: "t".into(), partition: 0, record };
-        let format: Format = "%k %v\\n".parse().unwrap();
+        let format: RecordFormat = "%k %v\\n".parse().unwrap();
         format.escape(&mut fetched);
         let mut out = Vec::new();
         format.write(&mut out, &fetched).unwrap();

@@ -18,7 +18,7 @@ pub struct InputError {
 }
 
 /// How the input falls into records.
-pub enum Split {
+pub enum InputSplit {
     /// Each line is a value; the line's end is not part of it.
     Lines,
     /// Each line is a key, this separator and a value.
@@ -40,7 +40,7 @@ pub enum LineEnd {
 
 /// One record of the input.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Item {
+pub struct InputItem {
     /// Only of keyed lines.
     pub key: Option<Bytes>,
     /// Without the line's end or the length.
@@ -48,9 +48,9 @@ pub struct Item {
 }
 
 /// The records of an input, in order.
-pub struct Input {
-    source: Watched,
-    split: Split,
+pub struct RecordInput {
+    source: TrackedReader,
+    split: InputSplit,
     line_end: LineEnd,
     /// Records, or lines, read so far, for messages.
     count: u64,
@@ -58,16 +58,16 @@ pub struct Input {
 }
 
 /// A reader that knows whether what it has read from the system is used up.
-struct Watched {
+struct TrackedReader {
     inner: Box<dyn BufRead>,
     buffered: usize,
 }
 
-impl Input {
+impl RecordInput {
     /// The records of `source`.
-    pub fn new(source: Box<dyn BufRead>, split: Split, line_end: LineEnd) -> Input {
-        let source = Watched { inner: source, buffered: 0 };
-        Input { source, split, line_end, count: 0, ended: false }
+    pub fn new(source: Box<dyn BufRead>, split: InputSplit, line_end: LineEnd) -> RecordInput {
+        let source = TrackedReader { inner: source, buffered: 0 };
+        RecordInput { source, split, line_end, count: 0, ended: false }
     }
 
     /// The number of the last record or line, from one.
@@ -81,13 +81,13 @@ impl Input {
     }
 
     /// The next record; `None` at the end.
-    pub fn read(&mut self) -> Result<Option<Item>, InputError> {
+    pub fn read(&mut self) -> Result<Option<InputItem>, InputError> {
         if self.ended {
             return Ok(None);
         }
         let item = match &self.split {
-            Split::Lines => self.line()?.map(|value| Item { key: None, value }),
-            Split::KeyedLines(separator) => {
+            InputSplit::Lines => self.line()?.map(|value| InputItem { key: None, value }),
+            InputSplit::KeyedLines(separator) => {
                 let separator = separator.clone();
                 let mut line = self.line()?;
                 // Many a file ends with an empty line, and there is nothing in one to lose.
@@ -100,11 +100,13 @@ impl Input {
                 }
                 line.map(|line| self.keyed(&separator, &line)).transpose()?
             }
-            Split::LengthPrefixed => self.prefixed()?.map(|value| Item { key: None, value }),
-            Split::Whole => {
+            InputSplit::LengthPrefixed => {
+                self.prefixed()?.map(|value| InputItem { key: None, value })
+            }
+            InputSplit::Whole => {
                 self.ended = true;
                 let value = self.up_to(|source, value| source.read_to_end(value))?;
-                Some(Item { key: None, value: Bytes::from(value) })
+                Some(InputItem { key: None, value: Bytes::from(value) })
             }
         };
         self.count += 1;
@@ -130,7 +132,7 @@ impl Input {
         Ok(Some(Bytes::from(line)))
     }
 
-    fn keyed(&self, separator: &[u8], line: &Bytes) -> Result<Item, InputError> {
+    fn keyed(&self, separator: &[u8], line: &Bytes) -> Result<InputItem, InputError> {
         let at = line.windows(separator.len()).position(|window| window == separator);
         let Some(at) = at else {
             let shown = String::from_utf8_lossy(separator);
@@ -139,7 +141,7 @@ impl Input {
             return Err(InputError { message, hint: Some(hint) });
         };
         let value = line.slice(at + separator.len()..);
-        Ok(Item { key: Some(line.slice(..at)), value })
+        Ok(InputItem { key: Some(line.slice(..at)), value })
     }
 
     fn prefixed(&mut self) -> Result<Option<Bytes>, InputError> {
@@ -166,7 +168,10 @@ impl Input {
     /// Reads with `read`, and no more than one record may hold.
     fn up_to(
         &mut self,
-        read: impl FnOnce(&mut std::io::Take<&mut Watched>, &mut Vec<u8>) -> std::io::Result<usize>,
+        read: impl FnOnce(
+            &mut std::io::Take<&mut TrackedReader>,
+            &mut Vec<u8>,
+        ) -> std::io::Result<usize>,
     ) -> Result<Vec<u8>, InputError> {
         let mut bytes = Vec::new();
         let limit = u64::try_from(RECORD_BYTES_MAX + 1).unwrap_or(u64::MAX);
@@ -199,7 +204,7 @@ impl Input {
     }
 }
 
-impl Read for Watched {
+impl Read for TrackedReader {
     fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
         let taken = self.fill_buf()?.read(buffer)?;
         self.consume(taken);
@@ -207,7 +212,7 @@ impl Read for Watched {
     }
 }
 
-impl BufRead for Watched {
+impl BufRead for TrackedReader {
     fn fill_buf(&mut self) -> std::io::Result<&[u8]> {
         let bytes = self.inner.fill_buf()?;
         self.buffered = bytes.len();
@@ -232,8 +237,8 @@ pub fn separator(text: &str) -> Result<Bytes, String> {
 mod tests {
     use super::*;
 
-    fn items(source: &'static [u8], split: Split) -> Vec<(Option<Bytes>, Bytes)> {
-        let mut input = Input::new(Box::new(source), split, LineEnd::LfOrCrLf);
+    fn items(source: &'static [u8], split: InputSplit) -> Vec<(Option<Bytes>, Bytes)> {
+        let mut input = RecordInput::new(Box::new(source), split, LineEnd::LfOrCrLf);
         let mut items = Vec::new();
         while let Some(item) = input.read().unwrap() {
             items.push((item.key, item.value));
@@ -243,7 +248,7 @@ mod tests {
 
     #[test]
     fn lines_lose_their_ends_and_keep_everything_else() {
-        let found = items(b"a\r\n\n\xff\x00\nlast", Split::Lines);
+        let found = items(b"a\r\n\n\xff\x00\nlast", InputSplit::Lines);
         let values: Vec<&[u8]> = found.iter().map(|(_, value)| value.as_ref()).collect();
         assert_eq!(values, [&b"a"[..], b"", b"\xff\x00", b"last"]);
     }
@@ -251,7 +256,7 @@ mod tests {
     #[test]
     fn a_cr_stays_if_asked_for_and_ends_no_line_alone() {
         let first = |bytes: &'static [u8], line_end| {
-            Input::new(Box::new(bytes), Split::Lines, line_end).read()
+            RecordInput::new(Box::new(bytes), InputSplit::Lines, line_end).read()
         };
         assert_eq!(first(b"a\r\nb\r\n", LineEnd::Lf).unwrap().unwrap().value, "a\r");
         assert!(first(b"a\rb\r", LineEnd::LfOrCrLf).unwrap_err().message.contains("CR alone"));
@@ -260,12 +265,15 @@ mod tests {
     #[test]
     fn keyed_lines_split_at_the_first_separator_and_need_one() {
         let tab = separator("\\t").unwrap();
-        let found = items(b"k\tv\tw\n\n\t\n\r\n  \n", Split::KeyedLines(tab.clone()));
+        let found = items(b"k\tv\tw\n\n\t\n\r\n  \n", InputSplit::KeyedLines(tab.clone()));
         assert_eq!(found.len(), 2);
         assert_eq!(found[0], (Some(Bytes::from("k")), Bytes::from("v\tw")));
         assert_eq!(found[1], (Some(Bytes::new()), Bytes::new()));
-        let mut input =
-            Input::new(Box::new(&b"k\tv\nnone\n"[..]), Split::KeyedLines(tab), LineEnd::Lf);
+        let mut input = RecordInput::new(
+            Box::new(&b"k\tv\nnone\n"[..]),
+            InputSplit::KeyedLines(tab),
+            LineEnd::Lf,
+        );
         input.read().unwrap();
         let failure = format!("{:?}", input.read().unwrap_err());
         assert!(failure.contains("line 2 has no separator"), "{failure}");
@@ -273,12 +281,14 @@ mod tests {
 
     #[test]
     fn length_prefixed_records_hold_any_bytes_and_end_where_they_say() {
-        let found = items(b"\0\0\0\x03a\nb\0\0\0\0", Split::LengthPrefixed);
+        let found = items(b"\0\0\0\x03a\nb\0\0\0\0", InputSplit::LengthPrefixed);
         let values: Vec<&[u8]> = found.iter().map(|(_, value)| value.as_ref()).collect();
         assert_eq!(values, [&b"a\nb"[..], b""]);
         for cut in [&b"\0\0"[..], b"\0\0\0\x03a", b"\xff\xff\xff\xffa"] {
             assert!(
-                Input::new(Box::new(cut), Split::LengthPrefixed, LineEnd::Lf).read().is_err(),
+                RecordInput::new(Box::new(cut), InputSplit::LengthPrefixed, LineEnd::Lf)
+                    .read()
+                    .is_err(),
                 "{cut:?}"
             );
         }
@@ -287,24 +297,24 @@ mod tests {
     #[test]
     fn a_record_that_is_too_large_is_refused_in_plain_words() {
         let refusal = |source: Box<dyn BufRead>, split| {
-            Input::new(source, split, LineEnd::Lf).read().unwrap_err()
+            RecordInput::new(source, split, LineEnd::Lf).read().unwrap_err()
         };
         let large = Box::new(std::io::Cursor::new(vec![0; RECORD_BYTES_MAX + 1]));
-        let whole = refusal(large, Split::Whole).message;
+        let whole = refusal(large, InputSplit::Whole).message;
         assert_eq!(whole, "record 1 has more bytes than the 67108864 allowed");
-        let prefixed = refusal(Box::new(&b"\x04\0\0\x01"[..]), Split::LengthPrefixed).message;
+        let prefixed = refusal(Box::new(&b"\x04\0\0\x01"[..]), InputSplit::LengthPrefixed).message;
         assert_eq!(prefixed, "record 1 has 67108865 bytes, more than the 67108864 allowed");
     }
 
     #[test]
     fn the_whole_input_is_one_record() {
-        assert_eq!(items(b"a\nb\n", Split::Whole), [(None, Bytes::from("a\nb\n"))]);
+        assert_eq!(items(b"a\nb\n", InputSplit::Whole), [(None, Bytes::from("a\nb\n"))]);
     }
 
     #[test]
     fn the_end_of_what_was_read_is_seen() {
         let source = std::io::BufReader::with_capacity(4, &b"a\nb\nc\n"[..]);
-        let mut input = Input::new(Box::new(source), Split::Lines, LineEnd::Lf);
+        let mut input = RecordInput::new(Box::new(source), InputSplit::Lines, LineEnd::Lf);
         let mut waits = Vec::new();
         while input.read().unwrap().is_some() {
             waits.push(input.would_wait());

@@ -5,7 +5,7 @@ use thetis_kafka::records::Header;
 use thetis_link::client::{ClientError, NewRecord, Producer};
 use thetis_types::clock::Clock;
 
-use crate::input::{Input, InputError, Item};
+use crate::input::{InputError, InputItem, RecordInput};
 use crate::{json_input, output};
 
 /// What every record gets.
@@ -23,7 +23,7 @@ pub struct RecordOptions {
 impl RecordOptions {
     /// The record of an item, whose `number` counts from one.
     #[must_use]
-    pub fn record_of(&self, item: Item, number: u64, now_ms: i64) -> NewRecord {
+    pub fn record_of(&self, item: InputItem, number: u64, now_ms: i64) -> NewRecord {
         if number == 1 && json_input::is_consumed(&item.value) {
             output::note("each line becomes one value; --from-json makes a copy of the records");
         }
@@ -57,7 +57,7 @@ pub enum SendError {
 /// Gives `producer` the next record, and further ones until a read would wait. Returns false at the end of the input. The
 /// caller flushes.
 pub fn add_until_waiting(
-    input: &mut Input,
+    input: &mut RecordInput,
     options: &RecordOptions,
     clock: &dyn Clock,
     producer: &mut Producer,

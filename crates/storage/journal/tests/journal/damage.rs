@@ -14,6 +14,8 @@ use thetis_journal::{
 };
 use thetis_types::{Durability, HeadVersion, Offset, Outcome, StreamId};
 
+use crate::payloads::counting;
+
 const FILE: u64 = 32 << 10;
 
 fn open(disk: &SimDisk) -> (Journal, Recovery) {
@@ -22,7 +24,7 @@ fn open(disk: &SimDisk) -> (Journal, Recovery) {
 }
 
 fn payload(n: u64) -> Bytes {
-    (0..500_u64).map(|i| u8::try_from((n * 7 + i) % 250).unwrap() + 1).collect()
+    counting(1..=250, n * 7, 500)
 }
 
 fn append(log: &Log) -> Result<Position, AppendError> {
