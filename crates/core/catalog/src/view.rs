@@ -4,25 +4,10 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use thetis_meta::Level;
 use thetis_types::ShardId;
 
 use crate::Places;
-
-/// Which records and messages the nodes of a cluster may use: those of this level and below. Code that writes or sends
-/// something that the last release does not understand checks [`View::level`] first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
-pub struct Level(pub u32);
-
-impl Level {
-    /// Nodes greet each other at one port. Level 0 is release 0.2.0, which had a port for each service.
-    pub const ONE_PORT: Level = Level(1);
-    /// Topics may have the settings that 0.4.0 added.
-    pub const NEW_SETTINGS: Level = Level(2);
-    /// One record of the cursor log may have the acknowledgements of many subscriptions.
-    pub const SHARED_ACKS: Level = Level(3);
-    /// The highest level that this binary knows.
-    pub const NEWEST: Level = Level::SHARED_ACKS;
-}
 
 /// A node as it presents itself to the others.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

@@ -120,6 +120,15 @@ impl Key {
         self.0.starts_with(&prefix.0)
     }
 
+    /// The last component, if it is a user's name.
+    #[must_use]
+    pub fn last_text(&self) -> Option<String> {
+        match self.components().pop()? {
+            Component::Text(text) => Some(text),
+            _ => None,
+        }
+    }
+
     /// The number in this key, if it has `prefix` and that.
     #[must_use]
     pub fn number_under(&self, prefix: &Key) -> Option<u64> {

@@ -9,6 +9,8 @@
 //! | [`ScopedStore`] | a part of a store, for an owner that may be replaced |
 //! | [`Feed`] | the changes under a prefix, for a copy in memory |
 //! | [`Key`], [`record`] | the encoding of keys and of the envelope around values |
+//! | [`keyspace`] | the key, kind, level and backup of every table |
+//! | [`Table`] | typed reads, scans and bounded updates of one table |
 //!
 //! The store does not interpret values. The crates that use it define their records: stream heads, topics,
 //! positions, index entries. The records of streams are not stored here.
@@ -24,12 +26,16 @@
 //! cancelled: if the caller stops waiting, the outcome is unknown.
 
 pub mod conformance;
+mod declaration;
 mod embedded;
 mod error;
 pub mod faults;
 mod feed;
+mod forward;
 mod key;
+pub mod keyspace;
 mod lease;
+mod level;
 mod memory;
 mod pages;
 pub mod parts;
@@ -37,6 +43,7 @@ pub mod record;
 pub mod replica;
 mod resolve;
 mod scoped;
+mod table;
 mod timeout;
 mod update;
 mod watch;
@@ -47,15 +54,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub use declaration::{Backup, BackupScope, Declaration};
 pub use embedded::{EMBEDDED_FILE, EmbeddedStore, FORMAT_VERSION};
 pub use error::{Cause, MetaError, Refusal};
 pub use feed::Feed;
 pub use key::{Component, Key, KeyError, KeyRange};
 pub use lease::{LeaseId, Leases, Renewal};
+pub use level::Level;
 pub use memory::MemoryStore;
-pub use pages::pages;
+pub use pages::{items, keys_under, pages, read_under};
 pub use resolve::{Resolved, resolve};
 pub use scoped::ScopedStore;
+pub use table::{BinaryRecord, Table, TableRow, UnreadableRecord};
 pub use timeout::AdaptiveTimeout;
 pub use update::{UPDATE_ATTEMPTS_MAX, contended, update};
 pub use watch::{Wake, Watch, Watches};
@@ -128,6 +138,14 @@ pub struct Item {
     pub key: Key,
     /// What it holds.
     pub stored: Versioned,
+}
+
+impl Item {
+    /// The write that deletes it, unless it has changed since it was read.
+    #[must_use]
+    pub fn removal(&self) -> Write {
+        Write::delete(self.key.clone()).only_if(Condition::Version(self.stored.version))
+    }
 }
 
 /// One page of a range.

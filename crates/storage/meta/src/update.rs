@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::{Condition, Key, MetaError, MetaStore, Refusal, Write};
+use crate::{Key, MetaError, MetaStore, Refusal, Write};
 
 /// How often an update is tried. It loses only when another writer wins, so this many writers that start at once all succeed.
 pub const UPDATE_ATTEMPTS_MAX: usize = 1_024;
@@ -29,8 +29,7 @@ pub fn update<T, E: From<MetaError>>(
             Some(value) => Write::put(key.clone(), value),
             None => Write::delete(key.clone()),
         };
-        let unchanged = version.map_or(Condition::Absent, Condition::Version);
-        if meta.write(write.only_if(unchanged))?.done().is_some() {
+        if meta.write(write.if_unchanged(version))?.done().is_some() {
             return Ok(result);
         }
     }

@@ -125,6 +125,12 @@ impl Write {
         Write { condition, ..self }
     }
 
+    /// This write, only if the key still has the version that was read, or is still absent.
+    #[must_use]
+    pub fn if_unchanged(self, read: Option<Version>) -> Write {
+        self.only_if(read.map_or(Condition::Absent, Condition::Version))
+    }
+
     /// This write, only while `guard` holds.
     #[must_use]
     pub fn guarded_by(self, guard: Guard) -> Write {
@@ -203,9 +209,7 @@ pub fn delete_under(
     is_chosen: impl Fn(&Item) -> bool,
 ) -> Result<(), MetaError> {
     for page in pages(meta, KeyRange::under(prefix)) {
-        let delete =
-            |item: Item| Write::delete(item.key).only_if(Condition::Version(item.stored.version));
-        write_all(meta, page?.into_iter().filter(&is_chosen).map(delete).collect())?;
+        write_all(meta, page?.iter().filter(|it| is_chosen(it)).map(Item::removal).collect())?;
     }
     Ok(())
 }
