@@ -19,14 +19,14 @@ pub use self::progress::JobReport;
 use self::progress::{MAIN_PART, Progress};
 pub use self::step::{advance, behind, delayed, each, failed, failures_of, spawn, work_on};
 use crate::clock::Clock;
+use crate::retry::DoublingBackoff;
 use crate::{Fault, thread};
 
 /// How long work may fail, or by default make no progress, before it is overdue.
 pub const OVERDUE_AFTER: Duration = Duration::from_secs(60);
 
-/// The pause after a failure doubles from the first of these to the second.
-const BACKOFF_MIN: Duration = Duration::from_secs(1);
-const BACKOFF_MAX: Duration = Duration::from_secs(10);
+/// The pauses after failures.
+const BACKOFF: DoublingBackoff = DoublingBackoff::from_millis(1_000, 10_000);
 /// Before a retry or an early step, a job rests so many times what its last step took, to leave the processor to clients.
 const REST_SHARE: u32 = 4;
 /// The longest rest before an early step: clients go on filling the disk meanwhile.
@@ -250,7 +250,7 @@ impl Running {
     fn run(self: &Arc<Running>, step: &mut dyn FnMut() -> Next) {
         *self.parked.lock() = Some(thread::current());
         let (mut rest, mut pause) = (Duration::ZERO, self.job.interval);
-        let mut backoff = BACKOFF_MIN;
+        let mut backoff = BACKOFF;
         while self.wait(rest, pause) {
             let began = self.clock.monotonic();
             self.progress.lock().begin(MAIN_PART, began);
@@ -260,12 +260,15 @@ impl Running {
             let earned = self.clock.monotonic().saturating_sub(began).saturating_mul(REST_SHARE);
             let is_failing = self.progress.lock().is_failing();
             rest = earned.min(REST_MAX).max(self.job.rest_min);
+            let retry_after = backoff.next_pause();
             pause = match next {
                 Some(Next::After(time)) => time,
-                _ if is_failing => backoff.max(earned).min(self.job.interval),
+                _ if is_failing => retry_after.max(earned).min(self.job.interval),
                 _ => self.job.interval,
             };
-            backoff = if is_failing { (backoff * 2).min(BACKOFF_MAX) } else { BACKOFF_MIN };
+            if !is_failing {
+                backoff = BACKOFF;
+            }
         }
     }
 

@@ -32,6 +32,7 @@ mod profile;
 pub mod quantity;
 pub mod recent;
 mod records;
+pub mod retry;
 #[cfg(feature = "scheduled")]
 #[cfg_attr(
     not(debug_assertions),

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Component, Key, KeyRange, PAGE_ITEMS_MAX, Write, write_all};
+use thetis_types::retry::DoublingBackoff;
 use thetis_types::{ShardId, StreamId, map_of, planted, set_of, thread};
 
 use crate::moves::Arrivals;
@@ -28,9 +29,8 @@ const REQUEST: RecordKind = RecordKind { kind: 0x0204, schema: 1 };
 /// How long a caller waits for confirmations. Several times what the takeover of a shard needs.
 const CONFIRMATION_WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// First and longest pause between two looks at the requests.
-const LOOK_PAUSE_MIN: Duration = Duration::from_millis(5);
-const LOOK_PAUSE_MAX: Duration = Duration::from_millis(200);
+/// The pauses between looks at the requests.
+const LOOK_BACKOFF: DoublingBackoff = DoublingBackoff::from_millis(5, 200);
 
 /// For each topic, a shard whose leader has yet to confirm.
 pub(crate) type Unconfirmed = BTreeMap<TopicId, ShardId>;
@@ -169,10 +169,9 @@ impl Closings {
     pub(crate) fn await_confirmations(&self, mut left: Unconfirmed) -> Unconfirmed {
         let clock = &self.registry.environment().clock;
         let deadline = clock.monotonic().saturating_add(CONFIRMATION_WAIT_MAX);
-        let mut pause = LOOK_PAUSE_MIN;
+        let mut backoff = LOOK_BACKOFF;
         while !left.is_empty() && clock.monotonic() < deadline {
-            thread::sleep(pause);
-            pause = (2 * pause).min(LOOK_PAUSE_MAX);
+            thread::sleep(backoff.next_pause());
             match self.unconfirmed(&set_of(left.keys().copied())) {
                 Ok(now) => left = now,
                 Err(error) => {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use thetis_catalog::Level;
 use thetis_meta::{Condition, MetaStore, UPDATE_ATTEMPTS_MAX, Write, contended};
-use thetis_types::{ShardId, map_of, planted, thread};
+use thetis_types::retry::retry_while;
+use thetis_types::{ShardId, map_of, planted};
 
 use crate::records::{self, NodeRecord, State, Term};
 use crate::{Error, LOOK_EVERY, Running, level, recovered, shards};
@@ -98,12 +99,7 @@ pub(crate) fn retry<T>(
     keep_waiting: &dyn Fn(&Error) -> bool,
     ask: impl Fn() -> Result<T, Error>,
 ) -> Result<T, Error> {
-    loop {
-        match ask() {
-            Err(error) if error.is_retryable() && keep_waiting(&error) => thread::sleep(LOOK_EVERY),
-            response => return response,
-        }
-    }
+    retry_while(LOOK_EVERY, ask, |error| error.is_retryable() && keep_waiting(error))
 }
 
 impl Running {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use thetis_catalog::MoveRequest;
 use thetis_types::measure::Samples;
+use thetis_types::retry::DoublingBackoff;
 use thetis_types::{ShardId, StreamId, map_of, thread};
 
 use crate::balancer::picture::Detail;
@@ -12,9 +13,8 @@ use crate::planner::{self, DiskUse, PlannedMove, Steps};
 use crate::records::{Purpose, State};
 use crate::{Cluster, Error};
 
-/// First and longest pause between two looks at partitions that are moving.
-const LOOK_PAUSE_MIN: Duration = Duration::from_millis(5);
-const LOOK_PAUSE_MAX: Duration = Duration::from_millis(200);
+/// The pauses between looks at partitions that are moving.
+const LOOK_BACKOFF: DoublingBackoff = DoublingBackoff::from_millis(5, 200);
 
 /// What balancing does, and why.
 #[derive(Clone, Debug)]
@@ -99,7 +99,7 @@ impl Cluster {
     ) -> Result<Vec<StreamId>, Error> {
         let (catalog, clock) = (&self.node.catalog, &self.node.environment.clock);
         let until = clock.monotonic().saturating_add(timeout);
-        let (mut left, mut pause) = (streams.to_vec(), LOOK_PAUSE_MIN);
+        let (mut left, mut backoff) = (streams.to_vec(), LOOK_BACKOFF);
         loop {
             // The request goes last, so the next one does not meet it.
             let requested = map_of(self.node.read_requested()?);
@@ -113,8 +113,7 @@ impl Cluster {
             if left.is_empty() || clock.monotonic() >= until || self.node.local.is_over() {
                 return Ok(left);
             }
-            thread::sleep(pause);
-            pause = (2 * pause).min(LOOK_PAUSE_MAX);
+            thread::sleep(backoff.next_pause());
         }
     }
 

@@ -26,6 +26,7 @@ use thetis_kafka::wire::{ApiKey, Call};
 use thetis_net::Address;
 use thetis_net::tls::ClientConfig;
 use thetis_types::clock::{Clock, Entropy};
+use thetis_types::retry::DoublingBackoff;
 
 use connection::Connection;
 
@@ -42,10 +43,9 @@ pub(crate) use topics::{RESOURCE_TOPIC, SOURCE_TOPIC};
 /// Times one request is tried, the first included. With the pauses below, about seven seconds:
 /// enough for a node to be restarted.
 const ATTEMPTS_MAX: u32 = 10;
-/// Pause before the second attempt; doubled after each.
-const PAUSE_FIRST: Duration = Duration::from_millis(100);
 /// Longest pause between attempts.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const PAUSE_MS_MAX: u64 = 1_000;
+const BACKOFF: DoublingBackoff = DoublingBackoff::from_millis(100, PAUSE_MS_MAX);
 
 /// Where a client connects, and how.
 #[derive(Clone)]
@@ -233,13 +233,10 @@ impl Client {
         &mut self,
         mut act: impl FnMut(&mut Client) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        let mut pause = PAUSE_FIRST;
+        let mut backoff = BACKOFF;
         for _ in 1..self.attempts_max {
             match act(self) {
-                Err(error) if error.retriable() => {
-                    thread::sleep(pause);
-                    pause = (pause * 2).min(PAUSE_MAX);
-                }
+                Err(error) if error.retriable() => thread::sleep(backoff.next_pause()),
                 outcome => return outcome,
             }
         }

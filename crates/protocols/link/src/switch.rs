@@ -10,6 +10,7 @@ use thetis_catalog::{Level, Topic};
 use thetis_kafka::wire::LATEST_TIMESTAMP;
 use thetis_report::Failure;
 use thetis_report::links::{AbortedAtFailover, AllNodes, LinkPartition};
+use thetis_types::retry::retry_while;
 use thetis_types::{map_of, set_of};
 
 use crate::calls::{self, Halted, What, call};
@@ -326,14 +327,9 @@ impl Switching<'_> {
         Ok(notes)
     }
 
-    fn repeat<T>(&self, mut step: impl FnMut() -> Result<T, Fault>) -> Result<T, Fault> {
+    fn repeat<T>(&self, step: impl FnMut() -> Result<T, Fault>) -> Result<T, Fault> {
         let deadline = self.run.here().now() + STEP_TIME_MAX;
-        loop {
-            match step() {
-                Err(_) if self.run.here().now() < deadline => std::thread::sleep(2 * TICK),
-                outcome => return outcome,
-            }
-        }
+        retry_while(2 * TICK, step, |_| self.run.here().now() < deadline)
     }
 
     /// Writes that the topics are not to be copied any more. That takes over a switch that another node has begun.

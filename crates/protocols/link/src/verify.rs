@@ -9,6 +9,7 @@ use thetis_kafka::wire::LATEST_TIMESTAMP;
 use thetis_records::kafka::{BatchError, PATCHED_PREFIX_BYTES};
 use thetis_report::links::LinkComparison;
 use thetis_stream::{Read, Stream};
+use thetis_types::retry::poll_until;
 use thetis_types::{Entry, EntryFormat, Offset, map_of, set_of};
 
 use crate::fault::Fault;
@@ -109,10 +110,8 @@ fn await_records(
         let name = (it.topic.clone(), it.partition);
         it.until.is_none() && copied.get(&name).is_some_and(|it| Some(&it.end()) < ends.get(&name))
     };
-    let deadline = run.here().now() + CALL_TIME / 2;
-    while asked.iter().any(is_behind) && run.here().now() < deadline {
-        std::thread::sleep(TICK);
-    }
+    let clock = &*run.here().catalog.environment().clock;
+    poll_until(clock, CALL_TIME / 2, TICK, &|| !asked.iter().any(is_behind));
 }
 
 /// Compares the keys of a copy whose records are compared, and says why it lacks records that the source has.

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use thetis_journal::SealedFile;
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Condition, Key, KeyRange, MetaStore, Version, Write, WriteOutcome, pages};
+use thetis_types::retry::retry_while;
 use thetis_types::{ErrorKind, map_of};
 use thetis_wal::ownership::{Owner, OwnershipError};
 
@@ -234,14 +235,9 @@ impl Owned {
 
     /// What `ask` gives once BookKeeper is there.
     pub(crate) fn patiently<T>(&self, ask: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
-        loop {
-            match ask() {
-                Err(error @ Error::Away(_)) if self.insists(&error) => {
-                    std::thread::sleep(RETRY_AFTER)
-                }
-                outcome => return outcome,
-            }
-        }
+        retry_while(RETRY_AFTER, ask, |error| {
+            matches!(error, Error::Away(_)) && self.insists(error)
+        })
     }
 
     /// After a restore of BookKeeper's metadata, it gives out ids again that the store has records of.

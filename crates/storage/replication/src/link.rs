@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use thetis_types::retry::DoublingBackoff;
 use thetis_types::sync::MutexGuard;
 use thetis_types::{planted, thread};
 
@@ -24,8 +25,7 @@ use crate::wire::{self, Data, Outgoing, Receiver, Refusal, Request, Response, Se
 const PING_EVERY: Duration = Duration::from_secs(1);
 /// The backoff between attempts to reach a replica. It grows while a replica cannot catch up, for instance because its
 /// disk is full.
-const BACKOFF_MIN: Duration = Duration::from_millis(200);
-const BACKOFF_MAX: Duration = Duration::from_secs(2);
+const BACKOFF: DoublingBackoff = DoublingBackoff::from_millis(200, 2_000);
 
 /// Larger changes are sent by the links' threads, in parallel with the local write.
 const AT_ONCE_BYTES_MAX: usize = 256 << 10;
@@ -39,7 +39,9 @@ pub(crate) fn start(replicator: &Arc<Replicator>, replica: ReplicaId) -> io::Res
 
 /// Replicates to one follower until it no longer belongs to the shard, or the leader stops.
 fn keep(replicator: &Replicator, replica: ReplicaId) {
-    let mut backoff = BACKOFF_MIN;
+    let mut backoff = BACKOFF;
+    // The shortest pause is only for a replica that was reached before.
+    backoff.next_pause();
     loop {
         let peer = match live(&mut replicator.order.lock(), replica) {
             Ok(link) => link.peer(),
@@ -63,12 +65,13 @@ fn keep(replicator: &Replicator, replica: ReplicaId) {
                 "a replica is unavailable"
             );
         }
-        backoff =
-            if link.follows || was_silent { BACKOFF_MIN } else { (2 * backoff).min(BACKOFF_MAX) };
+        if link.follows || was_silent {
+            backoff = BACKOFF;
+        }
         let since = link.away.take().map_or(now, |(since, _)| since);
         link.away = Some((since, why));
         drop(order);
-        thread::sleep(backoff);
+        thread::sleep(backoff.next_pause());
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_catalog::Topic;
+use thetis_types::retry::DoublingBackoff;
 use thetis_types::{ShardId, StreamId};
 use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep};
@@ -24,9 +25,9 @@ use crate::zones::{Leader, Routes};
 /// Bytes of records that one leader is asked for at a time.
 const LEADER_BYTES_MAX: usize = 16 << 20;
 
-/// How long a fetch waits for entries that are on their way to this node's replica, and the longest pause between two looks.
+/// How long a fetch waits for entries that are on their way to this node's replica, and the pauses between looks.
 const REPLICA_WAIT_MAX: Duration = Duration::from_secs(1);
-const REPLICA_PAUSE_MAX: Duration = Duration::from_millis(50);
+const REPLICA_BACKOFF: DoublingBackoff = DoublingBackoff::from_millis(1, 50);
 
 /// See the top of the file.
 #[derive(Default)]
@@ -202,13 +203,12 @@ async fn wait_for_replica(routes: &Routes<'_>, partitions: &[WantedPartition]) {
     });
     let mut behind: Vec<&Arc<Relayed>> = relayed.collect();
     let deadline = Instant::now() + REPLICA_WAIT_MAX;
-    let mut pause = Duration::from_millis(1);
+    let mut backoff = REPLICA_BACKOFF;
     while !behind.is_empty() {
         block_in_place(|| behind.retain(|relayed| relayed.is_behind()));
         if behind.is_empty() || Instant::now() >= deadline {
             return;
         }
-        sleep(pause).await;
-        pause = (2 * pause).min(REPLICA_PAUSE_MAX);
+        sleep(backoff.next_pause()).await;
     }
 }

@@ -2,10 +2,10 @@
 //! partition refuses is decided in [`crate::partition::fence`].
 
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use thetis_catalog::{Catalog, Partition};
 use thetis_stream::Stream;
+use thetis_types::retry::DoublingBackoff;
 use thetis_types::{StreamId, boxed};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::{JoinSet, block_in_place};
@@ -21,11 +21,8 @@ use crate::wire::{ErrorCode, WritableTxnMarker, WritableTxnMarkerTopic, WriteTxn
 /// Version of WriteTxnMarkers between nodes.
 const MARKERS_VERSION: i16 = 1;
 
-/// First backoff before markers that failed are sent again.
-const BACKOFF_MIN: Duration = Duration::from_millis(10);
-
-/// Longest such backoff.
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// The pauses before markers that failed are sent again.
+const BACKOFF: DoublingBackoff = DoublingBackoff::from_millis(10, 1_000);
 
 /// Between nodes, this and the id of a stream name the partition of a deleted topic that can be restored. No topic has such a name.
 const KEPT: char = '\u{1}';
@@ -198,7 +195,7 @@ async fn complete(
     let named = partitions.into_iter();
     let mut left: Vec<(String, i32)> =
         named.flat_map(|(topic, of)| of.into_iter().map(move |it| (topic.clone(), it))).collect();
-    let mut backoff = BACKOFF_MIN;
+    let mut backoff = BACKOFF;
     loop {
         let Some(writer) = writer.upgrade() else { return };
         let Some(coordinator) = coordinator.upgrade() else { return };
@@ -252,9 +249,8 @@ async fn complete(
             return;
         }
         drop((writer, coordinator));
-        backoff = match tokio::time::timeout(backoff, moved).await {
-            Ok(()) => BACKOFF_MIN,
-            Err(_elapsed) => BACKOFF_MAX.min(2 * backoff),
-        };
+        if tokio::time::timeout(backoff.next_pause(), moved).await.is_ok() {
+            backoff = BACKOFF;
+        }
     }
 }

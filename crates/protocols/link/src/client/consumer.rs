@@ -12,10 +12,11 @@ use thetis_kafka::wire::{
     FetchTopic, LATEST_TIMESTAMP,
 };
 use thetis_types::map_of;
+use thetis_types::retry::DoublingBackoff;
 
 use super::batches::{self, Unreadable};
 use super::topics::{Topic, by_leader, wait_ms};
-use super::{ATTEMPTS_MAX, Client, ClientError, Offsets, PAUSE_FIRST, PAUSE_MAX};
+use super::{ATTEMPTS_MAX, BACKOFF, Client, ClientError, Offsets, PAUSE_MS_MAX};
 
 /// How long all leaders together may hold fetches that find nothing. Short, since heartbeats and signals wait meanwhile.
 const FETCH_WAIT: Duration = Duration::from_millis(500);
@@ -92,6 +93,7 @@ pub struct Consumer {
     is_idle: bool,
     /// Rounds in a row in which a fetch has failed.
     failures: u32,
+    backoff: DoublingBackoff,
 }
 
 /// A topic, and the partitions of it that are read.
@@ -159,10 +161,18 @@ impl Consumer {
         }
         if options.follow {
             // It outlasts a failover or a restart for as long as the user waits for a response.
-            let pauses = client.target.answer_wait.as_secs() / PAUSE_MAX.as_secs();
+            let pauses = client.target.answer_wait.as_millis() / u128::from(PAUSE_MS_MAX);
             client.attempts_max = ATTEMPTS_MAX.max(pauses.try_into().unwrap_or(u32::MAX));
         }
-        Ok(Consumer { client, options, topics, round: 0, is_idle: false, failures: 0 })
+        Ok(Consumer {
+            client,
+            options,
+            topics,
+            round: 0,
+            is_idle: false,
+            failures: 0,
+            backoff: BACKOFF,
+        })
     }
 
     /// Where it stands in the partitions of each topic.
@@ -246,7 +256,7 @@ impl Consumer {
         (self.round, self.is_idle) = (self.round.wrapping_add(1), records.is_empty());
         match failure {
             Some(error) => self.recover(error)?,
-            None => self.failures = 0,
+            None => (self.failures, self.backoff) = (0, BACKOFF),
         }
         Ok(Some(records))
     }
@@ -257,9 +267,7 @@ impl Consumer {
         if !error.retriable() || self.failures >= self.client.attempts_max {
             return Err(error);
         }
-        thread::sleep(
-            PAUSE_FIRST.saturating_mul(2_u32.saturating_pow(self.failures - 1)).min(PAUSE_MAX),
-        );
+        thread::sleep(self.backoff.next_pause());
         for reading in self.topics.values_mut() {
             // If nobody can say, the next round will tell.
             let Ok(topic) = self.client.with_current_leaders(&reading.topic) else { break };

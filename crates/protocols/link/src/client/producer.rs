@@ -19,7 +19,7 @@ use thetis_types::{Outcome, map_of};
 
 use super::batches::{self, NewRecord, Stamp};
 use super::topics::{Topic, wait_ms};
-use super::{ATTEMPTS_MAX, Client, ClientError, PAUSE_FIRST, PAUSE_MAX};
+use super::{ATTEMPTS_MAX, BACKOFF, Client, ClientError};
 
 /// Bytes of records gathered over all partitions before they are sent.
 const REQUEST_BYTES_MAX: usize = 8 << 20;
@@ -143,7 +143,7 @@ impl Producer {
         }
         self.buffered_bytes = 0;
         self.sticky = self.sticky.wrapping_add(1);
-        let mut pause = PAUSE_FIRST;
+        let mut backoff = BACKOFF;
         let mut attempt = 1;
         loop {
             let Some(error) = self.send_sealed()? else { return Ok(()) };
@@ -152,8 +152,7 @@ impl Producer {
                 return Err(self.give_up(error));
             }
             attempt += 1;
-            thread::sleep(pause);
-            pause = (pause * 2).min(PAUSE_MAX);
+            thread::sleep(backoff.next_pause());
             // The leaders may have moved; if nobody can say, the next attempt will tell.
             if let Ok(topic) = self.client.topic(&self.topic.name, false) {
                 self.topic = topic;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use thetis_catalog::{Level, Topic};
+use thetis_types::retry::poll_until;
 use thetis_types::set_of;
 
 use super::Round;
@@ -58,10 +59,9 @@ impl<'a> Round<'a> {
 
     /// Lets a command wait a while until the copy `has_records` that positions refer to.
     pub(super) fn await_records(&self, has_records: impl Fn() -> bool) {
-        let deadline = self.here().now() + RECORDS_WAIT_MAX;
-        let waits = self.must_finish() && !self.remote.definition.is_paused;
-        while waits && !has_records() && self.here().now() < deadline {
-            std::thread::sleep(TICK);
+        if self.must_finish() && !self.remote.definition.is_paused {
+            let clock = &*self.here().catalog.environment().clock;
+            poll_until(clock, RECORDS_WAIT_MAX, TICK, &has_records);
         }
     }
 
