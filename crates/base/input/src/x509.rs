@@ -14,6 +14,19 @@ const VERSION: u8 = 0xA0;
 /// UTF8String, NumericString, PrintableString and IA5String.
 const TEXTS: [u8; 4] = [12, 18, 19, 22];
 
+/// Attributes that have a name; others are written by number.
+pub const ATTRIBUTE_NAMES: [(&str, &str); 9] = [
+    ("2.5.4.3", "CN"),
+    ("2.5.4.6", "C"),
+    ("2.5.4.7", "L"),
+    ("2.5.4.8", "ST"),
+    ("2.5.4.9", "STREET"),
+    ("2.5.4.10", "O"),
+    ("2.5.4.11", "OU"),
+    ("0.9.2342.19200300.100.1.25", "DC"),
+    ("0.9.2342.19200300.100.1.1", "UID"),
+];
+
 /// A certificate.
 #[derive(Debug)]
 pub struct Certificate<'a> {

@@ -9,18 +9,7 @@
 
 use std::borrow::Cow;
 
-/// Attributes that have a name; others are written by number.
-const NAMES: [(&str, &str); 9] = [
-    ("2.5.4.3", "CN"),
-    ("2.5.4.6", "C"),
-    ("2.5.4.7", "L"),
-    ("2.5.4.8", "ST"),
-    ("2.5.4.9", "STREET"),
-    ("2.5.4.10", "O"),
-    ("2.5.4.11", "OU"),
-    ("0.9.2342.19200300.100.1.25", "DC"),
-    ("0.9.2342.19200300.100.1.1", "UID"),
-];
+use thetis_input::x509::ATTRIBUTE_NAMES;
 
 /// Tags of DER for text.
 const UTF8_STRING: u8 = 0x0c;
@@ -61,7 +50,8 @@ fn respelled(subject: &str) -> Option<String> {
 
 fn attribute(text: &str) -> Option<String> {
     let (kind, value) = text.split_once('=')?;
-    let Some((_, name)) = NAMES.iter().find(|(number, name)| kind == *number || kind == *name)
+    let Some((_, name)) =
+        ATTRIBUTE_NAMES.iter().find(|(number, name)| kind == *number || kind == *name)
     else {
         let is_number = kind.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
         return is_number.then(|| text.to_owned());

@@ -2,20 +2,7 @@
 //! spelling never changes; `thetis_access` knows that Java, and so Apache Kafka, spells some names differently.
 
 use rustls::pki_types::CertificateDer;
-use thetis_input::x509::{Attribute, Certificate};
-
-/// Attributes that have a name; others are written by number.
-const NAMES: [(&str, &str); 9] = [
-    ("2.5.4.3", "CN"),
-    ("2.5.4.6", "C"),
-    ("2.5.4.7", "L"),
-    ("2.5.4.8", "ST"),
-    ("2.5.4.9", "STREET"),
-    ("2.5.4.10", "O"),
-    ("2.5.4.11", "OU"),
-    ("0.9.2342.19200300.100.1.25", "DC"),
-    ("0.9.2342.19200300.100.1.1", "UID"),
-];
+use thetis_input::x509::{ATTRIBUTE_NAMES, Attribute, Certificate};
 
 /// Whom a certificate is about, such as `CN=alice,O=Example`.
 pub(crate) fn subject(certificate: &CertificateDer<'_>) -> Option<String> {
@@ -32,7 +19,7 @@ pub(crate) fn subject(certificate: &CertificateDer<'_>) -> Option<String> {
 
 fn attribute(attribute: &Attribute<'_>) -> String {
     let number = &attribute.kind;
-    let name = NAMES.iter().find(|(known, _)| known == number).map(|(_, name)| *name);
+    let name = ATTRIBUTE_NAMES.iter().find(|(known, _)| known == number).map(|(_, name)| *name);
     match (name, attribute.text) {
         (Some(name), Some(value)) => format!("{name}={}", escaped(value)),
         _ => {
