@@ -22,6 +22,7 @@ pub mod conformance;
 pub mod envelope;
 mod error;
 pub mod faults;
+mod guarded;
 mod key;
 pub mod local;
 pub mod memory;
@@ -41,6 +42,7 @@ use bytes::Bytes;
 #[cfg(feature = "s3")]
 pub use bucket::s3::signer::AwsSigner;
 pub use error::{Cause, ObjectError};
+pub use guarded::GuardedStore;
 pub use key::{KEY_BYTES_MAX, KeyError, ObjectKey};
 #[cfg(feature = "bucket")]
 pub use open::{OpenError, Settings, open};

@@ -3,14 +3,13 @@
 //! look like an empty store. This module has the marker, its metadata record, and a wrapper that
 //! refuses requests until the store is verified.
 
-use std::ops::Range;
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Write, write_all};
 use thetis_object::envelope::{Envelope, EnvelopeError};
-use thetis_object::{Cause, ObjectError, ObjectInfo, ObjectKey, ObjectStore, Page, Place, Request};
+use thetis_object::{Cause, GuardedStore, ObjectError, ObjectKey, ObjectStore, Place, Request};
 use thetis_types::ErrorKind;
 use thetis_types::clock::Entropy;
 use thetis_types::sync::Mutex;
@@ -390,14 +389,6 @@ impl Marked {
         }
         Ok((!found.is_empty()).then_some(false))
     }
-
-    /// The store, if it is the right one.
-    fn known(&self, request: Request, key: &ObjectKey) -> Result<&dyn ObjectStore, ObjectError> {
-        if self.is_known.get().is_none() {
-            self.look().map_err(|error| error.refusing(request, key))?;
-        }
-        Ok(&*self.objects)
-    }
 }
 
 fn new_id(entropy: &dyn Entropy) -> u128 {
@@ -421,42 +412,17 @@ fn named(
     Ok(named)
 }
 
-impl ObjectStore for Marked {
-    fn place(&self) -> Option<Place> {
-        Some(self.place.clone())
+impl GuardedStore for Marked {
+    fn inner(&self) -> &dyn ObjectStore {
+        &*self.objects
     }
 
-    fn create(&self, key: &ObjectKey, parts: &[Bytes]) -> Result<(), ObjectError> {
-        self.known(Request::Create, key)?.create(key, parts)
-    }
-
-    fn read(&self, key: &ObjectKey, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        self.known(Request::Read, key)?.read(key, range)
-    }
-
-    fn read_up_to(&self, key: &ObjectKey, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        self.known(Request::Read, key)?.read_up_to(key, range)
-    }
-
-    fn head(&self, key: &ObjectKey) -> Result<Option<ObjectInfo>, ObjectError> {
-        self.known(Request::Head, key)?.head(key)
-    }
-
-    fn list(
-        &self,
-        prefix: &ObjectKey,
-        after: Option<&ObjectKey>,
-        keys_max: usize,
-    ) -> Result<Page, ObjectError> {
-        self.known(Request::List, prefix)?.list(prefix, after, keys_max)
-    }
-
-    fn peek(&self, prefix: &ObjectKey, after: Option<&ObjectKey>) -> Result<Page, ObjectError> {
-        self.known(Request::List, prefix)?.peek(prefix, after)
-    }
-
-    fn delete(&self, key: &ObjectKey) -> Result<(), ObjectError> {
-        self.known(Request::Delete, key)?.delete(key)
+    /// Refuses all requests unless it is the right store.
+    fn admit(&self, request: Request, key: &ObjectKey) -> Result<(), ObjectError> {
+        if self.is_known.get().is_none() {
+            self.look().map_err(|error| error.refusing(request, key))?;
+        }
+        Ok(())
     }
 }
 

@@ -1,12 +1,10 @@
 //! A bucket that is changed only by the store that owns it (invariant OWN-PARTS). Owns the checks when a store opens, and
 //! the wrapper that asks before each change.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use thetis_object::{ObjectError, ObjectInfo, ObjectKey, ObjectStore, Page, Place, Request};
+use thetis_object::{GuardedStore, ObjectError, ObjectKey, ObjectStore, Place, Request};
 use thetis_types::sync::mpsc;
 use thetis_types::thread;
 
@@ -148,49 +146,16 @@ struct Guarded {
     allow: Box<dyn Fn(Request) -> Result<(), OwnershipError> + Send + Sync>,
 }
 
-impl Guarded {
-    fn allow(&self, request: Request, key: &ObjectKey) -> Result<(), ObjectError> {
-        (self.allow)(request).map_err(|error| StoreError::from(error).refusing(request, key))
-    }
-}
-
-impl ObjectStore for Guarded {
-    fn place(&self) -> Option<Place> {
-        self.objects.place()
+impl GuardedStore for Guarded {
+    fn inner(&self) -> &dyn ObjectStore {
+        &*self.objects
     }
 
-    fn create(&self, key: &ObjectKey, parts: &[Bytes]) -> Result<(), ObjectError> {
-        self.allow(Request::Create, key)?;
-        self.objects.create(key, parts)
-    }
-
-    fn read(&self, key: &ObjectKey, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        self.objects.read(key, range)
-    }
-
-    fn read_up_to(&self, key: &ObjectKey, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        self.objects.read_up_to(key, range)
-    }
-
-    fn head(&self, key: &ObjectKey) -> Result<Option<ObjectInfo>, ObjectError> {
-        self.objects.head(key)
-    }
-
-    fn list(
-        &self,
-        prefix: &ObjectKey,
-        after: Option<&ObjectKey>,
-        keys_max: usize,
-    ) -> Result<Page, ObjectError> {
-        self.objects.list(prefix, after, keys_max)
-    }
-
-    fn peek(&self, prefix: &ObjectKey, after: Option<&ObjectKey>) -> Result<Page, ObjectError> {
-        self.objects.peek(prefix, after)
-    }
-
-    fn delete(&self, key: &ObjectKey) -> Result<(), ObjectError> {
-        self.allow(Request::Delete, key)?;
-        self.objects.delete(key)
+    fn admit(&self, request: Request, key: &ObjectKey) -> Result<(), ObjectError> {
+        if matches!(request, Request::Create | Request::Delete) {
+            (self.allow)(request)
+                .map_err(|error| StoreError::from(error).refusing(request, key))?;
+        }
+        Ok(())
     }
 }
