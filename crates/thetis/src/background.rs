@@ -42,7 +42,7 @@ impl Thetis {
     ) -> std::io::Result<Vec<Waker>> {
         let readers = self.readers.clone();
         jobs.start(Job::every("reader-trims", interval), move || {
-            if let Err(error) = readers.registry().trim_all() {
+            if let Err(error) = readers.registry().trim_all(&readers.catalog) {
                 jobs::failed("streams that are trimmed when read", error);
             }
         })?;

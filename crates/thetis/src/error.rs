@@ -1,6 +1,6 @@
 //! The library's error type.
 
-use thetis_catalog::CatalogError;
+use thetis_catalog::{AppendRefusal, CatalogError};
 use thetis_meta::MetaError;
 use thetis_object::ObjectError;
 use thetis_os::Forked;
@@ -229,6 +229,17 @@ pub enum Error {
 impl From<Forked> for Error {
     fn from(Forked: Forked) -> Error {
         Error::Forked
+    }
+}
+
+impl From<AppendRefusal> for Error {
+    fn from(refusal: AppendRefusal) -> Error {
+        match refusal {
+            AppendRefusal::NeedsKeys(_) => Error::NeedsKeys,
+            AppendRefusal::NeedsValidation => Error::NeedsValidation,
+            AppendRefusal::Topic(error) => error.into(),
+            other => CatalogError::Forbidden { why: other.to_string() }.into(),
+        }
     }
 }
 

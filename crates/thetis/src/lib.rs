@@ -83,6 +83,7 @@ mod records;
 mod recover;
 mod source;
 mod stream;
+mod trim;
 pub mod walrus;
 
 #[doc(hidden)]

@@ -273,7 +273,7 @@ impl Thetis {
     /// are due, but wait for [`Thetis::confirm_restore`].
     pub fn reclaim(&self) -> Result<Reclaimed, Error> {
         self.readers.check_process()?;
-        self.readers.registry().trim_all()?;
+        self.readers.registry().trim_all(&self.catalog)?;
         self.catalog.retain_chosen();
         let reclaimed = self.catalog.store().reclaim().map_err(|error| {
             // Its own words are those of an append.

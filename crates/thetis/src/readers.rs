@@ -12,6 +12,7 @@ mod set;
 use std::sync::Arc;
 use std::time::Duration;
 
+use thetis_catalog::Topic;
 use thetis_cursor::bookmark::Bookmarks;
 use thetis_stream::Store;
 use thetis_types::Offset;
@@ -62,6 +63,7 @@ pub struct ReaderInfo {
 /// the position.
 #[derive(Clone)]
 pub struct Reader {
+    topic: Arc<Topic>,
     set: Arc<ReaderSet>,
     cursor: Arc<Cursor>,
     saves: Saves,
@@ -72,6 +74,7 @@ pub struct Reader {
 impl Reader {
     pub(crate) fn open(
         readers: &Arc<Readers>,
+        topic: &Arc<Topic>,
         stream: &thetis_stream::Stream,
         name: &str,
         saves: Saves,
@@ -82,7 +85,7 @@ impl Reader {
             readers.look_within(interval)?;
             cursor.save_within(interval);
         }
-        Ok(Reader { set, cursor, saves, readers: readers.clone() })
+        Ok(Reader { topic: topic.clone(), set, cursor, saves, readers: readers.clone() })
     }
 
     /// Its name.
@@ -185,7 +188,7 @@ impl Reader {
         let Taken { records, wants_trim } = self.cursor.take(want, self.saves)?;
         if wants_trim {
             // The records in hand matter more than the space: a later trim goes on.
-            let _ = self.set.trim_passed();
+            let _ = self.set.trim_passed(&self.readers.catalog, &self.topic);
         }
         Ok(records)
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use thetis_catalog::{Catalog, Format, Topic, config};
+use thetis_catalog::{AppendSource, Catalog, Format, Topic, TrimCause, config};
 use thetis_os::ProcessLocal;
 use thetis_stream::{Append, Fate, Read, Session};
 use thetis_types::{AttemptId, Durability, Entry, Offset, OffsetRange, Receipt};
@@ -13,6 +13,7 @@ use thetis_types::{AttemptId, Durability, Entry, Offset, OffsetRange, Receipt};
 use crate::error::Error;
 use crate::readers::{Reader, ReaderInfo, Readers, Saves};
 use crate::records::{self, Fetched, Record};
+use crate::trim::trim;
 
 /// Entries fetched at a time while reading, about.
 ///
@@ -115,7 +116,7 @@ impl Stream {
         attempt: AttemptId,
     ) -> Result<Receipt, Error> {
         let entry = records::batch(values, self.now_ms())?;
-        self.submit(&Append { expected, session, attempt, ..Append::of(entry) })?.wait()
+        self.submit(Append { expected, session, attempt, ..Append::of(entry) })?.wait()
     }
 
     /// [`Stream::append`] for async code.
@@ -151,19 +152,14 @@ impl Stream {
     }
 
     fn place(&self, entry: Entry, expected: Option<Offset>) -> Result<Appending, Error> {
-        self.submit(&Append { expected, ..Append::of(entry) })
+        self.submit(Append { expected, ..Append::of(entry) })
     }
 
-    fn submit(&self, append: &Append) -> Result<Appending, Error> {
+    fn submit(&self, append: Append) -> Result<Appending, Error> {
         self.readers.check_process()?;
-        self.topic.check_not_copy("written")?;
-        if self.topic.needs_keys() {
-            return Err(Error::NeedsKeys);
-        }
-        if self.topic.validates() {
-            return Err(Error::NeedsValidation);
-        }
-        Ok(Appending { inner: ProcessLocal::new(self.inner.append(append)?) })
+        let partition = self.catalog.partition(&self.inner);
+        let checked = partition.check(&self.topic, AppendSource::Library, append)?;
+        Ok(Appending { inner: ProcessLocal::new(partition.admit(&checked)?.place()?) })
     }
 
     /// Returns an id for one call of [`Stream::append_with`], whose outcome [`Stream::recover_append`] then
@@ -243,12 +239,7 @@ impl Stream {
     /// `before` is past the end, or the metadata store failed: call again.
     pub fn trim(&self, before: Offset) -> Result<Offset, Error> {
         self.readers.check_process()?;
-        self.topic.check_not_copy("trimmed")?;
-        let topic = self.catalog.get_by_id(self.topic.id).unwrap_or_else(|| self.topic.clone());
-        topic.check_unprotected("trimmed")?;
-        Ok(self
-            .inner
-            .trim_until(before, self.catalog.grace_periods.records_until(&topic, &self.inner))?)
+        trim(&self.catalog, &self.topic, &self.inner, before, TrimCause::Request)
     }
 
     /// Makes the stream read-only for ever and returns its final end.
@@ -304,7 +295,7 @@ impl Stream {
     /// As [`Stream::reader`].
     pub fn reader_with(&self, name: &str, saves: Saves) -> Result<Reader, Error> {
         self.readers.check_process()?;
-        Reader::open(&self.readers, &self.inner, name, saves)
+        Reader::open(&self.readers, &self.topic, &self.inner, name, saves)
     }
 
     /// Lists all readers, sorted by name.
@@ -347,7 +338,7 @@ impl Stream {
     /// The metadata store failed: call again.
     pub fn trim_read(&self) -> Result<Offset, Error> {
         self.readers.check_process()?;
-        self.readers.registry().of(&self.inner).trim_passed()
+        self.readers.registry().of(&self.inner).trim_passed(&self.catalog, &self.topic)
     }
 
     /// Size of the records that can be read, to the precision of whole batches.

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_catalog::Catalog;
+use thetis_catalog::{AdmittedAppend, Catalog};
 use thetis_compaction::Progress;
 use thetis_cursor::Position;
 use thetis_kafka::group::message::{Commit, CommitPartition, FetchOffsets, InTransaction};
@@ -138,10 +138,11 @@ impl Broker {
     ) -> Option<Result<Offset, ErrorCode>> {
         let partition = self.partition(index)?;
         let (header, append) = append_of(batch);
+        let append = AdmittedAppend::exempt(partition.stream(), &append);
         let mut verified = None;
         loop {
             let backoff = &mut AppendBackoff::default();
-            match partition.try_append(&header, &append, verified, backoff, self.now_ms()) {
+            match partition.try_append(&header, append, verified, backoff, self.now_ms()) {
                 Ok(Tried::Placed(Placed::New(appending))) => {
                     return Some(Ok(appending.wait().ok()?.range.start));
                 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use thetis_catalog::AdmittedAppend;
 use thetis_compaction::Progress;
 use thetis_kafka::coordinator::machine::{Effect, Event, Now, Record, ReplyTo, Written};
 use thetis_kafka::partition::producers::Refusal;
@@ -155,10 +156,11 @@ impl Front {
         check: &Request,
     ) -> Option<Result<Offset, ErrorCode>> {
         let (header, append) = append_of(batch);
+        let append = AdmittedAppend::exempt(self.partitions[index].stream(), &append);
         let mut verified = None;
         loop {
             let (backoff, now_ms) = (&mut AppendBackoff::default(), self.now().wall_ms);
-            match self.partitions[index].try_append(&header, &append, verified, backoff, now_ms) {
+            match self.partitions[index].try_append(&header, append, verified, backoff, now_ms) {
                 Ok(Tried::Placed(Placed::New(appending))) => {
                     return Some(Ok(appending.wait().ok()?.range.start));
                 }

@@ -40,7 +40,7 @@ impl Components {
         let announcements = Announcements::new(&registry);
         let assignments = Assignments::new(&registry);
         let leadership = Leadership::new(&registry);
-        let admission = Admission::new();
+        let admission = Arc::<Admission>::default();
         let setting_support = SettingSupport::new(&registry);
         let tables = TableProgress::new(&registry);
         let losses = Losses::new(&registry);
@@ -52,8 +52,15 @@ impl Components {
         let closings = Closings::new(&registry, &leadership, &arrivals);
         let grace_periods = GracePeriods::new(&registry);
         let deletions = Deletions::new(&registry, &hooks, &closings, &grace_periods);
-        let trimmer =
-            Trimmer::new(&registry, &hooks, &tables, &losses, &link_holds, &grace_periods);
+        let trimmer = Trimmer::new(
+            &registry,
+            &hooks,
+            &admission,
+            &tables,
+            &losses,
+            &link_holds,
+            &grace_periods,
+        );
         let undo = Undo::new(
             &registry,
             &hooks,

@@ -9,9 +9,10 @@ use crate::collision::{Claims, spelling};
 use crate::copies::check_no_link;
 use crate::error::CHANGE_TRIES_MAX;
 use crate::names::{Claimed, check_name};
+use crate::record::stream_spec;
 use crate::restored::names::ReservedNames;
 use crate::shards::Placement;
-use crate::streams::{admit, stream_spec};
+use crate::streams::admit;
 use crate::topics::bytes_of;
 use crate::{
     Catalog, CatalogError, Configs, Format, PARTITIONS_MAX, Topic, TopicId, TopicRecord, TopicSpec,

@@ -274,6 +274,19 @@ impl Deletions {
         }
     }
 
+    /// [`Deletions::finish_for`] for a protocol that needs the other nodes for it. If there are any, maintenance does it later.
+    pub fn finish_if_local(&self, hooks: Arc<dyn TopicHooks>) {
+        if !self.registry.is_clustered() {
+            self.finish_for(&[hooks]);
+        }
+    }
+
+    /// Whether another node has finished the deletion of the topic `name`, and the name has a new topic.
+    #[must_use]
+    pub fn is_superseded(&self, name: &str) -> bool {
+        self.registry.is_clustered() && self.registry.get(name).is_some()
+    }
+
     /// The deletions below a key in which one of `hooks` has work left.
     pub(crate) fn unfinished(
         &self,

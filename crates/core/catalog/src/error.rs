@@ -96,6 +96,12 @@ pub enum CatalogError {
         /// What was asked for.
         act: &'static str,
     },
+    /// A rule of [`crate::Admission`] that has no variant of its own refuses an append or a trim.
+    #[error("{why}")]
+    Forbidden {
+        /// The reason and the remedy.
+        why: String,
+    },
     /// A deleted topic stays deleted.
     #[error("topic {name:?} was not restored: {why}")]
     NotRestored {
@@ -232,6 +238,7 @@ impl CatalogError {
             | CatalogError::Internal { .. }
             | CatalogError::Copy { .. }
             | CatalogError::Protected { .. }
+            | CatalogError::Forbidden { .. }
             | CatalogError::PartitionCount { .. }
             | CatalogError::PartitionsTotal { .. }
             | CatalogError::Memory(_)

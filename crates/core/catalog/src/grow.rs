@@ -6,8 +6,9 @@ use thetis_stream::StreamSpec;
 
 use crate::config::REPLICAS;
 use crate::error::until_uncontended;
+use crate::record::stream_spec;
 use crate::shards::Placement;
-use crate::streams::{admit, stream_spec};
+use crate::streams::admit;
 use crate::topics::PARTITION_BYTES;
 use crate::{Catalog, CatalogError, PARTITIONS_MAX, REPLICAS_MAX, Topic};
 

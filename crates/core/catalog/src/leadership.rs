@@ -7,7 +7,7 @@ use std::sync::Arc;
 use thetis_meta::{Guard, Key, MetaStore, ScopedStore};
 use thetis_stream::Stream;
 use thetis_types::sync::RwLock;
-use thetis_types::{ErrorKind, Home, ShardId, StreamId, planted};
+use thetis_types::{Epoch, ErrorKind, Home, ShardId, StreamId, planted};
 
 use crate::Registry;
 use crate::held::HeldMeta;
@@ -67,13 +67,33 @@ impl ReplicaError {
 
 /// Whether this node still leads a partition, and how many replicas are in sync.
 pub struct Leadership {
-    registry: Arc<Registry>,
+    pub(crate) registry: Arc<Registry>,
     replicas: RwLock<BTreeMap<ShardId, Arc<dyn ShardReplicas>>>,
 }
 
 impl Leadership {
     pub(crate) fn new(registry: &Arc<Registry>) -> Arc<Leadership> {
         Arc::new(Leadership { registry: registry.clone(), replicas: RwLock::default() })
+    }
+
+    /// Whether a partition can have had another leader, or get one.
+    #[must_use]
+    #[inline]
+    pub fn can_change(&self) -> bool {
+        self.registry.is_clustered()
+    }
+
+    /// The leader epoch of a partition whose leader is not elected: that of its stream. The [`crate::View`] has all others.
+    #[must_use]
+    #[inline]
+    pub fn unelected_epoch(&self, stream: &Stream) -> Option<Epoch> {
+        (!self.can_change()).then(|| stream.epoch())
+    }
+
+    /// The highest replication factor that a partition can get.
+    #[must_use]
+    pub fn replicas_max(&self) -> usize {
+        if self.can_change() { REPLICAS_MAX } else { 1 }
     }
 
     /// These are the replicas of a shard from before it is served until it has left.
@@ -212,15 +232,24 @@ impl Leadership {
     /// # Errors
     /// [`ReplicaError::NotLeader`].
     pub fn fenced_meta(&self, stream: &Stream) -> Result<Arc<dyn MetaStore>, ReplicaError> {
-        let guard = self.shard_guard(stream.part().shard())?;
-        // Second, or the guard could be that of a later term.
-        self.check_served(stream)?;
+        let guard = self.term_guard(stream)?;
         let meta = self.registry.environment().meta.clone();
         if !self.registry.is_clustered() {
             return Ok(meta);
         }
         let meta = Arc::new(ScopedStore::new(meta, Key::root(), guard));
         Ok(Arc::new(HeldMeta { meta, stream: stream.clone() }))
+    }
+
+    /// [`Leadership::guard`] for the term in which `stream` was given out.
+    ///
+    /// # Errors
+    /// [`ReplicaError::NotLeader`].
+    pub fn term_guard(&self, stream: &Stream) -> Result<Option<Guard>, ReplicaError> {
+        let guard = self.shard_guard(stream.part().shard())?;
+        // Second, or the guard could be that of a later term.
+        self.check_served(stream)?;
+        Ok(guard)
     }
 
     fn check_served(&self, stream: &Stream) -> Result<(), ReplicaError> {

@@ -3,6 +3,7 @@
 //! | layer | type | owns |
 //! |---|---|---|
 //! | top | [`Catalog`] | opening; creating, configuring, growing and deleting topics; the jobs; restored metadata |
+//! | top | [`PartitionHandle`] | appends, trims and confirmations of one partition |
 //! | middle | the fields of [`Components`] | one feature each, with its state: admission, leadership, moves, retention, undo and others |
 //! | bottom | [`Registry`] | the topics in memory and in metadata, and where their partitions are |
 //!
@@ -11,6 +12,7 @@
 //! not written, are closed at once and deleted later ([`thetis_stream::Store::abandon`]). After a crash the next open
 //! recognises them by their label.
 
+mod admission;
 mod announce;
 mod assignment;
 pub mod bucket;
@@ -28,8 +30,8 @@ mod delete;
 mod deletion;
 mod environment;
 mod error;
-mod gate;
 mod grow;
+mod handle;
 mod held;
 mod hooks;
 mod invariants;
@@ -65,6 +67,7 @@ mod unbound;
 mod undo;
 mod view;
 
+pub use admission::{Admission, AppendRefusal, AppendSource, Closed, ExtraRule, Gate, TrimCause};
 pub use announce::Announcements;
 pub use assignment::{AssignError, Assigner, Assignments};
 pub use catalog::Catalog;
@@ -77,7 +80,7 @@ pub use delete::Deletions;
 pub use deletion::Deletion;
 pub use environment::{Environment, shard_key};
 pub use error::CatalogError;
-pub use gate::{Admission, Closed, Gate};
+pub use handle::{AdmittedAppend, CheckedAppend, PartitionHandle};
 pub use hooks::{Consumers, HookError, Hooks, TopicHooks};
 pub use leadership::{Leadership, REPLICAS_MAX, ReplicaError, ShardReplicas};
 pub use link_holds::LinkHolds;
@@ -85,6 +88,7 @@ pub use locate::Location;
 pub use losses::{Cut, Loss, Losses, Unread};
 pub use maintenance::Maintenance;
 pub use min_in_sync::MinInSync;
+pub use moves::waiting::{hold_unless_moved, is_moving, until_move_ends};
 pub use moves::{
     DRAIN_BYTES_PER_SECOND, Drains, EarlierParts, Handovers, MoveRequest, Moves, Place, Places,
     Settled, StoredPlace, move_requests_key, places_key,

@@ -18,7 +18,32 @@ pub enum Location {
     Unavailable,
 }
 
+impl Location {
+    /// The node that serves the partition, if `me` is this one.
+    #[must_use]
+    pub fn node_id(&self, me: u32) -> Option<u32> {
+        match self {
+            Location::Local(_) => Some(me),
+            Location::Remote(node) => Some(node.id),
+            Location::Unavailable => None,
+        }
+    }
+}
+
 impl Registry {
+    /// The view by which clients are sent to other nodes; none if there never are any.
+    #[must_use]
+    #[inline]
+    pub fn routes(&self) -> Option<Arc<View>> {
+        self.is_clustered().then(|| self.view())
+    }
+
+    /// The store whose streams never leave this node, if it has one.
+    #[must_use]
+    pub fn permanent_store(&self) -> Option<&Arc<Store>> {
+        self.shards.only()
+    }
+
     /// Where `partition` is served.
     #[must_use]
     pub fn locate(&self, partition: &Partition) -> Location {

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use thetis_types::StreamId;
 
-use crate::{Catalog, REPLICAS_MAX, ReplicaError, Topic};
+use crate::{Components, Leadership, REPLICAS_MAX, ReplicaError, Topic};
 
 /// What `min.insync.replicas` still asks of one append.
 #[must_use]
 pub struct MinInSync {
-    catalog: Arc<Catalog>,
+    leadership: Arc<Leadership>,
     /// The append is in this part, also if the stream moves afterwards.
     part: StreamId,
     min: usize,
@@ -21,8 +21,9 @@ impl MinInSync {
     ///
     /// # Errors
     /// [`ReplicaError`]: do not append.
+    #[inline]
     pub fn check(
-        catalog: &Arc<Catalog>,
+        catalog: &Components,
         topic: &Topic,
         stream: StreamId,
     ) -> Result<Option<MinInSync>, ReplicaError> {
@@ -32,7 +33,13 @@ impl MinInSync {
         }
         let part = catalog.shards.places.part_of(stream);
         catalog.leadership.check_replicas_of(part, min)?;
-        Ok(Some(MinInSync { catalog: catalog.clone(), part, min }))
+        Ok(Some(MinInSync { leadership: catalog.leadership.clone(), part, min }))
+    }
+
+    /// How many replicas must have the append.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.min
     }
 
     /// Whether [`MinInSync::wait`] may block. It does not if the quorum that commits the append is enough.
@@ -46,14 +53,19 @@ impl MinInSync {
     /// # Errors
     /// [`ReplicaError`]: do not acknowledge it, although it stays.
     pub fn wait(self) -> Result<(), ReplicaError> {
-        let MinInSync { catalog, part, min } = self;
+        let MinInSync { leadership, part, min } = self;
         // The check comes first, so that the appends behind one that has waited in vain do not each wait as long.
-        let waited = catalog
-            .leadership
+        let waited = leadership
             .check_replicas_of(part, min)
-            .and_then(|()| catalog.leadership.wait_for_replicas_of(part, min));
-        let is_replicated =
-            || catalog.view().shards.get(&part.shard()).is_some_and(|it| it.replicas.len() > 1);
+            .and_then(|()| leadership.wait_for_replicas_of(part, min));
+        let is_replicated = || {
+            leadership
+                .registry
+                .view()
+                .shards
+                .get(&part.shard())
+                .is_some_and(|it| it.replicas.len() > 1)
+        };
         match waited {
             // The shard was handed over since the commit, which took a quorum of two.
             Err(ReplicaError::NotLeader { .. }) if min == 2 && is_replicated() => Ok(()),

@@ -21,6 +21,7 @@ mod places;
 mod record;
 mod requests;
 mod settling;
+pub(crate) mod waiting;
 mod withheld;
 
 pub(crate) use arrive::Arrivals;

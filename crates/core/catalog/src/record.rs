@@ -10,13 +10,12 @@ use serde::{Deserialize, Serialize};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{Key, MetaError, MetaStore, Versioned, Write, write_all};
 use thetis_stream::{StreamSpec, hash};
-use thetis_types::StreamId;
 use thetis_types::clock::Entropy;
+use thetis_types::{Head, StreamId};
 use uuid::{Builder, Uuid};
 
 use crate::config::{Configs, Defaults};
 use crate::error::CatalogError;
-use crate::streams::stream_spec;
 
 /// The envelope of topic records.
 const TOPIC: RecordKind = RecordKind { kind: 0x0201, schema: 1 };
@@ -122,6 +121,15 @@ pub struct TopicRecord {
     pub segments: Vec<TopicSegment>,
     /// Configuration that differs from the defaults.
     pub configs: BTreeMap<String, String>,
+}
+
+pub(crate) fn stream_spec(topic: TopicId, index: u32, configs: &Configs) -> StreamSpec {
+    StreamSpec {
+        profile: configs.profile(),
+        durability: configs.durability(),
+        label: format!("{topic}/{index}"),
+        after: Head::default(),
+    }
 }
 
 impl TopicRecord {

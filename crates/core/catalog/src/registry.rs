@@ -81,6 +81,7 @@ impl Registry {
 
     /// Whether there are, or may be, other nodes.
     #[must_use]
+    #[inline]
     pub fn is_clustered(&self) -> bool {
         self.shards.only().is_none()
     }

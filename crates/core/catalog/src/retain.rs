@@ -22,8 +22,9 @@ use self::limits::{Limits, beyond_hold, cut_of};
 pub use self::outlook::{Held, HeldRecords, Holder, Outlook, Threat};
 use crate::link_holds::{self, Holds};
 use crate::{
-    CatalogError, Cut, Format, GracePeriods, HookError, Hooks, LinkHolds, Losses, Registry,
-    Retention, RetentionPolicies, RetentionPolicy, TableProgress, Topic, TopicHooks, invariants,
+    Admission, CatalogError, Cut, Format, GracePeriods, HookError, Hooks, LinkHolds, Losses,
+    Registry, Retention, RetentionPolicies, RetentionPolicy, TableProgress, Topic, TopicHooks,
+    TrimCause, invariants, is_moving,
 };
 
 /// With fewer reserves free, a disk is short of space. Producers are refused with less than one.
@@ -33,6 +34,7 @@ pub(crate) const SHORT_RESERVES: u64 = 3;
 pub struct Trimmer {
     registry: Arc<Registry>,
     hooks: Arc<Hooks>,
+    admission: Arc<Admission>,
     tables: Arc<TableProgress>,
     losses: Arc<Losses>,
     link_holds: Arc<LinkHolds>,
@@ -45,6 +47,7 @@ impl Trimmer {
     pub(crate) fn new(
         registry: &Arc<Registry>,
         hooks: &Arc<Hooks>,
+        admission: &Arc<Admission>,
         tables: &Arc<TableProgress>,
         losses: &Arc<Losses>,
         link_holds: &Arc<LinkHolds>,
@@ -53,6 +56,7 @@ impl Trimmer {
         Arc::new(Trimmer {
             registry: registry.clone(),
             hooks: hooks.clone(),
+            admission: admission.clone(),
             tables: tables.clone(),
             losses: losses.clone(),
             link_holds: link_holds.clone(),
@@ -69,6 +73,16 @@ impl Trimmer {
         self.trim_all(std::slice::from_ref(topic), None)
     }
 
+    /// See [`crate::PartitionHandle::trim`].
+    pub(crate) fn trim(&self, cut: Cut<'_>, cause: TrimCause) -> Result<Offset, CatalogError> {
+        self.admission.check_trim(cut.topic, cause)?;
+        let until_ms = match cause {
+            TrimCause::Consumed => None,
+            _ => self.grace_periods.records_until(cut.topic, cut.stream),
+        };
+        Ok(cut.stream.trim_until(cut.before, until_ms)?)
+    }
+
     /// Deletes the records of `stream` before an offset because a client asks for it: also from the compacted view, which
     /// outlives retention. Returns where the stream begins then. Blocks.
     ///
@@ -80,13 +94,9 @@ impl Trimmer {
         stream: &Stream,
         before: Offset,
     ) -> Result<Offset, CatalogError> {
-        topic.check_not_copy("trimmed")?;
         // A node that was paused has not heard of a new protection yet.
-        self.registry
-            .look(&topic.name)?
-            .as_deref()
-            .unwrap_or(topic)
-            .check_unprotected("trimmed")?;
+        let current = self.registry.look(&topic.name)?;
+        self.admission.check_trim(current.as_deref().unwrap_or(topic), TrimCause::Request)?;
         self.hooks.prepare_removal(topic, stream)?;
         let until_ms = self.grace_periods.records_until(topic, stream);
         if until_ms.is_some()
@@ -302,6 +312,10 @@ impl Trimmer {
         let mut due: Vec<Cut<'_>> =
             due.iter().filter(is_bounded).filter(is_free).map(|it| it.cut).collect();
         due.retain(|it| it.stream.allows_expiry());
+        due.retain(|it| {
+            let admitted = self.admission.check_trim(it.topic, TrimCause::Retention);
+            or_report(it.topic, it.stream, admitted.map_err(HookError::from)).is_some()
+        });
         let streams: Vec<(&Topic, &Stream)> = due.iter().map(|it| (it.topic, it.stream)).collect();
         if hooks.iter().any(|hooks| hooks.removing_all(&streams).is_err()) {
             due.retain(|it| {
@@ -345,7 +359,7 @@ fn has_records(stream: &Stream) -> bool {
 fn or_report<T>(topic: &Topic, stream: &Stream, outcome: Result<T, HookError>) -> Option<T> {
     let warn = |error: &HookError| {
         // The next leader of a partition that moves trims it.
-        if !stream.is_leaving() && !stream.has_left() {
+        if !is_moving(stream) {
             jobs::failed(format_args!("{} of topic {:?}", stream.id(), topic.name), error);
         }
     };

@@ -14,8 +14,7 @@ use thetis_types::Offset;
 use crate::config::SEGMENT_RECORDS;
 use crate::error::CatalogError;
 use crate::partition::Partition;
-use crate::record::TopicSegment;
-use crate::streams::stream_spec;
+use crate::record::{TopicSegment, stream_spec};
 use crate::topic::Topic;
 use crate::{Catalog, TopicSpec};
 

@@ -85,6 +85,7 @@ impl Shards {
         }
     }
 
+    #[inline]
     pub(crate) fn only(&self) -> Option<&Arc<Store>> {
         self.alone.as_ref()
     }

@@ -1,20 +1,11 @@
 //! Applies a topic's settings to its streams.
 
-use thetis_stream::{Stream, StreamError, StreamSpec};
-use thetis_types::{Head, Profile};
+use thetis_stream::{Stream, StreamError};
+use thetis_types::Profile;
 
 use crate::config::PROFILE;
 use crate::shards::Shards;
-use crate::{CatalogError, Configs, Topic, TopicId};
-
-pub(crate) fn stream_spec(topic: TopicId, index: u32, configs: &Configs) -> StreamSpec {
-    StreamSpec {
-        profile: configs.profile(),
-        durability: configs.durability(),
-        label: format!("{topic}/{index}"),
-        after: Head::default(),
-    }
-}
+use crate::{CatalogError, Configs, Topic};
 
 /// Whether the store has what the profile of `configs` needs.
 pub(crate) fn admit(shards: &Shards, configs: &Configs) -> Result<(), CatalogError> {

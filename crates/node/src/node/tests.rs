@@ -14,6 +14,7 @@ use crate::ErrorKind;
 
 mod jobs;
 mod kafka;
+mod rules;
 
 const ANY_PORT: &str = "127.0.0.1:0";
 

@@ -8,9 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use thetis_access::Access;
-use thetis_catalog::{
-    Catalog, CatalogError, Change, Environment, Format, Topic, TopicHooks, TopicSpec,
-};
+use thetis_catalog::{Catalog, CatalogError, Change, Environment, Format, Topic, TopicSpec};
 use thetis_isolation::Committed;
 use thetis_types::{StreamId, boxed, jobs, set_of};
 use tokio::sync::mpsc::unbounded_channel;
@@ -78,11 +76,7 @@ impl Broker {
         broker.upgrade_profiles();
         broker.follow_catalog();
         broker.catalog.hooks.register(Arc::<Cleanup>::downgrade(&broker.cleanup));
-        // In a cluster that needs other nodes, and is left to maintenance.
-        if !broker.catalog.is_clustered() {
-            let cleanup: Arc<dyn TopicHooks> = broker.cleanup.clone();
-            broker.catalog.deletions.finish_for(&[cleanup]);
-        }
+        broker.catalog.deletions.finish_if_local(broker.cleanup.clone());
         Ok(broker)
     }
 
@@ -159,7 +153,7 @@ impl Broker {
     fn follow_catalog(self: &Arc<Self>) {
         let (tell, mut changes) = unbounded_channel();
         // Streams may have moved before the listener was there.
-        if self.catalog.is_clustered() {
+        if self.catalog.leadership.can_change() {
             let _ = tell.send(Change::Moved);
         }
         let (moved, routed) = (self.cluster.moved.clone(), self.cluster.routed.clone());
@@ -235,7 +229,7 @@ impl Broker {
     async fn follow_deletions(&self, topics: &[Arc<Topic>]) {
         let partitions = topics.iter().flat_map(|topic| &topic.partitions);
         self.partitions.remove(partitions.map(thetis_catalog::Partition::id));
-        if self.catalog.is_clustered() {
+        if self.catalog.leadership.can_change() {
             self.groups
                 .forget_if_deleted(set_of(topics.iter().map(|topic| topic.name.clone())))
                 .await;

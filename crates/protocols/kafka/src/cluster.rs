@@ -66,10 +66,9 @@ impl Cluster {
 
     /// Refuses a client whose current leader epoch is not the one that Metadata tells now.
     pub(crate) fn check_epoch(&self, stream: &Stream, known: i32) -> Result<(), ErrorCode> {
-        if self.catalog.is_clustered() {
+        let Some(current) = self.catalog.leadership.unelected_epoch(stream).map(wire_epoch) else {
             return self.terms.check(stream, known);
-        }
-        let current = leader_epoch(stream);
+        };
         match known {
             NO_EPOCH => Ok(()),
             known if known < current => Err(ErrorCode::FencedLeaderEpoch),

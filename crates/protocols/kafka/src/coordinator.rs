@@ -26,7 +26,7 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use self::machine::{Effect, Event, Now, Record};
 use self::memory::{CoordinatorMemory, Room};
-use crate::cluster::leadership::{Leadership, Moment, NotLeader, is_served};
+use crate::cluster::leadership::{Leadership, Moment, NotLeader};
 use crate::wire::ErrorCode;
 
 pub(crate) use running::{Running, Task};
@@ -225,7 +225,7 @@ impl<M: Machine> Coordinators<M> {
         for (index, stream) in here::<M>(&self.catalog) {
             match self.ask_current(index, &stream, request.clone(), since).await {
                 Ok(response) => responses.push(response),
-                Err(_) if !is_served(&self.catalog, &stream) => {}
+                Err(_) if !self.catalog.serves(&stream) => {}
                 Err(_) => return Err(Unreachable::NotAvailable),
             }
         }
@@ -274,7 +274,7 @@ impl<M: Machine> Coordinators<M> {
             return Some(slot.clone());
         }
         // Under the lock: `follow` comes after the change, and finds what is put here before it.
-        if !is_served(&self.catalog, stream) {
+        if !self.catalog.serves(stream) {
             return None;
         }
         let slot = Arc::new(Slot { stream: stream.clone(), running: OnceCell::new() });
@@ -285,7 +285,7 @@ impl<M: Machine> Coordinators<M> {
     /// Other partitions are served here than before. Ends the machines of those that have left: who waits for them
     /// looks for the new ones. Loads those that have come, so that their timers run.
     pub(crate) async fn follow(&self) {
-        let has_left = |_: &usize, slot: &mut Arc<Slot<M>>| !is_served(&self.catalog, &slot.stream);
+        let has_left = |_: &usize, slot: &mut Arc<Slot<M>>| !self.catalog.serves(&slot.stream);
         let left: Vec<_> = self.slots.lock().extract_if(has_left).collect();
         for (_, slot) in left {
             if let Some(running) = slot.running.get() {
@@ -309,7 +309,7 @@ impl<M: Machine> Coordinators<M> {
     /// Shows all machines that are loaded, each with its log. `show` must be quick: requests wait meanwhile.
     pub(crate) fn each(&self, mut show: impl FnMut(&Stream, &M)) {
         let slots: Vec<Arc<Slot<M>>> = self.slots.lock().values().cloned().collect();
-        for slot in slots.iter().filter(|slot| is_served(&self.catalog, &slot.stream)) {
+        for slot in slots.iter().filter(|slot| self.catalog.serves(&slot.stream)) {
             if let Some(running) = slot.running.get() {
                 running.show(|machine| show(&slot.stream, machine));
             }

@@ -90,6 +90,7 @@ pub(crate) fn of_catalog(error: &CatalogError) -> ErrorCode {
         CatalogError::NotGrown { .. }
         | CatalogError::Copy { .. }
         | CatalogError::Protected { .. }
+        | CatalogError::Forbidden { .. }
         | CatalogError::PartitionsTotal { .. }
         | CatalogError::Memory(_) => ErrorCode::PolicyViolation,
         CatalogError::UnknownConfig { .. } | CatalogError::ConfigValue { .. } => {

@@ -461,7 +461,6 @@ fn respond<'a>(
     let mut responses: Vec<FetchTopicResponse> = Vec::new();
     let (mut last, mut found) = (None, None);
     let mut leaders = Leaders::of(&fetcher.cluster);
-    let is_clustered = fetcher.cluster.catalog.is_clustered();
     let mut count = results.size_hint().1;
     for (wanted, result) in results {
         let (topic, partition_index) = (&wanted.topic, wanted.asked.partition);
@@ -470,7 +469,7 @@ fn respond<'a>(
             responses.push(topic.response(count.take().unwrap_or(1)));
             // Only Metadata tells a client with a zone where to go.
             let is_told = |it: &Arc<Topic>| reader.zone().is_none() || !fetcher.zones.is_zoned(it);
-            found = is_clustered.then(|| topic.topic(fetcher)).flatten().filter(is_told);
+            found = leaders.has_routes().then(|| topic.topic(fetcher)).flatten().filter(is_told);
         }
         let partitions = &mut responses.last_mut().expect("pushed above").partitions;
         // PERF: it is large, so it moves once, and is completed in its place.
@@ -484,7 +483,7 @@ fn respond<'a>(
         if request.isolation_level == READ_COMMITTED || response.error_code != ErrorCode::None {
             response.aborted_transactions.get_or_insert_default();
         }
-        if is_clustered {
+        if leaders.has_routes() {
             let place = found.as_ref().and_then(|topic| topic.place(partition_index));
             // A consumer whose fetch was relayed is to stay.
             let is_ok = response.error_code == ErrorCode::None;

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
+use thetis_catalog::AdmittedAppend;
 use thetis_catalog::producers::{Admission, PRODUCERS_MAX, TooManyProducers};
 use thetis_isolation::kafka::walk;
 use thetis_meta::record::RecordKind;
@@ -68,7 +69,7 @@ pub struct Partition {
     stream: Stream,
     meta: Arc<dyn MetaStore>,
     /// Whether producers may have sent batches to another leader.
-    is_clustered: bool,
+    leader_can_change: bool,
     /// The state is known, and has no transactions. Readers need nothing else then.
     is_plain: AtomicBool,
     /// Whether there is a state. Its lock cannot tell: that is held during a load.
@@ -183,7 +184,7 @@ impl Partition {
         Partition {
             stream,
             meta,
-            is_clustered: false,
+            leader_can_change: false,
             is_plain: AtomicBool::new(false),
             is_loaded: AtomicBool::new(false),
             is_queued: AtomicBool::new(false),
@@ -228,7 +229,7 @@ impl Partition {
     pub(crate) async fn append_later(
         &self,
         header: &BatchHeader,
-        append: &Append,
+        admitted: AdmittedAppend<'_>,
         verified: Option<u64>,
         now_ms: i64,
         (mut tried, mut backoff): (Tried, AppendBackoff),
@@ -245,7 +246,7 @@ impl Partition {
                     }
                 }
             }
-            tried = self.try_append(header, append, verified, &mut backoff, now_ms)?;
+            tried = self.try_append(header, admitted, verified, &mut backoff, now_ms)?;
         }
     }
 
@@ -257,7 +258,7 @@ impl Partition {
     pub fn try_append(
         &self,
         header: &BatchHeader,
-        append: &Append,
+        admitted: AdmittedAppend<'_>,
         verified: Option<u64>,
         backoff: &mut AppendBackoff,
         now_ms: i64,
@@ -268,6 +269,7 @@ impl Partition {
             return Ok(Tried::Later);
         };
         let state = self.loaded(&mut slot, now_ms)?;
+        let append = admitted.append();
         let facts = &facts(header, append.entry.max_timestamp);
         match state.producers.check(facts) {
             Verdict::Refuse(refusal) => return Err(refusal.into()),
@@ -301,13 +303,13 @@ impl Partition {
             return self.abort_hanging(state, Producer { id: producer_id, epoch }, backoff, now_ms);
         }
         if is_first {
-            state.first_batches.check(facts, self.is_clustered)?;
+            state.first_batches.check(facts, self.leader_can_change)?;
         }
         if is_transactional {
             // Before there is an end that covers the batch: readers look at this after they have looked at the end.
             self.is_plain.store(false, Ordering::Release);
         }
-        let appending = self.stream.try_append(append, backoff);
+        let appending = admitted.try_place(backoff);
         if is_first && !matches!(appending, Ok(None)) {
             state.first_batches.forget(facts);
         }

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use thetis_catalog::{AdmittedAppend, AppendSource, Catalog, TopicId};
 use thetis_kafka::partition::Partition;
 use thetis_kafka::wire::FetchPartitionResponse;
 use thetis_records::kafka::{Batch, BatchError, BatchHeader, Batches, copied, gap};
@@ -99,6 +100,8 @@ impl Place {
 /// See the top of the file. All its functions may block.
 pub struct Follower {
     partition: Arc<Partition>,
+    /// The topic whose rules apply. A simulated stream has none.
+    pub(crate) topic: Option<(Arc<Catalog>, TopicId)>,
     /// With one, nothing else is copied.
     tail: Option<Tail>,
     /// Whether the source may have removed single records.
@@ -116,6 +119,7 @@ impl Follower {
     pub fn new(partition: Arc<Partition>, tail: Option<Tail>) -> Follower {
         Follower {
             partition,
+            topic: None,
             tail,
             is_compacted: false,
             skips_trimmed: false,
@@ -384,10 +388,24 @@ impl Follower {
 
     fn append(&mut self, place: &mut Place, entry: Entry, now_ms: i64) -> Result<(), Obstacle> {
         let expected = Some(Offset(place.end.cast_unsigned()));
-        let (append, mut backoff) =
-            (Append { expected, ..Append::of(entry) }, AppendBackoff::default());
+        let append = Append { expected, ..Append::of(entry) };
+        let stream = self.partition.stream();
+        let (topic, checked);
+        let admitted = match &self.topic {
+            Some((catalog, id)) => {
+                topic = catalog
+                    .get_by_id(*id)
+                    .ok_or_else(|| Obstacle::passing("the copy is deleted"))?;
+                let handle = catalog.partition(stream);
+                checked =
+                    handle.check(&topic, AppendSource::Link, append).map_err(Obstacle::passing)?;
+                handle.admit(&checked).map_err(Obstacle::passing)?
+            }
+            None => AdmittedAppend::exempt(stream, &append),
+        };
+        let mut backoff = AppendBackoff::default();
         loop {
-            let placed = self.partition.try_copy(&append, &mut backoff, now_ms);
+            let placed = self.partition.try_copy(admitted, &mut backoff, now_ms);
             if let Some(appending) = placed.map_err(Obstacle::passing)? {
                 place.end = appending.range().end.0.cast_signed();
                 self.last_append = Some(appending);

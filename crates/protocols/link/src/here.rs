@@ -115,8 +115,8 @@ impl Here {
 
     /// Whether this node copies what is not a partition's: the lowest that is there. Two may think so for a moment.
     pub(crate) fn is_coordinator(&self) -> bool {
-        let lowest = self.catalog.view().nodes.keys().next().map(|it| it.cast_signed());
-        !self.catalog.is_clustered() || lowest == Some(self.node())
+        let me = self.node().cast_unsigned();
+        self.catalog.routes().is_none_or(|view| view.nodes.keys().next() == Some(&me))
     }
 
     /// The read-only topics of a link, by name.

@@ -85,6 +85,9 @@ impl CopiedPartition {
             let aborted = aborted.filter(|_| !is_whole);
             Tail { cut, producers: aborted.map(|it| (it.producer_id, it.first_offset)).collect() }
         });
+        let fixed_start = tail.as_ref().map(Tail::start);
+        let mut follower = Follower::new(here.broker.partition(stream), tail);
+        follower.topic = Some((here.catalog.clone(), topic.id));
         Some(Arc::new(CopiedPartition {
             link: origin.link.to_owned(),
             topic: topic.name.clone(),
@@ -92,9 +95,9 @@ impl CopiedPartition {
             source_id: origin.source_id.to_owned(),
             index,
             stream: stream.clone(),
-            fixed_start: tail.as_ref().map(Tail::start),
+            fixed_start,
             began_at: here.now(),
-            follower: Mutex::new(Follower::new(here.broker.partition(stream), tail)),
+            follower: Mutex::new(follower),
             keys: Mutex::default(),
             progress: Mutex::default(),
         }))

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use thetis_catalog::AdmittedAppend;
 use thetis_stream::{Append, AppendBackoff, AppendError, Appending, Stream};
 use thetis_types::Offset;
 
@@ -33,11 +34,17 @@ pub(crate) async fn until_uploaded(upload: impl Future<Output = bool>) -> Result
     Err(Refused::new(ServerError::PersistenceError, message))
 }
 
-/// Hands an entry to a stream, and waits while there is no room for it. Cancel safe: it has its place or not.
-pub(crate) async fn place(stream: &Stream, append: &Append) -> Result<Appending, AppendError> {
+/// [`place_admitted`] for a log of cursors.
+pub(crate) async fn place(log: &Stream, record: &Append) -> Result<Appending, AppendError> {
+    place_admitted(AdmittedAppend::exempt(log, record)).await
+}
+
+/// Hands an entry to its stream, and waits while there is no room for it. Cancel safe: it has its place or not.
+pub(crate) async fn place_admitted(append: AdmittedAppend<'_>) -> Result<Appending, AppendError> {
+    let stream = append.stream();
     let mut backoff = AppendBackoff::default();
     loop {
-        if let Some(mut appending) = stream.try_append(append, &mut backoff)? {
+        if let Some(mut appending) = append.try_place(&mut backoff)? {
             appending.start();
             return Ok(appending);
         }

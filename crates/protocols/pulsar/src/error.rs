@@ -1,6 +1,6 @@
 //! Why a client is refused, in the words and numbers of the protocol.
 
-use thetis_catalog::{CatalogError, ReplicaError};
+use thetis_catalog::{AppendRefusal, CatalogError, ReplicaError};
 use thetis_cursor::CursorsError;
 use thetis_isolation::CommittedError;
 use thetis_meta::MetaError;
@@ -80,7 +80,7 @@ macro_rules! refused {
     };
 }
 
-refused!(CatalogError, StreamError, MetaError, ReadError, ReplicaError);
+refused!(AppendRefusal, CatalogError, StreamError, MetaError, ReadError, ReplicaError);
 
 impl From<CursorsError> for Refused {
     fn from(error: CursorsError) -> Refused {

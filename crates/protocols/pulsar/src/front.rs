@@ -86,7 +86,7 @@ impl Front {
         };
         let partitions = Arc::new(Partitions::new(context, creator.clone(), cursors.clone()));
         Arc::new_cyclic(|this| Front {
-            permissions: Permissions { topics: topics.clone(), policies: policies.clone(), access },
+            permissions: Permissions { policies: policies.clone(), access },
             schemas: Arc::new(TopicSchemas {
                 topics: topics.clone(),
                 policies: policies.clone(),

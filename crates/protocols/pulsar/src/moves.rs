@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use thetis_catalog::hold_unless_moved;
 use thetis_stream::error::Refusal;
 use thetis_stream::{Hold, MOVE_WAIT_MAX, Stream};
 use thetis_types::planted;
@@ -34,25 +35,11 @@ pub(crate) async fn hold(stream: &Stream) -> Result<Option<Hold>, Refused> {
     }
     let held = match stream.try_hold() {
         Err(Refusal::Paused) => {
-            let resumed = async {
-                loop {
-                    let changed = stream.listen();
-                    match stream.try_hold() {
-                        Err(Refusal::Paused) => changed.await,
-                        held => return held,
-                    }
-                }
-            };
-            runtime::timeout(MOVE_WAIT_MAX, resumed).await.unwrap_or(Err(Refusal::Paused))
+            runtime::timeout(MOVE_WAIT_MAX, hold_unless_moved(stream)).await.ok().flatten()
         }
-        held => held,
+        held => held.ok(),
     };
-    held.map(Some).map_err(|_| Refused::elsewhere())
-}
-
-/// Whether a request about `stream` may have failed for a move.
-pub(crate) fn is_moving(stream: &Stream) -> bool {
-    stream.is_leaving() || stream.has_left()
+    held.map(Some).ok_or_else(Refused::elsewhere)
 }
 
 /// Shared by a producer's seat and its messages that have no receipt yet. When the last of them goes, it closes a producer

@@ -1,6 +1,7 @@
 //! Topics that keep nothing. A message without a consumer is not stored, and a subscription begins at the end. Other messages
 //! pass through the stream on their way to the consumers; this file removes them from it afterwards.
 
+use thetis_catalog::{Topic, TrimCause, start_of_last};
 use thetis_cursor::Cursor;
 use thetis_stream::Stream;
 
@@ -18,7 +19,7 @@ pub(crate) fn trim_non_persistent(front: &Front) {
             continue;
         }
         for stream in topic.here().filter(|it| it.trim_offset() < it.committed_end()) {
-            if let Err(refused) = trim_delivered(front, stream) {
+            if let Err(refused) = trim_delivered(front, &topic, stream) {
                 tracing::warn!(
                     topic = topic.name,
                     why = refused.message,
@@ -29,7 +30,7 @@ pub(crate) fn trim_non_persistent(front: &Front) {
     }
 }
 
-fn trim_delivered(front: &Front, stream: &Stream) -> Result<(), Refused> {
+fn trim_delivered(front: &Front, topic: &Topic, stream: &Stream) -> Result<(), Refused> {
     // First: a subscription that is created meanwhile begins behind it.
     let mut needed = stream.committed_end();
     let partition = front.partitions.get(stream.id());
@@ -38,6 +39,7 @@ fn trim_delivered(front: &Front, stream: &Stream) -> Result<(), Refused> {
         let marks = names.iter().filter_map(|name| partition.with_cursor(name, Cursor::mark));
         needed = marks.fold(needed, Ord::min);
     }
-    stream.trim(needed.max(thetis_catalog::start_of_last(stream, BEHIND_BYTES_MAX)?))?;
+    let before = needed.max(start_of_last(stream, BEHIND_BYTES_MAX)?);
+    front.catalog.partition(stream).trim(topic, before, TrimCause::Consumed)?;
     Ok(())
 }

@@ -15,7 +15,6 @@ use crate::error::Refused;
 use crate::names::TopicName;
 use crate::policies::table::SUBSCRIPTION_AUTH_MODE;
 use crate::policies::{Kind, Policies, PolicyStore};
-use crate::topics::Topics;
 use crate::wire::ServerError;
 
 /// The role of clients that do not authenticate.
@@ -132,7 +131,6 @@ fn has_role(caller: &Caller, role: &str) -> bool {
 
 /// Reads, grants and checks permissions.
 pub(crate) struct Permissions {
-    pub(crate) topics: Topics,
     pub(crate) policies: Arc<PolicyStore>,
     pub(crate) access: Arc<Access>,
 }
@@ -140,9 +138,7 @@ pub(crate) struct Permissions {
 impl Permissions {
     /// The permissions on a scope, including those that another node has just granted.
     pub(crate) fn grants(&self, scope: &Scope) -> Result<Grants, Refused> {
-        if self.topics.catalog.is_clustered() {
-            self.read_grants(scope)?;
-        }
+        self.read_grants(scope)?;
         Ok(scope.grants(self.access.state().rules.named(&scope.name)))
     }
 

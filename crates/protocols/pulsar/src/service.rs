@@ -44,8 +44,8 @@ impl Front {
         });
         front.catalog.hooks.set_site_state(front.this.clone());
         reload::follow_policies(&front);
-        if front.catalog.is_clustered() {
-            reload::follow_announcements(&front);
+        reload::follow_announcements(&front);
+        if front.catalog.leadership.can_change() {
             leading::follow_catalog(&front);
             leading::confirm_at_intervals(&front);
         }

@@ -101,10 +101,7 @@ impl Topics {
 
     /// The same for all topics.
     pub(crate) fn refresh_all(&self) -> Result<(), Refused> {
-        if self.catalog.is_clustered() {
-            tokio::task::block_in_place(|| self.catalog.refresh())?;
-        }
-        Ok(())
+        Ok(block_in_place(|| self.catalog.refresh_all())?)
     }
 
     /// The topics that `is_wanted`, and how many partitions each has for clients.
@@ -172,7 +169,7 @@ impl Topics {
         index: i32,
     ) -> Result<(Arc<Topic>, Stream), Refused> {
         let here = |topic: Arc<Topic>| {
-            let stream = topic.partition(index).filter(|it| !it.has_left()).cloned()?;
+            let stream = self.catalog.partition(topic.partition(index)?).readable()?.clone();
             Some((topic, stream))
         };
         if let Some(found) = here(topic.clone()) {
@@ -186,18 +183,13 @@ impl Topics {
 
     /// Where the clients of `stream` go on; none unless this node knows that it has moved.
     pub(crate) fn next_urls(&self, stream: &Stream) -> Option<Urls> {
-        let view = self.catalog.view();
-        let has_moved = stream.has_left() && view.place(stream.id()).part != stream.part();
-        has_moved.then(|| view.leader_of(stream.id()).0.map(urls_of).unwrap_or_default())
+        Some(self.catalog.partition(stream).moved_to()?.as_ref().map(urls_of).unwrap_or_default())
     }
 
     /// Refuses a request unless this node still leads `stream`, so that a response from memory is not stale. Takes a round
     /// trip in a cluster.
     pub(crate) fn confirm(&self, stream: &Stream) -> Result<(), Refused> {
-        if self.catalog.is_clustered() {
-            block_in_place(|| self.catalog.leadership.confirm_served(stream))?;
-        }
-        Ok(())
+        Ok(self.catalog.partition(stream).confirm(|round_trip| block_in_place(round_trip))?)
     }
 
     /// Whether a node of 0.2.0 may lead a partition. Such a node trims by the topic's settings without regard to

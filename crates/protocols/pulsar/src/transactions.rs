@@ -227,7 +227,7 @@ impl Transactions {
             let transaction = owned(record, owner)?;
             let deadline_ms = transaction.deadline_ms;
             let needs_backup = !aborts && transaction.parts.iter().any(|it| self.is_in_objects(it));
-            if needs_backup && self.catalog.is_clustered() {
+            if needs_backup {
                 self.back_up_acks(transaction)?;
             }
             if aborts && !planted("pulsar transactions: an abort is forgotten") {

@@ -68,6 +68,11 @@ impl Cursors {
         }
     }
 
+    /// Whether each stream needs a [`Cursors::load`].
+    pub(crate) fn load_by_stream(&self) -> bool {
+        self.home.is_none()
+    }
+
     /// Counts them in `account`, and has none made for which that has no room.
     pub(crate) fn charge_to(&self, account: &Account) {
         *self.charge.lock() = account.count(Purpose::Subscriptions, 0);

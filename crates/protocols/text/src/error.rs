@@ -2,7 +2,7 @@
 
 use std::io;
 
-use thetis_catalog::{CatalogError, Closed, ReplicaError, ValidationError};
+use thetis_catalog::{AppendRefusal, CatalogError, ReplicaError, ValidationError};
 use thetis_isolation::CommittedError;
 use thetis_meta::{MetaError, Refusal};
 use thetis_stream::{AppendError, StreamError};
@@ -33,12 +33,6 @@ pub(crate) enum Error {
     /// The command would take something away from the protocol that created the topic.
     #[error("topic {name} was created by a Kafka or Pulsar client; manage it with one")]
     NotPlain {
-        /// The topic.
-        name: String,
-    },
-    /// The topic is compacted.
-    #[error("topic {name} is compacted, and takes only records with keys")]
-    NeedsKeys {
         /// The topic.
         name: String,
     },
@@ -138,7 +132,7 @@ pub(crate) enum Error {
     #[error(transparent)]
     Catalog(#[from] CatalogError),
     #[error(transparent)]
-    Closed(#[from] Closed),
+    NotAdmitted(#[from] AppendRefusal),
     #[error(transparent)]
     Validation(#[from] ValidationError),
     #[error(transparent)]
@@ -156,7 +150,6 @@ impl Error {
             Error::UnknownTopic { .. } | Error::UnknownCursor { .. } => ErrorKind::NotFound,
             Error::Unserved { .. }
             | Error::NotPlain { .. }
-            | Error::NeedsKeys { .. }
             | Error::Segmented { .. }
             | Error::PastEnd { .. }
             | Error::Batch(_) => ErrorKind::Invalid,
@@ -177,7 +170,7 @@ impl Error {
             Error::Split(SplitError::Foreign { .. }) => ErrorKind::Invalid,
             Error::Stream(error) => error.kind(),
             Error::Catalog(error) => error.kind(),
-            Error::Closed(error) => error.kind(),
+            Error::NotAdmitted(error) => error.kind(),
             Error::Validation(error) => error.kind(),
             Error::Meta(error) => error.kind(),
             Error::TooManyCursors { .. } | Error::Memory(_) => ErrorKind::Throttled,

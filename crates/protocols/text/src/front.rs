@@ -153,12 +153,13 @@ impl Front {
     /// Metadata failed or cannot be understood.
     pub fn open(catalog: Arc<Catalog>, settings: Settings) -> Result<Arc<Front>, OpenError> {
         let Environment { meta, entropy, clock, .. } = catalog.environment();
-        let cursors = if catalog.is_clustered() {
-            Cursors::none()
-        } else {
-            // One that cannot be read is not gone.
-            let exists = |stream| !matches!(catalog.store().find(stream), Ok(None));
-            Cursors::open(Bookmarks::new(meta.clone(), entropy.clone(), CURSOR), exists)?
+        let cursors = match catalog.permanent_store() {
+            Some(store) => {
+                // One that cannot be read is not gone.
+                let exists = |stream| !matches!(store.find(stream), Ok(None));
+                Cursors::open(Bookmarks::new(meta.clone(), entropy.clone(), CURSOR), exists)?
+            }
+            None => Cursors::none(),
         };
         cursors.charge_to(&settings.clients.account);
         let access = match &settings.access {
@@ -181,7 +182,7 @@ impl Front {
             loaded: Mutex::default(),
         });
         front.catalog.hooks.register(Arc::<Front>::downgrade(&front));
-        if front.catalog.is_clustered() {
+        if front.cursors.load_by_stream() {
             front.follow_catalog();
         }
         Ok(front)
@@ -223,7 +224,7 @@ impl Front {
 
     /// The cursors, in which those of `stream` are as they were left, by whatever node.
     pub(crate) fn cursors_of(&self, stream: &Stream) -> Result<&Cursors, Error> {
-        if self.catalog.is_clustered() {
+        if self.cursors.load_by_stream() {
             let mut loaded = self.loaded.lock();
             if !loaded.get(&stream.id()).is_some_and(|known| known.is_same(stream)) {
                 let entropy = self.catalog.environment().entropy.clone();
@@ -382,9 +383,6 @@ impl Front {
 
     /// Refuses a GET now and then if another node has taken the queue over. Until then both hand out the same records.
     pub(crate) fn check_queue(&self, queue: &Queue, stream: &Stream) -> Result<(), Error> {
-        if !self.catalog.is_clustered() {
-            return Ok(());
-        }
         let now = self.catalog.environment().clock.monotonic();
         if queue.confirmed_at.lock().is_none_or(|at| now.saturating_sub(at) >= QUEUE_CONFIRMED_FOR)
         {
@@ -412,10 +410,5 @@ impl Front {
 
 /// Refuses a command unless this node still leads `stream`. Takes a round trip in a cluster.
 pub(crate) fn confirm(catalog: &Catalog, stream: &Stream) -> Result<(), Error> {
-    if catalog.is_clustered() {
-        // Other readers do not wait for the round trip.
-        thetis_types::turn::end_if(|| true);
-        tokio::task::block_in_place(|| catalog.leadership.confirm_served(stream))?;
-    }
-    Ok(())
+    Ok(catalog.partition(stream).confirm(|round_trip| tokio::task::block_in_place(round_trip))?)
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde_json::{Map, Value, json};
 use thetis_access::{Caller, Operation, Resource};
 use thetis_catalog::config::{DURABILITY, SEGMENT_RECORDS};
-use thetis_catalog::{CatalogError, Format, MinInSync, TopicSpec};
+use thetis_catalog::{AppendSource, CatalogError, Format, MinInSync, TopicSpec};
 use thetis_cursor::bookmark::Bookmark;
 use thetis_net::peer::CallError;
 use thetis_net::told_to_stop;
@@ -116,32 +116,27 @@ async fn place(
     before: &mut [Placed],
 ) -> Result<(Appending, Option<MinInSync>), Error> {
     let (topic, stream) = front.topic_and_stream(&append.topic)?;
-    if topic.needs_keys() {
-        return Err(Error::NeedsKeys { name: topic.name.clone() });
-    }
-    let replicas = MinInSync::check(&front.catalog, &topic, stream.id())?;
     let now_ms = stream.stamp_ms();
     let entry = match append.values.as_slice() {
         [only] => Entry::of_record(only.clone(), now_ms),
         several => Entry::of_records(several, now_ms)?,
     };
-    topic.check_size(entry.payload.len())?;
-    if topic.validates() {
-        let check = || front.catalog.hooks.validate(&topic, &entry);
-        Box::pin(front.settings.clients.decode(entry.payload.len(), check)).await?;
-    }
     let (expected, session, attempt) = (append.expected, append.session, append.attempt);
     let append =
         thetis_stream::Append { expected, session, attempt, ..thetis_stream::Append::of(entry) };
+    let partition = front.catalog.partition(&stream);
+    let checked = partition.check(&topic, AppendSource::Text, append)?;
+    if topic.validates() {
+        let entry = &checked.append.entry;
+        let validate = || front.catalog.hooks.validate(&topic, entry);
+        Box::pin(front.settings.clients.decode(entry.payload.len(), validate)).await?;
+    }
     let mut backoff = AppendBackoff::default();
     loop {
-        if topic.segments().is_none() {
-            front.catalog.admission.check_open(&topic, &stream)?;
+        if let Some(appending) = partition.admit(&checked)?.try_place(&mut backoff)? {
+            return Ok((appending, checked.replicas));
         }
-        if let Some(appending) = stream.try_append(&append, &mut backoff)? {
-            return Ok((appending, replicas));
-        }
-        // What this one waits for may be they.
+        // The earlier appends may be what takes the room.
         before.iter_mut().for_each(Placed::start);
         tokio::time::sleep(backoff.pause()).await;
     }
@@ -205,9 +200,8 @@ pub(crate) fn act(front: &Front, command: Command) -> Result<Reply, Error> {
         }
         Command::Trim { topic, before } => {
             let whole = front.plain(names::topic_of(&topic))?;
-            Ok(Reply::ok_with(
-                front.catalog.trimmer.delete_records(&whole, &front.confirmed(&topic)?, before)?.0,
-            ))
+            let stream = front.confirmed(&topic)?;
+            Ok(Reply::ok_with(front.catalog.partition(&stream).delete_records(&whole, before)?.0))
         }
         Command::Drop { topic } => {
             front.plain(&topic)?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use thetis_catalog::{Partition, Topic};
+use thetis_catalog::{Partition, Topic, is_moving, until_move_ends};
 use thetis_stream::Stream;
 use thetis_types::{Offset, StreamId};
 use tokio::task::spawn_blocking;
@@ -35,7 +35,8 @@ struct Route {
 impl Route {
     /// None if nothing moves, or the name is not known here. Of a topic with segments, it is that of the first.
     fn of(front: &Front, command: &Command) -> Option<Route> {
-        let name = command.topic().filter(|_| front.catalog.is_clustered())?;
+        let name = command.topic()?;
+        let view = front.catalog.routes()?;
         let topic = front.catalog.get(names::topic_of(name))?;
         let index = match names::split(name) {
             Some((_, number)) => {
@@ -43,7 +44,7 @@ impl Route {
             }
             None => 0,
         };
-        let part = front.catalog.view().place(topic.partitions[index].id()).part;
+        let part = view.place(topic.partitions[index].id()).part;
         Some(Route { topic, index, part })
     }
 
@@ -60,7 +61,7 @@ impl Route {
     async fn refresh(&self, front: &Front) -> bool {
         let leaving = self.partition().here().filter(|it| it.is_leaving());
         let has_paused = match leaving {
-            Some(stream) => timeout(PAUSE_MAX, until_decided(stream)).await.is_ok(),
+            Some(stream) => timeout(PAUSE_MAX, until_move_ends(stream)).await.is_ok(),
             None => false,
         };
         let (catalog, topic) = (front.catalog.clone(), self.topic.clone());
@@ -69,16 +70,6 @@ impl Route {
         // If this fails, nothing has moved as far as is known, and the client gets the refusal.
         let _ = timeout(LOOK_WAIT_MAX, look).await;
         has_paused
-    }
-}
-
-async fn until_decided(stream: &Stream) {
-    loop {
-        let changed = stream.listen();
-        if !stream.is_leaving() {
-            return;
-        }
-        changed.await;
     }
 }
 
@@ -111,8 +102,8 @@ impl Request {
     /// Whether `reply` is a refusal for a move, after which the next attempt may succeed. Cancel safe.
     pub(crate) async fn is_to_repeat(&mut self, front: &Front, reply: &Reply) -> bool {
         let here = self.partition().and_then(Partition::here);
-        let is_moving = || here.is_some_and(|it| it.is_leaving() || it.has_left());
-        let may_be_for_move = reply.is_unavailable() || (reply.is_retryable() && is_moving());
+        let may_be_for_move =
+            reply.is_unavailable() || (reply.is_retryable() && here.is_some_and(is_moving));
         if !may_be_for_move || self.moves == MOVES_MAX {
             return false;
         }

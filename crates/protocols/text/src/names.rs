@@ -1,6 +1,6 @@
 //! The names of segments, and the streams that they stand for.
 
-use thetis_catalog::Topic;
+use thetis_catalog::{Topic, is_moving};
 use thetis_stream::Stream;
 
 use crate::error::Error;
@@ -28,7 +28,7 @@ pub(crate) fn stream_of(topic: &Topic, number: u32) -> Option<Stream> {
 
 /// Refuses a command for a stream that has left or is about to.
 pub(crate) fn check_staying(stream: &Stream, topic: &str) -> Result<(), Error> {
-    match stream.is_leaving() || stream.has_left() {
+    match is_moving(stream) {
         true => Err(Error::Elsewhere { name: topic_of(topic).to_owned() }),
         false => Ok(()),
     }

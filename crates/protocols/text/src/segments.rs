@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
-use thetis_catalog::{Location, Partition, Topic};
+use thetis_catalog::{Partition, Topic};
 use thetis_net::memory::{Held, Pace};
 use thetis_stream::error::Refusal;
 use thetis_stream::{AppendError, Lifecycle, Stream};
@@ -385,11 +385,7 @@ impl Segments<'_> {
 
     /// The node that serves a stream; none while it changes hands.
     fn leader(&self, stream: &Partition) -> Option<u32> {
-        match self.front.catalog.locate(stream) {
-            Location::Local(_) => Some(self.front.settings.node_id),
-            Location::Remote(node) => Some(node.id),
-            Location::Unavailable => None,
-        }
+        self.front.catalog.locate(stream).node_id(self.front.settings.node_id)
     }
 }
 

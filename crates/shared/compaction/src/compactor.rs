@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Weak};
 
-use thetis_catalog::{Catalog, HookError, Level, Topic};
+use thetis_catalog::{Catalog, HookError, Level, Topic, is_moving};
 use thetis_isolation::Committed;
 use thetis_meta::{MetaStore, write_all};
 use thetis_stream::{Lifecycle, Medium, Store, Stream};
@@ -477,8 +477,9 @@ fn has_little_new(stream: &Stream, progress: &Progress) -> bool {
 
 fn or_report(subject: &str, stream: &Stream, done: Result<bool, CompactionError>) -> bool {
     done.unwrap_or_else(|error| {
-        let is_moving = stream.is_leaving() || stream.has_left();
-        if !is_moving && !matches!(error, CompactionError::Stopped | CompactionError::Elsewhere) {
+        if !is_moving(stream)
+            && !matches!(error, CompactionError::Stopped | CompactionError::Elsewhere)
+        {
             jobs::failed(subject, error);
         }
         false

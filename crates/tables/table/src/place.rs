@@ -21,7 +21,7 @@ pub struct Place {
 }
 
 impl Place {
-    /// `open` is called when the first table needs it, until it succeeds. `directory` is none for a bucket.
+    /// `open` is called when the first table needs it, until it succeeds. `directory` is one that several nodes must share.
     pub fn new(
         namespace: String,
         directory: Option<PathBuf>,
@@ -63,8 +63,7 @@ impl Place {
 
     /// It passes once for the life of the process: a node that joins with another directory stops only its own commits.
     pub(crate) fn check_shared(&self, catalog: &Catalog, node: u32) -> Result<(), Error> {
-        let directory = self.directory.as_ref().filter(|_| catalog.is_clustered());
-        let Some(directory) = directory else { return Ok(()) };
+        let Some(directory) = &self.directory else { return Ok(()) };
         let (marks, shown) = (directory.join("nodes"), directory.display());
         let mark = |node: u32| marks.join(node.to_string());
         // Another node may have removed it while this one was away.

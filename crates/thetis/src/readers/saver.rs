@@ -23,7 +23,7 @@ const TICK_MIN: Duration = Duration::from_millis(1);
 /// Every handle shares this. In a forked child it leaks the catalog, so that no part of the store is dropped there.
 pub(crate) struct Readers {
     registry: ProcessLocal<Arc<Registry>>,
-    catalog: ProcessLocal<Arc<Catalog>>,
+    pub(crate) catalog: ProcessLocal<Arc<Catalog>>,
     pub(crate) jobs: ProcessLocal<Jobs>,
     /// The time between two looks.
     tick: Arc<Mutex<Duration>>,

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use thetis_catalog::{Catalog, Topic, TrimCause};
 use thetis_meta::Write;
 use thetis_stream::{Lifecycle, Store, Stream, StreamError};
 use thetis_types::{Offset, StreamId};
@@ -17,6 +18,7 @@ use super::record::{self, Named};
 use super::{ReaderInfo, bookmarks};
 use crate::error::Error;
 use crate::source::Source;
+use crate::trim::trim;
 
 /// The most readers of one stream.
 pub const READERS_MAX: usize = 1_000;
@@ -118,12 +120,12 @@ impl ReaderSet {
 
     /// Trims what every reader has durably passed, if the stream is to be trimmed when read. No
     /// reader proves nothing: then nothing is trimmed. Returns the start.
-    pub(crate) fn trim_passed(&self) -> Result<Offset, Error> {
+    pub(crate) fn trim_passed(&self, catalog: &Catalog, topic: &Topic) -> Result<Offset, Error> {
         let members = self.members.lock();
         let passed = members.by_name.values().map(|cursor| cursor.saved()).min();
         match passed.filter(|it| *it > self.stream.trim_offset()) {
             Some(passed) if members.trims && !members.is_deleted && self.stream.allows_expiry() => {
-                Ok(self.stream.trim(passed)?)
+                trim(catalog, topic, &self.stream, passed, TrimCause::Consumed)
             }
             _ => Ok(self.stream.trim_offset()),
         }
@@ -234,15 +236,19 @@ impl Registry {
     }
 
     /// Trims every stream that is trimmed when read.
-    pub(crate) fn trim_all(&self) -> Result<(), Error> {
-        // A crash may have left readers of a stream that is deleted.
-        let is_there = |set: &&Arc<ReaderSet>| {
-            !set.members.lock().is_deleted && set.stream.lifecycle() != Lifecycle::Deleting
-        };
-        self.all().iter().filter(is_there).try_for_each(|set| {
-            set.trim_passed()?;
-            Ok(())
-        })
+    pub(crate) fn trim_all(&self, catalog: &Catalog) -> Result<(), Error> {
+        if !self.all().iter().any(|set| set.trims()) {
+            return Ok(());
+        }
+        for topic in catalog.list() {
+            for stream in topic.here() {
+                let set = self.sets.lock().get(&stream.id()).cloned();
+                if let Some(set) = set.filter(|it| it.stream.lifecycle() != Lifecycle::Deleting) {
+                    set.trim_passed(catalog, &topic)?;
+                }
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn save_all(&self) -> Result<(), Error> {

@@ -105,4 +105,17 @@ impl Moves {
         let _act = self.registry.acts.lock();
         self.arrivals.apply_places()
     }
+
+    /// Whether partitions can move at all.
+    #[must_use]
+    pub fn are_possible(&self) -> bool {
+        self.registry.is_clustered() && !self.registry.may_have_released_leaders()
+    }
+
+    /// Whether this node, `me`, is about to serve a partition: its shard comes, or it has moved to a shard here.
+    #[must_use]
+    pub fn is_arriving(&self, stream: StreamId, me: u32) -> bool {
+        self.registry.view().placement(stream).is_some_and(|shard| shard.heir == Some(me))
+            || self.registry.store_of(stream).is_some()
+    }
 }

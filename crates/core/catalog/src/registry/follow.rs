@@ -107,6 +107,14 @@ impl Registry {
         self.follow()
     }
 
+    /// [`Registry::refresh_topics`] for all topics.
+    ///
+    /// # Errors
+    /// Metadata failed or cannot be understood; call again.
+    pub fn refresh_all(&self) -> Result<(), CatalogError> {
+        if self.is_clustered() { self.refresh().map(drop) } else { Ok(()) }
+    }
+
     /// Takes over the changes of topics that this node has heard of, and reads only those topics.
     ///
     /// # Errors

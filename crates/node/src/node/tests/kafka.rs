@@ -38,7 +38,7 @@ const SETTINGS: [(&str, &str, &str, &str); 20] = [
     ("group.offset_metadata_bytes_max", "8KiB", "offset.metadata.max.bytes", "8192"),
 ];
 
-fn ask<R: Call>(node: &Node, version: i16, request: &R) -> R::Response {
+pub(super) fn ask<R: Call>(node: &Node, version: i16, request: &R) -> R::Response {
     let mut socket = TcpStream::connect(node.address(Protocol::Kafka).unwrap()).unwrap();
     socket.set_read_timeout(Some(WAIT_MAX)).unwrap();
     socket.write_all(&encode_request(version, 1, None, request).unwrap().concat()).unwrap();

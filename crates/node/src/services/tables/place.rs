@@ -43,7 +43,7 @@ pub(super) fn open(settings: &Settings, catalog: &Catalog) -> Result<Place, Erro
     let has_place = location.is_some() || has_buckets;
     catalog.setting_support.refuse(TABLE, (!has_place).then(|| NO_PLACE.to_owned()));
     let directory = match &location {
-        Some(TableLocation::Directory(path)) => Some(path.clone()),
+        Some(TableLocation::Directory(path)) => catalog.is_clustered().then(|| path.clone()),
         Some(TableLocation::Bucket(_)) | None => None,
     };
     let environment = catalog.environment().clone();

@@ -361,8 +361,8 @@ fn ends_of_epochs(
 /// The highest epoch up to the `asked` one, and where it ends. Blocks.
 fn end_of_epoch(broker: &Broker, stream: &Stream, asked: i32) -> Result<(i32, i64), ErrorCode> {
     let Ok(epoch) = u32::try_from(asked).map(Epoch) else { return Ok(UNDEFINED) };
-    if !broker.catalog.is_clustered() {
-        return Ok(if epoch > stream.epoch() { UNDEFINED } else { end_of(stream, epoch) });
+    if let Some(current) = broker.catalog.leadership.unelected_epoch(stream) {
+        return Ok(if epoch > current { UNDEFINED } else { end_of(stream, epoch) });
     }
     let Some(term) = term_of(asked) else {
         // It is lower than what Metadata tells, so a client expects an end.

@@ -11,9 +11,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_catalog::{REPLICAS_MAX, ReplicaError, Topic};
+use thetis_catalog::{
+    AdmittedAppend, AppendRefusal, AppendSource, CheckedAppend, MinInSync, REPLICAS_MAX,
+    ReplicaError, Topic,
+};
 use thetis_stream::{Append, AppendBackoff, Appending, Stream};
-use thetis_types::{Entry, OffsetRange, Outcome, StreamId};
+use thetis_types::{Entry, ErrorKind, OffsetRange, Outcome, StreamId};
 
 use self::batch::{RECORD_ERRORS_MAX, entry_of};
 pub(crate) use self::behind::Behind;
@@ -40,6 +43,9 @@ pub(super) const PUBLISHED_WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// The value of `acks` for which `min.insync.replicas` holds.
 const ACKS_ALL: i16 = -1;
+
+/// For the rules that do not depend on `acks`.
+const PRODUCER: AppendSource = AppendSource::Kafka { awaits_replicas: false };
 
 /// First version of Produce in which batches may be compressed with zstd.
 const ZSTD_VERSION_MIN: i16 = 7;
@@ -128,14 +134,29 @@ impl From<ErrorCode> for Refused {
 
 impl From<BatchError> for Refused {
     fn from(fault: BatchError) -> Refused {
-        let message = Some(fault.to_string());
-        Refused { code: error_codes::of_batch(&fault), message, records: Vec::new() }
+        Refused::new(error_codes::of_batch(&fault), fault)
+    }
+}
+
+impl From<AppendRefusal> for Refused {
+    fn from(refusal: AppendRefusal) -> Refused {
+        let code = match &refusal {
+            AppendRefusal::Segmented => ErrorCode::InvalidRequest,
+            AppendRefusal::Internal(_) => ErrorCode::InvalidTopicException,
+            AppendRefusal::BatchTooLarge { .. } => ErrorCode::MessageTooLarge,
+            AppendRefusal::Replicas(ReplicaError::NotLeader { .. }) => {
+                ErrorCode::NotLeaderOrFollower
+            }
+            other if other.kind() == ErrorKind::Unavailable => ErrorCode::NotEnoughReplicas,
+            _ => ErrorCode::PolicyViolation,
+        };
+        Refused::new(code, refusal)
     }
 }
 
 impl From<NotLeader> for Refused {
     fn from(error: NotLeader) -> Refused {
-        Refused { code: error.into(), message: Some(error.to_string()), records: Vec::new() }
+        Refused::new(error.into(), error)
     }
 }
 
@@ -206,7 +227,7 @@ pub(crate) async fn place(
         }
     }
     // A transactional producer aborts instead of sending anything under a new epoch.
-    if transactional_id.is_none() && broker.catalog.is_clustered() {
+    if transactional_id.is_none() && broker.catalog.leadership.can_change() {
         behind.make_retriable(&mut placed);
     }
     placed
@@ -221,7 +242,9 @@ async fn place_one(
     transactional_id: Option<&str>,
     before: &mut PlacedProduce,
 ) -> Result<PlacedBatch, Refused> {
-    check_writable(topic)?;
+    let source = AppendSource::Kafka { awaits_replicas: before.acks == ACKS_ALL };
+    // Ahead of the handle, because these refusals come before those of a damaged batch.
+    source.check_topic(topic)?;
     let bytes = partition.records.unwrap_or_default();
     let header = records::validate(&bytes)?;
     check_fits_request(&header, version, transactional_id)?;
@@ -231,26 +254,24 @@ async fn place_one(
         entry_of(topic, Batch { header, bytes }, now, &broker.settings, &mut before.expanded_bytes)
             .await?;
     let Entry { record_count, max_timestamp, .. } = entry;
-    let replicas_min = if before.acks == ACKS_ALL { topic.config().min_insync_replicas } else { 1 };
-    let enough = broker.catalog.leadership.check_replicas(stream.id(), replicas_min);
-    enough.map_err(|error| Refused::from_replicas(&error, ErrorCode::NotEnoughReplicas))?;
+    let checked = broker.catalog.partition(stream).check(topic, source, Append::of(entry))?;
+    let replicas_min = checked.replicas.as_ref().map_or(1, MinInSync::count);
     let mut kept = broker.partitions.load_ahead(topic, stream);
     if topic.validates() {
-        Box::pin(schemas::validate(broker, topic, &kept, &header, &entry, before.acks)).await?;
+        let entry = &checked.append.entry;
+        Box::pin(schemas::validate(broker, topic, &kept, &header, entry, before.acks)).await?;
     }
     let mut verified = None;
-    let append = Append::of(entry);
     let (appending, range, log_append_time_ms) = loop {
-        check_open(broker, topic, &kept, &header, max_timestamp)?;
+        let append = admit(broker, &kept, &checked, &header)?;
         let mut backoff = AppendBackoff::default();
-        let placed = match kept.try_append(&header, &append, verified, &mut backoff, now_ms) {
+        let placed = match kept.try_append(&header, append, verified, &mut backoff, now_ms) {
             Ok(Tried::Placed(placed)) => Ok(Ok(placed)),
             Err(refused) => Ok(Err(refused)),
             Ok(tried) => {
                 // It may have to wait for an earlier batch of this request.
                 before.start();
-                let placed =
-                    kept.append_later(&header, &append, verified, now_ms, (tried, backoff));
+                let placed = kept.append_later(&header, append, verified, now_ms, (tried, backoff));
                 // Boxed: it is large, and few batches wait.
                 Box::pin(broker.cluster.leadership.while_leading(kept.stream(), placed)).await
             }
@@ -292,9 +313,8 @@ fn check_fits_request(
     transactional_id: Option<&str>,
 ) -> Result<(), Refused> {
     if header.attributes.is_transactional() && transactional_id.is_none() {
-        let message = Some("a batch of a transaction needs a transactional id".to_owned());
-        let code = ErrorCode::TransactionalIdAuthorizationFailed;
-        return Err(Refused { code, message, records: Vec::new() });
+        let why = "a batch of a transaction needs a transactional id";
+        return Err(Refused::new(ErrorCode::TransactionalIdAuthorizationFailed, why));
     }
     if header.attributes.codec()? == Codec::Zstd && version < ZSTD_VERSION_MIN {
         return Err(ErrorCode::UnsupportedCompressionType.into());
@@ -303,21 +323,20 @@ fn check_fits_request(
 }
 
 /// Refuses a batch for a partition that is closed. The repeat of a stored one passes: a refusal says that nothing was stored.
-fn check_open(
-    broker: &Broker,
-    topic: &Topic,
-    partition: &Partition,
+fn admit<'a>(
+    broker: &'a Broker,
+    partition: &'a Partition,
+    checked: &'a CheckedAppend<'_>,
     header: &BatchHeader,
-    max_timestamp: i64,
-) -> Result<(), Refused> {
-    let Err(closed) = broker.catalog.admission.check_open(topic, partition.stream()) else {
-        return Ok(());
-    };
-    if partition.is_repeat(header, max_timestamp).map_err(|it| Refused::from_partition(&it))? {
-        return Ok(());
-    }
-    let message = Some(closed.to_string());
-    Err(Refused { code: ErrorCode::PolicyViolation, message, records: Vec::new() })
+) -> Result<AdmittedAppend<'a>, Refused> {
+    let handle = broker.catalog.partition(partition.stream());
+    handle.admit(checked).or_else(|refusal| {
+        match partition.is_repeat(header, checked.append.entry.max_timestamp) {
+            Ok(true) => Ok(AdmittedAppend::exempt(partition.stream(), &checked.append)),
+            Ok(false) => Err(refusal.into()),
+            Err(unknown) => Err(Refused::from_partition(&unknown)),
+        }
+    })
 }
 
 /// Makes sure that a batch may begin its producer's transaction in a partition.
@@ -344,6 +363,10 @@ async fn verify(
 }
 
 impl Refused {
+    fn new(code: ErrorCode, why: impl ToString) -> Refused {
+        Refused { code, message: Some(why.to_string()), records: Vec::new() }
+    }
+
     fn from_partition(refused: &crate::partition::Refused) -> Refused {
         use crate::partition::Refused as Partition;
         let code = match refused {
@@ -360,15 +383,15 @@ impl Refused {
             Partition::Load(_) => ErrorCode::KafkaStorageError,
             Partition::InFlight => ErrorCode::RequestTimedOut,
         };
-        Refused { code, message: Some(refused.to_string()), records: Vec::new() }
+        Refused::new(code, refused)
     }
 
-    fn from_replicas(error: &ReplicaError, too_few: ErrorCode) -> Refused {
+    fn after_append(error: ReplicaError) -> Refused {
         let code = match error {
             ReplicaError::NotLeader { .. } => ErrorCode::NotLeaderOrFollower,
-            ReplicaError::TooFew { .. } => too_few,
+            ReplicaError::TooFew { .. } => ErrorCode::NotEnoughReplicasAfterAppend,
         };
-        Refused { code, message: Some(error.to_string()), records: Vec::new() }
+        Refused::new(code, error)
     }
 }
 
@@ -377,20 +400,6 @@ fn is_outdated(topic: &Topic, max_timestamp: i64, now_ms: i64) -> bool {
     let kept = topic.config().retention_ms;
     let is_old = max_timestamp >= 0 && kept >= 0 && now_ms.saturating_sub(max_timestamp) > kept;
     is_old && topic.config().cleanup.deletes
-}
-
-/// Whether producers may write to a topic at all.
-fn check_writable(topic: &Topic) -> Result<(), Refused> {
-    if topic.segments().is_some() {
-        let message = Some("a topic with segments is written through the text protocol".to_owned());
-        return Err(Refused { code: ErrorCode::InvalidRequest, message, records: Vec::new() });
-    }
-    if topic.is_internal() {
-        let message =
-            Some(format!("{} is the server's own topic: only it writes there", topic.name));
-        return Err(Refused { code: ErrorCode::InvalidTopicException, message, records: vec![] });
-    }
-    Ok(())
 }
 
 fn warn_if_outdated(
@@ -471,8 +480,6 @@ impl PlacedBatch {
     async fn settle(&mut self, broker: &Broker, is_awaited: bool) -> Result<(i64, i64), Refused> {
         let stream = self.partition.stream();
         let id = stream.id();
-        let too_few =
-            |error| Refused::from_replicas(&error, ErrorCode::NotEnoughReplicasAfterAppend);
         let is_published = match self.appending.take() {
             Some(appending) => {
                 let settled = if self.is_idempotent || self.replicas_min > 1 {
@@ -482,7 +489,7 @@ impl PlacedBatch {
                     settled.map_err(|error| {
                         let enough =
                             broker.catalog.leadership.check_replicas(id, self.replicas_min);
-                        enough.map_or_else(too_few, |()| error.into())
+                        enough.map_or_else(Refused::after_append, |()| error.into())
                     })?
                 } else {
                     appending.committed().await
@@ -498,17 +505,16 @@ impl PlacedBatch {
         let replicated =
             || broker.catalog.leadership.wait_for_replicas_of(stream.part(), self.replicas_min);
         if self.replicas_min >= REPLICAS_MAX {
-            blocking(replicated).map_err(too_few)?;
+            blocking(replicated).map_err(Refused::after_append)?;
         } else if let Err(error @ ReplicaError::TooFew { .. }) = replicated() {
             // No other error counts: a quorum has the batch, also if the partition has moved since.
-            return Err(too_few(error));
+            return Err(Refused::after_append(error));
         }
         if is_awaited && !is_published {
             let published = stream.published(self.range.end);
             if !matches!(tokio::time::timeout(PUBLISHED_WAIT_MAX, published).await, Ok(true)) {
-                let message = Some("the batch is stored, and not yet in objects".to_owned());
-                let code = ErrorCode::NotEnoughReplicasAfterAppend;
-                return Err(Refused { code, message, records: Vec::new() });
+                let why = "the batch is stored, and not yet in objects";
+                return Err(Refused::new(ErrorCode::NotEnoughReplicasAfterAppend, why));
             }
         }
         Ok((self.range.start.0.cast_signed(), self.log_append_time_ms))

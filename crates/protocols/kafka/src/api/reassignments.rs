@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_catalog::{AssignError, CatalogError, Level, Partition, REPLICAS_MAX, Topic};
+use thetis_catalog::{AssignError, CatalogError, Partition, REPLICAS_MAX, Topic};
 use thetis_types::{ShardId, StreamId};
 
 use crate::broker::Broker;
@@ -28,16 +28,11 @@ const PREFERRED: i8 = 0;
 const ASSIGNED_WAIT_MAX: Duration = Duration::from_secs(10);
 const ASSIGNED_LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// Whether partitions can move at all.
-fn can_move(broker: &Broker) -> bool {
-    broker.catalog.is_clustered() && broker.catalog.view().level >= Level::ONE_PORT
-}
-
 fn under_way(
     broker: &Broker,
     wanted: impl Fn(StreamId) -> bool,
 ) -> Result<BTreeMap<StreamId, Reassignment>, Fault> {
-    match can_move(broker) {
+    match broker.catalog.moves.are_possible() {
         true => in_progress(&broker.catalog, wanted).map_err(|error| fault_of(&error)),
         false => Ok(BTreeMap::new()),
     }
@@ -123,7 +118,7 @@ impl Alteration<'_> {
             );
             return Err((ErrorCode::InvalidReplicationFactor, why));
         }
-        if !can_move(self.broker) {
+        if !self.broker.catalog.moves.are_possible() {
             let is_so = wanted.len() == factor && wanted.iter().all(|it| replicas.contains(it));
             let why = format!(
                 "the replicas are {replicas:?}, not {wanted:?}, and partitions move only after `thetis cluster upgrade`"
@@ -194,7 +189,7 @@ pub(super) fn list(
 /// Moves new partitions to the brokers that their creator has chosen, and waits for that within the request's timeout. If
 /// the cluster cannot follow a choice, the partition stays where it is: it exists, so the request has not failed.
 pub(super) fn assign_new(broker: &Broker, assigned: &[(StreamId, &[i32])], timeout_ms: i32) {
-    if assigned.is_empty() || !can_move(broker) {
+    if assigned.is_empty() || !broker.catalog.moves.are_possible() {
         return;
     }
     let catalog = &*broker.catalog;

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 pub(super) use thetis_catalog::is_kafka_name as is_legal_name;
-use thetis_catalog::{CatalogError, Format, Partition, Topic, TopicSpec, config, is_internal};
+use thetis_catalog::{
+    CatalogError, Format, Partition, Topic, TopicSpec, config, is_internal, is_moving,
+};
 use thetis_types::Offset;
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 
@@ -114,10 +116,11 @@ fn await_nodes(broker: &Broker, request: &CreateTopicsRequest) {
         Some(assignment) => assignment.broker_ids.len(),
         None => usize::try_from(topic.replication_factor).unwrap_or(0),
     });
-    let wanted = factors.filter(|it| *it <= thetis_catalog::REPLICAS_MAX).max().unwrap_or(0);
+    let possible = broker.catalog.leadership.replicas_max();
+    let wanted = factors.filter(|it| *it <= possible).max().unwrap_or(0);
     let lacks_nodes = || {
         let factor = Nodes::of(&broker.cluster).replication_factor();
-        broker.catalog.is_clustered() && usize::try_from(factor).is_ok_and(|it| it < wanted)
+        usize::try_from(factor).is_ok_and(|it| it < wanted)
     };
     // Half of it, so that the client still gets the refusal.
     let wait_ms = u64::try_from(request.timeout_ms / 2).unwrap_or(0).min(NODES_WAIT_MS_MAX);
@@ -388,11 +391,11 @@ fn cut(
         -1 => stream.visible_end(),
         offset => Offset(u64::try_from(offset).map_err(|_| ErrorCode::OffsetOutOfRange)?),
     };
-    broker.catalog.trimmer.delete_records(topic, stream, before).map_err(|failed| {
+    broker.catalog.partition(stream).delete_records(topic, before).map_err(|failed| {
         match error_codes::of_catalog(&failed) {
             // It is paused, as for a move. Admin clients try again only after the second code.
             ErrorCode::ThrottlingQuotaExceeded => ErrorCode::NotLeaderOrFollower,
-            _ if stream.is_leaving() || stream.has_left() => ErrorCode::NotLeaderOrFollower,
+            _ if is_moving(stream) => ErrorCode::NotLeaderOrFollower,
             code => code,
         }
     })

@@ -92,7 +92,7 @@ impl AllTopics {
         let now = self.catalog.environment().clock.monotonic();
         let is_current = |it: &Encoded| {
             let is_young = now.saturating_sub(it.since) < ALONE_AGE_MAX;
-            it.moves == moves && it.view == view && (is_young || self.catalog.is_clustered())
+            it.moves == moves && it.view == view && (is_young || !view.shards.is_empty())
         };
         kept.retain(is_current);
         let found = kept.iter().position(|it| it.version == version).and_then(|at| kept.remove(at));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use thetis_catalog::{Level, Partition, Topic};
+use thetis_catalog::{Partition, Topic};
 use thetis_stream::Stream;
 use thetis_types::StreamId;
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -44,7 +44,7 @@ where
             })
         })
     };
-    if !cluster.catalog.is_clustered() || elsewhere().next().is_none() {
+    if !cluster.catalog.leadership.can_change() || elsewhere().next().is_none() {
         return;
     }
     let lookups = cluster.lookups.begin(cluster, elsewhere().filter(|it| !comes(cluster, it.1)));
@@ -55,7 +55,7 @@ where
 
 /// The stream that continues one that has left, if it has moved to another shard of this node.
 pub(crate) async fn successor(cluster: &Cluster, left: &Stream) -> Option<Stream> {
-    let served = || cluster.catalog.stream(left.id()).filter(|served| !served.has_left());
+    let served = || cluster.catalog.partition(left).current_stream();
     wait_while(cluster, || served().is_none() && comes(cluster, left.id())).await;
     served()
 }
@@ -74,12 +74,8 @@ async fn wait_while(cluster: &Cluster, is_early: impl Fn() -> bool) {
     let _ = timeout(WAIT_MAX, arrival).await;
 }
 
-/// Whether this node is to serve a partition that it does not serve yet: its shard comes, or it has moved to a shard here.
 fn comes(cluster: &Cluster, id: StreamId) -> bool {
-    let view = cluster.catalog.view();
-    let next_leader = view.placement(id).and_then(|shard| shard.heir);
-    next_leader.is_some_and(|next_leader| i32::try_from(next_leader) == Ok(cluster.node_id))
-        || cluster.catalog.store_of(id).is_some()
+    cluster.catalog.moves.is_arriving(id, cluster.node_id.cast_unsigned())
 }
 
 impl Lookups {
@@ -90,7 +86,7 @@ impl Lookups {
         partitions: impl Iterator<Item = (Arc<Topic>, StreamId)>,
     ) -> Vec<JoinHandle<()>> {
         let mut begun = Vec::new();
-        if cluster.catalog.view().level < Level::ONE_PORT {
+        if !cluster.catalog.moves.are_possible() {
             return begun;
         }
         let now = Instant::now();

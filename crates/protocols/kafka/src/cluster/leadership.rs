@@ -10,8 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use thetis_catalog::Catalog;
-use thetis_stream::error::Refusal;
+use thetis_catalog::{Catalog, hold_unless_moved};
 use thetis_stream::{MOVE_WAIT_MAX, Stream};
 use thetis_types::ShardId;
 use tokio::runtime::Handle;
@@ -69,13 +68,13 @@ impl Leadership {
 
     /// Succeeds only if no later leader had served `stream` at `since`. Free on a node that runs alone.
     pub(crate) async fn confirm(&self, stream: &Stream, since: Moment) -> Result<(), NotLeader> {
-        if !self.catalog.is_clustered() {
+        if !self.catalog.leadership.can_change() {
             return Ok(());
         }
         self.confirm_shard(stream.part().shard(), since).await?;
         stays(stream).await?;
         // The shard may have left and come back; then the confirmation is of a later term than `stream`.
-        is_served(&self.catalog, stream).then_some(()).ok_or(NotLeader)
+        self.catalog.serves(stream).then_some(()).ok_or(NotLeader)
     }
 
     async fn confirm_shard(&self, shard: ShardId, since: Moment) -> Result<(), NotLeader> {
@@ -92,7 +91,7 @@ impl Leadership {
 
     /// [`Leadership::confirm`] for a handler that blocks.
     pub(crate) fn confirm_blocking(&self, stream: &Stream, since: Moment) -> Result<(), NotLeader> {
-        if !self.catalog.is_clustered() {
+        if !self.catalog.leadership.can_change() {
             return Ok(());
         }
         block_in_place(|| Handle::current().block_on(self.confirm(stream, since)))
@@ -118,31 +117,16 @@ impl Leadership {
         tokio::select! {
             biased;
             done = work => Ok(done),
-            error = deposed, if self.catalog.is_clustered() => Err(error),
+            error = deposed, if self.catalog.leadership.can_change() => Err(error),
         }
     }
 }
 
-/// Succeeds only if `stream` had not moved to another shard when the call began. Waits while that is being decided: the next
-/// leader may serve before this node knows that the move is committed.
+/// Succeeds only if `stream` had not moved to another shard when the call began. Waits while that is being decided.
 pub(crate) async fn stays(stream: &Stream) -> Result<(), NotLeader> {
     if stream.try_hold().is_ok() {
         return Ok(());
     }
-    let decided = async {
-        loop {
-            let changed = stream.listen();
-            match stream.try_hold().map(drop) {
-                Ok(()) => return Ok(()),
-                Err(Refusal::Paused) => changed.await,
-                Err(_moved) => return Err(NotLeader),
-            }
-        }
-    };
-    tokio::time::timeout(MOVE_WAIT_MAX, decided).await.unwrap_or(Err(NotLeader))
-}
-
-/// Whether this node serves the very stream: one that has left and come back is another.
-pub(crate) fn is_served(catalog: &Catalog, stream: &Stream) -> bool {
-    catalog.stream(stream.id()).is_some_and(|served| served.is_same(stream))
+    let held = tokio::time::timeout(MOVE_WAIT_MAX, hold_unless_moved(stream)).await;
+    held.ok().flatten().map(drop).ok_or(NotLeader)
 }

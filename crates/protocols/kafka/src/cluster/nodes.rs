@@ -7,7 +7,7 @@ use std::sync::Arc;
 use thetis_catalog::{Node, Partition, Shard, Topic, View};
 use thetis_types::{ColdSort, StreamId, set_of};
 
-use super::{Cluster, epochs, leader_epoch};
+use super::{Cluster, epochs, wire_epoch};
 use crate::wire::{ErrorCode, LeaderIdAndEpoch, NodeEndpoint};
 
 /// The id of no node.
@@ -48,6 +48,10 @@ impl Nodes<'_> {
         self.cluster.node_id
     }
 
+    fn unelected_epoch(&self, partition: &Partition) -> Option<i32> {
+        self.cluster.catalog.leadership.unelected_epoch(partition.here()?).map(wire_epoch)
+    }
+
     /// All that are there, by number. This one is, unless it sends its clients to the others.
     pub(crate) fn all(&self) -> Vec<Address> {
         let mut all: Vec<Address> = self.view.nodes.values().map(address).collect();
@@ -78,7 +82,7 @@ impl Nodes<'_> {
 
     /// The node that serves a partition, or is about to, if there is one at this moment.
     pub(crate) fn leader(&self, partition: &Partition) -> Option<Address> {
-        if !self.cluster.catalog.is_clustered() {
+        if self.unelected_epoch(partition).is_some() {
             return self.all().into_iter().find(|node| node.id == self.me());
         }
         self.view.leader_of(partition.id()).0.map(address)
@@ -87,11 +91,9 @@ impl Nodes<'_> {
     /// Where a partition is. A topic that was created with fewer replicas than there are is shown with so many.
     pub(crate) fn placement(&self, topic: &Topic, partition: &Partition) -> Placement {
         let place = self.view.place(partition.id());
-        let (leader_id, leader_epoch) = match partition {
-            Partition::Here(stream) if !self.cluster.catalog.is_clustered() => {
-                (self.me(), leader_epoch(stream))
-            }
-            _ => {
+        let (leader_id, leader_epoch) = match self.unelected_epoch(partition) {
+            Some(epoch) => (self.me(), epoch),
+            None => {
                 let (leader, epoch) = self.view.leader(place.shard());
                 let epoch = epochs::of_term(place.leader_epoch(epoch));
                 (leader.map_or(NOBODY, |node| wire_id(node.id)), epoch)
@@ -190,8 +192,12 @@ pub(crate) struct Leaders {
 
 impl Leaders {
     pub(crate) fn of(cluster: &Cluster) -> Leaders {
-        let view = cluster.catalog.is_clustered().then(|| cluster.catalog.view());
-        Leaders { view, me: cluster.node_id, endpoints: Vec::new() }
+        Leaders { view: cluster.catalog.routes(), me: cluster.node_id, endpoints: Vec::new() }
+    }
+
+    /// Whether it can name any.
+    pub(crate) fn has_routes(&self) -> bool {
+        self.view.is_some()
     }
 
     /// The node to which a client should go with a partition; none if it is right here.

@@ -19,7 +19,6 @@ use super::Machine;
 use super::backup::{self, Waits};
 use super::machine::{Effect, Event, Now, Record, ReplyTo, Token, Written};
 use super::memory::CoordinatorMemory;
-use crate::cluster::leadership::is_served;
 use crate::records::{Attributes, BatchBuilder, BatchError, Batches, Codec};
 
 /// Bytes of one read while a partition is loaded.
@@ -120,7 +119,7 @@ impl<M: Machine> Running<M> {
 
     /// The coordinator epoch; `None` once this node knows that it is no longer the coordinator.
     pub(crate) fn epoch(&self) -> Option<i32> {
-        is_served(&self.catalog, &self.stream).then(|| self.epoch.load(Ordering::SeqCst))
+        self.catalog.serves(&self.stream).then(|| self.epoch.load(Ordering::SeqCst))
     }
 
     /// Moves on from an epoch under which a message may still be under way, unless this opening has no epoch left.

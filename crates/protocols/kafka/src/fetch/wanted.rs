@@ -73,10 +73,8 @@ impl TopicKey {
         };
         move |partition| {
             let topic = topic.as_ref().ok_or(missing)?;
-            let stream = stream_of(Some(topic), partition)?;
-            if stream.has_left() {
-                return Err(ErrorCode::NotLeaderOrFollower);
-            }
+            let partition = fetcher.cluster.catalog.partition(stream_of(Some(topic), partition)?);
+            let stream = partition.readable().ok_or(ErrorCode::NotLeaderOrFollower)?;
             // It was deleted a moment ago, and will tell nothing more.
             let is_there = stream.lifecycle() != Lifecycle::Deleting;
             is_there.then(|| fetcher.partitions.of(stream)).ok_or(missing)
@@ -111,10 +109,9 @@ impl WantedPartition {
     /// The partition, unless the reader knows another leader epoch than it has now.
     pub(super) fn in_epoch(&self, cluster: &Cluster) -> Result<&Arc<Partition>, ErrorCode> {
         let found = self.found.as_ref().map_err(|code| *code)?;
-        if found.stream().has_left() {
-            return Err(ErrorCode::NotLeaderOrFollower);
-        }
-        cluster.check_epoch(found.stream(), self.asked.current_leader_epoch)?;
+        let stream = cluster.catalog.partition(found.stream()).readable();
+        let stream = stream.ok_or(ErrorCode::NotLeaderOrFollower)?;
+        cluster.check_epoch(stream, self.asked.current_leader_epoch)?;
         Ok(found)
     }
 

@@ -91,9 +91,8 @@ impl Machine for Coordinator {
 
     /// The node that deletes a topic may stall until another one has finished the deletion, and the name has a new topic.
     fn without_outdated(catalog: &Catalog, mut request: Request) -> Request {
-        let has_successor = |topic: &String| catalog.get(topic).is_some();
+        let has_successor = |topic: &String| catalog.deletions.is_superseded(topic);
         if let Request::ForgetTopic { topics } = &mut request
-            && catalog.is_clustered()
             && topics.iter().any(has_successor)
         {
             Arc::make_mut(topics).retain(|topic| !has_successor(topic));

@@ -4,7 +4,8 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use thetis_stream::{Append, AppendBackoff, Appending};
+use thetis_catalog::AdmittedAppend;
+use thetis_stream::{AppendBackoff, Appending};
 use thetis_types::{EntryFormat, Offset, OffsetRange, planted};
 
 use super::memory::IDLE_PRODUCERS_MAX;
@@ -35,11 +36,11 @@ impl Partition {
     /// Why it was not taken.
     pub fn try_copy(
         &self,
-        append: &Append,
+        admitted: AdmittedAppend<'_>,
         backoff: &mut AppendBackoff,
         now_ms: i64,
     ) -> Result<Option<Appending>, Refused> {
-        let entry = &append.entry;
+        let entry = &admitted.append().entry;
         let is_batch = entry.format == EntryFormat::KafkaBatch;
         let header = is_batch.then(|| BatchHeader::read(&entry.payload)).transpose()?;
         let header = header.filter(|it| it.producer_id >= 0);
@@ -49,7 +50,7 @@ impl Partition {
             // Before there is an end that covers the batch.
             self.is_plain.store(false, Ordering::Release);
         }
-        let Some(appending) = self.stream.try_append(append, backoff)? else { return Ok(None) };
+        let Some(appending) = admitted.try_place(backoff)? else { return Ok(None) };
         if let Some(header) = header.filter(|_| !planted("link: transactions are not followed")) {
             // A slice would keep the whole response in memory.
             let bytes = match header.attributes.is_control() {
@@ -59,7 +60,7 @@ impl Partition {
             let batch = Batch { header, bytes };
             state.copied.push_back(Copied { batch, offsets: appending.range(), placed_ms: now_ms });
         }
-        self.count(state, append);
+        self.count(state, admitted.append());
         Ok(Some(appending))
     }
 

@@ -42,14 +42,18 @@ impl FirstBatches {
     }
 
     /// Whether a batch may be the first that is stored of its producer.
-    pub(super) fn check(&mut self, batch: &BatchFacts, is_clustered: bool) -> Result<(), Refused> {
+    pub(super) fn check(
+        &mut self,
+        batch: &BatchFacts,
+        leader_can_change: bool,
+    ) -> Result<(), Refused> {
         let lowest = self.lowest(batch);
         if batch.base_sequence > lowest.sequence
             && !planted("producers: any batch may be the first")
         {
             return Err(Refusal::OutOfOrderSequenceNumber.into());
         }
-        if is_clustered && batch.base_sequence > 0 && !lowest.was_refused {
+        if leader_can_change && batch.base_sequence > 0 && !lowest.was_refused {
             lowest.was_refused = true;
             return Err(Refused::MayHavePredecessor);
         }

@@ -25,7 +25,6 @@ use thetis_types::{IdHashes, Offset, OffsetRange, ShardId, StreamId};
 use super::loader::Loader;
 use super::memory::{IDLE_PRODUCERS_MAX, PRODUCER_BYTES};
 use super::{Partition, Refused, Snapshot, State};
-use crate::cluster::leadership::is_served;
 use crate::isolation::Aborted;
 
 /// How long a checkpoint waits for other snapshots before it is left to the next step.
@@ -82,13 +81,13 @@ impl Registry {
         }
         let mut made =
             Partition::new(stream.without_hidden(), self.meta_of(stream), self.producer_expiration);
-        made.is_clustered = self.catalog.is_clustered();
+        made.leader_can_change = self.catalog.leadership.can_change();
         made.account = self.account.clone();
         let made = Arc::new(made);
         // A request that a deletion or a move has overtaken must leave nothing behind. Above all it must not displace the
         // partition of the stream that is served now: two of those would not know each other's batches.
         let is_displacing =
-            partitions.get(&stream.id()).is_some_and(|it| is_served(&self.catalog, it.stream()));
+            partitions.get(&stream.id()).is_some_and(|it| self.catalog.serves(it.stream()));
         let is_kept =
             stream.lifecycle() != Lifecycle::Deleting && !stream.has_left() && !is_displacing;
         if !is_kept || partitions.insert(stream.id(), made.clone()).is_some() {
@@ -121,26 +120,17 @@ impl Registry {
         })
     }
 
-    /// The guard of that term, in a cluster.
-    fn guard_of(&self, stream: &Stream) -> Option<Guard> {
-        // In this order: if the stream is still served afterwards, the guard is of its term.
-        match self.catalog.leadership.guard(stream.id()) {
-            Ok(guard) if is_served(&self.catalog, stream) => guard,
-            _ => Some(never_holds()),
-        }
-    }
-
     /// Drops the partitions that this node no longer serves.
     pub(crate) fn retain_served(&self) {
         self.loader.lock().follow_shards();
-        self.lock_for_removal().retain(|_, partition| is_served(&self.catalog, partition.stream()));
+        self.lock_for_removal().retain(|_, partition| self.catalog.serves(partition.stream()));
     }
 
     /// [`Registry::retain_served`] among these.
     pub(crate) fn remove_left(&self, streams: &[StreamId]) {
         let mut partitions = self.lock_for_removal();
         for id in streams {
-            if partitions.get(id).is_some_and(|it| !is_served(&self.catalog, it.stream())) {
+            if partitions.get(id).is_some_and(|it| !self.catalog.serves(it.stream())) {
                 partitions.remove(id);
             }
         }
@@ -263,7 +253,8 @@ impl Registry {
         let (mut writes, mut confirmations) = (Vec::new(), Vec::new());
         for partition in unsaved {
             let stream = partition.stream();
-            let guard = self.catalog.is_clustered().then(|| self.guard_of(stream)).flatten();
+            let guard = self.catalog.leadership.term_guard(stream);
+            let guard = guard.unwrap_or_else(|_not_leader| Some(never_holds()));
             let snapshot =
                 partition.state.lock().as_mut().and_then(|state| snapshot(state, stream));
             let Some(snapshot) = snapshot else { continue };

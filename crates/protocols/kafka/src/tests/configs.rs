@@ -170,8 +170,9 @@ async fn an_idle_producer_is_forgotten_unless_its_transaction_is_open() {
     let entry =
         Entry { record_count: 1, max_timestamp: 0, format: EntryFormat::KafkaBatch, payload };
     let (append, now_ms) = (Append::of(entry), node.clock.wall_ms());
+    let append = thetis_catalog::AdmittedAppend::exempt(partition.stream(), &append);
     let Ok(Tried::Placed(Placed::New(appending))) =
-        partition.try_append(&header, &append, Some(1), &mut Default::default(), now_ms)
+        partition.try_append(&header, append, Some(1), &mut Default::default(), now_ms)
     else {
         panic!("not placed")
     };

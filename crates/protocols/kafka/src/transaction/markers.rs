@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Weak};
 
-use thetis_catalog::{Catalog, Partition};
+use thetis_catalog::{Catalog, Partition, is_moving};
 use thetis_stream::Stream;
 use thetis_types::retry::DoublingBackoff;
 use thetis_types::{StreamId, boxed};
@@ -12,6 +12,7 @@ use tokio::task::{JoinSet, block_in_place};
 
 use super::{Coordinator, Markers, Request};
 use crate::coordinator::{Running, Task};
+use crate::error_codes::stream_of;
 use crate::group::{Groups, OFFSETS_TOPIC};
 use crate::partition::producers::Refusal;
 use crate::partition::{End, Refused, Registry};
@@ -131,11 +132,7 @@ impl MarkerWriter {
             known => Ok(known),
         };
         let found = found.map_err(|_unavailable| ErrorCode::CoordinatorNotAvailable)?;
-        let partition = found.as_ref().and_then(|topic| topic.place(index));
-        let stream = match partition.ok_or(ErrorCode::UnknownTopicOrPartition)? {
-            Partition::Here(stream) => stream,
-            Partition::Elsewhere(_) => return Err(ErrorCode::NotLeaderOrFollower),
-        };
+        let stream = stream_of(found.as_ref(), index)?;
         if topic == OFFSETS_TOPIC {
             return self.groups.end_transaction(index, end).await;
         }
@@ -171,7 +168,7 @@ impl MarkerWriter {
         self.partitions.of(stream).end_transaction(end, now_ms).await.map_err(|refused| match refused {
         Refused::Sequence(Refusal::InvalidProducerEpoch) => ErrorCode::InvalidProducerEpoch,
         Refused::CoordinatorFenced => ErrorCode::TransactionCoordinatorFenced,
-        _ if stream.is_leaving() || stream.has_left() => ErrorCode::NotLeaderOrFollower,
+        _ if is_moving(stream) => ErrorCode::NotLeaderOrFollower,
         refused => {
             tracing::warn!(topic, partition = index, error = %refused, "the end of a transaction was not written");
             ErrorCode::KafkaStorageError

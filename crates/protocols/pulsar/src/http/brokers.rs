@@ -82,11 +82,10 @@ pub(super) fn all(front: &Front) -> Vec<Broker> {
         let scheme = if plain.is_some() { PLAIN } else { ENCRYPTED };
         Some(Broker { node, scheme, address })
     };
-    if !front.catalog.is_clustered() {
+    let Some(view) = front.catalog.routes() else {
         let Settings { advertised, advertised_tls, .. } = &front.settings;
         return Vec::from_iter(broker(None, advertised.as_ref(), advertised_tls.as_ref()));
-    }
-    let view = front.catalog.view();
+    };
     let listeners = view.nodes.values().map(|node| (node.id, &node.listeners));
     listeners.filter_map(|(id, it)| broker(Some(id), it.get(PLAIN), it.get(ENCRYPTED))).collect()
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{Method, StatusCode};
-use thetis_catalog::Partition;
+use thetis_catalog::{Partition, is_moving};
 use thetis_net::peer::{Incoming, Service};
 use thetis_net::{Connection, Serving};
 use tokio::sync::watch;
@@ -18,7 +18,6 @@ use super::message::{AdminRequest, AdminResponse, AdminResult, Failure};
 use super::partitions;
 use crate::error::Refused;
 use crate::front::Front;
-use crate::moves;
 use crate::names::TopicName;
 use crate::node_calls::{Request, is_lost, read, write};
 use crate::settings::Settings;
@@ -72,13 +71,13 @@ async fn ask_here(
             let answered = partitions::act(front, &partition, asked).await;
             // A change that was refused for a move was not made. Subscriptions that have left may seem to be gone.
             let is_void = match answered {
-                Err(_) => moves::is_moving(&partition.stream),
+                Err(_) => is_moving(&partition.stream),
                 Ok(_) => asked.method == Method::GET && partition.stream.has_left(),
             };
             (!is_void).then_some(answered)
         }
         Err(Refused { error: ServerError::ServiceNotReady, .. })
-            if front.catalog.is_clustered() =>
+            if front.catalog.leadership.can_change() =>
         {
             None
         }

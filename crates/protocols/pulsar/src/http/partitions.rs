@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use axum::http::{Method, StatusCode};
 use serde_json::{Value, json};
+use thetis_catalog::TrimCause;
 use thetis_cursor::Cursor;
 use thetis_records::pulsar::{Parsed, parse, payload};
 use thetis_stream::Read;
@@ -50,12 +51,16 @@ pub(super) async fn act(
         }
         (&Method::DELETE, ["truncate"]) => {
             let topic = front.catalog.get(&partition.topic).ok_or_else(Refused::elsewhere)?;
-            topic.check_unprotected("truncated").map_err(Refused::from)?;
+            front
+                .catalog
+                .admission
+                .check_trim(&topic, TrimCause::Request)
+                .map_err(Refused::from)?;
             // Subscriptions skip trimmed messages when they reach them. Until then, a restore gives them their backlog again.
             if front.catalog.grace_periods.period_ms(&topic) == 0 {
                 partition.expire(end).await?;
             }
-            block_in_place(|| front.catalog.trimmer.delete_records(&topic, stream, end))
+            block_in_place(|| front.catalog.partition(stream).delete_records(&topic, end))
                 .map_err(Refused::from)?;
         }
         (&Method::POST, ["trim"]) => trim(front, partition)?,

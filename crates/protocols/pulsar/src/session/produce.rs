@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use thetis_access::Caller;
 use thetis_access::rights::pulsar;
-use thetis_catalog::{MinInSync, Named, Topic};
+use thetis_catalog::{AppendSource, CheckedAppend, MinInSync, Named, Topic};
 use thetis_net::memory::SMALL_BYTES;
 use thetis_net::window::Slot;
 use thetis_records::convert::to_plain;
@@ -17,7 +17,7 @@ use super::requests::name_of;
 use super::rights::subscribe_for;
 use super::{Session, SessionError, validate};
 use crate::allowance::{Charge, PRODUCER_BYTES};
-use crate::append::{place, until_safe};
+use crate::append::{place_admitted, until_safe};
 use crate::bounds::{self, MESSAGE_PROPERTIES_MAX};
 use crate::checkpoint;
 use crate::dedup;
@@ -138,21 +138,23 @@ impl Session {
         let bytes = message.len();
         let placed = async {
             let topic = self.front.catalog.get(&partition.topic);
-            let replicas = min_in_sync(&self.front, topic.as_deref(), &partition)?;
-            let (mut entry, metadata) =
-                self.entry_of(&send, message, topic.as_deref(), &partition)?;
-            if let Some(topic) = topic.filter(|it| validate::is_needed(it, &partition)) {
+            let topic = topic.ok_or_else(|| Refused::topic(&partition.name))?;
+            let (entry, metadata) = self.entry_of(&send, message, &topic, &partition)?;
+            let handle = self.front.catalog.partition(&partition.stream);
+            let mut checked = handle.check(&topic, AppendSource::Pulsar, Append::of(entry))?;
+            if validate::is_needed(&topic, &partition) {
                 // A refusal would say that it is not stored.
                 if let Some(at) =
                     partition.sequences.lock().as_ref().and_then(|it| it.repeats(&metadata))
                 {
-                    return Ok((Placed::Repeat(at), replicas));
+                    return Ok((Placed::Repeat(at), checked.replicas));
                 }
                 self.submit_sends();
-                entry = Box::pin(self.checked(&topic, &partition, entry, &metadata)).await?;
+                let entry = &mut checked.append.entry;
+                *entry = Box::pin(self.validated(&topic, &partition, entry, &metadata)).await?;
             }
-            self.count_published(send.producer_id, &entry);
-            Ok::<_, Refused>((self.write(&partition, entry, &metadata).await?, replicas))
+            self.count_published(send.producer_id, &checked.append.entry);
+            Ok::<_, Refused>((self.write(&partition, &checked, &metadata).await?, checked.replicas))
         };
         let mut placed = placed.await.map_err(|refused| self.as_understood(refused));
         if let Err(Refused {
@@ -199,7 +201,7 @@ impl Session {
     async fn write(
         &mut self,
         partition: &Arc<Partition>,
-        entry: Entry,
+        checked: &CheckedAppend<'_>,
         metadata: &Metadata,
     ) -> Result<Placed, Refused> {
         if let Some(sequences) = &mut *partition.sequences.lock() {
@@ -211,14 +213,15 @@ impl Session {
         if !partition.name.is_persistent && !partition.has_consumers() {
             return Ok(Placed::Dropped);
         }
-        let bytes = entry.payload.len() as u64;
-        let append = Append::of(entry);
-        let appending = match partition.stream.try_append(&append, &mut AppendBackoff::default())? {
+        let bytes = checked.append.entry.payload.len() as u64;
+        let admitted = self.front.catalog.partition(&partition.stream).admit(checked)?;
+        let appending = match admitted.try_place(&mut AppendBackoff::default())? {
             Some(appending) => appending,
             None => {
                 // The earlier sends may be what takes the room.
                 self.submit_sends();
-                place(&partition.stream, &append).await?
+                place_admitted(self.front.catalog.partition(&partition.stream).admit(checked)?)
+                    .await?
             }
         };
         if let Some(sequences) = &mut *partition.sequences.lock() {
@@ -245,7 +248,7 @@ impl Session {
         &mut self,
         send: &Send,
         mut message: Bytes,
-        topic: Option<&Topic>,
+        topic: &Topic,
         partition: &Partition,
     ) -> Result<(Entry, Metadata), Refused> {
         // Clients give up on the message, and keep their connection.
@@ -272,9 +275,7 @@ impl Session {
                     in_transaction(&message, id).map_err(|error| not_allowed(error.to_string()))?;
             }
         }
-        let entry = match partition.is_plain
-            && !topic.is_some_and(|it| validate::is_needed(it, partition))
-        {
+        let entry = match partition.is_plain && !validate::is_needed(topic, partition) {
             true => plain_entry(&parsed)?,
             false => Entry {
                 record_count: parsed.metadata.count(),
@@ -283,9 +284,6 @@ impl Session {
                 payload: message,
             },
         };
-        if let Some(topic) = topic {
-            topic.check_size(entry.payload.len())?;
-        }
         Ok((entry, parsed.metadata))
     }
 }
@@ -457,24 +455,13 @@ fn check_may_write(
     front.topics.confirm(&partition.stream)?;
     // One that was disconnected for too few replicas or a full disk backs off only if it is refused.
     if producer.epoch() > 0 {
-        min_in_sync(front, front.catalog.get(&partition.topic).as_deref(), partition)?;
+        if let Some(topic) = front.catalog.get(&partition.topic) {
+            front.catalog.partition(&partition.stream).min_in_sync(&topic)?;
+        }
         partition.stream.check_space()?;
     }
     match producer.producer_access_mode() {
         AccessMode::Shared => Ok(()),
         _ => partition.load_epoch(),
-    }
-}
-
-/// Refuses a message while fewer than `min.insync.replicas` are in sync. Returns what its receipt has to wait for.
-fn min_in_sync(
-    front: &Front,
-    topic: Option<&Topic>,
-    partition: &Partition,
-) -> Result<Option<MinInSync>, Refused> {
-    let catalog = &front.catalog;
-    match topic.filter(|_| catalog.is_clustered()) {
-        Some(topic) => Ok(MinInSync::check(catalog, topic, partition.stream.id())?),
-        None => Ok(None),
     }
 }

@@ -14,18 +14,18 @@ use crate::error::Refused;
 use crate::partition::Partition;
 use crate::wire::ServerError;
 
-/// Whether a message needs [`Session::checked`].
+/// Whether a message needs [`Session::validated`].
 pub(super) fn is_needed(topic: &Topic, partition: &Partition) -> bool {
     topic.validates() || (partition.is_plain && topic.config().shares_schemas)
 }
 
 impl Session {
     /// The entry to store for the message in `entry`.
-    pub(super) async fn checked(
+    pub(super) async fn validated(
         &self,
         topic: &Topic,
         partition: &Partition,
-        entry: Entry,
+        entry: &Entry,
         metadata: &Metadata,
     ) -> Result<Entry, Refused> {
         let resolver = self.front.schemas.shared.resolver.get().ok_or_else(Refused::elsewhere)?;

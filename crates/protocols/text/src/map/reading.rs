@@ -98,14 +98,8 @@ impl Reader {
         if let Some(time) = self.not_before {
             sleep_until(time).await;
         }
-        let beyond = self.stream.wait_beyond(self.at);
-        match self.catalog.is_clustered() {
-            true => {
-                let end = timeout(IDLE_MAX, beyond).await.ok();
-                end.is_none_or(|end| end > self.at) || self.stream.has_left()
-            }
-            false => beyond.await > self.at,
-        }
+        let end = timeout(IDLE_MAX, self.stream.wait_beyond(self.at)).await.ok();
+        end.is_none_or(|end| end > self.at) || self.stream.has_left()
     }
 
     /// What there is to read, and the memory that it holds until it is written: for the reply and for its frame.
@@ -120,8 +114,7 @@ impl Reader {
         loop {
             let mut ahead = self.clone();
             let reply = turns.read(|| ahead.read_within(room / 2)).await;
-            // What is left of it here may be deleted at any time.
-            if self.stream.has_left() {
+            if self.catalog.partition(&self.stream).readable().is_none() {
                 return Err(Error::Elsewhere { name: self.topic.clone() });
             }
             let reply = reply?;

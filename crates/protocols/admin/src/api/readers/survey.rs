@@ -138,11 +138,9 @@ impl Survey {
         let exists = |it: &Position| {
             catalog.get(&it.topic).is_some_and(|topic| it.partition < topic.partition_count())
         };
-        if !self.readers.iter().flat_map(|it| &it.reader.positions).all(exists)
-            && catalog.is_clustered()
-        {
+        if !self.readers.iter().flat_map(|it| &it.reader.positions).all(exists) {
             // If this fails, a new topic is left out for now.
-            let _ = catalog.refresh();
+            let _ = catalog.refresh_all();
         }
         for Found { id, reader, .. } in &mut self.readers {
             let positions = &mut reader.positions;

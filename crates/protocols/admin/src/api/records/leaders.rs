@@ -9,7 +9,7 @@ use axum::body::Bytes;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
-use thetis_catalog::{Location, Partition, Topic, TopicId};
+use thetis_catalog::{Partition, Topic, TopicId};
 use thetis_stream::Stream;
 use tokio::runtime::Handle;
 
@@ -86,11 +86,8 @@ pub(super) fn partition(topic: &Topic, index: u32) -> Result<&Partition, Error> 
 }
 
 pub(super) fn leader(backend: &Backend, topic: &Topic, index: u32) -> Result<u32, Error> {
-    match backend.catalog.locate(partition(topic, index)?) {
-        Location::Local(_) => Ok(backend.node_id()),
-        Location::Remote(node) => Ok(node.id),
-        Location::Unavailable => Err(no_leader(index)),
-    }
+    let location = backend.catalog.locate(partition(topic, index)?);
+    location.node_id(backend.node_id()).ok_or_else(|| no_leader(index))
 }
 
 /// The reply of one leader, or why there is none.

@@ -141,8 +141,7 @@ pub(super) fn read_committed(
     }
     // A later leader may have more.
     if let Read::End(_) = read {
-        thetis_types::turn::end_if(|| true);
-        backend.catalog.leadership.confirm_served(stream).map_err(Error::unavailable)?;
+        backend.catalog.partition(stream).confirm(|wait| wait()).map_err(Error::unavailable)?;
     }
     Ok(read)
 }

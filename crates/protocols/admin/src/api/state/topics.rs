@@ -11,8 +11,8 @@ use thetis_catalog::config::{
     RETENTION_MS, SEGMENT_RECORDS,
 };
 use thetis_catalog::{
-    Catalog, CatalogError, ConfigKey, Format, PARTITIONS_MAX, REPLICAS_MAX, Topic, TopicSpec,
-    is_internal, split_partition_name,
+    Catalog, CatalogError, ConfigKey, Format, PARTITIONS_MAX, Topic, TopicSpec, is_internal,
+    split_partition_name,
 };
 use thetis_types::{map_of, set_of};
 
@@ -128,13 +128,9 @@ fn described(topic: &Topic) -> Settings {
     settings
 }
 
-fn factor_max(catalog: &Catalog) -> usize {
-    if catalog.is_clustered() { REPLICAS_MAX } else { 1 }
-}
-
 /// The replication factor of all partitions, if it is the same, given the setting [`REPLICAS`]. A reassignment overrides that.
 fn uniform_factor(catalog: &Catalog, topic: &Topic, setting: i64) -> Option<u32> {
-    let (view, max) = (catalog.view(), factor_max(catalog));
+    let (view, max) = (catalog.view(), catalog.leadership.replicas_max());
     let usual = usize::try_from(setting).ok().filter(|it| (1..max).contains(it)).unwrap_or(max);
     let assigned = topic.partitions.iter().map(|it| view.place(it.id()).replicas.len());
     let mut factors = assigned.map(|count| if count == 0 { usual } else { count });
@@ -143,7 +139,7 @@ fn uniform_factor(catalog: &Catalog, topic: &Topic, setting: i64) -> Option<u32>
 
 /// The value of [`REPLICAS`] for a factor.
 fn replicas_setting(catalog: &Catalog, factor: u32) -> Result<Option<String>, Refusal> {
-    let max = factor_max(catalog);
+    let max = catalog.leadership.replicas_max();
     if !(1..=max).contains(&(factor as usize)) {
         let why = format!("{FACTOR} cannot be {factor}: the most here is {max}, and the least 1");
         return Err(Refusal::of(FACTOR, why));
@@ -156,10 +152,7 @@ fn namespace_of(catalog: &Catalog, topic: &str) -> Option<String> {
 }
 
 fn refresh(catalog: &Catalog) -> Result<(), Error> {
-    if catalog.is_clustered() {
-        catalog.refresh().map_err(Error::unavailable)?;
-    }
-    Ok(())
+    catalog.refresh_all().map_err(Error::unavailable)
 }
 
 /// All topics but the server's own. Refuses a caller from whom some are hidden, and names none of those.
@@ -206,7 +199,8 @@ pub(super) fn export(
         let mut entry = TopicEntry {
             name: topic.name.clone(),
             partitions: Some(topic.partition_count()),
-            replication_factor: factor.filter(|it| (*it as usize) < factor_max(catalog)),
+            replication_factor: factor
+                .filter(|it| (*it as usize) < catalog.leadership.replicas_max()),
             protocol: None,
             keeps_backlog: keeping_backlog.contains(&topic.name),
             settings: map_of(settings.iter().map(|(key, it)| (key.clone(), shown(key, it).into()))),

@@ -63,7 +63,7 @@ fn list(request: &Request, List { topic, paging }: List) -> Result<Page<Partitio
         logs.extend(of_node.into_iter().map(|(partition, log)| ((node, partition), log)));
     }
     let view = backend.catalog.view();
-    let lone = (!backend.catalog.is_clustered()).then(|| backend.node_id());
+    let lone = backend.catalog.permanent_store().map(|_| backend.node_id());
     Ok(page.map(|partition| {
         let stream = topic.partitions[partition as usize].id();
         let leader = view.server_of(stream).map(|node| node.id).or(lone);

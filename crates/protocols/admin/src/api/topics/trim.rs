@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_access::Resource;
-use thetis_catalog::{CatalogError, Location, Topic};
+use thetis_catalog::{Topic, TrimCause};
 use thetis_stream::Stream;
 use thetis_types::{ColdSort, Offset};
 
@@ -68,6 +68,7 @@ fn trim(
     let backend = &request.backend;
     request.audit(Resource::Topic, &topic, serde_json::json!(trim));
     let topic = current(backend, &topic)?;
+    backend.catalog.admission.check_trim(&topic, TrimCause::Request)?;
     check(&topic, &trim)?;
     let mut plans = Vec::new();
     for (node, partitions) in by_leader(backend, &topic, trim.partition)? {
@@ -92,11 +93,6 @@ pub(super) fn after_steps(done: usize, error: Error) -> Error {
 
 fn check(topic: &Topic, trim: &Trim) -> Result<(), Error> {
     let (name, count) = (&topic.name, topic.partition_count());
-    if topic.is_internal() {
-        return Err(CatalogError::Internal { name: name.clone(), act: "trimmed" }.into());
-    }
-    topic.check_not_copy("trimmed")?;
-    topic.check_unprotected("trimmed")?;
     if topic.config().cleanup.compacts && !topic.config().cleanup.deletes {
         let why =
             format!("topic {name:?} is only compacted; add delete to its cleanup.policy first");
@@ -121,11 +117,8 @@ pub(super) fn by_leader(
 ) -> Result<BTreeMap<u32, Vec<u32>>, Error> {
     let mut leaders = BTreeMap::<u32, Vec<u32>>::new();
     for index in only.map_or(0..topic.partition_count(), |index| index..index + 1) {
-        let leader = match backend.catalog.locate(&topic.partitions[index as usize]) {
-            Location::Local(_) => backend.node_id(),
-            Location::Remote(node) => node.id,
-            Location::Unavailable => return Err(no_leader(index)),
-        };
+        let location = backend.catalog.locate(&topic.partitions[index as usize]);
+        let leader = location.node_id(backend.node_id()).ok_or_else(|| no_leader(index))?;
         leaders.entry(leader).or_default().push(index);
     }
     Ok(leaders)
@@ -169,11 +162,8 @@ fn plan_here(backend: &Backend, wanted: Wanted) -> Result<Plan, Error> {
 fn trim_here(backend: &Backend, plan: Plan) -> Result<(), Error> {
     let topic = plan.topic.find(backend)?;
     let trim = |partition, before| -> Result<Offset, Error> {
-        Ok(backend.catalog.trimmer.delete_records(
-            &topic,
-            stream_of(&topic, partition)?,
-            Offset(before),
-        )?)
+        let partition = backend.catalog.partition(stream_of(&topic, partition)?);
+        Ok(partition.delete_records(&topic, Offset(before))?)
     };
     for (done, (trimmed, before)) in plan.partitions.iter().enumerate() {
         trim(trimmed.partition, *before).map_err(|error| after_steps(done, error))?;

@@ -8,7 +8,7 @@ use thetis_records::limits::{
 };
 use thetis_types::{Entry, EntryFormat};
 
-use super::Refused;
+use super::{PRODUCER, Refused};
 use crate::records::{self, Batch, BatchError, BatchHeader, Codec, RecordReader};
 use crate::settings::Settings;
 use crate::wire::{ErrorCode, RecordError};
@@ -34,7 +34,7 @@ pub(super) async fn entry_of(
     settings: &Settings,
     expanded_bytes: &mut usize,
 ) -> Result<Prepared, Refused> {
-    check_size(topic, &batch.bytes)?;
+    PRODUCER.check_size(topic, batch.bytes.len())?;
     let bytes_max = expanded_bytes_max(topic);
     let codec = batch.header.attributes.codec()?;
     let mut expansion = Expansion { batch, bytes_max, records: None };
@@ -172,15 +172,11 @@ fn check_topic_rules(
             || before > config.timestamp_before_max_ms
             || after.max(before) > config.timestamp_difference_max_ms
         {
-            let message = Some(format!(
+            let why = format!(
                 "timestamps up to {} are outside what the topic allows around {clock_ms}",
                 header.max_timestamp
-            ));
-            return Err(Refused {
-                code: ErrorCode::InvalidTimestamp,
-                message,
-                records: Vec::new(),
-            });
+            );
+            return Err(Refused::new(ErrorCode::InvalidTimestamp, why));
         }
     }
     // A limit that the topic has chosen holds also where nothing else looks at the records.
@@ -196,15 +192,6 @@ fn check_topic_rules(
     Ok(())
 }
 
-fn check_size(topic: &Topic, batch: &Bytes) -> Result<(), Refused> {
-    let (bytes, max) = (batch.len(), topic.config().max_message_bytes);
-    if i64::try_from(bytes).is_ok_and(|bytes| bytes <= max) {
-        return Ok(());
-    }
-    let why = format!("a batch of {bytes} bytes is over the topic's max.message.bytes of {max}");
-    Err(Refused { code: ErrorCode::MessageTooLarge, message: Some(why), records: Vec::new() })
-}
-
 /// A compacted topic is nothing without keys. The records at fault are named, so that a producer can
 /// tell them from the ones that only shared their batch.
 fn check_keys(expansion: &mut Expansion, are_required: bool) -> Result<(), Refused> {
@@ -213,11 +200,7 @@ fn check_keys(expansion: &mut Expansion, are_required: bool) -> Result<(), Refus
         let why = format!(
             "a batch of {count} records is over the limit of {RECORDS_MAX} for a compacted topic"
         );
-        return Err(Refused {
-            code: ErrorCode::RecordListTooLarge,
-            message: Some(why),
-            records: Vec::new(),
-        });
+        return Err(Refused::new(ErrorCode::RecordListTooLarge, why));
     }
     let why = "a record of a compacted topic needs a key".to_owned();
     let mut records = Vec::new();
@@ -261,7 +244,7 @@ fn compressed(topic: &Topic, expansion: &mut Expansion) -> Result<(BatchHeader, 
     };
     let bytes = records::recompress(batch, codec, level, expansion.bytes_max)?;
     let header = BatchHeader::read(&bytes)?;
-    check_size(topic, &bytes)?;
+    PRODUCER.check_size(topic, bytes.len())?;
     Ok((header, bytes))
 }
 

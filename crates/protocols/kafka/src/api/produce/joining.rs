@@ -1,7 +1,7 @@
 //! Takes the partitions of one request into their transaction together (KIP-890). If the coordinator's log waits for objects,
 //! each partition would otherwise wait for an upload of its own.
 
-use super::{IDS_VERSION_MIN, check_writable};
+use super::{IDS_VERSION_MIN, PRODUCER};
 use crate::broker::Broker;
 use crate::records::BatchHeader;
 use crate::transaction::{Partitions, Producer, TRANSACTIONS_TOPIC};
@@ -18,7 +18,7 @@ pub(super) async fn add_all(broker: &Broker, id: &str, topics: &[ProduceTopic], 
             false => broker.cluster.topic_by_id(asked.topic_id),
         };
         let found = found.filter(|it| is_slow || it.config().profile.awaits_objects());
-        let Some(topic) = found.filter(|it| check_writable(it).is_ok()) else { continue };
+        let Some(topic) = found.filter(|it| PRODUCER.check_topic(it).is_ok()) else { continue };
         for partition in asked.partition_data.iter().filter(|it| topic.place(it.index).is_some()) {
             let header = partition.records.as_ref().and_then(|it| BatchHeader::read(it).ok());
             // Each transaction has an epoch of its own, and so begins at sequence number 0.

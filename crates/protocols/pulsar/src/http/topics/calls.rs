@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::http::{Method, StatusCode};
 use serde_json::{Value, json};
-use thetis_catalog::Location;
+use thetis_catalog::{Location, is_moving};
 
 use crate::error::Refused;
 use crate::front::Front;
@@ -14,7 +14,6 @@ use crate::http::forward::ask;
 use crate::http::message::{AdminRequest, AdminResponse, Failure};
 use crate::http::partitions;
 use crate::http::unload::{DESTINATION, unload};
-use crate::moves;
 use crate::names::TopicName;
 use crate::notes::Properties;
 use crate::partition::Partition;
@@ -41,7 +40,7 @@ fn local(front: &Arc<Front>, name: &TopicName) -> Result<Option<Arc<Partition>>,
     match front.topics.place_of(name)?.map(|partition| front.catalog.locate(&partition)) {
         Some(Location::Remote(_) | Location::Unavailable) => Ok(None),
         Some(Location::Local(stream)) => match front.partitions.confirmed(name) {
-            Err(_) if moves::is_moving(&stream) => Ok(None),
+            Err(_) if is_moving(&stream) => Ok(None),
             found => found.map(Some),
         },
         None => front.partitions.confirmed(name).map(Some),
@@ -56,7 +55,7 @@ pub(in crate::http) async fn apply(
 ) -> Result<(), Failure> {
     let Some(partition) = local(front, name)? else { return forward(front, name, action).await };
     match apply_here(front, &partition, action).await {
-        Err(_) if moves::is_moving(&partition.stream) => forward(front, name, action).await,
+        Err(_) if is_moving(&partition.stream) => forward(front, name, action).await,
         done => done,
     }
 }

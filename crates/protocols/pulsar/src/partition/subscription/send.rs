@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use thetis_catalog::is_moving;
 use thetis_cursor::Mode;
 use thetis_isolation::is_transactional;
 use thetis_net::memory::SMALL_BYTES;
@@ -19,7 +20,6 @@ use super::{Inner, Subscription};
 use crate::acks;
 use crate::allowance::Charge;
 use crate::error::Refused;
-use crate::moves;
 use crate::partition::Partition;
 use crate::parts::Opened;
 use crate::shared_schemas::Sharing;
@@ -203,7 +203,7 @@ impl Subscription {
     fn pass(&self, inner: &mut Inner, partition: &Partition, records: &mut Vec<Append>) -> Stop {
         let now_ms = self.clock.wall_ms();
         // Acknowledgements of what is sent now would come too late for the handover.
-        if moves::is_moving(&self.stream) || self.is_held_back.load(Ordering::Relaxed) {
+        if is_moving(&self.stream) || self.is_held_back.load(Ordering::Relaxed) {
             return Stop::Blocked(Some(MOVING_DELAY));
         }
         records.extend(self.follow_trim(inner));
