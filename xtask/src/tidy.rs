@@ -3,6 +3,7 @@
 
 mod assertions;
 mod edges;
+mod entrances;
 mod features;
 mod formats;
 mod invariants;
@@ -59,6 +60,7 @@ pub(crate) fn run(repository: &Path) -> Result<bool> {
     let mut findings = Vec::new();
     for file in files.iter().filter(|file| file.is_rust()) {
         findings.extend(shape::check(file));
+        findings.extend(entrances::check(file));
         findings.extend(words::check_names(file));
     }
     findings.extend(shape::stale_exceptions(&files));
