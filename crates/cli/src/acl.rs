@@ -1,17 +1,15 @@
 //! `thetis acl`: add, list and delete ACLs.
 
-use std::path::Path;
-
 use clap::{ArgGroup, Args, Subcommand};
-use serde_json::json;
 use thetis_access::{
     ANY_NAME, CLUSTER, GROUP_PREFIX, Operation, Pattern, Permission, Resource, Rule, principal_of,
 };
-use thetis_admin::api::acls::Acls;
+use thetis_admin::api::NoParams;
+use thetis_admin::api::acls::{self, AclFilter, Acls, DeleteAcls, ListAcls};
 
-use crate::admin::{AdminArgs, Method};
+use crate::admin::AdminArgs;
 use crate::exit::{Exit, Failure};
-use crate::output::{self, Table, word};
+use crate::output::{self, word};
 
 /// Subcommands of `thetis acl`.
 #[derive(Subcommand, Debug)]
@@ -131,25 +129,22 @@ impl AclArgs {
             .collect()
     }
 
-    /// A query for each combination of a resource and an operation.
-    fn filters(&self) -> Vec<Vec<(&'static str, String)>> {
+    /// A filter for each combination of a resource and an operation.
+    fn filters(&self) -> Vec<AclFilter> {
+        let prefixed = self.prefixed.then_some(Pattern::Prefixed);
+        let allow = self.allow.then_some(Permission::Allow);
         let mut filters = Vec::new();
         for resource in each_or_any(self.resources()) {
             for operation in each_or_any(self.operation.clone()) {
-                let values = [
-                    ("resource", resource.map(|(kind, _)| word(kind))),
-                    ("name", resource.map(|(_, name)| name.to_owned())),
-                    ("operation", operation.map(word)),
-                    ("principal", self.principal()),
-                    ("host", self.host.clone()),
-                    ("pattern", self.prefixed.then(|| word(Pattern::Prefixed))),
-                    ("pattern", self.literal.then(|| word(Pattern::Literal))),
-                    ("permission", self.allow.then(|| word(Permission::Allow))),
-                    ("permission", self.deny.then(|| word(Permission::Deny))),
-                ];
-                filters.push(
-                    values.into_iter().filter_map(|(key, value)| Some((key, value?))).collect(),
-                );
+                filters.push(AclFilter {
+                    resource: resource.map(|(kind, _)| kind),
+                    name: resource.map(|(_, name)| name.to_owned()),
+                    operation,
+                    principal: self.principal(),
+                    host: self.host.clone(),
+                    pattern: prefixed.or(self.literal.then_some(Pattern::Literal)),
+                    permission: allow.or(self.deny.then_some(Permission::Deny)),
+                });
             }
         }
         filters
@@ -161,33 +156,33 @@ fn each_or_any<T>(named: Vec<T>) -> Vec<Option<T>> {
 }
 
 /// Runs one of them.
-pub(crate) fn run(config: Option<&Path>, command: &AclCommand) -> Result<Exit, Failure> {
+pub(crate) fn run(command: &AclCommand) -> Result<(), Failure> {
     match command {
         AclCommand::Add(args) => {
-            let body = json!({ "acls": args.new_acls() });
-            let added: Acls =
-                args.admin.node(config)?.api_send(Method::POST, "/acls", &[], Some(body))?;
+            let new = Acls { acls: args.new_acls() };
+            let added = args.admin.node()?.call_with(acls::ADD_ACLS, &NoParams {}, &new)?;
             print(added.acls, args.json)?;
         }
         AclCommand::List(args) => {
-            let node = args.admin.node(config)?;
+            let node = args.admin.node()?;
             let mut acls = Vec::new();
             for filter in args.filters() {
-                acls.extend(node.api_list::<Rule>("/acls", &filter)?);
+                acls.extend(
+                    node.list(acls::LIST_ACLS, &ListAcls { filter, ..Default::default() })?,
+                );
             }
             print(acls, args.json)?;
         }
-        AclCommand::Delete { acls, dry_run } => delete(config, acls, *dry_run)?,
+        AclCommand::Delete { acls, dry_run } => delete(acls, *dry_run)?,
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
-fn delete(config: Option<&Path>, args: &AclArgs, dry_run: bool) -> Result<(), Failure> {
-    let node = args.admin.node(config)?;
+fn delete(args: &AclArgs, dry_run: bool) -> Result<(), Failure> {
+    let node = args.admin.node()?;
     let mut count = 0;
-    for mut filter in args.filters() {
-        filter.push(("dry_run", dry_run.to_string()));
-        let Acls { acls } = node.api_send(Method::DELETE, "/acls", &filter, None)?;
+    for filter in args.filters() {
+        let Acls { acls } = node.call(acls::DELETE_ACLS, &DeleteAcls { filter, dry_run })?;
         count += acls.len();
         match args.json {
             true => output::json(acls)?,
@@ -205,28 +200,14 @@ fn delete(config: Option<&Path>, args: &AclArgs, dry_run: bool) -> Result<(), Fa
 }
 
 fn print(acls: Vec<Rule>, json: bool) -> std::io::Result<()> {
-    if json {
-        return output::json(acls);
-    }
-    let mut table = Table::new(&[
-        "PRINCIPAL",
-        "HOST",
-        "PERMISSION",
-        "OPERATION",
-        "RESOURCE",
-        "PATTERN",
-        "NAME",
-    ]);
-    for Rule { resource, pattern, name, principal, host, operation, permission } in acls {
-        table.row([
-            principal,
-            host,
-            word(permission),
-            word(operation),
-            word(resource),
-            word(pattern),
-            name,
-        ]);
-    }
-    output::text(&table.text())
+    let table = table! { for it in &acls;
+        "PRINCIPAL" => it.principal,
+        "HOST" => it.host,
+        "PERMISSION" => word(it.permission),
+        "OPERATION" => word(it.operation),
+        "RESOURCE" => word(it.resource),
+        "PATTERN" => word(it.pattern),
+        "NAME" => it.name,
+    };
+    output::list(json, &acls, &table)
 }

@@ -1,7 +1,7 @@
 //! Sends requests to the admin listener of a running node (docs/protocols/admin.md). Owns finding its address, TLS,
 //! redirects, the turn to the next address, and the errors of all that; each command has its own requests.
 
-mod api;
+mod operations;
 
 use std::error::Error as _;
 use std::fmt;
@@ -11,10 +11,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use clap::Args;
-pub(crate) use reqwest::Method;
 use reqwest::header::{CONTENT_TYPE, LOCATION};
 use reqwest::{StatusCode, redirect};
 use serde::de::DeserializeOwned;
+use thetis_admin::api::records::ENCODE_RECORDS;
+use thetis_admin::{ClientRequest, NO_SUCH_PAGE};
 use thetis_net::tls::{ClientConfig, TlsFault};
 use thetis_net::{Protocol, Socket};
 use thetis_node::config::value::{Address, Listen, Value, ValueError, wait};
@@ -24,6 +25,7 @@ use thetis_node::login::Login;
 use crate::connect::{ConnectArgs, Resolved, Sources};
 use crate::exit::{Exit, Failure};
 use crate::{output, probe, tls};
+pub(crate) use operations::warn_unanswered;
 
 /// Bytes of a response; more is certainly something else.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
@@ -107,25 +109,18 @@ struct Listener {
     response_wait: Duration,
 }
 
-struct Request<'a> {
-    method: Method,
-    /// With its query.
-    path: &'a str,
-    body: Option<serde_json::Value>,
+fn is_change(request: &ClientRequest) -> bool {
+    // That route is a POST only because it needs a body.
+    request.row.method() != "GET" && request.row != ENCODE_RECORDS.row
 }
 
-impl Request<'_> {
-    fn is_change(&self) -> bool {
-        let in_topic = self.path.split_once("/topics/").and_then(|(_, rest)| rest.split_once('/'));
-        // That route is a POST only because it needs a body.
-        self.method != Method::GET && !matches!(in_topic, Some((_, "encode")))
-    }
+fn is_api(request: &ClientRequest) -> bool {
+    request.path.starts_with(thetis_admin::api::PREFIX)
+}
 
-    /// The failure of a change without a response. Commands on the routes outside the API keep their `released` exit code.
-    fn unanswered(&self, why: &str, released: Exit) -> Failure {
-        let is_api = self.path.starts_with(thetis_admin::api::PREFIX);
-        uncertain(if is_api { Exit::Uncertain } else { released }, why)
-    }
+/// The failure of a change without a response. Commands on the routes outside the API keep their `released` exit code.
+fn unanswered(request: &ClientRequest, why: &str, released: Exit) -> Failure {
+    uncertain(if is_api(request) { Exit::Uncertain } else { released }, why)
 }
 
 struct Response {
@@ -151,18 +146,18 @@ impl AdminArgs {
     }
 
     /// The node that is named or configured, or else one on this machine that was started with defaults.
-    pub(crate) fn node(&self, config: Option<&Path>) -> Result<Node, Failure> {
-        Ok(self.find(config)?.0)
+    pub(crate) fn node(&self) -> Result<Node, Failure> {
+        Ok(self.find()?.0)
     }
 
     /// The node that is named or configured, if there is one.
-    pub(crate) fn known(&self, config: Option<&Path>) -> Result<Option<Node>, Failure> {
-        let (node, is_known) = self.find(config)?;
+    pub(crate) fn known(&self) -> Result<Option<Node>, Failure> {
+        let (node, is_known) = self.find()?;
         Ok(is_known.then_some(node))
     }
 
     /// The node, and whether its address is more than the default.
-    fn find(&self, config: Option<&Path>) -> Result<(Node, bool), Failure> {
+    fn find(&self) -> Result<(Node, bool), Failure> {
         let sources = Sources {
             flag: "--admin",
             given: self.admin.clone(),
@@ -170,10 +165,12 @@ impl AdminArgs {
             saved: |profile| profile.admin,
             parse: Addresses::parse,
         };
-        let Resolved { addresses, mut trust, login } = self.connect.resolve(config, sources)?;
+        let Resolved { addresses, mut trust, login } = self.connect.resolve(sources)?;
         let addresses = match addresses {
             Some(Addresses(named)) => Some(named),
-            None => configured(config, &mut trust)?.map(|named| vec![named]),
+            None => {
+                configured(self.connect.config.as_deref(), &mut trust)?.map(|named| vec![named])
+            }
         };
         let is_known = addresses.is_some();
         let address = default_address();
@@ -239,27 +236,18 @@ impl Node {
         &self.listeners[self.current.load(Ordering::Relaxed) % self.listeners.len()]
     }
 
-    /// Reads a page.
-    pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        self.request(&Request { method: Method::GET, path, body: None }, REDIRECTS_MAX)
-    }
-
     /// Another node of the same cluster, at the scheme and address that this one has named.
     pub(crate) fn other(&self, origin: &str) -> Result<Node, Failure> {
         let listener = self.listener();
         listener.redirected(Named::parse(origin).map_err(|error| listener.strange(error))?)
     }
 
-    /// Has the node do something.
-    pub(crate) fn post<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        self.request(&Request { method: Method::POST, path, body: None }, 0)
-    }
-
-    fn request<T: DeserializeOwned>(
+    /// For a request whose operation is chosen at run time, or whose response is read as another type.
+    pub(crate) fn request<T: DeserializeOwned>(
         &self,
-        request: &Request<'_>,
-        redirects: u32,
+        request: &ClientRequest,
     ) -> Result<T, Failure> {
+        let redirects = if is_change(request) || is_api(request) { 0 } else { REDIRECTS_MAX };
         let mut parsed = None;
         self.send(request, redirects, &mut |body| {
             parsed = Some(serde_json::from_slice(body)?);
@@ -269,7 +257,12 @@ impl Node {
     }
 
     /// Tries each address once. A change goes on to the next only if there was no connection, so it is never sent twice.
-    fn send(&self, request: &Request<'_>, redirects: u32, parse: Parse<'_>) -> Result<(), Failure> {
+    fn send(
+        &self,
+        request: &ClientRequest,
+        redirects: u32,
+        parse: Parse<'_>,
+    ) -> Result<(), Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| {
             Failure::new(Exit::Failed, format!("could not start the HTTP client: {error}"))
@@ -285,8 +278,8 @@ impl Node {
             }
             let response = runtime.block_on(listener.exchange(&listener.client()?, request));
             let may_go_on = match &response {
-                Ok(it) => it.status == StatusCode::SERVICE_UNAVAILABLE && !request.is_change(),
-                Err(error) => error.is_connect() || !request.is_change(),
+                Ok(it) => it.status == StatusCode::SERVICE_UNAVAILABLE && !is_change(request),
+                Err(error) => error.is_connect() || !is_change(request),
             };
             let outcome = response
                 .map_err(|error| listener.unreachable(request, &error))
@@ -308,7 +301,7 @@ type Parse<'a> = &'a mut dyn FnMut(&[u8]) -> serde_json::Result<()>;
 impl Listener {
     fn read(
         &self,
-        request: &Request<'_>,
+        request: &ClientRequest,
         Response { status, location, body }: Response,
         redirects: u32,
         parse: Parse<'_>,
@@ -329,7 +322,7 @@ impl Listener {
     }
 
     /// What a response other than 200 means. For a change, it says whether that happened.
-    fn refusal(&self, request: &Request<'_>, status: StatusCode, body: &[u8]) -> Failure {
+    fn refusal(&self, request: &ClientRequest, status: StatusCode, body: &[u8]) -> Failure {
         let error: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
         // What a node's other listeners, and one with TLS, respond to HTTP.
         if status == StatusCode::BAD_REQUEST
@@ -341,9 +334,9 @@ impl Listener {
         let Some(why) = error["error"].as_str() else {
             let failure = self.strange(status.as_u16());
             // A proxy may have passed the request on before it gave up.
-            let is_open = request.is_change() && status.is_server_error();
+            let is_open = is_change(request) && status.is_server_error();
             return if is_open {
-                request.unanswered(&failure.into_message(), Exit::Failed)
+                unanswered(request, &failure.into_message(), Exit::Failed)
             } else {
                 failure
             };
@@ -352,12 +345,12 @@ impl Listener {
             return Failure::new(Exit::Failed, why)
                 .hint("name a file with user and password: --login FILE");
         }
-        if why.starts_with("there is no such page") {
+        if why.starts_with(NO_SUCH_PAGE) {
             let why = format!("{self} does not know {}; nothing was done", request.path);
             return Failure::new(Exit::Failed, why)
                 .hint("the node may run an older release than this command");
         }
-        match error["outcome"].as_str().filter(|_| request.is_change()) {
+        match error["outcome"].as_str().filter(|_| is_change(request)) {
             Some("not_done") => Failure::new(Exit::Failed, format!("{why}; nothing was changed")),
             // Not `Failed`, which promises that nothing happened.
             Some("done") => Failure::new(Exit::Uncertain, format!("{why}; the change was made")),
@@ -398,14 +391,15 @@ impl Listener {
     async fn exchange(
         &self,
         client: &reqwest::Client,
-        Request { method, path, body }: &Request<'_>,
+        ClientRequest { row, path, body }: &ClientRequest,
     ) -> reqwest::Result<Response> {
-        let mut request = client.request(method.clone(), format!("{self}{path}"));
+        let method = row.method().parse().expect("an operation has a valid method");
+        let mut request = client.request(method, format!("{self}{path}"));
         if let Some(Login { user, password }) = &self.login {
             request = request.basic_auth(user, Some(password));
         }
         if let Some(body) = body {
-            request = request.header(CONTENT_TYPE, "application/json").body(body.to_string());
+            request = request.header(CONTENT_TYPE, "application/json").body(body.clone());
         }
         let mut response = request.send().await?;
         let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
@@ -433,7 +427,7 @@ impl Listener {
     }
 
     /// Why there was no response.
-    fn unreachable(&self, request: &Request<'_>, error: &reqwest::Error) -> Failure {
+    fn unreachable(&self, request: &ClientRequest, error: &reqwest::Error) -> Failure {
         let Listener { address, .. } = self;
         if self.is_https && error.is_connect() && !error.is_timeout() {
             // A handshake of our own fails the same way, and names the cause as the other commands do.
@@ -456,8 +450,8 @@ impl Listener {
             None => error.to_string(),
         };
         let why = format!("no response from {address}: {why}");
-        if request.is_change() && !error.is_connect() {
-            return request.unanswered(&why, Exit::Unreachable);
+        if is_change(request) && !error.is_connect() {
+            return unanswered(request, &why, Exit::Unreachable);
         }
         Failure::new(Exit::Unreachable, why)
             .hint("start the node with --admin HOST:PORT, and name that address with --admin")
@@ -490,22 +484,6 @@ pub(crate) fn trusting_nobody() -> ClientConfig {
         .expect("ring has the default versions of TLS")
         .with_root_certificates(rustls::RootCertStore::empty())
         .with_no_client_auth()
-}
-
-/// A name as one segment of a path.
-pub(crate) fn segment(name: &str) -> String {
-    escaped(name)
-}
-
-/// A text as a value in an address.
-pub(crate) fn escaped(text: &str) -> String {
-    let escape = |byte: u8| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' => {
-            char::from(byte).to_string()
-        }
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(escape).collect()
 }
 
 #[cfg(test)]

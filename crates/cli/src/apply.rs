@@ -4,19 +4,19 @@
 mod file;
 
 use std::io::{self, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use serde_json::json;
 use thetis_admin::Phase;
-use thetis_admin::api::Outcome;
-use thetis_admin::api::state::{Pruned, StateApplied, StateChange, StateExport};
+use thetis_admin::api::state::{self, ApplyState, Pruned, StateApplied, StateChange, StateExport};
+use thetis_admin::api::{NoParams, Outcome};
 use thetis_net::http::BODY_BYTES_MAX;
 
-use crate::admin::{AdminArgs, Method};
+use crate::admin::AdminArgs;
 use crate::exit::{Exit, Failure};
+use crate::values::variant;
 use crate::{login, output};
 pub(crate) use file::StateFile;
 
@@ -36,7 +36,7 @@ pub(crate) struct ApplyArgs {
     file: PathBuf,
     /// Also delete what the file does not list, of these kinds: topics, users, acls, quotas, tenants, namespaces, settings
     /// (of listed entries), or all.
-    #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = pruned)]
+    #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = variant::<Pruned>)]
     prune: Vec<Pruned>,
     /// Show the difference, and change nothing.
     #[arg(long)]
@@ -58,19 +58,16 @@ pub(crate) struct ExportArgs {
     admin: AdminArgs,
 }
 
-fn pruned(text: &str) -> Result<Pruned, serde_json::Error> {
-    serde_json::from_value(text.trim().to_lowercase().into())
-}
-
 /// Runs `thetis apply`.
-pub(crate) fn run(config: Option<&Path>, args: &ApplyArgs) -> Result<Exit, Failure> {
+pub(crate) fn run(args: &ApplyArgs) -> Result<(), Failure> {
     let file = StateFile::read(&args.file, login::warn)?;
-    let body = json!({ "state": file.state, "prune": args.prune, "dry_run": args.dry_run });
+    let body =
+        ApplyState { state: file.state.clone(), prune: args.prune.clone(), dry_run: args.dry_run };
     if let Some(why) = too_large(&body) {
         return Err(Failure::new(Exit::Usage, format!("{why}; nothing was changed")));
     }
     let StateApplied { changes, kept, problems } =
-        args.admin.node(config)?.api_send(Method::POST, "/state", &[], Some(body))?;
+        args.admin.node()?.call_with(state::APPLY_STATE, &NoParams {}, &body)?;
     // A closed pipe must not hide a problem.
     let printed = if args.json { output::json(&changes) } else { print(&changes) };
     kept.iter().for_each(|it| output::note(&format!("thetis: kept {it}")));
@@ -93,7 +90,7 @@ pub(crate) fn run(config: Option<&Path>, args: &ApplyArgs) -> Result<Exit, Failu
         })?;
         output::end_dry_run(args.dry_run);
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 fn print(changes: &[StateChange]) -> io::Result<()> {
@@ -103,18 +100,19 @@ fn print(changes: &[StateChange]) -> io::Result<()> {
     })
 }
 
-fn too_large(body: &serde_json::Value) -> Option<String> {
-    let bytes = Some(body.to_string().len()).filter(|it| *it > BODY_BYTES_MAX)?;
+fn too_large(body: &impl serde::Serialize) -> Option<String> {
+    let bytes = Some(serde_json::to_vec(body).ok()?.len()).filter(|it| *it > BODY_BYTES_MAX)?;
     Some(format!(
         "the state has {bytes} bytes as JSON, and `thetis apply` takes {BODY_BYTES_MAX}; split the file, or use apply.file"
     ))
 }
 
 /// Runs `thetis export`.
-pub(crate) fn export(config: Option<&Path>, args: &ExportArgs) -> Result<Exit, Failure> {
-    let StateExport { state, omitted } = args.admin.node(config)?.api_get("/state", &[])?;
+pub(crate) fn export(args: &ExportArgs) -> Result<(), Failure> {
+    let StateExport { state, omitted } =
+        args.admin.node()?.call(state::EXPORT_STATE, &NoParams {})?;
     let omitted = omitted.iter().map(|it| format!("the export lacks {it}"));
-    omitted.chain(too_large(&json!(state))).for_each(login::warn);
+    omitted.chain(too_large(&state)).for_each(login::warn);
     if args.json {
         output::json([state])?;
     } else {
@@ -124,7 +122,7 @@ pub(crate) fn export(config: Option<&Path>, args: &ExportArgs) -> Result<Exit, F
         // Not `output::text`: TOML has its own escapes.
         io::stdout().write_all(text.as_bytes())?;
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Applies a node's `apply.file`. If the cluster refuses it, the node still serves: a topic that somebody has grown by hand

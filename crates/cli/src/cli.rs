@@ -152,7 +152,7 @@ impl Cli {
         values::with_paths(aliases::added(Cli::command()))
     }
 
-    /// Runs the command.
+    /// Runs the command. Those that can end with an exit code of their own return it.
     pub(crate) fn run(self) -> Result<Exit, Failure> {
         let file = self.config.as_deref();
         // A node says so in its log.
@@ -165,39 +165,39 @@ impl Cli {
             }
         }
         match &self.command {
-            Command::Demo(args) => demo::run(file, args),
-            Command::Serve(args) => serve::run(file, args),
-            Command::Topic(command) => topic::run(file, command),
-            Command::Group(command) => group::run(file, command),
-            Command::Subscription(command) => reader::run(file, command),
-            Command::Reader(command) => reader::run(file, command),
-            Command::Table(command) => table::run(file, command),
-            Command::Link(command) => link::run(file, command),
-            Command::Producer(command) => transaction::producers(file, command),
-            Command::Transaction(command) => transaction::run(file, command),
-            Command::User(command) => user::run(file, command),
-            Command::Acl(command) => acl::run(file, command),
-            Command::Schema(command) => schema::run(file, command),
-            Command::Quota(command) => quota::run(file, command),
-            Command::Apply(args) => apply::run(file, args),
-            Command::Export(args) => apply::export(file, args),
-            Command::Health(args) => health::run(file, args),
-            Command::Jobs(args) => jobs::run(file, args),
-            Command::Events(args) => events::run(file, args),
-            Command::Config(ConfigCommand::Show(args)) => settings::show(file, args),
-            Command::Produce(args) => produce::run(file, args),
-            Command::Consume(args) => consume::run(file, args),
-            Command::Search(args) => search::run(file, args),
-            Command::Load(args) => load::run(file, args),
-            Command::Repl(args) => repl::run(file, args),
-            Command::Top(args) => top::run(file, args),
-            Command::Explain(args) => explain::run(file, args),
-            Command::Gc(args) => gc::run(file, args),
-            Command::Cluster(args) => cluster::run(file, args),
-            Command::Cost(args) => cost::run(file, args),
-            Command::Inspect(args) => inspect::run(file, args),
-            Command::Verify(args) => verify::run(file, args),
-            Command::Recover(args) => recover::run(file, args),
+            Command::Demo(args) => return demo::run(file, args),
+            Command::Serve(args) => return serve::run(file, args),
+            Command::Topic(command) => return topic::run(command),
+            Command::Group(command) => group::run(command),
+            Command::Subscription(command) => reader::run(command),
+            Command::Reader(command) => reader::run(command),
+            Command::Table(command) => table::run(command),
+            Command::Link(command) => return link::run(command),
+            Command::Producer(command) => transaction::producers(command),
+            Command::Transaction(command) => transaction::run(command),
+            Command::User(command) => user::run(command),
+            Command::Acl(command) => acl::run(command),
+            Command::Schema(command) => return schema::run(command).map_err(schema::with_flags),
+            Command::Quota(command) => quota::run(command),
+            Command::Apply(args) => apply::run(args),
+            Command::Export(args) => apply::export(args),
+            Command::Health(args) => return health::run(args),
+            Command::Jobs(args) => return jobs::run(args),
+            Command::Events(args) => events::run(args),
+            Command::Config(ConfigCommand::Show(args)) => settings::show(args),
+            Command::Produce(args) => return produce::run(args),
+            Command::Consume(args) => return consume::run(args),
+            Command::Search(args) => search::run(args),
+            Command::Load(args) => return load::run(args),
+            Command::Repl(args) => return repl::run(file, args),
+            Command::Top(args) => top::run(args),
+            Command::Explain(args) => return explain::run(args),
+            Command::Gc(args) => gc::run(args),
+            Command::Cluster(args) => cluster::run(args),
+            Command::Cost(args) => cost::run(args),
+            Command::Inspect(args) => return inspect::run(args),
+            Command::Verify(args) => return verify::run(args),
+            Command::Recover(args) => return recover::run(args),
             Command::Config(ConfigCommand::Explain(args)) => {
                 let config = Config::load(file, &args.settings.given)?;
                 if args.json {
@@ -205,14 +205,15 @@ impl Cli {
                 } else {
                     output::text(&config::explain::toml(&config))?;
                 }
-                Ok(Exit::Done)
+                Ok(())
             }
-            Command::Config(ConfigCommand::Check(args)) => check::run(file, args),
-            Command::Profile(args) => profile::run(args),
-            Command::Version(args) => version::run(args),
-            Command::Completions(args) => manual::completions(Cli::command(), args),
-            Command::Manual(args) => manual::pages(Cli::command(), args),
-        }
+            Command::Config(ConfigCommand::Check(args)) => return check::run(file, args),
+            Command::Profile(args) => return profile::run(args),
+            Command::Version(args) => return version::run(args),
+            Command::Completions(args) => return manual::completions(Cli::command(), args),
+            Command::Manual(args) => return manual::pages(Cli::command(), args),
+        }?;
+        Ok(Exit::Done)
     }
 }
 

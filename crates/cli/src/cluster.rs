@@ -3,14 +3,17 @@
 mod force_new;
 mod moves;
 
-use std::path::Path;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use thetis_admin::{Cluster, ClusterElection, ClusterShard};
+use thetis_admin::AdminOperation;
+use thetis_admin::api::NoParams;
+use thetis_admin::operations::cluster::{
+    self, Cluster, ClusterElection, ClusterShard, ElectLeaders, NodeNumber, RemoveNode,
+};
 
-use crate::admin::AdminArgs;
+use crate::admin::{AdminArgs, Node};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};
 
@@ -132,63 +135,66 @@ struct ElectArgs {
 }
 
 impl NodeArgs {
+    fn call(&self, operation: AdminOperation<NodeNumber, Cluster>) -> Result<Cluster, Failure> {
+        self.admin.node()?.call(operation, &NodeNumber { node: self.node })
+    }
+
     /// Prints the `change` under `--json`, and otherwise the `state` of the node.
-    fn finish(&self, change: &str, state: &str) -> Result<Exit, Failure> {
+    fn finish(&self, change: &str, state: &str) -> Result<(), Failure> {
         let changed = json!({ "node": self.node, "change": change });
         finish(self.json, &changed, &format!("node {} {state}", self.node))
     }
 }
 
 /// Runs it.
-pub(crate) fn run(config: Option<&Path>, args: &ClusterArgs) -> Result<Exit, Failure> {
+pub(crate) fn run(args: &ClusterArgs) -> Result<(), Failure> {
     match &args.command {
-        Command::Status(args) => status(config, args),
+        Command::Status(args) => status(args),
         Command::Add(args) => {
-            act(config, args, "add")?;
-            balance_shards(config, &args.admin)?;
+            args.call(cluster::ADD_NODE)?;
+            balance_shards(&args.admin)?;
             args.finish("added", "is a full member of the cluster")
         }
-        Command::Balance(args) => moves::balance(config, args),
-        Command::Move(args) => moves::move_partitions(config, args),
-        Command::Decommission(args) => moves::decommission(config, args),
+        Command::Balance(args) => moves::balance(args),
+        Command::Move(args) => moves::move_partitions(args),
+        Command::Decommission(args) => moves::decommission(args),
         Command::Drain(args) => {
-            act(config, args, "drain")?;
-            let node = args.admin.node(config)?;
-            await_shards(|| node.get("/cluster"), |shard| shard.owner != Some(args.node))?;
+            args.call(cluster::DRAIN_NODE)?;
+            let node = args.admin.node()?;
+            await_shards(|| cluster_of(&node), |shard| shard.owner != Some(args.node))?;
             args.finish("drained", "serves nothing any more; it can be stopped")
         }
         Command::Resume(args) => {
-            act(config, args, "resume")?;
+            args.call(cluster::RESUME_NODE)?;
             args.finish("resumed", "is in service again")
         }
-        Command::Remove(args) => remove(config, args),
-        Command::Elect(args) => elect(config, args),
-        Command::ForceNew(args) => force_new::run(config, args),
-        Command::Upgrade(args) => upgrade(config, args),
-        Command::ConfirmRestore(args) => confirm_restore(config, args),
+        Command::Remove(args) => remove(args),
+        Command::Elect(args) => elect(args),
+        Command::ForceNew(args) => force_new::run(args),
+        Command::Upgrade(args) => upgrade(args),
+        Command::ConfirmRestore(args) => confirm_restore(args),
     }
 }
 
-fn remove(config: Option<&Path>, args: &RemoveArgs) -> Result<Exit, Failure> {
+fn remove(args: &RemoveArgs) -> Result<(), Failure> {
     let RemoveArgs { node: NodeArgs { node, json, admin }, force, dry_run } = args;
-    let admin = admin.node(config)?;
-    let query = format!("node={node}&force={force}");
+    let admin = admin.node()?;
+    let which = RemoveNode { node: *node, force: *force };
     // A path of its own: an older node would pass over a parameter, and remove the node.
     let before: Cluster = match dry_run {
-        true => admin.get(&format!("/cluster/removal?{query}"))?,
-        false => admin.get("/cluster")?,
+        true => admin.call(cluster::CHECK_REMOVAL, &which)?,
+        false => cluster_of(&admin)?,
     };
     if !dry_run {
-        let _: Cluster = admin.post(&format!("/cluster/remove?{query}"))?;
+        admin.call(cluster::REMOVE_NODE, &which)?;
     }
     let shards =
         before.shards.iter().filter(|shard| shard.copies.iter().any(|it| it.node == *node));
     if *json {
         let shards = Vec::from_iter(shards.map(|it| it.shard));
-        output::json([
+        return Ok(output::json([
             json!({ "node": node, "change": "removed", "shards": shards, "dry_run": dry_run }),
-        ])?;
-        return Ok(Exit::Done);
+        ])?);
     }
     say(&format!("{} node {node}", if *dry_run { "would remove" } else { "removed" }))?;
     let replicas = output::counted(shards.count(), "shard");
@@ -196,23 +202,24 @@ fn remove(config: Option<&Path>, args: &RemoveArgs) -> Result<Exit, Failure> {
         say(&format!("  it was at {}, and has replicas of {replicas}", known.kafka))?;
     }
     output::end_dry_run(*dry_run);
-    Ok(Exit::Done)
+    Ok(())
 }
 
-fn upgrade(config: Option<&Path>, args: &UpgradeArgs) -> Result<Exit, Failure> {
-    let node = args.admin.node(config)?;
+fn upgrade(args: &UpgradeArgs) -> Result<(), Failure> {
+    let node = args.admin.node()?;
     if !args.dry_run {
-        let Cluster { level, .. } = node.post("/cluster/upgrade")?;
+        let Cluster { level, .. } = node.call(cluster::UPGRADE_CLUSTER, &NoParams {})?;
         let text = format!("the cluster is at level {level}; older releases cannot join it");
         return finish(args.json, &json!({ "level": level, "dry_run": false }), &text);
     }
-    let Cluster { node: asked, level, level_available, .. } = node.get("/cluster")?;
+    let Cluster { node: asked, level, level_available, .. } = cluster_of(&node)?;
     if asked.is_none() {
         return Err(Failure::new(Exit::Failed, "the node runs alone, and has no level"));
     }
     if args.json {
-        output::json([json!({ "level": level.max(level_available), "dry_run": true })])?;
-        return Ok(Exit::Done);
+        return Ok(output::json([
+            json!({ "level": level.max(level_available), "dry_run": true }),
+        ])?);
     }
     if level_available <= level {
         return say(&format!(
@@ -223,31 +230,29 @@ fn upgrade(config: Option<&Path>, args: &UpgradeArgs) -> Result<Exit, Failure> {
         "would raise level {level} to {level_available}; older releases could not join then"
     ))?;
     output::end_dry_run(true);
-    Ok(Exit::Done)
+    Ok(())
 }
 
-fn confirm_restore(config: Option<&Path>, args: &ConfirmRestoreArgs) -> Result<Exit, Failure> {
-    const PATH: &str = "/cluster/confirm-restore";
-    let node = args.admin.node(config)?;
-    let found: serde_json::Value = if args.dry_run { node.get(PATH)? } else { node.post(PATH)? };
-    let text = match found["shards"].as_u64() {
-        Some(0) => "there is no restore to confirm",
+fn confirm_restore(args: &ConfirmRestoreArgs) -> Result<(), Failure> {
+    let operation = if args.dry_run { cluster::CHECK_RESTORE } else { cluster::CONFIRM_RESTORE };
+    let shards = args.admin.node()?.call(operation, &NoParams {})?.shards;
+    let text = match shards {
+        0 => "there is no restore to confirm",
         _ if args.dry_run => {
             "would confirm the restore; `thetis health` shows what the metadata lacks"
         }
         _ => "the restore is confirmed; records expire again",
     };
-    finish(args.json, &json!({ "shards": found["shards"], "dry_run": args.dry_run }), text)
+    finish(args.json, &json!({ "shards": shards, "dry_run": args.dry_run }), text)
 }
 
-fn elect(config: Option<&Path>, args: &ElectArgs) -> Result<Exit, Failure> {
-    let only = args.shard.map(|shard| format!("&shard={shard}")).unwrap_or_default();
+fn elect(args: &ElectArgs) -> Result<(), Failure> {
     let is_done = args.force && !args.dry_run;
-    let path = format!("/cluster/elect?force={is_done}{only}");
-    let elections: Vec<ClusterElection> = args.admin.node(config)?.post(&path)?;
+    let which = ElectLeaders { force: is_done, shard: args.shard };
+    let elections = args.admin.node()?.call(cluster::ELECT_LEADERS, &which)?;
     if elections.is_empty() {
         let text = "no election is needed: there is a leader, or enough replicas to choose one";
-        return if args.json { Ok(Exit::Done) } else { say(text) };
+        return if args.json { Ok(()) } else { say(text) };
     }
     let verb = if is_done { "goes" } else { "would go" };
     for election in &elections {
@@ -261,7 +266,7 @@ fn elect(config: Option<&Path>, args: &ElectArgs) -> Result<Exit, Failure> {
         output::note("nothing was changed; write --force without --dry-run to do it");
     }
     if args.force || args.dry_run {
-        return Ok(Exit::Done);
+        return Ok(());
     }
     Err(Failure::new(Exit::Failed, "nothing was changed").hint(
         "starting one of those nodes with its disk loses nothing; if they are permanently lost, run this again with --force",
@@ -269,10 +274,11 @@ fn elect(config: Option<&Path>, args: &ElectArgs) -> Result<Exit, Failure> {
 }
 
 /// Moves shards to the nodes that should lead them.
-fn balance_shards(config: Option<&Path>, admin: &AdminArgs) -> Result<(), Failure> {
-    let node = admin.node(config)?;
+fn balance_shards(admin: &AdminArgs) -> Result<(), Failure> {
+    let node = admin.node()?;
     // Again and again: a replica may have everything only later.
-    await_shards(|| node.post("/cluster/balance"), |it| it.owner.is_some() && it.moves_to.is_none())
+    let balance = || node.call(cluster::BALANCE_SHARDS, &NoParams {});
+    await_shards(balance, |it| it.owner.is_some() && it.moves_to.is_none())
 }
 
 /// Waits until every shard is in its place.
@@ -294,35 +300,31 @@ fn await_shards(
     Ok(())
 }
 
-fn act(config: Option<&Path>, args: &NodeArgs, what: &str) -> Result<Cluster, Failure> {
-    args.admin.node(config)?.post(&format!("/cluster/{what}?node={}", args.node))
+fn cluster_of(node: &Node) -> Result<Cluster, Failure> {
+    node.call(cluster::SHOW_CLUSTER, &NoParams {})
 }
 
-fn finish(is_json: bool, result: &impl serde::Serialize, text: &str) -> Result<Exit, Failure> {
-    if !is_json {
-        text.lines().try_for_each(output::line)?;
-        return Ok(Exit::Done);
+fn finish(is_json: bool, result: &impl serde::Serialize, text: &str) -> Result<(), Failure> {
+    match is_json {
+        true => Ok(output::json([result])?),
+        false => text.lines().try_for_each(say),
     }
-    output::json([result])?;
-    Ok(Exit::Done)
 }
 
-fn say(what: &str) -> Result<Exit, Failure> {
-    output::line(what)?;
-    Ok(Exit::Done)
+fn say(what: &str) -> Result<(), Failure> {
+    Ok(output::line(what)?)
 }
 
-fn status(config: Option<&Path>, args: &StatusArgs) -> Result<Exit, Failure> {
-    let cluster: Cluster = args.admin.node(config)?.get("/cluster")?;
+fn status(args: &StatusArgs) -> Result<(), Failure> {
+    let cluster = cluster_of(&args.admin.node()?)?;
     if args.json {
-        output::json([cluster])?;
-        return Ok(Exit::Done);
+        return Ok(output::json([cluster])?);
     }
     let Some(asked) = cluster.node else {
         output::text(
             "the node runs alone; start it with --cluster HOST:PORT to create a cluster\n",
         )?;
-        return Ok(Exit::Done);
+        return Ok(());
     };
     if let Some(seconds) = cluster.outdated_seconds {
         output::text(&format!(
@@ -347,15 +349,14 @@ fn status(config: Option<&Path>, args: &StatusArgs) -> Result<Exit, Failure> {
     let mut table =
         Table::new(&["SHARD", "LEADER", "TAKEOVERS", "REPLICAS", "UNDER-REPLICATED FILES"]);
     for shard in &cluster.shards {
-        let replica = |replica: &thetis_admin::ClusterReplica| match &replica.state {
+        let replica = |replica: &cluster::ClusterReplica| match &replica.state {
             Some(state) => format!("{} ({state})", replica.node),
             None => replica.node.to_string(),
         };
         let replicas: Vec<String> = shard.copies.iter().map(replica).collect();
         let leader = shard.owner.map_or("none yet".to_owned(), |node| node.to_string());
-        let (number, epoch) = (shard.shard.to_string(), shard.epoch.to_string());
-        let files = shard.underreplicated_files.map_or("-".to_owned(), |files| files.to_string());
-        table.row([number, leader, epoch, replicas.join(", "), files]);
+        let files = shard.underreplicated_files;
+        table.row(cells![shard.shard, leader, shard.epoch, replicas.join(", "), files]);
     }
     output::text(&table.text())?;
     output::text(&moves::under_way(&cluster))?;
@@ -366,5 +367,5 @@ fn status(config: Option<&Path>, args: &StatusArgs) -> Result<Exit, Failure> {
             "all nodes know level {level}; `thetis cluster upgrade` raises it, after which you cannot downgrade\n"
         ))?;
     }
-    Ok(Exit::Done)
+    Ok(())
 }

@@ -3,7 +3,7 @@
 
 use std::fmt::Display;
 use std::io::{self, IsTerminal as _};
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
@@ -27,6 +27,8 @@ pub(crate) struct ConnectArgs {
     tls: TlsArgs,
     #[command(flatten)]
     login: LoginArgs,
+    #[arg(from_global)]
+    pub(crate) config: Option<PathBuf>,
 }
 
 /// The places that can have one kind of addresses.
@@ -56,7 +58,6 @@ impl ConnectArgs {
     /// Finds the addresses, and reads the certificate and the login.
     pub(crate) fn resolve<T, E: Display>(
         &self,
-        config: Option<&Path>,
         Sources { flag, given, variable, saved, parse }: Sources<T, E>,
     ) -> Result<Resolved<T>, Failure> {
         let parse = |text: &str, place: String| {
@@ -64,7 +65,7 @@ impl ConnectArgs {
         };
         let in_variable = text_of(variable);
         let has_config =
-            config.is_some() || text_of(CONFIG_VARIABLE).is_some_and(|it| !it.is_empty());
+            self.config.is_some() || text_of(CONFIG_VARIABLE).is_some_and(|it| !it.is_empty());
         let Some((name, profile)) =
             self.profile(given.is_some() || in_variable.is_some() || has_config)?
         else {

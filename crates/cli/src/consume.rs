@@ -2,8 +2,6 @@
 
 mod decode;
 
-use std::path::Path;
-
 use bytes::Bytes;
 use clap::Args;
 use thetis_stdio::format::RecordFormat;
@@ -104,7 +102,7 @@ pub(crate) struct ConsumeArgs {
 }
 
 /// Prints records until the end or the count is reached, or the output is closed.
-pub(crate) fn run(config: Option<&Path>, args: &ConsumeArgs) -> Result<Exit, Failure> {
+pub(crate) fn run(args: &ConsumeArgs) -> Result<Exit, Failure> {
     let topics = [&args.topics[..], &args.topic[..]].concat();
     // In kcat and rpk, -f takes a format.
     if let Some(word) = topics.iter().find(|word| args.follow && word.starts_with('%')) {
@@ -119,13 +117,13 @@ pub(crate) fn run(config: Option<&Path>, args: &ConsumeArgs) -> Result<Exit, Fai
         follow: args.follow,
         committed: args.committed || args.decode,
     };
-    let mut consumer = Consumer::new(args.server.connect(config)?, &topics, options)?;
+    let mut consumer = Consumer::new(args.server.connect()?, &topics, options)?;
     args.from.confirm(consumer.positions())?;
     let mut member = args
         .group
         .as_deref()
         .map(|group| Membership::new(group, std::sync::Arc::new(thetis::SystemClock::default())));
-    let admin = args.decode.then(|| args.server.admin(args.admin.as_ref()).node(config));
+    let admin = args.decode.then(|| args.server.admin(args.admin.as_ref()).node());
     let printed = print(args, admin.transpose()?.as_ref(), &mut consumer, member.as_mut());
     let left = member.map(|member| member.leave(&mut consumer)).transpose();
     printed?;

@@ -1,16 +1,16 @@
 //! `thetis cost`: what a cluster or a topic costs in the object store, asked of a running node, which counts. Owns the
 //! printing.
 
-use std::path::Path;
-
 use clap::Args;
 use thetis::SystemClock;
-use thetis_admin::Cost;
+use thetis_admin::api::NoParams;
+use thetis_admin::api::storage::{SHOW_TOPIC_COST, SHOW_TOTAL_COST, TopicName};
+use thetis_admin::operations::cost::{Cost, CostQuery, SHOW_NODE_COST};
 use thetis_types::clock::Clock;
 
-use crate::admin::{AdminArgs, escaped};
-use crate::exit::{Exit, Failure};
-use crate::output::{self, Table};
+use crate::admin::AdminArgs;
+use crate::exit::Failure;
+use crate::output;
 
 /// Arguments of `thetis cost`.
 #[derive(Args, Debug)]
@@ -31,40 +31,32 @@ pub(crate) struct CostArgs {
 }
 
 /// Asks and shows.
-pub(crate) fn run(config: Option<&Path>, args: &CostArgs) -> Result<Exit, Failure> {
-    let (path, api_path) = match args.topic.as_deref().map(escaped) {
-        Some(topic) => (format!("/cost?topic={topic}"), format!("/topics/{topic}/cost")),
-        None => ("/cost".to_owned(), "/cost".to_owned()),
-    };
-    let node = args.admin.node(config)?;
+pub(crate) fn run(args: &CostArgs) -> Result<(), Failure> {
+    let node = args.admin.node()?;
     // This route also works with an older node, and without the API's login.
-    let here: Cost = node.get(&path)?;
-    let of_all = node.api_get(&api_path, &[]);
+    let here = node.call(SHOW_NODE_COST, &CostQuery { topic: args.topic.clone() })?;
+    let of_all = match args.topic.clone() {
+        Some(topic) => node.call(SHOW_TOPIC_COST, &TopicName { topic }),
+        None => node.call(SHOW_TOTAL_COST, &NoParams {}),
+    };
     let cost = of_all.unwrap_or_else(|failure| {
         output::note(&format!("thetis: only this node's share: {}", failure.into_message()));
         here
     });
-    match args.json {
-        true => output::json([&cost])?,
-        false => output::text(&text(&cost, SystemClock::default().wall_ms()))?,
-    }
-    Ok(Exit::Done)
+    Ok(output::result(args.json, &cost, &text(&cost, SystemClock::default().wall_ms()))?)
 }
 
 fn text(cost: &Cost, now_ms: i64) -> String {
     let Some(since_ms) = cost.since_ms else {
         return "nothing: the node has no object store\n".to_owned();
     };
-    let mut table = Table::new(&["FOR", "REQUEST", "COUNT", "BYTES", "MONEY"]);
-    for requests in &cost.requests {
-        table.row([
-            requests.purpose.clone(),
-            requests.request.clone(),
-            format!("{:.1}", requests.count),
-            output::bytes(requests.bytes),
-            format!("{:.6}", requests.money),
-        ]);
-    }
+    let table = table! { for it in &cost.requests;
+        "FOR" => it.purpose,
+        "REQUEST" => it.request,
+        "COUNT" => format!("{:.1}", it.count),
+        "BYTES" => output::bytes(it.bytes),
+        "MONEY" => format!("{:.6}", it.money),
+    };
     // The sum of nothing is -0.0.
     let all = cost.requests.iter().fold(0.0, |sum, requests| sum + requests.money);
     let (stored, span) = (output::bytes(cost.stored_bytes), output::span(now_ms - since_ms));
@@ -77,7 +69,7 @@ fn text(cost: &Cost, now_ms: i64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use thetis_admin::Requests;
+    use thetis_admin::operations::cost::Requests;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 //! format: a node of any later version finds them.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use thetis_journal::OsDisk;
@@ -20,6 +20,8 @@ pub(crate) struct DataArgs {
     /// Data directory of a node, running or not [env: THETIS_DATA_DIR] [default: data.dir].
     #[arg(long, short, value_name = "DIR")]
     data: Option<String>,
+    #[arg(from_global)]
+    config: Option<PathBuf>,
 }
 
 impl DataArgs {
@@ -29,30 +31,22 @@ impl DataArgs {
     }
 
     /// The settings of the node that has the directory, where `objects` may name another store.
-    pub(crate) fn settings(
-        &self,
-        config: Option<&Path>,
-        objects: &Option<String>,
-    ) -> Result<Settings, Failure> {
+    pub(crate) fn settings(&self, objects: &Option<String>) -> Result<Settings, Failure> {
         let flags = [("data.dir", self.data.clone()), ("objects.url", objects.clone())];
         let flags = Vec::from_iter(flags.into_iter().filter_map(|(key, text)| Some((key, text?))));
-        Ok(Config::load(config, &flags)?.settings)
+        Ok(Config::load(self.config.as_deref(), &flags)?.settings)
     }
 
     /// The same, for commands that need a directory which a node has used. They create none.
-    pub(crate) fn existing(
-        &self,
-        config: Option<&Path>,
-        objects: &Option<String>,
-    ) -> Result<Settings, Failure> {
-        let settings = self.settings(config, objects)?;
+    pub(crate) fn existing(&self, objects: &Option<String>) -> Result<Settings, Failure> {
+        let settings = self.settings(objects)?;
         check(&settings.data_dir)?;
         Ok(settings)
     }
 
     /// Opens the journal of a shard in that data directory for reading; nothing is created or locked.
-    pub(crate) fn journal(&self, config: Option<&Path>, shard: ShardId) -> Result<OsDisk, Failure> {
-        let data = self.existing(config, &None)?.data_dir;
+    pub(crate) fn journal(&self, shard: ShardId) -> Result<OsDisk, Failure> {
+        let data = self.existing(&None)?.data_dir;
         let shards = shards(&data)?;
         if !shards.is_empty() && !shards.contains(&shard) {
             let numbers: Vec<String> = shards.iter().map(|it| it.0.to_string()).collect();

@@ -1,13 +1,13 @@
 //! `thetis events`: the recent lines of all nodes' logs, in the order of time.
 
-use std::path::Path;
-
 use clap::Args;
-use thetis_admin::api::events::Event;
+use thetis_admin::api::Paging;
+use thetis_admin::api::events::{Event, LIST_EVENTS, Level, ListEvents};
 
-use crate::admin::AdminArgs;
-use crate::exit::{Exit, Failure};
+use crate::admin::{AdminArgs, warn_unanswered};
+use crate::exit::Failure;
 use crate::output::{self, word};
+use crate::values::one_of;
 
 /// Arguments of `thetis events`.
 #[derive(Args, Debug)]
@@ -15,8 +15,8 @@ pub(crate) struct EventsArgs {
     /// Only events whose message contains this.
     text: Option<String>,
     /// Only events of this level, and more urgent ones.
-    #[arg(long, value_parser = ["audit", "info", "warning", "error"])]
-    level: Option<String>,
+    #[arg(long, value_parser = one_of::<Level>(&["audit", "info", "warning", "error"]))]
+    level: Option<Level>,
     /// Only events of this node.
     #[arg(long, value_name = "NUMBER")]
     node: Option<u32>,
@@ -31,12 +31,13 @@ pub(crate) struct EventsArgs {
 }
 
 /// Runs it.
-pub(crate) fn run(config: Option<&Path>, args: &EventsArgs) -> Result<Exit, Failure> {
-    let mut query = vec![("limit", args.limit.to_string())];
-    query.extend(args.text.clone().map(|it| ("search", it)));
-    query.extend(args.level.clone().map(|it| ("level", it)));
-    query.extend(args.node.map(|it| ("node", it.to_string())));
-    let events = args.admin.node(config)?.api_list::<Event>("/events", &query)?.into_iter().rev();
+pub(crate) fn run(args: &EventsArgs) -> Result<(), Failure> {
+    let paging = Paging { limit: Some(args.limit as usize), cursor: None };
+    let search = args.text.clone().unwrap_or_default();
+    let filter = ListEvents { node: args.node, level: args.level, search, paging };
+    let page = args.admin.node()?.call(LIST_EVENTS, &filter)?;
+    page.unanswered.iter().for_each(warn_unanswered);
+    let events = page.items.into_iter().rev();
     if args.json {
         output::json(events)?;
     } else {
@@ -48,5 +49,5 @@ pub(crate) fn run(config: Option<&Path>, args: &EventsArgs) -> Result<Exit, Fail
             ))?;
         }
     }
-    Ok(Exit::Done)
+    Ok(())
 }

@@ -1,14 +1,12 @@
 //! `thetis explain`: where a record lives now, asked of a running node over its admin address
 //! (docs/protocols/admin.md). Owns the request and the printing.
 
-use std::path::Path;
-
 use clap::Args;
-use thetis_admin::{RecordLocation, RecordName};
+use thetis_admin::operations::explain::{EXPLAIN_RECORD, ExplainQuery, RecordLocation};
 
-use crate::admin::{AdminArgs, escaped};
+use crate::admin::AdminArgs;
 use crate::exit::{Exit, Failure};
-use crate::output::{self, Table};
+use crate::output;
 
 /// Arguments of `thetis explain`.
 #[derive(Args, Debug)]
@@ -18,7 +16,7 @@ of that entry; reads use the first one. A snapshot: data moves to other files an
 pub(crate) struct ExplainArgs {
     /// The record, such as orders@42 or orders/3@42; without a partition the only one.
     #[arg(value_name = "TOPIC[/PARTITION]@OFFSET", value_parser = record_name)]
-    record: RecordName,
+    record: ExplainQuery,
     #[command(flatten)]
     admin: AdminArgs,
     /// Print the result as one line of JSON.
@@ -27,7 +25,7 @@ pub(crate) struct ExplainArgs {
 }
 
 /// Reads `TOPIC/PARTITION@OFFSET`. What follows the last slash is a partition if it is a number.
-fn record_name(text: &str) -> Result<RecordName, String> {
+fn record_name(text: &str) -> Result<ExplainQuery, String> {
     let read = || {
         let (place, offset) = text.rsplit_once('@')?;
         let offset = offset.parse().ok()?;
@@ -35,26 +33,17 @@ fn record_name(text: &str) -> Result<RecordName, String> {
             partition.parse().ok().map(|partition: u32| (topic, Some(partition)))
         });
         let (topic, partition) = partition.unwrap_or((place, None));
-        let record = RecordName { topic: topic.to_owned(), partition, offset };
+        let record = ExplainQuery { topic: topic.to_owned(), partition, offset };
         (!topic.is_empty()).then_some(record)
     };
     read().ok_or_else(|| "write TOPIC@OFFSET or TOPIC/PARTITION@OFFSET, such as orders/3@42".into())
 }
 
 /// Asks and shows.
-pub(crate) fn run(config: Option<&Path>, args: &ExplainArgs) -> Result<Exit, Failure> {
-    let found: RecordLocation = args.admin.node(config)?.get(&path(&args.record))?;
-    match args.json {
-        true => output::json([&found])?,
-        false => output::text(&text(&found))?,
-    }
+pub(crate) fn run(args: &ExplainArgs) -> Result<Exit, Failure> {
+    let found = args.admin.node()?.call(EXPLAIN_RECORD, &args.record)?;
+    output::result(args.json, &found, &text(&found))?;
     Ok(if found.entry.is_some() { Exit::Done } else { Exit::Damaged })
-}
-
-fn path(record: &RecordName) -> String {
-    let partition = record.partition.map(|partition| format!("&partition={partition}"));
-    let (offset, topic) = (record.offset, escaped(&record.topic));
-    format!("/explain?offset={offset}&topic={topic}{}", partition.unwrap_or_default())
 }
 
 fn text(found: &RecordLocation) -> String {
@@ -83,32 +72,18 @@ fn text(found: &RecordLocation) -> String {
         ),
         (None, flaw) => format!("entry    UNREADABLE: {}\n\n", flaw.as_deref().unwrap_or("lost")),
     });
-    let mut table = Table::new(&[
-        "ENGINE",
-        "STATE",
-        "GENERATION",
-        "OFFSETS",
-        "BYTE",
-        "LENGTH",
-        "CHECKSUM",
-        "READERS",
-        "PLACE",
-    ]);
-    for form in &found.forms {
-        table.row([
-            form.engine.clone(),
-            form.state.clone(),
-            form.generation.to_string(),
-            offsets(form.start, Some(form.end)),
-            form.at.to_string(),
-            form.bytes.to_string(),
-            form.checksum.map_or_else(|| "-".to_owned(), |sum| format!("{sum:08x}")),
-            form.readers.to_string(),
-            if form.place.is_empty() { "memory".to_owned() } else { form.place.clone() },
-        ]);
-    }
-    text.push_str(&table.text());
-    text
+    let table = table! { for it in &found.forms;
+        "ENGINE" => it.engine,
+        "STATE" => it.state,
+        "GENERATION" => it.generation,
+        "OFFSETS" => offsets(it.start, Some(it.end)),
+        "BYTE" => it.at,
+        "LENGTH" => it.bytes,
+        "CHECKSUM" => it.checksum.map(|sum| format!("{sum:08x}")),
+        "READERS" => it.readers,
+        "PLACE" => if it.place.is_empty() { "memory" } else { &it.place },
+    };
+    text + &table.text()
 }
 
 #[cfg(test)]
@@ -128,7 +103,10 @@ mod tests {
 
     #[test]
     fn a_topic_of_any_name_reaches_the_node() {
-        let record = RecordName { topic: "a b&ü".into(), partition: Some(1), offset: 7 };
-        assert_eq!(path(&record), "/explain?offset=7&topic=a%20b%26%C3%BC&partition=1");
+        let record = ExplainQuery { topic: "a b&ü".into(), partition: Some(1), offset: 7 };
+        assert_eq!(
+            EXPLAIN_RECORD.request(&record, &()).path,
+            "/explain?offset=7&topic=a%20b%26%C3%BC&partition=1"
+        );
     }
 }

@@ -1,11 +1,11 @@
 //! `thetis gc`: a round of reclaiming space, or what keeps it. Asks a running node, or opens the directory
 //! of one that does not run. Owns the printing; what may go is decided in the crates beneath.
 
-use std::path::Path;
-
 use clap::Args;
 use thetis::SystemClock;
-use thetis_admin::api::disk::TopicSpace;
+use thetis_admin::api::disk::{LIST_TOPIC_SPACE, TopicSpace};
+use thetis_admin::api::{NoParams, Paging};
+use thetis_admin::operations::space::{RECLAIM_SPACE, SHOW_SPACE};
 use thetis_admin::{Candidate, DEFAULT_ADDRESS, Hold, Reclaimed, Space};
 use thetis_node::storage::Storage;
 use thetis_types::clock::Clock;
@@ -49,14 +49,14 @@ enum GcTarget {
 }
 
 impl GcTarget {
-    fn find(config: Option<&Path>, args: &GcArgs) -> Result<GcTarget, Failure> {
+    fn find(args: &GcArgs) -> Result<GcTarget, Failure> {
         if !args.data.is_named()
-            && let Some(node) = args.admin.known(config)?
+            && let Some(node) = args.admin.known()?
         {
             output::note(&format!("asking the node at {node}"));
             return Ok(GcTarget::Node(node));
         }
-        let settings = args.data.existing(config, &args.objects)?;
+        let settings = args.data.existing(&args.objects)?;
         output::note(&format!("opening {}", settings.data_dir.display()));
         let storage = Storage::open_directory(&settings).inspect_err(|_| {
             output::note(&format!(
@@ -68,14 +68,14 @@ impl GcTarget {
 
     fn space(&self) -> Result<Space, Failure> {
         match self {
-            GcTarget::Node(node) => node.get("/space"),
+            GcTarget::Node(node) => node.call(SHOW_SPACE, &NoParams {}),
             GcTarget::Directory(storage) => thetis_admin::space(storage.catalog()).map_err(failed),
         }
     }
 
     fn reclaim(&self) -> Result<Reclaimed, Failure> {
         match self {
-            GcTarget::Node(node) => node.post("/reclaim"),
+            GcTarget::Node(node) => node.call(RECLAIM_SPACE, &NoParams {}),
             GcTarget::Directory(storage) => storage.reclaim().map_err(failed),
         }
     }
@@ -93,8 +93,8 @@ fn failed(why: String) -> Failure {
 }
 
 /// Reclaims space, or shows what keeps it.
-pub(crate) fn run(config: Option<&Path>, args: &GcArgs) -> Result<Exit, Failure> {
-    let target = GcTarget::find(config, args)?;
+pub(crate) fn run(args: &GcArgs) -> Result<(), Failure> {
+    let target = GcTarget::find(args)?;
     if args.dry_run {
         let space = target.space()?;
         if let (GcTarget::Node(node), false) = (&target, args.json) {
@@ -106,28 +106,23 @@ pub(crate) fn run(config: Option<&Path>, args: &GcArgs) -> Result<Exit, Failure>
         }
     } else {
         let given = target.reclaim()?;
-        match args.json {
-            true => output::json([&given])?,
-            false => {
-                let Reclaimed { trimmed, files, bytes, .. } = given;
-                let bytes = output::bytes(bytes);
-                output::text(&format!(
-                    "{files} files and objects deleted, {bytes}; retention trimmed {trimmed} partitions\n"
-                ))?;
-            }
-        }
+        let Reclaimed { trimmed, files, bytes, .. } = given;
+        let bytes = output::bytes(bytes);
+        let text = format!(
+            "{files} files and objects deleted, {bytes}; retention trimmed {trimmed} partitions\n"
+        );
+        output::result(args.json, &given, &text)?;
         if let Some(why) = given.skipped {
             target.close()?;
             return Err(Failure::new(Exit::Failed, format!("some work was skipped: {why}")));
         }
     }
-    target.close()?;
-    Ok(Exit::Done)
+    target.close()
 }
 
 /// The API may need a login where the list of files needs none, and a node of 0.3.0 lacks the route.
 fn tell_of_topics(node: &Node) -> Result<(), Failure> {
-    match node.api_list("/space/topics", &[]) {
+    match node.list(LIST_TOPIC_SPACE, &Paging::default()) {
         Ok(topics) => output::text(&topics_told(&topics))?,
         Err(it) => {
             output::note(&format!("the topics of the cluster are not shown: {}", it.into_message()))
@@ -162,17 +157,14 @@ fn topics_told(topics: &[TopicSpace]) -> String {
 }
 
 fn told(space: &Space, now_ms: i64) -> String {
-    let mut table = Table::new(&["ENGINE", "BYTES", "LIVE", "SHARD", "PLACE", "HELD BY"]);
-    for candidate in &space.candidates {
-        table.row([
-            candidate.engine.clone(),
-            output::bytes(candidate.bytes),
-            output::bytes(candidate.live_bytes),
-            candidate.shard.to_string(),
-            candidate.place.clone(),
-            holds(candidate, now_ms),
-        ]);
-    }
+    let table = table! { for it in &space.candidates;
+        "ENGINE" => it.engine,
+        "BYTES" => output::bytes(it.bytes),
+        "LIVE" => output::bytes(it.live_bytes),
+        "SHARD" => it.shard,
+        "PLACE" => it.place,
+        "HELD BY" => holds(it, now_ms),
+    };
     let mut text = table.text();
     match space.omitted {
         0 if space.is_cut => text.push_str("... and more\n"),

@@ -2,16 +2,16 @@
 //! means, and printing; the talking is the client's.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use thetis_admin::api::readers::ResetTarget;
 use thetis_kafka::wire::LATEST_TIMESTAMP;
 use thetis_types::map_of;
 
 use crate::exit::{Exit, Failure};
-use crate::output::{self, Table};
-use crate::place::Place;
+use crate::output;
+use crate::reset::{PositionArgs, print_changes};
 use crate::server::ServerArgs;
 use thetis_link::client::{Client, ClientError, Group, Member, Offsets, Position, Start};
 
@@ -68,14 +68,8 @@ Examples:
 pub(crate) struct ResetArgs {
     /// Name of the group.
     group: String,
-    /// The new position: beginning, end, end-COUNT, an offset, or @TIME (RFC 3339, milliseconds since
-    /// 1970, or -2h for two hours ago).
-    #[arg(long, value_name = "PLACE", required_unless_present = "shift")]
-    to: Option<Place>,
-    /// Move forward by this many records, or back if it is negative; not beyond either end.
-    #[arg(long, value_name = "COUNT", allow_hyphen_values = true, conflicts_with = "to")]
-    #[arg(value_parser = crate::values::signed)]
-    shift: Option<i64>,
+    #[command(flatten)]
+    position: PositionArgs,
     /// Only in this topic or partition; repeatable [default: wherever the group has an offset].
     #[arg(long, value_name = "TOPIC[/PARTITION]")]
     topic: Vec<Part>,
@@ -205,17 +199,17 @@ struct Deleted<'a> {
 }
 
 /// Runs one of the subcommands.
-pub(crate) fn run(config: Option<&Path>, command: &GroupCommand) -> Result<Exit, Failure> {
+pub(crate) fn run(command: &GroupCommand) -> Result<(), Failure> {
     match command {
-        GroupCommand::List(args) => list(config, args),
-        GroupCommand::Describe(args) => describe(config, args),
-        GroupCommand::Reset(args) => reset(config, args),
-        GroupCommand::Delete(args) => delete(config, args),
+        GroupCommand::List(args) => list(args),
+        GroupCommand::Describe(args) => describe(args),
+        GroupCommand::Reset(args) => reset(args),
+        GroupCommand::Delete(args) => delete(args),
     }
 }
 
-fn list(config: Option<&Path>, args: &ListArgs) -> Result<Exit, Failure> {
-    let mut client = args.server.connect(config)?;
+fn list(args: &ListArgs) -> Result<(), Failure> {
+    let mut client = args.server.connect()?;
     let groups = client.groups()?;
     let mut ends = Ends::default();
     let mut rows = Vec::new();
@@ -229,23 +223,18 @@ fn list(config: Option<&Path>, args: &ListArgs) -> Result<Exit, Failure> {
             lag: lag(&partitions),
         });
     }
-    if args.json {
-        output::json(rows)?;
-    } else if rows.is_empty() {
-        eprintln!("there are no groups; a consumer with a group.id creates one");
-    } else {
-        let mut table = Table::new(&["GROUP", "STATE", "MEMBERS", "LAG"]);
-        for row in rows {
-            let (members, lag) = (row.members.to_string(), row.lag.to_string());
-            table.row([row.group.to_owned(), row.state.to_owned(), members, lag]);
-        }
-        output::text(&table.text())?;
-    }
-    Ok(Exit::Done)
+    let table = table! { for it in &rows;
+        "GROUP" => it.group,
+        "STATE" => it.state,
+        "MEMBERS" => it.members,
+        "LAG" => it.lag,
+    };
+    let none = "there are no groups; a consumer with a group.id creates one";
+    Ok(output::list(args.json, &rows, &table.or_note(none))?)
 }
 
-fn describe(config: Option<&Path>, args: &DescribeArgs) -> Result<Exit, Failure> {
-    let mut client = args.server.connect(config)?;
+fn describe(args: &DescribeArgs) -> Result<(), Failure> {
+    let mut client = args.server.connect()?;
     let group = client.group(&args.group)?;
     let committed = client.committed(&group)?;
     let partitions = Ends::default().of(&mut client, &group, &committed)?;
@@ -265,40 +254,29 @@ fn describe(config: Option<&Path>, args: &DescribeArgs) -> Result<Exit, Failure>
         members: members.collect(),
     };
     if args.json {
-        output::json([described])?;
-        return Ok(Exit::Done);
+        return Ok(output::json([described])?);
     }
     output::line(&format!("{}: {}, lag {}", described.group, described.state, described.lag))?;
-    let mut text = String::new();
-    if !described.partitions.is_empty() {
-        let headings = ["TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "MEMBER"];
-        let mut table = Table::new(&headings);
-        for row in described.partitions {
-            let known = |number: Option<i64>| number.map_or("-".to_owned(), |n| n.to_string());
-            let (partition, end) = (row.partition.to_string(), row.end.to_string());
-            let (committed, lag) = (known(row.committed), known(row.lag));
-            let member = row.member.unwrap_or_else(|| "-".to_owned());
-            table.row([row.topic, partition, committed, end, lag, member]);
-        }
-        text.push('\n');
-        text.push_str(&table.text());
-    }
-    if !described.members.is_empty() {
-        let mut table = Table::new(&["MEMBER", "CLIENT", "HOST", "PARTITIONS"]);
-        for row in described.members {
-            let partitions = row.partitions.to_string();
-            let cells = [row.member, row.client, row.host].map(str::to_owned);
-            table.row(cells.into_iter().chain([partitions]));
-        }
-        text.push('\n');
-        text.push_str(&table.text());
-    }
-    output::text(&text)?;
+    let partitions = table! { for it in &described.partitions;
+        "TOPIC" => it.topic,
+        "PARTITION" => it.partition,
+        "COMMITTED" => it.committed,
+        "END" => it.end,
+        "LAG" => it.lag,
+        "MEMBER" => it.member,
+    };
+    let members = table! { for it in &described.members;
+        "MEMBER" => it.member,
+        "CLIENT" => it.client,
+        "HOST" => it.host,
+        "PARTITIONS" => it.partitions,
+    };
+    output::text(&(partitions.section() + &members.section()))?;
     let is_behind = described.lag > 0 || !matches!(described.state, "Stable" | "Empty");
     if is_behind && output::is_terminal() {
         output::note(&format!("if it is stuck, `thetis reader describe {}` says why", args.group));
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Ends of topics that several groups read, asked for once.
@@ -363,8 +341,8 @@ fn lag(partitions: &[DescribedPartition]) -> i64 {
     partitions.iter().filter_map(|partition| partition.lag).sum()
 }
 
-fn reset(config: Option<&Path>, args: &ResetArgs) -> Result<Exit, Failure> {
-    let mut client = args.server.connect(config)?;
+fn reset(args: &ResetArgs) -> Result<(), Failure> {
+    let mut client = args.server.connect()?;
     let group = match client.group(&args.group) {
         Ok(group) => Some(group),
         // Offsets may be set before the first member comes, if it is said where.
@@ -381,17 +359,17 @@ fn reset(config: Option<&Path>, args: &ResetArgs) -> Result<Exit, Failure> {
     for (name, partitions) in selected(&args.group, &committed, &args.topic)? {
         let topic = client.topic(&name, false)?;
         let has = committed.get(&name);
-        let partitions = match (partitions, args.shift, has) {
+        let partitions = match (partitions, args.position.shift, has) {
             (Some(partitions), ..) => partitions,
             // Only what is somewhere can be shifted.
             (None, Some(_), Some(has)) => has.keys().copied().collect(),
             (None, ..) => topic.indexes(),
         };
-        let place = args.to.map_or(Start::Beginning, |to| to.0);
+        let place = args.position.to.map_or(Start::Beginning, |to| to.0);
         let positions = client.positions(&topic, &partitions, place)?;
         for (&partition, &position) in &positions {
             let now = has.and_then(|has| has.get(&partition)).copied();
-            let target = match args.shift {
+            let target = match args.position.shift {
                 None => position.next,
                 Some(count) => shifted(now, count, position).ok_or_else(|| {
                     let what = format!("group {} has no offset in {name}/{partition}", args.group);
@@ -402,7 +380,7 @@ fn reset(config: Option<&Path>, args: &ResetArgs) -> Result<Exit, Failure> {
         }
         found.push(positions);
     }
-    if let Some(place) = args.to {
+    if let Some(place) = args.position.to {
         place.confirm(&found)?;
     }
     if !args.dry_run {
@@ -412,8 +390,7 @@ fn reset(config: Option<&Path>, args: &ResetArgs) -> Result<Exit, Failure> {
         };
         client.commit(&args.group, coordinator, &targets)?;
     }
-    show_reset(args, &committed, &targets)?;
-    Ok(Exit::Done)
+    show_reset(args, &committed, &targets)
 }
 
 fn in_use(group: &Group) -> Failure {
@@ -451,7 +428,9 @@ fn selected(group: &str, committed: &Offsets, named: &[Part]) -> Result<Selected
 
 /// An offset moved by `count`, not beyond what the partition has; `None` when there is none to move.
 fn shifted(now: Option<i64>, count: i64, position: Position) -> Option<i64> {
-    Some(now?.saturating_add(count).clamp(position.start, position.end))
+    let stored = position.start.cast_unsigned()..position.end.cast_unsigned();
+    let now = now.map(|offset| offset.max(0).cast_unsigned());
+    ResetTarget::Shift(count).offset(now, stored, None).map(u64::cast_signed)
 }
 
 fn show_reset(args: &ResetArgs, before: &Offsets, targets: &Offsets) -> Result<(), Failure> {
@@ -468,18 +447,11 @@ fn show_reset(args: &ResetArgs, before: &Offsets, targets: &Offsets) -> Result<(
     if args.json {
         return Ok(output::json(rows)?);
     }
-    let mut table = Table::new(&["TOPIC", "PARTITION", "FROM", "TO"]);
-    for row in rows {
-        let from = row.from.map_or("-".to_owned(), |from| from.to_string());
-        table.row([row.topic.to_owned(), row.partition.to_string(), from, row.to.to_string()]);
-    }
-    output::text(&table.text())?;
-    output::end_dry_run(args.dry_run);
-    Ok(())
+    print_changes(rows.map(|it| cells![it.topic, it.partition, it.from, it.to]), args.dry_run)
 }
 
-fn delete(config: Option<&Path>, args: &DeleteArgs) -> Result<Exit, Failure> {
-    let mut client = args.server.connect(config)?;
+fn delete(args: &DeleteArgs) -> Result<(), Failure> {
+    let mut client = args.server.connect()?;
     let group = client.group(&args.group)?;
     let committed = client.committed(&group)?;
     // The server decides this itself, if it is asked.
@@ -515,13 +487,17 @@ fn delete(config: Option<&Path>, args: &DeleteArgs) -> Result<Exit, Failure> {
     show_deleted(args, &offsets)
 }
 
-fn show_deleted(args: &DeleteArgs, offsets: &BTreeMap<String, Vec<i32>>) -> Result<Exit, Failure> {
+fn show_deleted(args: &DeleteArgs, offsets: &BTreeMap<String, Vec<i32>>) -> Result<(), Failure> {
     let DeleteArgs { group, dry_run, .. } = args;
     let is_whole = args.topic.is_empty();
     if args.json {
         let offsets = (!is_whole).then_some(offsets);
-        output::json([Deleted { group, change: "deleted", offsets, dry_run: *dry_run }])?;
-        return Ok(Exit::Done);
+        return Ok(output::json([Deleted {
+            group,
+            change: "deleted",
+            offsets,
+            dry_run: *dry_run,
+        }])?);
     }
     if is_whole {
         output::deleted(*dry_run, group)?;
@@ -534,7 +510,7 @@ fn show_deleted(args: &DeleteArgs, offsets: &BTreeMap<String, Vec<i32>>) -> Resu
         )?;
     }
     output::end_dry_run(*dry_run);
-    Ok(Exit::Done)
+    Ok(())
 }
 
 #[cfg(test)]

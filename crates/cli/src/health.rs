@@ -1,11 +1,10 @@
 //! `thetis health`: whether all nodes are well and evenly loaded, and what is not.
 
-use std::path::Path;
-
 use clap::Args;
 use serde::Serialize;
-use thetis_admin::api::cluster::Balance;
-use thetis_admin::api::health::{Health, Status};
+use thetis_admin::api::NoParams;
+use thetis_admin::api::cluster::{Balance, SHOW_BALANCE};
+use thetis_admin::api::health::{Health, SHOW_HEALTH, Status};
 
 use crate::admin::AdminArgs;
 use crate::exit::{Exit, Failure};
@@ -33,11 +32,11 @@ struct Report<'a> {
 }
 
 /// Runs it.
-pub(crate) fn run(config: Option<&Path>, args: &HealthArgs) -> Result<Exit, Failure> {
-    let node = args.admin.node(config)?;
-    let health: Health = node.api_get("/health", &[])?;
+pub(crate) fn run(args: &HealthArgs) -> Result<Exit, Failure> {
+    let node = args.admin.node()?;
+    let health = node.call(SHOW_HEALTH, &NoParams {})?;
     // A cluster in trouble may not know its balance, and its problems matter more.
-    let balance = node.api_get::<Balance>("/cluster/balance", &[]).map_err(Failure::into_message);
+    let balance = node.call(SHOW_BALANCE, &NoParams {}).map_err(Failure::into_message);
     if args.json {
         output::json([Report { health: &health, balance: balance.as_ref().ok() }])?;
     } else {
@@ -67,16 +66,12 @@ pub(crate) fn run(config: Option<&Path>, args: &HealthArgs) -> Result<Exit, Fail
 }
 
 fn nodes(health: &Health, balance: Option<&Balance>) -> Table {
-    let mut table = Table::new(&["NODE", "STATUS", "LOAD", "PARTITIONS", "DISK"]);
-    for node in &health.nodes {
-        let load = balance.and_then(|all| all.nodes.iter().find(|it| it.node == node.node));
-        let figures = [
-            load.map(|it| format!("{}/s", output::bytes(it.load))),
-            load.map(|it| it.partitions.to_string()),
-            load.and_then(|it| it.disk_percent).map(|it| format!("{it} %")),
-        ];
-        let figures = figures.map(|cell| cell.unwrap_or_else(|| "-".to_owned()));
-        table.row([node.node.to_string(), word(node.status)].into_iter().chain(figures));
+    let load = |node| balance?.nodes.iter().find(|it| it.node == node);
+    table! { for it in &health.nodes;
+        "NODE" => it.node,
+        "STATUS" => word(it.status),
+        "LOAD" => load(it.node).map(|it| format!("{}/s", output::bytes(it.load))),
+        "PARTITIONS" => load(it.node).map(|it| it.partitions),
+        "DISK" => load(it.node).and_then(|it| it.disk_percent).map(|it| format!("{it} %")),
     }
-    table
 }

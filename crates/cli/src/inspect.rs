@@ -3,7 +3,7 @@
 
 mod object;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use serde::Serialize;
@@ -13,7 +13,7 @@ use thetis_types::ShardId;
 
 use crate::data::DataArgs;
 use crate::exit::{Exit, Failure};
-use crate::output::{self, Table};
+use crate::output;
 
 /// Arguments of `thetis inspect`.
 #[derive(Args, Debug)]
@@ -72,11 +72,11 @@ struct FrameLine<'a> {
 }
 
 /// Shows a journal.
-pub(crate) fn run(config: Option<&Path>, args: &InspectArgs) -> Result<Exit, Failure> {
+pub(crate) fn run(args: &InspectArgs) -> Result<Exit, Failure> {
     if let Some(path) = &args.object {
         return object::show(path, args.json);
     }
-    let disk = args.data.journal(config, ShardId(args.shard))?;
+    let disk = args.data.journal(ShardId(args.shard))?;
     match args.file {
         Some(sequence) => show_frames(&disk, sequence, args),
         None => show_files(&disk, args),
@@ -87,26 +87,17 @@ fn show_files(disk: &OsDisk, args: &InspectArgs) -> Result<Exit, Failure> {
     let files = files(disk).map_err(|error| unreadable("the journal", &error))?;
     let lines: Vec<FileLine<'_>> = files.iter().map(file_line).collect();
     let damaged = lines.iter().any(|line| line.flaw.is_some());
-    if args.json {
-        output::json(lines)?;
-    } else {
-        let mut table = Table::new(&[
-            "SEQUENCE", "FILE", "SIZE", "STATE", "STREAMS", "ENTRIES", "PAYLOAD", "FLAW",
-        ]);
-        for line in lines {
-            table.row([
-                line.sequence.to_string(),
-                line.name.to_owned(),
-                output::bytes(line.bytes),
-                if line.sealed { "sealed" } else { "open" }.to_owned(),
-                line.streams.to_string(),
-                line.entries.to_string(),
-                output::bytes(line.live_bytes),
-                line.flaw.unwrap_or_default(),
-            ]);
-        }
-        output::text(&table.text())?;
-    }
+    let table = table! { for it in &lines;
+        "SEQUENCE" => it.sequence,
+        "FILE" => it.name,
+        "SIZE" => output::bytes(it.bytes),
+        "STATE" => if it.sealed { "sealed" } else { "open" },
+        "STREAMS" => it.streams,
+        "ENTRIES" => it.entries,
+        "PAYLOAD" => output::bytes(it.live_bytes),
+        "FLAW" => it.flaw.as_deref().unwrap_or_default(),
+    };
+    output::list(args.json, &lines, &table)?;
     Ok(if damaged { Exit::Damaged } else { Exit::Done })
 }
 
@@ -139,30 +130,19 @@ fn show_frames(disk: &OsDisk, sequence: u64, args: &InspectArgs) -> Result<Exit,
     };
     let lines: Vec<FrameLine<'_>> = frames.iter().filter(wanted).map(frame_line).collect();
     let damaged = lines.iter().any(|line| line.flaw.is_some());
-    if args.json {
-        output::json(lines)?;
-    } else {
-        let mut table = Table::new(&[
-            "BYTE", "LENGTH", "KIND", "STREAM", "EPOCH", "VERSION", "OFFSET", "RECORDS", "PAYLOAD",
-            "FLAW",
-        ]);
-        let shown = |number: Option<u64>| number.map_or("-".to_owned(), |it| it.to_string());
-        for line in lines {
-            table.row([
-                line.at.to_string(),
-                line.bytes.to_string(),
-                line.kind.unwrap_or_else(|| "-".to_owned()),
-                shown(line.stream),
-                shown(line.epoch.map(u64::from)),
-                shown(line.version),
-                shown(line.offset),
-                shown(line.records.map(u64::from)),
-                shown(line.payload_bytes.map(u64::from)),
-                line.flaw.unwrap_or_default().to_owned(),
-            ]);
-        }
-        output::text(&table.text())?;
-    }
+    let table = table! { for it in &lines;
+        "BYTE" => it.at,
+        "LENGTH" => it.bytes,
+        "KIND" => it.kind,
+        "STREAM" => it.stream,
+        "EPOCH" => it.epoch,
+        "VERSION" => it.version,
+        "OFFSET" => it.offset,
+        "RECORDS" => it.records,
+        "PAYLOAD" => it.payload_bytes,
+        "FLAW" => it.flaw.unwrap_or_default(),
+    };
+    output::list(args.json, &lines, &table)?;
     Ok(if damaged { Exit::Damaged } else { Exit::Done })
 }
 

@@ -1,14 +1,12 @@
 //! `thetis jobs`: whether the background work of all nodes makes progress.
 
-use std::path::Path;
-
 use clap::Args;
-use thetis_admin::api::Unanswered;
-use thetis_admin::api::jobs::{Job, Jobs};
+use thetis_admin::api::jobs::{Job, Jobs, SHOW_JOBS};
+use thetis_admin::api::{NoParams, Unanswered};
 
 use crate::admin::AdminArgs;
 use crate::exit::{Exit, Failure};
-use crate::output::{self, Table};
+use crate::output;
 
 /// Arguments of `thetis jobs`.
 #[derive(Args, Debug)]
@@ -22,16 +20,17 @@ pub(crate) struct JobsArgs {
 }
 
 /// Runs it.
-pub(crate) fn run(config: Option<&Path>, args: &JobsArgs) -> Result<Exit, Failure> {
-    let Jobs { jobs, unanswered } = args.admin.node(config)?.api_get("/jobs", &[])?;
-    if args.json {
-        output::json(&jobs)?;
-    } else {
-        let mut table =
-            Table::new(&["JOB", "NODE", "STATE", "DUE FOR", "LAST SUCCESS", "LAST ERROR"]);
-        jobs.iter().for_each(|job| table.row(cells(job)));
-        output::text(&table.text())?;
-    }
+pub(crate) fn run(args: &JobsArgs) -> Result<Exit, Failure> {
+    let Jobs { jobs, unanswered } = args.admin.node()?.call(SHOW_JOBS, &NoParams {})?;
+    let table = table! { for it in &jobs;
+        "JOB" => it.name,
+        "NODE" => it.node,
+        "STATE" => if it.fault.is_some() { "OVERDUE" } else { "ok" },
+        "DUE FOR" => (it.due_for_ms >= 1_000).then(|| output::duration(it.due_for_ms)),
+        "LAST SUCCESS" => it.last_success_ms.map(output::time),
+        "LAST ERROR" => it.fault.clone().or_else(|| last_error(it)),
+    };
+    output::list(args.json, &jobs, &table)?;
     for Unanswered { node, why } in &unanswered {
         output::note(&format!("thetis: the jobs of node {node} are missing: {why}"));
     }
@@ -39,16 +38,6 @@ pub(crate) fn run(config: Option<&Path>, args: &JobsArgs) -> Result<Exit, Failur
     Ok(if is_well { Exit::Done } else { Exit::Failed })
 }
 
-fn cells(job: &Job) -> [String; 6] {
-    let error = job.last_error_ms.zip(job.last_error.as_ref());
-    let error = error.map(|(ms, error)| format!("{}: {error}", output::time(ms)));
-    [
-        Some(job.name.clone()),
-        Some(job.node.to_string()),
-        Some(if job.fault.is_some() { "OVERDUE" } else { "ok" }.to_owned()),
-        (job.due_for_ms >= 1_000).then(|| output::duration(job.due_for_ms)),
-        job.last_success_ms.map(output::time),
-        job.fault.clone().or(error),
-    ]
-    .map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
+fn last_error(job: &Job) -> Option<String> {
+    Some(format!("{}: {}", output::time(job.last_error_ms?), job.last_error.as_ref()?))
 }

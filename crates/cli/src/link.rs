@@ -3,18 +3,21 @@
 mod settings;
 mod show;
 
-use std::path::Path;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
-use thetis_admin::api::links::{LinkComparisons, LinkDeleted, LinkPlan, LinkStatus};
+use serde::Serialize;
+use thetis_admin::AdminOperation;
+use thetis_admin::api::links::{
+    self, DeleteLink, LinkComparisons, LinkName, LinkStatus, NewLink, PromoteTopics, ResumeLink,
+    SwitchTopics,
+};
+use thetis_admin::api::{NoParams, Paging};
 use thetis_node::config::value::wait;
 use thetis_types::ColdSort;
 
 use self::settings::SettingArgs;
-use crate::admin::{AdminArgs, Method, segment};
+use crate::admin::AdminArgs;
 use crate::exit::{Exit, Failure};
 use crate::output;
 
@@ -141,84 +144,68 @@ pub(crate) struct DeleteArgs {
 }
 
 impl NamedArgs {
-    /// Sends a request to `/links/NAME` and then `action`.
-    fn send<T: DeserializeOwned>(
+    /// Changes the link, and shows it.
+    fn change<B: Serialize>(
         &self,
-        config: Option<&Path>,
-        (method, action): (Method, &str),
-        query: &[(&str, String)],
-        body: Option<Value>,
-    ) -> Result<T, Failure> {
-        let path = format!("/links/{}{action}", segment(&self.name));
-        self.request.admin.node(config)?.api_send(method, &path, query, body)
-    }
-
-    /// Posts to `action`, and shows the link.
-    fn act(&self, config: Option<&Path>, action: &str, body: Option<Value>) -> Result<(), Failure> {
-        self.show(&self.send(config, (Method::POST, action), &[], body)?)
-    }
-
-    fn show(&self, status: &LinkStatus) -> Result<(), Failure> {
-        Ok(if self.request.json { output::json([status]) } else { show::status(status, false) }?)
+        operation: AdminOperation<LinkName, LinkStatus, B>,
+        body: &B,
+    ) -> Result<(), Failure> {
+        let name = LinkName { link: self.name.clone() };
+        let status = self.request.admin.node()?.call_with(operation, &name, body)?;
+        Ok(show::status(&status, false, self.request.json)?)
     }
 }
 
 /// Runs a subcommand.
-pub(crate) fn run(config: Option<&Path>, command: &LinkCommand) -> Result<Exit, Failure> {
+pub(crate) fn run(command: &LinkCommand) -> Result<Exit, Failure> {
     match command {
-        LinkCommand::Plan(args) => return create(config, args, true),
-        LinkCommand::Create(args) => return create(config, args, false),
-        LinkCommand::Verify(link) => return verify(config, link),
+        LinkCommand::Plan(args) => return create(args, true),
+        LinkCommand::Create(args) => return create(args, false),
+        LinkCommand::Verify(link) => return verify(link),
         LinkCommand::List(request)
         | LinkCommand::Status(StatusArgs { name: None, request, .. }) => {
-            let all: Vec<LinkStatus> = request.admin.node(config)?.api_list("/links", &[])?;
-            Ok(if request.json { output::json(all) } else { show::list(&all) }?)
+            let all = request.admin.node()?.list(links::LIST_LINKS, &Paging::default())?;
+            Ok(show::list(&all, request.json)?)
         }
         LinkCommand::Status(StatusArgs { name: Some(name), partitions, request }) => {
-            let path = format!("/links/{}", segment(name));
-            let status: LinkStatus = request.admin.node(config)?.api_get(&path, &[])?;
-            Ok(if request.json {
-                output::json([status])
-            } else {
-                show::status(&status, *partitions)
-            }?)
+            let name = LinkName { link: name.clone() };
+            let status = request.admin.node()?.call(links::DESCRIBE_LINK, &name)?;
+            Ok(show::status(&status, *partitions, request.json)?)
         }
-        LinkCommand::Alter(DefineArgs { settings, link }) => {
-            link.show(&link.send(config, (Method::PATCH, ""), &[], Some(settings.body()?))?)
-        }
-        LinkCommand::Pause(link) => link.act(config, "/pause", None),
+        LinkCommand::Alter(args) => args.link.change(links::ALTER_LINK, &args.settings.body()?),
+        LinkCommand::Pause(link) => link.change(links::PAUSE_LINK, &()),
         LinkCommand::Resume(ResumeArgs { skip_trimmed, link }) => {
-            let query = [("skip_trimmed", skip_trimmed.to_string())];
-            link.show(&link.send(config, (Method::POST, "/resume"), &query, None)?)
+            let how = ResumeLink { link: link.name.clone(), skip_trimmed: *skip_trimmed };
+            let status = link.request.admin.node()?.call(links::RESUME_LINK, &how)?;
+            Ok(show::status(&status, false, link.request.json)?)
         }
-        LinkCommand::Sync(link) => link.act(config, "/sync", None),
-        LinkCommand::Rescue(link) => link.act(config, "/rescue", None),
-        LinkCommand::Promote(PromoteArgs {
-            wait,
-            switch: SwitchArgs { topics, dry_run, link },
-        }) => {
-            let body = json!({ "topics": topics, "dry_run": dry_run, "wait_ms": wait.as_millis() });
-            link.act(config, "/promote", Some(body)).map(|()| output::end_dry_run(*dry_run))
+        LinkCommand::Sync(link) => link.change(links::SYNC_LINK, &()),
+        LinkCommand::Rescue(link) => link.change(links::RESCUE_LINK, &()),
+        LinkCommand::Promote(PromoteArgs { wait, switch }) => {
+            let SwitchArgs { topics, dry_run, link } = switch;
+            let which = SwitchTopics { topics: topics.clone(), dry_run: *dry_run };
+            let wait_ms = Some(wait.as_millis().try_into().unwrap_or(u64::MAX));
+            let how = PromoteTopics { which, wait_ms };
+            link.change(links::PROMOTE_LINK, &how).map(|()| output::end_dry_run(*dry_run))
         }
         LinkCommand::Failover(SwitchArgs { topics, dry_run, link }) => {
-            let body = json!({ "topics": topics, "dry_run": dry_run });
-            link.act(config, "/failover", Some(body)).map(|()| output::end_dry_run(*dry_run))
+            let which = SwitchTopics { topics: topics.clone(), dry_run: *dry_run };
+            link.change(links::FAIL_OVER_LINK, &which).map(|()| output::end_dry_run(*dry_run))
         }
-        LinkCommand::Delete(args) => delete(config, args),
+        LinkCommand::Delete(args) => delete(args),
     }?;
     Ok(Exit::Done)
 }
 
-fn create(config: Option<&Path>, args: &DefineArgs, is_dry_run: bool) -> Result<Exit, Failure> {
+fn create(args: &DefineArgs, is_dry_run: bool) -> Result<Exit, Failure> {
     let NamedArgs { name, request } = &args.link;
-    let mut body = args.settings.body()?;
-    if body.get("source").is_none() {
+    let settings = args.settings.body()?;
+    if settings.source.is_none() {
         let failure = Failure::new(Exit::Usage, "a new link needs a source");
         return Err(failure.hint("name some of its brokers with --source HOST:PORT"));
     }
-    (body["name"], body["dry_run"]) = (json!(name), json!(is_dry_run));
-    let plan: LinkPlan =
-        request.admin.node(config)?.api_send(Method::POST, "/links", &[], Some(body))?;
+    let new = NewLink { name: name.clone(), dry_run: is_dry_run, settings };
+    let plan = request.admin.node()?.call_with(links::CREATE_LINK, &NoParams {}, &new)?;
     if request.json {
         output::json([&plan])?;
     } else {
@@ -236,13 +223,14 @@ fn create(config: Option<&Path>, args: &DefineArgs, is_dry_run: bool) -> Result<
     Ok(if plan.problems.is_empty() { Exit::Done } else { Exit::Failed })
 }
 
-fn verify(config: Option<&Path>, link: &NamedArgs) -> Result<Exit, Failure> {
+fn verify(link: &NamedArgs) -> Result<Exit, Failure> {
+    let node = link.request.admin.node()?;
+    let name = LinkName { link: link.name.clone() };
     let (mut done, mut left) = (Vec::new(), Vec::new());
     loop {
         let partitions = left.split_off(left.len().saturating_sub(COMPARED_MAX));
-        let body = json!(LinkComparisons { partitions });
-        let compared: LinkComparisons =
-            link.send(config, (Method::POST, "/verify"), &[], Some(body))?;
+        let compared =
+            node.call_with(links::VERIFY_LINK, &name, &LinkComparisons { partitions })?;
         for it in compared.partitions {
             if it.is_done { done.push(it) } else { left.push(it) }
         }
@@ -255,12 +243,9 @@ fn verify(config: Option<&Path>, link: &NamedArgs) -> Result<Exit, Failure> {
     Ok(if done.iter().all(|it| it.difference.is_none()) { Exit::Done } else { Exit::Damaged })
 }
 
-fn delete(
-    config: Option<&Path>,
-    DeleteArgs { dry_run, force, link }: &DeleteArgs,
-) -> Result<(), Failure> {
-    let query = [("dry_run", dry_run.to_string()), ("force", force.to_string())];
-    let deleted: LinkDeleted = link.send(config, (Method::DELETE, ""), &query, None)?;
+fn delete(DeleteArgs { dry_run, force, link }: &DeleteArgs) -> Result<(), Failure> {
+    let which = DeleteLink { link: link.name.clone(), dry_run: *dry_run, force: *force };
+    let deleted = link.request.admin.node()?.call(links::DELETE_LINK, &which)?;
     if link.request.json {
         return Ok(output::json([deleted])?);
     }

@@ -4,7 +4,6 @@ mod latencies;
 mod write;
 
 use std::fmt;
-use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
@@ -146,8 +145,8 @@ impl fmt::Display for Rate {
 }
 
 /// Runs the test, and prints its report.
-pub(crate) fn run(config: Option<&Path>, args: &LoadArgs) -> Result<Exit, Failure> {
-    let mut client = args.server.connect(config)?;
+pub(crate) fn run(args: &LoadArgs) -> Result<Exit, Failure> {
+    let mut client = args.server.connect()?;
     let stop = Stop::at_signal()?;
     if let Some(name) = &args.topic {
         client.topic(name, false)?;

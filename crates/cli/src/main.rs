@@ -6,6 +6,9 @@
 //!
 //! A release build does not optimise this crate, so loops over records or bytes belong in another, such as `thetis_stdio`.
 
+#[macro_use(cells, table)]
+extern crate thetis_stdio;
+
 mod acl;
 mod admin;
 mod apply;
@@ -44,6 +47,7 @@ mod reader;
 mod recover;
 mod remedies;
 mod repl;
+mod reset;
 mod schema;
 mod search;
 mod serve;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use thetis::SystemClock;
+use thetis_admin::api::readers::changes::AHEAD_MS_MAX;
 use thetis_types::clock::Clock as _;
 use thetis_types::quantity::{self, bare, other_time_unit};
 
@@ -14,9 +15,6 @@ use thetis_link::client::{Position, Start};
 
 const FORMS: &str =
     "write beginning, end, end-10, an offset such as 42, @-2h or @2026-01-31T12:00:00Z";
-
-/// How far ahead a time may be without being taken for a mistake: clocks and time zones differ by less.
-const AHEAD_MS_MAX: i64 = 86_400_000;
 
 /// The units that may follow a number after `@`, with their nanoseconds.
 const UNITS: [(&str, u128); 4] =

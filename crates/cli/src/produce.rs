@@ -6,7 +6,7 @@ mod encode;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::str::FromStr;
 
 use bytes::Bytes;
@@ -235,9 +235,9 @@ impl Producers<'_> {
 }
 
 /// Writes every record of the input, then prints what went where.
-pub(crate) fn run(config: Option<&Path>, args: &ProduceArgs) -> Result<Exit, Failure> {
+pub(crate) fn run(args: &ProduceArgs) -> Result<Exit, Failure> {
     let source = open(args)?;
-    let client = args.server.connect(config)?;
+    let client = args.server.connect()?;
     let mut producers = Producers {
         args,
         client,
@@ -250,7 +250,7 @@ pub(crate) fn run(config: Option<&Path>, args: &ProduceArgs) -> Result<Exit, Fai
     // Before the input is waited for, so that a wrong topic or partition is told at once.
     args.topic().map(|topic| producers.of(topic).map(drop)).transpose()?;
     if let Some(topic) = args.topic().filter(|_| args.encode) {
-        let node = args.server.admin(args.admin.as_ref()).node(config)?;
+        let node = args.server.admin(args.admin.as_ref()).node()?;
         let how = Encode { key: args.encode_key, message: args.message_type.clone() };
         producers.encoder = Some(Encoder::new(node, topic, how, args.has_lines())?);
     }

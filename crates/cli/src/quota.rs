@@ -1,17 +1,15 @@
 //! `thetis quota`: set, list and delete the quotas of users and client ids.
 
-use std::path::Path;
-
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
-use serde_json::json;
 use thetis_access::Limit;
-use thetis_admin::api::quotas::{DEFAULT, Quota};
+use thetis_admin::api::quotas::{self, DEFAULT, DeleteQuota, Quota};
+use thetis_admin::api::{NoParams, Paging};
 use thetis_node::config::value::{ByteSize, Value as _};
 
-use crate::admin::{AdminArgs, Method};
-use crate::exit::{Exit, Failure};
-use crate::output::{self, Table};
+use crate::admin::AdminArgs;
+use crate::exit::Failure;
+use crate::output;
 
 /// Subcommands of `thetis quota`.
 #[derive(Subcommand, Debug)]
@@ -64,13 +62,12 @@ pub(crate) struct Entity {
 }
 
 impl Entity {
-    fn values(&self) -> Vec<(&'static str, String)> {
+    /// The user and the client id.
+    fn names(&self) -> [Option<String>; 2] {
         let user = self.user.as_deref().map(|it| it.strip_prefix("User:").unwrap_or(it));
-        let values = [
-            ("user", user.or(self.default_user.then_some(DEFAULT))),
-            ("client_id", self.client_id.as_deref().or(self.default_client_id.then_some(DEFAULT))),
-        ];
-        values.into_iter().filter_map(|(key, name)| Some((key, name?.to_owned()))).collect()
+        let user = user.or(self.default_user.then_some(DEFAULT));
+        let client_id = self.client_id.as_deref().or(self.default_client_id.then_some(DEFAULT));
+        [user, client_id].map(|name| name.map(str::to_owned))
     }
 }
 
@@ -98,30 +95,27 @@ pub(crate) struct QuotaArgs {
 }
 
 /// Runs one of them.
-pub(crate) fn run(config: Option<&Path>, command: &QuotaCommand) -> Result<Exit, Failure> {
+pub(crate) fn run(command: &QuotaCommand) -> Result<(), Failure> {
     match command {
         QuotaCommand::Set { entity, limits, args } => {
-            let mut body = json!({
-                "producer_byte_rate": limits.produce_rate.map(|it| it.0),
-                "consumer_byte_rate": limits.consume_rate.map(|it| it.0),
-                "request_percentage": limits.request_percentage,
-            });
-            for (key, name) in entity.values() {
-                body[key] = name.into();
-            }
-            let quota =
-                args.admin.node(config)?.api_send(Method::PUT, "/quotas", &[], Some(body))?;
+            let [user, client_id] = entity.names();
+            let wanted = Quota {
+                user,
+                client_id,
+                producer_byte_rate: limits.produce_rate.map(|it| it.0 as f64),
+                consumer_byte_rate: limits.consume_rate.map(|it| it.0 as f64),
+                request_percentage: limits.request_percentage.as_ref().and_then(|it| it.as_f64()),
+            };
+            let quota = args.admin.node()?.call_with(quotas::SET_QUOTA, &NoParams {}, &wanted)?;
             print(vec![quota], args.json)?;
         }
         QuotaCommand::List(args) => {
-            print(args.admin.node(config)?.api_list("/quotas", &[])?, args.json)?
+            print(args.admin.node()?.list(quotas::LIST_QUOTAS, &Paging::default())?, args.json)?
         }
         QuotaCommand::Delete { entity, only, dry_run, args } => {
-            let mut query = entity.values();
-            query.extend(only.clone().map(|limit| ("only", limit)));
-            query.push(("dry_run", dry_run.to_string()));
-            let quota =
-                args.admin.node(config)?.api_send(Method::DELETE, "/quotas", &query, None)?;
+            let [user, client_id] = entity.names();
+            let which = DeleteQuota { user, client_id, only: only.clone(), dry_run: *dry_run };
+            let quota = args.admin.node()?.call(quotas::DELETE_QUOTA, &which)?;
             if !args.json {
                 output::deleted(*dry_run, "these limits:")?;
             }
@@ -129,28 +123,21 @@ pub(crate) fn run(config: Option<&Path>, command: &QuotaCommand) -> Result<Exit,
             output::end_dry_run(*dry_run);
         }
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 fn print(quotas: Vec<Quota>, json: bool) -> std::io::Result<()> {
-    if json {
-        return output::json(quotas);
-    }
     let name = |name: Option<String>| {
         name.map(|it| if it == DEFAULT { "(default)".to_owned() } else { it })
     };
     #[expect(clippy::cast_possible_truncation, reason = "it is shown with three digits")]
     let rate = |rate: Option<f64>| rate.map(|it| format!("{}/s", output::bytes(it as u64)));
-    let mut table = Table::new(&["USER", "CLIENT ID", "PRODUCE", "CONSUME", "REQUEST TIME"]);
-    for quota in quotas {
-        let cells = [
-            name(quota.user),
-            name(quota.client_id),
-            rate(quota.producer_byte_rate),
-            rate(quota.consumer_byte_rate),
-            quota.request_percentage.map(|it| format!("{it} %")),
-        ];
-        table.row(cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned())));
-    }
-    output::text(&table.text())
+    let table = table! { for it in &quotas;
+        "USER" => name(it.user.clone()),
+        "CLIENT ID" => name(it.client_id.clone()),
+        "PRODUCE" => rate(it.producer_byte_rate),
+        "CONSUME" => rate(it.consumer_byte_rate),
+        "REQUEST TIME" => it.request_percentage.map(|it| format!("{it} %")),
+    };
+    output::list(json, &quotas, &table)
 }

@@ -1,21 +1,21 @@
 //! `thetis reader` and `thetis subscription`: groups, subscriptions and cursors, and why one is stuck. Owns arguments and
 //! printing; the node's API does the work.
 
-use std::path::Path;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use serde_json::json;
+use thetis_admin::api::readers::changes::{ChangeReader, DELETE_READER, RESET_READER};
 use thetis_admin::api::readers::{
-    ReaderChanged, ReaderDetail, ReaderKind, ReaderSummary, ResetReader, ResetTarget,
+    DESCRIBE_READER, DescribeReader, LIST_READERS, ListReaders, NamedReader, ReaderKind,
+    ReaderOrder, ReaderSummary, ResetReader, ResetTarget,
 };
 use thetis_types::quantity;
 
-use crate::admin::{AdminArgs, Method, Node, segment};
+use crate::admin::{AdminArgs, Node};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};
-use crate::place::Place;
-use thetis_link::client::Start;
+use crate::reset::{PositionArgs, print_changes};
+use crate::values::one_of;
 
 /// Topics or readers that one cell or message names.
 const NAMED_MAX: usize = 3;
@@ -99,8 +99,8 @@ pub(crate) struct StuckAfter {
 
 impl StuckAfter {
     /// Its parameter in the API.
-    pub(crate) fn query(&self) -> Option<(&'static str, String)> {
-        self.stuck_after.map(|it| ("stuck_after_ms", it.as_millis().to_string()))
+    pub(crate) fn ms(&self) -> Option<u64> {
+        self.stuck_after.map(|it| it.as_millis().try_into().unwrap_or(u64::MAX))
     }
 }
 
@@ -114,8 +114,8 @@ pub(crate) struct ListArgs<K: Kinds> {
     #[arg(long)]
     losing: bool,
     /// The order; the largest lag comes first.
-    #[arg(long, value_parser = ["name", "lag"], default_value = "name")]
-    sort: String,
+    #[arg(long, value_parser = one_of::<ReaderOrder>(&["name", "lag"]), default_value = "name")]
+    sort: ReaderOrder,
     #[command(flatten)]
     after: StuckAfter,
     #[command(flatten)]
@@ -142,14 +142,8 @@ Examples:
   thetis subscription reset audit --topic orders --to @-2h --dry-run
   thetis reader reset billing --partition 3 --shift 1")]
 pub(crate) struct ResetArgs<K: Kinds> {
-    /// The new position: beginning, end, end-COUNT, an offset, or @TIME (RFC 3339, milliseconds since 1970, or -2h for two
-    /// hours ago).
-    #[arg(long, value_name = "PLACE", required_unless_present = "shift")]
-    to: Option<Place>,
-    /// Move forward by this many records, or back if it is negative; not beyond either end.
-    #[arg(long, value_name = "COUNT", allow_hyphen_values = true, conflicts_with = "to")]
-    #[arg(value_parser = crate::values::signed)]
-    shift: Option<i64>,
+    #[command(flatten)]
+    position: PositionArgs,
     /// Only in this partition.
     #[arg(long)]
     partition: Option<u32>,
@@ -170,39 +164,24 @@ pub(crate) struct ChangeArgs<K: Kinds> {
 }
 
 /// Runs one of the subcommands.
-pub(crate) fn run<K: Kinds>(
-    config: Option<&Path>,
-    command: &ReaderCommand<K>,
-) -> Result<Exit, Failure> {
+pub(crate) fn run<K: Kinds>(command: &ReaderCommand<K>) -> Result<(), Failure> {
     match command {
-        ReaderCommand::List(args) => list(config, args),
-        ReaderCommand::Describe(args) => describe(config, args),
-        ReaderCommand::Reset(args) => reset(config, args),
-        ReaderCommand::Delete(args) => delete(config, args),
-    }?;
-    Ok(Exit::Done)
+        ReaderCommand::List(args) => list(args),
+        ReaderCommand::Describe(args) => describe(args),
+        ReaderCommand::Reset(args) => reset(args),
+        ReaderCommand::Delete(args) => delete(args),
+    }
 }
 
 impl<K: Kinds> Selection<K> {
-    fn query(
-        &self,
-        more: impl IntoIterator<Item = (&'static str, String)>,
-    ) -> Vec<(&'static str, String)> {
-        self.topic.iter().map(|it| ("topic", it.clone())).chain(more).collect()
+    fn filter(&self) -> ListReaders {
+        ListReaders { topic: self.topic.clone(), kind: self.kinds.kind(), ..ListReaders::default() }
     }
 
-    fn list(
-        &self,
-        node: &Node,
-        mut query: Vec<(&'static str, String)>,
-    ) -> Result<Vec<ReaderSummary>, Failure> {
-        query.extend(self.kinds.kind().map(|it| ("kind", it.name().to_owned())));
-        node.api_list("/readers", &self.query(query))
-    }
-
-    /// The path of the one reader that `name` means.
-    fn path(&self, node: &Node, name: &str) -> Result<String, Failure> {
-        let found = self.list(node, vec![("name", name.to_owned())])?;
+    /// The one reader that `name` means.
+    fn find(&self, node: &Node, name: &str) -> Result<NamedReader, Failure> {
+        let found =
+            node.list(LIST_READERS, &ListReaders { name: Some(name.into()), ..self.filter() })?;
         let kind = match (&found[..], self.kinds.kind()) {
             ([only], _) => only.id.kind,
             // The node says whether it is missing, hidden or unavailable.
@@ -220,16 +199,19 @@ impl<K: Kinds> Selection<K> {
                 return Err(Failure::new(Exit::Usage, why).hint(hint));
             }
         };
-        Ok(format!("/readers/{}/{}", kind.name(), segment(name)))
+        Ok(NamedReader { kind, name: name.to_owned(), topic: self.topic.clone() })
     }
 }
 
-fn list<K: Kinds>(config: Option<&Path>, args: &ListArgs<K>) -> Result<(), Failure> {
-    let mut query = vec![("sort", args.sort.clone())];
-    query.extend(args.stuck.then(|| ("stuck", "true".to_owned())));
-    query.extend(args.losing.then(|| ("losing", "true".to_owned())));
-    query.extend(args.after.query());
-    let readers = args.selection.list(&args.selection.admin.node(config)?, query)?;
+fn list<K: Kinds>(args: &ListArgs<K>) -> Result<(), Failure> {
+    let filter = ListReaders {
+        sort: Some(args.sort),
+        stuck: args.stuck.then_some(true),
+        losing: args.losing.then_some(true),
+        stuck_after_ms: args.after.ms(),
+        ..args.selection.filter()
+    };
+    let readers = args.selection.admin.node()?.list(LIST_READERS, &filter)?;
     if args.selection.json {
         return Ok(output::json(readers)?);
     }
@@ -249,18 +231,26 @@ fn list<K: Kinds>(config: Option<&Path>, args: &ListArgs<K>) -> Result<(), Failu
             format!("{}\n", thetis_input::escape::line(&format!("{id}: {}", it.message)))
         }));
         let (kind, why) = (id.kind.name().replace('_', "-"), stuck.map(|it| it.message));
-        let (members, lag) = (members.to_string(), lag.to_string());
-        table.row([id.name, kind, some(&topics), state, members, lag, why.unwrap_or_default()]);
+        table.row(cells![
+            id.name,
+            kind,
+            some(&topics),
+            state,
+            members,
+            lag,
+            why.unwrap_or_default()
+        ]);
     }
     let gap = if losses.is_empty() { "" } else { "\n" };
     Ok(output::text(&format!("{}{gap}{losses}", table.text()))?)
 }
 
-fn describe<K: Kinds>(config: Option<&Path>, args: &DescribeArgs<K>) -> Result<(), Failure> {
+fn describe<K: Kinds>(args: &DescribeArgs<K>) -> Result<(), Failure> {
     let DescribeArgs { name, after, selection } = args;
-    let node = selection.admin.node(config)?;
-    let detail: ReaderDetail =
-        node.api_get(&selection.path(&node, name)?, &selection.query(after.query()))?;
+    let node = selection.admin.node()?;
+    let named = selection.find(&node, name)?;
+    let detail =
+        node.call(DESCRIBE_READER, &DescribeReader { named, stuck_after_ms: after.ms() })?;
     if selection.json {
         return Ok(output::json([detail])?);
     }
@@ -273,69 +263,47 @@ fn describe<K: Kinds>(config: Option<&Path>, args: &DescribeArgs<K>) -> Result<(
     if let Some(losing) = losing {
         output::line(&format!("losing: {}", losing.message))?;
     }
-    if !detail.partitions.is_empty() {
-        let mut table = Table::new(&["TOPIC", "PARTITION", "OFFSET", "END", "LAG", "MEMBER"]);
-        for it in detail.partitions {
-            let [offset, end, lag] = [it.offset, it.end, it.lag].map(known);
-            table.row([it.topic, it.partition.to_string(), offset, end, lag, known(it.member)]);
-        }
-        output::text(&format!("\n{}", table.text()))?;
-    }
-    if !detail.consumers.is_empty() {
-        let mut table =
-            Table::new(&["MEMBER", "CLIENT", "HOST", "PARTITIONS", "UNACKED", "PERMITS"]);
-        for it in detail.consumers {
-            let partitions = it.partitions.to_string();
-            table.row([
-                it.id,
-                it.client,
-                it.host,
-                partitions,
-                known(it.unacked),
-                known(it.permits),
-            ]);
-        }
-        output::text(&format!("\n{}", table.text()))?;
-    }
-    Ok(())
+    let partitions = table! { for it in detail.partitions;
+        "TOPIC" => it.topic,
+        "PARTITION" => it.partition,
+        "OFFSET" => it.offset,
+        "END" => it.end,
+        "LAG" => it.lag,
+        "MEMBER" => it.member,
+    };
+    let members = table! { for it in detail.consumers;
+        "MEMBER" => it.id,
+        "CLIENT" => it.client,
+        "HOST" => it.host,
+        "PARTITIONS" => it.partitions,
+        "UNACKED" => it.unacked,
+        "PERMITS" => it.permits,
+    };
+    Ok(output::text(&(partitions.section() + &members.section()))?)
 }
 
-fn reset<K: Kinds>(config: Option<&Path>, args: &ResetArgs<K>) -> Result<(), Failure> {
+fn reset<K: Kinds>(args: &ResetArgs<K>) -> Result<(), Failure> {
     let ChangeArgs { name, dry_run, selection } = &args.change;
-    let to = match args.to.map(|it| it.0) {
-        None => ResetTarget::Shift(args.shift.unwrap_or(0)),
-        Some(Start::Beginning) => ResetTarget::Earliest,
-        Some(Start::End) => ResetTarget::Latest,
-        Some(Start::BeforeEnd(count)) => ResetTarget::BeforeEnd(count.unsigned_abs()),
-        Some(Start::Offset(offset)) => ResetTarget::Offset(offset.unsigned_abs()),
-        Some(Start::Time(ms)) => {
-            output::note(&format!("the time is {}", output::time(ms)));
-            ResetTarget::TimeMs(ms.unsigned_abs())
-        }
-    };
-    let node = selection.admin.node(config)?;
-    let path = selection.path(&node, name)? + "/reset";
-    let query = selection.query([("dry_run", dry_run.to_string())]);
-    let body = json!(ResetReader { to, partition: args.partition });
-    let changed: ReaderChanged = node.api_send(Method::POST, &path, &query, Some(body))?;
+    let to = args.position.target();
+    if let ResetTarget::TimeMs(ms) = to {
+        output::note(&format!("the time is {}", output::time(ms.cast_signed())));
+    }
+    let node = selection.admin.node()?;
+    let reader = ChangeReader { named: selection.find(&node, name)?, dry_run: *dry_run };
+    let changed =
+        node.call_with(RESET_READER, &reader, &ResetReader { to, partition: args.partition })?;
     if selection.json {
         return Ok(output::json([changed])?);
     }
-    let mut table = Table::new(&["TOPIC", "PARTITION", "FROM", "TO"]);
-    for it in changed.partitions {
-        table.row([it.topic, it.partition.to_string(), known(it.from), known(it.to)]);
-    }
-    output::text(&table.text())?;
-    output::end_dry_run(*dry_run);
-    Ok(())
+    let rows = changed.partitions.iter().map(|it| cells![it.topic, it.partition, it.from, it.to]);
+    print_changes(rows, *dry_run)
 }
 
-fn delete<K: Kinds>(config: Option<&Path>, args: &ChangeArgs<K>) -> Result<(), Failure> {
+fn delete<K: Kinds>(args: &ChangeArgs<K>) -> Result<(), Failure> {
     let ChangeArgs { name, dry_run, selection } = args;
-    let node = selection.admin.node(config)?;
-    let query = selection.query([("dry_run", dry_run.to_string())]);
-    let changed: ReaderChanged =
-        node.api_send(Method::DELETE, &selection.path(&node, name)?, &query, None)?;
+    let node = selection.admin.node()?;
+    let reader = ChangeReader { named: selection.find(&node, name)?, dry_run: *dry_run };
+    let changed = node.call(DELETE_READER, &reader)?;
     if selection.json {
         return Ok(output::json([changed])?);
     }
@@ -346,11 +314,6 @@ fn delete<K: Kinds>(config: Option<&Path>, args: &ChangeArgs<K>) -> Result<(), F
     output::deleted(*dry_run, &what)?;
     output::end_dry_run(*dry_run);
     Ok(())
-}
-
-/// A cell whose value may be missing.
-pub(crate) fn known(value: Option<impl ToString>) -> String {
-    value.map_or("-".to_owned(), |it| it.to_string())
 }
 
 /// The first few of `all`.

@@ -88,8 +88,8 @@ enum Line<'a> {
 }
 
 /// Makes a data directory.
-pub(crate) fn run(config: Option<&Path>, args: &RecoverArgs) -> Result<Exit, Failure> {
-    let settings = args.data.settings(config, &args.from)?;
+pub(crate) fn run(args: &RecoverArgs) -> Result<Exit, Failure> {
+    let settings = args.data.settings(&args.from)?;
     let Some(url) = &settings.objects_url.0 else {
         return Err(Failure::new(Exit::Usage, "no object store to recover from")
             .hint("name it with --from URL, as for `thetis serve --objects`"));
@@ -239,18 +239,9 @@ fn forecast(found: &Recovered) -> String {
                     None => format!("from {} on", Offset(start)),
                 })
                 .collect();
-            let or_none = |ranges: Vec<String>| match ranges.is_empty() {
-                true => "-".to_owned(),
-                false => ranges.join(" "),
-            };
-            table.row([
-                topic.name.clone(),
-                partition.to_string(),
-                it.range.start.0.to_string(),
-                it.range.end.0.to_string(),
-                or_none(lost),
-                or_none(perhaps),
-            ]);
+            let joined = |ranges: Vec<String>| (!ranges.is_empty()).then(|| ranges.join(" "));
+            let OffsetRange { start, end } = it.range;
+            table.row(cells![topic.name, partition, start.0, end.0, joined(lost), joined(perhaps)]);
         }
     }
     let mut text = table.text() + "\n";

@@ -6,18 +6,22 @@ use std::path::{Path, PathBuf};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use serde_json::{Value, json};
-use thetis_admin::api::schemas::{
-    DeletedSchemas, SchemaCheck, SchemaDetail, SchemaHistory, SchemaReference, SchemaSettings,
-    SchemaSummary, SchemaVersion,
+use thetis_admin::api::NoParams;
+use thetis_admin::api::schemas::subjects::{
+    self, DeleteSubject, SubjectChange, SubjectName, SubjectVersion,
 };
+use thetis_admin::api::schemas::topics::{self, DeleteSchema, StrategyChange, TopicVersion};
+use thetis_admin::api::schemas::{
+    self, ListSchemas, SchemaReference, SchemaSettings, SchemaVersion,
+};
+use thetis_admin::api::storage::TopicName;
 use thetis_input::encoding;
 use thetis_schema_formats::Format;
 use thetis_types::map_of;
 
-use crate::admin::{AdminArgs, Method, segment};
+use crate::admin::AdminArgs;
 use crate::exit::{Exit, Failure};
-use crate::output::{self, Table};
+use crate::output;
 
 /// Subcommands of `thetis schema`.
 #[derive(Subcommand, Debug)]
@@ -147,6 +151,12 @@ fn property(text: &str) -> Result<(String, String), &'static str> {
     Ok((key.to_owned(), value.to_owned()))
 }
 
+/// Subjects and topics have operations of their own, with the same responses.
+enum OwnerName {
+    Subject(SubjectName),
+    Topic(TopicName),
+}
+
 impl Target {
     fn is_named(&self) -> bool {
         self.subject.is_some() || self.topic.is_some()
@@ -159,34 +169,27 @@ impl Target {
         }
     }
 
-    fn path(&self) -> Result<String, Failure> {
+    fn owner(&self) -> Result<OwnerName, Failure> {
+        let subject = |subject| Ok(OwnerName::Subject(SubjectName { subject }));
         match (self.subject.as_deref(), &self.topic) {
             // A URL cannot have these as a segment.
-            (Some(dots @ ("." | "..")), _) => Ok(format!("/subjects/:.:{dots}")),
-            (Some(subject), _) => Ok(format!("/subjects/{}", segment(subject))),
-            (_, Some(topic)) => Ok(format!("/topics/{}/schema", segment(topic))),
+            (Some(dots @ ("." | "..")), _) => subject(format!(":.:{dots}")),
+            (Some(name), _) => subject(name.to_owned()),
+            (_, Some(topic)) => Ok(OwnerName::Topic(TopicName { topic: topic.clone() })),
             _ => Err(Failure::new(Exit::Usage, "name a subject, or a topic with --topic")),
         }
     }
 
-    fn send<T: serde::de::DeserializeOwned>(
-        &self,
-        config: Option<&Path>,
-        method: Method,
-        path: &str,
-        body: Option<Value>,
-    ) -> Result<T, Failure> {
-        self.admin.node(config)?.api_send(method, path, &[], body).map_err(with_flags)
+    fn history(&self) -> Result<schemas::SchemaHistory, Failure> {
+        match self.owner()? {
+            OwnerName::Subject(name) => self.admin.node()?.call(subjects::SHOW_HISTORY, &name),
+            OwnerName::Topic(name) => self.admin.node()?.call(topics::SHOW_HISTORY, &name),
+        }
     }
 
     /// At least one.
-    fn versions(
-        &self,
-        config: Option<&Path>,
-        with_deleted: bool,
-    ) -> Result<Vec<SchemaVersion>, Failure> {
-        let SchemaHistory { mut versions, .. } =
-            self.send(config, Method::GET, &self.path()?, None)?;
+    fn versions(&self, with_deleted: bool) -> Result<Vec<SchemaVersion>, Failure> {
+        let mut versions = self.history()?.versions;
         versions.retain(|it| with_deleted || !it.deleted);
         if versions.is_empty() {
             let failure = Failure::new(Exit::Failed, format!("{} has no versions", self.name()));
@@ -198,23 +201,20 @@ impl Target {
     }
 
     fn print(&self, item: &impl Serialize, text: &str) -> Result<Exit, Failure> {
-        match self.json {
-            true => output::json([item])?,
-            false => output::text(&format!("{}\n", text.trim_end()))?,
-        }
+        output::result(self.json, item, &format!("{}\n", text.trim_end()))?;
         Ok(Exit::Done)
     }
 }
 
 /// The remedies of the API name parameters, for which this command has flags.
-fn with_flags(failure: Failure) -> Failure {
+pub(crate) fn with_flags(failure: Failure) -> Failure {
     failure.reworded(|why| {
         why.replace("permanent=true", "--permanent").replace("force=true", "--force")
     })
 }
 
 impl New {
-    fn body(&self) -> Result<Value, Failure> {
+    fn for_subject(&self) -> Result<subjects::NewSchema, Failure> {
         let file = self.file.as_deref();
         let is_proto =
             file.and_then(Path::extension).is_some_and(|it| it.eq_ignore_ascii_case("proto"));
@@ -225,15 +225,15 @@ impl New {
         };
         let text = file.map(read).transpose()?.unwrap_or_default();
         let evident = is_proto.then_some(Format::Protobuf).or_else(|| Format::evident_in(&text));
-        let kind = self.kind.clone().or(evident.map(|it| it.to_string()));
-        let mut body = json!({ "type": kind, "schema": text });
-        if !self.reference.is_empty() {
-            body["references"] = json!(self.reference);
-        }
-        if !self.property.is_empty() {
-            body["properties"] = json!(map_of(self.property.clone()));
-        }
-        Ok(body)
+        let r#type = self.kind.clone().or(evident.map(|it| it.to_string()));
+        let references = self.reference.clone();
+        Ok(subjects::NewSchema { schema: text, r#type, references, id: None, version: None })
+    }
+
+    fn for_topic(&self) -> Result<topics::NewSchema, Failure> {
+        let subjects::NewSchema { schema, r#type, .. } = self.for_subject()?;
+        let properties = (!self.property.is_empty()).then(|| map_of(self.property.clone()));
+        Ok(topics::NewSchema { schema, r#type, properties })
     }
 }
 
@@ -254,34 +254,43 @@ fn read(file: &Path) -> io::Result<String> {
 }
 
 /// Runs one of them.
-pub(crate) fn run(config: Option<&Path>, command: &SchemaCommand) -> Result<Exit, Failure> {
+pub(crate) fn run(command: &SchemaCommand) -> Result<Exit, Failure> {
     match command {
         SchemaCommand::List { target, deleted } if target.is_named() => {
-            list_versions(config, target, *deleted)
+            list_versions(target, *deleted)
         }
-        SchemaCommand::List { target, deleted } => list(config, target, *deleted),
+        SchemaCommand::List { target, deleted } => list(target, *deleted),
         SchemaCommand::Show { target, version } => {
             let version = match version {
                 Some(version) => *version,
-                None => target.versions(config, false)?.last().map_or(0, |it| it.version),
+                None => target.versions(false)?.last().map_or(0, |it| it.version),
             };
-            let path = format!("{}/versions/{version}", target.path()?);
-            let detail: SchemaDetail = target.send(config, Method::GET, &path, None)?;
+            let node = target.admin.node()?;
+            let detail = match target.owner()? {
+                OwnerName::Subject(SubjectName { subject }) => {
+                    // No subject has so many versions.
+                    let version = version.try_into().unwrap_or(u32::MAX);
+                    node.call(subjects::SHOW_VERSION, &SubjectVersion { subject, version })?
+                }
+                OwnerName::Topic(TopicName { topic }) => {
+                    node.call(topics::SHOW_VERSION, &TopicVersion { topic, version })?
+                }
+            };
             let text =
                 if detail.schema.is_empty() { &detail.version.r#type } else { &detail.schema };
             target.print(&detail, &text.replace("\r\n", "\n"))
         }
-        SchemaCommand::Check(new) => check(config, new),
+        SchemaCommand::Check(new) => check(new),
         SchemaCommand::Register { new, dry_run: true, .. } => {
-            check(config, new).inspect(|_| output::end_dry_run(true))
+            check(new).inspect(|_| output::end_dry_run(true))
         }
-        SchemaCommand::Register { new, id, version, .. } => register(config, new, *id, *version),
+        SchemaCommand::Register { new, id, version, .. } => register(new, *id, *version),
         SchemaCommand::Delete { target, version, permanent, dry_run } => {
-            delete(config, target, *version, *permanent, *dry_run)
+            delete(target, *version, *permanent, *dry_run)
         }
         SchemaCommand::Compatibility { target, set } => {
-            let change = set.as_ref().map(|level| json!({ "compatibility": level }));
-            let settings = settings(config, target, change)?;
+            let change = SubjectChange { compatibility: set.clone(), ..SubjectChange::default() };
+            let settings = settings(target, change)?;
             target.print(&settings, &settings.compatibility)
         }
         SchemaCommand::Mode { target: Target { topic: Some(_), .. }, .. } => {
@@ -289,73 +298,50 @@ pub(crate) fn run(config: Option<&Path>, command: &SchemaCommand) -> Result<Exit
                 .hint("the compatibility ALWAYS_INCOMPATIBLE freezes a topic's schema"))
         }
         SchemaCommand::Mode { target, set, force } => {
-            let change = set.as_ref().map(|mode| json!({ "mode": mode, "force": force }));
-            let settings = settings(config, target, change)?;
+            let change = SubjectChange { compatibility: None, mode: set.clone(), force: *force };
+            let settings = settings(target, change)?;
             target.print(&settings, settings.mode.as_deref().unwrap_or_default())
         }
     }
 }
 
-fn id_of(version: &SchemaVersion) -> String {
-    version.id.map_or_else(|| "-".to_owned(), |id| id.to_string())
-}
-
-fn list(config: Option<&Path>, target: &Target, deleted: bool) -> Result<Exit, Failure> {
-    let all: Vec<SchemaSummary> =
-        target.admin.node(config)?.api_list("/schemas", &[("deleted", deleted.to_string())])?;
-    if target.json {
-        output::json(all)?;
-        return Ok(Exit::Done);
-    }
-    let mut table = Table::new(&["NAME", "KIND", "VERSIONS", "LATEST", "ID", "TYPE"]);
-    for SchemaSummary { kind, name, versions, latest } in all {
-        table.row([
-            name,
-            output::word(kind),
-            versions.to_string(),
-            latest.version.to_string(),
-            id_of(&latest),
-            latest.r#type,
-        ]);
-    }
-    output::text(&table.text())?;
+fn list(target: &Target, deleted: bool) -> Result<Exit, Failure> {
+    let filter = ListSchemas { deleted, ..ListSchemas::default() };
+    let all = target.admin.node()?.list(schemas::LIST_SCHEMAS, &filter)?;
+    let table = table! { for it in &all;
+        "NAME" => it.name,
+        "KIND" => output::word(it.kind),
+        "VERSIONS" => it.versions,
+        "LATEST" => it.latest.version,
+        "ID" => it.latest.id,
+        "TYPE" => it.latest.r#type,
+    };
+    output::list(target.json, &all, &table)?;
     Ok(Exit::Done)
 }
 
-fn list_versions(config: Option<&Path>, target: &Target, deleted: bool) -> Result<Exit, Failure> {
-    let all = target.versions(config, deleted)?;
-    if target.json {
-        output::json(all)?;
-        return Ok(Exit::Done);
-    }
-    let mut table = Table::new(&["VERSION", "ID", "TYPE", "REGISTERED", "STATE"]);
-    for it in all {
-        let state = if it.deleted { "deleted" } else { "live" };
-        table.row([
-            it.version.to_string(),
-            id_of(&it),
-            it.r#type,
-            output::time(it.registered_ms),
-            state.to_owned(),
-        ]);
-    }
-    output::text(&table.text())?;
+fn list_versions(target: &Target, deleted: bool) -> Result<Exit, Failure> {
+    let all = target.versions(deleted)?;
+    let table = table! { for it in &all;
+        "VERSION" => it.version,
+        "ID" => it.id,
+        "TYPE" => it.r#type,
+        "REGISTERED" => output::time(it.registered_ms),
+        "STATE" => if it.deleted { "deleted" } else { "live" },
+    };
+    output::list(target.json, &all, &table)?;
     Ok(Exit::Done)
 }
 
-fn register(
-    config: Option<&Path>,
-    new: &New,
-    id: Option<u32>,
-    version: Option<u32>,
-) -> Result<Exit, Failure> {
-    let path = format!("{}/versions", new.target.path()?);
-    let mut body = new.body()?;
-    if id.is_some() {
-        body["id"] = id.into();
-        body["version"] = version.into();
-    }
-    let added: SchemaVersion = new.target.send(config, Method::POST, &path, Some(body))?;
+fn register(new: &New, id: Option<u32>, version: Option<u32>) -> Result<Exit, Failure> {
+    let node = new.target.admin.node()?;
+    let added = match new.target.owner()? {
+        OwnerName::Subject(name) => {
+            let schema = subjects::NewSchema { id, version, ..new.for_subject()? };
+            node.call_with(subjects::REGISTER_SCHEMA, &name, &schema)
+        }
+        OwnerName::Topic(name) => node.call_with(topics::REGISTER_SCHEMA, &name, &new.for_topic()?),
+    }?;
     let id = added.id.map(|id| format!(", with id {id}")).unwrap_or_default();
     new.target.print(
         &added,
@@ -363,9 +349,12 @@ fn register(
     )
 }
 
-fn check(config: Option<&Path>, new: &New) -> Result<Exit, Failure> {
-    let path = format!("{}/check", new.target.path()?);
-    let found: SchemaCheck = new.target.send(config, Method::POST, &path, Some(new.body()?))?;
+fn check(new: &New) -> Result<Exit, Failure> {
+    let node = new.target.admin.node()?;
+    let found = match new.target.owner()? {
+        OwnerName::Subject(it) => node.call_with(subjects::CHECK_SCHEMA, &it, &new.for_subject()?),
+        OwnerName::Topic(it) => node.call_with(topics::CHECK_SCHEMA, &it, &new.for_topic()?),
+    }?;
     let text = match found.version {
         Some(version) => format!("compatible: it is version {version} already"),
         None if found.compatible => "compatible".to_owned(),
@@ -376,15 +365,21 @@ fn check(config: Option<&Path>, new: &New) -> Result<Exit, Failure> {
 }
 
 fn delete(
-    config: Option<&Path>,
     target: &Target,
     version: Option<u32>,
     permanent: bool,
     dry_run: bool,
 ) -> Result<Exit, Failure> {
-    let only = version.map(|it| format!("&version={it}")).unwrap_or_default();
-    let path = format!("{}?permanent={permanent}&dry_run={dry_run}{only}", target.path()?);
-    let deleted: DeletedSchemas = target.send(config, Method::DELETE, &path, None)?;
+    let node = target.admin.node()?;
+    let deleted = match target.owner()? {
+        OwnerName::Subject(SubjectName { subject }) => {
+            let which = DeleteSubject { subject, version, permanent, dry_run };
+            node.call(subjects::DELETE_VERSIONS, &which)?
+        }
+        OwnerName::Topic(TopicName { topic }) => {
+            node.call(topics::DELETE_VERSIONS, &DeleteSchema { topic, permanent, dry_run })?
+        }
+    };
     if target.json {
         output::json([deleted])?;
     } else {
@@ -400,11 +395,20 @@ fn delete(
     Ok(Exit::Done)
 }
 
-fn settings(
-    config: Option<&Path>,
-    target: &Target,
-    change: Option<Value>,
-) -> Result<SchemaSettings, Failure> {
-    let path = if target.is_named() { target.path()? } else { "/schemas/settings".to_owned() };
-    target.send(config, if change.is_some() { Method::PATCH } else { Method::GET }, &path, change)
+/// Shows the settings, after the `change` if that sets any.
+fn settings(target: &Target, change: SubjectChange) -> Result<SchemaSettings, Failure> {
+    let is_change = change.compatibility.is_some() || change.mode.is_some();
+    if target.is_named() && !is_change {
+        return Ok(target.history()?.settings);
+    }
+    let node = target.admin.node()?;
+    match target.owner().ok() {
+        None if is_change => node.call_with(subjects::CHANGE_DEFAULTS, &NoParams {}, &change),
+        None => node.call(subjects::SHOW_DEFAULTS, &NoParams {}),
+        Some(OwnerName::Subject(name)) => node.call_with(subjects::CHANGE_SETTINGS, &name, &change),
+        Some(OwnerName::Topic(name)) => {
+            let compatibility = change.compatibility.unwrap_or_default();
+            node.call_with(topics::CHANGE_SETTINGS, &name, &StrategyChange { compatibility })
+        }
+    }
 }

@@ -2,16 +2,19 @@
 //! after page, and owns the printing and the progress bar.
 
 use std::io;
-use std::path::Path;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use thetis_admin::api::PAGE_ITEMS_MAX;
-use thetis_admin::api::records::{PREVIEW_BYTES_MAX, Preview, Record, RecordPage, SkippedOffsets};
+use thetis_admin::api::records::{
+    Filter, PREVIEW_BYTES_MAX, Preview, ReadParams, Record, RecordPage, SEARCH_RECORDS,
+    SearchField, SearchParams, Selection, SkippedOffsets, TopicEnd,
+};
 
-use crate::admin::{AdminArgs, segment};
+use crate::admin::AdminArgs;
 use crate::exit::{Exit, Failure};
 use crate::place::Place;
+use crate::values::one_of;
 use crate::{output, values};
 use thetis_link::client::Start;
 
@@ -46,8 +49,8 @@ pub(crate) struct SearchArgs {
     ignore_case: bool,
     /// Where to look for the text.
     #[arg(long = "in", value_name = "FIELD", default_value = "all")]
-    #[arg(value_parser = ["all", "key", "value", "headers"])]
-    field: String,
+    #[arg(value_parser = one_of::<SearchField>(&["all", "key", "value", "headers"]))]
+    field: SearchField,
     /// Where to start: beginning, an offset, @TIME (RFC 3339, milliseconds since 1970, or -2h for two hours ago), or
     /// end to search backward.
     #[arg(long, value_name = "PLACE", default_value = "beginning")]
@@ -66,20 +69,17 @@ pub(crate) struct SearchArgs {
 }
 
 /// Searches up to the end that the topic had at the start, or until there are enough matches.
-pub(crate) fn run(config: Option<&Path>, args: &SearchArgs) -> Result<Exit, Failure> {
-    let query = query_of(args)?;
-    let node = args.admin.node(config)?;
-    let path = format!("/topics/{}/search", segment(&args.topic));
+pub(crate) fn run(args: &SearchArgs) -> Result<(), Failure> {
+    let mut search = search_of(args)?;
+    let node = args.admin.node()?;
     let style = ProgressStyle::with_template("searching {bar:20} {percent}%  {eta} left  {msg}");
     // It is hidden unless stderr is a terminal.
     let bar = ProgressBar::new(1).with_style(style.expect("the template is valid"));
     let wanted = args.count.unwrap_or(usize::MAX);
-    let (mut found, mut scanned_bytes, mut cursor) = (0, 0, None);
+    let (mut found, mut scanned_bytes) = (0, 0);
     loop {
-        let mut query = query.clone();
-        query.push(("limit", (wanted - found).min(PAGE_ITEMS_MAX).to_string()));
-        query.extend(cursor.map(|cursor| ("cursor", cursor)));
-        let page: RecordPage = node.api_get(&path, &query)?;
+        search.read.limit = Some((wanted - found).min(PAGE_ITEMS_MAX));
+        let page = node.call(SEARCH_RECORDS, &search)?;
         bar.suspend(|| print(&page, args.json))?;
         found += page.items.len();
         scanned_bytes += page.scanned_bytes;
@@ -88,44 +88,47 @@ pub(crate) fn run(config: Option<&Path>, args: &SearchArgs) -> Result<Exit, Fail
             output::counted(found, "record"),
             output::bytes(scanned_bytes)
         );
-        cursor = page.next_cursor;
-        if cursor.is_none() || found >= wanted {
+        if page.next_cursor.is_none() || found >= wanted {
             bar.finish_and_clear();
             output::note(&summary);
-            return Ok(Exit::Done);
+            return Ok(());
         }
+        search.read.selection.cursor = page.next_cursor;
         bar.set_length(page.progress.total);
         bar.set_position(page.progress.done);
         bar.set_message(summary);
     }
 }
 
-fn query_of(args: &SearchArgs) -> Result<Vec<(&'static str, String)>, Failure> {
-    let start = match args.from.0 {
-        Start::Beginning => ("from", "earliest".to_owned()),
-        Start::End => ("from", "latest".to_owned()),
-        Start::Offset(offset) => ("offset", offset.to_string()),
+fn search_of(args: &SearchArgs) -> Result<SearchParams, Failure> {
+    let mut selection = Selection {
+        topic: args.topic.clone(),
+        partition: args.partition,
+        preview_bytes: Some(PREVIEW_BYTES_MAX),
+        ..Selection::default()
+    };
+    match args.from.0 {
+        Start::Beginning => selection.from = Some(TopicEnd::Earliest),
+        Start::End => selection.from = Some(TopicEnd::Latest),
+        Start::Offset(offset) => selection.offset = Some(offset.unsigned_abs()),
         Start::Time(ms) => {
             output::note(&format!("the time is {}", output::time(ms)));
-            ("time_ms", ms.to_string())
+            selection.time_ms = Some(ms);
         }
         Start::BeforeEnd(count) => {
             let failure =
                 Failure::new(Exit::Usage, format!("a search cannot start at end-{count}"));
             return Err(failure.hint("--from end searches the newest records first"));
         }
+    }
+    let filter = Filter {
+        query: args.text.clone(),
+        regex: args.regex,
+        ignore_case: args.ignore_case,
+        field: args.field,
+        conditions: args.conditions.clone(),
     };
-    let mut query = vec![
-        start,
-        ("regex", args.regex.to_string()),
-        ("ignore_case", args.ignore_case.to_string()),
-        ("field", args.field.clone()),
-        ("preview_bytes", PREVIEW_BYTES_MAX.to_string()),
-    ];
-    query.extend(args.text.clone().map(|text| ("query", text)));
-    query.extend(args.conditions.clone().map(|conditions| ("where", conditions)));
-    query.extend(args.partition.map(|partition| ("partition", partition.to_string())));
-    Ok(query)
+    Ok(SearchParams { read: ReadParams { selection, limit: None }, filter })
 }
 
 fn print(page: &RecordPage, is_json: bool) -> io::Result<()> {

@@ -42,8 +42,8 @@ pub(crate) struct ServerArgs {
 
 impl ServerArgs {
     /// Connects to that server.
-    pub(crate) fn connect(&self, config: Option<&Path>) -> Result<Client, Failure> {
-        if let Some(path) = config.and_then(Path::to_str)
+    pub(crate) fn connect(&self) -> Result<Client, Failure> {
+        if let Some(path) = self.connect.config.as_deref().and_then(Path::to_str)
             && path.contains('=')
             && !Path::new(path).exists()
         {
@@ -52,7 +52,7 @@ impl ServerArgs {
             );
             return Err(Failure::new(Exit::Usage, problem));
         }
-        let target = self.target(config)?;
+        let target = self.target()?;
         let has_tls = target.tls.is_some();
         let on_skip = |error: &ClientError, next: &Address| {
             output::note(&format!("thetis: {error}; trying {next}"));
@@ -73,7 +73,7 @@ impl ServerArgs {
         AdminArgs::new(addresses.cloned(), self.timeout, self.connect.clone())
     }
 
-    fn target(&self, config: Option<&Path>) -> Result<Target, Failure> {
+    fn target(&self) -> Result<Target, Failure> {
         let sources = Sources {
             flag: "--server",
             given: self.server.clone(),
@@ -81,10 +81,10 @@ impl ServerArgs {
             saved: |profile| profile.server,
             parse: addresses,
         };
-        let Resolved { addresses, trust, login } = self.connect.resolve(config, sources)?;
+        let Resolved { addresses, trust, login } = self.connect.resolve(sources)?;
         let addresses = match addresses {
             Some(Seeds(addresses)) => addresses,
-            None => vec![configured(config)?],
+            None => vec![configured(self.connect.config.as_deref())?],
         };
         let target = plain_target(addresses, self.timeout);
         let client_id = self.client_id.clone().unwrap_or(target.client_id);

@@ -1,12 +1,10 @@
 //! `thetis config show`: the settings of a running node.
 
-use std::path::Path;
-
 use clap::Args;
-use thetis_admin::api::settings::NodeSetting;
+use thetis_admin::api::settings::{LIST_SETTINGS, ListSettings};
 
 use crate::admin::AdminArgs;
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::output::{self, Table};
 
 /// Arguments of `thetis config show`.
@@ -25,16 +23,10 @@ pub(crate) struct ShowArgs {
 }
 
 /// Runs it.
-pub(crate) fn show(config: Option<&Path>, args: &ShowArgs) -> Result<Exit, Failure> {
-    let mut query = Vec::from_iter(args.text.clone().map(|it| ("search", it)));
-    query.extend(args.node.map(|it| ("node", it.to_string())));
-    let settings = args.admin.node(config)?.api_list::<NodeSetting>("/settings", &query)?;
-    if args.json {
-        output::json(settings)?;
-    } else {
-        let mut table = Table::new(&["SETTING", "VALUE", "ORIGIN"]);
-        settings.into_iter().for_each(|it| table.row([it.key, it.value, it.origin]));
-        output::text(&table.text())?;
-    }
-    Ok(Exit::Done)
+pub(crate) fn show(args: &ShowArgs) -> Result<(), Failure> {
+    let search = args.text.clone().unwrap_or_default();
+    let filter = ListSettings { node: args.node, search, ..ListSettings::default() };
+    let all = args.admin.node()?.list(LIST_SETTINGS, &filter)?;
+    let rows = all.iter().map(|it| cells![it.key, it.value, it.origin]);
+    Ok(output::list(args.json, &all, &Table::of(&["SETTING", "VALUE", "ORIGIN"], rows))?)
 }

@@ -1,15 +1,13 @@
 //! `thetis table`. Owns arguments and printing; the node's API does the work.
 
-use std::path::Path;
-
 use clap::{Args, Subcommand};
 use thetis_admin::api::Unanswered;
-use thetis_admin::api::tables::{TableDetail, TableDropped, TableFault};
+use thetis_admin::api::tables::{self, DropTable, ListTables, TableDetail, TableFault};
+use thetis_admin::api::topics::NamedTopic;
 
-use crate::admin::{AdminArgs, Method, segment};
-use crate::exit::{Exit, Failure};
-use crate::output::{self, Table, counted, word};
-use crate::reader::known;
+use crate::admin::AdminArgs;
+use crate::exit::Failure;
+use crate::output::{self, counted, word};
 
 /// Subcommands of `thetis table`.
 #[derive(Subcommand, Debug)]
@@ -60,55 +58,40 @@ pub(crate) struct DropArgs {
 }
 
 /// Runs a subcommand.
-pub(crate) fn run(config: Option<&Path>, command: &TableCommand) -> Result<Exit, Failure> {
+pub(crate) fn run(command: &TableCommand) -> Result<(), Failure> {
     match command {
-        TableCommand::List(args) => list(config, args),
-        TableCommand::Show(args) => show(config, args),
-        TableCommand::Drop(args) => remove(config, args),
-    }?;
-    Ok(Exit::Done)
+        TableCommand::List(args) => list(args),
+        TableCommand::Show(args) => show(args),
+        TableCommand::Drop(args) => remove(args),
+    }
 }
 
-fn list(config: Option<&Path>, args: &RequestArgs) -> Result<(), Failure> {
-    let all: Vec<TableDetail> = args.admin.node(config)?.api_list("/tables", &[])?;
-    if args.json {
-        return Ok(output::json(all)?);
-    }
-    if all.is_empty() {
-        output::note(
-            "no topic that you may see keeps a table; the topic setting thetis.table=schema creates one",
-        );
-        return Ok(());
-    }
-    let mut table =
-        Table::new(&["TOPIC", "STATE", "ROWS", "FILES", "SIZE", "LAG", "WAITING", "BAD", "LOST"]);
-    for it in &all {
-        let contents = it.status.contents.as_ref();
-        table.row([
-            it.status.topic.clone(),
-            word(it.state),
-            known(contents.map(|it| it.rows)),
-            known(contents.map(|it| it.data_files + it.delete_files)),
-            known(contents.map(|it| output::bytes(it.bytes))),
-            it.lag_records.to_string(),
-            waiting(it.lag_ms),
-            it.bad_records.to_string(),
-            it.lost_records.to_string(),
-        ]);
-    }
-    output::text(&table.text())?;
-    for TableDetail { status, .. } in &all {
-        status
-            .faults
-            .iter()
-            .for_each(|it| output::note(&format!("{}: {}", status.topic, fault(it))));
+fn list(args: &RequestArgs) -> Result<(), Failure> {
+    let all = args.admin.node()?.list(tables::LIST_TABLES, &ListTables::default())?;
+    let table = table! { for it in &all;
+        "TOPIC" => it.status.topic,
+        "STATE" => word(it.state),
+        "ROWS" => it.status.contents.as_ref().map(|it| it.rows),
+        "FILES" => it.status.contents.as_ref().map(|it| it.data_files + it.delete_files),
+        "SIZE" => it.status.contents.as_ref().map(|it| output::bytes(it.bytes)),
+        "LAG" => it.lag_records,
+        "WAITING" => waiting(it.lag_ms),
+        "BAD" => it.bad_records,
+        "LOST" => it.lost_records,
+    };
+    let none = "no topic that you may see keeps a table; the topic setting thetis.table=schema creates one";
+    output::list(args.json, &all, &table.or_note(none))?;
+    for TableDetail { status, .. } in all.iter().filter(|_| !args.json) {
+        for it in &status.faults {
+            output::note(&format!("{}: {}", status.topic, fault(it)));
+        }
     }
     Ok(())
 }
 
-fn show(config: Option<&Path>, NamedArgs { topic, request }: &NamedArgs) -> Result<(), Failure> {
-    let path = format!("/tables/{}", segment(topic));
-    let detail: TableDetail = request.admin.node(config)?.api_get(&path, &[])?;
+fn show(NamedArgs { topic, request }: &NamedArgs) -> Result<(), Failure> {
+    let detail =
+        request.admin.node()?.call(tables::DESCRIBE_TABLE, &NamedTopic { topic: topic.clone() })?;
     for Unanswered { node, why } in &detail.unanswered {
         output::note(&format!("thetis: warning: the partitions of node {node} are missing: {why}"));
     }
@@ -118,18 +101,15 @@ fn show(config: Option<&Path>, NamedArgs { topic, request }: &NamedArgs) -> Resu
     for (name, value) in facts(&detail) {
         output::line(&format!("{name:9} {value}"))?;
     }
-    let mut table = Table::new(&["PARTITION", "NEXT", "LAG", "WAITING", "BAD", "LOST", "REWOUND"]);
-    for it in &detail.status.partitions {
-        table.row([
-            it.partition.to_string(),
-            it.next_offset.to_string(),
-            it.lag_records.to_string(),
-            waiting(it.lag_ms),
-            it.bad_records.to_string(),
-            it.lost_records.to_string(),
-            it.rewound_records.to_string(),
-        ]);
-    }
+    let table = table! { for it in &detail.status.partitions;
+        "PARTITION" => it.partition,
+        "NEXT" => it.next_offset,
+        "LAG" => it.lag_records,
+        "WAITING" => waiting(it.lag_ms),
+        "BAD" => it.bad_records,
+        "LOST" => it.lost_records,
+        "REWOUND" => it.rewound_records,
+    };
     output::text(&format!("\n{}", table.text()))?;
     if let Some(query) = &detail.query {
         output::text(&format!("\nIn DuckDB:\n  {query}\n"))?;
@@ -169,17 +149,14 @@ fn fault(TableFault { node, since_ms, message }: &TableFault) -> String {
     format!("{message} (node {node}, since {})", output::time(*since_ms))
 }
 
-fn waiting(lag_ms: u64) -> String {
-    known(i64::try_from(lag_ms).ok().filter(|it| *it > 0).map(output::span))
+fn waiting(lag_ms: u64) -> Option<String> {
+    i64::try_from(lag_ms).ok().filter(|it| *it > 0).map(output::span)
 }
 
-fn remove(config: Option<&Path>, args: &DropArgs) -> Result<(), Failure> {
+fn remove(args: &DropArgs) -> Result<(), Failure> {
     let DropArgs { dry_run, purge, named: NamedArgs { topic, request } } = args;
-    let path = format!("/tables/{}", segment(topic));
-    let mut query = vec![("dry_run", dry_run.to_string())];
-    query.extend(purge.then(|| ("purge", purge.to_string())));
-    let dropped: TableDropped =
-        request.admin.node(config)?.api_send(Method::DELETE, &path, &query, None)?;
+    let which = DropTable { topic: topic.clone(), dry_run: *dry_run, purge: *purge };
+    let dropped = request.admin.node()?.call(tables::DROP_TABLE, &which)?;
     if request.json {
         return Ok(output::json([dropped])?);
     }

@@ -1,19 +1,22 @@
 //! `thetis top`: the busiest clients, topics, connections and nodes of a cluster. Owns the printing; the API sorts.
 
 use std::io::{self, Write as _};
-use std::path::Path;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
-use thetis_admin::api::Page;
-use thetis_admin::api::clients::{ClientSummary, ConnectionSummary};
-use thetis_admin::api::nodes::NodeSummary;
-use thetis_admin::api::topics::TopicSummary;
+use thetis_admin::ClientRequest;
+use thetis_admin::api::clients::{
+    self, ClientGrouping, ClientSummary, ConnectionSummary, ListClients, ListConnections,
+};
+use thetis_admin::api::nodes::{LIST_NODES, ListNodes, NodeSummary};
+use thetis_admin::api::topics::{LIST_TOPICS, ListTopics, TopicSummary};
+use thetis_admin::api::{Page, Paging};
 
-use crate::admin::{AdminArgs, Node};
+use crate::admin::{AdminArgs, Node, warn_unanswered};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};
+use crate::values::{one_of, variant};
 
 /// The time between two screens.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
@@ -40,8 +43,8 @@ pub(crate) struct TopArgs {
     #[arg(long, value_enum, requires = "list")]
     sort: Option<Order>,
     /// Add up the clients of each user or host.
-    #[arg(long, value_parser = ["user", "host"], requires = "list")]
-    by: Option<String>,
+    #[arg(long, value_parser = one_of::<ClientGrouping>(&["user", "host"]), requires = "list")]
+    by: Option<ClientGrouping>,
     /// Only topics, clients or connections with this text in a name.
     #[arg(long, value_name = "TEXT", requires = "list")]
     search: Option<String>,
@@ -102,16 +105,15 @@ fn word(value: &impl ValueEnum) -> String {
 }
 
 /// Asks and shows, again and again on a terminal.
-pub(crate) fn run(config: Option<&Path>, args: &TopArgs) -> Result<Exit, Failure> {
+pub(crate) fn run(args: &TopArgs) -> Result<(), Failure> {
     args.check()?;
-    let node = args.admin.node(config)?;
+    let node = args.admin.node()?;
     if args.json {
-        return args.print_json(&node).map(|()| Exit::Done);
+        return args.print_json(&node);
     }
     let mut screen = args.screen(&node)?;
     if args.once || !output::is_terminal() {
-        output::text(&screen)?;
-        return Ok(Exit::Done);
+        return Ok(output::text(&screen)?);
     }
     loop {
         io::stdout().write_all(CLEAR_SCREEN)?;
@@ -145,17 +147,36 @@ impl TopArgs {
         Ok(())
     }
 
-    fn query(&self, list: List) -> Vec<(&'static str, String)> {
+    /// `check` has made sure that the list has the order.
+    fn request(&self, list: List) -> ClientRequest {
         let rows = if self.list.is_some() { LIST_ROWS } else { OVERVIEW_ROWS };
         let order = word(&self.sort.unwrap_or(list.orders()[0])).replace('-', "_");
-        let mut query = vec![("sort", order), ("limit", self.limit.unwrap_or(rows).to_string())];
-        query.extend(self.by.clone().map(|by| ("by", by)));
-        query.extend(self.search.clone().map(|text| ("search", text)));
-        query
+        let paging = Paging { limit: Some(self.limit.unwrap_or(rows).into()), cursor: None };
+        let search = self.search.clone().unwrap_or_default();
+        match list {
+            List::Clients => {
+                let list = ListClients { search, sort: variant(&order).ok(), by: self.by, paging };
+                clients::LIST_CLIENTS.request(&list, &())
+            }
+            List::Connections => {
+                let list = ListConnections { search, sort: variant(&order).ok(), paging };
+                clients::LIST_CONNECTIONS.request(&list, &())
+            }
+            List::Topics => {
+                LIST_TOPICS.request(&ListTopics { search, sort: variant(&order).ok(), paging }, &())
+            }
+            List::Nodes => {
+                LIST_NODES.request(&ListNodes { sort: variant(&order).ok(), paging }, &())
+            }
+        }
     }
 
     fn print_json(&self, node: &Node) -> Result<(), Failure> {
-        let rows = |list| node.api_list::<Value>(&format!("/{}", word(&list)), &self.query(list));
+        let rows = |list| {
+            let page: Page<Value> = node.request(&self.request(list))?;
+            page.unanswered.iter().for_each(warn_unanswered);
+            Ok::<_, Failure>(page.items)
+        };
         let lines = match self.list {
             Some(list) => rows(list)?,
             None => vec![json!({
@@ -171,14 +192,12 @@ impl TopArgs {
         let overview = vec![List::Nodes, List::Topics, List::Clients];
         let mut tables = Vec::new();
         for list in self.list.map_or(overview, |list| vec![list]) {
-            let (path, query) = (format!("/{}", word(&list)), self.query(list));
+            let request = self.request(list);
             tables.push(match list {
-                List::Clients => table(node.api_get(&path, &query)?, CLIENT, client_row),
-                List::Topics => table(node.api_get(&path, &query)?, TOPIC, topic_row),
-                List::Connections => {
-                    table(node.api_get(&path, &query)?, CONNECTION, connection_row)
-                }
-                List::Nodes => table(node.api_get(&path, &query)?, NODE, node_row),
+                List::Clients => page_text(node.request(&request)?, client_table),
+                List::Topics => page_text(node.request(&request)?, topic_table),
+                List::Connections => page_text(node.request(&request)?, connection_table),
+                List::Nodes => page_text(node.request(&request)?, node_table),
             });
         }
         Ok(tables.join("\n"))
@@ -186,15 +205,9 @@ impl TopArgs {
 }
 
 /// A page, and what is missing from it.
-fn table<T, const N: usize>(
-    page: Page<T>,
-    headings: [&'static str; N],
-    row: fn(T) -> [String; N],
-) -> String {
+fn page_text<T>(page: Page<T>, table: fn(Vec<T>) -> Table) -> String {
     let more = page.total.saturating_sub(page.items.len());
-    let mut table = Table::new(&headings);
-    page.items.into_iter().for_each(|item| table.row(row(item)));
-    let mut text = table.text();
+    let mut text = table(page.items).text();
     if more > 0 {
         text += &format!("and {more} more; --limit shows them\n");
     }
@@ -204,91 +217,63 @@ fn table<T, const N: usize>(
     text
 }
 
-const CLIENT: [&str; 9] = [
-    "CLIENT",
-    "USER",
-    "HOST",
-    "PROTOCOL",
-    "CONNECTIONS",
-    "CONNECTS/S",
-    "REQUESTS/S",
-    "IN/S",
-    "OUT/S",
-];
-
-fn client_row(ClientSummary { name, connections, rates, .. }: ClientSummary) -> [String; 9] {
-    [
-        or_dash(name.client_id),
-        or_dash(name.user),
-        or_dash(name.host),
-        name.protocol,
-        connections.to_string(),
-        format!("{:.1}", rates.connects),
-        format!("{:.1}", rates.requests),
-        byte_rate(rates.bytes_in),
-        byte_rate(rates.bytes_out),
-    ]
+fn client_table(all: Vec<ClientSummary>) -> Table {
+    table! { for it in all;
+        "CLIENT" => it.name.client_id,
+        "USER" => it.name.user,
+        "HOST" => it.name.host,
+        "PROTOCOL" => it.name.protocol,
+        "CONNECTIONS" => it.connections,
+        "CONNECTS/S" => format!("{:.1}", it.rates.connects),
+        "REQUESTS/S" => format!("{:.1}", it.rates.requests),
+        "IN/S" => byte_rate(it.rates.bytes_in),
+        "OUT/S" => byte_rate(it.rates.bytes_out),
+    }
 }
 
-const CONNECTION: [&str; 10] =
-    ["CLIENT", "USER", "HOST", "PORT", "PROTOCOL", "NODE", "AGE", "REQUESTS/S", "IN/S", "OUT/S"];
-
-fn connection_row(connection: ConnectionSummary) -> [String; 10] {
-    let ConnectionSummary { name, port, node, age_ms, rates, .. } = connection;
-    [
-        or_dash(name.client_id),
-        or_dash(name.user),
-        or_dash(name.host),
-        port.to_string(),
-        name.protocol,
-        node.to_string(),
-        output::span(age_ms.cast_signed()),
-        format!("{:.1}", rates.requests),
-        byte_rate(rates.bytes_in),
-        byte_rate(rates.bytes_out),
-    ]
+fn connection_table(all: Vec<ConnectionSummary>) -> Table {
+    table! { for it in all;
+        "CLIENT" => it.name.client_id,
+        "USER" => it.name.user,
+        "HOST" => it.name.host,
+        "PORT" => it.port,
+        "PROTOCOL" => it.name.protocol,
+        "NODE" => it.node,
+        "AGE" => output::span(it.age_ms.cast_signed()),
+        "REQUESTS/S" => format!("{:.1}", it.rates.requests),
+        "IN/S" => byte_rate(it.rates.bytes_in),
+        "OUT/S" => byte_rate(it.rates.bytes_out),
+    }
 }
 
-const TOPIC: [&str; 8] =
-    ["TOPIC", "PARTITIONS", "RECORDS", "SIZE", "ON DISK", "RECORDS/S", "IN/S", "OUT/S"];
-
-fn topic_row(topic: TopicSummary) -> [String; 8] {
-    let TopicSummary { name, partitions, unavailable_partitions, size, rates, .. } = topic;
-    [
-        name,
-        match unavailable_partitions {
-            0 => partitions.to_string(),
-            missing => format!("{partitions} ({missing} unavailable)"),
+fn topic_table(all: Vec<TopicSummary>) -> Table {
+    table! { for it in all;
+        "TOPIC" => it.name,
+        "PARTITIONS" => match it.unavailable_partitions {
+            0 => it.partitions.to_string(),
+            missing => format!("{} ({missing} unavailable)", it.partitions),
         },
-        size.records.to_string(),
-        output::bytes(size.bytes),
-        output::bytes(size.disk_bytes),
-        format!("{:.1}", rates.records_in),
-        byte_rate(rates.bytes_in),
-        byte_rate(rates.bytes_out),
-    ]
+        "RECORDS" => it.size.records,
+        "SIZE" => output::bytes(it.size.bytes),
+        "ON DISK" => output::bytes(it.size.disk_bytes),
+        "RECORDS/S" => format!("{:.1}", it.rates.records_in),
+        "IN/S" => byte_rate(it.rates.bytes_in),
+        "OUT/S" => byte_rate(it.rates.bytes_out),
+    }
 }
 
-const NODE: [&str; 9] =
-    ["NODE", "VERSION", "UP", "DISK FREE", "LEADS", "CONNECTIONS", "REQUESTS/S", "IN/S", "OUT/S"];
-
-fn node_row(node: NodeSummary) -> [String; 9] {
-    let disk = node.disk.map(|it| [it.free_bytes, it.total_bytes].map(output::bytes).join(" of "));
-    [
-        node.node.to_string(),
-        node.version,
-        output::span(node.uptime_ms.cast_signed()),
-        or_dash(disk),
-        node.partitions.to_string(),
-        node.connections.to_string(),
-        format!("{:.1}", node.client_rates.requests),
-        byte_rate(node.rates.bytes_in),
-        byte_rate(node.rates.bytes_out),
-    ]
-}
-
-fn or_dash(text: Option<String>) -> String {
-    text.unwrap_or_else(|| "-".to_owned())
+fn node_table(all: Vec<NodeSummary>) -> Table {
+    table! { for it in all;
+        "NODE" => it.node,
+        "VERSION" => it.version,
+        "UP" => output::span(it.uptime_ms.cast_signed()),
+        "DISK FREE" => it.disk.map(|it| [it.free_bytes, it.total_bytes].map(output::bytes).join(" of ")),
+        "LEADS" => it.partitions,
+        "CONNECTIONS" => it.connections,
+        "REQUESTS/S" => format!("{:.1}", it.client_rates.requests),
+        "IN/S" => byte_rate(it.rates.bytes_in),
+        "OUT/S" => byte_rate(it.rates.bytes_out),
+    }
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "whole bytes, and the cast saturates")]

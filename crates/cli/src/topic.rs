@@ -6,19 +6,17 @@ mod delete;
 mod undo;
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use serde_json::json;
-use thetis_admin::api::topics::{TopicChanged, stored_name};
+use thetis_admin::api::topics::{self, CREATE_TOPIC, DryRun, stored_name};
 use thetis_catalog::Applied;
 use thetis_kafka::wire::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use thetis_types::ErrorKind;
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 use thetis_types::quantity::bare;
 
-use crate::admin::{Addresses, Method};
+use crate::admin::Addresses;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};
 use crate::server::ServerArgs;
@@ -167,50 +165,51 @@ struct DescribedPartition<'a> {
 }
 
 /// Runs one of the subcommands.
-pub(crate) fn run(config: Option<&Path>, command: &TopicCommand) -> Result<Exit, Failure> {
+pub(crate) fn run(command: &TopicCommand) -> Result<Exit, Failure> {
     match command {
-        TopicCommand::Create(args) => create(config, args),
-        TopicCommand::List(args) => list(config, args),
-        TopicCommand::Describe(args) => describe(config, args),
-        TopicCommand::Alter(args) => alter::run(config, args),
-        TopicCommand::Trim(args) => delete::trim(config, args),
-        TopicCommand::Delete(args) => delete::delete(config, args),
-        TopicCommand::Deleted(args) => undo::list(config, args),
-        TopicCommand::Restore(args) => undo::restore(config, args),
-        TopicCommand::Purge(args) => undo::purge(config, args),
-        TopicCommand::Produce(args) => produce::run(config, args),
-        TopicCommand::Consume(args) => consume::run(config, args),
-    }
+        TopicCommand::Create(args) => create(args),
+        TopicCommand::List(args) => list(args),
+        TopicCommand::Describe(args) => describe(args),
+        TopicCommand::Alter(args) => alter::run(args),
+        TopicCommand::Trim(args) => delete::trim(args),
+        TopicCommand::Delete(args) => delete::delete(args),
+        TopicCommand::Deleted(args) => undo::list(args),
+        TopicCommand::Restore(args) => undo::restore(args),
+        TopicCommand::Purge(args) => undo::purge(args),
+        TopicCommand::Produce(args) => return produce::run(args),
+        TopicCommand::Consume(args) => return consume::run(args),
+    }?;
+    Ok(Exit::Done)
 }
 
-fn create(config: Option<&Path>, args: &CreateArgs) -> Result<Exit, Failure> {
+fn create(args: &CreateArgs) -> Result<(), Failure> {
     let settings = alter::in_kafkas_form(&args.set)?;
     if args.replication_factor.is_some() && args.names.iter().any(|name| name.contains('/')) {
         let why = "--replication-factor does not apply to a topic in a namespace";
         return Err(Failure::new(Exit::Usage, why).hint("leave it out"));
     }
-    args.names.iter().try_for_each(|name| create_one(config, args, name, &settings).map(drop))?;
-    Ok(Exit::Done)
+    args.names.iter().try_for_each(|name| create_one(args, name, &settings))
 }
 
 /// Returns its partitions; `None` if it exists and may.
 fn request_creation(
-    config: Option<&Path>,
     args: &CreateArgs,
     name: &str,
     settings: &BTreeMap<String, String>,
 ) -> Result<Option<i32>, Failure> {
     // Kafka's protocol cannot create a name with a slash.
     if name.contains('/') {
-        if args.if_not_exists && args.server.connect(config)?.topic(name, false).is_ok() {
+        if args.if_not_exists && args.server.connect()?.topic(name, false).is_ok() {
             return Ok(None);
         }
-        let node = args.server.admin(args.admin.as_ref()).node(config)?;
-        let body = json!({ "name": name, "partitions": args.partitions, "settings": settings });
-        let created: TopicChanged = node.api_send(Method::POST, "/topics", &[], Some(body))?;
+        let node = args.server.admin(args.admin.as_ref()).node()?;
+        let partitions = args.partitions.map(i32::unsigned_abs);
+        let new =
+            topics::NewTopic { name: name.to_owned(), partitions, settings: settings.clone() };
+        let created = node.call_with(CREATE_TOPIC, &DryRun { dry_run: false }, &new)?;
         return Ok(Some(created.partitions.cast_signed()));
     }
-    let created = args.server.connect(config)?.create_topic(&NewTopic {
+    let created = args.server.connect()?.create_topic(&NewTopic {
         name: name.to_owned(),
         partitions: args.partitions,
         replication_factor: args.replication_factor,
@@ -223,12 +222,11 @@ fn request_creation(
 }
 
 fn create_one(
-    config: Option<&Path>,
     args: &CreateArgs,
     name: &str,
     settings: &BTreeMap<String, String>,
-) -> Result<Exit, Failure> {
-    let Some(partitions) = request_creation(config, args, name, settings)? else {
+) -> Result<(), Failure> {
+    let Some(partitions) = request_creation(args, name, settings)? else {
         return unchanged(name, "exists already", args.json);
     };
     let partitions = Some(partitions).filter(|count| *count > 0).or(args.partitions);
@@ -250,11 +248,11 @@ fn create_one(
             output::note(&format!("{name}: {}", alter::shown(name, value)));
         }
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
-fn list(config: Option<&Path>, args: &ListArgs) -> Result<Exit, Failure> {
-    let topics = args.server.connect(config)?.topics()?;
+fn list(args: &ListArgs) -> Result<(), Failure> {
+    let topics = args.server.connect()?.topics()?;
     let shown = topics.iter().filter(|topic| args.internal || !topic.internal);
     let rows: Vec<Listed<'_>> = shown
         .map(|topic| Listed {
@@ -263,22 +261,16 @@ fn list(config: Option<&Path>, args: &ListArgs) -> Result<Exit, Failure> {
             internal: topic.internal,
         })
         .collect();
-    if args.json {
-        output::json(rows)?;
-    } else if rows.is_empty() {
-        eprintln!("there are no topics; create one with `thetis topic create NAME`");
-    } else {
-        let mut table = Table::new(&["TOPIC", "PARTITIONS"]);
-        for row in rows {
-            table.row([row.topic.to_owned(), row.partitions.to_string()]);
-        }
-        output::text(&table.text())?;
-    }
-    Ok(Exit::Done)
+    let table = table! { for it in &rows;
+        "TOPIC" => it.topic,
+        "PARTITIONS" => it.partitions,
+    };
+    let none = "there are no topics; create one with `thetis topic create NAME`";
+    Ok(output::list(args.json, &rows, &table.or_note(none))?)
 }
 
-fn describe(config: Option<&Path>, args: &DescribeArgs) -> Result<Exit, Failure> {
-    let mut client = args.server.connect(config)?;
+fn describe(args: &DescribeArgs) -> Result<(), Failure> {
+    let mut client = args.server.connect()?;
     let topic = client.topic(&args.name, false)?;
     let all = topic.indexes();
     let starts = client.offsets_at(&topic, &all, EARLIEST_TIMESTAMP)?;
@@ -309,7 +301,7 @@ fn describe(config: Option<&Path>, args: &DescribeArgs) -> Result<Exit, Failure>
     } else {
         output::text(&tables(described))?;
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// What `describe` prints for people.
@@ -317,18 +309,11 @@ fn tables(described: Described<'_>) -> String {
     let mut table = Table::new(&["PARTITION", "LEADER", "START", "END", "RECORDS"]);
     for row in &described.partitions {
         let records = row.end.saturating_sub(row.start);
-        let cells = [i64::from(row.partition), i64::from(row.leader), row.start, row.end, records];
-        table.row(cells.map(|cell| cell.to_string()));
+        table.row(cells![row.partition, row.leader, row.start, row.end, records]);
     }
     let mut text = table.text();
-    if !described.settings.is_empty() {
-        let mut table = Table::new(&["SETTING", "VALUE"]);
-        for (name, value) in described.settings {
-            table.row([name, value]);
-        }
-        text.push('\n');
-        text.push_str(&table.text());
-    }
+    let rows = described.settings.into_iter().map(Into::into);
+    text += &Table::of(&["SETTING", "VALUE"], rows).section();
     let states = described.partitions.into_iter().filter_map(|row| {
         let name = format!("partition {}", row.partition);
         let state = row.closed?;
@@ -338,22 +323,11 @@ fn tables(described: Described<'_>) -> String {
         };
         Some([name, state, why.to_owned()])
     });
-    let rows: Vec<_> =
-        states.chain(described.applied.into_iter().map(|it| [it.name, it.value, it.why])).collect();
-    if !rows.is_empty() {
-        let mut table = Table::new(&["FOR", "APPLIES", "WHY"]);
-        rows.into_iter().for_each(|row| table.row(row));
-        text.push('\n');
-        text.push_str(&table.text());
-    }
-    if !described.held.is_empty() {
-        let mut table = Table::new(&["PARTITION", "HELD", "BY"]);
-        for held in described.held {
-            table.row([held.partition.to_string(), output::bytes(held.bytes), held.why]);
-        }
-        text.push('\n');
-        text.push_str(&table.text());
-    }
+    let rows = states.chain(described.applied.into_iter().map(|it| [it.name, it.value, it.why]));
+    text += &Table::of(&["FOR", "APPLIES", "WHY"], rows).section();
+    let rows =
+        described.held.iter().map(|it| cells![it.partition, output::bytes(it.bytes), it.why]);
+    text += &Table::of(&["PARTITION", "HELD", "BY"], rows).section();
     if described.held_omitted > 0 {
         text += &format!("and {} smaller holds\n", described.held_omitted);
     }
@@ -361,13 +335,13 @@ fn tables(described: Described<'_>) -> String {
 }
 
 /// Says that nothing was to be done.
-fn unchanged(topic: &str, why: &str, json: bool) -> Result<Exit, Failure> {
+fn unchanged(topic: &str, why: &str, json: bool) -> Result<(), Failure> {
     if json {
         output::json([Changed { topic, change: "none", ..Changed::default() }])?;
     } else {
         output::line(&format!("{topic} {why}"))?;
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Refuses a name before the server does, with the rule it breaks.

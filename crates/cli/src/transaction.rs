@@ -1,15 +1,17 @@
 //! `thetis transaction` and `thetis producer`, for Kafka and Pulsar. Owns arguments and printing; the node's API does the work.
 
-use std::path::Path;
-
 use clap::{Args, Subcommand};
-use thetis_admin::api::readers::{Producer, TransactionAborted, TransactionSummary};
+use thetis_admin::api::readers::writers::{
+    self, AbortTransaction, ListProducers, ListTransactions,
+};
+use thetis_admin::api::readers::{TransactionSummary, WriterProtocol};
 use thetis_types::set_of;
 
-use crate::admin::{AdminArgs, Method, Node, segment};
+use crate::admin::{AdminArgs, Node};
 use crate::exit::{Exit, Failure};
-use crate::output::{self, Table};
-use crate::reader::{StuckAfter, known, some, some_and_more};
+use crate::output::{self, Table, TableCell as _};
+use crate::reader::{StuckAfter, some, some_and_more};
+use crate::values::one_of;
 
 /// Subcommands of `thetis transaction`.
 #[derive(Subcommand, Debug)]
@@ -63,8 +65,8 @@ pub(crate) struct NamedArgs {
     /// Its id, as `thetis transaction list` shows it.
     id: String,
     /// Its protocol, if both have a transaction of this id.
-    #[arg(long, value_parser = ["kafka", "pulsar"])]
-    protocol: Option<String>,
+    #[arg(long, value_parser = one_of::<WriterProtocol>(&["kafka", "pulsar"]))]
+    protocol: Option<WriterProtocol>,
     /// Print one line of JSON.
     #[arg(long)]
     json: bool,
@@ -83,73 +85,57 @@ pub(crate) struct AbortArgs {
 }
 
 /// Runs a subcommand of `thetis transaction`.
-pub(crate) fn run(config: Option<&Path>, command: &TransactionCommand) -> Result<Exit, Failure> {
+pub(crate) fn run(command: &TransactionCommand) -> Result<(), Failure> {
     match command {
-        TransactionCommand::List(args) => list(config, args),
-        TransactionCommand::Describe(args) => describe(config, args),
-        TransactionCommand::Abort(args) => abort(config, args),
-    }?;
-    Ok(Exit::Done)
+        TransactionCommand::List(args) => list(args),
+        TransactionCommand::Describe(args) => describe(args),
+        TransactionCommand::Abort(args) => abort(args),
+    }
 }
 
 /// Runs `thetis producer list`.
-pub(crate) fn producers(config: Option<&Path>, command: &ProducerCommand) -> Result<Exit, Failure> {
+pub(crate) fn producers(command: &ProducerCommand) -> Result<(), Failure> {
     let ProducerCommand::List(args) = command;
-    let query = Vec::from_iter(args.topic.clone().map(|it| ("topic", it)));
-    let all: Vec<Producer> = args.admin.node(config)?.api_list("/producers", &query)?;
-    if args.json {
-        output::json(all)?;
-    } else if all.is_empty() {
-        output::note("there are no producers; of Kafka's, only idempotent ones are known");
-    } else {
-        let headings =
-            ["TOPIC", "PARTITION", "PROTOCOL", "PRODUCER", "LAST-WRITE", "OPEN-FROM", "HOST"];
-        let mut table = Table::new(&headings);
-        for it in all {
-            let (partition, protocol) = (it.partition.to_string(), it.protocol.name().to_owned());
-            let (time, open) =
-                (known(it.last_write_ms.map(output::time)), known(it.transaction_offset));
-            table.row([it.topic, partition, protocol, it.id, time, open, known(it.host)]);
-        }
-        output::text(&table.text())?;
-    }
-    Ok(Exit::Done)
+    let filter = ListProducers { topic: args.topic.clone(), ..ListProducers::default() };
+    let all = args.admin.node()?.list(writers::LIST_PRODUCERS, &filter)?;
+    let table = table! { for it in &all;
+        "TOPIC" => it.topic,
+        "PARTITION" => it.partition,
+        "PROTOCOL" => it.protocol.name(),
+        "PRODUCER" => it.id,
+        "LAST-WRITE" => it.last_write_ms.map(output::time),
+        "OPEN-FROM" => it.transaction_offset,
+        "HOST" => it.host,
+    };
+    let none = "there are no producers; of Kafka's, only idempotent ones are known";
+    Ok(output::list(args.json, &all, &table.or_note(none))?)
 }
 
-fn list(config: Option<&Path>, args: &ListArgs) -> Result<(), Failure> {
+fn list(args: &ListArgs) -> Result<(), Failure> {
     let ListArgs { hanging, after, selection } = args;
-    let mut query = Vec::from_iter(selection.topic.clone().map(|it| ("topic", it)));
-    query.extend(hanging.then(|| ("hanging", "true".to_owned())));
-    query.extend(after.query());
-    let all: Vec<TransactionSummary> =
-        selection.admin.node(config)?.api_list("/transactions", &query)?;
-    if selection.json {
-        return Ok(output::json(all)?);
-    }
-    if all.is_empty() {
-        output::note(if *hanging { "no transaction hangs" } else { "no transaction is open" });
-        return Ok(());
-    }
-    let headings = ["ID", "PROTOCOL", "STATE", "AGE", "TIMEOUT", "TOPICS", "HELD", "WAITING"];
-    let mut table = Table::new(&headings);
-    for summary in &all {
-        let transaction = &summary.transaction;
-        table.row([
-            transaction.id.clone(),
-            transaction.protocol.name().to_owned(),
-            state(summary),
-            seconds(summary.age_ms),
-            known(transaction.timeout_ms.map(output::duration)),
-            some(set_of(transaction.partitions.iter().map(|it| &it.topic))),
-            summary.held_records.to_string(),
-            some_and_more(&summary.held_readers, summary.held_readers_omitted),
-        ]);
-    }
-    Ok(output::text(&table.text())?)
+    let filter = ListTransactions {
+        topic: selection.topic.clone(),
+        hanging: hanging.then_some(true),
+        stuck_after_ms: after.ms(),
+        ..ListTransactions::default()
+    };
+    let all = selection.admin.node()?.list(writers::LIST_TRANSACTIONS, &filter)?;
+    let table = table! { for it in &all;
+        "ID" => it.transaction.id,
+        "PROTOCOL" => it.transaction.protocol.name(),
+        "STATE" => state(it),
+        "AGE" => seconds(it.age_ms),
+        "TIMEOUT" => it.transaction.timeout_ms.map(output::duration),
+        "TOPICS" => some(set_of(it.transaction.partitions.iter().map(|it| &it.topic))),
+        "HELD" => it.held_records,
+        "WAITING" => some_and_more(&it.held_readers, it.held_readers_omitted),
+    };
+    let none = if *hanging { "no transaction hangs" } else { "no transaction is open" };
+    Ok(output::list(selection.json, &all, &table.or_note(none))?)
 }
 
-fn describe(config: Option<&Path>, args: &NamedArgs) -> Result<(), Failure> {
-    let summary = args.find(&args.admin.node(config)?)?;
+fn describe(args: &NamedArgs) -> Result<(), Failure> {
+    let summary = args.find(&args.admin.node()?)?;
     if args.json {
         return Ok(output::json([summary])?);
     }
@@ -157,8 +143,8 @@ fn describe(config: Option<&Path>, args: &NamedArgs) -> Result<(), Failure> {
     let TransactionSummary {
         transaction, held_records, held_readers, held_readers_omitted, ..
     } = summary;
-    let (timeout, owner) =
-        (known(transaction.timeout_ms.map(output::duration)), known(transaction.owner));
+    let timeout = transaction.timeout_ms.map(output::duration).cell();
+    let owner = transaction.owner.cell();
     let (protocol, id) = (transaction.protocol.name(), transaction.id);
     output::line(&format!(
         "{protocol} transaction {id}: {state}, age {age}, timeout {timeout}, producer {owner}"
@@ -170,29 +156,25 @@ fn describe(config: Option<&Path>, args: &NamedArgs) -> Result<(), Failure> {
     }
     let mut table = Table::new(&["TOPIC", "PARTITION", "FIRST-OFFSET", "SUBSCRIPTION"]);
     for it in transaction.partitions {
-        table.row([
-            it.topic,
-            it.partition.to_string(),
-            known(it.first_offset),
-            known(it.subscription),
-        ]);
+        table.row(cells![it.topic, it.partition, it.first_offset, it.subscription]);
     }
     Ok(output::text(&format!("\n{}", table.text()))?)
 }
 
-fn abort(config: Option<&Path>, AbortArgs { dry_run, named }: &AbortArgs) -> Result<(), Failure> {
-    let node = named.admin.node(config)?;
-    let protocol = match &named.protocol {
-        Some(protocol) => protocol.as_str(),
-        None => named.find(&node)?.transaction.protocol.name(),
+fn abort(AbortArgs { dry_run, named }: &AbortArgs) -> Result<(), Failure> {
+    let node = named.admin.node()?;
+    let protocol = match named.protocol {
+        Some(protocol) => protocol,
+        None => named.find(&node)?.transaction.protocol,
     };
-    let path = format!("/transactions/{protocol}/{}/abort", segment(&named.id));
-    let query = [("dry_run", dry_run.to_string())];
-    let aborted: TransactionAborted = node.api_send(Method::POST, &path, &query, None)?;
+    let which =
+        AbortTransaction { protocol, id: named.id.clone(), started_ms: None, dry_run: *dry_run };
+    let aborted = node.call(writers::ABORT_TRANSACTION, &which)?;
     if named.json {
         return Ok(output::json([aborted])?);
     }
     let verb = if *dry_run { "would abort" } else { "aborted" };
+    let protocol = protocol.name();
     let began = output::time(aborted.transaction.started_ms);
     output::line(&format!("{verb} {protocol} transaction {}, which began at {began}", named.id))?;
     output::end_dry_run(*dry_run);
@@ -202,10 +184,10 @@ fn abort(config: Option<&Path>, AbortArgs { dry_run, named }: &AbortArgs) -> Res
 impl NamedArgs {
     fn find(&self, node: &Node) -> Result<TransactionSummary, Failure> {
         let NamedArgs { id, protocol, .. } = self;
-        let mut all: Vec<TransactionSummary> =
-            node.api_list("/transactions", &[("search", id.clone())])?;
+        let filter = ListTransactions { search: id.clone(), ..ListTransactions::default() };
+        let mut all = node.list(writers::LIST_TRANSACTIONS, &filter)?;
         all.retain(|it| it.transaction.id == *id);
-        all.retain(|it| protocol.iter().all(|name| name == it.transaction.protocol.name()));
+        all.retain(|it| protocol.is_none_or(|only| only == it.transaction.protocol));
         if all.len() > 1 {
             let why = format!("both protocols have a transaction {id:?}");
             return Err(Failure::new(Exit::Usage, why).hint("add --protocol"));

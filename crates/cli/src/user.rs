@@ -1,12 +1,12 @@
 //! `thetis user`: add, list and remove users with passwords. Owns arguments and printing; the talking is the client's.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use thetis_input::secret;
 
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::login::warn;
 use crate::output::{self, Table};
 use crate::server::ServerArgs;
@@ -82,7 +82,7 @@ struct Changed<'a> {
 }
 
 /// Runs one of them.
-pub(crate) fn run(config: Option<&Path>, command: &UserCommand) -> Result<Exit, Failure> {
+pub(crate) fn run(command: &UserCommand) -> Result<(), Failure> {
     match command {
         UserCommand::Add(args) => {
             let password = secret::password(&args.password_file, warn)?;
@@ -92,33 +92,26 @@ pub(crate) fn run(config: Option<&Path>, command: &UserCommand) -> Result<Exit, 
                     args.name
                 ));
             }
-            args.server.connect(config)?.add_user(&args.name, &password)?;
+            args.server.connect()?.add_user(&args.name, &password)?;
             if args.json {
                 output::json([Changed { user: &args.name, change: "added", dry_run: false }])?;
             }
         }
         UserCommand::List(args) => {
-            let users = args.server.connect(config)?.users()?;
-            if args.json {
-                let rows = users.iter().map(|(user, mechanisms)| Listed { user, mechanisms });
-                output::json(rows)?;
-            } else {
-                let mut table = Table::new(&["USER", "MECHANISMS"]);
-                for (user, mechanisms) in users {
-                    table.row([user, mechanisms.join(" ")]);
-                }
-                output::text(&table.text())?;
-            }
+            let users = args.server.connect()?.users()?;
+            let listed =
+                Vec::from_iter(users.iter().map(|(user, mechanisms)| Listed { user, mechanisms }));
+            let rows = listed.iter().map(|it| cells![it.user, it.mechanisms.join(" ")]);
+            output::list(args.json, &listed, &Table::of(&["USER", "MECHANISMS"], rows))?;
         }
         UserCommand::Remove(args) => {
-            args.server.connect(config)?.remove_user(&args.name, args.dry_run)?;
+            args.server.connect()?.remove_user(&args.name, args.dry_run)?;
             if args.json {
-                output::json([Changed {
+                return Ok(output::json([Changed {
                     user: &args.name,
                     change: "removed",
                     dry_run: args.dry_run,
-                }])?;
-                return Ok(Exit::Done);
+                }])?);
             }
             output::deleted(
                 args.dry_run,
@@ -127,5 +120,5 @@ pub(crate) fn run(config: Option<&Path>, command: &UserCommand) -> Result<Exit, 
             output::end_dry_run(args.dry_run);
         }
     }
-    Ok(Exit::Done)
+    Ok(())
 }

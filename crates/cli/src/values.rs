@@ -4,8 +4,9 @@ use std::any::TypeId;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::builder::{OsStringValueParser, TypedValueParser as _};
+use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Arg, Command};
+use serde::de::DeserializeOwned;
 use thetis_node::config::value::Value as _;
 use thetis_types::quantity;
 
@@ -41,4 +42,17 @@ pub(crate) fn topic(text: &str) -> Result<String, String> {
         return Err("write the name of a topic".to_owned());
     }
     Ok(thetis_admin::api::topics::stored_name(text).to_owned())
+}
+
+/// The variant of one of the API's enumerations that a word names.
+pub(crate) fn variant<T: DeserializeOwned>(word: &str) -> Result<T, serde_json::Error> {
+    serde_json::from_value(word.trim().to_lowercase().into())
+}
+
+/// The same for a flag whose help lists the words.
+pub(crate) fn one_of<T>(words: &[&'static str]) -> impl TypedValueParser<Value = T> + use<T>
+where
+    T: DeserializeOwned + Clone + Send + Sync + 'static,
+{
+    PossibleValuesParser::new(words).try_map(|word| variant(&word))
 }

@@ -25,7 +25,7 @@ use thetis_wal::object::verify as objects;
 use crate::admin::AdminArgs;
 use crate::data::{DataArgs, shards};
 use crate::exit::{Exit, Failure};
-use crate::output::{self, Table};
+use crate::output;
 
 /// Arguments of `thetis verify`.
 #[derive(Args, Debug)]
@@ -91,16 +91,16 @@ struct Objects {
 }
 
 /// Verifies a data directory, or running nodes.
-pub(crate) fn run(config: Option<&Path>, args: &VerifyArgs) -> Result<Exit, Failure> {
+pub(crate) fn run(args: &VerifyArgs) -> Result<Exit, Failure> {
     if args.admin.is_named() {
         if args.data.is_named() {
             return Err(Failure::new(Exit::Usage, "--data and --admin cannot be used together")
                 .hint("name a directory with --data, or a running node with --admin"));
         }
-        return running::run(&args.admin.node(config)?, args.json);
+        return running::run(&args.admin.node()?, args.json);
     }
-    let mut report = verify_journals(&args.data.existing(config, &None)?.data_dir)?;
-    let settings = args.data.settings(config, &args.objects)?;
+    let mut report = verify_journals(&args.data.existing(&None)?.data_dir)?;
+    let settings = args.data.settings(&args.objects)?;
     let member = verify_member(&settings.data_dir)?;
     let is_metadata_damaged = member.iter().any(|finding| finding.file == EMBEDDED_FILE);
     report.findings.extend(member);
@@ -297,20 +297,15 @@ pub(crate) fn findings(findings: &[Finding]) -> String {
     if findings.is_empty() {
         return String::new();
     }
-    let mut table = Table::new(&["FINDING", "FILE", "BYTE", "LENGTH", "STREAM", "OFFSETS", "WHY"]);
-    let dash = || "-".to_owned();
-    for finding in findings {
-        let named = !finding.file.is_empty();
-        table.row([
-            kind_name(finding.kind).to_owned(),
-            if named { finding.file.clone() } else { dash() },
-            if named { finding.at.to_string() } else { dash() },
-            if named { finding.len.to_string() } else { dash() },
-            finding.stream.map_or_else(dash, |stream| stream.to_string()),
-            finding.range.map_or_else(dash, |range| range.to_string()),
-            finding.why.clone(),
-        ]);
-    }
+    let table = table! { for it in findings;
+        "FINDING" => kind_name(it.kind),
+        "FILE" => (!it.file.is_empty()).then_some(&it.file),
+        "BYTE" => (!it.file.is_empty()).then_some(it.at),
+        "LENGTH" => (!it.file.is_empty()).then_some(it.len),
+        "STREAM" => it.stream,
+        "OFFSETS" => it.range,
+        "WHY" => it.why,
+    };
     table.text() + "\n"
 }
 

@@ -17,17 +17,39 @@ pub const TIME_MS_MAX: i64 = 253_402_300_799_999;
 pub struct Table {
     headings: Vec<&'static str>,
     rows: Vec<Vec<String>>,
+    empty_note: Option<String>,
 }
 
 impl Table {
     /// An empty table.
     pub fn new(headings: &[&'static str]) -> Table {
-        Table { headings: headings.to_vec(), rows: Vec::new() }
+        Table { headings: headings.to_vec(), rows: Vec::new(), empty_note: None }
+    }
+
+    /// A table with these rows.
+    pub fn of<const N: usize>(
+        headings: &[&'static str; N],
+        rows: impl IntoIterator<Item = [String; N]>,
+    ) -> Table {
+        let mut table = Table::new(headings);
+        rows.into_iter().for_each(|row| table.row(row));
+        table
+    }
+
+    /// Has [`list`] write this to stderr in place of a table without rows.
+    #[must_use]
+    pub fn or_note(self, note: &str) -> Table {
+        Table { empty_note: Some(note.to_owned()), ..self }
     }
 
     /// Adds a row with a cell for each heading.
     pub fn row(&mut self, cells: impl IntoIterator<Item = String>) {
         self.rows.push(cells.into_iter().map(|cell| escape::line(&cell).into_owned()).collect());
+    }
+
+    /// The table below other text: after an empty line, and only if it has rows.
+    pub fn section(&self) -> String {
+        if self.rows.is_empty() { String::new() } else { format!("\n{}", self.text()) }
     }
 
     /// The table as text, every line ended.
@@ -57,6 +79,46 @@ impl Table {
         }
         out
     }
+}
+
+/// A value in a table. A missing one is a dash.
+pub trait TableCell {
+    /// Its text.
+    fn cell(&self) -> String;
+}
+
+impl<T: ToString> TableCell for Option<T> {
+    fn cell(&self) -> String {
+        self.as_ref().map_or_else(|| "-".to_owned(), T::to_string)
+    }
+}
+
+macro_rules! plain_cells {
+    ($($plain:ty),+) => {
+        $(impl TableCell for $plain {
+            fn cell(&self) -> String {
+                self.to_string()
+            }
+        })+
+    };
+}
+plain_cells!(str, u16, u32, u64, usize, i32, i64);
+
+/// The row of a table with these values.
+#[macro_export]
+macro_rules! cells {
+    ($($value:expr),+ $(,)?) => {{
+        use $crate::output::TableCell as _;
+        [$($value.cell()),+]
+    }};
+}
+
+/// A table with a row for each item. Each column is `HEADING => value`.
+#[macro_export]
+macro_rules! table {
+    (for $item:pat in $items:expr; $($heading:expr => $value:expr,)+) => {
+        $crate::output::Table::of(&[$($heading),+], $items.into_iter().map(|$item| $crate::cells![$($value),+]))
+    };
 }
 
 fn is_numeric(cell: &str) -> bool {
@@ -116,6 +178,20 @@ pub fn json<T: Serialize>(items: impl IntoIterator<Item = T>) -> io::Result<()> 
         json_line(&mut out, &item)?;
     }
     out.flush()
+}
+
+/// Writes a result as a line of JSON, or else its text for people.
+pub fn result(is_json: bool, item: &impl Serialize, for_people: &str) -> io::Result<()> {
+    if is_json { json([item]) } else { text(for_people) }
+}
+
+/// Writes a list as lines of JSON, or else its table.
+pub fn list<T: Serialize>(is_json: bool, items: &[T], table: &Table) -> io::Result<()> {
+    match &table.empty_note {
+        _ if is_json => json(items),
+        Some(line) if items.is_empty() => writeln!(io::stderr(), "{line}"),
+        _ => text(&table.text()),
+    }
 }
 
 /// Writes one item as a line of JSON.

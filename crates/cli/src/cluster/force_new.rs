@@ -2,12 +2,11 @@
 //! Owns what the operator is told beforehand.
 
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 
 use clap::Args;
 use serde_json::{Value, json};
-use thetis_admin::loss_text;
+use thetis_admin::operations::cluster::loss_text;
 use thetis_cluster::{Claimant, Loss, Survival};
 use thetis_meta::MetaError;
 use thetis_raft::Survey;
@@ -32,8 +31,8 @@ pub(super) struct ForceNewArgs {
     json: bool,
 }
 
-pub(super) fn run(config: Option<&Path>, args: &ForceNewArgs) -> Result<Exit, Failure> {
-    let directory = args.data.existing(config, &None)?.data_dir;
+pub(super) fn run(args: &ForceNewArgs) -> Result<(), Failure> {
+    let directory = args.data.existing(&None)?.data_dir;
     let unchanged = |why: String| {
         Failure::new(Exit::Failed, format!("nothing was changed in {}: {why}", directory.display()))
     };
@@ -53,7 +52,7 @@ pub(super) fn run(config: Option<&Path>, args: &ForceNewArgs) -> Result<Exit, Fa
     drop(survey);
     if args.dry_run {
         output::note("nothing was changed; write --force without --dry-run to do it");
-        return Ok(Exit::Done);
+        return Ok(());
     }
     if !args.force {
         return Err(unchanged("this was only the plan".to_owned()).hint(
@@ -72,7 +71,7 @@ pub(super) fn run(config: Option<&Path>, args: &ForceNewArgs) -> Result<Exit, Fa
             .hint("run the same command again")
     })?;
     if args.json {
-        return Ok(Exit::Done);
+        return Ok(());
     }
     say(&format!(
         "node {} is a cluster of its own now; start it, and let other nodes join with empty directories. Never start \
@@ -82,7 +81,7 @@ pub(super) fn run(config: Option<&Path>, args: &ForceNewArgs) -> Result<Exit, Fa
     if survival.shards.iter().any(|(_, loss)| *loss == Loss::Everything) {
         say("shards without a replica here get a leader only from `thetis cluster elect`")?;
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// What `--json` prints. Fields are only added.

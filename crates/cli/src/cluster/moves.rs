@@ -2,14 +2,15 @@
 //! The cluster does the work, so it goes on when a command is interrupted.
 
 use std::fmt::Write as _;
-use std::path::Path;
 
 use clap::Args;
-use thetis_admin::{Cluster, ClusterPlan, ClusterShard, Moved, PartitionMove, Purpose};
+use thetis_admin::Purpose;
+use thetis_admin::api::NoParams;
+use thetis_admin::operations::cluster::{self, Cluster, ClusterShard, NodeNumber};
+use thetis_admin::operations::moves::{self, ClusterPlan, MovePartitions, PartitionMove};
 
-use super::finish;
-use super::{LOOK_EVERY, NodeArgs, balance_shards};
-use crate::admin::{AdminArgs, Node, escaped};
+use super::{LOOK_EVERY, NodeArgs, balance_shards, cluster_of, finish};
+use crate::admin::{AdminArgs, Node};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table, counted};
 
@@ -71,25 +72,26 @@ pub(super) struct DecommissionArgs {
     dry_run: bool,
 }
 
-/// The query for `TOPIC/PARTITION`. What follows the last slash is a partition if it is a number.
-fn query(name: &str) -> Result<String, Failure> {
+/// Splits `TOPIC/PARTITION`. What follows the last slash is a partition if it is a number.
+fn split_partition(name: &str) -> Result<(String, Option<u32>), Failure> {
     let split =
         name.rsplit_once('/').and_then(|(topic, it)| Some((topic, it.parse::<i128>().ok()?)));
-    let Some((topic, partition)) = split else { return Ok(format!("topic={}", escaped(name))) };
+    let Some((topic, partition)) = split else { return Ok((name.to_owned(), None)) };
     let partition = u32::try_from(partition).map_err(|_| {
         Failure::new(Exit::Usage, format!("{partition} is not the number of a partition"))
             .hint(format!("they count from 0; `thetis topic describe {topic}` shows them"))
     })?;
-    Ok(format!("topic={}&partition={partition}", escaped(topic)))
+    Ok((topic.to_owned(), Some(partition)))
 }
 
-pub(super) fn move_partitions(config: Option<&Path>, args: &MoveArgs) -> Result<Exit, Failure> {
+pub(super) fn move_partitions(args: &MoveArgs) -> Result<(), Failure> {
     let MoveArgs { partition, to, drain, json, admin } = args;
-    let node = admin.node(config)?;
-    let path = format!("/cluster/move?{}&node={to}&drain={drain}", query(partition)?);
+    let node = admin.node()?;
+    let (topic, index) = split_partition(partition)?;
+    let asked = MovePartitions { topic, partition: index, node: *to, drain: *drain };
     loop {
         // The node waits for some seconds.
-        let moved: Moved = node.post(&path)?;
+        let moved = node.call(moves::MOVE_PARTITIONS, &asked)?;
         if moved.pending == 0 {
             return finish(*json, &moved, &format!("node {to} leads {partition}"));
         }
@@ -99,21 +101,21 @@ pub(super) fn move_partitions(config: Option<&Path>, args: &MoveArgs) -> Result<
     }
 }
 
-pub(super) fn balance(config: Option<&Path>, args: &BalanceArgs) -> Result<Exit, Failure> {
-    let node = args.admin.node(config)?;
+pub(super) fn balance(args: &BalanceArgs) -> Result<(), Failure> {
+    let node = args.admin.node()?;
     if args.dry_run {
-        let plan: ClusterPlan = node.get("/cluster/plan")?;
-        let shards = node.get::<Cluster>("/cluster")?.shards;
+        let plan = node.call(moves::SHOW_PLAN, &NoParams {})?;
+        let shards = cluster_of(&node)?.shards;
         finish(args.json, &plan, plan_text(&plan, &shards).trim_end())?;
         output::end_dry_run(true);
-        return Ok(Exit::Done);
+        return Ok(());
     }
-    balance_shards(config, &args.admin)?;
+    balance_shards(&args.admin)?;
     let spread = "the shards are spread evenly";
     if args.leaders_only {
         return finish(args.json, &ClusterPlan::default(), spread);
     }
-    if node.get::<Cluster>("/cluster")?.level == 0 {
+    if cluster_of(&node)?.level == 0 {
         output::note("partitions cannot move before `thetis cluster upgrade`");
         return finish(args.json, &ClusterPlan::default(), spread);
     }
@@ -125,7 +127,7 @@ pub(super) fn balance(config: Option<&Path>, args: &BalanceArgs) -> Result<Exit,
     if cluster.shards.iter().any(|it| is_ending(it, &cluster)) {
         output::note("closed shards are still being emptied; `thetis cluster status` shows them");
     }
-    let plan: ClusterPlan = node.post("/cluster/rebalance")?;
+    let plan = node.call(moves::REBALANCE, &NoParams {})?;
     watch(&node, |cluster, _| {
         let shards = cluster
             .shards
@@ -141,7 +143,7 @@ pub(super) fn balance(config: Option<&Path>, args: &BalanceArgs) -> Result<Exit,
         return finish(args.json, &plan, spread);
     }
     // A home that has got a replica can lead.
-    balance_shards(config, &args.admin)?;
+    balance_shards(&args.admin)?;
     let (moves, replicas) =
         (counted(plan.moves_planned, "partition"), counted(plan.replicas.len(), "replica"));
     finish(args.json, &plan, &format!("moved {moves} and {replicas}\n{spread}"))
@@ -154,23 +156,20 @@ fn is_ending(shard: &ClusterShard, cluster: &Cluster) -> bool {
         || (shard.purpose != Purpose::Full && !shard.home.is_some_and(stays))
 }
 
-pub(super) fn decommission(
-    config: Option<&Path>,
-    args: &DecommissionArgs,
-) -> Result<Exit, Failure> {
-    let (leaving, node) = (args.node.node, args.node.admin.node(config)?);
+pub(super) fn decommission(args: &DecommissionArgs) -> Result<(), Failure> {
+    let (leaving, node) = (args.node.node, args.node.admin.node()?);
+    let which = NodeNumber { node: leaving };
     if args.cancel {
-        let before = node.get::<Cluster>("/cluster")?.nodes;
-        let cluster: Cluster = node.post(&format!("/cluster/resume?node={leaving}"))?;
+        let before = cluster_of(&node)?.nodes;
+        let cluster = node.call(cluster::RESUME_NODE, &which)?;
         let was_out =
             before.iter().any(|it| it.node == leaving && (it.decommissioned || it.draining));
         let state =
             if was_out { "is in service again" } else { "is in service; it was not leaving" };
         return finish(args.node.json, &cluster, &format!("node {leaving} {state}"));
     }
-    let path = format!("/cluster/decommission?node={leaving}");
     if args.dry_run {
-        let cluster: Cluster = node.get(&path)?;
+        let cluster = node.call(cluster::CHECK_DECOMMISSION, &which)?;
         let held = holdings(leaving, &cluster).unwrap_or_else(|| "nothing".to_owned());
         finish(
             args.node.json,
@@ -178,9 +177,9 @@ pub(super) fn decommission(
             &format!("would decommission node {leaving}, which has {held}"),
         )?;
         output::end_dry_run(true);
-        return Ok(Exit::Done);
+        return Ok(());
     }
-    let _: Cluster = node.post(&path)?;
+    node.call(cluster::DECOMMISSION_NODE, &which)?;
     let is_kept =
         |cluster: &Cluster| cluster.nodes.iter().any(|it| it.node == leaving && !it.decommissioned);
     let mut has_begun = false;
@@ -224,7 +223,7 @@ fn watch(
     loop {
         std::thread::sleep(LOOK_EVERY);
         looks += 1;
-        let cluster: Cluster = match node.get("/cluster") {
+        let cluster = match cluster_of(node) {
             Ok(cluster) => cluster,
             Err(failure) if failed >= FAILED_LOOKS_MAX => return Err(failure),
             Err(_) => {
@@ -242,8 +241,7 @@ fn watch(
 }
 
 fn move_cells(moved: &PartitionMove) -> [String; 3] {
-    let node = |node: Option<u32>| node.map_or("-".to_owned(), |node| node.to_string());
-    [format!("{}/{}", moved.topic, moved.partition), node(moved.from), node(moved.to)]
+    cells![format!("{}/{}", moved.topic, moved.partition), moved.from, moved.to]
 }
 
 fn plan_text(plan: &ClusterPlan, shards: &[ClusterShard]) -> String {

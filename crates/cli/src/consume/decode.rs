@@ -4,10 +4,13 @@
 use std::collections::BTreeMap;
 
 use thetis_admin::api::PAGE_ITEMS_MAX;
-use thetis_admin::api::records::{PREVIEW_BYTES_MAX, Preview, Record, RecordPage};
+use thetis_admin::api::records::{
+    DOWNLOAD_VALUE, PREVIEW_BYTES_MAX, Preview, READ_RECORDS, ReadParams, Record, Selection,
+    ValueParams,
+};
 use thetis_types::map_of;
 
-use crate::admin::{Node, segment};
+use crate::admin::Node;
 use crate::exit::Failure;
 use crate::output;
 use thetis_link::client::Fetched;
@@ -34,20 +37,21 @@ pub(super) fn decoded(node: &Node, records: Vec<Fetched>) -> Result<Vec<Fetched>
 }
 
 fn page_from(node: &Node, first: &Fetched, count: usize) -> Result<BTreeMap<u64, Record>, Failure> {
-    let query = [
-        ("partition", first.partition.to_string()),
-        ("offset", first.record.offset.to_string()),
-        ("limit", count.min(PAGE_ITEMS_MAX).to_string()),
-        ("preview_bytes", PREVIEW_BYTES_MAX.to_string()),
-    ];
-    let page: RecordPage =
-        node.api_get(&format!("/topics/{}/records", segment(&first.topic)), &query)?;
+    let selection = Selection {
+        topic: first.topic.to_string(),
+        partition: Some(first.partition.cast_unsigned()),
+        offset: Some(first.record.offset.cast_unsigned()),
+        preview_bytes: Some(PREVIEW_BYTES_MAX),
+        ..Selection::default()
+    };
+    let limit = Some(count.min(PAGE_ITEMS_MAX));
+    let page = node.call(READ_RECORDS, &ReadParams { selection, limit })?;
     Ok(map_of(page.items.into_iter().map(|it| (it.offset, it))))
 }
 
 fn replace(node: &Node, fetched: &mut Fetched, shown: Record) -> Result<(), Failure> {
-    let Fetched { topic, partition, record } = fetched;
-    let offset = record.offset;
+    let Fetched { topic, record, .. } = fetched;
+    let Record { partition, offset, .. } = shown;
     let both = [("key", &mut record.key, shown.key), ("value", &mut record.value, shown.value)];
     for (side, bytes, preview) in both {
         let note = |why: &str| {
@@ -61,10 +65,10 @@ fn replace(node: &Node, fetched: &mut Fetched, shown: Record) -> Result<(), Fail
             Some(decoded) if !decoded.is_cut => *bytes = Some(decoded.json.into()),
             Some(_) if side == "key" => note("it is too long"),
             Some(_) => {
-                let topic = segment(topic);
-                let path = format!("/topics/{topic}/partitions/{partition}/records/{offset}/value");
+                let value =
+                    ValueParams { topic: topic.to_string(), partition, offset, decoded: true };
                 let whole: serde_json::Value =
-                    node.api_get(&path, &[("decoded", "true".into())])?;
+                    node.request(&DOWNLOAD_VALUE.request(&value, &()))?;
                 *bytes = Some(whole.to_string().into());
             }
         }

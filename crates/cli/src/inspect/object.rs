@@ -7,7 +7,7 @@ use serde::Serialize;
 use thetis_wal::object::inspect::{SliceReport, describe};
 
 use crate::exit::{Exit, Failure};
-use crate::output::{self, Table};
+use crate::output;
 
 /// A slice under `--json`. Fields are only added.
 #[derive(Serialize)]
@@ -44,10 +44,19 @@ pub(super) fn show(path: &Path, json: bool) -> Result<Exit, Failure> {
     })?;
     let lines: Vec<SliceLine> = object.slices.iter().map(line).collect();
     let is_damaged = lines.iter().any(|line| !line.flaws.is_empty());
-    match json {
-        true => output::json(lines)?,
-        false => output::text(&text(lines))?,
-    }
+    let table = table! { for it in &lines;
+        "BYTE" => it.at,
+        "LENGTH" => it.bytes,
+        "STREAM" => it.stream,
+        "LOG" => it.log,
+        "OFFSETS" => format!("[{}, {})", it.start, it.end),
+        "EPOCH" => it.epoch,
+        "VERSION" => it.version,
+        "ENTRIES" => it.entries,
+        "PAYLOAD" => output::bytes(it.payload_bytes),
+        "FLAW" => it.flaws.join("; "),
+    };
+    output::list(json, &lines, &table)?;
     Ok(if is_damaged { Exit::Damaged } else { Exit::Done })
 }
 
@@ -65,26 +74,4 @@ fn line(slice: &SliceReport) -> SliceLine {
         payload_bytes: slice.payload_bytes,
         flaws: slice.flaws.iter().map(ToString::to_string).collect(),
     }
-}
-
-fn text(lines: Vec<SliceLine>) -> String {
-    let mut table = Table::new(&[
-        "BYTE", "LENGTH", "STREAM", "LOG", "OFFSETS", "EPOCH", "VERSION", "ENTRIES", "PAYLOAD",
-        "FLAW",
-    ]);
-    for line in lines {
-        table.row([
-            line.at.to_string(),
-            line.bytes.to_string(),
-            line.stream.to_string(),
-            line.log.to_string(),
-            format!("[{}, {})", line.start, line.end),
-            line.epoch.to_string(),
-            line.version.to_string(),
-            line.entries.to_string(),
-            output::bytes(line.payload_bytes),
-            line.flaws.join("; "),
-        ]);
-    }
-    table.text()
 }

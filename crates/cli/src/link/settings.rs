@@ -6,7 +6,6 @@ mod properties;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
-use serde_json::{Value, json};
 use thetis_admin::api::links::{LinkMechanism, LinkSettings};
 use thetis_admin::api::topics::stored_name;
 use thetis_input::{encoding, secret};
@@ -76,7 +75,7 @@ pub(super) struct SettingArgs {
 
 impl SettingArgs {
     /// Those that are given, as the API takes them.
-    pub(super) fn body(&self) -> Result<Value, Failure> {
+    pub(super) fn body(&self) -> Result<LinkSettings, Failure> {
         let is_system = |file: &&Path| *file == Path::new(SYSTEM_AUTHORITIES) && !file.is_file();
         let system = self.source_tls_ca.as_deref().filter(is_system);
         let authorities = self.source_tls_ca.as_deref().filter(|_| system.is_none());
@@ -109,9 +108,7 @@ impl SettingArgs {
             ..LinkSettings::default()
         };
         self.read_logins(&mut link)?;
-        let mut body = json!(link);
-        body.as_object_mut().into_iter().for_each(|fields| fields.retain(|_, it| !it.is_null()));
-        Ok(body)
+        Ok(link)
     }
 
     /// Each file is read once, since it may be a pipe.

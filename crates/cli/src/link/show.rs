@@ -7,7 +7,6 @@ use thetis_admin::api::links::{
 };
 
 use crate::output::{self, Table, counted, word};
-use crate::reader::known;
 
 pub(super) fn plan(plan: &LinkPlan) -> io::Result<()> {
     if !plan.topics.is_empty() {
@@ -24,28 +23,30 @@ pub(super) fn plan(plan: &LinkPlan) -> io::Result<()> {
 }
 
 fn lag(LinkLag { lag_records, lag_ms }: LinkLag) -> [String; 2] {
-    [known(lag_records), known(lag_ms.map(seconds))]
+    cells![lag_records, lag_ms.map(seconds)]
 }
 
 fn seconds(ms: u64) -> String {
     format!("{}.{}", ms / 1_000, ms % 1_000 / 100)
 }
 
-pub(super) fn list(all: &[LinkStatus]) -> io::Result<()> {
-    if all.is_empty() {
-        output::note("there is no link; see `thetis link plan --help`");
-        return Ok(());
-    }
-    let mut table = Table::new(&["LINK", "STATE", "SOURCE", "TOPICS", "FAULTS", "LAG", "SECONDS"]);
-    for it in all {
-        let counts = [it.topic_count, it.faults.len()].map(|it| it.to_string());
-        let cells = [it.name.clone(), word(it.state), it.source.join(",")];
-        table.row(cells.into_iter().chain(counts).chain(lag(it.lag)));
-    }
-    output::text(&table.text())
+pub(super) fn list(all: &[LinkStatus], is_json: bool) -> io::Result<()> {
+    let table = table! { for it in all;
+        "LINK" => it.name,
+        "STATE" => word(it.state),
+        "SOURCE" => it.source.join(","),
+        "TOPICS" => it.topic_count,
+        "FAULTS" => it.faults.len(),
+        "LAG" => it.lag.lag_records,
+        "SECONDS" => it.lag.lag_ms.map(seconds),
+    };
+    output::list(is_json, all, &table.or_note("there is no link; see `thetis link plan --help`"))
 }
 
-pub(super) fn status(link: &LinkStatus, with_partitions: bool) -> io::Result<()> {
+pub(super) fn status(link: &LinkStatus, with_partitions: bool, is_json: bool) -> io::Result<()> {
+    if is_json {
+        return output::json([link]);
+    }
     for (name, value) in facts(link) {
         output::line(&format!("{name:8} {value}"))?;
     }
@@ -56,17 +57,13 @@ pub(super) fn status(link: &LinkStatus, with_partitions: bool) -> io::Result<()>
         let cells = [topic.clone(), word(state), all.len().to_string()];
         table.row(cells.into_iter().chain(lag(*behind)));
         for it in all {
-            let cells =
-                [topic.clone(), it.partition.to_string(), known(it.end), known(it.source_end)];
-            partitions
-                .row(cells.into_iter().chain([known(it.stopped.map(word))]).chain(lag(it.lag)));
+            let cells = cells![topic, it.partition, it.end, it.source_end, it.stopped.map(word)];
+            partitions.row(cells.into_iter().chain(lag(it.lag)));
         }
     }
     if !link.topics.is_empty() {
-        output::text(&format!(
-            "\n{}",
-            if with_partitions { partitions.text() } else { table.text() }
-        ))?;
+        let shown = if with_partitions { partitions } else { table };
+        output::text(&format!("\n{}", shown.text()))?;
     }
     if link.topics.iter().any(|it| it.state == LinkTopicState::FailedOver) {
         output::line("")?;

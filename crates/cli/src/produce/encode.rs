@@ -1,10 +1,11 @@
 //! `thetis produce --encode`: collects records, and has the admin listener encode their JSON with the topic's schemas.
 
 use bytes::Bytes;
-use serde_json::json;
-use thetis_admin::api::records::{Encode, EncodedRecords, Encoding, JsonRecords, KeyAndValue};
+use thetis_admin::api::records::{
+    ENCODE_RECORDS, Encode, EncodeParams, Encoding, JsonRecords, KeyAndValue,
+};
 
-use crate::admin::{Method, Node, segment};
+use crate::admin::Node;
 use crate::exit::{Exit, Failure};
 use thetis_link::client::NewRecord;
 
@@ -14,7 +15,7 @@ const BYTES_MAX: usize = 128 << 10;
 
 pub(super) struct Encoder {
     node: Node,
-    path: String,
+    topic: EncodeParams,
     how: Encode,
     waiting: Vec<NewRecord>,
     waiting_bytes: usize,
@@ -32,10 +33,9 @@ impl Encoder {
         how: Encode,
         has_lines: bool,
     ) -> Result<Encoder, Failure> {
-        let path = format!("/topics/{}/encode", segment(topic));
         let encoder = Encoder {
             node,
-            path,
+            topic: EncodeParams { topic: topic.to_owned() },
             how,
             waiting: Vec::new(),
             waiting_bytes: 0,
@@ -104,10 +104,8 @@ impl Encoder {
             Ok(KeyAndValue { key, value: text_of(record.value.as_ref(), index)? })
         });
         let records = texts.collect::<Result<_, Failure>>()?;
-        let body = json!(JsonRecords { records, encode: self.how.clone() });
-        let encoded: EncodedRecords =
-            self.node.api_send(Method::POST, &self.path, &[], Some(body))?;
-        Ok(encoded.records)
+        let body = JsonRecords { records, encode: self.how.clone() };
+        Ok(self.node.call_with(ENCODE_RECORDS, &self.topic, &body)?.records)
     }
 }
 

@@ -2,7 +2,6 @@
 //! change costs.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use clap::Args;
 use thetis::SystemClock;
@@ -56,9 +55,9 @@ pub(crate) struct AlterArgs {
     server: ServerArgs,
 }
 
-pub(super) fn run(config: Option<&Path>, args: &AlterArgs) -> Result<Exit, Failure> {
+pub(super) fn run(args: &AlterArgs) -> Result<(), Failure> {
     let set = in_kafkas_form(&args.set)?;
-    let mut client = args.server.connect(config)?;
+    let mut client = args.server.connect()?;
     let topic = client.topic(&args.name, false)?;
     // A user may add partitions without the right to read settings.
     let has_settings = !set.is_empty() || !args.unset.is_empty();
@@ -87,7 +86,7 @@ pub(super) fn run(config: Option<&Path>, args: &AlterArgs) -> Result<Exit, Failu
             dry_run: args.dry_run,
         }])?;
         effects.iter().for_each(|effect| output::note(effect));
-        return Ok(Exit::Done);
+        return Ok(());
     }
     let verb = if args.dry_run { "would alter" } else { "altered" };
     output::line(&format!("{verb} {}", args.name))?;
@@ -97,7 +96,7 @@ pub(super) fn run(config: Option<&Path>, args: &AlterArgs) -> Result<Exit, Failu
         output::line(&format!("  {effect}"))?;
     }
     output::end_dry_run(args.dry_run);
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// The values of `--set` as the server takes them. A name that is unknown here is left to the server.

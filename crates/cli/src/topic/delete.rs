@@ -1,7 +1,6 @@
 //! `thetis topic trim` and `thetis topic delete`. Owns what the user is told about the records that go.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use clap::Args;
 use serde::Serialize;
@@ -77,8 +76,8 @@ struct Trimmed<'a> {
     dry_run: bool,
 }
 
-pub(super) fn trim(config: Option<&Path>, args: &TrimArgs) -> Result<Exit, Failure> {
-    let mut client = args.server.connect(config)?;
+pub(super) fn trim(args: &TrimArgs) -> Result<(), Failure> {
+    let mut client = args.server.connect()?;
     let topic = client.topic(&args.name, false)?;
     check_unprotected(&mut client, &topic.name, "trimmed")?;
     let wanted = match args.partition {
@@ -98,8 +97,7 @@ pub(super) fn trim(config: Option<&Path>, args: &TrimArgs) -> Result<Exit, Failu
         dry_run: args.dry_run,
     });
     if args.json {
-        output::json(rows)?;
-        return Ok(Exit::Done);
+        return Ok(output::json(rows)?);
     }
     let deleted = if args.dry_run { "TO DELETE" } else { "DELETED" };
     let mut table = Table::new(&["PARTITION", deleted, "START", "KEPT"]);
@@ -109,11 +107,11 @@ pub(super) fn trim(config: Option<&Path>, args: &TrimArgs) -> Result<Exit, Failu
     }
     output::text(&table.text())?;
     output::end_dry_run(args.dry_run);
-    Ok(Exit::Done)
+    Ok(())
 }
 
-pub(super) fn delete(config: Option<&Path>, args: &DeleteArgs) -> Result<Exit, Failure> {
-    let mut client = args.server.connect(config)?;
+pub(super) fn delete(args: &DeleteArgs) -> Result<(), Failure> {
+    let mut client = args.server.connect()?;
     // All are looked up first, so that a mistyped name deletes nothing.
     let mut found = Vec::<(&str, Option<Topic>)>::new();
     for name in &args.names {
@@ -133,7 +131,7 @@ pub(super) fn delete(config: Option<&Path>, args: &DeleteArgs) -> Result<Exit, F
         }?;
     }
     output::end_dry_run(args.dry_run && !args.json && found.iter().any(|it| it.1.is_some()));
-    Ok(Exit::Done)
+    Ok(())
 }
 
 fn delete_one(
@@ -141,7 +139,7 @@ fn delete_one(
     args: &DeleteArgs,
     name: &str,
     topic: &Topic,
-) -> Result<Exit, Failure> {
+) -> Result<(), Failure> {
     // A topic that cannot be read can still be deleted.
     let positions = topic.is_led().then(|| client.positions(topic, &topic.indexes(), Start::End));
     let positions = positions.and_then(Result::ok);
@@ -152,19 +150,18 @@ fn delete_one(
         output::note(&format!("thetis: warning: {warning}"));
     }
     if args.json {
-        output::json([Changed {
+        return Ok(output::json([Changed {
             topic: name,
             change: "deleted",
             records,
             dry_run: args.dry_run,
             ..Changed::default()
-        }])?;
-        return Ok(Exit::Done);
+        }])?);
     }
     let partitions = output::counted(topic.partitions.len(), "partition");
     let records = records.map_or("all records".to_owned(), |it| output::counted(it, "record"));
     output::deleted(args.dry_run, &format!("{name}: {records} in {partitions}"))?;
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// The server refuses too, but not in a dry run, and not before the other topics of the command are deleted.

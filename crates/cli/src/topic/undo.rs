@@ -1,14 +1,15 @@
 //! `thetis topic deleted`, `restore` and `purge`, through the HTTP API.
 
-use std::path::Path;
-
 use clap::Args;
-use serde_json::json;
-use thetis_admin::api::topics::deleted::{Deleted, DeletedChanged};
+use thetis_admin::api::Paging;
+use thetis_admin::api::topics::ChangeTopic;
+use thetis_admin::api::topics::deleted::{
+    self, Deleted, DeletedChanged, PurgeDeleted, RestoreOptions,
+};
 
-use crate::admin::{AdminArgs, Method, segment};
-use crate::exit::{Exit, Failure};
-use crate::output::{self, Table, counted};
+use crate::admin::AdminArgs;
+use crate::exit::Failure;
+use crate::output::{self, counted};
 
 /// Arguments of all three.
 #[derive(Args, Debug)]
@@ -54,65 +55,41 @@ pub(crate) struct RestoreArgs {
     named: NamedArgs,
 }
 
-pub(super) fn list(config: Option<&Path>, args: &RequestArgs) -> Result<Exit, Failure> {
-    let all: Vec<Deleted> = args.admin.node(config)?.api_list("/deleted", &[])?;
-    if args.json {
-        output::json(all)?;
-    } else if all.is_empty() {
-        output::note(
-            "nothing can be restored; the setting topic.undo keeps what is deleted for a time",
-        );
-    } else {
-        let mut table = Table::new(&["TOPIC", "DELETED", "RECORDS", "SIZE", "KEPT UNTIL", "ID"]);
-        for it in all {
-            let deleted = it.deleted_ms.map_or("only records".to_owned(), output::time);
-            table.row([
-                it.topic,
-                deleted,
-                it.records.to_string(),
-                output::bytes(it.bytes),
-                output::time(it.until_ms),
-                it.id,
-            ]);
-        }
-        output::text(&table.text())?;
-    }
-    Ok(Exit::Done)
+pub(super) fn list(args: &RequestArgs) -> Result<(), Failure> {
+    let all = args.admin.node()?.list(deleted::LIST_DELETED, &Paging::default())?;
+    let table = table! { for it in &all;
+        "TOPIC" => it.topic,
+        "DELETED" => it.deleted_ms.map_or("only records".to_owned(), output::time),
+        "RECORDS" => it.records,
+        "SIZE" => output::bytes(it.bytes),
+        "KEPT UNTIL" => output::time(it.until_ms),
+        "ID" => it.id,
+    };
+    let none = "nothing can be restored; the setting topic.undo keeps what is deleted for a time";
+    Ok(output::list(args.json, &all, &table.or_note(none))?)
 }
 
-pub(super) fn restore(config: Option<&Path>, args: &RestoreArgs) -> Result<Exit, Failure> {
-    let RestoreArgs { replace, accept_acls, partition, from, named } = args;
-    let body = json!({ "id": named.id, "replace": replace, "accept_acls": accept_acls, "partition": partition, "from": from });
-    let (path, query) = (
-        format!("/deleted/{}/restore", segment(&named.name)),
-        [("dry_run", named.dry_run.to_string())],
-    );
-    show(
-        "restore",
-        named,
-        named.request.admin.node(config)?.api_send(Method::POST, &path, &query, Some(body))?,
-    )
+pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
+    let RestoreArgs { replace, accept_acls, partition, from, ref named } = *args;
+    let options = RestoreOptions { id: named.id.clone(), replace, accept_acls, partition, from };
+    let topic = ChangeTopic { topic: named.name.clone(), dry_run: named.dry_run };
+    let node = named.request.admin.node()?;
+    show("restore", named, node.call_with(deleted::RESTORE_DELETED, &topic, &options)?)
 }
 
-pub(super) fn purge(config: Option<&Path>, args: &NamedArgs) -> Result<Exit, Failure> {
-    let mut query = vec![("dry_run", args.dry_run.to_string())];
-    query.extend(args.id.clone().map(|id| ("id", id)));
-    let path = format!("/deleted/{}", segment(&args.name));
-    show(
-        "purge",
-        args,
-        args.request.admin.node(config)?.api_send(Method::DELETE, &path, &query, None)?,
-    )
+pub(super) fn purge(args: &NamedArgs) -> Result<(), Failure> {
+    let what =
+        PurgeDeleted { topic: args.name.clone(), id: args.id.clone(), dry_run: args.dry_run };
+    show("purge", args, args.request.admin.node()?.call(deleted::PURGE_DELETED, &what)?)
 }
 
 fn show(
     verb: &str,
     args: &NamedArgs,
     DeletedChanged { items, dry_run }: DeletedChanged,
-) -> Result<Exit, Failure> {
+) -> Result<(), Failure> {
     if args.request.json {
-        output::json(items)?;
-        return Ok(Exit::Done);
+        return Ok(output::json(items)?);
     }
     let verb = if dry_run { format!("would {verb}") } else { format!("{verb}d") };
     for Deleted { topic, deleted_ms, records, bytes, .. } in items {
@@ -123,5 +100,5 @@ fn show(
         })?;
     }
     output::end_dry_run(dry_run);
-    Ok(Exit::Done)
+    Ok(())
 }

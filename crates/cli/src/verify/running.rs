@@ -1,7 +1,8 @@
 //! `thetis verify --admin`: has a running node, and every other node of its cluster, read its journal files.
 
 use serde::Serialize;
-use thetis_admin::{DamagedFile, OtherNode, Verified};
+use thetis_admin::api::NoParams;
+use thetis_admin::operations::verify::{DamagedFile, OtherNode, VERIFY_NODE, Verified};
 use thetis_types::ColdSort;
 
 use crate::admin::Node;
@@ -31,7 +32,7 @@ enum Line<'a> {
 
 /// Verifies `first` and the nodes that it names.
 pub(super) fn run(first: &Node, is_json: bool) -> Result<Exit, Failure> {
-    let mut nodes: Vec<Verified> = vec![first.post("/verify")?];
+    let mut nodes: Vec<Verified> = vec![first.call(VERIFY_NODE, &NoParams {})?];
     let mut unverified = Vec::new();
     // One after the other: each reads as fast as its disk allows.
     for other in nodes[0].others.clone() {
@@ -74,16 +75,16 @@ fn ask(first: &Node, other: &OtherNode) -> Result<Verified, String> {
         return Err("it is unavailable".to_owned());
     }
     let origin = other.admin.as_ref().ok_or("it has no admin listener")?;
-    first.other(origin).and_then(|node| node.post("/verify")).map_err(Failure::into_message)
+    let verified = first.other(origin).and_then(|node| node.call(VERIFY_NODE, &NoParams {}));
+    verified.map_err(Failure::into_message)
 }
 
 fn text(nodes: &[Verified], unverified: &[(u32, String)]) -> String {
-    let number = |it: Option<u32>| it.map_or_else(|| "-".to_owned(), |it| it.to_string());
     let mut text = String::new();
     let mut table = Table::new(&["NODE", "SHARD", "ENGINE", "FILE", "WHY"]);
     for node in nodes {
-        for DamagedFile { shard, engine, file, why } in node.damaged.iter().cloned() {
-            table.row([number(node.node), number(shard), engine, file, why]);
+        for DamagedFile { shard, engine, file, why } in &node.damaged {
+            table.row(cells![node.node, shard, engine, file, why]);
         }
     }
     if nodes.iter().any(|it| !it.damaged.is_empty()) {

@@ -136,6 +136,7 @@ impl Admin {
             tables: None,
             links,
             known_faults: Default::default(),
+            has_caught_up: false.into(),
             topic_in_namespace: {
                 let pulsar = pulsar.clone();
                 Box::new(move |name, partitions| pulsar.new_topic(name, partitions))

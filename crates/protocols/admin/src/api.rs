@@ -18,7 +18,7 @@ pub mod schemas;
 pub mod session;
 pub mod settings;
 pub mod state;
-mod storage;
+pub mod storage;
 pub mod tables;
 pub mod topics;
 pub mod users;
@@ -28,10 +28,11 @@ use std::sync::LazyLock;
 pub(crate) use framework::calls::Call;
 pub use framework::error::{Code, Error, Outcome};
 pub use framework::listings::Listings;
-pub(crate) use framework::page::{First, Listed, Paging};
-pub use framework::page::{PAGE_ITEMS_MAX, Page, Unanswered};
+pub(crate) use framework::page::{First, Listed};
+pub use framework::page::{PAGE_ITEMS_MAX, Page, Paging, Unanswered};
 pub(crate) use framework::request::Request;
-pub(crate) use framework::routes::{NoParams, Routes};
+pub use framework::routes::NoParams;
+pub(crate) use framework::routes::Routes;
 
 /// How the paths of the API begin.
 pub const PREFIX: &str = "/api/v1";

@@ -8,7 +8,7 @@ use axum::http::header::{ALLOW, WWW_AUTHENTICATE};
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use thetis_access::audit::Entry;
-use thetis_access::rights::{Effect, Protocol, Row};
+use thetis_access::rights::{Effect, Protocol};
 use thetis_access::{ANONYMOUS, Access, CLUSTER, Caller, Groups, Login, Resource};
 use thetis_net::http::{Authenticator, Authorization, Credentials};
 
@@ -19,7 +19,7 @@ use crate::api::{Code, Error, PREFIX, ROUTES, session};
 use crate::iceberg;
 use crate::phase::{Current, Unready};
 use crate::routes::{error_response, no_such_page};
-use crate::{Backend, ConsoleProvider, Phase, console};
+use crate::{Backend, ConsoleProvider, Phase, console, operations};
 
 /// Checks passwords against the node's users.
 pub(crate) struct Passwords {
@@ -174,17 +174,7 @@ fn user_of_token(
 
 pub(crate) fn log_in(access: &Access, host: &str, user: &str, password: &str) -> bool {
     let login = Login { access, protocol: Protocol::Admin, host, method: "basic" };
-    let checked = login.check_password_blocking(user, password);
-    match checked {
-        Ok(()) => login.succeeded(user),
-        // Without a password, what stands in the place of the name may be a secret.
-        Err(why) => login.failed(if password.is_empty() { "" } else { user }, why),
-    }
-    checked.is_ok()
-}
-
-fn method_and_path(row: &Row) -> (&'static str, &'static str) {
-    row.name.split_once(' ').unwrap_or_default()
+    login.by_password(user, password)
 }
 
 /// Checks a request against its row in the table of rights; one without a row reaches no route. Returns its entry in the
@@ -195,9 +185,9 @@ pub(crate) fn authorize(
     uri: &Uri,
 ) -> Result<Option<Entry>, Box<Response>> {
     let method = if method == Method::HEAD { "GET" } else { method.as_str() };
-    let rows = Protocol::Admin.rows().iter().filter(|row| method_and_path(row).1 == uri.path());
-    let Some(row) = rows.clone().find(|row| method_and_path(row).0 == method) else {
-        let allowed = Vec::from_iter(rows.map(|row| method_and_path(row).0)).join(",");
+    let rows = operations::ROWS.iter().filter(|row| row.path() == uri.path());
+    let Some(row) = rows.clone().find(|row| row.method() == method) else {
+        let allowed = Vec::from_iter(rows.map(|row| row.method())).join(",");
         if allowed.is_empty() {
             return Err(no_such_page().into());
         }
@@ -232,8 +222,8 @@ mod tests {
             let outcome = authorize(&caller, &method.parse().unwrap(), &path.parse().unwrap());
             outcome.map_or_else(|refusal| refusal.status(), |_| StatusCode::OK).as_u16()
         };
-        for row in Protocol::Admin.rows().iter().filter(|row| !row.needs.is_empty()) {
-            let (method, path) = method_and_path(row);
+        for row in operations::ROWS.iter().filter(|row| !row.needs.is_empty()) {
+            let (method, path) = (row.method(), row.path());
             let rule = Rule {
                 resource: Resource::Cluster,
                 pattern: Pattern::Literal,

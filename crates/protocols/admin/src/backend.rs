@@ -11,11 +11,11 @@ use thetis_net::peer::Peers;
 use thetis_types::Fault;
 use thetis_types::measure::Samples;
 
+use crate::api::Error;
 use crate::api::events::Events;
 use crate::api::records::Producer;
 use crate::api::session::Sessions;
 use crate::api::settings::NodeSetting;
-use crate::routes::Error;
 use crate::{Lags, Prices, Reclaimed, Traffic, Verified};
 
 /// The number of a node that runs alone. It keeps that when it founds a cluster.
@@ -47,6 +47,8 @@ pub struct Backend {
     pub events: Events,
     /// When this node's faults began.
     pub known_faults: crate::KnownFaults,
+    /// Whether `/caught-up` has succeeded since the node started.
+    pub has_caught_up: std::sync::atomic::AtomicBool,
     /// The connections, and the memory for clients.
     pub clients: Clients,
     /// The filter of transactions.
@@ -158,7 +160,7 @@ impl Backend {
     /// The node that a request names, or else this one.
     pub(crate) fn node_or_this(&self, named: Option<u32>) -> Result<u32, Error> {
         match named {
-            Some(node) if !self.node_ids().contains(&node) => Err(Error::NotFound(format!(
+            Some(node) if !self.node_ids().contains(&node) => Err(Error::not_found(format!(
                 "there is no node {node}; `thetis cluster status` shows all"
             ))),
             _ => Ok(named.unwrap_or_else(|| self.node_id())),
@@ -176,11 +178,11 @@ impl Backend {
                 true => "use the name that `thetis topic list` shows, not Pulsar's full name",
                 false => "`thetis topic list` shows all",
             };
-            Error::NotFound(format!("there is no topic {name:?}; {remedy}"))
+            Error::not_found(format!("there is no topic {name:?}; {remedy}"))
         })
     }
 
     pub(crate) fn member(&self) -> Result<&dyn ClusterMember, Error> {
-        self.member.as_deref().ok_or_else(|| Error::NotFound("the node runs alone".to_owned()))
+        self.member.as_deref().ok_or_else(|| Error::not_found("the node runs alone"))
     }
 }

@@ -8,8 +8,11 @@
 //! ```
 //!
 //! `operations` has the probes, the metrics, and the routes outside `/api/v1`, which answer for one node. A new route is a
-//! function in a file of `api/`, a line in that file's `routes`, and a row in `thetis_access::rights`. The public types are
-//! the responses, which `thetis` commands read.
+//! function in a file of `api/`, and an entry in that file's `operations!`. The public types are the operations with their
+//! requests and responses, which `thetis` commands use.
+
+#[macro_use]
+mod operation;
 
 pub mod api;
 mod authenticator;
@@ -18,11 +21,13 @@ mod console;
 mod faults;
 #[cfg(feature = "tables")]
 mod iceberg;
-mod operations;
+pub mod operations;
 mod parameters;
 mod phase;
 mod routes;
 mod traffic;
+
+use std::collections::BTreeMap;
 
 use axum::body::{Body, Bytes};
 use axum::http::Request;
@@ -41,17 +46,14 @@ pub use console::{ConsoleProvider, Relay};
 pub use faults::KnownFaults;
 #[cfg(feature = "tables")]
 pub use iceberg::OpenWarehouse;
-pub use operations::cluster::{
-    Cluster, ClusterElection, ClusterNode, ClusterReplica, ClusterShard, loss_text,
-};
-pub use operations::cost::{Cost, Prices, Requests};
-pub use operations::explain::{Entry, RecordLocation, RecordName, Segment, StoredCopy};
+pub use operation::{AdminOperation, ClientRequest};
+pub use operations::cost::Prices;
 pub use operations::metrics::backlog::Backlogs;
 pub use operations::metrics::lag::{LAG_SERIES_MAX, Lag, Lags};
-pub use operations::moves::{ClusterPlan, Moved, NodeLoad, PartitionMove, ReplicaMove};
 pub use operations::space::{Candidate, Hold, Reclaimed, Space, TableHold, space};
-pub use operations::verify::{DamagedFile, OtherNode, Verified};
+pub use operations::verify::{DamagedFile, Verified};
 pub use phase::Phase;
+pub use routes::NO_SUCH_PAGE;
 pub use thetis_cluster::Purpose;
 pub use traffic::Traffic;
 
@@ -88,6 +90,12 @@ pub struct Options {
 /// An address of the cluster's records, as it stands in a URL.
 fn host_and_port((host, port): &(String, u16)) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+/// The scheme and address of the admin listener among those that a node has published.
+fn admin_origin(listeners: &BTreeMap<String, (String, u16)>) -> Option<String> {
+    let origin = |name, scheme| Some(format!("{scheme}://{}", host_and_port(listeners.get(name)?)));
+    origin(PUBLISHED_WITH_TLS_AS, "https").or_else(|| origin(PUBLISHED_AS, "http"))
 }
 
 /// Serves probes on `listener` until told to stop, and the admin operations while the node runs.

@@ -1,28 +1,33 @@
-//! The admin operations, one file for each subject. A file has the parameters, the response and the code of its
-//! operations, and lists their paths in its `routes`. Fields of responses are only ever added.
+//! The operations outside `/api/v1`, one file for each subject. A file has the parameters, the response and the code of its
+//! operations, and their definitions. Fields of responses are only ever added.
 
-pub(crate) mod cluster;
-pub(crate) mod cost;
-pub(crate) mod explain;
+pub mod cluster;
+pub mod cost;
+pub mod explain;
 mod health;
 pub(crate) mod metrics;
-pub(crate) mod moves;
-pub(crate) mod space;
-pub(crate) mod verify;
+pub mod moves;
+pub mod space;
+pub mod verify;
+
+use std::sync::LazyLock;
+
+use thetis_access::rights::Row;
 
 use crate::routes::Routes;
 
+/// The rights of all of them.
+pub(crate) static ROWS: LazyLock<Vec<&Row>> = LazyLock::new(|| all().rows);
+
 pub(crate) fn all() -> Routes {
-    [
-        health::routes,
-        metrics::routes,
-        explain::routes,
-        space::routes,
-        cost::routes,
-        cluster::routes,
-        moves::routes,
-        verify::routes,
-    ]
-    .into_iter()
-    .fold(Routes::default(), |routes, add| add(routes))
+    let mut routes = Routes::default();
+    health::routes(&mut routes);
+    metrics::routes(&mut routes);
+    explain::routes(&mut routes);
+    space::routes(&mut routes);
+    cost::routes(&mut routes);
+    cluster::routes(&mut routes);
+    moves::routes(&mut routes);
+    verify::routes(&mut routes);
+    routes
 }

@@ -1,121 +1,84 @@
 //! Turns a typed operation into an HTTP route: reads its parameters, runs it on a thread that may block, and writes its
 //! result or its error. Knows no operation.
 
-use std::fmt::Display;
 use std::sync::Arc;
 
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
-use axum::response::{IntoResponse, Redirect, Response};
+use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
 use axum::{Json, Router};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use thetis_access::rights::{Effect, Protocol, Row};
 use thetis_types::boxed_fn;
 
-use crate::Backend;
-use crate::parameters::Parameters;
+use crate::api::{Error, NoParams};
+use crate::parameters::{Parameters, read};
+use crate::{AdminOperation, Backend};
 
-/// Why an operation has no result. The message names the value, and what to do.
-#[derive(Debug)]
-pub(crate) enum Error {
-    /// The topic, record or node does not exist.
-    NotFound(String),
-    /// It cannot be done as things are; another try would not help.
-    Refused(String),
-    /// Storage or metadata failed; it may work later.
-    Unavailable(String),
-    /// Another node has to be asked, at this scheme and address.
-    Elsewhere(String),
-}
+/// The media type of most responses.
+pub(crate) const JSON: &str = "application/json";
 
-impl Error {
-    pub(crate) fn unavailable(error: impl Display) -> Error {
-        Error::Unavailable(error.to_string())
-    }
+/// How the error for an unknown path begins. Errors outside the API have no code, so this wording must stay.
+pub const NO_SUCH_PAGE: &str = "there is no such page";
 
-    fn response(self, uri: &Uri) -> Response {
-        match self {
-            Error::NotFound(why) => error_response(StatusCode::NOT_FOUND, &why),
-            Error::Refused(why) => error_response(StatusCode::CONFLICT, &why),
-            Error::Unavailable(why) => error_response(StatusCode::SERVICE_UNAVAILABLE, &why),
-            Error::Elsewhere(origin) => {
-                let path = uri.path_and_query().map_or("/", |path| path.as_str());
-                Redirect::temporary(&format!("{origin}{path}")).into_response()
-            }
-        }
-    }
-}
-
-/// For operations that take none.
-#[derive(Deserialize)]
-pub(crate) struct NoParameters {}
-
-impl Parameters for NoParameters {
+impl Parameters for NoParams {
     const USAGE: &'static str = "this page takes no parameters";
 }
 
-/// An operation. It may block.
-type Operation<P, T> = fn(&Backend, P) -> Result<T, Error>;
-
-/// Paths and their operations.
+/// The operations outside the API.
 #[derive(Default)]
-pub(crate) struct Routes(Router<Arc<Backend>>);
+pub(crate) struct Routes {
+    router: Router<Arc<Backend>>,
+    pub(crate) rows: Vec<&'static Row>,
+}
 
 impl Routes {
-    /// Adds an operation that only reads.
-    pub(crate) fn get<P, T>(self, path: &str, operation: Operation<P, T>) -> Routes
-    where
-        P: Parameters,
-        T: Serialize + Send + 'static,
-    {
-        self.custom(path, typed(MethodFilter::GET, operation))
+    pub(crate) const PROTOCOL: Protocol = Protocol::Admin;
+
+    /// Adds an operation whose handler may block.
+    pub(crate) fn add<P: Parameters, T: Serialize + 'static>(
+        &mut self,
+        AdminOperation { row, .. }: AdminOperation<P, T>,
+        handler: fn(&Backend, P) -> Result<T, Error>,
+    ) {
+        let respond = move |backend: &Backend, uri: &Uri| {
+            let params = read(uri, row.effect == Effect::Changes).map_err(Error::malformed)?;
+            Ok(Json(handler(backend, params)?).into_response())
+        };
+        self.insert(row, untyped(method_of(row), Arc::new(respond)));
     }
 
-    /// Adds an operation that changes something.
-    pub(crate) fn post<P, T>(self, path: &str, operation: Operation<P, T>) -> Routes
-    where
-        P: Parameters,
-        T: Serialize + Send + 'static,
-    {
-        self.custom(path, typed(MethodFilter::POST, operation))
+    /// Adds an operation whose handler chooses its own status or content type.
+    pub(crate) fn add_raw<P, T, X: 'static>(
+        &mut self,
+        AdminOperation { row, .. }: AdminOperation<P, T>,
+        _media_type: &str,
+        handler: impl axum::handler::Handler<X, Arc<Backend>>,
+    ) {
+        self.insert(row, on(method_of(row), handler));
     }
 
-    /// Adds a route that chooses its own status or content type.
-    pub(crate) fn custom(self, path: &str, route: MethodRouter<Arc<Backend>>) -> Routes {
-        Routes(self.0.route(path, route))
+    fn insert(&mut self, row: &'static Row, route: MethodRouter<Arc<Backend>>) {
+        self.router = std::mem::take(&mut self.router).route(row.path(), route);
+        self.rows.push(row);
     }
 
     pub(crate) fn over(self, backend: Arc<Backend>) -> Router {
-        self.0.fallback(|| async { no_such_page() }).with_state(backend)
+        self.router.fallback(|| async { no_such_page() }).with_state(backend)
     }
 }
 
-fn typed<P, T>(method: MethodFilter, operation: Operation<P, T>) -> MethodRouter<Arc<Backend>>
-where
-    P: Parameters,
-    T: Serialize + Send + 'static,
-{
-    untyped(
-        method,
-        Arc::new(move |backend, uri| {
-            let parameters = match crate::parameters::read(uri, method == MethodFilter::POST) {
-                Ok(parameters) => parameters,
-                Err(why) => return error_response(StatusCode::BAD_REQUEST, &why),
-            };
-            match operation(backend, parameters) {
-                Ok(result) => Json(result).into_response(),
-                Err(error) => error.response(uri),
-            }
-        }),
-    )
+fn method_of(row: &Row) -> MethodFilter {
+    if row.method() == "GET" { MethodFilter::GET } else { MethodFilter::POST }
 }
 
-type Handler = Arc<dyn Fn(&Backend, &Uri) -> Response + Send + Sync>;
+type Handler = Arc<dyn Fn(&Backend, &Uri) -> Result<Response, Error> + Send + Sync>;
 
 /// Without type parameters, so that axum's layers are compiled once.
 fn untyped(method: MethodFilter, handler: Handler) -> MethodRouter<Arc<Backend>> {
     on(method, move |State(backend): State<Arc<Backend>>, uri: Uri| {
-        blocking(move || handler(&backend, &uri))
+        blocking(move || handler(&backend, &uri).unwrap_or_else(without_code))
     })
 }
 
@@ -131,10 +94,15 @@ pub(crate) async fn blocking(respond: impl FnOnce() -> Response + Send + 'static
 }
 
 pub(crate) fn no_such_page() -> Response {
-    let why = "there is no such page; see /health, /ready, /metrics, /explain, /space, /cost and /cluster";
-    error_response(StatusCode::NOT_FOUND, why)
+    let pages = "/health, /ready, /metrics, /explain, /space, /cost and /cluster";
+    error_response(StatusCode::NOT_FOUND, &format!("{NO_SUCH_PAGE}; see {pages}"))
 }
 
 pub(crate) fn error_response(status: StatusCode, why: &str) -> Response {
     (status, Json(serde_json::json!({ "error": why }))).into_response()
+}
+
+/// An error as the routes outside the API send it.
+pub(crate) fn without_code(error: Error) -> Response {
+    error_response(error.code.status(), &error.error)
 }

@@ -26,15 +26,8 @@ impl Authenticator for Logins {
         match &credentials.authorization {
             None => (!self.are_required).then(|| Caller::new(access, ANONYMOUS, host.clone())),
             Some(Authorization::Basic { user, password }) => {
-                let login = login("basic");
-                // Without a password, what stands in the place of the name may be a secret.
-                let named = if password.is_empty() { "" } else { user };
-                login
-                    .check_password_blocking(user, password)
-                    .map_err(|why| login.failed(named, why))
-                    .ok()?;
-                login.succeeded(user);
-                Some(Caller::new(access, user, host.clone()))
+                let is_right = login("basic").by_password(user, password);
+                is_right.then(|| Caller::new(access, user, host.clone()))
             }
             Some(Authorization::Bearer(token)) => {
                 let bearer = login("token").by_token(token)?;

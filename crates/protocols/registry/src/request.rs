@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
-use thetis_access::rights::{Right, Row};
+use thetis_access::rights::Row;
 use thetis_access::{Attempt, CLUSTER, Denied, Operation, Resource};
 use thetis_input::encoding;
 use thetis_schema::registry::{Draft, Error, Guid, Reference, Subject, View, Which};
@@ -76,12 +76,7 @@ impl Request<'_> {
 
     /// An import chooses ids and GUIDs, which all subjects share, so a right on one topic is not enough.
     pub(crate) fn authorize_import(&self) -> Result<(), Denied> {
-        match self.attempt.caller.may_all(Operation::AlterConfigs) {
-            true => Ok(()),
-            false => {
-                Err(self.attempt.lacks(Right(Operation::AlterConfigs, Resource::Cluster), CLUSTER))
-            }
-        }
+        self.attempt.require_on_cluster(Operation::AlterConfigs)
     }
 
     /// A part of the path, such as `{id}`; empty if the route has none.

@@ -48,6 +48,22 @@ impl Attempt<'_> {
         self.check(Resource::Cluster, CLUSTER)
     }
 
+    /// Checks a right that only some requests need, in addition to those of the row.
+    ///
+    /// # Errors
+    /// The client lacks it, which is recorded.
+    pub fn require(self, right: Right, name: &str) -> Result<(), Denied> {
+        if self.caller.may(right.0, right.1, name) { Ok(()) } else { Err(self.lacks(right, name)) }
+    }
+
+    /// The same on the cluster.
+    ///
+    /// # Errors
+    /// As [`Attempt::require`].
+    pub fn require_on_cluster(self, operation: crate::Operation) -> Result<(), Denied> {
+        self.require(Right(operation, Resource::Cluster), CLUSTER)
+    }
+
     /// Records that the client lacks this right.
     #[must_use]
     pub fn lacks(self, Right(operation, resource): Right, name: &str) -> Denied {

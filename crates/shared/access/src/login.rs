@@ -54,6 +54,18 @@ impl Login<'_> {
         is_right.ok_or(PasswordError::Busy)?.then_some(()).ok_or(PasswordError::Wrong)
     }
 
+    /// Checks a password, and records the outcome. Blocks.
+    #[must_use]
+    pub fn by_password(self, user: &str, password: &str) -> bool {
+        let checked = self.check_password_blocking(user, password);
+        match checked {
+            Ok(()) => self.succeeded(user),
+            // Without a password, what stands in the place of the name may be a secret.
+            Err(why) => self.failed(if password.is_empty() { "" } else { user }, why),
+        }
+        checked.is_ok()
+    }
+
     /// Checks a token of the identity provider, and records the outcome. Blocks.
     #[must_use]
     pub fn by_token(self, token: &str) -> Option<Bearer> {

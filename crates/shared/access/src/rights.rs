@@ -1,11 +1,9 @@
-//! The one table of operations and the rights that they need, for all protocols. The servers take the rights from it, and
+//! The table of the protocols' operations and the rights that they need. The servers take the rights from it, and
 //! docs/reference/rights.md shows it. Owns the rows; [`crate::Attempt`] checks a client against one.
 //!
 //! An operation without a row cannot be served: an HTTP request that matches none gets 404, and the other protocols find
 //! their rows in a `match` over all commands or in a test over all APIs.
 
-mod admin;
-mod api;
 pub mod iceberg;
 mod kafka;
 pub mod pulsar;
@@ -54,7 +52,7 @@ impl Protocol {
         }
     }
 
-    /// Its part of the table.
+    /// Its part of the table. The admin listener and its API define each row with its operation, in `thetis_admin`.
     #[must_use]
     pub fn rows(self) -> &'static [Row] {
         match self {
@@ -62,8 +60,7 @@ impl Protocol {
             Protocol::Pulsar => pulsar::ROWS,
             Protocol::PulsarHttp => pulsar_http::ROWS,
             Protocol::Text => text::ROWS,
-            Protocol::Admin => admin::ROWS,
-            Protocol::Api => api::ROWS,
+            Protocol::Admin | Protocol::Api => &[],
             Protocol::Iceberg => iceberg::ROWS,
             Protocol::Registry => registry::ROWS,
         }
@@ -124,19 +121,23 @@ pub struct Row {
 }
 
 impl Row {
-    const fn new(protocol: Protocol, name: &'static str, needs: &'static [Right]) -> Row {
+    /// An operation with [`Effect::Uses`].
+    pub const fn new(protocol: Protocol, name: &'static str, needs: &'static [Right]) -> Row {
         Row { protocol, name, needs, instead: None, effect: Effect::Uses, note: "" }
     }
 
-    const fn lists(self) -> Row {
+    /// With [`Effect::Lists`].
+    pub const fn lists(self) -> Row {
         Row { effect: Effect::Lists, ..self }
     }
 
-    const fn changes(self) -> Row {
+    /// With [`Effect::Changes`].
+    pub const fn changes(self) -> Row {
         Row { effect: Effect::Changes, ..self }
     }
 
-    const fn or_cluster(self, operation: Operation) -> Row {
+    /// This right on the cluster does as well.
+    pub const fn or_cluster(self, operation: Operation) -> Row {
         Row { instead: Some(Instead::Cluster(operation)), ..self }
     }
 
@@ -144,8 +145,19 @@ impl Row {
         Row { instead: Some(Instead::TenantAdministrator), ..self }
     }
 
-    const fn note(self, note: &'static str) -> Row {
+    /// With what only some requests need.
+    pub const fn note(self, note: &'static str) -> Row {
         Row { note, ..self }
+    }
+
+    /// The method of an HTTP route.
+    pub fn method(&self) -> &'static str {
+        self.name.split_once(' ').unwrap_or_default().0
+    }
+
+    /// The path of an HTTP route.
+    pub fn path(&self) -> &'static str {
+        self.name.split_once(' ').unwrap_or_default().1
     }
 
     /// Its rights, in words.
@@ -204,13 +216,11 @@ mod tests {
 
     const DOCUMENT: &str = include_str!("../../../../docs/reference/rights.md");
 
-    const PROTOCOLS: [Protocol; 8] = [
+    const PROTOCOLS: [Protocol; 6] = [
         Protocol::Kafka,
         Protocol::Pulsar,
         Protocol::PulsarHttp,
         Protocol::Text,
-        Protocol::Admin,
-        Protocol::Api,
         Protocol::Iceberg,
         Protocol::Registry,
     ];

@@ -10,10 +10,16 @@ use crate::Backend;
 /// ACLs that one request adds.
 const ADDED_MAX: usize = 1000;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add("GET /api/v1/acls", "List ACLs", list);
-    routes.add_with_body("POST /api/v1/acls", "Add ACLs; one that exists stays as it is", add);
-    routes.add("DELETE /api/v1/acls", "Delete the ACLs that fit all given values", delete);
+operations! {
+    /// List ACLs
+    pub LIST_ACLS: "GET /api/v1/acls", [Describe on Cluster],
+        list(ListAcls) -> Page<Rule>;
+    /// Add ACLs; one that exists stays as it is
+    pub ADD_ACLS: "POST /api/v1/acls", [Alter on Cluster].changes(),
+        add(NoParams, Acls) -> Acls;
+    /// Delete the ACLs that fit all given values
+    pub DELETE_ACLS: "DELETE /api/v1/acls", [Alter on Cluster].changes(),
+        delete(DeleteAcls) -> Acls;
 }
 
 /// ACLs that are added or deleted.
@@ -23,25 +29,26 @@ pub struct Acls {
     pub acls: Vec<Rule>,
 }
 
-#[derive(Default, PartialEq, Deserialize, JsonSchema)]
-struct Filter {
+/// Which ACLs are meant.
+#[derive(Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct AclFilter {
     /// Only for this kind of resource.
-    resource: Option<Resource>,
+    pub resource: Option<Resource>,
     /// Only with this pattern.
-    pattern: Option<Pattern>,
+    pub pattern: Option<Pattern>,
     /// Only with exactly this name or prefix.
-    name: Option<String>,
+    pub name: Option<String>,
     /// Only of this principal, such as `User:alice`.
-    principal: Option<String>,
+    pub principal: Option<String>,
     /// Only with this host.
-    host: Option<String>,
+    pub host: Option<String>,
     /// Only for this operation.
-    operation: Option<Operation>,
+    pub operation: Option<Operation>,
     /// Only those that allow, or those that deny.
-    permission: Option<Permission>,
+    pub permission: Option<Permission>,
 }
 
-impl Filter {
+impl AclFilter {
     fn fits(&self, acl: &Rule) -> bool {
         self.resource.is_none_or(|it| it == acl.resource)
             && self.pattern.is_none_or(|it| it == acl.pattern)
@@ -53,33 +60,41 @@ impl Filter {
     }
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct List {
+/// Which ACLs to list.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+pub struct ListAcls {
     /// Only ACLs whose principal or name contains this.
     #[serde(default)]
-    search: String,
+    pub search: String,
+    /// What to look for.
     #[serde(flatten)]
-    filter: Filter,
+    pub filter: AclFilter,
+    /// Which page.
     #[serde(flatten)]
-    paging: Paging,
+    pub paging: Paging,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Delete {
+/// Which ACLs to delete.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct DeleteAcls {
+    /// What to look for.
     #[serde(flatten)]
-    filter: Filter,
+    pub filter: AclFilter,
     /// Only say which would be deleted.
     #[serde(default)]
-    dry_run: bool,
+    pub dry_run: bool,
 }
 
-fn list(request: &Request, List { search, filter, paging }: List) -> Result<Page<Rule>, Error> {
+fn list(
+    request: &Request,
+    ListAcls { search, filter, paging }: ListAcls,
+) -> Result<Page<Rule>, Error> {
     let has_text = |acl: &Rule| acl.principal.contains(&search) || acl.name.contains(&search);
     paging.page_of(request, |needed| {
         let state = request.backend.access.state();
         let mut found = state.rules.iter().filter(|it| filter.fits(it) && has_text(it));
         let items = Vec::from_iter(found.by_ref().take(needed).cloned());
-        let total = match search.is_empty() && filter == Filter::default() {
+        let total = match search.is_empty() && filter == AclFilter::default() {
             true => state.rules.iter().len(),
             false => items.len() + found.count(),
         };
@@ -120,9 +135,9 @@ fn add(request: &Request, _: NoParams, added: Acls) -> Result<Acls, Error> {
     Ok(added)
 }
 
-fn delete(request: &Request, Delete { filter, dry_run }: Delete) -> Result<Acls, Error> {
+fn delete(request: &Request, DeleteAcls { filter, dry_run }: DeleteAcls) -> Result<Acls, Error> {
     check_enforced(&request.backend)?;
-    if filter == Filter::default() {
+    if filter == AclFilter::default() {
         return Err(Error::invalid("this would delete all ACLs; name a principal or a resource"));
     }
     let access = &request.backend.access;

@@ -13,15 +13,13 @@ use super::{Call, Error, Listed, Page, Paging, Request, Routes};
 use crate::Backend;
 use crate::traffic::{milliseconds, per_second};
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add("GET /api/v1/clients", "List the clients, the busiest first", clients);
-    routes.add(
-        "GET /api/v1/connections",
-        "List the open connections, the busiest first",
-        connections,
-    );
-    routes.serve(&CLIENTS);
-    routes.serve(&CONNECTIONS);
+operations! {
+    /// List the clients, the busiest first
+    pub LIST_CLIENTS: "GET /api/v1/clients", [Describe on Cluster],
+        clients(ListClients) -> Page<ClientSummary>, calls [CLIENTS];
+    /// List the open connections, the busiest first
+    pub LIST_CONNECTIONS: "GET /api/v1/connections", [Describe on Cluster],
+        connections(ListConnections) -> Page<ConnectionSummary>, calls [CONNECTIONS];
 }
 
 /// Who a client is. Beyond 5 000 clients of a node, names read `(other)`.
@@ -97,33 +95,38 @@ pub struct ConnectionSummary {
     pub totals: ClientTotals,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct ListClients {
+/// Which clients to list.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ListClients {
     /// Only clients whose protocol, user, client id or host contains this, in any case.
     #[serde(default)]
-    search: String,
+    pub search: String,
     /// The order, largest first; `requests` if not given. That counts opening a connection as a request.
-    sort: Option<Order>,
+    pub sort: Option<ClientOrder>,
     /// Adds up the clients of each user or host, such as those with random client ids. The other names are null then.
-    by: Option<Grouping>,
+    pub by: Option<ClientGrouping>,
+    /// Which page.
     #[serde(flatten)]
-    paging: Paging,
+    pub paging: Paging,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct ListConnections {
+/// Which connections to list.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ListConnections {
     /// Only connections whose protocol, user, client id or host contains this, in any case.
     #[serde(default)]
-    search: String,
+    pub search: String,
     /// The order, largest first; `requests` if not given. `connections` goes by how many the client has open.
-    sort: Option<Order>,
+    pub sort: Option<ClientOrder>,
+    /// Which page.
     #[serde(flatten)]
-    paging: Paging,
+    pub paging: Paging,
 }
 
-#[derive(Clone, Copy, Default, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-enum Order {
+#[expect(missing_docs, reason = "the OpenAPI file would show it")]
+pub enum ClientOrder {
     #[default]
     Requests,
     RateIn,
@@ -131,25 +134,28 @@ enum Order {
     Connections,
 }
 
-#[derive(Clone, Copy, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-enum Grouping {
+#[expect(missing_docs, reason = "the OpenAPI file would show it")]
+pub enum ClientGrouping {
     Client,
     User,
     Host,
 }
 
-impl Order {
+impl ClientOrder {
     /// Sorts by the rates, totals and open connections that `of` gives. Equal rates go by their totals.
     fn sort<T>(self, items: &mut [T], of: impl Fn(&T) -> (ClientRates, ClientTotals, u64)) {
         // Floats that are not negative have the order of their bits.
         items.sort_by_cached_key(|item| {
             let (rates, totals, connections) = of(item);
             std::cmp::Reverse(match self {
-                Order::Requests => ((rates.requests + rates.connects).to_bits(), totals.requests),
-                Order::RateIn => (rates.bytes_in.to_bits(), totals.bytes_in),
-                Order::RateOut => (rates.bytes_out.to_bits(), totals.bytes_out),
-                Order::Connections => (connections, totals.connects),
+                ClientOrder::Requests => {
+                    ((rates.requests + rates.connects).to_bits(), totals.requests)
+                }
+                ClientOrder::RateIn => (rates.bytes_in.to_bits(), totals.bytes_in),
+                ClientOrder::RateOut => (rates.bytes_out.to_bits(), totals.bytes_out),
+                ClientOrder::Connections => (connections, totals.connects),
             })
         });
     }
@@ -171,11 +177,11 @@ impl ClientName {
         self.protocol.contains(search) || names.any(|name| name.to_lowercase().contains(search))
     }
 
-    fn grouped(self, by: Option<Grouping>) -> ClientName {
+    fn grouped(self, by: Option<ClientGrouping>) -> ClientName {
         match by {
-            None | Some(Grouping::Client) => self,
-            Some(Grouping::User) => ClientName { client_id: None, host: None, ..self },
-            Some(Grouping::Host) => ClientName { client_id: None, user: None, ..self },
+            None | Some(ClientGrouping::Client) => self,
+            Some(ClientGrouping::User) => ClientName { client_id: None, host: None, ..self },
+            Some(ClientGrouping::Host) => ClientName { client_id: None, user: None, ..self },
         }
     }
 }

@@ -4,38 +4,40 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Code, Error, NoParams, Outcome, Request, Routes};
-use crate::operations::cluster::{self, NodeNumber, Remove};
-use crate::operations::moves::{self, Move};
-use crate::routes::NoParameters;
-use crate::{Cluster, ClusterPlan, Moved, NodeLoad};
+use crate::operations::cluster::{self, Cluster, NodeNumber, RemoveNode};
+use crate::operations::moves::{self, ClusterPlan, MovePartitions, Moved, NodeLoad};
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add("GET /api/v1/cluster", "Show nodes, shards, replicas and pending moves", status);
-    routes.add("GET /api/v1/cluster/balance", "Show whether the cluster is balanced", balance);
-    routes.add("GET /api/v1/cluster/plan", "Show what a rebalance would move", plan);
-    routes.add(
-        "POST /api/v1/cluster/rebalance",
-        "Even out load, partitions and replicas",
-        rebalance,
-    );
-    routes.add_with_body(
-        "POST /api/v1/cluster/moves",
-        "Move partitions to a node",
-        move_partitions,
-    );
-    routes.add(
-        "POST /api/v1/cluster/upgrade",
-        "Raise the cluster's level after an upgrade",
-        upgrade,
-    );
-    routes.add("POST /api/v1/nodes/{node}/drain", "Hand a node's shards to other nodes", drain);
-    routes.add("POST /api/v1/nodes/{node}/resume", "End a drain or a decommissioning", resume);
-    routes.add(
-        "POST /api/v1/nodes/{node}/decommission",
-        "Move everything off a node",
-        decommission,
-    );
-    routes.add("DELETE /api/v1/nodes/{node}", "Remove a node that is permanently lost", remove);
+operations! {
+    /// Show nodes, shards, replicas and pending moves
+    SHOW_CLUSTER: "GET /api/v1/cluster", [Describe on Cluster],
+        status(NoParams) -> Cluster;
+    /// Show whether the cluster is balanced
+    pub SHOW_BALANCE: "GET /api/v1/cluster/balance", [Describe on Cluster],
+        balance(NoParams) -> Balance;
+    /// Show what a rebalance would move
+    SHOW_PLAN: "GET /api/v1/cluster/plan", [Describe on Cluster],
+        plan(NoParams) -> ClusterPlan;
+    /// Even out load, partitions and replicas
+    REBALANCE: "POST /api/v1/cluster/rebalance", [Alter on Cluster].changes(),
+        rebalance(NoParams) -> ClusterPlan;
+    /// Move partitions to a node
+    MOVE_PARTITIONS: "POST /api/v1/cluster/moves", [Alter on Cluster].changes(),
+        move_partitions(NoParams, MovePartitions) -> Moved;
+    /// Raise the cluster's level after an upgrade
+    UPGRADE_CLUSTER: "POST /api/v1/cluster/upgrade", [Alter on Cluster].changes(),
+        upgrade(NoParams) -> Cluster;
+    /// Hand a node's shards to other nodes
+    DRAIN_NODE: "POST /api/v1/nodes/{node}/drain", [Alter on Cluster].changes(),
+        drain(NodeNumber) -> Cluster;
+    /// End a drain or a decommissioning
+    RESUME_NODE: "POST /api/v1/nodes/{node}/resume", [Alter on Cluster].changes(),
+        resume(NodeNumber) -> Cluster;
+    /// Move everything off a node
+    DECOMMISSION_NODE: "POST /api/v1/nodes/{node}/decommission", [Alter on Cluster].changes(),
+        decommission(Leaving) -> Cluster;
+    /// Remove a node that is permanently lost
+    REMOVE_NODE: "DELETE /api/v1/nodes/{node}", [Alter on Cluster].changes(),
+        remove(Leaving) -> Cluster;
 }
 
 /// Whether the nodes carry equal shares.
@@ -67,18 +69,17 @@ struct Leaving {
 }
 
 /// A change that failed for want of the metadata may still have been written.
-fn uncertain(error: crate::routes::Error) -> Error {
-    let error = Error::from(error);
+fn uncertain(error: Error) -> Error {
     if error.code == Code::Unavailable { error.with_outcome(Outcome::Unknown) } else { error }
 }
 
 fn status(request: &Request, _: NoParams) -> Result<Cluster, Error> {
-    Ok(cluster::status(&request.backend, NoParameters {})?)
+    cluster::status(&request.backend, NoParams {})
 }
 
 fn plan(request: &Request, _: NoParams) -> Result<ClusterPlan, Error> {
     match request.backend.member {
-        Some(_) => Ok(moves::rebalance(&request.backend, true)?),
+        Some(_) => moves::rebalance(&request.backend, true),
         None => Ok(ClusterPlan::default()),
     }
 }
@@ -134,7 +135,7 @@ fn rebalance(request: &Request, _: NoParams) -> Result<ClusterPlan, Error> {
     moves::rebalance(&request.backend, false).map_err(uncertain)
 }
 
-fn move_partitions(request: &Request, _: NoParams, asked: Move) -> Result<Moved, Error> {
+fn move_partitions(request: &Request, _: NoParams, asked: MovePartitions) -> Result<Moved, Error> {
     let which = asked.partition.map_or("all partitions".to_owned(), |it| format!("partition {it}"));
     request.audit(
         thetis_access::Resource::Topic,
@@ -145,20 +146,20 @@ fn move_partitions(request: &Request, _: NoParams, asked: Move) -> Result<Moved,
 }
 
 fn upgrade(request: &Request, _: NoParams) -> Result<Cluster, Error> {
-    cluster::upgrade(&request.backend, NoParameters {}).map_err(uncertain)
+    cluster::upgrade(&request.backend, NoParams {}).map_err(uncertain)
 }
 
 fn drain(request: &Request, node: NodeNumber) -> Result<Cluster, Error> {
-    cluster::drain(&request.backend, node, true).map_err(uncertain)
+    cluster::drain(&request.backend, node).map_err(uncertain)
 }
 
 fn resume(request: &Request, node: NodeNumber) -> Result<Cluster, Error> {
-    cluster::drain(&request.backend, node, false).map_err(uncertain)
+    cluster::resume(&request.backend, node).map_err(uncertain)
 }
 
 fn decommission(request: &Request, Leaving { node, dry_run }: Leaving) -> Result<Cluster, Error> {
     match dry_run {
-        true => Ok(cluster::check_decommission(&request.backend, NodeNumber { node })?),
+        true => cluster::check_decommission(&request.backend, NodeNumber { node }),
         false => cluster::decommission(&request.backend, NodeNumber { node }).map_err(uncertain),
     }
 }
@@ -172,6 +173,6 @@ fn remove(request: &Request, Leaving { node, dry_run }: Leaving) -> Result<Clust
     })?;
     match dry_run {
         true => status(request, NoParams {}),
-        false => cluster::remove(backend, Remove { node, force: false }).map_err(uncertain),
+        false => cluster::remove(backend, RemoveNode { node, force: false }).map_err(uncertain),
     }
 }

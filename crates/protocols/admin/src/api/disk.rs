@@ -23,10 +23,10 @@ const SHARED_BYTES_MIN: u64 = 1 << 20;
 
 const HERE: Call<(), Vec<Part>> = Call::new("space.topics", here).waiting(WAIT_MAX);
 
-pub(super) fn routes(routes: &mut Routes) {
-    let summary = "List the topics of the cluster with what keeps their space, the most held first";
-    routes.add("GET /api/v1/space/topics", summary, list);
-    routes.serve(&HERE);
+operations! {
+    /// List the topics of the cluster with what keeps their space, the most held first
+    pub LIST_TOPIC_SPACE: "GET /api/v1/space/topics", [Describe on Cluster],
+        list(Paging) -> Page<TopicSpace>, calls [HERE];
 }
 
 /// The space of a topic on the disks of the cluster.
@@ -126,13 +126,7 @@ fn kept_by(file: &Candidate) -> Option<(&str, u64)> {
     topic.zip(Some(file.bytes.saturating_sub(file.live_bytes)))
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct List {
-    #[serde(flatten)]
-    paging: Paging,
-}
-
-fn list(request: &Request, List { paging }: List) -> Result<Page<TopicSpace>, Error> {
+fn list(request: &Request, paging: Paging) -> Result<Page<TopicSpace>, Error> {
     paging.page_of(request, |_| Ok(all_topics(request)))
 }
 

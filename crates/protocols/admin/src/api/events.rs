@@ -30,9 +30,10 @@ const RECENT: Call<(), Vec<Event>> = Call::new("events", |backend, ()| {
         .collect())
 });
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add("GET /api/v1/events", "List the recent events of all nodes, the newest first", list);
-    routes.serve(&RECENT);
+operations! {
+    /// List the recent events of all nodes, the newest first
+    pub LIST_EVENTS: "GET /api/v1/events", [Describe on Cluster].note("those of the audit trail need Alter"),
+        list(ListEvents) -> Page<Event>, calls [RECENT];
 }
 
 /// Something that happened on a node since it started.
@@ -81,22 +82,24 @@ impl Events {
     }
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct List {
+/// Which events to list.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ListEvents {
     /// Only events of this node.
-    node: Option<u32>,
+    pub node: Option<u32>,
     /// Only events of this level, and more urgent ones.
-    level: Option<Level>,
+    pub level: Option<Level>,
     /// Only events whose message contains this.
     #[serde(default)]
-    search: String,
+    pub search: String,
+    /// Which page.
     #[serde(flatten)]
-    paging: Paging,
+    pub paging: Paging,
 }
 
 fn list(
     request: &Request,
-    List { node, level, search, paging }: List,
+    ListEvents { node, level, search, paging }: ListEvents,
 ) -> Result<Page<Event>, Error> {
     request.backend.node_or_this(node)?;
     let visible = if request.caller.may_all(Operation::Alter) { Level::Audit } else { Level::Info };

@@ -9,9 +9,10 @@ use crate::Backend;
 
 const PROBLEMS: Call<(), Vec<Problem>> = Call::new("health", problems);
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add("GET /api/v1/health", "Show the health of all nodes", health);
-    routes.serve(&PROBLEMS);
+operations! {
+    /// Show the health of all nodes
+    pub SHOW_HEALTH: "GET /api/v1/health", [Describe on Cluster],
+        health(NoParams) -> Health, calls [PROBLEMS];
 }
 
 /// The health of the cluster.

@@ -12,9 +12,10 @@ use crate::traffic::milliseconds;
 
 const HERE: Call<(), Vec<Job>> = Call::new("jobs", here);
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add("GET /api/v1/jobs", "Show the background jobs of all nodes", list);
-    routes.serve(&HERE);
+operations! {
+    /// Show the background jobs of all nodes
+    pub SHOW_JOBS: "GET /api/v1/jobs", [Describe on Cluster],
+        list(NoParams) -> Jobs, calls [HERE];
 }
 
 /// The background jobs of the cluster.

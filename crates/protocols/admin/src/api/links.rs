@@ -18,24 +18,43 @@ use crate::Backend;
 
 static CALL: Call<Value, Value> = Call::new("links", answer).waiting(Duration::from_secs(25));
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add("GET /api/v1/links", "List the links, with their lag and faults", list);
-    routes.add_with_body("POST /api/v1/links", "Plan a link, and create it", create);
-    routes.add("GET /api/v1/links/{link}", "Describe a link and its topics", describe);
-    routes.add_with_body("PATCH /api/v1/links/{link}", "Change the settings of a link", alter);
-    routes.add("DELETE /api/v1/links/{link}", "Delete a link that has no copies left", delete);
-    routes.add("POST /api/v1/links/{link}/pause", "Stop copying for now", pause);
-    routes.add("POST /api/v1/links/{link}/resume", "Go on copying", resume);
-    routes.add("POST /api/v1/links/{link}/sync", "Copy all but the records now", sync);
-    let summary = "Compare the copies with their source, for a few seconds";
-    routes.add_with_body("POST /api/v1/links/{link}/verify", summary, verify);
-    let summary = "Open copies for writing, if nothing can be lost";
-    routes.add_with_body("POST /api/v1/links/{link}/promote", summary, promote);
-    let summary = "Open copies for writing as they are";
-    routes.add_with_body("POST /api/v1/links/{link}/failover", summary, fail_over);
-    let summary = "Save the records that the source has beyond a switch";
-    routes.add("POST /api/v1/links/{link}/rescue", summary, rescue);
-    routes.serve(&CALL);
+operations! {
+    /// List the links, with their lag and faults
+    pub LIST_LINKS: "GET /api/v1/links", [Describe on Cluster],
+        list(Paging) -> Page<LinkStatus>, calls [CALL];
+    /// Plan a link, and create it
+    pub CREATE_LINK: "POST /api/v1/links", [Alter on Cluster].changes(),
+        create(NoParams, NewLink) -> LinkPlan;
+    /// Describe a link and its topics
+    pub DESCRIBE_LINK: "GET /api/v1/links/{link}", [Describe on Cluster],
+        describe(LinkName) -> LinkStatus;
+    /// Change the settings of a link
+    pub ALTER_LINK: "PATCH /api/v1/links/{link}", [Alter on Cluster].changes(),
+        alter(LinkName, LinkSettings) -> LinkStatus;
+    /// Delete a link that has no copies left
+    pub DELETE_LINK: "DELETE /api/v1/links/{link}", [Alter on Cluster].changes(),
+        delete(DeleteLink) -> LinkDeleted;
+    /// Stop copying for now
+    pub PAUSE_LINK: "POST /api/v1/links/{link}/pause", [Alter on Cluster].changes(),
+        pause(LinkName) -> LinkStatus;
+    /// Go on copying
+    pub RESUME_LINK: "POST /api/v1/links/{link}/resume", [Alter on Cluster].changes(),
+        resume(ResumeLink) -> LinkStatus;
+    /// Copy all but the records now
+    pub SYNC_LINK: "POST /api/v1/links/{link}/sync", [Alter on Cluster].changes(),
+        sync(LinkName) -> LinkStatus;
+    /// Compare the copies with their source, for a few seconds
+    pub VERIFY_LINK: "POST /api/v1/links/{link}/verify", [Alter on Cluster],
+        verify(LinkName, LinkComparisons) -> LinkComparisons;
+    /// Open copies for writing, if nothing can be lost
+    pub PROMOTE_LINK: "POST /api/v1/links/{link}/promote", [Alter on Cluster].changes(),
+        promote(LinkName, PromoteTopics) -> LinkStatus;
+    /// Open copies for writing as they are
+    pub FAIL_OVER_LINK: "POST /api/v1/links/{link}/failover", [Alter on Cluster].changes(),
+        fail_over(LinkName, SwitchTopics) -> LinkStatus;
+    /// Save the records that the source has beyond a switch
+    pub RESCUE_LINK: "POST /api/v1/links/{link}/rescue", [Alter on Cluster].changes(),
+        rescue(LinkName) -> LinkStatus;
 }
 
 /// A link that was deleted.
@@ -55,63 +74,69 @@ pub struct LinkComparisons {
     pub partitions: Vec<LinkComparison>,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Named {
+/// Names a link.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct LinkName {
     /// The link's name.
-    link: String,
+    pub link: String,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct NewLink {
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[expect(missing_docs, reason = "the OpenAPI file would show it")]
+pub struct NewLink {
     /// Its name: letters, digits, `.`, `_` and `-`.
     #[schemars(length(min = 1, max = 64))]
-    name: String,
+    pub name: String,
     /// Only plan it. The response then has the problems that would be refused.
     #[serde(default)]
-    dry_run: bool,
+    pub dry_run: bool,
     #[serde(flatten)]
-    settings: LinkSettings,
+    pub settings: LinkSettings,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Delete {
+/// Which link to delete.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct DeleteLink {
     /// The link's name.
-    link: String,
+    pub link: String,
     /// Only check that it can be deleted.
     #[serde(default)]
-    dry_run: bool,
+    pub dry_run: bool,
     /// Delete it although its source has records that are not here.
     #[serde(default)]
-    force: bool,
+    pub force: bool,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Resume {
+/// Which link to resume.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ResumeLink {
     /// The link's name.
-    link: String,
+    pub link: String,
     /// Give up the records that the source has deleted before they were copied.
     #[serde(default)]
-    skip_trimmed: bool,
+    pub skip_trimmed: bool,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Failover {
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[expect(missing_docs, reason = "the OpenAPI file would show it")]
+pub struct SwitchTopics {
     /// Only these topics, in whose names `*` stands for any text. Without any, the link finishes.
     #[serde(default)]
     #[schemars(length(max = 1000), inner(length(min = 1, max = 249)))]
-    topics: Vec<String>,
+    pub topics: Vec<String>,
     /// Change nothing.
     #[serde(default)]
-    dry_run: bool,
+    pub dry_run: bool,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Promote {
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[expect(missing_docs, reason = "the OpenAPI file would show it")]
+pub struct PromoteTopics {
     #[serde(flatten)]
-    which: Failover,
+    pub which: SwitchTopics,
     /// How long to wait until the copies have caught up, in milliseconds; by default 20 000.
     #[schemars(range(max = 600_000))]
-    wait_ms: Option<u64>,
+    pub wait_ms: Option<u64>,
 }
 
 fn answer(backend: &Backend, call: Value) -> Result<Value, Error> {
@@ -149,7 +174,7 @@ fn list(request: &Request, paging: Paging) -> Result<Page<LinkStatus>, Error> {
     paging.page_of(request, |_| Ok(Listed::whole(with_nodes(request, all)?, Vec::new())))
 }
 
-fn describe(request: &Request, Named { link }: Named) -> Result<LinkStatus, Error> {
+fn describe(request: &Request, LinkName { link }: LinkName) -> Result<LinkStatus, Error> {
     Ok(with_nodes(request, |links, nodes| links.status(nodes, Some(&link)))?.remove(0))
 }
 
@@ -160,50 +185,65 @@ fn create(request: &Request, _: NoParams, new: NewLink) -> Result<LinkPlan, Erro
     with_nodes(request, |links, nodes| links.create(nodes, &name, settings, dry_run))
 }
 
-fn alter(request: &Request, Named { link }: Named, to: LinkSettings) -> Result<LinkStatus, Error> {
+fn alter(
+    request: &Request,
+    LinkName { link }: LinkName,
+    to: LinkSettings,
+) -> Result<LinkStatus, Error> {
     change(request, &link, LinkChange::Alter(Box::new(to)))
 }
 
 fn delete(
     request: &Request,
-    Delete { link, dry_run, force }: Delete,
+    DeleteLink { link, dry_run, force }: DeleteLink,
 ) -> Result<LinkDeleted, Error> {
     with_nodes(request, |links, nodes| links.delete(nodes, &link, dry_run, force))?;
     Ok(LinkDeleted { name: link, dry_run })
 }
 
-fn pause(request: &Request, Named { link }: Named) -> Result<LinkStatus, Error> {
+fn pause(request: &Request, LinkName { link }: LinkName) -> Result<LinkStatus, Error> {
     change(request, &link, LinkChange::Pause)
 }
 
-fn resume(request: &Request, Resume { link, skip_trimmed }: Resume) -> Result<LinkStatus, Error> {
+fn resume(
+    request: &Request,
+    ResumeLink { link, skip_trimmed }: ResumeLink,
+) -> Result<LinkStatus, Error> {
     change(request, &link, LinkChange::Resume { skips_trimmed: skip_trimmed })
 }
 
-fn sync(request: &Request, Named { link }: Named) -> Result<LinkStatus, Error> {
+fn sync(request: &Request, LinkName { link }: LinkName) -> Result<LinkStatus, Error> {
     change(request, &link, LinkChange::Sync)
 }
 
-fn rescue(request: &Request, Named { link }: Named) -> Result<LinkStatus, Error> {
+fn rescue(request: &Request, LinkName { link }: LinkName) -> Result<LinkStatus, Error> {
     change(request, &link, LinkChange::Rescue)
 }
 
 fn verify(
     request: &Request,
-    Named { link }: Named,
+    LinkName { link }: LinkName,
     LinkComparisons { partitions }: LinkComparisons,
 ) -> Result<LinkComparisons, Error> {
     let partitions = with_nodes(request, |links, nodes| links.verify(nodes, &link, partitions))?;
     Ok(LinkComparisons { partitions })
 }
 
-fn promote(request: &Request, Named { link }: Named, how: Promote) -> Result<LinkStatus, Error> {
+fn promote(
+    request: &Request,
+    LinkName { link }: LinkName,
+    how: PromoteTopics,
+) -> Result<LinkStatus, Error> {
     const WAIT_MS: u64 = 20_000;
     let wait = Duration::from_millis(how.wait_ms.unwrap_or(WAIT_MS));
-    let Failover { topics, dry_run } = how.which;
+    let SwitchTopics { topics, dry_run } = how.which;
     change(request, &link, LinkChange::Promote { topics, wait, is_dry_run: dry_run })
 }
 
-fn fail_over(request: &Request, Named { link }: Named, how: Failover) -> Result<LinkStatus, Error> {
+fn fail_over(
+    request: &Request,
+    LinkName { link }: LinkName,
+    how: SwitchTopics,
+) -> Result<LinkStatus, Error> {
     change(request, &link, LinkChange::Failover { topics: how.topics, is_dry_run: how.dry_run })
 }

@@ -13,9 +13,10 @@ use crate::Backend;
 pub use crate::traffic::DiskSpace;
 use crate::traffic::milliseconds;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add("GET /api/v1/nodes", "List the nodes with their free space and load", list);
-    routes.serve(&SUMMARY);
+operations! {
+    /// List the nodes with their free space and load
+    pub LIST_NODES: "GET /api/v1/nodes", [Describe on Cluster],
+        list(ListNodes) -> Page<NodeSummary>, calls [SUMMARY];
 }
 
 /// A node that responds.
@@ -39,17 +40,20 @@ pub struct NodeSummary {
     pub client_rates: ClientRates,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct List {
+/// How to list the nodes.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ListNodes {
     /// The order; by number (`name`) if not given. `disk` puts the least free space first, the others the busiest node.
-    sort: Option<Order>,
+    pub sort: Option<NodeOrder>,
+    /// Which page.
     #[serde(flatten)]
-    paging: Paging,
+    pub paging: Paging,
 }
 
-#[derive(Clone, Copy, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-enum Order {
+#[expect(missing_docs, reason = "the OpenAPI file would show it")]
+pub enum NodeOrder {
     Name,
     Disk,
     Requests,
@@ -79,18 +83,23 @@ fn summary_here(backend: &Backend, (): ()) -> Result<NodeSummary, Error> {
     })
 }
 
-fn list(request: &Request, List { sort, paging }: List) -> Result<Page<NodeSummary>, Error> {
+fn list(
+    request: &Request,
+    ListNodes { sort, paging }: ListNodes,
+) -> Result<Page<NodeSummary>, Error> {
     let replies = SUMMARY.on_all(&request.backend, &());
     let mut all = Vec::from_iter(replies.answered.into_iter().map(|(_, node)| node));
-    match sort.unwrap_or(Order::Name) {
-        Order::Name => {}
-        Order::Disk => all.cold_sort_by_key(|it| it.disk.map(|disk| disk.free_bytes)),
-        Order::Requests => {
+    match sort.unwrap_or(NodeOrder::Name) {
+        NodeOrder::Name => {}
+        NodeOrder::Disk => all.cold_sort_by_key(|it| it.disk.map(|disk| disk.free_bytes)),
+        NodeOrder::Requests => {
             all.cold_sort_by(|a, b| b.client_rates.requests.total_cmp(&a.client_rates.requests))
         }
-        Order::RateIn => all.cold_sort_by(|a, b| b.rates.bytes_in.total_cmp(&a.rates.bytes_in)),
-        Order::RateOut => all.cold_sort_by(|a, b| b.rates.bytes_out.total_cmp(&a.rates.bytes_out)),
-        Order::Connections => all.cold_sort_by_key(|it| Reverse(it.connections)),
+        NodeOrder::RateIn => all.cold_sort_by(|a, b| b.rates.bytes_in.total_cmp(&a.rates.bytes_in)),
+        NodeOrder::RateOut => {
+            all.cold_sort_by(|a, b| b.rates.bytes_out.total_cmp(&a.rates.bytes_out))
+        }
+        NodeOrder::Connections => all.cold_sort_by_key(|it| Reverse(it.connections)),
     }
     paging.page(all, replies.unanswered)
 }

@@ -11,10 +11,16 @@ use super::{Error, NoParams, Page, Paging, Request, Routes};
 /// Stands for each user or client id that has no quota of its own. No real name is empty.
 pub const DEFAULT: &str = "";
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add("GET /api/v1/quotas", "List quotas", list);
-    routes.add_with_body("PUT /api/v1/quotas", "Set limits of a quota; its others stay", put);
-    routes.add("DELETE /api/v1/quotas", "Delete a quota, or one of its limits", delete);
+operations! {
+    /// List quotas
+    pub LIST_QUOTAS: "GET /api/v1/quotas", [DescribeConfigs on Cluster],
+        list(Paging) -> Page<Quota>;
+    /// Set limits of a quota; its others stay
+    pub SET_QUOTA: "PUT /api/v1/quotas", [AlterConfigs on Cluster].changes(),
+        put(NoParams, Quota) -> Quota;
+    /// Delete a quota, or one of its limits
+    pub DELETE_QUOTA: "DELETE /api/v1/quotas", [AlterConfigs on Cluster].changes(),
+        delete(DeleteQuota) -> Quota;
 }
 
 /// The limits of a user, of a client id, or of a user with a client id, on each node.
@@ -32,18 +38,19 @@ pub struct Quota {
     pub request_percentage: Option<f64>,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Delete {
+/// Which limits to delete.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct DeleteQuota {
     /// The quota's user; empty for the default.
-    user: Option<String>,
+    pub user: Option<String>,
     /// The quota's client id; empty for the default.
-    client_id: Option<String>,
+    pub client_id: Option<String>,
     /// Only this limit.
     #[schemars(extend("enum" = Limit::ALL.map(Limit::name)))]
-    only: Option<String>,
+    pub only: Option<String>,
     /// Only say what would be deleted.
     #[serde(default)]
-    dry_run: bool,
+    pub dry_run: bool,
 }
 
 pub(super) fn entity(user: Option<String>, client_id: Option<String>) -> Result<Entity, Error> {
@@ -99,7 +106,7 @@ fn put(request: &Request, _: NoParams, wanted: Quota) -> Result<Quota, Error> {
     Ok(quota(&entity, &limits(request, &entity)))
 }
 
-fn delete(request: &Request, asked: Delete) -> Result<Quota, Error> {
+fn delete(request: &Request, asked: DeleteQuota) -> Result<Quota, Error> {
     let entity = entity(asked.user, asked.client_id)?;
     // Another node may have set it a moment ago.
     request.backend.access.read().map_err(Error::unavailable)?;

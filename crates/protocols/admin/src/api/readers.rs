@@ -3,20 +3,20 @@
 //! and surveys only its own readers.
 
 mod bounds;
-mod changes;
+pub mod changes;
 mod losing;
 mod names;
 mod stuck;
 mod survey;
 mod types;
 mod unread;
-mod writers;
+pub mod writers;
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use thetis_access::rights::Right;
 use thetis_access::{Operation, Resource};
 use thetis_report::{Failure, Query, Source};
@@ -33,19 +33,16 @@ pub use self::types::{
 pub use self::unread::find_unread;
 use super::{Code, Error, Listed, Outcome, Page, Paging, Request, Routes, Unanswered};
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add(
-        "GET /api/v1/readers",
-        "List groups, subscriptions and cursors, with their lag",
-        list,
-    );
-    let summary = "Show a reader's members and positions, and why it is stuck";
-    routes.add("GET /api/v1/readers/{kind}/{name}", summary, describe);
-    changes::routes(routes);
-    writers::routes(routes);
-    routes.serve(&names::NAMES);
-    routes.serve(&survey::REPORT);
-    routes.serve(&bounds::BOUNDS);
+operations! {
+    include [changes, writers];
+    /// List groups, subscriptions and cursors, with their lag
+    pub LIST_READERS: "GET /api/v1/readers", [Describe on Group, Describe on Topic].lists()
+        .note("a subscription needs only the right on its topic; a text cursor needs Read on it"),
+        list(ListReaders) -> Page<ReaderSummary>, calls [names::NAMES, survey::REPORT, bounds::BOUNDS];
+    /// Show a reader's members and positions, and why it is stuck
+    pub DESCRIBE_READER: "GET /api/v1/readers/{kind}/{name}", [Describe on Group, Describe on Topic]
+        .note("a subscription needs only the right on its topic; a text cursor needs Read on it"),
+        describe(DescribeReader) -> ReaderDetail;
 }
 
 /// The protocol servers of a node.
@@ -85,31 +82,34 @@ impl From<Failure> for Error {
     }
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct List {
+/// Which readers to list.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+pub struct ListReaders {
     /// Only the readers of this topic, with their lag in it.
-    topic: Option<String>,
+    pub topic: Option<String>,
     /// Only readers of this kind.
-    kind: Option<ReaderKind>,
+    pub kind: Option<ReaderKind>,
     /// Only readers of exactly this name.
-    name: Option<String>,
+    pub name: Option<String>,
     /// Only readers whose names contain this, in any case.
-    search: Option<String>,
+    pub search: Option<String>,
     /// Only readers that are stuck, or only the others.
-    stuck: Option<bool>,
+    pub stuck: Option<bool>,
     /// Only readers that have lost unread records or are about to, or only the others.
-    losing: Option<bool>,
+    pub losing: Option<bool>,
     /// The order; by name by default.
-    sort: Option<ReaderOrder>,
+    pub sort: Option<ReaderOrder>,
     /// How long a wait lasts before it counts as stuck. By default 60 s for a commit, and 10 s for all others.
-    stuck_after_ms: Option<u64>,
+    pub stuck_after_ms: Option<u64>,
+    /// Which page.
     #[serde(flatten)]
-    paging: Paging,
+    pub paging: Paging,
 }
 
-#[derive(Deserialize, JsonSchema, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-enum ReaderOrder {
+#[expect(missing_docs, reason = "the OpenAPI file would show it")]
+pub enum ReaderOrder {
     /// By name.
     Name,
     /// The largest lag first.
@@ -117,26 +117,29 @@ enum ReaderOrder {
 }
 
 /// One reader, as a request names it.
-#[derive(Deserialize, JsonSchema)]
-struct Named {
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct NamedReader {
     /// The reader's kind.
-    kind: ReaderKind,
+    pub kind: ReaderKind,
     /// Its name.
-    name: String,
+    pub name: String,
     /// Its topic, if several have a reader of this name. Of a group, only its offsets in this topic.
-    topic: Option<String>,
+    pub topic: Option<String>,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Describe {
+/// Which reader to describe.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct DescribeReader {
+    /// Which reader.
     #[serde(flatten)]
-    named: Named,
+    pub named: NamedReader,
     /// How long a wait lasts before it counts as stuck. By default 60 s for a commit, and 10 s for all others.
-    stuck_after_ms: Option<u64>,
+    pub stuck_after_ms: Option<u64>,
 }
 
-fn list(request: &Request, params: List) -> Result<Page<ReaderSummary>, Error> {
-    let List { topic, kind, name, search, stuck, losing, sort, stuck_after_ms, paging } = params;
+fn list(request: &Request, params: ListReaders) -> Result<Page<ReaderSummary>, Error> {
+    let ListReaders { topic, kind, name, search, stuck, losing, sort, stuck_after_ms, paging } =
+        params;
     check_exists(request, topic.as_deref())?;
     let kinds = kind.map_or(ReaderKind::ALL.to_vec(), |kind| vec![kind]);
     let search = search.unwrap_or_default().to_lowercase();
@@ -189,7 +192,7 @@ fn summaries(
     (survey.readers.iter().map(summary).collect(), unanswered)
 }
 
-fn describe(request: &Request, params: Describe) -> Result<ReaderDetail, Error> {
+fn describe(request: &Request, params: DescribeReader) -> Result<ReaderDetail, Error> {
     let survey = params.named.survey(request)?;
     let found = params.named.one(&survey)?;
     let diagnosis = Diagnosis::new(request, &survey, params.stuck_after_ms);
@@ -226,17 +229,12 @@ pub(super) fn open_transactions(request: &Request) -> Vec<Transaction> {
 /// Refuses a filter that names a hidden topic, whose result would tell who uses it, or no topic at all.
 fn check_exists(request: &Request, topic: Option<&str>) -> Result<(), Error> {
     let Some(topic) = topic else { return Ok(()) };
-    if !request.caller.may(Operation::Describe, Resource::Topic, topic) {
-        return Err(request
-            .attempt()
-            .lacks(Right(Operation::Describe, Resource::Topic), topic)
-            .into());
-    }
+    request.attempt().require(Right(Operation::Describe, Resource::Topic), topic)?;
     request.backend.topic(topic)?;
     Ok(())
 }
 
-impl Named {
+impl NamedReader {
     /// Checks the rights on what it names, and finds the readers that it may mean.
     fn survey(&self, request: &Request) -> Result<Survey, Error> {
         if self.kind.is_group() {

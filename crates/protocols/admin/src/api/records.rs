@@ -34,40 +34,37 @@ mod scan;
 mod streamed;
 mod types;
 
+use axum::body::Bytes;
+
 use super::Routes;
+pub use bounds::Selection;
+pub use download::ValueParams;
+pub use encode::EncodeParams;
+pub use filter::Filter;
+pub use read::{ReadParams, SearchParams};
 
 pub use append::{PartitionBatch, Producer};
 pub use preview::PREVIEW_BYTES_MAX;
 pub use types::*;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add_with_body("POST /api/v1/topics/{topic}/records", "Append records", append::append);
-    routes.add_with_body(
-        "POST /api/v1/topics/{topic}/encode",
-        "Encode JSON with the topic's schemas, and store nothing",
-        encode::encode,
-    );
-    routes.add("GET /api/v1/topics/{topic}/records", "Read committed records", read::read);
-    routes.add(
-        "GET /api/v1/topics/{topic}/search",
-        "Search committed records, for about a second per request",
-        read::search,
-    );
-    routes.add_raw(
-        "GET /api/v1/topics/{topic}/follow",
-        "Follow committed records as server-sent events",
-        follow::MEDIA_TYPE,
-        follow::follow,
-    );
-    routes.add_raw(
-        "GET /api/v1/topics/{topic}/partitions/{partition}/records/{offset}/value",
-        "Download the value of a record",
-        download::MEDIA_TYPE,
-        download::download,
-    );
-    routes.serve(&append::APPEND);
-    routes.serve(&bounds::BOUNDS);
-    routes.serve(&scan::SCAN);
-    routes.serve(&scan::SCAN_WHERE);
-    routes.serve(&download::PIECE);
+operations! {
+    /// Append records
+    APPEND_RECORDS: "POST /api/v1/topics/{topic}/records", [Write on Topic],
+        append::append(append::AppendParams, NewRecords) -> AppendedRecords, calls [append::APPEND];
+    /// Encode JSON with the topic's schemas, and store nothing
+    pub ENCODE_RECORDS: "POST /api/v1/topics/{topic}/encode", [Write on Topic],
+        encode::encode(EncodeParams, JsonRecords) -> EncodedRecords;
+    /// Read committed records
+    pub READ_RECORDS: "GET /api/v1/topics/{topic}/records", [Read on Topic],
+        read::read(ReadParams) -> RecordPage, calls [bounds::BOUNDS, scan::SCAN];
+    /// Search committed records, for about a second per request
+    pub SEARCH_RECORDS: "GET /api/v1/topics/{topic}/search", [Read on Topic],
+        read::search(SearchParams) -> RecordPage, calls [scan::SCAN_WHERE];
+    /// Follow committed records as server-sent events
+    FOLLOW_RECORDS: "GET /api/v1/topics/{topic}/follow", [Read on Topic],
+        follow::follow(Selection) -> Bytes as follow::MEDIA_TYPE;
+    /// Download the value of a record
+    pub DOWNLOAD_VALUE: "GET /api/v1/topics/{topic}/partitions/{partition}/records/{offset}/value",
+        [Read on Topic],
+        download::download(ValueParams) -> Bytes as download::MEDIA_TYPE, calls [download::PIECE];
 }

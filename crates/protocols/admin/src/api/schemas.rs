@@ -1,12 +1,12 @@
 //! Schemas: the subjects of the registry, and the versions that Pulsar's clients give a topic. Both have the same routes
 //! and types.
 
-mod subjects;
-mod topics;
+pub mod subjects;
+pub mod topics;
 mod types;
 
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use thetis_types::ColdSort;
 pub use types::{
     DeletedSchemas, INHERIT, SchemaCheck, SchemaDetail, SchemaHistory, SchemaOwner,
@@ -15,31 +15,30 @@ pub use types::{
 
 use super::{Error, Listed, Page, Paging, Request, Routes};
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add(
-        "GET /api/v1/schemas",
-        "List the subjects, and the topics that have a Pulsar schema",
-        list,
-    );
-    subjects::routes(routes);
-    topics::routes(routes);
+operations! {
+    include [subjects, topics];
+    /// List the subjects, and the topics that have a Pulsar schema
+    pub LIST_SCHEMAS: "GET /api/v1/schemas", [Describe on Topic].lists(),
+        list(ListSchemas) -> Page<SchemaSummary>;
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct List {
+/// Which subjects and topics to list.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+pub struct ListSchemas {
     /// Only those whose names contain this.
     #[serde(default)]
-    search: String,
+    pub search: String,
     /// Also those whose versions are all soft-deleted.
     #[serde(default)]
-    deleted: bool,
+    pub deleted: bool,
+    /// Which page.
     #[serde(flatten)]
-    paging: Paging,
+    pub paging: Paging,
 }
 
 fn list(
     request: &Request,
-    List { search, deleted, paging }: List,
+    ListSchemas { search, deleted, paging }: ListSchemas,
 ) -> Result<Page<SchemaSummary>, Error> {
     // A subject is summed up only when its page is asked for.
     let page = paging.page_of(request, |needed| {

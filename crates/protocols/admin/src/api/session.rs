@@ -21,12 +21,16 @@ const END: Call<String, bool> = Call::new("session.end", |backend, token: String
 })
 .changes();
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add("GET /api/v1/session", "Show who is logged in, and which node responds", describe);
-    routes.add("POST /api/v1/session", "Get a bearer token for a user and a password", begin);
-    routes.add("DELETE /api/v1/session", "End the session of this request's token", end);
-    routes.serve(&FIND);
-    routes.serve(&END);
+operations! {
+    /// Show who is logged in, and which node responds
+    SHOW_SESSION: "GET /api/v1/session", [],
+        describe(NoParams) -> Session, calls [FIND];
+    /// Get a bearer token for a user and a password
+    BEGIN_SESSION: "POST /api/v1/session", [],
+        begin(NoParams) -> SessionToken;
+    /// End the session of this request's token
+    END_SESSION: "DELETE /api/v1/session", [],
+        end(NoParams) -> SessionEnd, calls [END];
 }
 
 /// Who asks, and who responds.

@@ -8,9 +8,10 @@ use super::{Call, Error, Page, Paging, Request, Routes};
 const SETTINGS: Call<(), Vec<NodeSetting>> =
     Call::new("settings", |backend, ()| Ok(backend.node.settings()));
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add("GET /api/v1/settings", "List a node's settings, and where each comes from", list);
-    routes.serve(&SETTINGS);
+operations! {
+    /// List a node's settings, and where each comes from
+    pub LIST_SETTINGS: "GET /api/v1/settings", [DescribeConfigs on Cluster],
+        list(ListSettings) -> Page<NodeSetting>, calls [SETTINGS];
 }
 
 /// A setting of a node.
@@ -28,20 +29,22 @@ pub struct NodeSetting {
     pub meaning: String,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct List {
+/// Which settings to list.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+pub struct ListSettings {
     /// The node; by default the one that is asked.
-    node: Option<u32>,
+    pub node: Option<u32>,
     /// Only settings whose names contain this.
     #[serde(default)]
-    search: String,
+    pub search: String,
+    /// Which page.
     #[serde(flatten)]
-    paging: Paging,
+    pub paging: Paging,
 }
 
 fn list(
     request: &Request,
-    List { node, search, paging }: List,
+    ListSettings { node, search, paging }: ListSettings,
 ) -> Result<Page<NodeSetting>, Error> {
     let backend = &request.backend;
     let mut settings = SETTINGS.on(backend, backend.node_or_this(node)?, &())?;

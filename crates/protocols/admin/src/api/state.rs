@@ -10,43 +10,45 @@ mod topics;
 mod types;
 
 use schemars::JsonSchema;
-use serde::Deserialize;
-use thetis_access::rights::{Protocol, Right};
-use thetis_access::{Attempt, CLUSTER, Caller, Operation, Resource};
+use serde::{Deserialize, Serialize};
+use thetis_access::rights::Right;
+use thetis_access::{Attempt, Caller, Operation};
 
 use super::{Error, NoParams, Request, Routes};
 use crate::{Backend, Phase};
 use plan::{Plan, Problems};
 pub use types::*;
 
-const APPLY: &str = "POST /api/v1/state";
-
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add("GET /api/v1/state", "Export topics, users, ACLs, quotas and namespaces", export);
-    routes.add_with_body(APPLY, "Make the cluster match such a state", post);
+operations! {
+    /// Export topics, users, ACLs, quotas and namespaces
+    pub EXPORT_STATE: "GET /api/v1/state", [Describe on Cluster, DescribeConfigs on Topic]
+        .note("on every topic, and DescribeConfigs on the cluster"),
+        export(NoParams) -> StateExport;
+    /// Make the cluster match such a state
+    pub APPLY_STATE: "POST /api/v1/state", [DescribeConfigs on Topic].changes()
+        .note("each entry needs the rights to read it, and to change it if it differs"),
+        post(NoParams, ApplyState) -> StateApplied;
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Apply {
-    state: State,
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[expect(missing_docs, reason = "the OpenAPI file would show it")]
+pub struct ApplyState {
+    pub state: State,
     /// What to delete if the state does not list it.
     #[serde(default)]
     #[schemars(length(max = 16))]
-    prune: Vec<Pruned>,
+    pub prune: Vec<Pruned>,
     /// Only say what would change.
     #[serde(default)]
-    dry_run: bool,
+    pub dry_run: bool,
 }
 
 fn check_right(attempt: Attempt<'_>, right: Right, name: &str) -> Result<(), Error> {
-    match attempt.caller.may(right.0, right.1, name) {
-        true => Ok(()),
-        false => Err(attempt.lacks(right, name).into()),
-    }
+    Ok(attempt.require(right, name)?)
 }
 
 fn check_cluster(attempt: Attempt<'_>, operation: Operation) -> Result<(), Error> {
-    check_right(attempt, Right(operation, Resource::Cluster), CLUSTER)
+    Ok(attempt.require_on_cluster(operation)?)
 }
 
 fn export(request: &Request, _: NoParams) -> Result<StateExport, Error> {
@@ -58,7 +60,7 @@ fn export(request: &Request, _: NoParams) -> Result<StateExport, Error> {
     Ok(export)
 }
 
-fn post(request: &Request, _: NoParams, asked: Apply) -> Result<StateApplied, Error> {
+fn post(request: &Request, _: NoParams, asked: ApplyState) -> Result<StateApplied, Error> {
     request.skip_audit();
     apply(&request.backend, request.attempt(), &asked.state, &asked.prune, asked.dry_run)
 }
@@ -102,8 +104,7 @@ impl State {
     /// # Errors
     /// The node does not run, or metadata cannot be read. Nothing was changed.
     pub fn apply_on(&self, node: &Phase) -> Result<StateApplied, Error> {
-        let running = node.backend().zip(Protocol::Api.row(APPLY));
-        let (backend, row) = running.ok_or_else(|| Error::unavailable("the node is stopping"))?;
-        apply(&backend, Caller::free(&backend.access).attempt(row), self, &[], false)
+        let backend = node.backend().ok_or_else(|| Error::unavailable("the node is stopping"))?;
+        apply(&backend, Caller::free(&backend.access).attempt(APPLY_STATE.row), self, &[], false)
     }
 }

@@ -4,19 +4,19 @@
 use std::time::Duration;
 
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::framework::calls::Replies;
 use super::{Call, Error, NoParams, Outcome, Request, Routes};
-use crate::operations::{cost, explain};
-use crate::{Cost, Reclaimed, RecordLocation, RecordName, Space};
+use crate::operations::cost::{self, Cost};
+use crate::operations::explain::{self, RecordLocation, RecordName};
+use crate::{Reclaimed, Space};
 
 /// These reports may wait for an object store, or for a round of maintenance.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 
 const LOCATE: Call<RecordName, RecordLocation> =
-    Call::new("explain", |backend, record| Ok(explain::explain(backend, record)?))
-        .waiting(WAIT_MAX);
+    Call::new("explain", explain::explain).waiting(WAIT_MAX);
 const SPACE: Call<(), Space> =
     Call::new("space", |backend, ()| crate::space(&backend.catalog).map_err(Error::unavailable))
         .waiting(WAIT_MAX);
@@ -25,38 +25,27 @@ const RECLAIM: Call<(), Reclaimed> = Call::new("reclaim", |backend, ()| {
 })
 .changes()
 .waiting(WAIT_MAX);
-const COST: Call<String, Cost> =
-    Call::new("cost", |backend, topic| Ok(cost::here(backend, &topic)?));
+const COST: Call<String, Cost> = Call::new("cost", |backend, topic| cost::here(backend, &topic));
 const TOTAL_COST: Call<(), Cost> =
-    Call::new("total-cost", |backend, ()| Ok(cost::total_here(backend)?)).waiting(WAIT_MAX);
+    Call::new("total-cost", |backend, ()| cost::total_here(backend)).waiting(WAIT_MAX);
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add(
-        "GET /api/v1/topics/{topic}/partitions/{partition}/records/{offset}/location",
-        "Show in which files and objects a record is stored",
-        locate,
-    );
-    routes.add(
-        "GET /api/v1/topics/{topic}/cost",
-        "Show what a topic costs in the object store",
-        cost,
-    );
-    routes.add(
-        "GET /api/v1/cost",
-        "Show all requests to the object store, and their cost",
-        total_cost,
-    );
-    routes.add("GET /api/v1/space", "List a node's files and objects, and what keeps each", space);
-    routes.add(
-        "POST /api/v1/space/reclaim",
-        "Apply retention and reclaim a node's space now",
-        reclaim,
-    );
-    routes.serve(&LOCATE);
-    routes.serve(&SPACE);
-    routes.serve(&RECLAIM);
-    routes.serve(&COST);
-    routes.serve(&TOTAL_COST);
+operations! {
+    /// Show in which files and objects a record is stored
+    LOCATE_RECORD: "GET /api/v1/topics/{topic}/partitions/{partition}/records/{offset}/location",
+        [Describe on Cluster],
+        locate(RecordName) -> RecordLocation, calls [LOCATE];
+    /// Show what a topic costs in the object store
+    pub SHOW_TOPIC_COST: "GET /api/v1/topics/{topic}/cost", [Describe on Cluster],
+        cost(TopicName) -> Cost, calls [COST];
+    /// Show all requests to the object store, and their cost
+    pub SHOW_TOTAL_COST: "GET /api/v1/cost", [Describe on Cluster],
+        total_cost(NoParams) -> Cost, calls [TOTAL_COST];
+    /// List a node's files and objects, and what keeps each
+    SHOW_SPACE: "GET /api/v1/space", [Describe on Cluster],
+        space(OnNode) -> Space, calls [SPACE];
+    /// Apply retention and reclaim a node's space now
+    RECLAIM_SPACE: "POST /api/v1/space/reclaim", [Alter on Cluster].changes(),
+        reclaim(OnNode) -> Reclaimed, calls [RECLAIM];
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -65,10 +54,11 @@ struct OnNode {
     node: Option<u32>,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct TopicName {
+/// Names a topic.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct TopicName {
     /// The topic.
-    topic: String,
+    pub topic: String,
 }
 
 fn locate(request: &Request, record: RecordName) -> Result<RecordLocation, Error> {

@@ -12,20 +12,24 @@ use thetis_report::{Dropped, Dropping};
 pub use thetis_report::{TableContents, TableFault, TablePartition, TableStatus};
 use thetis_types::map_of;
 
+use super::topics::NamedTopic;
 use super::{Call, Error, Listed, Page, Paging, Request, Routes, Unanswered, topics};
 use crate::Backend;
 
 static STATUS: Call<Option<String>, Vec<TableStatus>> = Call::new("tables.status", status_here);
-static FLUSH: Call<Vec<String>, Vec<u64>> =
+pub(super) static FLUSH: Call<Vec<String>, Vec<u64>> =
     Call::new("tables.flush", flush_here).waiting(Duration::from_secs(15));
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add("GET /api/v1/tables", "List the tables of topics, with their lag and faults", list);
-    routes.add("GET /api/v1/tables/{topic}", "Describe the table of a topic", describe);
-    let summary = "Remove a table from the Iceberg catalog, and perhaps its files";
-    routes.add("DELETE /api/v1/tables/{topic}", summary, remove);
-    routes.serve(&STATUS);
-    routes.serve(&FLUSH);
+operations! {
+    /// List the tables of topics, with their lag and faults
+    pub LIST_TABLES: "GET /api/v1/tables", [Describe on Topic].lists(),
+        list(ListTables) -> Page<TableDetail>, calls [STATUS];
+    /// Describe the table of a topic
+    pub DESCRIBE_TABLE: "GET /api/v1/tables/{topic}", [Describe on Topic],
+        describe(NamedTopic) -> TableDetail;
+    /// Remove a table from the Iceberg catalog, and perhaps its files
+    pub DROP_TABLE: "DELETE /api/v1/tables/{topic}", [Delete on Topic].changes(),
+        remove(DropTable) -> TableDropped;
 }
 
 /// The table of a topic, with the sums of its partitions.
@@ -78,31 +82,30 @@ pub struct TableDropped {
     pub dry_run: bool,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct List {
+/// Which tables to list.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+pub struct ListTables {
     /// Only the tables of topics whose names contain this, in any case.
     #[serde(default)]
-    search: String,
+    pub search: String,
+    /// Which page.
     #[serde(flatten)]
-    paging: Paging,
+    pub paging: Paging,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Named {
-    /// The topic's name.
-    topic: String,
-}
-
-#[derive(Deserialize, JsonSchema)]
-struct Remove {
+/// Which table to drop.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct DropTable {
     /// The name of its topic, which need not exist any more.
-    topic: String,
+    pub topic: String,
     /// Only check that there is such a table.
     #[serde(default)]
-    dry_run: bool,
+    pub dry_run: bool,
     /// Also delete its files, and those of the topic's tables that were dropped before.
-    #[serde(default)]
-    purge: bool,
+    // A node of 0.3.0 refuses the name.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(extend("default" = false))]
+    pub purge: bool,
 }
 
 fn flush_here(backend: &Backend, topics: Vec<String>) -> Result<Vec<u64>, Error> {
@@ -182,7 +185,10 @@ impl Gathered {
     }
 }
 
-fn list(request: &Request, List { search, paging }: List) -> Result<Page<TableDetail>, Error> {
+fn list(
+    request: &Request,
+    ListTables { search, paging }: ListTables,
+) -> Result<Page<TableDetail>, Error> {
     paging.page_of(request, |_| Ok(all_tables(request, &search.to_lowercase())))
 }
 
@@ -197,7 +203,10 @@ fn all_tables(request: &Request, search: &str) -> Listed<TableDetail> {
     Listed::whole(topics.iter().map(|it| gathered.take(it)).collect(), gathered.unanswered)
 }
 
-fn describe(request: &Request, Named { topic: name }: Named) -> Result<TableDetail, Error> {
+fn describe(
+    request: &Request,
+    NamedTopic { topic: name }: NamedTopic,
+) -> Result<TableDetail, Error> {
     let topic = topics::current(&request.backend, &name)?;
     if !topic.has_table() {
         return Err(Error::not_found(format!(
@@ -209,7 +218,7 @@ fn describe(request: &Request, Named { topic: name }: Named) -> Result<TableDeta
 
 fn remove(
     request: &Request,
-    Remove { topic, dry_run, purge }: Remove,
+    DropTable { topic, dry_run, purge }: DropTable,
 ) -> Result<TableDropped, Error> {
     let absent = || Error::not_found("this node was built without the feature `tables`");
     let how = Dropping { is_dry_run: dry_run, purges: purge };

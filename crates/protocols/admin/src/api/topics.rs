@@ -22,6 +22,7 @@ use super::framework::calls::Replies;
 use super::{Call, Error, Listed, Page, Paging, Request, Routes, Unanswered};
 use crate::Backend;
 pub(super) use change::check_name;
+pub use change::{CREATE_TOPIC, DryRun, NewTopic};
 pub(super) use settings::find_setting;
 pub use types::*;
 
@@ -32,32 +33,34 @@ pub fn stored_name(name: &str) -> &str {
     path.map_or(name, |path| path.strip_prefix("public/default/").unwrap_or(path))
 }
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add("GET /api/v1/topics", "List the topics with their sizes and rates", list);
-    routes.add("GET /api/v1/topics/{topic}", "Describe a topic and its settings", describe);
-    routes.serve(&USAGE);
-    routes.serve(&USAGE_OF);
-    change::routes(routes);
-    partitions::routes(routes);
-    trim::routes(routes);
-    history::routes(routes);
-    deleted::routes(routes);
+operations! {
+    include [change, partitions, trim, history, deleted];
+    /// List the topics with their sizes and rates
+    pub LIST_TOPICS: "GET /api/v1/topics", [Describe on Topic].lists(),
+        list(ListTopics) -> Page<TopicSummary>, calls [USAGE, USAGE_OF];
+    /// Describe a topic and its settings
+    DESCRIBE_TOPIC: "GET /api/v1/topics/{topic}", [Describe on Topic]
+        .note("its settings need DescribeConfigs"),
+        describe(NamedTopic) -> TopicDetail;
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct List {
+/// Which topics to list.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ListTopics {
     /// Only topics whose names contain this, in any case.
     #[serde(default)]
-    search: String,
+    pub search: String,
     /// The order; by name if not given. Sizes and rates put the largest first.
-    sort: Option<Order>,
+    pub sort: Option<TopicOrder>,
+    /// Which page.
     #[serde(flatten)]
-    paging: Paging,
+    pub paging: Paging,
 }
 
-#[derive(Clone, Copy, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-enum Order {
+#[expect(missing_docs, reason = "the OpenAPI file would show it")]
+pub enum TopicOrder {
     Name,
     Bytes,
     Disk,
@@ -65,19 +68,21 @@ enum Order {
     RateOut,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Named {
+/// Names a topic.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct NamedTopic {
     /// The topic's name.
-    topic: String,
+    pub topic: String,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Changed {
+/// Which topic to change.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ChangeTopic {
     /// The topic's name.
-    topic: String,
+    pub topic: String,
     /// Only check the request, and say what it would do.
     #[serde(default)]
-    dry_run: bool,
+    pub dry_run: bool,
 }
 
 /// Names a topic to another node, which may not have heard of it yet.
@@ -106,7 +111,7 @@ pub(super) fn current(backend: &Backend, name: &str) -> Result<Arc<Topic>, Error
     }
     match backend.catalog.look(name).map_err(Error::unavailable)? {
         Some(topic) => Ok(topic),
-        None => Ok(backend.topic(name)?),
+        None => backend.topic(name),
     }
 }
 
@@ -165,7 +170,7 @@ impl ClusterUsage {
 
     fn of(backend: &Backend, topics: &[Arc<Topic>]) -> ClusterUsage {
         let replies = USAGE_OF.on_all(backend, &topics.iter().map(|it| it.id).collect());
-        if replies.has_older() {
+        if replies.has_older {
             ClusterUsage::gather(backend, None)
         } else {
             ClusterUsage::sum(replies)
@@ -200,10 +205,10 @@ impl ClusterUsage {
 
 fn list(
     request: &Request,
-    List { search, sort, paging }: List,
+    ListTopics { search, sort, paging }: ListTopics,
 ) -> Result<Page<TopicSummary>, Error> {
     let backend = &request.backend;
-    let Some(order) = sort.filter(|it| !matches!(it, Order::Name)) else {
+    let Some(order) = sort.filter(|it| !matches!(it, TopicOrder::Name)) else {
         let page = paging.page_of(request, |needed| Ok(names(request, &search, needed)))?;
         let topics = Vec::from_iter(page.items.iter().filter_map(|it| backend.catalog.get(it)));
         let usage = ClusterUsage::of(backend, &topics);
@@ -214,11 +219,13 @@ fn list(
         let mut all = Vec::from_iter(found(request, &search).iter().map(|it| usage.summary(it)));
         // The catalog lists by name, and equal topics keep that order.
         match order {
-            Order::Name => {}
-            Order::Bytes => all.cold_sort_by_key(|it| Reverse(it.size.bytes)),
-            Order::Disk => all.cold_sort_by_key(|it| Reverse(it.size.disk_bytes)),
-            Order::RateIn => all.cold_sort_by(|a, b| b.rates.bytes_in.total_cmp(&a.rates.bytes_in)),
-            Order::RateOut => {
+            TopicOrder::Name => {}
+            TopicOrder::Bytes => all.cold_sort_by_key(|it| Reverse(it.size.bytes)),
+            TopicOrder::Disk => all.cold_sort_by_key(|it| Reverse(it.size.disk_bytes)),
+            TopicOrder::RateIn => {
+                all.cold_sort_by(|a, b| b.rates.bytes_in.total_cmp(&a.rates.bytes_in))
+            }
+            TopicOrder::RateOut => {
                 all.cold_sort_by(|a, b| b.rates.bytes_out.total_cmp(&a.rates.bytes_out))
             }
         }
@@ -248,7 +255,7 @@ fn names(request: &Request, search: &str, needed: usize) -> Listed<String> {
     }
 }
 
-fn describe(request: &Request, Named { topic }: Named) -> Result<TopicDetail, Error> {
+fn describe(request: &Request, NamedTopic { topic }: NamedTopic) -> Result<TopicDetail, Error> {
     let backend = &request.backend;
     let topic = current(backend, &topic)?;
     let usage = ClusterUsage::gather(backend, Some(&topic));

@@ -9,14 +9,16 @@ use super::{Error, Page, Paging, Request, Routes};
 /// Characters of a password.
 pub(super) const PASSWORD_CHARS_MAX: usize = 512;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add("GET /api/v1/users", "List the users, but for that of access.admin_file", list);
-    routes.add_with_body("PUT /api/v1/users/{user}", "Add a user, or change a password", put);
-    routes.add(
-        "DELETE /api/v1/users/{user}",
-        "Remove a user; its ACLs and connections stay",
-        delete,
-    );
+operations! {
+    /// List the users, but for that of access.admin_file
+    LIST_USERS: "GET /api/v1/users", [Describe on Cluster],
+        list(List) -> Page<User>;
+    /// Add a user, or change a password
+    SET_PASSWORD: "PUT /api/v1/users/{user}", [Alter on Cluster].changes(),
+        put(Name, Password) -> User;
+    /// Remove a user; its ACLs and connections stay
+    DELETE_USER: "DELETE /api/v1/users/{user}", [Alter on Cluster].changes(),
+        delete(Delete) -> User;
 }
 
 /// A user.

@@ -9,34 +9,58 @@ use thetis_cluster::{Loss, NodeOverview, Purpose, ShardOverview};
 use thetis_types::ShardId;
 
 use super::moves::{self, PartitionMove};
+use crate::api::{Error, NoParams};
 use crate::parameters::Parameters;
-use crate::routes::{Error, NoParameters, Routes};
+use crate::routes::Routes;
 use crate::{Backend, ClusterMember, host_and_port};
 
-pub(super) fn routes(routes: Routes) -> Routes {
-    routes
-        .get("/cluster", status)
-        .post("/cluster/balance", balance)
-        .post("/cluster/add", add)
-        .post("/cluster/drain", |backend, node| drain(backend, node, true))
-        .post("/cluster/resume", |backend, node| drain(backend, node, false))
-        .post("/cluster/decommission", decommission)
-        .get("/cluster/decommission", check_decommission)
-        .get("/cluster/removal", check_removal)
-        .post("/cluster/remove", remove)
-        .post("/cluster/elect", elect)
-        .post("/cluster/upgrade", upgrade)
-        .get("/cluster/confirm-restore", |backend, NoParameters {}| {
-            restored(restored_shards(&backend.catalog))
-        })
-        .post("/cluster/confirm-restore", |backend, NoParameters {}| {
-            restored(confirm_restore(&backend.catalog))
-        })
+operations! {
+    /// Show the nodes and shards
+    pub SHOW_CLUSTER: "GET /cluster", [Describe on Cluster],
+        status(NoParams) -> Cluster;
+    /// Move now the shards that would move after a while
+    pub BALANCE_SHARDS: "POST /cluster/balance", [Alter on Cluster].changes(),
+        balance(NoParams) -> Cluster;
+    /// Have a node that has joined take its full part: it serves shards, and votes unless enough others do
+    pub ADD_NODE: "POST /cluster/add", [Alter on Cluster].changes(),
+        add(NodeNumber) -> Cluster;
+    /// Have a node hand over its shards, and take no new ones until it is started again
+    pub DRAIN_NODE: "POST /cluster/drain", [Alter on Cluster].changes(),
+        drain(NodeNumber) -> Cluster;
+    /// End a drain or a decommissioning
+    pub RESUME_NODE: "POST /cluster/resume", [Alter on Cluster].changes(),
+        resume(NodeNumber) -> Cluster;
+    /// Fail as a decommissioning would, and change nothing
+    pub CHECK_DECOMMISSION: "GET /cluster/decommission", [Describe on Cluster],
+        check_decommission(NodeNumber) -> Cluster;
+    /// Have the other nodes take all that a node has
+    pub DECOMMISSION_NODE: "POST /cluster/decommission", [Alter on Cluster].changes(),
+        decommission(NodeNumber) -> Cluster;
+    /// Fail as a removal would, and change nothing
+    pub CHECK_REMOVAL: "GET /cluster/removal", [Describe on Cluster],
+        check_removal(RemoveNode) -> Cluster;
+    /// Remove a node that is permanently lost
+    pub REMOVE_NODE: "POST /cluster/remove", [Alter on Cluster].changes(),
+        remove(RemoveNode) -> Cluster;
+    /// Say how the shards without a quorum can go on, and with `force` have them do so
+    pub ELECT_LEADERS: "POST /cluster/elect", [Alter on Cluster].changes(),
+        elect(ElectLeaders) -> Vec<ClusterElection>;
+    /// Raise the level, if all nodes run this release
+    pub UPGRADE_CLUSTER: "POST /cluster/upgrade", [Alter on Cluster].changes(),
+        upgrade(NoParams) -> Cluster;
+    /// Count the shards whose metadata was restored from a backup
+    pub CHECK_RESTORE: "GET /cluster/confirm-restore", [Describe on Cluster],
+        check_restore(NoParams) -> RestoredShards;
+    /// Accept the restored metadata
+    pub CONFIRM_RESTORE: "POST /cluster/confirm-restore", [Alter on Cluster].changes(),
+        accept_restore(NoParams) -> RestoredShards;
 }
 
-fn restored(shards: Result<Vec<ShardId>, CatalogError>) -> Result<serde_json::Value, Error> {
-    let shards = shards.map_err(|error| Error::Unavailable(format!("{error}; call again")))?;
-    Ok(serde_json::json!({ "shards": shards.len() }))
+/// The shards whose restored metadata waits for a confirmation, or has just got it.
+#[derive(Serialize, Deserialize)]
+pub struct RestoredShards {
+    /// How many there are.
+    pub shards: usize,
 }
 
 /// The nodes and what they serve.
@@ -165,62 +189,73 @@ pub fn loss_text(loss: Loss) -> &'static str {
     }
 }
 
-#[derive(Clone, Copy, Deserialize)]
-struct Elect {
-    shard: Option<u32>,
+/// Which shards get a leader.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct ElectLeaders {
+    /// Do it, and give up the missing replicas.
     #[serde(default)]
-    force: bool,
+    pub force: bool,
+    /// Only this shard.
+    pub shard: Option<u32>,
 }
 
-impl Parameters for Elect {
+impl Parameters for ElectLeaders {
     const USAGE: &'static str = "this page takes ?shard=NUMBER and ?force=true, both optional";
 }
 
-#[derive(Clone, Copy, Deserialize)]
-pub(crate) struct Remove {
-    pub(crate) node: u32,
+/// Which node to remove.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct RemoveNode {
+    /// The node's number.
+    pub node: u32,
+    /// Remove it although a shard cannot get a leader without it.
     #[serde(default)]
-    pub(crate) force: bool,
+    pub force: bool,
 }
 
-impl Parameters for Remove {
+impl Parameters for RemoveNode {
     const USAGE: &'static str = NodeNumber::USAGE;
 }
 
 /// Names a node.
-#[derive(Clone, Copy, Deserialize, JsonSchema)]
-pub(crate) struct NodeNumber {
+#[derive(Clone, Copy, Serialize, Deserialize, JsonSchema)]
+pub struct NodeNumber {
     /// The node's number.
-    pub(crate) node: u32,
+    pub node: u32,
 }
 
 impl Parameters for NodeNumber {
     const USAGE: &'static str = "name a node: add ?node=NUMBER to the path";
 }
 
-pub(crate) fn status(backend: &Backend, _: NoParameters) -> Result<Cluster, Error> {
+pub(crate) fn status(backend: &Backend, _: NoParams) -> Result<Cluster, Error> {
     Ok(backend.member.as_deref().map(describe).unwrap_or_default())
 }
 
-/// Moves now the shards that would move after a while.
-fn balance(backend: &Backend, _: NoParameters) -> Result<Cluster, Error> {
+fn balance(backend: &Backend, _: NoParams) -> Result<Cluster, Error> {
     let member = backend.member()?;
     member.cluster().balance().map_err(Error::unavailable)?;
     Ok(describe(member))
 }
 
-/// Has a node that has joined take its full part: it serves shards, and votes unless enough others do.
 fn add(backend: &Backend, number: NodeNumber) -> Result<Cluster, Error> {
     let member = backend.member()?;
     let mut nodes = member.cluster().nodes().into_iter();
     let found = nodes.find(|it| it.node.id == number.node && !it.is_away);
     let name = found.ok_or_else(|| unknown(member, number))?.name;
     member.give_vote(name).map_err(Error::unavailable)?;
-    drain(backend, number, false)
+    resume(backend, number)
 }
 
-/// Has a node hand over its shards and take no new ones until it is started again, or ends that and a decommissioning.
-pub(crate) fn drain(
+pub(crate) fn drain(backend: &Backend, number: NodeNumber) -> Result<Cluster, Error> {
+    set_draining(backend, number, true)
+}
+
+pub(crate) fn resume(backend: &Backend, number: NodeNumber) -> Result<Cluster, Error> {
+    set_draining(backend, number, false)
+}
+
+fn set_draining(
     backend: &Backend,
     number: NodeNumber,
     is_draining: bool,
@@ -232,7 +267,6 @@ pub(crate) fn drain(
     }
 }
 
-/// Has the other nodes take all that a node has.
 pub(crate) fn decommission(
     backend: &Backend,
     NodeNumber { node }: NodeNumber,
@@ -242,7 +276,6 @@ pub(crate) fn decommission(
     Ok(describe(member))
 }
 
-/// Fails as `decommission` would, and changes nothing.
 pub(crate) fn check_decommission(
     backend: &Backend,
     NodeNumber { node }: NodeNumber,
@@ -252,15 +285,20 @@ pub(crate) fn check_decommission(
     Ok(describe(member))
 }
 
-/// Fails as `remove` would, and changes nothing.
-fn check_removal(backend: &Backend, Remove { node, force }: Remove) -> Result<Cluster, Error> {
+fn check_removal(
+    backend: &Backend,
+    RemoveNode { node, force }: RemoveNode,
+) -> Result<Cluster, Error> {
     let member = backend.member()?;
     let name = member.cluster().removable(node, force).map_err(|it| refusal(&it))?;
     name.map(|_| describe(member)).ok_or_else(|| unknown(member, NodeNumber { node }))
 }
 
 /// Removes a node that is gone for good: its membership first, so that another try finds its name again.
-pub(crate) fn remove(backend: &Backend, Remove { node, force }: Remove) -> Result<Cluster, Error> {
+pub(crate) fn remove(
+    backend: &Backend,
+    RemoveNode { node, force }: RemoveNode,
+) -> Result<Cluster, Error> {
     let member = backend.member()?;
     let name = member.cluster().removable(node, force).map_err(|it| refusal(&it))?;
     let name = name.ok_or_else(|| unknown(member, NodeNumber { node }))?;
@@ -269,13 +307,15 @@ pub(crate) fn remove(backend: &Backend, Remove { node, force }: Remove) -> Resul
     Ok(describe(member))
 }
 
-/// Says how the shards without a quorum can go on, and with `force` has them do so.
-fn elect(backend: &Backend, Elect { shard, force }: Elect) -> Result<Vec<ClusterElection>, Error> {
+fn elect(
+    backend: &Backend,
+    ElectLeaders { shard, force }: ElectLeaders,
+) -> Result<Vec<ClusterElection>, Error> {
     let cluster = backend.member()?.cluster();
     if let Some(shard) =
         shard.filter(|shard| cluster.shards().iter().all(|it| it.shard.0 != *shard))
     {
-        return Err(Error::NotFound(format!(
+        return Err(Error::not_found(format!(
             "there is no shard {shard}; `thetis cluster status` shows all"
         )));
     }
@@ -289,8 +329,7 @@ fn elect(backend: &Backend, Elect { shard, force }: Elect) -> Result<Vec<Cluster
     Ok(elections.collect())
 }
 
-/// Raises the level, if all nodes run this release.
-pub(crate) fn upgrade(backend: &Backend, _: NoParameters) -> Result<Cluster, Error> {
+pub(crate) fn upgrade(backend: &Backend, _: NoParams) -> Result<Cluster, Error> {
     let member = backend.member()?;
     member.cluster().upgrade().map_err(Error::unavailable)?;
     // The node's view follows a moment later.
@@ -298,12 +337,25 @@ pub(crate) fn upgrade(backend: &Backend, _: NoParameters) -> Result<Cluster, Err
     Ok(Cluster { level, level_available: level, ..describe(member) })
 }
 
+fn check_restore(backend: &Backend, _: NoParams) -> Result<RestoredShards, Error> {
+    restored(restored_shards(&backend.catalog))
+}
+
+fn accept_restore(backend: &Backend, _: NoParams) -> Result<RestoredShards, Error> {
+    restored(confirm_restore(&backend.catalog))
+}
+
+fn restored(shards: Result<Vec<ShardId>, CatalogError>) -> Result<RestoredShards, Error> {
+    let shards = shards.map_err(|error| Error::unavailable(format!("{error}; call again")))?;
+    Ok(RestoredShards { shards: shards.len() })
+}
+
 /// The error of an operation on the cluster.
 pub(super) fn refusal(error: &thetis_cluster::Error) -> Error {
     match error {
-        thetis_cluster::Error::NoNode { .. } => Error::NotFound(error.to_string()),
+        thetis_cluster::Error::NoNode { .. } => Error::not_found(error),
         thetis_cluster::Error::LowLevel | thetis_cluster::Error::TooFewNodes { .. } => {
-            Error::Refused(error.to_string())
+            Error::conflict(error)
         }
         thetis_cluster::Error::Meta(_) => Error::unavailable(format!(
             "{error}. This needs a quorum of the metadata; start the nodes that are down, and check the network between them"
@@ -314,7 +366,7 @@ pub(super) fn refusal(error: &thetis_cluster::Error) -> Error {
 
 fn unknown(member: &dyn ClusterMember, NodeNumber { node }: NodeNumber) -> Error {
     let flag = if member.external_store().is_some() { "--metadata" } else { "--join" };
-    Error::NotFound(format!(
+    Error::not_found(format!(
         "there is no node {node}; `thetis cluster status` shows all, and `thetis serve {flag}` starts a new one"
     ))
 }

@@ -7,14 +7,14 @@ use thetis_types::{ColdSort, StreamId, set_of};
 use thetis_wal::{Bill, Request, Spending, billing};
 
 use crate::Backend;
+use crate::api::Error;
 use crate::parameters::Parameters;
-use crate::routes::{Error, Routes};
+use crate::routes::Routes;
 
-pub(super) fn routes(routes: Routes) -> Routes {
-    routes.get("/cost", |backend, TopicName { topic }| match topic {
-        Some(topic) => here(backend, &topic),
-        None => total_here(backend),
-    })
+operations! {
+    /// Show this node's share of the cost
+    pub SHOW_NODE_COST: "GET /cost", [Describe on Cluster],
+        cost(CostQuery) -> Cost;
 }
 
 /// What an object store charges, in any currency.
@@ -35,12 +35,13 @@ pub struct Prices {
 }
 
 /// Which topic is asked about.
-#[derive(Deserialize)]
-struct TopicName {
-    topic: Option<String>,
+#[derive(Serialize, Deserialize)]
+pub struct CostQuery {
+    /// None for all requests of the node.
+    pub topic: Option<String>,
 }
 
-impl Parameters for TopicName {
+impl Parameters for CostQuery {
     const USAGE: &'static str = "use /cost, or name a topic: /cost?topic=NAME";
 }
 
@@ -94,6 +95,10 @@ impl Cost {
         }
         self
     }
+}
+
+fn cost(backend: &Backend, CostQuery { topic }: CostQuery) -> Result<Cost, Error> {
+    topic.map_or_else(|| total_here(backend), |topic| here(backend, &topic))
 }
 
 /// This node's part of the cost of a topic.

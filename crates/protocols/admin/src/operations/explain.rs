@@ -1,5 +1,11 @@
 //! `/explain`: where a record is stored.
 
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::Uri;
+use axum::response::{IntoResponse as _, Redirect, Response};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_catalog::Topic;
@@ -7,12 +13,15 @@ use thetis_stream::{ExplainError, Explained};
 use thetis_types::{Home, Offset, ShardId, StreamId};
 use thetis_wal::CopyState;
 
-use crate::parameters::Parameters;
-use crate::routes::{Error, Routes};
-use crate::{Backend, PUBLISHED_AS, PUBLISHED_WITH_TLS_AS, host_and_port};
+use crate::api::Error;
+use crate::parameters::{Parameters, read};
+use crate::routes::{JSON, Routes, blocking, without_code};
+use crate::{Backend, admin_origin};
 
-pub(super) fn routes(routes: Routes) -> Routes {
-    routes.get("/explain", explain)
+operations! {
+    /// Show where a record is stored, or redirect to its leader
+    pub EXPLAIN_RECORD: "GET /explain", [Describe on Cluster],
+        explain_or_redirect(ExplainQuery) -> RecordLocation as JSON;
 }
 
 /// Which record is asked about.
@@ -26,7 +35,16 @@ pub struct RecordName {
     pub offset: u64,
 }
 
-impl Parameters for RecordName {
+/// The same as the query of `/explain`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "see `RecordName`")]
+pub struct ExplainQuery {
+    pub offset: u64,
+    pub topic: String,
+    pub partition: Option<u32>,
+}
+
+impl Parameters for ExplainQuery {
     const USAGE: &'static str = "name a record: /explain?topic=NAME&partition=NUMBER&offset=NUMBER";
 }
 
@@ -110,27 +128,45 @@ pub struct StoredCopy {
     pub readers: usize,
 }
 
+async fn explain_or_redirect(State(backend): State<Arc<Backend>>, uri: Uri) -> Response {
+    let respond = move || {
+        let ExplainQuery { offset, topic, partition } =
+            read(&uri, false).map_err(Error::malformed)?;
+        let path = uri.path_and_query().map_or("/", |path| path.as_str());
+        let found = locate(&backend, RecordName { topic, partition, offset })?;
+        Ok(found.map(Json).map_err(|origin| Redirect::temporary(&(origin + path))).into_response())
+    };
+    blocking(move || respond().unwrap_or_else(without_code)).await
+}
+
 pub(crate) fn explain(backend: &Backend, record: RecordName) -> Result<RecordLocation, Error> {
+    locate(backend, record)?
+        .map_err(|_| Error::unavailable("the partition has just moved; ask again"))
+}
+
+/// The location, or else the scheme and address of the node that knows it.
+fn locate(backend: &Backend, record: RecordName) -> Result<Result<RecordLocation, String>, Error> {
     let (partition, part) = part_with(backend, &record)?;
     let RecordName { topic: name, offset, .. } = record;
     let store = backend.catalog.stores().into_iter().find(|it| it.limits().shard == part.shard());
-    let stream =
-        store.and_then(|it| it.get(part)).ok_or_else(|| elsewhere(backend, part.shard()))?;
+    let Some(stream) = store.and_then(|it| it.get(part)) else {
+        return elsewhere(backend, part.shard()).map(Err);
+    };
     let explained = stream.explain(Offset(offset)).map_err(|error| {
         let why = format!("{name}/{partition}@{offset}: {error}");
         match error {
-            ExplainError::Trimmed { .. } | ExplainError::End { .. } => Error::NotFound(why),
-            ExplainError::Record(_) => Error::Unavailable(why),
+            ExplainError::Trimmed { .. } | ExplainError::End { .. } => Error::not_found(why),
+            ExplainError::Record(_) => Error::unavailable(why),
         }
     })?;
-    Ok(location(&name, partition, offset, explained))
+    Ok(Ok(location(&name, partition, offset, explained)))
 }
 
 /// The record's partition, and the part of it that has the record: its current one, or one that it has left in another shard.
 pub(crate) fn part_with(backend: &Backend, record: &RecordName) -> Result<(u32, StreamId), Error> {
     let catalog = &backend.catalog;
     let topic = backend.topic(&record.topic)?;
-    let index = partition_of(&topic, record.partition).map_err(Error::NotFound)?;
+    let index = partition_of(&topic, record.partition).map_err(Error::not_found)?;
     let partition = topic.partitions[index as usize].id();
     let earlier = catalog.earlier_parts.of(partition).map_err(Error::unavailable)?;
     let earlier = earlier.into_iter().flatten().find(|it| it.range.contains(Offset(record.offset)));
@@ -138,21 +174,14 @@ pub(crate) fn part_with(backend: &Backend, record: &RecordName) -> Result<(u32, 
 }
 
 /// Where to ask about a shard that this node does not serve.
-fn elsewhere(backend: &Backend, shard: ShardId) -> Error {
+fn elsewhere(backend: &Backend, shard: ShardId) -> Result<String, Error> {
     let view = backend.catalog.view();
     let me = backend.member.as_ref().map(|member| member.cluster().node());
     let Some(leader) = view.owner(shard).filter(|leader| Some(leader.id) != me) else {
-        return Error::unavailable("no node serves the partition now; ask again");
+        return Err(Error::unavailable("no node serves the partition now; ask again"));
     };
-    let origin =
-        |name, scheme| Some(format!("{scheme}://{}", host_and_port(leader.listeners.get(name)?)));
-    match origin(PUBLISHED_WITH_TLS_AS, "https").or_else(|| origin(PUBLISHED_AS, "http")) {
-        Some(origin) => Error::Elsewhere(origin),
-        None => Error::Unavailable(format!(
-            "node {} serves the partition; start it with --admin HOST:PORT",
-            leader.id
-        )),
-    }
+    let why = format!("node {} serves the partition; start it with --admin HOST:PORT", leader.id);
+    admin_origin(&leader.listeners).ok_or_else(|| Error::unavailable(why))
 }
 
 /// The partition that was named, or the only one.

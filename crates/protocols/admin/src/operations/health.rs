@@ -3,28 +3,30 @@
 //! replicas have also caught up since it started, for rolling restarts.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::get;
 use serde::Serialize;
 
 use crate::Backend;
 use crate::api::health::{Problem, Severity, Status, status};
 use crate::faults::redact;
 use crate::phase::Unready;
-use crate::routes::{Routes, blocking, error_response};
+use crate::routes::{JSON, Routes, blocking, error_response};
 
-pub(super) fn routes(routes: Routes) -> Routes {
-    let has_caught_up = Arc::new(AtomicBool::new(false));
-    let probe = move |State(backend): State<Arc<Backend>>| caught_up(backend, has_caught_up);
-    routes
-        .custom("/health", get(health))
-        .custom("/ready", get(|| async { Json(RUNNING) }))
-        .custom("/caught-up", get(probe))
+operations! {
+    /// Say whether the node does its work
+    PROBE_HEALTH: "GET /health", [].note("no login either"),
+        health(()) -> Health as JSON;
+    /// Say whether the node accepts clients
+    PROBE_READY: "GET /ready", [].note("no login either"),
+        ready(()) -> Ready as JSON;
+    /// Say whether the node's replicas have caught up
+    PROBE_CAUGHT_UP: "GET /caught-up", [].note("no login either"),
+        caught_up(()) -> Ready as JSON;
 }
 
 #[derive(Serialize)]
@@ -36,6 +38,10 @@ struct Ready {
 }
 
 const RUNNING: Ready = Ready { ready: true, status: "running", waits_for: None };
+
+async fn ready() -> Json<Ready> {
+    Json(RUNNING)
+}
 
 fn not_ready(status: &'static str, waits_for: Option<String>) -> Response {
     let body = Json(Ready { ready: false, status, waits_for });
@@ -76,8 +82,8 @@ impl Unready {
 
 /// Once it has succeeded, it does so until the node stops. Replicas are out of sync for a moment whenever their leader
 /// changes, and the loss of one node must not make the others unready.
-async fn caught_up(backend: Arc<Backend>, has_caught_up: Arc<AtomicBool>) -> Response {
-    if has_caught_up.load(Ordering::Relaxed) {
+async fn caught_up(State(backend): State<Arc<Backend>>) -> Response {
+    if backend.has_caught_up.load(Ordering::Relaxed) {
         return Json(RUNNING).into_response();
     }
     blocking(move || {
@@ -85,7 +91,7 @@ async fn caught_up(backend: Arc<Backend>, has_caught_up: Arc<AtomicBool>) -> Res
         if waits_for.is_some() {
             return not_ready("catching_up", waits_for);
         }
-        has_caught_up.store(true, Ordering::Relaxed);
+        backend.has_caught_up.store(true, Ordering::Relaxed);
         Json(RUNNING).into_response()
     })
     .await

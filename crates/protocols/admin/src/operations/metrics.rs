@@ -11,15 +11,16 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::get;
 
 use crate::Backend;
 use crate::routes::{Routes, blocking, error_response};
 use exposition::Format;
 use usage::Usage;
 
-pub(super) fn routes(routes: Routes) -> Routes {
-    routes.custom("/metrics", get(metrics))
+operations! {
+    /// Show the metrics of this node
+    SHOW_METRICS: "GET /metrics", [Describe on Cluster],
+        metrics(()) -> String as "text/plain";
 }
 
 async fn metrics(State(backend): State<Arc<Backend>>, headers: HeaderMap) -> Response {

@@ -10,8 +10,9 @@ use thetis_types::{StreamId, set_of};
 
 use super::cluster::refusal;
 use crate::Backend;
+use crate::api::{Error, NoParams};
 use crate::parameters::Parameters;
-use crate::routes::{Error, NoParameters, Routes};
+use crate::routes::Routes;
 
 /// How long a request to move waits before it responds with what is left.
 const MOVE_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -20,11 +21,16 @@ const MOVE_WAIT_MAX: Duration = Duration::from_secs(5);
 const PENDING_LISTED_MAX: usize = 100;
 const PLANNED_LISTED_MAX: usize = 10_000;
 
-pub(super) fn routes(routes: Routes) -> Routes {
-    routes
-        .post("/cluster/move", move_partitions)
-        .get("/cluster/plan", |backend, NoParameters {}| rebalance(backend, true))
-        .post("/cluster/rebalance", |backend, NoParameters {}| rebalance(backend, false))
+operations! {
+    /// Move partitions to a node, and wait a few seconds for them
+    pub MOVE_PARTITIONS: "POST /cluster/move", [Alter on Cluster].changes(),
+        move_partitions(MovePartitions) -> Moved;
+    /// Show what a rebalance would move
+    pub SHOW_PLAN: "GET /cluster/plan", [Describe on Cluster],
+        show_plan(NoParams) -> ClusterPlan;
+    /// Even out load, partitions and replicas
+    pub REBALANCE: "POST /cluster/rebalance", [Alter on Cluster].changes(),
+        run_plan(NoParams) -> ClusterPlan;
 }
 
 /// A partition that moves.
@@ -99,26 +105,27 @@ pub struct ReplicaMove {
     pub reason: String,
 }
 
-#[derive(Deserialize, JsonSchema)]
-pub(crate) struct Move {
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[expect(missing_docs, reason = "the OpenAPI file would show it")]
+pub struct MovePartitions {
     /// The topic.
-    pub(crate) topic: String,
+    pub topic: String,
     /// The partition; all by default.
-    pub(crate) partition: Option<u32>,
+    pub partition: Option<u32>,
     /// The node that should lead it.
-    pub(crate) node: u32,
+    pub node: u32,
     /// Whether its old records are copied there, too.
     #[serde(default)]
-    drain: bool,
+    pub drain: bool,
 }
 
-impl Parameters for Move {
+impl Parameters for MovePartitions {
     const USAGE: &'static str =
         "this page takes ?topic=NAME&node=NUMBER, and optionally &partition=NUMBER and &drain=true";
 }
 
-pub(crate) fn move_partitions(backend: &Backend, asked: Move) -> Result<Moved, Error> {
-    let Move { topic: name, partition, node, drain } = asked;
+pub(crate) fn move_partitions(backend: &Backend, asked: MovePartitions) -> Result<Moved, Error> {
+    let MovePartitions { topic: name, partition, node, drain } = asked;
     let cluster = backend.member()?.cluster();
     // Another node may have added partitions a moment ago.
     backend.catalog.look(&name).map_err(Error::unavailable)?;
@@ -127,13 +134,21 @@ pub(crate) fn move_partitions(backend: &Backend, asked: Move) -> Result<Moved, E
     if let Some(index) = partition {
         let last = streams.len() - 1;
         streams = vec![*streams.get(index as usize).ok_or_else(|| {
-            Error::NotFound(format!("topic {name:?} has no partition {index}; its last is {last}"))
+            Error::not_found(format!("topic {name:?} has no partition {index}; its last is {last}"))
         })?];
     }
     cluster.move_partitions(&streams, node, drain).map_err(|it| refusal(&it))?;
     let left = cluster.await_partitions(&streams, (node, drain), MOVE_WAIT_MAX);
     let pending = left.map_err(|it| refusal(&it))?.len();
     Ok(Moved { topic: name, node, partitions: streams.len(), pending })
+}
+
+fn show_plan(backend: &Backend, _: NoParams) -> Result<ClusterPlan, Error> {
+    rebalance(backend, true)
+}
+
+fn run_plan(backend: &Backend, _: NoParams) -> Result<ClusterPlan, Error> {
+    rebalance(backend, false)
 }
 
 pub(crate) fn rebalance(backend: &Backend, is_dry_run: bool) -> Result<ClusterPlan, Error> {

@@ -10,16 +10,17 @@ use thetis_catalog::{Catalog, TopicId};
 use thetis_types::{ColdSort, map_of, set_of};
 use thetis_wal::LogId;
 
-use crate::routes::{Error, NoParameters, Routes};
+use crate::Backend;
+use crate::api::{Error, NoParams};
+use crate::routes::Routes;
 
-pub(super) fn routes(routes: Routes) -> Routes {
-    routes
-        .get("/space", |backend, NoParameters {}| {
-            space(&backend.catalog).map_err(Error::Unavailable)
-        })
-        .post("/reclaim", |backend, NoParameters {}| {
-            backend.node.reclaim().map_err(Error::Unavailable)
-        })
+operations! {
+    /// List this node's files and objects, and what keeps each
+    pub SHOW_SPACE: "GET /space", [Describe on Cluster],
+        show(NoParams) -> Space;
+    /// Apply retention and reclaim this node's space now
+    pub RECLAIM_SPACE: "POST /reclaim", [Alter on Cluster].changes(),
+        reclaim(NoParams) -> Reclaimed;
 }
 
 /// Files and objects that are listed at most: those with the most bytes of deleted records.
@@ -131,6 +132,14 @@ pub struct Reclaimed {
     /// The first work that had to be skipped, and why. Absent if all was done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped: Option<String>,
+}
+
+fn show(backend: &Backend, _: NoParams) -> Result<Space, Error> {
+    space(&backend.catalog).map_err(Error::unavailable)
+}
+
+fn reclaim(backend: &Backend, _: NoParams) -> Result<Reclaimed, Error> {
+    backend.node.reclaim().map_err(Error::unavailable)
 }
 
 /// What could be reclaimed, and what keeps it. May wait for a round of maintenance.

@@ -4,11 +4,14 @@
 use serde::{Deserialize, Serialize};
 use thetis_stream::Medium;
 
-use crate::routes::{Error, NoParameters, Routes};
-use crate::{Backend, ClusterMember, PUBLISHED_AS, PUBLISHED_WITH_TLS_AS, host_and_port};
+use crate::api::{Error, NoParams};
+use crate::routes::Routes;
+use crate::{Backend, ClusterMember, admin_origin};
 
-pub(super) fn routes(routes: Routes) -> Routes {
-    routes.post("/verify", verify)
+operations! {
+    /// Read all of this node's files, and repair them
+    pub VERIFY_NODE: "POST /verify", [Alter on Cluster].changes(),
+        verify(NoParams) -> Verified;
 }
 
 /// What one node has read and found.
@@ -62,7 +65,7 @@ pub struct OtherNode {
     pub away: bool,
 }
 
-fn verify(backend: &Backend, _: NoParameters) -> Result<Verified, Error> {
+fn verify(backend: &Backend, _: NoParams) -> Result<Verified, Error> {
     let mut verified = match &backend.member {
         Some(member) => verify_member(&**member)?,
         None => Verified::default(),
@@ -135,10 +138,7 @@ fn verify_replicas(cluster: &thetis_cluster::Cluster) -> Result<Verified, Error>
         why: it.why,
     });
     let others = cluster.nodes().into_iter().filter(|it| it.node.id != cluster.node()).map(|it| {
-        let origin = |name, scheme| {
-            Some(format!("{scheme}://{}", host_and_port(it.node.listeners.get(name)?)))
-        };
-        let admin = origin(PUBLISHED_WITH_TLS_AS, "https").or_else(|| origin(PUBLISHED_AS, "http"));
+        let admin = admin_origin(&it.node.listeners);
         OtherNode { node: it.node.id, admin, away: it.is_away }
     });
     Ok(Verified {

@@ -33,9 +33,6 @@ const PRESENCE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Bytes of a reply whose making has left megabytes in small pieces.
 const LARGE_REPLY_BYTES: usize = 1 << 20;
 
-/// What a node says of itself if it does not know a call.
-const OLDER: &str = "runs an older release";
-
 /// A function that runs on any node. Its name and the JSON of `A` and `R` are on the wire, so fields are only added, with
 /// defaults. Calling it blocks, and needs a blocking thread of the runtime, as handlers have.
 pub(crate) struct Call<A, R> {
@@ -49,13 +46,8 @@ pub(crate) struct Call<A, R> {
 pub(crate) struct Replies<R> {
     pub(crate) answered: Vec<(u32, R)>,
     pub(crate) unanswered: Vec<Unanswered>,
-}
-
-impl<R> Replies<R> {
     /// Whether a node does not know the call.
-    pub(crate) fn has_older(&self) -> bool {
-        self.unanswered.iter().any(|it| it.why.ends_with(OLDER))
-    }
+    pub(crate) has_older: bool,
 }
 
 impl<A, R> Call<A, R> {
@@ -105,11 +97,14 @@ impl<A: Serialize + DeserializeOwned, R: Serialize + DeserializeOwned> Call<A, R
             let place = all.len() - usize::from(node < own);
             all.insert(place, (node, wait(reply).and_then(|it| decode(&it)?)));
         }
-        let mut replies = Replies { answered: Vec::new(), unanswered };
+        let mut replies = Replies { answered: Vec::new(), unanswered, has_older: false };
         for (node, reply) in all {
             match reply {
                 Ok(reply) => replies.answered.push((node, reply)),
-                Err(error) => replies.unanswered.push(Unanswered { node, why: error.error }),
+                Err(error) => {
+                    replies.has_older |= error == unknown_call(node);
+                    replies.unanswered.push(Unanswered { node, why: error.error });
+                }
             }
         }
         replies
@@ -139,6 +134,11 @@ impl<A: Serialize + DeserializeOwned, R: Serialize + DeserializeOwned> Served fo
     fn reply(&self, backend: &Backend, argument: &[u8]) -> Bytes {
         encode(&self.run_here(backend, argument))
     }
+}
+
+/// The reply of a node that does not know a call. It has no code of its own, so its wording is part of the protocol.
+fn unknown_call(node: u32) -> Error {
+    Error::unavailable(format!("node {node} runs an older release"))
 }
 
 fn encode(value: &impl Serialize) -> Bytes {
@@ -257,8 +257,7 @@ fn reply(routes: &Routes, phase: &Phase, call: &[u8]) -> Result<Bytes, Error> {
         phase.backend().ok_or_else(|| Error::unavailable("the node is starting or stopping"))?;
     let (name, argument) = call.split_at(call.iter().position(|it| *it == b'\n').unwrap_or(0));
     let served = str::from_utf8(name).ok().and_then(|name| routes.calls.get(name));
-    let older = || Error::unavailable(format!("node {} {OLDER}", backend.node_id()));
-    let reply = served.ok_or_else(older)?.reply(&backend, argument);
+    let reply = served.ok_or_else(|| unknown_call(backend.node_id()))?.reply(&backend, argument);
     if reply.len() >= LARGE_REPLY_BYTES {
         thetis_types::heap::trim();
     }

@@ -45,8 +45,8 @@ impl Routes {
         let method =
             if request.method() == Method::HEAD { "GET" } else { request.method().as_str() };
         let of_path = Vec::from_iter(self.all.iter().filter(|it| it.matches(path)));
-        let Some(&route) = of_path.iter().find(|it| it.method() == method) else {
-            let allowed = Vec::from_iter(of_path.iter().map(|it| it.method())).join(", ");
+        let Some(&route) = of_path.iter().find(|it| it.row.method() == method) else {
+            let allowed = Vec::from_iter(of_path.iter().map(|it| it.row.method())).join(", ");
             if allowed.is_empty() {
                 return Error::not_found("there is no such route; /api/v1/openapi.json lists all")
                     .into_response();
@@ -81,15 +81,15 @@ impl Route {
         let fits = |own: &str| {
             given.next().is_some_and(|it| it == own || own.starts_with('{') && !it.is_empty())
         };
-        self.path().split('/').all(fits) && given.next().is_none()
+        self.row.path().split('/').all(fits) && given.next().is_none()
     }
 
     fn path_values(&self, path: &str) -> Result<Vec<(String, String)>, Error> {
-        let segments = self.path().split('/').zip(path.split('/'));
+        let segments = self.row.path().split('/').zip(path.split('/'));
         let named = segments.filter_map(|(own, given)| Some((input::placeholder(own)?, given)));
         let decode = |(name, given): (&str, &str)| match percent_decode_str(given).decode_utf8() {
             Ok(value) => Ok((name.to_owned(), value.into_owned())),
-            Err(_) => Err(malformed(format!("the {name} in the path is not UTF-8"))),
+            Err(_) => Err(Error::malformed(format!("the {name} in the path is not UTF-8"))),
         };
         named.map(decode).collect()
     }
@@ -113,14 +113,14 @@ impl Route {
         check_rights(&request, topic.as_deref())?;
 
         let query = Query::<Vec<(String, String)>>::try_from_uri(&head.uri);
-        pairs.extend(query.map_err(|error| malformed(error.body_text()))?.0);
-        let params = input::params(&self.params, pairs).map_err(malformed)?;
+        pairs.extend(query.map_err(|error| Error::malformed(error.body_text()))?.0);
+        let params = input::params(&self.params, pairs).map_err(Error::malformed)?;
         let body = match &self.body {
             Some(schema) => read_body(schema, &request.headers, &body)?,
             // It may say `dry_run`.
             None if !matches!(body.trim_ascii(), b"" | b"{}") => {
-                return Err(malformed(
-                    "this route takes no body; put parameters into the query".into(),
+                return Err(Error::malformed(
+                    "this route takes no body; put parameters into the query",
                 ));
             }
             None => Value::Null,
@@ -171,12 +171,9 @@ fn read_body(schema: &Value, headers: &HeaderMap, body: &[u8]) -> Result<Value, 
     }
     // Some editors begin a file with a byte order mark.
     let body = serde_json::from_slice(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body));
-    let mut body = body.map_err(|error| malformed(format!("the body is not JSON: {error}")))?;
+    let mut body =
+        body.map_err(|error| Error::malformed(format!("the body is not JSON: {error}")))?;
     input::make_whole(&mut body);
-    input::check(schema, &body, "the body").map_err(malformed)?;
+    input::check(schema, &body, "the body").map_err(Error::malformed)?;
     Ok(body)
-}
-
-fn malformed(why: String) -> Error {
-    Error::new(Code::Malformed, why)
 }

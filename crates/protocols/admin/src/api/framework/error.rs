@@ -67,7 +67,7 @@ pub enum Outcome {
 }
 
 impl Code {
-    fn status(self) -> StatusCode {
+    pub(crate) fn status(self) -> StatusCode {
         match self {
             Code::Malformed => StatusCode::BAD_REQUEST,
             Code::Unauthenticated => StatusCode::UNAUTHORIZED,
@@ -88,6 +88,10 @@ impl Error {
     /// A failure that changed nothing. `code` may also be an [`ErrorKind`].
     pub fn new(code: impl Into<Code>, why: impl Display) -> Error {
         Error { error: why.to_string(), code: code.into(), outcome: Outcome::NotDone }
+    }
+
+    pub(crate) fn malformed(why: impl Display) -> Error {
+        Error::new(Code::Malformed, why)
     }
 
     /// With [`Code::Invalid`].
@@ -175,17 +179,5 @@ impl From<thetis_types::Outcome> for Outcome {
 impl From<Denied> for Error {
     fn from(denied: Denied) -> Error {
         Error::new(Code::Forbidden, denied)
-    }
-}
-
-impl From<crate::routes::Error> for Error {
-    fn from(error: crate::routes::Error) -> Error {
-        use crate::routes::Error::{Elsewhere, NotFound, Refused, Unavailable};
-        match error {
-            NotFound(why) => Error::not_found(why),
-            Refused(why) => Error::conflict(why),
-            Unavailable(why) => Error::unavailable(why),
-            Elsewhere(_) => Error::unavailable("the partition has just moved; ask again"),
-        }
     }
 }

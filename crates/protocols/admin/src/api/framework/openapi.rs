@@ -28,7 +28,7 @@ fn document(routes: &Routes) -> Value {
     });
     let mut paths = json!({});
     for route in &routes.all {
-        paths[route.path()][route.method().to_lowercase()] = operation(route, &mut schemas);
+        paths[route.row.path()][route.row.method().to_lowercase()] = operation(route, &mut schemas);
     }
     json!({
         "openapi": "3.1.0",
@@ -56,11 +56,11 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
         Content::Json(schema) => json!({ "application/json": { "schema": schema(schemas) } }),
         Content::Raw(media_type) => json!({ media_type: {} }),
     };
-    let segments = route.path().trim_start_matches(crate::api::PREFIX).split('/').skip(1);
+    let segments = route.row.path().trim_start_matches(crate::api::PREFIX).split('/').skip(1);
     let words = Vec::from_iter(segments.map(|it| placeholder(it).unwrap_or(it)));
     let error = json!({ "$ref": "#/components/responses/Error" });
     let mut operation = json!({
-        "operationId": format!("{}_{}", route.method().to_lowercase(), words.join("_")),
+        "operationId": format!("{}_{}", route.row.method().to_lowercase(), words.join("_")),
         "tags": [words.first()],
         "summary": route.summary,
         "description": rights(route),
@@ -86,7 +86,7 @@ fn rights(route: &Route) -> String {
 
 fn parameters(route: &Route) -> Vec<Value> {
     let parameter = |(name, schema): (&String, &Value)| {
-        let is_in_path = route.path().split('/').any(|it| placeholder(it) == Some(name));
+        let is_in_path = route.row.path().split('/').any(|it| placeholder(it) == Some(name));
         let mut schema = schema.clone();
         let description = schema.as_object_mut().and_then(|it| it.remove("description"));
         json!({

@@ -15,13 +15,13 @@ const PAGE_ITEMS_DEFAULT: usize = 100;
 
 /// Which part of a list is wanted. Parameters include it with `#[serde(flatten)]`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct Paging {
+pub struct Paging {
     /// How many items at most; 100 by default.
     #[schemars(range(min = 1, max = PAGE_ITEMS_MAX))]
-    limit: Option<usize>,
+    pub limit: Option<usize>,
     /// The `next_cursor` of the page before.
     #[schemars(regex(pattern = "^[0-9]{1,9}$"), length(max = 9))]
-    cursor: Option<String>,
+    pub cursor: Option<String>,
 }
 
 /// A part of a list.

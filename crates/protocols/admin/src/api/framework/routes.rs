@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use axum::Json;
+use axum::body::Bytes;
 use axum::response::{IntoResponse as _, Response};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::DeserializeOwned;
@@ -15,10 +16,11 @@ use super::calls::Served;
 use super::error::{Code, Error};
 use super::input;
 use super::request::Request;
+use crate::AdminOperation;
 
 /// For a route without parameters.
-#[derive(Deserialize, JsonSchema)]
-pub(crate) struct NoParams {}
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct NoParams {}
 
 /// Takes the parameters and the body, which fit their schemas.
 type Handler = Box<dyn Fn(&Request, Value, Value) -> Result<Response, Error> + Send + Sync>;
@@ -30,8 +32,8 @@ pub(super) enum Content {
     Raw(&'static str),
 }
 
-pub(super) struct Route {
-    pub(super) row: &'static Row,
+pub(crate) struct Route {
+    pub(crate) row: &'static Row,
     pub(super) summary: &'static str,
     /// The schema of the values in its path and query.
     pub(super) params: Value,
@@ -40,37 +42,27 @@ pub(super) struct Route {
     pub(super) handler: Handler,
 }
 
-impl Route {
-    pub(super) fn method(&self) -> &'static str {
-        self.row.name.split_once(' ').unwrap_or_default().0
-    }
-
-    pub(super) fn path(&self) -> &'static str {
-        self.row.name.split_once(' ').unwrap_or_default().1
-    }
-}
-
-/// The table. A route's `name` is that of its row in the table of rights, such as `GET /api/v1/topics/{topic}`. Handlers
-/// may block.
+/// The table. Handlers may block.
 #[derive(Default)]
 pub(crate) struct Routes {
-    pub(super) all: Vec<Route>,
+    pub(crate) all: Vec<Route>,
     pub(super) calls: BTreeMap<&'static str, &'static dyn Served>,
 }
 
 impl Routes {
+    pub(crate) const PROTOCOL: Protocol = Protocol::Api;
+
     /// Adds a route without a body.
     pub(crate) fn add<P, T>(
         &mut self,
-        name: &str,
-        summary: &'static str,
+        AdminOperation { row, summary, .. }: AdminOperation<P, T>,
         handler: fn(&Request, P) -> Result<T, Error>,
     ) where
         P: DeserializeOwned + JsonSchema + 'static,
         T: Serialize + JsonSchema + 'static,
     {
         self.all.push(Route {
-            row: row(name),
+            row,
             summary,
             params: input::schema(P::json_schema),
             body: None,
@@ -84,8 +76,7 @@ impl Routes {
     /// Adds a route with a body in JSON.
     pub(crate) fn add_with_body<P, B, T>(
         &mut self,
-        name: &str,
-        summary: &'static str,
+        AdminOperation { row, summary, .. }: AdminOperation<P, T, B>,
         handler: fn(&Request, P, B) -> Result<T, Error>,
     ) where
         P: DeserializeOwned + JsonSchema + 'static,
@@ -93,7 +84,7 @@ impl Routes {
         T: Serialize + JsonSchema + 'static,
     {
         self.all.push(Route {
-            row: row(name),
+            row,
             summary,
             params: input::schema(P::json_schema),
             body: Some(input::schema(B::json_schema)),
@@ -107,13 +98,12 @@ impl Routes {
     /// Adds a route whose response is of `media_type`.
     pub(crate) fn add_raw<P: DeserializeOwned + JsonSchema + 'static>(
         &mut self,
-        name: &str,
-        summary: &'static str,
+        AdminOperation { row, summary, .. }: AdminOperation<P, Bytes>,
         media_type: &'static str,
         handler: fn(&Request, P) -> Result<Response, Error>,
     ) {
         self.all.push(Route {
-            row: row(name),
+            row,
             summary,
             params: input::schema(P::json_schema),
             body: None,
@@ -129,10 +119,6 @@ impl Routes {
     }
 }
 
-fn row(name: &str) -> &'static Row {
-    Protocol::Api.row(name).unwrap_or_else(|| panic!("{name} needs a row in the table of rights"))
-}
-
 fn typed<T: DeserializeOwned>(value: Value) -> Result<T, Error> {
     serde_json::from_value(value).map_err(|error| Error::new(Code::Malformed, error))
 }
@@ -143,11 +129,9 @@ mod tests {
     use crate::api::ROUTES;
 
     #[test]
-    fn each_row_has_one_route_whose_parameters_have_the_values_of_its_path() {
-        for row in Protocol::Api.rows() {
-            let routes = Vec::from_iter(ROUTES.all.iter().filter(|route| route.row == row));
-            let [route] = routes[..] else { panic!("{} has {} routes", row.name, routes.len()) };
-            for name in route.path().split('/').filter_map(input::placeholder) {
+    fn the_parameters_of_each_route_have_the_values_of_its_path() {
+        for route @ Route { row, .. } in &ROUTES.all {
+            for name in row.path().split('/').filter_map(input::placeholder) {
                 assert!(route.params["properties"].get(name).is_some(), "{}: {name}", row.name);
             }
         }

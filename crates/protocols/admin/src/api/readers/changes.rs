@@ -1,9 +1,10 @@
 //! Resets and deletes readers. Owns which offsets a reset means, and sends each change to the node that has the position.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use thetis_access::Resource;
 use thetis_report::{Change, Position, ReaderKind, WriterProtocol, some_of};
 use thetis_types::map_of;
@@ -11,33 +12,33 @@ use thetis_types::quantity::other_time_unit;
 
 use super::bounds::{AllBounds, Bounds, Wanted};
 use super::survey::{Found, Survey};
-use super::{Named, PositionChanged, ReaderChanged, ResetReader, ResetTarget};
+use super::{NamedReader, PositionChanged, ReaderChanged, ResetReader, ResetTarget};
 use crate::Backend;
 use crate::api::{Call, Error, Outcome, Request, Routes};
 
 /// How far ahead a time may be that no record has: clocks and time zones differ by less.
-const AHEAD_MS_MAX: i64 = 86_400_000;
+pub const AHEAD_MS_MAX: i64 = 86_400_000;
 
 const CHANGE: Call<Change, ()> = Call::new("readers.change", change).changes();
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add(
-        "DELETE /api/v1/readers/{kind}/{name}",
-        "Delete a reader that has no members",
-        delete,
-    );
-    let summary = "Move a reader; a group must have no members";
-    routes.add_with_body("POST /api/v1/readers/{kind}/{name}/reset", summary, reset);
-    routes.serve(&CHANGE);
+operations! {
+    /// Delete a reader that has no members
+    pub DELETE_READER: "DELETE /api/v1/readers/{kind}/{name}", [Delete on Group, Read on Topic].changes(),
+        delete(ChangeReader) -> ReaderChanged, calls [CHANGE];
+    /// Move a reader; a group must have no members
+    pub RESET_READER: "POST /api/v1/readers/{kind}/{name}/reset", [Read on Group, Read on Topic].changes(),
+        reset(ChangeReader, ResetReader) -> ReaderChanged;
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Params {
+/// Which reader to change.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ChangeReader {
+    /// Which reader.
     #[serde(flatten)]
-    named: Named,
+    pub named: NamedReader,
     /// Only say what would be changed.
     #[serde(default)]
-    dry_run: bool,
+    pub dry_run: bool,
 }
 
 fn change(backend: &Backend, change: Change) -> Result<(), Error> {
@@ -65,7 +66,7 @@ pub(super) fn apply(
 
 fn reset(
     request: &Request,
-    Params { named, dry_run }: Params,
+    ChangeReader { named, dry_run }: ChangeReader,
     body: ResetReader,
 ) -> Result<ReaderChanged, Error> {
     let ResetReader { to, partition } = body;
@@ -86,7 +87,8 @@ fn reset(
     }
     let (mut offsets, mut partitions) = (Vec::new(), Vec::new());
     for (position, bounds) in positions.iter().zip(&bounds) {
-        let Some(offset) = target(to, position.offset, bounds) else { continue };
+        let target = to.offset(position.offset, bounds.start..bounds.end, bounds.at_time);
+        let Some(offset) = target else { continue };
         offsets.push((bounds.node, ((position.topic.clone(), position.partition), offset)));
         partitions.push(changed(position, Some(offset)));
     }
@@ -102,7 +104,10 @@ fn reset(
     Ok(ReaderChanged { id: found.id.clone(), partitions, dry_run })
 }
 
-fn delete(request: &Request, Params { named, dry_run }: Params) -> Result<ReaderChanged, Error> {
+fn delete(
+    request: &Request,
+    ChangeReader { named, dry_run }: ChangeReader,
+) -> Result<ReaderChanged, Error> {
     let survey = named.survey(request)?;
     let found = named.one(&survey)?;
     let positions = &found.reader.positions;
@@ -210,17 +215,20 @@ fn time_of(to: ResetTarget) -> Result<Option<i64>, Error> {
     }
 }
 
-/// `None` if there is no offset to shift.
-fn target(to: ResetTarget, now: Option<u64>, bounds: &Bounds) -> Option<u64> {
-    let offset = match to {
-        ResetTarget::Earliest => bounds.start,
-        ResetTarget::Latest => bounds.end,
-        ResetTarget::Offset(offset) => offset,
-        ResetTarget::TimeMs(_) => bounds.at_time.unwrap_or(bounds.end),
-        ResetTarget::BeforeEnd(count) => bounds.end.saturating_sub(count),
-        ResetTarget::Shift(count) => now?.saturating_add_signed(count),
-    };
-    Some(offset.min(bounds.end).max(bounds.start))
+impl ResetTarget {
+    /// The new offset in a partition that has the offsets `stored`. `at_time` is the first offset of a target's time, if a record
+    /// is that late. `None` if there is no offset to shift.
+    pub fn offset(self, now: Option<u64>, stored: Range<u64>, at_time: Option<u64>) -> Option<u64> {
+        let offset = match self {
+            ResetTarget::Earliest => stored.start,
+            ResetTarget::Latest => stored.end,
+            ResetTarget::Offset(offset) => offset,
+            ResetTarget::TimeMs(_) => at_time.unwrap_or(stored.end),
+            ResetTarget::BeforeEnd(count) => stored.end.saturating_sub(count),
+            ResetTarget::Shift(count) => now?.saturating_add_signed(count),
+        };
+        Some(offset.min(stored.end).max(stored.start))
+    }
 }
 
 fn changed(position: &Position, to: Option<u64>) -> PositionChanged {

@@ -58,7 +58,7 @@ pub(super) fn list(
     let backend = &request.backend;
     let needed = if search.is_empty() && request.caller.is_free() { needed } else { usize::MAX };
     let replies = NAMES.on_all(backend, &(kinds.to_vec(), needed));
-    if replies.has_older() {
+    if replies.has_older {
         return None;
     }
     let mut all = Names::default();

@@ -4,9 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use schemars::JsonSchema;
-use serde::Deserialize;
-use thetis_access::rights::Right;
-use thetis_access::{CLUSTER, Operation, Resource};
+use serde::{Deserialize, Serialize};
+use thetis_access::{Operation, Resource};
 use thetis_report::{
     Change, Producer, Query, ReaderKind, Transaction, TransactionState, WriterProtocol,
 };
@@ -20,52 +19,65 @@ use crate::api::{Error, Listed, Page, Paging, Request, Routes};
 /// Readers that one transaction lists.
 const HELD_READERS_MAX: usize = 100;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add("GET /api/v1/producers", "List the producers of each partition", producers);
-    let summary = "List the open transactions and what they hold back, the oldest first";
-    routes.add("GET /api/v1/transactions", summary, list);
-    routes.add("POST /api/v1/transactions/{protocol}/{id}/abort", "Abort a transaction", abort);
+operations! {
+    /// List the producers of each partition
+    pub LIST_PRODUCERS: "GET /api/v1/producers", [Read on Topic].lists()
+        .note("Describe is enough for those of Pulsar"),
+        producers(ListProducers) -> Page<Producer>;
+    /// List the open transactions and what they hold back, the oldest first
+    pub LIST_TRANSACTIONS: "GET /api/v1/transactions", [Describe on TransactionalId, Describe on Topic].lists()
+        .note("Pulsar's: on all its topics, or Describe on cluster, or having begun it"),
+        list(ListTransactions) -> Page<TransactionSummary>;
+    /// Abort a transaction
+    pub ABORT_TRANSACTION: "POST /api/v1/transactions/{protocol}/{id}/abort", [Write on TransactionalId].or_cluster(Operation::Alter).changes()
+        .note("Pulsar's: having begun it, in place of Write"),
+        abort(AbortTransaction) -> TransactionAborted;
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Producers {
+/// Which producers to list.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+pub struct ListProducers {
     /// Only the producers of this topic. Without it, partitions that no client has used at their current leader are left out.
-    topic: Option<String>,
+    pub topic: Option<String>,
+    /// Which page.
     #[serde(flatten)]
-    paging: Paging,
+    pub paging: Paging,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct List {
+/// Which transactions to list.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+pub struct ListTransactions {
     /// Only transactions that use this topic.
-    topic: Option<String>,
+    pub topic: Option<String>,
     /// Only transactions whose ids contain this.
     #[serde(default)]
-    search: String,
+    pub search: String,
     /// Only transactions that hang, or only the others.
-    hanging: Option<bool>,
+    pub hanging: Option<bool>,
     /// The age from which a transaction counts as hanging; 10 s by default.
-    stuck_after_ms: Option<u64>,
+    pub stuck_after_ms: Option<u64>,
+    /// Which page.
     #[serde(flatten)]
-    paging: Paging,
+    pub paging: Paging,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Abort {
+/// Which transaction to abort.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct AbortTransaction {
     /// The transaction's protocol.
-    protocol: WriterProtocol,
+    pub protocol: WriterProtocol,
     /// Its id.
-    id: String,
+    pub id: String,
     /// Its `started_ms`, so that no later transaction of the same id is aborted.
-    started_ms: Option<i64>,
+    pub started_ms: Option<i64>,
     /// Only say what would be aborted.
     #[serde(default)]
-    dry_run: bool,
+    pub dry_run: bool,
 }
 
 fn producers(
     request: &Request,
-    Producers { topic, paging }: Producers,
+    ListProducers { topic, paging }: ListProducers,
 ) -> Result<Page<Producer>, Error> {
     if topic.as_ref().is_some_and(|it| !may_describe(request, it)) {
         return paging.page(Vec::new(), Vec::new());
@@ -85,13 +97,13 @@ fn all_producers(request: &Request, topic: Option<String>) -> Listed<Producer> {
     Listed::whole(all, survey.unanswered)
 }
 
-fn list(request: &Request, params: List) -> Result<Page<TransactionSummary>, Error> {
+fn list(request: &Request, params: ListTransactions) -> Result<Page<TransactionSummary>, Error> {
     check_exists(request, params.topic.as_deref())?;
     params.paging.clone().page_of(request, |_| Ok(all_transactions(request, params)))
 }
 
-fn all_transactions(request: &Request, params: List) -> Listed<TransactionSummary> {
-    let List { topic, search, hanging, stuck_after_ms, .. } = params;
+fn all_transactions(request: &Request, params: ListTransactions) -> Listed<TransactionSummary> {
+    let ListTransactions { topic, search, hanging, stuck_after_ms, .. } = params;
     let mut survey = transactions(request, &[]);
     if !survey.transactions.is_empty() {
         survey = transactions(request, &ReaderKind::ALL);
@@ -133,8 +145,8 @@ fn all_transactions(request: &Request, params: List) -> Listed<TransactionSummar
     Listed::whole(all, diagnosis.bounds.unanswered)
 }
 
-fn abort(request: &Request, params: Abort) -> Result<TransactionAborted, Error> {
-    let Abort { protocol, id, started_ms, dry_run } = params;
+fn abort(request: &Request, params: AbortTransaction) -> Result<TransactionAborted, Error> {
+    let AbortTransaction { protocol, id, started_ms, dry_run } = params;
     request.audit(Resource::TransactionalId, &id, format_args!("abort ({})", protocol.name()));
     if protocol == WriterProtocol::Kafka {
         request.check(Resource::TransactionalId, &id)?;
@@ -152,11 +164,8 @@ fn abort(request: &Request, params: Abort) -> Result<TransactionAborted, Error> 
         WriterProtocol::Kafka => found.state != TransactionState::Orphaned,
         WriterProtocol::Pulsar => found.owner.as_deref() == Some(request.caller.principal()),
     };
-    if !is_own && !request.caller.may_all(Operation::Alter) {
-        return Err(request
-            .attempt()
-            .lacks(Right(Operation::Alter, Resource::Cluster), CLUSTER)
-            .into());
+    if !is_own {
+        request.attempt().require_on_cluster(Operation::Alter)?;
     }
     let changes = match found.state {
         TransactionState::Open => {

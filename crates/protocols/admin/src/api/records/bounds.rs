@@ -22,26 +22,26 @@ pub(super) static BOUNDS: Call<Starts, Bounds> = Call::new("records.bounds", bou
 type Bounds = ByPartition<Range<u64>>;
 
 /// Which records are wanted.
-#[derive(Deserialize, JsonSchema)]
-pub(super) struct Selection {
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+pub struct Selection {
     /// The name of the topic.
-    pub(super) topic: String,
+    pub topic: String,
     /// Only this partition; by default, all.
-    pub(super) partition: Option<u32>,
+    pub partition: Option<u32>,
     /// Begin at this end. From `latest`, a read or a search goes backward, and `follow` sends only new records. By default
     /// `follow` begins at `latest`, the others at `earliest`.
-    from: Option<TopicEnd>,
+    pub from: Option<TopicEnd>,
     /// Begin at this offset of each partition.
-    offset: Option<u64>,
+    pub offset: Option<u64>,
     /// Begin at the first record of each partition that has this time or a later one, in milliseconds since 1970.
     #[schemars(range(min = 0))]
-    time_ms: Option<i64>,
+    pub time_ms: Option<i64>,
     /// Go on from a `next_cursor`; for `follow`, from a `follow_cursor` or the id of an event. It replaces `partition`,
     /// `from`, `offset` and `time_ms`.
-    pub(super) cursor: Option<String>,
+    pub cursor: Option<String>,
     /// How many bytes of each key and value are shown; 1024 by default.
     #[schemars(range(max = PREVIEW_BYTES_MAX))]
-    preview_bytes: Option<usize>,
+    pub preview_bytes: Option<usize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

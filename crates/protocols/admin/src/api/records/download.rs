@@ -33,17 +33,18 @@ const PIECE_BYTES: usize = 4 << 20;
 /// The memory for a piece while it arrives: in a message, in base64, and decoded.
 const ARRIVING_BYTES: usize = 4 * PIECE_BYTES;
 
-#[derive(Deserialize, JsonSchema)]
-pub(super) struct ValueParams {
+/// Which value to download.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ValueParams {
     /// The name of the topic.
-    topic: String,
+    pub topic: String,
     /// The record's partition.
-    partition: u32,
+    pub partition: u32,
     /// The record's offset.
-    offset: u64,
+    pub offset: u64,
     /// Get it as JSON, decoded with its schema.
     #[serde(default)]
-    decoded: bool,
+    pub decoded: bool,
 }
 
 /// A byte of a value.

@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use thetis_catalog::Topic;
 use thetis_schema_formats::Budget;
 use thetis_schema_records::{Encoder, Side, Unavailable};
@@ -18,10 +18,11 @@ const ENCODED_BYTES_MAX: usize = 16 << 20;
 /// Steps to encode them.
 const STEPS_MAX: usize = 16_000_000;
 
-#[derive(Deserialize, JsonSchema)]
-pub(super) struct EncodeParams {
+/// Whose schemas to use.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct EncodeParams {
     /// The name of the topic.
-    topic: String,
+    pub topic: String,
 }
 
 /// Encodes the keys and values of one request.

@@ -16,23 +16,23 @@ const QUERY_CHARS_MAX: usize = 4_096;
 
 /// What a search looks for.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
-pub(super) struct Filter {
+pub struct Filter {
     /// The text to find, anywhere in a field. A key or value with a schema is also searched as JSON. Required without `where`.
     #[schemars(length(min = 1, max = QUERY_CHARS_MAX))]
-    query: Option<String>,
+    pub query: Option<String>,
     /// Take `query` as a regular expression, without look-around or backreferences.
     #[serde(default)]
-    regex: bool,
+    pub regex: bool,
     /// Ignore the case of letters in `query`.
     #[serde(default)]
-    ignore_case: bool,
+    pub ignore_case: bool,
     /// Where to look for `query`.
     #[serde(default)]
-    field: SearchField,
+    pub field: SearchField,
     /// Conditions on fields, such as `value.total > 100 and headers.source = web`.
     #[serde(rename = "where")]
     #[schemars(length(min = 1, max = QUERY_CHARS_MAX))]
-    conditions: Option<String>,
+    pub conditions: Option<String>,
 }
 
 impl Filter {

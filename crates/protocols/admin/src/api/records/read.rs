@@ -1,7 +1,7 @@
 //! The routes that read and search: one page for each request. A client cancels a search by not asking again.
 
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use thetis_access::Limit;
 use thetis_catalog::Topic;
 use thetis_pattern::Finder;
@@ -18,21 +18,26 @@ use crate::api::{Error, PAGE_ITEMS_MAX, Request};
 
 const RECORDS_DEFAULT: usize = 100;
 
-#[derive(Deserialize, JsonSchema)]
-pub(super) struct ReadParams {
+/// Which records to read.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ReadParams {
+    /// Which records.
     #[serde(flatten)]
-    selection: Selection,
+    pub selection: Selection,
     /// How many records at most; 100 by default. A page also ends at about 1 MiB.
     #[schemars(range(min = 1, max = PAGE_ITEMS_MAX))]
-    limit: Option<usize>,
+    pub limit: Option<usize>,
 }
 
-#[derive(Deserialize, JsonSchema)]
-pub(super) struct SearchParams {
+/// Which records to search, and for what.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct SearchParams {
+    /// Which records.
     #[serde(flatten)]
-    read: ReadParams,
+    pub read: ReadParams,
+    /// What to look for.
     #[serde(flatten)]
-    filter: Filter,
+    pub filter: Filter,
 }
 
 pub(super) fn read(request: &Request, params: ReadParams) -> Result<RecordPage, Error> {

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
-use serde::Deserialize;
-use thetis_access::rights::Right;
+use serde::{Deserialize, Serialize};
 use thetis_access::{CLUSTER, Operation, Resource};
 use thetis_schema::Level;
 use thetis_schema::registry::{self, Draft, Mode, Reference, Subject, Version, View, Which};
@@ -17,101 +16,91 @@ use super::{
 };
 use crate::api::{Code, Error, NoParams, Outcome, Request, Routes};
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add(
-        "GET /api/v1/schemas/settings",
-        "Show the level and the mode that subjects inherit",
-        defaults,
-    );
-    routes.add_with_body(
-        "PATCH /api/v1/schemas/settings",
-        "Change the level or the mode that subjects inherit",
-        change_defaults,
-    );
-    routes.add(
-        "GET /api/v1/subjects/{subject}",
-        "Show the versions and settings of a subject",
-        history,
-    );
-    routes.add_with_body(
-        "PATCH /api/v1/subjects/{subject}",
-        "Change the level or the mode of a subject",
-        change,
-    );
-    routes.add(
-        "DELETE /api/v1/subjects/{subject}",
-        "Delete a subject, or one of its versions",
-        delete,
-    );
-    routes.add(
-        "GET /api/v1/subjects/{subject}/versions/{version}",
-        "Show a version of a subject",
-        detail,
-    );
-    routes.add_with_body(
-        "POST /api/v1/subjects/{subject}/versions",
-        "Register a schema under a subject",
-        register,
-    );
-    routes.add_with_body(
-        "POST /api/v1/subjects/{subject}/check",
-        "Check whether a schema is compatible with a subject",
-        check,
-    );
+operations! {
+    /// Show the level and the mode that subjects inherit
+    pub SHOW_DEFAULTS: "GET /api/v1/schemas/settings", [DescribeConfigs on Cluster],
+        defaults(NoParams) -> SchemaSettings;
+    /// Change the level or the mode that subjects inherit
+    pub CHANGE_DEFAULTS: "PATCH /api/v1/schemas/settings", [AlterConfigs on Cluster].changes(),
+        change_defaults(NoParams, SubjectChange) -> SchemaSettings;
+    /// Show the versions and settings of a subject
+    pub SHOW_HISTORY: "GET /api/v1/subjects/{subject}", [Describe on Topic],
+        history(SubjectName) -> SchemaHistory;
+    /// Change the level or the mode of a subject
+    pub CHANGE_SETTINGS: "PATCH /api/v1/subjects/{subject}", [AlterConfigs on Topic].changes()
+        .note("IMPORT also needs AlterConfigs on the cluster"),
+        change(SubjectName, SubjectChange) -> SchemaSettings;
+    /// Delete a subject, or one of its versions
+    pub DELETE_VERSIONS: "DELETE /api/v1/subjects/{subject}", [Delete on Topic].changes(),
+        delete(DeleteSubject) -> DeletedSchemas;
+    /// Show a version of a subject
+    pub SHOW_VERSION: "GET /api/v1/subjects/{subject}/versions/{version}", [Describe on Topic],
+        detail(SubjectVersion) -> SchemaDetail;
+    /// Register a schema under a subject
+    pub REGISTER_SCHEMA: "POST /api/v1/subjects/{subject}/versions", [Write on Topic].changes(),
+        register(SubjectName, NewSchema) -> SchemaVersion;
+    /// Check whether a schema is compatible with a subject
+    pub CHECK_SCHEMA: "POST /api/v1/subjects/{subject}/check", [Describe on Topic],
+        check(SubjectName, NewSchema) -> SchemaCheck;
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Name {
+/// Names a subject.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct SubjectName {
     /// The subject. In another context it is `:.CONTEXT:NAME`.
-    subject: String,
+    pub subject: String,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Numbered {
+/// Names a version of a subject.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct SubjectVersion {
     /// The subject.
-    subject: String,
+    pub subject: String,
     /// The version.
-    version: u32,
+    pub version: u32,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Delete {
+/// Which versions to delete.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct DeleteSubject {
     /// The subject.
-    subject: String,
+    pub subject: String,
     /// Only this version.
-    version: Option<u32>,
+    pub version: Option<u32>,
     /// Remove what is soft-deleted, so that its ids no longer resolve.
     #[serde(default)]
-    permanent: bool,
+    pub permanent: bool,
     /// Only say what would be deleted.
     #[serde(default)]
-    dry_run: bool,
+    pub dry_run: bool,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct New {
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[expect(missing_docs, reason = "the OpenAPI file would show it")]
+pub struct NewSchema {
     /// The definition.
-    schema: String,
+    pub schema: String,
     /// `AVRO`, `PROTOBUF` or `JSON`; by default that of the latest version, or else `AVRO`.
-    r#type: Option<String>,
+    pub r#type: Option<String>,
     /// What it refers to.
     #[serde(default)]
-    references: Vec<SchemaReference>,
+    pub references: Vec<SchemaReference>,
     /// Its id, in the mode `IMPORT`.
-    id: Option<u32>,
+    pub id: Option<u32>,
     /// Its version, in the mode `IMPORT`.
-    version: Option<u32>,
+    pub version: Option<u32>,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Change {
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[expect(missing_docs, reason = "the OpenAPI file would show it")]
+pub struct SubjectChange {
     /// `NONE`; `BACKWARD`, `FORWARD` or `FULL`, each also with `_TRANSITIVE`; or `INHERIT`.
-    compatibility: Option<String>,
+    pub compatibility: Option<String>,
     /// In place of that: `READWRITE`, `READONLY`, `READONLY_OVERRIDE`, `IMPORT` or `INHERIT`.
-    mode: Option<String>,
+    pub mode: Option<String>,
     /// Begin an import although there are schemas.
     #[serde(default)]
-    force: bool,
+    pub force: bool,
 }
 
 impl From<registry::Error> for Error {
@@ -139,13 +128,6 @@ pub(super) fn viewing<T>(
     let may_describe =
         |topic: &str| request.caller.may(Operation::Describe, Resource::Topic, topic);
     work(request.backend.registry.view()?.restricted(&may_describe))
-}
-
-fn check_cluster(request: &Request, operation: Operation) -> Result<(), Error> {
-    match request.caller.may(operation, Resource::Cluster, CLUSTER) {
-        true => Ok(()),
-        false => Err(request.attempt().lacks(Right(operation, Resource::Cluster), CLUSTER).into()),
-    }
 }
 
 /// The subject of this name, if the user has the route's right on its topic.
@@ -202,10 +184,13 @@ fn defaults(request: &Request, _: NoParams) -> Result<SchemaSettings, Error> {
     viewing(request, |view| Ok(settings(view, &Subject::default())))
 }
 
-fn history(request: &Request, Name { subject }: Name) -> Result<SchemaHistory, Error> {
+fn history(
+    request: &Request,
+    SubjectName { subject }: SubjectName,
+) -> Result<SchemaHistory, Error> {
     let subject = Subject::parse(&subject)?;
     match subject.is_context() {
-        true => check_cluster(request, Operation::DescribeConfigs)?,
+        true => request.attempt().require_on_cluster(Operation::DescribeConfigs)?,
         false => request.check(Resource::Topic, subject.topic())?,
     }
     viewing(request, |view| {
@@ -215,7 +200,7 @@ fn history(request: &Request, Name { subject }: Name) -> Result<SchemaHistory, E
 
 fn detail(
     request: &Request,
-    Numbered { subject, version }: Numbered,
+    SubjectVersion { subject, version }: SubjectVersion,
 ) -> Result<SchemaDetail, Error> {
     let subject = permitted(request, &subject)?;
     let reference =
@@ -231,7 +216,7 @@ fn detail(
     })
 }
 
-impl New {
+impl NewSchema {
     fn draft(self, view: View<'_>, subject: &Subject) -> Result<Draft, Error> {
         let format = match self.r#type {
             None => {
@@ -257,11 +242,15 @@ impl New {
     }
 }
 
-fn register(request: &Request, Name { subject }: Name, new: New) -> Result<SchemaVersion, Error> {
+fn register(
+    request: &Request,
+    SubjectName { subject }: SubjectName,
+    new: NewSchema,
+) -> Result<SchemaVersion, Error> {
     let subject = permitted(request, &subject)?;
     // An import chooses ids, which all subjects share.
     if new.id.is_some() {
-        check_cluster(request, Operation::AlterConfigs)?;
+        request.attempt().require_on_cluster(Operation::AlterConfigs)?;
     }
     request.audit(Resource::Topic, subject.topic(), &subject);
     viewing(request, |view| {
@@ -270,7 +259,11 @@ fn register(request: &Request, Name { subject }: Name, new: New) -> Result<Schem
     })
 }
 
-fn check(request: &Request, Name { subject }: Name, new: New) -> Result<SchemaCheck, Error> {
+fn check(
+    request: &Request,
+    SubjectName { subject }: SubjectName,
+    new: NewSchema,
+) -> Result<SchemaCheck, Error> {
     let subject = permitted(request, &subject)?;
     viewing(request, |view| {
         let draft = new.draft(view, &subject)?;
@@ -289,7 +282,7 @@ fn check(request: &Request, Name { subject }: Name, new: New) -> Result<SchemaCh
 
 fn delete(
     request: &Request,
-    Delete { subject, version, permanent, dry_run }: Delete,
+    DeleteSubject { subject, version, permanent, dry_run }: DeleteSubject,
 ) -> Result<DeletedSchemas, Error> {
     let subject = permitted(request, &subject)?;
     let named = version.map_or_else(|| "all".to_owned(), |it| it.to_string());
@@ -305,17 +298,21 @@ fn delete(
     })
 }
 
-fn change_defaults(request: &Request, _: NoParams, body: Change) -> Result<SchemaSettings, Error> {
-    change(request, Name { subject: String::new() }, body)
+fn change_defaults(
+    request: &Request,
+    _: NoParams,
+    body: SubjectChange,
+) -> Result<SchemaSettings, Error> {
+    change(request, SubjectName { subject: String::new() }, body)
 }
 
 fn change(
     request: &Request,
-    Name { subject }: Name,
-    body: Change,
+    SubjectName { subject }: SubjectName,
+    body: SubjectChange,
 ) -> Result<SchemaSettings, Error> {
     let subject = Subject::parse(&subject)?;
-    let check_cluster = || check_cluster(request, Operation::AlterConfigs);
+    let check_cluster = || request.attempt().require_on_cluster(Operation::AlterConfigs);
     let value = body.compatibility.as_deref().or(body.mode.as_deref()).unwrap_or_default();
     let detail = format!("{subject} {value:.40}");
     if subject.is_context() {

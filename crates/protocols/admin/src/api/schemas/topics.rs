@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use thetis_access::Resource;
 use thetis_catalog::TopicId;
 use thetis_schema::Level;
@@ -13,82 +13,69 @@ use super::{
     DeletedSchemas, SchemaCheck, SchemaDetail, SchemaHistory, SchemaOwner, SchemaSettings,
     SchemaSummary, SchemaVersion, choice, in_turn, summary,
 };
+use crate::api::storage::TopicName;
 use crate::api::topics::current;
 use crate::api::{Code, Error, Outcome, Request, Routes};
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add(
-        "GET /api/v1/topics/{topic}/schema",
-        "Show the versions and the strategy of a topic's Pulsar schema",
-        history,
-    );
-    routes.add_with_body(
-        "PATCH /api/v1/topics/{topic}/schema",
-        "Change a topic's schemaCompatibilityStrategy",
-        change,
-    );
-    routes.add(
-        "DELETE /api/v1/topics/{topic}/schema",
-        "Delete all versions of a topic's Pulsar schema",
-        delete,
-    );
-    routes.add(
-        "GET /api/v1/topics/{topic}/schema/versions/{version}",
-        "Show a version of a topic's Pulsar schema",
-        detail,
-    );
-    routes.add_with_body(
-        "POST /api/v1/topics/{topic}/schema/versions",
-        "Register a Pulsar schema for a topic",
-        register,
-    );
-    routes.add_with_body(
-        "POST /api/v1/topics/{topic}/schema/check",
-        "Check whether a Pulsar schema is compatible with a topic",
-        check,
-    );
+operations! {
+    /// Show the versions and the strategy of a topic's Pulsar schema
+    pub SHOW_HISTORY: "GET /api/v1/topics/{topic}/schema", [Describe on Topic],
+        history(TopicName) -> SchemaHistory;
+    /// Change a topic's schemaCompatibilityStrategy
+    pub CHANGE_SETTINGS: "PATCH /api/v1/topics/{topic}/schema", [Alter on Topic].changes(),
+        change(TopicName, StrategyChange) -> SchemaSettings;
+    /// Delete all versions of a topic's Pulsar schema
+    pub DELETE_VERSIONS: "DELETE /api/v1/topics/{topic}/schema", [Alter on Topic].changes(),
+        delete(DeleteSchema) -> DeletedSchemas;
+    /// Show a version of a topic's Pulsar schema
+    pub SHOW_VERSION: "GET /api/v1/topics/{topic}/schema/versions/{version}", [Describe on Topic],
+        detail(TopicVersion) -> SchemaDetail;
+    /// Register a Pulsar schema for a topic
+    pub REGISTER_SCHEMA: "POST /api/v1/topics/{topic}/schema/versions", [Alter on Topic].changes(),
+        register(TopicName, NewSchema) -> SchemaVersion;
+    /// Check whether a Pulsar schema is compatible with a topic
+    pub CHECK_SCHEMA: "POST /api/v1/topics/{topic}/schema/check", [Alter on Topic],
+        check(TopicName, NewSchema) -> SchemaCheck;
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Name {
+/// Names a version of a topic's schema.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct TopicVersion {
     /// The topic.
-    topic: String,
-}
-
-#[derive(Deserialize, JsonSchema)]
-struct Numbered {
-    /// The topic.
-    topic: String,
+    pub topic: String,
     /// The version.
-    version: u64,
+    pub version: u64,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Delete {
+/// Whose versions to delete.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct DeleteSchema {
     /// The topic.
-    topic: String,
+    pub topic: String,
     /// Remove the definitions too, and count from 0 again.
     #[serde(default)]
-    permanent: bool,
+    pub permanent: bool,
     /// Only say what would be deleted.
     #[serde(default)]
-    dry_run: bool,
+    pub dry_run: bool,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct New {
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[expect(missing_docs, reason = "the OpenAPI file would show it")]
+pub struct NewSchema {
     /// The definition, as Pulsar's admin API takes it; empty for a primitive type.
-    schema: String,
+    pub schema: String,
     /// One of Pulsar's types; by default that of the latest version, or else `AVRO`.
-    r#type: Option<String>,
+    pub r#type: Option<String>,
     /// Its properties; by default those of the latest version, if that has the same type.
-    properties: Option<BTreeMap<String, String>>,
+    pub properties: Option<BTreeMap<String, String>>,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Change {
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[expect(missing_docs, reason = "the OpenAPI file would show it")]
+pub struct StrategyChange {
     /// A level as for a subject, `ALWAYS_COMPATIBLE`, `ALWAYS_INCOMPATIBLE`, or `INHERIT`.
-    compatibility: String,
+    pub compatibility: String,
 }
 
 impl From<SchemaError> for Error {
@@ -146,12 +133,15 @@ pub(super) fn summaries(request: &Request) -> Result<Vec<SchemaSummary>, Error> 
     Ok(all)
 }
 
-fn history(request: &Request, Name { topic }: Name) -> Result<SchemaHistory, Error> {
+fn history(request: &Request, TopicName { topic }: TopicName) -> Result<SchemaHistory, Error> {
     let versions = schemas(request, &topic)?.versions()?.iter().map(shown).collect();
     Ok(SchemaHistory { settings: settings(request, &topic)?, versions })
 }
 
-fn detail(request: &Request, Numbered { topic, version }: Numbered) -> Result<SchemaDetail, Error> {
+fn detail(
+    request: &Request,
+    TopicVersion { topic, version }: TopicVersion,
+) -> Result<SchemaDetail, Error> {
     let schemas = schemas(request, &topic)?;
     let listed = schemas.versions()?.iter().find(|it| it.version == version).map(shown);
     let (version, found) = listed.zip(schemas.written_with(version)?).ok_or_else(|| {
@@ -167,7 +157,7 @@ fn detail(request: &Request, Numbered { topic, version }: Numbered) -> Result<Sc
     })
 }
 
-impl New {
+impl NewSchema {
     fn schema(self, schemas: &Schemas<'_>) -> Result<Schema, SchemaError> {
         let latest = schemas.latest()?.map(|it| it.schema);
         let kind = match self.r#type {
@@ -183,18 +173,26 @@ impl New {
     }
 }
 
-fn register(request: &Request, Name { topic }: Name, new: New) -> Result<SchemaVersion, Error> {
+fn register(
+    request: &Request,
+    TopicName { topic }: TopicName,
+    new: NewSchema,
+) -> Result<SchemaVersion, Error> {
     let schema = new.schema(&schemas(request, &topic)?)?;
     let version = in_turn(request, schema.definition.len(), || {
         request.backend.schema_policies.upload(&topic, &schema)
     })
     .map_err(failed_change)?;
-    Ok(detail(request, Numbered { topic, version })
+    Ok(detail(request, TopicVersion { topic, version })
         .map_err(|it| it.with_outcome(Outcome::Done))?
         .version)
 }
 
-fn check(request: &Request, Name { topic }: Name, new: New) -> Result<SchemaCheck, Error> {
+fn check(
+    request: &Request,
+    TopicName { topic }: TopicName,
+    new: NewSchema,
+) -> Result<SchemaCheck, Error> {
     let schemas = schemas(request, &topic)?;
     let schema = new.schema(&schemas)?;
     let check = || match schemas.find(&schema)? {
@@ -211,7 +209,7 @@ fn check(request: &Request, Name { topic }: Name, new: New) -> Result<SchemaChec
 
 fn delete(
     request: &Request,
-    Delete { topic, permanent, dry_run }: Delete,
+    DeleteSchema { topic, permanent, dry_run }: DeleteSchema,
 ) -> Result<DeletedSchemas, Error> {
     let schemas = schemas(request, &topic)?;
     let listed = schemas.versions()?.into_iter().filter(|it| permanent || !it.is_deleted);
@@ -235,8 +233,8 @@ fn delete(
 
 fn change(
     request: &Request,
-    Name { topic }: Name,
-    Change { compatibility }: Change,
+    TopicName { topic }: TopicName,
+    StrategyChange { compatibility }: StrategyChange,
 ) -> Result<SchemaSettings, Error> {
     current(&request.backend, &topic)?;
     let all = Level::ALL.map(Strategy::Level).into_iter().chain([Strategy::AlwaysIncompatible]);

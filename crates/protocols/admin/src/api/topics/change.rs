@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
-use serde::Deserialize;
-use thetis_access::Resource;
+use serde::{Deserialize, Serialize};
+use thetis_access::{Operation, Resource};
 use thetis_catalog::{
     Catalog, CatalogError, Format, PARTITIONS_MAX, TopicSpec, is_internal, is_kafka_name,
 };
@@ -12,34 +12,44 @@ use thetis_types::ErrorKind;
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 
 use super::settings::Changes;
-use super::{Changed, ClusterUsage, TopicChanged, TopicDeleted, current};
-use crate::api::{Error, Outcome, Request, Routes};
+use super::{ChangeTopic, ClusterUsage, TopicChanged, TopicDeleted, current};
+use crate::api::{Error, Outcome, Request, Routes, tables};
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add_with_body("POST /api/v1/topics", "Create a topic", create);
-    routes.add_with_body("PATCH /api/v1/topics/{topic}", "Change settings of a topic", configure);
-    routes.add("DELETE /api/v1/topics/{topic}", "Delete a topic with its records", delete);
-    routes.add_with_body("POST /api/v1/topics/{topic}/partitions", "Add partitions", grow);
+operations! {
+    /// Create a topic
+    pub CREATE_TOPIC: "POST /api/v1/topics", [Create on Topic].or_cluster(Operation::Create).changes(),
+        create(DryRun, NewTopic) -> TopicChanged;
+    /// Change settings of a topic
+    CONFIGURE_TOPIC: "PATCH /api/v1/topics/{topic}", [AlterConfigs on Topic].changes(),
+        configure(ChangeTopic, NewSettings) -> TopicChanged;
+    /// Delete a topic with its records
+    DELETE_TOPIC: "DELETE /api/v1/topics/{topic}", [Delete on Topic].changes(),
+        delete(ChangeTopic) -> TopicDeleted, calls [tables::FLUSH];
+    /// Add partitions
+    ADD_PARTITIONS: "POST /api/v1/topics/{topic}/partitions", [Alter on Topic].changes(),
+        grow(ChangeTopic, Growth) -> TopicChanged;
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct DryRun {
+/// Whether to make the change.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct DryRun {
     /// Only check the request.
     #[serde(default)]
-    dry_run: bool,
+    pub dry_run: bool,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct NewTopic {
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[expect(missing_docs, reason = "the OpenAPI file would show it")]
+pub struct NewTopic {
     /// Its name: letters, digits, `.`, `_` and `-`. In another of Pulsar's namespaces, `persistent://TENANT/NAMESPACE/NAME`.
     #[schemars(length(min = 1, max = TOPIC_NAME_BYTES_MAX))]
-    name: String,
+    pub name: String,
     /// How many partitions it gets; the node's `topic.partitions` if not given.
     #[schemars(range(min = 1, max = PARTITIONS_MAX))]
-    partitions: Option<u32>,
+    pub partitions: Option<u32>,
     /// Settings that differ from the defaults. Values may have units, such as `7d` or `10GiB`.
     #[serde(default)]
-    settings: BTreeMap<String, String>,
+    pub settings: BTreeMap<String, String>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -125,7 +135,7 @@ pub(crate) fn check_name(catalog: &Catalog, name: &str) -> Result<(), Error> {
 
 fn configure(
     request: &Request,
-    Changed { topic: name, dry_run }: Changed,
+    ChangeTopic { topic: name, dry_run }: ChangeTopic,
     NewSettings { settings }: NewSettings,
 ) -> Result<TopicChanged, Error> {
     let catalog = &request.backend.catalog;
@@ -142,7 +152,7 @@ fn configure(
 
 fn grow(
     request: &Request,
-    Changed { topic: name, dry_run }: Changed,
+    ChangeTopic { topic: name, dry_run }: ChangeTopic,
     Growth { partitions }: Growth,
 ) -> Result<TopicChanged, Error> {
     let catalog = &request.backend.catalog;
@@ -157,7 +167,7 @@ fn grow(
 
 fn delete(
     request: &Request,
-    Changed { topic: name, dry_run }: Changed,
+    ChangeTopic { topic: name, dry_run }: ChangeTopic,
 ) -> Result<TopicDeleted, Error> {
     let backend = &request.backend;
     let topic = current(backend, &name)?;

@@ -13,7 +13,7 @@ use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 use thetis_types::{Offset, StreamId};
 
 use super::trim::{after_steps, by_leader, stream_of};
-use super::{Changed, TopicKey};
+use super::{ChangeTopic, TopicKey};
 use crate::Backend;
 use crate::api::{Call, Error, Listed, Page, Paging, Request, Routes, Unanswered};
 
@@ -23,20 +23,16 @@ const PARTITIONS_AT_ONCE: usize = 8;
 const LIST: Call<Option<String>, Vec<Deleted>> = Call::new("deleted", list_here);
 const CHANGE: Call<Wanted, (Deleted, bool)> = Call::new("deleted-records", change_here).changes();
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add(
-        "GET /api/v1/deleted",
-        "List the deleted topics and records that can be restored",
-        list,
-    );
-    routes.add_with_body(
-        "POST /api/v1/deleted/{topic}/restore",
-        "Restore a deleted topic, or deleted records",
-        restore,
-    );
-    routes.add("DELETE /api/v1/deleted/{topic}", "Purge deleted topics and records", purge);
-    routes.serve(&LIST);
-    routes.serve(&CHANGE);
+operations! {
+    /// List the deleted topics and records that can be restored
+    pub LIST_DELETED: "GET /api/v1/deleted", [Describe on Cluster],
+        list(Paging) -> Page<Deleted>, calls [LIST];
+    /// Restore a deleted topic, or deleted records
+    pub RESTORE_DELETED: "POST /api/v1/deleted/{topic}/restore", [Alter on Cluster].changes(),
+        restore(ChangeTopic, RestoreOptions) -> DeletedChanged, calls [CHANGE];
+    /// Purge deleted topics and records
+    pub PURGE_DELETED: "DELETE /api/v1/deleted/{topic}", [Alter on Cluster].changes(),
+        purge(PurgeDeleted) -> DeletedChanged;
 }
 
 /// A deleted topic, or the deleted records of a topic that exists.
@@ -65,36 +61,32 @@ pub struct DeletedChanged {
     pub dry_run: bool,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct List {
-    #[serde(flatten)]
-    paging: Paging,
-}
-
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-struct Restore {
+#[expect(missing_docs, reason = "the OpenAPI file would show it")]
+pub struct RestoreOptions {
     /// The topic's id, if the name is listed more than once.
-    id: Option<String>,
+    pub id: Option<String>,
     /// Delete a new topic that has the name. It can be restored in turn.
-    replace: bool,
+    pub replace: bool,
     /// Restore a topic although the ACLs of its name allow more than at its deletion.
-    accept_acls: bool,
+    pub accept_acls: bool,
     /// Only the records of this partition.
-    partition: Option<u32>,
+    pub partition: Option<u32>,
     /// Only the records from this offset on.
-    from: Option<u64>,
+    pub from: Option<u64>,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct Purge {
+/// What to purge.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct PurgeDeleted {
     /// The topic's name.
-    topic: String,
+    pub topic: String,
     /// Only the topic with this id; by default all of this name.
-    id: Option<String>,
+    pub id: Option<String>,
     /// Only say what would be purged.
     #[serde(default)]
-    dry_run: bool,
+    pub dry_run: bool,
 }
 
 /// The deleted records in the partitions of one leader.
@@ -190,7 +182,7 @@ pub(in crate::api) fn gather(
     (sums.into_values().collect(), replies.unanswered)
 }
 
-fn list(request: &Request, List { paging }: List) -> Result<Page<Deleted>, Error> {
+fn list(request: &Request, paging: Paging) -> Result<Page<Deleted>, Error> {
     paging.page_of(request, |_| {
         let (all, unanswered) = gather(&request.backend, None);
         Ok(Listed::whole(all, unanswered))
@@ -198,13 +190,13 @@ fn list(request: &Request, List { paging }: List) -> Result<Page<Deleted>, Error
 }
 
 /// The deleted topics of a name, and the one that exists.
-struct Named {
+struct TopicsOfName {
     kept: Vec<(Arc<KeptTopic>, Deleted)>,
     live: Option<Arc<Topic>>,
 }
 
-impl Named {
-    fn find(backend: &Backend, name: &str, id: Option<&String>) -> Result<Named, Error> {
+impl TopicsOfName {
+    fn find(backend: &Backend, name: &str, id: Option<&String>) -> Result<TopicsOfName, Error> {
         if name.len() > TOPIC_NAME_BYTES_MAX {
             return Err(nothing(name));
         }
@@ -219,7 +211,10 @@ impl Named {
                     (kept, listed.iter().find(|it| it.id == here.id).cloned().unwrap_or(here))
                 },
             );
-        Ok(Named { kept: kept.filter(|it| id.is_none_or(|id| *id == it.1.id)).collect(), live })
+        Ok(TopicsOfName {
+            kept: kept.filter(|it| id.is_none_or(|id| *id == it.1.id)).collect(),
+            live,
+        })
     }
 }
 
@@ -231,12 +226,12 @@ fn nothing(name: &str) -> Error {
 
 fn restore(
     request: &Request,
-    Changed { topic: name, dry_run }: Changed,
-    asked: Restore,
+    ChangeTopic { topic: name, dry_run }: ChangeTopic,
+    asked: RestoreOptions,
 ) -> Result<DeletedChanged, Error> {
     let backend = &request.backend;
     request.audit(Resource::Topic, &name, serde_json::json!(asked));
-    let Named { mut kept, live } = Named::find(backend, &name, asked.id.as_ref())?;
+    let TopicsOfName { mut kept, live } = TopicsOfName::find(backend, &name, asked.id.as_ref())?;
     // Beside a topic that was restored, the deleted ones are those that it has replaced.
     let is_restored =
         live.as_ref().is_some_and(|it| backend.catalog.kept_topic(&name, it.id).is_some());
@@ -283,7 +278,7 @@ fn restore(
     Ok(DeletedChanged { items: vec![restored], dry_run })
 }
 
-fn check_records(topic: &Topic, asked: &Restore) -> Result<(), Error> {
+fn check_records(topic: &Topic, asked: &RestoreOptions) -> Result<(), Error> {
     topic.check_not_copy("given its deleted records back")?;
     let (name, count) = (&topic.name, topic.partition_count());
     match (asked.partition, asked.from) {
@@ -302,11 +297,11 @@ fn check_records(topic: &Topic, asked: &Restore) -> Result<(), Error> {
 
 fn purge(
     request: &Request,
-    Purge { topic: name, id, dry_run }: Purge,
+    PurgeDeleted { topic: name, id, dry_run }: PurgeDeleted,
 ) -> Result<DeletedChanged, Error> {
     let backend = &request.backend;
     request.audit(Resource::Topic, &name, serde_json::json!({ "id": id }));
-    let Named { kept, live } = Named::find(backend, &name, id.as_ref())?;
+    let TopicsOfName { kept, live } = TopicsOfName::find(backend, &name, id.as_ref())?;
     let records = live.map(|it| change_records(backend, &it, None, None, dry_run)).transpose()?;
     let mut items = Vec::from_iter(records.flatten());
     for (kept, listed) in kept {

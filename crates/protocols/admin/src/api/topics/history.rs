@@ -3,16 +3,19 @@
 use serde::{Deserialize, Serialize};
 use thetis_catalog::TopicId;
 
-use super::{Named, RateHistory, RatePoint, RecordRates, current};
+use super::{NamedTopic, RateHistory, RatePoint, RecordRates, current};
 use crate::Backend;
 use crate::api::{Call, Error, NoParams, Request, Routes};
 use crate::traffic::milliseconds;
 use crate::traffic::rates::INTERVAL_MS;
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add("GET /api/v1/topics/{topic}/history", "Show a topic's recent rates", of_topic);
-    routes.add("GET /api/v1/history", "Show the recent rates of all topics together", of_all);
-    routes.serve(&SAMPLES);
+operations! {
+    /// Show a topic's recent rates
+    SHOW_TOPIC_HISTORY: "GET /api/v1/topics/{topic}/history", [Describe on Topic],
+        of_topic(NamedTopic) -> RateHistory, calls [SAMPLES];
+    /// Show the recent rates of all topics together
+    SHOW_HISTORY: "GET /api/v1/history", [Describe on Cluster],
+        of_all(NoParams) -> RateHistory;
 }
 
 #[derive(Serialize, Deserialize)]
@@ -30,7 +33,7 @@ fn samples_here(backend: &Backend, topic: Option<TopicId>) -> Result<Samples, Er
     Ok(Samples { rates: rates.history(topic).collect(), is_cut: topic.is_some() && rates.is_cut() })
 }
 
-fn of_topic(request: &Request, Named { topic }: Named) -> Result<RateHistory, Error> {
+fn of_topic(request: &Request, NamedTopic { topic }: NamedTopic) -> Result<RateHistory, Error> {
     let topic = current(&request.backend, &topic)?;
     Ok(history(&request.backend, Some(topic.id)))
 }

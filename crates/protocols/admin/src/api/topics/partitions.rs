@@ -10,10 +10,10 @@ use super::{PartitionDetail, PartitionLog, StoredSize, TopicKey, current};
 use crate::Backend;
 use crate::api::{Call, Error, Page, Paging, Request, Routes};
 
-pub(super) fn routes(routes: &mut Routes) {
-    let summary = "List a topic's partitions, and where their offsets are stored";
-    routes.add("GET /api/v1/topics/{topic}/partitions", summary, list);
-    routes.serve(&LOGS);
+operations! {
+    /// List a topic's partitions, and where their offsets are stored
+    LIST_PARTITIONS: "GET /api/v1/topics/{topic}/partitions", [Describe on Topic],
+        list(List) -> Page<PartitionDetail>, calls [LOGS];
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -9,18 +9,14 @@ use thetis_catalog::{Topic, TrimCause};
 use thetis_stream::Stream;
 use thetis_types::{ColdSort, Offset};
 
-use super::{Changed, PartitionTrimmed, TopicKey, TopicTrimmed, current};
+use super::{ChangeTopic, PartitionTrimmed, TopicKey, TopicTrimmed, current};
 use crate::Backend;
 use crate::api::{Call, Error, Outcome, Request, Routes};
 
-pub(super) fn routes(routes: &mut Routes) {
-    routes.add_with_body(
-        "POST /api/v1/topics/{topic}/trim",
-        "Delete a topic's oldest records",
-        trim,
-    );
-    routes.serve(&PLAN);
-    routes.serve(&TRIM);
+operations! {
+    /// Delete a topic's oldest records
+    TRIM_TOPIC: "POST /api/v1/topics/{topic}/trim", [Delete on Topic].changes(),
+        trim(ChangeTopic, Trim) -> TopicTrimmed, calls [PLAN, TRIM];
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -62,7 +58,7 @@ const TRIM: Call<Plan, ()> = Call::new("trim", trim_here).changes();
 
 fn trim(
     request: &Request,
-    Changed { topic, dry_run }: Changed,
+    ChangeTopic { topic, dry_run }: ChangeTopic,
     trim: Trim,
 ) -> Result<TopicTrimmed, Error> {
     let backend = &request.backend;
