@@ -229,23 +229,23 @@ pub(super) fn cause(error: &MetaError) -> String {
     }
 }
 
-pub(super) fn failed(why: impl std::fmt::Display) -> Error {
+pub(super) fn failed(why: impl Display) -> Error {
     Error::failed(format!("could not become part of the cluster: {why}"))
 }
 
 /// Fails if the member has stopped for good, so that no start waits for it.
 pub(super) fn check_running(member: &Member) -> Result<(), Error> {
     match pin!(member.failed()).poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(why) => Err(not_kept(why)),
+        Poll::Ready(why) => Err(not_kept(member, why)),
         Poll::Pending => Ok(()),
     }
 }
 
-pub(super) fn not_kept(why: impl Display) -> Error {
-    if why.to_string() == thetis_raft::REMOVED {
+pub(super) fn not_kept(member: &Member, why: String) -> Error {
+    if member.is_removed() {
         let remedy =
             "do not start it again; to have it join as a new node, empty its data directory";
-        return Error::failed(thetis_raft::REMOVED.to_owned()).hint(remedy);
+        return Error::failed(why).hint(remedy);
     }
     Error::failed(format!("the cluster's metadata cannot be kept on this node: {why}"))
 }

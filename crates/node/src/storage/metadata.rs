@@ -196,7 +196,7 @@ impl Metadata {
     pub(crate) async fn failed(&self, data: &Path, peers: &Peers) -> Error {
         let Metadata::BuiltIn(member) = self else { return std::future::pending().await };
         tokio::select! {
-            why = member.failed() => not_kept(why),
+            why = member.failed() => not_kept(member, why),
             error = forming::watch_for_earlier_cluster(data, member, peers) => error,
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde_json::json;
-use thetis_object::AwsSigner;
+use thetis_object::{AwsSigner, SetupError};
 use thetis_types::clock::Clock;
 
 use crate::blocking::Blocking;
@@ -35,8 +35,11 @@ impl MskIam {
             return Ok(signer.clone());
         }
         let signer = AwsSigner::new("kafka-cluster", &region, false).map_err(|why| {
-            // Its remedy is for a bucket.
-            let cause = why.split(';').next().unwrap_or_default();
+            let cause = match &why {
+// Its remedy is for a bucket.
+SetupError::NoCredentials { .. } => "there are no credentials",
+SetupError::Invalid(cause) => cause,
+};
             format!(
                 "{cause}; start each node with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, with AWS_PROFILE, or for the \
                  instance's role with AWS_EC2_METADATA_SERVICE_ENDPOINT"

@@ -45,7 +45,7 @@ pub use error::{Cause, ObjectError};
 pub use guarded::GuardedStore;
 pub use key::{KEY_BYTES_MAX, KeyError, ObjectKey};
 #[cfg(feature = "bucket")]
-pub use open::{OpenError, Settings, open};
+pub use open::{OpenError, Settings, SetupError, open};
 #[cfg(feature = "bucket")]
 pub use tables::{TableBuckets, Vended};
 

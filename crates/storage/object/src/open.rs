@@ -61,15 +61,47 @@ pub enum OpenError {
         /// The bucket.
         bucket: String,
         /// Why.
-        detail: String,
+        detail: SetupError,
     },
+}
+
+/// Why the client of a cloud cannot be set up.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SetupError {
+    /// No source of credentials is configured.
+    #[error(
+        "there are no credentials; set {variables}, or add `credentials=instance` to {address} to use the {identity} of this cloud instance"
+    )]
+    NoCredentials {
+        /// The variables that would give some.
+        variables: String,
+        /// Where the user has written the bucket's address.
+        address: &'static str,
+        /// The cloud's term for the identity of an instance.
+        identity: &'static str,
+    },
+    /// A setting or a variable is wrong.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+impl SetupError {
+    pub(crate) fn no_credentials(variables: String, identity: &'static str) -> SetupError {
+        SetupError::NoCredentials { variables, address: "the address", identity }
+    }
+}
+
+impl From<String> for SetupError {
+    fn from(why: String) -> SetupError {
+        SetupError::Invalid(why)
+    }
 }
 
 impl OpenError {
     /// Whether no source of credentials is configured for the cloud of the bucket.
     #[must_use]
     pub fn lacks_credentials(&self) -> bool {
-        matches!(self, OpenError::Bucket { detail, .. } if detail.starts_with(service::NO_CREDENTIALS))
+        matches!(self, OpenError::Bucket { detail: SetupError::NoCredentials { .. }, .. })
     }
 
     /// What the caller should do.
@@ -111,7 +143,7 @@ pub fn open(
         _ => {
             let (connect, address, prefix) = locate(&url, settings)?;
             connect(&address, &service::environment())
-                .and_then(|bucket| BucketObjects::new(bucket, prefix.as_ref(), settings))
+                .and_then(|bucket| Ok(BucketObjects::new(bucket, prefix.as_ref(), settings)?))
                 .map(|store| Arc::new(store) as Arc<dyn ObjectStore>)
                 .map_err(|detail| OpenError::Bucket { bucket: address.bucket, detail })
         }
@@ -149,7 +181,7 @@ pub(crate) fn locate(
 }
 
 /// Makes the client of one cloud.
-pub(crate) type Connect = fn(&Address, &Variables) -> Result<Bucket, String>;
+pub(crate) type Connect = fn(&Address, &Variables) -> Result<Bucket, SetupError>;
 
 fn cloud(scheme: &str) -> Result<Connect, String> {
     match scheme {

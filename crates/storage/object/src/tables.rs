@@ -86,7 +86,7 @@ impl TableBuckets {
     ) -> Result<Arc<dyn ObjectStore>, OpenError> {
         let (connect, mut address, prefix) = locate(&parse(address)?, settings)?;
         let variables = match vended {
-            Some(vended) => vended.apply(&mut address),
+            Some(vended) => vended.apply(&mut address).map_err(Into::into),
             None => Ok(service::environment()),
         };
         let bucket = variables.and_then(|variables| connect(&address, &variables));

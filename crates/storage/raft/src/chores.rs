@@ -61,7 +61,12 @@ pub(crate) async fn postpone_leases(run: &Run) {
 
 /// Returns the reason once the cluster has removed this member or calls another process in its place. No leader tells it
 /// that unasked.
-pub(crate) async fn until_excluded(run: &Run, router: &Router, address: &str) -> String {
+pub(crate) async fn until_excluded(
+    run: &Run,
+    router: &Router,
+    address: &str,
+    findings: &Findings,
+) -> String {
     loop {
         sleep(CHORES).await;
         // One without entries may not have been added yet.
@@ -72,6 +77,7 @@ pub(crate) async fn until_excluded(run: &Run, router: &Router, address: &str) ->
             return why;
         }
         if is_forgotten && router.is_removed(run.member, address).await {
+            findings.is_removed.store(true, std::sync::atomic::Ordering::Relaxed);
             return REMOVED.to_owned();
         }
     }

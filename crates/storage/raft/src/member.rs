@@ -185,6 +185,12 @@ impl Member {
         failure.ok().and_then(|why| why.clone()).unwrap_or_default()
     }
 
+    /// Whether it has [failed](Member::failed) because the cluster has removed it.
+    #[must_use]
+    pub fn is_removed(&self) -> bool {
+        self.findings.is_removed.load(Ordering::Relaxed)
+    }
+
     /// Says whether this member's disk is much slower than those of the others. Such a member hands its leadership over,
     /// and stands for election last. Does not block.
     pub fn set_unfit(&self, is_unfit: bool) {

@@ -39,6 +39,8 @@ pub(crate) struct Findings {
     state: Mutex<Tally>,
     /// Why the member has given up.
     pub(crate) failure: watch::Sender<Option<String>>,
+    /// Whether that is because the cluster has removed it. Set before `failure`.
+    pub(crate) is_removed: std::sync::atomic::AtomicBool,
 }
 
 #[derive(Default)]
@@ -135,7 +137,7 @@ impl Supervisor {
             let mut tasks = self.spawn_tasks(&run);
             let trouble = tokio::select! {
                 () = told_to_stop(&mut stop) => None,
-                why = chores::until_excluded(&run, &self.router, &self.host.address) => self.give_up(why),
+                why = chores::until_excluded(&run, &self.router, &self.host.address, &self.findings) => self.give_up(why),
                 why = report(&run, &self.router, &self.host.address) => self.give_up(why),
                 why = run.ended() => Some(why),
                 why = first_failure(&mut tasks) => Some(why),

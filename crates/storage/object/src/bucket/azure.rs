@@ -15,9 +15,10 @@ use object_store::path::Path;
 
 use super::renewal::{Renewal, Renewing};
 use super::service::{
-    Address, Bucket, NO_CREDENTIALS, Origin, Service, Variables, checked_endpoint, http_options,
-    no_retries, variable,
+    Address, Bucket, Origin, Service, Variables, checked_endpoint, http_options, no_retries,
+    variable,
 };
+use crate::SetupError;
 
 const CONNECTION_STRING: &str = "AZURE_STORAGE_CONNECTION_STRING";
 const ACCOUNT: &str = "AZURE_STORAGE_ACCOUNT";
@@ -31,12 +32,12 @@ const CLIENT_SECRET: &str = "AZURE_CLIENT_SECRET";
 const PUBLIC_SUFFIX: &str = "core.windows.net";
 
 /// The container at `address`. The account is the access key of its settings.
-pub(crate) fn bucket(address: &Address, variables: &Variables) -> Result<Bucket, String> {
+pub(crate) fn bucket(address: &Address, variables: &Variables) -> Result<Bucket, SetupError> {
     let container = &address.bucket;
     if !is_name(&container.replace('-', "0"), 63) {
-        return Err(
-            "the name of a container has 3 to 63 small letters, digits and dashes".to_owned()
-        );
+        return Err("the name of a container has 3 to 63 small letters, digits and dashes"
+            .to_owned()
+            .into());
     }
     let (account, endpoint) = account_and_endpoint(address, variables)?;
     let options = http_options(ClientOptions::new(), Some(&endpoint));
@@ -140,7 +141,7 @@ fn with_credentials(
     mut builder: MicrosoftAzureBuilder,
     address: &Address,
     variables: &Variables,
-) -> Result<(MicrosoftAzureBuilder, Origin), String> {
+) -> Result<(MicrosoftAzureBuilder, Origin), SetupError> {
     let named = |name: &'static str| Some((variable(variables, name)?, name));
     let in_string = |name: &str| Some((field(variables, name)?, CONNECTION_STRING));
     let fixed = |name: &str| Origin { name: name.to_owned(), renews: false };
@@ -185,9 +186,9 @@ fn with_credentials(
         let builder = builder.with_client_secret(secret);
         return with_application(builder.with_credential_type("client_secret"), from, variables);
     }
-    Err(format!(
-        "{NO_CREDENTIALS}; set {KEY}, {SAS_TOKEN} or {CONNECTION_STRING}, or add \
-         `credentials=instance` to the address to use the managed identity of this cloud instance"
+    Err(SetupError::no_credentials(
+        format!("{KEY}, {SAS_TOKEN} or {CONNECTION_STRING}"),
+        "managed identity",
     ))
 }
 
@@ -196,7 +197,7 @@ fn with_application(
     mut builder: MicrosoftAzureBuilder,
     from: &str,
     variables: &Variables,
-) -> Result<(MicrosoftAzureBuilder, Origin), String> {
+) -> Result<(MicrosoftAzureBuilder, Origin), SetupError> {
     let needed = |name: &str| {
         variable(variables, name).ok_or_else(|| format!("{from} is set, but not {name}"))
     };

@@ -17,10 +17,11 @@ use tokio::time::Instant;
 
 use super::renewal::{Renewal, Renewing};
 use super::service::{
-    Address, Bucket, NO_CREDENTIALS, Origin, Service, Variables, checked_endpoint, http_options,
-    is_token, no_retries, variable,
+    Address, Bucket, Origin, Service, Variables, checked_endpoint, http_options, is_token,
+    no_retries, variable,
 };
 use super::wire::Connector;
+use crate::SetupError;
 
 const TOKEN: &str = "GOOGLE_OAUTH_ACCESS_TOKEN";
 const KEY_FILE: &str = "GOOGLE_APPLICATION_CREDENTIALS";
@@ -35,7 +36,7 @@ const RENEWED_BEFORE: Duration = Duration::from_secs(120);
 const TOKEN_KEPT_MAX: Duration = Duration::from_secs(60 * 60);
 
 /// The bucket at `address`.
-pub(crate) fn bucket(address: &Address, variables: &Variables) -> Result<Bucket, String> {
+pub(crate) fn bucket(address: &Address, variables: &Variables) -> Result<Bucket, SetupError> {
     let endpoint = address.settings.endpoint.as_deref().map(checked_endpoint).transpose()?;
     let mut builder = GoogleCloudStorageBuilder::new()
         .with_bucket_name(&address.bucket)
@@ -70,12 +71,12 @@ fn with_credentials(
     builder: GoogleCloudStorageBuilder,
     address: &Address,
     variables: &Variables,
-) -> Result<(GoogleCloudStorageBuilder, Origin), String> {
+) -> Result<(GoogleCloudStorageBuilder, Origin), SetupError> {
     if let Some(vended) = &address.vended {
         return Ok((builder.with_bearer_token(&vended.secret), Origin::catalog()));
     }
     if let Some(token) = &address.settings.secret_key {
-        return with_token(builder, token, "the settings");
+        return Ok(with_token(builder, token, "the settings")?);
     }
     if address.asks_instance {
         let host = variable(variables, "GCE_METADATA_HOST").unwrap_or(METADATA_HOST);
@@ -84,15 +85,15 @@ fn with_credentials(
         return Ok((builder.with_credentials(provider), Origin { name, renews: true }));
     }
     if let Some(token) = variable(variables, TOKEN) {
-        return with_token(builder, token, TOKEN);
+        return Ok(with_token(builder, token, TOKEN)?);
     }
     let login = variable(variables, "HOME").map(|home| format!("{home}/{LOGIN_FILE}"));
     let login = login.filter(|login| Path::new(login).exists());
     match variable(variables, KEY_FILE).or(login.as_deref()) {
-        Some(path) => with_file(builder, path),
-        None => Err(format!(
-            "{NO_CREDENTIALS}; set {KEY_FILE} to the key file of a service account, or add \
-             `credentials=instance` to the address to use the service account of this cloud instance"
+        Some(path) => Ok(with_file(builder, path)?),
+        None => Err(SetupError::no_credentials(
+            format!("{KEY_FILE} to the key file of a service account"),
+            "service account",
         )),
     }
 }

@@ -164,7 +164,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_creation_is_refused_only_if_both_requests_were() {
-        let status = |status| Failure::Answered { status, detail: String::new() };
+        let status = |status| Failure::answered(status, String::new());
         for (one, other, both) in
             [(412, 412, 412), (412, 500, 500), (500, 412, 500), (503, 403, 503)]
         {

@@ -16,9 +16,10 @@ use self::credentials::Source;
 use super::renewal::{Renewal, Renewing};
 use super::service::{Address, Bucket, Origin, Service, Variables, http_options, no_retries};
 use crate::Settings;
+use crate::SetupError;
 
 /// The bucket at `address`.
-pub(crate) fn bucket(address: &Address, variables: &Variables) -> Result<Bucket, String> {
+pub(crate) fn bucket(address: &Address, variables: &Variables) -> Result<Bucket, SetupError> {
     let Setup { s3, credentials, renewal, endpoint } = client(address, variables)?;
     Ok(Bucket {
         service: Box::new(s3),
@@ -61,7 +62,7 @@ struct Setup {
     endpoint: Option<String>,
 }
 
-fn client(address: &Address, variables: &Variables) -> Result<Setup, String> {
+fn client(address: &Address, variables: &Variables) -> Result<Setup, SetupError> {
     let (source, credentials) = match &address.vended {
         Some(vended) => (Source::vended(vended), Origin::catalog()),
         None => {

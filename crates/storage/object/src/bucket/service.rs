@@ -22,9 +22,6 @@ const CONNECT_WAIT: Duration = Duration::from_secs(5);
 /// request that meets the end has an unknown outcome.
 const IDLE_WAIT: Duration = Duration::from_secs(10);
 
-/// How the message begins where no source of credentials is configured.
-pub(crate) const NO_CREDENTIALS: &str = "there are no credentials";
-
 /// Variables of the environment.
 pub(crate) type Variables = BTreeMap<String, String>;
 

@@ -14,25 +14,42 @@ use object_store::client::{
 };
 use object_store::{ClientOptions, HeaderValue};
 
+use self::RefusalCode::{BlobExists, ExpiredToken, Incomplete, NoBucket, Race};
 use super::service::Origin;
 use crate::{Cause, ObjectError, ObjectKey, Request};
 
 /// Bytes of a refusal's explanation that are kept.
 const EXPLANATION_BYTES_MAX: usize = 1024;
 
-/// How explanations begin where a token is too old: three of S3, one of Google.
-const EXPIRED: [&str; 4] =
-    ["ExpiredToken", "TokenRefreshRequired", "InvalidToken", "AuthenticationRequired"];
 /// What Azure says of a shared access signature that is too old, under the code of any wrong signature.
 const OUT_OF_TIME: &str = "not valid in the specified time frame";
-/// How explanations begin where there is no such bucket: one of S3 and Google, two of Azure.
-const NO_BUCKET: [&str; 3] = ["NoSuchBucket", "ContainerNotFound", "ContainerBeingDeleted"];
-/// The same where Azure has the object already.
-const BLOB_EXISTS: &str = "BlobAlreadyExists";
-/// The same where S3 has met another request for the same name, which may have failed too.
-const RACES: [&str; 2] = ["ConditionalRequestConflict", "OperationAborted"];
-/// The same where S3 has not got the whole request. It says so with the status 400.
-const INCOMPLETE: [&str; 2] = ["RequestTimeout", "IncompleteBody"];
+
+/// What a server's explanation says beyond its status.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RefusalCode {
+    ExpiredToken,
+    NoBucket,
+    /// Azure has the object already.
+    BlobExists,
+    /// S3 has met another request for the same name, which may have failed too.
+    Race,
+    /// S3 has not got the whole request. It says so with the status 400.
+    Incomplete,
+}
+
+/// How the explanations begin.
+const CODES: [(RefusalCode, &[&str]); 5] = [
+    // Three of S3, one of Google.
+    (
+        ExpiredToken,
+        &["ExpiredToken", "TokenRefreshRequired", "InvalidToken", "AuthenticationRequired"],
+    ),
+    // One of S3 and Google, two of Azure.
+    (NoBucket, &["NoSuchBucket", "ContainerNotFound", "ContainerBeingDeleted"]),
+    (BlobExists, &["BlobAlreadyExists"]),
+    (Race, &["ConditionalRequestConflict", "OperationAborted"]),
+    (Incomplete, &["RequestTimeout", "IncompleteBody"]),
+];
 
 /// Why a request has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -42,7 +59,7 @@ pub(super) enum Failure {
     Unsent { cause: Cause, detail: String },
     /// The server answered, and not with success.
     #[error("HTTP status {status}: {detail}")]
-    Answered { status: u16, detail: String },
+    Answered { status: u16, code: Option<RefusalCode>, detail: String },
     /// The server refused credentials that were good once, and does so until there are new ones.
     #[error("{detail}")]
     Expired { cause: Cause, detail: String },
@@ -58,6 +75,13 @@ pub(super) enum Failure {
 }
 
 impl Failure {
+    /// A response with this status and explanation.
+    pub(super) fn answered(status: u16, detail: String) -> Failure {
+        let known = CODES.iter().find(|(_, words)| words.iter().any(|it| detail.starts_with(it)));
+        let code = known.map(|it| it.0).or(detail.contains(OUT_OF_TIME).then_some(ExpiredToken));
+        Failure::Answered { status, code, detail }
+    }
+
     /// The failure that `error` brings along.
     pub(super) fn of(error: &object_store::Error) -> Failure {
         let mut next: Option<&(dyn Error + 'static)> = Some(error);
@@ -72,10 +96,7 @@ impl Failure {
 
     /// The same failure, or what is to be done about it where the credentials of `source` are too old.
     pub(super) fn with_expiry(self, source: &Origin) -> Failure {
-        let Failure::Answered { detail, .. } = &self else { return self };
-        if !EXPIRED.iter().any(|code| detail.starts_with(code)) && !detail.contains(OUT_OF_TIME) {
-            return self;
-        }
+        let Failure::Answered { code: Some(ExpiredToken), .. } = &self else { return self };
         let (cause, remedy) = match source.renews {
             true => (Cause::Denied, "new ones are used as soon as they are available"),
             false => (Cause::Expired, "restart with new ones"),
@@ -102,7 +123,7 @@ impl Failure {
     /// Whether the server was overloaded, or gave up waiting for the request.
     pub(super) fn asks_to_repeat(&self) -> bool {
         matches!(self, Failure::Answered { status: 408 | 499 | 503, .. })
-            || self.has_code(400, &INCOMPLETE)
+            || self.has_code(400, Incomplete)
     }
 
     /// Whether there were too many requests, perhaps for one name.
@@ -110,9 +131,8 @@ impl Failure {
         matches!(self, Failure::Answered { status: 429, .. })
     }
 
-    fn has_code(&self, wanted: u16, codes: &[&str]) -> bool {
-        let Failure::Answered { status, detail } = self else { return false };
-        *status == wanted && codes.iter().any(|code| detail.starts_with(code))
+    fn has_code(&self, wanted: u16, known: RefusalCode) -> bool {
+        matches!(self, Failure::Answered { status, code, .. } if *status == wanted && *code == Some(known))
     }
 
     /// Whether the same request may succeed in a moment.
@@ -131,12 +151,12 @@ impl Failure {
 
     /// Whether an object is where one was to be created.
     pub(super) fn is_taken(&self) -> bool {
-        matches!(self, Failure::Answered { status: 412, .. }) || self.has_code(409, &[BLOB_EXISTS])
+        matches!(self, Failure::Answered { status: 412, .. }) || self.has_code(409, BlobExists)
     }
 
     /// Whether it is a conflict by which some stores mean that, and others something else.
     pub(super) fn may_be_taken(&self) -> bool {
-        matches!(self, Failure::Answered { status: 409, .. }) && !self.has_code(409, &RACES)
+        matches!(self, Failure::Answered { status: 409, .. }) && !self.has_code(409, Race)
     }
 
     /// Whether another request for the same name may have caused it.
@@ -160,7 +180,7 @@ impl Failure {
 
     /// Whether it is the bucket that is missing, and with it everything.
     fn is_bucket_missing(&self) -> bool {
-        self.has_code(404, &NO_BUCKET) || self.has_code(409, &NO_BUCKET)
+        self.has_code(404, NoBucket) || self.has_code(409, NoBucket)
     }
 
     pub(super) fn is_missing(&self) -> bool {
@@ -261,13 +281,13 @@ impl HttpService for Wire {
         count(kind, 1);
         let failure = match self.client.execute(request).await {
             Ok(response) if is_empty_range(&response) => {
-                Failure::Answered { status: 416, detail: "the range has no bytes".to_owned() }
+                Failure::answered(416, "the range has no bytes".to_owned())
             }
             Ok(response) if response.status().is_success() => return Ok(response),
-            Ok(response) => Failure::Answered {
-                status: response.status().as_u16(),
-                detail: explanation(response, self.is_discreet).await,
-            },
+            Ok(response) => Failure::answered(
+                response.status().as_u16(),
+                explanation(response, self.is_discreet).await,
+            ),
             Err(error) if is_unsent(&error) => {
                 count(kind, -1);
                 Failure::Unsent { cause: Cause::Unreachable, detail: innermost(&error) }
@@ -337,7 +357,7 @@ mod tests {
     #[test]
     fn only_what_is_certain_is_called_refused() {
         let key = crate::conformance::key("a");
-        let answered = |status| Failure::Answered { status, detail: String::new() };
+        let answered = |status| Failure::answered(status, String::new());
         let unsent = Failure::Unsent { cause: Cause::Unreachable, detail: String::new() };
         let lost = Failure::Lost { detail: String::new() };
         for (failure, cause, outcome) in [

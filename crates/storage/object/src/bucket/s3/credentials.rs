@@ -14,8 +14,8 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
 use object_store::{CredentialProvider, StaticCredentialProvider};
 use thetis_types::sync::Mutex;
 
-use crate::bucket::service::{NO_CREDENTIALS, Variables};
-use crate::{Settings, Vended};
+use crate::bucket::service::Variables;
+use crate::{Settings, SetupError, Vended};
 
 const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
 const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
@@ -91,7 +91,7 @@ impl Source {
         settings: &Settings,
         asks_instance: bool,
         variables: &Variables,
-    ) -> Result<Source, String> {
+    ) -> Result<Source, SetupError> {
         let variable = |name: &str| variables.get(name).filter(|value| !value.is_empty());
         if let (Some(id), Some(secret)) = (&settings.access_key, &settings.secret_key) {
             // A token of the environment belongs to the keys there.
@@ -113,14 +113,16 @@ impl Source {
                 let (id, secret, token) = (id.clone(), secret.clone(), token.cloned());
                 return Ok(Source::Keys(Keys { id, secret, token }));
             }
-            (Some(_), None) => return Err(format!("{KEY_ID} is set, but not {SECRET_KEY}")),
-            (None, Some(_)) => return Err(format!("{SECRET_KEY} is set, but not {KEY_ID}")),
+            (Some(_), None) => return Err(format!("{KEY_ID} is set, but not {SECRET_KEY}").into()),
+            (None, Some(_)) => return Err(format!("{SECRET_KEY} is set, but not {KEY_ID}").into()),
             (None, None) => {}
         }
         if variable("AWS_WEB_IDENTITY_TOKEN_FILE").is_some() {
             return match variable("AWS_ROLE_ARN") {
                 Some(_) => Ok(Source::WebIdentity),
-                None => Err("AWS_WEB_IDENTITY_TOKEN_FILE is set, but not AWS_ROLE_ARN".to_owned()),
+                None => Err("AWS_WEB_IDENTITY_TOKEN_FILE is set, but not AWS_ROLE_ARN"
+                    .to_owned()
+                    .into()),
             };
         }
         if let Some(file) = file(&variable)? {
@@ -134,14 +136,15 @@ impl Source {
                 Some(_) => Ok(Source::Container),
                 None => Err("AWS_CONTAINER_CREDENTIALS_FULL_URI is set, but not \
                              AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"
-                    .to_owned()),
+                    .to_owned()
+                    .into()),
             };
         }
         match endpoint {
             Some(endpoint) => Ok(Source::Instance { endpoint: Some(endpoint) }),
-            None => Err(format!(
-                "{NO_CREDENTIALS}; set {KEY_ID} and {SECRET_KEY}, or AWS_PROFILE, or add \
-                 `credentials=instance` to the address to use the role of this cloud instance"
+            None => Err(SetupError::no_credentials(
+                format!("{KEY_ID} and {SECRET_KEY}, or AWS_PROFILE"),
+                "role",
             )),
         }
     }

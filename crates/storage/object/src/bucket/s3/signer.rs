@@ -11,6 +11,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ring::{digest, hmac};
 
 use super::{Setup, client};
+use crate::SetupError;
 use crate::bucket::service::{Address, environment, is_token};
 use crate::bucket::wire::Failure;
 
@@ -34,9 +35,9 @@ impl AwsSigner {
     ///
     /// # Errors
     /// No credentials are configured, or a name cannot be one of AWS.
-    pub fn new(service: &str, region: &str, asks_instance: bool) -> Result<AwsSigner, String> {
+    pub fn new(service: &str, region: &str, asks_instance: bool) -> Result<AwsSigner, SetupError> {
         if let Some(name) = [service, region].into_iter().find(|name| !is_token(name)) {
-            return Err(format!("{name:?} is no name of a service or a region of AWS"));
+            return Err(format!("{name:?} is no name of a service or a region of AWS").into());
         }
         // Only a client of a bucket gives access to the providers of credentials.
         let mut address =

@@ -33,7 +33,7 @@ fn the_metadata_service_is_asked_only_if_the_address_says_so() {
     let (identity, asked) = tokens();
     let mut given = vec![ACCOUNT, ("IDENTITY_ENDPOINT", &*identity), ("AZURE_CLIENT_ID", "app")];
     let plain = address(Some(&picky("bearer given")));
-    let why = bucket(&plain, &variables(&given)).err().unwrap();
+    let why = bucket(&plain, &variables(&given)).err().unwrap().to_string();
     assert!(why.contains("AZURE_STORAGE_KEY") && why.contains("credentials=instance"), "{why}");
     // Nor is it a way out when the key is refused.
     given.push(KEY);
@@ -91,7 +91,10 @@ fn half_of_a_way_is_told_and_not_replaced_by_another() {
         (&[ACCOUNT, ("AZURE_STORAGE_KEY", "hidden!")], "from AZURE_STORAGE_KEY are unusable"),
         (&[ACCOUNT, ("AZURE_STORAGE_SAS_TOKEN", "hidden")], "SAS_TOKEN are unusable"),
     ] {
-        let why = bucket(&address(Some("http://127.0.0.1:1")), &variables(given)).err().unwrap();
+        let why = bucket(&address(Some("http://127.0.0.1:1")), &variables(given))
+            .err()
+            .unwrap()
+            .to_string();
         assert!(why.contains(what) && !why.contains("hidden"), "{why}");
     }
 }

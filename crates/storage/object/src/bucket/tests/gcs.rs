@@ -32,7 +32,7 @@ fn metadata(seconds: u64) -> (String, Arc<Mutex<usize>>) {
 fn the_metadata_service_is_asked_only_if_the_address_says_so() {
     let (host, asked) = metadata(3_600);
     let mut given = vec![("GCE_METADATA_HOST", &*host)];
-    let why = bucket(&address(Some(&picky("own"))), &variables(&given)).err().unwrap();
+    let why = bucket(&address(Some(&picky("own"))), &variables(&given)).err().unwrap().to_string();
     assert!(why.contains("GOOGLE_APPLICATION_CREDENTIALS") && why.contains("credentials=instance"));
     given.push(("GOOGLE_OAUTH_ACCESS_TOKEN", "own\n"));
     check(&engine(bucket(&address(Some(&picky("own"))), &variables(&given)).unwrap())).unwrap();
@@ -74,7 +74,7 @@ fn an_unusable_file_is_named_with_what_is_wrong() {
     ] {
         std::fs::write(path, text).unwrap();
         let given = variables(&[("GOOGLE_APPLICATION_CREDENTIALS", path)]);
-        let why = bucket(&address(Some("http://127.0.0.1:1")), &given).err().unwrap();
+        let why = bucket(&address(Some("http://127.0.0.1:1")), &given).err().unwrap().to_string();
         assert!(why.contains(path) && why.contains(what) && !why.contains("hidden"), "{why}");
     }
 }

@@ -100,8 +100,10 @@ pub(super) fn signer(options: &RestOptions) -> Result<Option<AwsSigner>, Error> 
     let Some(Signing { name, region }) = &options.signing else { return Ok(None) };
     let mut parameters = s3_address(options).unwrap_or_default().1.split('&');
     let signer = AwsSigner::new(name, region, parameters.any(|it| it == "credentials=instance"));
-    signer.map(Some).map_err(|why| {
-        let why = why.replace("to the address", "to an s3:// address in table.location");
+    signer.map(Some).map_err(|mut why| {
+        if let thetis_object::SetupError::NoCredentials { address, .. } = &mut why {
+            *address = "an s3:// address in table.location";
+        }
         Error::Invalid(format!("cannot sign as table.catalog_signing_name asks: {why}"))
     })
 }

@@ -9,7 +9,7 @@ fn variables(given: &[(&str, &str)]) -> Variables {
 }
 
 fn choose(given: &[(&str, &str)]) -> Result<Source, String> {
-    Source::choose(&Settings::default(), false, &variables(given))
+    Source::choose(&Settings::default(), false, &variables(given)).map_err(|why| why.to_string())
 }
 
 fn keys(id: &str, secret: &str, token: Option<&str>) -> Source {
@@ -25,7 +25,7 @@ fn without_credentials_there_is_no_client() {
             &Address { bucket: "bucket".to_owned(), ..Address::default() },
             &variables(given),
         );
-        let why = refused.map(|_| ()).unwrap_err();
+        let why = refused.map(|_| ()).unwrap_err().to_string();
         assert!(why.contains("AWS_ACCESS_KEY_ID") && why.contains("credentials=instance"), "{why}");
     }
 }
