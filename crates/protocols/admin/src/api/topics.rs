@@ -115,6 +115,14 @@ pub(super) fn current(backend: &Backend, name: &str) -> Result<Arc<Topic>, Error
     }
 }
 
+/// Refuses a partition that a request names, if the topic lacks it.
+pub(crate) fn check_partition(topic: &Topic, named: Option<u32>) -> Result<(), Error> {
+    let (name, count) = (&topic.name, topic.partition_count());
+    let Some(index) = named.filter(|index| *index >= count) else { return Ok(()) };
+    let last = count - 1;
+    Err(Error::not_found(format!("topic {name:?} has no partition {index}; its last is {last}")))
+}
+
 /// The sums of some partitions of a topic.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

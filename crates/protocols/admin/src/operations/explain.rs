@@ -14,6 +14,7 @@ use thetis_types::{Home, Offset, ShardId, StreamId};
 use thetis_wal::CopyState;
 
 use crate::api::Error;
+use crate::api::topics::check_partition;
 use crate::parameters::{Parameters, read};
 use crate::routes::{JSON, Routes, blocking, without_code};
 use crate::{Backend, admin_origin};
@@ -166,7 +167,7 @@ fn locate(backend: &Backend, record: RecordName) -> Result<Result<RecordLocation
 pub(crate) fn part_with(backend: &Backend, record: &RecordName) -> Result<(u32, StreamId), Error> {
     let catalog = &backend.catalog;
     let topic = backend.topic(&record.topic)?;
-    let index = partition_of(&topic, record.partition).map_err(Error::not_found)?;
+    let index = partition_of(&topic, record.partition)?;
     let partition = topic.partitions[index as usize].id();
     let earlier = catalog.earlier_parts.of(partition).map_err(Error::unavailable)?;
     let earlier = earlier.into_iter().flatten().find(|it| it.range.contains(Offset(record.offset)));
@@ -185,17 +186,14 @@ fn elsewhere(backend: &Backend, shard: ShardId) -> Result<String, Error> {
 }
 
 /// The partition that was named, or the only one.
-fn partition_of(topic: &Topic, named: Option<u32>) -> Result<u32, String> {
+fn partition_of(topic: &Topic, named: Option<u32>) -> Result<u32, Error> {
     let (name, count) = (&topic.name, topic.partition_count());
-    match named {
-        None if count > 1 => {
-            Err(format!("topic {name:?} has {count} partitions; name one, such as {name}/0@OFFSET"))
-        }
-        Some(partition) if partition >= count => {
-            Err(format!("topic {name:?} has no partition {partition}; its last is {}", count - 1))
-        }
-        named => Ok(named.unwrap_or_default()),
+    if named.is_none() && count > 1 {
+        let why =
+            format!("topic {name:?} has {count} partitions; name one, such as {name}/0@OFFSET");
+        return Err(Error::not_found(why));
     }
+    check_partition(topic, named).map(|()| named.unwrap_or_default())
 }
 
 fn location(topic: &str, partition: u32, offset: u64, explained: Explained) -> RecordLocation {

@@ -13,7 +13,7 @@ use serde_json::Value;
 use thetis_access::rights::{Protocol, Row};
 
 use super::calls::Served;
-use super::error::{Code, Error};
+use super::error::Error;
 use super::input;
 use super::request::Request;
 use crate::AdminOperation;
@@ -120,7 +120,7 @@ impl Routes {
 }
 
 fn typed<T: DeserializeOwned>(value: Value) -> Result<T, Error> {
-    serde_json::from_value(value).map_err(|error| Error::new(Code::Malformed, error))
+    serde_json::from_value(value).map_err(Error::malformed)
 }
 
 #[cfg(test)]

@@ -282,16 +282,12 @@ fn check_records(topic: &Topic, asked: &RestoreOptions) -> Result<(), Error> {
     topic.check_not_copy("given its deleted records back")?;
     let (name, count) = (&topic.name, topic.partition_count());
     match (asked.partition, asked.from) {
-        (Some(partition), _) if partition >= count => Err(Error::not_found(format!(
-            "topic {name:?} has no partition {partition}; its last is {}",
-            count - 1
-        ))),
         (None, Some(offset @ 1..)) if count > 1 && topic.segments().is_none() => {
             Err(Error::invalid(format!(
                 "topic {name:?} has {count} partitions; name the partition of offset {offset}"
             )))
         }
-        _ => Ok(()),
+        (partition, _) => super::check_partition(topic, partition),
     }
 }
 

@@ -95,14 +95,10 @@ fn check(topic: &Topic, trim: &Trim) -> Result<(), Error> {
         return Err(Error::conflict(why));
     }
     match (trim.partition, trim.before) {
-        (Some(partition), _) if partition >= count => Err(Error::not_found(format!(
-            "topic {name:?} has no partition {partition}; its last is {}",
-            count - 1
-        ))),
         (None, Before::Offset(offset)) if count > 1 => Err(Error::invalid(format!(
             "topic {name:?} has {count} partitions; name the partition of offset {offset}"
         ))),
-        _ => Ok(()),
+        (partition, _) => super::check_partition(topic, partition),
     }
 }
 
