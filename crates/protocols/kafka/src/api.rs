@@ -3,6 +3,7 @@
 
 mod acls;
 pub(crate) mod authorize;
+mod by_partition;
 mod configs;
 mod consumer_groups;
 pub(crate) mod cost;
@@ -45,9 +46,11 @@ pub(crate) use zones::respond as respond_in_zone;
 pub(crate) use self::list_offsets::offset_at;
 use crate::broker::Broker;
 use crate::charge::Current;
+use crate::coordinator::Unreachable;
+use crate::error_codes::Fault;
 use crate::fetch;
 use crate::share;
-use crate::wire::{self, ApiKey, ApiVersionsResponse, ErrorCode, Request, Response};
+use crate::wire::{ApiKey, ApiVersionsResponse, Call, ErrorCode, Request, Response};
 use crate::zones::zone_in;
 
 /// The client at the other end of a connection.
@@ -81,13 +84,19 @@ impl Client {
         move |topic| gets_all || topics::is_legal_name(&topic.name)
     }
 
+    /// The topics of its [`Client::listing`].
+    fn listed_topics(&self, broker: &Broker) -> impl Iterator<Item = Arc<Topic>> + use<> {
+        let is_listed = self.listing(broker);
+        broker.catalog.list().into_iter().filter(move |topic| is_listed(topic))
+    }
+
     /// Changes users, ACLs or quotas for a request of `api`, and has that recorded.
     fn change_access(
         &self,
         broker: &Broker,
         api: ApiKey,
         changes: Vec<Change>,
-    ) -> Result<(), (ErrorCode, String)> {
+    ) -> Result<(), Fault> {
         let changed = blocking(|| match &self.caller {
             Some(caller) => caller.attempt(authorize::row_of(api)).change_access(changes),
             None => broker.access.change(changes),
@@ -163,24 +172,26 @@ impl Consumer {
 #[error("a batch sent with acks=0 was refused")]
 pub(crate) struct SilentFailure;
 
+impl From<Unreachable> for ErrorCode {
+    fn from(why: Unreachable) -> ErrorCode {
+        why.code()
+    }
+}
+
+/// A handler's response, or one that has only its error.
+fn or_error<R: From<E> + Into<Response>, E>(result: Result<R, E>) -> Response {
+    result.unwrap_or_else(R::from).into()
+}
+
 /// The response of an Apache Kafka that has no key for delegation tokens.
-macro_rules! without_tokens {
-    ($response:ident) => {
-        wire::$response { error_code: ErrorCode::DelegationTokenAuthDisabled, ..Default::default() }
-            .into()
-    };
+fn without_tokens<R: Call<Response: From<ErrorCode>>>(_request: R) -> Response {
+    R::Response::from(ErrorCode::DelegationTokenAuthDisabled).into()
 }
 
 /// The response of one whose controllers are fixed.
-macro_rules! without_controllers {
-    ($response:ident) => {
-        wire::$response {
-            error_code: ErrorCode::UnsupportedVersion,
-            error_message: Some("Thetis chooses its voters itself; see `thetis cluster`".into()),
-            ..Default::default()
-        }
-        .into()
-    };
+fn without_controllers<R: Call<Response: From<Fault>>>(_request: R) -> Response {
+    let why = "Thetis chooses its voters itself; see `thetis cluster`";
+    R::Response::from((ErrorCode::UnsupportedVersion, why.to_owned())).into()
 }
 
 /// Answers one request; `None` for one that gets no response.
@@ -249,9 +260,9 @@ pub(crate) async fn respond(
             transactions::add_partitions(broker, request, version).await.into()
         }
         Request::AddOffsetsToTxn(request) => {
-            transactions::add_offsets(broker, request, version).await.into()
+            or_error(transactions::add_offsets(broker, request, version).await)
         }
-        Request::EndTxn(request) => transactions::end(broker, request, version).await.into(),
+        Request::EndTxn(request) => or_error(transactions::end(broker, request, version).await),
         Request::WriteTxnMarkers(request) => {
             transactions::write_markers(broker, request).await.into()
         }
@@ -264,16 +275,16 @@ pub(crate) async fn respond(
         Request::DescribeTransactions(request) => {
             transactions::describe(broker, request).await.into()
         }
-        Request::ListTransactions(request) => transactions::list(broker, request).await.into(),
+        Request::ListTransactions(request) => or_error(transactions::list(broker, request).await),
         Request::JoinGroup(request) => groups::join(broker, request, version, client).await.into(),
         Request::ConsumerGroupHeartbeat(request) => {
-            consumer_groups::heartbeat(broker, request, client, false).await.into()
+            or_error(consumer_groups::heartbeat(broker, request, client, false).await)
         }
         Request::ConsumerGroupDescribe(request) => {
             consumer_groups::describe(broker, request, false).await.into()
         }
         Request::ShareGroupHeartbeat(request) => {
-            share_groups::heartbeat(broker, request, client).await.into()
+            or_error(share_groups::heartbeat(broker, request, client).await)
         }
         Request::ShareGroupDescribe(request) => {
             share_groups::describe(broker, request).await.into()
@@ -296,9 +307,9 @@ pub(crate) async fn respond(
         Request::DeleteShareGroupOffsets(request) => {
             share_groups::delete_offsets(broker, request).await.into()
         }
-        Request::SyncGroup(request) => groups::sync(broker, request).await.into(),
+        Request::SyncGroup(request) => or_error(groups::sync(broker, request).await),
         Request::Heartbeat(request) => groups::heartbeat(broker, request).await.into(),
-        Request::LeaveGroup(request) => groups::leave(broker, request, version).await.into(),
+        Request::LeaveGroup(request) => or_error(groups::leave(broker, request, version).await),
         Request::OffsetCommit(request)
             if client.is_node && request.member_id == crate::group::RESTORER =>
         {
@@ -313,7 +324,7 @@ pub(crate) async fn respond(
             broker.cleanup.serve(request).await.into()
         }
         Request::OffsetDelete(request) => groups::delete_offsets(broker, request).await.into(),
-        Request::DescribeAcls(request) => acls::describe(broker, request).into(),
+        Request::DescribeAcls(request) => or_error(acls::describe(broker, request)),
         Request::CreateAcls(request) => acls::create(broker, request, &client).into(),
         Request::DeleteAcls(request) => acls::delete(broker, request, &client).into(),
         Request::DescribeClientQuotas(request) => quotas::describe(broker, &request).into(),
@@ -322,13 +333,13 @@ pub(crate) async fn respond(
         Request::AlterUserScramCredentials(request) => {
             users::alter(broker, request, &client).into()
         }
-        Request::CreateDelegationToken(_) => without_tokens!(CreateDelegationTokenResponse),
-        Request::RenewDelegationToken(_) => without_tokens!(RenewDelegationTokenResponse),
-        Request::ExpireDelegationToken(_) => without_tokens!(ExpireDelegationTokenResponse),
-        Request::DescribeDelegationToken(_) => without_tokens!(DescribeDelegationTokenResponse),
-        Request::AddRaftVoter(_) => without_controllers!(AddRaftVoterResponse),
-        Request::RemoveRaftVoter(_) => without_controllers!(RemoveRaftVoterResponse),
-        Request::UnregisterController(_) => without_controllers!(UnregisterControllerResponse),
+        Request::CreateDelegationToken(it) => without_tokens(it),
+        Request::RenewDelegationToken(it) => without_tokens(it),
+        Request::ExpireDelegationToken(it) => without_tokens(it),
+        Request::DescribeDelegationToken(it) => without_tokens(it),
+        Request::AddRaftVoter(it) => without_controllers(it),
+        Request::RemoveRaftVoter(it) => without_controllers(it),
+        Request::UnregisterController(it) => without_controllers(it),
         // The session has answered these.
         Request::SaslHandshake(_) | Request::SaslAuthenticate(_) => return Ok(None),
     };
@@ -337,12 +348,8 @@ pub(crate) async fn respond(
 
 /// The response to an ApiVersions request of a version that is not served, in the form of version 0.
 pub(crate) fn unsupported_api_versions() -> Response {
-    ApiVersionsResponse {
-        error_code: ErrorCode::UnsupportedVersion,
-        api_keys: ApiKey::advertised(),
-        ..ApiVersionsResponse::default()
-    }
-    .into()
+    ApiVersionsResponse { api_keys: ApiKey::advertised(), ..ErrorCode::UnsupportedVersion.into() }
+        .into()
 }
 
 /// Runs what may wait for a disk without holding up other connections.

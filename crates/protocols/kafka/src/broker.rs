@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use thetis_access::Access;
 use thetis_catalog::{Catalog, CatalogError, Change, Environment, Format, Topic, TopicSpec};
 use thetis_isolation::Committed;
+use thetis_stream::Stream;
 use thetis_types::{StreamId, boxed, jobs, set_of};
 use tokio::sync::mpsc::unbounded_channel;
 
@@ -26,7 +27,7 @@ use crate::coordinator::profile;
 use crate::deletion::Cleanup;
 use crate::fetch::Fetcher;
 use crate::group::{Groups, OFFSETS_TOPIC};
-use crate::partition::Registry;
+use crate::partition::{ActiveProducer, Refused, Registry};
 use crate::peers::Peers;
 use crate::settings::Settings;
 use crate::share::Shares;
@@ -284,6 +285,18 @@ impl Broker {
                 .get(name)
                 .ok_or_else(|| CatalogError::NotFound { name: name.to_owned() }),
             made => made,
+        }
+    }
+
+    /// Who writes to a partition of `topic`.
+    pub(crate) fn active_producers(
+        &self,
+        topic: &str,
+        stream: &Stream,
+    ) -> Result<Vec<ActiveProducer>, Refused> {
+        match topic {
+            OFFSETS_TOPIC => Ok(self.groups.active_producers(stream.id())),
+            _ => self.partitions.of(stream).active_producers(),
         }
     }
 

@@ -18,7 +18,8 @@ use self::absent::Absent;
 use self::all_topics::AllTopics;
 use self::arrivals::Lookups;
 use self::epochs::{NO_EPOCH, Terms};
-use self::leadership::Leadership;
+use self::leadership::{Leadership, Moment};
+use crate::error_codes::stream_of;
 pub(crate) use crate::wire::wire_epoch;
 use crate::wire::{ErrorCode, Uuid};
 
@@ -64,6 +65,20 @@ impl Cluster {
         known.or_else(|| tokio::task::block_in_place(|| self.catalog.find_by_id(id)))
     }
 
+    /// The stream of a partition, if the client knows its leader epoch and this node still led it at `since`. Blocks.
+    pub(crate) fn led_stream<'a>(
+        &self,
+        topic: Option<&'a Arc<Topic>>,
+        index: i32,
+        known_epoch: i32,
+        since: Moment,
+    ) -> Result<&'a Stream, ErrorCode> {
+        let stream = stream_of(topic, index)?;
+        self.check_epoch(stream, known_epoch)?;
+        self.leadership.confirm_blocking(stream, since)?;
+        Ok(stream)
+    }
+
     /// Refuses a client whose current leader epoch is not the one that Metadata tells now.
     pub(crate) fn check_epoch(&self, stream: &Stream, known: i32) -> Result<(), ErrorCode> {
         let Some(current) = self.catalog.leadership.unelected_epoch(stream).map(wire_epoch) else {
@@ -78,12 +93,12 @@ impl Cluster {
     }
 }
 
-/// The stream's epoch, as clients know it.
-pub(crate) fn leader_epoch(stream: &Stream) -> i32 {
-    wire_epoch(stream.epoch())
-}
-
 /// A topic's id as clients know it.
 pub(crate) fn wire_id(id: TopicId) -> Uuid {
     Uuid(*id.0.as_bytes())
+}
+
+/// The stream's epoch, as clients know it.
+pub(crate) fn leader_epoch(stream: &Stream) -> i32 {
+    wire_epoch(stream.epoch())
 }

@@ -38,15 +38,12 @@ impl Broker {
     ///
     /// # Errors
     /// There was no response.
-    pub async fn ask_node<R: Call + Into<Request>>(
+    pub async fn ask_node<R: Call>(
         self: Arc<Broker>,
         node: i32,
         version: i16,
         request: R,
-    ) -> io::Result<R::Response>
-    where
-        R::Response: Default,
-    {
+    ) -> io::Result<R::Response> {
         if node != self.settings.node_id {
             let node = u32::try_from(node).map_err(io::Error::other)?;
             return self.peers.ask_node(node, version, &request).await;

@@ -3,11 +3,31 @@
 use std::sync::Arc;
 
 use thetis_catalog::{CatalogError, Topic};
-use thetis_stream::{AppendError, ReadError, Stream, StreamError};
+use thetis_stream::{AppendError, Stream, StreamError};
 use thetis_types::ErrorKind;
 
 use crate::records::BatchError;
 use crate::wire::ErrorCode;
+
+/// An error code, and the message for a person.
+pub(crate) type Fault = (ErrorCode, String);
+
+pub(crate) fn invalid_request(why: impl ToString) -> Fault {
+    (ErrorCode::InvalidRequest, why.to_string())
+}
+
+pub(crate) fn storage_fault(error: impl ToString) -> Fault {
+    (ErrorCode::KafkaStorageError, error.to_string())
+}
+
+pub(crate) fn catalog_fault(error: CatalogError) -> Fault {
+    (of_catalog(&error), error.to_string())
+}
+
+/// A part of a response that has only the code and the message of `result`.
+pub(crate) fn outcome<T: Default + From<Fault>>(result: Result<(), Fault>) -> T {
+    result.map_or_else(T::from, |()| T::default())
+}
 
 /// The stream of a partition, or what to tell a client that asks for it here.
 pub(crate) fn stream_of(topic: Option<&Arc<Topic>>, index: i32) -> Result<&Stream, ErrorCode> {
@@ -67,20 +87,10 @@ pub(crate) fn of_append(error: &AppendError) -> ErrorCode {
     }
 }
 
-pub(crate) fn of_read(error: &ReadError) -> ErrorCode {
-    of_kind(error.kind())
-}
-
-fn of_stream(error: &StreamError) -> ErrorCode {
-    match error {
-        StreamError::TrimPastEnd { .. } => ErrorCode::OffsetOutOfRange,
-        other => of_kind(other.kind()),
-    }
-}
-
 pub(crate) fn of_catalog(error: &CatalogError) -> ErrorCode {
     match error {
-        CatalogError::Stream(error) => of_stream(error),
+        CatalogError::Stream(StreamError::TrimPastEnd { .. }) => ErrorCode::OffsetOutOfRange,
+        CatalogError::Stream(error) => of_kind(error.kind()),
         CatalogError::Name { .. }
         | CatalogError::NameClash { .. }
         | CatalogError::Internal { .. } => ErrorCode::InvalidTopicException,

@@ -172,9 +172,7 @@ impl Fetcher {
         self.wait_for_arrivals(&request, by_topic_id, reader.zone()).await;
         let mut session = match Session::of(self, &request, by_topic_id) {
             Ok(session) => session,
-            Err(error_code) => {
-                return (FetchResponse { error_code, ..FetchResponse::default() }, None);
-            }
+            Err(code) => return (code.into(), None),
         };
         let asked = usize::try_from(request.max_bytes).unwrap_or(0);
         let bytes_max = asked.min(self.bytes_max).min(allowance);
@@ -517,5 +515,5 @@ fn refuse_zstd(result: &mut PartitionResult) {
 
 pub(crate) fn damaged(stream: &Stream, failed: &thetis_stream::ReadError) -> ErrorCode {
     tracing::error!(stream = %stream.id(), error = %failed, "a read failed");
-    error_codes::of_read(failed)
+    error_codes::of_kind(failed.kind())
 }

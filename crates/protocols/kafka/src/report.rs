@@ -91,19 +91,12 @@ impl Broker {
                 && query.topic.is_some()
                 && (topic.format == Format::Kafka || self.partitions.is_cheap(stream));
             let active = match loads || topic.name == OFFSETS_TOPIC {
-                true => self.producers_of(&topic.name, stream)?,
+                true => self.active_producers(&topic.name, stream).map_err(Failure::unavailable)?,
                 false => self.partitions.loaded_producers(stream, !query.producers),
             };
             into.producers.extend(active.iter().map(|it| producer(&topic.name, index, it)));
         }
         Ok(())
-    }
-
-    fn producers_of(&self, topic: &str, stream: &Stream) -> Result<Vec<ActiveProducer>, Failure> {
-        if topic == OFFSETS_TOPIC {
-            return Ok(self.groups.active_producers(stream.id()));
-        }
-        self.partitions.of(stream).active_producers().map_err(Failure::unavailable)
     }
 
     fn reset_group(
@@ -172,7 +165,8 @@ impl Broker {
         let stream = topic.as_ref().and_then(|topic| topic.partition(index));
         let stream =
             stream.ok_or_else(|| Failure::unavailable("the partition has moved; retry"))?;
-        let mut active = self.producers_of(&seen.topic, stream)?.into_iter();
+        let mut active =
+            self.active_producers(&seen.topic, stream).map_err(Failure::unavailable)?.into_iter();
         let same = active.find(|it| producer(&seen.topic, seen.partition, it) == *seen);
         let ActiveProducer { producer, coordinator_epoch, .. } = same.ok_or_else(has_ended)?;
         let end = End { producer, coordinator_epoch, commits: false, is_epoch_bumped: false };

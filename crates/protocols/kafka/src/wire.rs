@@ -48,6 +48,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
+pub(crate) use PartitionOutcome as OffsetCommitPartitionResponse;
 pub use access::*;
 pub use apis::{ApiKey, Request, Response};
 pub use array::Array;
@@ -84,6 +85,11 @@ table::messages! {
         leader_id: i32 [0..] = -1,
         leader_epoch: i32 [0..] = -1,
     }
+    /// The result of one partition, in responses that have only a code for it.
+    pub struct PartitionOutcome {
+        partition_index: i32 [0..],
+        error_code: ErrorCode [0..],
+    }
     /// Where a broker listens.
     pub struct NodeEndpoint {
         node_id: i32 [0..],
@@ -94,11 +100,11 @@ table::messages! {
 }
 
 /// A request of a client, with its response: what [`encode_request`] and [`decode_response`] go by.
-pub trait Call: Wire {
+pub trait Call: Wire + Into<Request> {
     /// The API it belongs to.
     const API: ApiKey;
     /// What answers it.
-    type Response: Wire;
+    type Response: Wire + Default + Into<Response> + 'static;
 
     /// The body of a response to it.
     fn answer_in(response: &mut Response) -> Option<&mut Self::Response>;

@@ -202,7 +202,7 @@ impl Routes<'_> {
         if placement.leader_id != self.zones.cluster.node_id {
             return None;
         }
-        placement.in_sync.into_iter().find(|id| {
+        placement.isr_nodes.into_iter().find(|id| {
             let node = u32::try_from(*id).ok().and_then(|id| self.view.nodes.get(&id));
             node.is_some_and(|node| is_in(node, rack) && !node.is_draining)
         })

@@ -372,14 +372,7 @@ fn field<const N: usize>(header: &[u8; BATCH_HEADER_BYTES], at: usize) -> [u8; N
 /// [`BatchError`]. `bytes` must hold
 /// exactly one batch.
 pub fn validate(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
-    let header = BatchHeader::read(bytes)?;
-    let (need, have) = (header.total_bytes(), bytes.len());
-    if have < need {
-        return Err(BatchError::Truncated { need, have });
-    }
-    if have > need {
-        return Err(BatchError::Trailing(have - need));
-    }
+    let header = header_of_one(bytes)?;
     let (stored, computed) = (header.crc, thetis_types::crc::crc32c(&bytes[ATTRIBUTES_AT..]));
     if stored != computed {
         return Err(BatchError::Crc { stored, computed });
@@ -409,6 +402,7 @@ pub fn stamp_append_time(batch: &mut [u8], time_ms: i64) -> Result<(), BatchErro
 }
 
 /// The header of `batch`, which is exactly one batch.
+#[inline]
 fn header_of_one(batch: &[u8]) -> Result<BatchHeader, BatchError> {
     let header = BatchHeader::read(batch)?;
     let (need, have) = (header.total_bytes(), batch.len());

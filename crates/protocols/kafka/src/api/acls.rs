@@ -6,10 +6,11 @@ use thetis_access::{
 
 use super::{Client, blocking};
 use crate::broker::Broker;
+use crate::error_codes::{Fault, invalid_request, outcome};
 use crate::wire::{
-    AclCreation, AclCreationResult, AclDescription, ApiKey, CreateAclsRequest, CreateAclsResponse,
-    DeleteAclsFilter, DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest,
-    DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse, ErrorCode,
+    AclCreation, AclDescription, AclFilter, ApiKey, CreateAclsRequest, CreateAclsResponse,
+    DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest, DeleteAclsResponse,
+    DescribeAclsResource, DescribeAclsResponse, ErrorCode,
 };
 
 /// In a filter: whatever it is.
@@ -28,51 +29,31 @@ const RESOURCES: [(i8, Resource); 6] = [
 const PATTERNS: [(i8, Pattern); 2] = [(3, Pattern::Literal), (4, Pattern::Prefixed)];
 const PERMISSIONS: [(i8, Permission); 2] = [(2, Permission::Deny), (3, Permission::Allow)];
 
-type Refusal = (ErrorCode, String);
-
 fn number<T: PartialEq>(table: &[(i8, T)], value: &T) -> i8 {
     table.iter().find(|(_, known)| known == value).map_or(0, |(number, _)| *number)
 }
 
 /// What a number means; the refusal names it as `what`.
-fn meaning<T: Copy>(table: &[(i8, T)], number: i8, what: &str) -> Result<T, Refusal> {
+fn meaning<T: Copy>(table: &[(i8, T)], number: i8, what: &str) -> Result<T, Fault> {
     let found = table.iter().find(|(known, _)| *known == number).map(|(_, value)| *value);
-    found.ok_or_else(|| invalid(format!("{number} is no {what} of an ACL")))
+    found.ok_or_else(|| invalid_request(format!("{number} is no {what} of an ACL")))
 }
 
-fn operation(number: i8) -> Result<Operation, Refusal> {
+fn operation(number: i8) -> Result<Operation, Fault> {
     let found = Operation::ALL.into_iter().find(|operation| *operation as i8 == number);
-    found.ok_or_else(|| invalid(format!("{number} is no operation of an ACL")))
+    found.ok_or_else(|| invalid_request(format!("{number} is no operation of an ACL")))
 }
 
-fn invalid(why: String) -> Refusal {
-    (ErrorCode::InvalidRequest, why)
-}
-
-/// Why there are no ACLs to speak of, unless there are.
-fn disabled(broker: &Broker) -> Option<Refusal> {
+fn check_enforced(broker: &Broker) -> Result<(), Fault> {
     let why = "ACLs are not enforced here; set access.enforce_acls";
-    (!broker.access.obeys_rules()).then(|| (ErrorCode::SecurityDisabled, why.to_owned()))
+    match broker.access.obeys_rules() {
+        true => Ok(()),
+        false => Err((ErrorCode::SecurityDisabled, why.to_owned())),
+    }
 }
 
-pub(super) fn describe(broker: &Broker, request: DescribeAclsRequest) -> DescribeAclsResponse {
-    let filter = DeleteAclsFilter {
-        resource_type_filter: request.resource_type_filter,
-        resource_name_filter: request.resource_name_filter,
-        pattern_type_filter: request.pattern_type_filter,
-        principal_filter: request.principal_filter,
-        host_filter: request.host_filter,
-        operation: request.operation,
-        permission_type: request.permission_type,
-    };
-    let found = disabled(broker).map_or_else(|| matching(broker, &filter), Err);
-    let mut acls = match found {
-        Ok(acls) => acls,
-        Err((error_code, why)) => {
-            let error_message = Some(why);
-            return DescribeAclsResponse { error_code, error_message, ..Default::default() };
-        }
-    };
+pub(super) fn describe(broker: &Broker, filter: AclFilter) -> Result<DescribeAclsResponse, Fault> {
+    let mut acls = matching(broker, &filter)?;
     blocking(|| acls.sort());
     let about =
         |a: &Rule, b: &Rule| (a.resource, a.pattern, &a.name) == (b.resource, b.pattern, &b.name);
@@ -82,7 +63,7 @@ pub(super) fn describe(broker: &Broker, request: DescribeAclsRequest) -> Describ
         pattern_type: number(&PATTERNS, &acls[0].pattern),
         acls: acls.iter().map(described).collect(),
     });
-    DescribeAclsResponse { resources: resources.collect(), ..DescribeAclsResponse::default() }
+    Ok(DescribeAclsResponse { resources: resources.collect(), ..DescribeAclsResponse::default() })
 }
 
 fn described(acl: &Rule) -> AclDescription {
@@ -99,17 +80,11 @@ pub(super) fn create(
     request: CreateAclsRequest,
     client: &Client,
 ) -> CreateAclsResponse {
-    let checked = request.creations.into_iter().map(|wish| match disabled(broker) {
-        Some(refusal) => Err(refusal),
-        None => acl_of(wish),
-    });
-    let checked: Vec<Result<Rule, Refusal>> = checked.collect();
+    let check = |wish| check_enforced(broker).and_then(|()| acl_of(wish));
+    let checked: Vec<Result<Rule, Fault>> = request.creations.into_iter().map(check).collect();
     let changes = checked.iter().flatten().cloned().map(Change::AddRule);
     let written = client.change_access(broker, ApiKey::CreateAcls, changes.collect());
-    let results = checked.into_iter().map(|checked| {
-        let (error_code, error_message) = checked.and(written.clone()).err().unzip();
-        AclCreationResult { error_code: error_code.unwrap_or_default(), error_message }
-    });
+    let results = checked.into_iter().map(|checked| outcome(checked.and(written.clone())));
     CreateAclsResponse { results: results.collect(), ..CreateAclsResponse::default() }
 }
 
@@ -127,8 +102,8 @@ pub fn acl_of(wish: AclCreation) -> Result<Rule, (ErrorCode, String)> {
         operation: operation(wish.operation)?,
         permission: meaning(&PERMISSIONS, wish.permission_type, "permission type")?,
     };
-    acl.check().map_err(invalid)?;
-    Change::AddRule(acl.clone()).check().map_err(invalid)?;
+    acl.check().map_err(invalid_request)?;
+    Change::AddRule(acl.clone()).check().map_err(invalid_request)?;
     Ok(acl)
 }
 
@@ -137,11 +112,7 @@ pub(super) fn delete(
     request: DeleteAclsRequest,
     client: &Client,
 ) -> DeleteAclsResponse {
-    let found = request.filters.iter().map(|filter| match disabled(broker) {
-        Some(refusal) => Err(refusal),
-        None => matching(broker, filter),
-    });
-    let found: Vec<Result<Vec<Rule>, Refusal>> = found.collect();
+    let found: Vec<_> = request.filters.iter().map(|filter| matching(broker, filter)).collect();
     let changes = found.iter().flatten().flatten().cloned().map(Change::RemoveRule);
     let written = client.change_access(broker, ApiKey::DeleteAcls, changes.collect());
     let results =
@@ -150,10 +121,7 @@ pub(super) fn delete(
                 matching_acls: acls.into_iter().map(deleted).collect(),
                 ..DeleteAclsFilterResult::default()
             },
-            Err((error_code, why)) => {
-                let error_message = Some(why);
-                DeleteAclsFilterResult { error_code, error_message, ..Default::default() }
-            }
+            Err(fault) => fault.into(),
         });
     DeleteAclsResponse { filter_results: results.collect(), ..DeleteAclsResponse::default() }
 }
@@ -172,13 +140,14 @@ fn deleted(acl: Rule) -> DeleteAclsMatchingAcl {
     }
 }
 
-fn matching(broker: &Broker, filter: &DeleteAclsFilter) -> Result<Vec<Rule>, Refusal> {
+fn matching(broker: &Broker, filter: &AclFilter) -> Result<Vec<Rule>, Fault> {
     fn unless_any<T>(
         number: i8,
-        read: impl Fn(i8) -> Result<T, Refusal>,
-    ) -> Result<Option<T>, Refusal> {
+        read: impl Fn(i8) -> Result<T, Fault>,
+    ) -> Result<Option<T>, Fault> {
         if number == ANY { Ok(None) } else { read(number).map(Some) }
     }
+    check_enforced(broker)?;
     let kind =
         unless_any(filter.resource_type_filter, |it| meaning(&RESOURCES, it, "resource type"))?;
     let pattern = match filter.pattern_type_filter {

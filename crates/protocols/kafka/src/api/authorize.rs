@@ -1,10 +1,10 @@
 //! What a client may do with each request: the one place that all requests pass before anything is done. Owns which resources
 //! a request names, and what is answered where it is refused; the rights are those of its row in `thetis_access::rights`.
-//! Most requests are in `topics`, `groups` and `transactions`. `changes` writes what is changed to the audit trail.
+//! Requests that need more than a line are in the modules below. `changes` writes what is changed to the audit trail.
 
 mod changes;
+mod cluster;
 mod groups;
-mod placement;
 mod shares;
 mod topics;
 mod transactions;
@@ -18,15 +18,10 @@ use parking_lot::Mutex;
 use thetis_access::rights::{Protocol, Row};
 use thetis_access::{Caller, Resource};
 
+use super::by_partition::ByPartition;
 use super::{PendingReply, Reply, SilentFailure};
 use crate::broker::Broker;
-use crate::wire::{
-    AclCreationResult, AlterClientQuotasEntry, AlterClientQuotasResponse,
-    AlterUserScramCredentialsResponse, AlteredClientQuotas, AlteredScramUser, ApiKey, Call,
-    CreateAclsResponse, DeleteAclsFilterResult, DeleteAclsResponse, DescribeAclsResponse,
-    DescribeClientQuotasResponse, DescribeUserScramCredentialsResponse, ErrorCode, Request,
-    Response,
-};
+use crate::wire::{ApiKey, Call, ErrorCode, Request, Response, Uuid};
 
 /// Has a response say what was refused, too.
 pub(crate) type Amend = Box<dyn FnOnce(&mut Response) + Send>;
@@ -47,7 +42,6 @@ pub(crate) fn row_of(api: ApiKey) -> &'static Row {
 }
 
 /// A client, and the row of the API that it asks for.
-#[derive(Clone)]
 struct Asker {
     caller: Arc<Caller>,
     row: &'static Row,
@@ -59,11 +53,43 @@ impl Asker {
         self.attempt(self.row).check(resource, name).is_ok()
     }
 
-    fn is_allowed_cluster(&self) -> bool {
-        self.attempt(self.row).check_cluster().is_ok()
+    /// The same for a topic, which later versions name by its id. An id that no topic has hides nothing.
+    fn is_allowed_topic(&self, broker: &Broker, name: &str, id: Uuid) -> bool {
+        let may = |name: &str| self.is_allowed(Resource::Topic, name);
+        match id {
+            Uuid::ZERO => may(name),
+            id => broker.cluster.topic_by_id(id).is_none_or(|topic| may(&topic.name)),
+        }
     }
 
-    /// The same for one that it has not named, and that is silently left out.
+    /// [`Asker::is_allowed`], with the code of a denial.
+    fn require(&self, resource: Resource, name: &str) -> Result<(), ErrorCode> {
+        self.is_allowed(resource, name).then_some(()).ok_or(denial_code(resource))
+    }
+
+    fn require_cluster(&self) -> Result<(), ErrorCode> {
+        self.attempt(self.row).check_cluster().map_err(|_denied| CLUSTER_DENIED)
+    }
+
+    /// Stops at the first denial.
+    fn require_group_and_topics<'a>(
+        &self,
+        group: &str,
+        mut topics: impl Iterator<Item = &'a String>,
+    ) -> Result<(), ErrorCode> {
+        self.require(Resource::Group, group)?;
+        topics.try_for_each(|topic| self.require(Resource::Topic, topic))
+    }
+
+    /// Leaves in a response's authorized operations only those that the client may do.
+    fn limit_operations(&self, resource: Resource, name: &str, operations: &mut i32) {
+        // Where nobody asked, only the highest bit is set.
+        if *operations > 0 {
+            *operations &= self.operations(resource, name).0.cast_signed();
+        }
+    }
+
+    /// Whether it has the row's right to a resource that it has not named, and that is silently left out.
     fn sees(&self, resource: Resource, name: &str) -> bool {
         self.attempt(self.row).may(resource, name)
     }
@@ -99,14 +125,14 @@ impl Gate {
             true => Verdict::Granted(request),
             false => {
                 let asker = Asker { caller: Arc::clone(caller), row: row_of(request.api()) };
-                self.judge(broker, &asker, request, version)
+                self.judge(broker, asker, request, version)
             }
         };
         changes::recorded(self, broker, caller, verdict)
     }
 
-    fn judge(&self, broker: &Broker, caller: &Asker, request: Request, version: i16) -> Verdict {
-        let may = || caller.is_allowed_cluster();
+    fn judge(&self, broker: &Broker, caller: Asker, request: Request, version: i16) -> Verdict {
+        let group = |name: &str| caller.require(Resource::Group, name);
         match request {
             // Everybody may ask what is spoken, and say who they are.
             Request::ApiVersions(_) | Request::SaslHandshake(_) | Request::SaslAuthenticate(_) => {
@@ -122,12 +148,12 @@ impl Gate {
             | Request::UnregisterController(_) => Verdict::Granted(request),
             Request::Produce(it) => topics::produce(broker, caller, it),
             Request::Fetch(it) => topics::fetch(self, broker, caller, it),
-            Request::ListOffsets(it) => topics::list_offsets(caller, it),
-            Request::OffsetForLeaderEpoch(it) => topics::for_leader_epoch(caller, it),
+            Request::ListOffsets(it) => each_topic(broker, &caller, it),
+            Request::OffsetForLeaderEpoch(it) => each_topic(broker, &caller, it),
             Request::Metadata(it) => topics::metadata(broker, caller, it, version),
             Request::CreateTopics(it) => topics::create(caller, it),
             Request::DeleteTopics(it) => topics::delete(broker, caller, it),
-            Request::DeleteRecords(it) => topics::delete_records(caller, it),
+            Request::DeleteRecords(it) => each_topic(broker, &caller, it),
             Request::CreatePartitions(it) => topics::create_partitions(caller, it),
             Request::DescribeConfigs(it) => topics::describe_configs(caller, it),
             Request::AlterConfigs(it) => topics::alter_configs(caller, it),
@@ -135,17 +161,26 @@ impl Gate {
             Request::DescribeCluster(it) => topics::describe_cluster(caller, it),
             Request::InitProducerId(it) => transactions::init_producer_id(caller, it),
             Request::AddPartitionsToTxn(it) => transactions::add_partitions(caller, it, version),
-            Request::AddOffsetsToTxn(it) => transactions::add_offsets(caller, it),
-            Request::EndTxn(it) => transactions::end(caller, it),
-            Request::WriteTxnMarkers(it) => transactions::write_markers(caller, it),
-            Request::TxnOffsetCommit(it) => transactions::commit_offsets(broker, caller, it),
-            Request::DescribeProducers(it) => transactions::describe_producers(caller, it),
+            Request::AddOffsetsToTxn(it) => whole(
+                transactions::require_offsets(&caller, &it.transactional_id, &it.group_id),
+                it,
+            ),
+            Request::EndTxn(it) => {
+                whole(caller.require(Resource::TransactionalId, &it.transactional_id), it)
+            }
+            Request::WriteTxnMarkers(it) => cluster::write_markers(caller, it),
+            Request::TxnOffsetCommit(it) => {
+                let right =
+                    transactions::require_offsets(&caller, &it.transactional_id, &it.group_id);
+                commit_offsets(broker, &caller, right, it)
+            }
+            Request::DescribeProducers(it) => each_topic(broker, &caller, it),
             Request::DescribeTransactions(it) => transactions::describe(caller, it),
             Request::ListTransactions(it) => transactions::list(caller, it),
             Request::FindCoordinator(it) => groups::find_coordinator(caller, it, version),
-            Request::JoinGroup(it) => groups::join(caller, it),
-            Request::SyncGroup(it) => groups::sync(caller, it),
-            Request::Heartbeat(it) => groups::heartbeat(caller, it),
+            Request::JoinGroup(it) => whole(group(&it.group_id), it),
+            Request::SyncGroup(it) => whole(group(&it.group_id), it),
+            Request::Heartbeat(it) => whole(group(&it.group_id), it),
             Request::ConsumerGroupHeartbeat(it) => groups::consume(caller, it),
             Request::ConsumerGroupDescribe(it) => groups::describe_consumers(caller, it),
             Request::ShareGroupHeartbeat(it) => shares::heartbeat(caller, it),
@@ -155,91 +190,78 @@ impl Gate {
             Request::DescribeShareGroupOffsets(it) => shares::describe_offsets(caller, it),
             Request::AlterShareGroupOffsets(it) => shares::alter_offsets(caller, it),
             Request::DeleteShareGroupOffsets(it) => shares::delete_offsets(caller, it),
-            Request::LeaveGroup(it) => groups::leave(caller, it),
-            Request::OffsetCommit(it) => groups::commit(broker, caller, it),
+            Request::LeaveGroup(it) => whole(group(&it.group_id), it),
+            Request::OffsetCommit(it) => commit_offsets(broker, &caller, group(&it.group_id), it),
             Request::OffsetFetch(it) => groups::fetch_offsets(broker, caller, it, version),
             Request::ListGroups(it) => groups::list(caller, it),
             Request::DescribeGroups(it) => groups::describe(caller, it),
             Request::DeleteGroups(it) => groups::delete(caller, it),
-            Request::OffsetDelete(it) => groups::delete_offsets(caller, it),
-            Request::DescribeTopicPartitions(it) => placement::topic_partitions(caller, it),
-            Request::DescribeLogDirs(it) => placement::log_dirs(caller, it),
-            Request::AlterReplicaLogDirs(it) => placement::move_between_log_dirs(caller, it),
-            Request::ElectLeaders(it) => placement::elect(caller, it),
-            Request::AlterPartitionReassignments(it) => placement::reassign(caller, it),
-            Request::ListPartitionReassignments(it) => placement::reassignments(caller, it),
-            Request::DescribeQuorum(it) => placement::describe_quorum(caller, it),
-            Request::UpdateFeatures(it) => placement::update_features(caller, it),
-            Request::UnregisterBroker(it) => placement::unregister(caller, it),
-            Request::ListConfigResources(it) => placement::list_config_resources(caller, it),
-            Request::DescribeAcls(it) => whole(may(), it, |_| DescribeAclsResponse {
-                error_code: CLUSTER_DENIED,
-                ..Default::default()
-            }),
-            Request::CreateAcls(it) => whole(may(), it, |it| {
-                let refused =
-                    |_| AclCreationResult { error_code: CLUSTER_DENIED, error_message: None };
-                let results = it.creations.iter().map(refused).collect();
-                CreateAclsResponse { results, ..Default::default() }
-            }),
-            Request::DeleteAcls(it) => whole(may(), it, |it| {
-                let refused =
-                    |_| DeleteAclsFilterResult { error_code: CLUSTER_DENIED, ..Default::default() };
-                let filter_results = it.filters.iter().map(refused).collect();
-                DeleteAclsResponse { filter_results, ..Default::default() }
-            }),
-            Request::DescribeClientQuotas(it) => whole(may(), it, |_| {
-                DescribeClientQuotasResponse { error_code: CLUSTER_DENIED, ..Default::default() }
-            }),
-            Request::AlterClientQuotas(it) => whole(may(), it, |it| {
-                let refused = |entry: &AlterClientQuotasEntry| AlteredClientQuotas {
-                    error_code: CLUSTER_DENIED,
-                    error_message: None,
-                    entity: entry.entity.clone(),
-                };
-                let entries = it.entries.iter().map(refused).collect();
-                AlterClientQuotasResponse { entries, ..Default::default() }
-            }),
-            Request::DescribeUserScramCredentials(it) => {
-                whole(may(), it, |_| DescribeUserScramCredentialsResponse {
-                    error_code: CLUSTER_DENIED,
-                    ..Default::default()
-                })
-            }
-            Request::AlterUserScramCredentials(it) => whole(may(), it, |it| {
-                let names = it.deletions.iter().map(|it| &it.name);
-                let names = names.chain(it.upsertions.iter().map(|it| &it.name));
-                let refused = |user: &String| AlteredScramUser {
-                    user: user.clone(),
-                    error_code: CLUSTER_DENIED,
-                    error_message: None,
-                };
-                let results = names.map(refused).collect();
-                AlterUserScramCredentialsResponse { results, ..Default::default() }
-            }),
+            Request::OffsetDelete(it) => match group(&it.group_id) {
+                Ok(()) => each_topic(broker, &caller, it),
+                denied => whole(denied, it),
+            },
+            Request::DescribeTopicPartitions(it) => topics::topic_partitions(caller, it),
+            Request::DescribeLogDirs(it) => whole(caller.require_cluster(), it),
+            Request::AlterReplicaLogDirs(it) => cluster::move_between_log_dirs(caller, it),
+            Request::ElectLeaders(it) => whole(caller.require_cluster(), it),
+            Request::AlterPartitionReassignments(it) => whole(caller.require_cluster(), it),
+            Request::ListPartitionReassignments(it) => whole(caller.require_cluster(), it),
+            Request::DescribeQuorum(it) => whole(caller.require_cluster(), it),
+            Request::UpdateFeatures(it) => whole(caller.require_cluster(), it),
+            Request::UnregisterBroker(it) => whole(caller.require_cluster(), it),
+            Request::ListConfigResources(it) => whole(caller.require_cluster(), it),
+            Request::DescribeAcls(it) => whole(caller.require_cluster(), it),
+            Request::CreateAcls(it) => cluster::create_acls(caller, it),
+            Request::DeleteAcls(it) => cluster::delete_acls(caller, it),
+            Request::DescribeClientQuotas(it) => whole(caller.require_cluster(), it),
+            Request::AlterClientQuotas(it) => cluster::alter_quotas(caller, it),
+            Request::DescribeUserScramCredentials(it) => whole(caller.require_cluster(), it),
+            Request::AlterUserScramCredentials(it) => cluster::alter_users(caller, it),
         }
     }
 }
 
 const CLUSTER_DENIED: ErrorCode = ErrorCode::ClusterAuthorizationFailed;
 
-/// A request that is done or refused as a whole.
-fn whole<R: Call + Into<Request>>(
-    may: bool,
-    request: R,
-    refusal: impl FnOnce(&R) -> R::Response,
-) -> Verdict
-where
-    R::Response: Into<Response>,
-{
-    if may { Verdict::Granted(request.into()) } else { Verdict::Denied(refusal(&request).into()) }
+const fn denial_code(resource: Resource) -> ErrorCode {
+    match resource {
+        Resource::Topic => ErrorCode::TopicAuthorizationFailed,
+        Resource::Group => ErrorCode::GroupAuthorizationFailed,
+        Resource::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
+        _ => CLUSTER_DENIED,
+    }
+}
+
+/// A request that is done or refused as a whole, by the error code of its response.
+fn whole<R: Call<Response: From<ErrorCode>>>(right: Result<(), ErrorCode>, request: R) -> Verdict {
+    match right {
+        Ok(()) => Verdict::Granted(request.into()),
+        Err(code) => Verdict::Denied(R::Response::from(code).into()),
+    }
+}
+
+/// A request whose topics are allowed or refused one by one.
+fn each_topic<R: ByPartition>(broker: &Broker, caller: &Asker, mut request: R) -> Verdict {
+    let is_refused = |name: &str, id| !caller.is_allowed_topic(broker, name, id);
+    let refused = request.refuse_topics(denial_code(Resource::Topic), &is_refused);
+    without(request, refused, R::topic_results)
+}
+
+/// [`each_topic`] for a commit, which first needs `right`. Its response has codes only for partitions.
+fn commit_offsets<R: ByPartition>(
+    broker: &Broker,
+    caller: &Asker,
+    right: Result<(), ErrorCode>,
+    mut request: R,
+) -> Verdict {
+    let Err(code) = right else { return each_topic(broker, caller, request) };
+    let mut response = R::Response::default();
+    *R::topic_results(&mut response) = request.refuse_topics(code, &|_, _| true);
+    Verdict::Denied(response.into())
 }
 
 /// A request whose response is completed.
-fn partly<R: Call + Into<Request>>(
-    request: R,
-    amend: impl FnOnce(&mut R::Response) + Send + 'static,
-) -> Verdict {
+fn partly<R: Call>(request: R, amend: impl FnOnce(&mut R::Response) + Send + 'static) -> Verdict {
     let amend = |response: &mut Response| {
         if let Some(answer) = R::answer_in(response) {
             amend(answer);
@@ -248,15 +270,15 @@ fn partly<R: Call + Into<Request>>(
     Verdict::Partly(request.into(), Box::new(amend))
 }
 
-/// What is left of a request from which `refused` was taken out; `amend` tells that in its response.
-fn without<R: Call + Into<Request>, T: Send + 'static>(
+/// What is left of a request. The results of the parts that were `refused` are added to the `results` of its response.
+fn without<R: Call, T: Send + 'static>(
     request: R,
     refused: Vec<T>,
-    amend: impl FnOnce(&mut R::Response, Vec<T>) + Send + 'static,
+    results: fn(&mut R::Response) -> &mut Vec<T>,
 ) -> Verdict {
     match refused.is_empty() {
         true => Verdict::Granted(request.into()),
-        false => partly(request, |response| amend(response, refused)),
+        false => partly(request, move |response| results(response).extend(refused)),
     }
 }
 

@@ -16,8 +16,8 @@ use super::Client;
 use super::topics::{is_legal_name, is_noted, is_own_setting, source};
 use crate::broker::Broker;
 use crate::cluster::nodes::Nodes;
-use crate::configs::{BROKER, CLIENT_METRICS, Fault, GROUP, Kind};
-use crate::error_codes;
+use crate::configs::{BROKER, CLIENT_METRICS, GROUP, Kind};
+use crate::error_codes::{Fault, catalog_fault, invalid_request, outcome, storage_fault};
 use crate::wire::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
     AlterableConfig, ConfigResource, ConfigSynonym, DescribeConfigsRequest,
@@ -27,12 +27,12 @@ use crate::wire::{
 };
 
 /// Kinds of resource, as the protocol numbers them.
-mod resource_type {
-    pub(super) const TOPIC: i8 = 2;
+pub(super) mod resource_type {
+    pub(crate) const TOPIC: i8 = 2;
     pub(super) const BROKER: i8 = 4;
     pub(super) const BROKER_LOGGER: i8 = 8;
     pub(super) const CLIENT_METRICS: i8 = 16;
-    pub(super) const GROUP: i8 = 32;
+    pub(crate) const GROUP: i8 = 32;
     pub(super) const ALL: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 }
 
@@ -81,8 +81,7 @@ fn describe_all(
     let odd = request.resources.iter().map(|resource| resource.resource_type);
     let odd = odd.into_iter().find(|asked| !resource_type::ALL.contains(asked));
     let results = request.resources.into_iter().map(|resource| {
-        let described = match resource.resource_type {
-            _ if odd.is_some() => Err((ErrorCode::InvalidRequest, no_type(odd))),
+        let described = match odd.unwrap_or(resource.resource_type) {
             resource_type::TOPIC => describe_topic(broker, &resource, shown, inherited),
             resource_type::BROKER => broker::describe(broker, &resource, shown),
             resource_type::GROUP => describe_resource(broker, &GROUP, &resource, shown),
@@ -90,25 +89,20 @@ fn describe_all(
                 describe_resource(broker, &CLIENT_METRICS, &resource, shown)
             }
             resource_type::BROKER_LOGGER => loggers::describe(broker, &resource),
-            other => Err((ErrorCode::InvalidRequest, no_type(Some(other)))),
+            other => Err(unknown_type(other)),
         };
-        let (error_code, error_message, configs) = match described {
-            Ok(configs) => (ErrorCode::None, None, configs),
-            Err((code, message)) => (code, Some(message), Vec::new()),
+        let DescribeConfigsResource { resource_type, resource_name, .. } = resource;
+        let result = match described {
+            Ok(configs) => DescribeConfigsResult { configs, ..Default::default() },
+            Err(fault) => fault.into(),
         };
-        DescribeConfigsResult {
-            error_code,
-            error_message,
-            resource_type: resource.resource_type,
-            resource_name: resource.resource_name,
-            configs,
-        }
+        DescribeConfigsResult { resource_type, resource_name, ..result }
     });
     DescribeConfigsResponse { results: results.collect(), ..DescribeConfigsResponse::default() }
 }
 
-fn no_type(found: Option<i8>) -> String {
-    format!("no resource has type {}", found.unwrap_or_default())
+fn unknown_type(resource_type: i8) -> Fault {
+    invalid_request(format!("no resource has type {resource_type}"))
 }
 
 #[derive(Clone, Copy)]
@@ -118,8 +112,12 @@ struct Shown {
 }
 
 fn is_asked(resource: &DescribeConfigsResource, name: &str) -> bool {
-    let keys = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
-    keys.is_none_or(|keys| keys.iter().any(|key| key == name))
+    resource.configuration_keys.as_ref().is_none_or(Vec::is_empty) || is_named(resource, name)
+}
+
+/// For settings that are shown only to a client that names them.
+fn is_named(resource: &DescribeConfigsResource, name: &str) -> bool {
+    resource.configuration_keys.iter().flatten().any(|key| key == name)
 }
 
 fn describe_topic(
@@ -127,7 +125,7 @@ fn describe_topic(
     resource: &DescribeConfigsResource,
     shown: Shown,
     inherited: Inherited<'_>,
-) -> Result<Vec<DescribedConfig>, (ErrorCode, String)> {
+) -> Result<Vec<DescribedConfig>, Fault> {
     let name = &resource.resource_name;
     // Other protocols create topics with names that Kafka's clients could not choose.
     let topic = broker.cluster.topic(name).ok_or_else(|| match is_legal_name(name) {
@@ -192,12 +190,10 @@ fn describe_resource(
     shown: Shown,
 ) -> Result<Vec<DescribedConfig>, Fault> {
     if resource.resource_name.is_empty() {
-        return Err((ErrorCode::InvalidRequest, "the resource has no name".to_owned()));
+        return Err(invalid_request("the resource has no name"));
     }
     let meta = &broker.catalog.environment().meta;
-    let set = kind
-        .get(&**meta, &resource.resource_name)
-        .map_err(|error| (ErrorCode::KafkaStorageError, error.to_string()))?;
+    let set = kind.get(&**meta, &resource.resource_name).map_err(storage_fault)?;
     let asked = kind.keys.iter().filter(|key| is_asked(resource, key.name));
     let described = asked.map(|key| {
         let of_server = broker.settings.consumer_times.default_of(key.name);
@@ -258,28 +254,19 @@ pub(super) fn list_resources(
         let meta = &broker.catalog.environment().meta;
         let names = match resource_type {
             resource_type::TOPIC => {
-                let (topics, is_listed) = (broker.catalog.list(), client.listing(broker));
-                Ok(topics
-                    .iter()
-                    .filter(|it| is_listed(it))
-                    .map(|topic| topic.name.clone())
-                    .collect())
+                Ok(client.listed_topics(broker).map(|topic| topic.name.clone()).collect())
             }
             resource_type::BROKER | resource_type::BROKER_LOGGER => Ok(Nodes::of(&broker.cluster)
                 .all()
                 .iter()
-                .map(|node| node.id.to_string())
+                .map(|node| node.node_id.to_string())
                 .collect()),
             resource_type::CLIENT_METRICS => CLIENT_METRICS.names(&**meta),
             resource_type::GROUP => GROUP.names(&**meta),
-            _ => {
-                let error_code = ErrorCode::UnsupportedVersion;
-                return ListConfigResourcesResponse { error_code, ..Default::default() };
-            }
+            _ => return ErrorCode::UnsupportedVersion.into(),
         };
         let Ok(names): Result<Vec<String>, _> = names else {
-            let error_code = ErrorCode::KafkaStorageError;
-            return ListConfigResourcesResponse { error_code, ..Default::default() };
+            return ErrorCode::KafkaStorageError.into();
         };
         let resource = |resource_name| ConfigResource { resource_name, resource_type };
         config_resources.extend(names.into_iter().map(resource));
@@ -299,13 +286,13 @@ pub(super) fn alter(
             configs.iter().try_for_each(|config| apply(keys, &mut set, config))?;
             Ok(set)
         };
-        let outcome = match resource_type {
+        let result = match resource_type {
             resource_type::BROKER_LOGGER => {
                 loggers::change(broker, &resource_name, validate_only, &configs)
             }
             _ => change(broker, (resource_type, &resource_name), validate_only, changed),
         };
-        response(resource_type, resource_name, outcome)
+        AlterConfigsResourceResponse { resource_type, resource_name, ..outcome(result) }
     });
     IncrementalAlterConfigsResponse { responses: responses.collect(), ..Default::default() }
 }
@@ -321,12 +308,12 @@ pub(super) fn replace(broker: &Broker, request: AlterConfigsRequest) -> AlterCon
                 .filter(|(name, _)| is_noted(name) || name == thetis_catalog::config::PROTECTED);
             let set = configs.iter().map(|config| match &config.value {
                 Some(value) => Ok((config.name.clone(), value.clone())),
-                None => Err((ErrorCode::InvalidRequest, format!("{} has no value", config.name))),
+                None => Err(invalid_request(format!("{} has no value", config.name))),
             });
             kept.map(Ok).chain(set).collect()
         };
-        let outcome = change(broker, (resource_type, &resource_name), validate_only, replaced);
-        response(resource_type, resource_name, outcome)
+        let result = change(broker, (resource_type, &resource_name), validate_only, replaced);
+        AlterConfigsResourceResponse { resource_type, resource_name, ..outcome(result) }
     });
     AlterConfigsResponse { responses: responses.collect(), ..Default::default() }
 }
@@ -350,24 +337,11 @@ fn change(
         resource_type::CLIENT_METRICS => CLIENT_METRICS.change(meta, name, validate_only, to),
         resource_type::BROKER if name.is_empty() => defaults::change(broker, validate_only, to),
         resource_type::BROKER => broker::change(broker, name, validate_only, to),
-        resource_type::BROKER_LOGGER => Err((
-            ErrorCode::InvalidRequest,
-            "only IncrementalAlterConfigs changes log levels".to_owned(),
-        )),
-        other => Err((ErrorCode::InvalidRequest, no_type(Some(other)))),
+        resource_type::BROKER_LOGGER => {
+            Err(invalid_request("only IncrementalAlterConfigs changes log levels"))
+        }
+        other => Err(unknown_type(other)),
     }
-}
-
-fn response(
-    resource_type: i8,
-    resource_name: String,
-    outcome: Result<(), Fault>,
-) -> AlterConfigsResourceResponse {
-    let (error_code, error_message) = match outcome {
-        Ok(()) => (ErrorCode::None, None),
-        Err((code, message)) => (code, Some(message)),
-    };
-    AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name }
 }
 
 fn change_topic(
@@ -376,15 +350,15 @@ fn change_topic(
     validate_only: bool,
     to: impl Fn(BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Fault>,
 ) -> Result<(), Fault> {
-    let told = |failed: &CatalogError| (error_codes::of_catalog(failed), failed.to_string());
     // Another node may have created or changed it a moment ago.
-    let topic = broker.catalog.look(name).map_err(|e| told(&e))?;
-    let topic = topic.ok_or_else(|| told(&CatalogError::NotFound { name: name.to_owned() }))?;
+    let topic = broker.catalog.look(name).map_err(catalog_fault)?;
+    let topic =
+        topic.ok_or_else(|| catalog_fault(CatalogError::NotFound { name: name.to_owned() }))?;
     if validate_only {
         let configs = to(topic.configs().set().clone())?;
-        return broker.catalog.check_configs(&topic, &configs).map(|_| ()).map_err(|e| told(&e));
+        return broker.catalog.check_configs(&topic, &configs).map(|_| ()).map_err(catalog_fault);
     }
-    broker.catalog.update_configs(topic.id, to).map_err(|e| told(&e))?.map(drop)
+    broker.catalog.update_configs(topic.id, to).map_err(catalog_fault)?.map(drop)
 }
 
 /// What can be set for a resource of this type.
@@ -408,7 +382,7 @@ fn apply(
     }
     if !matches!(config.config_operation, operation::SET..=operation::SUBTRACT) {
         let why = format!("no alteration has number {}", config.config_operation);
-        return Err((ErrorCode::InvalidRequest, why));
+        return Err(invalid_request(why));
     }
     let invalid = |why: String| (ErrorCode::InvalidConfig, why);
     let value = config.value.as_ref().ok_or_else(|| invalid(format!("{name} has no value")))?;

@@ -12,6 +12,7 @@ use super::groups::wire;
 use super::metadata::operations;
 use crate::broker::Broker;
 use crate::cluster::wire_id;
+use crate::error_codes::{Fault, invalid_request};
 use crate::group::message::{ConsumerHeartbeat, Matches};
 use crate::group::{ASSIGNORS, Code, LEAVING, LEAVING_FOR_NOW, Request, Response, Share};
 use crate::wire::{
@@ -20,28 +21,10 @@ use crate::wire::{
     DescribedAssignment, DescribedConsumer, DescribedConsumerGroup, DescribedPartitions, ErrorCode,
 };
 
-/// An error code and what a person is to be told.
-type Fault = (ErrorCode, String);
-
 /// Time between heartbeats of a member that waits for partitions: it learns by the next one that they are free.
 const WAITING_INTERVAL_MS: i32 = 1_000;
 
 pub(super) async fn heartbeat(
-    broker: &Broker,
-    request: ConsumerGroupHeartbeatRequest,
-    client: Client,
-    is_share: bool,
-) -> ConsumerGroupHeartbeatResponse {
-    heartbeat_or_fault(broker, request, client, is_share).await.unwrap_or_else(
-        |(error_code, why)| ConsumerGroupHeartbeatResponse {
-            error_code,
-            error_message: Some(why),
-            ..ConsumerGroupHeartbeatResponse::default()
-        },
-    )
-}
-
-async fn heartbeat_or_fault(
     broker: &Broker,
     request: ConsumerGroupHeartbeatRequest,
     client: Client,
@@ -109,7 +92,7 @@ async fn heartbeat_or_fault(
 
 /// Checks what can be said of a heartbeat without its group.
 fn check(request: &ConsumerGroupHeartbeatRequest) -> Result<(), Fault> {
-    let invalid = |why: &str| Err((ErrorCode::InvalidRequest, why.to_owned()));
+    let invalid = |why: &str| Err(invalid_request(why));
     let is_empty = |text: &Option<String>| text.as_deref() == Some("");
     if request.group_id.is_empty() {
         return invalid("group_id is empty");
@@ -239,12 +222,8 @@ pub(super) async fn describe_one(
     group_id: String,
     is_share: bool,
 ) -> DescribedConsumerGroup {
-    let refused = |error_code, why: String| DescribedConsumerGroup {
-        error_code,
-        error_message: Some(why),
-        group_id: group_id.clone(),
-        ..DescribedConsumerGroup::default()
-    };
+    let refused =
+        |code, why| DescribedConsumerGroup { group_id: group_id.clone(), ..(code, why).into() };
     if group_id.is_empty() {
         return refused(ErrorCode::InvalidGroupId, "the group has no name".to_owned());
     }

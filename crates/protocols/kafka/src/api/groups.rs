@@ -10,8 +10,8 @@ use crate::coordinator::partition_of;
 use crate::error_codes::abortable;
 use crate::group::OFFSETS_TOPIC;
 use crate::group::message::{
-    Commit, CommitPartition, FetchOffsets, FetchedOffset, Heartbeat, InTransaction, Join, Leave,
-    MemberIdentity, Protocol, State, Sync,
+    Commit, CommitPartition, FetchOffsets, Heartbeat, InTransaction, Join, Leave, MemberIdentity,
+    Protocol, State, Sync,
 };
 use crate::group::{Code, Request, Response};
 use crate::transaction::{Producer, TRANSACTIONS_TOPIC};
@@ -19,14 +19,12 @@ use crate::wire::{
     DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroup, DescribeGroupsRequest,
     DescribeGroupsResponse, DescribedGroup, DescribedGroupMember, ErrorCode, HeartbeatRequest,
     HeartbeatResponse, JoinGroupMember, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
-    LeaveGroupResponse, LeftMember, OffsetCommitPartition, OffsetCommitPartitionResponse,
-    OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic, OffsetCommitTopicResponse,
-    OffsetDeletePartitionResponse, OffsetDeleteRequest, OffsetDeleteResponse,
-    OffsetDeleteTopicResponse, OffsetFetchGroup, OffsetFetchGroupResponse,
+    LeaveGroupResponse, LeftMember, OffsetCommitPartition, OffsetCommitRequest,
+    OffsetCommitResponse, OffsetCommitTopic, OffsetCommitTopicResponse, OffsetDeleteRequest,
+    OffsetDeleteResponse, OffsetDeleteTopicResponse, OffsetFetchGroup, OffsetFetchGroupResponse,
     OffsetFetchPartitionResponse, OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic,
-    OffsetFetchTopicResponse, SyncGroupRequest, SyncGroupResponse,
-    TxnOffsetCommitPartitionResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
-    TxnOffsetCommitTopicResponse,
+    OffsetFetchTopicResponse, PartitionOutcome, SyncGroupRequest, SyncGroupResponse,
+    TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitTopicResponse,
 };
 
 pub(super) fn wire(code: Code) -> ErrorCode {
@@ -38,15 +36,17 @@ fn own(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
+pub(super) fn unexpected(response: &dyn std::fmt::Debug) -> ErrorCode {
+    tracing::error!(?response, "the coordinator responded to another kind of request");
+    ErrorCode::UnknownServerError
+}
+
 /// A coordinator answers each request in kind.
 macro_rules! asked {
     ($broker:expr, $request:expr, $kind:path) => {
         match $broker.groups.ask($request).await {
             Ok($kind(response)) => Ok(response),
-            Ok(other) => {
-                tracing::error!(?other, "the coordinator responded to another kind of request");
-                Err(ErrorCode::UnknownServerError)
-            }
+            Ok(other) => Err(unexpected(&other)),
             Err(why) => Err(why.code()),
         }
     };
@@ -96,15 +96,17 @@ pub(super) async fn join(
             }
         }
         Err(error_code) => JoinGroupResponse {
-            error_code,
             protocol_name: (version < 7).then(String::new),
             member_id,
-            ..JoinGroupResponse::default()
+            ..error_code.into()
         },
     }
 }
 
-pub(super) async fn sync(broker: &Broker, request: SyncGroupRequest) -> SyncGroupResponse {
+pub(super) async fn sync(
+    broker: &Broker,
+    request: SyncGroupRequest,
+) -> Result<SyncGroupResponse, ErrorCode> {
     let assignments = request.assignments.into_iter();
     let sync = Sync {
         group_id: request.group_id,
@@ -115,16 +117,13 @@ pub(super) async fn sync(broker: &Broker, request: SyncGroupRequest) -> SyncGrou
         protocol: request.protocol_name,
         assignments: assignments.map(|a| (a.member_id, own(&a.assignment))).collect(),
     };
-    match asked!(broker, Request::Sync(sync), Response::Sync) {
-        Ok(synced) => SyncGroupResponse {
-            error_code: wire(synced.code),
-            protocol_type: synced.protocol_type,
-            protocol_name: synced.protocol,
-            assignment: synced.assignment,
-            ..SyncGroupResponse::default()
-        },
-        Err(error_code) => SyncGroupResponse { error_code, ..SyncGroupResponse::default() },
-    }
+    let synced = asked!(broker, Request::Sync(sync), Response::Sync)?;
+    Ok(SyncGroupResponse {
+        protocol_type: synced.protocol_type,
+        protocol_name: synced.protocol,
+        assignment: synced.assignment,
+        ..wire(synced.code).into()
+    })
 }
 
 pub(super) async fn heartbeat(broker: &Broker, request: HeartbeatRequest) -> HeartbeatResponse {
@@ -135,15 +134,14 @@ pub(super) async fn heartbeat(broker: &Broker, request: HeartbeatRequest) -> Hea
         generation: request.generation_id,
     };
     let response = asked!(broker, Request::Heartbeat(heartbeat), Response::Heartbeat);
-    let error_code = response.map_or_else(|code| code, wire);
-    HeartbeatResponse { error_code, ..HeartbeatResponse::default() }
+    response.map_or_else(|code| code, wire).into()
 }
 
 pub(super) async fn leave(
     broker: &Broker,
     request: LeaveGroupRequest,
     version: i16,
-) -> LeaveGroupResponse {
+) -> Result<LeaveGroupResponse, ErrorCode> {
     let members = if version < 3 {
         vec![MemberIdentity { member_id: request.member_id, group_instance_id: None }]
     } else {
@@ -156,27 +154,18 @@ pub(super) async fn leave(
             .collect()
     };
     let leave = Leave { group_id: request.group_id, members };
-    match asked!(broker, Request::Leave(leave), Response::Leave) {
-        // Before version 3 there is one member, and one code for it and all.
-        Ok(left) if version < 3 => {
-            let of_member = left.members.first().map_or(Code::None, |(_, code)| *code);
-            let code = if left.code == Code::None { of_member } else { left.code };
-            LeaveGroupResponse { error_code: wire(code), ..LeaveGroupResponse::default() }
-        }
-        Ok(left) => {
-            let members = left.members.into_iter().map(|(member, code)| LeftMember {
-                member_id: member.member_id,
-                group_instance_id: member.group_instance_id,
-                error_code: wire(code),
-            });
-            LeaveGroupResponse {
-                error_code: wire(left.code),
-                members: members.collect(),
-                ..LeaveGroupResponse::default()
-            }
-        }
-        Err(error_code) => LeaveGroupResponse { error_code, ..LeaveGroupResponse::default() },
+    let left = asked!(broker, Request::Leave(leave), Response::Leave)?;
+    // Before version 3 there is one member, and one code for it and all.
+    if version < 3 {
+        let of_member = left.members.first().map_or(Code::None, |(_, code)| *code);
+        return Ok(wire(if left.code == Code::None { of_member } else { left.code }).into());
     }
+    let members = left.members.into_iter().map(|(member, code)| LeftMember {
+        member_id: member.member_id,
+        group_instance_id: member.group_instance_id,
+        error_code: wire(code),
+    });
+    Ok(LeaveGroupResponse { members: members.collect(), ..wire(left.code).into() })
 }
 
 /// Stands for the coordinator's response about a partition until there is one.
@@ -231,24 +220,27 @@ pub(super) async fn commit_in_transaction(
     let id = request.transactional_id.as_str();
     let transaction = OfTransaction { id, producer, joins: version >= IMPLICIT_VERSION_MIN };
     let has_ids = version >= TXN_IDS_VERSION_MIN;
-    let answered =
+    let mut answered =
         super::topic_ids::commit_within(broker, commit, has_ids, Some(transaction)).await;
+    for partition in answered.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        partition.error_code = match partition.error_code {
+            ErrorCode::StaleMemberEpoch if !has_ids => ErrorCode::IllegalGeneration,
+            code => abortable(code, version >= ABORTABLE_VERSION_MIN),
+        };
+    }
     let topics = answered.topics.into_iter().map(|topic| TxnOffsetCommitTopicResponse {
         topic_id: topic.topic_id,
         name: topic.name,
-        partitions: topic
-            .partitions
-            .into_iter()
-            .map(|OffsetCommitPartitionResponse { partition_index, error_code }| {
-                let error_code = match error_code {
-                    ErrorCode::StaleMemberEpoch if !has_ids => ErrorCode::IllegalGeneration,
-                    code => abortable(code, version >= ABORTABLE_VERSION_MIN),
-                };
-                TxnOffsetCommitPartitionResponse { partition_index, error_code }
-            })
-            .collect(),
+        partitions: topic.partitions,
     });
     TxnOffsetCommitResponse { topics: topics.collect(), ..TxnOffsetCommitResponse::default() }
+}
+
+/// The partition of the offsets topic that has a group.
+pub(super) fn offsets_partition(broker: &Broker, group_id: &str) -> Result<i32, ErrorCode> {
+    let topic = super::blocking(|| broker.groups.topic());
+    let topic = topic.map_err(|_unavailable| ErrorCode::CoordinatorNotAvailable)?;
+    Ok(i32::try_from(partition_of(group_id, topic.partitions.len())).unwrap_or(i32::MAX))
 }
 
 /// Asks the coordinator to commit, within a transaction if one is named by its id and producer.
@@ -266,10 +258,7 @@ async fn ask_to_commit(
     if id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
-    let topic = tokio::task::block_in_place(|| broker.groups.topic());
-    let topic = topic.map_err(|_unavailable| ErrorCode::CoordinatorNotAvailable)?;
-    let partition = partition_of(&commit.group_id, topic.partitions.len());
-    let partition = i32::try_from(partition).unwrap_or(i32::MAX);
+    let partition = offsets_partition(broker, &commit.group_id)?;
     // The transaction must reach the bucket before these offsets, or nothing would end them after a recovery. Naming their
     // topic in it has that effect.
     let mut inputs = commit.topics.iter().map(|(name, _)| name);
@@ -294,14 +283,13 @@ async fn ask_to_commit(
         })?;
         commit.transaction =
             Some(InTransaction { producer_id: producer.id, producer_epoch: producer.epoch, ends });
-        match broker.groups.ask(Request::Commit(commit.clone())).await {
-            Ok(Response::Commit(codes)) => return Ok(codes),
+        match broker.groups.ask(Request::Commit(commit.clone())).await? {
+            Response::Commit(codes) => return Ok(codes),
             // The transaction has ended, and naming the input may have begun another, which would pass the verification.
-            Ok(_) if !joins && backed_up_input.is_some() => {
+            _ if !joins && backed_up_input.is_some() => {
                 return Err(ErrorCode::CoordinatorLoadInProgress);
             }
-            Ok(_) => {}
-            Err(why) => return Err(why.code()),
+            _ => {}
         }
     }
 }
@@ -320,7 +308,7 @@ pub(super) async fn commit_within(
         for partition in topic.partitions {
             let index = partition.partition_index;
             let known = exists.as_ref().is_some_and(|topic| topic.place(index).is_some());
-            partitions.push(OffsetCommitPartitionResponse {
+            partitions.push(PartitionOutcome {
                 partition_index: index,
                 error_code: if known { TAKEN } else { ErrorCode::UnknownTopicOrPartition },
             });
@@ -349,7 +337,11 @@ pub(super) async fn commit_within(
             transaction: None,
         };
         match ask_to_commit(broker, commit, transaction).await {
-            Ok(topics) => merge_codes(&mut responses, topics),
+            Ok(topics) => {
+                for (response, (_, codes)) in responses.iter_mut().zip(topics) {
+                    merge_codes(&mut response.partitions, TAKEN, codes);
+                }
+            }
             Err(code) => {
                 let partitions = responses.iter_mut().flat_map(|topic| &mut topic.partitions);
                 let taken = partitions.filter(|partition| partition.error_code == TAKEN);
@@ -360,21 +352,14 @@ pub(super) async fn commit_within(
     OffsetCommitResponse { topics: responses, ..OffsetCommitResponse::default() }
 }
 
-/// Puts the coordinator's codes in their places; both lists are in the order of the request.
+/// Gives the coordinator's codes to the partitions that have `placeholder`. Both lists are in the order of the request.
 fn merge_codes(
-    responses: &mut [OffsetCommitTopicResponse],
-    topics: Vec<(String, Vec<(i32, Code)>)>,
+    partitions: &mut [PartitionOutcome],
+    placeholder: ErrorCode,
+    codes: Vec<(i32, Code)>,
 ) {
-    for (response, (_, codes)) in responses.iter_mut().zip(topics) {
-        let mut codes = codes.into_iter();
-        for partition in &mut response.partitions {
-            if partition.error_code == TAKEN
-                && let Some((_, code)) = codes.next()
-            {
-                partition.error_code = wire(code);
-            }
-        }
-    }
+    let asked = partitions.iter_mut().filter(|it| it.error_code == placeholder);
+    asked.zip(codes).for_each(|(partition, (_, code))| partition.error_code = wire(code));
 }
 
 pub(super) async fn fetch_offsets(
@@ -401,11 +386,7 @@ pub(super) async fn fetch_offsets(
         let of_partition = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         of_partition.for_each(|partition| partition.error_code = response.error_code);
     }
-    OffsetFetchResponse {
-        topics: response.topics,
-        error_code: response.error_code,
-        ..OffsetFetchResponse::default()
-    }
+    OffsetFetchResponse { topics: response.topics, ..response.error_code.into() }
 }
 
 async fn fetch_group(
@@ -431,23 +412,14 @@ async fn fetch_group(
         Ok(_) => Err(ErrorCode::UnknownServerError),
         Err(why) => Err(why.code()),
     };
-    let (error_code, found) = match response {
-        Ok(found) => (ErrorCode::None, found),
-        Err(code) => {
-            let nothing = |topic: OffsetFetchTopic| {
-                let none = topic.partition_indexes.into_iter().map(|partition| FetchedOffset {
-                    partition,
-                    offset: -1,
-                    leader_epoch: -1,
-                    metadata: String::new(),
-                    code: Code::None,
-                });
-                (topic.name, none.collect())
-            };
-            (code, topics.into_iter().flatten().map(nothing).collect())
+    let found = match response {
+        Ok(found) => found,
+        Err(error_code) => {
+            let topics = unfetched(topics.unwrap_or_default(), ErrorCode::None).collect();
+            return OffsetFetchGroupResponse { group_id, topics, error_code };
         }
     };
-    let topics = found.into_iter().map(|(name, offsets): (String, Vec<FetchedOffset>)| {
+    let topics = found.into_iter().map(|(name, offsets)| {
         let partitions = offsets.into_iter().map(|fetched| OffsetFetchPartitionResponse {
             partition_index: fetched.partition,
             committed_offset: fetched.offset,
@@ -458,7 +430,25 @@ async fn fetch_group(
         let partitions = partitions.collect();
         OffsetFetchTopicResponse { name, partitions, ..Default::default() }
     });
-    OffsetFetchGroupResponse { group_id, topics: topics.collect(), error_code }
+    OffsetFetchGroupResponse { group_id, topics: topics.collect(), error_code: ErrorCode::None }
+}
+
+/// The results of topics whose offsets are not told, with `code` for each partition.
+pub(super) fn unfetched(
+    topics: Vec<OffsetFetchTopic>,
+    code: ErrorCode,
+) -> impl Iterator<Item = OffsetFetchTopicResponse> {
+    let partition = move |partition_index| OffsetFetchPartitionResponse {
+        partition_index,
+        committed_offset: -1,
+        metadata: Some(String::new()),
+        ..code.into()
+    };
+    topics.into_iter().map(move |topic| OffsetFetchTopicResponse {
+        name: topic.name,
+        topic_id: topic.topic_id,
+        partitions: topic.partition_indexes.into_iter().map(partition).collect(),
+    })
 }
 
 pub(super) async fn describe(
@@ -480,20 +470,18 @@ pub(super) async fn describe(
                     member_assignment: member.assignment,
                 });
                 DescribedGroup {
-                    error_code: wire(described.code),
                     group_id,
                     group_state: described.state.name().to_owned(),
                     protocol_type: described.protocol_type,
                     protocol_data: described.protocol,
                     members: members.collect(),
-                    ..DescribedGroup::default()
+                    ..wire(described.code).into()
                 }
             }
             Err(error_code) => DescribedGroup {
-                error_code,
                 group_id,
                 group_state: State::Dead.name().to_owned(),
-                ..DescribedGroup::default()
+                ..error_code.into()
             },
         };
         if version >= 6 && group.error_code == ErrorCode::None && group.group_state == "Dead" {
@@ -513,7 +501,7 @@ pub(super) async fn delete(broker: &Broker, request: DeleteGroupsRequest) -> Del
         let ask = Request::DeleteGroup { group_id: group_id.clone() };
         let response = asked!(broker, ask, Response::DeleteGroup);
         let error_code = response.map_or_else(|code| code, wire);
-        results.push(DeletedGroup { group_id, error_code, ..DeletedGroup::default() });
+        results.push(DeletedGroup { group_id, ..error_code.into() });
     }
     DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() }
 }
@@ -529,7 +517,7 @@ pub(super) async fn delete_offsets(
         let found = broker.cluster.topic(&topic.name);
         let exists = |index| found.as_ref().is_some_and(|found| found.place(index).is_some());
         let asked = topic.partitions.iter().map(|partition| partition.partition_index);
-        let partitions = asked.clone().map(|partition_index| OffsetDeletePartitionResponse {
+        let partitions = asked.clone().map(|partition_index| PartitionOutcome {
             partition_index,
             error_code: match exists(partition_index) {
                 true => ErrorCode::None,
@@ -541,21 +529,15 @@ pub(super) async fn delete_offsets(
         topics.push(OffsetDeleteTopicResponse { name: topic.name, partitions });
     }
     let ask = Request::DeleteOffsets { group_id: request.group_id, topics: known };
-    let refused =
-        |error_code| OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() };
     let codes = match broker.groups.ask(ask).await {
         Ok(Response::DeleteOffsets { code: Code::None, topics }) => topics,
-        Ok(Response::DeleteOffsets { code, .. }) => return refused(wire(code)),
-        Ok(other) => {
-            tracing::error!(?other, "the coordinator responded to another kind of request");
-            return refused(ErrorCode::UnknownServerError);
-        }
-        Err(why) => return refused(why.code()),
+        Ok(Response::DeleteOffsets { code, .. }) => return wire(code).into(),
+        Ok(other) => return unexpected(&other).into(),
+        Err(why) => return why.code().into(),
     };
     // The coordinator answers in the order of what it was asked: the partitions that exist.
     for (topic, (_, codes)) in topics.iter_mut().zip(codes) {
-        let exist = topic.partitions.iter_mut().filter(|p| p.error_code == ErrorCode::None);
-        exist.zip(codes).for_each(|(partition, (_, code))| partition.error_code = wire(code));
+        merge_codes(&mut topic.partitions, ErrorCode::None, codes);
     }
     OffsetDeleteResponse { topics, ..OffsetDeleteResponse::default() }
 }

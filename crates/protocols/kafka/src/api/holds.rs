@@ -13,9 +13,8 @@ pub(super) fn is_hold(request: &FetchRequest) -> bool {
 
 /// Blocks.
 pub(super) fn hold(broker: &Broker, request: &FetchRequest) -> FetchResponse {
-    let response = |error_code| FetchResponse { error_code, ..FetchResponse::default() };
     if request.topics.len() > TOPICS_MAX {
-        return response(ErrorCode::InvalidRequest);
+        return ErrorCode::InvalidRequest.into();
     }
     let topics = request.topics.iter().filter_map(|asked| {
         let topic = broker.catalog.get(&asked.topic).filter(|it| !it.is_internal())?;
@@ -23,10 +22,10 @@ pub(super) fn hold(broker: &Broker, request: &FetchRequest) -> FetchResponse {
         Some((topic, offsets.collect()))
     });
     match broker.catalog.link_holds.set(&request.rack_id, topics.collect()) {
-        Ok(()) => response(ErrorCode::None),
+        Ok(()) => ErrorCode::None.into(),
         Err(why) => {
             tracing::info!(%why, "records are not held for the link of another site");
-            response(ErrorCode::PolicyViolation)
+            ErrorCode::PolicyViolation.into()
         }
     }
 }

@@ -13,23 +13,19 @@ pub(super) async fn list(broker: &Broker, request: ListGroupsRequest) -> ListGro
     // Clients are sent here as soon as this node is elected, and would take a list without its new groups for complete.
     let nodes = Nodes::of(&broker.cluster);
     let is_awaited = |it: &thetis_catalog::Partition| {
-        it.here().is_none() && nodes.leader(it).is_some_and(|it| it.id == broker.cluster.node_id)
+        it.here().is_none()
+            && nodes.leader(it).is_some_and(|it| it.node_id == broker.cluster.node_id)
     };
     if broker
         .catalog
         .get(crate::group::OFFSETS_TOPIC)
         .is_some_and(|it| it.partitions.iter().any(is_awaited))
     {
-        return ListGroupsResponse {
-            error_code: ErrorCode::CoordinatorLoadInProgress,
-            ..ListGroupsResponse::default()
-        };
+        return ErrorCode::CoordinatorLoadInProgress.into();
     }
     let responses = match broker.groups.ask_all(&Request::List).await {
         Ok(responses) => responses,
-        Err(why) => {
-            return ListGroupsResponse { error_code: why.code(), ..ListGroupsResponse::default() };
-        }
+        Err(why) => return why.code().into(),
     };
     let lowered = |filter: &[String]| set_of(filter.iter().map(|it| it.to_ascii_lowercase()));
     let (states, types) = (lowered(&request.states_filter), lowered(&request.types_filter));

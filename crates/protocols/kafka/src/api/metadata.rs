@@ -14,10 +14,10 @@ use super::{Client, quorum};
 use crate::broker::Broker;
 use crate::cluster::all_topics::KEPT_FROM_PARTITIONS;
 use crate::cluster::leadership::Moment;
-use crate::cluster::nodes::{Address, NOBODY, Nodes};
+use crate::cluster::nodes::{NOBODY, Nodes};
 use crate::cluster::wire_id;
 use crate::coordinator::partition_of;
-use crate::error_codes;
+use crate::error_codes::{self, Fault, invalid_request};
 use crate::wire::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, Array, COORDINATOR_GROUP,
     COORDINATOR_TRANSACTION, Coordinator, DescribeClusterBroker, DescribeClusterRequest,
@@ -54,20 +54,19 @@ pub(super) fn api_versions(
     version: i16,
     client: &Client,
 ) -> ApiVersionsResponse {
-    let refused = |error_code| ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() };
     let names = [&request.client_software_name, &request.client_software_version];
     if version >= 3 && !names.iter().all(|name| is_software_name(name)) {
-        return refused(ErrorCode::InvalidRequest);
+        return ErrorCode::InvalidRequest.into();
     }
     if request.cluster_id.is_none() != (request.node_id == -1) {
-        return refused(ErrorCode::InvalidRequest);
+        return ErrorCode::InvalidRequest.into();
     }
     // The address was given to another cluster or node since the client learnt it (KIP-1242).
     let is_other_cluster = request.cluster_id.as_ref().is_some_and(|id| *id != broker.cluster_id);
     if is_other_cluster
         || !matches!(request.node_id, -1) && request.node_id != broker.settings.node_id
     {
-        return refused(ErrorCode::RebootstrapRequired);
+        return ErrorCode::RebootstrapRequired.into();
     }
     // Its bindings give their own name, and that of the library in their version.
     let is_librdkafka = names.iter().any(|name| name.contains("rdkafka"));
@@ -116,30 +115,15 @@ pub(super) fn metadata(
         client.consumer.is_librdkafka() && asked.as_ref().is_some_and(|topics| !topics.is_empty());
     let mut topics: Array<MetadataTopic> = match asked {
         None if !with_operations && is_shared(broker, client) => shared(broker, client, version),
-        None => {
-            let is_listed = client.listing(broker);
-            broker
-                .catalog
-                .list()
-                .iter()
-                .filter(|it| is_listed(it))
-                .map(|it| found(&nodes, it))
-                .collect()
-        }
+        None => client.listed_topics(broker).map(|it| found(&nodes, &it)).collect(),
         Some(asked) => asked.into_iter().map(|topic| one(broker, &nodes, topic, create)).collect(),
     };
     let brokers = if keeps_absent { nodes.with_absent() } else { nodes.all() };
-    let brokers = brokers.into_iter().map(|node| MetadataBroker {
-        node_id: node.id,
-        host: node.host,
-        port: node.port,
-        rack: node.rack,
-    });
     for topic in topics.iter_mut().filter(|topic| with_operations && topic.name.is_some()) {
         topic.topic_authorized_operations = operations::TOPIC;
     }
     let mut response = MetadataResponse {
-        brokers: brokers.collect(),
+        brokers,
         cluster_id: Some(broker.cluster_id.clone()),
         controller_id: nodes.controller(),
         topics,
@@ -177,10 +161,9 @@ fn visible(broker: &Broker, client: &Client, api: ApiKey) -> impl Fn(&Topic) -> 
 /// Refuses a request as a whole that names a topic by id too early.
 fn without_ids(topics: &[MetadataRequestTopic]) -> MetadataResponse {
     let refused = |topic: &MetadataRequestTopic| MetadataTopic {
-        error_code: ErrorCode::InvalidRequest,
         name: Some(topic.name.clone().unwrap_or_default()),
         topic_id: topic.topic_id,
-        ..MetadataTopic::default()
+        ..ErrorCode::InvalidRequest.into()
     };
     let topics = topics.iter().map(refused).collect();
     MetadataResponse { topics, ..MetadataResponse::default() }
@@ -196,19 +179,17 @@ fn one(
         return match broker.cluster.topic_by_id(asked.topic_id) {
             Some(topic) => found(nodes, &topic),
             None => MetadataTopic {
-                error_code: ErrorCode::UnknownTopicId,
                 name: None,
                 topic_id: asked.topic_id,
-                ..MetadataTopic::default()
+                ..ErrorCode::UnknownTopicId.into()
             },
         };
     }
     let name = asked.name.unwrap_or_default();
-    let missing = |error_code| MetadataTopic {
-        error_code,
+    let missing = |error_code: ErrorCode| MetadataTopic {
         is_internal: is_internal(&name),
         name: Some(name.clone()),
-        ..MetadataTopic::default()
+        ..error_code.into()
     };
     if let Some(topic) = broker.cluster.topic(&name) {
         return found(nodes, &topic);
@@ -234,16 +215,7 @@ fn one(
 
 fn found(nodes: &Nodes<'_>, topic: &Arc<Topic>) -> MetadataTopic {
     let partitions = (0..).zip(&topic.partitions).map(|(partition_index, partition)| {
-        let placement = nodes.placement(topic, partition);
-        MetadataPartition {
-            error_code: placement.error_code,
-            partition_index,
-            leader_id: placement.leader_id,
-            leader_epoch: placement.leader_epoch,
-            isr_nodes: placement.in_sync,
-            replica_nodes: placement.replicas,
-            offline_replicas: placement.offline,
-        }
+        MetadataPartition { partition_index, ..nodes.placement(topic, partition) }
     });
     MetadataTopic {
         error_code: ErrorCode::None,
@@ -328,18 +300,15 @@ pub(super) fn describe_cluster(
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     if request.endpoint_type != 1 {
-        return DescribeClusterResponse {
-            error_code: match request.endpoint_type {
-                2 => ErrorCode::MismatchedEndpointType,
-                _ => ErrorCode::UnsupportedEndpointType,
-            },
-            error_message: Some("this listener knows brokers (endpoint type 1) only".into()),
-            ..DescribeClusterResponse::default()
+        let code = match request.endpoint_type {
+            2 => ErrorCode::MismatchedEndpointType,
+            _ => ErrorCode::UnsupportedEndpointType,
         };
+        return (code, "this listener knows brokers (endpoint type 1) only".to_owned()).into();
     }
     let nodes = Nodes::of(&broker.cluster);
     let brokers = nodes.all().into_iter().map(|node| DescribeClusterBroker {
-        broker_id: node.id,
+        broker_id: node.node_id,
         host: node.host,
         port: node.port,
         rack: node.rack,
@@ -366,28 +335,17 @@ pub(super) fn find_coordinator(
     let since = broker.cluster.leadership.now();
     let find = |key: String| match coordinator(broker, &nodes, request.key_type, &key, since) {
         Ok(node) => {
-            let Address { id: node_id, host, port, .. } = node;
+            let MetadataBroker { node_id, host, port, .. } = node;
             Coordinator { key, node_id, host, port, ..Coordinator::default() }
         }
-        Err((error_code, message)) => {
-            let error_message = Some(message);
-            let (node_id, host, port) = (NOBODY, String::new(), -1);
-            Coordinator { key, node_id, host, port, error_code, error_message }
-        }
+        Err(fault) => Coordinator { key, node_id: NOBODY, port: -1, ..fault.into() },
     };
     if version >= 4 {
         let coordinators = request.coordinator_keys.into_iter().map(find).collect();
         return FindCoordinatorResponse { coordinators, ..Default::default() };
     }
     let Coordinator { node_id, host, port, error_code, error_message, .. } = find(request.key);
-    FindCoordinatorResponse {
-        error_code,
-        error_message,
-        node_id,
-        host,
-        port,
-        ..FindCoordinatorResponse::default()
-    }
+    FindCoordinatorResponse { error_message, node_id, host, port, ..error_code.into() }
 }
 
 /// The node that serves the partition to which a group or a transactional id belongs.
@@ -397,23 +355,19 @@ fn coordinator(
     key_type: i8,
     key: &str,
     since: Moment,
-) -> Result<Address, (ErrorCode, String)> {
+) -> Result<MetadataBroker, Fault> {
     let topic = match key_type {
         COORDINATOR_GROUP => broker.groups.topic(),
         COORDINATOR_TRANSACTION => broker.transactions.topic(),
-        _ => {
-            return Err((
-                ErrorCode::InvalidRequest,
-                "only groups and transactions have coordinators".to_owned(),
-            ));
-        }
+        _ => return Err(invalid_request("only groups and transactions have coordinators")),
     };
     let topic = topic.map_err(|error| (ErrorCode::CoordinatorNotAvailable, error.to_string()))?;
     let partition = &topic.partitions[partition_of(key, topic.partitions.len())];
     // A node that is cut off would send the client to itself again and again.
     let leads = |stream| broker.cluster.leadership.confirm_blocking(stream, since).is_ok();
-    let is_current =
-        |node: &Address| node.id != broker.cluster.node_id || partition.here().is_none_or(leads);
+    let is_current = |node: &MetadataBroker| {
+        node.node_id != broker.cluster.node_id || partition.here().is_none_or(leads)
+    };
     nodes.leader(partition).filter(is_current).ok_or_else(|| {
         let why = "the coordinator is changing its node; retry";
         (ErrorCode::CoordinatorNotAvailable, why.to_owned())

@@ -12,10 +12,10 @@ use super::{Client, blocking};
 use crate::broker::Broker;
 use crate::cluster::nodes::Nodes;
 use crate::wire::{
-    AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
-    AlterReplicaLogDirsResponse, DescribableLogDirTopic, DescribeLogDirsPartition,
-    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
-    ErrorCode,
+    AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse,
+    DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsRequest,
+    DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic, ErrorCode,
+    PartitionOutcome,
 };
 
 /// The version of DescribeLogDirs between nodes.
@@ -68,13 +68,12 @@ fn replicas(
     request: &DescribeLogDirsRequest,
     client: &Client,
 ) -> (Sizes, BTreeSet<u32>) {
-    let is_listed = client.listing(broker);
     let known = |asked: &DescribableLogDirTopic| {
         Some((broker.cluster.topic(&asked.topic)?, asked.partitions.clone()))
     };
-    let whole = |topic: &Arc<Topic>| (topic.clone(), (0..).take(topic.partitions.len()).collect());
+    let whole = |topic: Arc<Topic>| (topic.clone(), (0..).take(topic.partitions.len()).collect());
     let asked: Vec<(Arc<Topic>, Vec<i32>)> = match &request.topics {
-        None => broker.catalog.list().iter().filter(|it| is_listed(it)).map(whole).collect(),
+        None => client.listed_topics(broker).map(whole).collect(),
         Some(topics) => topics.iter().filter_map(known).collect(),
     };
     let nodes = Nodes::of(&broker.cluster);
@@ -107,7 +106,7 @@ pub(super) fn move_between_log_dirs(
     broker: &Broker,
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
-    let mut results: BTreeMap<String, Vec<AlterReplicaLogDirPartitionResult>> = BTreeMap::new();
+    let mut results: BTreeMap<String, Vec<PartitionOutcome>> = BTreeMap::new();
     let nodes = Nodes::of(&broker.cluster);
     for directory in request.dirs {
         let is_ours = Path::new(&directory.path) == broker.settings.directory;
@@ -115,7 +114,7 @@ pub(super) fn move_between_log_dirs(
             let topic = broker.cluster.topic(&asked.name);
             let has_replica =
                 |index| topic.as_ref().and_then(|it| Some(nodes.has_replica(it, it.place(index)?)));
-            let result = |partition_index| AlterReplicaLogDirPartitionResult {
+            let result = |partition_index| PartitionOutcome {
                 partition_index,
                 error_code: match has_replica(partition_index) {
                     _ if !is_ours => ErrorCode::LogDirNotFound,

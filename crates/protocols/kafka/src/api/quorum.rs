@@ -4,6 +4,7 @@
 use super::Client;
 use crate::broker::Broker;
 use crate::cluster::nodes::{NOBODY, Nodes};
+use crate::error_codes::invalid_request;
 use crate::wire::{
     DescribeQuorumPartition, DescribeQuorumRequest, DescribeQuorumResponse, DescribeQuorumTopic,
     ErrorCode, FinalizedFeature, QuorumListener, QuorumNode, QuorumPartition, QuorumTopic,
@@ -72,18 +73,12 @@ pub(super) fn update_features(request: &UpdateFeaturesRequest) -> UpdateFeatures
             None => Some(format!("Thetis has no feature {name:?}")),
         }
     });
-    let results = request.feature_updates.iter().filter(|_| fault.is_none());
-    UpdateFeaturesResponse {
-        results: results
-            .map(|it| UpdatedFeature { feature: it.feature.clone(), ..Default::default() })
-            .collect(),
-        error_code: match fault {
-            None => ErrorCode::None,
-            Some(_) => ErrorCode::InvalidUpdateVersion,
-        },
-        error_message: fault,
-        ..UpdateFeaturesResponse::default()
+    if let Some(why) = fault {
+        return (ErrorCode::InvalidUpdateVersion, why).into();
     }
+    let features = request.feature_updates.iter().map(|it| it.feature.clone());
+    let results = features.map(|feature| UpdatedFeature { feature, ..Default::default() });
+    UpdateFeaturesResponse { results: results.collect(), ..Default::default() }
 }
 
 /// The state of the quorum, from its leader. `None` while no leader responds.
@@ -107,7 +102,7 @@ fn without_log(broker: &Broker) -> QuorumPartition {
     let nodes = Nodes::of(&broker.cluster);
     let (running, now_ms) = (nodes.all(), broker.catalog.environment().clock.wall_ms());
     let voter = |replica_id| {
-        let runs = running.iter().any(|it| it.id == replica_id);
+        let runs = running.iter().any(|it| it.node_id == replica_id);
         let (log_end_offset, time_ms) = if runs { (0, now_ms) } else { (-1, -1) };
         ReplicaOfQuorum {
             replica_id,
@@ -155,7 +150,7 @@ pub(super) async fn describe(
     let listeners = nodes.all().into_iter().map(|node| {
         let port = u16::try_from(node.port).unwrap_or(0);
         let listener = QuorumListener { name: "CONTROLLER".to_owned(), host: node.host, port };
-        QuorumNode { node_id: node.id, listeners: vec![listener] }
+        QuorumNode { node_id: node.node_id, listeners: vec![listener] }
     });
     DescribeQuorumResponse {
         topics: topics.collect(),
@@ -170,16 +165,12 @@ pub(super) fn unregister(
 ) -> UnregisterBrokerResponse {
     let id = request.broker_id;
     let nodes = Nodes::of(&broker.cluster);
-    let (error_code, why) = match nodes.all().iter().any(|node| node.id == id) {
-        true => {
-            let why = format!("node {id} is running; `thetis cluster drain {id}` empties it first");
-            (ErrorCode::InvalidRequest, why)
-        }
-        false if nodes.known().contains(&id) => {
-            let why = format!("node {id} was not removed; use `thetis cluster remove {id}`");
-            (ErrorCode::InvalidRequest, why)
-        }
-        false => (ErrorCode::BrokerIdNotRegistered, format!("there is no node {id}")),
+    let why = if nodes.all().iter().any(|node| node.node_id == id) {
+        format!("node {id} is running; `thetis cluster drain {id}` empties it first")
+    } else if nodes.known().contains(&id) {
+        format!("node {id} was not removed; use `thetis cluster remove {id}`")
+    } else {
+        return (ErrorCode::BrokerIdNotRegistered, format!("there is no node {id}")).into();
     };
-    UnregisterBrokerResponse { error_code, error_message: Some(why), ..Default::default() }
+    invalid_request(why).into()
 }

@@ -6,21 +6,16 @@ use thetis_access::{Change, Entity, Limit, NAME_BYTES_MAX, Who};
 
 use super::{Client, blocking};
 use crate::broker::Broker;
+use crate::error_codes::{Fault, invalid_request, outcome};
 use crate::wire::{
     AlterClientQuotasEntity, AlterClientQuotasEntry, AlterClientQuotasRequest,
     AlterClientQuotasResponse, AlteredClientQuotas, ApiKey, ClientQuotasEntry, ClientQuotasValue,
     DescribeClientQuotasComponent, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
-    Double, ErrorCode,
+    Double,
 };
 
 const USER: &str = "user";
 const CLIENT_ID: &str = "client-id";
-
-type Refusal = (ErrorCode, String);
-
-fn invalid(why: String) -> Refusal {
-    (ErrorCode::InvalidRequest, why)
-}
 
 fn parts(entity: &Entity) -> [(&'static str, &Option<Who>); 2] {
     [(USER, &entity.user), (CLIENT_ID, &entity.client_id)]
@@ -38,23 +33,16 @@ pub(super) fn describe(
     let mut asked = BTreeMap::new();
     for component in &request.components {
         let kind = component.entity_type.as_str();
-        let fault = if ![USER, CLIENT_ID].contains(&kind) {
-            Some(format!("{kind:?} has no quotas here; user and client-id may"))
+        let why = if ![USER, CLIENT_ID].contains(&kind) {
+            format!("{kind:?} has no quotas here; user and client-id may")
         } else if asked.insert(kind, component).is_some() {
-            Some(format!("{kind} is named twice"))
+            format!("{kind} is named twice")
         } else if !has_valid_match(component) {
-            Some(format!("{kind} is matched by a name (type 0), or without one (types 1 and 2)"))
+            format!("{kind} is matched by a name (type 0), or without one (types 1 and 2)")
         } else {
-            None
+            continue;
         };
-        if let Some(why) = fault {
-            let (error_code, error_message) = (ErrorCode::InvalidRequest, Some(why));
-            return DescribeClientQuotasResponse {
-                error_code,
-                error_message,
-                ..Default::default()
-            };
-        }
+        return invalid_request(why).into();
     }
     let is_meant = |entity: &&Entity| {
         parts(entity).iter().all(|(kind, who)| match (asked.get(kind), who) {
@@ -111,35 +99,33 @@ pub(super) fn alter(
             true => Ok(()),
             false => client.change_access(broker, ApiKey::AlterClientQuotas, changes),
         });
-        let (error_code, error_message) = changes.err().unzip();
-        let error_code = error_code.unwrap_or_default();
-        AlteredClientQuotas { error_code, error_message, entity: entry.entity }
+        AlteredClientQuotas { entity: entry.entity, ..outcome(changes) }
     });
     AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() }
 }
 
-fn changes(entry: &AlterClientQuotasEntry) -> Result<Vec<Change>, Refusal> {
+fn changes(entry: &AlterClientQuotasEntry) -> Result<Vec<Change>, Fault> {
     let mut entity = Entity { user: None, client_id: None };
     for part in &entry.entity {
         let place = match part.entity_type.as_str() {
             USER => &mut entity.user,
             CLIENT_ID => &mut entity.client_id,
             other => {
-                return Err(invalid(format!(
+                return Err(invalid_request(format!(
                     "Thetis has no quotas for {other:?}, so none was changed; set them for a user or a client-id"
                 )));
             }
         };
         let who = part.entity_name.clone().map_or(Who::Default, Who::Named);
         if matches!(&who, Who::Named(name) if name.is_empty() || name.len() > NAME_BYTES_MAX) {
-            return Err(invalid(format!("a name has 1 to {NAME_BYTES_MAX} bytes")));
+            return Err(invalid_request(format!("a name has 1 to {NAME_BYTES_MAX} bytes")));
         }
         if place.replace(who).is_some() {
-            return Err(invalid(format!("{} is named twice", part.entity_type)));
+            return Err(invalid_request(format!("{} is named twice", part.entity_type)));
         }
     }
     if entry.entity.is_empty() {
-        return Err(invalid("a quota is for a user, a client-id or both".to_owned()));
+        return Err(invalid_request("a quota is for a user, a client-id or both"));
     }
     // Tools remove all quotas that they know of.
     let ops =
@@ -147,7 +133,7 @@ fn changes(entry: &AlterClientQuotasEntry) -> Result<Vec<Change>, Refusal> {
     let changes = ops.map(|op| {
         let limit = Limit::ALL.into_iter().find(|limit| limit.name() == op.key);
         let limit = limit.ok_or_else(|| {
-            invalid(format!(
+            invalid_request(format!(
                 "Thetis has no quota {:?}, so no quota of this entity was changed; \
                  set only producer_byte_rate, consumer_byte_rate and request_percentage",
                 op.key
@@ -157,7 +143,7 @@ fn changes(entry: &AlterClientQuotasEntry) -> Result<Vec<Change>, Refusal> {
             true => Change::RemoveQuota(entity.clone(), limit),
             false => Change::SetQuota(entity.clone(), limit, op.value.get()),
         };
-        change.check().map(|()| change).map_err(invalid)
+        change.check().map(|()| change).map_err(invalid_request)
     });
     changes.collect()
 }

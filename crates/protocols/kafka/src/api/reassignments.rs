@@ -5,13 +5,12 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_catalog::{AssignError, CatalogError, Partition, REPLICAS_MAX, Topic};
+use thetis_catalog::{AssignError, Partition, REPLICAS_MAX, Topic};
 use thetis_types::{ShardId, StreamId};
 
 use crate::broker::Broker;
 use crate::cluster::nodes::{NOBODY, Nodes};
-use crate::configs::Fault;
-use crate::error_codes;
+use crate::error_codes::{self, Fault, catalog_fault, outcome};
 use crate::reassignment::{Origin, Plan, PlanError, Reassignment, in_progress};
 use crate::wire::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ElectLeadersRequest,
@@ -33,7 +32,7 @@ fn under_way(
     wanted: impl Fn(StreamId) -> bool,
 ) -> Result<BTreeMap<StreamId, Reassignment>, Fault> {
     match broker.catalog.moves.are_possible() {
-        true => in_progress(&broker.catalog, wanted).map_err(|error| fault_of(&error)),
+        true => in_progress(&broker.catalog, wanted).map_err(catalog_fault),
         false => Ok(BTreeMap::new()),
     }
 }
@@ -42,23 +41,15 @@ pub(super) fn alter(
     broker: &Broker,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
-    let mut response = AlterPartitionReassignmentsResponse {
-        allow_replication_factor_change: request.allow_replication_factor_change,
-        ..AlterPartitionReassignmentsResponse::default()
-    };
-    match alter_all(broker, request) {
-        Ok(responses) => response.responses = responses,
-        Err((code, message)) => {
-            (response.error_code, response.error_message) = (code, Some(message))
-        }
-    }
-    response
+    let allow_replication_factor_change = request.allow_replication_factor_change;
+    let response = alter_all(broker, request).unwrap_or_else(Into::into);
+    AlterPartitionReassignmentsResponse { allow_replication_factor_change, ..response }
 }
 
 fn alter_all(
     broker: &Broker,
     request: AlterPartitionReassignmentsRequest,
-) -> Result<Vec<ReassignableTopicResponse>, Fault> {
+) -> Result<AlterPartitionReassignmentsResponse, Fault> {
     let indexes = request
         .topics
         .iter()
@@ -74,15 +65,15 @@ fn alter_all(
         let topic = broker.cluster.topic(&asked.name);
         let result = |asked: ReassignablePartition| {
             let partition_index = asked.partition_index;
-            let (error_code, error_message) = outcome(alteration.add(topic.as_ref(), asked));
-            ReassignablePartitionResponse { partition_index, error_code, error_message }
+            let added = alteration.add(topic.as_ref(), asked);
+            ReassignablePartitionResponse { partition_index, ..outcome(added) }
         };
         let partitions = asked.partitions.into_iter().map(result).collect();
         ReassignableTopicResponse { partitions, name: asked.name }
     });
     let responses = responses.collect();
-    alteration.plan.carry_out().map_err(|error| fault_of(&error))?;
-    Ok(responses)
+    alteration.plan.carry_out().map_err(catalog_fault)?;
+    Ok(AlterPartitionReassignmentsResponse { responses, ..Default::default() })
 }
 
 /// What the partitions of one AlterPartitionReassignments share.
@@ -109,7 +100,7 @@ impl Alteration<'_> {
         };
         let nodes = Nodes::of(&self.broker.cluster);
         check_replicas(&nodes, &wanted)?;
-        let replicas = nodes.placement(topic, partition).replicas;
+        let replicas = nodes.placement(topic, partition).replica_nodes;
         let factor = begun.map_or(replicas.len(), |begun| begun.to.len());
         if wanted.len() != factor && !self.may_change_factor {
             let why = format!(
@@ -159,14 +150,7 @@ pub(super) fn list(
     });
     let found = match under_way(broker, |id| streams.as_ref().is_none_or(|it| it.contains(&id))) {
         Ok(found) => found,
-        Err((error_code, message)) => {
-            let error_message = Some(message);
-            return ListPartitionReassignmentsResponse {
-                error_code,
-                error_message,
-                ..Default::default()
-            };
-        }
+        Err(fault) => return fault.into(),
     };
     let mut topics: BTreeMap<String, Vec<OngoingPartitionReassignment>> = BTreeMap::new();
     for Reassignment { topic, partition, from, to, .. } in found.into_values() {
@@ -237,9 +221,9 @@ pub(super) fn elect(broker: &Broker, request: ElectLeadersRequest) -> ElectLeade
     };
     let results = asked.into_iter().map(|(name, indexes)| {
         let topic = broker.cluster.topic(&name);
-        let results = indexes.into_iter().map(|partition_id| {
-            let (error_code, error_message) = outcome(elections.hold(topic.as_ref(), partition_id));
-            ElectedPartition { partition_id, error_code, error_message }
+        let results = indexes.into_iter().map(|partition_id| ElectedPartition {
+            partition_id,
+            ..outcome(elections.hold(topic.as_ref(), partition_id))
         });
         // Asked for all, Apache Kafka names all topics, and only the partitions that need an election.
         let results =
@@ -304,14 +288,6 @@ fn streams_of<'a>(
 fn place(topic: Option<&Arc<Topic>>, index: i32) -> Result<(&Topic, &Partition), Fault> {
     let unknown = || (ErrorCode::UnknownTopicOrPartition, "there is no such partition".to_owned());
     topic.and_then(|topic| Some((&**topic, topic.place(index)?))).ok_or_else(unknown)
-}
-
-fn outcome(result: Result<(), Fault>) -> (ErrorCode, Option<String>) {
-    result.map_or_else(|(code, message)| (code, Some(message)), |()| (ErrorCode::None, None))
-}
-
-fn fault_of(error: &CatalogError) -> Fault {
-    (error_codes::of_catalog(error), error.to_string())
 }
 
 fn plan_fault(error: PlanError) -> Fault {

@@ -6,6 +6,7 @@ use super::Client;
 use super::{consumer_groups, groups};
 use crate::broker::Broker;
 use crate::cluster::wire_id;
+use crate::error_codes::{Fault, invalid_request};
 use crate::group::{LEAVING, SHARE_TOOL};
 use crate::share::deliveries::Deliveries;
 use crate::share::progress::{OFFSETS_VERSION, new_revision};
@@ -16,9 +17,9 @@ use crate::wire::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, DescribedConsumer,
     DescribedShareGroup, DescribedShareMember, ErrorCode, GroupProgress, LATEST_TIMESTAMP,
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, OffsetCommitPartition,
-    OffsetCommitPartitionResponse, OffsetCommitRequest, OffsetCommitTopic, OffsetDeletePartition,
-    OffsetDeleteRequest, OffsetDeleteTopic, OffsetFetchPartitionResponse, OffsetFetchRequest,
-    OffsetFetchTopic, PartitionProgress, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
+    OffsetCommitRequest, OffsetCommitTopic, OffsetDeletePartition, OffsetDeleteRequest,
+    OffsetDeleteTopic, OffsetFetchPartitionResponse, OffsetFetchRequest, OffsetFetchTopic,
+    PartitionOutcome, PartitionProgress, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, ShareOffsetsGroup, ShareOffsetsTopic,
     ShareStart, ShareTopicName, TopicProgress, Uuid,
 };
@@ -30,49 +31,34 @@ pub(super) async fn heartbeat(
     broker: &Broker,
     request: ShareGroupHeartbeatRequest,
     client: Client,
-) -> ShareGroupHeartbeatResponse {
-    let ShareGroupHeartbeatRequest {
-        group_id,
-        member_id,
-        member_epoch,
-        rack_id,
-        subscribed_topic_names,
-    } = request;
-    let has_no_topics =
-        member_epoch == 0 && subscribed_topic_names.as_ref().is_none_or(Vec::is_empty);
-    if member_id.is_empty() || has_no_topics && member_id != SHARE_TOOL {
-        return ShareGroupHeartbeatResponse {
-            error_code: ErrorCode::InvalidRequest,
-            error_message: Some("a member needs an id, and topics to join".to_owned()),
-            ..Default::default()
-        };
+) -> Result<ShareGroupHeartbeatResponse, Fault> {
+    let topics = request.subscribed_topic_names.as_deref().unwrap_or_default();
+    let has_no_topics = request.member_epoch == 0 && topics.is_empty();
+    if request.member_id.is_empty() || has_no_topics && request.member_id != SHARE_TOOL {
+        return Err(invalid_request("a member needs an id, and topics to join"));
     }
-    let topics = subscribed_topic_names.as_deref().unwrap_or_default();
     if let Some(why) = super::zones::share_refusal(broker, &client, topics) {
-        let (error_code, error_message) = (ErrorCode::InvalidRequest, Some(why));
-        return ShareGroupHeartbeatResponse { error_code, error_message, ..Default::default() };
+        return Err(invalid_request(why));
     }
     let request = ConsumerGroupHeartbeatRequest {
-        group_id,
-        member_id,
-        member_epoch,
-        rack_id,
-        subscribed_topic_names,
+        group_id: request.group_id,
+        member_id: request.member_id,
+        member_epoch: request.member_epoch,
+        rack_id: request.rack_id,
+        subscribed_topic_names: request.subscribed_topic_names,
         // Its members never have to give partitions up.
         rebalance_timeout_ms: 0,
         topic_partitions: Some(Vec::new()),
         ..Default::default()
     };
-    let response = consumer_groups::heartbeat(broker, request, client, true).await;
-    ShareGroupHeartbeatResponse {
-        throttle_time_ms: 0,
-        error_code: response.error_code,
-        error_message: response.error_message,
+    let response = consumer_groups::heartbeat(broker, request, client, true).await?;
+    Ok(ShareGroupHeartbeatResponse {
         member_id: response.member_id,
         member_epoch: response.member_epoch,
         heartbeat_interval_ms: response.heartbeat_interval_ms,
         assignment: response.assignment,
-    }
+        ..Default::default()
+    })
 }
 
 pub(super) async fn describe(
@@ -197,11 +183,12 @@ pub(super) async fn alter_offsets(
                 rack_id: None,
                 subscribed_topic_names: Some(Vec::new()),
             };
-            error_code = heartbeat(broker, beat, client.clone()).await.error_code;
+            let refusal = heartbeat(broker, beat, client.clone()).await.err();
+            error_code = refusal.map_or(ErrorCode::None, |(code, _)| code);
         }
     }
     if error_code != ErrorCode::None {
-        return AlterShareGroupOffsetsResponse { error_code, ..Default::default() };
+        return error_code.into();
     }
     let offset = |it: ShareStart| OffsetCommitPartition {
         partition_index: it.partition_index,
@@ -221,7 +208,7 @@ pub(super) async fn alter_offsets(
         ..Default::default()
     };
     let topics = groups::commit_within(broker, request, None).await.topics;
-    let result = |it: OffsetCommitPartitionResponse| AlteredShareStart {
+    let result = |it: PartitionOutcome| AlteredShareStart {
         partition_index: it.partition_index,
         error_code: it.error_code,
         error_message: None,
@@ -240,7 +227,7 @@ pub(super) async fn delete_offsets(
 ) -> DeleteShareGroupOffsetsResponse {
     let error_code = check_empty(broker, &request.group_id).await;
     if error_code != ErrorCode::None {
-        return DeleteShareGroupOffsetsResponse { error_code, ..Default::default() };
+        return error_code.into();
     }
     let topics = request.topics.into_iter().map(|ShareTopicName { topic_name: name }| {
         // Of a topic that does not exist, one partition gets the error.
@@ -257,9 +244,5 @@ pub(super) async fn delete_offsets(
         error_code: topic.partitions.first().map_or(ErrorCode::None, |it| it.error_code),
         error_message: None,
     });
-    DeleteShareGroupOffsetsResponse {
-        error_code: response.error_code,
-        responses: topics.collect(),
-        ..Default::default()
-    }
+    DeleteShareGroupOffsetsResponse { responses: topics.collect(), ..response.error_code.into() }
 }

@@ -1,14 +1,13 @@
 //! Offsets of groups for clients that name topics by their ids (OffsetCommit and OffsetFetch from version 10 on,
 //! TxnOffsetCommit from 6 on). Groups know topics by name.
 
+use super::by_partition::ByPartition;
 use super::groups;
 use crate::broker::Broker;
 use crate::cluster::wire_id;
 use crate::wire::{
-    ErrorCode, OffsetCommitPartitionResponse, OffsetCommitRequest, OffsetCommitResponse,
-    OffsetCommitTopic, OffsetCommitTopicResponse, OffsetFetchGroupResponse,
-    OffsetFetchPartitionResponse, OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic,
-    OffsetFetchTopicResponse, Uuid,
+    ErrorCode, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchGroupResponse,
+    OffsetFetchRequest, OffsetFetchResponse, Uuid,
 };
 
 /// The first version with ids.
@@ -31,25 +30,14 @@ pub(super) async fn commit_within(
     if !has_ids {
         return groups::commit_within(broker, request, transaction).await;
     }
-    let (mut known, mut unknown) = (Vec::new(), Vec::new());
-    for topic in request.topics {
-        match broker.cluster.topic_by_id(topic.topic_id) {
-            Some(found) => known.push(OffsetCommitTopic { name: found.name.clone(), ..topic }),
-            None => unknown.push(topic),
-        }
+    for topic in &mut request.topics {
+        topic.name = name_of(broker, topic.topic_id);
     }
-    let ids: Vec<Uuid> = known.iter().map(|topic| topic.topic_id).collect();
-    request.topics = known;
+    let unknown = request.refuse_topics(ErrorCode::UnknownTopicId, &|name, _| name.is_empty());
+    let ids: Vec<Uuid> = request.topics.iter().map(|topic| topic.topic_id).collect();
     let mut response = groups::commit_within(broker, request, transaction).await;
     response.topics.iter_mut().zip(ids).for_each(|(topic, id)| topic.topic_id = id);
-    response.topics.extend(unknown.into_iter().map(|topic| {
-        let refused = |index| OffsetCommitPartitionResponse {
-            partition_index: index,
-            error_code: ErrorCode::UnknownTopicId,
-        };
-        let partitions = topic.partitions.iter().map(|it| refused(it.partition_index)).collect();
-        OffsetCommitTopicResponse { partitions, name: topic.name, topic_id: topic.topic_id }
-    }));
+    response.topics.extend(unknown);
     response
 }
 
@@ -63,22 +51,16 @@ pub(super) async fn fetch(
     }
     let mut unknown = Vec::new();
     for group in &mut request.groups {
-        let (mut named, mut without_name) = (Vec::new(), Vec::new());
-        for topic in group.topics.iter_mut().flat_map(std::mem::take) {
-            match broker.cluster.topic_by_id(topic.topic_id) {
-                Some(found) => named.push(OffsetFetchTopic { name: found.name.clone(), ..topic }),
-                None => without_name.push(topic),
-            }
+        for topic in group.topics.iter_mut().flatten() {
+            topic.name = name_of(broker, topic.topic_id);
         }
-        if let Some(topics) = &mut group.topics {
-            *topics = named;
-        }
-        unknown.push(without_name);
+        let topics = group.topics.iter_mut();
+        unknown.push(topics.flat_map(|all| all.extract_if(.., |it| it.name.is_empty())).collect());
     }
     let mut response = groups::fetch_offsets(broker, request, version).await;
     for (group, unknown) in response.groups.iter_mut().zip(unknown) {
         name_by_ids(broker, group);
-        group.topics.extend(unknown.into_iter().map(nothing_of));
+        group.topics.extend(groups::unfetched(unknown, ErrorCode::UnknownTopicId));
     }
     response
 }
@@ -92,14 +74,7 @@ fn name_by_ids(broker: &Broker, group: &mut OffsetFetchGroupResponse) {
     });
 }
 
-fn nothing_of(topic: OffsetFetchTopic) -> OffsetFetchTopicResponse {
-    let refused = |partition_index| OffsetFetchPartitionResponse {
-        partition_index,
-        committed_offset: -1,
-        metadata: Some(String::new()),
-        error_code: ErrorCode::UnknownTopicId,
-        ..OffsetFetchPartitionResponse::default()
-    };
-    let partitions = topic.partition_indexes.into_iter().map(refused).collect();
-    OffsetFetchTopicResponse { partitions, name: topic.name, topic_id: topic.topic_id }
+/// Empty if no topic has this id.
+fn name_of(broker: &Broker, id: Uuid) -> String {
+    broker.cluster.topic_by_id(id).map_or_else(String::new, |topic| topic.name.clone())
 }

@@ -16,7 +16,7 @@ use crate::broker::Broker;
 use crate::cluster::leadership::Moment;
 use crate::cluster::nodes::Nodes;
 use crate::cluster::wire_id;
-use crate::error_codes;
+use crate::error_codes::{self, Fault, catalog_fault, invalid_request, outcome};
 use crate::wire::{
     CreatableTopic, CreatableTopicResult, CreatePartitionsRequest, CreatePartitionsResponse,
     CreatePartitionsTopic, CreatePartitionsTopicResult, CreateTopicsRequest, CreateTopicsResponse,
@@ -49,13 +49,6 @@ pub(super) fn is_noted(name: &str) -> bool {
 const NODES_WAIT_MS_MAX: u64 = 5_000;
 const NODES_LOOK_MS: u64 = 50;
 
-/// An error code and what a person is to be told.
-type Fault = (ErrorCode, String);
-
-fn fault_of(error: &CatalogError) -> Fault {
-    (error_codes::of_catalog(error), error.to_string())
-}
-
 pub(super) fn create(broker: &Broker, request: CreateTopicsRequest) -> CreateTopicsResponse {
     await_nodes(broker, &request);
     let mut times: HashMap<&str, usize> = HashMap::new();
@@ -70,7 +63,7 @@ pub(super) fn create(broker: &Broker, request: CreateTopicsRequest) -> CreateTop
             Some(1) => {
                 spec(broker, topic).and_then(|spec| without_collision(broker, spec, &mut spellings))
             }
-            _ => Err((ErrorCode::InvalidRequest, "named more than once in the request".into())),
+            _ => Err(invalid_request("named more than once in the request")),
         })
         .collect();
     let good: Vec<TopicSpec> = specs.iter().flatten().cloned().collect();
@@ -86,7 +79,7 @@ pub(super) fn create(broker: &Broker, request: CreateTopicsRequest) -> CreateTop
     let topics = request.topics.iter().zip(specs).map(|(asked, spec)| {
         let result = spec.and_then(|spec| {
             let outcome = outcomes.next().expect("one outcome for each spec");
-            outcome.map(|topic| (spec, topic)).map_err(|error| fault_of(&error))
+            outcome.map(|topic| (spec, topic)).map_err(catalog_fault)
         });
         match result {
             Ok((spec, topic)) => {
@@ -95,12 +88,10 @@ pub(super) fn create(broker: &Broker, request: CreateTopicsRequest) -> CreateTop
                 }));
                 created(broker, &spec, topic.as_deref())
             }
-            Err((error_code, message)) => CreatableTopicResult {
+            Err(fault) => CreatableTopicResult {
                 name: asked.name.clone(),
-                error_code,
-                error_message: Some(message),
                 configs: Some(Vec::new()),
-                ..CreatableTopicResult::default()
+                ..fault.into()
             },
         }
     });
@@ -155,7 +146,7 @@ fn spec(broker: &Broker, topic: &CreatableTopic) -> Result<TopicSpec, Fault> {
         return Err((ErrorCode::InvalidTopicException, why));
     }
     if broker.cluster.topic(&topic.name).is_some() {
-        return Err(fault_of(&CatalogError::Exists { name: topic.name.clone() }));
+        return Err(catalog_fault(CatalogError::Exists { name: topic.name.clone() }));
     }
     if is_internal(&topic.name) {
         let why = format!(
@@ -185,7 +176,7 @@ fn spec(broker: &Broker, topic: &CreatableTopic) -> Result<TopicSpec, Fault> {
     } else {
         if topic.num_partitions != -1 || topic.replication_factor != -1 {
             let why = "give either assignments or partitions and replication factor";
-            return Err((ErrorCode::InvalidRequest, why.into()));
+            return Err(invalid_request(why));
         }
         let mut indexes: Vec<i32> =
             topic.assignments.iter().map(|assignment| assignment.partition_index).collect();
@@ -266,7 +257,7 @@ pub(super) fn delete(broker: &Broker, request: DeleteTopicsRequest) -> DeleteTop
     let mut outcomes = broker.catalog.delete_with_warnings(&names).into_iter();
     let responses = asked.into_iter().map(|(name, asked)| {
         let deleted = name.and_then(|_| {
-            outcomes.next().expect("one outcome for each name").map_err(|error| fault_of(&error))
+            outcomes.next().expect("one outcome for each name").map_err(catalog_fault)
         });
         match deleted {
             Ok((topic, warning)) => DeletableTopicResult {
@@ -275,12 +266,9 @@ pub(super) fn delete(broker: &Broker, request: DeleteTopicsRequest) -> DeleteTop
                 error_code: ErrorCode::None,
                 error_message: warning,
             },
-            Err((error_code, message)) => DeletableTopicResult {
-                name: asked.name,
-                topic_id: asked.topic_id,
-                error_code,
-                error_message: Some(message),
-            },
+            Err(fault) => {
+                DeletableTopicResult { name: asked.name, topic_id: asked.topic_id, ..fault.into() }
+            }
         }
     });
     DeleteTopicsResponse { responses: responses.collect(), ..DeleteTopicsResponse::default() }
@@ -297,7 +285,7 @@ fn name_to_delete(broker: &Broker, asked: &DeleteTopicState) -> Result<String, F
             Some(topic) => Ok(topic.name.clone()),
             None => Err((ErrorCode::UnknownTopicId, "no topic has this id".into())),
         },
-        _ => Err((ErrorCode::InvalidRequest, "give either the topic's name or its id".into())),
+        _ => Err(invalid_request("give either the topic's name or its id")),
     }
 }
 
@@ -313,11 +301,7 @@ pub(super) fn create_partitions(
             let brokers = topic.assignments.iter().flatten().rev().map(|it| &it.broker_ids[..]);
             assigned.extend(partitions.map(Partition::id).zip(brokers));
         });
-        let (error_code, error_message) = match result {
-            Ok(()) => (ErrorCode::None, None),
-            Err((code, message)) => (code, Some(message)),
-        };
-        CreatePartitionsTopicResult { name: topic.name.clone(), error_code, error_message }
+        CreatePartitionsTopicResult { name: topic.name.clone(), ..outcome(result) }
     });
     let results = results.collect();
     assign_new(broker, &assigned, request.timeout_ms);
@@ -332,8 +316,8 @@ fn grow(
 ) -> Result<Option<Arc<Topic>>, Fault> {
     let total = u32::try_from(topic.count).unwrap_or(0);
     // Another node may have created or changed it a moment ago.
-    broker.catalog.look(&topic.name).map_err(|e| fault_of(&e))?;
-    let have = broker.catalog.check_partitions(&topic.name, total).map_err(|e| fault_of(&e))?;
+    broker.catalog.look(&topic.name).map_err(catalog_fault)?;
+    let have = broker.catalog.check_partitions(&topic.name, total).map_err(catalog_fault)?;
     if let Some(assignments) = &topic.assignments {
         let added = (total - have.partition_count()) as usize;
         let assigned = assignments.iter().map(|assignment| &assignment.broker_ids[..]);
@@ -346,7 +330,7 @@ fn grow(
     if validate_only {
         return Ok(None);
     }
-    broker.catalog.add_partitions(&topic.name, total).map(Some).map_err(|e| fault_of(&e))
+    broker.catalog.add_partitions(&topic.name, total).map(Some).map_err(catalog_fault)
 }
 
 pub(super) fn delete_records(

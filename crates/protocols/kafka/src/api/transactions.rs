@@ -6,10 +6,10 @@ use std::time::Duration;
 use thetis_types::{map_of, set_of};
 
 use super::blocking;
+use super::groups::{offsets_partition, unexpected};
 use crate::broker::Broker;
+use crate::cluster::epochs::NO_EPOCH;
 use crate::cluster::nodes::Nodes;
-use crate::coordinator::partition_of;
-use crate::error_codes;
 use crate::group::OFFSETS_TOPIC;
 use crate::partition::{ActiveProducer as Active, End};
 use crate::transaction::{Partitions, Producer, Request, Response, State, Transaction};
@@ -20,8 +20,8 @@ use crate::wire::{
     DescribeProducersTopicResponse, DescribeTransactionsRequest, DescribeTransactionsResponse,
     DescribedTransaction, DescribedTransactionTopic, EndTxnRequest, EndTxnResponse, ErrorCode,
     InitProducerIdRequest, InitProducerIdResponse, ListTransactionsRequest,
-    ListTransactionsResponse, ListedTransaction, TxnPartitionResult, TxnTopic, TxnTopicResult,
-    WriteTxnMarkersRequest, WriteTxnMarkersResponse, WrittenTxnMarker, WrittenTxnMarkerPartition,
+    ListTransactionsResponse, ListedTransaction, PartitionOutcome, TxnPartitionResult, TxnTopic,
+    TxnTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse, WrittenTxnMarker,
     WrittenTxnMarkerTopic,
 };
 
@@ -50,7 +50,7 @@ pub(super) async fn begin(
             let is_unknown =
                 code == ErrorCode::ProducerFenced && version < BEGIN_FENCED_VERSION_MIN;
             let error_code = if is_unknown { ErrorCode::InvalidProducerEpoch } else { code };
-            InitProducerIdResponse { error_code, producer_epoch: -1, ..Default::default() }
+            InitProducerIdResponse { producer_epoch: -1, ..error_code.into() }
         }
     }
 }
@@ -80,10 +80,14 @@ async fn producer(broker: &Broker, request: InitProducerIdRequest) -> Result<Pro
     let known = Producer { id: request.producer_id, epoch: request.producer_epoch };
     let known = Some(known).filter(|known| known.id >= 0);
     let ask = Request::Begin { id: id.clone(), timeout_ms, known, unused };
-    match broker.transactions.ask(&id, ask).await {
-        Ok(Response::Producer(producer)) => producer,
-        Ok(other) => Err(unexpected(&other)),
-        Err(why) => Err(why.code()),
+    next_producer(broker, &id, ask).await
+}
+
+/// Asks a coordinator for something that gives the producer its next epoch.
+async fn next_producer(broker: &Broker, id: &str, ask: Request) -> Result<Producer, ErrorCode> {
+    match broker.transactions.ask(id, ask).await? {
+        Response::Producer(producer) => producer,
+        other => Err(unexpected(&other)),
     }
 }
 
@@ -178,60 +182,35 @@ pub(super) async fn add_offsets(
     broker: &Broker,
     request: AddOffsetsToTxnRequest,
     version: i16,
-) -> AddOffsetsToTxnResponse {
+) -> Result<AddOffsetsToTxnResponse, ErrorCode> {
     let AddOffsetsToTxnRequest { transactional_id: id, group_id, .. } = request;
-    let topic = blocking(|| broker.groups.topic());
-    let error_code = match topic {
-        Ok(topic) => {
-            let partition = partition_of(&group_id, topic.partitions.len());
-            let partition = i32::try_from(partition).unwrap_or(i32::MAX);
-            let partitions = set_of([partition]);
-            let ask = Request::Add {
-                id: id.clone(),
-                producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
-                partitions: map_of([(OFFSETS_TOPIC.to_owned(), partitions)]),
-            };
-            done(broker, &id, ask, version).await
-        }
-        Err(_unavailable) => ErrorCode::CoordinatorNotAvailable,
+    let partitions = set_of([offsets_partition(broker, &group_id)?]);
+    let ask = Request::Add {
+        id: id.clone(),
+        producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
+        partitions: map_of([(OFFSETS_TOPIC.to_owned(), partitions)]),
     };
-    AddOffsetsToTxnResponse { error_code, ..AddOffsetsToTxnResponse::default() }
+    Ok(done(broker, &id, ask, version).await.into())
 }
 
-pub(super) async fn end(broker: &Broker, request: EndTxnRequest, version: i16) -> EndTxnResponse {
+pub(super) async fn end(
+    broker: &Broker,
+    request: EndTxnRequest,
+    version: i16,
+) -> Result<EndTxnResponse, ErrorCode> {
     let id = request.transactional_id;
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
     let commits = request.committed;
     if version < RENEWING_VERSION_MIN {
         let ask = Request::End { id: id.clone(), producer, commits, unused: None };
-        let error_code = done(broker, &id, ask, version).await;
-        return EndTxnResponse { error_code, ..EndTxnResponse::default() };
+        return Ok(done(broker, &id, ask, version).await.into());
     }
-    match end_and_renew(broker, id, producer, commits).await {
-        Ok(Producer { id: producer_id, epoch: producer_epoch }) => {
-            EndTxnResponse { producer_id, producer_epoch, ..EndTxnResponse::default() }
-        }
-        Err(error_code) => EndTxnResponse { error_code, ..EndTxnResponse::default() },
-    }
-}
-
-/// Ends a transaction; who the producer is in its next one.
-async fn end_and_renew(
-    broker: &Broker,
-    id: String,
-    producer: Producer,
-    commits: bool,
-) -> Result<Producer, ErrorCode> {
     if id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
-    let unused = Some(unused_id(broker)?);
-    let ask = Request::End { id: id.clone(), producer, commits, unused };
-    match broker.transactions.ask(&id, ask).await {
-        Ok(Response::Producer(producer)) => producer,
-        Ok(other) => Err(unexpected(&other)),
-        Err(why) => Err(why.code()),
-    }
+    let ask = Request::End { id: id.clone(), producer, commits, unused: Some(unused_id(broker)?) };
+    let next = next_producer(broker, &id, ask).await?;
+    Ok(EndTxnResponse { producer_id: next.id, producer_epoch: next.epoch, ..Default::default() })
 }
 
 fn unused_id(broker: &Broker) -> Result<i64, ErrorCode> {
@@ -256,11 +235,6 @@ async fn done(broker: &Broker, id: &str, ask: Request, version: i16) -> ErrorCod
     }
 }
 
-fn unexpected(response: &Response) -> ErrorCode {
-    tracing::error!(?response, "the coordinator responded to another kind of request");
-    ErrorCode::UnknownServerError
-}
-
 pub(super) async fn write_markers(
     broker: &Broker,
     request: WriteTxnMarkersRequest,
@@ -279,7 +253,7 @@ pub(super) async fn write_markers(
             for partition_index in topic.partition_indexes {
                 let written = broker.markers.write_local(&topic.name, partition_index, end).await;
                 let error_code = written.err().unwrap_or_default();
-                partitions.push(WrittenTxnMarkerPartition { partition_index, error_code });
+                partitions.push(PartitionOutcome { partition_index, error_code });
             }
             topics.push(WrittenTxnMarkerTopic { name: topic.name, partitions });
         }
@@ -311,14 +285,12 @@ fn producers_here(broker: &Broker, request: DescribeProducersRequest) -> Describ
     let topics = request.topics.into_iter().map(|asked| {
         let topic = broker.cluster.topic(&asked.name);
         let partitions = asked.partition_indexes.into_iter().map(|partition_index| {
-            let stream = error_codes::stream_of(topic.as_ref(), partition_index);
+            let stream =
+                broker.cluster.led_stream(topic.as_ref(), partition_index, NO_EPOCH, since);
             let active = stream.and_then(|stream| {
-                broker.cluster.leadership.confirm_blocking(stream, since)?;
-                if asked.name == OFFSETS_TOPIC {
-                    return Ok(broker.groups.active_producers(stream.id()));
-                }
-                let active = broker.partitions.of(stream).active_producers();
-                active.map_err(|_unreadable| ErrorCode::KafkaStorageError)
+                broker
+                    .active_producers(&asked.name, stream)
+                    .map_err(|_unreadable| ErrorCode::KafkaStorageError)
             });
             let (error_code, active) = match active {
                 Ok(active) => (ErrorCode::None, active),
@@ -328,12 +300,7 @@ fn producers_here(broker: &Broker, request: DescribeProducersRequest) -> Describ
                 Err(code) => (code, Vec::new()),
             };
             let active_producers = active.into_iter().map(of_active).collect();
-            DescribeProducersPartition {
-                partition_index,
-                error_code,
-                error_message: None,
-                active_producers,
-            }
+            DescribeProducersPartition { partition_index, active_producers, ..error_code.into() }
         });
         DescribeProducersTopicResponse { partitions: partitions.collect(), name: asked.name }
     });
@@ -369,11 +336,7 @@ pub(super) async fn describe(
         };
         transaction_states.push(match found {
             Ok(transaction) => described(id, transaction),
-            Err(error_code) => DescribedTransaction {
-                error_code,
-                transactional_id: id,
-                ..DescribedTransaction::default()
-            },
+            Err(error_code) => DescribedTransaction { transactional_id: id, ..error_code.into() },
         });
     }
     DescribeTransactionsResponse { transaction_states, ..DescribeTransactionsResponse::default() }
@@ -419,14 +382,8 @@ async fn matching(
 pub(super) async fn list(
     broker: &Broker,
     request: ListTransactionsRequest,
-) -> ListTransactionsResponse {
-    let responses = match broker.transactions.ask_all(&Request::List).await {
-        Ok(responses) => responses,
-        Err(why) => {
-            let error_code = why.code();
-            return ListTransactionsResponse { error_code, ..ListTransactionsResponse::default() };
-        }
-    };
+) -> Result<ListTransactionsResponse, ErrorCode> {
+    let responses = broker.transactions.ask_all(&Request::List).await?;
     let now_ms = broker.catalog.environment().clock.wall_ms();
     let states = &request.state_filters;
     let names: HashSet<&str> = states.iter().map(String::as_str).collect();
@@ -443,11 +400,8 @@ pub(super) async fn list(
         _ => None,
     });
     let asked = known.flatten().filter(|(_, it)| is_asked(it)).collect();
-    let Ok(matching) = matching(broker, request.transactional_id_pattern.as_deref(), asked).await
-    else {
-        let error_code = ErrorCode::InvalidRegularExpression;
-        return ListTransactionsResponse { error_code, ..ListTransactionsResponse::default() };
-    };
+    let matching = matching(broker, request.transactional_id_pattern.as_deref(), asked).await;
+    let matching = matching.map_err(|_| ErrorCode::InvalidRegularExpression)?;
     let listed = matching.into_iter().map(|(id, it)| ListedTransaction {
         transactional_id: id,
         producer_id: it.producer.id,
@@ -458,9 +412,9 @@ pub(super) async fn list(
         matches!(name, "Dead" | "PrepareEpochFence")
             || State::ALL.iter().any(|state| state.name() == name)
     };
-    ListTransactionsResponse {
+    Ok(ListTransactionsResponse {
         transaction_states: listed.collect(),
         unknown_state_filters: states.iter().filter(|it| !is_state(it)).cloned().collect(),
         ..ListTransactionsResponse::default()
-    }
+    })
 }

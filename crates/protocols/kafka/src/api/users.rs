@@ -7,13 +7,12 @@ use thetis_access::{Change, Credential, ITERATIONS_MAX, ITERATIONS_MIN, Mechanis
 
 use super::{Client, blocking};
 use crate::broker::Broker;
+use crate::error_codes::{Fault, outcome};
 use crate::wire::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, AlteredScramUser, ApiKey,
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, ErrorCode,
     ScramCredentialInfo, ScramCredentialUpsertion, ScramUser,
 };
-
-type Refusal = (ErrorCode, String);
 
 /// The protocol's number of a mechanism.
 fn number(mechanism: Mechanism) -> i8 {
@@ -23,7 +22,7 @@ fn number(mechanism: Mechanism) -> i8 {
     }
 }
 
-fn mechanism(of: i8) -> Result<Mechanism, Refusal> {
+fn mechanism(of: i8) -> Result<Mechanism, Fault> {
     let found = Mechanism::ALL.into_iter().find(|mechanism| number(*mechanism) == of);
     found.ok_or_else(|| (ErrorCode::UnsupportedSaslMechanism, format!("no SCRAM mechanism {of}")))
 }
@@ -41,12 +40,8 @@ pub(super) fn describe(
     let mut counts = BTreeMap::<_, usize>::new();
     blocking(|| asked.into_iter().for_each(|name| *counts.entry(name).or_default() += 1));
     let results = counts.into_iter().map(|(user, count)| {
-        let refused = |error_code, why: &str| ScramUser {
-            user: user.clone(),
-            error_code,
-            error_message: Some(why.to_owned()),
-            ..ScramUser::default()
-        };
+        let refused =
+            |code, why: &str| ScramUser { user: user.clone(), ..(code, why.to_owned()).into() };
         match users.get(&user) {
             _ if count > 1 => refused(ErrorCode::DuplicateResource, "the user is named twice"),
             None => refused(ErrorCode::ResourceNotFound, "there is no such user"),
@@ -95,7 +90,7 @@ pub(super) fn alter(
         (upsertion.name, upsertion.mechanism, change)
     });
     let mut seen = BTreeSet::new();
-    let mut users = BTreeMap::<String, Result<Vec<Change>, Refusal>>::new();
+    let mut users = BTreeMap::<String, Result<Vec<Change>, Fault>>::new();
     for (name, mechanism, mut change) in deletions.chain(upsertions) {
         if name.is_empty() {
             change = Err((ErrorCode::UnacceptableCredential, "the user has no name".to_owned()));
@@ -118,15 +113,13 @@ pub(super) fn alter(
     let allowed = users.values().filter_map(|changes| changes.as_ref().ok());
     let changes = allowed.flatten().cloned().collect();
     let written = client.change_access(broker, ApiKey::AlterUserScramCredentials, changes);
-    let results = users.into_iter().map(|(user, changes)| {
-        let (error_code, error_message) = changes.and(written.clone()).err().unzip();
-        let error_code = error_code.unwrap_or_default();
-        AlteredScramUser { user, error_code, error_message }
-    });
+    let results = users
+        .into_iter()
+        .map(|(user, changes)| AlteredScramUser { user, ..outcome(changes.and(written.clone())) });
     AlterUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
 }
 
-fn credential(wish: &ScramCredentialUpsertion) -> Result<Credential, Refusal> {
+fn credential(wish: &ScramCredentialUpsertion) -> Result<Credential, Fault> {
     let unacceptable = |why: String| (ErrorCode::UnacceptableCredential, why);
     let mechanism = mechanism(wish.mechanism)?;
     if wish.salt.is_empty() || wish.salted_password.is_empty() {

@@ -12,14 +12,10 @@ use futures_util::future::join_all;
 use thetis_catalog::{Partition, Topic};
 use thetis_types::StreamId;
 
+use super::by_partition::ByPartition;
 use super::{Client, Reply, SilentFailure};
 use crate::broker::Broker;
-use crate::wire::{
-    Call, DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest,
-    DescribeProducersPartition, DescribeProducersRequest, EpochEndOffset, ErrorCode,
-    ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, MetadataResponse,
-    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, Request, Response,
-};
+use crate::wire::{ErrorCode, MetadataResponse, Request, Response};
 use crate::zones::{Routes, zone_in};
 
 /// [`super::respond`], and for a client that names its zone, what this node does in place of leaders.
@@ -29,54 +25,24 @@ pub(crate) async fn respond(
     version: i16,
     client: Client,
 ) -> Result<Option<Reply>, SilentFailure> {
-    let zoned = Zoned::of(&request, &client);
+    let is_for_leader = matches!(
+        request,
+        Request::ListOffsets(_)
+            | Request::OffsetForLeaderEpoch(_)
+            | Request::DeleteRecords(_)
+            | Request::DescribeProducers(_)
+    );
+    let differs_by_zone = is_for_leader || matches!(request, Request::Metadata(_));
+    let zone = differs_by_zone.then(|| zone_in(&client.id)).flatten().map(str::to_owned);
+    let for_leader = (is_for_leader && zone.is_some()).then(|| Box::new(request.clone()));
     let mut reply = super::respond(broker.clone(), request, version, client).await?;
-    if let (Some(zoned), Some(reply)) = (zoned, &mut reply) {
-        Box::pin(zoned.complete(&broker, version, &mut reply.response)).await;
+    if let (Some(zone), Some(reply)) = (&zone, &mut reply)
+        && let Some(routes) = broker.zones.routes()
+    {
+        let forwarder = Forwarder { broker: &broker, routes, zone, version };
+        Box::pin(forwarder.complete(for_leader.as_deref(), &mut reply.response)).await;
     }
     Ok(reply)
-}
-
-/// What is left to do for a request after this node has answered it for itself.
-struct Zoned {
-    zone: String,
-    /// None for Metadata.
-    request: Option<Request>,
-}
-
-impl Zoned {
-    /// `None` for a request whose response is the same in every zone.
-    fn of(request: &Request, client: &Client) -> Option<Box<Zoned>> {
-        let is_for_leader = matches!(
-            request,
-            Request::ListOffsets(_)
-                | Request::OffsetForLeaderEpoch(_)
-                | Request::DeleteRecords(_)
-                | Request::DescribeProducers(_)
-        );
-        if !is_for_leader && !matches!(request, Request::Metadata(_)) {
-            return None;
-        }
-        let zone = zone_in(&client.id)?.to_owned();
-        Some(Box::new(Zoned { zone, request: is_for_leader.then(|| request.clone()) }))
-    }
-
-    async fn complete(&self, broker: &Broker, version: i16, response: &mut Response) {
-        let Some(routes) = broker.zones.routes() else { return };
-        let forwarder = Forwarder { broker, routes, zone: &self.zone, version };
-        match (&self.request, response) {
-            (_, Response::Metadata(response)) => super::blocking(|| forwarder.reroute(response)),
-            (Some(Request::ListOffsets(it)), response) => forwarder.forward(it, response).await,
-            (Some(Request::OffsetForLeaderEpoch(it)), response) => {
-                forwarder.forward(it, response).await
-            }
-            (Some(Request::DeleteRecords(it)), response) => forwarder.forward(it, response).await,
-            (Some(Request::DescribeProducers(it)), response) => {
-                forwarder.forward(it, response).await
-            }
-            _ => {}
-        }
-    }
 }
 
 /// Why a member of a share group may not join with these topics. Share sessions are not relayed, so it would never get a
@@ -103,6 +69,18 @@ struct Forwarder<'a> {
 type Name = (String, i32);
 
 impl Forwarder<'_> {
+    /// Completes the response that this node has made for itself. Metadata needs no `request`.
+    async fn complete(&self, request: Option<&Request>, response: &mut Response) {
+        match (request, response) {
+            (_, Response::Metadata(response)) => super::blocking(|| self.reroute(response)),
+            (Some(Request::ListOffsets(it)), response) => self.forward(it, response).await,
+            (Some(Request::OffsetForLeaderEpoch(it)), response) => self.forward(it, response).await,
+            (Some(Request::DeleteRecords(it)), response) => self.forward(it, response).await,
+            (Some(Request::DescribeProducers(it)), response) => self.forward(it, response).await,
+            _ => {}
+        }
+    }
+
     /// Names nodes of the zone as the leaders.
     fn reroute(&self, response: &mut MetadataResponse) {
         let mut nodes = HashMap::new();
@@ -178,77 +156,3 @@ pub(super) async fn forward<R: ByPartition>(
         }
     });
 }
-
-/// A request about partitions, each of which has a result of its own.
-pub(super) trait ByPartition: Call + Clone {
-    type Result: Clone;
-
-    /// Keeps the partitions for whose topic and number `keep` holds.
-    fn retain(&mut self, keep: impl Fn(&str, i32) -> bool);
-
-    /// Shows each result with its topic, its number and its error.
-    fn visit(
-        response: &mut Self::Response,
-        visit: impl FnMut(&str, i32, ErrorCode, &mut Self::Result),
-    );
-}
-
-/// The messages differ only in the names of their fields.
-macro_rules! by_partition {
-    ($request:ty, $topic:ident, $asked:ident, $index_of:expr, $result:ty, $index:ident) => {
-        impl ByPartition for $request {
-            type Result = $result;
-
-            fn retain(&mut self, keep: impl Fn(&str, i32) -> bool) {
-                for topic in &mut self.topics {
-                    topic.$asked.retain(|asked| keep(&topic.$topic, $index_of(asked)));
-                }
-                self.topics.retain(|topic| !topic.$asked.is_empty());
-            }
-
-            fn visit(
-                response: &mut Self::Response,
-                mut visit: impl FnMut(&str, i32, ErrorCode, &mut $result),
-            ) {
-                for topic in &mut response.topics {
-                    for result in &mut topic.partitions {
-                        visit(&topic.$topic, result.$index, result.error_code, result);
-                    }
-                }
-            }
-        }
-    };
-}
-
-by_partition!(
-    ListOffsetsRequest,
-    name,
-    partitions,
-    |it: &ListOffsetsPartition| it.partition_index,
-    ListOffsetsPartitionResponse,
-    partition_index
-);
-by_partition!(
-    OffsetForLeaderEpochRequest,
-    topic,
-    partitions,
-    |it: &OffsetForLeaderPartition| it.partition,
-    EpochEndOffset,
-    partition
-);
-by_partition!(
-    DeleteRecordsRequest,
-    name,
-    partitions,
-    |it: &DeleteRecordsPartition| it.partition_index,
-    DeleteRecordsPartitionResult,
-    partition_index
-);
-by_partition!(
-    DescribeProducersRequest,
-    name,
-    partition_indexes,
-    |it: &i32| *it,
-    DescribeProducersPartition,
-    partition_index
-);

@@ -8,30 +8,10 @@ use thetis_catalog::{Node, Partition, Shard, Topic, View};
 use thetis_types::{ColdSort, StreamId, set_of};
 
 use super::{Cluster, epochs, wire_epoch};
-use crate::wire::{ErrorCode, LeaderIdAndEpoch, NodeEndpoint};
+use crate::wire::{ErrorCode, LeaderIdAndEpoch, MetadataBroker, MetadataPartition, NodeEndpoint};
 
 /// The id of no node.
 pub(crate) const NOBODY: i32 = -1;
-
-/// A node as clients reach it.
-pub(crate) struct Address {
-    pub(crate) id: i32,
-    pub(crate) host: String,
-    pub(crate) port: i32,
-    pub(crate) rack: Option<String>,
-}
-
-/// The leader and the replicas of a partition.
-pub(crate) struct Placement {
-    pub(crate) error_code: ErrorCode,
-    pub(crate) leader_id: i32,
-    pub(crate) leader_epoch: i32,
-    pub(crate) replicas: Vec<i32>,
-    /// Those of `replicas` that keep up with the leader.
-    pub(crate) in_sync: Vec<i32>,
-    /// Those of `replicas` that are not there.
-    pub(crate) offline: Vec<i32>,
-}
 
 /// The nodes as one request sees them.
 pub(crate) struct Nodes<'a> {
@@ -53,23 +33,23 @@ impl Nodes<'_> {
     }
 
     /// All that are there, by number. This one is, unless it sends its clients to the others.
-    pub(crate) fn all(&self) -> Vec<Address> {
-        let mut all: Vec<Address> = self.view.nodes.values().map(address).collect();
-        if !self.view.is_abandoned && !all.iter().any(|node| node.id == self.me()) {
+    pub(crate) fn all(&self) -> Vec<MetadataBroker> {
+        let mut all: Vec<MetadataBroker> = self.view.nodes.values().map(address).collect();
+        if !self.view.is_abandoned && !all.iter().any(|node| node.node_id == self.me()) {
             let (host, port) = self.cluster.advertised.clone();
             let rack = self.cluster.rack.clone();
-            all.push(Address { id: self.me(), host, port: i32::from(port), rack });
-            all.cold_sort_by_key(|node| node.id);
+            all.push(MetadataBroker { node_id: self.me(), host, port: i32::from(port), rack });
+            all.cold_sort_by_key(|node| node.node_id);
         }
         all
     }
 
     /// Those, and the ones that have [just gone](super::absent).
-    pub(crate) fn with_absent(&self) -> Vec<Address> {
+    pub(crate) fn with_absent(&self) -> Vec<MetadataBroker> {
         let mut all = self.all();
         all.extend(self.cluster.absent.recent(&self.cluster.catalog).iter().map(address));
-        all.cold_sort_by_key(|node| node.id);
-        all.dedup_by_key(|node| node.id);
+        all.cold_sort_by_key(|node| node.node_id);
+        all.dedup_by_key(|node| node.node_id);
         all
     }
 
@@ -81,15 +61,16 @@ impl Nodes<'_> {
     }
 
     /// The node that serves a partition, or is about to, if there is one at this moment.
-    pub(crate) fn leader(&self, partition: &Partition) -> Option<Address> {
+    pub(crate) fn leader(&self, partition: &Partition) -> Option<MetadataBroker> {
         if self.unelected_epoch(partition).is_some() {
-            return self.all().into_iter().find(|node| node.id == self.me());
+            return self.all().into_iter().find(|node| node.node_id == self.me());
         }
         self.view.leader_of(partition.id()).0.map(address)
     }
 
-    /// Where a partition is. A topic that was created with fewer replicas than there are is shown with so many.
-    pub(crate) fn placement(&self, topic: &Topic, partition: &Partition) -> Placement {
+    /// The leader and the replicas of a partition; the caller sets its index.
+    /// A topic that was created with fewer replicas than there are is shown with so many.
+    pub(crate) fn placement(&self, topic: &Topic, partition: &Partition) -> MetadataPartition {
         let place = self.view.place(partition.id());
         let (leader_id, leader_epoch) = match self.unelected_epoch(partition) {
             Some(epoch) => (self.me(), epoch),
@@ -110,22 +91,23 @@ impl Nodes<'_> {
             |id: i32| shard.is_some_and(|it| it.in_sync.iter().any(|it| wire_id(*it) == id));
         // The leader's report may be older than the loss of a node.
         let is_in_sync = |id: &i32| *id == leader_id || (follows(*id) && is_there(*id));
-        Placement {
+        MetadataPartition {
             error_code: match leader_id {
                 NOBODY => ErrorCode::LeaderNotAvailable,
                 _ => ErrorCode::None,
             },
             leader_id,
             leader_epoch,
-            in_sync: replicas.iter().copied().filter(is_in_sync).collect(),
-            offline: replicas.iter().copied().filter(|id| !is_there(*id)).collect(),
-            replicas,
+            isr_nodes: replicas.iter().copied().filter(is_in_sync).collect(),
+            offline_replicas: replicas.iter().copied().filter(|id| !is_there(*id)).collect(),
+            replica_nodes: replicas,
+            partition_index: 0,
         }
     }
 
     /// Whether Metadata shows a replica of a partition on this node.
     pub(crate) fn has_replica(&self, topic: &Topic, partition: &Partition) -> bool {
-        self.placement(topic, partition).replicas.contains(&self.me())
+        self.placement(topic, partition).replica_nodes.contains(&self.me())
     }
 
     /// The leader of a partition, if that is another node.
@@ -149,7 +131,9 @@ impl Nodes<'_> {
     /// The ids of the nodes that are there or have replicas.
     pub(crate) fn known(&self) -> BTreeSet<i32> {
         let with_replicas = self.view.shards.values().flat_map(|shard| &shard.replicas);
-        set_of(self.all().iter().map(|node| node.id).chain(with_replicas.copied().map(wire_id)))
+        set_of(
+            self.all().iter().map(|node| node.node_id).chain(with_replicas.copied().map(wire_id)),
+        )
     }
 }
 
@@ -213,12 +197,12 @@ impl Leaders {
     fn name_unless(&mut self, stream: StreamId, unnamed: i32) -> LeaderIdAndEpoch {
         let Some(view) = &self.view else { return LeaderIdAndEpoch::default() };
         let (leader, epoch) = view.leader_of(stream);
-        let Some(leader) = leader.map(address).filter(|leader| leader.id != unnamed) else {
+        let Some(leader) = leader.map(address).filter(|leader| leader.node_id != unnamed) else {
             return LeaderIdAndEpoch::default();
         };
-        let leader_id = leader.id;
+        let leader_id = leader.node_id;
         if !self.endpoints.iter().any(|known| known.node_id == leader_id) {
-            let Address { id: node_id, host, port, rack } = leader;
+            let MetadataBroker { node_id, host, port, rack } = leader;
             self.endpoints.push(NodeEndpoint { node_id, host, port, rack });
         }
         LeaderIdAndEpoch { leader_id, leader_epoch: epochs::of_term(epoch) }
@@ -230,9 +214,14 @@ impl Leaders {
     }
 }
 
-fn address(node: &Node) -> Address {
+fn address(node: &Node) -> MetadataBroker {
     let (host, port) = node.kafka.clone();
-    Address { id: wire_id(node.id), host, port: i32::from(port), rack: node.rack.clone() }
+    MetadataBroker {
+        node_id: wire_id(node.id),
+        host,
+        port: i32::from(port),
+        rack: node.rack.clone(),
+    }
 }
 
 fn wire_id(id: u32) -> i32 {

@@ -162,11 +162,7 @@ impl Login {
         token: &Bytes,
         now: Duration,
     ) -> (SaslAuthenticateResponse, bool) {
-        let refused = |error_code, message| SaslAuthenticateResponse {
-            error_code,
-            error_message: Some(message),
-            ..SaslAuthenticateResponse::default()
-        };
+        let refused = |code, message| SaslAuthenticateResponse::from((code, message));
         match self.next(token).await {
             None => {
                 let why =

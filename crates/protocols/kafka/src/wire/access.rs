@@ -5,6 +5,9 @@ use bytes::Bytes;
 use super::table::messages;
 use super::{Double, ErrorCode};
 
+/// Which ACLs to describe or delete.
+pub type AclFilter = DescribeAclsRequest;
+
 messages! {
     /// Chooses how a client proves who it is.
     pub struct SaslHandshakeRequest {
@@ -149,17 +152,7 @@ messages! {
 
     /// Takes ACLs away.
     pub struct DeleteAclsRequest {
-        filters: Vec<DeleteAclsFilter> [0..],
-    }
-    /// Which ones, as in [`DescribeAclsRequest`].
-    pub struct DeleteAclsFilter {
-        resource_type_filter: i8 [0..],
-        resource_name_filter: Option<String> [0.., nullable 0],
-        pattern_type_filter: i8 [1..] = 3,
-        principal_filter: Option<String> [0.., nullable 0],
-        host_filter: Option<String> [0.., nullable 0],
-        operation: i8 [0..],
-        permission_type: i8 [0..],
+        filters: Vec<AclFilter> [0..],
     }
     /// Which ones went.
     pub struct DeleteAclsResponse {

@@ -1,7 +1,7 @@
 //! OffsetCommit, OffsetFetch and OffsetDelete: how far a group has read.
 
 use super::table::messages;
-use super::{ErrorCode, Uuid};
+use super::{ErrorCode, PartitionOutcome, Uuid};
 
 messages! {
     /// Stores how far a group has read.
@@ -39,12 +39,7 @@ messages! {
     pub struct OffsetCommitTopicResponse {
         name: String [0..=9],
         topic_id: Uuid [10..],
-        partitions: Vec<OffsetCommitPartitionResponse> [0..],
-    }
-    /// Result of one partition.
-    pub struct OffsetCommitPartitionResponse {
-        partition_index: i32 [0..],
-        error_code: ErrorCode [0..],
+        partitions: Vec<PartitionOutcome> [0..],
     }
 
     /// Asks how far groups have read: one group to version 7, several after.
@@ -122,11 +117,6 @@ messages! {
     /// Results in one topic.
     pub struct OffsetDeleteTopicResponse {
         name: String [0..],
-        partitions: Vec<OffsetDeletePartitionResponse> [0..],
-    }
-    /// Result of one partition.
-    pub struct OffsetDeletePartitionResponse {
-        partition_index: i32 [0..],
-        error_code: ErrorCode [0..],
+        partitions: Vec<PartitionOutcome> [0..],
     }
 }

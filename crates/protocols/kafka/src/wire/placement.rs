@@ -1,7 +1,7 @@
 //! Where partitions lie and who leads them: log directories, elections, reassignments.
 
-use super::ErrorCode;
 use super::table::messages;
+use super::{ErrorCode, PartitionOutcome};
 
 messages! {
     /// Asks for the directories of a broker and what lies in them.
@@ -68,12 +68,7 @@ messages! {
     /// Results in one topic.
     pub struct AlterReplicaLogDirTopicResult {
         topic_name: String [0..],
-        partitions: Vec<AlterReplicaLogDirPartitionResult> [0..],
-    }
-    /// Result of one partition.
-    pub struct AlterReplicaLogDirPartitionResult {
-        partition_index: i32 [0..],
-        error_code: ErrorCode [0..],
+        partitions: Vec<PartitionOutcome> [0..],
     }
 
     /// Has partitions led by their first replica again.

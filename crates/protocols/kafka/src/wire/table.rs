@@ -13,6 +13,9 @@
 //!
 //! A field that the version written does not have is left out; one that the version read does not
 //! have gets its default. Tags stand in ascending order.
+//!
+//! A structure with an `error_code` can be made from an `ErrorCode`, and one with an `error_message` also from a code and a
+//! message. Its other fields get their defaults.
 
 macro_rules! messages {
     ($(
@@ -39,6 +42,8 @@ macro_rules! messages {
                 $name { $( $field: $crate::wire::table::default_of!($type $(, $default)?), )* }
             }
         }
+
+        $( $crate::wire::table::from_error!($name, $field); )*
 
         impl $crate::wire::Structure for $name {
             fn set_throttle_time(&mut self, _ms: i32) {
@@ -180,4 +185,27 @@ macro_rules! if_throttle_time {
     ($other:ident, $assignment:expr) => {};
 }
 
-pub(crate) use {default_of, if_tagged, if_throttle_time, messages, nullable_in, unless_tagged};
+/// The conversion from an error, if the field is a part of one.
+macro_rules! from_error {
+    ($name:ident, error_code) => {
+        impl From<$crate::wire::ErrorCode> for $name {
+            #[inline]
+            fn from(error_code: $crate::wire::ErrorCode) -> $name {
+                $name { error_code, ..Default::default() }
+            }
+        }
+    };
+    ($name:ident, error_message) => {
+        impl From<($crate::wire::ErrorCode, String)> for $name {
+            #[inline]
+            fn from((code, message): ($crate::wire::ErrorCode, String)) -> $name {
+                $name { error_message: Some(message), ..code.into() }
+            }
+        }
+    };
+    ($name:ident, $other:ident) => {};
+}
+
+pub(crate) use {
+    default_of, from_error, if_tagged, if_throttle_time, messages, nullable_in, unless_tagged,
+};

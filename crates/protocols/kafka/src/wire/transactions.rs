@@ -2,7 +2,7 @@
 //! operators ask about both.
 
 use super::table::messages;
-use super::{ErrorCode, Uuid};
+use super::{ErrorCode, PartitionOutcome, Uuid};
 
 messages! {
     /// Adds partitions to the transaction of a producer; from version 4 on, of several, which only brokers send.
@@ -111,12 +111,7 @@ messages! {
     /// Results in one topic.
     pub struct WrittenTxnMarkerTopic {
         name: String [0..],
-        partitions: Vec<WrittenTxnMarkerPartition> [0..],
-    }
-    /// Result of one partition.
-    pub struct WrittenTxnMarkerPartition {
-        partition_index: i32 [0..],
-        error_code: ErrorCode [0..],
+        partitions: Vec<PartitionOutcome> [0..],
     }
 
     /// Stores how far a group has read, if the transaction commits.
@@ -152,12 +147,7 @@ messages! {
     pub struct TxnOffsetCommitTopicResponse {
         name: String [0..=5],
         topic_id: Uuid [6..],
-        partitions: Vec<TxnOffsetCommitPartitionResponse> [0..],
-    }
-    /// Result of one partition.
-    pub struct TxnOffsetCommitPartitionResponse {
-        partition_index: i32 [0..],
-        error_code: ErrorCode [0..],
+        partitions: Vec<PartitionOutcome> [0..],
     }
 
     /// Asks which producers write to partitions.

@@ -10,6 +10,7 @@ use thetis_access::{Attempt, CLUSTER, Caller, Resource};
 use thetis_catalog::TopicId;
 
 use super::{Gate, Verdict, row_of};
+use crate::api::configs::resource_type;
 use crate::broker::Broker;
 use crate::wire::{
     AlterConfigsResource, AlterConfigsResponse, ApiKey, ErrorCode, IncrementalAlterConfigsResponse,
@@ -86,8 +87,8 @@ fn cluster() -> Key {
 /// What has settings, by its number in the protocol.
 fn configured(kind: i8, name: &str) -> Key {
     match kind {
-        2 => topic(name),
-        32 => group(name),
+        resource_type::TOPIC => topic(name),
+        resource_type::GROUP => group(name),
         _ => (Resource::Cluster, name.to_owned()),
     }
 }
@@ -253,43 +254,32 @@ fn outcomes(response: &Response) -> (ErrorCode, Vec<(Key, ErrorCode)>) {
 
 /// The first error in a response that is about one resource.
 fn outcome_of_all(response: &Response) -> ErrorCode {
-    let (whole, parts): (_, Vec<ErrorCode>) = match response {
-        Response::OffsetCommit(it) => (
-            ErrorCode::None,
-            it.topics.iter().flat_map(|it| &it.partitions).map(|it| it.error_code).collect(),
-        ),
-        Response::OffsetDelete(it) => (
-            it.error_code,
-            it.topics.iter().flat_map(|it| &it.partitions).map(|it| it.error_code).collect(),
-        ),
-        Response::AlterShareGroupOffsets(it) => (
-            it.error_code,
-            it.responses.iter().flat_map(|it| &it.partitions).map(|it| it.error_code).collect(),
-        ),
+    macro_rules! of_partitions {
+        ($topics:expr) => {
+            first_error($topics.iter().flat_map(|it| &it.partitions).map(|it| it.error_code))
+        };
+    }
+    let (whole, part) = match response {
+        Response::OffsetCommit(it) => (ErrorCode::None, of_partitions!(it.topics)),
+        Response::OffsetDelete(it) => (it.error_code, of_partitions!(it.topics)),
+        Response::AlterShareGroupOffsets(it) => (it.error_code, of_partitions!(it.responses)),
         Response::DeleteShareGroupOffsets(it) => {
-            (it.error_code, it.responses.iter().map(|it| it.error_code).collect())
+            (it.error_code, first_error(it.responses.iter().map(|it| it.error_code)))
         }
         Response::ElectLeaders(it) => {
             let parts = it.replica_election_results.iter().flat_map(|it| &it.partition_result);
-            (it.error_code, parts.map(|it| it.error_code).collect())
+            (it.error_code, first_error(parts.map(|it| it.error_code)))
         }
-        Response::AlterPartitionReassignments(it) => (
-            it.error_code,
-            it.responses.iter().flat_map(|it| &it.partitions).map(|it| it.error_code).collect(),
-        ),
-        Response::AlterReplicaLogDirs(it) => (
-            ErrorCode::None,
-            it.results.iter().flat_map(|it| &it.partitions).map(|it| it.error_code).collect(),
-        ),
+        Response::AlterPartitionReassignments(it) => (it.error_code, of_partitions!(it.responses)),
+        Response::AlterReplicaLogDirs(it) => (ErrorCode::None, of_partitions!(it.results)),
         Response::WriteTxnMarkers(it) => {
-            let parts = it.markers.iter().flat_map(|it| &it.topics).flat_map(|it| &it.partitions);
-            (ErrorCode::None, parts.map(|it| it.error_code).collect())
+            (ErrorCode::None, first_error(it.markers.iter().map(|it| of_partitions!(it.topics))))
         }
         Response::UpdateFeatures(it) => {
-            (it.error_code, it.results.iter().map(|it| it.error_code).collect())
+            (it.error_code, first_error(it.results.iter().map(|it| it.error_code)))
         }
-        Response::UnregisterBroker(it) => (it.error_code, Vec::new()),
-        _ => (ErrorCode::None, Vec::new()),
+        Response::UnregisterBroker(it) => (it.error_code, ErrorCode::None),
+        _ => (ErrorCode::None, ErrorCode::None),
     };
-    first_error([whole].into_iter().chain(parts))
+    first_error([whole, part])
 }

@@ -7,13 +7,14 @@ use thetis_catalog::config::ConfigType;
 use thetis_types::ColdSort;
 
 use super::defaults::{self, Layers, is_of_broker};
-use super::{BROKER, Fault, Shown, is_asked, source, synonym, wire_type};
+use super::{BROKER, Shown, is_asked, source, synonym, wire_type};
 use crate::broker::Broker;
 use crate::cluster::nodes::Nodes;
 use crate::configs::ALL_BROKERS;
+use crate::error_codes::{Fault, invalid_request, storage_fault};
 use crate::group::ASSIGNORS;
 use crate::settings::Settings;
-use crate::wire::{DescribeConfigsResource, DescribedConfig, ErrorCode};
+use crate::wire::{DescribeConfigsResource, DescribedConfig};
 
 pub(super) fn describe(
     broker: &Broker,
@@ -25,13 +26,10 @@ pub(super) fn describe(
     let is_default = resource.resource_name.is_empty();
     if !is_default && resource.resource_name != me {
         let why = format!("this is broker {me}, not {}", resource.resource_name);
-        return Err((ErrorCode::InvalidRequest, why));
+        return Err(invalid_request(why));
     }
-    let stored = |name| {
-        BROKER
-            .get(&*broker.catalog.environment().meta, name)
-            .map_err(|error| (ErrorCode::KafkaStorageError, error.to_string()))
-    };
+    let stored =
+        |name| BROKER.get(&*broker.catalog.environment().meta, name).map_err(storage_fault);
     let of_all = stored(ALL_BROKERS)?;
     let of_this = if is_default { BTreeMap::new() } else { stored(&me)? };
     let layers = Layers::of(broker);
@@ -77,8 +75,8 @@ pub(super) fn change(
     validate_only: bool,
     to: impl Fn(BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Fault>,
 ) -> Result<(), Fault> {
-    if !Nodes::of(&broker.cluster).all().iter().any(|node| node.id.to_string() == id) {
-        return Err((ErrorCode::InvalidRequest, format!("there is no broker {id}")));
+    if !Nodes::of(&broker.cluster).all().iter().any(|node| node.node_id.to_string() == id) {
+        return Err(invalid_request(format!("there is no broker {id}")));
     }
     BROKER.change(&*broker.catalog.environment().meta, id, validate_only, |set| {
         let set = to(set)?;

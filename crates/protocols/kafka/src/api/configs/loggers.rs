@@ -6,7 +6,7 @@ use tracing::level_filters::LevelFilter;
 
 use super::{is_asked, operation, source};
 use crate::broker::Broker;
-use crate::configs::Fault;
+use crate::error_codes::{Fault, invalid_request};
 use crate::host::ROOT_LOGGER;
 use crate::wire::{AlterableConfig, DescribeConfigsResource, DescribedConfig, ErrorCode};
 
@@ -14,10 +14,9 @@ fn check_node(broker: &Broker, id: &str) -> Result<(), Fault> {
     let me = broker.settings.node_id.to_string();
     match id == me {
         true => Ok(()),
-        false => Err((
-            ErrorCode::InvalidRequest,
-            format!("this is broker {me}, not {id:?}; send the request there"),
-        )),
+        false => {
+            Err(invalid_request(format!("this is broker {me}, not {id:?}; send the request there")))
+        }
     }
 }
 

@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use thetis_catalog::{Format, Level, SitePart, Topic};
 
-use crate::api::topics::source;
+use super::is_named;
+use super::status::read_only;
 use crate::broker::Broker;
-use crate::configs::Fault;
-use crate::wire::{DescribeConfigsResource, DescribedConfig, ErrorCode, STRING_BYTES_MAX};
+use crate::error_codes::{Fault, storage_fault};
+use crate::wire::{DescribeConfigsResource, DescribedConfig, STRING_BYTES_MAX};
 
 /// The name by which a link asks for a [`Site`].
 pub const SITE: &str = "thetis.site";
@@ -32,10 +33,8 @@ pub(super) fn if_asked(
     topic: &Topic,
     resource: &DescribeConfigsResource,
 ) -> Result<Vec<DescribedConfig>, Fault> {
-    let is_asked = |key: &str| {
-        resource.configuration_keys.iter().flatten().any(|it| it == key)
-            && broker.catalog.view().level >= Level::NEW_SETTINGS
-    };
+    let is_asked =
+        |key: &str| is_named(resource, key) && broker.catalog.view().level >= Level::NEW_SETTINGS;
     let mut configs = Vec::new();
     if is_asked(SITE) {
         let site = Site { format: topic.format, configs: topic.configs().set().clone() };
@@ -44,7 +43,7 @@ pub(super) fn if_asked(
     for part in SitePart::ALL.into_iter().filter(|part| is_asked(part.key())) {
         let exported =
             broker.catalog.hooks.site_state().map(|it| it.export(topic, part)).transpose();
-        let exported = exported.map_err(|it| (ErrorCode::KafkaStorageError, it.to_string()))?;
+        let exported = exported.map_err(storage_fault)?;
         configs.extend(pieces(part.key(), &exported));
     }
     Ok(configs)
@@ -55,11 +54,11 @@ pub(super) fn spaces_if_asked(
     broker: &Broker,
     resource: &DescribeConfigsResource,
 ) -> Result<Vec<DescribedConfig>, Fault> {
-    let is_asked = resource.configuration_keys.iter().flatten().any(|it| it == SITE_SPACES);
+    let is_asked = is_named(resource, SITE_SPACES);
     let Some(site) = broker.catalog.hooks.site_state().filter(|_| is_asked) else {
         return Ok(Vec::new());
     };
-    let spaces = site.spaces().map_err(|it| (ErrorCode::KafkaStorageError, it.to_string()))?;
+    let spaces = site.spaces().map_err(storage_fault)?;
     Ok(pieces(SITE_SPACES, &spaces))
 }
 
@@ -68,13 +67,7 @@ fn pieces(name: &str, value: &impl Serialize) -> Vec<DescribedConfig> {
     let (mut rest, mut pieces) = (&json[..], Vec::new());
     while !rest.is_empty() {
         let (piece, after) = rest.split_at(rest.floor_char_boundary(STRING_BYTES_MAX));
-        pieces.push(DescribedConfig {
-            name: name.to_owned(),
-            value: Some(piece.to_owned()),
-            read_only: true,
-            config_source: source::DEFAULT,
-            ..DescribedConfig::default()
-        });
+        pieces.push(DescribedConfig { config_type: 0, ..read_only(name, piece.to_owned()) });
         rest = after;
     }
     pieces

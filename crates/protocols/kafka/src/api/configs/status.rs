@@ -4,16 +4,17 @@
 use thetis_catalog::{STATUS, Status, Topic};
 use thetis_stream::Stream;
 
+use super::is_named;
 use crate::api::topics::source;
 use crate::broker::Broker;
-use crate::configs::Fault;
-use crate::wire::{DescribeConfigsResource, DescribedConfig, ErrorCode};
+use crate::error_codes::{Fault, storage_fault};
+use crate::wire::{DescribeConfigsResource, DescribedConfig};
 
 /// The name of a setting that only a `dev` build has, by which `thetis load` knows that its figures mean little.
 pub const DEV_BUILD: &str = "thetis.dev.build";
 
 pub(super) fn dev_build_if_asked(resource: &DescribeConfigsResource) -> Option<DescribedConfig> {
-    let is_asked = resource.configuration_keys.iter().flatten().any(|key| key == DEV_BUILD);
+    let is_asked = is_named(resource, DEV_BUILD);
     (thetis_types::IS_DEV_BUILD && is_asked).then(|| read_only(DEV_BUILD, "true".to_owned()))
 }
 
@@ -23,7 +24,7 @@ pub(super) fn if_asked(
     topic: &Topic,
     resource: &DescribeConfigsResource,
 ) -> Result<Option<DescribedConfig>, Fault> {
-    if !resource.configuration_keys.iter().flatten().any(|key| key == STATUS) {
+    if !is_named(resource, STATUS) {
         return Ok(None);
     }
     let stable_end = |stream: &Stream| broker.committed.known_stable_end(stream).ok();
@@ -32,12 +33,12 @@ pub(super) fn if_asked(
         let held = broker.catalog.trimmer.with_outlook(|it| it.held(topic, &stable_end))?;
         Ok(Status { held: held.unwrap_or_default(), ..status })
     });
-    let status = status.map_err(|error| (ErrorCode::KafkaStorageError, error.to_string()))?;
+    let status = status.map_err(storage_fault)?;
     let json = serde_json::to_string(&status).expect("text and numbers are always JSON");
     Ok(Some(read_only(STATUS, json)))
 }
 
-fn read_only(name: &str, value: String) -> DescribedConfig {
+pub(super) fn read_only(name: &str, value: String) -> DescribedConfig {
     DescribedConfig {
         name: name.to_owned(),
         value: Some(value),
