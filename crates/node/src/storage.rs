@@ -115,8 +115,9 @@ impl Storage {
                     .when_worth_reclaiming(wake(thetis.start_jobs(jobs, interval, true)?));
             }
             Storage::Clustered(node) => {
-                let wakers = self.catalog().maintain(jobs, node.cluster().maintenance(interval))?;
-                node.cluster().when_worth_reclaiming(wake(wakers));
+                let wakers =
+                    self.catalog().maintain(jobs, node.cluster().storage.maintenance(interval))?;
+                node.cluster().storage.when_worth_reclaiming(wake(wakers));
             }
         }
         Ok(())
@@ -162,7 +163,7 @@ impl Storage {
     pub(crate) fn journals(&self) -> Vec<thetis_journal::Journal> {
         match self {
             Storage::Alone(thetis) => vec![thetis.journal().clone()],
-            Storage::Clustered(node) => node.cluster().journals(),
+            Storage::Clustered(node) => node.cluster().server.journals(),
         }
     }
 
@@ -193,7 +194,7 @@ impl Storage {
         if let Storage::Clustered(node) = self {
             node.measure(into);
             let shards = Vec::from_iter(stores.iter().map(|it| it.limits().shard));
-            node.cluster().measure_unknown_lag(&shards, into);
+            node.cluster().health.measure_unknown_lag(&shards, into);
         }
         for store in stores {
             let mut samples = Samples::default();

@@ -156,7 +156,7 @@ impl Site {
     }
 
     fn nodes_that_say(&self, words: &str) -> usize {
-        self.running().filter(|node| format!("{:?}", node.faults()).contains(words)).count()
+        self.running().filter(|node| format!("{:?}", node.health.faults()).contains(words)).count()
     }
 
     /// With a wrong clock on A, everything works, and all nodes name A.

@@ -268,7 +268,7 @@ fn are_replicas_sound(site: &Site) -> bool {
             && files(node).iter().all(|name| disk.open(name).is_ok())
             && verify(&disk, |_| {}).is_ok_and(|report| report.findings.is_empty())
     };
-    site.running().all(|node| node.damage().damaged.is_empty())
+    site.running().all(|node| node.scrubber.damage().damaged.is_empty())
         && [A, B, C].into_iter().all(is_sound)
 }
 
@@ -279,7 +279,7 @@ fn replica_states(site: &Site) -> Vec<String> {
         let findings = verify(&disk, |_| {}).map(|report| report.findings);
         format!("node {node} has sealed {:?}; findings: {findings:?}", sealed_files(&disk))
     });
-    site.running().map(|node| format!("{:?}", node.damage())).chain(on_disk).collect()
+    site.running().map(|node| format!("{:?}", node.scrubber.damage())).chain(on_disk).collect()
 }
 
 fn names(disk: &SimDisk, is_wanted: impl Fn(&str) -> bool) -> Vec<String> {

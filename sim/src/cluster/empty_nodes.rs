@@ -93,7 +93,8 @@ fn unmount(site: &mut Site) -> Vec<(u32, Snapshot)> {
 
 /// The local topic is whole, or it is not served and a fault names it.
 fn check_local(site: &Site) {
-    let is_named = || site.running().flat_map(|it| it.faults()).any(|it| it.what.contains(LOCAL));
+    let is_named =
+        || site.running().flat_map(|it| it.health.faults()).any(|it| it.what.contains(LOCAL));
     assert!(site.wait(HEALING_MAX, |_| local(site).is_some() || is_named()), "it waits in silence");
     if let Some(stream) = local(site) {
         site.shared.clients.check(stream, || None);
@@ -133,7 +134,7 @@ fn replace_machines(site: &mut Site) {
     lost.iter().for_each(|_| site.add());
     site.await_whole();
     let any = site.running().next().expect("three run");
-    lost.iter().for_each(|node| any.forget(*node).expect("no shard needs it"));
+    lost.iter().for_each(|node| any.operator.forget(*node).expect("no shard needs it"));
 }
 
 fn delete_the_waiting_topic(site: &mut Site) {
@@ -149,8 +150,11 @@ fn give_the_records_up(site: &mut Site) {
     found_with_local(site, Profile::WalAsyncObject);
     unmount(site);
     let node = site.node(B).expect("it runs");
-    assert!(!node.elect(None, false).expect("nothing fails").is_empty() && local(site).is_none());
-    node.elect(None, true).expect("nothing fails");
+    assert!(
+        !node.operator.elect(None, false).expect("nothing fails").is_empty()
+            && local(site).is_none()
+    );
+    node.operator.elect(None, true).expect("nothing fails");
     await_local(site);
 }
 

@@ -104,7 +104,7 @@ impl Site {
     /// Reclaims the space of `stream`, and waits until `node` takes records again.
     fn empty(&self, node: u32, stream: &Stream) {
         self.shared.clients.trim(stream, stream.committed_end());
-        for journal in self.node(node).expect("it runs").journals() {
+        for journal in self.node(node).expect("it runs").server.journals() {
             // Only sealed files are reclaimed. A real node would reclaim again when the others are.
             self.wait(10 * SECOND, |_| journal.stats().unsealed_files == 0);
             journal.reclaim().expect("a full disk has no room to reclaim");

@@ -21,7 +21,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 impl Site {
     fn faults(&self) -> Vec<Fault> {
-        let of = |it: &Arc<Cluster>| [it.faults(), it.catalog().faults(), it.jobs().faults()];
+        let of =
+            |it: &Arc<Cluster>| [it.health.faults(), it.catalog().faults(), it.jobs().faults()];
         self.running().flat_map(of).flatten().collect()
     }
 

@@ -261,11 +261,11 @@ fn overtake_marker(site: &mut Site, meanwhile: fn(&Site)) {
 
 fn move_away_and_back(site: &Site) {
     let node = site.node(A).expect("it runs");
-    node.drain(A, true).expect("metadata responds");
+    node.operator.drain(A, true).expect("metadata responds");
     site.successor();
-    node.drain(A, false).expect("metadata responds");
+    node.operator.drain(A, false).expect("metadata responds");
     site.await_whole();
-    node.balance().expect("metadata responds");
+    node.operator.balance().expect("metadata responds");
 }
 
 fn a_marker_is_repeated(site: &mut Site) {
@@ -384,7 +384,7 @@ fn two_nodes_are_removed(site: &mut Site) {
     site.lose(B);
     site.access(C, Access::Open);
     for node in [A, B] {
-        if site.node(C).expect("it runs").forget(node).is_ok() {
+        if site.node(C).expect("it runs").operator.forget(node).is_ok() {
             site.machines.remove(&node);
         }
     }

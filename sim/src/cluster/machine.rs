@@ -114,7 +114,7 @@ fn leave(cluster: &Cluster) {
     thread::scope(|scope| {
         scope.spawn(move || {
             while has_left.recv_timeout(SILENCE_MAX).is_err() {
-                cluster.stop_shards_without_quorum();
+                cluster.server.stop_shards_without_quorum();
             }
         });
         cluster.leave();
@@ -127,7 +127,7 @@ fn keep_regrouping(cluster: &Arc<Cluster>, line: Arc<Line>, tally: Arc<Tally>) {
     let cluster = Arc::downgrade(cluster);
     thread::spawn(move || {
         while !line.is_cut() {
-            let journals = cluster.upgrade().map(|it| it.journals()).unwrap_or_default();
+            let journals = cluster.upgrade().map(|it| it.server.journals()).unwrap_or_default();
             journals.into_iter().for_each(|journal| regroup(&journal, &tally));
             thread::sleep(Duration::from_millis(500));
         }

@@ -55,7 +55,7 @@ fn a_new_node_hangs(site: &mut Site) {
     site.link(A, C, Way::Slow(20 * SECOND));
     site.add();
     thread::sleep(SECOND);
-    site.node(B).expect("it runs").drain(A, true).expect("metadata answers");
+    site.node(B).expect("it runs").operator.drain(A, true).expect("metadata answers");
     assert!(site.write(B, RECORD), "the owner does nothing else while it waits for the new node");
 }
 

@@ -273,7 +273,7 @@ impl Clients {
         self.is_ending.store(true, Ordering::Relaxed);
         site.heal();
         for node in site.running() {
-            node.drain(node.node(), false).expect("nothing fails any more");
+            node.operator.drain(node.node(), false).expect("nothing fails any more");
         }
         site.await_whole();
         let threads = std::mem::take(&mut *self.threads.lock());

@@ -171,7 +171,7 @@ impl Site {
         let is_kept = |node: &u32| self.machines.contains_key(node);
         let stores: usize = self.running().map(|node| node.catalog().stores().len()).sum();
         let is_replicated = |node: &Arc<Cluster>| {
-            let mut states = node.shards().into_iter().flat_map(|shard| shard.replicas);
+            let mut states = node.overview.shards().into_iter().flat_map(|shard| shard.replicas);
             states.all(|(_, state)| matches!(state.as_deref(), Some("serves" | "follows")))
         };
         view.shards
@@ -184,7 +184,8 @@ impl Site {
 
     pub(super) fn await_whole(&self) {
         if !self.wait(HEALING_MAX, |view| self.is_whole(view)) {
-            let seen = |it: &Arc<Cluster>| (it.node(), it.catalog().stores().len(), it.shards());
+            let seen =
+                |it: &Arc<Cluster>| (it.node(), it.catalog().stores().len(), it.overview.shards());
             let nodes: Vec<_> = self.running().map(seen).collect();
             panic!("the cluster does not become whole: {:?} {nodes:?}", self.view().shards);
         }
@@ -230,7 +231,7 @@ impl Site {
     pub(super) fn heal_and_check(mut self) {
         self.heal();
         for node in self.running() {
-            node.drain(node.node(), false).expect("nothing fails any more");
+            node.operator.drain(node.node(), false).expect("nothing fails any more");
         }
         self.shared.clients.are_writing.store(false, Ordering::Relaxed);
         self.await_whole();

@@ -34,7 +34,7 @@ const FAULTS: [(&str, Strike); 23] = [
         }
     }),
     ("node: drained or resumed", |site, node, other| {
-        let _ = site.node(other).map(|other| other.drain(node, !once_in(3)));
+        let _ = site.node(other).map(|other| other.operator.drain(node, !once_in(3)));
     }),
     ("node: taken for lost", |site, node, _| site.end_lease(node)),
     ("node: added", |site, _, _| {
@@ -115,7 +115,7 @@ const DECOMMISSION: (&str, Strike) = ("node: added or decommissioned", |site, no
     if site.machines.len() < NODES_MAX {
         site.add();
     } else if let Some(other) = site.node(other) {
-        let _ = other.decommission(node, false);
+        let _ = other.operator.decommission(node, false);
     }
 });
 
@@ -158,7 +158,7 @@ fn lose_disk(site: &mut Site, node: u32) {
         }
         drop(removed);
         site.heal();
-        while other.forget(node).is_err() {
+        while other.operator.forget(node).is_err() {
             thread::sleep(Duration::from_secs(1));
         }
         site.add();

@@ -2,28 +2,22 @@
 
 use std::sync::Arc;
 
-use thetis_catalog::Level;
+use thetis_catalog::{Catalog, Level};
 use thetis_replication::CallKind;
 use thetis_types::thread;
 
-use crate::Running;
 use crate::local::LocalNode;
 
-impl Running {
-    pub(crate) fn share_announcements(&self) {
-        let node = Arc::downgrade(&self.local);
-        self.catalog
-            .announcements
-            .send_with(move |it| node.upgrade().iter().for_each(|node| node.call_all(it)));
-        let catalog = Arc::downgrade(&self.catalog);
-        self.replica_service.answer_calls(CallKind::CatchUp, move |announcement| {
-            catalog
-                .upgrade()
-                .iter()
-                .for_each(|catalog| catalog.announcements.receive(announcement));
-            Vec::new()
-        });
-    }
+pub(crate) fn share_announcements(local: &Arc<LocalNode>, catalog: &Arc<Catalog>) {
+    let node = Arc::downgrade(local);
+    catalog
+        .announcements
+        .send_with(move |it| node.upgrade().iter().for_each(|node| node.call_all(it)));
+    let catalog = Arc::downgrade(catalog);
+    local.replica_service.answer_calls(CallKind::CatchUp, move |announcement| {
+        catalog.upgrade().iter().for_each(|catalog| catalog.announcements.receive(announcement));
+        Vec::new()
+    });
 }
 
 impl LocalNode {
@@ -33,10 +27,10 @@ impl LocalNode {
         if state.level < Level::ONE_PORT {
             return;
         }
-        let others =
-            state.nodes.iter().filter(|(id, _)| **id != self.me && state.alive.contains(id));
+
         thread::scope(|scope| {
-            for (node, record) in others {
+            for record in state.live_others(self.me) {
+                let node = record.node.id;
                 scope.spawn(move || {
                     if let Err(error) =
                         self.replica_service.call(&record.peer(), CallKind::CatchUp, announcement)

@@ -3,13 +3,16 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use thetis_catalog::{AssignError, Assigner, REPLICAS_MAX, View};
+use thetis_catalog::{AssignError, Assigner, Catalog, REPLICAS_MAX, View};
 use thetis_meta::Write;
+use thetis_types::retry::poll_until;
 use thetis_types::sync::Mutex;
-use thetis_types::{ShardId, set_of, thread};
+use thetis_types::{ShardId, set_of};
 
+use crate::Error;
+use crate::local::LocalNode;
 use crate::records::{Purpose, ShardRecord, State, balance_key};
-use crate::{Error, Running};
+use crate::shards::found_further;
 
 /// Shards that take partitions and have the same home. Each has its own threads, buffers and flushes.
 const SHARDS_OF_NODE_MAX: usize = 8;
@@ -21,9 +24,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// The pause before a leader is asked again to hand over: it takes note of a better leader only after a first look.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
-/// Weak, because the node has the catalog that has this.
+/// Weak, because the catalog has this.
 pub(crate) struct Assigning {
-    node: Weak<Running>,
+    local: Weak<LocalNode>,
+    catalog: Weak<Catalog>,
     /// Held while a shard is looked for and founded, so that requests through one node found it once.
     founding: Mutex<()>,
 }
@@ -79,58 +83,60 @@ fn find(replicas: &[u32], state: &State) -> Result<Option<ShardId>, AssignError>
 }
 
 impl Assigning {
-    pub(crate) fn of(node: &Arc<Running>) -> Assigning {
-        Assigning { node: Arc::downgrade(node), founding: Mutex::default() }
+    pub(crate) fn of(local: &Arc<LocalNode>, catalog: &Arc<Catalog>) -> Assigning {
+        Assigning {
+            local: Arc::downgrade(local),
+            catalog: Arc::downgrade(catalog),
+            founding: Mutex::default(),
+        }
     }
 
-    fn read(&self) -> Result<(Arc<Running>, State), AssignError> {
+    fn read(&self) -> Result<(Arc<LocalNode>, Arc<Catalog>, State), AssignError> {
         let stopped = || AssignError::Failed("the node is stopping".to_owned());
-        let node = self.node.upgrade().ok_or_else(stopped)?;
-        let state = State::read(&*node.environment.meta).map_err(failed)?;
-        Ok((node, state))
+        let (local, catalog) =
+            self.local.upgrade().zip(self.catalog.upgrade()).ok_or_else(stopped)?;
+        let state = local.read_state().map_err(failed)?;
+        Ok((local, catalog, state))
     }
 }
 
-impl Running {
-    /// Whether the view gets to be so within `timeout`.
-    pub(crate) fn await_view(&self, timeout: Duration, is_so: impl Fn(&View) -> bool) -> bool {
-        let clock = &self.environment.clock;
-        let until = clock.monotonic().saturating_add(timeout);
-        while !is_so(&self.catalog.view()) {
-            if clock.monotonic() >= until || self.local.is_over() {
-                return false;
-            }
-            thread::sleep(LOOK_EVERY);
-        }
-        true
-    }
+/// Whether the view gets to be so within `timeout`.
+fn await_view(
+    local: &LocalNode,
+    catalog: &Catalog,
+    timeout: Duration,
+    is_so: impl Fn(&View) -> bool,
+) -> bool {
+    let is_done = || is_so(&catalog.view()) || local.is_over();
+    poll_until(&*local.environment.clock, timeout, LOOK_EVERY, &is_done);
+    is_so(&catalog.view())
 }
 
 impl Assigner for Assigning {
     fn check(&self, replicas: &[u32]) -> Result<(), AssignError> {
-        find(replicas, &self.read()?.1).map(drop)
+        find(replicas, &self.read()?.2).map(drop)
     }
 
     fn shard_with(&self, replicas: &[u32]) -> Result<ShardId, AssignError> {
         let founding = self.founding.lock();
-        let (node, state) = self.read()?;
+        let (local, catalog, state) = self.read()?;
         let shard = match find(replicas, &state)? {
             Some(shard) => shard,
             None => {
                 let (home, purpose) = (replicas[0], Purpose::Assigned);
                 let record = ShardRecord { home, purpose, replicas: replicas.to_vec() };
-                node.found_further(&record, &state).map_err(failed)?
+                found_further(&local, &record, &state).map_err(failed)?
             }
         };
         drop(founding);
-        match node.await_view(SEEN_WITHIN, |view| view.shards.contains_key(&shard)) {
+        match await_view(&local, &catalog, SEEN_WITHIN, |view| view.shards.contains_key(&shard)) {
             true => Ok(shard),
             false => Err(AssignError::Failed(format!("{shard} is not known yet; try again"))),
         }
     }
 
     fn elect_preferred(&self, shard: ShardId) -> Result<bool, AssignError> {
-        let (node, state) = self.read()?;
+        let (local, catalog, state) = self.read()?;
         let home = state.home(shard).filter(|_| state.purpose(shard) != Purpose::Closed);
         let Some(home) = home else {
             let why = format!("{shard} has no preferred leader; its partitions are about to move");
@@ -147,8 +153,8 @@ impl Assigner for Assigning {
         }
         let leads = |view: &View| view.owner(shard).is_some_and(|leader| leader.id == home);
         for _ in 0..SEEN_WITHIN.as_millis() / ASK_EVERY.as_millis() {
-            let _ = node.environment.meta.write(Write::put(balance_key(), "")).map_err(failed)?;
-            if node.await_view(ASK_EVERY, leads) {
+            let _ = local.meta().write(Write::put(balance_key(), "")).map_err(failed)?;
+            if await_view(&local, &catalog, ASK_EVERY, leads) {
                 return Ok(true);
             }
         }

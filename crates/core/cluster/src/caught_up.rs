@@ -4,27 +4,10 @@ use thetis_catalog::REPLICAS_MAX;
 use thetis_types::ShardId;
 
 use crate::records::{Follower, State};
-use crate::{Cluster, Running};
-
-impl Cluster {
-    /// What this node waits for until all replicas that it should have are in sync; `None` if they are. Nodes that are
-    /// away do not count, unless a shard of this node has no leader without them.
-    #[must_use]
-    pub fn catch_up_waits_for(&self) -> Option<String> {
-        if self.metadata_silence().is_some() {
-            return Some("a quorum of the cluster's metadata".to_owned());
-        }
-        let node = &self.node;
-        let state = node.local.state();
-        // Those may wait for an operator, and clients must reach the other topics meanwhile.
-        state.terms.keys().filter(|it| !state.is_without_journal(**it)).find_map(|&shard| {
-            missing_replica(shard, node.me, &state).or_else(|| node.lagging_replica(shard, &state))
-        })
-    }
-}
+use crate::server::ShardServer;
 
 /// A replica that is yet to be made. Metadata names none on a node that is new, was away for long, or lost its disk.
-fn missing_replica(shard: ShardId, me: u32, state: &State) -> Option<String> {
+pub(crate) fn missing_replica(shard: ShardId, me: u32, state: &State) -> Option<String> {
     let address = |node: u32| state.nodes.get(&node).map(|record| &record.copies);
     let is_predecessor = |node: u32| node != me && address(node) == address(me);
     let exists = |node: &u32| state.nodes.contains_key(node) && !is_predecessor(*node);
@@ -34,25 +17,27 @@ fn missing_replica(shard: ShardId, me: u32, state: &State) -> Option<String> {
     (count < wanted).then(|| format!("another replica of {shard}, which has {count} of {wanted}"))
 }
 
-impl Running {
-    pub(crate) fn lagging_replica(&self, shard: ShardId, state: &State) -> Option<String> {
-        let reported = state.status(shard).and_then(|status| status.followers.get(&self.me));
-        let has_replica = reported.is_some() || state.replica_nodes(shard).contains(&self.me);
-        let served = self.served.lock().get(&shard).cloned();
-        if !has_replica || served.is_some_and(|served| served.is_open()) {
-            return None;
-        }
-        let is_confirmed = reported == Some(&Follower::Follows) || state.has_silent_leader(shard);
-        // After a quick restart, the leader's report may still be about the previous process.
-        if is_confirmed && self.replica_service.follows(shard) {
-            return None;
-        }
-        Some(match reported {
-            Some(Follower::CatchesUp { bytes_left }) => {
-                format!("its replica of {shard}, which lacks {} MB", bytes_left.div_ceil(1_000_000))
-            }
-            Some(Follower::Away { why }) => format!("the leader of {shard} to reach it: {why}"),
-            Some(Follower::Follows) | None => format!("a leader of {shard}"),
-        })
+pub(crate) fn lagging_replica(
+    server: &ShardServer,
+    shard: ShardId,
+    state: &State,
+) -> Option<String> {
+    let reported = state.status(shard).and_then(|status| status.followers.get(&server.local.me));
+    let has_replica = reported.is_some() || state.replica_nodes(shard).contains(&server.local.me);
+    let served = server.served(shard);
+    if !has_replica || served.is_some_and(|served| served.is_open()) {
+        return None;
     }
+    let is_confirmed = reported == Some(&Follower::Follows) || state.has_silent_leader(shard);
+    // After a quick restart, the leader's report may still be about the previous process.
+    if is_confirmed && server.local.replica_service.follows(shard) {
+        return None;
+    }
+    Some(match reported {
+        Some(Follower::CatchesUp { bytes_left }) => {
+            format!("its replica of {shard}, which lacks {} MB", bytes_left.div_ceil(1_000_000))
+        }
+        Some(Follower::Away { why }) => format!("the leader of {shard} to reach it: {why}"),
+        Some(Follower::Follows) | None => format!("a leader of {shard}"),
+    })
 }

@@ -11,7 +11,6 @@ use thetis_meta::Version;
 use thetis_types::ShardId;
 use thetis_types::sync::Mutex;
 
-use crate::Running;
 use crate::records::State;
 
 pub(crate) struct Confirmed {
@@ -26,7 +25,7 @@ impl Confirmed {
         Confirmed { at_start: state.status_versions, shards: Mutex::default() }
     }
 
-    fn mark(&self, view: &mut View, state: &State) {
+    pub(crate) fn mark(&self, view: &mut View, state: &State) {
         let mut confirmed = self.shards.lock();
         confirmed.retain(|shard| !state.retired.contains_key(shard));
         for (id, shard) in &mut view.shards {
@@ -36,16 +35,5 @@ impl Confirmed {
             }
             shard.is_unconfirmed = !confirmed.contains(id);
         }
-    }
-}
-
-impl Running {
-    /// The view for this node's catalog.
-    pub(crate) fn view_of(&self, state: &State) -> View {
-        let mut view = state.view();
-        if let Some(confirmed) = &self.confirmed {
-            confirmed.mark(&mut view, state);
-        }
-        view
     }
 }

@@ -31,7 +31,7 @@ const TRUSTED_FOR: Duration = Duration::from_secs(8);
 const START_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// What a node knows about copies of its cluster.
-pub(crate) struct CopyCheck {
+pub struct CopyCheck {
     /// Weak, because the metadata's backup has this check.
     meta: Weak<dyn MetaStore>,
     clock: Arc<dyn Clock>,
@@ -179,8 +179,24 @@ impl CopyCheck {
         }
     }
 
-    /// [`CopyCheck::refresh`] that waits for the bucket.
-    fn catch_up(self: &Arc<Self>) -> Result<(), OwnershipError> {
+    /// Advances the first shard's claim on the bucket in place of its leader. Blocks.
+    ///
+    /// # Errors
+    /// The bucket or the metadata did not respond, or the bucket is not this cluster's.
+    pub fn renew_first_claim(self: &Arc<Self>) -> Result<(), OwnershipError> {
+        match (self.backup.get(), self.shards()?.first_key_value()) {
+            (Some((objects, _)), Some((shard, meta))) => {
+                self.bucket_of(objects, *shard, meta)?.renew()
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Gives restored metadata the bucket's backup, for which the start waits only briefly. Blocks.
+    ///
+    /// # Errors
+    /// The bucket or the metadata did not respond, or the backup does not fit.
+    pub fn catch_up(self: &Arc<Self>) -> Result<(), OwnershipError> {
         let Some((objects, defaults)) = self.backup.get() else { return Ok(()) };
         let (shard, Standing::Newer(guard)) = self.standing(objects)? else { return Ok(()) };
         let taken = self.take_backup(objects, defaults, shard, guard);
@@ -205,30 +221,6 @@ impl CopyCheck {
             gives_up_shards: self.claimant.is_new_restore_of(&own)?,
         };
         refresh(&*first, &*meta, &options).map_err(io::Error::other)
-    }
-}
-
-impl crate::Cluster {
-    /// Advances the first shard's claim on the bucket in place of its leader. Blocks.
-    ///
-    /// # Errors
-    /// The bucket or the metadata did not respond, or the bucket is not this cluster's.
-    pub fn renew_first_claim(&self) -> Result<(), OwnershipError> {
-        let copies = &self.node.copies;
-        match (copies.backup.get(), copies.shards()?.first_key_value()) {
-            (Some((objects, _)), Some((shard, meta))) => {
-                copies.bucket_of(objects, *shard, meta)?.renew()
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Gives restored metadata the bucket's backup, for which the start waits only briefly. Blocks.
-    ///
-    /// # Errors
-    /// The bucket or the metadata did not respond, or the backup does not fit.
-    pub fn catch_up_with_bucket(&self) -> Result<(), OwnershipError> {
-        self.node.copies.catch_up()
     }
 }
 

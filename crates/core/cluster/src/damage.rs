@@ -5,25 +5,37 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_replication::{DamageReport, DamagedFile, SCRUB_STEP, Scrubbed, Shards, WHOLE_REPLICA};
-use thetis_types::jobs::Job;
+use thetis_types::jobs::{Job, Jobs};
 use thetis_types::measure::Samples;
-use thetis_types::{ColdSort, Fault, FaultCode, map_of, thread};
+use thetis_types::retry::poll_until;
+use thetis_types::{ColdSort, Fault, FaultCode, map_of};
 
+use crate::Error;
+use crate::local::LocalNode;
 use crate::records::ReplicaRecord;
 use crate::served::members;
-use crate::{Cluster, Error, Running};
 
 /// Damaged files that get a fault of their own.
 const FAULTS_MAX: usize = 8;
-/// How long [`Cluster::scrub`] waits for the repairs that are still going on.
+/// How long [`ReplicaScrubber::scrub`] waits for the repairs that are still going on.
 const REPAIR_WAIT_MAX: Duration = Duration::from_secs(15);
 const REPAIR_LOOK_EVERY: Duration = Duration::from_millis(100);
 
-impl Running {
+/// Finds and reports damage in the replicas on this node.
+pub struct ReplicaScrubber {
+    local: Arc<LocalNode>,
+}
+
+impl ReplicaScrubber {
+    pub(crate) fn new(local: &Arc<LocalNode>) -> Arc<Self> {
+        Arc::new(Self { local: local.clone() })
+    }
+
     /// The shards of which this node has a replica.
     fn replicated_shards(&self) -> Shards {
         let state = self.local.state();
-        let own = state.replicas.iter().filter(|(_, all)| all.iter().any(|it| it.node == self.me));
+        let own =
+            state.replicas.iter().filter(|(_, all)| all.iter().any(|it| it.node == self.local.me));
         let live_first = |replicas: &[ReplicaRecord]| {
             let mut replicas = replicas.to_vec();
             replicas.cold_sort_by_key(|replica| !state.alive.contains(&replica.node));
@@ -31,42 +43,34 @@ impl Running {
         };
         map_of(own.map(|(shard, replicas)| (*shard, live_first(replicas))))
     }
-}
 
-impl Cluster {
     /// A repair may wait for other nodes, so a step neither delays a stop nor keeps the node alive.
-    pub(crate) fn start_scrubbing(&self) -> std::io::Result<()> {
-        let node = Arc::downgrade(&self.node);
+    pub(crate) fn start(self: &Arc<Self>, jobs: &Jobs) -> std::io::Result<()> {
+        let node = Arc::downgrade(self);
         let step = move || {
             let found =
-                node.upgrade().map(|it| (it.replica_service.clone(), it.replicated_shards()));
+                node.upgrade().map(|it| (it.local.replica_service.clone(), it.replicated_shards()));
             if let Some((replica_service, shards)) = found {
                 replica_service.scrub_step(&shards);
             }
         };
-        self.jobs.start(Job::every("scrubbing", SCRUB_STEP).unawaited(), step).map(drop)
+        jobs.start(Job::every("scrubbing", SCRUB_STEP).unawaited(), step).map(drop)
     }
 
     /// What this node knows of damage in its replicas.
     #[must_use]
     pub fn damage(&self) -> DamageReport {
-        self.node.replica_service.damage(&self.node.replicated_shards())
+        self.local.replica_service.damage(&self.replicated_shards())
     }
 
-    /// Reads all replicas on this node now, and repairs them. [`Cluster::damage`] says what is left.
+    /// Reads all replicas on this node now, and repairs them. [`ReplicaScrubber::damage`] says what is left.
     ///
     /// # Errors
     /// A file could not be checked.
     pub fn scrub(&self) -> Result<Scrubbed, Error> {
-        let scrubbed = self.node.replica_service.scrub_now(&self.node.replicated_shards())?;
-        let clock = &self.node.environment.clock;
-        let until = clock.monotonic().saturating_add(REPAIR_WAIT_MAX);
-        while !self.damage().damaged.is_empty()
-            && clock.monotonic() < until
-            && !self.node.local.is_over()
-        {
-            thread::sleep(REPAIR_LOOK_EVERY);
-        }
+        let scrubbed = self.local.replica_service.scrub_now(&self.replicated_shards())?;
+        let is_done = || self.damage().damaged.is_empty() || self.local.is_over();
+        poll_until(&*self.local.environment.clock, REPAIR_WAIT_MAX, REPAIR_LOOK_EVERY, &is_done);
         Ok(scrubbed)
     }
 

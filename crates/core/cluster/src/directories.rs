@@ -8,8 +8,9 @@ use thetis_meta::MetaStore;
 use thetis_replication::{Directory, Mark, ReplicaService};
 use thetis_types::ShardId;
 
+use crate::Error;
 use crate::records::State;
-use crate::{Error, retry};
+use crate::registration::retry;
 
 /// What the directories of a node's journals say about their owners.
 #[derive(Default)]

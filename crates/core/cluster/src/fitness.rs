@@ -9,13 +9,15 @@ use std::time::Duration;
 
 use thetis_journal::Refusal;
 use thetis_replication::ReplicatedDisk;
-use thetis_types::clock::Clock;
 use thetis_types::sync::Mutex;
 use thetis_types::{ShardId, planted, set_of, thread};
 
+use crate::local::{LOOK_EVERY, LocalNode};
+use crate::reboot::settle_reboot;
 use crate::records::{Follower, NodeRecord, State, change_node};
 use crate::served::Served;
-use crate::{LOOK_EVERY, Running};
+use crate::server::ShardServer;
+use crate::slow_disk::DiskWatch;
 
 /// How long a fault of the network must last. A node that has just started is away for a moment, too.
 const NETWORK_FAULT_MIN: Duration = Duration::from_secs(3);
@@ -44,34 +46,6 @@ struct Failure {
     shard: ShardId,
     epoch: u64,
     at: Duration,
-}
-
-/// The recent terms that this node could not serve.
-pub(crate) struct TermFailures {
-    clock: Arc<dyn Clock>,
-    failures: Mutex<Vec<Failure>>,
-}
-
-impl TermFailures {
-    pub(crate) fn new(clock: Arc<dyn Clock>) -> TermFailures {
-        TermFailures { clock, failures: Mutex::default() }
-    }
-
-    /// Notes that a term of this node has failed.
-    pub(crate) fn note(&self, shard: ShardId, epoch: u64) {
-        let mut failures = self.failures.lock();
-        if !failures.iter().any(|it| it.shard == shard && it.epoch == epoch) {
-            failures.push(Failure { shard, epoch, at: self.clock.monotonic() });
-        }
-    }
-
-    fn are_repeated(&self) -> bool {
-        let now = self.clock.monotonic();
-        let mut failures = self.failures.lock();
-        failures.retain(|failure| now.saturating_sub(failure.at) < FAILURES_WITHIN);
-        let of = |shard| failures.iter().filter(|failure| failure.shard == shard).count();
-        failures.iter().any(|failure| of(failure.shard) >= FAILURES_MAX)
-    }
 }
 
 impl Hindrance {
@@ -110,15 +84,57 @@ fn is_shut_out(me: u32, state: &State) -> bool {
         && reports_of(me, me, state).all(|(_, it)| matches!(it, Follower::Away { .. }))
 }
 
-impl Running {
+/// Finds out whether this node should lead, and says so in its record.
+pub(crate) struct FitnessWatch {
+    local: Arc<LocalNode>,
+    server: Arc<ShardServer>,
+    disk_watch: Arc<DiskWatch>,
+    /// The recent terms that this node could not serve.
+    failures: Mutex<Vec<Failure>>,
+    /// By the monotonic clock.
+    reboot_wait_ends: Duration,
+}
+
+impl FitnessWatch {
+    pub(crate) fn new(
+        local: &Arc<LocalNode>,
+        server: &Arc<ShardServer>,
+        disk_watch: &Arc<DiskWatch>,
+        reboot_wait: Duration,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            local: local.clone(),
+            server: server.clone(),
+            disk_watch: disk_watch.clone(),
+            failures: Mutex::default(),
+            reboot_wait_ends: local.now() + reboot_wait,
+        })
+    }
+
+    /// Notes that a term of this node has failed.
+    pub(crate) fn note_failure(&self, shard: ShardId, epoch: u64) {
+        let mut failures = self.failures.lock();
+        if !failures.iter().any(|it| it.shard == shard && it.epoch == epoch) {
+            failures.push(Failure { shard, epoch, at: self.local.now() });
+        }
+    }
+
+    fn fails_repeatedly(&self) -> bool {
+        let now = self.local.now();
+        let mut failures = self.failures.lock();
+        failures.retain(|failure| now.saturating_sub(failure.at) < FAILURES_WITHIN);
+        let of = |shard| failures.iter().filter(|failure| failure.shard == shard).count();
+        failures.iter().any(|failure| of(failure.shard) >= FAILURES_MAX)
+    }
+
     /// Keeps the node's record true until the node leaves.
-    pub(crate) fn watch_fitness(self: &Arc<Running>) {
+    pub(crate) fn run(&self) {
         let mut hindrance: Option<Hindrance> = None;
         let mut since = None;
         let mut next_probe = Duration::ZERO;
         while !self.local.is_over() {
             let state = self.local.state();
-            let now = self.environment.clock.monotonic();
+            let now = self.local.now();
             let mut network = self.network_hindrance(&state);
             if network.is_none() && hindrance.is_none() && (since.is_some() || now >= next_probe) {
                 next_probe = now + PROBE_EVERY;
@@ -134,22 +150,23 @@ impl Running {
                 .or_else(|| self.disk_hindrance())
                 .or_else(|| self.disk_watch.is_slow().then_some(Hindrance::SlowDisk))
                 .or(network.filter(|_| has_lasted));
-            if !self.is_displaced() {
+            if !self.disk_watch.presence.is_displaced.load(Ordering::Relaxed) {
                 self.publish(hindrance.as_ref().map(Hindrance::text), &state);
-                self.settle_reboot(&state);
+                settle_reboot(&self.server, self.reboot_wait_ends, &state);
             }
-            let is_missed = state.nodes.contains_key(&self.me) && !state.alive.contains(&self.me);
+            let is_missed =
+                state.nodes.contains_key(&self.local.me) && !state.alive.contains(&self.local.me);
             self.disk_watch.presence.is_missed.store(is_missed, Ordering::Relaxed);
             thread::sleep(LOOK_EVERY);
         }
     }
 
     fn publish(&self, hindrance: Option<&str>, state: &State) {
-        if state.nodes.get(&self.me).is_none_or(|it| it.hindrance.as_deref() == hindrance) {
+        if state.nodes.get(&self.local.me).is_none_or(|it| it.hindrance.as_deref() == hindrance) {
             return;
         }
         let change = |record: &mut NodeRecord| record.hindrance = hindrance.map(str::to_owned);
-        match (change_node(&*self.environment.meta, self.me, change), hindrance) {
+        match (change_node(self.local.meta(), self.local.me, change), hindrance) {
             (Ok(_), Some(why)) => tracing::warn!(why, "this node hands its shards over"),
             (Ok(_), None) => tracing::info!("this node can lead shards again"),
             (Err(error), _) => {
@@ -162,29 +179,33 @@ impl Running {
         let is_full = |served: &Arc<Served>| {
             let journal = served.journal.lock().clone();
             journal.is_some_and(|it| matches!(it.refusal(), Some(Refusal::Full { .. })))
-                && self.replica_service.has_room_elsewhere(&served.disk, self.journal.file_bytes)
+                && self
+                    .local
+                    .replica_service
+                    .has_room_elsewhere(&served.disk, self.server.storage.journal.file_bytes)
         };
-        let full = self.all_served().into_iter().find(is_full);
+        let full = self.server.all_served().into_iter().find(is_full);
         let full = full.filter(|_| !planted("cluster: a full disk is no hindrance"));
         let full = full.map(|served| Hindrance::NoRoom(Arc::clone(&served.disk)));
-        full.or_else(|| self.failures.are_repeated().then_some(Hindrance::Failures))
+        full.or_else(|| self.fails_repeatedly().then_some(Hindrance::Failures))
     }
 
     fn network_hindrance(&self, state: &State) -> Option<Hindrance> {
-        if is_shut_out(self.me, state) {
+        if is_shut_out(self.local.me, state) {
             return Some(Hindrance::CannotBeCalled);
         }
-        let stuck = self.all_served().into_iter().filter(|it| !it.disk.reaches_quorum());
+        let stuck = self.server.all_served().into_iter().filter(|it| !it.disk.reaches_quorum());
         let mut unreached: Vec<u32> = stuck.flat_map(|served| served.unreached()).collect();
-        unreached
-            .retain(|node| state.alive.contains(node) && follows_another(*node, self.me, state));
+        unreached.retain(|node| {
+            state.alive.contains(node) && follows_another(*node, self.local.me, state)
+        });
         (!unreached.is_empty()).then_some(Hindrance::CannotCall(unreached))
     }
 
     /// A leader that this one cannot call, though others can. Both may have their quorum, but a transaction with a
     /// coordinator here and a partition there would never end.
     fn uncallable_leader(&self, state: &State) -> Option<u32> {
-        let served = self.all_served();
+        let served = self.server.all_served();
         if served.is_empty() {
             return None;
         }
@@ -192,8 +213,8 @@ impl Running {
         let leaders: BTreeSet<u32> = set_of(state.terms.keys().filter_map(|it| state.leader(*it)));
         leaders
             .into_iter()
-            .filter(|node| *node != self.me && !connected.contains(node))
-            .filter(|node| follows_another(*node, self.me, state))
+            .filter(|node| *node != self.local.me && !connected.contains(node))
+            .filter(|node| follows_another(*node, self.local.me, state))
             .find(|node| !self.can_call(*node, state))
     }
 
@@ -201,21 +222,21 @@ impl Running {
         state
             .nodes
             .get(&node)
-            .is_none_or(|it| self.replica_service.can_call(&it.peer(), PROBE_TIMEOUT))
+            .is_none_or(|it| self.local.replica_service.can_call(&it.peer(), PROBE_TIMEOUT))
     }
 
     fn lasts(&self, hindrance: &Hindrance, state: &State) -> bool {
         match hindrance {
-            Hindrance::NoRoom(disk) => !disk.has_room_here(self.journal.file_bytes),
-            Hindrance::Failures => self.failures.are_repeated(),
+            Hindrance::NoRoom(disk) => !disk.has_room_here(self.server.storage.journal.file_bytes),
+            Hindrance::Failures => self.fails_repeatedly(),
             Hindrance::SlowDisk => self.disk_watch.is_slow(),
             Hindrance::CannotCall(nodes) => {
                 nodes.iter().any(|node| state.alive.contains(node) && !self.can_call(*node, state))
             }
             // A replica on a full disk begins to catch up again and again.
             Hindrance::CannotBeCalled => {
-                reports_of(self.me, self.me, state).next().is_some()
-                    && !follows_another(self.me, self.me, state)
+                reports_of(self.local.me, self.local.me, state).next().is_some()
+                    && !follows_another(self.local.me, self.local.me, state)
             }
         }
     }

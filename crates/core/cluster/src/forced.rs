@@ -4,18 +4,22 @@
 use std::time::Duration;
 
 use thetis_catalog::shard_key;
-use thetis_meta::{Key, MetaStore, Write};
+use thetis_meta::{MetaStore, Write};
 use thetis_replication::{Reach, ReplicaId};
 use thetis_stream::rebuild::skip_ids;
-use thetis_stream::{OpenError, Store};
 use thetis_types::{ShardId, thread};
 use thetis_wal::ownership::{Claim, Claimant};
 
+use crate::Error;
+use crate::identity::fence_node;
+use crate::local::LOOK_EVERY;
+use crate::operator::OperatorActions;
 use crate::records::{
     Follower, ReplicaRecord, State, Term, alive_key, leaving_key, node_key, read_replicas,
     replicas_key, seal_replicas, seal_term, status_key, term_key,
 };
-use crate::{Cluster, Error, LOOK_EVERY, Running};
+use crate::storage::OLDER_JOURNAL;
+use crate::takeover::{end_term, fence_all, skip_epochs, write_term};
 
 /// How long a forced election waits for a replica.
 const ASK_MAX: Duration = Duration::from_secs(10);
@@ -26,9 +30,6 @@ const EPOCHS_SKIPPED: u64 = 1000;
 
 /// How long a new leader may take to open its shard before an election counts it as stuck.
 const OPENING_MAX: Duration = Duration::from_secs(5);
-
-/// Names the record, in a shard's part of the metadata, that says that its journal may be older than that part.
-pub(crate) const OLDER_JOURNAL: &str = "older-journal";
 
 /// What a shard loses if it goes on from one replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,49 +66,33 @@ pub struct Survival {
     pub shards: Vec<(ShardId, Loss)>,
 }
 
-impl Cluster {
+impl OperatorActions {
     /// Finds the best replica of each shard, or of `only` that one, that no takeover can give a leader. If `is_forced`, makes
     /// it the shard's only replica and its node the leader; otherwise does no more than a takeover would.
     ///
     /// # Errors
     /// Metadata or this node's disk failed. Some shards may have their leader; another call goes on with the rest.
     pub fn elect(&self, only: Option<ShardId>, is_forced: bool) -> Result<Vec<Election>, Error> {
-        let state = self.node.await_openings()?;
+        let state = self.await_openings()?;
         let shards = state.terms.keys().copied().filter(|it| only.is_none_or(|only| only == *it));
         let mut elections = Vec::new();
         for shard in shards.filter(|shard| is_stuck(*shard, &state)) {
-            match self.node.elect(shard, &state, is_forced) {
+            match self.elect_shard(shard, &state, is_forced) {
                 // This node's replica refuses while the shard begins an empty journal, which needs no election.
-                Err(Error::Replica(_)) if self.node.await_recovery(shard)? => {}
+                Err(Error::Replica(_)) if self.await_recovery(shard)? => {}
                 election => elections.extend(election?),
             }
         }
         Ok(elections)
     }
-}
 
-fn is_stuck(shard: ShardId, state: &State) -> bool {
-    state.leader(shard).is_none() || state.is_without_journal(shard) || may_never_open(shard, state)
-}
-
-/// Whether the shard has a leader that has not opened it, and lacks a node. A leader with a damaged replica then gets the
-/// shard again and again, and never opens it.
-fn may_never_open(shard: ShardId, state: &State) -> bool {
-    state.leader(shard).is_some()
-        && !state.is_without_journal(shard)
-        && state.status(shard).is_none()
-        && !state.has_silent_leader(shard)
-        && state.replica_nodes(shard).iter().any(|it| !state.alive.contains(it))
-}
-
-impl Running {
     /// The state once new leaders have had time to open their shards. An election ends their term, so asking for its plan
     /// again and again would otherwise keep a sound shard from opening.
     fn await_openings(&self) -> Result<State, Error> {
-        let clock = &self.environment.clock;
+        let clock = &self.local.environment.clock;
         let until = clock.monotonic() + OPENING_MAX;
         loop {
-            let state = State::read(&*self.environment.meta)?;
+            let state = self.local.read_state()?;
             let is_opening = state.terms.keys().any(|shard| may_never_open(*shard, &state));
             if !is_opening || clock.monotonic() >= until {
                 return Ok(state);
@@ -118,9 +103,9 @@ impl Running {
 
     /// Whether the shard soon stops being stuck without an election.
     fn await_recovery(&self, shard: ShardId) -> Result<bool, Error> {
-        let clock = &self.environment.clock;
+        let clock = &self.local.environment.clock;
         let until = clock.monotonic() + OPENING_MAX;
-        while is_stuck(shard, &State::read(&*self.environment.meta)?) {
+        while is_stuck(shard, &self.local.read_state()?) {
             if clock.monotonic() >= until {
                 return Ok(false);
             }
@@ -129,29 +114,29 @@ impl Running {
         Ok(true)
     }
 
-    fn elect(
+    fn elect_shard(
         &self,
         shard: ShardId,
         state: &State,
         is_forced: bool,
     ) -> Result<Option<Election>, Error> {
-        let meta = &*self.environment.meta;
+        let meta = self.local.meta();
         // A leader without the journal changes no replica, so it goes on serving until the election is complete.
         let lasting = state.terms.get(&shard).filter(|(term, _)| term.without_journal);
         let term = match lasting {
             Some((term, version)) => Some((term.epoch, *version)),
-            None => self.end_term(shard, state)?,
+            None => end_term(&self.local, shard, state)?,
         };
         let Some((epoch, version)) = term else { return Ok(None) };
         let Some((named, _)) = read_replicas(meta, shard)? else { return Ok(None) };
-        let mut fenced = self.fence_all(shard, epoch, &named, state, ASK_MAX);
+        let mut fenced = fence_all(&self.local, shard, epoch, &named, state, ASK_MAX);
         // A replica that may have lost its end proves nothing, and is the last choice.
         let responded = fenced.replicas.clone();
         if responded.len() < named.len() {
             fenced.replicas.retain(|(_, reach)| reach.position.is_some());
         }
         if fenced.suffice(named.len(), &state.floors(shard))
-            || self.skip_epochs(shard, &fenced, version)?
+            || skip_epochs(&self.local, shard, &fenced, version)?
         {
             return Ok(None);
         }
@@ -188,7 +173,7 @@ impl Running {
                 }
             }
             let epoch = epoch + u64::from(lasting.is_some());
-            self.write_term(shard, &Term::new(epoch, Some(best.node)), version)?;
+            write_term(&self.local, shard, &Term::new(epoch, Some(best.node)), version)?;
             tracing::warn!(%shard, node = best.node, ?loss, "an operator has forced an election");
         }
         Ok(Some(Election { shard, leader: best.node, given_up, loss }))
@@ -202,29 +187,28 @@ impl Running {
         epoch: u64,
         state: &State,
     ) -> Result<(ReplicaRecord, Reach), Error> {
-        let (ReplicaId(copy), reach) = self.replica_service.fence(shard, epoch)?;
-        let own = (ReplicaRecord { node: self.me, copy }, reach);
+        let (ReplicaId(copy), reach) = self.local.replica_service.fence(shard, epoch)?;
+        let own = (ReplicaRecord { node: self.local.me, copy }, reach);
         let named = state.replicas.get(&shard).map(Vec::as_slice).unwrap_or_default();
-        let others = state.alive.iter().filter(|node| **node != self.me);
-        let others =
-            others.filter_map(|node| self.fence_node(*node, named, shard, epoch, state).ok());
+        let others = state.alive.iter().filter(|node| **node != self.local.me);
+        let others = others
+            .filter_map(|node| fence_node(&self.local, *node, named, shard, epoch, state).ok());
         Ok(others.fold(own, |best, other| if other.1 > best.1 { other } else { best }))
     }
 }
 
-/// Whether an operator has accepted that the journal of the shard with the metadata `meta` may be older.
-pub(crate) fn may_be_older(meta: &dyn MetaStore) -> Result<bool, thetis_meta::MetaError> {
-    Ok(meta.get(&Key::of(OLDER_JOURNAL))?.is_some())
+fn is_stuck(shard: ShardId, state: &State) -> bool {
+    state.leader(shard).is_none() || state.is_without_journal(shard) || may_never_open(shard, state)
 }
 
-/// At the first open after a way back, takes the shard's streams back to what its journal has. `meta` is the shard's part.
-pub(crate) fn accept_older_journal(store: &Store, meta: &dyn MetaStore) -> Result<(), OpenError> {
-    let key = Key::of(OLDER_JOURNAL);
-    if meta.get(&key)?.is_some() {
-        store.accept_older_journal()?;
-        let _ = meta.write(Write::delete(key))?;
-    }
-    Ok(())
+/// Whether the shard has a leader that has not opened it, and lacks a node. A leader with a damaged replica then gets the
+/// shard again and again, and never opens it.
+fn may_never_open(shard: ShardId, state: &State) -> bool {
+    state.leader(shard).is_some()
+        && !state.is_without_journal(shard)
+        && state.status(shard).is_none()
+        && !state.has_silent_leader(shard)
+        && state.replica_nodes(shard).iter().any(|it| !state.alive.contains(it))
 }
 
 /// Whether the last report of the shard, if there is one, has nothing against the replica on `node`.
@@ -253,7 +237,7 @@ pub fn survival(meta: &dyn MetaStore, name: u64) -> Result<Survival, Error> {
 }
 
 /// Removes all nodes but the one of this name, and all replicas but its own. A shard of which it has none stays without a
-/// leader until an [election](Cluster::elect) is forced. No node may run. Calling it again does no harm.
+/// leader until an [election](OperatorActions::elect) is forced. No node may run. Calling it again does no harm.
 /// `claimant` has the node's directory. If that is a copy, the old cluster keeps its bucket and ledgers.
 ///
 /// # Errors

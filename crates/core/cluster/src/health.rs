@@ -2,6 +2,7 @@
 //! metadata is unreachable.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_catalog::REPLICAS_MAX;
@@ -11,37 +12,42 @@ use thetis_types::measure::Samples;
 use thetis_types::sync::quiet::Mutex;
 use thetis_types::{Fault, FaultCode, ShardId, planted};
 
-use crate::Cluster;
+use crate::caught_up::{lagging_replica, missing_replica};
+use crate::damage::ReplicaScrubber;
+use crate::local::LocalNode;
+use crate::overview::ClusterOverview;
 use crate::records::{Follower, State, Status};
+use crate::relocate::MovePlanner;
+use crate::server::ShardServer;
+use crate::slow_disk::DiskWatch;
+use crate::time::TimeKeeper;
 
 /// How long metadata may give no response before that is a fault: longer than an election.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
 /// How long a leader may take to open its shard before that is a fault.
 const OPENING_MAX: Duration = Duration::from_secs(10);
 
-/// The shards that this node leads but does not serve, and since when by the monotonic clock. Other nodes cannot know
-/// of these.
+/// The shards that this node leads but does not serve. Other nodes cannot know of these.
 #[derive(Default)]
-pub(crate) struct Unopened(Mutex<BTreeMap<ShardId, Duration>>);
+pub(crate) struct ShardOpenings {
+    /// By the monotonic clock.
+    unopened_since: Mutex<BTreeMap<ShardId, Duration>>,
+    /// Why this node has last failed to open each shard, until it opens that shard.
+    failures: Mutex<BTreeMap<ShardId, String>>,
+}
 
-impl Unopened {
+impl ShardOpenings {
     /// Each failed opening ends a term, so the time goes on while a shard has no leader.
     pub(crate) fn follow(&self, shards: &[ShardId], leaderless: &[ShardId], now: Duration) {
-        let mut since = self.0.lock();
+        let mut since = self.unopened_since.lock();
         since.retain(|shard, _| shards.contains(shard) || leaderless.contains(shard));
         for shard in shards {
             since.entry(*shard).or_insert(now);
         }
     }
-}
 
-/// Why this node has last failed to open each shard, until it opens that shard.
-#[derive(Default)]
-pub(crate) struct OpeningFailure(thetis_types::sync::quiet::Mutex<BTreeMap<ShardId, String>>);
-
-impl OpeningFailure {
     pub(crate) fn note(&self, shard: ShardId, outcome: &Result<(), crate::Error>) {
-        let mut last = self.0.lock();
+        let mut last = self.failures.lock();
         match outcome {
             Ok(()) => drop(last.remove(&shard)),
             Err(error) => drop(last.insert(shard, error.to_string())),
@@ -52,7 +58,7 @@ impl OpeningFailure {
     fn explain(&self, mut fault: Fault, me: u32) -> Fault {
         let is_subject =
             |shard: &ShardId| [shard.to_string(), format!("node {me}")].contains(&fault.subject);
-        if let Some((shard, why)) = self.0.lock().iter().find(|(shard, _)| is_subject(shard))
+        if let Some((shard, why)) = self.failures.lock().iter().find(|(shard, _)| is_subject(shard))
             && matches!(fault.code, FaultCode::ShardUnserved | FaultCode::NodeUnfit)
         {
             fault.what += &format!(". This node's last attempt to open {shard} failed: {why}");
@@ -150,7 +156,34 @@ impl Health {
     }
 }
 
-impl Cluster {
+/// Collects the faults and metrics of the other components.
+pub struct ClusterHealth {
+    pub(crate) local: Arc<LocalNode>,
+    pub(crate) server: Arc<ShardServer>,
+    pub(crate) overview: Arc<ClusterOverview>,
+    pub(crate) openings: Arc<ShardOpenings>,
+    pub(crate) time_keeper: Arc<TimeKeeper>,
+    pub(crate) disk_watch: Arc<DiskWatch>,
+    pub(crate) scrubber: Arc<ReplicaScrubber>,
+    pub(crate) moves: Arc<MovePlanner>,
+}
+
+impl ClusterHealth {
+    /// What this node waits for until all replicas that it should have are in sync; `None` if they are. Nodes that are
+    /// away do not count, unless a shard of this node has no leader without them.
+    #[must_use]
+    pub fn catch_up_waits_for(&self) -> Option<String> {
+        if self.metadata_silence().is_some() {
+            return Some("a quorum of the cluster's metadata".to_owned());
+        }
+        let state = self.local.state();
+        // Those may wait for an operator, and clients must reach the other topics meanwhile.
+        state.terms.keys().filter(|it| !state.is_without_journal(**it)).find_map(|&shard| {
+            missing_replica(shard, self.local.me, &state)
+                .or_else(|| lagging_replica(&self.server, shard, &state))
+        })
+    }
+
     /// How long metadata has not responded, if that is a fault. What this node knows of the others is that old.
     #[must_use]
     pub fn metadata_silence(&self) -> Option<Duration> {
@@ -158,8 +191,8 @@ impl Cluster {
     }
 
     fn since_metadata(&self) -> Duration {
-        let seen_at = self.node.local.seen.lock().1;
-        self.node.environment.clock.monotonic().saturating_sub(seen_at)
+        let seen_at = self.local.seen.lock().1;
+        self.local.now().saturating_sub(seen_at)
     }
 
     /// What keeps the cluster from its work, the worst first. Only a stopped replica needs a restart of this node.
@@ -180,11 +213,11 @@ impl Cluster {
             |(node, what)| Fault::new(FaultCode::ClockWrong, format_args!("node {node}"), what);
         silent
             .into_iter()
-            .chain(self.node.local.stopped_faults())
+            .chain(self.local.stopped_faults())
             .chain([without_quorum, unserved, nodes_away, unfit, underreplicated].concat())
-            .chain(self.node.time_keeper.clock_faults().into_iter().map(clock))
-            .chain(self.damage_faults())
-            .map(|fault| self.node.opening_failure.explain(fault, self.node.me))
+            .chain(self.time_keeper.clock_faults().into_iter().map(clock))
+            .chain(self.scrubber.damage_faults())
+            .map(|fault| self.openings.explain(fault, self.local.me))
             .collect()
     }
 
@@ -208,32 +241,32 @@ impl Cluster {
         let help = "Shards with fewer replicas in sync than they should have";
         into.gauge("cluster_shards_underreplicated", help, health.underreplicated.len() as u64);
         let files: usize =
-            self.node.served.lock().values().map(|it| it.disk.underreplicated_files()).sum();
+            self.server.all_served().iter().map(|it| it.disk.underreplicated_files()).sum();
         let help = "Journal files that not all of their replicas have, of the shards that this node serves";
         into.gauge("cluster_underreplicated_files", help, files as u64);
-        self.node.time_keeper.measure_time(into);
-        self.measure_damage(into);
-        self.measure_balance(into);
+        self.time_keeper.measure_time(into);
+        self.scrubber.measure_damage(into);
+        self.moves.measure(&self.overview.shards(), into);
     }
 
     /// Adds a lag for the shards that no node measures, as during a handover: a sum of 0 must mean that the bucket has all
     /// records. `measured` are the shards that this node has just measured.
     pub fn measure_unknown_lag(&self, measured: &[ShardId], into: &mut Samples) {
-        if self.node.objects.is_none() {
+        if self.server.storage.objects.is_none() {
             return;
         }
-        let state = self.node.local.state();
+        let state = self.local.state();
         // A leader reports a status only after it has opened its shard.
         let is_open_elsewhere =
-            |shard| state.leader(shard) != Some(self.node.me) && state.status(shard).is_some();
+            |shard| state.leader(shard) != Some(self.local.me) && state.status(shard).is_some();
         let unknown =
             state.terms.keys().filter(|it| !measured.contains(it) && !is_open_elsewhere(**it));
         thetis_stream::measure_lag_records(unknown.count() as u64, into);
     }
 
     fn opening_fault(&self, shard: ShardId) -> Option<Fault> {
-        let since = *self.node.unopened.0.lock().get(&shard)?;
-        let age = self.node.environment.clock.monotonic().saturating_sub(since);
+        let since = *self.openings.unopened_since.lock().get(&shard)?;
+        let age = self.local.now().saturating_sub(since);
         // The list is only renewed while metadata responds.
         if age <= OPENING_MAX
             || self.metadata_silence().is_some()
@@ -244,18 +277,18 @@ impl Cluster {
         let what = format!(
             "{shard} is not open: its leader, node {}, first tried to open it {} s ago; check that node's log, its disk \
              and its connection to the metadata",
-            self.node.me,
+            self.local.me,
             age.as_secs()
         );
         Some(Fault::new(FaultCode::ShardUnserved, shard, what).aged(age))
     }
 
     fn health(&self) -> Health {
-        let state = self.node.local.state();
+        let state = self.local.state();
         let mut health = Health::default();
-        health.look_at_nodes(&state, &self.hung_nodes());
+        health.look_at_nodes(&state, &self.disk_watch.hung_nodes());
         for &shard in state.terms.keys() {
-            if self.node.is_fenced() {
+            if self.server.storage.is_fenced() {
                 health.unserved.push(Fault::new(
                     FaultCode::ShardUnserved,
                     shard,
@@ -265,7 +298,7 @@ impl Cluster {
             }
             let leader = state.leader(shard);
             if let Some(leader) = leader.filter(|_| state.is_without_journal(shard)) {
-                health.unserved.push(self.node.journal_fault(shard, leader, &state));
+                health.unserved.push(self.server.journal_fault(shard, leader, &state));
                 continue;
             }
             let rebooted = state
@@ -290,11 +323,11 @@ impl Cluster {
                 health.unserved.extend(self.opening_fault(shard));
             }
             // Its followers count as unavailable until it has reached them.
-            let served = self.node.served.lock().get(&shard).cloned();
+            let served = self.server.served(shard);
             let is_new = served.is_some_and(|it| it.is_connecting());
-            let status = self.newest_status(shard, &state).filter(|_| !is_new);
+            let status = self.overview.newest_status(shard, &state).filter(|_| !is_new);
             if health.look_at_replicas(shard, status.as_ref(), &state)
-                && leader == Some(self.node.me)
+                && leader == Some(self.local.me)
             {
                 health.own_without_quorum += 1;
             }
@@ -309,13 +342,13 @@ mod tests {
 
     #[test]
     fn failed_openings_add_up_until_the_shard_is_open_or_has_another_leader() {
-        let (unopened, shard, at) = (Unopened::default(), ShardId(1), Duration::from_secs);
+        let (unopened, shard, at) = (ShardOpenings::default(), ShardId(1), Duration::from_secs);
         unopened.follow(&[], &[shard], at(1));
         unopened.follow(&[shard], &[], at(2));
         unopened.follow(&[], &[shard], at(3));
         unopened.follow(&[shard], &[], at(4));
-        assert_eq!(unopened.0.lock().get(&shard), Some(&at(2)));
+        assert_eq!(unopened.unopened_since.lock().get(&shard), Some(&at(2)));
         unopened.follow(&[], &[], at(5));
-        assert!(unopened.0.lock().is_empty());
+        assert!(unopened.unopened_since.lock().is_empty());
     }
 }

@@ -8,8 +8,9 @@ use thetis_meta::MetaStore;
 use thetis_replication::{FenceError, Peer, Reach, ReplicaId, ReplicaService, fence};
 use thetis_types::{ShardId, planted};
 
+use crate::Error;
+use crate::local::LocalNode;
 use crate::records::{NodeRecord, ReplicaRecord, State};
-use crate::{Error, Running};
 
 /// How long a node waits for a response from another process with its identity.
 pub(crate) const CLONE_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -27,26 +28,22 @@ impl ReplicaRecord {
     }
 }
 
-impl Running {
-    /// Fences the replica that `node` has, whichever that is. `known` are the replicas of the shard that are known so far.
-    pub(crate) fn fence_node(
-        &self,
-        node: u32,
-        known: &[ReplicaRecord],
-        shard: ShardId,
-        epoch: u64,
-        state: &State,
-    ) -> Result<(ReplicaRecord, Reach), FenceError> {
-        let service = &self.replica_service;
-        let (ReplicaId(copy), reach) = match state.nodes.get(&node) {
-            _ if node == self.me => service.fence(shard, epoch).map_err(FenceError::Refused)?,
-            Some(it) => {
-                fence(&it.peer(), &elsewhere(node, known), service.network(), shard, epoch)?
-            }
-            None => return Err(FenceError::Unreached(std::io::Error::other("it was removed"))),
-        };
-        Ok((ReplicaRecord { node, copy }, reach))
-    }
+/// Fences the replica that `node` has, whichever that is. `known` are the replicas of the shard that are known so far.
+pub(crate) fn fence_node(
+    local: &LocalNode,
+    node: u32,
+    known: &[ReplicaRecord],
+    shard: ShardId,
+    epoch: u64,
+    state: &State,
+) -> Result<(ReplicaRecord, Reach), FenceError> {
+    let service = &local.replica_service;
+    let (ReplicaId(copy), reach) = match state.nodes.get(&node) {
+        _ if node == local.me => service.fence(shard, epoch).map_err(FenceError::Refused)?,
+        Some(it) => fence(&it.peer(), &elsewhere(node, known), service.network(), shard, epoch)?,
+        None => return Err(FenceError::Unreached(std::io::Error::other("it was removed"))),
+    };
+    Ok((ReplicaRecord { node, copy }, reach))
 }
 
 /// The ids that `replicas` has only for other nodes than `node`.

@@ -5,11 +5,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_catalog::{Catalog, Drains, Maintenance, move_requests_key};
+use thetis_catalog::{Catalog, Drains, move_requests_key};
 use thetis_types::jobs::{self, Job, Jobs, Next};
 use thetis_types::thread;
 
-use crate::{Cluster, LOOK_EVERY};
+use crate::local::LOOK_EVERY;
 
 /// Time between two steps in which parts that were left are trimmed and deleted.
 const COLLECT_EVERY: Duration = Duration::from_secs(2);
@@ -24,41 +24,26 @@ pub(crate) fn awaited(name: &'static str, interval: Duration) -> Job {
     Job { stop_wait: Duration::MAX, ..Job::every(name, interval) }
 }
 
-impl Cluster {
-    /// Its background jobs.
-    #[must_use]
-    pub fn jobs(&self) -> &Jobs {
-        &self.jobs
-    }
+/// Starts the jobs that keep `catalog` current and move its partitions.
+pub(crate) fn start_catalog_jobs(jobs: &Jobs, catalog: &Arc<Catalog>) -> io::Result<()> {
+    // These three wait for a change within their steps.
+    start(jobs, catalog, "topic-changes", Duration::ZERO, follow_topics)?;
+    start(jobs, catalog, "place-changes", Duration::ZERO, follow_places)?;
+    start(jobs, catalog, "moves", Duration::ZERO, mover())?;
+    start(jobs, catalog, "earlier-parts", COLLECT_EVERY, |it| it.earlier_parts.collect())?;
+    start(jobs, catalog, "drains", LOOK_EVERY, |it| drain(it, Drains::Unthrottled))?;
+    start(jobs, catalog, "throttled-drains", LOOK_EVERY, |it| drain(it, Drains::Throttled))
+}
 
-    /// What [`Catalog::maintain`] has to cover on this node.
-    #[must_use]
-    pub fn maintenance(&self, interval: Duration) -> Maintenance {
-        let (has_bucket, has_bookkeeper) =
-            (self.node.objects.is_some(), self.node.bookkeeper.is_some());
-        Maintenance { interval, applies_defaults: true, has_bucket, has_bookkeeper }
-    }
-
-    pub(crate) fn start_jobs(&self) -> io::Result<()> {
-        // These three wait for a change within their steps.
-        self.start_job("topic-changes", Duration::ZERO, follow_topics)?;
-        self.start_job("place-changes", Duration::ZERO, follow_places)?;
-        self.start_job("moves", Duration::ZERO, mover())?;
-        self.start_job("earlier-parts", COLLECT_EVERY, |it| it.earlier_parts.collect())?;
-        self.start_job("drains", LOOK_EVERY, |it| drain(it, Drains::Unthrottled))?;
-        self.start_job("throttled-drains", LOOK_EVERY, |it| drain(it, Drains::Throttled))?;
-        self.start_scrubbing()
-    }
-
-    fn start_job<N: Into<Next>>(
-        &self,
-        name: &'static str,
-        interval: Duration,
-        mut step: impl FnMut(&Catalog) -> N + Send + 'static,
-    ) -> io::Result<()> {
-        let catalog = Arc::clone(self.catalog());
-        self.jobs.start(awaited(name, interval), move || step(&catalog)).map(drop)
-    }
+fn start<N: Into<Next>>(
+    jobs: &Jobs,
+    catalog: &Arc<Catalog>,
+    name: &'static str,
+    interval: Duration,
+    mut step: impl FnMut(&Catalog) -> N + Send + 'static,
+) -> io::Result<()> {
+    let catalog = Arc::clone(catalog);
+    jobs.start(awaited(name, interval), move || step(&catalog)).map(drop)
 }
 
 fn follow_topics(catalog: &Catalog) {

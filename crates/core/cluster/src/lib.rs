@@ -8,7 +8,7 @@
 //!  every change -> State::read -> follow the view, refresh the catalog
 //!                       |
 //!                       +-- a leader is gone        -> takeover: fence replicas, name the one that goes farthest
-//!                       +-- this node is the leader -> served: replicated disk, journal, store, catalog
+//!                       +-- this node is the leader -> server: replicated disk, journal, store, catalog
 //!                       |                              balance: hand over to a better leader
 //!                       +-- another one is          -> stop serving
 //! ```
@@ -30,8 +30,9 @@
 //! | `reboot` | distrusting a disk for a while after its machine has rebooted |
 //! | `identity` | which node has which replica |
 //! | `takeover` | finding a new leader |
-//! | `served` | a shard that this node serves, from opening to letting go |
-//! | `replaced`, `without_journal` | nodes that return empty, and a shard whose replicas were on them |
+//! | `reconciler` | the loop above |
+//! | `server`, `served`, `storage` | serving shards, from opening to letting go; one such shard; its engines |
+//! | `replaced`, `server/without_journal` | nodes that return empty, and a shard whose replicas were on them |
 //! | `moving` | calls to the leaders of shards from which partitions have moved |
 //! | `jobs` | the background jobs: following topics, moving partitions |
 //! | `objects` | the place of a shard in the object store |
@@ -64,6 +65,7 @@ mod error;
 mod fitness;
 mod forced;
 mod health;
+mod host;
 mod identity;
 mod invariants;
 mod jobs;
@@ -79,6 +81,7 @@ mod planner;
 mod presence;
 mod reached;
 mod reboot;
+mod reconciler;
 mod records;
 mod recovered;
 mod registration;
@@ -87,55 +90,57 @@ mod replaced;
 mod replicas;
 mod retire;
 mod served;
+mod server;
 mod shards;
 mod slow_disk;
 mod status;
+mod storage;
 mod takeover;
 #[cfg(test)]
 mod tests;
 mod time;
 mod twin;
-mod without_journal;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
-pub use balancer::{Balancing, Host};
+pub use copies::CopyCheck;
+pub use damage::ReplicaScrubber;
 pub use directories::Directories;
 pub use error::Error;
 pub use forced::{Election, Loss, Survival, keep_only, survival};
+pub use health::ClusterHealth;
+pub use host::{Balancing, Host};
 pub use objects::Objects;
-pub use overview::{NodeOverview, ShardOverview};
+pub use operator::OperatorActions;
+pub use overview::{ClusterOverview, NodeOverview, ShardOverview};
 pub use planner::replicas::ReplicaMove;
 pub use planner::votes::VOTERS_MAX;
 pub use planner::{DiskUse, PlannedMove, Reason};
 pub use reboot::Boot;
 pub use records::Purpose;
-pub use relocate::{NodeLoad, Rebalancing};
-pub use slow_disk::DiskState;
+pub use relocate::{MovePlanner, NodeLoad, Rebalancing};
+pub use replaced::Absences;
+pub use server::ShardServer;
+pub use slow_disk::{DiskState, DiskWatch};
+pub use storage::ShardStorage;
 use thetis_catalog::{Catalog, Defaults, Environment, Node, View};
 use thetis_meta::MetaStore;
 pub use thetis_replication::{
     Limits as ReplicationLimits, ReplicaService, Serving, Tcp, make_room_to_start, verify_replica,
 };
-use thetis_types::ShardId;
 use thetis_types::clock::Clock as _;
 use thetis_types::jobs::Jobs;
 use thetis_types::sync::Mutex;
 use thetis_types::thread::{self, JoinHandle};
 pub use thetis_wal::ownership::Claimant;
-pub use twin::Tenure;
+pub use twin::{Tenure, TwinWatch};
 
 use local::LocalNode;
 use presence::Presence;
+use reconciler::ShardReconciler;
 use records::{NodeRecord, State};
-use registration::{past_terms, register, retry};
-use served::Served;
-
-/// The longest time between two looks at the state of the cluster; a change wakes earlier.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+use registration::{register, retry};
 
 /// What a node needs to be part of a cluster.
 pub struct Options {
@@ -168,55 +173,24 @@ pub struct Options {
     pub bookkeeper: Option<thetis_wal::OpenWal>,
 }
 
-/// A node of a cluster. Dropping it without [`Cluster::leave`] is what a crash is to the others.
+/// A node of a cluster, and its components. Dropping it without [`Cluster::leave`] is what a crash is to the others.
+#[expect(missing_docs, reason = "each type says what it is for")]
 pub struct Cluster {
-    node: Arc<Running>,
+    local: Arc<LocalNode>,
+    pub storage: Arc<ShardStorage>,
+    pub absences: Arc<Absences>,
+    pub server: Arc<ShardServer>,
+    pub disk_watch: Arc<DiskWatch>,
+    pub twin_watch: Arc<TwinWatch>,
+    pub scrubber: Arc<ReplicaScrubber>,
+    pub overview: Arc<ClusterOverview>,
+    pub operator: Arc<OperatorActions>,
+    pub moves: Arc<MovePlanner>,
+    pub health: ClusterHealth,
+    reconciler: Arc<ShardReconciler>,
     threads: Mutex<Vec<JoinHandle<()>>>,
     jobs: Jobs,
     presence: Mutex<Option<Presence>>,
-}
-
-/// What the threads of a node share.
-struct Running {
-    me: u32,
-    claim: twin::OwnRecord,
-    environment: Environment,
-    local: Arc<LocalNode>,
-    time_keeper: time::TimeKeeper,
-    catalog: Arc<Catalog>,
-    replica_service: Arc<ReplicaService>,
-    journal: thetis_journal::Options,
-    objects: Option<objects::Bucket>,
-    copies: Arc<copies::CopyCheck>,
-    bookkeeper: Option<thetis_wal::OpenWal>,
-    /// Whether the metadata is outside the nodes, and records can be.
-    is_disposable: bool,
-    /// Only with external metadata.
-    confirmed: Option<confirmed::Confirmed>,
-    absences: replaced::Absences,
-    /// The last term of each shard that this node has begun, perhaps in an earlier process. Whatever ended it, the node
-    /// does not begin it again: it takes the shard over, as from a lost node.
-    past: Mutex<BTreeMap<ShardId, u64>>,
-    /// The last term of each shard that this node has given to a leader, and when by the monotonic clock.
-    given: Mutex<BTreeMap<ShardId, (u64, Duration)>>,
-    /// The epoch in which each shard was found without a leader, and when by the monotonic clock.
-    lost: Mutex<BTreeMap<ShardId, (u64, Duration)>>,
-    served: Mutex<BTreeMap<ShardId, Arc<Served>>>,
-    unopened: health::Unopened,
-    opening_failure: health::OpeningFailure,
-    /// Told when the journal of a shard has much to reclaim.
-    reclaimer: Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>,
-    /// Shards that a thread is busy with.
-    busy: Mutex<BTreeSet<ShardId>>,
-    /// Nodes whose lease this node has ended, and which it has not reached since.
-    missed: Mutex<BTreeSet<u32>>,
-    failures: fitness::TermFailures,
-    disk_watch: Arc<slow_disk::DiskWatch>,
-    /// See [`Cluster::set_replace_after`].
-    replace_after: Mutex<Duration>,
-    /// When [`Boot::wait`] has passed, by the monotonic clock.
-    reboot_wait_ends: Duration,
-    balancing: Mutex<balancer::Shared>,
 }
 
 impl Cluster {
@@ -244,7 +218,6 @@ impl Cluster {
         let objects =
             options.objects.map(|it| objects::Bucket::open(it, &mut environment, &copies));
         let objects = objects.transpose()?;
-        let has_shared_storage = objects.is_some() || options.bookkeeper.is_some();
         let clock = Arc::new(time::ClusterClock::new(environment.clock));
         environment.clock = clock.clone();
         let meta = Arc::clone(&environment.meta);
@@ -266,98 +239,153 @@ impl Cluster {
         let open = || Ok(Catalog::open_clustered(environment.clone(), defaults.clone())?);
         let catalog = Arc::new(retry(keep_waiting, open)?);
         let local = Arc::new(LocalNode::new(me, &environment, &replica_service, state));
-        let node = Arc::new(Running {
-            me,
-            claim: twin::OwnRecord::new(record),
-            environment,
+        let time_keeper = Arc::new(time::TimeKeeper::new(local.clone(), clock));
+        let storage = Arc::new(ShardStorage {
+            local,
             catalog,
-            replica_service,
             journal: options.journal,
             objects,
-            copies,
             bookkeeper: options.bookkeeper,
-            is_disposable: options.has_external_metadata && has_shared_storage,
-            confirmed: at_start.map(confirmed::Confirmed::since),
-            absences: replaced::Absences::default(),
-            past: Mutex::new(past_terms(&local.state(), me)),
-            given: Mutex::default(),
-            lost: Mutex::default(),
-            served: Mutex::default(),
-            unopened: health::Unopened::default(),
-            opening_failure: health::OpeningFailure::default(),
-            reboot_wait_ends: clock.monotonic() + reboot_wait.unwrap_or_default(),
-            time_keeper: time::TimeKeeper::new(local.clone(), clock.clone()),
+            copies,
+            has_external_metadata: options.has_external_metadata,
             reclaimer: Arc::default(),
-            busy: Mutex::default(),
-            missed: Mutex::default(),
-            failures: fitness::TermFailures::new(clock),
-            disk_watch: Arc::new(slow_disk::DiskWatch::new(
-                local.clone(),
-                presence.control.clone(),
-            )),
-            replace_after: Mutex::new(placement::REPLACED_AFTER),
-            balancing: Mutex::default(),
-            local,
         });
-        Cluster::start(node, presence, keep_waiting)
+        let reboot_wait = reboot_wait.unwrap_or_default();
+        let cluster =
+            Cluster::assemble(storage, time_keeper, presence, record, at_start, reboot_wait);
+        cluster.start(keep_waiting)?;
+        Ok(cluster)
     }
 
-    /// Starts the threads and jobs of a node that has registered.
-    fn start(
-        node: Arc<Running>,
+    /// Builds the components. Each can use only those that are built before it.
+    fn assemble(
+        storage: Arc<ShardStorage>,
+        time_keeper: Arc<time::TimeKeeper>,
         presence: Presence,
-        keep_waiting: &dyn Fn(&Error) -> bool,
-    ) -> Result<Cluster, Error> {
-        node.prepare();
-        retry(keep_waiting, || node.found_shards())?;
-        let threads = node.start_threads()?;
-        let jobs = Jobs::new(node.environment.clock.clone());
-        let (threads, presence) = (Mutex::new(threads), Mutex::new(Some(presence)));
-        let cluster = Cluster { node, threads, jobs, presence };
-        cluster.start_jobs()?;
-        Ok(cluster)
+        record: NodeRecord,
+        at_start: Option<State>,
+        reboot_wait: Duration,
+    ) -> Cluster {
+        let ShardStorage { local, catalog, .. } = &*storage;
+        let has_shared_storage = storage.objects.is_some() || storage.bookkeeper.is_some();
+        let absences = Absences::new(local, storage.has_external_metadata && has_shared_storage);
+        let server = ShardServer::new(local, catalog, &storage, &absences);
+        let disk_watch = Arc::new(DiskWatch::new(local.clone(), presence.control.clone()));
+        let twin_watch = TwinWatch::new(local, &server, &presence.control, record);
+        let reconciler = Arc::new(ShardReconciler {
+            local: local.clone(),
+            server: server.clone(),
+            takeovers: takeover::Takeovers::new(local, &absences),
+            twin_watch: twin_watch.clone(),
+            fitness: fitness::FitnessWatch::new(local, &server, &disk_watch, reboot_wait),
+            time_keeper: time_keeper.clone(),
+            openings: Arc::default(),
+            confirmed: at_start.map(confirmed::Confirmed::since),
+        });
+        let health = ClusterHealth {
+            local: local.clone(),
+            server: server.clone(),
+            overview: ClusterOverview::new(local, &server),
+            openings: reconciler.openings.clone(),
+            time_keeper,
+            disk_watch: disk_watch.clone(),
+            scrubber: ReplicaScrubber::new(local),
+            moves: MovePlanner::new(local, catalog),
+        };
+        Cluster {
+            local: local.clone(),
+            operator: OperatorActions::new(local, &absences),
+            jobs: Jobs::new(local.environment.clock.clone()),
+            scrubber: health.scrubber.clone(),
+            overview: health.overview.clone(),
+            moves: health.moves.clone(),
+            storage,
+            absences,
+            server,
+            disk_watch,
+            twin_watch,
+            health,
+            reconciler,
+            threads: Mutex::default(),
+            presence: Mutex::new(Some(presence)),
+        }
+    }
+
+    /// Makes a node that has registered ready for the calls of other nodes, and starts its threads and jobs.
+    fn start(&self, keep_waiting: &dyn Fn(&Error) -> bool) -> Result<(), Error> {
+        let state = self.local.state();
+        self.catalog().set_view(self.reconciler.view_of(&state));
+        takeover::fence_own(&self.local, &state);
+        self.reconciler.time_keeper.share_time();
+        moving::share_parts(&self.local, self.catalog());
+        announce::share_announcements(&self.local, self.catalog());
+        retry(keep_waiting, || recovered::found_shards(&self.local))?;
+        self.spawn("cluster", &self.reconciler, ShardReconciler::run)?;
+        self.spawn("cluster-fitness", &self.reconciler.fitness, |it| it.run())?;
+        self.spawn("cluster-time", &self.reconciler.time_keeper, |it| it.keep_time())?;
+        self.spawn("cluster-disk", &self.disk_watch, DiskWatch::run)?;
+        jobs::start_catalog_jobs(&self.jobs, self.catalog())?;
+        Ok(self.scrubber.start(&self.jobs)?)
+    }
+
+    fn spawn<T: Send + Sync + 'static>(
+        &self,
+        name: &str,
+        component: &Arc<T>,
+        run: fn(&Arc<T>),
+    ) -> Result<(), Error> {
+        let component = Arc::clone(component);
+        let work = thetis_types::boxed_fn(move || run(&component));
+        let thread = thread::Builder::new().name(name.into()).spawn(work)?;
+        self.threads.lock().push(thread);
+        Ok(())
+    }
+
+    /// Begins to balance, and to close, found and retire shards. Nothing of that happens at level 0. Call it once.
+    ///
+    /// # Errors
+    /// No thread can be started.
+    pub fn start_balancing(&self, settings: Balancing, host: Arc<dyn Host>) -> Result<(), Error> {
+        balancer::start(&self.jobs, self.server.clone(), self.moves.clone(), settings, host)
+    }
+
+    /// Its background jobs.
+    #[must_use]
+    pub fn jobs(&self) -> &Jobs {
+        &self.jobs
     }
 
     /// The number of this node.
     #[must_use]
     pub fn node(&self) -> u32 {
-        self.node.me
+        self.local.me
     }
 
     /// All topics, with the streams that this node serves.
     #[must_use]
     pub fn catalog(&self) -> &Arc<Catalog> {
-        &self.node.catalog
-    }
-
-    /// Calls `notify` whenever one of the [journals](Cluster::journals) has much to reclaim. Only the first call counts.
-    pub fn when_worth_reclaiming(&self, notify: impl Fn() + Send + Sync + 'static) {
-        let _ = self.node.reclaimer.set(Box::new(notify));
-    }
-
-    /// The journals of the shards that this node serves.
-    #[must_use]
-    pub fn journals(&self) -> Vec<thetis_journal::Journal> {
-        self.node.served.lock().values().filter_map(|it| it.journal.lock().clone()).collect()
+        &self.server.catalog
     }
 
     /// Hands over what this node serves, so that its partitions pause only for a moment, and goes.
     pub fn leave(&self) {
         self.end();
-        let served = self.node.all_served();
-        let state = State::read(&*self.node.environment.meta).ok().map(|mut state| {
-            state.alive.remove(&self.node.me);
+        let served = self.server.all_served();
+        let state = self.local.read_state().ok().map(|mut state| {
+            state.alive.remove(&self.local.me);
             state
         });
-        let (node, state) = (&self.node, &state);
+        let (server, state) = (&self.server, &state);
         // Side by side: each may wait for replicas that are gone.
         thread::scope(|scope| {
             for served in &served {
                 scope.spawn(move || match state {
-                    Some(state) => node.hand_over(served, served.better_leader(node.me, state)),
+                    Some(state) => {
+                        server.hand_over(served, served.better_leader(server.local.me, state))
+                    }
                     None => {
-                        node.flush(served, false);
-                        node.let_go(served.shard, served);
+                        server.flush(served, false);
+                        server.let_go(served);
                     }
                 });
             }
@@ -365,14 +393,8 @@ impl Cluster {
         drop(self.presence.lock().take());
     }
 
-    /// For a node that stops: fails all that waits for a shard without a quorum, which would otherwise wait for ever.
-    pub fn stop_shards_without_quorum(&self) {
-        let stuck = self.node.all_served().into_iter().filter(|it| !it.disk.reaches_quorum());
-        stuck.for_each(|served| served.disk.stop());
-    }
-
     fn end(&self) {
-        self.node.local.end();
+        self.local.end();
         self.jobs.signal_stop();
         for thread in std::mem::take(&mut *self.threads.lock()) {
             let _ = thread.join();
@@ -383,13 +405,11 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        self.node.local.end();
+        self.local.end();
         // First: a thread that moves or drains a partition may be waiting for a quorum that never comes.
-        self.node.all_served().iter().for_each(|served| served.disk.stop());
+        self.server.all_served().iter().for_each(|served| served.disk.stop());
         self.end();
-        for served in std::mem::take(&mut *self.node.served.lock()).into_values() {
-            served.stop();
-        }
+        self.server.stop_all();
     }
 }
 
@@ -399,154 +419,4 @@ impl Drop for Cluster {
 /// Metadata failed or cannot be understood.
 pub fn view(meta: &dyn MetaStore) -> Result<View, Error> {
     Ok(State::read(meta)?.view())
-}
-
-impl Running {
-    fn start_threads(self: &Arc<Running>) -> std::io::Result<Vec<JoinHandle<()>>> {
-        let spawn = |name: &str, work: fn(&Arc<Running>)| {
-            let node = Arc::clone(self);
-            thread::Builder::new().name(name.into()).spawn(move || work(&node))
-        };
-        Ok(vec![
-            spawn("cluster", Running::keep_up)?,
-            spawn("cluster-fitness", Running::watch_fitness)?,
-            spawn("cluster-time", |it| it.time_keeper.keep_time())?,
-            spawn("cluster-disk", |it| it.disk_watch.run())?,
-        ])
-    }
-
-    fn keep_up(self: &Arc<Running>) {
-        self.local.follow(&records::all(), || {
-            match State::read(&*self.environment.meta) {
-                Ok(state) => {
-                    let state = Arc::new(state);
-                    let seen = (Arc::clone(&state), self.environment.clock.monotonic());
-                    let (before, _) = std::mem::replace(&mut *self.local.seen.lock(), seen);
-                    self.note_twin(&state);
-                    self.act(&state);
-                    self.settle_twin(&state);
-                    self.miss_others(&before, &state);
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "could not read the state of the cluster");
-                    self.let_go_of_fenced();
-                }
-            }
-            // Replicas are brought up, and nodes are missed for a while, without a change in metadata.
-            false
-        });
-    }
-
-    /// Stops serving the shards whose replicas have told this node of a later leader. Metadata would, if it responded.
-    fn let_go_of_fenced(self: &Arc<Running>) {
-        let state = self.local.state();
-        let (fenced, others): (Vec<_>, Vec<_>) =
-            self.all_served().into_iter().partition(|served| served.disk.is_stopped());
-        // An opening that has failed for lack of metadata leaves nothing to fence, and clients would keep coming here.
-        let has_given_up = state.terms.iter().any(|(shard, (term, _))| {
-            term.owner == Some(self.me)
-                && !term.without_journal
-                && self.past.lock().get(shard) >= Some(&term.epoch)
-        });
-        if (has_given_up || !fenced.is_empty())
-            && others.is_empty()
-            && let Some(view) = self.view_of(&state).abandoned_by(self.me)
-        {
-            self.catalog.set_view(view);
-        }
-        for served in fenced {
-            self.begin(served.shard, &state, move |node, _| {
-                node.let_go(served.shard, &served);
-                Ok(())
-            });
-        }
-    }
-
-    fn all_served(&self) -> Vec<Arc<Served>> {
-        self.served.lock().values().cloned().collect()
-    }
-
-    fn act(self: &Arc<Running>, state: &Arc<State>) {
-        self.catalog.set_view(self.view_of(state));
-        let now = self.environment.clock.monotonic();
-        self.absences.follow(state, now);
-        // A later leader may have retired a shard while this node was cut off.
-        let is_barred = self.is_fenced() || self.is_displaced();
-        let is_ended = |it: &Arc<Served>| is_barred || state.retired.contains_key(&it.shard);
-        for served in self.all_served().into_iter().filter(is_ended) {
-            served.disk.stop();
-            self.begin(served.shard, state, move |node, _| {
-                node.let_go(served.shard, &served);
-                Ok(())
-            });
-        }
-        let (mut unopened, mut leaderless) = (Vec::new(), Vec::new());
-        for (&shard, (term, version)) in state.terms.iter().filter(|_| !is_barred) {
-            let is_mine = term.owner == Some(self.me);
-            let served = self.served.lock().get(&shard).cloned();
-            let is_open = served.as_ref().is_some_and(|it| it.is_open.load(Ordering::Relaxed));
-            if is_mine && !is_open && !term.without_journal {
-                unopened.push(shard);
-            } else if term.owner.is_none() {
-                leaderless.push(shard);
-            }
-            if let Some(served) = served {
-                let is_current = is_mine && served.epoch == term.epoch;
-                if is_current && !served.has_stopped() && !served.is_to_reopen(state) {
-                    served.readdress(state);
-                    self.offer(served, state);
-                } else {
-                    if is_current && served.has_stopped() {
-                        self.failures.note(shard, term.epoch);
-                        self.local.stop_replica_if_broken(&served);
-                    }
-                    // SUBTLE: an opening under way ends first. Otherwise it could give its streams to the catalog after
-                    // they were taken out.
-                    served.disk.stop();
-                    self.begin(shard, state, move |node, _| {
-                        node.let_go(shard, &served);
-                        Ok(())
-                    });
-                }
-                continue;
-            }
-            let is_past = self.past.lock().get(&shard).is_some_and(|past| term.epoch <= *past);
-            let is_due = self.is_due_to_take_over(shard, term, state);
-            if is_mine && !is_past {
-                let (term, version) = (term.clone(), *version);
-                self.begin(shard, state, move |node, state| {
-                    node.time_keeper.seek_agreed_time(state);
-                    let served = node.serve(shard, &term, version, state);
-                    node.opening_failure.note(shard, &served);
-                    served.inspect_err(|_| node.failures.note(shard, term.epoch))
-                });
-            } else if (is_mine && is_past) || is_due {
-                self.begin(shard, state, move |node, state| node.take_over(shard, state));
-            }
-        }
-        self.unopened.follow(&unopened, &leaderless, now);
-    }
-
-    /// Does something about a shard in a thread of its own, one thing at a time.
-    fn begin(
-        self: &Arc<Running>,
-        shard: ShardId,
-        state: &Arc<State>,
-        act: impl FnOnce(&Arc<Running>, &State) -> Result<(), Error> + Send + 'static,
-    ) {
-        if !self.busy.lock().insert(shard) {
-            return;
-        }
-        let (node, state) = (Arc::clone(self), Arc::clone(state));
-        let work = move || {
-            if let Err(error) = act(&node, &state) {
-                tracing::warn!(%shard, %error, "a shard is not served yet");
-            }
-            node.busy.lock().remove(&shard);
-        };
-        if let Err(error) = thread::Builder::new().name("cluster-shard".into()).spawn(work) {
-            tracing::warn!(%shard, %error, "no thread to look after a shard");
-            self.busy.lock().remove(&shard);
-        }
-    }
 }

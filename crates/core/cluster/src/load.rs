@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 use thetis_catalog::Catalog;
 use thetis_replication::CallKind;
 use thetis_stream::Stream;
-use thetis_types::sync::mpsc;
-use thetis_types::{ColdSort, Home, StreamId, map_of, thread};
+use thetis_types::sync::Mutex;
+use thetis_types::{ColdSort, Home, StreamId, map_of};
 
-use crate::Running;
+use crate::local::LocalNode;
 use crate::planner::{DiskUse, EARLIER_PARTS_MAX};
 use crate::records::State;
 
@@ -95,18 +95,30 @@ impl Meter {
     }
 }
 
-impl Running {
+/// Exchanges reports with the other nodes.
+pub(crate) struct LoadReports {
+    local: Arc<LocalNode>,
+    catalog: Arc<Catalog>,
+    /// The last measurement of this node.
+    pub(crate) own: Mutex<Report>,
+}
+
+impl LoadReports {
+    pub(crate) fn new(local: &Arc<LocalNode>, catalog: &Arc<Catalog>) -> Arc<Self> {
+        Arc::new(Self { local: local.clone(), catalog: catalog.clone(), own: Mutex::default() })
+    }
+
     /// From now on other nodes get this one's report.
-    pub(crate) fn share_load(self: &Arc<Running>) {
+    pub(crate) fn share_load(self: &Arc<Self>) {
         let node = Arc::downgrade(self);
-        self.replica_service.answer_calls(CallKind::Load, move |request| {
+        self.local.replica_service.answer_calls(CallKind::Load, move |request| {
             let report = node.upgrade().map(|node| node.report(request == WITH_LARGEST));
             report.and_then(|report| serde_json::to_vec(&report).ok()).unwrap_or_default()
         });
     }
 
     fn report(&self, with_largest: bool) -> Report {
-        let mut report = self.balancing.lock().report.clone();
+        let mut report = self.own.lock().clone();
         if !with_largest {
             return report;
         }
@@ -126,28 +138,12 @@ impl Running {
 
     /// The reports of the live nodes that respond in time.
     pub(crate) fn reports(&self, with_largest: bool, state: &State) -> BTreeMap<u32, Report> {
-        let (sender, responses) = mpsc::sync_channel(state.nodes.len());
-        let sender = Arc::new(sender);
-        let is_asked = |node: &u32| *node != self.me && state.alive.contains(node);
-        for (&node, record) in state.nodes.iter().filter(|(node, _)| is_asked(node)) {
-            let (replica_service, sender) =
-                (Arc::clone(&self.replica_service), Arc::clone(&sender));
-            let peer = record.peer();
-            let ask = move || {
-                let request = if with_largest { WITH_LARGEST } else { b"" };
-                let response = replica_service.call(&peer, CallKind::Load, request);
-                match response.and_then(|it| Ok(serde_json::from_slice::<Report>(&it)?)) {
-                    // The caller may have stopped waiting.
-                    Ok(report) => drop(sender.try_send((node, report))),
-                    Err(error) => tracing::debug!(node, %error, "the load of a node is not known"),
-                }
-            };
-            if let Err(error) = thread::Builder::new().name("cluster-load".into()).spawn(ask) {
-                tracing::warn!(node, %error, "no thread to ask a node for its load");
-            }
-        }
-        drop(sender);
-        let mut reports = map_of([(self.me, self.report(with_largest))]);
+        let request = if with_largest { WITH_LARGEST } else { b"" };
+        let others = state.live_others(self.local.me);
+        let responses = self.local.ask_each("cluster-load", others, move |service, peer| {
+            Ok(serde_json::from_slice(&service.call(peer, CallKind::Load, request)?)?)
+        });
+        let mut reports = map_of([(self.local.me, self.report(with_largest))]);
         while let Ok((node, report)) = responses.recv_timeout(REPORT_WAIT_MAX) {
             reports.insert(node, report);
         }

@@ -1,17 +1,21 @@
 //! This node as a member of its cluster. The watchers of its clock and disk need no more than this, and cannot reach its shards.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use thetis_catalog::Environment;
-use thetis_meta::{Condition, Key, Write};
-use thetis_replication::ReplicaService;
-use thetis_types::sync::Mutex;
+use thetis_catalog::{Environment, shard_key};
+use thetis_meta::{Condition, Guard, MetaStore, ScopedStore, Write};
+use thetis_replication::{Peer, ReplicaService};
+use thetis_types::sync::{Mutex, mpsc};
 use thetis_types::{ShardId, thread};
 
-use crate::records::{self, ReplicaRecord, State, Term};
-use crate::{Error, LOOK_EVERY};
+use crate::Error;
+use crate::records::{self, NodeRecord, ReplicaRecord, State, Term};
+
+/// The longest time between two looks at the state of the cluster; a change wakes earlier.
+pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// This node's number, its way to the other nodes, and what it last read about them.
 pub(crate) struct LocalNode {
@@ -39,6 +43,20 @@ impl LocalNode {
         }
     }
 
+    pub(crate) fn meta(&self) -> &dyn MetaStore {
+        &*self.environment.meta
+    }
+
+    /// The time of the monotonic clock.
+    pub(crate) fn now(&self) -> Duration {
+        self.environment.clock.monotonic()
+    }
+
+    /// The cluster as metadata describes it now.
+    pub(crate) fn read_state(&self) -> Result<State, Error> {
+        State::read(self.meta())
+    }
+
     /// The cluster as metadata last described it.
     pub(crate) fn state(&self) -> Arc<State> {
         Arc::clone(&self.seen.lock().0)
@@ -53,22 +71,34 @@ impl LocalNode {
         self.is_over.load(Ordering::Acquire)
     }
 
-    /// Calls `act` now and after each change under `prefix`, until the node leaves; again after a while where it returns
-    /// false, since it has more to do.
-    pub(crate) fn follow(&self, prefix: &Key, act: impl Fn() -> bool) {
-        let mut watch = None;
-        let mut is_done = false;
-        while !self.is_over() {
-            if watch.is_none() {
-                watch = self.environment.meta.watch(prefix).ok();
-                is_done = false;
-            }
-            is_done = is_done || act();
-            match &watch {
-                Some(watch) => is_done &= watch.wait(LOOK_EVERY).is_none(),
-                None => thread::sleep(LOOK_EVERY),
+    pub(crate) fn shard_meta(&self, shard: ShardId, guard: Option<Guard>) -> Arc<dyn MetaStore> {
+        Arc::new(ScopedStore::new(Arc::clone(&self.environment.meta), shard_key(shard), guard))
+    }
+
+    /// Runs `ask` for each of `nodes` in a thread named `thread_name`. The channel closes after the last response.
+    pub(crate) fn ask_each<'a, T: Send + 'static>(
+        &self,
+        thread_name: &str,
+        nodes: impl Iterator<Item = &'a NodeRecord>,
+        ask: impl Fn(&ReplicaService, &Peer) -> io::Result<T> + Clone + Send + 'static,
+    ) -> mpsc::Receiver<(u32, T)> {
+        let nodes = Vec::from_iter(nodes);
+        let (sender, responses) = mpsc::sync_channel(nodes.len().max(1));
+        let sender = Arc::new(sender);
+        for record in nodes {
+            let (node, peer) = (record.node.id, record.peer());
+            let (service, sender, ask) =
+                (self.replica_service.clone(), sender.clone(), ask.clone());
+            let work = move || match ask(&service, &peer) {
+                // The caller may have stopped waiting.
+                Ok(response) => drop(sender.try_send((node, response))),
+                Err(error) => tracing::debug!(node, %error, "a node has not responded"),
+            };
+            if let Err(error) = thread::Builder::new().name(thread_name.into()).spawn(work) {
+                tracing::warn!(node, %error, thread_name, "no thread to ask a node");
             }
         }
+        responses
     }
 
     /// Gives a shard without a term its first one, with this node as its leader and only replica.

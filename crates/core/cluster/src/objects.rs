@@ -35,14 +35,7 @@ pub struct Objects {
 pub(crate) struct Bucket {
     pub(crate) objects: Arc<Objects>,
     backup: Arc<Backup>,
-    fence: Arc<Fence>,
-}
-
-impl crate::Running {
-    /// Whether a restored cluster has taken the bucket. The node then serves no shard, so local topics stop too.
-    pub(crate) fn is_fenced(&self) -> bool {
-        self.objects.as_ref().is_some_and(|bucket| bucket.fence.is_raised())
-    }
+    pub(crate) fence: Arc<Fence>,
 }
 
 impl Bucket {

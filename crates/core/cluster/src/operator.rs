@@ -1,13 +1,18 @@
 //! What an operator can do about nodes and shards in a cluster that works: drain, balance, decommission, remove, upgrade. The ways back
 //! after too many nodes were lost are in `forced`.
 
+use std::sync::Arc;
+
 use thetis_catalog::{Level, REPLICAS_MAX};
-use thetis_meta::Write;
+use thetis_meta::{MetaStore, Write};
 use thetis_replication::fences_needed;
 use thetis_types::{ShardId, planted};
 
-use crate::records::{self, State};
-use crate::{Cluster, Error, Running, level};
+use crate::local::LocalNode;
+use crate::records::{self, Purpose, State};
+use crate::replaced::Absences;
+use crate::shards::{change_shard, close_shard};
+use crate::{Error, level};
 
 impl State {
     /// The shards without a leader or a journal that too few nodes are there to take over, and of which `node` has a replica.
@@ -23,22 +28,30 @@ impl State {
     }
 }
 
-impl Running {
-    /// Deletes the records of a node.
-    pub(crate) fn forget(&self, node: u32) -> Result<(), Error> {
-        let keys = [records::node_key(node), records::leaving_key(node)];
-        let _ = self.environment.meta.batch(keys.map(Write::delete).into())?;
-        Ok(())
-    }
+/// Deletes the records of a node.
+pub(crate) fn forget_node(meta: &dyn MetaStore, node: u32) -> Result<(), Error> {
+    let keys = [records::node_key(node), records::leaving_key(node)];
+    let _ = meta.batch(keys.map(Write::delete).into())?;
+    Ok(())
 }
 
-impl Cluster {
+/// The changes of nodes and leaders that an operator can ask for.
+pub struct OperatorActions {
+    pub(crate) local: Arc<LocalNode>,
+    absences: Arc<Absences>,
+}
+
+impl OperatorActions {
+    pub(crate) fn new(local: &Arc<LocalNode>, absences: &Arc<Absences>) -> Arc<Self> {
+        Arc::new(Self { local: local.clone(), absences: absences.clone() })
+    }
+
     /// The name of a node that is gone for good, so that it can be removed; `None` if there is no such node.
     ///
     /// # Errors
     /// The node is there; a shard cannot be served without it, unless `is_forced`; or metadata failed.
     pub fn removable(&self, node: u32, is_forced: bool) -> Result<Option<u64>, Error> {
-        let state = State::read(&*self.node.environment.meta)?;
+        let state = self.local.read_state()?;
         if state.alive.contains(&node) {
             return Err(Error::Alive { node });
         }
@@ -55,14 +68,14 @@ impl Cluster {
     /// # Errors
     /// Metadata failed.
     pub fn named(&self, name: u64) -> Result<Option<u32>, Error> {
-        let state = State::read(&*self.node.environment.meta)?;
+        let state = self.local.read_state()?;
         Ok(state.nodes.iter().find(|(_, record)| record.name == name).map(|(node, _)| *node))
     }
 
     /// Forgets a node that is gone for good: its replicas are made elsewhere at once.
     ///
     /// # Errors
-    /// As [`Cluster::removable`].
+    /// As [`Self::removable`].
     pub fn forget(&self, node: u32) -> Result<(), Error> {
         self.forget_if(node, false)
     }
@@ -70,12 +83,30 @@ impl Cluster {
     /// The same; if `is_forced`, also a node that a shard needs.
     ///
     /// # Errors
-    /// As [`Cluster::removable`].
+    /// As [`Self::removable`].
     pub fn forget_if(&self, node: u32, is_forced: bool) -> Result<(), Error> {
         if self.removable(node, is_forced)?.is_some() {
-            self.node.forget(node)?;
+            forget_node(self.local.meta(), node)?;
         }
         Ok(())
+    }
+
+    /// Forgets a node whose place this one has taken. With shared storage, this node becomes the home of its shard and
+    /// closes its own new one, because closing the old shard would copy all of its records.
+    ///
+    /// # Errors
+    /// As [`Self::forget`].
+    pub fn succeed(&self, old: u32) -> Result<(), Error> {
+        if self.absences.is_disposable && self.removable(old, false)?.is_some() {
+            let state = self.local.read_state()?;
+            let brought = crate::shards::first_shard(self.local.me);
+            let inherited = state.shards_of(old, Purpose::Open).next();
+            if let Some(shard) = inherited.filter(|_| state.check_level().is_ok()) {
+                change_shard(self.local.meta(), shard, |record| record.home = self.local.me)?;
+                close_shard(self.local.meta(), brought)?;
+            }
+        }
+        self.forget(old)
     }
 
     /// Has a node hand over what it serves and take nothing new, until it is started again; or ends that, and a
@@ -84,7 +115,7 @@ impl Cluster {
     /// # Errors
     /// Metadata failed.
     pub fn drain(&self, node: u32, is_draining: bool) -> Result<bool, Error> {
-        let meta = &*self.node.environment.meta;
+        let meta = self.local.meta();
         if !is_draining {
             let _ = meta.write(Write::delete(records::leaving_key(node)))?;
         }
@@ -92,12 +123,12 @@ impl Cluster {
     }
 
     /// Has the other nodes take a node's partitions, replicas and vote. It is removed once it has none and has stopped.
-    /// [`Cluster::drain`] ends that. If `is_dry_run`, only checks that it can be done.
+    /// [`Self::drain`] ends that. If `is_dry_run`, only checks that it can be done.
     ///
     /// # Errors
     /// There is no such node, too few would stay, the level is too low, or metadata failed.
     pub fn decommission(&self, node: u32, is_dry_run: bool) -> Result<(), Error> {
-        let meta = &*self.node.environment.meta;
+        let meta = self.local.meta();
         let check = || {
             let state = State::read(meta)?;
             state.check_level()?;
@@ -126,13 +157,13 @@ impl Cluster {
     /// # Errors
     /// A node last ran an older release, and nothing has changed; or metadata failed, and another call finishes the work.
     pub fn upgrade(&self) -> Result<(), Error> {
-        level::raise(&*self.node.environment.meta)
+        level::raise(self.local.meta())
     }
 
     /// The highest level that all nodes know, whether they run or not.
     #[must_use]
     pub fn level_known_to_all(&self) -> Level {
-        let state = &self.node.local.seen.lock().0;
+        let state = &self.local.seen.lock().0;
         state.nodes.values().map(|record| record.level).min().unwrap_or(Level::NEWEST)
     }
 
@@ -141,7 +172,7 @@ impl Cluster {
     /// # Errors
     /// Metadata failed.
     pub fn balance(&self) -> Result<(), Error> {
-        let _ = self.node.environment.meta.write(Write::put(records::balance_key(), ""))?;
+        let _ = self.local.meta().write(Write::put(records::balance_key(), ""))?;
         Ok(())
     }
 }

@@ -2,12 +2,15 @@
 //! knows its replicas a moment earlier. Uses cached state, so it works while metadata is unreachable.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use thetis_catalog::Node;
 use thetis_types::{ShardId, set_of};
 
+use crate::balance;
+use crate::local::LocalNode;
 use crate::records::{Follower, Purpose, State, Status};
-use crate::{Cluster, balance};
+use crate::server::ShardServer;
 
 /// A node that has joined and was not removed.
 #[derive(Clone, Debug)]
@@ -49,11 +52,21 @@ pub struct ShardOverview {
     pub draining: usize,
 }
 
-impl Cluster {
+/// Lists the nodes and shards.
+pub struct ClusterOverview {
+    local: Arc<LocalNode>,
+    server: Arc<ShardServer>,
+}
+
+impl ClusterOverview {
+    pub(crate) fn new(local: &Arc<LocalNode>, server: &Arc<ShardServer>) -> Arc<Self> {
+        Arc::new(Self { local: local.clone(), server: server.clone() })
+    }
+
     /// All nodes, also those that are away.
     #[must_use]
     pub fn nodes(&self) -> Vec<NodeOverview> {
-        let state = &self.node.local.seen.lock().0;
+        let state = &self.local.seen.lock().0;
         let overview = state.nodes.iter().map(|(id, record)| NodeOverview {
             node: record.node.clone(),
             name: record.name,
@@ -67,7 +80,7 @@ impl Cluster {
     /// All shards that are not retired.
     #[must_use]
     pub fn shards(&self) -> Vec<ShardOverview> {
-        let state = self.node.local.state();
+        let state = self.local.state();
         let overview = state.terms.iter().map(|(&shard, (term, _))| {
             let status = self.newest_status(shard, &state);
             let nodes = state.replica_nodes(shard);
@@ -98,7 +111,7 @@ impl Cluster {
 
     /// What this node would report of a shard that it leads, otherwise what the leader has.
     pub(crate) fn newest_status(&self, shard: ShardId, state: &State) -> Option<Status> {
-        let served = self.node.served.lock().get(&shard).cloned();
+        let served = self.server.served(shard);
         served.map(|served| served.status()).or_else(|| state.status(shard).cloned())
     }
 }

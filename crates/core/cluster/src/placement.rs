@@ -11,19 +11,10 @@ use thetis_meta::Version;
 use thetis_types::{ColdSort, ShardId, set_of};
 
 use crate::identity::distinct;
+use crate::local::LocalNode;
 use crate::records::{ReplicaRecord, State};
+use crate::replaced::Absences;
 use crate::served::has_quorum;
-use crate::{Cluster, Running};
-
-/// How long a node may be away before its replicas are made elsewhere, unless [`Cluster::set_replace_after`] says otherwise.
-pub(crate) const REPLACED_AFTER: Duration = Duration::from_secs(600);
-
-impl Cluster {
-    /// Sets how long a node may be away before the shards that this node leads give up their replicas on it.
-    pub fn set_replace_after(&self, timeout: Duration) {
-        *self.node.replace_after.lock() = timeout;
-    }
-}
 
 /// The replicas of a shard as its leader wants them.
 pub(crate) struct Plan {
@@ -53,9 +44,15 @@ impl Plan {
     }
 
     /// The nodes that are to have replicas, once lost ones are given up.
-    fn nodes(&mut self, shard: ShardId, here: &Running, state: &State) -> Vec<u32> {
-        let now = here.environment.clock.monotonic();
-        let replace_after = *here.replace_after.lock();
+    fn nodes(
+        &mut self,
+        shard: ShardId,
+        local: &LocalNode,
+        absences: &Absences,
+        state: &State,
+    ) -> Vec<u32> {
+        let now = local.now();
+        let replace_after = *absences.replace_after.lock();
         self.missed.retain(|node, _| !state.alive.contains(node));
         for replica in &self.settled {
             if !state.alive.contains(&replica.node) {
@@ -68,10 +65,10 @@ impl Plan {
             let since = self.missed.get(node);
             state.nodes.contains_key(node)
                 && since.is_none_or(|since| now.saturating_sub(*since) < replace_after)
-                && !(is_stuck && here.is_replaced(*node, shard, state))
+                && !(is_stuck && absences.is_replaced(*node, shard, state))
         };
         let kept: Vec<u32> = self.settled.iter().map(|it| it.node).filter(is_kept).collect();
-        choose(here.me, &kept, &state.record(shard).replicas, state)
+        choose(local.me, &kept, &state.record(shard).replicas, state)
     }
 }
 

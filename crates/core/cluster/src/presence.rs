@@ -15,8 +15,10 @@ use thetis_types::sync::{Condvar, Mutex, mpsc};
 use thetis_types::thread::{self, JoinHandle};
 use thetis_types::{planted, set_of};
 
+use crate::Error;
+use crate::local::LocalNode;
 use crate::records::{State, alive_key, read_node};
-use crate::{Error, Running};
+use crate::served::Served;
 
 /// How long a node that fell silent counts as there. Most of the time that its partitions pause. A node whose renewals are
 /// slow takes a longer lease.
@@ -88,32 +90,33 @@ impl Drop for Presence {
     }
 }
 
-impl Running {
-    /// Reconnects to nodes whose lease has ended since `before`, and checks whether the nodes of unreachable replicas
-    /// are down.
-    pub(crate) fn miss_others(&self, before: &State, state: &State) {
-        let served = self.all_served();
-        for node in before.alive.difference(&state.alive) {
-            served.iter().for_each(|served| served.disk.reconnect((*node).into()));
+/// Reconnects to nodes whose lease has ended since `before`, and checks whether the nodes of unreachable replicas
+/// are down. `missed` has the nodes whose lease this node has ended, and which it has not reached since.
+pub(crate) fn miss_others(
+    local: &LocalNode,
+    served: &[Arc<Served>],
+    missed: &mut BTreeSet<u32>,
+    before: &State,
+    state: &State,
+) {
+    for node in before.alive.difference(&state.alive) {
+        served.iter().for_each(|served| served.disk.reconnect((*node).into()));
+    }
+    let away: BTreeSet<u32> = set_of(served.iter().flat_map(|served| served.away()));
+    // Once for each absence: a node that renews its lease and still refuses is behind a firewall.
+    missed.retain(|node| away.contains(node));
+    // The next lease of such a node may be that of a process at another address.
+    missed.extend(away.difference(&state.alive));
+    for node in away.intersection(&state.alive) {
+        if missed.contains(node) {
+            continue;
         }
-        let away: BTreeSet<u32> = set_of(served.iter().flat_map(|served| served.away()));
-        // Once for each absence: a node that renews its lease and still refuses is behind a firewall.
-        let mut missed = std::mem::take(&mut *self.missed.lock());
-        missed.retain(|node| away.contains(node));
-        // The next lease of such a node may be that of a process at another address.
-        missed.extend(away.difference(&state.alive));
-        for node in away.intersection(&state.alive) {
-            if missed.contains(node) {
-                continue;
-            }
-            match miss(&*self.environment.meta, self.replica_service.network(), *node) {
-                Ok(is_gone) => missed.extend(is_gone.then_some(*node)),
-                Err(error) => {
-                    tracing::debug!(node, %error, "could not check whether a node is down")
-                }
+        match miss(local.meta(), local.replica_service.network(), *node) {
+            Ok(is_gone) => missed.extend(is_gone.then_some(*node)),
+            Err(error) => {
+                tracing::debug!(node, %error, "could not check whether a node is down")
             }
         }
-        *self.missed.lock() = missed;
     }
 }
 

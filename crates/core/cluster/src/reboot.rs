@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
-use crate::Running;
+use crate::caught_up::lagging_replica;
 use crate::records::{NodeRecord, State, change_node};
+use crate::server::ShardServer;
 
 /// One run of a machine's kernel.
 #[derive(Clone, Debug)]
@@ -31,25 +32,24 @@ impl State {
     }
 }
 
-impl Running {
-    /// Takes the note back when it is due.
-    pub(crate) fn settle_reboot(&self, state: &State) {
-        if !state.has_rebooted(self.me) {
-            return;
-        }
-        let lags = state.terms.keys().any(|&shard| {
-            !self.replica_service.has_followed(shard)
-                && self.lagging_replica(shard, state).is_some()
-        });
-        if lags && self.environment.clock.monotonic() < self.reboot_wait_ends {
-            return;
-        }
-        match change_node(&*self.environment.meta, self.me, |it| it.has_rebooted = false) {
-            Ok(_) if lags => tracing::warn!(
-                "cluster.reboot_wait has passed; takeovers now trust that this node's disk kept what it flushed before the reboot"
-            ),
-            Ok(_) => {}
-            Err(error) => tracing::debug!(%error, "the record of this node is not changed yet"),
-        }
+/// Takes the note back when it is due. [`Boot::wait`] has passed at `wait_ends`, by the monotonic clock.
+pub(crate) fn settle_reboot(server: &ShardServer, wait_ends: Duration, state: &State) {
+    let local = &server.local;
+    if !state.has_rebooted(local.me) {
+        return;
+    }
+    let lags = state.terms.keys().any(|&shard| {
+        !local.replica_service.has_followed(shard)
+            && lagging_replica(server, shard, state).is_some()
+    });
+    if lags && local.now() < wait_ends {
+        return;
+    }
+    match change_node(local.meta(), local.me, |it| it.has_rebooted = false) {
+        Ok(_) if lags => tracing::warn!(
+            "cluster.reboot_wait has passed; takeovers now trust that this node's disk kept what it flushed before the reboot"
+        ),
+        Ok(_) => {}
+        Err(error) => tracing::debug!(%error, "the record of this node is not changed yet"),
     }
 }

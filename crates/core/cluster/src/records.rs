@@ -158,7 +158,7 @@ pub(crate) struct Term {
     /// Set if the shard has ended. It has no leader then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) retired: Option<Retirement>,
-    /// Whether the leader leaves the journal closed: see [`crate::without_journal`].
+    /// Whether the leader leaves the journal closed: see `server/without_journal.rs`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) without_journal: bool,
 }
@@ -395,6 +395,11 @@ impl State {
     /// The leader of a shard, if it is there.
     pub(crate) fn leader(&self, shard: ShardId) -> Option<u32> {
         self.terms.get(&shard)?.0.owner.filter(|leader| self.alive.contains(leader))
+    }
+
+    /// The nodes with a lease, except `me`.
+    pub(crate) fn live_others(&self, me: u32) -> impl Iterator<Item = &NodeRecord> {
+        self.alive.iter().filter(move |node| **node != me).filter_map(|node| self.nodes.get(node))
     }
 
     /// The nodes whose replicas of a shard count.

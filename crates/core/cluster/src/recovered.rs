@@ -8,9 +8,10 @@ use thetis_catalog::bucket::kept::recovered_shards_key;
 use thetis_meta::{Condition, Key, KeyRange, MetaStore, Write, pages};
 use thetis_types::ShardId;
 
+use crate::Error;
+use crate::local::LocalNode;
 use crate::records::{Retirement, State, Term, open_term, seal_term, term_key};
 use crate::shards::{FURTHER_SHARDS, first_shard};
-use crate::{Error, Running};
 
 /// How far epochs are raised above the last that reached the bucket. Clients and transaction markers may know later ones.
 const EPOCH_MARGIN: u64 = 1_000;
@@ -68,27 +69,24 @@ impl Recovered {
     }
 }
 
-impl Running {
-    /// Founds the recovered shards that have no term yet, and then this node's own.
-    pub(crate) fn found_shards(&self) -> Result<(), Error> {
-        let meta = &*self.environment.meta;
-        let recovered = Recovered::read(meta)?;
-        for (&shard, term) in &recovered.0 {
-            // The bucket may have heard of its retirement, and not that it was founded again.
-            if term.retired.is_none() || thetis_stream::has_streams(&*self.shard_meta(shard, None))?
-            {
-                self.local.found_shard(shard, term.epoch)?;
-                continue;
-            }
-            let retired = Write::put(term_key(shard), seal_term(term)).only_if(Condition::Absent);
-            let _ = meta.batch(vec![retired, Write::delete(key(shard))])?;
+/// Founds the recovered shards that have no term yet, and then this node's own.
+pub(crate) fn found_shards(local: &LocalNode) -> Result<(), Error> {
+    let meta = local.meta();
+    let recovered = Recovered::read(meta)?;
+    for (&shard, term) in &recovered.0 {
+        // The bucket may have heard of its retirement, and not that it was founded again.
+        if term.retired.is_none() || thetis_stream::has_streams(&*local.shard_meta(shard, None))? {
+            local.found_shard(shard, term.epoch)?;
+            continue;
         }
-        // That of the first node has what it stored when it ran alone.
-        let own = first_shard(self.me);
-        self.local.found_shard(own, 1)?;
-        if recovered.has(own) {
-            let _ = meta.write(Write::delete(key(own)))?;
-        }
-        Ok(())
+        let retired = Write::put(term_key(shard), seal_term(term)).only_if(Condition::Absent);
+        let _ = meta.batch(vec![retired, Write::delete(key(shard))])?;
     }
+    // That of the first node has what it stored when it ran alone.
+    let own = first_shard(local.me);
+    local.found_shard(own, 1)?;
+    if recovered.has(own) {
+        let _ = meta.write(Write::delete(key(own)))?;
+    }
+    Ok(())
 }

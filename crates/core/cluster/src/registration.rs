@@ -1,15 +1,12 @@
-//! Gives a starting node its number, and writes its record. Finds the terms that it had before.
-
-use std::collections::BTreeMap;
-use std::sync::Arc;
+//! Gives a starting node its number, and writes its record.
 
 use thetis_catalog::Level;
 use thetis_meta::{Condition, MetaStore, UPDATE_ATTEMPTS_MAX, Write, contended};
 use thetis_types::retry::retry_while;
-use thetis_types::{ShardId, map_of, planted};
 
-use crate::records::{self, NodeRecord, State, Term};
-use crate::{Error, LOOK_EVERY, Running, level, recovered, shards};
+use crate::local::LOOK_EVERY;
+use crate::records::{self, NodeRecord, State};
+use crate::{Error, level, recovered, shards};
 
 impl NodeRecord {
     /// This record for a process that starts at `now_ms`. [`register`] compares it with that of the last start.
@@ -85,31 +82,10 @@ pub(crate) fn register(
     Err(contended(&records::node_key(record.node.id)).into())
 }
 
-/// The epochs of the terms that an earlier process of the node `me` may have begun.
-pub(crate) fn past_terms(state: &State, me: u32) -> BTreeMap<ShardId, u64> {
-    let is_mine = |(term, _): &(Term, _)| {
-        term.owner == Some(me) && !planted("cluster: a restart keeps its epoch")
-    };
-    let past = state.terms.iter().filter(|(_, term)| is_mine(term));
-    map_of(past.map(|(shard, (term, _))| (*shard, term.epoch)))
-}
-
 /// Calls `ask`, and retries while metadata is unavailable and `keep_waiting` agrees.
 pub(crate) fn retry<T>(
     keep_waiting: &dyn Fn(&Error) -> bool,
     ask: impl Fn() -> Result<T, Error>,
 ) -> Result<T, Error> {
     retry_while(LOOK_EVERY, ask, |error| error.is_retryable() && keep_waiting(error))
-}
-
-impl Running {
-    /// Makes a node that has just registered ready for the calls of other nodes.
-    pub(crate) fn prepare(self: &Arc<Running>) {
-        let state = self.local.state();
-        self.catalog.set_view(self.view_of(&state));
-        self.fence_own(&state);
-        self.time_keeper.share_time();
-        self.share_parts();
-        self.share_announcements();
-    }
 }

@@ -1,17 +1,26 @@
 //! What operators can ask about where partitions are: moving some to a node, balancing now, and the moves under way.
 
+pub(crate) mod picture;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_catalog::MoveRequest;
+use thetis_catalog::{Catalog, Change, MoveRequest};
 use thetis_types::measure::Samples;
 use thetis_types::retry::DoublingBackoff;
+use thetis_types::sync::Mutex;
 use thetis_types::{ShardId, StreamId, map_of, thread};
 
-use crate::balancer::picture::Detail;
+use self::picture::Detail;
+use crate::Error;
+use crate::host::Balancing;
+use crate::load::LoadReports;
+use crate::local::LocalNode;
+use crate::overview::ShardOverview;
 use crate::planner::replicas::ReplicaMove;
 use crate::planner::{self, DiskUse, PlannedMove, Steps};
 use crate::records::{Purpose, State};
-use crate::{Cluster, Error};
 
 /// The pauses between looks at partitions that are moving.
 const LOOK_BACKOFF: DoublingBackoff = DoublingBackoff::from_millis(5, 200);
@@ -54,7 +63,59 @@ fn target(node: u32, state: &State) -> Result<ShardId, Error> {
     Err(Error::NoTarget { node, why })
 }
 
-impl Cluster {
+/// What the balancing job shares with operators.
+#[derive(Default)]
+pub(crate) struct MoveHistory {
+    pub(crate) settings: Balancing,
+    /// The moves that were requested and not made, at the last look.
+    pub(crate) requested: Vec<(StreamId, MoveRequest)>,
+    /// When partitions have last moved, by the monotonic clock.
+    pub(crate) moved_at: BTreeMap<StreamId, Duration>,
+    /// Moves that this node has planned and requested.
+    pub(crate) planned: u64,
+}
+
+/// Plans and requests moves of partitions and replicas, for operators and for the balancing job.
+pub struct MovePlanner {
+    pub(crate) local: Arc<LocalNode>,
+    catalog: Arc<Catalog>,
+    pub(crate) load: Arc<LoadReports>,
+    pub(crate) history: Mutex<MoveHistory>,
+}
+
+impl MovePlanner {
+    pub(crate) fn new(local: &Arc<LocalNode>, catalog: &Arc<Catalog>) -> Arc<Self> {
+        Arc::new(Self {
+            local: local.clone(),
+            catalog: catalog.clone(),
+            load: LoadReports::new(local, catalog),
+            history: Mutex::default(),
+        })
+    }
+
+    /// Remembers when partitions move, by balancing or by an operator's request.
+    pub(crate) fn note_moves(self: &Arc<Self>, interval: Duration) {
+        // A node that starts hears of all that ever moved.
+        let from = self.local.now().saturating_add(interval);
+        let node = Arc::downgrade(self);
+        self.catalog.listen(move |change| {
+            let (Change::PartitionsMoved(streams), Some(node)) = (change, node.upgrade()) else {
+                return;
+            };
+            let now = node.local.now();
+            if now >= from {
+                node.history.lock().moved_at.extend(streams.iter().map(|it| (*it, now)));
+            }
+        });
+    }
+
+    /// Reads the moves that are requested, and keeps them for operators.
+    pub(crate) fn read_requested(&self) -> Result<Vec<(StreamId, MoveRequest)>, Error> {
+        let requested = self.catalog.moves.requested()?;
+        self.history.lock().requested.clone_from(&requested);
+        Ok(requested)
+    }
+
     /// Asks for partitions to move to `node`, and with `drains` for their records to follow. That ends the pin of a
     /// reassignment. Those that the node leads stay, and a request that has been made is not made again.
     ///
@@ -66,12 +127,12 @@ impl Cluster {
         node: u32,
         drains: bool,
     ) -> Result<(), Error> {
-        let state = State::read(&*self.node.environment.meta)?;
+        let state = self.local.read_state()?;
         state.check_level()?;
         let to = target(node, &state)?;
-        self.node.catalog.moves.refresh_places()?;
-        let requested = map_of(self.node.read_requested()?);
-        let view = self.node.catalog.view();
+        self.catalog.moves.refresh_places()?;
+        let requested = map_of(self.read_requested()?);
+        let view = self.catalog.view();
         let request = MoveRequest { to, drains, replicas: Vec::new() };
         let is_due = |stream: &&StreamId| match requested.get(stream) {
             Some(known) => *known != request,
@@ -82,8 +143,8 @@ impl Cluster {
             }
         };
         let moves = streams.iter().filter(is_due).map(|stream| (*stream, request.clone()));
-        self.node.catalog.moves.request(&Vec::from_iter(moves))?;
-        self.node.read_requested().map(drop)
+        self.catalog.moves.request(&Vec::from_iter(moves))?;
+        self.read_requested().map(drop)
     }
 
     /// Waits for at most `timeout` until `node` serves these partitions, and with `drains` has all their records. Returns those
@@ -97,12 +158,12 @@ impl Cluster {
         (node, drains): (u32, bool),
         timeout: Duration,
     ) -> Result<Vec<StreamId>, Error> {
-        let (catalog, clock) = (&self.node.catalog, &self.node.environment.clock);
+        let (catalog, clock) = (&self.catalog, &self.local.environment.clock);
         let until = clock.monotonic().saturating_add(timeout);
         let (mut left, mut backoff) = (streams.to_vec(), LOOK_BACKOFF);
         loop {
             // The request goes last, so the next one does not meet it.
-            let requested = map_of(self.node.read_requested()?);
+            let requested = map_of(self.read_requested()?);
             for stream in std::mem::take(&mut left) {
                 let is_led = catalog.view().server_of(stream).is_some_and(|it| it.id == node);
                 let is_there = is_led
@@ -110,7 +171,7 @@ impl Cluster {
                     && catalog.earlier_parts.of(stream)?.is_some_and(|it| !drains || it.is_empty());
                 left.extend((!is_there).then_some(stream));
             }
-            if left.is_empty() || clock.monotonic() >= until || self.node.local.is_over() {
+            if left.is_empty() || clock.monotonic() >= until || self.local.is_over() {
                 return Ok(left);
             }
             thread::sleep(backoff.next_pause());
@@ -123,16 +184,16 @@ impl Cluster {
     /// # Errors
     /// The level is too low, or metadata failed.
     pub fn rebalance(&self, is_dry_run: bool) -> Result<Rebalancing, Error> {
-        let state = State::read(&*self.node.environment.meta)?;
+        let state = self.local.read_state()?;
         state.check_level()?;
-        self.node.catalog.refresh()?;
-        self.node.catalog.moves.refresh_places()?;
-        let survey = self.node.survey(Detail::All, &state)?;
+        self.catalog.refresh()?;
+        self.catalog.moves.refresh_places()?;
+        let survey = self.survey(Detail::All, &state)?;
         let moves = planner::plan(&survey.picture, Steps { disks: true, load: true, counts: true });
         let replicas = survey.replica_moves(true, &state);
         if !is_dry_run {
-            self.node.request(&moves)?;
-            self.node.wish(&replicas, &state)?;
+            self.request(&moves)?;
+            self.wish(&replicas, &state)?;
         }
         let nodes = survey.picture.nodes.iter().map(|(&node, it)| NodeLoad {
             node,
@@ -146,17 +207,16 @@ impl Cluster {
     /// The moves that are requested and not made, as this node last saw them. Does not block.
     #[must_use]
     pub fn requested_moves(&self) -> Vec<(StreamId, MoveRequest)> {
-        self.node.balancing.lock().requested.clone()
+        self.history.lock().requested.clone()
     }
 
-    pub(crate) fn measure_balance(&self, into: &mut Samples) {
-        let shards = self.shards();
+    pub(crate) fn measure(&self, shards: &[ShardOverview], into: &mut Samples) {
         let closed = shards.iter().filter(|shard| shard.purpose == Purpose::Closed).count();
         into.gauge("cluster_shards_closed", "Shards that are being emptied", closed as u64);
-        let own = shards.iter().filter(|shard| shard.leader == Some(self.node.me));
+        let own = shards.iter().filter(|shard| shard.leader == Some(self.local.me));
         let help = "Partitions of this node that copy their records from other shards";
         into.gauge("cluster_partitions_draining", help, own.map(|it| it.draining as u64).sum());
-        let shared = self.node.balancing.lock();
+        let shared = self.history.lock();
         let help = "Partitions of the cluster that are asked to move and have not yet";
         into.gauge("cluster_moves_pending", help, shared.requested.len() as u64);
         into.counter(
@@ -165,6 +225,6 @@ impl Cluster {
             shared.planned,
         );
         let help = "Load of this node as balancing measures it";
-        into.gauge("cluster_load_bytes_per_second", help, shared.report.load);
+        into.gauge("cluster_load_bytes_per_second", help, self.load.own.lock().load);
     }
 }

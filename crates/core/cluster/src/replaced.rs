@@ -2,24 +2,76 @@
 //! No record depends on the answer: it only decides when shards stop waiting, and `without_journal` decides what is safe.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_types::sync::Mutex;
 use thetis_types::{ShardId, map_of};
 
-use crate::records::{NodeRecord, Purpose, ReplicaRecord, State};
-use crate::{Cluster, Error, Running};
+use crate::local::LocalNode;
+use crate::records::{NodeRecord, ReplicaRecord, State};
 
 /// How long a stopped node may take to restart before a node at another address counts as its replacement.
 const RESTART_MAX: Duration = Duration::from_secs(15);
 
-/// Since when each node has no lease, by the monotonic clock.
-#[derive(Default)]
-pub(crate) struct Absences(Mutex<BTreeMap<u32, Duration>>);
+/// How long a node may be away before its replicas are made elsewhere, unless [`Absences::set_replace_after`] says otherwise.
+const REPLACED_AFTER: Duration = Duration::from_secs(600);
+
+/// How long nodes have been away, and when they count as lost.
+pub struct Absences {
+    local: Arc<LocalNode>,
+    /// Whether the metadata is outside the nodes, and records can be.
+    pub(crate) is_disposable: bool,
+    pub(crate) replace_after: Mutex<Duration>,
+    /// Since when each node has no lease, by the monotonic clock.
+    since: Mutex<BTreeMap<u32, Duration>>,
+}
 
 impl Absences {
+    pub(crate) fn new(local: &Arc<LocalNode>, is_disposable: bool) -> Arc<Self> {
+        Arc::new(Self {
+            local: local.clone(),
+            is_disposable,
+            replace_after: Mutex::new(REPLACED_AFTER),
+            since: Mutex::default(),
+        })
+    }
+
+    /// Sets how long a node may be away before the shards that this node leads give up their replicas on it.
+    pub fn set_replace_after(&self, timeout: Duration) {
+        *self.replace_after.lock() = timeout;
+    }
+
+    /// Whether the process of `node` has ended, and another node can take its replica of `shard`. May call the node.
+    ///
+    /// Silence is not enough. Nodes that are merely cut off would go on confirming their leader (invariant CONFIRM).
+    pub(crate) fn is_replaced(&self, node: u32, shard: ShardId, state: &State) -> bool {
+        if !self.is_disposable || state.alive.contains(&node) {
+            return false;
+        }
+        let Some(old) = state.nodes.get(&node) else { return true };
+        let live = || state.alive.iter().filter_map(|it| state.nodes.get(it));
+        let has_its_port = |it: &NodeRecord| it.copies == old.copies;
+        let has_successor = live()
+            .any(|it| it.node.id > node && (has_its_port(it) || it.node.kafka == old.node.kafka));
+        let clock = &self.local.environment.clock;
+        let since = self.since.lock().get(&node).copied();
+        let away = since.map(|it| clock.monotonic().saturating_sub(it)).unwrap_or_default();
+        // A node that joined long before this one stopped is no sign that this one has lost its disk.
+        let is_new = |it: &NodeRecord| {
+            let age = it.joined_ms.map(|at| Duration::from_millis(clock.wall_ms().abs_diff(at)));
+            age.is_some_and(|age| age <= away + RESTART_MAX)
+        };
+        let wait = |it| if is_new(it) { RESTART_MAX } else { *self.replace_after.lock() };
+        let named = state.replica_nodes(shard);
+        let has_spare = live().any(|it| !named.contains(&it.node.id) && away >= wait(it));
+        (has_successor || has_spare)
+            && (live().any(has_its_port)
+                || self.local.replica_service.network().is_refused(&old.peer()))
+    }
+
     pub(crate) fn follow(&self, state: &State, now: Duration) {
-        let mut since = self.0.lock();
+        let mut since = self.since.lock();
         let away = state.nodes.keys().filter(|node| !state.alive.contains(node));
         *since = map_of(away.map(|node| (*node, since.get(node).copied().unwrap_or(now))));
     }
@@ -36,55 +88,5 @@ impl State {
         let home = self.home(shard).map(address);
         let in_turn = spare.get((shard.0 as usize).checked_rem(spare.len())?);
         spare.iter().find(|it| Some(address(**it)) == home).or(in_turn).copied()
-    }
-}
-
-impl Running {
-    /// Whether the process of `node` has ended, and another node can take its replica of `shard`. May call the node.
-    ///
-    /// Silence is not enough. Nodes that are merely cut off would go on confirming their leader (invariant CONFIRM).
-    pub(crate) fn is_replaced(&self, node: u32, shard: ShardId, state: &State) -> bool {
-        if !self.is_disposable || state.alive.contains(&node) {
-            return false;
-        }
-        let Some(old) = state.nodes.get(&node) else { return true };
-        let live = || state.alive.iter().filter_map(|it| state.nodes.get(it));
-        let has_its_port = |it: &NodeRecord| it.copies == old.copies;
-        let has_successor = live()
-            .any(|it| it.node.id > node && (has_its_port(it) || it.node.kafka == old.node.kafka));
-        let clock = &self.environment.clock;
-        let since = self.absences.0.lock().get(&node).copied();
-        let away = since.map(|it| clock.monotonic().saturating_sub(it)).unwrap_or_default();
-        // A node that joined long before this one stopped is no sign that this one has lost its disk.
-        let is_new = |it: &NodeRecord| {
-            let age = it.joined_ms.map(|at| Duration::from_millis(clock.wall_ms().abs_diff(at)));
-            age.is_some_and(|age| age <= away + RESTART_MAX)
-        };
-        let wait = |it| if is_new(it) { RESTART_MAX } else { *self.replace_after.lock() };
-        let named = state.replica_nodes(shard);
-        let has_spare = live().any(|it| !named.contains(&it.node.id) && away >= wait(it));
-        (has_successor || has_spare)
-            && (live().any(has_its_port) || self.replica_service.network().is_refused(&old.peer()))
-    }
-}
-
-impl Cluster {
-    /// Forgets a node whose place this one has taken. With shared storage, this node becomes the home of its shard and
-    /// closes its own new one, because closing the old shard would copy all of its records.
-    ///
-    /// # Errors
-    /// As [`Cluster::forget`].
-    pub fn succeed(&self, old: u32) -> Result<(), Error> {
-        let node = &self.node;
-        if node.is_disposable && self.removable(old, false)?.is_some() {
-            let state = State::read(&*node.environment.meta)?;
-            let brought = crate::shards::first_shard(node.me);
-            let inherited = state.shards_of(old, Purpose::Open).next();
-            if let Some(shard) = inherited.filter(|_| state.check_level().is_ok()) {
-                node.change_shard(shard, |record| record.home = node.me)?;
-                node.close_shard(brought)?;
-            }
-        }
-        self.forget(old)
     }
 }

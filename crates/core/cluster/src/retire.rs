@@ -15,14 +15,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_catalog::shard_key;
-use thetis_meta::{Condition, Guard, MetaStore, ScopedStore, Version, Write, write_all};
+use thetis_meta::{Condition, Guard, Version, Write, write_all};
 use thetis_replication::Usage;
+use thetis_types::sync::Mutex;
 use thetis_types::{ShardId, jobs, planted, set_of, thread};
 
-use crate::balancer::Host;
+use crate::host::Host;
+use crate::local::LocalNode;
 use crate::records::{self, Purpose, Retirement, State, Term};
 use crate::served::Served;
-use crate::{Error, Running, placement};
+use crate::server::ShardServer;
+use crate::shards::{close_shard, new_replicas};
+use crate::storage::OLDER_JOURNAL;
+use crate::takeover::write_term;
+use crate::{Error, placement};
 
 /// How long a shard may have only streams that nothing names, before it is opened again to delete them. Their topic may be
 /// about to be written.
@@ -43,6 +49,8 @@ pub(crate) struct Retiring {
     unused: BTreeMap<ShardId, (Duration, Usage)>,
     /// Emptied directories that could not be deleted, such as mount points. They are left until they are used again.
     kept: BTreeSet<ShardId>,
+    /// Why the last attempt to erase each retired shard has failed.
+    unerased: Arc<Mutex<BTreeMap<ShardId, String>>>,
 }
 
 impl State {
@@ -59,37 +67,37 @@ impl Retiring {
     /// Retires the shards with this purpose that the node leads, if they are empty.
     pub(crate) fn retire_empty(
         &mut self,
-        node: &Arc<Running>,
+        server: &Arc<ShardServer>,
         purpose: Purpose,
         state: &Arc<State>,
     ) -> Result<(), Error> {
-        let now = node.environment.clock.monotonic();
-        let mut ending = node.all_served();
+        let now = server.local.now();
+        let mut ending = server.all_served();
         ending.retain(|it| state.purpose(it.shard) == purpose && it.is_open());
         if ending.is_empty() {
             return Ok(());
         }
-        node.catalog.earlier_parts.collect();
+        server.catalog.earlier_parts.collect();
         if planted("retire: earlier parts do not count") {
             ending.drain(..).for_each(|served| {
-                node.begin(served.shard, state, move |node, _| node.retire(&served))
+                server.begin(served.shard, state, move |server, _| retire(server, &served))
             });
         }
-        ending.retain(|served| node.catalog.earlier_parts.count_in(served.shard) == 0);
+        ending.retain(|served| server.catalog.earlier_parts.count_in(served.shard) == 0);
         let named =
-            if ending.is_empty() { BTreeSet::new() } else { node.catalog.named_shards()? };
+            if ending.is_empty() { BTreeSet::new() } else { server.catalog.named_shards()? };
         for served in ending {
             let shard = served.shard;
             let since = self.unnamed.remove(&shard).unwrap_or(now);
             let Some(store) = served.store().filter(|_| !named.contains(&shard)) else { continue };
             store.delete_abandoned();
             if !thetis_stream::has_streams(&**store.meta())? {
-                node.begin(shard, state, move |node, _| node.retire(&served));
+                server.begin(shard, state, move |server, _| retire(server, &served));
             } else if now.saturating_sub(since) < UNNAMED_MAX {
                 self.unnamed.insert(shard, since);
             } else {
-                node.begin(shard, state, move |node, _| {
-                    node.hand_over(&served, None);
+                server.begin(shard, state, move |server, _| {
+                    server.hand_over(&served, None);
                     Ok(())
                 });
             }
@@ -97,18 +105,49 @@ impl Retiring {
         Ok(())
     }
 
+    /// Erases retired shards, and founds those again that are `named`.
+    pub(crate) fn look_after_retired(
+        &self,
+        server: &Arc<ShardServer>,
+        host: &Arc<dyn Host>,
+        named: &BTreeSet<ShardId>,
+        state: &Arc<State>,
+    ) {
+        self.unerased.lock().retain(|shard, _| state.retired.contains_key(shard));
+        for (&shard, (term, version)) in &state.retired {
+            let (host, term, version) = (Arc::clone(host), term.clone(), *version);
+            if term.retired == Some(Retirement::Erasing) {
+                if let Some(error) = self.unerased.lock().get(&shard) {
+                    jobs::failed(format_args!("erasing {shard}"), error);
+                }
+                let unerased = Arc::clone(&self.unerased);
+                server.begin(shard, state, move |server, _| {
+                    if let Err(error) = erase(server, &*host, shard, &term, version) {
+                        unerased.lock().insert(shard, error.to_string());
+                        thread::sleep(ERASE_AGAIN_AFTER);
+                    }
+                    Ok(())
+                });
+            } else if named.contains(&shard) && !planted("retire: a shard is never founded again") {
+                server.begin(shard, state, move |server, state| {
+                    found_again(&server.local, shard, term.epoch + 1, version, state)
+                });
+            }
+        }
+    }
+
     /// Deletes this node's replicas of retired shards, and those that their shards have given up.
-    pub(crate) fn erase_replicas(&mut self, node: &Running, host: &dyn Host, state: &State) {
-        let now = node.environment.clock.monotonic();
+    pub(crate) fn erase_replicas(&mut self, local: &LocalNode, host: &dyn Host, state: &State) {
+        let now = local.now();
         let known = std::mem::take(&mut self.unused);
         let here = host.directories().into_iter().filter(|shard| !self.kept.contains(shard));
-        for shard in set_of(here.chain(node.replica_service.used_shards())) {
+        for shard in set_of(here.chain(local.replica_service.used_shards())) {
             let retired = state.retired.get(&shard).map(|(term, _)| term.epoch);
-            if retired.is_none() && !state.does_without(shard, node.me) {
+            if retired.is_none() && !state.does_without(shard, local.me) {
                 continue;
             }
             let mut is_emptied = false;
-            let erased = node.replica_service.usage(shard).and_then(|usage| {
+            let erased = local.replica_service.usage(shard).and_then(|usage| {
                 let same = known.get(&shard).filter(|(_, before)| *before == usage);
                 let since = same.map_or(now, |(since, _)| *since);
                 // In a later epoch it belongs to the shard that was founded again.
@@ -116,7 +155,7 @@ impl Retiring {
                     .map_or(now.saturating_sub(since) >= UNUSED_MIN, |epoch| usage.epoch <= epoch);
                 self.unused.insert(shard, (since, usage));
                 Ok(is_due
-                    && node.replica_service.erase(shard, usage, || {
+                    && local.replica_service.erase(shard, usage, || {
                         is_emptied = true;
                         host.remove_directory(shard)
                     })?)
@@ -134,119 +173,84 @@ impl Retiring {
     }
 }
 
-impl Running {
-    pub(crate) fn shard_meta(&self, shard: ShardId, guard: Option<Guard>) -> Arc<dyn MetaStore> {
-        Arc::new(ScopedStore::new(Arc::clone(&self.environment.meta), shard_key(shard), guard))
+/// Ends the term of a shard, and the shard too if it is empty. Otherwise a takeover follows, as after a failure.
+fn retire(server: &ShardServer, served: &Served) -> Result<(), Error> {
+    let shard = served.shard;
+    let topics = server.catalog.list();
+    let here = topics.iter().flat_map(|topic| topic.here());
+    let partitions = Vec::from_iter(here.filter(|it| it.part().shard() == shard).cloned());
+    // SUBTLE: the store stops before the check. Otherwise a partition could come in between, take records, and lose them.
+    server.flush(served, false);
+    server.let_go(served);
+    let is_checked = !planted("retire: a shard is checked before it stops")
+        && !planted("retire: earlier parts do not count");
+    if is_checked && thetis_stream::has_streams(&*server.local.shard_meta(shard, None))? {
+        return Ok(());
     }
+    server.local.check_empty(shard, &partitions)?;
+    let term = Term { retired: Some(Retirement::Erasing), ..Term::new(served.epoch + 1, None) };
+    if write_term(&server.local, shard, &term, served.guard.version)?.is_some() {
+        tracing::info!(%shard, "retired a shard");
+    }
+    Ok(())
+}
 
-    /// Ends the term of a shard, and the shard too if it is empty. Otherwise a takeover follows, as after a failure.
-    fn retire(&self, served: &Served) -> Result<(), Error> {
-        let shard = served.shard;
-        let topics = self.catalog.list();
-        let here = topics.iter().flat_map(|topic| topic.here());
-        let partitions = Vec::from_iter(here.filter(|it| it.part().shard() == shard).cloned());
-        // SUBTLE: the store stops before the check. Otherwise a partition could come in between, take records, and lose them.
-        self.flush(served, false);
-        self.let_go(shard, served);
-        let is_checked = !planted("retire: a shard is checked before it stops")
-            && !planted("retire: earlier parts do not count");
-        if is_checked && thetis_stream::has_streams(&*self.shard_meta(shard, None))? {
-            return Ok(());
-        }
-        self.local.check_empty(shard, &partitions)?;
-        let term = Term { retired: Some(Retirement::Erasing), ..Term::new(served.epoch + 1, None) };
-        if self.write_term(shard, &term, served.guard.version)?.is_some() {
-            tracing::info!(%shard, "retired a shard");
-        }
-        Ok(())
+/// Deletes what a retired shard has outside its replicas. Any number of nodes may do this at once.
+fn erase(
+    server: &ShardServer,
+    host: &dyn Host,
+    shard: ShardId,
+    term: &Term,
+    version: Version,
+) -> Result<(), Box<dyn std::error::Error>> {
+    let whole = server.local.meta();
+    let guard = Guard { key: records::term_key(shard), version };
+    let meta = server.local.shard_meta(shard, Some(guard.clone()));
+    let check_retired = || match whole.get(&guard.key).map_err(io::Error::other)? {
+        Some(stored) if stored.version == version && !server.local.is_over() => Ok(()),
+        _ => Err(io::Error::other("another node erases the shard")),
+    };
+    check_retired()?;
+    let identity = server.storage.copies.identity(&meta);
+    if let Some(bucket) = &server.storage.objects {
+        bucket.erase_shard(shard, &meta, &identity, &server.catalog, &check_retired)?;
     }
+    host.erase_ledgers(&meta, &identity)?;
+    thetis_stream::erase_streams(&*meta)?;
+    let keys = [records::replicas_key, records::status_key, records::heir_key];
+    let deletions = keys.map(|key| Write::delete(key(shard)).guarded_by(guard.clone()));
+    write_all(whole, deletions.into())?;
+    write_term(
+        &server.local,
+        shard,
+        &Term { retired: Some(Retirement::Erased), ..term.clone() },
+        version,
+    )?;
+    Ok(())
+}
 
-    /// Erases retired shards, and founds those again that are `named`.
-    pub(crate) fn look_after_retired(
-        self: &Arc<Running>,
-        host: &Arc<dyn Host>,
-        named: &BTreeSet<ShardId>,
-        state: &Arc<State>,
-    ) {
-        self.balancing.lock().unerased.retain(|shard, _| state.retired.contains_key(shard));
-        for (&shard, (term, version)) in &state.retired {
-            let (host, term, version) = (Arc::clone(host), term.clone(), *version);
-            if term.retired == Some(Retirement::Erasing) {
-                if let Some(error) = self.balancing.lock().unerased.get(&shard) {
-                    jobs::failed(format_args!("erasing {shard}"), error);
-                }
-                self.begin(shard, state, move |node, _| {
-                    if let Err(error) = node.erase(&*host, shard, &term, version) {
-                        node.balancing.lock().unerased.insert(shard, error.to_string());
-                        thread::sleep(ERASE_AGAIN_AFTER);
-                    }
-                    Ok(())
-                });
-            } else if named.contains(&shard) && !planted("retire: a shard is never founded again") {
-                self.begin(shard, state, move |node, state| {
-                    node.found_again(shard, term.epoch + 1, version, state)
-                });
-            }
-        }
+/// Brings an erased shard back, empty and closed. A takeover gives it a leader, so it does not matter whose replicas are
+/// named if several nodes do this at once.
+fn found_again(
+    local: &LocalNode,
+    shard: ShardId,
+    epoch: u64,
+    version: Version,
+    state: &State,
+) -> Result<(), Error> {
+    close_shard(local.meta(), shard)?;
+    let nodes = placement::first_nodes(local.me, &[], state);
+    let replicas = new_replicas(local, shard, epoch, &nodes, state)?;
+    let guard = Guard { key: records::term_key(shard), version };
+    let writes = [
+        // A replica that has not been deleted yet may be chosen, with a journal of streams that are gone.
+        Write::put(shard_key(shard).word(OLDER_JOURNAL), ""),
+        Write::put(records::replicas_key(shard), records::seal_replicas(&replicas))
+            .only_if(Condition::Absent),
+    ];
+    let _ = local.meta().batch(writes.map(|it| it.guarded_by(guard.clone())).into())?;
+    if write_term(local, shard, &Term::new(epoch, None), version)?.is_some() {
+        tracing::info!(%shard, "created a retired shard again, for a partition that came late");
     }
-
-    /// Deletes what a retired shard has outside its replicas. Any number of nodes may do this at once.
-    fn erase(
-        &self,
-        host: &dyn Host,
-        shard: ShardId,
-        term: &Term,
-        version: Version,
-    ) -> Result<(), Box<dyn std::error::Error>> {
-        let whole = &*self.environment.meta;
-        let guard = Guard { key: records::term_key(shard), version };
-        let meta = self.shard_meta(shard, Some(guard.clone()));
-        let check_retired = || match whole.get(&guard.key).map_err(io::Error::other)? {
-            Some(stored) if stored.version == version && !self.local.is_over() => Ok(()),
-            _ => Err(io::Error::other("another node erases the shard")),
-        };
-        check_retired()?;
-        let identity = self.copies.identity(&meta);
-        if let Some(bucket) = &self.objects {
-            bucket.erase_shard(shard, &meta, &identity, &self.catalog, &check_retired)?;
-        }
-        host.erase_ledgers(&meta, &identity)?;
-        thetis_stream::erase_streams(&*meta)?;
-        let keys = [records::replicas_key, records::status_key, records::heir_key];
-        let deletions = keys.map(|key| Write::delete(key(shard)).guarded_by(guard.clone()));
-        write_all(whole, deletions.into())?;
-        self.write_term(
-            shard,
-            &Term { retired: Some(Retirement::Erased), ..term.clone() },
-            version,
-        )?;
-        Ok(())
-    }
-
-    /// Brings an erased shard back, empty and closed. A takeover gives it a leader, so it does not matter whose replicas are
-    /// named if several nodes do this at once.
-    fn found_again(
-        &self,
-        shard: ShardId,
-        epoch: u64,
-        version: Version,
-        state: &State,
-    ) -> Result<(), Error> {
-        self.close_shard(shard)?;
-        let nodes = placement::first_nodes(self.me, &[], state);
-        let replicas = self.new_replicas(shard, epoch, &nodes, state)?;
-        let guard = Guard { key: records::term_key(shard), version };
-        let writes = [
-            // A replica that has not been deleted yet may be chosen, with a journal of streams that are gone.
-            Write::put(shard_key(shard).word(crate::forced::OLDER_JOURNAL), ""),
-            Write::put(records::replicas_key(shard), records::seal_replicas(&replicas))
-                .only_if(Condition::Absent),
-        ];
-        let _ =
-            self.environment.meta.batch(writes.map(|it| it.guarded_by(guard.clone())).into())?;
-        if self.write_term(shard, &Term::new(epoch, None), version)?.is_some() {
-            tracing::info!(%shard, "created a retired shard again, for a partition that came late");
-        }
-        Ok(())
-    }
+    Ok(())
 }

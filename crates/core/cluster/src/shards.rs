@@ -4,11 +4,13 @@
 use std::collections::BTreeSet;
 
 use thetis_catalog::Level;
-use thetis_meta::{Condition, UPDATE_ATTEMPTS_MAX, Write, contended};
+use thetis_meta::{Condition, MetaStore, UPDATE_ATTEMPTS_MAX, Write, contended};
 use thetis_types::{ShardId, set_of};
 
+use crate::identity::fence_node;
+use crate::local::LocalNode;
 use crate::records::{self, Purpose, ReplicaRecord, ShardRecord, State, Term};
-use crate::{Error, Running, placement};
+use crate::{Error, placement};
 
 /// The number of the first shard that no node has brought. Lower ones belong to the numbers of nodes.
 pub(crate) const FURTHER_SHARDS: ShardId = ShardId(1 << 22);
@@ -63,93 +65,89 @@ impl State {
     }
 }
 
-impl Running {
-    /// Changes what is decided about a shard.
-    pub(crate) fn change_shard(
-        &self,
-        shard: ShardId,
-        change: impl Fn(&mut ShardRecord),
-    ) -> Result<(), Error> {
-        let meta = &*self.environment.meta;
-        for _ in 0..UPDATE_ATTEMPTS_MAX {
-            let (known, condition) = match records::read_shard(meta, shard)? {
-                Some((known, version)) => (known, Condition::Version(version)),
-                None => (ShardRecord::implied(shard), Condition::Absent),
-            };
-            let mut record = known.clone();
-            change(&mut record);
-            let write = Write::put(records::shard_record_key(shard), records::seal_shard(&record));
-            if record == known || meta.write(write.only_if(condition))?.done().is_some() {
-                return Ok(());
+/// Changes what is decided about a shard.
+pub(crate) fn change_shard(
+    meta: &dyn MetaStore,
+    shard: ShardId,
+    change: impl Fn(&mut ShardRecord),
+) -> Result<(), Error> {
+    for _ in 0..UPDATE_ATTEMPTS_MAX {
+        let (known, condition) = match records::read_shard(meta, shard)? {
+            Some((known, version)) => (known, Condition::Version(version)),
+            None => (ShardRecord::implied(shard), Condition::Absent),
+        };
+        let mut record = known.clone();
+        change(&mut record);
+        let write = Write::put(records::shard_record_key(shard), records::seal_shard(&record));
+        if record == known || meta.write(write.only_if(condition))?.done().is_some() {
+            return Ok(());
+        }
+    }
+    Err(contended(&records::shard_record_key(shard)).into())
+}
+
+/// Has a shard give up its partitions and their records, for ever.
+pub(crate) fn close_shard(meta: &dyn MetaStore, shard: ShardId) -> Result<(), Error> {
+    change_shard(meta, shard, |record| {
+        record.purpose = Purpose::Closed;
+        record.replicas.clear();
+    })
+}
+
+/// Founds a further shard, with all its replicas: partitions that move there must not be on one disk only.
+pub(crate) fn found_further(
+    local: &LocalNode,
+    record: &ShardRecord,
+    state: &State,
+) -> Result<ShardId, Error> {
+    const EPOCH: u64 = 1;
+    let meta = local.meta();
+    let known = state.shards.keys().chain(state.terms.keys()).chain(state.retired.keys());
+    let mut shard = known.map(|it| ShardId(it.0 + 1)).fold(FURTHER_SHARDS, ShardId::max);
+    // CRASH: the record takes the number. Without a term it is no shard.
+    loop {
+        let write = Write::put(records::shard_record_key(shard), records::seal_shard(record));
+        if meta.write(write.only_if(Condition::Absent))?.done().is_some() {
+            break;
+        }
+        shard.0 += 1;
+    }
+    let nodes = placement::first_nodes(record.home, &record.replicas, state);
+    let replicas = new_replicas(local, shard, EPOCH, &nodes, state).inspect_err(|_| {
+        // Otherwise each try would leave one. Should this fail, it is only a number that nothing uses.
+        let _ = meta.write(Write::delete(records::shard_record_key(shard)));
+    })?;
+    let term = Term::new(EPOCH, Some(record.home));
+    let writes = [
+        Write::put(records::replicas_key(shard), records::seal_replicas(&replicas)),
+        Write::put(records::term_key(shard), records::seal_term(&term)),
+    ];
+    let _ = meta.batch(writes.map(|write| write.only_if(Condition::Absent)).into())?;
+    tracing::info!(%shard, home = record.home, purpose = ?record.purpose, "created a shard");
+    Ok(shard)
+}
+
+/// Has `nodes` make replicas that obey `epoch`. Only the first must respond; the leader makes up for others.
+pub(crate) fn new_replicas(
+    local: &LocalNode,
+    shard: ShardId,
+    epoch: u64,
+    nodes: &[u32],
+    state: &State,
+) -> Result<Vec<ReplicaRecord>, Error> {
+    let mut replicas: Vec<ReplicaRecord> = Vec::new();
+    for &node in nodes {
+        match fence_node(local, node, &replicas, shard, epoch, state).map_err(|it| it.to_string()) {
+            // A copied directory. The leader gives it an id of its own.
+            Ok((replica, _)) if replicas.iter().any(|it| it.copy == replica.copy) => {}
+            Ok((replica, _)) => replicas.push(replica),
+            Err(why) if replicas.is_empty() => return Err(Error::NotReached { node, why }),
+            Err(why) => {
+                tracing::debug!(%shard, node, why, "a replica cannot be created there yet")
             }
         }
-        Err(contended(&records::shard_record_key(shard)).into())
     }
-
-    /// Has a shard give up its partitions and their records, for ever.
-    pub(crate) fn close_shard(&self, shard: ShardId) -> Result<(), Error> {
-        self.change_shard(shard, |record| {
-            record.purpose = Purpose::Closed;
-            record.replicas.clear();
-        })
-    }
-
-    /// Founds a further shard, with all its replicas: partitions that move there must not be on one disk only.
-    pub(crate) fn found_further(
-        &self,
-        record: &ShardRecord,
-        state: &State,
-    ) -> Result<ShardId, Error> {
-        const EPOCH: u64 = 1;
-        let meta = &*self.environment.meta;
-        let known = state.shards.keys().chain(state.terms.keys()).chain(state.retired.keys());
-        let mut shard = known.map(|it| ShardId(it.0 + 1)).fold(FURTHER_SHARDS, ShardId::max);
-        // CRASH: the record takes the number. Without a term it is no shard.
-        loop {
-            let write = Write::put(records::shard_record_key(shard), records::seal_shard(record));
-            if meta.write(write.only_if(Condition::Absent))?.done().is_some() {
-                break;
-            }
-            shard.0 += 1;
-        }
-        let nodes = placement::first_nodes(record.home, &record.replicas, state);
-        let replicas = self.new_replicas(shard, EPOCH, &nodes, state).inspect_err(|_| {
-            // Otherwise each try would leave one. Should this fail, it is only a number that nothing uses.
-            let _ = meta.write(Write::delete(records::shard_record_key(shard)));
-        })?;
-        let term = Term::new(EPOCH, Some(record.home));
-        let writes = [
-            Write::put(records::replicas_key(shard), records::seal_replicas(&replicas)),
-            Write::put(records::term_key(shard), records::seal_term(&term)),
-        ];
-        let _ = meta.batch(writes.map(|write| write.only_if(Condition::Absent)).into())?;
-        tracing::info!(%shard, home = record.home, purpose = ?record.purpose, "created a shard");
-        Ok(shard)
-    }
-
-    /// Has `nodes` make replicas that obey `epoch`. Only the first must respond; the leader makes up for others.
-    pub(crate) fn new_replicas(
-        &self,
-        shard: ShardId,
-        epoch: u64,
-        nodes: &[u32],
-        state: &State,
-    ) -> Result<Vec<ReplicaRecord>, Error> {
-        let mut replicas: Vec<ReplicaRecord> = Vec::new();
-        for &node in nodes {
-            match self.fence_node(node, &replicas, shard, epoch, state).map_err(|it| it.to_string())
-            {
-                // A copied directory. The leader gives it an id of its own.
-                Ok((replica, _)) if replicas.iter().any(|it| it.copy == replica.copy) => {}
-                Ok((replica, _)) => replicas.push(replica),
-                Err(why) if replicas.is_empty() => return Err(Error::NotReached { node, why }),
-                Err(why) => {
-                    tracing::debug!(%shard, node, why, "a replica cannot be created there yet")
-                }
-            }
-        }
-        Ok(replicas)
-    }
+    Ok(replicas)
 }
 
 /// The numbers that no new node gets: those of nodes that were removed, too.

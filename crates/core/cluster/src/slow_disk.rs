@@ -21,9 +21,8 @@ use thetis_types::{planted, set_of, thread};
 
 pub use self::rules::DiskState;
 use self::rules::{Rules, SLOW_MIN};
-use crate::local::LocalNode;
+use crate::local::{LOOK_EVERY, LocalNode};
 use crate::presence::Control;
-use crate::{Cluster, LOOK_EVERY};
 
 /// Replication and recovery ignore a file of this name.
 const PROBE_FILE: &str = "copy.probe.prepare";
@@ -45,7 +44,7 @@ struct Report {
 type Listener = Box<dyn Fn(DiskState, Duration) + Send + Sync>;
 
 /// What a node knows of its own disk and of the others.
-pub(crate) struct DiskWatch {
+pub struct DiskWatch {
     local: Arc<LocalNode>,
     pub(crate) presence: Arc<Control>,
     listener: OnceLock<Listener>,
@@ -109,7 +108,7 @@ impl DiskWatch {
         let mut rules = Rules::default();
         let mut changed_at = Duration::ZERO;
         while !self.local.is_over() {
-            let now = self.local.environment.clock.monotonic();
+            let now = self.local.now();
             let delay = self.delay();
             let others = self.reports().into_iter().map(|it| Duration::from_millis(it.delay_ms));
             let state = rules.update(now, delay, others.collect());
@@ -197,14 +196,16 @@ impl DiskWatch {
         (readings.probed, readings.probing) = (slowest, None);
     }
 
-    fn stall(&self) -> Duration {
+    /// The age of the oldest unfinished change of a replica on this node.
+    #[must_use]
+    pub fn stall(&self) -> Duration {
         let disks = self.local.replica_service.disks();
         disks.iter().filter_map(|disk| Some(disk.timer()?.stall())).max().unwrap_or_default()
     }
 
     /// How long the disk makes a write wait.
     pub(crate) fn delay(&self) -> Duration {
-        let (now, stall) = (self.local.environment.clock.monotonic(), self.stall());
+        let (now, stall) = (self.local.now(), self.stall());
         let readings = self.readings.lock();
         let running = readings.probing.map_or(Duration::ZERO, |began| now.saturating_sub(began));
         rules::delay(readings.probed.max(running), stall)
@@ -219,7 +220,7 @@ impl DiskWatch {
 
     /// The recent reports of other nodes.
     fn reports(&self) -> Vec<Report> {
-        let now = self.local.environment.clock.monotonic();
+        let now = self.local.now();
         let reports = &mut self.readings.lock().reports;
         reports.retain(|_, (_, at)| now.saturating_sub(*at) <= REPORT_AGE_MAX);
         reports.values().map(|(report, _)| *report).collect()
@@ -245,43 +246,32 @@ impl DiskWatch {
     /// Also ends the lease of a node that has withdrawn. That node may be unable to, and the lapse takes seconds.
     fn note_report(self: &Arc<DiskWatch>, report: &[u8]) {
         let Ok(report) = serde_json::from_slice::<Report>(report) else { return };
-        let now = self.local.environment.clock.monotonic();
+        let now = self.local.now();
         self.readings.lock().reports.insert(report.node, (report, now));
         let is_alive = self.local.seen.lock().0.alive.contains(&report.node);
         if let Some(lease) = report.withdrawn.filter(|_| is_alive) {
             // After a failure, the next report repeats it.
             self.start_job(Job::Revoke(lease), move |watch| {
-                drop(watch.local.environment.meta.revoke_lease(lease))
+                drop(watch.local.meta().revoke_lease(lease))
             });
         }
     }
-}
 
-impl Cluster {
     /// Tells `listener` the state of this node's disk, and how long it has been so, at short intervals. It must not block.
     /// Only the first call counts.
-    pub fn follow_disk_state(
-        &self,
-        listener: impl Fn(DiskState, Duration) + Send + Sync + 'static,
-    ) {
-        let _ = self.node.disk_watch.listener.set(Box::new(listener));
+    pub fn follow_state(&self, listener: impl Fn(DiskState, Duration) + Send + Sync + 'static) {
+        let _ = self.listener.set(Box::new(listener));
     }
 
     /// How this node's disk compares with those of the other nodes.
     #[must_use]
-    pub fn disk_state(&self) -> DiskState {
-        self.node.disk_watch.readings.lock().state
-    }
-
-    /// The age of the oldest unfinished change of a replica on this node.
-    #[must_use]
-    pub fn disk_stall(&self) -> Duration {
-        self.node.disk_watch.stall()
+    pub fn state(&self) -> DiskState {
+        self.readings.lock().state
     }
 
     /// The other nodes that have given up their lease because their disk hangs.
     pub(crate) fn hung_nodes(&self) -> Vec<u32> {
-        let reports = self.node.disk_watch.reports().into_iter();
+        let reports = self.reports().into_iter();
         reports.filter(|it| it.withdrawn.is_some()).map(|it| it.node).collect()
     }
 }

@@ -10,9 +10,10 @@ use thetis_meta::Write;
 use thetis_replication::{Floors, FollowerState};
 use thetis_types::{ShardId, map_of, planted, set_of, thread};
 
+use crate::Error;
+use crate::local::LocalNode;
 use crate::records::{Floor, Follower, State, Status, seal_status, status_key};
 use crate::served::Served;
-use crate::{Error, Running};
 
 /// How often a leader looks for a change.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -112,12 +113,12 @@ impl Served {
     }
 
     /// Reports changes for as long as the shard is served. An idle shard writes nothing.
-    pub(crate) fn keep_reporting(&self, node: &Running) {
+    pub(crate) fn keep_reporting(&self, local: &LocalNode, has_external_metadata: bool) {
         let mut last: Option<(Status, Duration)> = None;
         let mut node_versions = Vec::new();
-        while !self.disk.is_stopped() && !node.local.is_over() {
-            if node.confirmed.is_some() {
-                let now = node.local.seen.lock().0.node_versions.clone();
+        while !self.disk.is_stopped() && !local.is_over() {
+            if has_external_metadata {
+                let now = local.seen.lock().0.node_versions.clone();
                 if now != node_versions {
                     // A node may have started, and waits for a report that cannot be from a backup.
                     (node_versions, last) = (now, None);
@@ -125,7 +126,7 @@ impl Served {
             }
             // Not before: followers are away until they are reached, and clients wait for the shard anyway.
             if self.is_open()
-                && let Err(error) = self.report(node, &mut last)
+                && let Err(error) = self.report(local, &mut last)
             {
                 tracing::debug!(shard = %self.shard, %error, "other nodes see an older state of the replicas");
             }
@@ -136,11 +137,11 @@ impl Served {
     /// Writes the report, unless `last`, which was written at that time, is still good enough.
     pub(crate) fn report(
         &self,
-        node: &Running,
+        local: &LocalNode,
         last: &mut Option<(Status, Duration)>,
     ) -> Result<(), Error> {
         let status = self.status();
-        let now = node.environment.clock.monotonic();
+        let now = local.now();
         if let Some((known, at)) = last {
             let is_early = now.saturating_sub(*at) < PROGRESS_EVERY;
             if *known == status || (is_early && known.in_sync().eq(status.in_sync())) {
@@ -150,7 +151,7 @@ impl Served {
         // Whether it was written may stay unknown; then the next look writes again.
         *last = None;
         let write = Write::put(status_key(self.shard), seal_status(&status));
-        let _ = node.environment.meta.write(write.guarded_by(self.guard.clone()))?;
+        let _ = local.meta().write(write.guarded_by(self.guard.clone()))?;
         *last = Some((status, now));
         Ok(())
     }

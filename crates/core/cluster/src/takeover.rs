@@ -7,7 +7,7 @@
 //! Step 3 trusts that no replica has lost what it once had. Against one that has, the takeover hears every replica on a
 //! live node, and all replicas unless those that respond meet the [`Floors`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
@@ -16,12 +16,14 @@ use thetis_meta::{Condition, Version, Write};
 use thetis_replication::{
     FenceError, Floors, Reach, Refusal, ReplicaId, fence, fences_needed, quorum,
 };
-use thetis_types::sync::mpsc;
+use thetis_types::sync::{Mutex, mpsc};
 use thetis_types::{ShardId, planted, set_of, thread};
 
+use crate::Error;
 use crate::identity::{Responses, elsewhere};
+use crate::local::LocalNode;
 use crate::records::{ReplicaRecord, State, Term, read_replicas, seal_term, term_key};
-use crate::{Error, Running};
+use crate::replaced::Absences;
 
 /// How long a takeover waits for a replica that it needs.
 const FENCE_MAX: Duration = Duration::from_secs(60);
@@ -102,38 +104,58 @@ impl Fenced {
     }
 }
 
-impl Running {
+/// Decides when this node looks for a new leader of a shard, and does so.
+pub(crate) struct Takeovers {
+    local: Arc<LocalNode>,
+    absences: Arc<Absences>,
+    /// The last term of each shard that this node has given to a leader, and when by the monotonic clock.
+    given: Mutex<BTreeMap<ShardId, (u64, Duration)>>,
+    /// The epoch in which each shard was found without a leader, and when by the monotonic clock.
+    lost: Mutex<BTreeMap<ShardId, (u64, Duration)>>,
+}
+
+impl Takeovers {
+    pub(crate) fn new(local: &Arc<LocalNode>, absences: &Arc<Absences>) -> Arc<Self> {
+        Arc::new(Self {
+            local: local.clone(),
+            absences: absences.clone(),
+            given: Mutex::default(),
+            lost: Mutex::default(),
+        })
+    }
+
     /// Gives `shard` to the node whose replica goes farthest.
     ///
     /// # Errors
     /// Metadata does not respond. Another try goes on from there, as it does after too few replicas have responded.
     pub(crate) fn take_over(&self, shard: ShardId, state: &State) -> Result<(), Error> {
-        let Some((epoch, version)) = self.end_term(shard, state)? else { return Ok(()) };
+        let Some((epoch, version)) = end_term(&self.local, shard, state)? else { return Ok(()) };
         // SUBTLE: read only now. Until its term ended, the leader could change them, and have acknowledged what only the
         // new ones have.
-        let Some((mut replicas, _)) = read_replicas(&*self.environment.meta, shard)? else {
+        let Some((mut replicas, _)) = read_replicas(self.local.meta(), shard)? else {
             return Ok(());
         };
         if planted("cluster: the copies are read before the term has ended") {
             replicas.clone_from(&state.replicas[&shard]);
         }
-        let fenced = self.fence_all(shard, epoch, &replicas, state, FENCE_MAX);
-        if self.skip_epochs(shard, &fenced, version)? {
+        let fenced = fence_all(&self.local, shard, epoch, &replicas, state, FENCE_MAX);
+        if skip_epochs(&self.local, shard, &fenced, version)? {
             return Ok(());
         }
         let mut floors = state.floors(shard);
         if state.nodes.values().any(|it| it.boot.is_some()) {
             // SUBTLE: a node that has responded may have started after `state` was read.
-            floors.rebooted = State::read(&*self.environment.meta)?.floors(shard).rebooted;
+            floors.rebooted = self.local.read_state()?.floors(shard).rebooted;
         }
         let candidates = fenced.candidates(replicas.len(), &floors);
         let Some(best) = choose(candidates, replicas.len(), &floors, state) else {
             let silent = replicas.iter().filter(|it| !fenced.responses.has(it.node));
-            let replaced = silent.filter(|it| self.is_replaced(it.node, shard, state)).count();
-            if self.is_disposable && fenced.emptied + replaced >= quorum(replicas.len()) {
-                let leader = state.successor(shard, &replicas).unwrap_or(self.me);
+            let replaced =
+                silent.filter(|it| self.absences.is_replaced(it.node, shard, state)).count();
+            if self.absences.is_disposable && fenced.emptied + replaced >= quorum(replicas.len()) {
+                let leader = state.successor(shard, &replicas).unwrap_or(self.local.me);
                 let term = Term { without_journal: true, ..Term::new(epoch, Some(leader)) };
-                return self.write_term(shard, &term, version).map(drop);
+                return write_term(&self.local, shard, &term, version).map(drop);
             }
             tracing::warn!(
                 %shard, replicas = replicas.len(), responded = fenced.replicas.len(),
@@ -142,40 +164,12 @@ impl Running {
             return Ok(());
         };
         self.local.check_fenced(shard, fenced.replicas.len(), replicas.len())?;
-        if self.write_term(shard, &Term::new(epoch, Some(best)), version)?.is_some() {
-            let now = self.environment.clock.monotonic();
+        if write_term(&self.local, shard, &Term::new(epoch, Some(best)), version)?.is_some() {
+            let now = self.local.now();
             self.given.lock().insert(shard, (epoch, now));
             tracing::info!(%shard, node = best, epoch, "a shard has a new leader");
         }
         Ok(())
-    }
-
-    /// Ends the term that `state` shows. Returns the epoch without a leader and the version of its record; `None` if the
-    /// term has changed since.
-    pub(crate) fn end_term(
-        &self,
-        shard: ShardId,
-        state: &State,
-    ) -> Result<Option<(u64, Version)>, Error> {
-        let Some((term, version)) = state.terms.get(&shard) else { return Ok(None) };
-        if term.owner.is_none() {
-            return Ok(Some((term.epoch, *version)));
-        }
-        let ended = Term::new(term.epoch + 1, None);
-        Ok(self.write_term(shard, &ended, *version)?.map(|version| (ended.epoch, version)))
-    }
-
-    /// Whether a replica obeys a later epoch. Usually another takeover is ahead, and the write fails. But the metadata of a
-    /// forced new cluster can be older than its replicas, and then has to catch up with them.
-    pub(crate) fn skip_epochs(
-        &self,
-        shard: ShardId,
-        fenced: &Fenced,
-        version: Version,
-    ) -> Result<bool, Error> {
-        let Some(later) = fenced.later_epoch else { return Ok(false) };
-        self.write_term(shard, &Term::new(later + 1, None), version)?;
-        Ok(true)
     }
 
     /// Whether the shard has no leader that is there, and this node is to find one.
@@ -187,122 +181,142 @@ impl Running {
         {
             return false;
         }
-        let now = self.environment.clock.monotonic();
+        let now = self.local.now();
         let since = known.map_or(now, |(_, since)| since);
         lost.insert(shard, (term.epoch, since));
-        state.alive.iter().find(|node| state.is_fit(**node)) == Some(&self.me)
+        state.alive.iter().find(|node| state.is_fit(**node)) == Some(&self.local.me)
             || now.saturating_sub(since) >= LEFT_TO_FIRST
     }
 
     /// Whether this node gave the shard to its leader a moment ago.
     fn has_just_given(&self, shard: ShardId, term: &Term) -> bool {
-        let now = self.environment.clock.monotonic();
+        let now = self.local.now();
         self.given.lock().get(&shard).is_some_and(|(epoch, at)| {
             term.owner.is_some() && *epoch == term.epoch && now.saturating_sub(*at) < RETURN_MAX
         })
     }
+}
 
-    /// Changes a term that still is what it was; returns its new version.
-    pub(crate) fn write_term(
-        &self,
-        shard: ShardId,
-        term: &Term,
-        expected: Version,
-    ) -> Result<Option<Version>, Error> {
-        self.local.check_term(shard, term, expected)?;
-        let write = Write::put(term_key(shard), seal_term(term));
-        let outcome = self.environment.meta.write(write.only_if(Condition::Version(expected)))?;
-        Ok(outcome.done())
+/// Ends the term that `state` shows. Returns the epoch without a leader and the version of its record; `None` if the
+/// term has changed since.
+pub(crate) fn end_term(
+    local: &LocalNode,
+    shard: ShardId,
+    state: &State,
+) -> Result<Option<(u64, Version)>, Error> {
+    let Some((term, version)) = state.terms.get(&shard) else { return Ok(None) };
+    if term.owner.is_none() {
+        return Ok(Some((term.epoch, *version)));
     }
+    let ended = Term::new(term.epoch + 1, None);
+    Ok(write_term(local, shard, &ended, *version)?.map(|version| (ended.epoch, version)))
+}
 
-    /// Has this node's replicas obey the epochs that metadata names. One that was restored from an older state has
-    /// forgotten its fence, and would follow a leader that was replaced. It is reported as damaged.
-    pub(crate) fn fence_own(&self, state: &State) {
-        if planted("copy: a fence is not written") || planted("cluster: a start fences nothing") {
-            return;
-        }
-        for (&shard, (term, _)) in &state.terms {
-            let own =
-                state.replicas.get(&shard).into_iter().flatten().find(|it| it.node == self.me);
-            let Some(own) = own else { continue };
-            let reached = state.floors(shard).replicas.remove(&own.copy).unwrap_or_default();
-            if let Err(error) = self.replica_service.fence_and_compare(
-                shard,
-                term.epoch,
-                ReplicaId(own.copy),
-                reached,
-            ) {
-                tracing::warn!(%shard, %error, "a replica on this node is not fenced yet");
-            }
+/// Whether a replica obeys a later epoch. Usually another takeover is ahead, and the write fails. But the metadata of a
+/// forced new cluster can be older than its replicas, and then has to catch up with them.
+pub(crate) fn skip_epochs(
+    local: &LocalNode,
+    shard: ShardId,
+    fenced: &Fenced,
+    version: Version,
+) -> Result<bool, Error> {
+    let Some(later) = fenced.later_epoch else { return Ok(false) };
+    write_term(local, shard, &Term::new(later + 1, None), version)?;
+    Ok(true)
+}
+
+/// Changes a term that still is what it was; returns its new version.
+pub(crate) fn write_term(
+    local: &LocalNode,
+    shard: ShardId,
+    term: &Term,
+    expected: Version,
+) -> Result<Option<Version>, Error> {
+    local.check_term(shard, term, expected)?;
+    let write = Write::put(term_key(shard), seal_term(term));
+    let outcome = local.meta().write(write.only_if(Condition::Version(expected)))?;
+    Ok(outcome.done())
+}
+
+/// Has this node's replicas obey the epochs that metadata names. One that was restored from an older state has
+/// forgotten its fence, and would follow a leader that was replaced. It is reported as damaged.
+pub(crate) fn fence_own(local: &LocalNode, state: &State) {
+    if planted("copy: a fence is not written") || planted("cluster: a start fences nothing") {
+        return;
+    }
+    for (&shard, (term, _)) in &state.terms {
+        let own = state.replicas.get(&shard).into_iter().flatten().find(|it| it.node == local.me);
+        let Some(own) = own else { continue };
+        let reached = state.floors(shard).replicas.remove(&own.copy).unwrap_or_default();
+        if let Err(error) =
+            local.replica_service.fence_and_compare(shard, term.epoch, ReplicaId(own.copy), reached)
+        {
+            tracing::warn!(%shard, %error, "a replica on this node is not fenced yet");
         }
     }
+}
 
-    /// Fences the replicas that metadata names, and waits for at most `timeout`. Once enough have responded, it waits only
-    /// briefly for the rest: a frozen node accepts connections and never responds.
-    pub(crate) fn fence_all(
-        &self,
-        shard: ShardId,
-        epoch: u64,
-        replicas: &[ReplicaRecord],
-        state: &State,
-        timeout: Duration,
-    ) -> Fenced {
-        let (sender, responses) = mpsc::sync_channel(replicas.len());
-        let sender = Arc::new(sender);
-        for replica in replicas.iter().copied() {
-            let Some(record) = state.nodes.get(&replica.node) else { continue };
-            let (own, sender) = (Arc::clone(&self.replica_service), sender.clone());
-            let peer = record.peer();
-            let elsewhere = elsewhere(replica.node, replicas);
-            let is_here = replica.node == self.me;
-            let ask = move || {
-                let response = match is_here {
-                    true => own.fence(shard, epoch).map_err(FenceError::Refused),
-                    false => fence(&peer, &elsewhere, own.network(), shard, epoch),
-                };
-                // The caller may have stopped waiting.
-                let _ = sender.try_send((replica, response));
+/// Fences the replicas that metadata names, and waits for at most `timeout`. Once enough have responded, it waits only
+/// briefly for the rest: a frozen node accepts connections and never responds.
+pub(crate) fn fence_all(
+    local: &LocalNode,
+    shard: ShardId,
+    epoch: u64,
+    replicas: &[ReplicaRecord],
+    state: &State,
+    timeout: Duration,
+) -> Fenced {
+    let (sender, responses) = mpsc::sync_channel(replicas.len());
+    let sender = Arc::new(sender);
+    for replica in replicas.iter().copied() {
+        let Some(record) = state.nodes.get(&replica.node) else { continue };
+        let (own, sender) = (Arc::clone(&local.replica_service), sender.clone());
+        let peer = record.peer();
+        let elsewhere = elsewhere(replica.node, replicas);
+        let is_here = replica.node == local.me;
+        let ask = move || {
+            let response = match is_here {
+                true => own.fence(shard, epoch).map_err(FenceError::Refused),
+                false => fence(&peer, &elsewhere, own.network(), shard, epoch),
             };
-            if let Err(error) = thread::Builder::new().name("cluster-fence".into()).spawn(ask) {
-                tracing::warn!(%shard, %error, "no thread to fence a replica");
-            }
-        }
-        drop(sender);
-        let nodes = replicas.iter().map(|replica| replica.node);
-        let mut awaited: BTreeSet<u32> = set_of(nodes.filter(|node| state.is_fit(*node)));
-        let mut fenced = Fenced::default();
-        let mut waited = Duration::ZERO;
-        loop {
-            match responses.recv_timeout(LATE_MAX) {
-                Ok((replica, response)) => {
-                    awaited.remove(&replica.node);
-                    fenced.add(shard, replica, response);
-                    continue;
-                }
-                Err(RecvTimeoutError::Timeout) => waited += LATE_MAX,
-                Err(RecvTimeoutError::Disconnected) => return fenced,
-            }
-            let has_heard_enough = awaited.is_empty() || waited >= LIVE_MAX;
-            let mut floors = state.floors(shard);
-            // The wait after a reboot may have ended meanwhile.
-            floors
-                .rebooted
-                .retain(|it| self.local.seen.lock().0.floors(shard).rebooted.contains(it));
-            let is_done =
-                has_heard_enough && !fenced.candidates(replicas.len(), &floors).is_empty();
-            if is_done || waited >= timeout || self.local.is_over() || self.is_decided(shard, epoch)
-            {
-                return fenced;
-            }
+            // The caller may have stopped waiting.
+            let _ = sender.try_send((replica, response));
+        };
+        if let Err(error) = thread::Builder::new().name("cluster-fence".into()).spawn(ask) {
+            tracing::warn!(%shard, %error, "no thread to fence a replica");
         }
     }
+    drop(sender);
+    let nodes = replicas.iter().map(|replica| replica.node);
+    let mut awaited: BTreeSet<u32> = set_of(nodes.filter(|node| state.is_fit(*node)));
+    let mut fenced = Fenced::default();
+    let mut waited = Duration::ZERO;
+    loop {
+        match responses.recv_timeout(LATE_MAX) {
+            Ok((replica, response)) => {
+                awaited.remove(&replica.node);
+                fenced.add(shard, replica, response);
+                continue;
+            }
+            Err(RecvTimeoutError::Timeout) => waited += LATE_MAX,
+            Err(RecvTimeoutError::Disconnected) => return fenced,
+        }
+        let has_heard_enough = awaited.is_empty() || waited >= LIVE_MAX;
+        let mut floors = state.floors(shard);
+        // The wait after a reboot may have ended meanwhile.
+        floors.rebooted.retain(|it| local.seen.lock().0.floors(shard).rebooted.contains(it));
+        let is_done = has_heard_enough && !fenced.candidates(replicas.len(), &floors).is_empty();
+        if is_done || waited >= timeout || local.is_over() || is_decided(local, shard, epoch) {
+            return fenced;
+        }
+    }
+}
 
-    /// Whether this node has seen a leader of `epoch`, or a later epoch.
-    fn is_decided(&self, shard: ShardId, epoch: u64) -> bool {
-        let seen = self.local.seen.lock();
-        let term = seen.0.terms.get(&shard).map(|(term, _)| term);
-        term.is_some_and(|term| term.epoch > epoch || (term.epoch == epoch && term.owner.is_some()))
-    }
+/// Whether this node has seen a leader of `epoch`, or a later epoch.
+fn is_decided(local: &LocalNode, shard: ShardId, epoch: u64) -> bool {
+    let seen = local.seen.lock();
+    let term = seen.0.terms.get(&shard).map(|(term, _)| term);
+    term.is_some_and(|term| term.epoch > epoch || (term.epoch == epoch && term.owner.is_some()))
 }
 
 /// The new leader among the nodes of `fenced`.

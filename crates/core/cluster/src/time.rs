@@ -20,8 +20,7 @@ use thetis_types::{map_of, thread};
 
 pub(crate) use self::clock::ClusterClock;
 use self::vote::{Reading, Readings, SKEW_MS_MAX};
-use crate::LOOK_EVERY;
-use crate::local::LocalNode;
+use crate::local::{LOOK_EVERY, LocalNode};
 use crate::records::State;
 
 /// The longest time between two comparisons.
@@ -114,29 +113,11 @@ impl TimeKeeper {
     }
 
     fn ask_for_time(&self, state: &State) -> mpsc::Receiver<(u32, Reading)> {
-        let (sender, responses) = mpsc::sync_channel(state.nodes.len());
-        let sender = Arc::new(sender);
-        let is_asked = |node: &u32| {
-            *node != self.local.me
-                && state.alive.contains(node)
-                && state.nodes[node].level >= Level::ONE_PORT
-        };
-        for (&node, record) in state.nodes.iter().filter(|(node, _)| is_asked(node)) {
-            let service = Arc::clone(&self.local.replica_service);
-            let peer = record.peer();
-            let call = move || service.call(&peer, CallKind::Time, b"");
-            let clock = Arc::clone(&self.clock);
-            let sender = Arc::clone(&sender);
-            let ask = move || match read_clock(&clock, call) {
-                // The caller may have stopped waiting.
-                Ok(reading) => drop(sender.try_send((node, reading))),
-                Err(error) => tracing::debug!(node, %error, "the time on a node is not known"),
-            };
-            if let Err(error) = thread::Builder::new().name("cluster-time".into()).spawn(ask) {
-                tracing::warn!(node, %error, "no thread to ask a node for its time");
-            }
-        }
-        responses
+        let others = state.live_others(self.local.me).filter(|it| it.level >= Level::ONE_PORT);
+        let clock = Arc::clone(&self.clock);
+        self.local.ask_each("cluster-time", others, move |service, peer| {
+            read_clock(&clock, || service.call(peer, CallKind::Time, b""))
+        })
     }
 
     /// A sentence for each node whose clock disagrees.

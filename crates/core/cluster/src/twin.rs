@@ -2,15 +2,20 @@
 //! The process in the node's record is the node. Any other one leads nothing, lets its replicas count for nothing, and then
 //! either ends, or takes the record back as a restart would.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use thetis_types::sync::quiet::Mutex;
 
+use crate::Error;
 use crate::identity::CLONE_WAIT_MAX;
+use crate::local::LocalNode;
+use crate::presence::Control;
 use crate::records::{NodeRecord, State};
-use crate::registration::{past_terms, register};
-use crate::{Cluster, Error, Running};
+use crate::registration::register;
+use crate::server::ShardServer;
+use crate::takeover::fence_own;
 
 /// How long the lease of a process that cannot be called must last to show that it runs. Longer than any lease.
 const LEASE_OUTLASTED: Duration = Duration::from_secs(60);
@@ -20,20 +25,12 @@ const LEASE_OUTLASTED: Duration = Duration::from_secs(60);
 pub struct Tenure(Option<u64>);
 
 /// What this process has written into the node's record.
-pub(crate) struct OwnRecord(Mutex<Claimed>);
-
 struct Claimed {
     record: NodeRecord,
     /// Since when another process is in the record, by the monotonic clock.
     displaced_at: Option<Duration>,
     /// The address of that process, once it is known to run.
     twin: Option<String>,
-}
-
-impl OwnRecord {
-    pub(crate) fn new(record: NodeRecord) -> OwnRecord {
-        OwnRecord(Mutex::new(Claimed { record, displaced_at: None, twin: None }))
-    }
 }
 
 /// Which process has written a record.
@@ -57,39 +54,59 @@ fn writer(stored: &NodeRecord, own: &NodeRecord) -> Writer {
     }
 }
 
-impl Cluster {
+/// Checks that this process is the one in the node's record.
+pub struct TwinWatch {
+    local: Arc<LocalNode>,
+    server: Arc<ShardServer>,
+    presence: Arc<Control>,
+    claimed: Mutex<Claimed>,
+}
+
+impl TwinWatch {
+    pub(crate) fn new(
+        local: &Arc<LocalNode>,
+        server: &Arc<ShardServer>,
+        presence: &Arc<Control>,
+        record: NodeRecord,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            local: local.clone(),
+            server: server.clone(),
+            presence: presence.clone(),
+            claimed: Mutex::new(Claimed { record, displaced_at: None, twin: None }),
+        })
+    }
+
     /// The present tenure of this process. Does not block.
     ///
     /// # Errors
     /// [`Error::Displaced`]: the process serves nothing any more, and has to end.
     pub fn tenure(&self) -> Result<Tenure, Error> {
-        let Claimed { record, twin, .. } = &*self.node.claim.0.lock();
+        let Claimed { record, twin, .. } = &*self.claimed.lock();
         match twin.clone() {
             Some(other) => {
-                Err(Error::Displaced { node: self.node.me, other, own: record.copies.clone() })
+                Err(Error::Displaced { node: self.local.me, other, own: record.copies.clone() })
             }
             None => Ok(Tenure(record.generation)),
         }
     }
-}
 
-impl Running {
     pub(crate) fn is_displaced(&self) -> bool {
-        self.disk_watch.presence.is_displaced.load(Ordering::Relaxed)
+        self.presence.is_displaced.load(Ordering::Relaxed)
     }
 
     fn set_displaced(&self, is_displaced: bool) {
-        self.disk_watch.presence.is_displaced.store(is_displaced, Ordering::Relaxed);
-        self.replica_service.set_suspended(is_displaced);
+        self.presence.is_displaced.store(is_displaced, Ordering::Relaxed);
+        self.local.replica_service.set_suspended(is_displaced);
     }
 
     /// Steps back if `state` has another process in this node's record. Call it before acting on the terms of `state`,
     /// which may have been given to that process.
     pub(crate) fn note_twin(&self, state: &State) {
-        let Some(stored) = state.nodes.get(&self.me) else { return };
-        let mut claimed = self.claim.0.lock();
+        let Some(stored) = state.nodes.get(&self.local.me) else { return };
+        let mut claimed = self.claimed.lock();
         if claimed.displaced_at.is_none() && writer(stored, &claimed.record) == Writer::Other {
-            claimed.displaced_at = Some(self.environment.clock.monotonic());
+            claimed.displaced_at = Some(self.local.now());
             self.set_displaced(true);
             tracing::error!(
                 other = stored.copies,
@@ -101,8 +118,8 @@ impl Running {
 
     /// Gives up if the other process runs, and takes the record back if it is gone. May call that process.
     pub(crate) fn settle_twin(&self, state: &State) {
-        let Some(stored) = state.nodes.get(&self.me) else { return };
-        let claimed = self.claim.0.lock();
+        let Some(stored) = state.nodes.get(&self.local.me) else { return };
+        let claimed = self.claimed.lock();
         let is_own =
             claimed.displaced_at.is_none() && writer(stored, &claimed.record) == Writer::This;
         if is_own || claimed.twin.is_some() {
@@ -113,11 +130,11 @@ impl Running {
         if let Some(since) = displaced_at {
             // At its own address, this process would find itself.
             let responds = stored.copies != own.copies
-                && self.replica_service.is_running(&stored.peer(), CLONE_WAIT_MAX);
-            let has_lease = state.alive.contains(&self.me);
-            let waited = self.environment.clock.monotonic().saturating_sub(since);
+                && self.local.replica_service.is_running(&stored.peer(), CLONE_WAIT_MAX);
+            let has_lease = state.alive.contains(&self.local.me);
+            let waited = self.local.now().saturating_sub(since);
             if responds || (has_lease && waited >= LEASE_OUTLASTED) {
-                self.claim.0.lock().twin = Some(stored.copies.clone());
+                self.claimed.lock().twin = Some(stored.copies.clone());
             }
             if responds || has_lease {
                 return;
@@ -129,16 +146,16 @@ impl Running {
     }
 
     fn take_record_back(&self, own: NodeRecord) -> Result<(), Error> {
-        let meta = &*self.environment.meta;
+        let meta = self.local.meta();
         let record = register(meta, own, false)?;
         if self.is_displaced() {
             // As at a start: the other process may have begun terms, obeyed fences and acknowledged records.
             let state = State::read(meta)?;
-            self.past.lock().extend(past_terms(&state, self.me));
-            self.fence_own(&state);
+            self.server.note_past_terms(&state);
+            fence_own(&self.local, &state);
             tracing::warn!("the other process of this node is gone; this one takes part again");
         }
-        *self.claim.0.lock() = Claimed { record, displaced_at: None, twin: None };
+        *self.claimed.lock() = Claimed { record, displaced_at: None, twin: None };
         self.set_displaced(false);
         Ok(())
     }

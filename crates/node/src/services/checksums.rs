@@ -113,7 +113,7 @@ impl ChecksumWriter {
             let stored = ChecksumGeneration::of(node);
             if let Some(clustered) = storage.clustered()
                 && stored.read(&**meta)? < old.generation
-                && let Err(error) = clustered.cluster().catch_up_with_bucket()
+                && let Err(error) = clustered.cluster().storage.copies.catch_up()
             {
                 tracing::warn!(%error, "the metadata is from a backup, and has not caught up");
             }

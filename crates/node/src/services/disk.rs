@@ -35,12 +35,12 @@ impl DiskHealth {
     fn stall(&self) -> Duration {
         match &self.storage {
             Storage::Alone(thetis) => thetis.journal().disk_stall(),
-            Storage::Clustered(node) => node.cluster().disk_stall(),
+            Storage::Clustered(node) => node.cluster().disk_watch.stall(),
         }
     }
 
     fn state(&self) -> DiskState {
-        self.storage.clustered().map(|node| node.cluster().disk_state()).unwrap_or_default()
+        self.storage.clustered().map(|node| node.cluster().disk_watch.state()).unwrap_or_default()
     }
 
     /// The fault, if the disk hangs.

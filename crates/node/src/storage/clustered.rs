@@ -169,7 +169,7 @@ impl Clustered {
         let clock = &cluster.catalog().environment().clock;
         let racks = Racks::open(&replica_service, self::objects(settings, clock)?, clock)
             .map_err(failed)?;
-        cluster.set_replace_after(settings.cluster_replace_after);
+        cluster.absences.set_replace_after(settings.cluster_replace_after);
         // Only now: joining has renewed the fences of replicas that went back in time.
         let serving = Tcp::serve(&replica_service, port.port.incoming(Service::Replication))
             .map_err(failed)?;
@@ -191,7 +191,7 @@ impl Clustered {
     /// From now on, a slow disk ends this node's leadership of the metadata, and one that hangs suspends its `clients`.
     pub(crate) fn follow_disk_state(&self, clients: Arc<Suspension>) {
         let metadata = Arc::downgrade(&self.metadata);
-        self.cluster.follow_disk_state(move |state, age| {
+        self.cluster.disk_watch.follow_state(move |state, age| {
             clients.set(state == DiskState::Hung && age >= DISCONNECT_AFTER);
             if let Some(Metadata::BuiltIn(member)) = metadata.upgrade().as_deref() {
                 member.set_unfit(state != DiskState::Sound);
@@ -219,7 +219,7 @@ impl Clustered {
     async fn displaced(&self) -> Error {
         let mut recorded: Option<Tenure> = None;
         loop {
-            match self.cluster.tenure() {
+            match self.cluster.twin_watch.tenure() {
                 Err(error) => return Error::failed(error.to_string()),
                 Ok(tenure) if recorded != Some(tenure) => {
                     let metadata = Arc::clone(&self.metadata);
@@ -234,12 +234,12 @@ impl Clustered {
 
     /// What keeps the cluster from its work, causes first.
     pub(crate) fn faults(&self) -> Vec<thetis_types::Fault> {
-        self.metadata.faults().into_iter().chain(self.cluster.faults()).collect()
+        self.metadata.faults().into_iter().chain(self.cluster.health.faults()).collect()
     }
 
     /// Adds what only a cluster has.
     pub(crate) fn measure(&self, into: &mut Samples) {
-        self.cluster.measure(into);
+        self.cluster.health.measure(into);
         self.metadata.measure(into);
         let help = "Messages sent to other nodes about metadata and replicas";
         into.counter("cluster_messages", help, thetis_net::peer::messages_to_nodes());
@@ -256,8 +256,8 @@ impl Clustered {
             for name in self.metadata.replaced()? {
                 // The node first, because `succeed` refuses if it runs, or if a quorum or the last replica needs it. And
                 // without the membership, another try would not find the node.
-                if let Some(node) = self.cluster.named(name)? {
-                    self.cluster.succeed(node)?;
+                if let Some(node) = self.cluster.operator.named(name)? {
+                    self.cluster.operator.succeed(node)?;
                     tracing::info!(node, "removed a node that this node has replaced");
                 }
                 self.metadata.remove(name)?;

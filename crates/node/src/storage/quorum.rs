@@ -24,7 +24,7 @@ impl Quorum for Members {
     fn describe(&self) -> Result<QuorumPartition, Option<u32>> {
         let node = self.0.upgrade().ok_or(None)?;
         let Metadata::BuiltIn(member) = &*node.metadata else { return Err(None) };
-        let (status, nodes) = (member.status(), node.cluster().nodes());
+        let (status, nodes) = (member.status(), node.cluster().overview.nodes());
         let id_of =
             |member: MemberId| nodes.iter().find(|it| it.name == member.0).map(|it| it.node.id);
         let Some(progress) = member.progress() else {

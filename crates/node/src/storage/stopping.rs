@@ -55,7 +55,7 @@ fn watch_shards(node: &Clustered, needed: &Weak<()>) {
     let mut waited = Duration::ZERO;
     while needed.strong_count() > 0 {
         if waited >= SILENCE_MAX {
-            node.cluster().stop_shards_without_quorum();
+            node.cluster().server.stop_shards_without_quorum();
         }
         thread::sleep(ASK_EVERY);
         waited += ASK_EVERY;

@@ -152,7 +152,7 @@ impl Backend {
     /// The numbers of all nodes, also of those that are away.
     pub(crate) fn node_ids(&self) -> Vec<u32> {
         match &self.member {
-            Some(member) => member.cluster().nodes().iter().map(|it| it.node.id).collect(),
+            Some(member) => member.cluster().overview.nodes().iter().map(|it| it.node.id).collect(),
             None => vec![LONE_NODE],
         }
     }

@@ -20,7 +20,7 @@ fn set_up(site: &mut Site) {
 }
 
 fn decommission(site: &Site) {
-    site.node(A).expect("it runs").decommission(D, false).expect("three nodes stay");
+    site.node(A).expect("it runs").operator.decommission(D, false).expect("three nodes stay");
 }
 
 fn await_retirement(site: &Site) {
@@ -41,7 +41,7 @@ pub(super) fn the_drain_is_held_up(site: &mut Site) {
 pub(super) fn the_commit_follows_the_check(site: &mut Site) {
     set_up(site);
     // A node that is decommissioned hands its shard over, and this needs to know to whom.
-    site.node(D).expect("it runs").drain(D, true).expect("metadata responds");
+    site.node(D).expect("it runs").operator.drain(D, true).expect("metadata responds");
     site.wait(STEP_MAX, |view| view.owner(SHARD_OF_D).is_some_and(|it| it.id != D));
     site.await_whole();
     let leader = site.view().shards[&SHARD_OF_D].owner.expect("the cluster is whole");

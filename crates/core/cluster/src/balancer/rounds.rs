@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use thetis_types::{StreamId, map_of, set_of};
 
-use super::Balancing;
-use super::picture::{Detail, Survey};
+use crate::Error;
+use crate::host::Balancing;
 use crate::planner::{self, PlannedMove, Reason, Steps};
 use crate::records::{Purpose, State};
-use crate::{Error, Running};
+use crate::relocate::MovePlanner;
+use crate::relocate::picture::{Detail, Survey};
 
 /// Rounds in a row in which something must be seen. After a move, the third has measurements that all began after it.
 const ROUNDS_MIN: u32 = 3;
@@ -49,59 +50,59 @@ impl Rounds {
     /// Plans after a new measurement.
     pub(super) fn round(
         &mut self,
-        node: &Running,
+        mover: &MovePlanner,
         settings: &Balancing,
         state: &State,
     ) -> Result<(), Error> {
-        let is_ready = self.are_nodes_ready(node, state);
+        let is_ready = self.are_nodes_ready(mover, state);
         let are_all_open = state.terms.keys().all(|shard| state.purpose(*shard) == Purpose::Open);
         if !is_ready || (!settings.is_automatic && are_all_open) {
             return Ok(());
         }
         let takers = set_of(state.alive.iter().copied().filter(|it| state.target(*it).is_some()));
         if std::mem::replace(&mut self.takers, takers) != self.takers {
-            self.rest_from = node.environment.clock.monotonic();
+            self.rest_from = mover.local.now();
         }
-        let survey = node.survey(Detail::Reported(&self.resting(node)), state)?;
+        let survey = mover.survey(Detail::Reported(&self.resting(mover)), state)?;
         let mut steps = Steps::default();
         if settings.is_automatic {
             let is_draining = state.statuses.values().any(|status| status.draining > 0);
             steps.load = self.uneven.note(survey.picture.uneven_nodes());
             steps.disks = self.full.note(survey.picture.full_disks()) && !is_draining;
-            self.even_replicas(node, &survey, state)?;
+            self.even_replicas(mover, &survey, state)?;
         }
-        self.request(node, &planner::plan(&survey.picture, steps))
+        self.request(mover, &planner::plan(&survey.picture, steps))
     }
 
     /// Empties closed shards between two rounds.
-    pub(super) fn evacuate(&mut self, node: &Running, state: &State) -> Result<(), Error> {
-        if !self.are_nodes_ready(node, state) {
+    pub(super) fn evacuate(&mut self, mover: &MovePlanner, state: &State) -> Result<(), Error> {
+        if !self.are_nodes_ready(mover, state) {
             return Ok(());
         }
-        let survey = node.survey(Detail::Reported(&BTreeSet::new()), state)?;
-        self.request(node, &planner::plan(&survey.picture, Steps::default()))
+        let survey = mover.survey(Detail::Reported(&BTreeSet::new()), state)?;
+        self.request(mover, &planner::plan(&survey.picture, Steps::default()))
     }
 
-    fn request(&mut self, node: &Running, moves: &[PlannedMove]) -> Result<(), Error> {
+    fn request(&mut self, mover: &MovePlanner, moves: &[PlannedMove]) -> Result<(), Error> {
         if !moves.is_empty() {
             self.uneven = Streaks::default();
             self.full = Streaks::default();
         }
         if moves.iter().any(|planned| matches!(planned.reason, Reason::Closed(_))) {
-            let interval = node.balancing.lock().settings.interval;
-            self.rest_from = node.environment.clock.monotonic().saturating_add(2 * interval);
+            let interval = mover.history.lock().settings.interval;
+            self.rest_from = mover.local.now().saturating_add(2 * interval);
         }
-        node.request(moves)
+        mover.request(moves)
     }
 
-    fn resting(&self, node: &Running) -> BTreeSet<StreamId> {
-        let shared = node.balancing.lock();
+    fn resting(&self, mover: &MovePlanner) -> BTreeSet<StreamId> {
+        let shared = mover.history.lock();
         set_of(shared.moved_at.iter().filter(|(_, at)| **at > self.rest_from).map(|it| *it.0))
     }
 
     /// Whether each node that stays takes partitions, or has been waited for long enough.
-    fn are_nodes_ready(&mut self, node: &Running, state: &State) -> bool {
-        let now = node.environment.clock.monotonic();
+    fn are_nodes_ready(&mut self, mover: &MovePlanner, state: &State) -> bool {
+        let now = mover.local.now();
         let mut staying = state.alive.iter().filter(|it| state.may_lead(**it));
         if staying.all(|it| state.target(*it).is_some()) {
             self.unready_since = None;
@@ -113,11 +114,11 @@ impl Rounds {
     /// Moves replicas while no others are being made, so that copying does not compete with a repair.
     fn even_replicas(
         &mut self,
-        node: &Running,
+        mover: &MovePlanner,
         survey: &Survey,
         state: &State,
     ) -> Result<(), Error> {
-        let is_busy = self.busy.note(set_of(survey.picture.is_busy().then_some(node.me)));
+        let is_busy = self.busy.note(set_of(survey.picture.is_busy().then_some(mover.local.me)));
         if !state.terms.keys().all(|shard| state.is_settled(*shard)) {
             return Ok(());
         }
@@ -126,7 +127,7 @@ impl Rounds {
         let (mut shards, mut takers) = (BTreeSet::new(), BTreeSet::new());
         let first = moves.iter().take_while(|it| shards.insert(it.shard) && takers.insert(it.to));
         moves.truncate(first.count());
-        node.wish(&moves, state)
+        mover.wish(&moves, state)
     }
 }
 

@@ -4,14 +4,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use thetis_meta::MetaStore;
 use thetis_types::ShardId;
 
-use super::Host;
+use crate::Error;
+use crate::host::Host;
+use crate::local::LocalNode;
+use crate::operator::forget_node;
 use crate::planner::votes::{self, Member};
 use crate::records::{Purpose, ShardRecord, State};
 use crate::recovered::Recovered;
-use crate::shards::first_shard;
-use crate::{Error, Running};
+use crate::replaced::Absences;
+use crate::shards::{change_shard, close_shard, first_shard, found_further};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Chore {
@@ -62,9 +66,14 @@ pub(super) struct Upkeep {
 
 impl Upkeep {
     /// Closes and founds shards.
-    pub(super) fn shards(&mut self, node: &Running, seen: &State) -> Result<(), Error> {
-        let now = node.environment.clock.monotonic();
-        let replace_after = *node.replace_after.lock();
+    pub(super) fn shards(
+        &mut self,
+        local: &LocalNode,
+        absences: &Absences,
+        seen: &State,
+    ) -> Result<(), Error> {
+        let now = local.now();
+        let replace_after = *absences.replace_after.lock();
         let mut due = chores(seen);
         let waits = |since: &Duration| now.saturating_sub(*since) < replace_after;
         due.retain(
@@ -76,7 +85,7 @@ impl Upkeep {
             return Ok(());
         }
         // What was seen may lack what the last look has done.
-        let meta = &*node.environment.meta;
+        let meta = local.meta();
         let recovered = Recovered::read(meta)?;
         let state = State::read(meta)?;
         for chore in chores(&state).into_iter().filter(|chore| due.contains(chore)) {
@@ -90,12 +99,12 @@ impl Upkeep {
                 Chore::Close(shard) => {
                     tracing::info!(%shard, "closing a shard; its partitions go to others");
                     Recovered::give_up(meta, shard)?;
-                    node.close_shard(shard)?;
+                    close_shard(meta, shard)?;
                 }
                 Chore::Found(home) => {
-                    node.found_further(&ShardRecord { home, ..ShardRecord::default() }, &state)?;
+                    found_further(local, &ShardRecord { home, ..ShardRecord::default() }, &state)?;
                 }
-                Chore::ForgetWish(shard) => node.change_shard(shard, |it| it.replicas.clear())?,
+                Chore::ForgetWish(shard) => change_shard(meta, shard, |it| it.replicas.clear())?,
             }
         }
         Ok(())
@@ -103,14 +112,14 @@ impl Upkeep {
 }
 
 /// Removes the decommissioned nodes that have nothing left and have stopped, and changes one vote.
-pub(super) fn nodes(node: &Running, host: &dyn Host, state: &State) -> Result<(), Error> {
+pub(super) fn nodes(meta: &dyn MetaStore, host: &dyn Host, state: &State) -> Result<(), Error> {
     let has_replica = |id: u32| state.replicas.values().flatten().any(|replica| replica.node == id);
     for &gone in state.leaving.iter().filter(|it| !state.alive.contains(it) && !has_replica(**it)) {
         // Its membership first: without its record, another try would not find its name.
         if let Some(record) = state.nodes.get(&gone) {
             host.remove_member(record.name)?;
         }
-        node.forget(gone)?;
+        forget_node(meta, gone)?;
         tracing::info!(node = gone, "removed a decommissioned node");
     }
     let voters = host.voters();

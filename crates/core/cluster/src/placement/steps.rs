@@ -7,9 +7,12 @@ use thetis_replication::{FollowerState, ReplicaId, quorum, renew};
 use thetis_types::{jobs, planted, thread};
 
 use super::Plan;
+use crate::Error;
+use crate::identity::fence_node;
+use crate::local::LocalNode;
 use crate::records::{ReplicaRecord, State, replicas_key, seal_replicas};
+use crate::replaced::Absences;
 use crate::served::{Served, members};
-use crate::{Error, Running};
 
 /// How long a replica on a live node may be unreachable before the leader checks whether its disk was replaced.
 const ASKED_AFTER: Duration = Duration::from_secs(3);
@@ -29,20 +32,20 @@ impl Served {
 
     /// Maintains the replicas for as long as the shard is served. Runs in its own thread, because a step may wait long
     /// for a node that hangs.
-    pub(crate) fn keep_replicas(&self, node: &Running, mut plan: Plan) {
+    pub(crate) fn keep_replicas(&self, local: &LocalNode, absences: &Absences, mut plan: Plan) {
         loop {
             thread::sleep(STEP_EVERY);
-            if self.disk.is_stopped() || node.local.is_over() {
+            if self.disk.is_stopped() || local.is_over() {
                 return;
             }
-            let state = node.local.state();
-            let now = node.environment.clock.monotonic();
+            let state = local.state();
+            let now = local.now();
             let since = self
                 .placing
                 .lock()
                 .get_or_insert_with(|| (now, "a node does not respond".into()))
                 .0;
-            let failure = self.next_step(node, &state, &mut plan).err();
+            let failure = self.next_step(local, absences, &state, &mut plan).err();
             *self.placing.lock() = failure.map(|error| (since, error.to_string()));
         }
     }
@@ -56,10 +59,16 @@ impl Served {
         }
     }
 
-    fn next_step(&self, node: &Running, state: &State, plan: &mut Plan) -> Result<(), Error> {
+    fn next_step(
+        &self,
+        local: &LocalNode,
+        absences: &Absences,
+        state: &State,
+        plan: &mut Plan,
+    ) -> Result<(), Error> {
         let Some(next) = plan.next.clone() else {
-            let wanted = plan.nodes(self.shard, node, state);
-            let (wanted, outcome) = self.named(node, &wanted, plan, state);
+            let wanted = plan.nodes(self.shard, local, absences, state);
+            let (wanted, outcome) = self.named(local, &wanted, plan, state);
             let is_known = |it: &ReplicaRecord| *it != ReplicaRecord::unknown(it.node);
             if wanted != plan.settled || (plan.is_misnamed && wanted.iter().all(is_known)) {
                 tracing::info!(shard = %self.shard, nodes = ?wanted.iter().map(|it| it.node).collect::<Vec<_>>(), "a shard gets other replicas");
@@ -83,7 +92,7 @@ impl Served {
                 && next.iter().any(|it| !plan.settled.contains(it) && !follows(it) && !is_lost(it));
         if (!is_early && self.disk.may_settle()) || planted("cluster: new copies are named at once")
         {
-            if let Some(version) = self.name_replicas(&*node.environment.meta, &next, plan)? {
+            if let Some(version) = self.name_replicas(local.meta(), &next, plan)? {
                 self.disk.settle();
                 (plan.settled, plan.version, plan.next) = (next, version, None);
                 plan.is_misnamed = false;
@@ -142,7 +151,7 @@ impl Served {
     /// is unreachable. Also returns why a live node that should get a replica has none.
     fn named(
         &self,
-        here: &Running,
+        local: &LocalNode,
         nodes: &[u32],
         plan: &Plan,
         state: &State,
@@ -159,7 +168,7 @@ impl Served {
         let mut found = Vec::new();
         for &node in nodes.iter().filter(|it| settled(**it).is_none() || doubted.contains(it)) {
             let known = [&plan.settled[..], &found].concat();
-            match here.fence_node(node, &known, self.shard, self.epoch, state) {
+            match fence_node(local, node, &known, self.shard, self.epoch, state) {
                 Ok((replica, _)) => found.push(replica),
                 Err(error) => {
                     tracing::debug!(shard = %self.shard, node, %error, "a replica cannot be created there yet");
@@ -175,7 +184,7 @@ impl Served {
         for replica in found {
             let is_taken = replicas.iter().any(|it| it.copy == replica.copy);
             replicas.extend(if is_taken {
-                self.renewed(here, replica, state)
+                self.renewed(local, replica, state)
             } else {
                 Some(replica)
             });
@@ -187,13 +196,13 @@ impl Served {
     /// Gives a new id to a replica that has the id of another node's.
     fn renewed(
         &self,
-        here: &Running,
+        local: &LocalNode,
         replica: ReplicaRecord,
         state: &State,
     ) -> Option<ReplicaRecord> {
         let ReplicaRecord { node, copy } = replica;
         let peer = state.nodes.get(&node).filter(|_| !planted("peer: a copy keeps its id"))?.peer();
-        match renew(&peer, ReplicaId(copy), here.replica_service.network(), self.shard, self.epoch)
+        match renew(&peer, ReplicaId(copy), local.replica_service.network(), self.shard, self.epoch)
         {
             Ok(ReplicaId(copy)) => {
                 tracing::warn!(shard = %self.shard, node, "a replica had the id of another node's, and has a new one");

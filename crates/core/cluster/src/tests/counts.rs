@@ -51,7 +51,7 @@ fn a_leader_that_has_not_heard_of_its_successor_is_not_confirmed() {
     // As if it were cut off from metadata: it goes on serving, and only the followers know better.
     first.end();
     for other in &others {
-        other.node.replica_service.fence(shard, 1000).unwrap();
+        other.local.replica_service.fence(shard, 1000).unwrap();
     }
     assert!(first.catalog().get("orders").unwrap().partition(0).is_some());
     assert_eq!(first.catalog().leadership.confirm(id), Err(ReplicaError::NotLeader { shard }));

@@ -24,7 +24,7 @@ fn a_broken_invariant_stops_one_shard_on_one_node_and_the_rest_goes_on() {
     append(&stopped, "refused").unwrap_err();
     stopped.trim(stopped.committed_end()).unwrap_err();
     let fault = eventually("the fault", || {
-        first.faults().into_iter().find(|it| it.code == FaultCode::ReplicaStopped)
+        first.health.faults().into_iter().find(|it| it.code == FaultCode::ReplicaStopped)
     });
     assert!(fault.what.contains("shard-0: invariant DENSE is broken"), "{fault:?}");
 
@@ -36,5 +36,5 @@ fn a_broken_invariant_stops_one_shard_on_one_node_and_the_rest_goes_on() {
     let [first, second, third] = nodes;
     drop(third);
     eventually("the other shard goes on", || append(&stream(&[&first, &second], other), "x").ok());
-    assert_eq!(first.node.replica_service.stopped().len(), 1);
+    assert_eq!(first.local.replica_service.stopped().len(), 1);
 }

@@ -45,15 +45,15 @@ fn a_shard_goes_on_from_its_last_replica_only_by_force() {
     drop((second, first));
     says(&third, "`thetis cluster elect`");
     says(&third, "node 1 is unavailable; start it: it has replicas that are needed");
-    assert!(matches!(third.forget(1), Err(Error::Needed { node: 1, .. })));
-    assert!(third.nodes()[0].is_away);
+    assert!(matches!(third.operator.forget(1), Err(Error::Needed { node: 1, .. })));
+    assert!(third.overview.nodes()[0].is_away);
 
-    let planned = eventually("a plan", || third.elect(Some(SHARD), false).unwrap().pop());
+    let planned = eventually("a plan", || third.operator.elect(Some(SHARD), false).unwrap().pop());
     assert_eq!((planned.leader, &planned.given_up[..]), (3, &[1, 2][..]));
     assert_ne!(planned.loss, Loss::Everything);
     assert_eq!(State::read(&*place.environment.meta).unwrap().replica_nodes(SHARD).len(), 3);
 
-    assert!(third.elect(None, true).unwrap().contains(&planned));
+    assert!(third.operator.elect(None, true).unwrap().contains(&planned));
     appends(&[&third], "second");
     assert_eq!(contents(&stream(&[&third], 0)), ["first", "second"]);
     says(&third, "shard-0 has 1 of 3 replicas");
@@ -62,7 +62,7 @@ fn a_shard_goes_on_from_its_last_replica_only_by_force() {
     let nodes = [place.start(11), place.start(12), third];
     whole(&nodes.each_ref());
     appends(&nodes.each_ref(), "third");
-    assert_eq!(nodes[2].elect(Some(SHARD), true).unwrap(), []);
+    assert_eq!(nodes[2].operator.elect(Some(SHARD), true).unwrap(), []);
 }
 
 /// The two replicas that respond are a quorum, and neither has the record.
@@ -77,7 +77,7 @@ fn a_takeover_waits_for_the_replica_that_did_not_go_back_in_time() {
     copy_tree(&disk, &backup);
     let second = place.start(12);
     appends(&[&first], "second");
-    let floor = first.newest_status(SHARD, &State::default()).unwrap().floor;
+    let floor = first.overview.newest_status(SHARD, &State::default()).unwrap().floor;
     let reported = || State::read(&*place.environment.meta).unwrap().floors(SHARD).quorum;
     eventually("the leader reports it", || (reported() >= floor).then_some(()));
     drop((second, first));
@@ -86,7 +86,7 @@ fn a_takeover_waits_for_the_replica_that_did_not_go_back_in_time() {
     copy_tree(&backup, &disk);
 
     let [second, third] = [place.start(12), place.start(13)];
-    let planned = eventually("a plan", || second.elect(Some(SHARD), false).unwrap().pop());
+    let planned = eventually("a plan", || second.operator.elect(Some(SHARD), false).unwrap().pop());
     assert_eq!((planned.loss, planned.given_up), (Loss::Behind, vec![1]));
     let first = place.start(11);
     assert_eq!(contents(&stream(&[&first, &second, &third], 0)), ["first", "second"]);
@@ -112,13 +112,13 @@ fn a_disk_that_dropped_writes_since_the_last_report_loses_nothing_in_a_power_fai
     let [second, third] = [place.start(12), place.start(13)];
     says(&third, "has rebooted, so the shard waits");
     eventually("only force would give it a leader", || {
-        second.elect(Some(SHARD), false).unwrap().pop()
+        second.operator.elect(Some(SHARD), false).unwrap().pop()
     });
     let first = place.start(11);
     assert_eq!(contents(&stream(&[&first, &second, &third], 0)), ["first", "second"]);
     // Nodes that have caught up are trusted again.
     for node in [&second, &third] {
-        eventually("it catches up", || node.catch_up_waits_for().map_or(Ok(()), Err));
+        eventually("it catches up", || node.health.catch_up_waits_for().map_or(Ok(()), Err));
     }
     drop(first);
     appends(&[&second, &third], "third");
@@ -140,7 +140,7 @@ fn one_node_goes_on_alone_though_its_metadata_is_older_than_its_replicas() {
     let [first, second, third] = three(&place);
     drop((first, third));
     second.end();
-    second.node.replica_service.fence(SHARD, 5000).unwrap();
+    second.local.replica_service.fence(SHARD, 5000).unwrap();
     drop(second);
     place.await_stopped(12);
     let meta = &*place.environment.meta;
@@ -159,7 +159,7 @@ fn one_node_goes_on_alone_though_its_metadata_is_older_than_its_replicas() {
     let second = place.start(12);
     appends(&[&second], "second");
     assert_eq!(contents(&stream(&[&second], 0)), ["first", "second"]);
-    assert_eq!(second.nodes().len(), 1);
+    assert_eq!(second.overview.nodes().len(), 1);
 }
 
 #[test]
@@ -167,9 +167,9 @@ fn a_shard_without_any_replica_can_begin_again_empty() {
     let place = Place::new();
     drop(three(&place));
     let fourth = place.start(14);
-    let planned = eventually("a plan", || fourth.elect(Some(SHARD), false).unwrap().pop());
+    let planned = eventually("a plan", || fourth.operator.elect(Some(SHARD), false).unwrap().pop());
     assert_eq!((planned.leader, planned.loss), (4, Loss::Everything));
-    fourth.elect(None, true).unwrap();
+    fourth.operator.elect(None, true).unwrap();
     appends(&[&fourth], "again");
     assert_eq!(contents(&stream(&[&fourth], 0)), ["again"]);
 }
@@ -183,7 +183,7 @@ fn a_node_that_comes_back_after_a_month_gets_its_replicas_again() {
         *place.time.skipped.lock() += Duration::from_secs(30 * 24 * 3600);
         // Every lease has lapsed with that.
         std::thread::sleep(Duration::from_secs(2));
-        first.shards().iter().all(|shard| shard.replicas.len() == 2).then_some(())
+        first.overview.shards().iter().all(|shard| shard.replicas.len() == 2).then_some(())
     });
     appends(&[&first, &second], "second");
     let third = place.start(13);
@@ -203,7 +203,8 @@ fn a_restored_replica_is_reported_and_one_that_lags_is_not() {
     let (disk, backup) = (place.directory(13).join("journal-0"), place.directory(99));
     let state = || State::read(&*place.environment.meta).unwrap();
     let floor = |nodes: &[&Started]| {
-        let status = || nodes.iter().find_map(|it| it.newest_status(SHARD, &State::default()));
+        let status =
+            || nodes.iter().find_map(|it| it.overview.newest_status(SHARD, &State::default()));
         eventually("a node leads", status).floor
     };
     drop(third);
@@ -213,7 +214,7 @@ fn a_restored_replica_is_reported_and_one_that_lags_is_not() {
     let floor = floor(&[&first, &second]);
     eventually("the leader reports it", || (state().floors(SHARD).quorum >= floor).then_some(()));
     let third = place.start(13);
-    assert_eq!(third.damage().found, 0);
+    assert_eq!(third.scrubber.damage().found, 0);
 
     let replica = state().replicas[&SHARD].iter().find(|it| it.node == third.node()).unwrap().copy;
     let has_caught_up = || state().floors(SHARD).replicas.get(&replica) >= Some(&floor);
@@ -224,10 +225,10 @@ fn a_restored_replica_is_reported_and_one_that_lags_is_not() {
     copy_tree(&backup, &disk);
     let third = place.start(13);
     says(&third, "the replica of shard-0 on this node has lost data (it is older than it was");
-    assert_eq!((third.damage().found, third.damage().repaired), (1, 0));
+    assert_eq!((third.scrubber.damage().found, third.scrubber.damage().repaired), (1, 0));
 
     let [first, second] = [place.start(11), place.start(12)];
-    eventually("it is repaired", || (third.damage().repaired == 1).then_some(()));
-    assert_eq!(third.damage().damaged, []);
-    assert_eq!([first.damage().found, second.damage().found], [0, 0]);
+    eventually("it is repaired", || (third.scrubber.damage().repaired == 1).then_some(()));
+    assert_eq!(third.scrubber.damage().damaged, []);
+    assert_eq!([first.scrubber.damage().found, second.scrubber.damage().found], [0, 0]);
 }

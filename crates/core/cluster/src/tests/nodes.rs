@@ -179,13 +179,14 @@ pub(crate) fn contents(stream: &Stream) -> Vec<String> {
 
 /// Waits until each node knows all the others, and has no fault.
 pub(crate) fn whole(nodes: &[&Started]) {
-    let is_well = |it: &&Started| it.shards().len() == nodes.len() && it.faults().is_empty();
+    let is_well =
+        |it: &&Started| it.overview.shards().len() == nodes.len() && it.health.faults().is_empty();
     eventually("the cluster is whole", || nodes.iter().all(is_well).then_some(()));
 }
 
 pub(crate) fn says(node: &Started, words: &str) {
     eventually(words, || {
-        node.faults().iter().any(|fault| fault.what.contains(words)).then_some(())
+        node.health.faults().iter().any(|fault| fault.what.contains(words)).then_some(())
     });
 }
 
@@ -254,9 +255,9 @@ fn a_takeover_asks_the_replicas_that_count_when_the_term_has_ended() {
     let mut outdated = State::read(meta).unwrap();
     outdated.replicas.get_mut(&shard).unwrap().retain(|replica| replica.node == third.node());
     // Only this call takes it over.
-    first.node.busy.lock().insert(shard);
-    first.node.take_over(shard, &outdated).unwrap();
-    first.node.busy.lock().remove(&shard);
+    first.server.busy.lock().insert(shard);
+    first.reconciler.takeovers.take_over(shard, &outdated).unwrap();
+    first.server.busy.lock().remove(&shard);
     // All three go equally far, and then the third is not chosen.
     let leader = State::read(meta).unwrap().terms[&shard].0.owner;
     assert!(leader.is_some() && leader != Some(third.node()), "{leader:?}");
@@ -274,15 +275,15 @@ fn a_drained_node_serves_nothing_until_it_takes_part_again() {
         node.catalog().stores().iter().any(|it| it.limits().shard == shard).then_some(())
     };
     eventually("the shard is served", || serves(second));
-    assert!(first.drain(second.node(), true).unwrap());
+    assert!(first.operator.drain(second.node(), true).unwrap());
     eventually("another node serves the shard", || serves(first).or_else(|| serves(third)));
     assert!(second.catalog().stores().is_empty());
     // Each change of leader has taken one epoch: the next leader had everything, so nothing was fenced.
     let term = |state: State| state.terms[&shard].0.clone();
     assert_eq!(term(State::read(&*place.environment.meta).unwrap()).epoch, 2);
-    assert!(first.drain(second.node(), false).unwrap());
+    assert!(first.operator.drain(second.node(), false).unwrap());
     eventually("the shard is back", || serves(second));
-    assert!(!first.drain(9, true).unwrap());
+    assert!(!first.operator.drain(9, true).unwrap());
 }
 
 #[test]
@@ -325,7 +326,7 @@ fn a_node_gets_the_number_that_it_asks_for_unless_that_was_given() {
 fn a_copy_of_a_running_node_is_refused() {
     let place = Place::new();
     let node = place.start(11);
-    let service = Arc::clone(&node.node.replica_service);
+    let service = Arc::clone(&node.local.replica_service);
     let check = || crate::identity::refuse_clone(&*place.environment.meta, 11, &service);
     let refused = eventually("the node responds", || check().err()).to_string();
     assert!(refused.contains("a copy of that of node 1"), "{refused}");

@@ -69,7 +69,7 @@ fn the_shard_of_a_removed_node_is_retired_and_comes_back_for_late_topics() {
     let [second, third] = [12, 13].map(|name| start(&place, name, u64::MAX));
     whole(&[&first, &second, &third]);
     first.leave();
-    eventually("the node is removed", || second.forget(1).ok());
+    eventually("the node is removed", || second.operator.forget(1).ok());
     let epoch = await_erased(&place, shard);
     assert_eq!(contents(&stream(&[&second, &third], 0)), ["first"]);
     for name in [12, 13] {
@@ -101,7 +101,7 @@ fn a_full_shard_gets_a_successor_and_is_retired_when_its_records_are_trimmed() {
     let records = ["x".repeat(120_000)];
     append(&stream(&[&node], 0), &records[0]).unwrap();
     await_contents(&[&node], FURTHER_SHARDS, &records);
-    let purposes = Vec::from_iter(node.shards().iter().map(|it| (it.purpose, it.home)));
+    let purposes = Vec::from_iter(node.overview.shards().iter().map(|it| (it.purpose, it.home)));
     assert_eq!(purposes, [(Purpose::Full, Some(1)), (Purpose::Open, Some(1))]);
     let moved = stream(&[&node], 0);
     assert_eq!(moved.earlier().len(), 1, "nothing is copied");
@@ -135,10 +135,10 @@ fn a_reassignment_gets_a_shard_on_its_nodes_until_it_is_decommissioned() {
     assert_eq!(lacking.view().shards[&to].awaited, [4]);
     lacking.leaving.insert(4);
     assert!(lacking.view().shards[&to].awaited.is_empty());
-    let plan = first.rebalance(true).unwrap();
+    let plan = first.moves.rebalance(true).unwrap();
     assert!(plan.moves.is_empty() && plan.replicas.iter().all(|it| it.shard != to), "{plan:?}");
 
-    first.drain(2, true).unwrap();
+    first.operator.drain(2, true).unwrap();
     eventually("another node leads", || state(&place).leader(to).filter(|leader| *leader != 2));
     assert!(
         catalog
@@ -148,16 +148,19 @@ fn a_reassignment_gets_a_shard_on_its_nodes_until_it_is_decommissioned() {
             .to_string()
             .contains("node 2 is unavailable, draining")
     );
-    first.drain(2, false).unwrap();
+    first.operator.drain(2, false).unwrap();
     eventually("its home leads", || catalog.assignments.elect_preferred(to).ok());
     assert_eq!(catalog.assignments.elect_preferred(to), Ok(false));
 
-    first.decommission(2, false).unwrap();
-    assert!(matches!(first.decommission(3, true), Err(Error::TooFewNodes { left: 2, .. })));
+    first.operator.decommission(2, false).unwrap();
+    assert!(matches!(
+        first.operator.decommission(3, true),
+        Err(Error::TooFewNodes { left: 2, .. })
+    ));
     await_erased(&place, to);
     assert_eq!(contents(&stream(&nodes, 0)), ["first"]);
     // Cancelled: it gets a new shard.
-    first.drain(2, false).unwrap();
+    first.operator.drain(2, false).unwrap();
     assert!(eventually("it takes partitions", || state(&place).target(2)) > to);
 }
 
@@ -167,9 +170,9 @@ fn nothing_moves_at_level_zero() {
     let node = start(&place, 11, u64::MAX);
     let _ = place.environment.meta.write(Write::delete(level_key())).unwrap();
     let refusals = [
-        node.move_partitions(&[], 1, false),
-        node.decommission(1, false),
-        node.rebalance(true).map(drop),
+        node.moves.move_partitions(&[], 1, false),
+        node.operator.decommission(1, false),
+        node.moves.rebalance(true).map(drop),
     ];
     for refusal in refusals {
         assert!(refusal.unwrap_err().to_string().contains("`thetis cluster upgrade`"));

@@ -29,7 +29,7 @@ fn a_node_stops_for_good_if_the_process_in_its_record_runs() {
     let port = Port::open(TcpListener::bind("127.0.0.1:0").unwrap(), &peers).unwrap();
     let other = port.address().to_string();
     start_twin(&place, other.clone());
-    let why = eventually("it gives up", || node.tenure().err()).to_string();
+    let why = eventually("it gives up", || node.twin_watch.tenure().err()).to_string();
     assert!(why.contains(&own) && why.contains(&other), "{why}");
     append(&served, "as a second leader").unwrap_err();
     assert_eq!(record(&place).copies, other);
@@ -41,7 +41,7 @@ fn a_node_takes_its_record_back_when_the_lease_of_the_other_process_ends() {
     let place = Place::new();
     let node = place.start(11);
     make_topic(&node, 1);
-    let (tenure, served) = (node.tenure().unwrap(), stream(&[&node], 0));
+    let (tenure, served) = (node.twin_watch.tenure().unwrap(), stream(&[&node], 0));
     append(&served, "before").unwrap();
     let meta = &*place.environment.meta;
     meta.write(Write::put(alive_key(1), "0")).unwrap().done().unwrap();
@@ -54,5 +54,5 @@ fn a_node_takes_its_record_back_when_the_lease_of_the_other_process_ends() {
     meta.write(Write::delete(alive_key(1))).unwrap().done().unwrap();
     eventually("it serves again", || append(&stream(&[&node], 0), "after").ok());
     assert_eq!(contents(&stream(&[&node], 0)), ["before", "after"]);
-    assert!(record(&place).generation > twin && node.tenure().unwrap() != tenure);
+    assert!(record(&place).generation > twin && node.twin_watch.tenure().unwrap() != tenure);
 }

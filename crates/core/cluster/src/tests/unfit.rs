@@ -74,7 +74,7 @@ type Open = (String, Arc<dyn Socket>);
 
 impl Gate {
     fn close_to(&self, nodes: &[&Started]) {
-        let address = |it: &&Started| it.node.local.seen.lock().0.nodes[&it.node()].copies.clone();
+        let address = |it: &&Started| it.local.seen.lock().0.nodes[&it.node()].copies.clone();
         let (closed, open) = &mut *self.state.lock();
         *closed = nodes.iter().map(address).collect();
         open.iter().filter(|(to, _)| closed.contains(to)).for_each(|(_, socket)| socket.hang_up());

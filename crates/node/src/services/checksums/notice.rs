@@ -140,7 +140,7 @@ impl ChangeNotices {
             ChangeEvidence::Claim(node) => {
                 if self.catalog.upgrade().is_some_and(|it| !advance_first_generation(&it))
                     && let Some(node) = node.as_ref().and_then(Weak::upgrade)
-                    && let Err(error) = node.cluster().renew_first_claim()
+                    && let Err(error) = node.cluster().storage.copies.renew_first_claim()
                 {
                     tracing::debug!(%error, "the claim on the bucket is not renewed");
                 }

@@ -89,9 +89,9 @@ fn balance(request: &Request, _: NoParams) -> Result<Balance, Error> {
     let excess = excess(&nodes, "load", |it| it.load, EXCESS_LOAD_MIN).or_else(|| {
         excess(&nodes, "number of partitions", |it| it.partitions as u64, EXCESS_PARTITIONS_MIN)
     });
-    let mut shards = request.backend.member.iter().flat_map(|it| it.cluster().shards());
+    let mut shards = request.backend.member.iter().flat_map(|it| it.cluster().overview.shards());
     let is_settling = shards.any(|it| it.home.is_some() && it.home != it.leader);
-    let members = request.backend.member.iter().flat_map(|it| it.cluster().nodes());
+    let members = request.backend.member.iter().flat_map(|it| it.cluster().overview.nodes());
     let mut staying = members.filter(|it| !it.is_leaving).map(|it| it.node.id);
     if let Some(silent) = staying.find(|node| nodes.iter().all(|it| it.node != *node)) {
         let verdict = format!("node {silent} reports no load; it may be away");
@@ -167,7 +167,7 @@ fn decommission(request: &Request, Leaving { node, dry_run }: Leaving) -> Result
 fn remove(request: &Request, Leaving { node, dry_run }: Leaving) -> Result<Cluster, Error> {
     let backend = &request.backend;
     backend.node_or_this(Some(node))?;
-    backend.member()?.cluster().removable(node, false).map_err(|error| match error {
+    backend.member()?.cluster().operator.removable(node, false).map_err(|error| match error {
         thetis_cluster::Error::Meta(_) => Error::unavailable(error),
         _ => Error::conflict(error),
     })?;

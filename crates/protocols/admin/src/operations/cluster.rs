@@ -234,13 +234,13 @@ pub(crate) fn status(backend: &Backend, _: NoParams) -> Result<Cluster, Error> {
 
 fn balance(backend: &Backend, _: NoParams) -> Result<Cluster, Error> {
     let member = backend.member()?;
-    member.cluster().balance().map_err(Error::unavailable)?;
+    member.cluster().operator.balance().map_err(Error::unavailable)?;
     Ok(describe(member))
 }
 
 fn add(backend: &Backend, number: NodeNumber) -> Result<Cluster, Error> {
     let member = backend.member()?;
-    let mut nodes = member.cluster().nodes().into_iter();
+    let mut nodes = member.cluster().overview.nodes().into_iter();
     let found = nodes.find(|it| it.node.id == number.node && !it.is_away);
     let name = found.ok_or_else(|| unknown(member, number))?.name;
     member.give_vote(name).map_err(Error::unavailable)?;
@@ -261,7 +261,7 @@ fn set_draining(
     is_draining: bool,
 ) -> Result<Cluster, Error> {
     let member = backend.member()?;
-    match member.cluster().drain(number.node, is_draining).map_err(Error::unavailable)? {
+    match member.cluster().operator.drain(number.node, is_draining).map_err(Error::unavailable)? {
         true => Ok(describe(member)),
         false => Err(unknown(member, number)),
     }
@@ -272,7 +272,7 @@ pub(crate) fn decommission(
     NodeNumber { node }: NodeNumber,
 ) -> Result<Cluster, Error> {
     let member = backend.member()?;
-    member.cluster().decommission(node, false).map_err(|it| refusal(&it))?;
+    member.cluster().operator.decommission(node, false).map_err(|it| refusal(&it))?;
     Ok(describe(member))
 }
 
@@ -281,7 +281,7 @@ pub(crate) fn check_decommission(
     NodeNumber { node }: NodeNumber,
 ) -> Result<Cluster, Error> {
     let member = backend.member()?;
-    member.cluster().decommission(node, true).map_err(|it| refusal(&it))?;
+    member.cluster().operator.decommission(node, true).map_err(|it| refusal(&it))?;
     Ok(describe(member))
 }
 
@@ -290,7 +290,7 @@ fn check_removal(
     RemoveNode { node, force }: RemoveNode,
 ) -> Result<Cluster, Error> {
     let member = backend.member()?;
-    let name = member.cluster().removable(node, force).map_err(|it| refusal(&it))?;
+    let name = member.cluster().operator.removable(node, force).map_err(|it| refusal(&it))?;
     name.map(|_| describe(member)).ok_or_else(|| unknown(member, NodeNumber { node }))
 }
 
@@ -300,10 +300,10 @@ pub(crate) fn remove(
     RemoveNode { node, force }: RemoveNode,
 ) -> Result<Cluster, Error> {
     let member = backend.member()?;
-    let name = member.cluster().removable(node, force).map_err(|it| refusal(&it))?;
+    let name = member.cluster().operator.removable(node, force).map_err(|it| refusal(&it))?;
     let name = name.ok_or_else(|| unknown(member, NodeNumber { node }))?;
     member.remove_member(name).map_err(Error::unavailable)?;
-    member.cluster().forget_if(node, force).map_err(Error::unavailable)?;
+    member.cluster().operator.forget_if(node, force).map_err(Error::unavailable)?;
     Ok(describe(member))
 }
 
@@ -313,13 +313,13 @@ fn elect(
 ) -> Result<Vec<ClusterElection>, Error> {
     let cluster = backend.member()?.cluster();
     if let Some(shard) =
-        shard.filter(|shard| cluster.shards().iter().all(|it| it.shard.0 != *shard))
+        shard.filter(|shard| cluster.overview.shards().iter().all(|it| it.shard.0 != *shard))
     {
         return Err(Error::not_found(format!(
             "there is no shard {shard}; `thetis cluster status` shows all"
         )));
     }
-    let elections = cluster.elect(shard.map(ShardId), force).map_err(|it| refusal(&it))?;
+    let elections = cluster.operator.elect(shard.map(ShardId), force).map_err(|it| refusal(&it))?;
     let elections = elections.into_iter().map(|election| ClusterElection {
         shard: election.shard.0,
         leader: election.leader,
@@ -331,7 +331,7 @@ fn elect(
 
 pub(crate) fn upgrade(backend: &Backend, _: NoParams) -> Result<Cluster, Error> {
     let member = backend.member()?;
-    member.cluster().upgrade().map_err(Error::unavailable)?;
+    member.cluster().operator.upgrade().map_err(Error::unavailable)?;
     // The node's view follows a moment later.
     let Level(level) = Level::NEWEST;
     Ok(Cluster { level, level_available: level, ..describe(member) })
@@ -406,10 +406,10 @@ fn describe(member: &dyn ClusterMember) -> Cluster {
         moves,
         node: Some(cluster.node()),
         metadata: member.external_store(),
-        outdated_seconds: cluster.metadata_silence().map(|silence| silence.as_secs()),
+        outdated_seconds: cluster.health.metadata_silence().map(|silence| silence.as_secs()),
         level: cluster.catalog().view().level.0,
-        level_available: cluster.level_known_to_all().0,
-        shards: cluster.shards().into_iter().map(shard).collect(),
-        nodes: cluster.nodes().into_iter().map(node).collect(),
+        level_available: cluster.operator.level_known_to_all().0,
+        shards: cluster.overview.shards().into_iter().map(shard).collect(),
+        nodes: cluster.overview.nodes().into_iter().map(node).collect(),
     }
 }

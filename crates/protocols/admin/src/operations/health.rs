@@ -87,7 +87,8 @@ async fn caught_up(State(backend): State<Arc<Backend>>) -> Response {
         return Json(RUNNING).into_response();
     }
     blocking(move || {
-        let waits_for = backend.member.as_ref().and_then(|it| it.cluster().catch_up_waits_for());
+        let waits_for =
+            backend.member.as_ref().and_then(|it| it.cluster().health.catch_up_waits_for());
         if waits_for.is_some() {
             return not_ready("catching_up", waits_for);
         }

@@ -137,8 +137,8 @@ pub(crate) fn move_partitions(backend: &Backend, asked: MovePartitions) -> Resul
             Error::not_found(format!("topic {name:?} has no partition {index}; its last is {last}"))
         })?];
     }
-    cluster.move_partitions(&streams, node, drain).map_err(|it| refusal(&it))?;
-    let left = cluster.await_partitions(&streams, (node, drain), MOVE_WAIT_MAX);
+    cluster.moves.move_partitions(&streams, node, drain).map_err(|it| refusal(&it))?;
+    let left = cluster.moves.await_partitions(&streams, (node, drain), MOVE_WAIT_MAX);
     let pending = left.map_err(|it| refusal(&it))?.len();
     Ok(Moved { topic: name, node, partitions: streams.len(), pending })
 }
@@ -152,7 +152,8 @@ fn run_plan(backend: &Backend, _: NoParams) -> Result<ClusterPlan, Error> {
 }
 
 pub(crate) fn rebalance(backend: &Backend, is_dry_run: bool) -> Result<ClusterPlan, Error> {
-    let plan = backend.member()?.cluster().rebalance(is_dry_run).map_err(|it| refusal(&it))?;
+    let plan =
+        backend.member()?.cluster().moves.rebalance(is_dry_run).map_err(|it| refusal(&it))?;
     let listed = || plan.moves.iter().take(PLANNED_LISTED_MAX);
     let mut names = names(&backend.catalog, &set_of(listed().map(|it| it.stream)));
     let moves = listed().filter_map(|planned| {
@@ -192,7 +193,7 @@ pub(crate) fn rebalance(backend: &Backend, is_dry_run: bool) -> Result<ClusterPl
 
 /// How many moves are requested, and the first of them.
 pub(super) fn pending(cluster: &thetis_cluster::Cluster) -> (usize, Vec<PartitionMove>) {
-    let requested = cluster.requested_moves();
+    let requested = cluster.moves.requested_moves();
     let listed = || requested.iter().take(PENDING_LISTED_MAX);
     let mut names = names(cluster.catalog(), &set_of(listed().map(|(stream, _)| *stream)));
     let view = cluster.catalog().view();

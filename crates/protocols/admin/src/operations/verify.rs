@@ -128,19 +128,20 @@ fn verify_member(member: &dyn ClusterMember) -> Result<Verified, Error> {
 }
 
 fn verify_replicas(cluster: &thetis_cluster::Cluster) -> Result<Verified, Error> {
-    let repaired_before = cluster.damage().repaired;
-    let scrubbed = cluster.scrub().map_err(Error::unavailable)?;
-    let report = cluster.damage();
+    let repaired_before = cluster.scrubber.damage().repaired;
+    let scrubbed = cluster.scrubber.scrub().map_err(Error::unavailable)?;
+    let report = cluster.scrubber.damage();
     let damaged = report.damaged.into_iter().map(|it| DamagedFile {
         shard: Some(it.shard.0),
         engine: "journal".to_owned(),
         file: it.file,
         why: it.why,
     });
-    let others = cluster.nodes().into_iter().filter(|it| it.node.id != cluster.node()).map(|it| {
-        let admin = admin_origin(&it.node.listeners);
-        OtherNode { node: it.node.id, admin, away: it.is_away }
-    });
+    let others =
+        cluster.overview.nodes().into_iter().filter(|it| it.node.id != cluster.node()).map(|it| {
+            let admin = admin_origin(&it.node.listeners);
+            OtherNode { node: it.node.id, admin, away: it.is_away }
+        });
     Ok(Verified {
         node: Some(cluster.node()),
         files: scrubbed.files,

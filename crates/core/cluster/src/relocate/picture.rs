@@ -7,11 +7,13 @@ use thetis_catalog::{MoveRequest, REPLICAS_MAX, is_internal};
 use thetis_replication::quorum;
 use thetis_types::{ShardId, StreamId, map_of};
 
+use super::MovePlanner;
+use crate::Error;
 use crate::load::Report;
 use crate::planner::replicas::{self, ReplicaMove, Replicated};
 use crate::planner::{NodePicture, PartitionPicture, Picture, PlannedMove, ShardPicture};
 use crate::records::{Purpose, State};
-use crate::{Error, Running};
+use crate::shards::change_shard;
 
 /// Which partitions a picture shows besides those that have to leave their shards.
 #[derive(Clone, Copy)]
@@ -73,13 +75,13 @@ impl Survey {
     }
 }
 
-impl Running {
+impl MovePlanner {
     /// Asks the nodes, and looks at all partitions. Those that are about to move count for their next leader.
     pub(crate) fn survey(&self, detail: Detail<'_>, state: &State) -> Result<Survey, Error> {
         let requested = map_of(self.read_requested()?);
-        let mut reports = self.reports(false, state);
+        let mut reports = self.load.reports(false, state);
         if reports.values().any(|report| report.disk.is_some_and(|disk| disk.is_full())) {
-            reports = self.reports(true, state);
+            reports = self.load.reports(true, state);
         }
         let mut picture = self.frame(&reports, state);
         let mut pinned = BTreeSet::new();
@@ -138,7 +140,7 @@ impl Running {
             nodes: map_of(reports.iter().map(node)),
             shards: map_of(state.terms.keys().map(shard)),
             partitions: Vec::new(),
-            load_min: self.balancing.lock().settings.load_min,
+            load_min: self.history.lock().settings.load_min,
         }
     }
 
@@ -149,7 +151,7 @@ impl Running {
             (planned.stream, MoveRequest { to, drains, replicas: Vec::new() })
         };
         self.catalog.moves.request(&Vec::from_iter(moves.iter().map(request)))?;
-        self.balancing.lock().planned += moves.len() as u64;
+        self.history.lock().planned += moves.len() as u64;
         tracing::info!(partitions = moves.len(), first = %first.reason, "partition moves were requested");
         self.read_requested().map(drop)
     }
@@ -163,7 +165,7 @@ impl Running {
             tracing::info!(%shard, from, to, "a replica move was requested");
         }
         for (shard, nodes) in wanted {
-            self.change_shard(shard, |record| record.replicas.clone_from(&nodes))?;
+            change_shard(self.local.meta(), shard, |record| record.replicas.clone_from(&nodes))?;
         }
         Ok(())
     }

@@ -20,9 +20,13 @@ use thetis_stream::Store;
 use thetis_types::{Fault, FaultCode, ShardId, planted, set_of, thread};
 use thetis_wal::ownership::forget_stamps;
 
+use super::ShardServer;
+use crate::Error;
+use crate::local::LOOK_EVERY;
 use crate::records::{State, Term, replicas_key, seal_replicas, status_key, term_key};
 use crate::replicas::TermOnly;
-use crate::{Error, LOOK_EVERY, Running};
+use crate::shards::new_replicas;
+use crate::takeover::{fence_all, write_term};
 
 /// The time between two checks whether the wait is over, and how long each waits for a replica.
 const CHECK_EVERY: Duration = Duration::from_secs(3);
@@ -36,7 +40,7 @@ impl State {
     }
 }
 
-impl Running {
+impl ShardServer {
     /// Serves the shard until that term is over. A takeover follows, unless the next term has a leader.
     pub(crate) fn serve_without_journal(
         &self,
@@ -46,7 +50,7 @@ impl Running {
     ) -> Result<(), Error> {
         self.past.lock().insert(shard, epoch);
         let guard = Guard { key: term_key(shard), version };
-        let store = Arc::new(self.open_store(shard, None, guard.clone())?);
+        let store = Arc::new(self.storage.open_store(shard, None, guard.clone())?);
         let is_needed =
             self.catalog.earlier_parts.withhold_local_streams(&store).map_err(Error::from);
         if matches!(is_needed, Ok(false)) || planted("empty nodes: any journal begins again") {
@@ -56,7 +60,7 @@ impl Running {
         }
         let outcome = is_needed.and_then(|_| {
             store.load().map_err(io::Error::other)?;
-            let term = TermOnly { meta: Arc::clone(&self.environment.meta), term: guard };
+            let term = TermOnly { meta: Arc::clone(&self.local.environment.meta), term: guard };
             self.catalog.leadership.set_replicas(shard, Some(Arc::new(term)));
             self.catalog.serve(Arc::clone(&store))?;
             let waiting = store.withheld().len();
@@ -73,10 +77,10 @@ impl Running {
 
     /// Returns when the term has ended, or should end.
     fn await_journal(&self, store: &Store, epoch: u64) {
-        let (shard, clock) = (store.limits().shard, &self.environment.clock);
+        let (shard, clock) = (store.limits().shard, &self.local.environment.clock);
         let mut next_check = Duration::ZERO;
         while !self.local.is_over()
-            && !self.is_fenced()
+            && !self.storage.is_fenced()
             && !store.faults().iter().any(Fault::is_stopped)
         {
             let state = self.local.state();
@@ -91,7 +95,8 @@ impl Running {
                     return;
                 }
                 let named = state.replicas.get(&shard).map(Vec::as_slice).unwrap_or_default();
-                let yields = !state.may_lead(self.me) && state.successor(shard, named).is_some();
+                let yields =
+                    !state.may_lead(self.local.me) && state.successor(shard, named).is_some();
                 if yields || self.are_replicas_back(shard, epoch, &state) {
                     return;
                 }
@@ -104,8 +109,7 @@ impl Running {
         let Some(named) = state.replicas.get(&shard) else { return false };
         let running = named.iter().filter(|it| state.alive.contains(&it.node)).count();
         running >= fences_needed(named.len())
-            && self
-                .fence_all(shard, epoch, named, state, CHECK_EVERY)
+            && fence_all(&self.local, shard, epoch, named, state, CHECK_EVERY)
                 .suffice(named.len(), &state.floors(shard))
     }
 
@@ -113,22 +117,28 @@ impl Running {
     ///
     /// A replica that is left is not used: it may be of an earlier epoch, and contradict the objects.
     fn begin_journal(&self, shard: ShardId, epoch: u64, guard: &Guard) -> Result<(), Error> {
-        let service = &self.replica_service;
+        let service = &self.local.replica_service;
         let usage = service.usage(shard)?;
         if usage.epoch > epoch || !service.erase(shard, usage, || Ok(()))? {
             return Ok(());
         }
-        let own = self.new_replicas(shard, epoch, &[self.me], &State::default())?;
+        let own = new_replicas(&self.local, shard, epoch, &[self.local.me], &State::default())?;
         // CRASH: once the replica is named, any takeover finishes this.
         let writes = [
-            ScopedStore::new(Arc::clone(&self.environment.meta), shard_key(shard), None)
+            ScopedStore::new(Arc::clone(&self.local.environment.meta), shard_key(shard), None)
                 .outside(forget_stamps()),
             Write::put(replicas_key(shard), seal_replicas(&own)),
             Write::delete(status_key(shard)),
         ];
-        let _ =
-            self.environment.meta.batch(writes.map(|it| it.guarded_by(guard.clone())).into())?;
-        if self.write_term(shard, &Term::new(epoch + 1, Some(self.me)), guard.version)?.is_some() {
+        let _ = self.local.meta().batch(writes.map(|it| it.guarded_by(guard.clone())).into())?;
+        if write_term(
+            &self.local,
+            shard,
+            &Term::new(epoch + 1, Some(self.local.me)),
+            guard.version,
+        )?
+        .is_some()
+        {
             tracing::warn!(%shard, "a shard begins an empty journal; all its acknowledged records are in shared storage");
         }
         Ok(())
