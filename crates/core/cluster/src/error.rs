@@ -3,7 +3,7 @@
 use std::io;
 
 use thetis_catalog::{CatalogError, Level};
-use thetis_meta::{Key, MetaError};
+use thetis_meta::{MetaError, UnreadableRecord};
 use thetis_types::{BrokenInvariant, ErrorKind, ShardId};
 
 /// Why a node is not part of its cluster.
@@ -16,13 +16,8 @@ pub enum Error {
     #[error(transparent)]
     Catalog(#[from] CatalogError),
     /// A record cannot be understood.
-    #[error("the record {key} cannot be read: {detail}")]
-    Record {
-        /// Its key.
-        key: Key,
-        /// Why not.
-        detail: String,
-    },
+    #[error(transparent)]
+    Record(#[from] UnreadableRecord),
     /// Only a node that is gone can be removed.
     #[error("node {node} is running; stop it first")]
     Alive {

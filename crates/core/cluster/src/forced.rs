@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use thetis_catalog::shard_key;
+use thetis_meta::keyspace::OLDER_JOURNAL;
 use thetis_meta::{MetaStore, Write};
 use thetis_replication::{Reach, ReplicaId};
 use thetis_stream::rebuild::skip_ids;
@@ -15,10 +16,9 @@ use crate::identity::fence_node;
 use crate::local::LOOK_EVERY;
 use crate::operator::OperatorActions;
 use crate::records::{
-    Follower, ReplicaRecord, State, Term, alive_key, leaving_key, node_key, read_replicas,
-    replicas_key, seal_replicas, seal_term, status_key, term_key,
+    Follower, REPLICAS, ReplicaRecord, State, TERMS, Term, alive_key, leaving_key, node_key,
+    read_replicas, replicas_key, status_key, term_key,
 };
-use crate::storage::OLDER_JOURNAL;
 use crate::takeover::{end_term, fence_all, skip_epochs, write_term};
 
 /// How long a forced election waits for a replica.
@@ -162,8 +162,8 @@ impl OperatorActions {
             // CRASH: once the replicas are written, any takeover finishes the election.
             let guard = thetis_meta::Guard { key: term_key(shard), version };
             let writes = [
-                Write::put(shard_key(shard).word(OLDER_JOURNAL), ""),
-                Write::put(replicas_key(shard), seal_replicas(&[best])),
+                Write::put(shard_key(shard).join(&OLDER_JOURNAL.key()), ""),
+                REPLICAS.put(replicas_key(shard), &vec![best]),
                 Write::delete(status_key(shard)),
             ];
             for write in writes {
@@ -252,14 +252,11 @@ pub fn keep_only(meta: &dyn MetaStore, name: u64, claimant: &Claimant) -> Result
             Claim::mark_all_forked(meta, shard_key(shard)).map_err(std::io::Error::from)?;
         }
         skip_ids(meta, shard_key(shard))?;
-        writes.push(Write::put(
-            term_key(shard),
-            seal_term(&Term::new(term.epoch + EPOCHS_SKIPPED, None)),
-        ));
-        writes.push(Write::put(shard_key(shard).word(OLDER_JOURNAL), ""));
+        writes.push(TERMS.put(term_key(shard), &Term::new(term.epoch + EPOCHS_SKIPPED, None)));
+        writes.push(Write::put(shard_key(shard).join(&OLDER_JOURNAL.key()), ""));
         let own = state.replicas.get(&shard).into_iter().flatten().find(|it| it.node == node);
         if let Some(own) = own {
-            writes.push(Write::put(replicas_key(shard), seal_replicas(&[*own])));
+            writes.push(REPLICAS.put(replicas_key(shard), &vec![*own]));
             writes.push(Write::delete(status_key(shard)));
         }
     }

@@ -37,9 +37,8 @@ pub(crate) fn raise(meta: &dyn MetaStore) -> Result<(), Error> {
 
 /// Writes the newest level over the one that `state` has; false if that has changed.
 pub(crate) fn write(meta: &dyn MetaStore, state: &State) -> Result<bool, Error> {
-    let condition = state.level_version.map_or(Condition::Absent, Condition::Version);
     let write = Write::put(records::level_key(), records::seal_level(Level::NEWEST));
-    Ok(meta.write(write.only_if(condition))?.done().is_some())
+    Ok(meta.write(write.if_unchanged(state.level_version))?.done().is_some())
 }
 
 /// Rewrites a node's record in the schema that 0.2.0 cannot read. That release ignores the level's own record.

@@ -12,7 +12,7 @@ use thetis_types::sync::{Mutex, mpsc};
 use thetis_types::{ShardId, thread};
 
 use crate::Error;
-use crate::records::{self, NodeRecord, ReplicaRecord, State, Term};
+use crate::records::{self, NodeRecord, REPLICAS, ReplicaRecord, State, TERMS, Term};
 
 /// The longest time between two looks at the state of the cluster; a change wakes earlier.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -109,14 +109,14 @@ impl LocalNode {
         }
         // SUBTLE: a try whose response was lost may still arrive. It must not replace what the leader has written since.
         let known = meta.get(&records::replicas_key(shard))?;
-        let known = known.map_or(Condition::Absent, |it| Condition::Version(it.version));
         let (replica, _) = self.replica_service.fence(shard, epoch)?;
-        let replicas = [ReplicaRecord { node: self.me, copy: replica.0 }];
-        let term = records::seal_term(&Term::new(epoch, Some(self.me)));
+        let replicas = vec![ReplicaRecord { node: self.me, copy: replica.0 }];
+        let term = TERMS.encode(&Term::new(epoch, Some(self.me)));
         // The term comes last: without it there is no shard, and the next start writes both again.
         let writes = vec![
-            Write::put(records::replicas_key(shard), records::seal_replicas(&replicas))
-                .only_if(known),
+            REPLICAS
+                .put(records::replicas_key(shard), &replicas)
+                .if_unchanged(known.map(|it| it.version)),
             Write::put(records::term_key(shard), term).only_if(Condition::Absent),
         ];
         let _ = meta.batch(writes)?;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use thetis_catalog::View;
+use thetis_meta::keyspace;
 use thetis_types::thread;
 
 use crate::confirmed::Confirmed;
@@ -13,7 +14,7 @@ use crate::fitness::FitnessWatch;
 use crate::health::ShardOpenings;
 use crate::local::{LOOK_EVERY, LocalNode};
 use crate::presence::miss_others;
-use crate::records::{self, State};
+use crate::records::State;
 use crate::served::Served;
 use crate::server::ShardServer;
 use crate::takeover::Takeovers;
@@ -39,7 +40,7 @@ impl ShardReconciler {
         let mut watch = None;
         let mut missed = BTreeSet::new();
         while !self.local.is_over() {
-            watch = watch.or_else(|| self.local.meta().watch(&records::all()).ok());
+            watch = watch.or_else(|| self.local.meta().watch(&keyspace::CLUSTER.key()).ok());
             match self.local.read_state() {
                 Ok(state) => {
                     let state = Arc::new(state);

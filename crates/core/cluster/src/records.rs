@@ -5,82 +5,76 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thetis_catalog::{Level, Node, Shard, View};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{
-    Component, Condition, Key, KeyRange, MetaStore, UPDATE_ATTEMPTS_MAX, Version, Versioned, Write,
-    contended, pages,
+    Component, Condition, Item, Key, MetaStore, Table, UPDATE_ATTEMPTS_MAX, Version, Versioned,
+    Write, contended, items, keyspace,
 };
 use thetis_types::{ShardId, map_of};
 
 use crate::Error;
 pub(crate) use thetis_replication::Floor;
 
-const NODE: RecordKind = RecordKind { kind: 0x0801, schema: 2 };
-/// The same fields, under the schema that 0.2.0 reads.
-const NODE_AT_LEVEL_0: RecordKind = RecordKind { schema: 1, ..NODE };
-const TERM: RecordKind = RecordKind { kind: 0x0802, schema: 1 };
-const REPLICAS: RecordKind = RecordKind { kind: 0x0803, schema: 1 };
-const HEIR: RecordKind = RecordKind { kind: 0x0804, schema: 1 };
-const LEVEL: RecordKind = RecordKind { kind: 0x0805, schema: 1 };
-const STATUS: RecordKind = RecordKind { kind: 0x0806, schema: 1 };
-const SHARD: RecordKind = RecordKind { kind: 0x0807, schema: 1 };
-
-/// Everything about nodes and shards.
-pub(crate) fn all() -> Key {
-    Key::of("cluster")
-}
+const NODES: Table<NodeRecord, Error> = Table::json(&keyspace::NODES);
+pub(crate) const TERMS: Table<Term, Error> = Table::json(&keyspace::TERMS);
+pub(crate) const REPLICAS: Table<Vec<ReplicaRecord>, Error> = Table::json(&keyspace::REPLICAS);
+pub(crate) const HEIRS: Table<Heir, Error> = Table::json(&keyspace::HEIRS);
+pub(crate) const STATUSES: Table<Status, Error> = Table::json(&keyspace::SHARD_STATUSES);
+pub(crate) const SHARDS: Table<ShardRecord, Error> = Table::json(&keyspace::SHARDS);
+const LEVEL: Table<LevelRecord, Error> = Table::json(&keyspace::CLUSTER_LEVEL);
+/// The same fields as in [`NODES`], under the schema that 0.2.0 reads.
+const NODE_AT_LEVEL_0: RecordKind = RecordKind { schema: 1, ..keyspace::NODES.envelope };
 
 /// What a node says of itself. It stays when the node goes.
 pub(crate) fn node_key(node: u32) -> Key {
-    all().word("node").number(node.into())
+    NODES.key().number(node.into())
 }
 
 /// It is there while the node is: bound to the node's lease.
 pub(crate) fn alive_key(node: u32) -> Key {
-    all().word("alive").number(node.into())
+    keyspace::ALIVE_NODES.key().number(node.into())
 }
 
 /// Which node serves a shard. It guards the shard's metadata: a node that was taken over writes nothing more there.
 pub(crate) fn term_key(shard: ShardId) -> Key {
-    all().word("term").number(shard.0.into())
+    TERMS.key().number(shard.0.into())
 }
 
 /// The replicas of a shard that count.
 pub(crate) fn replicas_key(shard: ShardId) -> Key {
-    all().word("copies").number(shard.0.into())
+    REPLICAS.key().number(shard.0.into())
 }
 
 /// The node to which the owner of a shard is about to hand it over.
 pub(crate) fn heir_key(shard: ShardId) -> Key {
-    all().word("heir").number(shard.0.into())
+    HEIRS.key().number(shard.0.into())
 }
 
 /// What the leader of a shard last reported of its replicas.
 pub(crate) fn status_key(shard: ShardId) -> Key {
-    all().word("status").number(shard.0.into())
+    STATUSES.key().number(shard.0.into())
 }
 
 /// The home and the purpose of a shard.
 pub(crate) fn shard_record_key(shard: ShardId) -> Key {
-    all().word("shard").number(shard.0.into())
+    SHARDS.key().number(shard.0.into())
 }
 
 /// It is there while a node is decommissioned. Not in the node's record, which each start replaces.
 pub(crate) fn leaving_key(node: u32) -> Key {
-    all().word("leaving").number(node.into())
+    keyspace::LEAVING_NODES.key().number(node.into())
 }
 
 /// Written to have shards move without the usual wait.
 pub(crate) fn balance_key() -> Key {
-    all().word("balance").number(0)
+    keyspace::BALANCE_REQUEST.key().number(0)
 }
 
 /// The level of the cluster; absent at level 0.
 pub(crate) fn level_key() -> Key {
-    all().word("level").number(0)
+    LEVEL.key().number(0)
 }
 
 /// A node, with what only its like need to know.
@@ -298,50 +292,17 @@ pub(crate) struct State {
 }
 
 pub(crate) fn seal_node(record: &NodeRecord) -> Bytes {
-    seal(if record.bars_released { NODE } else { NODE_AT_LEVEL_0 }, record)
+    let envelope = if record.bars_released { NODES.envelope } else { NODE_AT_LEVEL_0 };
+    envelope.seal(&serde_json::to_vec(record).expect("numbers and strings are always JSON"))
 }
 
 pub(crate) fn seal_level(level: Level) -> Bytes {
-    seal(LEVEL, &LevelRecord { level })
-}
-
-pub(crate) fn seal_term(term: &Term) -> Bytes {
-    seal(TERM, term)
-}
-
-pub(crate) fn seal_replicas(replicas: &[ReplicaRecord]) -> Bytes {
-    seal(REPLICAS, replicas)
-}
-
-pub(crate) fn seal_status(status: &Status) -> Bytes {
-    seal(STATUS, status)
-}
-
-pub(crate) fn seal_shard(record: &ShardRecord) -> Bytes {
-    seal(SHARD, record)
-}
-
-pub(crate) fn seal_heir(heir: Heir) -> Bytes {
-    seal(HEIR, &heir)
-}
-
-fn seal(kind: RecordKind, record: &(impl Serialize + ?Sized)) -> Bytes {
-    kind.seal(&serde_json::to_vec(record).expect("numbers and strings are always JSON"))
-}
-
-fn open<T: DeserializeOwned>(kind: RecordKind, key: &Key, value: &Bytes) -> Result<T, Error> {
-    let damaged = |detail: String| Error::Record { key: key.clone(), detail };
-    let (_, payload) = kind.open(value).map_err(|error| damaged(error.to_string()))?;
-    serde_json::from_slice(&payload).map_err(|error| damaged(error.to_string()))
-}
-
-pub(crate) fn open_term(key: &Key, value: &Bytes) -> Result<Term, Error> {
-    open(TERM, key, value)
+    LEVEL.encode(&LevelRecord { level })
 }
 
 fn open_node(key: &Key, value: &Bytes) -> Result<NodeRecord, Error> {
     let bars_released = NODE_AT_LEVEL_0.open(value).is_err();
-    Ok(NodeRecord { bars_released, ..open(NODE, key, value)? })
+    Ok(NodeRecord { bars_released, ..NODES.decode_at(key, value)? })
 }
 
 /// The replicas of a shard as they are now, and the version of their record; `None` if there is no such shard.
@@ -349,19 +310,7 @@ pub(crate) fn read_replicas(
     meta: &dyn MetaStore,
     shard: ShardId,
 ) -> Result<Option<(Vec<ReplicaRecord>, Version)>, Error> {
-    let key = replicas_key(shard);
-    let Some(stored) = meta.get(&key)? else { return Ok(None) };
-    Ok(Some((open(REPLICAS, &key, &stored.value)?, stored.version)))
-}
-
-/// The record of a shard as it is now, and its version.
-pub(crate) fn read_shard(
-    meta: &dyn MetaStore,
-    shard: ShardId,
-) -> Result<Option<(ShardRecord, Version)>, Error> {
-    let key = shard_record_key(shard);
-    let Some(stored) = meta.get(&key)? else { return Ok(None) };
-    Ok(Some((open(SHARD, &key, &stored.value)?, stored.version)))
+    REPLICAS.get_versioned(meta, &replicas_key(shard))
 }
 
 /// What a node says of itself now; `None` if there is no such node.
@@ -421,45 +370,43 @@ impl State {
 
     pub(crate) fn read(meta: &dyn MetaStore) -> Result<State, Error> {
         let mut state = State::default();
-        for page in pages(meta, KeyRange::under(all())) {
-            for item in &page? {
-                let (key, stored) = (&item.key, &item.stored);
-                let components = key.components();
-                let [_, Component::Word(what), Component::Number(number)] = &components[..] else {
-                    continue;
-                };
-                let Ok(number) = u32::try_from(*number) else { continue };
-                let shard = ShardId(number);
-                match what.as_str() {
-                    "node" => {
-                        state.nodes.insert(number, open_node(key, &stored.value)?);
-                        state.node_versions.push(stored.version);
-                    }
-                    "alive" => drop(state.alive.insert(number)),
-                    "term" => {
-                        let term = open_term(key, &stored.value)?;
-                        match term.retired {
-                            Some(_) => state.retired.insert(shard, (term, stored.version)),
-                            None => state.terms.insert(shard, (term, stored.version)),
-                        };
-                    }
-                    "shard" => drop(state.shards.insert(shard, open(SHARD, key, &stored.value)?)),
-                    "leaving" => drop(state.leaving.insert(number)),
-                    "copies" => {
-                        state.replicas.insert(shard, open(REPLICAS, key, &stored.value)?);
-                    }
-                    "heir" => drop(state.heirs.insert(shard, open(HEIR, key, &stored.value)?)),
-                    "status" => {
-                        state.statuses.insert(shard, open(STATUS, key, &stored.value)?);
-                        state.status_versions.insert(shard, stored.version);
-                    }
-                    "balance" => state.balance = stored.version,
-                    "level" => {
-                        state.level = open::<LevelRecord>(LEVEL, key, &stored.value)?.level;
-                        state.level_version = Some(stored.version);
-                    }
-                    _ => {}
+        for item in items(meta, keyspace::CLUSTER.key()) {
+            let Item { key, stored } = &item?;
+            let components = key.components();
+            let [_, Component::Word(what), Component::Number(number)] = &components[..] else {
+                continue;
+            };
+            let Ok(number) = u32::try_from(*number) else { continue };
+            let shard = ShardId(number);
+            match what.as_str() {
+                "node" => {
+                    state.nodes.insert(number, open_node(key, &stored.value)?);
+                    state.node_versions.push(stored.version);
                 }
+                "alive" => drop(state.alive.insert(number)),
+                "term" => {
+                    let term = TERMS.decode_at(key, &stored.value)?;
+                    match term.retired {
+                        Some(_) => state.retired.insert(shard, (term, stored.version)),
+                        None => state.terms.insert(shard, (term, stored.version)),
+                    };
+                }
+                "shard" => drop(state.shards.insert(shard, SHARDS.decode_at(key, &stored.value)?)),
+                "leaving" => drop(state.leaving.insert(number)),
+                "copies" => {
+                    state.replicas.insert(shard, REPLICAS.decode_at(key, &stored.value)?);
+                }
+                "heir" => drop(state.heirs.insert(shard, HEIRS.decode_at(key, &stored.value)?)),
+                "status" => {
+                    state.statuses.insert(shard, STATUSES.decode_at(key, &stored.value)?);
+                    state.status_versions.insert(shard, stored.version);
+                }
+                "balance" => state.balance = stored.version,
+                "level" => {
+                    state.level = LEVEL.decode_at(key, &stored.value)?.level;
+                    state.level_version = Some(stored.version);
+                }
+                _ => {}
             }
         }
         state.replicas.retain(|shard, _| !state.retired.contains_key(shard));
@@ -553,7 +500,7 @@ mod tests {
     fn fields_of_a_later_release_are_ignored() {
         let json = br#"{"node":{"id":2,"kafka":["a",1],"text":null,"rack":null,"is_draining":false,"new":1},
             "name":5,"copies":"a:2","newer":{}}"#;
-        let record: NodeRecord = open(NODE, &node_key(2), &NODE.seal(json)).unwrap();
+        let record: NodeRecord = NODES.decode_at(&node_key(2), &NODES.envelope.seal(json)).unwrap();
         assert_eq!((record.node.id, record.name, record.copies.as_str()), (2, 5, "a:2"));
     }
 }

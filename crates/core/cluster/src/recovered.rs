@@ -4,20 +4,20 @@
 
 use std::collections::BTreeMap;
 
-use thetis_catalog::bucket::kept::recovered_shards_key;
-use thetis_meta::{Condition, Key, KeyRange, MetaStore, Write, pages};
+use thetis_meta::keyspace::RECOVERED_SHARDS;
+use thetis_meta::{Condition, Key, MetaStore, Write, items};
 use thetis_types::ShardId;
 
 use crate::Error;
 use crate::local::LocalNode;
-use crate::records::{Retirement, State, Term, open_term, seal_term, term_key};
+use crate::records::{Retirement, State, TERMS, Term, term_key};
 use crate::shards::{FURTHER_SHARDS, first_shard};
 
 /// How far epochs are raised above the last that reached the bucket. Clients and transaction markers may know later ones.
 const EPOCH_MARGIN: u64 = 1_000;
 
 fn key(shard: ShardId) -> Key {
-    recovered_shards_key().number(shard.0.into())
+    RECOVERED_SHARDS.key().number(shard.0.into())
 }
 
 /// The recovered shards whose home node has not joined yet, each with its first term.
@@ -25,20 +25,19 @@ pub(crate) struct Recovered(BTreeMap<ShardId, Term>);
 
 impl Recovered {
     pub(crate) fn read(meta: &dyn MetaStore) -> Result<Recovered, Error> {
-        let prefix = recovered_shards_key();
+        let prefix = RECOVERED_SHARDS.key();
         let mut shards = BTreeMap::new();
-        for page in pages(meta, KeyRange::under(prefix.clone())) {
-            for item in &page? {
-                let number = item.key.number_under(&prefix).and_then(|it| u32::try_from(it).ok());
-                let last = match item.stored.value.is_empty() {
-                    true => Term::new(0, None),
-                    false => open_term(&item.key, &item.stored.value)?,
-                };
-                // The recovery may have written records for it.
-                let retired = last.retired.map(|_| Retirement::Erasing);
-                let first = Term { retired, ..Term::new(last.epoch + EPOCH_MARGIN, None) };
-                shards.extend(number.map(|number| (ShardId(number), first)));
-            }
+        for item in items(meta, prefix.clone()) {
+            let item = item?;
+            let number = item.key.number_under(&prefix).and_then(|it| u32::try_from(it).ok());
+            let last = match item.stored.value.is_empty() {
+                true => Term::new(0, None),
+                false => TERMS.decode_at(&item.key, &item.stored.value)?,
+            };
+            // The recovery may have written records for it.
+            let retired = last.retired.map(|_| Retirement::Erasing);
+            let first = Term { retired, ..Term::new(last.epoch + EPOCH_MARGIN, None) };
+            shards.extend(number.map(|number| (ShardId(number), first)));
         }
         Ok(Recovered(shards))
     }
@@ -79,7 +78,7 @@ pub(crate) fn found_shards(local: &LocalNode) -> Result<(), Error> {
             local.found_shard(shard, term.epoch)?;
             continue;
         }
-        let retired = Write::put(term_key(shard), seal_term(term)).only_if(Condition::Absent);
+        let retired = TERMS.put(term_key(shard), term).only_if(Condition::Absent);
         let _ = meta.batch(vec![retired, Write::delete(key(shard))])?;
     }
     // That of the first node has what it stored when it ran alone.

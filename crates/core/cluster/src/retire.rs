@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_catalog::shard_key;
+use thetis_meta::keyspace::OLDER_JOURNAL;
 use thetis_meta::{Condition, Guard, Version, Write, write_all};
 use thetis_replication::Usage;
 use thetis_types::sync::Mutex;
@@ -22,11 +23,10 @@ use thetis_types::{ShardId, jobs, planted, set_of, thread};
 
 use crate::host::Host;
 use crate::local::LocalNode;
-use crate::records::{self, Purpose, Retirement, State, Term};
+use crate::records::{self, Purpose, REPLICAS, Retirement, State, Term};
 use crate::served::Served;
 use crate::server::ShardServer;
 use crate::shards::{close_shard, new_replicas};
-use crate::storage::OLDER_JOURNAL;
 use crate::takeover::write_term;
 use crate::{Error, placement};
 
@@ -244,9 +244,8 @@ fn found_again(
     let guard = Guard { key: records::term_key(shard), version };
     let writes = [
         // A replica that has not been deleted yet may be chosen, with a journal of streams that are gone.
-        Write::put(shard_key(shard).word(OLDER_JOURNAL), ""),
-        Write::put(records::replicas_key(shard), records::seal_replicas(&replicas))
-            .only_if(Condition::Absent),
+        Write::put(shard_key(shard).join(&OLDER_JOURNAL.key()), ""),
+        REPLICAS.put(records::replicas_key(shard), &replicas).only_if(Condition::Absent),
     ];
     let _ = local.meta().batch(writes.map(|it| it.guarded_by(guard.clone())).into())?;
     if write_term(local, shard, &Term::new(epoch, None), version)?.is_some() {

@@ -18,9 +18,7 @@ use crate::Error;
 use crate::local::LocalNode;
 use crate::placement::Plan;
 use crate::reached::Reached;
-use crate::records::{
-    Heir, ReplicaRecord, State, Term, heir_key, read_replicas, seal_heir, term_key,
-};
+use crate::records::{HEIRS, Heir, ReplicaRecord, State, Term, heir_key, read_replicas, term_key};
 use crate::replaced::Absences;
 use crate::served::{JournalUse, Served, has_quorum, members};
 use crate::storage::{ShardStorage, accept_older_journal};
@@ -263,7 +261,7 @@ impl ShardServer {
 
     /// Announces the next leader to all nodes, and through them to clients, while this node still serves the shard.
     fn announce(&self, served: &Served, next_leader: u32) {
-        let record = seal_heir(Heir { epoch: served.epoch, node: next_leader });
+        let record = HEIRS.encode(&Heir { epoch: served.epoch, node: next_leader });
         let write = Write::put(heir_key(served.shard), record).guarded_by(served.guard.clone());
         match self.local.meta().write(write) {
             Ok(_) => thread::sleep(NOTICE),

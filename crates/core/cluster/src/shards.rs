@@ -4,12 +4,14 @@
 use std::collections::BTreeSet;
 
 use thetis_catalog::Level;
-use thetis_meta::{Condition, MetaStore, UPDATE_ATTEMPTS_MAX, Write, contended};
+use thetis_meta::{Condition, MetaStore, Write};
 use thetis_types::{ShardId, set_of};
 
 use crate::identity::fence_node;
 use crate::local::LocalNode;
-use crate::records::{self, Purpose, ReplicaRecord, ShardRecord, State, Term};
+use crate::records::{
+    self, Purpose, REPLICAS, ReplicaRecord, SHARDS, ShardRecord, State, TERMS, Term,
+};
 use crate::{Error, placement};
 
 /// The number of the first shard that no node has brought. Lower ones belong to the numbers of nodes.
@@ -71,19 +73,15 @@ pub(crate) fn change_shard(
     shard: ShardId,
     change: impl Fn(&mut ShardRecord),
 ) -> Result<(), Error> {
-    for _ in 0..UPDATE_ATTEMPTS_MAX {
-        let (known, condition) = match records::read_shard(meta, shard)? {
-            Some((known, version)) => (known, Condition::Version(version)),
-            None => (ShardRecord::implied(shard), Condition::Absent),
-        };
+    SHARDS.update(meta, &records::shard_record_key(shard), &|stored| {
+        let known = stored.clone().unwrap_or_else(|| ShardRecord::implied(shard));
         let mut record = known.clone();
         change(&mut record);
-        let write = Write::put(records::shard_record_key(shard), records::seal_shard(&record));
-        if record == known || meta.write(write.only_if(condition))?.done().is_some() {
-            return Ok(());
+        if record != known {
+            *stored = Some(record);
         }
-    }
-    Err(contended(&records::shard_record_key(shard)).into())
+        Ok(())
+    })
 }
 
 /// Has a shard give up its partitions and their records, for ever.
@@ -106,7 +104,7 @@ pub(crate) fn found_further(
     let mut shard = known.map(|it| ShardId(it.0 + 1)).fold(FURTHER_SHARDS, ShardId::max);
     // CRASH: the record takes the number. Without a term it is no shard.
     loop {
-        let write = Write::put(records::shard_record_key(shard), records::seal_shard(record));
+        let write = SHARDS.put(records::shard_record_key(shard), record);
         if meta.write(write.only_if(Condition::Absent))?.done().is_some() {
             break;
         }
@@ -119,8 +117,8 @@ pub(crate) fn found_further(
     })?;
     let term = Term::new(EPOCH, Some(record.home));
     let writes = [
-        Write::put(records::replicas_key(shard), records::seal_replicas(&replicas)),
-        Write::put(records::term_key(shard), records::seal_term(&term)),
+        REPLICAS.put(records::replicas_key(shard), &replicas),
+        TERMS.put(records::term_key(shard), &term),
     ];
     let _ = meta.batch(writes.map(|write| write.only_if(Condition::Absent)).into())?;
     tracing::info!(%shard, home = record.home, purpose = ?record.purpose, "created a shard");

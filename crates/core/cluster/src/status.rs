@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use thetis_catalog::Level;
 use thetis_journal::Journal;
-use thetis_meta::Write;
 use thetis_replication::{Floors, FollowerState};
 use thetis_types::{ShardId, map_of, planted, set_of, thread};
 
 use crate::Error;
 use crate::local::LocalNode;
-use crate::records::{Floor, Follower, State, Status, seal_status, status_key};
+use crate::records::{Floor, Follower, STATUSES, State, Status, status_key};
 use crate::served::Served;
 
 /// How often a leader looks for a change.
@@ -150,7 +149,7 @@ impl Served {
         }
         // Whether it was written may stay unknown; then the next look writes again.
         *last = None;
-        let write = Write::put(status_key(self.shard), seal_status(&status));
+        let write = STATUSES.put(status_key(self.shard), &status);
         let _ = local.meta().write(write.guarded_by(self.guard.clone()))?;
         *last = Some((status, now));
         Ok(())

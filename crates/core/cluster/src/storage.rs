@@ -4,7 +4,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use thetis_catalog::{Catalog, Maintenance};
-use thetis_meta::{Guard, Key, MetaStore, Write};
+use thetis_meta::keyspace::OLDER_JOURNAL;
+use thetis_meta::{Guard, MetaStore, Write};
 use thetis_stream::{Engines, Limits, OpenError, Store};
 use thetis_types::ShardId;
 use thetis_wal::Wal;
@@ -19,9 +20,6 @@ use crate::served::Served;
 
 /// Bytes of a journal's first file. Clients wait while it is made, on a quorum of the replicas.
 const FIRST_FILE_BYTES: u64 = 256 << 10;
-
-/// Names the record, in a shard's part of the metadata, that says that its journal may be older than that part.
-pub(crate) const OLDER_JOURNAL: &str = "older-journal";
 
 /// Opens the engines of shards with this node's settings.
 pub struct ShardStorage {
@@ -88,7 +86,7 @@ impl ShardStorage {
         if let Some((journal, expected)) = &journal {
             let expected = if may_be_older(&*meta)? { Expected::Older } else { *expected };
             if journal.identify(&identity, expected).map_err(std::io::Error::from)? {
-                let _ = meta.write(Write::put(Key::of(OLDER_JOURNAL), ""))?;
+                let _ = meta.write(Write::put(OLDER_JOURNAL.key(), ""))?;
             }
         }
         let journal = journal.map(|(journal, _)| journal as Arc<dyn Wal>);
@@ -113,12 +111,12 @@ impl ShardStorage {
 
 /// Whether an operator has accepted that the journal of the shard with the metadata `meta` may be older.
 fn may_be_older(meta: &dyn MetaStore) -> Result<bool, thetis_meta::MetaError> {
-    Ok(meta.get(&Key::of(OLDER_JOURNAL))?.is_some())
+    Ok(meta.get(&OLDER_JOURNAL.key())?.is_some())
 }
 
 /// At the first open after a way back, takes the shard's streams back to what its journal has. `meta` is the shard's part.
 pub(crate) fn accept_older_journal(store: &Store, meta: &dyn MetaStore) -> Result<(), OpenError> {
-    let key = Key::of(OLDER_JOURNAL);
+    let key = OLDER_JOURNAL.key();
     if meta.get(&key)?.is_some() {
         store.accept_older_journal()?;
         let _ = meta.write(Write::delete(key))?;

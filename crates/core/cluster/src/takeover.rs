@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
-use thetis_meta::{Condition, Version, Write};
+use thetis_meta::{Condition, Version};
 use thetis_replication::{
     FenceError, Floors, Reach, Refusal, ReplicaId, fence, fences_needed, quorum,
 };
@@ -22,7 +22,7 @@ use thetis_types::{ShardId, planted, set_of, thread};
 use crate::Error;
 use crate::identity::{Responses, elsewhere};
 use crate::local::LocalNode;
-use crate::records::{ReplicaRecord, State, Term, read_replicas, seal_term, term_key};
+use crate::records::{ReplicaRecord, State, TERMS, Term, read_replicas, term_key};
 use crate::replaced::Absences;
 
 /// How long a takeover waits for a replica that it needs.
@@ -233,7 +233,7 @@ pub(crate) fn write_term(
     expected: Version,
 ) -> Result<Option<Version>, Error> {
     local.check_term(shard, term, expected)?;
-    let write = Write::put(term_key(shard), seal_term(term));
+    let write = TERMS.put(term_key(shard), term);
     let outcome = local.meta().write(write.only_if(Condition::Version(expected)))?;
     Ok(outcome.done())
 }

@@ -10,7 +10,7 @@ use super::Plan;
 use crate::Error;
 use crate::identity::fence_node;
 use crate::local::LocalNode;
-use crate::records::{ReplicaRecord, State, replicas_key, seal_replicas};
+use crate::records::{REPLICAS, ReplicaRecord, State, replicas_key};
 use crate::replaced::Absences;
 use crate::served::{Served, members};
 
@@ -129,7 +129,7 @@ impl Served {
         next: &[ReplicaRecord],
         plan: &Plan,
     ) -> Result<Option<Version>, Error> {
-        let value = seal_replicas(next);
+        let value = REPLICAS.encode(&next.to_vec());
         let mut write = Write::put(replicas_key(self.shard), value.clone());
         if !planted("cluster: any record of the copies is replaced") {
             write = write.only_if(Condition::Version(plan.version));

@@ -23,7 +23,7 @@ use thetis_wal::ownership::forget_stamps;
 use super::ShardServer;
 use crate::Error;
 use crate::local::LOOK_EVERY;
-use crate::records::{State, Term, replicas_key, seal_replicas, status_key, term_key};
+use crate::records::{REPLICAS, State, Term, replicas_key, status_key, term_key};
 use crate::replicas::TermOnly;
 use crate::shards::new_replicas;
 use crate::takeover::{fence_all, write_term};
@@ -127,7 +127,7 @@ impl ShardServer {
         let writes = [
             ScopedStore::new(Arc::clone(&self.local.environment.meta), shard_key(shard), None)
                 .outside(forget_stamps()),
-            Write::put(replicas_key(shard), seal_replicas(&own)),
+            REPLICAS.put(replicas_key(shard), &own),
             Write::delete(status_key(shard)),
         ];
         let _ = self.local.meta().batch(writes.map(|it| it.guarded_by(guard.clone())).into())?;
