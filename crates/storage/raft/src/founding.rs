@@ -146,7 +146,7 @@ fn is_member(directory: &Path) -> Result<bool, MetaError> {
 }
 
 /// Asks members which cluster they belong to. One that may still be starting is asked again until `timeout` is over.
-pub(crate) async fn find(
+async fn find(
     network: Arc<dyn Network>,
     members: Vec<String>,
     timeout: Duration,

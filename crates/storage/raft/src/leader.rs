@@ -19,9 +19,8 @@ use openraft::errors::{
 use openraft::impls::{BasicNode, ProgressResponder};
 use openraft::{ChangeMembers, Instant as _, RaftMetrics, ReadPolicy};
 use thetis_meta::replica::{Command, CommandOutcome};
-use thetis_meta::{AdaptiveTimeout, LeaseId, MetaError, Renewal};
+use thetis_meta::{AdaptiveTimeout, LeaseId, Renewal};
 use thetis_types::{map_of, set_of};
-use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
 use crate::machine::Applied;
@@ -66,18 +65,8 @@ impl Leader {
                 self.end_lapsed().await?;
                 Ok(Reply::Ready(self.confirm().await?))
             }
-            Call::Get(key) => {
-                self.end_lapsed().await?;
-                self.confirm().await?;
-                let found = block_in_place(|| self.applied.replica.get(&key));
-                Ok(Reply::Value(found.map_err(refused)?))
-            }
-            Call::Range(range, limit) => {
-                self.end_lapsed().await?;
-                self.confirm().await?;
-                let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-                let page = block_in_place(|| self.applied.replica.range(&range, limit));
-                Ok(Reply::Page(page.map_err(refused)?))
+            Call::Get(_) | Call::Range(..) => {
+                Err(Failure::Refused("members read their own copy".to_owned()))
             }
             Call::Change(command) => {
                 self.end_lapsed().await?;
@@ -272,8 +261,4 @@ impl Leader {
 fn not_leader(to: ForwardToLeader<Types>) -> Failure {
     let known = to.leader_id.zip(to.leader_node);
     Failure::NotLeader(known.map(|(id, node)| (MemberId(id), node.addr)))
-}
-
-fn refused(error: MetaError) -> Failure {
-    Failure::Refused(error.to_string())
 }

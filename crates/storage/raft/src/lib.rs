@@ -1,17 +1,15 @@
-//! The metadata of a cluster: the engine *raft* of the port [`thetis_meta::MetaStore`]. Some nodes are its *members*:
-//! they agree on a log of changes, and each has all of the metadata, in the same file as a node that runs alone. The
-//! other nodes ask them.
+//! The metadata of a cluster: the engine *raft* of the port [`thetis_meta::MetaStore`]. The nodes are its *members*:
+//! they agree on a log of changes, and each has all of the metadata, in the same file as a node that runs alone.
 //!
 //! ```text
-//!  caller --> Member or Client --> router --> leader --> Raft library --> log --> machine --> Replica (meta.redb)
-//!                                                             |
-//!                                                           peers ..... session of every other member
+//!  caller --> Member --> router --> leader --> Raft library --> log --> machine --> Replica (meta.redb)
+//!                                                   |
+//!                                                 peers ..... session of every other member
 //! ```
 //!
 //! | item | is |
 //! |---|---|
 //! | [`Member`] | a node that has the metadata: founds a cluster, joins one, or comes back |
-//! | [`Client`] | a node that asks the members |
 //! | [`force_new_cluster`] | makes a stopped member the only one of a new cluster; [`survey`] says what it has |
 //! | [`verify()`] | checks the files of a stopped member; [`Member::scrub`] those of a running one |
 //! | [`Network`] | how nodes reach each other; [`Tcp`] |
@@ -22,7 +20,6 @@
 mod addresses;
 mod card;
 mod chores;
-mod client;
 mod elections;
 mod engine;
 mod files;
@@ -50,7 +47,6 @@ mod types;
 mod verify;
 mod voting;
 
-pub use client::Client;
 pub use files::has_identity;
 pub use force::{Survey, force_new_cluster, survey};
 pub use founding::{Forming, FormingError};

@@ -92,17 +92,7 @@ impl Link {
 
     /// Asks for something. A link that failed, or whose future was dropped, is of no use any more.
     pub(crate) async fn ask<T: DeserializeOwned>(&mut self, request: &Request) -> io::Result<T> {
-        self.say(request).await?;
-        self.hear().await
-    }
-
-    /// Says something that is answered by more than one message, or by none.
-    pub(crate) async fn say(&mut self, request: &Request) -> io::Result<()> {
-        frame::write(&mut self.stream, &encode(request)).await
-    }
-
-    /// What the member says next.
-    pub(crate) async fn hear<T: DeserializeOwned>(&mut self) -> io::Result<T> {
+        frame::write(&mut self.stream, &encode(request)).await?;
         let answer = frame::read(&mut self.stream).await?;
         decode(&answer.ok_or(io::ErrorKind::UnexpectedEof)?)
     }

@@ -12,9 +12,9 @@ use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMe
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, StoredMembership};
 use parking_lot::Mutex;
 use thetis_meta::replica::{Command, CommandOutcome, Incoming, Replica, View};
-use thetis_meta::{Key, LeaseId, Leases};
+use thetis_meta::{LeaseId, Leases};
 use thetis_types::clock::Clock;
-use tokio::sync::{broadcast, watch};
+use tokio::sync::watch;
 use tokio::task::block_in_place;
 
 use crate::types::{LeaderId, Position, Types, encode};
@@ -22,20 +22,8 @@ use crate::types::{LeaderId, Position, Types, encode};
 /// Bytes of commands that are applied before the state is flushed without being asked.
 const UNFLUSHED_COMMANDS_MAX: u64 = 4096;
 
-/// Groups of changes that somebody who follows them may be behind.
-const CHANGES_MAX: usize = 1024;
-
 /// How much later a slow leader may end a lease.
 const POSTPONED_MAX: Duration = Duration::from_secs(20);
-
-/// What one transaction changed.
-#[derive(Clone, Debug)]
-pub(crate) struct Changes {
-    /// The last entry it applied.
-    pub(crate) applied: u64,
-    /// The keys that were put or deleted; `None` when anything may have changed.
-    pub(crate) keys: Option<Arc<Vec<Key>>>,
-}
 
 /// The time of leases, which counts at the leader only.
 struct Time {
@@ -52,7 +40,6 @@ pub(crate) struct Applied {
     pub(crate) clock: Arc<dyn Clock>,
     /// Index of the last entry that is applied.
     pub(crate) index: Arc<watch::Sender<u64>>,
-    pub(crate) changes: broadcast::Sender<Changes>,
 }
 
 /// The state machine.
@@ -81,16 +68,11 @@ impl Applied {
             leases: Arc::new(Mutex::new(Time { leases, of: None })),
             clock,
             index: Arc::new(watch::Sender::new(index)),
-            changes: broadcast::Sender::new(CHANGES_MAX),
         })
     }
 
-    fn publish(&self, applied: Option<LogIdOf<Types>>, keys: Option<Vec<Key>>) {
-        let applied = applied.map_or(0, |applied| applied.index());
-        if self.changes.receiver_count() > 0 {
-            let _ = self.changes.send(Changes { applied, keys: keys.map(Arc::new) });
-        }
-        self.index.send_replace(applied);
+    fn publish(&self, applied: Option<LogIdOf<Types>>) {
+        self.index.send_replace(applied.map_or(0, |applied| applied.index()));
     }
 
     fn keep_time(&self, command: &Command, answer: &CommandOutcome) {
@@ -212,7 +194,7 @@ impl RaftStateMachine<Types> for Machine {
         for (command, answer) in commands.iter().zip(&applied.answers) {
             self.state.keep_time(command, answer);
         }
-        self.state.publish(self.position.applied, Some(applied.changed));
+        self.state.publish(self.position.applied);
         let mut answers = applied.answers.into_iter();
         for (is_command, responder) in waiting {
             let answer = if is_command { answers.next() } else { None };
@@ -243,7 +225,7 @@ impl RaftStateMachine<Types> for Machine {
         self.position = position;
         let leases = replica.leases().map_err(io::Error::other)?;
         self.state.leases.lock().leases.reset(leases, self.state.clock.monotonic());
-        self.state.publish(meta.last_log_id, None);
+        self.state.publish(meta.last_log_id);
         Ok(())
     }
 

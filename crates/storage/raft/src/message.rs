@@ -1,5 +1,4 @@
-//! What nodes say to each other: the messages of the Raft library, calls for the leader, and changes for those who
-//! follow them. Owns no connection.
+//! What nodes say to each other: the messages of the Raft library, and calls for the leader. Owns no connection.
 
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, TransferLeaderRequest, VoteRequest};
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, VoteOf};
@@ -29,7 +28,7 @@ pub(crate) enum Request {
     Install(VoteOf<Types>, SnapshotMetaOf<Types>),
     /// `Result<Reply, Failure>`.
     Call(Call),
-    /// [`News`], again and again; nothing else can be asked on this connection.
+    /// Part of version 1, but no release sends it.
     Follow,
     /// [`Whereabouts`]. A member before 0.6.0 closes the connection.
     Locate(MemberId),
@@ -55,9 +54,9 @@ pub(crate) type Broken = String;
 pub(crate) enum Call {
     /// Says which entry somebody must have applied to read what is current: [`Reply::Ready`].
     Barrier,
-    /// [`Reply::Value`].
+    /// Part of version 1, but no release sends it.
     Get(Key),
-    /// At most so many items: [`Reply::Page`].
+    /// Part of version 1, but no release sends it.
     Range(KeyRange, u32),
     /// [`Reply::Changed`].
     Change(Command),
@@ -133,7 +132,7 @@ pub(crate) enum Failure {
     Unknown(String),
 }
 
-/// What somebody hears who follows the changes of a leader.
+/// The responses to [`Request::Follow`] in version 1.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum News {
     /// These keys changed by entries up to this one.

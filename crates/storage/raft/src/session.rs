@@ -3,35 +3,23 @@
 use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
-use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use openraft::storage::Snapshot;
 use serde::Serialize;
 use thetis_meta::replica::Incoming;
 use thetis_net::{Connection, told_to_stop};
-use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 use tokio::task::block_in_place;
-use tokio::time::timeout;
 
 use crate::elections;
 use crate::frame::{self, Hello, MESSAGE_BYTES_MAX, Verdict, Welcome};
 use crate::machine::SnapshotRows;
-use crate::message::{
-    Appended, Broken, Call, Failure, MembersChange, News, Reply, Request, Whereabouts,
-};
+use crate::message::{Appended, Broken, Call, Failure, MembersChange, Reply, Request, Whereabouts};
 use crate::peers::probe_request;
 use crate::run::Run;
 use crate::types::{ClusterId, MemberId, Types, decode, encode};
-
-/// How often somebody who follows changes hears that there are none.
-pub(crate) const QUIET: Duration = Duration::from_secs(1);
-
-/// A leader that no quorum answered for so long stops telling changes: it may have missed some.
-const CUT_OFF: Duration = Duration::from_secs(3);
 
 const UNDER_REPAIR: &str =
     "this member has lost entries of its log, and has no vote until it has them again";
@@ -64,14 +52,10 @@ impl Host {
             }
             let mut incoming = None;
             while let Some(message) = frame::read(&mut connection).await? {
-                match decode(&message)? {
-                    Request::Follow => return self.tell(&mut connection).await,
-                    request => {
-                        drop(message);
-                        let answer = self.answer(request, &mut incoming).await?;
-                        frame::write(&mut connection, &answer).await?;
-                    }
-                }
+                let request = decode(&message)?;
+                drop(message);
+                let answer = self.answer(request, &mut incoming).await?;
+                frame::write(&mut connection, &answer).await?;
             }
             Ok(())
         };
@@ -135,37 +119,9 @@ impl Host {
                 seen_at: run.links.addresses.of(member),
                 own: self.address.to_string(),
             }),
-            Request::Follow => unreachable!("followed changes are told, not answered"),
+            Request::Follow => return Err(io::ErrorKind::Unsupported.into()),
         })
     }
-
-    /// Tells what changes, as long as this member leads.
-    async fn tell(&self, connection: &mut Connection) -> io::Result<()> {
-        let run = self.run();
-        let applied = &run.leader.applied;
-        let mut changes = applied.changes.subscribe();
-        let mut news = News::Anything(*applied.index.borrow());
-        while leads_quorum(&run) {
-            frame::write(connection, &encode(&news)).await?;
-            news = match timeout(QUIET, changes.recv()).await {
-                Err(_) => News::Quiet,
-                Ok(Ok(change)) => match change.keys {
-                    Some(keys) => News::Changed(change.applied, keys.to_vec()),
-                    None => News::Anything(change.applied),
-                },
-                Ok(Err(RecvError::Lagged(_))) => News::Anything(*applied.index.borrow()),
-                Ok(Err(RecvError::Closed)) => return Ok(()),
-            };
-        }
-        Ok(())
-    }
-}
-
-fn leads_quorum(run: &Run) -> bool {
-    let raft = &run.leader.raft;
-    let acked = raft.metrics().borrow_watched().last_quorum_acked;
-    let is_heard = acked.is_none_or(|acked| acked.elapsed() < CUT_OFF);
-    run.leads() && (is_heard || raft.voter_ids().count() == 1)
 }
 
 async fn append(run: &Run, rpc: AppendEntriesRequest<Types>) -> Result<Appended, Broken> {

@@ -1,4 +1,4 @@
-//! The port [`MetaStore`] over the cluster, for a member and for a node outside. Owns what each reads itself, and that
+//! The port [`MetaStore`] over the cluster. Owns what a member reads itself, and that
 //! a node whose change was answered has seen it: its watches are awake then, and its next read finds it.
 
 use std::io;
@@ -14,11 +14,8 @@ use tokio::sync::watch;
 use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
-use crate::client::Client;
-use crate::engine::Engine;
 use crate::member::Member;
 use crate::message::{Call, Reply};
-use crate::router::Router;
 use crate::session::Host;
 use crate::types::unavailable;
 
@@ -26,82 +23,34 @@ use crate::types::unavailable;
 /// it later, and its watches wake then.
 const SEEN_MAX: Duration = Duration::from_secs(1);
 
-/// What a member and a node outside do alike.
-trait Node {
-    fn engine(&self) -> &Engine;
-    fn router(&self) -> &Arc<Router>;
-    /// How far this node has seen the log.
-    fn sight(&self) -> Sight;
-
+impl Member {
     fn call(&self, call: Call) -> Result<Reply, MetaError> {
-        let (router, sight) = (Arc::clone(self.router()), self.sight());
-        self.engine().wait(async move {
+        let router = Arc::clone(&self.router);
+        let applied = self.host.run().leader.applied.index.subscribe();
+        self.engine.wait(async move {
             let reply = router.call(call).await?;
             if let Reply::Changed(_, index) | Reply::Renewed(_, index) = reply {
-                let _ = timeout(SEEN_MAX, sight.reach(index)).await;
+                let _ = timeout(SEEN_MAX, await_applied(applied, index)).await;
             }
             Ok(reply)
         })
     }
 
     /// Changes something and sees it.
-    fn change(&self, call: Call) -> Result<CommandOutcome, MetaError> {
+    fn commit(&self, call: Call) -> Result<CommandOutcome, MetaError> {
         match self.call(call)? {
             Reply::Changed(answer, _) => Ok(answer),
             other => Err(nonsense(&other)),
         }
     }
 
-    fn batch_of(&self, writes: Vec<Write>) -> Result<Vec<WriteOutcome>, MetaError> {
-        check_batch(&writes)?;
-        if writes.is_empty() {
-            return Ok(Vec::new());
-        }
-        match self.change(Call::Change(Command::Batch(writes)))? {
-            CommandOutcome::Outcomes(outcomes) => Ok(outcomes),
-            other => Err(nonsense(&other)),
-        }
-    }
-
-    fn grant(&self, ttl: Duration) -> Result<LeaseId, MetaError> {
-        Leases::default().check_grant(ttl, 0)?;
-        match self.change(Call::Change(Command::Grant(ttl)))? {
-            CommandOutcome::Granted(lease) => Ok(lease),
-            CommandOutcome::TooManyLeases => Err(Refusal::TooManyLeases.into()),
-            other => Err(nonsense(&other)),
-        }
-    }
-
-    fn renew(&self, lease: LeaseId) -> Result<Renewal, MetaError> {
-        match self.call(Call::Renew(lease))? {
-            Reply::Renewed(renewal, _) => Ok(renewal),
-            other => Err(nonsense(&other)),
-        }
-    }
-
     fn end(&self, call: Call) -> Result<u64, MetaError> {
-        match self.change(call)? {
+        match self.commit(call)? {
             CommandOutcome::Ended(count) => Ok(count),
             other => Err(nonsense(&other)),
         }
     }
-}
 
-impl Node for Member {
-    fn engine(&self) -> &Engine {
-        &self.engine
-    }
-
-    fn router(&self) -> &Arc<Router> {
-        &self.router
-    }
-
-    fn sight(&self) -> Sight {
-        Sight::Applied(self.host.run().leader.applied.index.subscribe())
-    }
-}
-
-impl Member {
     /// Reads what is applied here once that is current.
     fn read<T: Send + 'static>(
         &self,
@@ -136,7 +85,7 @@ async fn read_at<T>(
         let run = Arc::clone(&runs.borrow_and_update());
         let applied = &run.leader.applied;
         let current = async {
-            Sight::Applied(applied.index.subscribe()).reach(index).await;
+            await_applied(applied.index.subscribe(), index).await;
             while !run.is_readable() {
                 sleep(READ_AGAIN).await;
             }
@@ -160,30 +109,9 @@ const READ_MAX: Duration = Duration::from_secs(10);
 /// Pause of a read that waits for the first message of the leader.
 const READ_AGAIN: Duration = Duration::from_millis(10);
 
-/// What a node has seen of the log.
-enum Sight {
-    /// A member: what it has applied.
-    Applied(watch::Receiver<u64>),
-    /// A node outside that watches something: what it has heard.
-    Heard(watch::Receiver<Option<u64>>),
-    /// One that watches nothing.
-    Nothing,
-}
-
-impl Sight {
-    /// Returns once the node has seen the log up to this entry.
-    async fn reach(self, index: u64) {
-        // The senders live as long as the node.
-        match self {
-            Sight::Applied(mut applied) => {
-                let _ = applied.wait_for(|applied| *applied >= index).await;
-            }
-            Sight::Heard(mut heard) => {
-                let _ = heard.wait_for(|heard| heard.is_some_and(|heard| heard >= index)).await;
-            }
-            Sight::Nothing => {}
-        }
-    }
+/// Returns once the log is applied up to this entry.
+async fn await_applied(mut applied: watch::Receiver<u64>, index: u64) {
+    let _ = applied.wait_for(|applied| *applied >= index).await;
 }
 
 fn nonsense(reply: &dyn std::fmt::Debug) -> MetaError {
@@ -213,7 +141,14 @@ impl MetaStore for Member {
     }
 
     fn batch(&self, writes: Vec<Write>) -> Result<Vec<WriteOutcome>, MetaError> {
-        self.batch_of(writes)
+        check_batch(&writes)?;
+        if writes.is_empty() {
+            return Ok(Vec::new());
+        }
+        match self.commit(Call::Change(Command::Batch(writes)))? {
+            CommandOutcome::Outcomes(outcomes) => Ok(outcomes),
+            other => Err(nonsense(&other)),
+        }
     }
 
     fn watch(&self, prefix: &Key) -> Result<Watch, MetaError> {
@@ -221,74 +156,19 @@ impl MetaStore for Member {
     }
 
     fn grant_lease(&self, ttl: Duration) -> Result<LeaseId, MetaError> {
-        self.grant(ttl)
-    }
-
-    fn renew_lease(&self, lease: LeaseId) -> Result<Renewal, MetaError> {
-        self.renew(lease)
-    }
-
-    fn revoke_lease(&self, lease: LeaseId) -> Result<(), MetaError> {
-        self.end(Call::Change(Command::End(vec![lease]))).map(drop)
-    }
-
-    fn sweep(&self) -> Result<u64, MetaError> {
-        self.end(Call::Sweep)
-    }
-}
-
-impl Node for Client {
-    fn engine(&self) -> &Engine {
-        &self.engine
-    }
-
-    fn router(&self) -> &Arc<Router> {
-        &self.router
-    }
-
-    fn sight(&self) -> Sight {
-        match self.news.watches.is_empty() {
-            true => Sight::Nothing,
-            false => Sight::Heard(self.news.heard.subscribe()),
-        }
-    }
-}
-
-impl MetaStore for Client {
-    fn get(&self, key: &Key) -> Result<Option<Versioned>, MetaError> {
-        check_key(key)?;
-        match self.call(Call::Get(key.clone()))? {
-            Reply::Value(found) => Ok(found),
+        Leases::default().check_grant(ttl, 0)?;
+        match self.commit(Call::Change(Command::Grant(ttl)))? {
+            CommandOutcome::Granted(lease) => Ok(lease),
+            CommandOutcome::TooManyLeases => Err(Refusal::TooManyLeases.into()),
             other => Err(nonsense(&other)),
         }
     }
 
-    fn range(&self, range: &KeyRange, limit: usize) -> Result<Page, MetaError> {
-        if limit == 0 {
-            return Err(Refusal::EmptyPage.into());
-        }
-        let limit = u32::try_from(limit).unwrap_or(u32::MAX);
-        match self.call(Call::Range(range.clone(), limit))? {
-            Reply::Page(page) => Ok(page),
+    fn renew_lease(&self, lease: LeaseId) -> Result<Renewal, MetaError> {
+        match self.call(Call::Renew(lease))? {
+            Reply::Renewed(renewal, _) => Ok(renewal),
             other => Err(nonsense(&other)),
         }
-    }
-
-    fn batch(&self, writes: Vec<Write>) -> Result<Vec<WriteOutcome>, MetaError> {
-        self.batch_of(writes)
-    }
-
-    fn watch(&self, prefix: &Key) -> Result<Watch, MetaError> {
-        self.follow()?;
-        self.news.watches.add(prefix)
-    }
-
-    fn grant_lease(&self, ttl: Duration) -> Result<LeaseId, MetaError> {
-        self.grant(ttl)
-    }
-
-    fn renew_lease(&self, lease: LeaseId) -> Result<Renewal, MetaError> {
-        self.renew(lease)
     }
 
     fn revoke_lease(&self, lease: LeaseId) -> Result<(), MetaError> {

@@ -5,21 +5,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use thetis_meta::conformance::{suite, suite_over_network};
 use thetis_meta::{Condition, Key, MetaStore};
-use thetis_raft::{Client, Tcp};
 
-use crate::rig::{Among, Node, Real, World, cluster, leader};
-
-fn client(nodes: &[Node]) -> Client {
-    let members = nodes.iter().map(|node| node.address.to_string()).collect();
-    Client::connect(Arc::new(Tcp::default()), members).unwrap()
-}
+use crate::rig::{Among, Real, World, cluster, leader};
 
 #[test]
 fn a_write_through_any_node_is_read_through_any_other() {
     let nodes = cluster(3, &World::patient(Arc::new(Real::default())));
-    let outside = client(&nodes);
-    let mut stores: Vec<&dyn MetaStore> = vec![&outside];
-    stores.extend(nodes.iter().map(|node| node.member() as &dyn MetaStore));
+    let stores = Vec::from_iter(nodes.iter().map(|node| node.member() as &dyn MetaStore));
     for (number, writer) in (0..).zip(&stores) {
         let key = Key::of("k").number(number);
         let put = writer.put_if(key.clone(), Bytes::from("v"), Condition::Absent, 7).unwrap();
@@ -52,14 +44,6 @@ fn a_follower_conforms() {
         let mut others = cluster(3, &World::patient(clock));
         let follower = (leader(&others) + 1) % 3;
         Arc::new(Among::new(others.remove(follower).into_store(), others))
-    });
-}
-
-#[test]
-fn a_node_outside_conforms() {
-    suite_over_network(&|clock| {
-        let others = cluster(3, &World::patient(clock));
-        Arc::new(Among::new(client(&others), others))
     });
 }
 

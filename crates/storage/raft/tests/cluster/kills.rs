@@ -5,7 +5,6 @@ use std::io::{BufRead as _, BufReader};
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
@@ -14,7 +13,7 @@ use tempfile::TempDir;
 use thetis_meta::{
     Condition, Key, MetaError, MetaStore, Resolved, Version, Write, WriteOutcome, resolve,
 };
-use thetis_raft::{Client, Member, Tcp};
+use thetis_raft::Member;
 use thetis_types::clock::Entropy as _;
 use thetis_types::testing::eventually;
 
@@ -178,14 +177,13 @@ fn a_killed_leader_takes_no_answer_back() {
         processes.push(Process::start(&processes));
     }
     let members: Vec<String> = processes.iter().map(|it| it.address.to_string()).collect();
-    let clients: Vec<Client> = (0..WRITERS)
-        .map(|_| Client::connect(Arc::new(Tcp::default()), members.clone()).unwrap())
-        .collect();
+    // It has no vote, so it never leads and is never killed.
+    let directory = tempfile::tempdir().unwrap();
+    let learner = Member::join(directory.path(), options(listener()), members).unwrap();
     let (stop, seen, count) = (AtomicBool::new(false), Seen::default(), AtomicU64::new(0));
     let histories = thread::scope(|scope| {
-        let writers: Vec<_> = clients
-            .iter()
-            .map(|client| scope.spawn(|| write_until(&stop, client, &seen, &count)))
+        let writers: Vec<_> = (0..WRITERS)
+            .map(|_| scope.spawn(|| write_until(&stop, &learner, &seen, &count)))
             .collect();
         let some_writes = |what| {
             let before = count.load(Ordering::Relaxed);
@@ -193,8 +191,8 @@ fn a_killed_leader_takes_no_answer_back() {
         };
         for kill in 0..KILLS {
             some_writes("writes");
-            let leader = eventually("an answer", || clients[0].leader());
-            let leader = processes.iter_mut().find(|it| it.address.to_string() == leader);
+            let leader = eventually("an answer", || learner.status().leader);
+            let leader = processes.iter_mut().find(|it| it.member == leader.to_string());
             let leader = leader.expect("one of ours leads");
             leader.kill();
             if kill % 2 == 0 {
@@ -206,7 +204,7 @@ fn a_killed_leader_takes_no_answer_back() {
         stop.store(true, Ordering::Relaxed);
         writers.into_iter().map(|it| it.join().unwrap()).collect::<Vec<History>>()
     });
-    check(&histories, &clients[0]);
+    check(&histories, &learner);
 }
 
 /// No version was given twice, none replaced the same one, and what was answered is still there.
