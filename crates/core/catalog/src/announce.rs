@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use thetis_meta::{Component, Key};
+use thetis_meta::{Component, Key, keyspace};
 use thetis_types::sync::RwLock;
 
 use crate::{HookError, Registry};
@@ -69,12 +69,12 @@ impl Announcements {
             let rests = keys.iter().filter_map(|key| key.strip_prefix(prefix.as_bytes()));
             rests.map(Key::decode).collect::<Result<Vec<Key>, _>>()
         };
-        for key in below(&Key::of("topic"))? {
+        for key in below(&keyspace::TOPICS.key())? {
             if let [Component::Text(name)] = &key.components()[..] {
                 self.registry.refresh_topic(name)?;
             }
         }
-        if !below(&crate::defaults::prefix())?.is_empty() {
+        if !below(&keyspace::TOPIC_DEFAULTS.key())?.is_empty() {
             self.registry.refresh_defaults()?;
         }
         for (prefix, follower) in self.followers.read().iter() {

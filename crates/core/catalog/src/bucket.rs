@@ -7,8 +7,9 @@
 //!
 //! | module | owns |
 //! |---|---|
-//! | `kept` | which records are backed up |
-//! | `series` | the names and bytes of the objects, and reading them |
+//! | `kept` | finding the records that are backed up |
+//! | `name` | the names of the objects |
+//! | `series` | their bytes, and reading them |
 //! | `tail` | listing them |
 //! | `missed` | whether the metadata has changes that they lack |
 //! | `backup` | writing them |
@@ -23,6 +24,7 @@ mod gate;
 pub mod heartbeat;
 pub mod kept;
 pub(crate) mod missed;
+pub mod name;
 pub mod refresh;
 pub mod series;
 mod tail;
@@ -38,7 +40,7 @@ use thetis_object::envelope::Envelope;
 use thetis_object::{ObjectError, ObjectKey, ObjectStore, pages};
 use thetis_types::sync::{Condvar, Mutex};
 
-use crate::record::{TopicId, TopicRecord};
+use crate::record::{TOPICS, TopicId, TopicRecord};
 use crate::topic::Topic;
 
 const TOPIC: Envelope = Envelope { magic: *b"THTSTOPI", version: 1 };
@@ -189,7 +191,7 @@ fn write(
     if let Some(topic) = topic {
         let newest = known.iter().filter_map(|info| Named::of(&info.key)).map(|it| it.number).max();
         let number = newest.map_or(0, |number| number.wrapping_add(1));
-        let record = topic.encode();
+        let record = TOPICS.encode(topic);
         let name = Named { id, number, crc: crc32c::crc32c(&record) };
         // A try whose answer is lost is followed by another under the next number.
         objects.create(&name.key(), &[TOPIC.seal(&record)])?;
@@ -204,7 +206,7 @@ fn unknown(objects: &dyn ObjectStore, topics: &[Arc<Topic>]) -> Result<Changes, 
     let mut unknown = Changes::new();
     for topic in topics {
         let record = topic.record();
-        let crc = crc32c::crc32c(&record.encode());
+        let crc = crc32c::crc32c(&TOPICS.encode(&record));
         if known.get(&topic.id).is_none_or(|known| known.crc != crc) {
             unknown.insert(topic.id, Some(record));
         }
@@ -270,7 +272,7 @@ fn read(
     let Some(info) = objects.head(key)? else { return Ok(Err("it is missing".to_owned())) };
     let object = objects.read(key, 0..info.size)?;
     let record = TOPIC.open(&object).map_err(|error| error.to_string());
-    Ok(record.and_then(|(_, record)| TopicRecord::decode(&record).map_err(|e| e.to_string())))
+    Ok(record.and_then(|(_, record)| TOPICS.decode(&record).map_err(|e| e.to_string())))
 }
 
 /// The name of a topic's object.

@@ -15,16 +15,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Component, Key, KeyRange, PAGE_ITEMS_MAX, Write, write_all};
+use thetis_meta::{Component, Key, Write, keys_under, keyspace, write_all};
 use thetis_types::retry::DoublingBackoff;
 use thetis_types::{ShardId, StreamId, map_of, planted, set_of, thread};
 
 use crate::moves::Arrivals;
 use crate::{CatalogError, Leadership, Registry, Topic, TopicId};
-
-/// The envelope of a request, which has no payload.
-const REQUEST: RecordKind = RecordKind { kind: 0x0204, schema: 1 };
 
 /// How long a caller waits for confirmations. Several times what the takeover of a shard needs.
 const CONFIRMATION_WAIT_MAX: Duration = Duration::from_secs(20);
@@ -43,13 +39,13 @@ struct Request {
     stream: StreamId,
 }
 
-fn requests_key() -> Key {
-    Key::of("closing-topic")
-}
-
 impl Request {
     fn key(&self) -> Key {
-        requests_key().text(&self.name).bytes(self.topic.0.as_bytes()).number(self.stream.0)
+        keyspace::CLOSING_TOPICS
+            .key()
+            .text(&self.name)
+            .bytes(self.topic.0.as_bytes())
+            .number(self.stream.0)
     }
 
     fn at(key: &Key) -> Result<Request, CatalogError> {
@@ -90,7 +86,7 @@ impl Closings {
         let streams = topic.partitions.iter().map(crate::Partition::id);
         let put = |stream| {
             let request = Request { name: topic.name.clone(), topic: topic.id, stream };
-            Write::put(request.key(), REQUEST.seal(&[]))
+            Write::put(request.key(), keyspace::CLOSING_TOPICS.envelope.seal(&[]))
                 .with_token(self.registry.environment().token())
         };
         if is_kept {
@@ -107,16 +103,11 @@ impl Closings {
     }
 
     fn requests(&self) -> Result<Vec<Request>, CatalogError> {
-        let mut all = Vec::new();
-        let mut range = self.registry.is_clustered().then(|| KeyRange::under(requests_key()));
-        while let Some(part) = range {
-            let page = self.registry.environment().meta.range(&part, PAGE_ITEMS_MAX)?;
-            for item in &page.items {
-                all.push(Request::at(&item.key)?);
-            }
-            range = page.next;
+        if !self.registry.is_clustered() {
+            return Ok(Vec::new());
         }
-        Ok(all)
+        let keys = keys_under(&*self.registry.environment().meta, keyspace::CLOSING_TOPICS.key())?;
+        keys.iter().map(Request::at).collect()
     }
 
     /// Closes the deleted topics in the shards that this node serves, and confirms that. Blocks. A node of a cluster calls

@@ -9,16 +9,12 @@
 
 use std::collections::BTreeMap;
 
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Condition, Guard, Key, Write, write_all};
+use thetis_meta::{Condition, Guard, Write, keyspace, write_all};
 use thetis_types::set_of;
 
 use crate::names::ALIKE;
 use crate::record::topic_key;
 use crate::{Catalog, CatalogError, Format, TopicSpec, is_internal, is_kafka_name};
-
-/// The envelope of a claim, which has no payload.
-const CLAIM: RecordKind = RecordKind { kind: 0x0206, schema: 1 };
 
 /// With up to so many `.` and `_` in a name, all its spellings are looked up. With more, all topics are brought up to date.
 const SEPARATORS_LOOKED_UP_MAX: usize = 4;
@@ -48,9 +44,10 @@ impl Catalog {
         if spellings.is_empty() || !self.is_clustered() {
             return Ok(Claims::new());
         }
-        let key = |spelling: &str| Key::of("topic-spelling").text(spelling);
+        let key = |spelling: &str| keyspace::TOPIC_SPELLINGS.key().text(spelling);
         let put = |it: &String| {
-            Write::put(key(it), CLAIM.seal(&[])).with_token(self.environment().token())
+            Write::put(key(it), keyspace::TOPIC_SPELLINGS.envelope.seal(&[]))
+                .with_token(self.environment().token())
         };
         let mut claims = Claims::new();
         for (spelling, written) in

@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use thetis_meta::{Condition, Write};
-
 use crate::config::{CLEANUP_POLICY, UNDO_MS};
 use crate::defaults::{self, DEFAULTS, Values};
 use crate::error::until_uncontended;
@@ -14,7 +12,7 @@ use crate::record::topic_key;
 use crate::retention::{Retention, combine, mark_as_chosen};
 use crate::streams::{admit, set_profile, unless_left};
 use crate::topics::text_bytes;
-use crate::{Catalog, CatalogError, ConfigKey, Configs, Level, Topic, TopicId};
+use crate::{Catalog, CatalogError, ConfigKey, Configs, Topic, TopicId};
 
 /// Bytes of settings that a topic may have without room in the node, so that its retention can always be changed.
 const USUAL_SETTINGS_BYTES: usize = 512;
@@ -228,7 +226,7 @@ impl Catalog {
         for (key, value) in
             values.iter().filter_map(|(name, value)| Some((ConfigKey::find(name)?.name, value)))
         {
-            let fault = if self.view().level < Level::SHARED_ACKS {
+            let fault = if self.view().level < DEFAULTS.level {
                 "older nodes would ignore it; finish the upgrade first, with `thetis cluster upgrade`"
             } else if (key.starts_with("thetis.") && key != UNDO_MS)
                 || value.len() > DEFAULT_BYTES_MAX
@@ -282,16 +280,14 @@ impl Catalog {
     ) -> Result<Result<(), E>, CatalogError> {
         let meta = &self.environment().meta;
         let changed = until_uncontended(|| {
-            let stored = meta.get(&defaults::key())?;
-            let before = defaults::decode(stored.as_ref())?;
+            let (before, version) = DEFAULTS.get_versioned(&**meta, &defaults::key())?.unzip();
+            let before = before.unwrap_or_default();
             let values = match to(before.clone()) {
                 Ok(values) if values != before => values,
                 unchanged => return Ok(unchanged.map(drop)),
             };
             self.check_defaults(&values)?;
-            let condition = stored.map_or(Condition::Absent, |it| Condition::Version(it.version));
-            let put = Write::put(defaults::key(), crate::record::seal_json(DEFAULTS, &values))
-                .only_if(condition);
+            let put = DEFAULTS.put(defaults::key(), &values).if_unchanged(version);
             self.environment().write_one(put, "<default>").map(|_| Ok(()))
         })?;
         self.refresh_defaults()?;

@@ -4,13 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Feed, Key, MetaStore, Versioned};
+use thetis_meta::{Feed, Key, MetaStore, Table, keyspace};
 use thetis_types::sync::RwLock;
 
 use crate::{CatalogError, Defaults};
 
-pub(crate) const DEFAULTS: RecordKind = RecordKind { kind: 0x0209, schema: 1 };
+pub(crate) const DEFAULTS: Table<Values, CatalogError> = Table::json(&keyspace::TOPIC_DEFAULTS);
 
 pub(crate) type Values = BTreeMap<String, String>;
 
@@ -21,16 +20,8 @@ pub(crate) struct Layers {
     pub(crate) feed: Feed,
 }
 
-pub(crate) fn prefix() -> Key {
-    Key::of("topic-defaults")
-}
-
 pub(crate) fn key() -> Key {
-    prefix().word("cluster")
-}
-
-pub(crate) fn decode(stored: Option<&Versioned>) -> Result<Values, CatalogError> {
-    stored.map_or(Ok(Values::new()), |it| crate::record::open_json(DEFAULTS, &it.value))
+    DEFAULTS.key().word("cluster")
 }
 
 impl Layers {
@@ -38,7 +29,7 @@ impl Layers {
         Layers {
             current: RwLock::new((Values::new(), of_node.clone())),
             of_node,
-            feed: Feed::new(meta, prefix()),
+            feed: Feed::new(meta, DEFAULTS.key()),
         }
     }
 }

@@ -11,12 +11,12 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_meta::{Condition, Key, KeyRange, MetaError, PAGE_ITEMS_MAX, Write, write_all};
+use thetis_meta::{Condition, Key, KeyRange, MetaError, TableRow, Write, keyspace, write_all};
 use thetis_types::sync::{Mutex, MutexGuard};
 use thetis_types::{jobs, map_of, planted, set_of, thread};
 
 use crate::closing::Unconfirmed;
-use crate::deletion::{After, DeletionRecord, Unfinished, deletions_key};
+use crate::deletion::{After, DELETIONS, DeletionRecord, Unfinished};
 use crate::record::{record_at, topic_key};
 use crate::undo::grace::Deleting;
 use crate::{
@@ -98,7 +98,7 @@ impl Deletions {
     pub(crate) fn delete_at(&self, names: &[&str], how: Deleting) -> Vec<Deleted> {
         let mut claim = Claim::new(self);
         let has_confirmations = self.registry.is_clustered()
-            && !self.registry.may_have_released_leaders()
+            && self.registry.view().level >= keyspace::CLOSING_TOPICS.level
             && !planted("catalog: a deletion waits only for a time");
         let (outcomes, mut unfinished) =
             match self.unbind(names, how, has_confirmations, &mut claim) {
@@ -157,9 +157,7 @@ impl Deletions {
         let mut requests = HashMap::new();
         for topic in topics.iter().flatten() {
             claim.take(topic.id);
-            let put = |it: DeletionRecord| {
-                Write::put(it.key(), it.encode()).with_token(self.registry.environment().token())
-            };
+            let put = |it: DeletionRecord| it.put().with_token(self.registry.environment().token());
             writes.extend(record_of(topic).map(put));
             let mut its = Vec::from_iter(self.grace_periods.keep_write(topic, how));
             if has_confirmations {
@@ -246,7 +244,7 @@ impl Deletions {
         let writes = unfinished.iter().map(|Unfinished { record, version }| {
             let write = match record.pending.is_empty() {
                 true => Write::delete(record.key()),
-                false => Write::put(record.key(), record.encode()),
+                false => record.put(),
             };
             write.only_if(Condition::Version(*version))
         });
@@ -267,7 +265,7 @@ impl Deletions {
                 || it.record.deleted_ms.abs_diff(now_ms) >= TAKEOVER_AFTER_MS
         };
         let finished = self
-            .unfinished(deletions_key(), hooks)
+            .unfinished(DELETIONS.key(), hooks)
             .and_then(|all| self.resume(all.into_iter().filter(is_left).collect(), hooks));
         if let Err(error) = finished {
             jobs::failed("deleted topics", error);
@@ -293,17 +291,15 @@ impl Deletions {
         under: Key,
         hooks: &[Arc<dyn TopicHooks>],
     ) -> Result<Vec<Unfinished>, CatalogError> {
+        if hooks.is_empty() {
+            return Ok(Vec::new());
+        }
         let mut all = Vec::new();
-        let mut range = (!hooks.is_empty()).then(|| KeyRange::under(under));
-        while let Some(part) = range {
-            let page = self.registry.environment().meta.range(&part, PAGE_ITEMS_MAX)?;
-            for item in &page.items {
-                let found = Unfinished::of(item)?;
-                if hooks.iter().any(|it| found.record.pending.contains(it.name())) {
-                    all.push(found);
-                }
+        for row in DELETIONS.scan(&*self.registry.environment().meta, under) {
+            let TableRow { record, version, .. } = row?;
+            if hooks.iter().any(|it| record.pending.contains(it.name())) {
+                all.push(Unfinished { record, version });
             }
-            range = page.next;
         }
         Ok(all)
     }
@@ -361,13 +357,13 @@ impl Deletions {
     /// The unfinished deletions of topics with these names, which do not exist here.
     fn unfinished_of(&self, names: &[&str]) -> Result<Vec<Unfinished>, CatalogError> {
         let hooks = self.hooks.all();
-        let all = KeyRange::under(deletions_key());
+        let all = KeyRange::under(DELETIONS.key());
         if hooks.is_empty() || self.registry.environment().meta.range(&all, 1)?.items.is_empty() {
             return Ok(Vec::new());
         }
         let mut found = Vec::new();
         for name in names.iter().filter(|name| self.registry.get(name).is_none()) {
-            found.extend(self.unfinished(deletions_key().text(name), &hooks)?);
+            found.extend(self.unfinished(DELETIONS.key().text(name), &hooks)?);
         }
         found.retain(|it| it.record.after != Some(After::Purge));
         Ok(found)
@@ -390,7 +386,7 @@ impl Deletions {
             found.iter().any(|it| deleting.contains(&it.record.topic.id))
         };
         // Step 2: the deleting node may have begun a moment ago.
-        if self.registry.may_have_released_leaders() && !is_claimed() {
+        if self.registry.view().level < keyspace::CLOSING_TOPICS.level && !is_claimed() {
             thread::sleep(FOLLOWED_WITHIN);
         }
         let is_confirmed = self

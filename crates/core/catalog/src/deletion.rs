@@ -3,19 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use thetis_meta::record::RecordKind;
 use thetis_meta::{
-    Component, Guard, Item, Key, KeyRange, MetaError, MetaStore, Version, Write, write_all,
+    Component, Guard, Key, KeyRange, MetaError, MetaStore, Table, Version, Write, keyspace,
+    write_all,
 };
 use thetis_types::{ColdSort, StreamId, map_of, set_of};
 
-use crate::record::{open_json, seal_json, topic_key};
+use crate::record::topic_key;
 use crate::{CatalogError, KeptTopic, Registry, TopicId, TopicRecord};
 
-/// The envelope of a [`DeletionRecord`].
-const DELETION: RecordKind = RecordKind { kind: 0x0202, schema: 1 };
+/// By name and id of their topic.
+pub(crate) const DELETIONS: Table<DeletionRecord, CatalogError> =
+    Table::json(&keyspace::DELETED_TOPICS);
 
 /// Keys read at a time in the search for those of deleted topics or streams. Few, because it skips others between pages.
 const SEARCH_PAGE_ITEMS: usize = 64;
@@ -43,22 +43,13 @@ pub(crate) enum After {
     Purge,
 }
 
-/// All records are below this key, by name and id of their topic.
-pub(crate) fn deletions_key() -> Key {
-    Key::of("deleted-topic")
-}
-
 impl DeletionRecord {
     pub(crate) fn key(&self) -> Key {
-        deletions_key().text(&self.topic.name).bytes(self.topic.id.0.as_bytes())
+        DELETIONS.key().text(&self.topic.name).bytes(self.topic.id.0.as_bytes())
     }
 
-    pub(crate) fn encode(&self) -> Bytes {
-        seal_json(DELETION, self)
-    }
-
-    fn decode(value: &Bytes) -> Result<DeletionRecord, CatalogError> {
-        open_json(DELETION, value)
+    pub(crate) fn put(&self) -> Write {
+        DELETIONS.put(self.key(), self)
     }
 }
 
@@ -67,13 +58,6 @@ impl DeletionRecord {
 pub(crate) struct Unfinished {
     pub(crate) record: DeletionRecord,
     pub(crate) version: Version,
-}
-
-impl Unfinished {
-    pub(crate) fn of(item: &Item) -> Result<Unfinished, CatalogError> {
-        let record = DeletionRecord::decode(&item.stored.value)?;
-        Ok(Unfinished { record, version: item.stored.version })
-    }
 }
 
 /// Topics that are deleted, as a protocol sees them. Its functions block.
@@ -142,7 +126,7 @@ impl Deletion {
 
     /// Those of the keys of topics that exist. Each read answers for all keys up to its last.
     fn existing(&self, keys: &BTreeSet<Key>) -> Result<BTreeSet<Key>, MetaError> {
-        let from = |key: &Key| KeyRange::under(Key::of("topic")).starting_at(key.clone());
+        let from = |key: &Key| KeyRange::under(keyspace::TOPICS.key()).starting_at(key.clone());
         let mut existing = BTreeSet::new();
         let mut range = keys.first().map(from);
         while let Some(part) = range {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use thetis_meta::{
-    Item, Key, KeyRange, MetaError, MetaStore, Refusal, Resolved, ScopedStore, Version, Write,
-    batches, pages, resolve,
+    Item, Key, MetaError, MetaStore, Refusal, Resolved, ScopedStore, Version, Write, batches,
+    keyspace, read_under, resolve,
 };
 use thetis_types::clock::{Clock, Entropy};
 use thetis_types::{Durability, ShardId};
@@ -30,7 +30,7 @@ pub struct Environment {
 pub fn shard_key(shard: ShardId) -> Key {
     match shard {
         ShardId(0) => Key::root(),
-        ShardId(number) => Key::of("shard").number(number.into()),
+        ShardId(number) => keyspace::SHARD_SCOPES.key().number(number.into()),
     }
 }
 
@@ -97,10 +97,6 @@ impl Environment {
     }
 
     pub(crate) fn read_under(&self, prefix: Key) -> Result<Vec<Item>, MetaError> {
-        let mut items = Vec::new();
-        for page in pages(&*self.meta, KeyRange::under(prefix)) {
-            items.extend(page?);
-        }
-        Ok(items)
+        read_under(&*self.meta, prefix)
     }
 }

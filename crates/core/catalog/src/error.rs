@@ -1,6 +1,6 @@
 //! Errors of the catalog.
 
-use thetis_meta::MetaError;
+use thetis_meta::{MetaError, UnreadableRecord};
 use thetis_stream::{OpenError, StreamError};
 use thetis_types::account::Full;
 use thetis_types::{ErrorKind, ShardId, StreamId};
@@ -260,6 +260,12 @@ impl CatalogError {
             CatalogError::Meta(error) => error.kind(),
             CatalogError::Stream(error) => error.kind(),
         }
+    }
+}
+
+impl From<UnreadableRecord> for CatalogError {
+    fn from(error: UnreadableRecord) -> CatalogError {
+        CatalogError::Record { detail: format!("{}: {}", error.key, error.detail) }
     }
 }
 

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock, Weak};
 
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Component, Key, KeyRange, MetaError, PAGE_ITEMS_MAX, Write};
+use thetis_meta::{Key, MetaError, Write, keys_under, keyspace};
 use thetis_stream::Stream;
 use thetis_types::sync::RwLock;
 use thetis_types::{Entry, set_of};
@@ -14,9 +13,6 @@ use crate::{
     CatalogError, Deletion, KeptTopic, RecordSchemas, Registry, RetentionPolicies, SiteState,
     Topic, ValidationError,
 };
-
-/// The envelope of a protocol's registration, which has no payload.
-const REGISTRATION: RecordKind = RecordKind { kind: 0x0203, schema: 1 };
 
 /// Why a hook has not done its work.
 pub type HookError = Box<dyn std::error::Error + Send + Sync>;
@@ -116,10 +112,6 @@ pub trait TopicHooks: Send + Sync {
     }
 }
 
-fn registrations() -> Key {
-    Key::of("topic-hooks")
-}
-
 /// What the protocols of this process have registered.
 pub struct Hooks {
     registry: Arc<Registry>,
@@ -155,10 +147,10 @@ impl Hooks {
         let Some(name) = hooks.upgrade().map(|hooks| hooks.name()) else { return };
         self.hooks.write().push(hooks);
         let meta = &self.registry.environment().meta;
-        let key = registrations().text(name);
+        let key = keyspace::TOPIC_HOOKS.key().text(name);
         let stored = meta.get(&key).and_then(|known| match known {
             Some(_) => Ok(()),
-            None => meta.write(Write::put(key, REGISTRATION.seal(&[]))).map(drop),
+            None => meta.write(Write::put(key, keyspace::TOPIC_HOOKS.envelope.seal(&[]))).map(drop),
         });
         // A node must start on a full disk, too. The next start tries again.
         if let Err(error) = stored {
@@ -182,12 +174,8 @@ impl Hooks {
 
     /// The protocols that may keep something for a topic: those of this process, and all that have ever registered.
     pub(crate) fn protocols(&self) -> Result<BTreeSet<String>, MetaError> {
-        let range = KeyRange::under(registrations());
-        let page = self.registry.environment().meta.range(&range, PAGE_ITEMS_MAX)?;
-        let stored = page.items.iter().filter_map(|item| match item.key.components().pop() {
-            Some(Component::Text(name)) => Some(name),
-            _ => None,
-        });
+        let keys = keys_under(&*self.registry.environment().meta, keyspace::TOPIC_HOOKS.key())?;
+        let stored = keys.iter().filter_map(Key::last_text);
         Ok(set_of(stored.chain(self.all().iter().map(|hooks| hooks.name().to_owned()))))
     }
 

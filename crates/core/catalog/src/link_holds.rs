@@ -4,18 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{
-    Condition, Key, KeyRange, MetaError, Versioned, Write, batches, pages, write_all,
-};
+use thetis_meta::{Key, MetaError, Table, Versioned, Write, batches, items, keyspace, write_all};
 use thetis_stream::Stream;
-use thetis_types::Offset;
+use thetis_types::{Offset, map_of};
 
 use crate::{HookError, Registry, Topic, start_of_last};
 
-const HOLDS: RecordKind = RecordKind { kind: 0x0c10, schema: 1 };
+const HOLDS: Table<Holds> = Table::json(&keyspace::LINK_HOLDS);
 
 /// Links that hold the records of one topic.
 const HOLDERS_MAX: usize = 8;
@@ -36,29 +32,19 @@ struct Hold {
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Holds(BTreeMap<String, Hold>);
 
-fn all_key() -> Key {
-    Key::of("link-hold")
-}
-
 pub(crate) fn key(topic: &Topic) -> Key {
-    all_key().text(&topic.id.0.simple().to_string())
+    HOLDS.key().text(&topic.id.0.simple().to_string())
 }
 
 impl Holds {
     /// A damaged record holds nothing, and the link's next word replaces it.
     fn decode(stored: &Versioned) -> Holds {
-        let json = HOLDS.open(&stored.value).ok();
-        json.and_then(|(_, json)| serde_json::from_slice(&json).ok()).unwrap_or_default()
-    }
-
-    fn encode(&self) -> Bytes {
-        HOLDS.seal(&serde_json::to_vec(self).expect("text and numbers are always JSON"))
+        HOLDS.decode(&stored.value).unwrap_or_default()
     }
 
     fn write(&self, key: Key, before: Option<&Versioned>) -> Write {
-        let write =
-            if self.0.is_empty() { Write::delete(key) } else { Write::put(key, self.encode()) };
-        write.only_if(before.map_or(Condition::Absent, |it| Condition::Version(it.version)))
+        let write = HOLDS.put_or_delete(key, (!self.0.is_empty()).then_some(self));
+        write.if_unchanged(before.map(|it| it.version))
     }
 
     /// The first offset of `stream` that a link lacks, and that link. `None` if nothing is held.
@@ -141,11 +127,8 @@ impl LinkHolds {
 
     /// By the [`key`] of their topics.
     pub(crate) fn read_all(&self) -> Result<BTreeMap<Key, Holds>, MetaError> {
-        let mut all = BTreeMap::new();
-        for page in pages(&*self.registry.environment().meta, KeyRange::under(all_key())) {
-            all.extend(page?.into_iter().map(|it| (it.key, Holds::decode(&it.stored))));
-        }
-        Ok(all)
+        let all = self.registry.environment().read_under(HOLDS.key())?;
+        Ok(map_of(all.into_iter().map(|it| (it.key, Holds::decode(&it.stored)))))
     }
 
     /// Ends the holds whose links have been silent for too long. Those of deleted topics end so too.
@@ -155,13 +138,12 @@ impl LinkHolds {
             return Ok(());
         };
         let mut writes = Vec::new();
-        for page in pages(meta, KeyRange::under(all_key())) {
-            for item in page? {
-                let mut holds = Holds::decode(&item.stored);
-                let is_old = |_: &_, it: &mut Hold| now_ms.saturating_sub(it.at_ms) > AGE_MS_MAX;
-                if holds.0.extract_if(.., is_old).count() > 0 {
-                    writes.push(holds.write(item.key, Some(&item.stored)));
-                }
+        for item in items(meta, HOLDS.key()) {
+            let item = item?;
+            let mut holds = Holds::decode(&item.stored);
+            let is_old = |_: &_, it: &mut Hold| now_ms.saturating_sub(it.at_ms) > AGE_MS_MAX;
+            if holds.0.extract_if(.., is_old).count() > 0 {
+                writes.push(holds.write(item.key, Some(&item.stored)));
             }
         }
         write_all(meta, writes)
@@ -176,6 +158,6 @@ mod tests {
     fn the_record_is_that_of_the_example() {
         let holds = Holds([("up@west".into(), Hold { offsets: vec![40, 7], at_ms: 1_000 })].into());
         let json = br#"{"up@west":{"offsets":[40,7],"at_ms":1000}}"#;
-        assert_eq!(holds.encode(), [&[0x10, 0x0c, 1, 0], &json[..]].concat());
+        assert_eq!(HOLDS.encode(&holds), [&[0x10, 0x0c, 1, 0], &json[..]].concat());
     }
 }

@@ -7,10 +7,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use thetis_meta::record::RecordKind;
 use thetis_meta::{
-    Component, Condition, Item, Key, KeyRange, MetaError, PAGE_ITEMS_MAX, Versioned, Write, pages,
-    write_all,
+    Component, Item, Key, MetaError, PAGE_ITEMS_MAX, Table, items, keyspace, write_all,
 };
 use thetis_stream::{Medium, Stream};
 use thetis_types::sync::Mutex;
@@ -18,7 +16,8 @@ use thetis_types::{ColdSort, Offset, map_of};
 
 use crate::{Registry, Topic, TopicId};
 
-const LOSSES: RecordKind = RecordKind { kind: 0x0207, schema: 1 };
+/// A record that cannot be read counts as absent: it is only a report.
+const LOSSES: Table<Stored> = Table::json(&keyspace::READER_LOSSES);
 
 /// How long a loss is shown after its last records went.
 const KEPT_MS: i64 = 7 * 86_400_000;
@@ -95,20 +94,7 @@ struct Stored {
     losses: Vec<Loss>,
 }
 
-fn all_key() -> Key {
-    Key::of("losses")
-}
-
 impl Stored {
-    /// One that cannot be read counts as absent: it is only a report.
-    fn decode(stored: &Versioned) -> Option<Stored> {
-        serde_json::from_slice(&LOSSES.open(&stored.value).ok()?.1).ok()
-    }
-
-    fn encode(&self) -> bytes::Bytes {
-        LOSSES.seal(&serde_json::to_vec(self).expect("text and numbers are always JSON"))
-    }
-
     fn add(&mut self, new: &[&Loss]) {
         let key = |it: &Loss| (it.kind.clone(), it.name.clone());
         let newest_ms = new.iter().map(|it| it.last_ms).max().unwrap_or(0);
@@ -229,7 +215,7 @@ impl Losses {
         let mut by_key: BTreeMap<Key, (TopicId, Vec<&Loss>)> = BTreeMap::new();
         for same in losses.chunk_by(|(a, _), (b, _)| a.stream.id() == b.stream.id()) {
             let cut = same[0].0;
-            let key = all_key().text(&cut.topic.name).number(cut.partition().into());
+            let key = LOSSES.key().text(&cut.topic.name).number(cut.partition().into());
             let (_, all) = by_key.entry(key).or_insert((cut.topic.id, Vec::new()));
             all.extend(same.iter().map(|(_, loss)| loss));
         }
@@ -239,11 +225,11 @@ impl Losses {
         for keys in keys.chunks(PAGE_ITEMS_MAX) {
             let writes = keys.iter().zip(meta.get_all(keys)?).map(|(key, before)| {
                 let (topic, new) = &by_key[key];
-                let before =
-                    before.as_ref().and_then(Stored::decode).filter(|it| it.topic == *topic);
+                let before = before.and_then(|it| LOSSES.decode(&it.value).ok());
+                let before = before.filter(|it| it.topic == *topic);
                 let mut stored = before.unwrap_or(Stored { topic: *topic, losses: Vec::new() });
                 stored.add(new);
-                Write::put(key.clone(), stored.encode())
+                LOSSES.put(key.clone(), &stored)
             });
             write_all(meta, writes.collect())?;
         }
@@ -262,9 +248,12 @@ impl Losses {
     /// Metadata failed.
     pub fn recent(&self, topic: Option<&str>) -> Result<Vec<(String, Loss)>, MetaError> {
         let mut all = Vec::new();
-        self.each_loss_record(topic.map_or(all_key(), |it| all_key().text(it)), |_, recent| {
-            all.extend(recent);
-        })?;
+        self.each_loss_record(
+            topic.map_or(LOSSES.key(), |it| LOSSES.key().text(it)),
+            |_, recent| {
+                all.extend(recent);
+            },
+        )?;
         Ok(all)
     }
 
@@ -277,9 +266,8 @@ impl Losses {
         }
         *swept_at = Some(now);
         let mut writes = Vec::new();
-        let found = self.each_loss_record(all_key(), |item, recent| {
-            let unchanged = Condition::Version(item.stored.version);
-            writes.extend(recent.is_empty().then(|| Write::delete(item.key).only_if(unchanged)));
+        let found = self.each_loss_record(LOSSES.key(), |item, recent| {
+            writes.extend(recent.is_empty().then(|| item.removal()));
         });
         if let Err(error) =
             found.and_then(|()| write_all(&*self.registry.environment().meta, writes))
@@ -299,16 +287,15 @@ impl Losses {
             let Component::Text(name) = item.key.components().into_iter().nth(1)? else {
                 return None;
             };
-            let stored = Stored::decode(&item.stored)?;
+            let stored = LOSSES.decode(&item.stored.value).ok()?;
             self.registry.get(&name).filter(|it| it.id == stored.topic)?;
             let recent = stored.losses.into_iter().filter(|it| now_ms - it.last_ms < KEPT_MS);
             Some(Vec::from_iter(recent.map(|it| (name.clone(), it))))
         };
-        for page in pages(&*self.registry.environment().meta, KeyRange::under(under)) {
-            for item in page? {
-                let recent = recent(&item).unwrap_or_default();
-                show(item, recent);
-            }
+        for item in items(&*self.registry.environment().meta, under) {
+            let item = item?;
+            let recent = recent(&item).unwrap_or_default();
+            show(item, recent);
         }
         Ok(())
     }
@@ -338,7 +325,7 @@ mod tests {
         stored.add(&[&loss("billing", 9, -KEPT_MS), &loss("expired", 9, -KEPT_MS)]);
         stored.add(&[&loss("billing", 3, 1_000)]);
         stored.add(&[&loss("billing", 4, 2_000)]);
-        assert_eq!(stored.encode(), &include_bytes!("../golden/losses-v1.bin")[..]);
+        assert_eq!(LOSSES.encode(&stored), &include_bytes!("../golden/losses-v1.bin")[..]);
     }
 
     #[test]
@@ -346,7 +333,7 @@ mod tests {
         let all = Vec::from_iter((1..=5_000).map(|it| loss(&format!("g{it}"), it, 0)));
         let mut stored = empty();
         stored.add(&Vec::from_iter(&all));
-        assert!(stored.encode().len() <= RECORD_BYTES_MAX && stored.losses.len() > 1_000);
+        assert!(LOSSES.encode(&stored).len() <= RECORD_BYTES_MAX && stored.losses.len() > 1_000);
         assert!(stored.losses.iter().zip(all.iter().rev()).all(|(kept, largest)| kept == largest));
     }
 }

@@ -4,11 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Key, MetaError, MetaStore, Versioned, Write, write_all};
+use thetis_meta::{Key, MetaError, MetaStore, Table, Versioned, keyspace, write_all};
 use thetis_stream::{StreamSpec, hash};
 use thetis_types::clock::Entropy;
 use thetis_types::{Head, StreamId};
@@ -17,8 +14,7 @@ use uuid::{Builder, Uuid};
 use crate::config::{Configs, Defaults};
 use crate::error::CatalogError;
 
-/// The envelope of topic records.
-const TOPIC: RecordKind = RecordKind { kind: 0x0201, schema: 1 };
+pub(crate) const TOPICS: Table<TopicRecord, CatalogError> = Table::json(&keyspace::TOPICS);
 
 /// A topic, for ever: creating a name again gives a new id. A random UUID, never zero.
 #[derive(
@@ -155,39 +151,18 @@ impl TopicRecord {
     /// # Errors
     /// Metadata did not take them: a part may be there.
     pub fn rebuild(topics: &[TopicRecord], meta: &dyn MetaStore) -> Result<(), MetaError> {
-        let write = |topic: &TopicRecord| Write::put(topic_key(&topic.name), topic.encode());
+        let write = |topic: &TopicRecord| TOPICS.put(topic_key(&topic.name), topic);
         write_all(meta, topics.iter().map(write).collect())
     }
-
-    pub(crate) fn encode(&self) -> Bytes {
-        seal_json(TOPIC, self)
-    }
-
-    pub(crate) fn decode(value: &Bytes) -> Result<TopicRecord, CatalogError> {
-        open_json(TOPIC, value)
-    }
-}
-
-pub(crate) fn seal_json(kind: RecordKind, value: &impl Serialize) -> Bytes {
-    kind.seal(&serde_json::to_vec(value).expect("strings and numbers are always JSON"))
-}
-
-pub(crate) fn open_json<T: DeserializeOwned>(
-    kind: RecordKind,
-    value: &Bytes,
-) -> Result<T, CatalogError> {
-    let broken = |detail: String| CatalogError::Record { detail };
-    let (_, payload) = kind.open(value).map_err(|error| broken(error.to_string()))?;
-    serde_json::from_slice(&payload).map_err(|error| broken(error.to_string()))
 }
 
 pub(crate) fn topic_key(name: &str) -> Key {
-    Key::of("topic").text(name)
+    TOPICS.key().text(name)
 }
 
 /// The record at `key`, which is that of its topic.
 pub(crate) fn record_at(key: &Key, stored: &Versioned) -> Result<TopicRecord, CatalogError> {
-    let record = TopicRecord::decode(&stored.value)?;
+    let record = TOPICS.decode(&stored.value)?;
     if *key != topic_key(&record.name) {
         let detail = format!("the record at {key} is that of {:?}", record.name);
         return Err(CatalogError::Record { detail });
@@ -201,6 +176,9 @@ pub(crate) fn hash_of(id: Option<TopicId>) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+    use thetis_meta::record::RecordKind;
+
     use super::*;
 
     #[test]
@@ -214,16 +192,16 @@ mod tests {
             segments: Vec::new(),
             configs: [("retention.ms".to_string(), "1000".to_string())].into(),
         };
-        assert_eq!(TopicRecord::decode(&golden).unwrap(), record);
-        assert_eq!(record.encode(), golden);
+        assert_eq!(TOPICS.decode(&golden).unwrap(), record);
+        assert_eq!(TOPICS.encode(&record), golden);
     }
 
     #[test]
     fn a_newer_schema_and_unknown_fields_are_refused() {
-        let newer = RecordKind { schema: 2, ..TOPIC }.seal(b"{}");
-        let error = TopicRecord::decode(&newer).unwrap_err().to_string();
+        let newer = RecordKind { schema: 2, ..TOPICS.envelope }.seal(b"{}");
+        let error = TOPICS.decode(&newer).unwrap_err().to_string();
         assert!(error.contains("schema 2"), "{error}");
-        let odd = TOPIC.seal(br#"{"name":"x","surprise":1}"#);
-        assert!(TopicRecord::decode(&odd).is_err());
+        let odd = TOPICS.envelope.seal(br#"{"name":"x","surprise":1}"#);
+        assert!(TOPICS.decode(&odd).is_err());
     }
 }

@@ -9,7 +9,7 @@ mod write;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
-use thetis_meta::{Feed, Key};
+use thetis_meta::{Feed, keyspace};
 use thetis_stream::{Store, Stream, StreamError};
 use thetis_types::StreamId;
 use thetis_types::account::{Account, Purpose};
@@ -55,7 +55,7 @@ impl Registry {
         let registry = Registry {
             defaults: Layers::new(defaults, meta.clone()),
             kept: kept::Kept::new(meta.clone()),
-            feed: Feed::new(meta.clone(), Key::of("topic")),
+            feed: Feed::new(meta.clone(), keyspace::TOPICS.key()),
             shards,
             topics: RwLock::default(),
             loading: Loading::default(),

@@ -11,7 +11,7 @@ pub(crate) mod names;
 mod observed;
 pub(crate) mod trims;
 
-use thetis_meta::{Key, MetaError, Write, delete_under, write_all};
+use thetis_meta::{Key, MetaError, Write, delete_under, keyspace, write_all};
 use thetis_stream::{RestoreHold, Store};
 use thetis_types::{Fault, FaultCode, ShardId};
 
@@ -22,7 +22,7 @@ const NAMED_MAX: usize = 10;
 
 /// The records that a confirmation deletes, beside the holds.
 fn prefix() -> Key {
-    Key::of("restored")
+    keyspace::RESTORE_NOTES.key()
 }
 
 /// Exists if the bucket's backup could not be used.

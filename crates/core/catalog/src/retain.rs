@@ -11,7 +11,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use thetis_meta::{BATCH_WRITES_MAX, Key, KeyRange, MetaError};
+use thetis_meta::{BATCH_WRITES_MAX, Key, KeyRange, MetaError, keyspace};
 use thetis_stream::{Medium, Read, Stream};
 use thetis_types::sync::Mutex;
 use thetis_types::{Offset, jobs};
@@ -216,7 +216,7 @@ impl Trimmer {
 
     /// Whether metadata has any of Pulsar's policies (docs/formats/pulsar.md).
     fn has_policies(&self) -> Result<bool, MetaError> {
-        let all = KeyRange::under(Key::of("pulsar").word("policies"));
+        let all = KeyRange::under(keyspace::PULSAR_POLICIES.key());
         Ok(!self.registry.environment().meta.range(&all, 1)?.items.is_empty())
     }
 

@@ -6,31 +6,22 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use thetis_meta::record::RecordKind;
-use thetis_meta::{
-    Key, KeyRange, LeaseId, MetaError, MetaStore, Page, Renewal, Version, Versioned, Watch, Write,
-    WriteOutcome,
-};
+use thetis_meta::{Key, MetaError, MetaStore, Version, Write, WriteOutcome, keyspace};
 use thetis_object::{Cause, ObjectError, ObjectStore};
 use thetis_types::set_of;
 use thetis_types::sync::{Condvar, Mutex};
 use thetis_types::thread::{self, each};
 
 use super::gate::Gate;
-use super::heartbeat::{self, Duty, Schedule};
+use super::heartbeat::{self, Duty, HEARTBEAT_EVERY, Schedule};
 use super::kept::{Kept, Records};
 use super::missed;
-use super::series::{self, Contents, Name, Scope};
+use super::name::{BackupName, FULL_EVERY};
+use super::series::{self, Contents, Scope};
 use super::tail::Tail;
 use super::{CALLS_AT_ONCE, TOLD_WAIT_MAX};
 use crate::Catalog;
 use crate::record::topic_key;
-
-/// How often a node of a cluster that changes objects looks at the series, and adds to it if no other node has.
-pub const HEARTBEAT_EVERY: Duration = Duration::from_secs(4);
-
-/// Objects from one full object to the next, at most.
-pub(super) const FULL_EVERY: u64 = 64;
 
 /// Changed keys above which all records are read instead.
 const CHANGES_MAX: usize = 100;
@@ -50,12 +41,9 @@ const LIST_EVERY: usize = 4;
 /// The longest that an object with records waits for an attempt to end.
 const GATE_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// The envelope of the record at [`behind_key`], which has no payload.
-const BEHIND: RecordKind = RecordKind { kind: 0x0211, schema: 1 };
-
 /// Written by a node that acknowledges a change which the bucket may lack.
 fn behind_key() -> Key {
-    Key::of("backup").word("behind")
+    keyspace::BACKUP_BEHIND.key()
 }
 
 /// Records by key; `None` for one that is deleted.
@@ -103,7 +91,7 @@ struct State {
 struct Seen {
     tail: Tail,
     /// The newest object that this node has listed or written.
-    newest: Option<Name>,
+    newest: Option<BackupName>,
 }
 
 /// What is to be written.
@@ -183,7 +171,7 @@ impl Backup {
             objects,
             meta: Arc::downgrade(&meta),
             scope,
-            kept: Kept::new(scope),
+            kept: Kept::new(scope == Scope::Cluster),
             state: Mutex::default(),
             requested: Condvar::new(),
             attempted: Condvar::new(),
@@ -373,7 +361,7 @@ impl Shared {
     /// Adds an object to the series.
     fn write(&self, pending: &Pending, seen: &mut Seen) -> Result<(), Failure> {
         let generation = series::generation(&*self.meta()?)?;
-        let (mut lost, mut taken, mut first) = (None, None::<Name>, None);
+        let (mut lost, mut taken, mut first) = (None, None::<BackupName>, None);
         for conflicts in 0..CONFLICTS_MAX {
             // A node that writes without a pause is always a listing ahead of one that lists after each conflict.
             let names = match taken.filter(|it| !(it.number + 1).is_multiple_of(FULL_EVERY)) {
@@ -396,7 +384,8 @@ impl Shared {
                 _ => return Ok(()),
             }
             let own = newest.filter(|it| it.generation == generation);
-            let name = Name { generation, number: own.map_or(0, |it| it.number.saturating_add(1)) };
+            let name =
+                BackupName { generation, number: own.map_or(0, |it| it.number.saturating_add(1)) };
             // A full object that follows the first one tried was read after the pending changes.
             if name.number.saturating_sub(1) / FULL_EVERY
                 > *first.get_or_insert(name.number) / FULL_EVERY
@@ -422,7 +411,8 @@ impl Shared {
             }
             seen.newest = Some(name);
             if let Some(number) = name.number.checked_sub(FULL_EVERY).filter(|_| is_due) {
-                let old = &names[..names.partition_point(|it| *it < Name { generation, number })];
+                let old =
+                    &names[..names.partition_point(|it| *it < BackupName { generation, number })];
                 // What stays is deleted the next time.
                 let _ = each(old, CALLS_AT_ONCE, |old| self.objects.delete(&old.key()));
             }
@@ -445,7 +435,11 @@ impl Shared {
 
     /// All records, given those of a full object whose name another node took. Only the keys about which the objects
     /// since then disagree are read again: a writer that read everything each time would lose to faster ones for ever.
-    fn catch_up(&self, (taken, all): (Name, Changes), names: &[Name]) -> Result<Changes, Failure> {
+    fn catch_up(
+        &self,
+        (taken, all): (BackupName, Changes),
+        names: &[BackupName],
+    ) -> Result<Changes, Failure> {
         let since = &names[names.partition_point(|name| *name < taken)..];
         if since.first() != Some(&taken) {
             return self.read_all();
@@ -511,44 +505,16 @@ impl MetaStore for Backup {
                 missed::note(self);
             }
             if is_behind && self.shared.scope == Scope::Cluster {
-                let told = self.meta.write(Write::put(behind_key(), BEHIND.seal(&[])));
+                let told = self
+                    .meta
+                    .write(Write::put(behind_key(), keyspace::BACKUP_BEHIND.envelope.seal(&[])));
                 let _ = told.map_err(|error| MetaError::Unknown { cause: Arc::new(error) })?;
             }
         }
         outcomes
     }
 
-    fn get(&self, key: &Key) -> Result<Option<Versioned>, MetaError> {
-        self.meta.get(key)
-    }
-
-    fn get_all(&self, keys: &[Key]) -> Result<Vec<Option<Versioned>>, MetaError> {
-        self.meta.get_all(keys)
-    }
-
-    fn range(&self, range: &KeyRange, limit: usize) -> Result<Page, MetaError> {
-        self.meta.range(range, limit)
-    }
-
-    fn watch(&self, prefix: &Key) -> Result<Watch, MetaError> {
-        self.meta.watch(prefix)
-    }
-
-    fn grant_lease(&self, ttl: Duration) -> Result<LeaseId, MetaError> {
-        self.meta.grant_lease(ttl)
-    }
-
-    fn renew_lease(&self, lease: LeaseId) -> Result<Renewal, MetaError> {
-        self.meta.renew_lease(lease)
-    }
-
-    fn revoke_lease(&self, lease: LeaseId) -> Result<(), MetaError> {
-        self.meta.revoke_lease(lease)
-    }
-
-    fn sweep(&self) -> Result<u64, MetaError> {
-        self.meta.sweep()
-    }
+    thetis_meta::forward_reads_and_leases!(meta);
 }
 
 #[cfg(test)]

@@ -7,11 +7,12 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use thetis_meta::{Condition, Key, MetaStore, Write};
+use thetis_meta::{Condition, MetaStore, Write, keyspace};
 use thetis_object::{Cause, ObjectError, ObjectInfo, ObjectKey, ObjectStore, Page, Place, Request};
 use thetis_types::clock::Clock;
 use thetis_types::sync::Mutex;
 
+use super::name::BackupName;
 use super::tail::Tail;
 use super::{heartbeat, series};
 
@@ -45,7 +46,7 @@ fn create(objects: &dyn ObjectStore, key: &ObjectKey) -> Result<(), ObjectError>
 /// If `name` cannot be part of a key.
 pub fn raise(
     objects: &dyn ObjectStore,
-    newest: series::Name,
+    newest: BackupName,
     name: &str,
 ) -> Result<bool, ObjectError> {
     let next = newest.generation.saturating_add(1);
@@ -65,7 +66,7 @@ pub fn raise(
 ///
 /// # Errors
 /// The store did not respond.
-pub fn is_overtaken(objects: &dyn ObjectStore, newest: series::Name) -> Result<bool, ObjectError> {
+pub fn is_overtaken(objects: &dyn ObjectStore, newest: BackupName) -> Result<bool, ObjectError> {
     Ok(Tail::default().list(objects)?.last().is_some_and(|it| it.generation > newest.generation))
 }
 
@@ -141,7 +142,7 @@ impl Fence {
     }
 
     fn cluster_name(&self, meta: &dyn MetaStore) -> Option<Bytes> {
-        let key = Key::of("backup").word("owner");
+        let key = keyspace::BACKUP_OWNER.key();
         let name = Write::put(key.clone(), format!("{:016x}", self.random));
         let _ = meta.write(name.only_if(Condition::Absent)).ok()?;
         Some(meta.get(&key).ok()??.value)
@@ -261,7 +262,7 @@ mod tests {
 
     use super::*;
 
-    const FIRST: series::Name = series::Name { generation: 0, number: 7 };
+    const FIRST: BackupName = BackupName { generation: 0, number: 7 };
 
     #[test]
     fn no_upload_counts_once_a_restore_may_have_read_the_bucket() {
@@ -302,7 +303,7 @@ mod tests {
     fn a_name_is_good_until_its_restore_is_complete() {
         let bucket = MemoryObjects::new(Arc::new(ManualClock::default()));
         assert!(raise(&bucket, FIRST, "a").unwrap() && raise(&bucket, FIRST, "a").unwrap());
-        let restored = series::Name { generation: 1, number: 0 };
+        let restored = BackupName { generation: 1, number: 0 };
         assert!(!raise(&bucket, restored, "a").unwrap());
         assert!(bucket.head(&key(2, "fence")).unwrap().is_none());
         assert!(raise(&bucket, restored, "b").unwrap());

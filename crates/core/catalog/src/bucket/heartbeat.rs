@@ -10,9 +10,11 @@ use bytes::Bytes;
 use thetis_object::{Cause, ObjectError, ObjectKey, ObjectStore};
 use thetis_types::thread;
 
-use super::backup::HEARTBEAT_EVERY;
-use super::series::Name;
+use super::name::BackupName;
 use super::tail::Tail;
+
+/// How often a node of a cluster that changes objects looks at the series, and adds to it if no other node has.
+pub(super) const HEARTBEAT_EVERY: Duration = Duration::from_secs(4);
 
 /// Ticks of [`HEARTBEAT_EVERY`] between two reads of the probe by an idle node.
 const PROBE_TICKS: u32 = 2;
@@ -88,7 +90,10 @@ pub(super) fn is_probed(objects: &dyn ObjectStore) -> Result<bool, ObjectError> 
 ///
 /// # Errors
 /// The store did not respond.
-pub fn cluster_runs(objects: &dyn ObjectStore, newest: Option<Name>) -> Result<bool, ObjectError> {
+pub fn cluster_runs(
+    objects: &dyn ObjectStore,
+    newest: Option<BackupName>,
+) -> Result<bool, ObjectError> {
     let interval = match objects.create(&probe_key(), &[Bytes::from_static(b"?")]) {
         Ok(()) | Err(ObjectError::Exists { .. }) => HEARTBEAT_EVERY,
         Err(ObjectError::Unknown { .. }) if is_probed(objects)? => HEARTBEAT_EVERY,
@@ -108,7 +113,7 @@ pub fn cluster_runs(objects: &dyn ObjectStore, newest: Option<Name>) -> Result<b
 
 fn grows(
     objects: &dyn ObjectStore,
-    newest: Option<Name>,
+    newest: Option<BackupName>,
     within: Duration,
 ) -> Result<bool, ObjectError> {
     let mut tail = Tail::default();

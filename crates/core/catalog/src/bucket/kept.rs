@@ -1,107 +1,55 @@
 //! Which metadata records the bucket keeps (docs/formats/bucket.md): those that objects with records cannot
-//! replace. This table is the one place that names them; their values are copied without being read.
+//! replace. Their declarations in [`keyspace`] say so; their values are copied without being read.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use thetis_meta::{Change, Key, KeyRange, MetaError, MetaStore, Write, pages};
+use thetis_meta::{
+    Backup, BackupScope, Change, Declaration, Key, MetaError, MetaStore, Write, keyspace,
+    read_under,
+};
 use thetis_types::{ShardId, map_of, set_of};
 
-use super::series::Scope;
 use crate::shard_key;
 
 /// Metadata records by key.
 pub type Records = BTreeMap<Key, Bytes>;
 
-/// Which changes wait until the bucket has them.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Waits {
-    All,
-    Deletes,
-    None,
-}
-
-/// Where the records are.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Found {
-    Once,
-    InEachShard,
-    /// A node that runs alone has none, or keeps them in topic objects.
-    InCluster,
-}
-
-const RECOVERED: &[&str] = &["cluster", "recovered"];
-const TERM: &[&str] = &["cluster", "term"];
-
-/// SUBTLE: a full backup reads in this order. A shard gets its term before it loses its record under `recovered`, so
-/// one of the two is seen; and the shards are known before their own records are read.
-const TABLE: &[(&[&str], Found, Waits)] = &[
-    // These two first, so that they vouch only for changes that the backup has.
-    (&["backup", "missed"], Found::Once, Waits::None),
-    (&["checksums"], Found::Once, Waits::None),
-    (RECOVERED, Found::InCluster, Waits::None),
-    (TERM, Found::InCluster, Waits::None),
-    (&["topic"], Found::InCluster, Waits::All),
-    (&["place"], Found::InCluster, Waits::None),
-    (&["handover"], Found::InCluster, Waits::None),
-    (&["deleted-topic"], Found::Once, Waits::None),
-    (&["topic-defaults"], Found::Once, Waits::All),
-    (&["topic-hooks"], Found::Once, Waits::None),
-    (&["access"], Found::Once, Waits::All),
-    (&["kafka", "cluster-id"], Found::Once, Waits::None),
-    (&["kafka", "settings"], Found::Once, Waits::All),
-    (&["pulsar", "schemas"], Found::Once, Waits::All),
-    (&["schema", "subject"], Found::Once, Waits::All),
-    // After the records that name them, because they are written before those.
-    (&["schema", "definition"], Found::Once, Waits::All),
-    (&["pulsar", "policies"], Found::Once, Waits::All),
-    // Deleting the record commits the transaction.
-    (&["pulsar", "transactions"], Found::Once, Waits::Deletes),
-    (&["pulsar", "acks"], Found::Once, Waits::None),
-    (&["pulsar", "sequences"], Found::Once, Waits::None),
-    (&["iceberg"], Found::Once, Waits::All),
-    // Not `link-secret`: a bucket gets no passwords.
-    (&["link"], Found::Once, Waits::All),
-    (&["link-state"], Found::Once, Waits::None),
-    (&["tombstones"], Found::Once, Waits::None),
-    (&["own"], Found::InEachShard, Waits::None),
-    (&["store", "next-stream"], Found::InEachShard, Waits::None),
-];
+/// A shard that the cluster knows has its term in one of these.
+const TERM_TABLES: [&Declaration; 2] = [&keyspace::RECOVERED_SHARDS, &keyspace::TERMS];
 
 /// What operators are told was recovered.
-const COUNTED: &[(&str, &[&str])] = &[
-    ("credentials", &["access", "user"]),
-    ("acls", &["access", "rule"]),
-    ("quotas", &["access", "quota"]),
-    ("schemas", &["pulsar", "schemas"]),
-    ("subjects", &["schema", "subject"]),
-    ("policies", &["pulsar", "policies"]),
+const COUNTED: &[(&str, &Declaration)] = &[
+    ("credentials", &keyspace::CREDENTIALS),
+    ("acls", &keyspace::ACL_RULES),
+    ("quotas", &keyspace::QUOTAS),
+    ("schemas", &keyspace::TOPIC_SCHEMAS),
+    ("subjects", &keyspace::SUBJECTS),
+    ("policies", &keyspace::PULSAR_POLICIES),
 ];
 
-fn key_in(shard: ShardId, words: &[&'static str]) -> Key {
-    words.iter().fold(shard_key(shard), |key, word| key.word(word))
-}
-
-fn key_of(words: &[&'static str]) -> Key {
-    key_in(ShardId(0), words)
+/// In the order in which a full backup reads them.
+fn backed_up() -> impl Iterator<Item = &'static Declaration> {
+    keyspace::ALL
+        .iter()
+        .copied()
+        .filter(|it| !matches!(it.backup, Backup::Never | Backup::WithParent))
 }
 
 /// Under which a recovery notes the shards that it found, for their cluster to bring up.
 #[must_use]
 pub fn recovered_shards_key() -> Key {
-    key_of(RECOVERED)
+    keyspace::RECOVERED_SHARDS.key()
 }
 
 /// A cluster has one of these keys for each shard that it knows.
 pub(super) fn term_keys(shard: ShardId) -> [Key; 2] {
-    [RECOVERED, TERM].map(|words| key_of(words).number(shard.0.into()))
+    TERM_TABLES.map(|table| table.key().number(shard.0.into()))
 }
 
 /// The prefixes whose records replace those of restored metadata. The others refer to nodes or to streams.
 pub(super) fn refreshed() -> impl Iterator<Item = Key> {
-    let stays = |words: &[&str]| matches!(words, ["checksums" | "deleted-topic" | "topic-hooks"]);
-    let rows = TABLE.iter().filter(move |row| row.1 == Found::Once && !stays(row.0));
-    rows.map(|row| key_of(row.0))
+    backed_up().filter(|it| it.scope == BackupScope::Refreshed).map(Declaration::key)
 }
 
 fn shard_under(prefix: &Key, key: &Key) -> Option<ShardId> {
@@ -118,7 +66,7 @@ pub(crate) fn under<'a>(
 /// The shards that `records` name, each with its last term.
 fn terms(records: &Records) -> BTreeMap<ShardId, Bytes> {
     let mut terms = BTreeMap::new();
-    for prefix in [key_of(RECOVERED), key_of(TERM)] {
+    for prefix in TERM_TABLES.map(Declaration::key) {
         for (key, term) in under(records, &prefix) {
             terms.extend(shard_under(&prefix, key).map(|shard| (shard, term.clone())));
         }
@@ -129,7 +77,7 @@ fn terms(records: &Records) -> BTreeMap<ShardId, Bytes> {
 /// Takes the terms out of `records`: they name nodes that are lost.
 pub fn take_terms(records: &mut Records) -> BTreeMap<ShardId, Bytes> {
     let terms = terms(records);
-    let cluster = Key::of("cluster");
+    let cluster = keyspace::CLUSTER.key();
     records.retain(|key, _| !key.is_under(&cluster));
     terms
 }
@@ -137,23 +85,23 @@ pub fn take_terms(records: &mut Records) -> BTreeMap<ShardId, Bytes> {
 /// How many credentials, ACLs and so on `records` have, by a word for each kind.
 #[must_use]
 pub fn count(records: &Records) -> BTreeMap<&'static str, usize> {
-    map_of(COUNTED.iter().map(|(name, words)| (*name, under(records, &key_of(words)).count())))
+    map_of(COUNTED.iter().map(|(name, table)| (*name, under(records, &table.key()).count())))
 }
 
-/// The table for one scope.
+/// The tables that a node or a cluster backs up.
 pub(super) struct Kept {
-    rows: Vec<(Key, &'static [&'static str], Found, Waits)>,
+    tables: Vec<(Key, &'static Declaration)>,
     shards: Key,
     /// Bytes of the prefix of a shard other than the first.
     shard_bytes: usize,
 }
 
 impl Kept {
-    pub(super) fn new(scope: Scope) -> Kept {
-        let rows = TABLE.iter().filter(|row| row.1 != Found::InCluster || scope == Scope::Cluster);
+    pub(super) fn new(is_cluster: bool) -> Kept {
+        let tables = backed_up().filter(|it| is_cluster || it.scope != BackupScope::ClusterOnly);
         Kept {
-            rows: rows.map(|&(words, found, waits)| (key_of(words), words, found, waits)).collect(),
-            shards: Key::of("shard"),
+            tables: tables.map(|it| (it.key(), it)).collect(),
+            shards: keyspace::SHARD_SCOPES.key(),
             shard_bytes: shard_key(ShardId(1)).as_bytes().len(),
         }
     }
@@ -162,30 +110,51 @@ impl Kept {
     pub(super) fn waits(&self, write: &Write) -> Option<bool> {
         let is_in_shard = write.key.is_under(&self.shards);
         let key = write.key.as_bytes().get(if is_in_shard { self.shard_bytes } else { 0 }..)?;
-        let (.., waits) = self.rows.iter().find(|(prefix, _, found, _)| {
-            key.starts_with(prefix.as_bytes()) && (!is_in_shard || *found == Found::InEachShard)
+        let (_, table) = self.tables.iter().find(|(prefix, table)| {
+            key.starts_with(prefix.as_bytes())
+                && (!is_in_shard || table.scope == BackupScope::EachShard)
         })?;
-        Some(match waits {
-            Waits::All => true,
-            Waits::Deletes => matches!(write.change, Change::Delete),
-            Waits::None => false,
+        Some(match table.backup {
+            Backup::WritesWait => true,
+            Backup::DeletesWait => matches!(write.change, Change::Delete),
+            Backup::Background | Backup::WithParent | Backup::Never => false,
         })
     }
 
     /// All records that the bucket keeps.
     pub(super) fn read_all(&self, meta: &dyn MetaStore) -> Result<Records, MetaError> {
         let mut records = Records::new();
-        for (_, words, found, _) in &self.rows {
+        for (prefix, table) in &self.tables {
             let mut shards = set_of([ShardId(0)]);
-            if *found == Found::InEachShard {
+            if table.scope == BackupScope::EachShard {
                 shards.extend(terms(&records).into_keys());
             }
             for shard in shards {
-                for page in pages(meta, KeyRange::under(key_in(shard, words))) {
-                    records.extend(page?.into_iter().map(|it| (it.key, it.stored.value)));
-                }
+                let found = read_under(meta, shard_key(shard).join(prefix))?;
+                records.extend(found.into_iter().map(|it| (it.key, it.stored.value)));
             }
         }
         Ok(records)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_backup_reads_each_table_after_those_that_it_relies_on() {
+        let position = |table| backed_up().position(|it| it == table).unwrap();
+        assert_eq!(
+            [&keyspace::MISSED_CHANGES, &keyspace::CHECKSUM_GENERATIONS].map(position),
+            [0, 1]
+        );
+        assert!(TERM_TABLES.map(position).is_sorted());
+        for table in backed_up().filter(|it| it.scope == BackupScope::EachShard) {
+            assert!(position(&keyspace::TERMS) < position(table));
+        }
+        for table in [&keyspace::TOPIC_SCHEMAS, &keyspace::SUBJECTS] {
+            assert!(position(table) < position(&keyspace::SCHEMA_DEFINITIONS));
+        }
     }
 }

@@ -5,7 +5,7 @@ mod moves;
 
 use std::collections::BTreeMap;
 
-use thetis_meta::{Component, Condition, Guard, Key, KeyRange, MetaStore, Write, pages, write_all};
+use thetis_meta::{Component, Condition, Guard, Key, MetaStore, Write, read_under, write_all};
 use thetis_object::ObjectStore;
 use thetis_stream::rebuild::own_stream;
 use thetis_stream::{Lifecycle, NewStream, StreamRecord, StreamSpec};
@@ -15,7 +15,7 @@ use super::kept::{self, Records};
 use super::missed;
 use super::series::{Saved, Scope};
 use crate::config::{Configs, Defaults};
-use crate::record::{TopicId, TopicRecord, topic_key};
+use crate::record::{TOPICS, TopicId, TopicRecord, topic_key};
 use crate::restored::damaged_backup_key;
 use crate::{ChecksumGeneration, KeptTopic, end_sessions, shard_key};
 
@@ -76,8 +76,7 @@ pub fn refresh(
 }
 
 fn read(meta: &dyn MetaStore, prefix: Key) -> Result<Records, Failure> {
-    let items = pages(meta, KeyRange::under(prefix)).collect::<Result<Vec<_>, _>>()?;
-    Ok(map_of(items.into_iter().flatten().map(|it| (it.key, it.stored.value))))
+    Ok(map_of(read_under(meta, prefix)?.into_iter().map(|it| (it.key, it.stored.value))))
 }
 
 /// The writes that turn the records `old` under `prefix` into those of `new`.
@@ -96,8 +95,8 @@ fn topic_writes(
     now_ms: i64,
 ) -> Result<Vec<Write>, Failure> {
     let mut known: BTreeMap<TopicId, TopicRecord> = BTreeMap::new();
-    for value in read(meta, Key::of("topic"))?.values() {
-        let topic = TopicRecord::decode(value)?;
+    for value in read(meta, TOPICS.key())?.values() {
+        let topic = TOPICS.decode(value)?;
         known.insert(topic.id, topic);
     }
     let mut writes = Vec::new();
@@ -121,13 +120,13 @@ fn topic_writes(
             if old.is_none()
                 && let Some(stored) = meta.get(&topic_key(&topic.name))?
             {
-                let replaced = TopicRecord::decode(&stored.value)?;
+                let replaced = TOPICS.decode(&stored.value)?;
                 let undo_ms = Configs::parse(&replaced.configs, defaults)?.typed().undo_ms;
                 writes.extend(
                     (undo_ms > 0).then(|| KeptTopic::of_missed_deletion(replaced, now_ms, undo_ms)),
                 );
             }
-            writes.push(Write::put(topic_key(&topic.name), topic.encode()));
+            writes.push(TOPICS.put(topic_key(&topic.name), topic));
         }
     }
     Ok(writes)

@@ -1,19 +1,19 @@
-//! The series of objects that back up metadata (docs/formats/bucket.md). Owns their names and bytes, and reading
+//! The series of objects that back up metadata (docs/formats/bucket.md). Owns their bytes, and reading
 //! the state that they add up to. `tail` lists them, and `backup` decides when they are written.
 
 use bytes::{Buf, BufMut, Bytes};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Key, MetaError, MetaStore, Refusal, Write, write_all};
+use thetis_meta::{Key, MetaError, MetaStore, Table, Write, keyspace, write_all};
 use thetis_object::envelope::{Envelope, EnvelopeError};
 use thetis_object::{Cause, ObjectError, ObjectKey, ObjectStore, Request};
 
 use super::Flawed;
 use super::kept::Records;
+use super::name::BackupName;
 use super::tail::Tail;
-use crate::record::TopicRecord;
+use crate::record::{TOPICS, TopicRecord};
 
 const BACKUP: Envelope = Envelope { magic: *b"THTSMETA", version: 1 };
-const GENERATION: RecordKind = RecordKind { kind: 0x0210, schema: 1 };
+const GENERATION: Table<u32> = Table::binary(&keyspace::BACKUP_GENERATION);
 
 /// In place of the length of a value.
 const DELETED: u32 = u32::MAX;
@@ -25,28 +25,6 @@ pub enum Scope {
     Node = 1,
     /// That of a cluster.
     Cluster = 2,
-}
-
-/// The place of an object in the series. Later ones are greater.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Name {
-    pub(super) generation: u32,
-    pub(super) number: u64,
-}
-
-impl Name {
-    pub(super) fn key(self) -> ObjectKey {
-        let Name { generation, number } = self;
-        ObjectKey::new(format!("metadata/{generation:08x}-{number:016x}.thm"))
-            .expect("two short segments")
-    }
-
-    pub(super) fn of(key: &ObjectKey) -> Option<Name> {
-        let name = key.as_str().strip_prefix("metadata/")?.strip_suffix(".thm")?;
-        let (generation, number) = name.split_once('-')?;
-        let generation = u32::from_str_radix(generation, 16).ok()?;
-        Some(Name { generation, number: u64::from_str_radix(number, 16).ok()? })
-    }
 }
 
 /// What one object says.
@@ -102,7 +80,7 @@ impl Contents {
 #[derive(Debug, Default)]
 pub struct Saved {
     /// The newest object of the series, if there is one.
-    pub newest: Option<Name>,
+    pub newest: Option<BackupName>,
     /// Whose metadata it is; `None` if no object says.
     pub scope: Option<Scope>,
     /// The records.
@@ -128,7 +106,7 @@ impl Saved {
             if newest_first.last().is_some_and(|contents| contents.is_full) {
                 break;
             }
-            let before = name.number.checked_sub(1).map(|number| Name { number, ..*name });
+            let before = name.number.checked_sub(1).map(|number| BackupName { number, ..*name });
             if let Some(before) = before.filter(|it| names[..place].last() != Some(it)) {
                 saved.flawed.push((before.key(), "it is missing".to_owned()));
             }
@@ -148,11 +126,11 @@ impl Saved {
     /// # Errors
     /// A topic cannot be understood.
     pub fn take_topics(&mut self) -> Result<Vec<TopicRecord>, crate::CatalogError> {
-        let prefix = Key::of("topic");
+        let prefix = TOPICS.key();
         let (topics, others): (Records, Records) =
             std::mem::take(&mut self.records).into_iter().partition(|it| it.0.is_under(&prefix));
         self.records = others;
-        topics.values().map(TopicRecord::decode).collect()
+        topics.values().map(|it| TOPICS.decode(it)).collect()
     }
 
     /// Writes the records into `meta`, which is new. Its backups begin the next generation.
@@ -162,7 +140,7 @@ impl Saved {
     pub fn restore(&self, meta: &dyn MetaStore) -> Result<(), MetaError> {
         let generation = self.newest.map_or(0, |it| it.generation).saturating_add(1);
         let records = self.records.iter().map(|(key, it)| Write::put(key.clone(), it.clone()));
-        let generation = Write::put(generation_key(), GENERATION.seal(&generation.to_le_bytes()));
+        let generation = GENERATION.put(GENERATION.key(), &generation);
         write_all(meta, records.chain([generation]).collect())
     }
 }
@@ -184,16 +162,9 @@ pub(super) fn read(
     }
 }
 
-fn generation_key() -> Key {
-    Key::of("backup").word("generation")
-}
-
 /// The generation that backups of `meta` belong to.
 pub(super) fn generation(meta: &dyn MetaStore) -> Result<u32, MetaError> {
-    let Some(stored) = meta.get(&generation_key())? else { return Ok(0) };
-    let bytes = GENERATION.open(&stored.value).ok().and_then(|(_, it)| it[..].try_into().ok());
-    let what = "the record backup/generation is not a number";
-    Ok(u32::from_le_bytes(bytes.ok_or_else(|| Refusal::Corrupt { what: what.into() })?))
+    Ok(GENERATION.get(meta, &GENERATION.key())?.unwrap_or(0))
 }
 
 #[cfg(test)]

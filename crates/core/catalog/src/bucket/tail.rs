@@ -6,8 +6,7 @@
 
 use thetis_object::{ObjectError, ObjectInfo, ObjectKey, ObjectStore, PAGE_KEYS_MAX, Page};
 
-use super::backup::FULL_EVERY;
-use super::series::Name;
+use super::name::{BackupName, FULL_EVERY};
 
 /// A listing starts so many numbers before the last page. That covers the objects that are kept, and those to delete next.
 const MARGIN: u64 = 3 * FULL_EVERY;
@@ -22,18 +21,21 @@ const GENERATIONS_MAX: u32 = 16;
 #[derive(Default)]
 pub(super) struct Tail {
     /// `None` while the whole series fits one page. Then a listing also finds old objects that were left behind.
-    after: Option<Name>,
+    after: Option<BackupName>,
 }
 
 impl Tail {
     /// The objects of the series, oldest first. Objects among a page or more of deleted ones may be left out.
-    pub(super) fn list(&mut self, objects: &dyn ObjectStore) -> Result<Vec<Name>, ObjectError> {
+    pub(super) fn list(
+        &mut self,
+        objects: &dyn ObjectStore,
+    ) -> Result<Vec<BackupName>, ObjectError> {
         let mut page = peek(objects, self.after)?;
         let has_deleted = page.is_cut && page.objects.len() < PAGE_KEYS_MAX;
         let remembers = has_deleted || self.after.is_some();
         if has_deleted {
             self.after = search(objects, self.after)?;
-            page = list(objects, self.after.map(Name::key).as_ref())?;
+            page = list(objects, self.after.map(BackupName::key).as_ref())?;
         }
         let mut names = names_from(objects, page)?;
         if names.is_empty() && self.after.take().is_some() {
@@ -51,8 +53,8 @@ fn prefix() -> ObjectKey {
     ObjectKey::new("metadata").expect("one short segment")
 }
 
-fn peek(objects: &dyn ObjectStore, after: Option<Name>) -> Result<Page, ObjectError> {
-    objects.peek(&prefix(), after.map(Name::key).as_ref())
+fn peek(objects: &dyn ObjectStore, after: Option<BackupName>) -> Result<Page, ObjectError> {
+    objects.peek(&prefix(), after.map(BackupName::key).as_ref())
 }
 
 fn list(objects: &dyn ObjectStore, after: Option<&ObjectKey>) -> Result<Page, ObjectError> {
@@ -60,10 +62,10 @@ fn list(objects: &dyn ObjectStore, after: Option<&ObjectKey>) -> Result<Page, Ob
 }
 
 /// The names in `page` and in all pages after it.
-fn names_from(objects: &dyn ObjectStore, mut page: Page) -> Result<Vec<Name>, ObjectError> {
+fn names_from(objects: &dyn ObjectStore, mut page: Page) -> Result<Vec<BackupName>, ObjectError> {
     let mut names = Vec::new();
     loop {
-        names.extend(page.objects.iter().filter_map(|info| Name::of(&info.key)));
+        names.extend(page.objects.iter().filter_map(|info| BackupName::of(&info.key)));
         match page.objects.last() {
             Some(ObjectInfo { key, .. }) if page.is_cut => page = list(objects, Some(key))?,
             _ => return Ok(names),
@@ -72,30 +74,33 @@ fn names_from(objects: &dyn ObjectStore, mut page: Page) -> Result<Vec<Name>, Ob
 }
 
 /// The place `distance` numbers before `name`, or else just before its generation.
-fn before(name: Name, distance: u64) -> Option<Name> {
+fn before(name: BackupName, distance: u64) -> Option<BackupName> {
     match name.number.checked_sub(distance) {
-        Some(number) => Some(Name { number, ..name }),
-        None => Some(Name { generation: name.generation.checked_sub(1)?, number: u64::MAX }),
+        Some(number) => Some(BackupName { number, ..name }),
+        None => Some(BackupName { generation: name.generation.checked_sub(1)?, number: u64::MAX }),
     }
 }
 
 /// A place shortly before the last page of the series. More than a page follows `start`. The requests grow with the
 /// logarithm of the deleted objects.
-fn search(objects: &dyn ObjectStore, start: Option<Name>) -> Result<Option<Name>, ObjectError> {
+fn search(
+    objects: &dyn ObjectStore,
+    start: Option<BackupName>,
+) -> Result<Option<BackupName>, ObjectError> {
     let is_early = |name| peek(objects, Some(name)).map(|page| page.is_cut);
-    let mut early = start.unwrap_or(Name { generation: 0, number: 0 });
+    let mut early = start.unwrap_or(BackupName { generation: 0, number: 0 });
     let last_generation = early.generation.saturating_add(GENERATIONS_MAX);
-    while is_early(Name { number: u64::MAX, ..early })? {
+    while is_early(BackupName { number: u64::MAX, ..early })? {
         if early.generation == last_generation {
             return Ok(start);
         }
-        early = Name { generation: early.generation + 1, number: 0 };
+        early = BackupName { generation: early.generation + 1, number: 0 };
     }
     let mut late = u64::MAX;
     let mut step = STEP;
     while late - early.number > STEP {
         let number = early.number + step.min((late - early.number) / 2);
-        if is_early(Name { number, ..early })? {
+        if is_early(BackupName { number, ..early })? {
             early.number = number;
             step = step.saturating_mul(STEP_GROWTH);
         } else {

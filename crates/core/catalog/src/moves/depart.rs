@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use thetis_meta::{Condition, Guard, MetaError, Refusal, Write, WriteOutcome};
+use thetis_meta::{Condition, Guard, MetaError, Refusal, Write, WriteOutcome, keyspace};
 use thetis_stream::{Departure, NextPart, Store, Stream, reserve_parts};
 use thetis_types::{ShardId, StreamId, planted};
 
@@ -270,7 +270,7 @@ impl Moves {
         let view = self.registry.view();
         let (is_retryable, why) = match view.shards.get(&shard) {
             _ if !self.registry.is_clustered() => (false, "the node runs alone; partitions move in a cluster".into()),
-            _ if self.registry.may_have_released_leaders() => {
+            _ if self.registry.view().level < keyspace::PLACES.level => {
                 (false, "older nodes could not follow it; upgrade all nodes, and run `thetis cluster upgrade`".into())
             }
             _ if stays => return Ok(()),

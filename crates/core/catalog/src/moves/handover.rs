@@ -4,22 +4,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Component, Key, Write, write_all};
+use thetis_meta::{Component, Key, Write, keys_under, keyspace, write_all};
 use thetis_stream::Stream;
 use thetis_types::{StreamId, map_of, planted};
 
 use super::Place;
 use crate::{CatalogError, Leadership, Registry, Topic, TopicHooks};
 
-/// The envelope of a piece.
-const PIECE: RecordKind = RecordKind { kind: 0x0221, schema: 1 };
-
 /// Bytes of one piece: a value of metadata takes it.
 const PIECE_BYTES: usize = 512 << 10;
 
 fn stream_key(stream: StreamId) -> Key {
-    Key::of("handover").number(stream.0)
+    keyspace::HANDOVERS.key().number(stream.0)
 }
 
 fn part_key(stream: StreamId, place: &Place) -> Key {
@@ -81,7 +77,8 @@ impl Handovers {
             else {
                 return Err(odd());
             };
-            let (_, piece) = PIECE.open(&item.stored.value).map_err(|_| odd())?;
+            let (_, piece) =
+                keyspace::HANDOVERS.envelope.open(&item.stored.value).map_err(|_| odd())?;
             let (missing, bytes) = found.entry(protocol.clone()).or_insert((*count, Vec::new()));
             *missing = missing.saturating_sub(1);
             bytes.extend_from_slice(&piece);
@@ -118,7 +115,10 @@ impl Handovers {
             let key = part_key(stream.id(), next).text(protocol).number(count as u64);
             let mut pieces = bytes.chunks(PIECE_BYTES);
             writes.extend((0..count as u64).map(|index| {
-                Write::put(key.clone().number(index), PIECE.seal(pieces.next().unwrap_or_default()))
+                Write::put(
+                    key.clone().number(index),
+                    keyspace::HANDOVERS.envelope.seal(pieces.next().unwrap_or_default()),
+                )
             }));
         }
         if planted("move: the write of a handover is repeated") {
@@ -140,16 +140,9 @@ impl Handovers {
             }
             _ => true,
         };
-        let gone = self
-            .registry
-            .environment()
-            .read_under(stream_key(stream))?
-            .into_iter()
-            .filter(|it| !stays(&it.key));
-        Ok(write_all(
-            &*self.registry.environment().meta,
-            gone.map(|it| Write::delete(it.key)).collect(),
-        )?)
+        let meta = &*self.registry.environment().meta;
+        let gone = keys_under(meta, stream_key(stream))?.into_iter().filter(|key| !stays(key));
+        Ok(write_all(meta, gone.map(Write::delete).collect())?)
     }
 
     /// The same, if it can be done now. The next move does it otherwise.

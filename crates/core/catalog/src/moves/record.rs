@@ -1,15 +1,12 @@
 //! The place of a partition in metadata (docs/formats/topics.md). Owns its key and its bytes.
 
 use bytes::{Buf, BufMut, Bytes};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Component, Key};
+use thetis_meta::{Component, Key, keyspace};
 use thetis_stream::{NextPart, StreamRecord};
 use thetis_types::{Offset, StreamId};
 
 use super::Place;
 use crate::{CatalogError, TopicId};
-
-const PLACE: RecordKind = RecordKind { kind: 0x0220, schema: 1 };
 
 const DRAINS: u8 = 1;
 const HAS_HANDOVER: u8 = 2;
@@ -17,7 +14,7 @@ const HAS_HANDOVER: u8 = 2;
 /// Under which all places are.
 #[must_use]
 pub fn places_key() -> Key {
-    Key::of("place")
+    keyspace::PLACES.key()
 }
 
 /// Under which those of a topic are.
@@ -88,7 +85,7 @@ impl StoredPlace {
             out.put_u16_le(length(record.len()));
             out.put_slice(&record);
         }
-        PLACE.seal(&out)
+        keyspace::PLACES.envelope.seal(&out)
     }
 
     /// The record under `key`.
@@ -98,7 +95,7 @@ impl StoredPlace {
     pub fn decode(key: &Key, value: &Bytes) -> Result<StoredPlace, CatalogError> {
         let odd =
             |why: &dyn std::fmt::Display| CatalogError::Record { detail: format!("{key}: {why}") };
-        let (_, payload) = PLACE.open(value).map_err(|error| odd(&error))?;
+        let (_, payload) = keyspace::PLACES.envelope.open(value).map_err(|error| odd(&error))?;
         read(key, payload).ok_or_else(|| odd(&"it is not the place of a partition"))
     }
 }

@@ -2,13 +2,12 @@
 //! request has no authority: losing or repeating one harms no record.
 
 use serde::{Deserialize, Serialize};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Component, Condition, Item, Key, KeyRange, Write, write_all};
+use thetis_meta::{Component, Condition, Item, Key, KeyRange, Table, Write, keyspace, write_all};
 use thetis_types::{ColdSort, ErrorKind, ShardId, StreamId, jobs, map_of, planted, set_of, thread};
 
 use crate::{CatalogError, Moves, TopicId};
 
-const REQUEST: RecordKind = RecordKind { kind: 0x0222, schema: 1 };
+const REQUESTS: Table<Stored, CatalogError> = Table::json(&keyspace::MOVE_REQUESTS);
 
 /// Partitions of one shard that move at the same time. They share flushes and writes of metadata.
 const MOVES_AT_ONCE: usize = 16;
@@ -46,7 +45,7 @@ struct Found {
 /// Under which all requests are.
 #[must_use]
 pub fn move_requests_key() -> Key {
-    Key::of("move")
+    REQUESTS.key()
 }
 
 fn shard_key(shard: ShardId) -> Key {
@@ -55,22 +54,15 @@ fn shard_key(shard: ShardId) -> Key {
 
 impl Found {
     fn of(item: Item) -> Result<Found, CatalogError> {
-        let read = || {
-            let Component::Number(stream) = item.key.components().pop()? else { return None };
-            let (_, payload) = REQUEST.open(&item.stored.value).ok()?;
-            Some((StreamId(stream), serde_json::from_slice::<Stored>(&payload).ok()?))
-        };
-        let Some((stream, Stored { to, drains, replicas, requested_ms })) = read() else {
+        let Some(Component::Number(stream)) = item.key.components().pop() else {
             return Err(CatalogError::Record {
                 detail: format!("{} is no request to move", item.key),
             });
         };
+        let Stored { to, drains, replicas, requested_ms } =
+            REQUESTS.decode_at(&item.key, &item.stored.value)?;
         let request = MoveRequest { to: ShardId(to), drains, replicas };
-        Ok(Found { item, stream, request, requested_ms })
-    }
-
-    fn removal(&self) -> Write {
-        Write::delete(self.item.key.clone()).only_if(Condition::Version(self.item.stored.version))
+        Ok(Found { item, stream: StreamId(stream), request, requested_ms })
     }
 }
 
@@ -79,9 +71,6 @@ impl Moves {
     ///
     /// # Errors
     /// A target is refused, and nothing was requested; or metadata failed.
-    ///
-    /// # Panics
-    /// Never: numbers can be written as JSON.
     pub fn request(&self, moves: &[(StreamId, MoveRequest)]) -> Result<(), CatalogError> {
         let requested_ms = self.registry.environment().clock.wall_ms();
         let mut writes = Vec::with_capacity(moves.len());
@@ -92,8 +81,7 @@ impl Moves {
             self.check_target(*to, *to == shard || is_open)?;
             let stored =
                 Stored { to: to.0, drains: *drains, replicas: replicas.clone(), requested_ms };
-            let value = REQUEST.seal(&serde_json::to_vec(&stored).expect("plain numbers"));
-            writes.push(Write::put(shard_key(shard).number(stream.0), value));
+            writes.push(REQUESTS.put(shard_key(shard).number(stream.0), &stored));
         }
         Ok(write_all(&*self.registry.environment().meta, writes)?)
     }
@@ -191,7 +179,7 @@ impl Moves {
                     .run_move(shard, it)
                     .inspect_err(|error| jobs::delayed(it.stream, error))
                     .unwrap_or_default(),
-                false => vec![it.removal()],
+                false => vec![it.item.removal()],
             });
             write_all(&*self.registry.environment().meta, writes.collect())?;
         }
@@ -216,17 +204,21 @@ impl Moves {
             let put = Write::put(key, found.item.stored.value.clone()).only_if(Condition::Absent);
             let is_done = (place.shard(), &place.replicas) == (request.to, &request.replicas)
                 && (place.drains || !request.drains);
-            return Ok((!is_done).then_some(put).into_iter().chain([found.removal()]).collect());
+            return Ok((!is_done)
+                .then_some(put)
+                .into_iter()
+                .chain([found.item.removal()])
+                .collect());
         }
         let Err(error) = self.move_requested(*stream, request) else {
-            return Ok(vec![found.removal()]);
+            return Ok(vec![found.item.removal()]);
         };
         let age_ms = self.registry.environment().clock.wall_ms().abs_diff(found.requested_ms);
         let is_unknown =
             !self.registry.view().shards.contains_key(&request.to) && age_ms > UNKNOWN_TARGET_MS;
         if is_unknown || matches!(error.kind(), ErrorKind::Invalid | ErrorKind::NotFound) {
             tracing::warn!(%stream, to = %request.to, %error, "a request to move is dropped");
-            return Ok(vec![found.removal()]);
+            return Ok(vec![found.item.removal()]);
         }
         Err(error)
     }

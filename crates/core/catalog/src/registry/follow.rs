@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_meta::{Component, Key, KeyRange, PAGE_ITEMS_MAX, Versioned};
+use thetis_meta::{Component, Key, KeyRange, PAGE_ITEMS_MAX, Versioned, keyspace};
 use thetis_types::clock::EverySecond;
 use thetis_types::{ShardId, StreamId, jobs, planted};
 
@@ -68,7 +68,11 @@ impl Registry {
     /// # Errors
     /// Metadata failed.
     pub fn refresh_defaults(&self) -> Result<(), CatalogError> {
-        let read = || defaults::decode(self.environment().meta.get(&defaults::key())?.as_ref());
+        let read = || {
+            defaults::DEFAULTS
+                .get(&*self.environment().meta, &defaults::key())
+                .map(Option::unwrap_or_default)
+        };
         if read()? == self.cluster_defaults() {
             return Ok(());
         }
@@ -246,7 +250,7 @@ impl Registry {
         let environment = &self.shards.environment;
         let mut telling = EverySecond::of(&*environment.clock);
         let mut count = 0;
-        let mut range = Some(KeyRange::under(Key::of("topic")));
+        let mut range = Some(KeyRange::under(keyspace::TOPICS.key()));
         while let Some(part) = range {
             if telling.is_due() {
                 tracing::info!(topics = count, "loading the topics");

@@ -7,8 +7,7 @@ use thetis_meta::{Feed, Key, MetaStore, PAGE_ITEMS_MAX, Versioned};
 use thetis_types::sync::RwLock;
 use thetis_types::{ColdSort, StreamId};
 
-use crate::record::open_json;
-use crate::undo::kept_topic::{KEPT, all_key, key};
+use crate::undo::kept_topic::{KEPT, key};
 use crate::{CatalogError, Change, KeptTopic, Partition, Registry, Topic, TopicId};
 
 pub(crate) struct Kept {
@@ -19,7 +18,7 @@ pub(crate) struct Kept {
 
 impl Kept {
     pub(crate) fn new(meta: Arc<dyn MetaStore>) -> Kept {
-        Kept { all: RwLock::default(), feed: Feed::new(meta, all_key()) }
+        Kept { all: RwLock::default(), feed: Feed::new(meta, KEPT.key()) }
     }
 
     fn keys(&self) -> Vec<Key> {
@@ -40,7 +39,7 @@ impl Registry {
     /// The topics of this name that are kept, or were and are restored.
     #[must_use]
     pub fn kept_as(&self, name: &str) -> Vec<Arc<KeptTopic>> {
-        let (all, prefix) = (self.kept.all.read(), all_key().text(name));
+        let (all, prefix) = (self.kept.all.read(), KEPT.key().text(name));
         all.range(&prefix..)
             .take_while(|it| it.0.is_under(&prefix))
             .map(|it| it.1.clone())
@@ -108,7 +107,7 @@ impl Registry {
 
     fn learn_kept(&self, key: &Key, stored: Option<Versioned>) -> Result<(), CatalogError> {
         if let Some(stored) = stored {
-            let kept = KeptTopic { version: stored.version, ..open_json(KEPT, &stored.value)? };
+            let kept = KeptTopic { version: stored.version, ..KEPT.decode(&stored.value)? };
             self.kept.all.write().insert(key.clone(), Arc::new(kept));
             return Ok(());
         }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use thetis_meta::Key;
+use thetis_meta::keyspace;
 
 use crate::names::{ALIKE, clash, named_partitions};
 use crate::record::{record_at, topic_key};
@@ -82,7 +82,7 @@ impl Registry {
         topic: &str,
         indexes: &Range<u32>,
     ) -> Result<(), CatalogError> {
-        let taken = indexes_with_keys(&*self.environment().meta, Key::of("topic"), topic)?;
+        let taken = indexes_with_keys(&*self.environment().meta, keyspace::TOPICS.key(), topic)?;
         match taken.into_iter().find(|index| indexes.contains(index)) {
             Some(index) => Err(clash(topic, index)),
             None => Ok(()),

@@ -7,7 +7,7 @@ use thetis_stream::{NameBinding, Note, hash};
 use thetis_types::map_of;
 
 use crate::environment::Written;
-use crate::record::{hash_of, topic_key};
+use crate::record::{TOPICS, hash_of, topic_key};
 use crate::shards::Planned;
 use crate::{CatalogError, Registry, Topic, TopicId, TopicRecord, bucket, is_internal};
 
@@ -49,7 +49,7 @@ impl Registry {
     }
 
     pub(crate) fn put(&self, record: &TopicRecord, condition: Condition) -> Write {
-        let put = Write::put(topic_key(&record.name), record.encode());
+        let put = TOPICS.put(topic_key(&record.name), record);
         put.only_if(condition).with_token(self.environment().token())
     }
 

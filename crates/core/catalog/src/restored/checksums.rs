@@ -6,14 +6,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Condition, Feed, Key, MetaError, MetaStore, Write, write_all};
+use thetis_meta::{
+    Condition, Declaration, Feed, Key, MetaError, MetaStore, Table, Write, keyspace,
+};
 use thetis_stream::hash;
 
-use super::lost::sessions_key;
 use crate::Catalog;
 use crate::bucket::kept::{self, Records};
-use crate::bucket::missed;
 use crate::record::topic_key;
 
 /// One for each kind of record. It is 0 if there are none.
@@ -23,32 +22,41 @@ pub type Checksums = [u64; KINDS];
 pub type KindSet = u64;
 
 /// The name of the kind that has the links.
-pub const LINKS_KIND: &str = "links";
+pub const LINKS_KIND: &str = keyspace::LINKS.checksum.expect("links have a checksum").1;
 
 /// Users, ACLs and quotas.
-pub const RIGHTS: KindSet = 1 << 1;
+pub const RIGHTS: KindSet = bit(&keyspace::ACCESS);
 
 /// Rights, schemas, policies and links. Unlike transactions, they change so rarely that each change may cost a claim.
-pub const RARE_KINDS: KindSet = RIGHTS | 1 << 2 | 1 << 3 | 1 << 4 | 1 << 8;
+pub const RARE_KINDS: KindSet = RIGHTS
+    | bit(&keyspace::SUBJECTS)
+    | bit(&keyspace::TOPIC_SCHEMAS)
+    | bit(&keyspace::PULSAR_POLICIES)
+    | bit(&keyspace::LINKS);
 
 const KINDS: usize = 10;
 
-const GENERATION: RecordKind = RecordKind { kind: 0x0214, schema: 1 };
+const GENERATIONS: Table<u64> = Table::binary(&keyspace::CHECKSUM_GENERATIONS);
 
-/// Their order is part of the format. Those without a name only advance the generation: their loss can be made good.
+/// The topics whose single records have a checksum, with a position and a name as in [`Declaration::checksum`].
+const INTERNAL_TOPICS: [(&str, (usize, &str)); 2] = [
+    ("__consumer_offsets", (6, "Kafka's groups")),
+    ("__transaction_state", (7, "Kafka's transactions")),
+];
+
+const fn bit(table: &Declaration) -> KindSet {
+    1 << table.checksum.expect("the table has a checksum").0
+}
+
+/// The prefix and the name of each kind, by position.
 pub(super) fn kinds() -> [(Key, &'static str); KINDS] {
-    [
-        (missed::key(), ""),
-        (Key::of("access"), "users, ACLs or quotas"),
-        (Key::of("schema").word("subject"), "the registry's schemas"),
-        (Key::of("pulsar").word("schemas"), "Pulsar's schemas"),
-        (Key::of("pulsar").word("policies"), "Pulsar's policies"),
-        (Key::of("pulsar").word("transactions"), "Pulsar's transactions"),
-        (topic_key("__consumer_offsets"), "Kafka's groups"),
-        (topic_key("__transaction_state"), "Kafka's transactions"),
-        (Key::of("link"), LINKS_KIND),
-        (sessions_key(), ""),
-    ]
+    let tables = keyspace::ALL.iter().filter_map(|it| it.checksum.map(|sum| (it.key(), sum)));
+    let topics = INTERNAL_TOPICS.map(|(topic, sum)| (topic_key(topic), sum));
+    let mut kinds = [const { (Key::root(), "") }; KINDS];
+    for (key, (position, name)) in tables.chain(topics) {
+        kinds[position] = (key, name);
+    }
+    kinds
 }
 
 /// Has each writer of such records on this node call `observer` before its write returns. Only the first call counts.
@@ -113,14 +121,10 @@ impl ChecksumFeed {
 pub struct ChecksumGeneration(Key);
 
 impl ChecksumGeneration {
-    fn prefix() -> Key {
-        Key::of("checksums")
-    }
-
     /// That of the node with this number.
     #[must_use]
     pub fn of(node: u64) -> ChecksumGeneration {
-        ChecksumGeneration(ChecksumGeneration::prefix().number(node))
+        ChecksumGeneration(GENERATIONS.key().number(node))
     }
 
     /// 0 if there is none.
@@ -136,16 +140,13 @@ impl ChecksumGeneration {
     /// # Errors
     /// Metadata failed; it may be stored.
     pub fn write(&self, meta: &dyn MetaStore, generation: u64) -> Result<(), MetaError> {
-        write_all(
-            meta,
-            vec![Write::put(self.0.clone(), GENERATION.seal(&generation.to_le_bytes()))],
-        )
+        GENERATIONS.store(meta, self.0.clone(), &generation)
     }
 
     /// The writes that give `meta` the higher generations of the bucket's backup. None lowers that of a running node.
     pub(crate) fn raised(saved: &Records, meta: &dyn MetaStore) -> Result<Vec<Write>, MetaError> {
         let mut writes = Vec::new();
-        for (key, value) in kept::under(saved, &ChecksumGeneration::prefix()) {
+        for (key, value) in kept::under(saved, &GENERATIONS.key()) {
             let unchanged = match meta.get(key)? {
                 Some(old) if generation_in(&old.value) >= generation_in(value) => continue,
                 Some(old) => Condition::Version(old.version),
@@ -158,11 +159,23 @@ impl ChecksumGeneration {
 }
 
 fn generation_in(value: &Bytes) -> u64 {
-    let payload = GENERATION.open(value).ok();
-    payload.and_then(|(_, it)| it[..].try_into().ok()).map_or(0, u64::from_le_bytes)
+    GENERATIONS.decode(value).unwrap_or(0)
 }
 
 /// The hashes of records that differ only in a late byte are so alike that their differences could cancel in a sum.
 fn mix(first: u64) -> u64 {
     hash(&first.to_le_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_position_has_exactly_one_kind() {
+        let declared = keyspace::ALL.iter().filter(|it| it.checksum.is_some()).count();
+        assert_eq!(declared + INTERNAL_TOPICS.len(), KINDS);
+        assert!(kinds().iter().all(|(key, _)| *key != Key::root()));
+        assert_eq!((RIGHTS, RARE_KINDS), (0b10, 0b1_0001_1110));
+    }
 }

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use thetis_meta::{Key, MetaError, Watch};
+use thetis_meta::{Key, MetaError, Watch, keyspace};
 use thetis_stream::GenerationKind;
 use thetis_types::{ShardId, jobs};
 
-use crate::{Catalog, places_key};
+use crate::Catalog;
 
 /// Advances the generations by which a starting node with a bucket recognises older metadata. Returns false if this node does
 /// not hold them. A failure is left to the job. Blocks.
@@ -102,21 +102,21 @@ impl GenerationJob {
     /// Opens the watches that are not open yet.
     fn watch(&mut self, catalog: &Catalog) -> Result<(), MetaError> {
         let prefixes = [
-            Key::of("topic"),
-            Key::of("topic-defaults"),
-            places_key(),
-            Key::of("access"),
-            Key::of("schema").word("subject"),
-            Key::of("pulsar").word("policies"),
-            Key::of("link"),
-            super::lost::sessions_key(),
+            keyspace::TOPICS.key(),
+            keyspace::TOPIC_DEFAULTS.key(),
+            keyspace::PLACES.key(),
+            keyspace::ACCESS.key(),
+            keyspace::SUBJECTS.key(),
+            keyspace::PULSAR_POLICIES.key(),
+            keyspace::LINKS.key(),
+            keyspace::SESSIONS.key(),
         ];
         let open = |prefix: &Key| catalog.environment().meta.watch(prefix);
         for prefix in &prefixes[self.watches.len()..] {
             self.watches.push(open(prefix)?);
         }
         if self.nodes.is_none() && catalog.is_clustered() {
-            self.nodes = Some(open(&Key::of("cluster").word("node"))?);
+            self.nodes = Some(open(&keyspace::NODES.key())?);
         }
         Ok(())
     }

@@ -1,15 +1,13 @@
 //! What keeps restored metadata from doing harm by the changes that it has lost: sessions end, and the ids of lost schemas
 //! are not used again.
 
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Key, MetaError, MetaStore, Write, delete_under, write_all};
+use thetis_meta::{MetaError, MetaStore, Table, Write, delete_under, keyspace, write_all};
 use thetis_stream::Store;
 
 use super::damaged_backup_key;
 use crate::bucket::missed;
 
-/// The envelope of the lowest id that a new schema may get.
-const FIRST_SCHEMA_ID: RecordKind = RecordKind { kind: 0x0213, schema: 1 };
+const FIRST_SCHEMA_ID: Table<u32> = Table::binary(&keyspace::FIRST_SCHEMA_ID);
 
 /// More than a registry gives out between two restores.
 const SCHEMA_IDS_SKIPPED: u64 = 1 << 20;
@@ -37,16 +35,12 @@ impl HighWaterMarks {
     }
 }
 
-pub(super) fn sessions_key() -> Key {
-    Key::of("sessions")
-}
-
 /// Deletes the keys that sign sessions, because metadata from a backup has forgotten which ones were logged out.
 ///
 /// # Errors
 /// Metadata failed; call again.
 pub fn end_sessions(meta: &dyn MetaStore) -> Result<(), MetaError> {
-    delete_under(meta, sessions_key(), |_| true)
+    delete_under(meta, keyspace::SESSIONS.key(), |_| true)
 }
 
 /// Records that an operator goes on with metadata that lacks changes, and once had the marks `seen`.
@@ -78,24 +72,17 @@ pub(super) fn note(meta: &dyn MetaStore, store: &Store) -> Result<Option<String>
     )))
 }
 
-fn first_schema_id_key() -> Key {
-    Key::of("schema").word("first-id")
-}
-
 /// The lowest id that a new schema may get. After a restore, records may carry lower ids that the metadata lacks.
 ///
 /// # Errors
 /// Metadata failed.
 pub fn first_schema_id(meta: &dyn MetaStore) -> Result<u32, MetaError> {
-    let stored = meta.get(&first_schema_id_key())?;
-    let bytes = stored.and_then(|it| FIRST_SCHEMA_ID.open(&it.value).ok()?.1[..].try_into().ok());
-    Ok(bytes.map_or(0, u32::from_le_bytes))
+    Ok(FIRST_SCHEMA_ID.get_if_readable(meta, &FIRST_SCHEMA_ID.key())?.unwrap_or(0))
 }
 
 /// Raises the lowest id to `least`, and to the minutes since 1970, which are far above the ids in use.
 fn skip_schema_ids(meta: &dyn MetaStore, least: u64, now_ms: i64) -> Result<(), MetaError> {
     let wanted = least.max(u64::try_from(now_ms / 60_000).unwrap_or(0));
     let wanted = u32::try_from(wanted).unwrap_or(u32::MAX).min(FIRST_SCHEMA_ID_MAX);
-    let first = wanted.max(first_schema_id(meta)?).to_le_bytes();
-    write_all(meta, vec![Write::put(first_schema_id_key(), FIRST_SCHEMA_ID.seal(&first))])
+    FIRST_SCHEMA_ID.store(meta, FIRST_SCHEMA_ID.key(), &wanted.max(first_schema_id(meta)?))
 }

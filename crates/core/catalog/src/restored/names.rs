@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use thetis_meta::{Key, KeyRange, MetaError, MetaStore, Write, pages, write_all};
+use thetis_meta::{Key, MetaError, MetaStore, Write, keys_under, write_all};
 use thetis_stream::{Engines, NAMES_MAX, NameBinding, Note, Store, hash};
 use thetis_types::{map_of, set_of};
 
@@ -111,8 +111,8 @@ pub(crate) struct ReservedNames(BTreeSet<u64>);
 
 impl ReservedNames {
     pub(crate) fn read(meta: &dyn MetaStore) -> Result<ReservedNames, MetaError> {
-        let all = pages(meta, KeyRange::under(reserved_prefix())).collect::<Result<Vec<_>, _>>()?;
-        let hashes = all.iter().flatten().filter_map(|it| it.key.number_under(&reserved_prefix()));
+        let all = keys_under(meta, reserved_prefix())?;
+        let hashes = all.iter().filter_map(|it| it.number_under(&reserved_prefix()));
         Ok(ReservedNames(set_of(hashes)))
     }
 

@@ -2,12 +2,8 @@
 //! acknowledge it, which a watch would be too late for.
 
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
-use thetis_meta::{
-    Key, KeyRange, LeaseId, MetaError, MetaStore, Page, Renewal, Versioned, Watch, Write,
-    WriteOutcome,
-};
+use thetis_meta::{Key, MetaError, MetaStore, Write, WriteOutcome};
 
 use super::checksums::{KindSet, kinds};
 
@@ -38,37 +34,7 @@ impl MetaStore for ObservedStore {
         Ok(outcomes)
     }
 
-    fn get(&self, key: &Key) -> Result<Option<Versioned>, MetaError> {
-        self.meta.get(key)
-    }
-
-    fn get_all(&self, keys: &[Key]) -> Result<Vec<Option<Versioned>>, MetaError> {
-        self.meta.get_all(keys)
-    }
-
-    fn range(&self, range: &KeyRange, limit: usize) -> Result<Page, MetaError> {
-        self.meta.range(range, limit)
-    }
-
-    fn watch(&self, prefix: &Key) -> Result<Watch, MetaError> {
-        self.meta.watch(prefix)
-    }
-
-    fn grant_lease(&self, ttl: Duration) -> Result<LeaseId, MetaError> {
-        self.meta.grant_lease(ttl)
-    }
-
-    fn renew_lease(&self, lease: LeaseId) -> Result<Renewal, MetaError> {
-        self.meta.renew_lease(lease)
-    }
-
-    fn revoke_lease(&self, lease: LeaseId) -> Result<(), MetaError> {
-        self.meta.revoke_lease(lease)
-    }
-
-    fn sweep(&self) -> Result<u64, MetaError> {
-        self.meta.sweep()
-    }
+    thetis_meta::forward_reads_and_leases!(meta);
 
     fn fault(&self) -> Option<thetis_types::Fault> {
         self.meta.fault()

@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, OnceLock};
 
-use thetis_meta::{Condition, Guard, Version, Write};
+use thetis_meta::{Condition, Guard, Version, Write, keyspace};
 use thetis_stream::Stream;
 
-use crate::deletion::Unfinished;
+use crate::deletion::{DELETIONS, Unfinished};
 use crate::undo::kept_topic::Acls;
-use crate::{CatalogError, KeptTopic, Level, Registry, Topic, TopicRecord};
+use crate::{CatalogError, KeptTopic, Registry, Topic, TopicRecord};
 
 /// Bytes of the ACLs that are noted for a deleted topic.
 const ACL_BYTES_MAX: usize = 256 << 10;
@@ -46,7 +46,7 @@ impl GracePeriods {
     /// How long a deletion of `topic` or of its records can be undone, in milliseconds.
     #[must_use]
     pub fn period_ms(&self, topic: &Topic) -> i64 {
-        let is_possible = self.registry.view().level >= Level::SHARED_ACKS
+        let is_possible = self.registry.view().level >= keyspace::KEPT_TOPICS.level
             && !topic.is_internal()
             && !topic.name.starts_with("non-persistent://");
         if is_possible { topic.config().undo_ms } else { 0 }
@@ -101,9 +101,9 @@ impl GracePeriods {
         &self,
         kept: &KeptTopic,
     ) -> Result<Option<Unfinished>, CatalogError> {
-        let key = kept.deletion_key();
-        let stored = self.registry.environment().meta.get(&key)?;
-        stored.map(|stored| Unfinished::of(&thetis_meta::Item { key, stored })).transpose()
+        let found =
+            DELETIONS.get_versioned(&*self.registry.environment().meta, &kept.deletion_key())?;
+        Ok(found.map(|(record, version)| Unfinished { record, version }))
     }
 
     /// Writes the record again if it is unchanged, so that a restore or a purge that has begun earlier fails.

@@ -6,16 +6,15 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use thetis_meta::record::RecordKind;
 use thetis_meta::{
-    Guard, Key, MetaError, MetaStore, PAGE_ITEMS_MAX, Version, Versioned, Write, write_all,
+    Guard, Key, MetaError, MetaStore, PAGE_ITEMS_MAX, Table, Version, Versioned, Write, keyspace,
+    write_all,
 };
 
-use crate::deletion::deletions_key;
-use crate::record::{open_json, seal_json};
+use crate::deletion::DELETIONS;
 use crate::{CatalogError, TopicId, TopicRecord};
 
-pub(crate) const KEPT: RecordKind = RecordKind { kind: 0x0208, schema: 1 };
+pub(crate) const KEPT: Table<KeptTopic, CatalogError> = Table::json(&keyspace::KEPT_TOPICS);
 
 /// The ACLs that apply to a topic, each with whether it allows.
 pub(crate) type Acls = BTreeMap<String, bool>;
@@ -36,16 +35,12 @@ pub struct KeptTopic {
     pub(crate) version: Version,
 }
 
-pub(crate) fn all_key() -> Key {
-    Key::of("kept-topic")
-}
-
 pub(crate) fn key(name: &str, id: TopicId) -> Key {
-    all_key().text(name).bytes(id.0.as_bytes())
+    KEPT.key().text(name).bytes(id.0.as_bytes())
 }
 
 pub(crate) fn states_key(id: TopicId) -> Key {
-    Key::of("kept-state").bytes(id.0.as_bytes())
+    keyspace::KEPT_STATE.key().bytes(id.0.as_bytes())
 }
 
 impl KeptTopic {
@@ -68,11 +63,11 @@ impl KeptTopic {
     }
 
     pub(crate) fn deletion_key(&self) -> Key {
-        deletions_key().text(&self.topic.name).bytes(self.topic.id.0.as_bytes())
+        DELETIONS.key().text(&self.topic.name).bytes(self.topic.id.0.as_bytes())
     }
 
     pub(crate) fn put(&self) -> Write {
-        Write::put(self.key(), seal_json(KEPT, self))
+        KEPT.put(self.key(), self)
     }
 
     /// Under which a protocol saves the state that it has to remove from the topic's name.
@@ -89,8 +84,7 @@ impl KeptTopic {
         let deletes = Vec::from_iter(puts.iter().map(|it| Write::delete(it.key.clone())));
         write_all(meta, puts)?;
         // A purge that has begun meanwhile may have missed them.
-        let now = meta.get(&self.key())?.map(|it| open_json::<KeptTopic>(KEPT, &it.value));
-        if now.transpose()?.is_none_or(|it| it.until_ms == 0) {
+        if KEPT.get(meta, &self.key())?.is_none_or(|it| it.until_ms == 0) {
             write_all(meta, deletes)?;
         }
         Ok(())

@@ -7,6 +7,7 @@ use thetis_stream::{Store, Stream};
 use thetis_types::{ColdSort, Offset, ShardId, StreamId, jobs};
 
 use crate::deletion::{After, DeletionRecord};
+use crate::record::TOPICS;
 use crate::retain::{SHORT_RESERVES, is_on_disk};
 use crate::topics::bytes_of;
 use crate::undo::kept_topic::states_key;
@@ -44,7 +45,7 @@ impl Undo {
         let (name, meta) = (&kept.topic.name, &*self.registry.environment().meta);
         let check_deleted =
             || match self.registry.environment().meta.get(&crate::record::topic_key(name))? {
-                Some(it) if crate::TopicRecord::decode(&it.value)?.id == kept.topic.id => {
+                Some(it) if TOPICS.decode(&it.value)?.id == kept.topic.id => {
                     Err(CatalogError::Exists { name: name.clone() })
                 }
                 _ => Ok(()),
@@ -65,8 +66,7 @@ impl Undo {
             pending: self.hooks.protocols()?,
             after,
         };
-        let put = (!record.pending.is_empty())
-            .then(|| Write::put(record.key(), record.encode()).guarded_by(guard.clone()));
+        let put = (!record.pending.is_empty()).then(|| record.put().guarded_by(guard.clone()));
         write_all(
             meta,
             put.into_iter()

@@ -10,12 +10,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_meta::{Component, Condition, Guard, Item, Key, Write, delete_under, write_all};
+use thetis_meta::{
+    Component, Condition, Guard, Item, Key, Write, delete_under, keyspace, write_all,
+};
 use thetis_types::thread;
 
 use crate::config::LINK;
 use crate::delete::Claim;
-use crate::deletion::{After, DeletionRecord, deletions_key};
+use crate::deletion::{After, DELETIONS, DeletionRecord};
 use crate::record::topic_key;
 use crate::topics::bytes_of;
 use crate::undo::grace::Deleting;
@@ -129,18 +131,12 @@ impl Undo {
             pending: self.hooks.protocols()?,
             after: Some(After::Restore),
         };
-        let reserved = self
-            .registry
-            .environment()
-            .write_one(Write::put(record.key(), record.encode()).guarded_by(guard.clone()), name)?;
+        let reserved =
+            self.registry.environment().write_one(record.put().guarded_by(guard.clone()), name)?;
         let restored = self.restore_reserved(kept, how, &guard);
         // With this time, the next creation or round of maintenance cleans up. If the write fails, that happens later.
         record.deleted_ms = 0;
-        let release = if restored.is_ok() {
-            Write::delete(record.key())
-        } else {
-            Write::put(record.key(), record.encode())
-        };
+        let release = if restored.is_ok() { Write::delete(record.key()) } else { record.put() };
         let _ = meta.write(release.only_if(Condition::Version(reserved)));
         let topic = restored?;
         self.announcements.send(&[topic_key(name)]);
@@ -179,7 +175,7 @@ impl Undo {
         let mut record = kept.topic.clone();
         // Only its link could make a copy writable (docs/formats/links.md).
         if let Some((link, _)) = record.configs.get(LINK).and_then(|it| it.split_once('/'))
-            && meta.get(&Key::of("link").word("definition").text(link))?.is_none()
+            && meta.get(&keyspace::LINK_DEFINITIONS.key().text(link))?.is_none()
         {
             record.configs.remove(LINK);
         }
@@ -233,7 +229,7 @@ impl Undo {
         let hooks = self.hooks.all();
         with_retries(|| {
             let mut found =
-                self.deletions.unfinished(deletions_key().text(&kept.topic.name), &hooks)?;
+                self.deletions.unfinished(DELETIONS.key().text(&kept.topic.name), &hooks)?;
             found.retain(|it| it.record.after.is_none());
             if found.is_empty() && self.closings.unconfirmed(&[kept.topic.id].into())?.is_empty() {
                 return Ok(());

@@ -161,7 +161,8 @@ fn a_damaged_full_object_is_reported_and_the_one_before_is_used() {
     for number in 0..FULL_EVERY + 3 {
         change(&node, Write::put(user(&number.to_string()), "hash"));
     }
-    let [damaged, missing] = [0, 1].map(|it| Name { generation: 0, number: FULL_EVERY + it }.key());
+    let [damaged, missing] =
+        [0, 1].map(|it| BackupName { generation: 0, number: FULL_EVERY + it }.key());
     bucket.delete(&missing).unwrap();
     bucket.delete(&damaged).unwrap();
     bucket.create(&damaged, &[Bytes::from_static(b"junk")]).unwrap();

@@ -1,7 +1,7 @@
 //! The partitions that have moved since restored metadata was copied. Their parts get the records with which they began,
 //! and then catch up with their logs like any stream.
 
-use thetis_meta::{Condition, Key, MetaStore, Write};
+use thetis_meta::{Condition, MetaStore, Write, keyspace};
 use thetis_stream::rebuild::view_record;
 use thetis_types::{StreamId, set_of};
 
@@ -57,7 +57,7 @@ pub(super) fn writes(places: &[StoredPlace], saved: &Records) -> Vec<Write> {
             let (key, name) = view_record(shard_key(own.part.shard()), own.part, view.part);
             writes.push(Write::put(key, name).only_if(Condition::Absent));
         }
-        let handovers = Key::of("handover").number(stored.stream.0);
+        let handovers = keyspace::HANDOVERS.key().number(stored.stream.0);
         writes.extend(
             kept::under(saved, &handovers).map(|(key, it)| Write::put(key.clone(), it.clone())),
         );

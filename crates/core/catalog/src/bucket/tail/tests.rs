@@ -29,9 +29,9 @@ struct Versioned {
 
 impl Versioned {
     /// Has the series of a generation grow to `newest`, and returns the objects that are kept.
-    fn grow(&self, generation: u32, newest: u64) -> Vec<Name> {
+    fn grow(&self, generation: u32, newest: u64) -> Vec<BackupName> {
         let oldest = newest.saturating_sub(2 * FULL_EVERY);
-        let name = |number| Name { generation, number };
+        let name = |number| BackupName { generation, number };
         let objects = (0..=newest).map(|it| (name(it).key(), (it >= oldest).then(Bytes::new)));
         self.keys.lock().extend(objects);
         (oldest..=newest).map(name).collect()
@@ -124,7 +124,7 @@ fn a_late_object_is_not_the_newest() {
     bucket.grow(0, 2_000);
     paused.list(&bucket).unwrap();
     let kept = bucket.grow(0, 9_000);
-    bucket.create(&Name { generation: 0, number: 2_001 }.key(), &[]).unwrap();
+    bucket.create(&BackupName { generation: 0, number: 2_001 }.key(), &[]).unwrap();
     assert_eq!(paused.list(&bucket).unwrap(), kept);
 }
 
@@ -143,7 +143,7 @@ fn the_generation_before_a_deleted_one_is_found_again() {
 #[test]
 fn objects_that_could_not_be_deleted_are_all_listed() {
     let bucket = Versioned::default();
-    let names = Vec::from_iter((0..2_500).map(|number| Name { generation: 0, number }));
+    let names = Vec::from_iter((0..2_500).map(|number| BackupName { generation: 0, number }));
     names.iter().for_each(|name| bucket.create(&name.key(), &[]).unwrap());
     assert_eq!(Tail::default().list(&bucket).unwrap(), names);
 }
