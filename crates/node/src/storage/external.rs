@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use thetis::SystemEntropy;
 use thetis_meta::replica::{Founding, Replica};
 use thetis_meta::{
-    EMBEDDED_FILE, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Refusal, Write, update,
+    EMBEDDED_FILE, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Refusal, Write, keyspace,
+    update,
 };
 use thetis_meta_external::{ExternalError, ExternalStore, StoreId, StoreUrl, Trouble};
 use thetis_types::clock::Entropy;
@@ -124,7 +125,7 @@ fn patiently<T>(startup: &Startup, call: impl Fn() -> Result<T, MetaError>) -> R
 }
 
 fn members() -> Key {
-    Key::of("member")
+    keyspace::EXTERNAL_MEMBERS.key()
 }
 
 fn failed(why: impl Display) -> Error {

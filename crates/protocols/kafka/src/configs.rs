@@ -6,8 +6,7 @@ mod group;
 use std::collections::BTreeMap;
 
 use thetis_catalog::config::{Allowed, ConfigKey, ConfigType, check_all};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Component, Key, KeyRange, MetaError, MetaStore, Refusal, pages, update};
+use thetis_meta::{Key, MetaError, MetaStore, Table, keys_under, keyspace};
 
 use crate::wire::ErrorCode;
 pub use group::ConsumerTimes;
@@ -16,8 +15,7 @@ pub(crate) use group::{GroupConfig, GroupConfigs};
 /// An error code, and the message for a person.
 pub(crate) type Fault = (ErrorCode, String);
 
-/// The envelope of the settings of one resource.
-const SETTINGS: RecordKind = RecordKind { kind: 0x0408, schema: 1 };
+const SETTINGS: Table<BTreeMap<String, String>> = Table::json(&keyspace::KAFKA_SETTINGS);
 
 /// A kind of resource.
 pub(crate) struct Kind {
@@ -181,7 +179,7 @@ pub(crate) const BROKER: Kind = Kind {
 
 impl Kind {
     fn prefix(&self) -> Key {
-        Key::of("kafka").word("settings").word(self.word)
+        SETTINGS.key().word(self.word)
     }
 
     /// What is set for a resource.
@@ -190,21 +188,12 @@ impl Kind {
         meta: &dyn MetaStore,
         name: &str,
     ) -> Result<BTreeMap<String, String>, MetaError> {
-        let stored = meta.get(&self.prefix().text(name))?;
-        stored.map_or(Ok(BTreeMap::new()), |stored| decode(&stored.value))
+        Ok(SETTINGS.get(meta, &self.prefix().text(name))?.unwrap_or_default())
     }
 
     /// The resources for which something is set.
     pub(crate) fn names(&self, meta: &dyn MetaStore) -> Result<Vec<String>, MetaError> {
-        let mut names = Vec::new();
-        for page in pages(meta, KeyRange::under(self.prefix())) {
-            let name = |key: &Key| match key.components().pop() {
-                Some(Component::Text(name)) => Some(name),
-                _ => None,
-            };
-            names.extend(page?.iter().filter_map(|item| name(&item.key)));
-        }
-        Ok(names)
+        Ok(keys_under(meta, self.prefix())?.iter().filter_map(Key::last_text).collect())
     }
 
     /// Changes what is set for a resource by `to`.
@@ -223,27 +212,15 @@ impl Kind {
             check_all(self.keys, &set).map_err(|why| (self.refusal, why.to_string()))?;
             Ok(set)
         };
-        let changed = update(meta, &self.prefix().text(name), &|value| {
-            let checked = check(value.as_ref().map(decode).transpose()?.unwrap_or_default());
+        let changed = SETTINGS.update(meta, &self.prefix().text(name), &|value| {
+            let checked = check(value.clone().unwrap_or_default());
             if !validate_only && let Ok(set) = &checked {
-                *value = (!set.is_empty()).then(|| encode(set));
+                *value = (!set.is_empty()).then(|| set.clone());
             }
             Ok(checked.map(drop))
         });
         changed.map_err(|error: MetaError| (ErrorCode::KafkaStorageError, error.to_string()))?
     }
-}
-
-fn encode(set: &BTreeMap<String, String>) -> bytes::Bytes {
-    SETTINGS.seal(&serde_json::to_vec(set).expect("strings are always JSON"))
-}
-
-fn decode(value: &bytes::Bytes) -> Result<BTreeMap<String, String>, MetaError> {
-    let opened = SETTINGS.open(value).map_err(|error| error.to_string());
-    let read = opened.and_then(|(_, payload)| {
-        serde_json::from_slice(&payload).map_err(|error| error.to_string())
-    });
-    read.map_err(|why| Refusal::Corrupt { what: format!("settings of a resource: {why}") }.into())
 }
 
 #[cfg(test)]
@@ -255,8 +232,8 @@ mod tests {
         let golden =
             bytes::Bytes::from_static(include_bytes!("../golden/resource-settings-v1.bin"));
         let set = BTreeMap::from([("interval.ms".to_owned(), "1000".to_owned())]);
-        assert_eq!(decode(&golden).unwrap(), set);
-        assert_eq!(encode(&set), golden);
+        assert_eq!(SETTINGS.decode(&golden).unwrap(), set);
+        assert_eq!(SETTINGS.encode(&set), golden);
     }
 
     #[test]

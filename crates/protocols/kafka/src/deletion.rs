@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use thetis_catalog::{
     Catalog, Consumers, Deletion, HookError, KeptTopic, Partition, Topic, TopicHooks,
 };
+use thetis_meta::keyspace;
 use thetis_stream::Stream;
 use thetis_types::{StreamId, set_of};
 use tokio::runtime::Handle;
@@ -20,7 +21,7 @@ use crate::group::message::{Commit, CommitPartition, TopicNames};
 use crate::group::{Code, Groups, KeptOffsets, OFFSETS_TOPIC, Request, Response};
 use crate::partition::{Registry, saved_prefixes};
 use crate::peers::Peers;
-use crate::reassignment::{self, throttle};
+use crate::reassignment::throttle;
 use crate::share::Shares;
 use crate::wire::{
     ErrorCode, OffsetCommitPartition, OffsetCommitPartitionResponse, OffsetCommitRequest,
@@ -86,7 +87,7 @@ impl TopicHooks for Cleanup {
     fn deleted(&self, deletion: &Deletion) -> Result<(), HookError> {
         self.partitions.remove(deletion.streams().iter().copied());
         self.partitions.await_checkpoint();
-        for prefix in saved_prefixes().into_iter().chain([reassignment::prefix()]) {
+        for prefix in saved_prefixes().into_iter().chain([keyspace::REASSIGNMENTS.key()]) {
             deletion.remove_by_stream(&prefix)?;
         }
         let Some(offsets) = self.catalog.find(OFFSETS_TOPIC)? else { return Ok(()) };

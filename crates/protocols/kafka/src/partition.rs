@@ -24,7 +24,7 @@ use std::time::Duration;
 use thetis_catalog::AdmittedAppend;
 use thetis_catalog::producers::{Admission, PRODUCERS_MAX, TooManyProducers};
 use thetis_isolation::kafka::walk;
-use thetis_meta::record::RecordKind;
+use thetis_meta::keyspace::{COORDINATOR_EPOCHS, KAFKA_PRODUCERS, OPEN_TRANSACTIONS};
 use thetis_meta::{Key, MetaError, MetaStore, Write, write_all};
 use thetis_stream::{Append, AppendBackoff, AppendError, Appending, Lifecycle, Medium, Stream};
 use thetis_types::account::{Account, Charge, Full, Purpose};
@@ -42,9 +42,6 @@ pub use copy::Writers;
 pub(crate) use markers::ActiveProducer;
 pub use markers::{End, Producer};
 pub(crate) use registry::Registry;
-
-/// The envelope of the coordinator epochs.
-const FENCES: RecordKind = RecordKind { kind: 0x0406, schema: 1 };
 
 /// Batches after which the state is saved: the most that a load has to walk, about.
 const SNAPSHOT_AFTER_BATCHES: u64 = 10_000;
@@ -462,7 +459,8 @@ impl Partition {
         let fault = |fault: &dyn std::fmt::Display| Refused::Load(fault.to_string());
         let stored = self.meta.get(&fences_key(self.stream.id())).map_err(|error| fault(&error))?;
         let Some(stored) = stored else { return Ok(Fences::default()) };
-        let (_, payload) = FENCES.open(&stored.value).map_err(|error| fault(&error))?;
+        let (_, payload) =
+            COORDINATOR_EPOCHS.envelope.open(&stored.value).map_err(|error| fault(&error))?;
         Ok(Fences::decode(&payload).unwrap_or_else(|| {
             tracing::warn!(stream = %self.stream.id(), "damaged coordinator epochs are ignored");
             Fences::default()
@@ -541,7 +539,10 @@ impl State {
         // First: once the other records are written, the markers below `covered` are not replayed.
         if self.fences.iter().next().is_some() {
             self.fences.expire(self.snapshot_ms.saturating_sub(self.producers.expiration_ms()));
-            writes.push(Write::put(fences_key(id), FENCES.seal(&self.fences.encode())));
+            writes.push(Write::put(
+                fences_key(id),
+                COORDINATOR_EPOCHS.envelope.seal(&self.fences.encode()),
+            ));
         }
         writes.extend(self.saved.update(id, &mut self.isolation, covered, trim));
         writes.extend(self.save_producers(id, covered));
@@ -555,23 +556,15 @@ impl State {
 
 /// All that is saved of a partition is under one of these keys, followed by the id of its stream.
 pub(crate) fn saved_prefixes() -> [Key; 3] {
-    [producers_prefix(), fences_prefix(), Saved::prefix()]
-}
-
-fn producers_prefix() -> Key {
-    Key::of("kafka").word("producers")
-}
-
-fn fences_prefix() -> Key {
-    Key::of("kafka").word("coordinator-epochs")
+    [KAFKA_PRODUCERS.key(), COORDINATOR_EPOCHS.key(), OPEN_TRANSACTIONS.key()]
 }
 
 fn key(stream: StreamId) -> Key {
-    producers_prefix().number(stream.0)
+    KAFKA_PRODUCERS.key().number(stream.0)
 }
 
 fn fences_key(stream: StreamId) -> Key {
-    fences_prefix().number(stream.0)
+    COORDINATOR_EPOCHS.key().number(stream.0)
 }
 
 fn facts(header: &BatchHeader, timestamp_ms: i64) -> BatchFacts {

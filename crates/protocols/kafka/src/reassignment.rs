@@ -8,12 +8,11 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde::{Deserialize, Serialize};
 use thetis_catalog::{AssignError, Catalog, CatalogError, MoveRequest, Topic};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Condition, Key, KeyRange, MetaError, Refusal, Write, pages, write_all};
+use thetis_meta::{Table, Write, items, keyspace, write_all};
 use thetis_types::{ShardId, StreamId};
 
-/// The envelope of a reassignment.
-const REASSIGNMENT: RecordKind = RecordKind { kind: 0x0409, schema: 1 };
+/// By the id of their stream.
+const REASSIGNMENTS: Table<Reassignment> = Table::json(&keyspace::REASSIGNMENTS);
 
 /// How long a record stays at least. It is written before its move is requested, and looks finished until then.
 const KEPT_MIN_MS: i64 = 60_000;
@@ -39,11 +38,6 @@ pub(crate) struct Origin {
     pub(crate) is_pinned: bool,
 }
 
-/// All records are under this key, followed by the id of their stream.
-pub(crate) fn prefix() -> Key {
-    Key::of("kafka").word("reassignments")
-}
-
 /// The reassignments in progress of the streams that are `wanted`. Removes the records of finished ones. Blocks.
 pub(crate) fn in_progress(
     catalog: &Catalog,
@@ -51,12 +45,10 @@ pub(crate) fn in_progress(
 ) -> Result<BTreeMap<StreamId, Reassignment>, CatalogError> {
     let meta = &*catalog.environment().meta;
     let mut stored = Vec::new();
-    for page in pages(meta, KeyRange::under(prefix())) {
-        let of_stream = |item: thetis_meta::Item| {
-            let id = StreamId(item.key.number_under(&prefix())?);
-            wanted(id).then_some((id, item))
-        };
-        stored.extend(page?.into_iter().filter_map(of_stream));
+    for item in items(meta, REASSIGNMENTS.key()) {
+        let item = item?;
+        let id = item.key.number_under(&REASSIGNMENTS.key()).map(StreamId);
+        stored.extend(id.filter(|id| wanted(*id)).map(|id| (id, item)));
     }
     if stored.is_empty() {
         return Ok(BTreeMap::new());
@@ -67,12 +59,12 @@ pub(crate) fn in_progress(
     let now_ms = catalog.environment().clock.wall_ms();
     let (mut found, mut removals) = (BTreeMap::new(), Vec::new());
     for (id, item) in stored {
-        let reassignment = decode(&item.stored.value)?;
+        let reassignment = REASSIGNMENTS.decode(&item.stored.value)?;
         let is_requested = requests.get(&id).is_some_and(|it| it.replicas == reassignment.to);
         if is_requested || is_arriving(catalog, id, &reassignment.to)? {
             found.insert(id, reassignment);
         } else if now_ms.saturating_sub(reassignment.begun_ms) > KEPT_MIN_MS {
-            removals.push(Write::delete(item.key).only_if(Condition::Version(item.stored.version)));
+            removals.push(item.removal());
         }
     }
     if let Err(error) = write_all(meta, removals) {
@@ -190,9 +182,9 @@ impl<'a> Plan<'a> {
         }
         let (mut puts, mut removals) = (Vec::new(), Vec::new());
         for (id, record) in &self.records {
-            let key = prefix().number(id.0);
+            let key = REASSIGNMENTS.key().number(id.0);
             match record {
-                Some(record) => puts.push(Write::put(key, encode(record))),
+                Some(record) => puts.push(REASSIGNMENTS.put(key, record)),
                 None => removals.push(Write::delete(key)),
             }
         }
@@ -204,18 +196,6 @@ impl<'a> Plan<'a> {
     }
 }
 
-fn encode(reassignment: &Reassignment) -> bytes::Bytes {
-    REASSIGNMENT.seal(&serde_json::to_vec(reassignment).expect("numbers and names are JSON"))
-}
-
-fn decode(value: &bytes::Bytes) -> Result<Reassignment, MetaError> {
-    let opened = REASSIGNMENT.open(value).map_err(|error| error.to_string());
-    let read = opened.and_then(|(_, payload)| {
-        serde_json::from_slice(&payload).map_err(|error| error.to_string())
-    });
-    read.map_err(|why| Refusal::Corrupt { what: format!("a reassignment: {why}") }.into())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -224,9 +204,9 @@ mod tests {
     fn the_record_has_the_bytes_of_the_format_page() {
         let page = include_str!("../../../../docs/formats/kafka.md");
         let example = page.lines().find(|line| line.starts_with('{')).unwrap();
-        let stored = REASSIGNMENT.seal(example.as_bytes());
-        let reassignment = decode(&stored).unwrap();
+        let stored = REASSIGNMENTS.envelope.seal(example.as_bytes());
+        let reassignment = REASSIGNMENTS.decode(&stored).unwrap();
         assert_eq!((&reassignment.from.replicas[..], reassignment.to[0]), (&[1, 2, 3][..], 4));
-        assert_eq!(encode(&reassignment), stored);
+        assert_eq!(REASSIGNMENTS.encode(&reassignment), stored);
     }
 }

@@ -3,15 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Condition, Key, KeyRange, MetaStore, Version, Write, batches, pages};
+use thetis_meta::{Key, MetaStore, Table, TableRow, Version, batches, keyspace};
 
 use crate::fault::Fault;
 use crate::here::Here;
 use crate::reconcile::{self, ABSENT, Item, Memo, Verdict};
-use crate::records::{open, seal, state_key};
 
-pub(crate) const BASELINE: RecordKind = RecordKind { kind: 0x0c07, schema: 1 };
+pub(crate) const BASELINE: Table<(String, BTreeMap<String, Memo>)> =
+    Table::json(&keyspace::LINK_BASELINES);
 
 /// By scope and name.
 type Memos = BTreeMap<String, BTreeMap<String, Memo>>;
@@ -69,17 +68,15 @@ impl<'a> Baseline<'a> {
         kind: &'static str,
         writes: bool,
     ) -> Result<Baseline<'a>, Fault> {
-        Baseline::read_under(here.meta(), state_key(link).number(id).word(kind), writes)
+        Baseline::read_under(here.meta(), BASELINE.key().text(link).number(id).word(kind), writes)
     }
 
     fn read_under(meta: &'a dyn MetaStore, key: Key, writes: bool) -> Result<Baseline<'a>, Fault> {
         let (mut memos, mut versions) = (Memos::new(), BTreeMap::new());
-        for page in pages(meta, KeyRange::under(key.clone())) {
-            for item in page? {
-                let (scope, its): (String, _) = open(BASELINE, &item.stored.value)?;
-                versions.insert(scope.clone(), item.stored.version);
-                memos.insert(scope, its);
-            }
+        for row in BASELINE.scan(meta, key.clone()) {
+            let TableRow { record: (scope, its), version, .. } = row?;
+            versions.insert(scope.clone(), version);
+            memos.insert(scope, its);
         }
         Ok(Baseline { meta, key, writes, stored: memos.clone(), memos, versions })
     }
@@ -173,13 +170,10 @@ impl<'a> Baseline<'a> {
         let changed = Vec::from_iter(self.memos.iter().filter(|it| self.writes && is_new(it)));
         let writes = changed.iter().map(|&(scope, its)| {
             let key = self.key.clone().number(reconcile::checksum(scope.as_bytes()));
-            let write = match its.is_empty() {
-                true => Write::delete(key),
-                false => Write::put(key, seal(BASELINE, &(scope, its))),
-            };
-            write.only_if(
-                self.versions.get(scope).map_or(Condition::Absent, |it| Condition::Version(*it)),
-            )
+            let record = (!its.is_empty()).then(|| (scope.clone(), its.clone()));
+            BASELINE
+                .put_or_delete(key, record.as_ref())
+                .if_unchanged(self.versions.get(scope).copied())
         });
         let mut outcomes = Vec::new();
         for batch in batches(writes.collect()) {

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use thetis_catalog::{Level, Topic};
+use thetis_catalog::Topic;
+use thetis_meta::keyspace;
 
 use crate::fault::Fault;
 use crate::here::Here;
@@ -90,6 +91,7 @@ fn bind(
     let compacted = copies.iter().filter(|it| it.config().cleanup.compacts);
     let gaps = compacted.flat_map(|it| &it.partitions).map(|it| (it.id(), 0));
     here.records.add_gaps(&remote.name, &Vec::from_iter(gaps))?;
-    let is_upgraded = !copies.is_empty() || here.catalog.view().level < Level::SHARED_ACKS;
+    let is_upgraded =
+        !copies.is_empty() || here.catalog.view().level < keyspace::LINK_BASELINES.level;
     Ok(here.records.put_identity(remote.id(), &Identity { cluster_id, is_upgraded })?)
 }

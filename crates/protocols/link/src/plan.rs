@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use thetis_access::Operation;
-use thetis_catalog::Level;
 use thetis_kafka::wire::{EARLIEST_TIMESTAMP, ErrorCode, LATEST_TIMESTAMP};
+use thetis_meta::keyspace;
 use thetis_report::links::{LinkPlan, PlannedTopic};
 use thetis_types::set_of;
 
@@ -20,7 +20,7 @@ use crate::state::{Purpose, Round, acls, groups};
 /// Blocks.
 pub(crate) fn make(here: &Arc<Here>, remote: &Remote) -> LinkPlan {
     let mut plan = LinkPlan::default();
-    if here.catalog.view().level < Level::NEW_SETTINGS {
+    if here.catalog.view().level < keyspace::LINK_DEFINITIONS.level {
         let why = "this cluster may have nodes that do not support links; finish its upgrade with `thetis cluster upgrade`";
         plan.problems.push(why.to_owned());
     }

@@ -3,27 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thetis_catalog::{Topic, TopicId};
-use thetis_meta::record::RecordKind;
 use thetis_meta::{
-    Component, Condition, Feed, Key, KeyRange, MetaError, MetaStore, Refusal, Version, Versioned,
-    Write, batches, pages, write_all,
+    Component, Condition, Feed, Key, MetaError, MetaStore, Table, Version, Versioned, Write,
+    batches, keys_under, keyspace, write_all,
 };
 use thetis_report::links::{AbortedAtFailover, LinkMechanism, LinkOauth};
 use thetis_types::{StreamId, map_of, set_of};
 
 use crate::fingerprint::Fingerprint;
 
-const DEFINITION: RecordKind = RecordKind { kind: 0x0c01, schema: 1 };
-const SECRETS: RecordKind = RecordKind { kind: 0x0c02, schema: 1 };
-const SWITCH: RecordKind = RecordKind { kind: 0x0c03, schema: 1 };
-const ACLS: RecordKind = RecordKind { kind: 0x0c04, schema: 1 };
-const IDENTITY: RecordKind = RecordKind { kind: 0x0c05, schema: 1 };
-const GAP: RecordKind = RecordKind { kind: 0x0c06, schema: 1 };
+const DEFINITION: Table<Definition> = Table::secret_json(&keyspace::LINK_DEFINITIONS);
+const SECRETS: Table<Secrets> = Table::secret_json(&keyspace::LINK_SECRETS);
+const SWITCH: Table<Switch> = Table::json(&keyspace::LINK_SWITCHES);
+const ACLS: Table<BTreeSet<u64>> = Table::json(&keyspace::LINK_ACLS);
+const IDENTITY: Table<Identity> = Table::json(&keyspace::LINK_SOURCES);
+const GAP: Table<Gap> = Table::json(&keyspace::LINK_GAPS);
 
 /// What is added to the name of a topic for the records that are rescued from its source.
 pub(crate) const RESCUED: &str = ".rescued";
@@ -144,7 +141,11 @@ pub(crate) struct Records {
 
 impl Records {
     pub(crate) fn new(meta: Arc<dyn MetaStore>) -> Records {
-        Records { feed: Feed::new(meta.clone(), Key::of("link")), meta, known: Mutex::default() }
+        Records {
+            feed: Feed::new(meta.clone(), keyspace::LINKS.key()),
+            meta,
+            known: Mutex::default(),
+        }
     }
 
     /// Takes over the changes that this node has heard of. Does no I/O without any.
@@ -159,10 +160,12 @@ impl Records {
 
     fn keys(&self) -> Vec<Key> {
         let known = self.known.lock();
-        let switches = known.switches.keys().map(|(link, topic)| switches_key(link).text(topic));
-        let identities = known.identities.keys().map(|(link, id)| identity_key(link).number(*id));
-        let gaps = known.gaps.keys().map(|(link, stream)| gaps_key(link).number(*stream));
-        let definitions = known.definitions.keys().map(|link| definition_key(link));
+        let switches =
+            known.switches.keys().map(|(link, topic)| SWITCH.key().text(link).text(topic));
+        let identities =
+            known.identities.keys().map(|(link, id)| IDENTITY.key().text(link).number(*id));
+        let gaps = known.gaps.keys().map(|(link, stream)| GAP.key().text(link).number(*stream));
+        let definitions = known.definitions.keys().map(|link| DEFINITION.key().text(link));
         definitions.chain(switches).chain(identities).chain(gaps).collect()
     }
 
@@ -170,17 +173,17 @@ impl Records {
         use Component::{Number, Text, Word};
         let mut known = self.known.lock();
         match &key.components()[..] {
-            [_, Word(word), Text(link)] if word == "definition" => {
-                set(&mut known.definitions, link.clone(), DEFINITION, stored)
+            [_, Word(word), Text(link)] if word == DEFINITION.last_word() => {
+                set(&mut known.definitions, link.clone(), &DEFINITION, stored)
             }
-            [_, Word(word), Text(link), Text(topic)] if word == "switch" => {
-                set(&mut known.switches, (link.clone(), topic.clone()), SWITCH, stored)
+            [_, Word(word), Text(link), Text(topic)] if word == SWITCH.last_word() => {
+                set(&mut known.switches, (link.clone(), topic.clone()), &SWITCH, stored)
             }
-            [_, Word(word), Text(link), Number(id)] if word == "source" => {
-                set(&mut known.identities, (link.clone(), *id), IDENTITY, stored)
+            [_, Word(word), Text(link), Number(id)] if word == IDENTITY.last_word() => {
+                set(&mut known.identities, (link.clone(), *id), &IDENTITY, stored)
             }
-            [_, Word(word), Text(link), Number(stream)] if word == "gap" => {
-                set(&mut known.gaps, (link.clone(), *stream), GAP, stored)
+            [_, Word(word), Text(link), Number(stream)] if word == GAP.last_word() => {
+                set(&mut known.gaps, (link.clone(), *stream), &GAP, stored)
             }
             _ => Ok(()),
         }
@@ -204,8 +207,8 @@ impl Records {
 
     /// Empty if the cluster was restored from its bucket, which has none.
     pub(crate) fn secrets(&self, link: &str, number: u64) -> Result<Secrets, MetaError> {
-        let stored = self.meta.get(&secrets_key(link).number(number))?;
-        Ok(stored.map(|it| open(SECRETS, &it.value)).transpose()?.unwrap_or_default())
+        let key = SECRETS.key().text(link).number(number);
+        Ok(SECRETS.get(&*self.meta, &key)?.unwrap_or_default())
     }
 
     /// Replaces the definition `before`, or creates one. False if another change came first.
@@ -216,12 +219,12 @@ impl Records {
         definition: &Definition,
         secrets: Option<&Secrets>,
     ) -> Result<bool, MetaError> {
-        let key_of = |it: &Definition| secrets_key(link).number(it.secrets);
+        let key_of = |it: &Definition| SECRETS.key().text(link).number(it.secrets);
         if let Some(secrets) = secrets {
-            let _ = self.meta.write(Write::put(key_of(definition), seal(SECRETS, secrets)))?;
+            SECRETS.store(&*self.meta, key_of(definition), secrets)?;
         }
-        let put = Write::put(definition_key(link), seal(DEFINITION, definition));
-        let is_done = self.meta.write(put.only_if(unchanged(before)))?.done().is_some();
+        let put = DEFINITION.put(DEFINITION.key().text(link), definition);
+        let is_done = self.meta.write(put.if_unchanged(before.map(|it| it.1)))?.done().is_some();
         let unused = if is_done { before.map(|it| &*it.0) } else { Some(definition) };
         if let Some(unused) = unused.filter(|_| secrets.is_some()) {
             // What a failure leaves here goes with the link.
@@ -238,12 +241,9 @@ impl Records {
         changes: &[(&str, Option<Switch>)],
     ) -> Result<Option<Switches>, MetaError> {
         let writes = changes.iter().map(|(topic, switch)| {
-            let key = switches_key(link).text(topic);
-            let write = match switch {
-                Some(switch) => Write::put(key, seal(SWITCH, switch)),
-                None => Write::delete(key),
-            };
-            write.only_if(unchanged(before.0.get(*topic)))
+            let key = SWITCH.key().text(link).text(topic);
+            let write = SWITCH.put_or_delete(key, switch.as_ref());
+            write.if_unchanged(before.0.get(*topic).map(|it| it.1))
         });
         let mut versions = Vec::new();
         for batch in batches(writes.collect()) {
@@ -268,7 +268,7 @@ impl Records {
         (link, id): (&str, u64),
         identity: &Identity,
     ) -> Result<(), MetaError> {
-        let put = Write::put(identity_key(link).number(id), seal(IDENTITY, identity));
+        let put = IDENTITY.put(IDENTITY.key().text(link).number(id), identity);
         write_all(&*self.meta, vec![put.only_if(Condition::Absent)])?;
         self.catch_up()
     }
@@ -288,7 +288,7 @@ impl Records {
             return Ok(());
         }
         let puts = gaps.iter().map(|&(stream, until)| {
-            Write::put(gaps_key(link).number(stream.0), seal(GAP, &Gap { until, difference: None }))
+            GAP.put(GAP.key().text(link).number(stream.0), &Gap { until, difference: None })
         });
         write_all(&*self.meta, puts.collect())?;
         self.catch_up()
@@ -301,36 +301,32 @@ impl Records {
         before: Option<&Stored<Gap>>,
         gap: Option<Gap>,
     ) -> Result<(), MetaError> {
-        let key = gaps_key(link).number(stream.0);
+        let key = GAP.key().text(link).number(stream.0);
         let write = match gap {
-            Some(gap) => Write::put(key, seal(GAP, &gap)),
+            Some(gap) => GAP.put(key, &gap),
             None if before.is_none() => return Ok(()),
             None => Write::delete(key),
         };
-        write_all(&*self.meta, vec![write.only_if(unchanged(before))])?;
+        write_all(&*self.meta, vec![write.if_unchanged(before.map(|it| it.1))])?;
         self.catch_up()
     }
 
     /// The checksums of the ACLs that release 0.4.0 has added for the link.
     pub(crate) fn old_acls(&self, link: &str) -> Result<Option<BTreeSet<u64>>, MetaError> {
-        self.meta.get(&acls_key(link))?.map(|it| open(ACLS, &it.value)).transpose()
+        ACLS.get(&*self.meta, &ACLS.key().text(link))
     }
 
     pub(crate) fn delete_old_acls(&self, link: &str) -> Result<(), MetaError> {
-        write_all(&*self.meta, vec![Write::delete(acls_key(link))])
+        write_all(&*self.meta, vec![Write::delete(ACLS.key().text(link))])
     }
 
     /// Deletes all records of a link, its definition last.
     pub(crate) fn delete(&self, link: &str) -> Result<(), MetaError> {
-        let mut keys = vec![acls_key(link)];
-        for prefix in
-            [switches_key, secrets_key, gaps_key, state_key, identity_key].map(|it| it(link))
-        {
-            for page in pages(&*self.meta, KeyRange::under(prefix)) {
-                keys.extend(page?.into_iter().map(|it| it.key));
-            }
+        let mut keys = vec![ACLS.key().text(link)];
+        for table in [&*SWITCH, &*SECRETS, &*GAP, &keyspace::LINK_STATE, &*IDENTITY] {
+            keys.extend(keys_under(&*self.meta, table.key().text(link))?);
         }
-        keys.push(definition_key(link));
+        keys.push(DEFINITION.key().text(link));
         write_all(&*self.meta, keys.into_iter().map(Write::delete).collect())
     }
 }
@@ -361,62 +357,17 @@ impl Switches {
     }
 }
 
-fn set<K: Ord, T: DeserializeOwned>(
+fn set<K: Ord, T>(
     all: &mut BTreeMap<K, Stored<T>>,
     key: K,
-    kind: RecordKind,
+    table: &Table<T>,
     stored: Option<Versioned>,
 ) -> Result<(), MetaError> {
     match stored {
-        Some(it) => all.insert(key, (Arc::new(open(kind, &it.value)?), it.version)),
+        Some(it) => all.insert(key, (Arc::new(table.decode(&it.value)?), it.version)),
         None => all.remove(&key),
     };
     Ok(())
-}
-
-fn unchanged<T>(before: Option<&Stored<T>>) -> Condition {
-    before.map_or(Condition::Absent, |(_, version)| Condition::Version(*version))
-}
-
-fn definition_key(link: &str) -> Key {
-    Key::of("link").word("definition").text(link)
-}
-
-fn switches_key(link: &str) -> Key {
-    Key::of("link").word("switch").text(link)
-}
-
-fn acls_key(link: &str) -> Key {
-    Key::of("link").word("acls").text(link)
-}
-
-fn identity_key(link: &str) -> Key {
-    Key::of("link").word("source").text(link)
-}
-
-fn gaps_key(link: &str) -> Key {
-    Key::of("link").word("gap").text(link)
-}
-
-/// Not below `link`, which each node keeps in memory.
-pub(crate) fn state_key(link: &str) -> Key {
-    Key::of("link-state").text(link)
-}
-
-fn secrets_key(link: &str) -> Key {
-    Key::of("link-secret").text(link)
-}
-
-pub(crate) fn seal(kind: RecordKind, record: &impl Serialize) -> Bytes {
-    kind.seal(&serde_json::to_vec(record).expect("text and numbers are always JSON"))
-}
-
-pub(crate) fn open<T: DeserializeOwned>(kind: RecordKind, value: &Bytes) -> Result<T, MetaError> {
-    let corrupt = |what| MetaError::from(Refusal::Corrupt { what });
-    let (_, json) = kind.open(value).map_err(|it| corrupt(format!("a link's record: {it}")))?;
-    // The parser's message may quote a secret.
-    serde_json::from_slice(&json)
-        .map_err(|_| corrupt("a link's record is no JSON of its kind".into()))
 }
 
 #[cfg(test)]
@@ -425,10 +376,10 @@ mod tests {
     use crate::baseline::BASELINE;
     use crate::reconcile::Memo;
 
-    fn is_golden<T: Serialize + DeserializeOwned>(name: &str, kind: RecordKind, record: &T) {
-        let golden = Bytes::from(std::fs::read(format!("golden/{name}-v1.bin")).unwrap());
-        assert_eq!(seal(kind, record), golden);
-        assert_eq!(seal(kind, &open::<T>(kind, &golden).unwrap()), golden);
+    fn is_golden<T>(name: &str, table: Table<T>, record: &T) {
+        let golden = bytes::Bytes::from(std::fs::read(format!("golden/{name}-v1.bin")).unwrap());
+        assert_eq!(table.encode(record), golden);
+        assert_eq!(table.encode(&table.decode(&golden).unwrap()), golden);
     }
 
     #[test]
@@ -460,7 +411,10 @@ mod tests {
         );
         is_golden("gap", GAP, &Gap { until: 40, difference: None });
         let own = Memo::Own { theirs: 21, ours: 81, resume_at: Some(20) };
-        let memos = BTreeMap::from([(0, Memo::Written(51)), (1, Memo::Writing), (2, own)]);
+        let memos = BTreeMap::from(
+            [(0, Memo::Written(51)), (1, Memo::Writing), (2, own)]
+                .map(|(name, memo)| (name.to_string(), memo)),
+        );
         is_golden("baseline", BASELINE, &("scope".to_owned(), memos));
     }
 }

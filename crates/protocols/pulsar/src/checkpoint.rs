@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use thetis_catalog::producers::Unsaved;
-use thetis_meta::delete_under;
+use thetis_meta::{delete_under, keyspace};
 use thetis_stream::Lifecycle;
 use thetis_types::{Offset, jobs, thread};
 
@@ -51,7 +51,7 @@ fn save(front: &Front, partition: &Partition) -> Result<(), Refused> {
         && !stream.has_left()
         && front.catalog.stream(stream.id()).is_none()
     {
-        let key = dedup::snapshots_key().number(stream.id().0);
+        let key = keyspace::PULSAR_SEQUENCES.key().number(stream.id().0);
         delete_under(&*front.catalog.environment().meta, key, |_| true)?;
     }
     Ok(())

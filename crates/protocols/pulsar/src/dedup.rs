@@ -6,21 +6,19 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use thetis_catalog::producers::{Admission, IDLE_AFTER_MS, PRODUCERS_MAX};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Key, MetaStore, parts, write_all};
+use thetis_meta::{MetaStore, Table, keyspace, parts, write_all};
 use thetis_records::pulsar::{Metadata, parse};
 use thetis_stream::{Read, Stream};
 use thetis_types::account::{Account, Charge, Purpose};
 use thetis_types::{EntryFormat, Offset, planted, within_reach};
 use tokio::task::block_in_place;
 
+use crate::blocking_table::BlockingTable;
 use crate::error::Refused;
 use crate::policies::Policies;
-use crate::stored::Stored;
 use crate::wire::ServerError;
 
-/// The envelope of a snapshot.
-const SEQUENCES: RecordKind = RecordKind { kind: 0x0a05, schema: 1 };
+const SEQUENCES: Table<Snapshot, Refused> = Table::json(&keyspace::PULSAR_SEQUENCES);
 
 /// Producers that a partition keeps for ever. More are kept only until they are idle.
 const IDLE_PRODUCERS_MAX: usize = 10_000;
@@ -54,11 +52,6 @@ const EXCESS_PRODUCER_BYTES: u64 = SNAPSHOT_AFTER_BYTES / IDLE_PRODUCERS_MAX as 
 
 /// Held while a snapshot with further parts is written, because only the write of its first part is conditional.
 static WRITING_PARTS: std::sync::Mutex<()> = std::sync::Mutex::new(());
-
-/// Under which the snapshots are, by stream.
-pub(crate) fn snapshots_key() -> Key {
-    Key::of("pulsar").word("sequences")
-}
 
 /// Whether these policies drop repeated messages.
 pub(crate) fn is_enabled(policies: &Policies) -> bool {
@@ -125,7 +118,7 @@ impl Sequences {
         stream: &Stream,
         until: Offset,
     ) -> Result<Sequences, Refused> {
-        let (stored, key) = (Stored(meta, SEQUENCES), snapshots_key().number(stream.id().0));
+        let (stored, key) = (BlockingTable(meta, SEQUENCES), SEQUENCES.key().number(stream.id().0));
         block_in_place(|| stream.await_revoked());
         let found: Option<Snapshot> = stored.get(&key)?;
         let end = stream.committed_end();
@@ -142,7 +135,7 @@ impl Sequences {
         let from = match usable {
             Some(first @ Snapshot { covered, .. }) => {
                 for part in &further {
-                    let part: Snapshot = stored.open(part)?;
+                    let part: Snapshot = SEQUENCES.decode(part)?;
                     if (*covered..=end.0).contains(&part.covered) {
                         sequences.absorb(&part, now_ms);
                     }
@@ -163,7 +156,7 @@ impl Sequences {
         sequences.producers.forget_unnamed(stream.believed_ms());
         sequences.charge.set(sequences.producers.bytes());
         let snapshot = sequences.snapshot(end);
-        let sealed: Vec<_> = snapshot[1..].iter().map(|part| stored.seal(part)).collect();
+        let sealed: Vec<_> = snapshot[1..].iter().map(|part| SEQUENCES.encode(part)).collect();
         let turn = (sealed != further).then(|| block_in_place(|| WRITING_PARTS.lock()));
         let is_due = |now: &Option<Snapshot>| {
             // Otherwise another thread has saved a later one.
@@ -389,8 +382,8 @@ mod tests {
         let mut sequences = Sequences::default();
         sequences.insert("p", Last { number: 7, at: Offset(3), seen_ms: 0 });
         let snapshot = sequences.snapshot(Offset(5)).remove(0);
-        assert_eq!(SEQUENCES.seal(&serde_json::to_vec(&snapshot).unwrap()), golden);
-        let (_, payload) = SEQUENCES.open(&golden).unwrap();
+        assert_eq!(SEQUENCES.encode(&snapshot), golden);
+        let (_, payload) = SEQUENCES.envelope.open(&golden).unwrap();
         assert_eq!(serde_json::from_slice::<Snapshot>(&payload).unwrap(), snapshot);
     }
 

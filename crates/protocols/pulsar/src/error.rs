@@ -3,7 +3,7 @@
 use thetis_catalog::{AppendRefusal, CatalogError, ReplicaError};
 use thetis_cursor::CursorsError;
 use thetis_isolation::CommittedError;
-use thetis_meta::MetaError;
+use thetis_meta::{MetaError, UnreadableRecord};
 use thetis_stream::error::Refusal;
 use thetis_stream::{AppendError, ReadError, StreamError};
 use thetis_types::account::Full;
@@ -81,6 +81,12 @@ macro_rules! refused {
 }
 
 refused!(AppendRefusal, CatalogError, StreamError, MetaError, ReadError, ReplicaError);
+
+impl From<UnreadableRecord> for Refused {
+    fn from(error: UnreadableRecord) -> Refused {
+        Refused::new(ServerError::MetadataError, error.detail)
+    }
+}
 
 impl From<CursorsError> for Refused {
     fn from(error: CursorsError) -> Refused {

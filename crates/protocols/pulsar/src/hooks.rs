@@ -8,7 +8,7 @@ use thetis_catalog::{
     CatalogError, Deletion, Format, HookError, KeptTopic, Location, Node, RetentionPolicies, Topic,
     TopicHooks, TopicRecord, TopicSpec, split_partition_name,
 };
-use thetis_meta::{Component, KeyRange, MetaError, pages};
+use thetis_meta::{MetaError, keys_under, keyspace};
 use thetis_schema::topic::Schemas;
 use thetis_stream::Stream;
 use thetis_types::{map_of, planted};
@@ -23,10 +23,8 @@ use crate::names::TopicName;
 use crate::permissions::{Grants, HAS_PERMISSIONS, Scope};
 use crate::policies::Kind;
 use crate::policies::settings::choose_profiles;
-use crate::resumption;
 use crate::retention::AllPolicies;
 use crate::topics::{is_visible, partition_count};
-use crate::transactions;
 
 /// Topics that are looked up one by one sooner than the policies of all are read.
 const FEW_MAX: usize = 16;
@@ -45,9 +43,9 @@ impl TopicHooks for Front {
         // Those of later parts are forgotten by maintenance.
         deletion.streams().iter().for_each(|stream| self.cursors.forget(*stream));
         self.transactions.forget_streams(deletion.streams())?;
-        deletion.remove_by_stream(&transactions::all_acks_key())?;
-        deletion.remove_by_stream(&dedup::snapshots_key())?;
-        deletion.remove_by_stream(&resumption::all_key())?;
+        deletion.remove_by_stream(&keyspace::PULSAR_ACKS.key())?;
+        deletion.remove_by_stream(&keyspace::PULSAR_SEQUENCES.key())?;
+        deletion.remove_by_stream(&keyspace::PULSAR_READERS.key())?;
         let meta = &*self.catalog.environment().meta;
         let ids = deletion.ids().flat_map(|id| [id, thetis_schema_records::unlisted_id(id)]);
         Schemas::forget(meta, &Vec::from_iter(ids))?;
@@ -182,13 +180,10 @@ fn retain_named(front: &Front, topics: &mut Vec<&TopicRecord>) -> Result<(), Met
 /// The full names of the topics that have policies, or have a partition with some.
 fn names_with_policies(front: &Front) -> Result<HashSet<String>, MetaError> {
     let mut names = HashSet::new();
-    for page in pages(&*front.catalog.environment().meta, KeyRange::under(Kind::Topic.key())) {
-        for item in page? {
-            if let Some(Component::Text(name)) = item.key.components().pop() {
-                names.extend(split_partition_name(&name).map(|(topic, _)| topic.to_owned()));
-                names.insert(name);
-            }
-        }
+    let keys = keys_under(&*front.catalog.environment().meta, Kind::Topic.key())?;
+    for name in keys.iter().filter_map(|key| key.last_text()) {
+        names.extend(split_partition_name(&name).map(|(topic, _)| topic.to_owned()));
+        names.insert(name);
     }
     Ok(names)
 }

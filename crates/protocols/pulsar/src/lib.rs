@@ -20,7 +20,7 @@
 //! | `bounds` | the limits on what a client sends |
 //! | `names` | names of topics and namespaces |
 //! | `settings` | the settings of the front, and the addresses of nodes |
-//! | `stored` | JSON records in metadata |
+//! | `blocking_table` | calls to tables of metadata from tasks |
 //! | `allowance` | memory that clients keep |
 //! | `outbox` | the frames that wait for a client's socket |
 //! | `login` | who a client is |
@@ -75,6 +75,7 @@ mod admission;
 mod allowance;
 mod append;
 mod backlog;
+mod blocking_table;
 mod bounds;
 mod checkpoint;
 mod chunks;
@@ -119,7 +120,6 @@ mod session;
 mod settings;
 mod shared_schemas;
 mod site;
-mod stored;
 #[cfg(test)]
 mod tests;
 mod topics;

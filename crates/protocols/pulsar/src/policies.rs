@@ -10,6 +10,6 @@ pub(crate) mod table;
 mod values;
 
 pub(crate) use form::number;
-pub(crate) use kind::{CLUSTER, Kind, all_policies_key};
+pub(crate) use kind::{CLUSTER, Kind};
 pub(crate) use store::PolicyStore;
 pub(crate) use values::{CONFIRMED, Policies, is_confirmed, merged, put, unconfirmed};

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use thetis_meta::{Component, Key, Wake};
+use thetis_meta::{Component, Key, Wake, keyspace};
 use thetis_types::set_of;
 use tokio::task::block_in_place;
 
@@ -13,7 +13,7 @@ use crate::front::Front;
 use crate::limits::policy::Limits;
 use crate::names::TopicName;
 use crate::partition::Partition;
-use crate::policies::{Kind, Policies, all_policies_key};
+use crate::policies::{Kind, Policies};
 use crate::runtime::{sleep, spawn_blocking};
 
 /// The pause after each change, so that many changes are handled together.
@@ -111,7 +111,7 @@ pub(crate) fn follow_policies(front: &Front) {
 /// Returns when metadata fails or the front is gone.
 async fn follow(front: &Weak<Front>) -> Option<()> {
     let meta = front.upgrade()?.catalog.environment().meta.clone();
-    let watch = spawn_blocking(move || meta.watch(&all_policies_key()));
+    let watch = spawn_blocking(move || meta.watch(&keyspace::PULSAR_POLICIES.key()));
     let watch = watch.join().await?.ok()?;
     loop {
         let (front, keys) = (front.upgrade()?, watch.take_keys());
@@ -143,7 +143,7 @@ pub(crate) fn announce(front: &Front, kind: Kind, name: &str) {
 /// Takes over what [`announce`] says on other nodes.
 pub(crate) fn follow_announcements(front: &Front) {
     let this = front.this.clone();
-    front.catalog.announcements.follow(all_policies_key(), move |keys| {
+    front.catalog.announcements.follow(keyspace::PULSAR_POLICIES.key(), move |keys| {
         let keys = set_of(keys.iter().cloned());
         Ok(this.upgrade().iter().try_for_each(|front| reload(front, Some(&keys)))?)
     });

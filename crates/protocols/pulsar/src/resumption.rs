@@ -5,16 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Condition, Key, MetaStore, Version, Write, write_all};
+use thetis_meta::{Condition, Key, MetaStore, Table, Version, Write, keyspace, write_all};
 use thetis_types::{Offset, StreamId};
 use tokio::task::block_in_place;
 
+use crate::blocking_table::BlockingTable;
 use crate::error::Refused;
 use crate::runtime;
-use crate::stored::Stored;
 
-const READER: RecordKind = RecordKind { kind: 0x0a06, schema: 1 };
+const READERS: Table<Record, Refused> = Table::json(&keyspace::PULSAR_READERS);
 
 /// How long a position waits for its client. Clients pause for up to a minute between two tries.
 const KEPT_MS: u64 = 300_000;
@@ -32,10 +31,6 @@ impl Record {
     fn is_recent(&self, now_ms: i64) -> bool {
         now_ms.abs_diff(self.left_ms) < KEPT_MS
     }
-
-    fn encode(&self) -> bytes::Bytes {
-        READER.seal(&serde_json::to_vec(self).expect("numbers are always JSON"))
-    }
 }
 
 /// A position that waits for its client.
@@ -46,18 +41,13 @@ pub(crate) struct Resumption {
     version: Version,
 }
 
-/// All positions are below this key, by stream.
-pub(crate) fn all_key() -> Key {
-    Key::of("pulsar").word("readers")
-}
-
 fn key(stream: StreamId, subscription: &str) -> Key {
-    all_key().number(stream.0).text(subscription)
+    READERS.key().number(stream.0).text(subscription)
 }
 
 /// The write that keeps a position.
 pub(crate) fn put(stream: StreamId, subscription: &str, offset: Offset, now_ms: i64) -> Write {
-    Write::put(key(stream, subscription), Record { offset: offset.0, left_ms: now_ms }.encode())
+    READERS.put(key(stream, subscription), &Record { offset: offset.0, left_ms: now_ms })
 }
 
 /// Makes the writes of [`put`], and waits for them for a moment.
@@ -75,8 +65,8 @@ pub(crate) async fn save(meta: Arc<dyn MetaStore>, writes: Vec<Write>) {
 
 /// Forgets the positions whose clients have not come back. Blocks.
 pub(crate) fn sweep(meta: &dyn MetaStore, now_ms: i64) -> Result<(), Refused> {
-    let records = Stored(meta, READER);
-    records.each(all_key(), |key, seen: Record| match seen.is_recent(now_ms) {
+    let records = BlockingTable(meta, READERS);
+    records.each(READERS.key(), |key, seen: Record| match seen.is_recent(now_ms) {
         true => Ok(()),
         false => records.change(key, |record: &mut Option<Record>| {
             record.take_if(|it| !it.is_recent(now_ms));
@@ -94,10 +84,10 @@ impl Resumption {
         now_ms: i64,
     ) -> Result<Option<Resumption>, Refused> {
         let key = key(stream, subscription);
-        let Some(stored) = block_in_place(|| meta.get(&key))? else { return Ok(None) };
-        let record: Record = Stored(meta, READER).open(&stored.value)?;
+        let found = block_in_place(|| READERS.get_versioned(meta, &key))?;
+        let Some((record, version)) = found else { return Ok(None) };
         let offset = Offset(record.offset);
-        Ok(record.is_recent(now_ms).then_some(Resumption { offset, key, version: stored.version }))
+        Ok(record.is_recent(now_ms).then_some(Resumption { offset, key, version }))
     }
 
     /// Its client is back, so a later subscription of this name is a new one. Blocks.
@@ -115,6 +105,6 @@ mod tests {
     #[test]
     fn the_record_is_the_golden_one() {
         let record = super::Record { offset: 40, left_ms: 1_000 };
-        assert_eq!(record.encode(), &include_bytes!("../golden/reader-v1.bin")[..]);
+        assert_eq!(super::READERS.encode(&record), &include_bytes!("../golden/reader-v1.bin")[..]);
     }
 }

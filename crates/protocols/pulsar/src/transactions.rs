@@ -14,22 +14,24 @@ use thetis_catalog::{Catalog, Partition as Place, split_partition_name};
 use thetis_isolation::Committed;
 pub(crate) use thetis_isolation::State;
 pub(crate) use thetis_isolation::pulsar::{Part, Transaction, TransactionId};
-use thetis_isolation::pulsar::{TRANSACTION, abort, all_key, key};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Condition, Key, MetaStore, Write, write_all};
+use thetis_isolation::pulsar::{abort, key};
+use thetis_meta::{
+    Condition, Key, MetaStore, Table, UPDATE_ATTEMPTS_MAX, Write, contended, keyspace, write_all,
+};
 use thetis_types::{Offset, StreamId, planted};
 use tokio::sync::Notify;
 use tokio::task::block_in_place;
 
 use crate::append::UPLOAD_WAIT_MAX;
+use crate::blocking_table::BlockingTable;
 use crate::bounds;
 use crate::error::Refused;
 use crate::names::TopicName;
 use crate::runtime;
-use crate::stored::Stored;
 use crate::wire::ServerError;
 
-const PENDING_ACKS: RecordKind = RecordKind { kind: 0x0a04, schema: 1 };
+const TRANSACTIONS: Table<Transaction, Refused> = Table::json(&keyspace::PULSAR_TRANSACTIONS);
+const PENDING_ACKS: Table<PendingAcks, Refused> = Table::json(&keyspace::PULSAR_ACKS);
 
 /// How long a transaction may stay open if its client names no time-out, and at most.
 const TIMEOUT_MS: u64 = 60_000;
@@ -88,17 +90,12 @@ pub(crate) fn started_ms(id: TransactionId) -> i64 {
 
 /// The pending acknowledgements of a subscription are below this key, by transaction.
 pub(crate) fn acks_key(stream: u64, subscription: &str) -> Key {
-    all_acks_key().number(stream).text(subscription)
-}
-
-/// All pending acknowledgements are below this key, by stream.
-pub(crate) fn all_acks_key() -> Key {
-    Key::of("pulsar").word("acks")
+    PENDING_ACKS.key().number(stream).text(subscription)
 }
 
 /// The records of [`PendingAcks`].
-pub(crate) fn acks_in(meta: &dyn MetaStore) -> Stored<'_> {
-    Stored(meta, PENDING_ACKS)
+pub(crate) fn acks_in(meta: &dyn MetaStore) -> BlockingTable<'_, PendingAcks> {
+    BlockingTable(meta, PENDING_ACKS)
 }
 
 fn owned<'a>(
@@ -131,8 +128,8 @@ impl Transactions {
         }
     }
 
-    fn records(&self) -> Stored<'_> {
-        Stored(&*self.catalog.environment().meta, TRANSACTION)
+    fn records(&self) -> BlockingTable<'_, Transaction> {
+        BlockingTable(&*self.catalog.environment().meta, TRANSACTIONS)
     }
 
     fn now_ms(&self) -> i64 {
@@ -146,7 +143,7 @@ impl Transactions {
     ) -> Result<TransactionId, Refused> {
         let timeout_ms = timeout_ms.filter(|ms| *ms > 0).unwrap_or(TIMEOUT_MS).min(TIMEOUT_MS_MAX);
         self.check_room(owner)?;
-        loop {
+        for _ in 0..UPDATE_ATTEMPTS_MAX {
             let now_ms = self.now_ms();
             let random = self.catalog.environment().entropy.next_u64() >> (u64::BITS - RANDOM_BITS);
             let id = (now_ms.cast_unsigned() << RANDOM_BITS) | random;
@@ -168,6 +165,7 @@ impl Transactions {
                 return Ok(id);
             }
         }
+        Err(contended(&TRANSACTIONS.key()).into())
     }
 
     /// Refuses another transaction of a user who has too many open ones.
@@ -291,7 +289,7 @@ impl Transactions {
     /// All that are open.
     pub(crate) fn open(&self) -> Result<Vec<Transaction>, Refused> {
         let (now_ms, mut open) = (self.now_ms(), Vec::new());
-        self.records().each(all_key(), |_, seen: Transaction| {
+        self.records().each(TRANSACTIONS.key(), |_, seen: Transaction| {
             open.extend(check_open(&seen, now_ms).is_ok().then_some(seen));
             Ok(())
         })?;
@@ -319,7 +317,7 @@ impl Transactions {
     /// Takes deleted streams out of all transactions. An aborted one without other parts goes: nothing carries its id.
     pub(crate) fn forget_streams(&self, streams: &BTreeSet<StreamId>) -> Result<(), Refused> {
         let is_gone = |part: &Part| streams.contains(&StreamId(part.stream));
-        self.records().each(all_key(), |key, seen: Transaction| {
+        self.records().each(TRANSACTIONS.key(), |key, seen: Transaction| {
             if !seen.parts.iter().any(is_gone) {
                 return Ok(());
             }
@@ -342,7 +340,7 @@ impl Transactions {
         let expiry_ms = self.catalog.environment().clock.expiry_ms();
         self.begun.lock().retain(|_, open| open.last().is_some_and(|(ms, _)| *ms > now_ms));
         let mut open = Vec::new();
-        self.records().each(all_key(), |key, seen: Transaction| {
+        self.records().each(TRANSACTIONS.key(), |key, seen: Transaction| {
             match seen.aborted_ms {
                 None if seen.deadline_ms <= now_ms => return self.get(seen.id).map(drop),
                 Some(aborted_ms) if expiry_ms - aborted_ms > LATE_MS_MAX => {}
@@ -438,10 +436,10 @@ mod tests {
         let transaction =
             Transaction { id: 7, owner, deadline_ms: 2_000, aborted_ms: Some(1_000), parts };
         let golden: &[u8] = include_bytes!("../golden/transaction-v1.bin");
-        assert_eq!(TRANSACTION.seal(&serde_json::to_vec(&transaction).unwrap()), golden);
+        assert_eq!(TRANSACTIONS.encode(&transaction), golden);
         let acks = PendingAcks { id: 7, ranges: vec![(10, 5)] };
         let golden: &[u8] = include_bytes!("../golden/pending-acks-v1.bin");
-        assert_eq!(PENDING_ACKS.seal(&serde_json::to_vec(&acks).unwrap()), golden);
+        assert_eq!(PENDING_ACKS.encode(&acks), golden);
     }
 
     #[test]

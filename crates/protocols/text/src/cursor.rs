@@ -6,15 +6,14 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use thetis_cursor::bookmark::{Bookmark, Bookmarks};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Component, Key, MetaError};
+use thetis_meta::{Component, Key, MetaError, Table, keyspace};
 use thetis_types::account::{Account, Charge, Purpose};
 use thetis_types::{Offset, StreamId};
 
 use crate::error::Error;
 
-/// The envelope of a cursor's record.
-pub(crate) const CURSOR: RecordKind = RecordKind { kind: 0x0501, schema: 1 };
+/// By stream and name.
+pub(crate) const CURSOR: &Table<Offset> = &Table::binary(&keyspace::TEXT_CURSORS);
 
 /// Cursors of one node, GET's own included: all are in memory.
 pub(crate) const CURSORS_MAX: usize = 100_000;
@@ -47,7 +46,7 @@ impl Cursors {
         home: Bookmarks,
         exists: impl Fn(StreamId) -> bool,
     ) -> Result<Cursors, MetaError> {
-        let mut all = read(&home, root())?;
+        let mut all = read(&home, CURSOR.key())?;
         let orphans = all.extract_if(.., |(stream, _), _| !exists(*stream));
         home.delete_all(orphans.map(|(_, cursor)| cursor.key().clone()))?;
         Ok(Cursors {
@@ -93,7 +92,7 @@ impl Cursors {
 
     /// Takes the cursors of a stream as metadata has them: another node may have moved them. Blocks.
     pub(crate) fn load(&self, stream: StreamId, home: Bookmarks) -> Result<(), MetaError> {
-        let mut found = read(&home, root().number(stream.0))?;
+        let mut found = read(&home, CURSOR.key().number(stream.0))?;
         let mut all = self.all.lock();
         take_all(&mut all, stream);
         all.append(&mut found);
@@ -206,13 +205,8 @@ fn take_all(all: &mut All, stream: StreamId) -> All {
     taken
 }
 
-/// All cursors are below this key, by stream and name.
-pub(crate) fn root() -> Key {
-    Key::of("text").word("cursor")
-}
-
 fn key(stream: StreamId, name: &str) -> Key {
-    root().number(stream.0).text(name)
+    CURSOR.key().number(stream.0).text(name)
 }
 
 fn parts(key: &Key) -> Result<(StreamId, String), MetaError> {
@@ -231,7 +225,6 @@ fn corrupt(what: String) -> MetaError {
 #[cfg(test)]
 pub(crate) mod tests {
     use bytes::Bytes;
-    use thetis_cursor::bookmark::{decode, encode};
     use thetis_meta::MemoryStore;
     use thetis_types::clock::{ManualClock, SeededEntropy};
 
@@ -308,10 +301,10 @@ pub(crate) mod tests {
     #[test]
     fn the_record_is_the_golden_one_and_others_are_refused() {
         let golden: &[u8] = include_bytes!("../golden/text-cursor-v1.bin");
-        assert_eq!(decode(CURSOR, &Bytes::from_static(golden)).unwrap(), Offset(0x0102_0304));
-        assert_eq!(encode(CURSOR, Offset(0x0102_0304)), golden);
+        assert_eq!(CURSOR.decode(&Bytes::from_static(golden)).unwrap(), Offset(0x0102_0304));
+        assert_eq!(CURSOR.encode(&Offset(0x0102_0304)), golden);
         for cut in 0..golden.len() {
-            assert!(decode(CURSOR, &Bytes::from_static(golden).slice(..cut)).is_err());
+            assert!(CURSOR.decode(&Bytes::from_static(golden).slice(..cut)).is_err());
         }
     }
 }

@@ -23,7 +23,7 @@ use tokio::task::AbortHandle;
 
 use crate::batches::Batches;
 use crate::command::Command;
-use crate::cursor::{self, CURSOR, Cursors, QUEUE};
+use crate::cursor::{CURSOR, Cursors, QUEUE};
 use crate::error::Error;
 use crate::names::{self, check_staying};
 use crate::queue::Queue;
@@ -130,7 +130,7 @@ impl TopicHooks for Front {
 
     fn deleted(&self, deletion: &Deletion) -> Result<(), HookError> {
         deletion.streams().iter().try_for_each(|stream| self.forget(*stream))?;
-        Ok(deletion.remove_by_stream(&cursor::root())?)
+        Ok(deletion.remove_by_stream(&CURSOR.key())?)
     }
 
     /// Before a move, saves the positions that are only in memory. GET and a relaxed ACK are refused from the pause on.

@@ -37,11 +37,11 @@ impl Source for Readers {
         let named = named.or_else(|| query.only.as_ref().map(|it| it.keys().collect()));
         let (mut cursors, mut topics) = (Vec::new(), Vec::new());
         for topic in named.iter().flatten().filter_map(|name| self.catalog.get(name)) {
-            cursors.extend(read(cursor::root().number(topic.partitions[0].id().0))?);
+            cursors.extend(read(CURSOR.key().number(topic.partitions[0].id().0))?);
             topics.push(topic);
         }
         if named.is_none() {
-            cursors.extend(read(cursor::root())?);
+            cursors.extend(read(CURSOR.key())?);
             topics = if cursors.is_empty() { Vec::new() } else { self.catalog.list() };
         }
         let names: HashMap<_, _> =

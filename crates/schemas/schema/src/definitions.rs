@@ -6,10 +6,10 @@ use std::fmt;
 use bytes::Bytes;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-use thetis_meta::record::{ENVELOPE_BYTES, RecordKind};
-use thetis_meta::{Key, KeyRange, MetaError, MetaStore, Refusal, VALUE_BYTES_MAX, Write, pages};
-
-const DEFINITION: RecordKind = RecordKind { kind: 0x0a10, schema: 1 };
+use thetis_meta::record::ENVELOPE_BYTES;
+use thetis_meta::{
+    Key, MetaError, MetaStore, Refusal, VALUE_BYTES_MAX, Write, keys_under, keyspace,
+};
 
 /// Bytes of a stored definition.
 pub const DEFINITION_BYTES_MAX: usize = VALUE_BYTES_MAX - ENVELOPE_BYTES;
@@ -70,13 +70,16 @@ impl<'a> Definitions<'a> {
     /// `owner` is the id of a topic, or empty for the registry's subjects.
     #[must_use]
     pub fn of(meta: &'a dyn MetaStore, owner: &[u8]) -> Definitions<'a> {
-        Definitions { meta, prefix: Key::of("schema").word("definition").bytes(owner) }
+        Definitions { meta, prefix: keyspace::SCHEMA_DEFINITIONS.key().bytes(owner) }
     }
 
     /// The write that stores `definition` under [`Digest::of`] it.
     #[must_use]
     pub fn put(&self, definition: &[u8]) -> Write {
-        Write::put(self.key(Digest::of(definition)), DEFINITION.seal(definition))
+        Write::put(
+            self.key(Digest::of(definition)),
+            keyspace::SCHEMA_DEFINITIONS.envelope.seal(definition),
+        )
     }
 
     /// The definition with this digest.
@@ -86,7 +89,10 @@ impl<'a> Definitions<'a> {
     pub fn get(&self, digest: Digest) -> Result<Option<Bytes>, MetaError> {
         let key = self.key(digest);
         let Some(stored) = self.meta.get(&key)? else { return Ok(None) };
-        let (_, definition) = DEFINITION.open(&stored.value).map_err(|why| damaged(&key, why))?;
+        let (_, definition) = keyspace::SCHEMA_DEFINITIONS
+            .envelope
+            .open(&stored.value)
+            .map_err(|why| damaged(&key, why))?;
         Ok(Some(definition))
     }
 
@@ -101,11 +107,7 @@ impl<'a> Definitions<'a> {
     /// # Errors
     /// Metadata failed.
     pub fn removal(&self) -> Result<Vec<Write>, MetaError> {
-        let mut writes = Vec::new();
-        for page in pages(self.meta, KeyRange::under(self.prefix.clone())) {
-            writes.extend(page?.into_iter().map(|item| Write::delete(item.key)));
-        }
-        Ok(writes)
+        Ok(keys_under(self.meta, self.prefix.clone())?.into_iter().map(Write::delete).collect())
     }
 
     fn key(&self, digest: Digest) -> Key {

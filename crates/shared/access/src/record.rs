@@ -3,21 +3,23 @@
 use std::fmt::Display;
 
 use bytes::Bytes;
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Component, Key, KeyRange, MetaError, MetaStore, Refusal, Write, pages};
+use thetis_meta::{
+    Component, Key, KeyRange, MetaError, MetaStore, Table, UnreadableRecord, Write, items, keyspace,
+};
 
 use crate::{Credential, Entity, Limit, Mechanism, Pattern, Resource, Rule};
 
-const CREDENTIAL: RecordKind = RecordKind { kind: 0x0901, schema: 1 };
-const RULE: RecordKind = RecordKind { kind: 0x0902, schema: 1 };
-const QUOTA: RecordKind = RecordKind { kind: 0x0903, schema: 1 };
+const CREDENTIALS: Table<Credential> = Table::json(&keyspace::CREDENTIALS);
+/// A rule is all in its key.
+const RULES: Table<()> = Table::new(&keyspace::ACL_RULES, |()| Vec::new(), |_| Ok(()));
+const QUOTAS: Table<f64> = Table::json(&keyspace::QUOTAS);
 
 /// Rules in the first page of those with one name; most names have a few.
 const RULES_PER_PAGE: usize = 16;
 
 /// Everything about access.
 pub(crate) fn all() -> Key {
-    Key::of("access")
+    keyspace::ACCESS.key()
 }
 
 /// A change of users or rules. Making it again changes nothing more.
@@ -42,18 +44,15 @@ impl Change {
     #[must_use]
     pub fn into_write(self) -> Write {
         let user =
-            |name: &str, mechanism: Mechanism| all().word("user").text(name).word(mechanism.name());
+            |name: &str, mechanism: Mechanism| CREDENTIALS.key().text(name).word(mechanism.name());
         match self {
             Change::AddCredential(name, credential) => {
-                let value = CREDENTIAL.seal(&json(&credential));
-                Write::put(user(&name, credential.mechanism()), value)
+                CREDENTIALS.put(user(&name, credential.mechanism()), &credential)
             }
             Change::RemoveCredential(name, mechanism) => Write::delete(user(&name, mechanism)),
-            Change::AddRule(rule) => Write::put(rule_key(&rule), RULE.seal(&[])),
+            Change::AddRule(rule) => RULES.put(rule_key(&rule), &()),
             Change::RemoveRule(rule) => Write::delete(rule_key(&rule)),
-            Change::SetQuota(entity, limit, rate) => {
-                Write::put(quota_key(&entity, limit), QUOTA.seal(&json(&rate)))
-            }
+            Change::SetQuota(entity, limit, rate) => QUOTAS.put(quota_key(&entity, limit), &rate),
             Change::RemoveQuota(entity, limit) => Write::delete(quota_key(&entity, limit)),
         }
     }
@@ -61,11 +60,11 @@ impl Change {
 
 /// The rule itself, since no two are equal.
 fn rule_key(rule: &Rule) -> Key {
-    all().word("rule").bytes(&json(rule))
+    RULES.key().bytes(&json(rule))
 }
 
 fn quota_key(entity: &Entity, limit: Limit) -> Key {
-    all().word("quota").bytes(&json(entity)).word(limit.name())
+    QUOTAS.key().bytes(&json(entity)).word(limit.name())
 }
 
 fn json(value: &impl serde::Serialize) -> Vec<u8> {
@@ -75,10 +74,9 @@ fn json(value: &impl serde::Serialize) -> Vec<u8> {
 /// All users, rules and quotas, as the changes that make them.
 pub(crate) fn read_all(meta: &dyn MetaStore) -> Result<Vec<Change>, MetaError> {
     let mut changes = Vec::new();
-    for page in pages(meta, KeyRange::under(all())) {
-        for item in page? {
-            changes.extend(change_of(&item.key, Some(&item.stored.value))?);
-        }
+    for item in items(meta, all()) {
+        let item = item?;
+        changes.extend(change_of(&item.key, Some(&item.stored.value))?);
     }
     Ok(changes)
 }
@@ -106,7 +104,7 @@ pub(crate) fn read_rules(
     let mut start = json(&Start { resource, pattern, name });
     // The closing brace.
     start.pop();
-    let prefix = all().word("rule");
+    let prefix = RULES.key();
     let mut range = Some(KeyRange::under(prefix.clone()).starting_at(prefix.bytes(&start)));
     let mut rules = Vec::new();
     while let Some(next) = range {
@@ -127,41 +125,39 @@ pub(crate) fn read_rules(
 }
 
 fn corrupt(key: &Key, why: &dyn Display) -> MetaError {
-    Refusal::Corrupt { what: format!("the record {key} cannot be read: {why}") }.into()
+    UnreadableRecord { key: key.clone(), detail: why.to_string() }.into()
 }
 
 /// The change after which `key` has this value, or none. `None` for a record of a later release.
 fn change_of(key: &Key, value: Option<&Bytes>) -> Result<Option<Change>, MetaError> {
-    let payload = |kind: RecordKind| {
-        let opened = value.map(|value| kind.open(value)).transpose();
-        Ok::<_, MetaError>(opened.map_err(|error| corrupt(key, &error))?.map(|(_, it)| it))
-    };
     Ok(match &key.components()[..] {
-        [_, Component::Word(word), Component::Text(name), last] if word == "user" => {
+        [_, Component::Word(word), Component::Text(name), last]
+            if word == CREDENTIALS.last_word() =>
+        {
             let is_its =
                 |it: &Mechanism| matches!(last, Component::Word(word) if word == it.name());
             let mechanism = Mechanism::ALL.into_iter().find(is_its);
-            match payload(CREDENTIAL)? {
-                Some(it) => Some(Change::AddCredential(name.clone(), parsed(key, &it)?)),
+            match value.map(|it| CREDENTIALS.decode_at(key, it)).transpose()? {
+                Some(it) => Some(Change::AddCredential(name.clone(), it)),
                 None => mechanism.map(|it| Change::RemoveCredential(name.clone(), it)),
             }
         }
-        [_, Component::Word(word), Component::Bytes(rule)] if word == "rule" => {
+        [_, Component::Word(word), Component::Bytes(rule)] if word == RULES.last_word() => {
             let rule = parsed(key, rule)?;
-            Some(match payload(RULE)? {
+            Some(match value.map(|it| RULES.decode_at(key, it)).transpose()? {
                 Some(_) => Change::AddRule(rule),
                 None => Change::RemoveRule(rule),
             })
         }
         [_, Component::Word(word), Component::Bytes(entity), Component::Word(limit)]
-            if word == "quota" =>
+            if word == QUOTAS.last_word() =>
         {
             let Some(limit) = Limit::ALL.into_iter().find(|known| known.name() == limit) else {
                 return Ok(None);
             };
             let entity = parsed(key, entity)?;
-            Some(match payload(QUOTA)? {
-                Some(rate) => Change::SetQuota(entity, limit, parsed(key, &rate)?),
+            Some(match value.map(|it| QUOTAS.decode_at(key, it)).transpose()? {
+                Some(rate) => Change::SetQuota(entity, limit, rate),
                 None => Change::RemoveQuota(entity, limit),
             })
         }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use thetis_catalog::shard_key;
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Key, KeyRange, MetaError, MetaStore, ScopedStore, Write, pages, write_all};
+use thetis_meta::{
+    BinaryRecord, Key, MetaError, MetaStore, ScopedStore, Table, Write, keys_under, keyspace,
+};
 use thetis_stream::{Earlier, Stream};
 use thetis_types::{Offset, StreamId};
 
-/// The envelope of the saved part.
-const PROGRESS: RecordKind = RecordKind { kind: 0x0205, schema: 1 };
+const PROGRESS: Table<Progress> = Table::binary(&keyspace::COMPACTION_PROGRESS);
 
 /// The time of something that is never due.
 const NEVER_MS: i64 = i64::MAX;
@@ -49,12 +49,8 @@ impl Default for Progress {
     }
 }
 
-fn all() -> Key {
-    Key::of("compaction")
-}
-
 fn key(stream: StreamId) -> Key {
-    all().number(stream.0)
+    PROGRESS.key().number(stream.0)
 }
 
 impl Progress {
@@ -74,7 +70,7 @@ impl Progress {
         stream: &Stream,
     ) -> Result<Progress, MetaError> {
         let read = |meta: &dyn MetaStore, part| -> Result<Option<Progress>, MetaError> {
-            let saved = meta.get(&key(part))?.and_then(|it| Progress::decode(&it.value));
+            let saved = PROGRESS.get_if_readable(meta, &key(part))?;
             Ok(saved.filter(|it| it.until <= stream.open_from()))
         };
         if let Some(own) = read(meta, stream.part())? {
@@ -92,34 +88,32 @@ impl Progress {
     }
 
     pub(crate) fn save(&self, meta: &dyn MetaStore, stream: &Stream) -> Result<(), MetaError> {
-        write_all(meta, vec![Write::put(key(stream.part()), self.encode())])
+        PROGRESS.store(meta, key(stream.part()), self)
     }
 
     /// The parts that have a record, also deleted ones.
     pub(crate) fn streams(meta: &dyn MetaStore) -> Result<Vec<StreamId>, MetaError> {
-        let mut streams = Vec::new();
-        for page in pages(meta, KeyRange::under(all())) {
-            streams.extend(page?.iter().filter_map(|it| it.key.number_under(&all())));
-        }
-        Ok(streams.into_iter().map(StreamId).collect())
+        let keys = keys_under(meta, PROGRESS.key())?;
+        Ok(keys.iter().filter_map(|it| it.number_under(&PROGRESS.key())).map(StreamId).collect())
     }
 
     /// What removes the record of a stream.
     pub(crate) fn removal(stream: StreamId) -> Write {
         Write::delete(key(stream))
     }
+}
 
-    fn encode(&self) -> Bytes {
+impl BinaryRecord for Progress {
+    fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         bytes.put_u64_le(self.until.0);
         bytes.put_i64_le(self.due_ms);
         bytes.put_i64_le(self.later_due_ms);
         bytes.put_u64_le(self.keyless_until.0);
-        PROGRESS.seal(&bytes)
+        bytes
     }
 
-    fn decode(value: &Bytes) -> Option<Progress> {
-        let (_, mut bytes) = PROGRESS.open(value).ok()?;
+    fn decode(mut bytes: Bytes) -> Option<Progress> {
         Some(Progress {
             until: Offset(bytes.try_get_u64_le().ok()?),
             due_ms: bytes.try_get_i64_le().ok()?,
@@ -145,8 +139,8 @@ mod tests {
             &[0; 8],
         ];
         let example = Bytes::from(example.concat());
-        assert_eq!(progress.encode(), example);
-        assert_eq!(Progress::decode(&example), Some(progress));
-        assert_eq!(Progress::decode(&example.slice(..30)), None);
+        assert_eq!(PROGRESS.encode(&progress), example);
+        assert_eq!(PROGRESS.decode(&example).ok(), Some(progress));
+        assert_eq!(PROGRESS.decode(&example.slice(..30)).ok(), None);
     }
 }

@@ -1,16 +1,20 @@
 //! What compaction does for the table of a topic, which needs each tombstone but no replaced record. Tombstones wait for the
 //! table, up to a limit. A record in metadata tells the table if one has gone that it has not read (docs/formats/compaction.md).
 
-use bytes::{Buf as _, Bytes};
+use bytes::Buf as _;
 use thetis_catalog::{Catalog, Topic};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Condition, Key, MetaStore, Write, delete_under, write_all};
+use thetis_meta::{Condition, Key, MetaStore, Table, delete_under, keyspace, write_all};
 use thetis_stream::Stream;
 use thetis_types::Offset;
 
 use crate::error::CompactionError;
 
-const DROPPED: RecordKind = RecordKind { kind: 0x0e10, schema: 1 };
+/// Bytes after the offset are ignored.
+const DROPPED: Table<Offset> = Table::new(
+    &keyspace::DROPPED_TOMBSTONES,
+    |until| until.0.to_le_bytes().into(),
+    |mut payload| payload.try_get_u64_le().map(Offset).map_err(|error| error.to_string()),
+);
 
 /// Bytes that a tombstone counts besides its key: about those of a batch that has nothing else.
 const TOMBSTONE_BYTES: u64 = 64;
@@ -48,19 +52,11 @@ impl Hold {
 }
 
 fn topic_key(name: &str) -> Key {
-    Key::of("tombstones").text(name)
+    DROPPED.key().text(name)
 }
 
 fn key(topic: &Topic, stream: &Stream) -> Key {
     topic_key(&topic.name).number(stream.id().0)
-}
-
-fn encode(until: Offset) -> Bytes {
-    DROPPED.seal(&until.0.to_le_bytes())
-}
-
-fn decode(value: &Bytes) -> Option<Offset> {
-    DROPPED.open(value).ok()?.1.try_get_u64_le().ok().map(Offset)
 }
 
 /// Notes that tombstones before `until` are about to go, if a table has ever asked. False if another write came first.
@@ -71,10 +67,11 @@ pub(crate) fn announce(
     until: Offset,
 ) -> Result<bool, CompactionError> {
     let key = key(topic, stream);
-    let Some(stored) = meta.get(&key)?.filter(|it| decode(&it.value) < Some(until)) else {
+    let Some(stored) = meta.get(&key)?.filter(|it| DROPPED.decode(&it.value).ok() < Some(until))
+    else {
         return Ok(true);
     };
-    let write = Write::put(key, encode(until)).only_if(Condition::Version(stored.version));
+    let write = DROPPED.put(key, &until).only_if(Condition::Version(stored.version));
     Ok(meta.write(write)?.done().is_some())
 }
 
@@ -87,10 +84,10 @@ pub(crate) fn dropped_until(
     let key = key(topic, partition);
     if let Some(stored) = meta.get(&key)? {
         // If it is damaged, any sealed tombstone may be gone.
-        return Ok(decode(&stored.value).unwrap_or_else(|| partition.open_from()));
+        return Ok(DROPPED.decode(&stored.value).unwrap_or_else(|_| partition.open_from()));
     }
     // A round that misses this drops only tombstones whose values an earlier round has removed.
-    write_all(meta, vec![Write::put(key, encode(Offset(0))).only_if(Condition::Absent)])?;
+    write_all(meta, vec![DROPPED.put(key, &Offset(0)).only_if(Condition::Absent)])?;
     Ok(Offset(0))
 }
 
@@ -105,7 +102,11 @@ mod tests {
 
     #[test]
     fn the_record_is_that_of_the_example() {
-        let example = Bytes::from_static(&[0x10, 0x0e, 0x01, 0x00, 0x07, 0, 0, 0, 0, 0, 0, 0]);
-        assert_eq!((decode(&example), encode(Offset(7))), (Some(Offset(7)), example));
+        let example =
+            bytes::Bytes::from_static(&[0x10, 0x0e, 0x01, 0x00, 0x07, 0, 0, 0, 0, 0, 0, 0]);
+        assert_eq!(
+            (DROPPED.decode(&example).ok(), DROPPED.encode(&Offset(7))),
+            (Some(Offset(7)), example)
+        );
     }
 }

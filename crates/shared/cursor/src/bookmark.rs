@@ -8,41 +8,30 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use bytes::Bytes;
 use parking_lot::Mutex;
-use thetis_meta::record::RecordKind;
 use thetis_meta::{
-    Item, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Resolved, Write, resolve, write_all,
+    Item, Key, MetaError, MetaStore, Resolved, Table, Write, read_under, resolve, write_all,
 };
 use thetis_types::Offset;
 use thetis_types::clock::Entropy;
-
-/// The record of a position.
-#[must_use]
-pub fn encode(kind: RecordKind, position: Offset) -> Bytes {
-    kind.seal(&position.0.to_le_bytes())
-}
-
-/// The position in a record, or what is wrong with it.
-pub fn decode(kind: RecordKind, value: &Bytes) -> Result<Offset, String> {
-    let (_, payload) = kind.open(value).map_err(|error| error.to_string())?;
-    let bytes = payload[..].try_into().map_err(|_| format!("{} bytes, not 8", payload.len()))?;
-    Ok(Offset(u64::from_le_bytes(bytes)))
-}
 
 /// Where bookmarks of one kind are kept. Functions that return a [`MetaError`] block.
 #[derive(Clone)]
 pub struct Bookmarks {
     meta: Arc<dyn MetaStore>,
     entropy: Arc<dyn Entropy>,
-    kind: RecordKind,
+    table: &'static Table<Offset>,
 }
 
 impl Bookmarks {
-    /// Those whose records have the envelope `kind`.
+    /// Those in `table`.
     #[must_use]
-    pub fn new(meta: Arc<dyn MetaStore>, entropy: Arc<dyn Entropy>, kind: RecordKind) -> Bookmarks {
-        Bookmarks { meta, entropy, kind }
+    pub fn new(
+        meta: Arc<dyn MetaStore>,
+        entropy: Arc<dyn Entropy>,
+        table: &'static Table<Offset>,
+    ) -> Bookmarks {
+        Bookmarks { meta, entropy, table }
     }
 
     /// A new bookmark, which is not saved yet.
@@ -60,19 +49,13 @@ impl Bookmarks {
 
     /// The bookmark in a stored record, or what is wrong with that.
     pub fn load(&self, item: &Item) -> Result<Bookmark, String> {
-        let bookmark = self.create(item.key.clone(), decode(self.kind, &item.stored.value)?);
+        let bookmark = self.create(item.key.clone(), self.table.open(&item.stored.value)?);
         Ok(Bookmark { record: Mutex::new(Record::Saved), ..bookmark })
     }
 
     /// All records below a key.
     pub fn records(&self, under: Key) -> Result<Vec<Item>, MetaError> {
-        let (mut items, mut range) = (Vec::new(), Some(KeyRange::under(under)));
-        while let Some(rest) = range {
-            let page = self.meta.range(&rest, PAGE_ITEMS_MAX)?;
-            items.extend(page.items);
-            range = page.next;
-        }
-        Ok(items)
+        read_under(&*self.meta, under)
     }
 
     /// Deletes records that nobody saves any more.
@@ -181,7 +164,7 @@ impl Bookmark {
 
     fn put(&self, record: &mut Record, at: Offset) -> Result<(), MetaError> {
         if *record != Record::Saved || self.saved() != at {
-            let put = Write::put(self.key.clone(), encode(self.home.kind, at));
+            let put = self.home.table.put(self.key.clone(), &at);
             self.change(record, put, Record::Saved)?;
             self.saved.store(at.0, Ordering::Release);
         }

@@ -5,10 +5,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Key, KeyRange, MetaError, MetaStore, Refusal, pages, update};
+use thetis_meta::{Key, MetaError, MetaStore, Table, keyspace, update};
 use thetis_records::pulsar;
 use thetis_stream::{Read, Stream};
 use thetis_types::clock::Clock;
@@ -17,8 +15,7 @@ use thetis_types::{EntryFormat, Offset, StoredEntry, StreamId};
 
 use crate::{CommittedError, State};
 
-/// The envelope of a [`Transaction`].
-pub const TRANSACTION: RecordKind = RecordKind { kind: 0x0a03, schema: 1 };
+const TRANSACTIONS: Table<Transaction> = Table::json(&keyspace::PULSAR_TRANSACTIONS);
 
 /// States of ended transactions that are cached.
 const CACHED_MAX: usize = 100_000;
@@ -66,16 +63,10 @@ pub struct Part {
     pub end: Option<u64>,
 }
 
-/// The records of all transactions are below this key.
-#[must_use]
-pub fn all_key() -> Key {
-    Key::of("pulsar").word("transactions")
-}
-
 /// The key of a transaction's record.
 #[must_use]
 pub fn key(id: TransactionId) -> Key {
-    all_key().number(id)
+    TRANSACTIONS.key().number(id)
 }
 
 /// Turns a record into that of an aborted transaction.
@@ -89,12 +80,6 @@ pub fn abort(record: &mut Option<Transaction>, now_ms: i64) {
 
 pub(crate) fn transaction_of(entry: &StoredEntry) -> Option<TransactionId> {
     (entry.format == EntryFormat::PulsarMessage).then(|| pulsar::transaction_of(&entry.payload))?
-}
-
-fn decode(value: &Bytes) -> Result<Transaction, MetaError> {
-    let corrupt = |what| MetaError::from(Refusal::Corrupt { what });
-    let (_, json) = TRANSACTION.open(value).map_err(|error| corrupt(error.to_string()))?;
-    serde_json::from_slice(&json).map_err(|error| corrupt(error.to_string()))
 }
 
 /// Transactions that may be open in a stream, each with an offset below which it has no message.
@@ -130,14 +115,14 @@ impl Transactions {
     /// # Errors
     /// Metadata failed or cannot be understood.
     pub fn get(&self, id: TransactionId) -> Result<Option<Transaction>, MetaError> {
+        // Not the typed update: a reader must not rewrite a record that has the fields of another release.
         update(&*self.meta, &key(id), &|value| {
-            let (mut record, now_ms) =
-                (value.as_ref().map(decode).transpose()?, self.clock.wall_ms());
+            let mut record = value.as_ref().map(|it| TRANSACTIONS.decode(it)).transpose()?;
+            let now_ms = self.clock.wall_ms();
             if record.as_ref().is_some_and(|it| it.aborted_ms.is_none() && now_ms >= it.deadline_ms)
             {
                 abort(&mut record, now_ms);
-                let json = |it| serde_json::to_vec(it).expect("text and numbers are always JSON");
-                *value = record.as_ref().map(|it| TRANSACTION.seal(&json(it)));
+                *value = record.as_ref().map(|it| TRANSACTIONS.encode(it));
             }
             Ok(record)
         })
@@ -266,13 +251,10 @@ impl Transactions {
 
     fn load_writers(&self) -> Result<Writers, MetaError> {
         let mut writers = Writers::new();
-        for page in pages(&*self.meta, KeyRange::under(all_key())) {
-            for item in page? {
-                if let Transaction { id, aborted_ms: None, parts, .. } = decode(&item.stored.value)?
-                {
-                    let writer = |it: &Part| Some(((StreamId(it.stream), id), Offset(it.start?)));
-                    writers.extend(parts.iter().filter_map(writer));
-                }
+        for row in TRANSACTIONS.scan(&*self.meta, TRANSACTIONS.key()) {
+            if let Transaction { id, aborted_ms: None, parts, .. } = row?.record {
+                let writer = |it: &Part| Some(((StreamId(it.stream), id), Offset(it.start?)));
+                writers.extend(parts.iter().filter_map(writer));
             }
         }
         Ok(writers)

@@ -13,16 +13,15 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use thetis_journal::SealedFile;
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Condition, Key, KeyRange, MetaStore, Version, Write, WriteOutcome, pages};
 use thetis_types::retry::retry_while;
+use thetis_meta::{Condition, MetaStore, Table, Version, Write, WriteOutcome, items, keyspace};
 use thetis_types::{ErrorKind, map_of};
 use thetis_wal::ownership::{Owner, OwnershipError};
 
 use crate::client::{Client, Error, Ledger, Purpose, Writer};
 use crate::listing::{Listing, is_final};
 
-const LEDGER: RecordKind = RecordKind { kind: 0x0b01, schema: 1 };
+const LEDGERS: Table<Record> = Table::json(&keyspace::LEDGERS);
 
 /// The custom metadata of a ledger that has the mark of its record.
 const MARK: &str = "thetis-mark";
@@ -89,18 +88,13 @@ pub(crate) struct Owned {
     pub(crate) failure: OnceLock<String>,
 }
 
-fn all() -> Key {
-    Key::of("ledger")
-}
-
 pub(crate) fn read_records(meta: &dyn MetaStore) -> io::Result<Records> {
     let mut records = Records::new();
-    for page in pages(meta, KeyRange::under(all())) {
-        for item in page.map_err(io::Error::other)? {
-            let Some(id) = item.key.number_under(&all()) else { continue };
-            let (_, json) = LEDGER.open(&item.stored.value).map_err(io::Error::other)?;
-            records.insert(id.cast_signed(), (serde_json::from_slice(&json)?, item.stored.version));
-        }
+    for item in items(meta, LEDGERS.key()) {
+        let item = item.map_err(io::Error::other)?;
+        let Some(id) = item.key.number_under(&LEDGERS.key()) else { continue };
+        let record = LEDGERS.open(&item.stored.value).map_err(io::Error::other)?;
+        records.insert(id.cast_signed(), (record, item.stored.version));
     }
     Ok(records)
 }
@@ -327,8 +321,9 @@ impl Owned {
     }
 
     fn save(&self, id: i64, record: Record, condition: Condition) -> io::Result<()> {
-        let value = LEDGER.seal(&serde_json::to_vec(&record)?);
-        let write = Write::put(all().number(id.cast_unsigned()), value.clone()).only_if(condition);
+        let value = LEDGERS.encode(&record);
+        let write =
+            Write::put(LEDGERS.key().number(id.cast_unsigned()), value.clone()).only_if(condition);
         let version = loop {
             if let Some(why) = self.failure.get() {
                 return Err(io::Error::other(why.clone()));
@@ -377,7 +372,7 @@ impl Owned {
             if exists {
                 self.client.delete(id)?;
             }
-            let key = all().number(id.cast_unsigned());
+            let key = LEDGERS.key().number(id.cast_unsigned());
             let _ = self.meta.delete_if(key, its).map_err(io::Error::other)?;
             self.records.lock().remove(&id);
             self.acknowledged.lock().remove(&id);

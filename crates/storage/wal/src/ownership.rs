@@ -17,9 +17,10 @@ mod stamps;
 
 use std::sync::{Arc, OnceLock, Weak};
 
-use bytes::Bytes;
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Condition, Key, MetaError, MetaStore, Version, Write, WriteOutcome};
+use thetis_meta::{
+    Condition, MetaError, MetaStore, Table, UnreadableRecord, Version, Write, WriteOutcome,
+    keyspace,
+};
 use thetis_types::ErrorKind;
 use thetis_types::clock::{Clock, Entropy};
 use thetis_types::sync::Mutex;
@@ -32,8 +33,7 @@ pub(crate) use stamp_log::{STAMP_LOG, StampLog};
 pub(crate) use stamps::Stamps;
 pub use stamps::{Expected, accepts_journal_loss, forget_stamps};
 
-const ID: RecordKind = RecordKind { kind: 0x010a, schema: 1 };
-const BEHIND: RecordKind = RecordKind { kind: 0x010d, schema: 1 };
+const ID: Table<u128, OwnershipError> = Table::binary(&keyspace::STORE_ID);
 
 /// Why a store does not use one of its parts. No record was changed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -60,6 +60,12 @@ impl OwnershipError {
             OwnershipError::Mismatch(_) => ErrorKind::Invalid,
             OwnershipError::Unavailable(_) => ErrorKind::Unavailable,
         }
+    }
+}
+
+impl From<UnreadableRecord> for OwnershipError {
+    fn from(error: UnreadableRecord) -> OwnershipError {
+        OwnershipError::Mismatch(format!("in the metadata, {error}"))
     }
 }
 
@@ -184,17 +190,13 @@ pub enum Behind {
 }
 
 impl Behind {
-    fn key() -> Key {
-        Key::of("store").word("behind")
-    }
-
     /// Whether `meta` has yet to catch up.
     ///
     /// # Errors
     /// Metadata failed.
     pub fn read(meta: &dyn MetaStore) -> Result<Option<Behind>, MetaError> {
-        let stored = meta.get(&Behind::key())?;
-        Ok(stored.map(|it| match BEHIND.open(&it.value) {
+        let stored = meta.get(&keyspace::STORE_BEHIND.key())?;
+        Ok(stored.map(|it| match keyspace::STORE_BEHIND.envelope.open(&it.value) {
             Ok((_, payload)) if payload[..] == [0] => Behind::Restored,
             _ => Behind::OtherBucket,
         }))
@@ -206,7 +208,10 @@ impl Behind {
     /// Metadata failed.
     pub fn write(self, meta: &dyn MetaStore) -> Result<(), MetaError> {
         let condition = if self == Behind::Restored { Condition::Absent } else { Condition::Any };
-        let write = Write::put(Behind::key(), BEHIND.seal(&[self as u8]));
+        let write = Write::put(
+            keyspace::STORE_BEHIND.key(),
+            keyspace::STORE_BEHIND.envelope.seal(&[self as u8]),
+        );
         meta.write(write.only_if(condition)).map(drop)
     }
 
@@ -215,45 +220,20 @@ impl Behind {
     /// # Errors
     /// Metadata failed.
     pub fn clear(meta: &dyn MetaStore) -> Result<(), MetaError> {
-        meta.write(Write::delete(Behind::key())).map(drop)
+        meta.write(Write::delete(keyspace::STORE_BEHIND.key())).map(drop)
     }
 }
 
-fn id_key() -> Key {
-    Key::of("store").word("id")
-}
-
 fn read_id(meta: &dyn MetaStore) -> Result<Option<u128>, OwnershipError> {
-    let decode = |payload: Bytes| Some(u128::from_le_bytes(payload[..].try_into().ok()?));
-    Ok(read_record(meta, &id_key(), ID, decode)?.map(|(id, _)| id))
+    ID.get(meta, &ID.key())
 }
 
 fn write_id(meta: &dyn MetaStore, id: u128) -> Result<(), OwnershipError> {
-    write_record(meta, id_key(), ID.seal(&id.to_le_bytes()), Condition::Absent).map(drop)
+    write_record(meta, ID.put(ID.key(), &id).only_if(Condition::Absent)).map(drop)
 }
 
-fn read_record<T>(
-    meta: &dyn MetaStore,
-    key: &Key,
-    kind: RecordKind,
-    decode: impl FnOnce(Bytes) -> Option<T>,
-) -> Result<Option<(T, Version)>, OwnershipError> {
-    let Some(stored) = meta.get(key)? else { return Ok(None) };
-    let unreadable = |why: &dyn std::fmt::Display| {
-        OwnershipError::Mismatch(format!("the metadata record {key} cannot be read: {why}"))
-    };
-    let (_, payload) = kind.open(&stored.value).map_err(|error| unreadable(&error))?;
-    let record = decode(payload).ok_or_else(|| unreadable(&"it is damaged"))?;
-    Ok(Some((record, stored.version)))
-}
-
-fn write_record(
-    meta: &dyn MetaStore,
-    key: Key,
-    value: Bytes,
-    condition: Condition,
-) -> Result<Version, OwnershipError> {
-    match meta.write(Write::put(key, value).only_if(condition))? {
+fn write_record(meta: &dyn MetaStore, write: Write) -> Result<Version, OwnershipError> {
+    match meta.write(write)? {
         WriteOutcome::Done { version } => Ok(version),
         _ => Err(OwnershipError::unavailable("another node has taken over the store's metadata")),
     }

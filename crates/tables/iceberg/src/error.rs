@@ -1,6 +1,6 @@
 //! Why an operation on a table failed. After any of these, a commit has not happened.
 
-use thetis_meta::MetaError;
+use thetis_meta::{MetaError, UnreadableRecord};
 use thetis_object::ObjectError;
 use thetis_types::ErrorKind;
 
@@ -51,6 +51,12 @@ fn remedy(error: &ObjectError) -> &'static str {
     match error {
         ObjectError::Missing { .. } => "; restore it, or drop the table",
         _ => "",
+    }
+}
+
+impl From<UnreadableRecord> for Error {
+    fn from(error: UnreadableRecord) -> Error {
+        Error::malformed(&format!("the catalog's record {}", error.key), error.detail)
     }
 }
 

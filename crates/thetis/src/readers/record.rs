@@ -1,19 +1,24 @@
 //! The records of readers in metadata: docs/formats/positions.md. Owns their keys and bytes;
 //! not when they are written.
 
-use bytes::Bytes;
-use thetis_meta::record::{RecordError, RecordKind};
-use thetis_meta::{Component, Key};
-use thetis_types::{Epoch, HeadVersion, StreamId};
+use bytes::{Buf, Bytes};
+use thetis_meta::{BinaryRecord, Component, Key, Table, UnreadableRecord, keyspace};
+use thetis_types::{Epoch, HeadVersion, Offset, StreamId};
 
 use crate::error::Error;
 
-/// The envelope of a reader's position.
-pub(crate) const POSITION: RecordKind = RecordKind { kind: 0x0601, schema: 1 };
-/// The envelope of what holds for all readers of a stream.
-const POLICY: RecordKind = RecordKind { kind: 0x0602, schema: 1 };
-/// The envelope of a mark on a stream.
-const MARK: RecordKind = RecordKind { kind: 0x0603, schema: 1 };
+pub(crate) const POSITION: &Table<Offset> = &Table::binary(&keyspace::READER_POSITIONS);
+/// Whether what all readers of a stream have passed is trimmed.
+pub(crate) const POLICY: Table<bool, Error> = Table::new(
+    &keyspace::READER_POLICIES,
+    |trims| vec![if *trims { TRIMS } else { KEEPS }],
+    |payload| match payload[..] {
+        [KEEPS] => Ok(false),
+        [TRIMS] => Ok(true),
+        _ => Err("an unknown policy".to_owned()),
+    },
+);
+pub(crate) const MARK: Table<Mark, Error> = Table::binary(&keyspace::READER_MARKS);
 
 /// Whether what all readers have passed is trimmed. On disk: explicit, zero reserved.
 const KEEPS: u8 = 1;
@@ -40,14 +45,9 @@ pub(crate) enum Named {
     Mark(StreamId),
 }
 
-/// Everything about readers.
-pub(crate) fn root_key() -> Key {
-    Key::of("reader")
-}
-
 /// What holds for all readers of a stream.
 pub(crate) fn policy_key(stream: StreamId) -> Key {
-    root_key().number(stream.0)
+    POLICY.key().number(stream.0)
 }
 
 /// The position of one reader.
@@ -75,50 +75,34 @@ pub(crate) fn named(key: &Key) -> Result<Named, Error> {
     }
 }
 
-pub(crate) fn encode_policy(trims: bool) -> Bytes {
-    POLICY.seal(&[if trims { TRIMS } else { KEEPS }])
-}
+impl BinaryRecord for Mark {
+    fn encode(&self) -> Vec<u8> {
+        let (state, version, epoch) = match *self {
+            Mark::Clean(version, epoch) => (CLEAN, version, epoch),
+            Mark::Dirty => (DIRTY, HeadVersion(0), Epoch(0)),
+        };
+        let mut payload = vec![state];
+        payload.extend_from_slice(&version.0.to_le_bytes());
+        payload.extend_from_slice(&epoch.0.to_le_bytes());
+        payload
+    }
 
-/// Whether what all readers have passed is trimmed.
-pub(crate) fn decode_policy(key: &Key, value: &Bytes) -> Result<bool, Error> {
-    match open(POLICY, key, value)?[..] {
-        [KEEPS] => Ok(false),
-        [TRIMS] => Ok(true),
-        _ => Err(damaged(key, "an unknown policy".into())),
+    fn decode(mut payload: Bytes) -> Option<Mark> {
+        let state = payload.try_get_u8().ok()?;
+        let version = HeadVersion(payload.try_get_u64_le().ok()?);
+        let epoch = Epoch(u32::decode(payload)?);
+        match state {
+            CLEAN => Some(Mark::Clean(version, epoch)),
+            DIRTY => Some(Mark::Dirty),
+            _ => None,
+        }
     }
 }
 
-pub(crate) fn encode_mark(mark: Mark) -> Bytes {
-    let (state, version, epoch) = match mark {
-        Mark::Clean(version, epoch) => (CLEAN, version, epoch),
-        Mark::Dirty => (DIRTY, HeadVersion(0), Epoch(0)),
-    };
-    let mut payload = vec![state];
-    payload.extend_from_slice(&version.0.to_le_bytes());
-    payload.extend_from_slice(&epoch.0.to_le_bytes());
-    MARK.seal(&payload)
-}
-
-pub(crate) fn decode_mark(key: &Key, value: &Bytes) -> Result<Mark, Error> {
-    let payload = open(MARK, key, value)?;
-    let unknown = || damaged(key, "an unknown mark".into());
-    let (&state, rest) = payload.split_first().ok_or_else(unknown)?;
-    let (version, epoch) = rest.split_first_chunk::<8>().ok_or_else(unknown)?;
-    let epoch = epoch.try_into().map_err(|_| unknown())?;
-    match state {
-        CLEAN => Ok(Mark::Clean(
-            HeadVersion(u64::from_le_bytes(*version)),
-            Epoch(u32::from_le_bytes(epoch)),
-        )),
-        DIRTY => Ok(Mark::Dirty),
-        _ => Err(unknown()),
+impl From<UnreadableRecord> for Error {
+    fn from(error: UnreadableRecord) -> Error {
+        damaged(&error.key, error.detail)
     }
-}
-
-fn open(kind: RecordKind, key: &Key, value: &Bytes) -> Result<Bytes, Error> {
-    let (_, payload) =
-        kind.open(value).map_err(|error: RecordError| damaged(key, error.to_string()))?;
-    Ok(payload)
 }
 
 pub(crate) fn damaged(key: &Key, detail: String) -> Error {
@@ -127,8 +111,7 @@ pub(crate) fn damaged(key: &Key, detail: String) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use thetis_cursor::bookmark::{decode, encode};
-    use thetis_types::Offset;
+    use thetis_meta::record::RecordKind;
 
     use super::*;
 
@@ -139,28 +122,29 @@ mod tests {
         let (position, policy, mark) =
             (golden.slice(..12), golden.slice(12..17), golden.slice(17..));
         let key = position_key(StreamId(7), "billing");
-        assert_eq!(decode(POSITION, &position).unwrap(), Offset(500));
-        assert_eq!(encode(POSITION, Offset(500)), position);
-        assert!(decode_policy(&key, &policy).unwrap());
-        assert_eq!(encode_policy(true), policy);
+        assert_eq!(POSITION.open(&position).unwrap(), Offset(500));
+        assert_eq!(POSITION.encode(&Offset(500)), position);
+        assert!(POLICY.decode_at(&key, &policy).unwrap());
+        assert_eq!(POLICY.encode(&true), policy);
         let clean = Mark::Clean(HeadVersion(258), Epoch(3));
-        assert_eq!(decode_mark(&key, &mark).unwrap(), clean);
-        assert_eq!(encode_mark(clean), mark);
+        assert_eq!(MARK.decode_at(&key, &mark).unwrap(), clean);
+        assert_eq!(MARK.encode(&clean), mark);
     }
 
     #[test]
     fn what_is_cut_or_newer_is_refused() {
         let key = policy_key(StreamId(7));
-        for full in [encode(POSITION, Offset(1)), encode_policy(false), encode_mark(Mark::Dirty)] {
+        for full in [POSITION.encode(&Offset(1)), POLICY.encode(&false), MARK.encode(&Mark::Dirty)]
+        {
             for cut in 0..full.len() {
                 let value = full.slice(..cut);
-                assert!(decode(POSITION, &value).is_err());
-                assert!(decode_policy(&key, &value).is_err());
-                assert!(decode_mark(&key, &value).is_err());
+                assert!(POSITION.open(&value).is_err());
+                assert!(POLICY.decode_at(&key, &value).is_err());
+                assert!(MARK.decode_at(&key, &value).is_err());
             }
         }
-        let newer = RecordKind { schema: 2, ..POSITION }.seal(&[0; 8]);
-        assert!(decode(POSITION, &newer).unwrap_err().contains("schema 2"));
+        let newer = RecordKind { schema: 2, ..POSITION.envelope }.seal(&[0; 8]);
+        assert!(POSITION.open(&newer).unwrap_err().contains("schema 2"));
     }
 
     #[test]
@@ -171,6 +155,6 @@ mod tests {
         // A reader called "mark" is a text, never the word.
         let reader = Named::Position(stream, "mark".into());
         assert_eq!(named(&position_key(stream, "mark")).unwrap(), reader);
-        assert!(named(&root_key()).is_err());
+        assert!(named(&POLICY.key()).is_err());
     }
 }

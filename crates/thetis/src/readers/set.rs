@@ -108,7 +108,7 @@ impl ReaderSet {
         let mut members = self.members.lock();
         if members.trims != trims {
             let key = record::policy_key(self.stream.id());
-            bookmarks(&self.source.store).write(Write::put(key, record::encode_policy(trims)))?;
+            bookmarks(&self.source.store).write(Write::put(key, record::POLICY.encode(&trims)))?;
             members.trims = trims;
         }
         Ok(())
@@ -180,7 +180,7 @@ impl Registry {
         let mut gone = Vec::new();
         let source = Arc::new(Source::new(store.clone()));
         let home = bookmarks(&store);
-        for item in home.records(record::root_key())? {
+        for item in home.records(record::POLICY.key())? {
             let named = record::named(&item.key)?;
             let (Named::Position(id, _) | Named::Policy(id) | Named::Mark(id)) = named;
             let Some(stream) = store.find(id)? else {
@@ -190,7 +190,8 @@ impl Registry {
             let value = &item.stored.value;
             match named {
                 Named::Policy(_) => {
-                    found.entry(id).or_default().trims = record::decode_policy(&item.key, value)?;
+                    found.entry(id).or_default().trims =
+                        record::POLICY.decode_at(&item.key, value)?;
                 }
                 Named::Position(_, name) => {
                     let bookmark =

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use thetis_catalog::bucket::kept::Records;
 use thetis_catalog::{CatalogError, StoredPlace, places_key, shard_key};
-use thetis_meta::Component;
+use thetis_meta::{Component, keyspace};
 use thetis_stream::rebuild::{LostStream, own_stream, view_record};
 use thetis_stream::{NextPart, StreamSpec};
 use thetis_types::{ShardId, StreamId};
@@ -67,7 +67,7 @@ impl Parts<'_> {
 
     /// The part of a partition that had this view.
     fn part_with(&self, view: StreamId, spec: &StreamSpec) -> Option<StreamId> {
-        let prefix = shard_key(view.shard()).word("own");
+        let prefix = shard_key(view.shard()).join(&keyspace::OWN_STREAMS.key());
         let mut own = self.records.range(&prefix..).take_while(|(key, _)| key.is_under(&prefix));
         let (key, _) = own.find(|(key, value)| {
             own_stream(key, value, spec.profile).is_some_and(|it| it.0 == view)

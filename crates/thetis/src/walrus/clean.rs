@@ -10,7 +10,7 @@ use super::topic::Topic;
 use super::{Walrus, to_io};
 use crate::error::Error;
 use crate::readers::bookmarks;
-use crate::readers::record::{Mark, decode_mark, encode_mark, mark_key};
+use crate::readers::record::{MARK, Mark, mark_key};
 
 impl Walrus {
     /// Says that something of the topic is to be done. Creates the topic. Durable when it returns
@@ -44,7 +44,7 @@ impl Walrus {
 
     fn mark(&self, topic: &Topic, mark: Mark) -> Result<(), Error> {
         let key = mark_key(topic.stream.inner().id());
-        Ok(bookmarks(self.thetis.catalog().store()).write(Write::put(key, encode_mark(mark)))?)
+        Ok(bookmarks(self.thetis.catalog().store()).write(Write::put(key, MARK.encode(&mark)))?)
     }
 
     fn is_clean(&self, topic: &Topic) -> Result<bool, Error> {
@@ -52,7 +52,7 @@ impl Walrus {
         let key = mark_key(topic.stream.inner().id());
         match self.thetis.catalog().store().meta().get(&key)? {
             None => Ok(head.version.0 == 0),
-            Some(stored) => Ok(match decode_mark(&key, &stored.value)? {
+            Some(stored) => Ok(match MARK.decode_at(&key, &stored.value)? {
                 Mark::Clean(version, epoch) => head.version == version && head.epoch == epoch,
                 Mark::Dirty => false,
             }),

@@ -5,9 +5,10 @@ use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Component, EmbeddedStore, Key, KeyRange, MetaStore, Write, WriteOutcome, pages};
+use bytes::{Buf, Bytes};
+use thetis_meta::{
+    Component, EmbeddedStore, Key, MetaStore, Table, Write, WriteOutcome, items, keyspace,
+};
 
 use super::settings::WalrusBuilder;
 use super::to_io;
@@ -15,8 +16,8 @@ use crate::clock::SystemClock;
 use crate::error::Error;
 use crate::keyed::keyed_dir;
 
-/// The envelope of a position.
-const POSITION: RecordKind = RecordKind { kind: 0x0604, schema: 1 };
+const POSITIONS: Table<BlockPos, Error> =
+    Table::new(&keyspace::WALRUS_POSITIONS, encode_position, decode_position);
 
 /// A position that a program stored. Thetis does not interpret the numbers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,11 +47,10 @@ impl WalIndex {
         let store = EmbeddedStore::open(&dir, Arc::new(SystemClock::default()));
         let store = store.map_err(|error| to_io(error.into()))?;
         let mut positions = HashMap::new();
-        for page in pages(&store, KeyRange::under(Key::of("position"))) {
-            for item in page.map_err(|error| to_io(error.into()))? {
-                let (key, position) = decode(&item.key, &item.stored.value).map_err(to_io)?;
-                positions.insert(key, position);
-            }
+        for item in items(&store, POSITIONS.key()) {
+            let item = item.map_err(|error| to_io(error.into()))?;
+            let (key, position) = decode(&item.key, &item.stored.value).map_err(to_io)?;
+            positions.insert(key, position);
         }
         Ok(WalIndex { store, positions })
     }
@@ -61,7 +61,7 @@ impl WalIndex {
     /// The disk failed. Open the index again to see whether the position was set.
     pub fn set(&mut self, key: String, idx: u64, offset: u64) -> io::Result<()> {
         let position = BlockPos { cur_block_idx: idx, cur_block_offset: offset };
-        self.write(Write::put(position_key(&key), encode(&position)))?;
+        self.write(POSITIONS.put(position_key(&key), &position))?;
         self.positions.insert(key, position);
         Ok(())
     }
@@ -94,12 +94,18 @@ impl WalIndex {
 }
 
 fn position_key(key: &str) -> Key {
-    Key::of("position").text(key)
+    POSITIONS.key().text(key)
 }
 
-fn encode(position: &BlockPos) -> Bytes {
-    let numbers = [position.cur_block_idx, position.cur_block_offset];
-    POSITION.seal(&numbers.map(u64::to_le_bytes).concat())
+fn encode_position(position: &BlockPos) -> Vec<u8> {
+    [position.cur_block_idx, position.cur_block_offset].map(u64::to_le_bytes).concat()
+}
+
+fn decode_position(mut payload: Bytes) -> Result<BlockPos, String> {
+    if payload.len() != 16 {
+        return Err(format!("{} bytes, not 16", payload.len()));
+    }
+    Ok(BlockPos { cur_block_idx: payload.get_u64_le(), cur_block_offset: payload.get_u64_le() })
 }
 
 fn decode(key: &Key, value: &Bytes) -> Result<(String, BlockPos), Error> {
@@ -107,14 +113,7 @@ fn decode(key: &Key, value: &Bytes) -> Result<(String, BlockPos), Error> {
     let [_, Component::Text(name)] = &key.components()[..] else {
         return Err(damaged("it names no position".into()));
     };
-    let (_, payload) = POSITION.open(value).map_err(|error| damaged(error.to_string()))?;
-    let number = |at: usize| Some(u64::from_le_bytes(*payload.get(at..)?.first_chunk()?));
-    match (payload.len(), number(0), number(8)) {
-        (16, Some(cur_block_idx), Some(cur_block_offset)) => {
-            Ok((name.clone(), BlockPos { cur_block_idx, cur_block_offset }))
-        }
-        (bytes, ..) => Err(damaged(format!("{bytes} bytes, not 16"))),
-    }
+    Ok((name.clone(), POSITIONS.decode_at(key, value)?))
 }
 
 #[cfg(test)]
@@ -125,7 +124,7 @@ mod tests {
     fn golden_bytes_read_back_and_every_cut_is_refused() {
         let golden = Bytes::from_static(include_bytes!("../../golden/walrus-index-v1.bin"));
         let position = BlockPos { cur_block_idx: 3, cur_block_offset: 500 };
-        assert_eq!(encode(&position), golden);
+        assert_eq!(POSITIONS.encode(&position), golden);
         let key = position_key("t");
         assert_eq!(decode(&key, &golden).unwrap(), ("t".into(), position));
         for cut in 0..golden.len() {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_meta::Key;
+use thetis_meta::{Key, keyspace};
 use thetis_types::sync::{Mutex, quiet};
 use thetis_types::{Fault, FaultCode, StreamId, planted};
 
@@ -109,7 +109,7 @@ impl Moves {
     /// Whether partitions can move at all.
     #[must_use]
     pub fn are_possible(&self) -> bool {
-        self.registry.is_clustered() && !self.registry.may_have_released_leaders()
+        self.registry.is_clustered() && self.registry.view().level >= keyspace::PLACES.level
     }
 
     /// Whether this node, `me`, is about to serve a partition: its shard comes, or it has moved to a shard here.

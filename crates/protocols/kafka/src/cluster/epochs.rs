@@ -16,8 +16,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use thetis_catalog::{Catalog, Place, View};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Key, MetaError, MetaStore, Write};
+use thetis_meta::{MetaError, MetaStore, Table, keyspace};
 use thetis_stream::{Store, Stream};
 use thetis_types::{Epoch, Offset, ShardId};
 
@@ -30,8 +29,11 @@ const FIRST_TERM: i32 = 1 << 24;
 /// The leader epoch of a client that knows none.
 pub(crate) const NO_EPOCH: i32 = -1;
 
-/// The envelope of the list of terms.
-const TERMS: RecordKind = RecordKind { kind: 0x0407, schema: 1 };
+const TERMS: Table<Vec<u32>> = Table::new(
+    &keyspace::LEADER_EPOCHS,
+    |terms| terms.iter().flat_map(|term| term.to_le_bytes()).collect(),
+    |payload| Ok(payload.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect()),
+);
 
 /// Terms in the list; the oldest makes room for a new one.
 const TERMS_MAX: usize = 1_000;
@@ -153,14 +155,10 @@ impl Terms {
 
 /// Adds a term to the stored list, and returns the list. One that cannot be read counts as empty.
 fn append(meta: &dyn MetaStore, term: u32) -> Result<Vec<u32>, MetaError> {
-    let key = Key::of("kafka").word("leader-epochs");
-    let stored = meta.get(&key)?.and_then(|stored| TERMS.open(&stored.value).ok());
-    let payload = stored.map(|(_, payload)| payload).unwrap_or_default();
-    let terms = payload.chunks_exact(4).filter_map(|it| it.try_into().ok()).map(u32::from_le_bytes);
+    let terms = TERMS.get_if_readable(meta, &TERMS.key())?.into_iter().flatten();
     let mut terms: Vec<u32> = terms.filter(|earlier| *earlier < term).chain([term]).collect();
     terms.drain(..terms.len().saturating_sub(TERMS_MAX));
-    let payload: Vec<u8> = terms.iter().flat_map(|term| term.to_le_bytes()).collect();
-    let _ = meta.write(Write::put(key, TERMS.seal(&payload)))?;
+    TERMS.store(meta, TERMS.key(), &terms)?;
     Ok(terms)
 }
 
@@ -177,8 +175,9 @@ mod tests {
         for term in [1, 3, 3] {
             append(&meta, term).unwrap();
         }
-        let stored = meta.get(&Key::of("kafka").word("leader-epochs")).unwrap().unwrap();
-        assert_eq!(TERMS.open(&stored.value).unwrap().1[..], [1, 0, 0, 0, 3, 0, 0, 0]);
+        let stored =
+            meta.get(&thetis_meta::Key::of("kafka").word("leader-epochs")).unwrap().unwrap();
+        assert_eq!(TERMS.envelope.open(&stored.value).unwrap().1[..], [1, 0, 0, 0, 3, 0, 0, 0]);
         let terms = (4..1_004).map(|term| append(&meta, term).unwrap()).last().unwrap();
         assert_eq!((terms.len(), terms[0]), (TERMS_MAX, 4));
     }

@@ -5,14 +5,10 @@
 
 use thetis_catalog::config::PROFILE;
 use thetis_catalog::{Catalog, CatalogError};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Key, Write, write_all};
-
-/// The envelope of that record, which has no payload.
-const CURRENT: RecordKind = RecordKind { kind: 0x040a, schema: 1 };
+use thetis_meta::{Key, Write, keyspace, write_all};
 
 fn key(topic: &str) -> Key {
-    Key::of("kafka").word("own-profile").text(topic)
+    keyspace::CURRENT_PROFILES.key().text(topic)
 }
 
 /// Removes the weaker profile from `topic`, unless an operator has set it under this release. Blocks.
@@ -32,7 +28,8 @@ pub(crate) fn upgrade(catalog: &Catalog, topic: &str) -> Result<(), CatalogError
 /// From now on, a weaker profile of `topic` is an operator's choice. Blocks.
 pub(super) fn mark_as_current(catalog: &Catalog, topic: &str) -> Result<(), CatalogError> {
     if catalog.defaults().typed().profile.awaits_copy() {
-        write_all(&*catalog.environment().meta, vec![Write::put(key(topic), CURRENT.seal(&[]))])?;
+        let put = Write::put(key(topic), keyspace::CURRENT_PROFILES.envelope.seal(&[]));
+        write_all(&*catalog.environment().meta, vec![put])?;
     }
     Ok(())
 }

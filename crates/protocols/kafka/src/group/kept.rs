@@ -3,8 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 use thetis_catalog::{HookError, KeptTopic};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{KeyRange, MetaStore, Write, pages};
+use thetis_meta::record::ENVELOPE_BYTES;
+use thetis_meta::{MetaStore, Table, Write, keyspace};
 use thetis_types::set_of;
 
 use super::consumers::Topics;
@@ -13,7 +13,7 @@ use super::state::Group;
 use super::{Code, Coordinator};
 use crate::wire::{OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic};
 
-const OFFSETS: RecordKind = RecordKind { kind: 0x040b, schema: 1 };
+const OFFSETS: Table<KeptOffsets, HookError> = Table::json(&keyspace::KEPT_OFFSETS);
 const WORD: &str = "kafka";
 /// Bytes in one record, before JSON's escapes; and those that an offset counts besides its text.
 const RECORD_BYTES_MAX: usize = 96 << 10;
@@ -38,15 +38,15 @@ pub(crate) struct KeptOffsets {
 impl KeptOffsets {
     /// The write that saves them. A second try may find only a part of them, so the key depends on the content.
     pub(super) fn put(&self, topic: &KeptTopic) -> Write {
-        let json = serde_json::to_vec(self).expect("text and numbers are always JSON");
+        let value = OFFSETS.encode(self);
         let group = &self.group.as_bytes()[..self.group.len().min(GROUP_BYTES_MAX)];
         let first = self.offsets.first().map_or(0, |it| it.0.unsigned_abs());
         let key = topic
             .state_key(WORD)
             .bytes(group)
             .number(first.into())
-            .number(crc32c::crc32c(&json).into());
-        Write::put(key, OFFSETS.seal(&json))
+            .number(crc32c::crc32c(&value[ENVELOPE_BYTES..]).into());
+        Write::put(key, value)
     }
 
     /// The commits that put back all offsets of a topic. Blocks.
@@ -54,15 +54,8 @@ impl KeptOffsets {
         meta: &dyn MetaStore,
         topic: &KeptTopic,
     ) -> Result<Vec<OffsetCommitRequest>, HookError> {
-        let mut all = Vec::new();
-        for page in pages(meta, KeyRange::under(topic.state_key(WORD))) {
-            for item in page? {
-                let kept: KeptOffsets =
-                    serde_json::from_slice(&OFFSETS.open(&item.stored.value)?.1)?;
-                all.push(kept.commit(&topic.topic.name));
-            }
-        }
-        Ok(all)
+        let rows = OFFSETS.scan(meta, topic.state_key(WORD));
+        rows.map(|row| Ok(row?.record.commit(&topic.topic.name))).collect()
     }
 
     fn commit(self, topic: &str) -> OffsetCommitRequest {

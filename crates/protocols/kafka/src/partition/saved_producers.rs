@@ -1,15 +1,12 @@
 //! Reads and writes the snapshot of a partition's producers in metadata (docs/formats/producer-snapshot.md).
 
-use thetis_meta::record::RecordKind;
+use thetis_meta::keyspace::KAFKA_PRODUCERS;
 use thetis_meta::{Write, parts};
 use thetis_types::{Offset, StreamId};
 
 use super::memory::IDLE_PRODUCERS_MAX;
 use super::producers::{Producers, SnapshotError};
 use super::{Partition, Refused, State, key};
-
-/// The envelope of each part.
-const PRODUCERS: RecordKind = RecordKind { kind: 0x0403, schema: 1 };
 
 /// The producers as they were saved.
 pub(super) struct SavedProducers {
@@ -59,7 +56,7 @@ impl Partition {
 
     /// One part, unless it is damaged.
     fn decode(&self, value: &bytes::Bytes) -> Result<Option<(Producers, Offset)>, Refused> {
-        let (_, payload) = PRODUCERS.open(value).map_err(failed)?;
+        let (_, payload) = KAFKA_PRODUCERS.envelope.open(value).map_err(failed)?;
         match Producers::decode(&payload, self.settings.clone()) {
             Ok(found) => Ok(Some(found)),
             Err(error @ SnapshotError::Unsupported { .. }) => Err(failed(error)),
@@ -77,9 +74,9 @@ impl State {
         let (first, further) = self.producers.encode_parts(covered, IDLE_PRODUCERS_MAX);
         // It never falls, because these writes may fail.
         self.further_parts = self.further_parts.max(further.len());
-        let further = further.iter().map(|part| PRODUCERS.seal(part)).collect();
+        let further = further.iter().map(|part| KAFKA_PRODUCERS.envelope.seal(part)).collect();
         let mut writes = parts::replace_further(&key(stream), further, self.further_parts);
-        writes.push(Write::put(key(stream), PRODUCERS.seal(&first)));
+        writes.push(Write::put(key(stream), KAFKA_PRODUCERS.envelope.seal(&first)));
         writes
     }
 }

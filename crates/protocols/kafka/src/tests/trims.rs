@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use thetis_isolation::Committed;
-use thetis_isolation::pulsar::{Part, TRANSACTION, Transaction, key};
-use thetis_meta::{MetaStore as _, Write};
+use thetis_isolation::pulsar::{Part, Transaction, key};
+use thetis_meta::{MetaStore as _, Write, keyspace};
 use thetis_records::pulsar::{Metadata, SingleMetadata, build};
 use thetis_stream::{Append, Read};
 use thetis_types::{Entry, EntryFormat, Offset, Profile};
@@ -105,7 +105,7 @@ async fn so_is_the_rest_of_a_batch_of_pulsar() {
         aborted_ms: None,
         parts: vec![part],
     };
-    let record = TRANSACTION.seal(&serde_json::to_vec(&open).unwrap());
+    let record = keyspace::PULSAR_TRANSACTIONS.envelope.seal(&serde_json::to_vec(&open).unwrap());
     node.meta.write(Write::put(key(open.id), record)).unwrap().done().unwrap();
     let metadata = Metadata {
         txnid_least_bits: Some(open.id),

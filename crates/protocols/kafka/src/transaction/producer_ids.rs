@@ -4,11 +4,10 @@ use std::ops::Range;
 
 use parking_lot::Mutex;
 use thetis_catalog::Environment;
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Key, MetaError, Refusal, update};
+use thetis_meta::{MetaError, Table, keyspace};
 
-/// The envelope of the smallest producer id never given to a producer.
-const NEXT_PRODUCER: RecordKind = RecordKind { kind: 0x0401, schema: 1 };
+/// The smallest producer id never given to a producer.
+const NEXT_PRODUCER: Table<i64> = Table::binary(&keyspace::NEXT_PRODUCER);
 
 /// Producer ids reserved with one metadata write.
 const PRODUCER_IDS_PER_BLOCK: i64 = 1_000;
@@ -51,15 +50,10 @@ impl ProducerIds {
     /// A lost response costs a block of ids, of which there are enough: the next try reads what is
     /// there and goes on behind it.
     fn reserve(&self, least: i64) -> Result<Range<i64>, MetaError> {
-        update(&*self.environment.meta, &Key::of("kafka").word("next-producer"), &|value| {
-            let decode =
-                |it| Some(i64::from_le_bytes(NEXT_PRODUCER.open(it).ok()?.1[..].try_into().ok()?));
-            let next = value.as_ref().map_or(Some(0), decode).ok_or_else(|| Refusal::Corrupt {
-                what: "the record kafka/next-producer is not a number".into(),
-            })?;
-            let next = next.max(self.first()).max(least);
+        NEXT_PRODUCER.update(&*self.environment.meta, &NEXT_PRODUCER.key(), &|value| {
+            let next = value.unwrap_or(0).max(self.first()).max(least);
             let end = next + PRODUCER_IDS_PER_BLOCK;
-            *value = Some(NEXT_PRODUCER.seal(&end.to_le_bytes()));
+            *value = Some(end);
             Ok(next..end)
         })
     }

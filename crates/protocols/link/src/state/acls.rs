@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use thetis_access::{
     ANY_NAME, Change, Operation, Pattern, Permission, Resource, Rule, Rules, group_in,
 };
-use thetis_catalog::Level;
 use thetis_kafka::wire::{
     AclCreation, DescribeAclsRequest, DescribeClientQuotasRequest, ErrorCode,
 };
+use thetis_meta::keyspace;
 use thetis_types::{map_of, set_of};
 
 use super::{Purpose, Round};
@@ -89,7 +89,10 @@ pub(crate) fn copy_and_count(
             differences.add(&format!("({rule})"), how_it_differs(verdict, is_wanted));
         }
     }
-    if old.is_some() && round.writes() && here.catalog.view().level >= Level::SHARED_ACKS {
+    if old.is_some()
+        && round.writes()
+        && here.catalog.view().level >= keyspace::LINK_BASELINES.level
+    {
         here.records.delete_old_acls(link)?;
     }
     outcome.differences.extend(differences.sentences("ACL"));

@@ -4,18 +4,16 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Key, Write, write_all};
+use thetis_meta::{Key, Table, keyspace};
 use thetis_report::links::LinkTopic;
 use thetis_types::{ColdSort, map_of, set_of};
 
 use super::Round;
 use crate::fault::Fault;
 use crate::here::Offsets;
-use crate::records::{open, seal, state_key};
 use crate::remarks::some_of;
 
-const AHEAD: RecordKind = RecordKind { kind: 0x0c08, schema: 1 };
+const AHEAD: Table<Ahead> = Table::json(&keyspace::LINK_OUTPUTS);
 
 /// Groups and partitions that the record names, so that it fits a metadata value.
 const NAMED_MAX: usize = 1_000;
@@ -31,12 +29,11 @@ struct Ahead {
 
 fn key(round: &Round<'_>) -> Key {
     let (link, id) = round.remote.id();
-    state_key(link).number(id).word("outputs")
+    AHEAD.key().text(link).number(id).word("outputs")
 }
 
 fn read(round: &Round<'_>) -> Result<Ahead, Fault> {
-    let stored = round.here().meta().get(&key(round))?;
-    Ok(stored.map(|it| open(AHEAD, &it.value)).transpose()?.unwrap_or_default())
+    Ok(AHEAD.get(round.here().meta(), &key(round))?.unwrap_or_default())
 }
 
 /// Call it before the offsets of `groups` are written. `source_ends` were read after them.
@@ -59,7 +56,7 @@ pub(super) fn note<'a>(
     now.ends.cold_sort_by_key(|it| -lag(it));
     now.ends.truncate(NAMED_MAX);
     if now != before {
-        write_all(round.here().meta(), vec![Write::put(key(round), seal(AHEAD, &now))])?;
+        AHEAD.store(round.here().meta(), key(round), &now)?;
     }
     Ok(())
 }

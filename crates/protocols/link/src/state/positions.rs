@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use thetis_catalog::{Level, Topic};
 use thetis_types::retry::poll_until;
+use thetis_catalog::Topic;
+use thetis_meta::keyspace;
 use thetis_types::set_of;
 
 use super::Round;
@@ -46,7 +47,7 @@ impl<'a> Round<'a> {
     /// The rule for a position: one that was set here stays. Release 0.4.0 kept no record, so where that may have written, any
     /// position that is not ahead counts as the link's.
     pub(super) fn position_rule(&self) -> impl Fn(Item, Option<Memo>) -> Item + use<> {
-        let has_old_nodes = self.here().catalog.view().level < Level::SHARED_ACKS;
+        let has_old_nodes = self.here().catalog.view().level < keyspace::LINK_BASELINES.level;
         let is_upgraded =
             self.here().records.identity(self.remote.id()).is_some_and(|it| it.is_upgraded);
         move |item, memo| {

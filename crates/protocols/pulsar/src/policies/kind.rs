@@ -1,14 +1,9 @@
 //! What has policies, and under which keys they are in metadata.
 
-use thetis_meta::Key;
+use thetis_meta::{Key, keyspace};
 
 /// What stored policies call this cluster, whatever its name is. So they stay true after a renaming, and at a link's other site.
 pub(crate) const CLUSTER: &str = "standalone";
-
-/// The key below which all policies are.
-pub(crate) fn all_policies_key() -> Key {
-    Key::of("pulsar").word("policies")
-}
 
 /// Whose policies they are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,7 +25,7 @@ impl Kind {
     }
 
     pub(crate) fn key(self) -> Key {
-        all_policies_key().word(self.word())
+        keyspace::PULSAR_POLICIES.key().word(self.word())
     }
 
     pub(crate) fn word(self) -> &'static str {

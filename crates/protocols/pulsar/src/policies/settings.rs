@@ -74,7 +74,7 @@ pub(crate) fn check_available(
 fn profile_in(store: &PolicyStore, namespace: &str) -> Result<Option<String>, CatalogError> {
     let key = Kind::Namespace.key_of(namespace);
     let stored = block_in_place(|| store.topics.catalog.environment().meta.get(&key))?;
-    let policies = stored.map(|it| store.stored().open(&it.value)).transpose();
+    let policies = stored.map(|it| super::store::POLICIES.decode(&it.value)).transpose();
     let policies = policies.map_err(|it| CatalogError::Record { detail: it.message })?;
     let policies = merged(None, policies);
     Ok(policies.get(PERSISTENCE).and_then(class_of).and_then(profile_of).map(str::to_owned))

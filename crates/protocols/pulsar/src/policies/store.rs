@@ -5,24 +5,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::de::IgnoredAny;
 use serde_json::Value;
 use thetis_catalog::indexes_with_keys;
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Component, Guard, Key, MetaStore, ScopedStore};
+use thetis_meta::{Component, Guard, Key, MetaStore, ScopedStore, Table, keyspace};
 use thetis_types::account::Account;
 
-use super::kind::{Kind, all_policies_key};
+use super::kind::Kind;
 use super::memory::{Charges, bytes_of};
 use super::values::{Policies, merged, unconfirmed};
+use crate::blocking_table::BlockingTable;
 use crate::bounds;
 use crate::error::Refused;
 use crate::names::{DEFAULT_NAMESPACE, TopicName};
-use crate::stored::Stored;
 use crate::topics::Topics;
 use crate::wire::ServerError;
 
-/// The envelope of such an object.
-const POLICIES: RecordKind = RecordKind { kind: 0x0a02, schema: 1 };
+pub(super) const POLICIES: Table<Policies, Refused> = Table::json(&keyspace::PULSAR_POLICIES);
 
-/// Bytes of such an object as JSON. It is parsed whenever a client connects to one of its topics.
+/// The same records for a reader of their keys: it checks the JSON without building it.
+const UNPARSED_POLICIES: Table<IgnoredAny, Refused> = Table::new(
+    &keyspace::PULSAR_POLICIES,
+    |_| unreachable!("these are only read"),
+    |json| serde_json::from_slice(&json).map_err(|error| error.to_string()),
+);
+
+/// Bytes of one record as JSON. It is parsed whenever a client connects to one of its topics.
 const POLICIES_BYTES_MAX: usize = 256 << 10;
 
 fn json_bytes(policies: &Policies) -> usize {
@@ -48,8 +53,8 @@ impl PolicyStore {
         PolicyStore { topics, charges: Charges::new(account) }
     }
 
-    pub(super) fn stored(&self) -> Stored<'_> {
-        Stored(&*self.topics.catalog.environment().meta, POLICIES)
+    fn stored(&self) -> BlockingTable<'_, Policies> {
+        BlockingTable(&*self.topics.catalog.environment().meta, POLICIES)
     }
 
     /// The policies of this name; none if there is no such thing. Blocks.
@@ -78,7 +83,7 @@ impl PolicyStore {
         let meta =
             ScopedStore::new(self.topics.catalog.environment().meta.clone(), Key::root(), guard);
         let key = kind.key_of(name);
-        let bytes = Stored(&meta, POLICIES).change(&key, |policies: &mut Option<Policies>| {
+        let bytes = BlockingTable(&meta, POLICIES).change(&key, |policies| {
             let counted = policies.as_ref().map_or(0, bytes_of);
             let policies = policies.get_or_insert_default();
             let before = json_bytes(policies);
@@ -118,10 +123,9 @@ impl PolicyStore {
     /// The names of all of a kind. Blocks.
     pub(crate) fn owners(&self, kind: Kind) -> Result<Vec<String>, Refused> {
         let mut names = Vec::new();
-        self.stored().each(kind.key(), |key, _: IgnoredAny| {
-            if let Some(Component::Text(name)) = key.components().pop() {
-                names.push(name);
-            }
+        let meta = &*self.topics.catalog.environment().meta;
+        BlockingTable(meta, UNPARSED_POLICIES).each(kind.key(), |key, _| {
+            names.extend(key.last_text());
             Ok(())
         })?;
         Ok(names)
@@ -131,7 +135,7 @@ impl PolicyStore {
     pub(crate) fn all(&self, kind: Kind) -> Result<BTreeMap<String, Policies>, Refused> {
         let mut all = BTreeMap::new();
         self.stored().each(kind.key(), |key, policies| {
-            if let Some(Component::Text(name)) = key.components().pop() {
+            if let Some(name) = key.last_text() {
                 all.insert(name, policies);
             }
             Ok(())
@@ -185,7 +189,7 @@ impl PolicyStore {
     pub(crate) fn recount(&self, keys: Option<&BTreeSet<Key>>) -> Result<(), Refused> {
         let Some(keys) = keys else {
             let mut gone = self.charges.keys();
-            self.stored().each(all_policies_key(), |key, policies: Policies| {
+            self.stored().each(POLICIES.key(), |key, policies: Policies| {
                 gone.remove(key);
                 self.charges.count(key.clone(), Some(bytes_of(&policies)));
                 Ok(())
@@ -212,7 +216,7 @@ pub(crate) fn mark(
     name: &str,
 ) -> Result<Option<u64>, Refused> {
     let key = Kind::Topic.key_of(&owner.to_string());
-    let policies: Option<Policies> = Stored(meta, POLICIES).get(&key)?;
+    let policies: Option<Policies> = BlockingTable(meta, POLICIES).get(&key)?;
     Ok(policies.and_then(|policies| policies.get(name)?.as_u64()))
 }
 
@@ -224,7 +228,7 @@ pub(crate) fn raise_mark(
     to: u64,
 ) -> Result<(), Refused> {
     let key = Kind::Topic.key_of(&owner.to_string());
-    Stored(meta, POLICIES).change(&key, |policies: &mut Option<Policies>| {
+    BlockingTable(meta, POLICIES).change(&key, |policies| {
         let mark = policies.get_or_insert_default().entry(name).or_insert(Value::Null);
         *mark = mark.as_u64().unwrap_or(0).max(to).into();
         Ok(())
@@ -242,8 +246,8 @@ mod tests {
         let golden: &[u8] = include_bytes!("../../golden/policies-v1.bin");
         let policies: Policies =
             [("deduplication".to_owned(), Value::Bool(true))].into_iter().collect();
-        assert_eq!(POLICIES.seal(&serde_json::to_vec(&policies).unwrap()), golden);
-        let (_, payload) = POLICIES.open(&Bytes::from_static(golden)).unwrap();
+        assert_eq!(POLICIES.encode(&policies), golden);
+        let (_, payload) = POLICIES.envelope.open(&Bytes::from_static(golden)).unwrap();
         assert_eq!(serde_json::from_slice::<Policies>(&payload).unwrap(), policies);
     }
 }

@@ -12,12 +12,12 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use thetis_meta::{Condition, Guard, KeyRange, MetaError, Write, batches, pages};
+use thetis_meta::{Condition, Guard, MetaError, Write, batches};
 use thetis_types::{set_of, thread, turn};
 
 use super::index::{By, Size};
 use super::limits::{CHANGE_WAIT_MAX, STORED_BYTES_MAX, SUBJECT_BYTES_MAX};
-use super::records::{Head, Record};
+use super::records::{HEAD, Head, Record, SUBJECTS};
 use super::{Error, Registry, Subject};
 use crate::Digest;
 
@@ -50,8 +50,8 @@ impl Registry {
     /// Brings the index up to date. Returns the head, and the condition that it is unchanged.
     pub(super) fn refresh(&self) -> Result<(Head, Condition), Error> {
         let began = self.clock.monotonic();
-        let (head, unchanged) = match self.store().get(&Head::key())? {
-            Some(stored) => (Head::decode(&stored.value)?, Condition::Version(stored.version)),
+        let (head, unchanged) = match self.store().get(&HEAD.key())? {
+            Some(stored) => (HEAD.decode(&stored.value)?, Condition::Version(stored.version)),
             None => (Head::default(), Condition::Absent),
         };
         if self.index.read().complete < Some(head.sequence) {
@@ -83,7 +83,7 @@ impl Registry {
         for ((subject, key), stored) in subjects.iter().zip(&keys).zip(self.store().get_all(&keys)?)
         {
             records.push(match stored {
-                Some(stored) => Record::decode(key, &stored.value)?,
+                Some(stored) => SUBJECTS.decode_at(key, &stored.value)?,
                 None => Record::empty(subject),
             });
         }
@@ -94,12 +94,10 @@ impl Registry {
     fn read_all(&self) -> Result<(), MetaError> {
         let mut unseen = self.index.read().records.clone();
         let mut changed = Vec::new();
-        for page in pages(self.store(), KeyRange::under(Record::prefix())) {
-            for item in page? {
-                let record = Record::decode(&item.key, &item.stored.value)?;
-                if unseen.remove(&record.subject).is_none_or(|known| *known != record) {
-                    changed.push(record);
-                }
+        for row in SUBJECTS.scan(self.store(), SUBJECTS.key()) {
+            let record = row?.record;
+            if unseen.remove(&record.subject).is_none_or(|known| *known != record) {
+                changed.push(record);
             }
         }
         changed.extend(unseen.keys().map(Record::empty));
@@ -204,11 +202,11 @@ impl Registry {
         let version = match self.store().write(head.write().only_if(unchanged).with_token(token)) {
             // If the write arrives later, it leaves an open change that some node takes over.
             Err(MetaError::Unknown { .. }) => {
-                self.store().get(&Head::key())?.filter(|it| it.token == token).map(|it| it.version)
+                self.store().get(&HEAD.key())?.filter(|it| it.token == token).map(|it| it.version)
             }
             outcome => outcome?.done(),
         };
-        Ok(version.map(|version| Guard { key: Head::key(), version }))
+        Ok(version.map(|version| Guard { key: HEAD.key(), version }))
     }
 
     /// Tries to close an open change wherever it stands, and deletes the definitions that it leaves unused.

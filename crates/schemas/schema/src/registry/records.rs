@@ -3,15 +3,13 @@
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Key, MetaError, Write};
+use thetis_meta::{Key, Table, Write, keyspace};
 
 use super::{Config, Mode, Subject, Version};
 use crate::Digest;
-use crate::definitions::damaged;
 
-const SUBJECT: RecordKind = RecordKind { kind: 0x0a11, schema: 1 };
-const HEAD: RecordKind = RecordKind { kind: 0x0a12, schema: 1 };
+pub(super) const SUBJECTS: Table<Record> = Table::new(&keyspace::SUBJECTS, encode, Record::decode);
+pub(super) const HEAD: Table<Head> = Table::new(&keyspace::REGISTRY_HEAD, encode, decode);
 
 /// All that is stored of a subject or a context, but the definitions.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -36,28 +34,19 @@ impl Record {
         *self == Record::empty(&self.subject)
     }
 
-    pub(super) fn prefix() -> Key {
-        Key::of("schema").word("subject")
-    }
-
     pub(super) fn key(subject: &Subject) -> Key {
-        Record::prefix().text(subject.context()).text(subject.name())
+        SUBJECTS.key().text(subject.context()).text(subject.name())
     }
 
-    pub(super) fn decode(key: &Key, value: &Bytes) -> Result<Record, MetaError> {
-        let mut record: Record = decode(SUBJECT, key, value)?;
+    fn decode(payload: Bytes) -> Result<Record, String> {
+        let mut record: Record = decode(payload)?;
         record.versions.iter_mut().for_each(|it| it.subject = record.subject.clone());
         record.versions.shrink_to_fit();
         Ok(record)
     }
 
     pub(super) fn write(&self) -> Write {
-        let key = Record::key(&self.subject);
-        if self.is_empty() {
-            Write::delete(key)
-        } else {
-            Write::put(key, SUBJECT.seal(&encode(self)))
-        }
+        SUBJECTS.put_or_delete(Record::key(&self.subject), (!self.is_empty()).then_some(self))
     }
 
     pub(super) fn numbered(&self, number: u32) -> Option<&Version> {
@@ -82,16 +71,8 @@ pub(super) struct Head {
 }
 
 impl Head {
-    pub(super) fn key() -> Key {
-        Key::of("schema").word("head")
-    }
-
-    pub(super) fn decode(value: &Bytes) -> Result<Head, MetaError> {
-        decode(HEAD, &Head::key(), value)
-    }
-
     pub(super) fn write(&self) -> Write {
-        Write::put(Head::key(), HEAD.seal(&encode(self)))
+        HEAD.put(HEAD.key(), self)
     }
 }
 
@@ -99,9 +80,8 @@ pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
     postcard::to_allocvec(value).expect("all sequences know their length")
 }
 
-fn decode<T: DeserializeOwned>(kind: RecordKind, key: &Key, value: &Bytes) -> Result<T, MetaError> {
-    let (_, payload) = kind.open(value).map_err(|why| damaged(key, why))?;
-    postcard::from_bytes(&payload).map_err(|why| damaged(key, why))
+fn decode<T: DeserializeOwned>(payload: Bytes) -> Result<T, String> {
+    postcard::from_bytes(&payload).map_err(|error| error.to_string())
 }
 
 /// Stores a field as a string of JSON: postcard has neither names nor values of any shape.

@@ -5,17 +5,17 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use thetis_meta::VALUE_BYTES_MAX;
 use thetis_meta::record::RecordKind;
+use thetis_meta::{VALUE_BYTES_MAX, keyspace};
 
 use super::rules::Comparable;
 use super::{Schema, SchemaError, SchemaType};
 use crate::{DEFINITION_BYTES_MAX, Digest};
 
 /// The record that contains the schemas. Release 0.2.0 reads no other.
-const INLINE: RecordKind = RecordKind { kind: 0x0a01, schema: 1 };
+const INLINE: RecordKind = RecordKind { schema: 1, ..INDEX };
 /// The record that names them.
-const INDEX: RecordKind = RecordKind { schema: 2, ..INLINE };
+const INDEX: RecordKind = keyspace::TOPIC_SCHEMAS.envelope;
 
 /// Versions that a topic's schema may have.
 pub const VERSIONS_MAX: usize = 1_000;

@@ -2,7 +2,7 @@
 
 use thetis_catalog::{Catalog, TopicId};
 use thetis_meta::{
-    Component, Condition, Key, KeyRange, MetaError, MetaStore, Write, batches, pages, write_all,
+    Component, Condition, Key, MetaError, MetaStore, Write, batches, items, keyspace, write_all,
 };
 use thetis_types::clock::{Clock, Entropy};
 use thetis_types::turn;
@@ -58,7 +58,7 @@ impl<'a> Schemas<'a> {
             clock: &*environment.clock,
             entropy: &*environment.entropy,
             topic: *topic.0.as_bytes(),
-            has_old_readers: catalog.view().level < thetis_catalog::Level::ONE_PORT,
+            has_old_readers: catalog.view().level < keyspace::TOPIC_SCHEMAS.level,
             is_shared: catalog.get_by_id(topic).is_some_and(|it| it.config().shares_schemas),
         }
     }
@@ -68,12 +68,11 @@ impl<'a> Schemas<'a> {
         meta: &dyn MetaStore,
         mut visit: impl FnMut(&[u8], Vec<Listed>),
     ) -> Result<(), SchemaError> {
-        for page in pages(meta, KeyRange::under(prefix())) {
-            for item in page? {
-                if let Some(Component::Bytes(topic)) = item.key.components().last() {
-                    let record = Record::decode(&item.stored.value)?;
-                    visit(topic, record.versions.iter().map(|it| it.listed).collect());
-                }
+        for item in items(meta, prefix()) {
+            let item = item?;
+            if let Some(Component::Bytes(topic)) = item.key.components().last() {
+                let record = Record::decode(&item.stored.value)?;
+                visit(topic, record.versions.iter().map(|it| it.listed).collect());
             }
         }
         Ok(())
@@ -364,7 +363,7 @@ impl<'a> Schemas<'a> {
 }
 
 fn prefix() -> Key {
-    Key::of("pulsar").word("schemas")
+    keyspace::TOPIC_SCHEMAS.key()
 }
 
 fn exact(live: &[Entry], schema: &Schema) -> Option<u64> {

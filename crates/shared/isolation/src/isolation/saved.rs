@@ -11,15 +11,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::{Buf, BufMut, Bytes};
 use parking_lot::Mutex;
 use thetis_meta::record::{RecordError, RecordKind};
-use thetis_meta::{Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Write};
+use thetis_meta::{Key, MetaError, MetaStore, Write, items, keyspace};
 use thetis_types::{Offset, StreamId, map_of};
 
 use super::{Aborted, Isolation};
 
 /// The envelope of open transactions.
-const OPEN: RecordKind = RecordKind { kind: 0x0404, schema: 1 };
+const OPEN: RecordKind = keyspace::OPEN_TRANSACTIONS.envelope;
 /// The envelope of a page of aborted ones.
-const ABORTED: RecordKind = RecordKind { kind: 0x0405, schema: 1 };
+const ABORTED: RecordKind = keyspace::ABORTED_TRANSACTIONS.envelope;
 
 /// Aborted transactions of one page.
 const PAGE_MAX: usize = 10_000;
@@ -79,21 +79,17 @@ impl Saved {
         stream: StreamId,
     ) -> Result<Option<(Saved, Isolation, Offset)>, LoadError> {
         let (mut saved, mut aborted, mut found) = (Saved::default(), VecDeque::new(), None);
-        let mut range = Some(KeyRange::under(key(stream)));
-        while let Some(part) = range {
-            let page = meta.range(&part, PAGE_ITEMS_MAX)?;
-            for item in page.items {
-                let value = &item.stored.value;
-                match item.key.number_under(&key(stream)) {
-                    None => found = Some(decode_open(&OPEN.open(value)?.1)?),
-                    Some(marker) => {
-                        saved.pages.push_back(Offset(marker));
-                        saved.certain_until.store(marker.saturating_add(1), Ordering::Relaxed);
-                        decode_aborted(&ABORTED.open(value)?.1, &mut aborted)?;
-                    }
+        for item in items(meta, key(stream)) {
+            let item = item?;
+            let value = &item.stored.value;
+            match item.key.number_under(&key(stream)) {
+                None => found = Some(decode_open(&OPEN.open(value)?.1)?),
+                Some(marker) => {
+                    saved.pages.push_back(Offset(marker));
+                    saved.certain_until.store(marker.saturating_add(1), Ordering::Relaxed);
+                    decode_aborted(&ABORTED.open(value)?.1, &mut aborted)?;
                 }
             }
-            range = page.next;
         }
         saved.is_there = found.is_some();
         Ok(found.map(|(covered, open)| (saved, Isolation::restored(open, aborted), covered)))
@@ -156,16 +152,10 @@ impl Saved {
         let pages = self.pages.into_iter().map(move |marker| key(stream).number(marker.0));
         std::iter::once(key(stream)).chain(pages).map(Write::delete)
     }
-
-    /// All records of a stream are under this key, followed by the stream's id.
-    #[must_use]
-    pub fn prefix() -> Key {
-        Key::of("kafka").word("transactions")
-    }
 }
 
 fn key(stream: StreamId) -> Key {
-    Saved::prefix().number(stream.0)
+    keyspace::OPEN_TRANSACTIONS.key().number(stream.0)
 }
 
 fn encode_open(isolation: &Isolation, covered: Offset) -> Vec<u8> {

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use thetis_meta::{Condition, Key, KeyRange, MetaStore, Write, pages};
+use thetis_meta::{Condition, Key, MetaStore, Write, items, keyspace};
 use thetis_types::{ColdSort, Head, jobs};
 
 use super::commit::{taken_over, untouched};
@@ -47,16 +47,15 @@ impl Recorded {
     /// after the heads have its pieces, so this order may see a piece twice but never misses one.
     pub(crate) fn read(meta: &dyn MetaStore) -> Result<Recorded, OpenError> {
         let mut recorded = Recorded::default();
-        for page in pages(meta, KeyRange::under(record::commits())) {
-            for item in page? {
-                let pieces = record::commit::decode(&item.stored.value).map_err(|error| {
-                    OpenError::Commit { key: item.key.to_string(), detail: error.to_string() }
-                })?;
-                for piece in pieces {
-                    recorded.pieces.entry(piece.log).or_default().push(Arc::new(piece));
-                }
-                recorded.keys.push(item.key);
+        for item in items(meta, keyspace::OBJECT_COMMITS.key()) {
+            let item = item?;
+            let pieces = record::commit::decode(&item.stored.value).map_err(|error| {
+                OpenError::Commit { key: item.key.to_string(), detail: error.to_string() }
+            })?;
+            for piece in pieces {
+                recorded.pieces.entry(piece.log).or_default().push(Arc::new(piece));
             }
+            recorded.keys.push(item.key);
         }
         Ok(recorded)
     }

@@ -5,8 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Key, KeyRange, MetaStore, Write, pages};
+use thetis_meta::{KeyRange, MetaStore, Table, Write, keyspace, pages};
 use thetis_object::envelope::{ENVELOPE_BYTES, Envelope};
 use thetis_object::{ObjectError, ObjectKey, ObjectStore, Place};
 
@@ -15,7 +14,7 @@ use super::record::{self, ObjectRecord, ObjectState, RunRecord};
 use crate::ownership::{CLAIM_BYTES, Claim, ClaimPlace, OwnershipError};
 
 const CLAIM: Envelope = Envelope { magic: *b"THTSCLAM", version: 1 };
-const SURVEYED: RecordKind = RecordKind { kind: 0x010e, schema: 1 };
+const SURVEYED: Table<u64> = Table::binary(&keyspace::SURVEYED_RUNS);
 
 /// Names the bucket among the parts of a store.
 pub(super) const PART: &str = "bucket";
@@ -93,7 +92,7 @@ fn is_named(record: &Bytes) -> bool {
 /// Of each run, the last object that is in use. Reads the records of all objects.
 fn last_named_of_runs(meta: &dyn MetaStore) -> Result<Vec<ObjectId>, OwnershipError> {
     let mut last: Vec<ObjectId> = Vec::new();
-    for page in pages(meta, KeyRange::under(record::objects())) {
+    for page in pages(meta, KeyRange::under(keyspace::OBJECTS.key())) {
         let named = page?.into_iter().filter(|it| is_named(&it.stored.value));
         for (run, sequence) in named.filter_map(|it| record::numbers_in(&it.key).ok()) {
             last.pop_if(|it| it.run == run);
@@ -103,13 +102,9 @@ fn last_named_of_runs(meta: &dyn MetaStore) -> Result<Vec<ObjectId>, OwnershipEr
     Ok(last)
 }
 
-fn surveyed_key(run: u64) -> Key {
-    Key::of("store").word("surveyed").number(run)
-}
-
 /// Records the last object that a recovery has found of the run whose claim it adopts.
 pub(super) fn surveyed_until(last: ObjectId) -> Write {
-    Write::put(surveyed_key(last.run), SURVEYED.seal(&last.sequence.to_le_bytes()))
+    SURVEYED.put(SURVEYED.key().number(last.run), &last.sequence)
 }
 
 impl BucketClaims {
@@ -218,9 +213,8 @@ impl ClaimPlace for BucketClaims {
 
     fn has_grown_since_recovery(&self, claim: &Claim) -> Result<bool, OwnershipError> {
         let run = claim.opening();
-        let stored = self.meta()?.get(&surveyed_key(run))?;
-        let bytes = stored.and_then(|it| SURVEYED.open(&it.value).ok()?.1[..].try_into().ok());
-        let Some(sequence) = bytes.map(u64::from_le_bytes) else { return Ok(false) };
+        let surveyed = SURVEYED.get_if_readable(&*self.meta()?, &SURVEYED.key().number(run))?;
+        let Some(sequence) = surveyed else { return Ok(false) };
         self.has_later(ObjectId { run, sequence })
     }
 

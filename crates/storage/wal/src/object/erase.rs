@@ -3,12 +3,12 @@
 
 use std::io;
 
-use thetis_meta::{KeyRange, MetaStore, Write, pages, write_all};
+use thetis_meta::{KeyRange, MetaStore, Write, keyspace, pages, write_all};
 use thetis_object::{ObjectKey, ObjectStore};
 
 use super::piece::ObjectId;
 use super::trims::Of;
-use super::{record, uploads};
+use super::uploads;
 
 /// Objects that are listed at once.
 const LISTED_MAX: usize = 1_000;
@@ -61,7 +61,12 @@ pub fn erase(
         }
     }
     // The shard's term fences its former writers, so heads and bitmaps need not.
-    for prefix in [record::heads(), record::records(), record::objects(), record::bitmaps()] {
+    for prefix in [
+        keyspace::INDEX_HEADS.key(),
+        keyspace::INDEX_RECORDS.key(),
+        keyspace::OBJECTS.key(),
+        keyspace::GONE_LOGS.key(),
+    ] {
         for page in pages(meta, KeyRange::under(prefix)) {
             let deletions =
                 page.map_err(io::Error::other)?.into_iter().map(|item| Write::delete(item.key));
@@ -80,6 +85,7 @@ mod tests {
     use thetis_types::clock::ManualClock;
 
     use super::*;
+    use crate::object::record;
 
     #[test]
     fn bitmaps_go_and_run_records_stay() {

@@ -5,9 +5,11 @@
 
 use std::sync::{Arc, OnceLock, Weak};
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Write, write_all};
+use bytes::{Buf, BufMut, Bytes};
+use thetis_meta::{
+    BinaryRecord, Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Table, UnreadableRecord,
+    keyspace, write_all,
+};
 use thetis_object::envelope::{Envelope, EnvelopeError};
 use thetis_object::{Cause, GuardedStore, ObjectError, ObjectKey, ObjectStore, Place, Request};
 use thetis_types::ErrorKind;
@@ -21,7 +23,7 @@ use super::record::{self, IndexHead, ObjectRecord, ObjectState};
 use crate::ownership::{Claim, Identity, OwnershipError};
 
 const MARKER: Envelope = Envelope { magic: *b"THTSMARK", version: 1 };
-const STORE: RecordKind = RecordKind { kind: 0x0706, schema: 1 };
+const STORE: Table<Known, StoreError> = Table::binary(&keyspace::BUCKET_MARKER);
 
 /// How many objects to probe before concluding that all are gone.
 const SAMPLE: usize = 8;
@@ -111,6 +113,12 @@ impl StoreError {
     }
 }
 
+impl From<UnreadableRecord> for StoreError {
+    fn from(error: UnreadableRecord) -> StoreError {
+        StoreError::Meta(error.to_string())
+    }
+}
+
 impl From<MetaError> for StoreError {
     fn from(error: MetaError) -> StoreError {
         StoreError::Meta(error.to_string())
@@ -133,10 +141,6 @@ fn key() -> ObjectKey {
     ObjectKey::new("store.tht").expect("one short segment")
 }
 
-fn record_key() -> Key {
-    Key::of("object-log").word("store")
-}
-
 /// The metadata record of the object store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Known {
@@ -145,27 +149,20 @@ struct Known {
     place: String,
 }
 
-impl Known {
-    fn encode(&self) -> Bytes {
-        let mut out = BytesMut::new();
+impl BinaryRecord for Known {
+    fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
         out.put_u8(if self.is_created { 2 } else { 1 });
         out.put_u128(self.id);
         out.put_slice(self.place.as_bytes());
-        STORE.seal(&out)
+        out
     }
 
-    fn decode(value: &Bytes) -> Result<Known, StoreError> {
-        let damaged = || StoreError::Meta("its record is damaged".to_owned());
-        let (_, payload) =
-            STORE.open(value).map_err(|error| StoreError::Meta(error.to_string()))?;
-        let mut bytes = &payload[..];
-        let is_created = match bytes.try_get_u8() {
-            Ok(state @ (1 | 2)) => state == 2,
-            _ => return Err(damaged()),
-        };
-        let id = bytes.try_get_u128().map_err(|_| damaged())?;
-        let place = String::from_utf8(bytes.to_vec()).map_err(|_| damaged())?;
-        Ok(Known { is_created, id, place })
+    fn decode(mut payload: Bytes) -> Option<Known> {
+        let state = payload.try_get_u8().ok().filter(|it| matches!(it, 1 | 2))?;
+        let id = payload.try_get_u128().ok()?;
+        let place = String::from_utf8(payload.into()).ok()?;
+        Some(Known { is_created: state == 2, id, place })
     }
 }
 
@@ -279,7 +276,7 @@ fn is_claimed_by_store(
 }
 
 fn note(meta: &dyn MetaStore, known: &Known) -> Result<(), StoreError> {
-    Ok(write_all(meta, vec![Write::put(record_key(), known.encode())])?)
+    Ok(STORE.store(meta, STORE.key(), known)?)
 }
 
 /// A store that is used only after it was recognised.
@@ -305,8 +302,7 @@ impl Marked {
         }
         let meta = self.meta.upgrade();
         let meta = &*meta.ok_or_else(|| StoreError::Meta("it was closed".to_owned()))?;
-        let stored = meta.get(&record_key())?;
-        let known = stored.map(|stored| Known::decode(&stored.value)).transpose()?;
+        let known = STORE.get(meta, &STORE.key())?;
         let objects = &*self.objects;
         let place = self.place.clone();
         let marker = find(objects, &place)?;
@@ -372,12 +368,12 @@ impl Marked {
     /// Whether the store has any of a sample of the objects that metadata references; `None` if
     /// metadata references none.
     fn has_named(&self, meta: &dyn MetaStore) -> Result<Option<bool>, StoreError> {
-        let mut found = named(meta, record::heads(), |key, value| {
+        let mut found = named(meta, keyspace::INDEX_HEADS.key(), |key, value| {
             let (_, log) = record::numbers_in(key).ok()?;
             let head = IndexHead::decode(value, crate::LogId(log)).ok()?;
             head.pieces.last().filter(|_| head.discarded_ms == 0).map(|piece| piece.object)
         })?;
-        found.extend(named(meta, record::objects(), |key, value| {
+        found.extend(named(meta, keyspace::OBJECTS.key(), |key, value| {
             let (run, sequence) = record::numbers_in(key).ok()?;
             let record = ObjectRecord::decode(value).ok()?;
             (record.state == ObjectState::Named).then_some(ObjectId { run, sequence })

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 
-use thetis_meta::{Key, KeyRange, MetaError, MetaStore, pages};
+use thetis_meta::{Key, KeyRange, MetaError, MetaStore, keyspace, pages};
 use thetis_object::ObjectStore;
 use thetis_object::metered::{MeteredObjects, Purpose};
 use thetis_types::clock::{Clock, Entropy};
@@ -200,9 +200,10 @@ pub(super) fn found(meta: &dyn MetaStore) -> Result<Found, OpenError> {
     let mut recorded = Recorded::read(meta)?;
     let mut logs = Logs::default();
     let mut wanted = BTreeSet::new();
-    for page in
-        pages(meta, KeyRange::under(record::heads()).starting_at(record::head_key(LogId(0))))
-    {
+    for page in pages(
+        meta,
+        KeyRange::under(keyspace::INDEX_HEADS.key()).starting_at(record::head_key(LogId(0))),
+    ) {
         for item in page? {
             let number = record::numbers_in(&item.key);
             let log = LogId(number.as_ref().map(|(_, last)| *last).unwrap_or_default());

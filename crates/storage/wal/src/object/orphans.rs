@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use thetis_meta::{Condition, KeyRange, Write, pages};
+use thetis_meta::{items, keyspace};
 use thetis_object::metered::Purpose;
 use thetis_object::{ObjectError, ObjectInfo, ObjectKey, PAGE_KEYS_MAX};
 
@@ -128,15 +128,13 @@ impl Listing {
         let old = shared.clock.expiry_ms().saturating_sub(grace);
         let mut over = Vec::new();
         let mut runs = BTreeSet::new();
-        for page in pages(&*shared.meta, KeyRange::under(record::runs())) {
-            for item in page.map_err(|error| refused(&error))? {
-                let (_, run) = record::numbers_in(&item.key).map_err(|error| refused(&error))?;
-                let known = RunRecord::decode(&item.stored.value).map_err(|e| refused(&e))?;
-                if run != shared.run && !self.runs.contains(&run) && known.since_ms < old {
-                    let its = Condition::Version(item.stored.version);
-                    over.push(Write::delete(item.key).only_if(its));
-                    runs.insert(run);
-                }
+        for item in items(&*shared.meta, keyspace::OBJECT_RUNS.key()) {
+            let item = item.map_err(|error| refused(&error))?;
+            let (_, run) = record::numbers_in(&item.key).map_err(|error| refused(&error))?;
+            let known = RunRecord::decode(&item.stored.value).map_err(|e| refused(&e))?;
+            if run != shared.run && !self.runs.contains(&run) && known.since_ms < old {
+                over.push(item.removal());
+                runs.insert(run);
             }
         }
         shared.delete_notes(&runs).map_err(|error| refused(&error))?;

@@ -7,26 +7,14 @@ pub(crate) mod commit;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use thetis_meta::Key;
-use thetis_meta::record::{RecordError as EnvelopeError, RecordKind};
+use thetis_meta::record::RecordError as EnvelopeError;
+use thetis_meta::{Key, keyspace};
 use thetis_types::limits::OFFSET_MAX;
 use thetis_types::{Epoch, Head, HeadVersion, Offset, OffsetRange, StreamId};
 
 use super::format::{MAGIC, directory};
 use super::piece::{ObjectId, Piece};
 use crate::LogId;
-
-/// The envelope of index heads.
-const HEAD: RecordKind = RecordKind { kind: 0x0701, schema: 1 };
-/// The envelope of index records.
-const RECORD: RecordKind = RecordKind { kind: 0x0702, schema: 1 };
-/// The envelope of object records.
-const OBJECT: RecordKind = RecordKind { kind: 0x0703, schema: 2 };
-
-/// The envelope of run records.
-const RUN: RecordKind = RecordKind { kind: 0x0704, schema: 1 };
-/// The envelope of records of gone logs.
-const GONE: RecordKind = RecordKind { kind: 0x0705, schema: 1 };
 
 /// The number of logs that one `gone` record covers.
 pub(crate) const GONE_LOGS: u64 = GONE_BYTES as u64 * 8;
@@ -134,38 +122,17 @@ pub(crate) enum RecordError {
     },
 }
 
-/// The key prefix of all index heads.
-pub(crate) fn heads() -> Key {
-    Key::of("object-log").word("head")
-}
-
-/// The key prefix of all commit records. It is inside the prefix of the heads, and sorts before the
-/// first head.
-pub(crate) fn commits() -> Key {
-    heads().word("commit")
-}
-
 pub(crate) fn commit_key(run: u64, number: u64) -> Key {
-    commits().number(run).number(number)
-}
-
-/// The key prefix of all object records.
-pub(crate) fn objects() -> Key {
-    Key::of("object-log").word("object")
+    keyspace::OBJECT_COMMITS.key().number(run).number(number)
 }
 
 pub(crate) fn head_key(log: LogId) -> Key {
-    heads().number(log.0)
-}
-
-/// The key prefix of all index records.
-pub(crate) fn records() -> Key {
-    Key::of("object-log").word("record")
+    keyspace::INDEX_HEADS.key().number(log.0)
 }
 
 /// The key prefix of one log's index records.
 pub(crate) fn records_of(log: LogId) -> Key {
-    records().number(log.0)
+    keyspace::INDEX_RECORDS.key().number(log.0)
 }
 
 /// The key of an index record. `number` is random, so that no record overwrites another.
@@ -174,26 +141,16 @@ pub(crate) fn record_key(log: LogId, number: u64) -> Key {
 }
 
 pub(crate) fn object_key(object: ObjectId) -> Key {
-    objects().number(object.run).number(object.sequence)
-}
-
-/// The key prefix of all run records.
-pub(crate) fn runs() -> Key {
-    Key::of("object-log").word("run")
+    keyspace::OBJECTS.key().number(object.run).number(object.sequence)
 }
 
 pub(crate) fn run_key(run: u64) -> Key {
-    runs().number(run)
-}
-
-/// The key prefix of all bitmaps of deleted logs.
-pub(crate) fn bitmaps() -> Key {
-    Key::of("object-log").word("gone")
+    keyspace::OBJECT_RUNS.key().number(run)
 }
 
 /// The key of the bitmap whose first log has the number `part` * [`GONE_LOGS`].
 pub(crate) fn gone_key(part: u64) -> Key {
-    bitmaps().number(part)
+    keyspace::GONE_LOGS.key().number(part)
 }
 
 /// The number at the end of a key, and the one before it.
@@ -247,11 +204,11 @@ impl IndexHead {
             put_object(&mut out, *object);
         }
         put_pieces(&mut out, &self.pieces);
-        HEAD.seal(&out)
+        keyspace::INDEX_HEADS.envelope.seal(&out)
     }
 
     pub(crate) fn decode(value: &Bytes, log: LogId) -> Result<IndexHead, RecordError> {
-        let (_, payload) = HEAD.open(value)?;
+        let (_, payload) = keyspace::INDEX_HEADS.envelope.open(value)?;
         let mut bytes = &payload[..];
         let stream = StreamId(take_u64(&mut bytes)?);
         let start = Offset(take_u64(&mut bytes)?);
@@ -276,11 +233,11 @@ impl IndexRecord {
         out.put_u32_le(self.generation);
         out.put_i64_le(self.since_ms);
         put_pieces(&mut out, &self.pieces);
-        RECORD.seal(&out)
+        keyspace::INDEX_RECORDS.envelope.seal(&out)
     }
 
     pub(crate) fn decode(value: &Bytes, log: LogId) -> Result<IndexRecord, RecordError> {
-        let (_, payload) = RECORD.open(value)?;
+        let (_, payload) = keyspace::INDEX_RECORDS.envelope.open(value)?;
         let mut bytes = &payload[..];
         let generation = bytes.try_get_u32_le().map_err(short)?;
         let since_ms = bytes.try_get_i64_le().map_err(short)?;
@@ -342,11 +299,11 @@ impl ObjectRecord {
             out.put_u64_le(share.from.0);
             out.put_u64_le(share.bytes);
         }
-        OBJECT.seal(&out)
+        keyspace::OBJECTS.envelope.seal(&out)
     }
 
     pub(crate) fn decode(value: &Bytes) -> Result<ObjectRecord, RecordError> {
-        let (schema, payload) = OBJECT.open(value)?;
+        let (schema, payload) = keyspace::OBJECTS.envelope.open(value)?;
         let mut bytes = &payload[..];
         let state = ObjectState::from_ordinal(bytes.try_get_u8().map_err(short)?);
         let state = state.ok_or(damaged("unknown state of an object"))?;
@@ -377,11 +334,11 @@ impl RunRecord {
         let mut out = BytesMut::with_capacity(16);
         out.put_u64_le(self.sequence);
         out.put_i64_le(self.since_ms);
-        RUN.seal(&out)
+        keyspace::OBJECT_RUNS.envelope.seal(&out)
     }
 
     pub(crate) fn decode(value: &Bytes) -> Result<RunRecord, RecordError> {
-        let (_, payload) = RUN.open(value)?;
+        let (_, payload) = keyspace::OBJECT_RUNS.envelope.open(value)?;
         let mut bytes = &payload[..];
         let sequence = take_u64(&mut bytes)?;
         let since_ms = bytes.try_get_i64_le().map_err(short)?;
@@ -416,11 +373,11 @@ impl GoneLogs {
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        GONE.seal(&self.0)
+        keyspace::GONE_LOGS.envelope.seal(&self.0)
     }
 
     pub(crate) fn decode(value: &Bytes) -> Result<GoneLogs, RecordError> {
-        let (_, payload) = GONE.open(value)?;
+        let (_, payload) = keyspace::GONE_LOGS.envelope.open(value)?;
         let bits = payload[..].try_into().map_err(|_| damaged("has not a bit for each log"))?;
         Ok(GoneLogs(bits))
     }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use bytes::Bytes;
 use thetis_meta::faults::{FaultRates as MetaFaults, FaultyStore};
-use thetis_meta::{Guard, MemoryStore, ScopedStore};
+use thetis_meta::{Guard, MemoryStore, ScopedStore, keyspace};
 use thetis_object::faults::{FaultRates, FaultyObjects};
 use thetis_object::memory::MemoryObjects;
 use thetis_object::{ObjectInfo, ObjectKey};
@@ -119,7 +119,7 @@ impl World {
         let index = |log| log::load(&*self.meta, LogId(log), StreamId(log)).unwrap();
         let indexes: Vec<_> = (1..=logs).map(index).collect();
         let stored: Vec<String> = self.stored().iter().map(|info| info.key.to_string()).collect();
-        let named = self.meta.range(&KeyRange::under(record::objects()), 1000).unwrap().items;
+        let named = self.meta.range(&KeyRange::under(keyspace::OBJECTS.key()), 1000).unwrap().items;
         let named: BTreeSet<String> = named
             .iter()
             .map(|item| {

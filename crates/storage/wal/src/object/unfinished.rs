@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use thetis_meta::{Condition, Item, Key, KeyRange, PAGE_ITEMS_MAX, Version, Write};
+use thetis_meta::{Condition, Item, Key, KeyRange, PAGE_ITEMS_MAX, Version, Write, keyspace};
 use thetis_object::ObjectStore;
 use thetis_object::metered::Purpose;
 use thetis_types::jobs;
@@ -162,7 +162,7 @@ impl Erasure {
     /// logs that may have pieces to release.
     pub(crate) fn look_for_unfinished(&mut self, shared: &Shared) -> Result<(), AppendError> {
         let (mut levels, mut last) = (BTreeMap::new(), None);
-        shared.scan(record::records(), |(log, _), item| {
+        shared.scan(keyspace::INDEX_RECORDS.key(), |(log, _), item| {
             if last.replace(log) == Some(log) {
                 shared.wanted.lock().insert(LogId(log));
             }
@@ -175,7 +175,7 @@ impl Erasure {
             Ok(())
         })?;
         let mut sources = BTreeMap::new();
-        shared.scan(record::objects(), |(run, sequence), item| {
+        shared.scan(keyspace::OBJECTS.key(), |(run, sequence), item| {
             let record =
                 ObjectRecord::decode(&item.stored.value).map_err(|error| refused(&error))?;
             let object = ObjectId { run, sequence };

@@ -1,13 +1,14 @@
 //! A claim on a bucket or on BookKeeper, and what the metadata records of it (docs/formats/ownership.md).
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Condition, Key, KeyRange, MetaStore, Version, Write, pages};
+use thetis_meta::{Key, MetaStore, Table, Version, Write, keyspace, read_under};
 
 use super::holder::Holder;
-use super::{OwnershipError, Stamp, hash, read_id, read_record, write_id, write_record};
+use super::{OwnershipError, Stamp, hash, read_id, write_id, write_record};
 
-const CLAIMS: RecordKind = RecordKind { kind: 0x010c, schema: 1 };
+const CLAIMS: Table<Fields, OwnershipError> = Table::new(&keyspace::STORE_CLAIMS, encode, |it| {
+    decode(it).ok_or_else(|| "it is damaged".to_owned())
+});
 
 /// Bytes of an encoded claim.
 pub const CLAIM_BYTES: usize = 93;
@@ -114,7 +115,7 @@ impl Claim {
     /// # Errors
     /// Metadata failed.
     pub fn mark_all_forked(meta: &dyn MetaStore, shard: Key) -> Result<(), OwnershipError> {
-        for mut record in ClaimRecord::all(meta, shard.join(&prefix()))? {
+        for mut record in ClaimRecord::all(meta, shard.join(&CLAIMS.key()))? {
             if record.origin == ClaimOrigin::Own {
                 record.origin = ClaimOrigin::Forked;
                 record.write(meta, record.confirmed, record.announced)?;
@@ -136,12 +137,8 @@ impl Claim {
     /// # Errors
     /// Metadata failed.
     pub fn forget(part: &'static str, meta: &dyn MetaStore) -> Result<(), OwnershipError> {
-        Ok(meta.write(Write::delete(prefix().word(part))).map(drop)?)
+        Ok(meta.write(Write::delete(CLAIMS.key().word(part))).map(drop)?)
     }
-}
-
-fn prefix() -> Key {
-    Key::of("store").word("claim")
 }
 
 /// The metadata record of the claim on one part.
@@ -200,8 +197,8 @@ type Fields = (Option<Claim>, Option<Claim>, ClaimOrigin);
 
 impl ClaimRecord {
     pub(super) fn read(meta: &dyn MetaStore, part: &'static str) -> Result<Self, OwnershipError> {
-        let key = prefix().word(part);
-        let (fields, version) = read_record(meta, &key, CLAIMS, decode)?.unzip();
+        let key = CLAIMS.key().word(part);
+        let (fields, version) = CLAIMS.get_versioned(meta, &key)?.unzip();
         let (confirmed, announced, origin) = fields.unwrap_or_default();
         Ok(ClaimRecord { key, version, confirmed, announced, origin })
     }
@@ -209,22 +206,18 @@ impl ClaimRecord {
     /// The confirmed claims on all parts, except adopted ones.
     pub(super) fn all_confirmed(meta: &dyn MetaStore) -> Result<Vec<Claim>, OwnershipError> {
         let own =
-            ClaimRecord::all(meta, prefix())?.into_iter().filter(|it| !it.origin.is_adopted());
+            ClaimRecord::all(meta, CLAIMS.key())?.into_iter().filter(|it| !it.origin.is_adopted());
         Ok(own.filter_map(|it| it.confirmed).collect())
     }
 
     /// The readable records under `prefix`.
     fn all(meta: &dyn MetaStore, prefix: Key) -> Result<Vec<ClaimRecord>, OwnershipError> {
-        let mut records = Vec::new();
-        for page in pages(meta, KeyRange::under(prefix)) {
-            records.extend(page?.into_iter().filter_map(|item| {
-                let (confirmed, announced, origin) =
-                    decode(CLAIMS.open(&item.stored.value).ok()?.1)?;
-                let version = Some(item.stored.version);
-                Some(ClaimRecord { key: item.key, version, confirmed, announced, origin })
-            }));
-        }
-        Ok(records)
+        let readable = read_under(meta, prefix)?.into_iter().filter_map(|item| {
+            let (confirmed, announced, origin) = CLAIMS.decode(&item.stored.value).ok()?;
+            let version = Some(item.stored.version);
+            Some(ClaimRecord { key: item.key, version, confirmed, announced, origin })
+        });
+        Ok(readable.collect())
     }
 
     pub(super) fn key(&self) -> &Key {
@@ -243,17 +236,21 @@ impl ClaimRecord {
         confirmed: Option<Claim>,
         announced: Option<Claim>,
     ) -> Result<(), OwnershipError> {
-        let mut out = BytesMut::new();
-        for claim in [confirmed, announced] {
-            out.put_u8(claim.is_some().into());
-            out.extend(claim.map(|it| it.encode()));
-        }
-        self.origin.encode(&mut out);
-        let condition = self.version.map_or(Condition::Absent, Condition::Version);
-        self.version = Some(write_record(meta, self.key.clone(), CLAIMS.seal(&out), condition)?);
+        let put = CLAIMS.put(self.key.clone(), &(confirmed, announced, self.origin));
+        self.version = Some(write_record(meta, put.if_unchanged(self.version))?);
         (self.confirmed, self.announced) = (confirmed, announced);
         Ok(())
     }
+}
+
+fn encode(&(confirmed, announced, origin): &Fields) -> Vec<u8> {
+    let mut out = BytesMut::new();
+    for claim in [confirmed, announced] {
+        out.put_u8(claim.is_some().into());
+        out.extend(claim.map(|it| it.encode()));
+    }
+    origin.encode(&mut out);
+    out.into()
 }
 
 fn decode(mut payload: Bytes) -> Option<Fields> {

@@ -4,19 +4,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Condition, Key, MetaStore, Write};
+use bytes::{Buf, Bytes};
+use thetis_meta::{BinaryRecord, Key, MetaStore, Table, Write, keyspace};
 use thetis_types::sync::Mutex;
 use thetis_types::{Offset, StreamId};
 
 use super::{
-    Behind, Claimant, Identity, OwnershipError, Stamp, StampLog, read_id, read_record, write_id,
-    write_record,
+    Behind, Claimant, Identity, OwnershipError, Stamp, StampLog, read_id, write_id, write_record,
 };
 use crate::{LogId, Position};
 
-const STAMP: RecordKind = RecordKind { kind: 0x010b, schema: 1 };
+const STAMPS: Table<StampRecord, OwnershipError> = Table::binary(&keyspace::STORE_STAMPS);
 
 /// The name of the local journal's engine.
 const LOCAL: &str = "journal";
@@ -64,7 +62,7 @@ struct State {
 }
 
 fn key(engine: &'static str) -> Key {
-    Key::of("store").word("stamp").word(engine)
+    STAMPS.key().word(engine)
 }
 
 /// The write by which a shard's metadata forgets its local journal, when an empty one replaces it.
@@ -81,8 +79,8 @@ pub fn accepts_journal_loss(
     claimant: &Claimant,
     meta: &dyn MetaStore,
 ) -> Result<bool, OwnershipError> {
-    let stored = read_record(meta, &key(LOCAL), STAMP, StampRecord::decode)?;
-    Ok(claimant.is_restore(stored.map_or(0, |(record, _)| record.restored)))
+    let stored = STAMPS.get(meta, &key(LOCAL))?;
+    Ok(claimant.is_restore(stored.map_or(0, |record| record.restored)))
 }
 
 impl Stamps {
@@ -94,8 +92,7 @@ impl Stamps {
         expected: Expected,
     ) -> Result<Stamps, OwnershipError> {
         let meta = &*identity.meta()?;
-        let stored = read_record(meta, &key(engine), STAMP, StampRecord::decode)?;
-        let mut record = stored.map(|(record, _)| record).unwrap_or_default();
+        let mut record = STAMPS.get(meta, &key(engine))?.unwrap_or_default();
         let (found, history) = {
             let contents = log.contents.lock();
             (contents.store, contents.history.clone())
@@ -209,6 +206,19 @@ impl StampRecord {
         end < self.end || !is_forgotten && !history.iter().any(|it| it.covers(self.confirmed))
     }
 
+    /// Needs no condition: the directory's lock or the shard's term keeps other writers out.
+    fn write(&self, meta: &dyn MetaStore, engine: &'static str) -> Result<(), OwnershipError> {
+        write_record(meta, STAMPS.put(key(engine), self)).map(drop)
+    }
+}
+
+impl BinaryRecord for StampRecord {
+    fn encode(&self) -> Vec<u8> {
+        let Stamp { generation, opening } = self.confirmed;
+        let numbers = [self.announced, generation, opening, self.end.0, self.restored];
+        numbers.map(u64::to_le_bytes).concat()
+    }
+
     fn decode(mut payload: Bytes) -> Option<StampRecord> {
         let mut next = || payload.try_get_u64_le().ok();
         Some(StampRecord {
@@ -217,15 +227,5 @@ impl StampRecord {
             end: Offset(next()?),
             restored: next()?,
         })
-    }
-
-    /// Needs no condition: the directory's lock or the shard's term keeps other writers out.
-    fn write(&self, meta: &dyn MetaStore, engine: &'static str) -> Result<(), OwnershipError> {
-        let Stamp { generation, opening } = self.confirmed;
-        let mut out = BytesMut::new();
-        for number in [self.announced, generation, opening, self.end.0, self.restored] {
-            out.put_u64_le(number);
-        }
-        write_record(meta, key(engine), STAMP.seal(&out), Condition::Any).map(drop)
     }
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicIsize, Ordering};
 
-use thetis_meta::{KeyRange, MemoryStore, pages, write_all};
+use thetis_meta::{Key, KeyRange, MemoryStore, pages, write_all};
 use thetis_object::faults::{FaultRates, FaultyObjects};
 use thetis_object::memory::MemoryObjects;
 use thetis_object::{ObjectKey, ObjectStore, Place};

@@ -16,8 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Component, Condition, Key, KeyRange, MetaError, MetaStore, Version, pages};
+use thetis_meta::{Condition, MetaError, MetaStore, Table, Version, items, keyspace};
 use thetis_object::{Cause, ObjectError};
 use thetis_types::clock::{Clock, Entropy};
 use thetis_types::{Outcome, planted, thread};
@@ -30,7 +29,7 @@ use crate::purge::Remains;
 use crate::storage::Folder;
 use crate::{Error, NewTable, Storage};
 
-const POINTER: RecordKind = RecordKind { kind: 0x0e01, schema: 1 };
+const POINTERS: Table<Pointer, Error> = Table::json(&keyspace::ICEBERG_TABLES);
 
 /// How often a call starts again because the pointer has changed meanwhile.
 const TRIES_MAX: usize = 4;
@@ -68,35 +67,22 @@ impl Pointer {
     /// The metadata store failed.
     pub fn all(meta: &dyn MetaStore) -> Result<Vec<(String, Pointer)>, Error> {
         let mut all = Vec::new();
-        for page in pages(meta, KeyRange::under(prefix())) {
-            for item in page? {
-                if let Some(Component::Text(name)) = item.key.components().pop() {
-                    let pointer = Pointer::decode(&name, &item.stored.value)?;
-                    all.push((name, pointer));
-                }
+        for item in items(meta, POINTERS.key()) {
+            let item = item?;
+            if let Some(name) = item.key.last_text() {
+                all.push((name, POINTERS.decode_at(&item.key, &item.stored.value)?));
             }
         }
         Ok(all)
     }
 
     fn read(meta: &dyn MetaStore, name: &str) -> Result<Option<(Pointer, Version)>, Error> {
-        let Some(stored) = meta.get(&prefix().text(name))? else { return Ok(None) };
-        Ok(Some((Pointer::decode(name, &stored.value)?, stored.version)))
-    }
-
-    fn decode(name: &str, value: &Bytes) -> Result<Pointer, Error> {
-        let what = format!("the catalog's record of the table {name}");
-        let (_, payload) = POINTER.open(value).map_err(|why| Error::malformed(&what, why))?;
-        serde_json::from_slice(&payload).map_err(|why| Error::malformed(&what, why))
+        POINTERS.get_versioned(meta, &POINTERS.key().text(name))
     }
 
     fn path(&self) -> String {
         format!("{}/{}", self.location, self.file)
     }
-}
-
-fn prefix() -> Key {
-    Key::of("iceberg").word("table")
 }
 
 fn json(value: &impl Serialize) -> Bytes {
@@ -195,8 +181,8 @@ impl BuiltIn {
 
     /// Whether the condition held.
     fn point(&self, name: &str, to: &Pointer, condition: Condition) -> Result<bool, MetaError> {
-        let (value, token) = (POINTER.seal(&json(to)), self.entropy.next_u64() | 1);
-        Ok(self.meta.put_if(prefix().text(name), value, condition, token)?.done().is_some())
+        let (value, token) = (POINTERS.encode(to), self.entropy.next_u64() | 1);
+        Ok(self.meta.put_if(POINTERS.key().text(name), value, condition, token)?.done().is_some())
     }
 
     /// The pointer under `name`, if that still means the table `uuid`.
@@ -346,10 +332,10 @@ impl Catalog for BuiltIn {
     }
 
     fn remove(&self, name: &str, topic: &str, _is_purge: bool) -> Result<bool, Error> {
-        let key = prefix().text(name);
+        let key = POINTERS.key().text(name);
         for _ in 0..TRIES_MAX {
             let Some(stored) = self.meta.get(&key)? else { return Ok(false) };
-            let pointer = Pointer::decode(name, &stored.value).ok();
+            let pointer = POINTERS.decode(&stored.value).ok();
             if pointer.as_ref().is_some_and(|it| it.topic != topic) {
                 return Ok(false);
             }

@@ -9,13 +9,12 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Condition, Key, UPDATE_ATTEMPTS_MAX, Version, Write, contended};
+use thetis_meta::{Condition, Key, Table, UPDATE_ATTEMPTS_MAX, Version, contended, keyspace};
 
 use crate::Backend;
 use crate::api::{Code, Error, Outcome};
 
-const SESSIONS: RecordKind = RecordKind { kind: 0x0f01, schema: 1 };
+const SESSIONS: Table<Record, Box<dyn std::error::Error>> = Table::json(&keyspace::SESSIONS);
 
 /// How long a session lasts.
 const LIFE_MS: i64 = 12 * 3_600_000;
@@ -113,20 +112,14 @@ impl Record {
         Ok(())
     }
 
-    fn encode(&self) -> axum::body::Bytes {
-        SESSIONS.seal(&serde_json::to_vec(self).expect("numbers are always JSON"))
-    }
-
     fn read(backend: &Backend, user: &str) -> Result<Option<(Record, Version)>, Error> {
-        let stored = backend.catalog.environment().meta.get(&key(user));
-        let Some(stored) = stored.map_err(Error::unavailable)? else { return Ok(None) };
-        let (_, json) = SESSIONS.open(&stored.value).map_err(Error::unavailable)?;
-        Ok(Some((serde_json::from_slice(&json).map_err(Error::unavailable)?, stored.version)))
+        let meta = &*backend.catalog.environment().meta;
+        SESSIONS.get_versioned(meta, &key(user)).map_err(Error::unavailable)
     }
 
     /// False if another node was faster.
     fn write(&self, backend: &Backend, user: &str, condition: Condition) -> Result<bool, Error> {
-        let write = Write::put(key(user), self.encode()).only_if(condition);
+        let write = SESSIONS.put(key(user), self).only_if(condition);
         let outcome = backend.catalog.environment().meta.write(write);
         let unknown = |error| Error::unavailable(error).with_outcome(Outcome::Unknown);
         Ok(outcome.map_err(unknown)?.done().is_some())
@@ -134,7 +127,7 @@ impl Record {
 }
 
 fn key(user: &str) -> Key {
-    Key::of("sessions").text(user)
+    SESSIONS.key().text(user)
 }
 
 /// A token that has not expired, of a user who exists.
@@ -298,7 +291,10 @@ mod tests {
         let claim = |number, expires_ms| Claim { expires_ms, number, user: String::new() };
         let mut record = Record { key: [7; 32], ended: [(8, 1_000)].into() };
         record.end(&claim(9, 2_000), 1_000).unwrap();
-        assert_eq!(record.encode(), &include_bytes!("../../../golden/sessions-v1.bin")[..]);
+        assert_eq!(
+            SESSIONS.encode(&record),
+            &include_bytes!("../../../golden/sessions-v1.bin")[..]
+        );
         record.ended.extend((10..).take(ENDED_MAX - 1).map(|it| (it, 2_000)));
         record.end(&claim(1, 2_000), 1_000).unwrap();
         assert!(record.key != [7; 32] && record.ended.is_empty());

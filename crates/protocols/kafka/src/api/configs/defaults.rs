@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use thetis_catalog::config::{KEYS, UNDO_MS};
-use thetis_catalog::{CatalogError, ConfigKey, Defaults, Level};
+use thetis_catalog::{CatalogError, ConfigKey, Defaults};
+use thetis_meta::keyspace;
 use thetis_types::map_of;
 
 use super::{is_noted, source, synonym};
@@ -84,7 +85,7 @@ pub(super) fn change(
     let for_brokers = |set| {
         let mut set = to(set)?;
         set.retain(|name, _| is_of_broker(name));
-        if !set.is_empty() && catalog.view().level < Level::SHARED_ACKS {
+        if !set.is_empty() && catalog.view().level < keyspace::TOPIC_DEFAULTS.level {
             let why = "nothing was changed: older nodes would ignore defaults; run `thetis cluster upgrade` first";
             return Err((ErrorCode::InvalidRequest, why.to_owned()));
         }

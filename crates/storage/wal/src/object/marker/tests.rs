@@ -1,12 +1,14 @@
 //! Which store is recognised, over a directory that can be taken away and metadata in memory.
 
 use std::fs;
+use std::ops::Range;
 use std::path::PathBuf;
 
 use tempfile::TempDir;
-use thetis_meta::MemoryStore;
+use thetis_meta::{MemoryStore, Write};
 use thetis_object::faults::{FaultRates, FaultyObjects};
 use thetis_object::local::LocalObjects;
+use thetis_object::{ObjectInfo, Page};
 use thetis_types::clock::{Clock, ManualClock, SeededEntropy};
 
 use super::*;
@@ -111,7 +113,7 @@ fn a_store_without_a_marker_is_known_by_its_objects_and_gets_one() {
     world.open().unwrap();
     assert!(world.root().join("store.tht").is_file());
     // Metadata set back to a copy from that time recognises it as well.
-    write_all(&*world.meta, vec![Write::delete(record_key())]).unwrap();
+    write_all(&*world.meta, vec![Write::delete(STORE.key())]).unwrap();
     world.open().unwrap();
 }
 
@@ -124,8 +126,8 @@ fn a_crash_between_the_record_and_the_marker_is_made_good() {
     world.open().unwrap();
     note(&*world.meta, &begun).unwrap();
     world.open().unwrap();
-    let stored = world.meta.get(&record_key()).unwrap().unwrap();
-    assert_eq!(Known::decode(&stored.value).unwrap(), Known { is_created: true, ..begun });
+    let stored = world.meta.get(&STORE.key()).unwrap().unwrap();
+    assert_eq!(STORE.decode(&stored.value).unwrap(), Known { is_created: true, ..begun });
 }
 
 #[test]
@@ -241,7 +243,7 @@ fn golden_bytes_read_back() {
     let golden = include_bytes!("../../../golden/store-marker-v1.tht");
     assert_eq!(seal(0x0001_0203_0405_0607_0809_0a0b_0c0d_0e0f), golden[..]);
     let known = Known { is_created: true, id: 9, place: "s3://bucket/é".to_owned() };
-    assert_eq!(Known::decode(&known.encode()).unwrap(), known);
+    assert_eq!(STORE.decode(&STORE.encode(&known)).unwrap(), known);
 }
 
 #[test]
@@ -261,5 +263,5 @@ fn a_marker_that_an_earlier_try_has_created_is_ours() {
         Arc::new(Bucket { inner: Arc::new(faulty), trouble: Arc::default() })
     };
     world.open_as(&world.meta, twice).unwrap();
-    assert!(world.meta.get(&record_key()).unwrap().is_some());
+    assert!(world.meta.get(&STORE.key()).unwrap().is_some());
 }

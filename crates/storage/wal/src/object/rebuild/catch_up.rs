@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use thetis_meta::{Item, KeyRange, MetaStore, delete_under, pages};
+use thetis_meta::{Item, KeyRange, MetaStore, delete_under, keyspace, pages, read_under};
 use thetis_object::ObjectStore;
 use thetis_types::clock::{Clock, Entropy};
 use thetis_types::{Head, Offset, StreamId, map_of, set_of};
@@ -68,12 +68,14 @@ pub(crate) fn catch_up(
     // The stream core deletes the logs that it knows, and would only keep the others.
     live.extend(survey.logs.keys().filter(|log| !survey.is_dead(**log)));
     // Without its run's record, an object that the survey could not read is never taken for a late one.
-    for prefix in [record::runs(), record::records(), record::objects()] {
+    for prefix in
+        [keyspace::OBJECT_RUNS.key(), keyspace::INDEX_RECORDS.key(), keyspace::OBJECTS.key()]
+    {
         delete_under(meta, prefix, |_| true)?;
     }
     survey.write(&live, meta, clock, entropy)?;
     // CRASH: last, because the ends of the logs depend on them until the heads are written.
-    delete_under(meta, record::commits(), |_| true)?;
+    delete_under(meta, keyspace::OBJECT_COMMITS.key(), |_| true)?;
     Ok(starts.into_iter().collect())
 }
 
@@ -104,8 +106,8 @@ fn other_history(
             same.find(|it| contradicts(own, it) || contradicts(it, own)).map(|it| it.object)
         })
     };
-    for prefix in [record::heads(), record::records()] {
-        let is_head = prefix == record::heads();
+    for prefix in [keyspace::INDEX_HEADS.key(), keyspace::INDEX_RECORDS.key()] {
+        let is_head = prefix == keyspace::INDEX_HEADS.key();
         for page in pages(meta, KeyRange::under(prefix)) {
             // A record that cannot be read is replaced.
             let pieces_of = |item: &Item| {
@@ -137,8 +139,7 @@ fn gone_among(
     meta: &dyn MetaStore,
     logs: impl Iterator<Item = LogId>,
 ) -> Result<BTreeSet<LogId>, OpenError> {
-    let bitmaps =
-        pages(meta, KeyRange::under(record::bitmaps())).collect::<Result<Vec<_>, _>>()?.concat();
+    let bitmaps = read_under(meta, keyspace::GONE_LOGS.key())?;
     let is_gone = |log: &LogId| {
         let key = record::gone_key(log.0 / GONE_LOGS);
         let has = |item: &Item| GoneLogs::decode(&item.stored.value).is_ok_and(|it| it.has(*log));

@@ -2,19 +2,14 @@
 //! for each log. A commit record is written for every object, so it uses varints to stay small.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use thetis_meta::VALUE_BYTES_MAX;
-use thetis_meta::record::RecordKind;
+use thetis_meta::{VALUE_BYTES_MAX, keyspace};
 use thetis_types::limits::OFFSET_MAX;
 use thetis_types::{Epoch, Head, HeadVersion, Offset, OffsetRange};
 
-use super::{HEAD, RecordError, damaged, put_count, put_object, short, take_count, take_object};
+use super::{RecordError, damaged, put_count, put_object, short, take_count, take_object};
 use crate::LogId;
 use crate::object::format::varint;
 use crate::object::piece::{ObjectId, Piece};
-
-/// The envelope of commit records. It is a newer schema of the index head, stored among the heads.
-/// So an older release refuses to open, instead of overlooking acknowledged records.
-const COMMIT: RecordKind = RecordKind { kind: HEAD.kind, schema: 2 };
 
 /// Bytes of pieces after which a record ends and another one begins: some 20 000 logs.
 const PIECES_BYTES_MAX: usize = VALUE_BYTES_MAX / 4 * 3;
@@ -48,14 +43,14 @@ pub(crate) fn encode<'a>(pieces: impl Iterator<Item = &'a Piece>) -> Vec<Bytes> 
         put_object(&mut out, object);
         put_count(&mut out, count);
         out.put_slice(&list);
-        records.push(COMMIT.seal(&out));
+        records.push(keyspace::OBJECT_COMMITS.envelope.seal(&out));
     }
     records
 }
 
 pub(crate) fn decode(value: &Bytes) -> Result<Vec<Piece>, RecordError> {
-    let (schema, payload) = COMMIT.open(value)?;
-    if schema < COMMIT.schema {
+    let (schema, payload) = keyspace::OBJECT_COMMITS.envelope.open(value)?;
+    if schema < keyspace::OBJECT_COMMITS.envelope.schema {
         return Err(damaged("is an index head"));
     }
     let mut bytes = &payload[..];

@@ -1,6 +1,6 @@
 //! Commit records and checkpoints: what they cost, and what is made of those that a crash leaves.
 
-use thetis_meta::Item;
+use thetis_meta::{Item, keyspace};
 
 use super::*;
 
@@ -8,7 +8,7 @@ const LINGER: Duration = Duration::from_millis(1);
 
 impl World {
     fn commit_records(&self) -> Vec<Item> {
-        self.meta.range(&KeyRange::under(record::commits()), 1000).unwrap().items
+        self.meta.range(&KeyRange::under(keyspace::OBJECT_COMMITS.key()), 1000).unwrap().items
     }
 
     /// Changes metadata behind the engine's back.
@@ -91,7 +91,7 @@ fn none_is_written_until_it_is_understood_and_none_is_left_by_a_close() {
     let records = world.commit_records();
     assert_eq!(records.len(), 5);
     // A release without commit records reads everything under this key as a head.
-    assert!(records[0].key.is_under(&record::heads()));
+    assert!(records[0].key.is_under(&keyspace::INDEX_HEADS.key()));
     let refused = IndexHead::decode(&records[0].stored.value, LogId(1)).unwrap_err();
     assert!(refused.to_string().contains("use a newer release"), "{refused}");
     wal.close().unwrap();

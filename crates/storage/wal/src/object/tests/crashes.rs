@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use thetis_meta::keyspace;
 use thetis_object::Cause;
 use thetis_types::testing::eventually;
 
@@ -151,7 +152,7 @@ fn check_nothing_leaks(world: &World, truths: &[Truth]) {
     }
     world.collect_all(&wal.shared).unwrap();
     world.check_tidy(LOGS);
-    assert_eq!(world.records(record::commits()), 0);
+    assert_eq!(world.records(keyspace::OBJECT_COMMITS.key()), 0);
 }
 
 #[test]

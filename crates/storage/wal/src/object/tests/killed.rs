@@ -1,6 +1,7 @@
 //! A collector or a writer that is killed at any of its calls: the next one finishes the same work,
 //! nothing that was acknowledged is lost, and nothing is left over.
 
+use thetis_meta::keyspace;
 use thetis_object::faults::ObjectFault;
 
 use super::*;
@@ -122,7 +123,7 @@ fn a_collector_killed_at_any_call_is_finished_by_the_next() {
             collect(&world, &wal.shared, &handles(&wal));
             println!("killed at call {at}, which was done: {is_done}");
             world.check_tidy(LOGS);
-            assert_eq!(world.records(record::heads()), 2, "of the logs that live");
+            assert_eq!(world.records(keyspace::INDEX_HEADS.key()), 2, "of the logs that live");
             Owner::new(&wal, 2, 1).check(0);
             Owner::new(&wal, 3, 1).check(3);
             if !death.has_come() {

@@ -1,6 +1,7 @@
 //! Objects that a listing finds: what had a record once goes, what metadata never knew stays.
 
 use super::*;
+use thetis_meta::keyspace;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -42,13 +43,13 @@ fn what_proves_that_an_object_is_late_goes_when_nothing_can_be() {
     for epoch in 0..3 {
         Owner::new(&world.open(), 1, epoch).put_safely(1);
     }
-    assert_eq!(world.records(record::runs()), 3);
+    assert_eq!(world.records(keyspace::OBJECT_RUNS.key()), 3);
     let wal = world.open();
     wal.log(LogId(1), StreamId(1)).trim(Offset(2));
     for _ in 0..4 {
         wal.reclaim().unwrap();
         world.clock.advance(DAY);
     }
-    assert_eq!(world.records(record::runs()), 1);
+    assert_eq!(world.records(keyspace::OBJECT_RUNS.key()), 1);
     assert_eq!(world.stored().len(), 1);
 }

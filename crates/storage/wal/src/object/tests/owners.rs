@@ -1,5 +1,6 @@
 //! Two engines over the same stores: one that does not know that it was followed, and the other.
 
+use thetis_meta::keyspace;
 use thetis_types::testing::eventually;
 
 use super::*;
@@ -126,12 +127,12 @@ fn who_comes_back_after_takeovers_is_refused_though_nothing_is_left_of_them() {
             }
         }
         assert_eq!(world.stored(), [], "everything was collected");
-        assert_eq!(world.records(record::heads()), 2, "what fenced was collected, too");
+        assert_eq!(world.records(keyspace::INDEX_HEADS.key()), 2, "what fenced was collected, too");
         for owner in &mut old {
             let at = owner.put(1).unwrap();
             refused(owner, at);
         }
-        assert_eq!(world.records(record::heads()), 2, "a deleted log began again");
+        assert_eq!(world.records(keyspace::INDEX_HEADS.key()), 2, "a deleted log began again");
     }
 }
 
@@ -214,7 +215,7 @@ fn clearing_away_an_abandoned_object_disturbs_no_owner() {
     owner.check(0);
     world.clock.advance(day);
     other.reclaim().unwrap();
-    assert_eq!(world.stored().len(), world.records(record::objects()));
+    assert_eq!(world.stored().len(), world.records(keyspace::OBJECTS.key()));
 }
 
 /// In a cluster the term of a shard guards the metadata of its owner. One whose term ends while it clears up has seen

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::Hold;
+use thetis_meta::keyspace;
 
 #[test]
 fn an_object_goes_when_the_last_log_has_left_it() {
@@ -18,7 +19,7 @@ fn an_object_goes_when_the_last_log_has_left_it() {
     two.check(0);
     two.log.discard();
     assert_eq!(wal.reclaim().unwrap().files, 1);
-    assert_eq!((world.stored().len(), world.records(record::objects())), (0, 0));
+    assert_eq!((world.stored().len(), world.records(keyspace::OBJECTS.key())), (0, 0));
     assert_eq!(wal.reclaim().unwrap(), Reclaimed::default());
 }
 

@@ -1,5 +1,6 @@
 //! Requests, bytes and metadata follow the data, however many logs share it.
 
+use thetis_meta::keyspace;
 use thetis_object::Request;
 
 use super::*;
@@ -29,7 +30,7 @@ fn a_merge_reads_each_object_once_and_writes_one_for_all_logs() {
     assert_eq!(spent(&wal, 300, Purpose::Merge, Request::Create).0, 1);
     world.clock.advance(at_once().sources_kept);
     wal.reclaim().unwrap();
-    assert_eq!((world.stored().len(), world.records(record::records())), (1, 300));
+    assert_eq!((world.stored().len(), world.records(keyspace::INDEX_RECORDS.key())), (1, 300));
     owners.iter().for_each(|owner| owner.check(0));
     world.check_verified();
 }
@@ -65,7 +66,7 @@ fn the_index_does_not_grow_with_time() {
         world.clock.advance(at_once().sources_kept);
     }
     wal.reclaim().unwrap();
-    assert_eq!((world.stored().len(), world.records(record::records())), (2, 4));
+    assert_eq!((world.stored().len(), world.records(keyspace::INDEX_RECORDS.key())), (2, 4));
     owners.iter().for_each(|owner| owner.check(0));
 }
 
