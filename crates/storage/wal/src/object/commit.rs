@@ -13,7 +13,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use thetis_meta::{Condition, Version, Versioned, Write};
+use thetis_meta::{Condition, UPDATE_ATTEMPTS_MAX, Version, Versioned, Write};
 use thetis_types::Head;
 
 use super::Shared;
@@ -113,7 +113,9 @@ impl Shared {
     ) -> Option<bool> {
         let mut pending = std::mem::take(&mut made.pieces);
         let mut in_doubt = false;
+        let mut attempts = 0;
         while !pending.is_empty() {
+            attempts += 1;
             let mut writes = Vec::new();
             let mut steps: Vec<Step> = Vec::new();
             for (log, piece) in pending.drain(..) {
@@ -140,6 +142,7 @@ impl Shared {
                         // one. Check the object's record, which the collector changes first.
                         let untouched = untouched(&step.log, &step.before, current.as_ref());
                         if let Some(same) = untouched
+                            && attempts < UPDATE_ATTEMPTS_MAX
                             && self.is_prepared(made.object)?
                         {
                             step.log.lock().install(same);

@@ -3,7 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use thetis_meta::{Condition, Item, Key, KeyRange, PAGE_ITEMS_MAX, Version, Write, keyspace};
+use thetis_meta::{
+    Condition, Item, Key, KeyRange, PAGE_ITEMS_MAX, UPDATE_ATTEMPTS_MAX, Version, Write, contended,
+    keyspace,
+};
 use thetis_object::ObjectStore;
 use thetis_object::metered::Purpose;
 use thetis_types::jobs;
@@ -105,7 +108,7 @@ impl Shared {
             // If this engine is retrying a write whose response was lost, that write must still
             // find its token in the head.
             let _publishing = self.publishing.lock();
-            loop {
+            for attempt in 1..=UPDATE_ATTEMPTS_MAX {
                 let stream = thetis_types::StreamId(0);
                 let index = log::load(&*self.meta, *id, stream).map_err(|error| refused(&error))?;
                 if index.names(object) {
@@ -123,6 +126,9 @@ impl Shared {
                 match self.write(vec![same]).and_then(|mut fates| fates.pop()) {
                     None => return Err(AppendError::Closed),
                     Some(ResolvedWrite::Done(_)) => break,
+                    Some(ResolvedWrite::Lost { .. }) if attempt == UPDATE_ATTEMPTS_MAX => {
+                        return Err(refused(&contended(&record::head_key(*id))));
+                    }
                     Some(ResolvedWrite::Lost { .. }) => {}
                 }
             }
