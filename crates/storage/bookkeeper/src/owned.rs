@@ -13,8 +13,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use thetis_journal::SealedFile;
-use thetis_types::retry::retry_while;
 use thetis_meta::{Condition, MetaStore, Table, Version, Write, WriteOutcome, items, keyspace};
+use thetis_types::retry::retry_while;
 use thetis_types::{ErrorKind, map_of};
 use thetis_wal::ownership::{Owner, OwnershipError};
 

@@ -1,4 +1,4 @@
-//! The methods that a wrapper around a store passes on unchanged.
+//! The methods that a wrapper around a store or its file passes on unchanged.
 
 /// Within `impl MetaStore`, passes reads, watches and leases on to the store in `self.$inner`.
 #[macro_export]
@@ -22,3 +22,29 @@ macro_rules! forward_reads_and_leases {
         })*
     };
 }
+
+/// Within `impl redb::StorageBackend`, passes the file locks on to the backend in `self.$inner`.
+macro_rules! forward_file_locks {
+    ($inner:ident) => {
+        forward_file_locks! {
+            $inner:
+            try_lock_range -> bool;
+            try_lock_shared_range -> bool;
+            lock_range -> ();
+            lock_shared_range -> ();
+            unlock_range -> ();
+            query_lock_range -> bool;
+        }
+    };
+    ($inner:ident: $($method:ident -> $result:ty;)*) => {
+        $(fn $method(
+            &self,
+            start: std::ops::Bound<u64>,
+            end: std::ops::Bound<u64>,
+        ) -> Result<$result, redb::BackendError> {
+            self.$inner.$method(start, end)
+        })*
+    };
+}
+
+pub(crate) use forward_file_locks;

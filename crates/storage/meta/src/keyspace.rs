@@ -75,7 +75,7 @@ declare! {
     COORDINATOR_EPOCHS = table(&["kafka", "coordinator-epochs"], 0x0406, Never);
     LEADER_EPOCHS = table(&["kafka", "leader-epochs"], 0x0407, Never);
     KAFKA_SETTINGS = table(&["kafka", "settings"], 0x0408, WritesWait);
-    REASSIGNMENTS = table(&["kafka", "reassignments"], 0x0409, Never).level(Level::ONE_PORT);
+    REASSIGNMENTS = table(&["kafka", "reassignments"], 0x0409, Never);
     CURRENT_PROFILES = table(&["kafka", "own-profile"], 0x040a, Never);
     KEPT_OFFSETS = table(&[], 0x040b, Never).under(&KEPT_STATE);
 

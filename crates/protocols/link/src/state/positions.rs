@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use thetis_types::retry::poll_until;
 use thetis_catalog::Topic;
 use thetis_meta::keyspace;
+use thetis_types::retry::poll_until;
 use thetis_types::set_of;
 
 use super::Round;

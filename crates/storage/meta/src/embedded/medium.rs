@@ -6,7 +6,6 @@ use std::fmt::Debug;
 use std::fs::{File, OpenOptions, Permissions};
 use std::io;
 use std::num::NonZeroU64;
-use std::ops::Bound;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,12 +13,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use parking_lot::Mutex;
+use redb::StorageBackend;
 use redb::backends::FileBackend;
-use redb::{BackendError, StorageBackend};
 use rustix::fs::{Advice, SeekFrom};
 use thetis_types::Fault;
 
 use super::tables::Owner;
+use crate::forward::forward_file_locks;
 
 /// Something that holds one database file. Attached once at a time.
 pub(crate) trait Medium: Send + Sync {
@@ -103,8 +103,6 @@ pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-type Edge = Bound<u64>;
-
 /// A backend that remembers whether a flush ever failed. After that the operating system may have
 /// dropped pages it shows as written, so nothing read back proves anything.
 #[derive(Debug, Clone)]
@@ -142,29 +140,7 @@ impl StorageBackend for Watched {
         self.inner.close()
     }
 
-    fn try_lock_range(&self, start: Edge, end: Edge) -> Result<bool, BackendError> {
-        self.inner.try_lock_range(start, end)
-    }
-
-    fn try_lock_shared_range(&self, start: Edge, end: Edge) -> Result<bool, BackendError> {
-        self.inner.try_lock_shared_range(start, end)
-    }
-
-    fn lock_range(&self, start: Edge, end: Edge) -> Result<(), BackendError> {
-        self.inner.lock_range(start, end)
-    }
-
-    fn lock_shared_range(&self, start: Edge, end: Edge) -> Result<(), BackendError> {
-        self.inner.lock_shared_range(start, end)
-    }
-
-    fn unlock_range(&self, start: Edge, end: Edge) -> Result<(), BackendError> {
-        self.inner.unlock_range(start, end)
-    }
-
-    fn query_lock_range(&self, start: Edge, end: Edge) -> Result<bool, BackendError> {
-        self.inner.query_lock_range(start, end)
-    }
+    forward_file_locks!(inner);
 }
 
 /// Granule of an [`Overlay`], in bytes: the page of the engine.
@@ -292,11 +268,5 @@ impl StorageBackend for Overlay {
         self.base.close()
     }
 
-    fn try_lock_range(&self, start: Edge, end: Edge) -> Result<bool, BackendError> {
-        self.base.try_lock_range(start, end)
-    }
-
-    fn unlock_range(&self, start: Edge, end: Edge) -> Result<(), BackendError> {
-        self.base.unlock_range(start, end)
-    }
+    forward_file_locks!(base: try_lock_range -> bool; unlock_range -> (););
 }
