@@ -16,6 +16,24 @@ use thetis_link::client::{Position, Start};
 const FORMS: &str =
     "write beginning, end, end-10, an offset such as 42, @-2h or @2026-01-31T12:00:00Z";
 
+/// What the errors about a time suggest. That depends on what else the flag accepts.
+struct TimeHints {
+    forms: &'static str,
+    too_early: &'static str,
+    too_late: &'static str,
+}
+
+const PLACE_HINTS: TimeHints = TimeHints {
+    forms: FORMS,
+    too_early: "correct it, or write beginning",
+    too_late: "correct it, or write end",
+};
+const TIMESTAMP_HINTS: TimeHints = TimeHints {
+    forms: "write now, -2h, 2026-01-31T12:00:00Z, or milliseconds since 1970",
+    too_early: "correct it",
+    too_late: "correct it",
+};
+
 /// The units that may follow a number after `@`, with their nanoseconds.
 const UNITS: [(&str, u128); 4] =
     [("ns", 1), ("us", 1_000), ("ms", 1_000_000), ("s", 1_000_000_000)];
@@ -30,7 +48,8 @@ impl FromStr for Place {
     fn from_str(text: &str) -> Result<Place, String> {
         let text = bare(text);
         if let Some(time) = text.strip_prefix('@') {
-            return time_ms(time, SystemClock::default().wall_ms()).map(Start::Time).map(Place);
+            let ms = time_ms(time, SystemClock::default().wall_ms(), &PLACE_HINTS)?;
+            return Ok(Place(Start::Time(ms)));
         }
         let count = |digits| quantity::count(digits).map_err(|_| FORMS.to_owned());
         Ok(Place(match text.to_ascii_lowercase().as_str() {
@@ -93,21 +112,17 @@ impl Place {
 
 /// Milliseconds since 1970 of a time, with or without `@`.
 pub(crate) fn timestamp(text: &str) -> Result<i64, String> {
-    let time = time_ms(bare(text).trim_start_matches('@'), SystemClock::default().wall_ms());
-    time.map_err(|why| {
-        let why =
-            why.replace(FORMS, "write now, -2h, 2026-01-31T12:00:00Z, or milliseconds since 1970");
-        why.replace(", or write beginning", "").replace(", or write end", "")
-    })
+    time_ms(bare(text).trim_start_matches('@'), SystemClock::default().wall_ms(), &TIMESTAMP_HINTS)
 }
 
 /// Milliseconds since 1970 of what follows `@`.
-fn time_ms(text: &str, now_ms: i64) -> Result<i64, String> {
+fn time_ms(text: &str, now_ms: i64, hints: &TimeHints) -> Result<i64, String> {
+    let TimeHints { forms, too_early, too_late } = *hints;
     if text.eq_ignore_ascii_case("now") {
         return Ok(now_ms);
     }
     if let Some(ago) = text.strip_prefix('-') {
-        let ago = quantity::duration(ago).map_err(|error| format!("{error}; or {FORMS}"))?;
+        let ago = quantity::duration(ago).map_err(|error| format!("{error}; or {forms}"))?;
         return Ok(i64::try_from(ago.as_millis()).map_or(0, |ago_ms| (now_ms - ago_ms).max(0)));
     }
     let with_unit = |(unit, nanos): (&'static str, u128)| {
@@ -121,13 +136,13 @@ fn time_ms(text: &str, now_ms: i64) -> Result<i64, String> {
             return Err(format!("for a time ago write @-{text}"));
         }
         (_, Some((ms, _))) => i64::try_from(ms).unwrap_or(i64::MAX),
-        _ => rfc3339_ms(text).ok_or(FORMS)?,
+        _ => rfc3339_ms(text).ok_or(forms)?,
     };
     match ms {
         // Kafka's protocol has other meanings for negative times.
-        ..0 => Err("the time is before 1970; correct it, or write beginning".to_owned()),
+        ..0 => Err(format!("the time is before 1970; {too_early}")),
         0..=output::TIME_MS_MAX => Ok(ms),
-        _ => Err("the time is after the year 9999; correct it, or write end".to_owned()),
+        _ => Err(format!("the time is after the year 9999; {too_late}")),
     }
 }
 
@@ -207,6 +222,12 @@ mod tests {
     }
 
     #[test]
+    fn the_errors_of_a_timestamp_suggest_no_place() {
+        assert_eq!(timestamp("1969-01-01").unwrap_err(), "the time is before 1970; correct it");
+        assert!(timestamp("yesterday").unwrap_err().starts_with("write now, "));
+    }
+
+    #[test]
     fn times_are_read() {
         for (text, ms) in [
             ("2023-11-14T22:13:20Z", NOW_MS),
@@ -221,7 +242,7 @@ mod tests {
             ("-1h30m", NOW_MS - 5_400_000),
             ("-100y", 0),
         ] {
-            assert_eq!(time_ms(text, NOW_MS), Ok(ms), "{text}");
+            assert_eq!(time_ms(text, NOW_MS, &PLACE_HINTS), Ok(ms), "{text}");
         }
     }
 
@@ -242,7 +263,7 @@ mod tests {
             ("30s", "write @-30s"),
             ("1969-12-31T23:59:59.999Z", "before 1970"),
         ] {
-            let refusal = time_ms(text, NOW_MS).unwrap_err();
+            let refusal = time_ms(text, NOW_MS, &PLACE_HINTS).unwrap_err();
             assert!(refusal.contains(remedy), "{text}: {refusal}");
         }
     }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use thetis_admin::api::topics::{self, CREATE_TOPIC, DryRun, stored_name};
-use thetis_catalog::Applied;
+use thetis_catalog::{Applied, Closed};
 use thetis_kafka::wire::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use thetis_types::ErrorKind;
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
@@ -317,7 +317,7 @@ fn tables(described: Described<'_>) -> String {
     let states = described.partitions.into_iter().filter_map(|row| {
         let name = format!("partition {}", row.partition);
         let state = row.closed?;
-        let why = match state.starts_with("copy") {
+        let why = match Closed::is_copy_state(&state) {
             true => "only its link writes to it",
             false => "a Pulsar producer, command or quota has closed it, or restored metadata has",
         };

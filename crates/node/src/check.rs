@@ -14,6 +14,7 @@ use crate::reload::Reloads;
 use crate::services::{kafka, pulsar, registry, tables, text};
 use crate::socket::{ClientCertificates, tls};
 use crate::storage::clustered::is_clustered;
+use crate::storage::{journal_of, journals_in};
 use crate::{Error, port};
 
 /// All problems of settings that are well-formed. Warnings go to the log. Blocks.
@@ -45,10 +46,30 @@ pub fn check(config: &Config) -> Vec<Error> {
     outcomes.into_iter().filter_map(Result::err).collect()
 }
 
-/// A node creates the directory, and those above it.
 pub(crate) fn directory(key: &str, path: &Path) -> Result<(), Error> {
-    let existing = path.ancestors().find(|it| it.exists()).unwrap_or(Path::new("."));
-    writable_directory(existing).map_err(|error| unwritable(key, path, &error).explain_access())
+    creatable_directory(path).map_err(|error| unwritable(key, path, &error).explain_access(&error))
+}
+
+/// A node creates the directory, and those above it.
+fn creatable_directory(path: &Path) -> io::Result<()> {
+    writable_directory(path.ancestors().find(|it| it.exists()).unwrap_or(Path::new(".")))
+}
+
+/// Asks the file system whether this user may write a node's storage. The storage layers keep only the text of their
+/// errors. Other entries of the data directory, such as `lost+found`, may belong to anybody.
+pub(crate) fn storage_access(data: &Path, objects_url: Option<&str>) -> io::Result<()> {
+    creatable_directory(data)?;
+    let mut files = vec![data.join(thetis_meta::EMBEDDED_FILE), data.join(thetis_raft::LOG_FILE)];
+    for shard in journals_in(data)? {
+        let journal = data.join(journal_of(shard));
+        writable_directory(&journal)?;
+        files.extend(journal.read_dir()?.flatten().map(|entry| entry.path()));
+    }
+    for file in files.iter().filter(|file| file.exists()) {
+        access(file, Access::READ_OK | Access::WRITE_OK)?;
+    }
+    let objects = objects_url.and_then(|url| url.strip_prefix("file://"));
+    objects.map_or(Ok(()), |path| creatable_directory(Path::new(path)))
 }
 
 /// A node creates the file, but not its directory.

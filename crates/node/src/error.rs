@@ -1,6 +1,7 @@
 //! Why a node did not start, ended, or did not stop cleanly.
 
-use rustix::io::Errno;
+use std::io;
+
 use rustix::process::{getegid, geteuid};
 
 /// What the operator has to look at.
@@ -39,8 +40,8 @@ impl Error {
 
     /// Adds the remedy if the file system has refused access.
     #[must_use]
-    pub(crate) fn explain_access(self) -> Error {
-        Error { hint: access_remedy(&self.message).or(self.hint), ..self }
+    pub(crate) fn explain_access(self, cause: &io::Error) -> Error {
+        Error { hint: access_remedy(cause).or(self.hint), ..self }
     }
 
     /// What the operator has to look at.
@@ -56,15 +57,14 @@ impl Error {
     }
 }
 
-/// What to do if `message` says that a directory may not be written. The storage layers keep only the text of such errors.
+/// What to do if `error` means that a directory may not be written.
 #[must_use]
-pub fn access_remedy(message: &str) -> Option<String> {
-    let says = |errno: Errno| message.contains(&errno.to_string());
+pub fn access_remedy(error: &io::Error) -> Option<String> {
     let (user, group) = (geteuid().as_raw(), getegid().as_raw());
-    if says(Errno::ROFS) {
+    if error.kind() == io::ErrorKind::ReadOnlyFilesystem {
         return Some(format!("mount a volume there that user {user} can write to"));
     }
-    says(Errno::ACCESS).then(|| {
+    (error.kind() == io::ErrorKind::PermissionDenied).then(|| {
         format!(
             "Thetis runs as user {user}: give it the directory with `chown -R {user}:{group} DIR`, or run it as the \
              directory's owner (in a container, with --user; in Kubernetes, set fsGroup)"

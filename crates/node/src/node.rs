@@ -17,6 +17,7 @@ use thetis_types::account::Account;
 use thetis_types::jobs::Jobs;
 use tokio::task::block_in_place;
 
+use crate::check::storage_access;
 use crate::config::settings::Settings;
 use crate::config::value::{Address, Listen};
 use crate::port::NodePort;
@@ -362,20 +363,21 @@ async fn open_storage(
 ) -> Result<(Storage, Option<NodePort>), Error> {
     startup.phase.wait_for("its data directory to open");
     blocking(move || {
-        let storage = match &port {
-            Some(port) => {
-                let joined = Clustered::start(&settings, endpoints, port, &startup)?;
-                Storage::Clustered(Arc::new(joined))
-            }
-            None => Storage::Alone(local::open(
-                &settings,
-                thetis::Opener::Owner(&settings.data_restored),
-            )?),
+        let opened = match &port {
+            Some(port) => Clustered::start(&settings, endpoints, port, &startup)
+                .map(|joined| Storage::Clustered(Arc::new(joined))),
+            None => local::open(&settings, thetis::Opener::Owner(&settings.data_restored))
+                .map(Storage::Alone),
         };
+        let storage = opened.map_err(|error| {
+            match storage_access(&settings.data_dir, settings.objects_url.0.as_deref()) {
+                Ok(()) => error,
+                Err(cause) => error.explain_access(&cause),
+            }
+        })?;
         Ok((storage, port))
     })
     .await
-    .map_err(Error::explain_access)
 }
 
 /// The filter of transactions. It forgets what it knows of streams when they move between nodes.

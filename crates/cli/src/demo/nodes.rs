@@ -83,7 +83,7 @@ impl Nodes {
             let why = format!("could not start the demo in {}: {error}", place.display());
             let other = "name another directory with --data DIR";
             let hint =
-                access_remedy(&why).map_or(other.to_owned(), |it| format!("{it}; or {other}"));
+                access_remedy(&error).map_or(other.to_owned(), |it| format!("{it}; or {other}"));
             Failure::new(Exit::Failed, why).hint(hint)
         };
         let temporary = args.data.is_none().then(|| TempDir::with_prefix("thetis-demo-"));

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use thetis_admin::api::records::{
-    ENCODE_RECORDS, Encode, EncodeParams, Encoding, JsonRecords, KeyAndValue,
+    ENCODE_RECORDS, Encode, EncodeParams, Encoding, JsonRecords, KeyAndValue, split_record_error,
 };
 
 use crate::admin::Node;
@@ -75,9 +75,7 @@ impl Encoder {
         let unit = if self.has_lines { "line" } else { "record" };
         let mut blamed = None;
         let failure = failure.reworded(|message| {
-            let located = message.split_once("records[").and_then(|(before, rest)| {
-                let (index, why) = rest.split_once(']')?;
-                let index: usize = index.parse().ok()?;
+            let located = split_record_error(message).and_then(|(before, index, why)| {
                 let number = self.numbers.get(index)?;
                 blamed = records.get(index);
                 let why = why.replace("at line 1 column", "at column");

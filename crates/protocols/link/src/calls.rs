@@ -194,6 +194,15 @@ pub(crate) fn answer(run: &Run, what: What) -> Result<Value, Fault> {
     })
 }
 
+fn part_fault(part: &str, why: &str) -> String {
+    format!("{part} cannot be copied: {why}")
+}
+
+/// Whether a fault in a [`Report`] is about this part. Nodes send only the text, so its wording must stay.
+pub(crate) fn is_fault_of(part: &str, fault: &str) -> bool {
+    fault.starts_with(&part_fault(part, ""))
+}
+
 fn report(run: &Run) -> Report {
     let (here, mut report) = (run.here(), Report::default());
     for partition in run.link.partitions().iter().filter(|it| here.catalog.serves(&it.stream)) {
@@ -201,9 +210,9 @@ fn report(run: &Run) -> Report {
     }
     let stranded = rescue::warning(run).filter(|_| here.is_coordinator());
     let findings = run.link.findings.lock();
-    let fault = |(part, (why, _)): (&&str, &(String, _))| format!("{part} cannot be copied: {why}");
+    let faults = findings.faults.iter().map(|(part, (why, _))| part_fault(part, why));
     Report {
-        faults: findings.faults.iter().map(fault).chain(stranded).collect(),
+        faults: faults.chain(stranded).collect(),
         notes: findings.notes.values().flatten().cloned().collect(),
         groups_lag_ms: findings.groups_at.map(|at| millis(here.now().saturating_sub(at))),
         source_ends: findings.source_ends.clone().into_iter().collect(),

@@ -174,6 +174,11 @@ impl CopiedPartition {
         self.with_remedy(&Obstacle::stopping(LinkStop::Diverged, difference.to_owned()))
     }
 
+    /// The first clause of a reported fault. Nodes send a fault as one text, with its remedy after a semicolon.
+    pub(crate) fn without_remedy(fault: &str) -> &str {
+        fault.split_once("; ").map_or(fault, |(cause, _)| cause)
+    }
+
     fn with_remedy(&self, Obstacle { stop, message }: &Obstacle) -> String {
         let CopiedPartition { link, topic, .. } = self;
         let keep =

@@ -18,7 +18,7 @@ use crate::choice;
 use crate::fault::Fault;
 use crate::here::PartitionName;
 use crate::link::{Run, TICK};
-use crate::partition::millis;
+use crate::partition::{CopiedPartition, millis};
 use crate::records::{Cut, Switch, Switches};
 use crate::registry::SchemaCopier;
 use crate::remarks::{Outcome, Remarks};
@@ -131,9 +131,9 @@ impl Switching<'_> {
                 let why = "new records get offsets that the source may have used; set back readers that store offsets or message ids themselves";
                 remarks.add(&topic.topic, why);
             }
-            let faults =
-                topic.partitions.iter().filter_map(|it| it.fault.as_deref()?.split("; ").next());
-            faults.take(1).for_each(|it| remarks.add(&topic.topic, it));
+            if let Some(fault) = topic.partitions.iter().find_map(|it| it.fault.as_deref()) {
+                remarks.add(&topic.topic, CopiedPartition::without_remedy(fault));
+            }
         }
         let age = status
             .groups_lag_ms
@@ -144,7 +144,7 @@ impl Switching<'_> {
                 .then(|| format!("positions, ACLs and settings are as the source had them {age}")),
         );
         notes.extend(status::ahead_of_output(self.run, topics));
-        notes.extend(status.faults.into_iter().filter(|it| it.starts_with(SCHEMAS.0)));
+        notes.extend(status.faults.into_iter().filter(|it| calls::is_fault_of(SCHEMAS.0, it)));
         Ok(notes)
     }
 

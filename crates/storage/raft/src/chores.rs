@@ -18,6 +18,7 @@ use crate::message::{Call, REMOVED};
 use crate::repair::Findings;
 use crate::router::Router;
 use crate::run::Run;
+use crate::verify::FileDamage;
 
 const CHORES: Duration = Duration::from_secs(1);
 
@@ -103,7 +104,7 @@ pub(crate) async fn maintain(run: &Run, directory: &Path, findings: &Findings) -
         }
         block_in_place(|| repair_card(run, directory, findings))?;
         let divergence = run.divergence.lock().clone();
-        if let Some(damage) = divergence.or_else(|| damage(run).into_iter().next()) {
+        if let Some(damage) = divergence.or_else(|| Some(damage(run).first()?.why.clone())) {
             return Err(io::Error::other(damage));
         }
         let last = run.log.last();
@@ -131,10 +132,11 @@ pub(crate) async fn maintain(run: &Run, directory: &Path, findings: &Findings) -
 }
 
 /// What reads and the scrub have found in the log and in the metadata.
-pub(crate) fn damage(run: &Run) -> Vec<String> {
-    let log = run.log.file().damage().map(|what| format!("{LOG_FILE}: {what}"));
+pub(crate) fn damage(run: &Run) -> Vec<FileDamage> {
+    let of = |file, what| FileDamage { file, why: format!("{file}: {what}") };
+    let log = run.log.file().damage().map(|what| of(LOG_FILE, what));
     let metadata = run.leader.applied.replica.file().damage();
-    log.into_iter().chain(metadata.map(|what| format!("{EMBEDDED_FILE}: {what}"))).collect()
+    log.into_iter().chain(metadata.map(|what| of(EMBEDDED_FILE, what))).collect()
 }
 
 fn scrub(run: &Run, directory: &Path) {
@@ -143,13 +145,14 @@ fn scrub(run: &Run, directory: &Path) {
 }
 
 /// Reads the card, and says what is wrong with it.
-pub(crate) fn card_damage(run: &Run, directory: &Path) -> Option<String> {
+pub(crate) fn card_damage(run: &Run, directory: &Path) -> Option<FileDamage> {
     let expected = run.log.card();
     // A vote may have made it newer meanwhile.
     let is_sound =
         |card: &Card| card.identity == expected.identity && card.generation >= expected.generation;
     let is_sound = Card::read(directory).is_ok_and(|card| card.as_ref().is_some_and(is_sound));
-    (!is_sound).then(|| format!("{CARD_FILE} is changed or lost"))
+    (!is_sound)
+        .then(|| FileDamage { file: CARD_FILE, why: format!("{CARD_FILE} is changed or lost") })
 }
 
 fn repair_card(run: &Run, directory: &Path, findings: &Findings) -> io::Result<()> {

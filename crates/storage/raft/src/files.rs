@@ -14,6 +14,7 @@ use thetis_meta::{EMBEDDED_FILE, MetaError, Refusal};
 use crate::card::{CARD_FILE, Card};
 use crate::log::{Facts, Gap, LOG_FILE, Log, LogFile};
 use crate::types::{Position, Types, encode, unavailable};
+use crate::verify::FileDamage;
 
 /// The directory of files that were replaced. Nothing reads or deletes them.
 const SET_ASIDE: &str = "set-aside";
@@ -62,7 +63,7 @@ pub(crate) struct Files {
     pub(crate) replica: Arc<Replica>,
     pub(crate) gap: Option<Gap>,
     /// What was found and replaced.
-    pub(crate) damage: Vec<String>,
+    pub(crate) damage: Vec<FileDamage>,
 }
 
 impl Found {
@@ -182,8 +183,11 @@ impl Files {
         let gap = found.gap(before);
         found.check_repairable(gap)?;
         let Found { card, card_damage, log, replica } = found;
-        let damage = [card_damage.as_ref(), log.as_ref().err(), replica.as_ref().err()];
-        let damage: Vec<String> = damage.into_iter().flatten().cloned().collect();
+        let damage = FileDamage::list(&[
+            (CARD_FILE, card_damage.as_ref()),
+            (LOG_FILE, log.as_ref().err()),
+            (EMBEDDED_FILE, replica.as_ref().err()),
+        ]);
         // The log first: it notes the gap before the metadata goes back. Its entries are of no use without the metadata.
         let (file, facts) = match log {
             Ok(log) if replica.is_ok() => log,

@@ -23,6 +23,7 @@ use crate::router::Router;
 use crate::run::Run;
 use crate::session::Host;
 use crate::types::unavailable;
+use crate::verify::FileDamage;
 use crate::voting::regain::regain;
 use crate::{chores, elections};
 
@@ -48,17 +49,17 @@ struct Tally {
     /// Why there is no run.
     outage: Option<String>,
     /// Damage whose repair is not complete.
-    damage: Vec<String>,
+    damage: Vec<FileDamage>,
     found: u64,
     repaired: u64,
 }
 
 impl Findings {
-    pub(crate) fn note_damage(&self, damage: Vec<String>) {
+    pub(crate) fn note_damage(&self, damage: Vec<FileDamage>) {
         let tally = &mut *self.state.lock();
-        for what in damage {
-            tracing::error!(what, "the cluster's metadata is damaged on this node");
-            tally.damage.push(what);
+        for found in damage {
+            tracing::error!(what = found.why, "the cluster's metadata is damaged on this node");
+            tally.damage.push(found);
             tally.found += 1;
         }
     }
@@ -74,10 +75,12 @@ impl Findings {
     }
 
     /// The damage whose repair is not complete, or else why the files are not in use; and the repairs so far.
-    pub(crate) fn progress(&self) -> (Vec<String>, u64) {
+    pub(crate) fn progress(&self) -> (Vec<FileDamage>, u64) {
         let tally = self.state.lock();
-        let outage = tally.outage.iter().filter(|_| tally.damage.is_empty());
-        (tally.damage.iter().chain(outage).cloned().collect(), tally.repaired)
+        let outage = tally.outage.clone().filter(|_| tally.damage.is_empty());
+        // An outage concerns the metadata as a whole.
+        let outage = outage.map(|why| FileDamage { file: EMBEDDED_FILE, why });
+        (tally.damage.iter().cloned().chain(outage).collect(), tally.repaired)
     }
 
     pub(crate) fn faults(&self, run: &Run) -> Vec<Fault> {
@@ -89,7 +92,7 @@ impl Findings {
                 "this node cannot keep the cluster's metadata: {outage}; it resumes by itself when its disk has room and works"
             )
         } else if run.voting.gap().is_some() {
-            let found: String = tally.damage.iter().map(|what| format!(" ({what})")).collect();
+            let found: String = tally.damage.iter().map(|it| format!(" ({})", it.why)).collect();
             format!(
                 "the cluster's metadata was damaged on this node{found}; it has no vote until a leader has sent it again; start the \
                  other nodes"

@@ -45,10 +45,11 @@ pub struct Scrubbed {
 }
 
 impl FileDamage {
-    /// A finding names its file, unless it is about the metadata as a whole.
-    fn of(why: String) -> FileDamage {
-        let file = FILES.into_iter().find(|file| why.contains(file)).unwrap_or(EMBEDDED_FILE);
-        FileDamage { file, why }
+    /// The damage of those files that have a finding.
+    pub(crate) fn list(findings: &[(&'static str, Option<&String>)]) -> Vec<FileDamage> {
+        let damage =
+            findings.iter().filter_map(|&(file, why)| Some(FileDamage { file, why: why?.clone() }));
+        damage.collect()
     }
 }
 
@@ -84,7 +85,7 @@ impl Member {
                         files: FILES.len(),
                         bytes,
                         repaired: repaired - repaired_before,
-                        damaged: damage.into_iter().map(FileDamage::of).collect(),
+                        damaged: damage,
                     });
                 }
                 sleep(REPAIR_LOOK_EVERY).await;
@@ -117,7 +118,9 @@ pub fn verify(directory: &Path) -> Result<Vec<FileDamage>, MetaError> {
     let older = found.is_metadata_older().then(|| format!("{EMBEDDED_FILE} is older than it was"));
     let gap = found.log.as_ref().ok().and_then(|(_, facts)| facts.gap);
     let unrepaired = gap.map(|_| format!("{LOG_FILE} was damaged, and its repair is not complete"));
-    let damage = [found.log.err().or(unrepaired), found.replica.err().or(older), found.card_damage];
-    let damage = FILES.into_iter().zip(damage);
-    Ok(damage.filter_map(|(file, why)| Some(FileDamage { file, why: why? })).collect())
+    Ok(FileDamage::list(&[
+        (LOG_FILE, found.log.err().or(unrepaired).as_ref()),
+        (EMBEDDED_FILE, found.replica.err().or(older).as_ref()),
+        (CARD_FILE, found.card_damage.as_ref()),
+    ]))
 }

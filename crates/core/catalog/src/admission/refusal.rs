@@ -65,6 +65,9 @@ pub enum Closed {
     OverQuota,
 }
 
+/// How the state of a copy begins. Clients get a state only as text, so this wording must stay.
+const COPY_STATE: &str = "copy of the link";
+
 impl Closed {
     /// What the writer should do. It is never told to try again.
     #[must_use]
@@ -83,8 +86,14 @@ impl Closed {
         match self {
             Closed::Terminated => "terminated".to_owned(),
             Closed::Exclusive { producer } => format!("exclusive to {producer:?}"),
-            Closed::Copy { link } => format!("copy of the link {link}"),
+            Closed::Copy { link } => format!("{COPY_STATE} {link}"),
             Closed::OverQuota => "over quota".to_owned(),
         }
+    }
+
+    /// Whether a text from [`Closed::state`] is that of a copy.
+    #[must_use]
+    pub fn is_copy_state(state: &str) -> bool {
+        state.starts_with(COPY_STATE)
     }
 }

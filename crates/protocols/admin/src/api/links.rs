@@ -153,7 +153,7 @@ fn with_nodes<T>(
         let unanswered = replies.unanswered.into_iter().map(|it| {
             let is_down = it.node != request.backend.node_id()
                 && request.backend.peers.endpoint(it.node, Service::Kafka).is_none();
-            let why = if it.why.starts_with("node ") {
+            let why = if replies.unreached.contains(&it.node) {
                 it.why
             } else {
                 format!("node {}: {}", it.node, it.why)

@@ -39,7 +39,7 @@ use axum::body::Bytes;
 use super::Routes;
 pub use bounds::Selection;
 pub use download::ValueParams;
-pub use encode::EncodeParams;
+pub use encode::{EncodeParams, split_record_error};
 pub use filter::Filter;
 pub use read::{ReadParams, SearchParams};
 

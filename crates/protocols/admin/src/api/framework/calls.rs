@@ -46,6 +46,8 @@ pub(crate) struct Call<A, R> {
 pub(crate) struct Replies<R> {
     pub(crate) answered: Vec<(u32, R)>,
     pub(crate) unanswered: Vec<Unanswered>,
+    /// The nodes that gave no reply or do not know the call. Their reasons name them, unlike the errors of the call itself.
+    pub(crate) unreached: Vec<u32>,
     /// Whether a node does not know the call.
     pub(crate) has_older: bool,
 }
@@ -93,16 +95,21 @@ impl<A: Serialize + DeserializeOwned, R: Serialize + DeserializeOwned> Call<A, R
         let (started, unanswered) =
             start_others(backend, silent, &|node| self.start(backend, node, argument.clone()));
         let mut all = vec![(own, self.run_here(backend, &argument))];
+        let mut unreached = Vec::new();
         for (node, reply) in started {
+            let reply = wait(reply).inspect_err(|_| unreached.push(node));
             let place = all.len() - usize::from(node < own);
-            all.insert(place, (node, wait(reply).and_then(|it| decode(&it)?)));
+            all.insert(place, (node, reply.and_then(|it| decode(&it)?)));
         }
-        let mut replies = Replies { answered: Vec::new(), unanswered, has_older: false };
+        let mut replies = Replies { answered: Vec::new(), unanswered, unreached, has_older: false };
         for (node, reply) in all {
             match reply {
                 Ok(reply) => replies.answered.push((node, reply)),
                 Err(error) => {
-                    replies.has_older |= error == unknown_call(node);
+                    if error == unknown_call(node) {
+                        replies.has_older = true;
+                        replies.unreached.push(node);
+                    }
                     replies.unanswered.push(Unanswered { node, why: error.error });
                 }
             }

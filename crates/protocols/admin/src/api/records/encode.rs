@@ -98,3 +98,12 @@ pub(super) fn encode(
     });
     Ok(EncodedRecords { records: encoding(backend, || records.collect())? })
 }
+
+/// Splits the error about one record into the words before `records[INDEX]`, the index, and the rest. The response has no
+/// field for the index, so this wording must stay.
+#[must_use]
+pub fn split_record_error(message: &str) -> Option<(&str, usize, &str)> {
+    let (before, rest) = message.split_once("records[")?;
+    let (index, after) = rest.split_once(']')?;
+    Some((before, index.parse().ok()?, after))
+}
