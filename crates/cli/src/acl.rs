@@ -8,7 +8,7 @@ use thetis_admin::api::NoParams;
 use thetis_admin::api::acls::{self, AclFilter, Acls, DeleteAcls, ListAcls};
 
 use crate::admin::AdminArgs;
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::output::{self, word};
 
 /// Subcommands of `thetis acl`.
@@ -192,8 +192,7 @@ fn delete(args: &AclArgs, dry_run: bool) -> Result<(), Failure> {
         }
     }
     if count == 0 {
-        return Err(Failure::new(Exit::Failed, "no ACL fits these flags")
-            .hint("`thetis acl list` shows all"));
+        return Err(Failure::failed("no ACL fits these flags").hint("`thetis acl list` shows all"));
     }
     output::end_dry_run(dry_run);
     Ok(())

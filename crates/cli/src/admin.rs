@@ -22,7 +22,7 @@ use thetis_node::config::value::{Address, Listen, Value, ValueError, wait};
 use thetis_node::config::{ADMIN_VARIABLE, Config, Origin};
 use thetis_node::login::Login;
 
-use crate::connect::{ConnectArgs, Resolved, Sources};
+use crate::connect::{ConnectArgs, Resolved, Sources, local_address};
 use crate::exit::{Exit, Failure};
 use crate::{output, probe, tls};
 pub(crate) use operations::warn_unanswered;
@@ -200,19 +200,17 @@ fn configured(
 ) -> Result<Option<Named>, Failure> {
     let Config { settings, chosen, .. } = Config::load(config, &[])?;
     if let (None, Some(own)) = (&*trust, &settings.admin_tls_certificate_file.0) {
-        *trust = Some(thetis_net::tls::client(own).map_err(|error| {
-            Failure::new(Exit::Usage, format!("admin.tls_certificate_file: {error}"))
-        })?);
+        *trust = Some(
+            thetis_net::tls::client(own)
+                .map_err(|error| Failure::usage(format!("admin.tls_certificate_file: {error}")))?,
+        );
     }
     let mut set = chosen.iter().filter(|it| it.origin != Origin::Default);
     let listen = set.find(|it| it.setting.name.key == "admin.listen");
-    let Some(Ok(Listen::At(mut address))) = listen.map(|it| Listen::parse(&it.text)) else {
+    let Some(Ok(Listen::At(address))) = listen.map(|it| Listen::parse(&it.text)) else {
         return Ok(None);
     };
-    if address.is_unspecified() {
-        "localhost".clone_into(&mut address.host);
-    }
-    Ok(Some(Named { is_https: None, address }))
+    Ok(Some(Named { is_https: None, address: local_address(address) }))
 }
 
 impl fmt::Display for Node {
@@ -265,7 +263,7 @@ impl Node {
     ) -> Result<(), Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| {
-            Failure::new(Exit::Failed, format!("could not start the HTTP client: {error}"))
+            Failure::failed(format!("could not start the HTTP client: {error}"))
         })?;
         let mut untried = self.listeners.len();
         loop {
@@ -342,20 +340,19 @@ impl Listener {
             };
         };
         if status == StatusCode::UNAUTHORIZED {
-            return Failure::new(Exit::Failed, why)
-                .hint("name a file with user and password: --login FILE");
+            return Failure::failed(why).hint("name a file with user and password: --login FILE");
         }
         if why.starts_with(NO_SUCH_PAGE) {
             let why = format!("{self} does not know {}; nothing was done", request.path);
-            return Failure::new(Exit::Failed, why)
+            return Failure::failed(why)
                 .hint("the node may run an older release than this command");
         }
         match error["outcome"].as_str().filter(|_| is_change(request)) {
-            Some("not_done") => Failure::new(Exit::Failed, format!("{why}; nothing was changed")),
+            Some("not_done") => Failure::failed(format!("{why}; nothing was changed")),
             // Not `Failed`, which promises that nothing happened.
             Some("done") => Failure::new(Exit::Uncertain, format!("{why}; the change was made")),
             Some(_) => uncertain(Exit::Uncertain, why),
-            None => Failure::new(Exit::Failed, why),
+            None => Failure::failed(why),
         }
     }
 
@@ -364,7 +361,7 @@ impl Listener {
             Some(trust) => ClientConfig::clone(trust),
             None if self.is_https => {
                 let why = format!("{self} needs a certificate to trust");
-                return Err(Failure::new(Exit::Usage, why).hint(probe::TLS_CA_HINT));
+                return Err(Failure::usage(why).hint(probe::TLS_CA_HINT));
             }
             None => trusting_nobody(),
         };
@@ -377,9 +374,9 @@ impl Listener {
             .tls_backend_preconfigured(trust)
             .connect_timeout(CONNECT_WAIT_MAX)
             .timeout(self.response_wait);
-        client.build().map_err(|error| {
-            Failure::new(Exit::Failed, format!("could not start the HTTP client: {error}"))
-        })
+        client
+            .build()
+            .map_err(|error| Failure::failed(format!("could not start the HTTP client: {error}")))
     }
 
     /// The system accepts connections for a process that hangs. A request may take minutes, so it would not tell.
@@ -421,7 +418,7 @@ impl Listener {
             let why =
                 format!("{self} redirects to {other}, which would get the password without TLS");
             let hint = format!("give that node a certificate, or ask it with --admin {other}");
-            return Err(Failure::new(Exit::Failed, why).hint(hint));
+            return Err(Failure::failed(why).hint(hint));
         }
         Ok(Node::of(vec![other]))
     }
@@ -468,7 +465,7 @@ impl Listener {
     fn strange(&self, what: impl fmt::Display) -> Failure {
         let address = &self.address;
         let why = format!("{address} does not respond like the admin listener of a node: {what}");
-        Failure::new(Exit::Failed, why)
+        Failure::failed(why)
     }
 }
 

@@ -16,8 +16,8 @@ use thetis_net::http::BODY_BYTES_MAX;
 
 use crate::admin::AdminArgs;
 use crate::exit::{Exit, Failure};
+use crate::output;
 use crate::values::variant;
-use crate::{login, output};
 pub(crate) use file::StateFile;
 
 /// How often a node of a cluster tries its file. Other nodes may be making the same changes, or still be starting.
@@ -60,11 +60,11 @@ pub(crate) struct ExportArgs {
 
 /// Runs `thetis apply`.
 pub(crate) fn run(args: &ApplyArgs) -> Result<(), Failure> {
-    let file = StateFile::read(&args.file, login::warn)?;
+    let file = StateFile::read(&args.file, output::warn)?;
     let body =
         ApplyState { state: file.state.clone(), prune: args.prune.clone(), dry_run: args.dry_run };
     if let Some(why) = too_large(&body) {
-        return Err(Failure::new(Exit::Usage, format!("{why}; nothing was changed")));
+        return Err(Failure::usage(format!("{why}; nothing was changed")));
     }
     let StateApplied { changes, kept, problems } =
         args.admin.node()?.call_with(state::APPLY_STATE, &NoParams {}, &body)?;
@@ -74,7 +74,7 @@ pub(crate) fn run(args: &ApplyArgs) -> Result<(), Failure> {
     problems.iter().for_each(|it| output::note(&format!("thetis: {}", file.locate(it))));
     if !problems.is_empty() {
         if changes.is_empty() && problems.iter().all(|it| it.error.outcome == Outcome::NotDone) {
-            return Err(Failure::new(Exit::Failed, "nothing was changed"));
+            return Err(Failure::failed("nothing was changed"));
         }
         return Err(Failure::new(Exit::Uncertain, "the file was applied only in part")
             .hint("the listed changes were made; apply it again for the rest"));
@@ -112,12 +112,12 @@ pub(crate) fn export(args: &ExportArgs) -> Result<(), Failure> {
     let StateExport { state, omitted } =
         args.admin.node()?.call(state::EXPORT_STATE, &NoParams {})?;
     let omitted = omitted.iter().map(|it| format!("the export lacks {it}"));
-    omitted.chain(too_large(&state)).for_each(login::warn);
+    omitted.chain(too_large(&state)).for_each(output::warn);
     if args.json {
         output::json([state])?;
     } else {
         let text = toml::to_string(&state).map_err(|error| {
-            Failure::new(Exit::Failed, format!("the state cannot be written as TOML: {error}"))
+            Failure::failed(format!("the state cannot be written as TOML: {error}"))
         })?;
         // Not `output::text`: TOML has its own escapes.
         io::stdout().write_all(text.as_bytes())?;

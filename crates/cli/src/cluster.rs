@@ -14,7 +14,7 @@ use thetis_admin::operations::cluster::{
 };
 
 use crate::admin::{AdminArgs, Node};
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::output::{self, Table};
 
 /// How often a command that waits looks again.
@@ -214,7 +214,7 @@ fn upgrade(args: &UpgradeArgs) -> Result<(), Failure> {
     }
     let Cluster { node: asked, level, level_available, .. } = cluster_of(&node)?;
     if asked.is_none() {
-        return Err(Failure::new(Exit::Failed, "the node runs alone, and has no level"));
+        return Err(Failure::failed("the node runs alone, and has no level"));
     }
     if args.json {
         return Ok(output::json([
@@ -268,7 +268,7 @@ fn elect(args: &ElectArgs) -> Result<(), Failure> {
     if args.force || args.dry_run {
         return Ok(());
     }
-    Err(Failure::new(Exit::Failed, "nothing was changed").hint(
+    Err(Failure::failed("nothing was changed").hint(
         "starting one of those nodes with its disk loses nothing; if they are permanently lost, run this again with --force",
     ))
 }

@@ -8,10 +8,11 @@ use std::sync::Arc;
 
 use clap::Args;
 use thetis_net::tls::ClientConfig;
+use thetis_node::config::value::Address;
 use thetis_node::config::{CONFIG_VARIABLE, PROFILE_VARIABLE};
 use thetis_node::login::Login;
 
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::login::LoginArgs;
 use crate::output;
 use crate::profile_file::{self, Profile};
@@ -61,7 +62,7 @@ impl ConnectArgs {
         Sources { flag, given, variable, saved, parse }: Sources<T, E>,
     ) -> Result<Resolved<T>, Failure> {
         let parse = |text: &str, place: String| {
-            parse(text).map_err(|error| Failure::new(Exit::Usage, format!("{place}: {error}")))
+            parse(text).map_err(|error| Failure::usage(format!("{place}: {error}")))
         };
         let in_variable = text_of(variable);
         let has_config =
@@ -81,11 +82,8 @@ impl ConnectArgs {
             (None, Some(text)) => parse(&text, place)?,
             // The node on this machine is most likely of another cluster.
             (None, None) => {
-                return Err(Failure::new(
-                    Exit::Usage,
-                    format!("{place} has no address for {flag}"),
-                )
-                .hint(format!("add one with `thetis profile set {name} {flag} HOST:PORT`")));
+                return Err(Failure::usage(format!("{place} has no address for {flag}"))
+                    .hint(format!("add one with `thetis profile set {name} {flag} HOST:PORT`")));
             }
         };
         Ok(Resolved { addresses: Some(addresses), trust, login })
@@ -104,6 +102,15 @@ impl ConnectArgs {
             output::note(&format!("using profile {name}"));
         }
         Ok(found)
+    }
+}
+
+/// Where a command on the same machine reaches a listener.
+pub(crate) fn local_address(listen: Address) -> Address {
+    if listen.is_unspecified() {
+        Address { host: "localhost".to_owned(), ..listen }
+    } else {
+        listen
     }
 }
 

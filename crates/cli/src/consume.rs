@@ -106,7 +106,7 @@ pub(crate) fn run(args: &ConsumeArgs) -> Result<Exit, Failure> {
     let topics = [&args.topics[..], &args.topic[..]].concat();
     // In kcat and rpk, -f takes a format.
     if let Some(word) = topics.iter().find(|word| args.follow && word.starts_with('%')) {
-        return Err(Failure::new(Exit::Usage, format!("{word:?} is no topic"))
+        return Err(Failure::usage(format!("{word:?} is no topic"))
             .hint("-f is --follow; write a format after --format"));
     }
     args.until.map(|until| args.from.precedes(until)).transpose()?;

@@ -12,7 +12,7 @@ use thetis_node::config::settings::Settings;
 use thetis_node::storage::{JOURNAL, journal_of, journals_in};
 use thetis_types::ShardId;
 
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 
 /// The flag of the offline tools.
 #[derive(Args, Debug)]
@@ -52,20 +52,16 @@ impl DataArgs {
             let numbers: Vec<String> = shards.iter().map(|it| it.0.to_string()).collect();
             let what = format!("{} has no replica of shard {}", data.display(), shard.0);
             let hint = format!("name one that it has with --shard: {}", numbers.join(", "));
-            return Err(Failure::new(Exit::Failed, what).hint(hint));
+            return Err(Failure::failed(what).hint(hint));
         }
         let path = data.join(journal_of(shard));
-        OsDisk::existing(&path).map_err(|error| {
-            Failure::new(Exit::Failed, format!("could not open {}: {error}", path.display()))
-        })
+        OsDisk::existing(&path).map_err(|error| Failure::on_path("open", &path, &error))
     }
 }
 
 /// The shards of which a data directory has a journal, in order.
 pub(crate) fn shards(data: &Path) -> Result<Vec<ShardId>, Failure> {
-    journals_in(data).map_err(|error| {
-        Failure::new(Exit::Failed, format!("could not open {}: {error}", data.display()))
-    })
+    journals_in(data).map_err(|error| Failure::on_path("open", data, &error))
 }
 
 /// Refuses a path at which no node keeps its data.
@@ -77,21 +73,16 @@ fn check(path: &Path) -> Result<(), Failure> {
         Ok(_) => " (no node has used this directory)",
         Err(error) if error.kind() == io::ErrorKind::NotFound => "",
         Err(error) => {
-            return Err(Failure::new(
-                Exit::Failed,
-                format!("could not look into {shown}: {error}"),
-            ));
+            return Err(Failure::on_path("look into", path, &error));
         }
     };
     let inside = path.join("data");
     let around = path.parent().filter(|around| is_data(around));
     let meant = if is_data(&inside) { Some(inside.as_path()) } else { around };
-    Err(Failure::new(Exit::Failed, format!("there is no data directory at {shown}{why}")).hint(
-        match meant {
-            Some(meant) => format!("did you mean --data {}?", meant.display()),
-            None => "name the data directory of a node with --data DIR".to_owned(),
-        },
-    ))
+    Err(Failure::failed(format!("there is no data directory at {shown}{why}")).hint(match meant {
+        Some(meant) => format!("did you mean --data {}?", meant.display()),
+        None => "name the data directory of a node with --data DIR".to_owned(),
+    }))
 }
 
 fn is_data(path: &Path) -> bool {

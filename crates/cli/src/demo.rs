@@ -60,7 +60,7 @@ struct Ready<'a> {
 /// Runs the demo until a signal, or until its last node has ended.
 pub(crate) fn run(config: Option<&Path>, args: &DemoArgs) -> Result<Exit, Failure> {
     if config.is_some() {
-        return Err(Failure::new(Exit::Usage, "the demo takes no configuration file")
+        return Err(Failure::usage("the demo takes no configuration file")
             .hint("leave --config out, or run a node with `thetis serve`"));
     }
     let stop = Stop::at_signal()?;

@@ -1,7 +1,9 @@
 //! Exit codes, which are a promise to scripts, and failures, which are messages to people. Owns the
 //! conversion of each kind of error into the two; every command returns `Result<Exit, Failure>`.
 
+use std::fmt::Display;
 use std::io;
+use std::path::Path;
 use std::process::ExitCode;
 
 use thetis_input::escape;
@@ -58,6 +60,21 @@ impl Failure {
     /// server's words in it have more.
     pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Failure {
         Failure { exit, message: escape::line(&message.into()).into_owned(), hint: None }
+    }
+
+    /// The request was refused or failed, and did not happen.
+    pub(crate) fn failed(message: impl Display) -> Failure {
+        Failure::new(Exit::Failed, message.to_string())
+    }
+
+    /// The command line or the configuration is wrong.
+    pub(crate) fn usage(message: impl Display) -> Failure {
+        Failure::new(Exit::Usage, message.to_string())
+    }
+
+    /// An action on a file or directory has failed.
+    pub(crate) fn on_path(verb: &str, path: &Path, error: &io::Error) -> Failure {
+        Failure::failed(format!("could not {verb} {}: {error}", path.display()))
     }
 
     /// Adds what to do about it.
@@ -127,7 +144,7 @@ impl From<thetis_node::Error> for Failure {
 
 impl From<InputError> for Failure {
     fn from(error: InputError) -> Failure {
-        Failure { hint: error.hint.map(str::to_owned), ..Failure::new(Exit::Failed, error.message) }
+        Failure { hint: error.hint.map(str::to_owned), ..Failure::failed(error.message) }
     }
 }
 
@@ -146,6 +163,6 @@ impl From<io::Error> for Failure {
         if error.kind() == io::ErrorKind::BrokenPipe {
             return Failure::new(Exit::Done, "");
         }
-        Failure::new(Exit::Failed, format!("could not write to stdout: {error}"))
+        Failure::failed(format!("could not write to stdout: {error}"))
     }
 }

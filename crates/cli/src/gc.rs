@@ -12,7 +12,7 @@ use thetis_types::clock::Clock;
 
 use crate::admin::{AdminArgs, Node};
 use crate::data::DataArgs;
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::output::{self, Table};
 
 /// Topics that a dry run shows.
@@ -69,27 +69,25 @@ impl GcTarget {
     fn space(&self) -> Result<Space, Failure> {
         match self {
             GcTarget::Node(node) => node.call(SHOW_SPACE, &NoParams {}),
-            GcTarget::Directory(storage) => thetis_admin::space(storage.catalog()).map_err(failed),
+            GcTarget::Directory(storage) => {
+                thetis_admin::space(storage.catalog()).map_err(Failure::failed)
+            }
         }
     }
 
     fn reclaim(&self) -> Result<Reclaimed, Failure> {
         match self {
             GcTarget::Node(node) => node.call(RECLAIM_SPACE, &NoParams {}),
-            GcTarget::Directory(storage) => storage.reclaim().map_err(failed),
+            GcTarget::Directory(storage) => storage.reclaim().map_err(Failure::failed),
         }
     }
 
     fn close(self) -> Result<(), Failure> {
         match self {
             GcTarget::Node(_) => Ok(()),
-            GcTarget::Directory(storage) => storage.close().map_err(failed),
+            GcTarget::Directory(storage) => storage.close().map_err(Failure::failed),
         }
     }
-}
-
-fn failed(why: String) -> Failure {
-    Failure::new(Exit::Failed, why)
 }
 
 /// Reclaims space, or shows what keeps it.
@@ -114,7 +112,7 @@ pub(crate) fn run(args: &GcArgs) -> Result<(), Failure> {
         output::result(args.json, &given, &text)?;
         if let Some(why) = given.skipped {
             target.close()?;
-            return Err(Failure::new(Exit::Failed, format!("some work was skipped: {why}")));
+            return Err(Failure::failed(format!("some work was skipped: {why}")));
         }
     }
     target.close()

@@ -9,7 +9,7 @@ use thetis_admin::api::readers::ResetTarget;
 use thetis_kafka::wire::LATEST_TIMESTAMP;
 use thetis_types::map_of;
 
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::output;
 use crate::reset::{PositionArgs, print_changes};
 use crate::server::ServerArgs;
@@ -373,7 +373,7 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
                 None => position.next,
                 Some(count) => shifted(now, count, position).ok_or_else(|| {
                     let what = format!("group {} has no offset in {name}/{partition}", args.group);
-                    Failure::new(Exit::Failed, what).hint("name a place with --to")
+                    Failure::failed(what).hint("name a place with --to")
                 })?,
             };
             targets.entry(name.clone()).or_default().insert(partition, target);
@@ -410,7 +410,7 @@ fn selected(group: &str, committed: &Offsets, named: &[Part]) -> Result<Selected
         selected
             .extend(all.map(|(topic, has)| (topic.clone(), Some(has.keys().copied().collect()))));
         if selected.is_empty() {
-            let failure = Failure::new(Exit::Failed, format!("group {group} has no offsets"));
+            let failure = Failure::failed(format!("group {group} has no offsets"));
             return Err(failure.hint("say where to set them with --topic TOPIC"));
         }
     }
@@ -477,7 +477,7 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
         if partitions.is_empty() {
             let what = format!("group {} has no offset in {topic} to delete", args.group);
             let hint = format!("`thetis group describe {}` shows where it has some", args.group);
-            return Err(Failure::new(Exit::Failed, what).hint(hint));
+            return Err(Failure::failed(what).hint(hint));
         }
         offsets.insert(topic, partitions);
     }

@@ -164,7 +164,7 @@ fn frame_line(frame: &FrameInfo) -> FrameLine<'_> {
 }
 
 fn unreadable(what: &str, error: &std::io::Error) -> Failure {
-    let failure = Failure::new(Exit::Failed, format!("could not read {what}: {error}"));
+    let failure = Failure::failed(format!("could not read {what}: {error}"));
     match error.kind() {
         std::io::ErrorKind::NotFound => failure.hint("`thetis inspect` lists the files there are"),
         std::io::ErrorKind::InvalidData => failure.hint("`thetis verify` says more"),

@@ -201,7 +201,7 @@ fn create(args: &DefineArgs, is_dry_run: bool) -> Result<Exit, Failure> {
     let NamedArgs { name, request } = &args.link;
     let settings = args.settings.body()?;
     if settings.source.is_none() {
-        let failure = Failure::new(Exit::Usage, "a new link needs a source");
+        let failure = Failure::usage("a new link needs a source");
         return Err(failure.hint("name some of its brokers with --source HOST:PORT"));
     }
     let new = NewLink { name: name.clone(), dry_run: is_dry_run, settings };

@@ -162,7 +162,7 @@ pub(crate) fn run(args: &LoadArgs) -> Result<Exit, Failure> {
     let outcome = measure(&client, &name, args, &stop);
     // New connections: after a long test, the server has closed the idle ones.
     if let Err(error) = client.another().delete_topic(&name) {
-        output::note(&format!("thetis: warning: {error}; run `thetis topic delete {name}`"));
+        output::warn(format!("{error}; run `thetis topic delete {name}`"));
     }
     outcome
 }
@@ -173,8 +173,8 @@ fn warn_of_dev_builds(client: &Client, topic: &str) {
         (false, true) => "this command",
         (false, false) => return,
     };
-    output::note(&format!(
-        "thetis: warning: {subject} is not an optimised build; measure one from `cargo install` or a package"
+    output::warn(format!(
+        "{subject} is not an optimised build; measure one from `cargo install` or a package"
     ));
 }
 

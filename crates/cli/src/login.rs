@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use thetis_input::escape;
 use thetis_input::secret::{self, SecretError};
 use thetis_node::config::LOGIN_VARIABLE;
 use thetis_node::login::Login;
 
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
+use crate::output::warn;
 
 /// The flag of commands that talk to a node.
 #[derive(Args, Clone, Debug, Default)]
@@ -36,13 +36,8 @@ pub(crate) fn read(file: Option<&Path>) -> Result<Option<Login>, Failure> {
     Ok(file.map(|path| secret::login(path, warn)).transpose()?)
 }
 
-/// Tells of what looks like an accident in a file with a secret.
-pub(crate) fn warn(warning: String) {
-    eprintln!("thetis: warning: {}", escape::line(&warning));
-}
-
 impl From<SecretError> for Failure {
     fn from(error: SecretError) -> Failure {
-        Failure::new(Exit::Usage, error.to_string())
+        Failure::usage(error)
     }
 }

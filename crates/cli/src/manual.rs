@@ -46,7 +46,7 @@ pub(crate) fn pages(tree: Command, args: &ManualArgs) -> Result<Exit, Failure> {
     };
     written.map_err(|error| {
         let directory = args.directory.display();
-        Failure::new(Exit::Failed, format!("could not write into {directory}: {error}"))
+        Failure::failed(format!("could not write into {directory}: {error}"))
     })?;
     Ok(Exit::Done)
 }

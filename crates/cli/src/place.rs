@@ -9,7 +9,7 @@ use thetis_admin::api::readers::changes::AHEAD_MS_MAX;
 use thetis_types::clock::Clock as _;
 use thetis_types::quantity::{self, bare, other_time_unit};
 
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::output;
 use thetis_link::client::{Position, Start};
 
@@ -82,9 +82,7 @@ impl Place {
             _ => false,
         };
         match is_reversed {
-            true => {
-                Err(Failure::new(Exit::Usage, "--until is before --from").hint("exchange the two"))
-            }
+            true => Err(Failure::usage("--until is before --from").hint("exchange the two")),
             false => Ok(()),
         }
     }
@@ -103,7 +101,7 @@ impl Place {
         let mut all = positions.into_iter().flat_map(BTreeMap::values);
         if ahead_ms > AHEAD_MS_MAX && all.all(|position| position.next >= position.end) {
             let why = format!("the time is {time}, and no record is that late");
-            return Err(Failure::new(Exit::Usage, why).hint("correct it, or write end"));
+            return Err(Failure::usage(why).hint("correct it, or write end"));
         }
         output::note(&format!("the time is {time}"));
         Ok(())

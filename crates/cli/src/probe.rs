@@ -6,7 +6,7 @@ use std::time::Duration;
 use thetis_net::{FIRST_BYTES, Protocol, Socket};
 use thetis_node::config::value::Address;
 
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 
 /// How long each probe may take at most.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -57,7 +57,7 @@ pub(crate) fn wrong_listener(
 ) -> Option<Failure> {
     let found = protocol(address, wait.min(RESPONSE_WAIT_MAX)).filter(|found| *found != wanted)?;
     if found == Protocol::Tls {
-        let failure = Failure::new(Exit::Failed, format!("{address} accepts TLS alone"));
+        let failure = Failure::failed(format!("{address} accepts TLS alone"));
         return Some(failure.hint(TLS_CA_HINT));
     }
     let message = format!("the server at {address} does not speak {wanted}, but {found}");
@@ -66,7 +66,7 @@ pub(crate) fn wrong_listener(
         Protocol::Text => ("text", "text.listen"),
         Protocol::Http | Protocol::Tls => ("admin", "admin.listen"),
     };
-    Some(Failure::new(Exit::Failed, message).hint(format!(
+    Some(Failure::failed(message).hint(format!(
         "name the {listener} listener of the node, its {setting}, with {flag} HOST:PORT"
     )))
 }

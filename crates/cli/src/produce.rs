@@ -24,7 +24,7 @@ use thetis_types::quantity::bare;
 
 use crate::admin::Addresses;
 use crate::exit::{Exit, Failure};
-use crate::output::{self, Table};
+use crate::output;
 use crate::place;
 use crate::server::ServerArgs;
 use encode::Encoder;
@@ -269,9 +269,7 @@ fn open(args: &ProduceArgs) -> Result<Box<dyn BufRead>, Failure> {
         }
         return Ok(Box::new(BufReader::with_capacity(READ_BYTES, io::stdin())));
     };
-    let unreadable = |error: io::Error| {
-        Failure::new(Exit::Failed, format!("could not read {}: {error}", path.display()))
-    };
+    let unreadable = |error: io::Error| Failure::on_path("read", path, &error);
     let file = File::open(path).map_err(unreadable)?;
     if file.metadata().map_err(unreadable)?.is_dir() {
         return Err(unreadable(io::ErrorKind::IsADirectory.into()));
@@ -343,7 +341,7 @@ fn is_skipped(args: &ProduceArgs, item: &InputItem) -> bool {
 /// The topic and the record of a line under `--from-json`.
 fn of_json(args: &ProduceArgs, line: &[u8], now_ms: i64) -> Result<(String, NewRecord), Failure> {
     let mut record = json_input::record(line, now_ms).map_err(|why| {
-        Failure::new(Exit::Failed, why)
+        Failure::failed(why)
             .hint("write lines as `thetis consume --json` does; without --from-json, each line is one value")
     })?;
     if args.repartition {
@@ -351,8 +349,7 @@ fn of_json(args: &ProduceArgs, line: &[u8], now_ms: i64) -> Result<(String, NewR
     }
     let topic =
         args.topic().map(str::to_owned).or_else(|| json_input::topic(line)).ok_or_else(|| {
-            Failure::new(Exit::Failed, "topic is missing")
-                .hint("name one in place of --keep-topics")
+            Failure::failed("topic is missing").hint("name one in place of --keep-topics")
         })?;
     Ok((topic, record))
 }
@@ -363,34 +360,25 @@ fn summary(
     is_uncertain: bool,
 ) -> Result<(), Failure> {
     let known = |offset: i64| Some(offset).filter(|offset| *offset >= 0);
-    if args.json {
-        return Ok(output::json(written.iter().map(|(topic, written)| SummaryLine {
-            topic,
-            partition: written.partition,
-            records: written.records,
-            bytes: written.bytes,
-            first_offset: known(written.first_offset),
-            last_offset: known(written.last_offset),
-        }))?);
-    }
-    if written.is_empty() {
-        let verb = if is_uncertain { "acknowledged for" } else { "written to" };
-        output::note(&format!("nothing was {verb} {}", args.topic().unwrap_or("any topic")));
-        return Ok(());
-    }
-    let text = |offset: i64| known(offset).map_or("-".to_owned(), |offset| offset.to_string());
-    let mut table = Table::new(&["TOPIC", "PARTITION", "RECORDS", "BYTES", "FIRST", "LAST"]);
-    for (topic, written) in written {
-        table.row([
-            topic.to_string(),
-            written.partition.to_string(),
-            written.records.to_string(),
-            output::bytes(written.bytes),
-            text(written.first_offset),
-            text(written.last_offset),
-        ]);
-    }
-    Ok(output::text(&table.text())?)
+    let lines = Vec::from_iter(written.iter().map(|(topic, written)| SummaryLine {
+        topic,
+        partition: written.partition,
+        records: written.records,
+        bytes: written.bytes,
+        first_offset: known(written.first_offset),
+        last_offset: known(written.last_offset),
+    }));
+    let table = table! { for it in &lines;
+        "TOPIC" => it.topic,
+        "PARTITION" => it.partition,
+        "RECORDS" => it.records,
+        "BYTES" => output::bytes(it.bytes),
+        "FIRST" => it.first_offset,
+        "LAST" => it.last_offset,
+    };
+    let verb = if is_uncertain { "acknowledged for" } else { "written to" };
+    let none = format!("nothing was {verb} {}", args.topic().unwrap_or("any topic"));
+    Ok(output::list(args.json, &lines, &table.or_note(&none))?)
 }
 
 /// `NAME=VALUE` as in kcat, or `NAME:VALUE` as in rpk. The first of the two signs ends the name.

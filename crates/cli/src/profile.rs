@@ -7,7 +7,7 @@ use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use serde::Serialize;
 
 use crate::exit::{Exit, Failure};
-use crate::output::{self, Table};
+use crate::output;
 use crate::profile_file::{Profile, Saved};
 use crate::{admin, login, server, tls};
 
@@ -102,12 +102,9 @@ struct Line<'a> {
 /// Runs one of the subcommands.
 pub(crate) fn run(args: &ProfileArgs) -> Result<Exit, Failure> {
     let mut saved = Saved::read()?;
-    let report = |name: Option<&String>, change: &str, dry_run: bool, words: String| match args.json
-    {
-        true => output::json([
-            serde_json::json!({"profile": name, "change": change, "dry_run": dry_run}),
-        ]),
-        false => output::line(&words),
+    let report = |name: Option<&String>, change: &str, dry_run: bool, words: String| {
+        let changed = serde_json::json!({"profile": name, "change": change, "dry_run": dry_run});
+        output::result_line(args.json, &changed, &words)
     };
     match &args.command {
         ProfileCommand::List => list(&saved, args.json)?,
@@ -169,23 +166,17 @@ fn list(saved: &Saved, json: bool) -> Result<(), Failure> {
         current: saved.current.as_ref() == Some(name),
         values,
     });
-    if json {
-        return Ok(output::json(lines)?);
-    }
-    if saved.profiles.is_empty() {
-        output::note(
-            "there are no profiles; save one with `thetis profile set NAME --server HOST:PORT`",
-        );
-        return Ok(());
-    }
-    let mut table = Table::new(&["PROFILE", "SERVER", "ADMIN", "TLS CA", "LOGIN"]);
-    for Line { profile, current, values } in lines {
-        let Profile { server, admin, tls_ca, login } = values.clone();
-        let [tls_ca, login] = [tls_ca, login].map(|it| it.map(|path| path.display().to_string()));
-        let name = format!("{profile}{}", if current { " *" } else { "" });
-        table.row([Some(name), server, admin, tls_ca, login].map(Option::unwrap_or_default));
-    }
-    Ok(output::text(&table.text())?)
+    let lines = Vec::from_iter(lines);
+    let shown = |path: &Option<PathBuf>| path.clone().unwrap_or_default().display().to_string();
+    let table = table! { for it in &lines;
+        "PROFILE" => format!("{}{}", it.profile, if it.current { " *" } else { "" }),
+        "SERVER" => it.values.server.as_deref().unwrap_or_default(),
+        "ADMIN" => it.values.admin.as_deref().unwrap_or_default(),
+        "TLS CA" => shown(&it.values.tls_ca),
+        "LOGIN" => shown(&it.values.login),
+    };
+    let none = "there are no profiles; save one with `thetis profile set NAME --server HOST:PORT`";
+    Ok(output::list(json, &lines, &table.or_note(none))?)
 }
 
 fn name(text: &str) -> Result<String, &'static str> {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 
 /// How to reach one cluster: the values of the flags of these names.
 #[derive(Clone, Default, Deserialize, Serialize)]
@@ -43,7 +43,7 @@ impl Saved {
     pub(crate) fn read() -> Result<Saved, Failure> {
         let Some(path) = path().filter(|path| path.exists()) else { return Ok(Saved::default()) };
         let unusable = |why: String| {
-            Failure::new(Exit::Usage, format!("{}: {why}", path.display()))
+            Failure::usage(format!("{}: {why}", path.display()))
                 .hint("correct the file, or delete it and save the profiles again")
         };
         let text = thetis_input::encoding::read(&path).map_err(|it| unusable(it.to_string()))?;
@@ -56,14 +56,12 @@ impl Saved {
     /// Replaces the file in one step.
     pub(crate) fn write(&self) -> Result<(), Failure> {
         let path = path().ok_or_else(|| {
-            Failure::new(Exit::Usage, "there is no directory for profiles")
+            Failure::usage("there is no directory for profiles")
                 .hint("set HOME or XDG_CONFIG_HOME to an absolute path")
         })?;
         // A link to the file stays a link.
         let path = path.canonicalize().unwrap_or(path);
-        self.write_to(&path).map_err(|error| {
-            Failure::new(Exit::Failed, format!("could not write {}: {error}", path.display()))
-        })
+        self.write_to(&path).map_err(|error| Failure::on_path("write", &path, &error))
     }
 
     fn write_to(&self, path: &Path) -> io::Result<()> {
@@ -88,7 +86,7 @@ impl Saved {
             } else {
                 format!("the saved profiles are {}", names.join(", "))
             };
-            Failure::new(Exit::Usage, format!("there is no saved profile {name:?}")).hint(hint)
+            Failure::usage(format!("there is no saved profile {name:?}")).hint(hint)
         })
     }
 }

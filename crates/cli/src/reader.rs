@@ -12,8 +12,8 @@ use thetis_admin::api::readers::{
 use thetis_types::quantity;
 
 use crate::admin::{AdminArgs, Node};
-use crate::exit::{Exit, Failure};
-use crate::output::{self, Table};
+use crate::exit::Failure;
+use crate::output;
 use crate::reset::{PositionArgs, print_changes};
 use crate::values::one_of;
 
@@ -187,16 +187,15 @@ impl<K: Kinds> Selection<K> {
             // The node says whether it is missing, hidden or unavailable.
             ([], Some(kind)) => kind,
             ([], None) => {
-                let failure = Failure::new(
-                    Exit::Failed,
-                    format!("no reader {name:?} was found on the nodes that responded"),
-                );
+                let failure = Failure::failed(format!(
+                    "no reader {name:?} was found on the nodes that responded"
+                ));
                 return Err(failure.hint("`thetis reader list` shows all that you may see"));
             }
             (several, kind) => {
                 let why = format!("{name:?} may mean {}", some(several.iter().map(|it| &it.id)));
                 let hint = if kind.is_some() { "add --topic" } else { "add --kind or --topic" };
-                return Err(Failure::new(Exit::Usage, why).hint(hint));
+                return Err(Failure::usage(why).hint(hint));
             }
         };
         Ok(NamedReader { kind, name: name.to_owned(), topic: self.topic.clone() })
@@ -212,37 +211,26 @@ fn list<K: Kinds>(args: &ListArgs<K>) -> Result<(), Failure> {
         ..args.selection.filter()
     };
     let readers = args.selection.admin.node()?.list(LIST_READERS, &filter)?;
-    if args.selection.json {
-        return Ok(output::json(readers)?);
+    let table = table! { for it in &readers;
+        "NAME" => it.id.name,
+        "KIND" => it.id.kind.name().replace('_', "-"),
+        "TOPICS" => some(&it.topics),
+        "STATE" => it.state,
+        "MEMBERS" => it.members,
+        "LAG" => it.lag,
+        "STUCK" => it.stuck.as_ref().map_or("", |stuck| &stuck.message),
+    };
+    let stuck = if args.stuck { "stuck " } else { "" };
+    let losing = if args.losing { " that lose records" } else { "" };
+    let none = format!("there are no {stuck}{}s{losing}", K::NOUN);
+    output::list(args.selection.json, &readers, &table.or_note(&none))?;
+    let loss = |it: &ReaderSummary| Some(format!("{}: {}", it.id, it.losing.as_ref()?.message));
+    let losses = Vec::from_iter(readers.iter().filter_map(loss));
+    if !args.selection.json && !losses.is_empty() {
+        output::line("")?;
+        losses.iter().try_for_each(|it| output::line(it))?;
     }
-    if readers.is_empty() {
-        output::note(&format!(
-            "there are no {}{}s{}",
-            if args.stuck { "stuck " } else { "" },
-            K::NOUN,
-            if args.losing { " that lose records" } else { "" },
-        ));
-        return Ok(());
-    }
-    let mut table = Table::new(&["NAME", "KIND", "TOPICS", "STATE", "MEMBERS", "LAG", "STUCK"]);
-    let mut losses = String::new();
-    for ReaderSummary { id, topics, state, members, lag, stuck, losing, .. } in readers {
-        losses.extend(losing.map(|it| {
-            format!("{}\n", thetis_input::escape::line(&format!("{id}: {}", it.message)))
-        }));
-        let (kind, why) = (id.kind.name().replace('_', "-"), stuck.map(|it| it.message));
-        table.row(cells![
-            id.name,
-            kind,
-            some(&topics),
-            state,
-            members,
-            lag,
-            why.unwrap_or_default()
-        ]);
-    }
-    let gap = if losses.is_empty() { "" } else { "\n" };
-    Ok(output::text(&format!("{}{gap}{losses}", table.text()))?)
+    Ok(())
 }
 
 fn describe<K: Kinds>(args: &DescribeArgs<K>) -> Result<(), Failure> {

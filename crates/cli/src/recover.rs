@@ -91,17 +91,16 @@ enum Line<'a> {
 pub(crate) fn run(args: &RecoverArgs) -> Result<Exit, Failure> {
     let settings = args.data.settings(&args.from)?;
     let Some(url) = &settings.objects_url.0 else {
-        return Err(Failure::new(Exit::Usage, "no object store to recover from")
+        return Err(Failure::usage("no object store to recover from")
             .hint("name it with --from URL, as for `thetis serve --objects`"));
     };
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
-    let failed = |error: &dyn std::fmt::Display| Failure::new(Exit::Failed, error.to_string());
     let store = thetis_object::open(url, &thetis_object::Settings::default(), &clock)
-        .map_err(|error| failed(&error))?;
+        .map_err(Failure::failed)?;
     let dir = &settings.data_dir;
     if !args.dry_run {
         let vacant = thetis::check_vacant(dir);
-        vacant.map_err(|error| failed(&error).hint("name a directory with --data DIR"))?;
+        vacant.map_err(|error| Failure::failed(error).hint("name a directory with --data DIR"))?;
     }
     let progress = bar();
     let plan = RecoveryPlan::read(&*store, topic_defaults(&settings), |objects, bytes| {
@@ -109,7 +108,7 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<Exit, Failure> {
         progress.set_message(format!("objects, {}", output::bytes(bytes)));
     });
     progress.finish_and_clear();
-    let plan = plan.map_err(|error| failed(&error))?;
+    let plan = plan.map_err(Failure::failed)?;
     if !args.json {
         output::text(&forecast(plan.found()))?;
     }
@@ -121,9 +120,9 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<Exit, Failure> {
         return Ok(exit(plan.found(), None));
     }
     if !args.force {
-        plan.check_stopped().map_err(|error| failed(&error))?;
+        plan.check_stopped().map_err(Failure::failed)?;
     }
-    let found = plan.write(dir).map_err(|error| failed(&error))?;
+    let found = plan.write(dir).map_err(Failure::failed)?;
     let made = clock.monotonic();
     let read = (!args.quick).then(|| read_all(dir, &store, &found, &clock)).transpose()?;
     let times = (made, clock.monotonic());
@@ -152,7 +151,7 @@ fn read_all(
     let failed = |error: &dyn std::fmt::Display| {
         let message =
             format!("the directory was recovered, but its records were not read: {error}");
-        Failure::new(Exit::Failed, message)
+        Failure::failed(message)
     };
     let meta = EmbeddedStore::look(dir, Arc::clone(clock)).map_err(|error| failed(&error))?;
     let meta: Arc<dyn MetaStore> = Arc::new(meta);

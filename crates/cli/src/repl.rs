@@ -25,6 +25,7 @@ use thetis_text::client::{Client, Error, Refusal};
 use thetis_text::command::COMMANDS;
 use thetis_types::Outcome;
 
+use crate::connect::local_address;
 use crate::exit::{Exit, Failure};
 use crate::login::LoginArgs;
 use crate::tls::{self, TlsArgs};
@@ -78,7 +79,7 @@ pub(crate) struct ReplArgs {
 pub(crate) fn run(config: Option<&Path>, args: &ReplArgs) -> Result<Exit, Failure> {
     if !args.dry_run && args.command.last().is_some_and(|word| word == "--dry-run") {
         let why = "--dry-run would be a part of the command; nothing was sent";
-        return Err(Failure::new(Exit::Usage, why).hint("write it before the command"));
+        return Err(Failure::usage(why).hint("write it before the command"));
     }
     let address = match &args.addr {
         Some(address) => address.clone(),
@@ -104,7 +105,7 @@ fn open(address: &Address, args: &ReplArgs) -> Result<Client, Failure> {
         .map_err(|error| unconnected(address, tls.is_some(), wait, error))?;
     client.set_wait(Some(args.timeout))?;
     if let Some(path) = &args.token_file {
-        client.authenticate(&thetis_input::secret::token(path, crate::login::warn)?)?;
+        client.authenticate(&thetis_input::secret::token(path, output::warn)?)?;
     } else if let Some(login) = args.login.load()? {
         client.log_in(&login.user, &login.password)?;
     }
@@ -113,33 +114,28 @@ fn open(address: &Address, args: &ReplArgs) -> Result<Client, Failure> {
 
 /// Why there is no connection.
 fn unconnected(address: &Address, has_tls: bool, wait: Duration, error: Error) -> Failure {
-    let told = match &error {
-        Error::Unreachable { error: cause, .. } => Some(match TlsFault::of(cause) {
+    match &error {
+        Error::Unreachable { error: cause, .. } => match TlsFault::of(cause) {
             Some(fault) => tls::failure(address, fault, None),
-            None => Failure::new(Exit::Unreachable, error.to_string()).hint(format!(
+            None => Failure::from(error).hint(format!(
                 "start a node with `thetis serve --text {address}`, or name another with --addr"
             )),
-        }),
+        },
         Error::Broken(_) => {
-            let wrong_listener = match has_tls {
-                // Under TLS other questions are not asked.
-                true => None,
-                false => probe::wrong_listener(address, Protocol::Text, "--addr", wait),
-            };
-            Some(wrong_listener.unwrap_or_else(|| {
-                Failure::new(Exit::Failed, format!("{address} does not speak the text protocol"))
-                    .hint(
-                        "name the text listener of a node, its text.listen, with --addr HOST:PORT",
-                    )
-            }))
+            // Under TLS other questions are not asked.
+            if !has_tls
+                && let Some(failure) =
+                    probe::wrong_listener(address, Protocol::Text, "--addr", wait)
+            {
+                return failure;
+            }
+            Failure::failed(format!("{address} does not speak the text protocol"))
+                .hint("name the text listener of a node, its text.listen, with --addr HOST:PORT")
         }
-        _ => None,
-    };
-    let is_refusal = matches!(error, Error::Refused(_));
-    let failure = told.unwrap_or_else(|| error.into());
-    match is_refusal {
-        true => failure.hint("name the authority of its certificate: --tls-ca FILE"),
-        false => failure,
+        Error::Refused(_) => {
+            Failure::from(error).hint("name the authority of its certificate: --tls-ca FILE")
+        }
+        _ => error.into(),
     }
 }
 
@@ -178,11 +174,8 @@ fn exit_of(outcome: Outcome) -> Exit {
 /// The listener of this directory's configuration.
 fn configured(config: Option<&Path>) -> Result<Address, Failure> {
     match Config::load(config, &[])?.settings.text_listen {
-        Listen::At(address) if address.is_unspecified() => {
-            Ok(Address { host: "localhost".to_owned(), port: address.port })
-        }
-        Listen::At(address) => Ok(address),
-        Listen::Off => Err(Failure::new(Exit::Usage, "text.listen is not set here")
+        Listen::At(address) => Ok(local_address(address)),
+        Listen::Off => Err(Failure::usage("text.listen is not set here")
             .hint("start the node with --text HOST:PORT, and name that address with --addr")),
     }
 }
@@ -195,9 +188,8 @@ fn lines_of(
 ) -> Result<Exit, Failure> {
     let mut exit = Exit::Done;
     for line in lines {
-        let line = line.map_err(|error| {
-            Failure::new(Exit::Failed, format!("could not read stdin: {error}"))
-        })?;
+        let line =
+            line.map_err(|error| Failure::failed(format!("could not read stdin: {error}")))?;
         match line::read(&line) {
             Typed::Nothing => {}
             Typed::Quit => break,
@@ -278,7 +270,7 @@ fn interactive(address: &Address, client: Client, args: &ReplArgs) -> Result<Exi
 }
 
 fn failed(error: ReadlineError) -> Failure {
-    Failure::new(Exit::Failed, format!("terminal: {error}"))
+    Failure::failed(format!("terminal: {error}"))
 }
 
 /// Reads and answers lines until the user leaves.

@@ -176,7 +176,7 @@ impl Target {
             (Some(dots @ ("." | "..")), _) => subject(format!(":.:{dots}")),
             (Some(name), _) => subject(name.to_owned()),
             (_, Some(topic)) => Ok(OwnerName::Topic(TopicName { topic: topic.clone() })),
-            _ => Err(Failure::new(Exit::Usage, "name a subject, or a topic with --topic")),
+            _ => Err(Failure::usage("name a subject, or a topic with --topic")),
         }
     }
 
@@ -192,7 +192,7 @@ impl Target {
         let mut versions = self.history()?.versions;
         versions.retain(|it| with_deleted || !it.deleted);
         if versions.is_empty() {
-            let failure = Failure::new(Exit::Failed, format!("{} has no versions", self.name()));
+            let failure = Failure::failed(format!("{} has no versions", self.name()));
             return Err(failure.hint(
                 "`thetis schema list --deleted` shows all subjects and topics that have some",
             ));
@@ -219,9 +219,8 @@ impl New {
         let is_proto =
             file.and_then(Path::extension).is_some_and(|it| it.eq_ignore_ascii_case("proto"));
         let read = |file: &Path| {
-            read(file).map_err(|why| {
-                Failure::new(Exit::Usage, format!("cannot read {}: {why}", file.display()))
-            })
+            read(file)
+                .map_err(|why| Failure::usage(format!("cannot read {}: {why}", file.display())))
         };
         let text = file.map(read).transpose()?.unwrap_or_default();
         let evident = is_proto.then_some(Format::Protobuf).or_else(|| Format::evident_in(&text));
@@ -294,7 +293,7 @@ pub(crate) fn run(command: &SchemaCommand) -> Result<Exit, Failure> {
             target.print(&settings, &settings.compatibility)
         }
         SchemaCommand::Mode { target: Target { topic: Some(_), .. }, .. } => {
-            Err(Failure::new(Exit::Usage, "only subjects have a mode")
+            Err(Failure::usage("only subjects have a mode")
                 .hint("the compatibility ALWAYS_INCOMPATIBLE freezes a topic's schema"))
         }
         SchemaCommand::Mode { target, set, force } => {

@@ -12,7 +12,7 @@ use thetis_admin::api::records::{
 };
 
 use crate::admin::AdminArgs;
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::place::Place;
 use crate::values::one_of;
 use crate::{output, values};
@@ -116,8 +116,7 @@ fn search_of(args: &SearchArgs) -> Result<SearchParams, Failure> {
             selection.time_ms = Some(ms);
         }
         Start::BeforeEnd(count) => {
-            let failure =
-                Failure::new(Exit::Usage, format!("a search cannot start at end-{count}"));
+            let failure = Failure::usage(format!("a search cannot start at end-{count}"));
             return Err(failure.hint("--from end searches the newest records first"));
         }
     }

@@ -100,9 +100,8 @@ fn run_with(load: Load, json: bool, warnings: &[String]) -> Result<Exit, Failure
         tracing::warn!("{variable}");
     }
     let run = || {
-        let runtime = thetis_net::runtime::start().map_err(|error| {
-            Failure::new(Exit::Failed, format!("could not start threads: {error}"))
-        })?;
+        let runtime = thetis_net::runtime::start()
+            .map_err(|error| Failure::failed(format!("could not start threads: {error}")))?;
         let served = runtime.block_on(serve(config, json, reload));
         match served {
             // A start may be in the middle of a long step. To leave it there is as safe as a crash.
@@ -126,7 +125,7 @@ enum Ended {
 async fn serve(config: &Config, json: bool, reload: Reload) -> Result<Ended, Failure> {
     let settings = &config.settings;
     // Before anything else: a stop that arrives while the node starts is not lost.
-    let unwatched = |error| Failure::new(Exit::Failed, format!("could not watch signals: {error}"));
+    let unwatched = |error| Failure::failed(format!("could not watch signals: {error}"));
     let mut signals = Signals::install().map_err(unwatched)?;
     let hangups = signals::hangups().map_err(unwatched)?;
     let state = StateFile::of_node(settings)?;
@@ -139,7 +138,7 @@ async fn serve(config: &Config, json: bool, reload: Reload) -> Result<Ended, Fai
     let mut node = tokio::select! {
         biased;
         started = starting => started.map_err(|error| {
-            Failure::new(Exit::Failed, format!("the start ended: {error}"))
+            Failure::failed(format!("the start ended: {error}"))
                 .hint("this is a bug; the log has the details")
         })??,
         signal = signals.next() => {
@@ -176,7 +175,7 @@ async fn serve(config: &Config, json: bool, reload: Reload) -> Result<Ended, Fai
     tokio::select! {
         stopped = node.stop() => stopped?,
         signal = signals.next() => {
-            return Err(Failure::new(Exit::Failed, format!("{signal} again: stopped at once"))
+            return Err(Failure::failed(format!("{signal} again: stopped at once"))
                 .hint("nothing acknowledged is lost; the next start recovers the journal's tail"));
         }
     }

@@ -13,8 +13,8 @@ use thetis_node::config::value::{Address, Value, ValueError, wait};
 use thetis_node::config::{Config, SERVER_VARIABLE};
 
 use crate::admin::{Addresses, AdminArgs};
-use crate::connect::{ConnectArgs, Resolved, Sources};
-use crate::exit::{Exit, Failure};
+use crate::connect::{ConnectArgs, Resolved, Sources, local_address};
+use crate::exit::Failure;
 use crate::{output, probe};
 use thetis_link::client::{Client, ClientError, Target};
 
@@ -50,7 +50,7 @@ impl ServerArgs {
             let problem = format!(
                 "--config {path}: there is no such file; the settings of a topic are given with --set"
             );
-            return Err(Failure::new(Exit::Usage, problem));
+            return Err(Failure::usage(problem));
         }
         let target = self.target()?;
         let has_tls = target.tls.is_some();
@@ -84,7 +84,10 @@ impl ServerArgs {
         let Resolved { addresses, trust, login } = self.connect.resolve(sources)?;
         let addresses = match addresses {
             Some(Seeds(addresses)) => addresses,
-            None => vec![configured(self.connect.config.as_deref())?],
+            None => {
+                let settings = Config::load(self.connect.config.as_deref(), &[])?.settings;
+                vec![local_address(settings.kafka_listen)]
+            }
         };
         let target = plain_target(addresses, self.timeout);
         let client_id = self.client_id.clone().unwrap_or(target.client_id);
@@ -95,14 +98,6 @@ impl ServerArgs {
 /// A target without TLS and login.
 pub(crate) fn plain_target(addresses: Vec<Address>, answer_wait: Duration) -> Target {
     Target::new(addresses, answer_wait, Arc::new(SystemEntropy))
-}
-
-fn configured(config: Option<&Path>) -> Result<Address, Failure> {
-    let listen = Config::load(config, &[])?.settings.kafka_listen;
-    if listen.is_unspecified() {
-        return Ok(Address { host: "localhost".to_owned(), port: listen.port });
-    }
-    Ok(listen)
 }
 
 /// Reads one address or more.

@@ -22,9 +22,8 @@ impl Stop {
     /// Takes over the signals for the rest of the process.
     pub(crate) fn at_signal() -> Result<Stop, Failure> {
         let stop = Stop::default();
-        stop.watch().map_err(|error| {
-            Failure::new(Exit::Failed, format!("could not watch signals: {error}"))
-        })?;
+        stop.watch()
+            .map_err(|error| Failure::failed(format!("could not watch signals: {error}")))?;
         Ok(stop)
     }
 

@@ -93,7 +93,7 @@ fn show(NamedArgs { topic, request }: &NamedArgs) -> Result<(), Failure> {
     let detail =
         request.admin.node()?.call(tables::DESCRIBE_TABLE, &NamedTopic { topic: topic.clone() })?;
     for Unanswered { node, why } in &detail.unanswered {
-        output::note(&format!("thetis: warning: the partitions of node {node} are missing: {why}"));
+        output::warn(format!("the partitions of node {node} are missing: {why}"));
     }
     if request.json {
         return Ok(output::json([detail])?);

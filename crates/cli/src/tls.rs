@@ -36,7 +36,7 @@ impl TlsArgs {
 /// Reads the certificates to trust, if a file is named.
 pub(crate) fn read(file: Option<&Path>) -> Result<Option<Arc<ClientConfig>>, Failure> {
     let config = file.map(tls::client).transpose();
-    config.map_err(|error| Failure::new(Exit::Usage, format!("--tls-ca: {error}")))
+    config.map_err(|error| Failure::usage(format!("--tls-ca: {error}")))
 }
 
 /// The failure of a command whose server does not agree on TLS, or is not believed. `named_by` is the

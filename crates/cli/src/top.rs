@@ -14,7 +14,7 @@ use thetis_admin::api::topics::{LIST_TOPICS, ListTopics, TopicSummary};
 use thetis_admin::api::{Page, Paging};
 
 use crate::admin::{AdminArgs, Node, warn_unanswered};
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::output::{self, Table};
 use crate::values::{one_of, variant};
 
@@ -130,19 +130,15 @@ impl TopArgs {
         if let Some(order) = self.sort.filter(|it| !list.orders().contains(it)) {
             let orders = Vec::from_iter(list.orders().iter().map(word)).join(", ");
             let (list, order) = (word(&list), word(&order));
-            return Err(Failure::new(
-                Exit::Usage,
-                format!("{list} cannot be sorted by {order}; use one of {orders}"),
-            ));
+            return Err(Failure::usage(format!(
+                "{list} cannot be sorted by {order}; use one of {orders}"
+            )));
         }
         if self.by.is_some() && list != List::Clients {
-            return Err(Failure::new(
-                Exit::Usage,
-                "--by adds up clients; use it with `thetis top clients`",
-            ));
+            return Err(Failure::usage("--by adds up clients; use it with `thetis top clients`"));
         }
         if self.search.is_some() && list == List::Nodes {
-            return Err(Failure::new(Exit::Usage, "nodes have no names; leave out --search"));
+            return Err(Failure::usage("nodes have no names; leave out --search"));
         }
         Ok(())
     }

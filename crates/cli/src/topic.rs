@@ -186,7 +186,7 @@ fn create(args: &CreateArgs) -> Result<(), Failure> {
     let settings = alter::in_kafkas_form(&args.set)?;
     if args.replication_factor.is_some() && args.names.iter().any(|name| name.contains('/')) {
         let why = "--replication-factor does not apply to a topic in a namespace";
-        return Err(Failure::new(Exit::Usage, why).hint("leave it out"));
+        return Err(Failure::usage(why).hint("leave it out"));
     }
     args.names.iter().try_for_each(|name| create_one(args, name, &settings))
 }
@@ -230,20 +230,14 @@ fn create_one(
         return unchanged(name, "exists already", args.json);
     };
     let partitions = Some(partitions).filter(|count| *count > 0).or(args.partitions);
-    if args.json {
-        output::json([Changed {
-            topic: name,
-            change: "created",
-            partitions,
-            ..Changed::default()
-        }])?;
-    } else {
-        let with = match partitions {
-            Some(1) => " with 1 partition".to_owned(),
-            Some(count) => format!(" with {count} partitions"),
-            None => String::new(),
-        };
-        output::line(&format!("created {name}{with}"))?;
+    let changed = Changed { topic: name, change: "created", partitions, ..Changed::default() };
+    let with = partitions.map(|count| format!(" with {}", output::counted(count, "partition")));
+    output::result_line(
+        args.json,
+        &changed,
+        &format!("created {name}{}", with.unwrap_or_default()),
+    )?;
+    if !args.json {
         for (name, value) in settings {
             output::note(&format!("{name}: {}", alter::shown(name, value)));
         }
@@ -296,34 +290,29 @@ fn describe(args: &DescribeArgs) -> Result<(), Failure> {
         held: status.held.shown,
         held_omitted: status.held.omitted,
     };
-    if args.json {
-        output::json([described])?;
-    } else {
-        output::text(&tables(described))?;
-    }
-    Ok(())
+    Ok(output::result(args.json, &described, &tables(&described))?)
 }
 
 /// What `describe` prints for people.
-fn tables(described: Described<'_>) -> String {
+fn tables(described: &Described<'_>) -> String {
     let mut table = Table::new(&["PARTITION", "LEADER", "START", "END", "RECORDS"]);
     for row in &described.partitions {
         let records = row.end.saturating_sub(row.start);
         table.row(cells![row.partition, row.leader, row.start, row.end, records]);
     }
     let mut text = table.text();
-    let rows = described.settings.into_iter().map(Into::into);
+    let rows = described.settings.iter().map(|(name, value)| cells![name, value]);
     text += &Table::of(&["SETTING", "VALUE"], rows).section();
-    let states = described.partitions.into_iter().filter_map(|row| {
+    let states = described.partitions.iter().filter_map(|row| {
         let name = format!("partition {}", row.partition);
-        let state = row.closed?;
+        let state = row.closed.clone()?;
         let why = match Closed::is_copy_state(&state) {
             true => "only its link writes to it",
             false => "a Pulsar producer, command or quota has closed it, or restored metadata has",
         };
         Some([name, state, why.to_owned()])
     });
-    let rows = states.chain(described.applied.into_iter().map(|it| [it.name, it.value, it.why]));
+    let rows = states.chain(described.applied.iter().map(|it| cells![it.name, it.value, it.why]));
     text += &Table::of(&["FOR", "APPLIES", "WHY"], rows).section();
     let rows =
         described.held.iter().map(|it| cells![it.partition, output::bytes(it.bytes), it.why]);
@@ -336,12 +325,8 @@ fn tables(described: Described<'_>) -> String {
 
 /// Says that nothing was to be done.
 fn unchanged(topic: &str, why: &str, json: bool) -> Result<(), Failure> {
-    if json {
-        output::json([Changed { topic, change: "none", ..Changed::default() }])?;
-    } else {
-        output::line(&format!("{topic} {why}"))?;
-    }
-    Ok(())
+    let changed = Changed { topic, change: "none", ..Changed::default() };
+    Ok(output::result_line(json, &changed, &format!("{topic} {why}"))?)
 }
 
 /// Refuses a name before the server does, with the rule it breaks.

@@ -8,7 +8,7 @@ use thetis_admin::api::readers::{TransactionSummary, WriterProtocol};
 use thetis_types::set_of;
 
 use crate::admin::{AdminArgs, Node};
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::output::{self, Table, TableCell as _};
 use crate::reader::{StuckAfter, some, some_and_more};
 use crate::values::one_of;
@@ -190,10 +190,10 @@ impl NamedArgs {
         all.retain(|it| protocol.is_none_or(|only| only == it.transaction.protocol));
         if all.len() > 1 {
             let why = format!("both protocols have a transaction {id:?}");
-            return Err(Failure::new(Exit::Usage, why).hint("add --protocol"));
+            return Err(Failure::usage(why).hint("add --protocol"));
         }
         all.pop().ok_or_else(|| {
-            Failure::new(Exit::Failed, format!("no open transaction {id:?} was found"))
+            Failure::failed(format!("no open transaction {id:?} was found"))
                 .hint("`thetis transaction list` shows all that you may see")
         })
     }

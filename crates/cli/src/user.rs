@@ -7,8 +7,7 @@ use serde::Serialize;
 use thetis_input::secret;
 
 use crate::exit::Failure;
-use crate::login::warn;
-use crate::output::{self, Table};
+use crate::output::{self, Table, warn};
 use crate::server::ServerArgs;
 
 /// Subcommands of `thetis user`.

@@ -94,7 +94,7 @@ struct Objects {
 pub(crate) fn run(args: &VerifyArgs) -> Result<Exit, Failure> {
     if args.admin.is_named() {
         if args.data.is_named() {
-            return Err(Failure::new(Exit::Usage, "--data and --admin cannot be used together")
+            return Err(Failure::usage("--data and --admin cannot be used together")
                 .hint("name a directory with --data, or a running node with --admin"));
         }
         return running::run(&args.admin.node()?, args.json);
@@ -123,9 +123,7 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<Exit, Failure> {
     if !settings.data_dir.join("member.id").exists()
         && let Err(error) = thetis::check_complete(&settings.data_dir, thetis::Opener::Command)
     {
-        output::note(&format!(
-            "thetis: warning: a node would not start in this directory: {error}"
-        ));
+        output::warn(format!("a node would not start in this directory: {error}"));
     }
     // Told after what was found of the journal.
     objects?;
@@ -134,9 +132,6 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<Exit, Failure> {
 
 /// Reads the journal of each shard that the directory has a replica of.
 fn verify_journals(data: &Path) -> Result<Report, Failure> {
-    let failed = |path: &Path, error: &dyn Display| {
-        Failure::new(Exit::Failed, format!("could not open {}: {error}", path.display()))
-    };
     let mut shards = shards(data)?;
     if shards.is_empty() {
         shards.push(ShardId(0));
@@ -144,19 +139,20 @@ fn verify_journals(data: &Path) -> Result<Report, Failure> {
     let mut total = Report::default();
     for name in shards.into_iter().map(journal_of) {
         let path = data.join(&name);
-        let disk = OsDisk::existing(&path).map_err(|error| failed(&path, &error))?;
+        let unopened = |error| Failure::on_path("open", &path, &error);
+        let disk = OsDisk::existing(&path).map_err(unopened)?;
         let bar = bar();
         let report = thetis_journal::verify::verify(&disk, |progress| advance(&bar, progress));
         bar.finish_and_clear();
-        let mut report = report.map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
-        for file in thetis_journal::missing_files(&disk).map_err(|error| failed(&path, &error))? {
+        let mut report = report.map_err(Failure::failed)?;
+        for file in thetis_journal::missing_files(&disk).map_err(unopened)? {
             report.findings.push(whole_file(&path, &file, "it is missing".to_owned()));
         }
-        for file in thetis_journal::foreign_files(&disk).map_err(|error| failed(&path, &error))? {
+        for file in thetis_journal::foreign_files(&disk).map_err(unopened)? {
             report.findings.push(whole_file(&path, &file, "it is another store's".to_owned()));
         }
         let replica = thetis_cluster::verify_replica(&disk);
-        for (file, why) in replica.map_err(|error| failed(&path, &error))? {
+        for (file, why) in replica.map_err(unopened)? {
             report.findings.push(whole_file(&path, &file, why));
         }
         total.files += report.files;
@@ -181,7 +177,7 @@ fn verify_member(data: &Path) -> Result<Vec<Finding>, Failure> {
         Err(MetaError::Refused(Refusal::InUse { .. })) => Ok(Vec::new()),
         Err(error) => {
             let why = format!("the cluster's metadata was not verified: {error}");
-            Err(Failure::new(Exit::Failed, why))
+            Err(Failure::failed(why))
         }
     }
 }
@@ -204,9 +200,8 @@ pub(crate) fn verify_objects(
     settings: &Settings,
     meta: Option<Result<EmbeddedStore, MetaError>>,
 ) -> Result<Option<objects::Report>, Failure> {
-    let failed = |error: &dyn Display| {
-        Failure::new(Exit::Failed, format!("objects were not verified: {error}"))
-    };
+    let failed =
+        |error: &dyn Display| Failure::failed(format!("objects were not verified: {error}"));
     let url = settings.objects_url.0.as_ref();
     let meta = match meta {
         None => return Ok(None),

@@ -33,17 +33,14 @@ pub(crate) fn run(args: &VersionArgs) -> Result<Exit, Failure> {
         rust: env!("CARGO_PKG_RUST_VERSION"),
         build: env!("BUILD_PROFILE"),
     };
-    if args.json {
-        output::json([version])?;
-    } else {
-        let Version { version, os, arch, build, .. } = version;
-        let purpose = match build {
-            "dev" => ": for trying and testing, not for production",
-            "release" => ": optimised, for production",
-            "full" => ": fully optimised, for production and benchmarks",
-            _ => "",
-        };
-        output::text(&format!("thetis {version} ({os}, {arch}), {build} build{purpose}\n"))?;
-    }
+    let Version { version: number, os, arch, build, .. } = version;
+    let purpose = match build {
+        "dev" => ": for trying and testing, not for production",
+        "release" => ": optimised, for production",
+        "full" => ": fully optimised, for production and benchmarks",
+        _ => "",
+    };
+    let text = format!("thetis {number} ({os}, {arch}), {build} build{purpose}");
+    output::result_line(args.json, &version, &text)?;
     Ok(Exit::Done)
 }

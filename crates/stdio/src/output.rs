@@ -39,7 +39,7 @@ impl Table {
     /// Has [`list`] write this to stderr in place of a table without rows.
     #[must_use]
     pub fn or_note(self, note: &str) -> Table {
-        Table { empty_note: Some(note.to_owned()), ..self }
+        Table { empty_note: Some(escape::line(note).into_owned()), ..self }
     }
 
     /// Adds a row with a cell for each heading.
@@ -149,6 +149,11 @@ pub fn note(line: &str) {
     eprintln!("{}", escape::line(line));
 }
 
+/// Writes a warning to stderr.
+pub fn warn(warning: impl std::fmt::Display) {
+    note(&format!("thetis: warning: {warning}"));
+}
+
 /// Says what a command that deletes has done, or under `--dry-run` would do.
 pub fn deleted(is_dry_run: bool, what: &str) -> io::Result<()> {
     line(&format!("{} {what}", if is_dry_run { "would delete" } else { "deleted" }))
@@ -183,6 +188,11 @@ pub fn json<T: Serialize>(items: impl IntoIterator<Item = T>) -> io::Result<()> 
 /// Writes a result as a line of JSON, or else its text for people.
 pub fn result(is_json: bool, item: &impl Serialize, for_people: &str) -> io::Result<()> {
     if is_json { json([item]) } else { text(for_people) }
+}
+
+/// The same where the text for people is one line.
+pub fn result_line(is_json: bool, item: &impl Serialize, for_people: &str) -> io::Result<()> {
+    if is_json { json([item]) } else { line(for_people) }
 }
 
 /// Writes a list as lines of JSON, or else its table.

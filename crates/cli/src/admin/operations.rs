@@ -54,7 +54,5 @@ impl Node {
 
 /// Says that a list lacks the part of a node.
 pub(crate) fn warn_unanswered(Unanswered { node, why }: &Unanswered) {
-    output::note(&format!(
-        "thetis: warning: node {node} did not respond, so its part is missing: {why}"
-    ));
+    output::warn(format!("node {node} did not respond, so its part is missing: {why}"));
 }

@@ -14,7 +14,7 @@ use thetis_types::quantity::bare;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::topic::doubt;
 
 /// Bytes of a state file.
@@ -33,8 +33,7 @@ pub(crate) struct StateFile {
 
 impl StateFile {
     pub(crate) fn read(path: &Path, warn: fn(String)) -> Result<StateFile, Failure> {
-        StateFile::parse(path, warn)
-            .map_err(|why| Failure::new(Exit::Usage, why).hint("nothing was changed"))
+        StateFile::parse(path, warn).map_err(|why| Failure::usage(why).hint("nothing was changed"))
     }
 
     /// Reads `apply.file`, if it is set. Warnings go to the log.

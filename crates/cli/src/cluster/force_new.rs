@@ -13,7 +13,7 @@ use thetis_raft::Survey;
 
 use super::say;
 use crate::data::DataArgs;
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::output;
 
 #[derive(Args, Debug)]
@@ -34,7 +34,7 @@ pub(super) struct ForceNewArgs {
 pub(super) fn run(args: &ForceNewArgs) -> Result<(), Failure> {
     let directory = args.data.existing(&None)?.data_dir;
     let unchanged = |why: String| {
-        Failure::new(Exit::Failed, format!("nothing was changed in {}: {why}", directory.display()))
+        Failure::failed(format!("nothing was changed in {}: {why}", directory.display()))
     };
     let survey = thetis_raft::survey(&directory).map_err(|error| {
         unchanged(error.to_string())
@@ -67,7 +67,7 @@ pub(super) fn run(args: &ForceNewArgs) -> Result<(), Failure> {
             .map_err(|error| MetaError::Unknown { cause: Arc::new(io::Error::other(error)) })
     });
     forced.map_err(|error| {
-        Failure::new(Exit::Failed, format!("the new cluster may not be complete: {error}"))
+        Failure::failed(format!("the new cluster may not be complete: {error}"))
             .hint("run the same command again")
     })?;
     if args.json {

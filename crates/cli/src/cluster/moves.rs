@@ -11,7 +11,7 @@ use thetis_admin::operations::moves::{self, ClusterPlan, MovePartitions, Partiti
 
 use super::{LOOK_EVERY, NodeArgs, balance_shards, cluster_of, finish};
 use crate::admin::{AdminArgs, Node};
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::output::{self, Table, counted};
 
 /// Looks between two lines of progress: two seconds.
@@ -78,7 +78,7 @@ fn split_partition(name: &str) -> Result<(String, Option<u32>), Failure> {
         name.rsplit_once('/').and_then(|(topic, it)| Some((topic, it.parse::<i128>().ok()?)));
     let Some((topic, partition)) = split else { return Ok((name.to_owned(), None)) };
     let partition = u32::try_from(partition).map_err(|_| {
-        Failure::new(Exit::Usage, format!("{partition} is not the number of a partition"))
+        Failure::usage(format!("{partition} is not the number of a partition"))
             .hint(format!("they count from 0; `thetis topic describe {topic}` shows them"))
     })?;
     Ok((topic.to_owned(), Some(partition)))
@@ -190,10 +190,7 @@ pub(super) fn decommission(args: &DecommissionArgs) -> Result<(), Failure> {
         left.map(|left| format!("node {leaving} still has {left}"))
     })?;
     if has_begun && is_kept(&cluster) {
-        return Err(Failure::new(
-            Exit::Failed,
-            format!("node {leaving} stays: that was cancelled"),
-        ));
+        return Err(Failure::failed(format!("node {leaving} stays: that was cancelled")));
     }
     let done = format!("node {leaving} is now empty; stop it, and the cluster removes it");
     finish(args.node.json, &cluster, &done)

@@ -20,7 +20,7 @@ use thetis_types::clock::Entropy as _;
 use tokio::net::TcpSocket;
 
 use super::DemoArgs;
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::stop::{POLL_EVERY, Stop};
 use crate::{admin, output};
 
@@ -84,7 +84,7 @@ impl Nodes {
             let other = "name another directory with --data DIR";
             let hint =
                 access_remedy(&error).map_or(other.to_owned(), |it| format!("{it}; or {other}"));
-            Failure::new(Exit::Failed, why).hint(hint)
+            Failure::failed(why).hint(hint)
         };
         let temporary = args.data.is_none().then(|| TempDir::with_prefix("thetis-demo-"));
         let temporary = temporary.transpose().map_err(failed)?;
@@ -96,7 +96,7 @@ impl Nodes {
             let why =
                 format!("{} has a demo of {}", place.display(), output::counted(found, "node"));
             let hint = format!("continue with --nodes {found}, or name another directory");
-            return Err(Failure::new(Exit::Usage, why).hint(hint));
+            return Err(Failure::usage(why).hint(hint));
         }
         let interface =
             if args.all_interfaces { Ipv4Addr::UNSPECIFIED } else { Ipv4Addr::LOCALHOST };
@@ -212,7 +212,7 @@ impl Nodes {
     fn failure(&self, node: u16, what: &str) -> Failure {
         let log = fs::read_to_string(self.log(node)).unwrap_or_default();
         log.lines().skip(log.lines().count().saturating_sub(LOG_LINES_MAX)).for_each(output::note);
-        Failure::new(Exit::Failed, format!("node {node} {what}; above is the end of its log"))
+        Failure::failed(format!("node {node} {what}; above is the end of its log"))
     }
 }
 

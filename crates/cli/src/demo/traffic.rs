@@ -18,7 +18,7 @@ use super::nodes::Node;
 use super::pulsar::Connection;
 use super::schema::Serializer;
 use super::shop::{self, Sample};
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::stop::{POLL_EVERY, Stop};
 use thetis_link::client::{
     Client, ClientError, Consumer, ConsumerOptions, Membership, NewRecord, NewTopic, Producer,
@@ -185,7 +185,7 @@ impl Service {
             let Some((name, why)) = starting.first_key_value() else { break };
             if clock.monotonic() > START_WAIT_MAX {
                 let why = format!("the sample client {name} does not work: {why}");
-                return Err(Failure::new(Exit::Failed, why));
+                return Err(Failure::failed(why));
             }
         }
         Ok(())

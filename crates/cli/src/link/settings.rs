@@ -14,8 +14,8 @@ use thetis_net::tls;
 use thetis_node::config::seeds::Seeds;
 use thetis_types::quantity;
 
-use crate::exit::{Exit, Failure};
-use crate::{login, server};
+use crate::exit::Failure;
+use crate::{output, server};
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Mechanism {
@@ -81,7 +81,7 @@ impl SettingArgs {
         let authorities = self.source_tls_ca.as_deref().filter(|_| system.is_none());
         // Here, so that an error names the file.
         for file in authorities.into_iter().chain(self.registry_tls_ca.as_deref()) {
-            tls::client(file).map_err(|error| Failure::new(Exit::Usage, error.to_string()))?;
+            tls::client(file).map_err(Failure::usage)?;
         }
         let names = |all: &Vec<String>| {
             Vec::from_iter(
@@ -113,14 +113,13 @@ impl SettingArgs {
 
     /// Each file is read once, since it may be a pipe.
     fn read_logins(&self, link: &mut LinkSettings) -> Result<(), Failure> {
-        let unusable =
-            |file: &Path, why| Failure::new(Exit::Usage, format!("{}: {why}", file.display()));
+        let unusable = |file: &Path, why| Failure::usage(format!("{}: {why}", file.display()));
         if let Some(file) = &self.registry_login {
             let text = secret::read(file)?;
             if secret::has_settings(&text) {
                 client_file::registry(&text, link).map_err(|why| unusable(file, why))?;
             } else {
-                let login = secret::login_of(file, &text, login::warn)?;
+                let login = secret::login_of(file, &text, output::warn)?;
                 link.registry_user = Some(login.user);
                 link.registry_password = Some(login.password);
             }
@@ -131,13 +130,13 @@ impl SettingArgs {
             let ignored = client_file::source(&text, link).map_err(|why| unusable(file, why))?;
             if !ignored.is_empty() {
                 let lines = Vec::from_iter(ignored.iter().map(usize::to_string)).join(", ");
-                login::warn(format!(
+                output::warn(format!(
                     "the link does not use these lines of {}: {lines}",
                     file.display()
                 ));
             }
         } else {
-            let login = secret::login_of(file, &text, login::warn)?;
+            let login = secret::login_of(file, &text, output::warn)?;
             link.user = Some(login.user);
             link.password = Some(login.password);
         }
@@ -155,8 +154,7 @@ fn rate(text: &str) -> Result<u64, quantity::QuantityError> {
 fn text(file: Option<&Path>) -> Result<Option<String>, Failure> {
     let read = |file: &Path| {
         encoding::read(file).map_err(|error| {
-            let failure =
-                Failure::new(Exit::Usage, format!("could not read {}: {error}", file.display()));
+            let failure = Failure::usage(format!("could not read {}: {error}", file.display()));
             failure.hint("name a file in PEM; `openssl x509` and `openssl pkey` convert DER")
         })
     };

@@ -3,27 +3,20 @@
 use std::io;
 
 use thetis_admin::api::links::{
-    AbortedAtFailover, LinkComparison, LinkLag, LinkPlan, LinkStatus, LinkTopic, LinkTopicState,
+    AbortedAtFailover, LinkComparison, LinkPlan, LinkStatus, LinkTopicState,
 };
 
 use crate::output::{self, Table, counted, word};
 
 pub(super) fn plan(plan: &LinkPlan) -> io::Result<()> {
     if !plan.topics.is_empty() {
-        let mut table = Table::new(&["TOPIC", "PARTITIONS", "RECORDS"]);
-        for it in &plan.topics {
-            table.row([it.topic.clone(), it.partitions.to_string(), it.records.to_string()]);
-        }
-        output::text(&table.text())?;
+        let rows = plan.topics.iter().map(|it| cells![it.topic, it.partitions, it.records]);
+        output::text(&Table::of(&["TOPIC", "PARTITIONS", "RECORDS"], rows).text())?;
         let (groups, acls) = (counted(plan.groups, "group"), counted(plan.acls, "ACL"));
         output::line(&format!("with {groups}, {acls} and {}", counted(plan.schemas, "schema")))?;
     }
     plan.notes.iter().try_for_each(|it| output::line(&format!("note: {it}")))?;
     plan.problems.iter().try_for_each(|it| output::line(&format!("problem: {it}")))
-}
-
-fn lag(LinkLag { lag_records, lag_ms }: LinkLag) -> [String; 2] {
-    cells![lag_records, lag_ms.map(seconds)]
 }
 
 fn seconds(ms: u64) -> String {
@@ -50,17 +43,23 @@ pub(super) fn status(link: &LinkStatus, with_partitions: bool, is_json: bool) ->
     for (name, value) in facts(link) {
         output::line(&format!("{name:8} {value}"))?;
     }
-    let mut table = Table::new(&["TOPIC", "STATE", "PARTITIONS", "LAG", "SECONDS"]);
-    let mut partitions =
-        Table::new(&["TOPIC", "PARTITION", "END", "SOURCE-END", "STOPPED", "LAG", "SECONDS"]);
-    for LinkTopic { topic, state, lag: behind, partitions: all, .. } in &link.topics {
-        let cells = [topic.clone(), word(state), all.len().to_string()];
-        table.row(cells.into_iter().chain(lag(*behind)));
-        for it in all {
-            let cells = cells![topic, it.partition, it.end, it.source_end, it.stopped.map(word)];
-            partitions.row(cells.into_iter().chain(lag(it.lag)));
-        }
-    }
+    let table = table! { for it in &link.topics;
+        "TOPIC" => it.topic,
+        "STATE" => word(it.state),
+        "PARTITIONS" => it.partitions.len(),
+        "LAG" => it.lag.lag_records,
+        "SECONDS" => it.lag.lag_ms.map(seconds),
+    };
+    let all = link.topics.iter().flat_map(|it| std::iter::repeat(&it.topic).zip(&it.partitions));
+    let partitions = table! { for (topic, it) in all;
+        "TOPIC" => topic,
+        "PARTITION" => it.partition,
+        "END" => it.end,
+        "SOURCE-END" => it.source_end,
+        "STOPPED" => it.stopped.map(word),
+        "LAG" => it.lag.lag_records,
+        "SECONDS" => it.lag.lag_ms.map(seconds),
+    };
     if !link.topics.is_empty() {
         let shown = if with_partitions { partitions } else { table };
         output::text(&format!("\n{}", shown.text()))?;
@@ -105,19 +104,14 @@ fn facts(link: &LinkStatus) -> Vec<(&'static str, String)> {
 }
 
 pub(super) fn comparisons(all: &[LinkComparison]) -> io::Result<()> {
-    let mut table =
-        Table::new(&["TOPIC", "EQUAL", "COMPACTED", "NOT-COPIED", "DIFFERENT-PARTITIONS"]);
-    for its in all.chunk_by(|a, b| a.topic == b.topic).filter(|its| !its[0].topic.is_empty()) {
-        let sum = |of: fn(&LinkComparison) -> u64| its.iter().map(of).sum::<u64>().to_string();
-        let different = sum(|it| it.difference.is_some().into());
-        table.row([
-            its[0].topic.clone(),
-            sum(|it| it.equal),
-            sum(|it| it.compacted),
-            sum(|it| it.not_copied),
-            different,
-        ]);
-    }
+    let topics = all.chunk_by(|a, b| a.topic == b.topic).filter(|its| !its[0].topic.is_empty());
+    let table = table! { for partitions in topics;
+        "TOPIC" => partitions[0].topic,
+        "EQUAL" => partitions.iter().map(|it| it.equal).sum::<u64>(),
+        "COMPACTED" => partitions.iter().map(|it| it.compacted).sum::<u64>(),
+        "NOT-COPIED" => partitions.iter().map(|it| it.not_copied).sum::<u64>(),
+        "DIFFERENT-PARTITIONS" => partitions.iter().filter(|it| it.difference.is_some()).count(),
+    };
     output::text(&table.text())?;
     for it in all {
         match &it.difference {

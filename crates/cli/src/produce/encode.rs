@@ -6,7 +6,7 @@ use thetis_admin::api::records::{
 };
 
 use crate::admin::Node;
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use thetis_link::client::NewRecord;
 
 /// Records, and bytes of them, at which a request is made.
@@ -122,7 +122,7 @@ fn layout_hint(line: &[u8]) -> Option<&'static str> {
 
 fn text_of(bytes: Option<&Bytes>, index: usize) -> Result<Option<String>, Failure> {
     bytes.map(|it| String::from_utf8(it.to_vec())).transpose().map_err(|error| {
-        Failure::new(Exit::Failed, format!("records[{index}] is not UTF-8: {error}")).hint(
+        Failure::failed(format!("records[{index}] is not UTF-8: {error}")).hint(
             "save the input as UTF-8, or leave out --encode for bytes that are encoded already",
         )
     })
@@ -130,5 +130,5 @@ fn text_of(bytes: Option<&Bytes>, index: usize) -> Result<Option<String>, Failur
 
 fn bytes_of(base64: Option<String>) -> Result<Option<Bytes>, Failure> {
     let bytes = base64.map(|it| Encoding::Base64.decode(&it).map(Bytes::from)).transpose();
-    bytes.map_err(|why| Failure::new(Exit::Failed, format!("the response is malformed: {why}")))
+    bytes.map_err(|why| Failure::failed(format!("the response is malformed: {why}")))
 }

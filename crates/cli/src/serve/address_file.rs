@@ -6,7 +6,7 @@ use std::{fs, io};
 use thetis_node::config::value::Address;
 
 use super::signals::Signals;
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::output;
 use crate::stop::POLL_EVERY;
 
@@ -15,14 +15,14 @@ pub(super) fn wait_for(path: &Path) -> Result<Option<Address>, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let line = runtime
         .and_then(|it| it.block_on(first_line(path)))
-        .map_err(|error| Failure::new(Exit::Failed, format!("could not watch signals: {error}")))?;
+        .map_err(|error| Failure::failed(format!("could not watch signals: {error}")))?;
     let Some(line) = line else { return Ok(None) };
     let why = match line.parse::<Address>() {
         Ok(address) if !address.is_unspecified() && address.port != 0 => return Ok(Some(address)),
         Ok(_) => "clients cannot connect to it",
         Err(why) => why,
     };
-    Err(Failure::new(Exit::Usage, format!("{} contains {line:?}: {why}", path.display()))
+    Err(Failure::usage(format!("{} contains {line:?}: {why}", path.display()))
         .hint("write the address that clients use, such as localhost:32768"))
 }
 

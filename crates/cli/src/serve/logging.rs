@@ -87,7 +87,7 @@ pub(super) fn report(settings: &Settings, failure: Failure) -> Exit {
 fn open(path: &Path) -> Result<Arc<File>, Failure> {
     OpenOptions::new().append(true).create(true).open(path).map(Arc::new).map_err(|error| {
         let at = path.display();
-        let failure = Failure::new(Exit::Usage, format!("log.file {at}: {error}"));
+        let failure = Failure::usage(format!("log.file {at}: {error}"));
         match error.kind() {
             io::ErrorKind::NotFound => {
                 failure.hint("its directory does not exist; create it first")

@@ -127,9 +127,9 @@ fn presets(variables: &BTreeMap<String, String>) -> Result<(Vec<Preset>, Vec<Str
     let mut ignored = Vec::new();
     for (name, value) in variables {
         let number = || {
-            value.parse::<u64>().map_err(|_| {
-                Failure::new(Exit::Usage, format!("env {name}: {value:?} is not a whole number"))
-            })
+            value
+                .parse::<u64>()
+                .map_err(|_| Failure::usage(format!("env {name}: {value:?} is not a whole number")))
         };
         let (key, text) = match name.as_str() {
             "WALRUS_MAX_SEGMENT_ENTRIES" => ("text.segment_records", number()?.max(1).to_string()),
@@ -168,7 +168,7 @@ fn log_level(filter: &str, ignored: &mut Vec<String>) -> Result<&'static str, Fa
         };
         let Some(level) = rank(level) else {
             let why = format!("env RUST_LOG: {level:?} is not one of off|{}", LEVELS.join("|"));
-            return Err(Failure::new(Exit::Usage, why));
+            return Err(Failure::usage(why));
         };
         if target.is_empty() || target.contains("walrus") || target.starts_with("thetis") {
             highest = highest.max(level);
@@ -185,7 +185,7 @@ fn check_no_walrus_data(directory: &Path) -> Result<(), Failure> {
     let found = WALRUS_DIRECTORIES.iter().map(|name| directory.join(name)).find(has_files);
     let Some(found) = found else { return Ok(()) };
     let why = format!("{} has data of the Walrus node, which Thetis cannot read", found.display());
-    Err(Failure::new(Exit::Usage, why).hint(
+    Err(Failure::usage(why).hint(
         "drain its topics with the Walrus node; then move that data away, or name another --data-dir",
     ))
 }

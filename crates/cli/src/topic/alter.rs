@@ -14,7 +14,7 @@ use thetis_types::quantity::bare;
 use thetis_types::spelling::nearest;
 
 use super::{Changed, name_and_value};
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::output;
 use crate::server::ServerArgs;
 use crate::values::positive;
@@ -105,13 +105,13 @@ pub(crate) fn in_kafkas_form(typed: &[(String, String)]) -> Result<Settings, Fai
     for (name, typed) in typed {
         let value =
             ConfigKey::find(name).map_or_else(|| Ok(typed.clone()), |it| it.kafka_form(typed));
-        let refusal = |why: String| Failure::new(Exit::Failed, format!("{name}: {why}"));
+        let refusal = |why: String| Failure::failed(format!("{name}: {why}"));
         let value = value.map_err(|error| match typed.contains('=') {
             true => refusal(error.to_string()).hint("give each setting a --set of its own"),
             false => refusal(error.to_string()),
         })?;
         if let Some(doubt) = doubt(name, bare(typed)) {
-            output::note(&format!("thetis: warning: {doubt}"));
+            output::warn(doubt);
         }
         if settings.insert(name.clone(), value.clone()).is_some_and(|other| other != value) {
             return Err(refusal("--set gives it two values; keep one".to_owned()));
@@ -148,13 +148,11 @@ fn changes(
                 Some(meant) => format!("did you mean {meant}?"),
                 None => "`thetis topic describe NAME --all` lists all".to_owned(),
             };
-            return Err(
-                Failure::new(Exit::Failed, format!("a topic has no setting {name:?}")).hint(hint)
-            );
+            return Err(Failure::failed(format!("a topic has no setting {name:?}")).hint(hint));
         }
         if changes.insert(name.to_owned(), None).flatten().is_some() {
             let why = format!("{name} is named by --set and by --unset; keep one");
-            return Err(Failure::new(Exit::Failed, why));
+            return Err(Failure::failed(why));
         }
     }
     Ok(changes.into_iter().map(|(name, value)| SettingChange { name, value }).collect())

@@ -9,7 +9,7 @@ use thetis_catalog::config::PROTECTED;
 use thetis_types::map_of;
 
 use super::{Changed, unchanged};
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::output::{self, Table};
 use crate::place::Place;
 use crate::server::ServerArgs;
@@ -147,7 +147,7 @@ fn delete_one(
     if !args.dry_run
         && let Some(warning) = client.delete_topic(name)?
     {
-        output::note(&format!("thetis: warning: {warning}"));
+        output::warn(warning);
     }
     if args.json {
         return Ok(output::json([Changed {
@@ -169,10 +169,7 @@ fn check_unprotected(client: &mut Client, name: &str, act: &'static str) -> Resu
     // Reading settings is another right.
     let settings = client.topic_configs(name, false).unwrap_or_default();
     if settings.get(PROTECTED).is_some_and(|it| it == "true") {
-        return Err(Failure::new(
-            Exit::Failed,
-            CatalogError::Protected { name: name.to_owned(), act }.to_string(),
-        ));
+        return Err(Failure::failed(CatalogError::Protected { name: name.to_owned(), act }));
     }
     Ok(())
 }

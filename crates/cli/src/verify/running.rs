@@ -64,7 +64,7 @@ pub(super) fn run(first: &Node, is_json: bool) -> Result<Exit, Failure> {
         (true, _) => Ok(Exit::Damaged),
         (false, None) => Ok(Exit::Done),
         (false, Some((node, _))) => {
-            let failure = Failure::new(Exit::Failed, format!("node {node} was not verified"));
+            let failure = Failure::failed(format!("node {node} was not verified"));
             Err(failure.hint("run the command again when every node runs and has --admin"))
         }
     }
