@@ -5,7 +5,7 @@
 //! for it and all records show it, so until then every node can go back to the release that it came from.
 
 use thetis_catalog::Level;
-use thetis_meta::{Condition, MetaStore, Write};
+use thetis_meta::{Condition, MetaStore, UPDATE_ATTEMPTS_MAX, Write, contended};
 
 use crate::Error;
 use crate::records::{self, State};
@@ -13,7 +13,7 @@ use crate::records::{self, State};
 /// Raises the level to the newest that this binary knows.
 pub(crate) fn raise(meta: &dyn MetaStore) -> Result<(), Error> {
     // A node may start between a read and a write, so only a round that finds nothing to do goes on to the level.
-    loop {
+    for _ in 0..UPDATE_ATTEMPTS_MAX {
         let state = State::read(meta)?;
         if state.level >= Level::NEWEST {
             return Ok(());
@@ -33,6 +33,7 @@ pub(crate) fn raise(meta: &dyn MetaStore) -> Result<(), Error> {
             bar_released(meta, *node)?;
         }
     }
+    Err(contended(&records::level_key()).into())
 }
 
 /// Writes the newest level over the one that `state` has; false if that has changed.

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use thetis_catalog::bucket::backup::Backup;
 use thetis_catalog::bucket::fence::Fence;
 use thetis_catalog::bucket::series::Scope;
-use thetis_catalog::{Catalog, Environment, Level};
-use thetis_meta::MetaStore;
+use thetis_catalog::{Catalog, Environment};
+use thetis_meta::{MetaStore, keyspace};
 use thetis_object::ObjectStore;
 use thetis_stream::Materializing;
 use thetis_types::ShardId;
@@ -84,8 +84,9 @@ impl Bucket {
         let wal = ObjectWal::open_owned(store, bucket, Arc::clone(meta), clock, options);
         // The term guards `meta`, so the engine is its only writer.
         let catalog = Arc::downgrade(catalog);
-        let is_understood =
-            move || catalog.upgrade().is_some_and(|it| it.view().level >= Level::ONE_PORT);
+        let is_understood = move || {
+            catalog.upgrade().is_some_and(|it| it.view().level >= keyspace::OBJECT_COMMITS.level)
+        };
         Ok(Arc::new(wal.map_err(io::Error::other)?.with_commit_records(is_understood)))
     }
 

@@ -1,7 +1,7 @@
 //! Gives a starting node its number, and writes its record.
 
 use thetis_catalog::Level;
-use thetis_meta::{Condition, MetaStore, UPDATE_ATTEMPTS_MAX, Write, contended};
+use thetis_meta::{Condition, MetaStore, UPDATE_ATTEMPTS_MAX, Write, contended, keyspace};
 use thetis_types::retry::retry_while;
 
 use crate::local::LOOK_EVERY;
@@ -43,7 +43,7 @@ pub(crate) fn register(
             level::write(meta, &state)?;
             continue;
         }
-        record.bars_released = state.level >= Level::ONE_PORT;
+        record.bars_released = state.level >= keyspace::NODES.level;
         let known = state.nodes.iter().find(|(_, known)| known.name == record.name);
         if let Some((_, before)) = known {
             record.note_reboot(before);

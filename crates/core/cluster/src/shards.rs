@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use thetis_catalog::Level;
 use thetis_meta::{Condition, MetaStore, Write};
 use thetis_types::{ShardId, set_of};
 
@@ -37,7 +36,7 @@ pub(crate) fn bringer(shard: ShardId) -> u32 {
 impl State {
     /// Refuses what nodes of 0.2.0 would not understand.
     pub(crate) fn check_level(&self) -> Result<(), Error> {
-        if self.level < Level::ONE_PORT { Err(Error::LowLevel) } else { Ok(()) }
+        if self.level < SHARDS.level { Err(Error::LowLevel) } else { Ok(()) }
     }
 
     pub(crate) fn record(&self, shard: ShardId) -> ShardRecord {

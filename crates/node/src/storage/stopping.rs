@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
 
-use thetis_meta::Key;
+use thetis_meta::keyspace;
 
 use super::clustered::Clustered;
 use super::metadata::Metadata;
@@ -68,7 +68,7 @@ fn watch_metadata(metadata: &Metadata, needed: &Weak<()>) {
     thread::scope(|scope| {
         scope.spawn(move || {
             while needed.strong_count() > 0 {
-                if store.get(&Key::of("cluster")).is_ok() {
+                if store.get(&keyspace::CLUSTER.key()).is_ok() {
                     let _ = responded.try_send(());
                 }
                 thread::sleep(ASK_EVERY);
