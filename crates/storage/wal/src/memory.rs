@@ -339,20 +339,7 @@ impl Log for MemoryLog {
         until: Offset,
         entries_max: usize,
     ) -> Result<Vec<EntryHeader>, ReadError> {
-        let headers = self.between(from, until).into_iter().take(entries_max).map(|entry| {
-            let payload_bytes =
-                u32::try_from(entry.payload.len()).expect("entries are under 4 GiB");
-            EntryHeader {
-                base_offset: entry.base_offset,
-                record_count: entry.record_count,
-                epoch: entry.epoch,
-                version: entry.version,
-                attempt: entry.attempt,
-                max_timestamp: entry.max_timestamp,
-                payload_bytes,
-            }
-        });
-        Ok(headers.collect())
+        Ok(self.between(from, until).iter().take(entries_max).map(EntryHeader::from).collect())
     }
 
     fn first_at_time(

@@ -53,6 +53,20 @@ pub struct EntryHeader {
     pub payload_bytes: u32,
 }
 
+impl From<&StoredEntry> for EntryHeader {
+    fn from(entry: &StoredEntry) -> EntryHeader {
+        EntryHeader {
+            base_offset: entry.base_offset,
+            record_count: entry.record_count,
+            epoch: entry.epoch,
+            version: entry.version,
+            attempt: entry.attempt,
+            max_timestamp: entry.max_timestamp,
+            payload_bytes: u32::try_from(entry.payload.len()).expect("an entry is below 4 GiB"),
+        }
+    }
+}
+
 /// The location of a stored entry, for diagnostics.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EntryPlace {
@@ -192,32 +206,25 @@ impl Log {
         until: Offset,
         max: usize,
     ) -> Result<Vec<EntryHeader>, ReadError> {
-        retry_if_moved(|| self.headers_once(from, until, max))
-    }
-
-    fn headers_once(
-        &self,
-        from: Offset,
-        until: Offset,
-        max: usize,
-    ) -> Result<Vec<EntryHeader>, ReadError> {
-        let mut headers = Vec::new();
-        let budget = Budget::of_entries(max);
-        for Stretch { file, rows } in self.plan(from, until, budget)? {
-            self.fetch(&file, &rows, Part::Header, |header, _| {
-                headers.push(EntryHeader {
-                    base_offset: header.base_offset,
-                    record_count: header.record_count,
-                    epoch: header.epoch,
-                    version: header.version,
-                    attempt: header.attempt,
-                    max_timestamp: header.max_timestamp,
-                    payload_bytes: header.payload_bytes,
-                });
-                Some(())
-            })?;
-        }
-        Ok(headers)
+        retry_if_moved(|| {
+            let mut headers = Vec::new();
+            let budget = Budget::of_entries(max);
+            for Stretch { file, rows } in self.plan(from, until, budget)? {
+                self.fetch(&file, &rows, Part::Header, |header, _| {
+                    headers.push(EntryHeader {
+                        base_offset: header.base_offset,
+                        record_count: header.record_count,
+                        epoch: header.epoch,
+                        version: header.version,
+                        attempt: header.attempt,
+                        max_timestamp: header.max_timestamp,
+                        payload_bytes: header.payload_bytes,
+                    });
+                    Some(())
+                })?;
+            }
+            Ok(headers)
+        })
     }
 
     /// Where the entry that covers `offset` lies. Reads and checks it.
@@ -225,32 +232,30 @@ impl Log {
     /// # Errors
     /// [`ReadError`] when there is none, or when its file cannot be read.
     pub fn place(&self, offset: Offset) -> Result<EntryPlace, ReadError> {
-        retry_if_moved(|| self.place_once(offset))
-    }
-
-    fn place_once(&self, offset: Offset) -> Result<EntryPlace, ReadError> {
-        let budget = Budget::of_entries(1);
-        let planned = self.plan(offset, Offset(u64::MAX), budget)?;
-        let none = || ReadError::Missing { stream: self.stream.id, offset, next: None };
-        let Stretch { file, rows } = planned.first().ok_or_else(none)?;
-        let row = rows.first().ok_or_else(none)?;
-        let mut sound = None;
-        let fetched = self.fetch(file, rows, Part::Whole, |header, _| {
-            sound = Some((header.payload_crc, header.kind == Kind::Relocated));
-            Some(())
-        });
-        match fetched {
-            Ok(()) | Err(ReadError::Damaged { .. }) => {}
-            Err(error) => return Err(error),
-        }
-        let bytes = row.at..Part::Whole.end(row);
-        let end = file.header.base + bytes.end;
-        Ok(EntryPlace {
-            file: file.name(),
-            bytes,
-            range: OffsetRange::new(row.base, row.end()),
-            durable: end <= self.journal.shared.writer.lock().durable,
-            sound,
+        retry_if_moved(|| {
+            let budget = Budget::of_entries(1);
+            let planned = self.plan(offset, Offset(u64::MAX), budget)?;
+            let none = || ReadError::Missing { stream: self.stream.id, offset, next: None };
+            let Stretch { file, rows } = planned.first().ok_or_else(none)?;
+            let row = rows.first().ok_or_else(none)?;
+            let mut sound = None;
+            let fetched = self.fetch(file, rows, Part::Whole, |header, _| {
+                sound = Some((header.payload_crc, header.kind == Kind::Relocated));
+                Some(())
+            });
+            match fetched {
+                Ok(()) | Err(ReadError::Damaged { .. }) => {}
+                Err(error) => return Err(error),
+            }
+            let bytes = row.at..Part::Whole.end(row);
+            let end = file.header.base + bytes.end;
+            Ok(EntryPlace {
+                file: file.name(),
+                bytes,
+                range: OffsetRange::new(row.base, row.end()),
+                durable: end <= self.journal.shared.writer.lock().durable,
+                sound,
+            })
         })
     }
 

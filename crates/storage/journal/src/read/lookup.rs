@@ -74,31 +74,25 @@ impl Log {
         until: Offset,
         timestamp: i64,
     ) -> Result<Option<Offset>, ReadError> {
-        retry_if_moved(|| self.first_at_time_once(from, until, timestamp))
-    }
-
-    fn first_at_time_once(
-        &self,
-        from: Offset,
-        until: Offset,
-        timestamp: i64,
-    ) -> Result<Option<Offset>, ReadError> {
-        let mut next = from;
-        while next < until {
-            let index = self.stream.index.lock();
-            let is_late = |run: &&Run| run.record.max_timestamp >= timestamp;
-            let Some(run) = within(&index.runs[index.seek(next)..], until).find(is_late) else {
-                break;
-            };
-            let (run, end) = (view(run, next, usize::MAX), run.record.end);
-            drop(index);
-            let rows = self.rows(run)?;
-            if let Some(row) = rows.within(next, until).find(|it| it.max_timestamp >= timestamp) {
-                return Ok(Some(row.base));
+        retry_if_moved(|| {
+            let mut next = from;
+            while next < until {
+                let index = self.stream.index.lock();
+                let is_late = |run: &&Run| run.record.max_timestamp >= timestamp;
+                let Some(run) = within(&index.runs[index.seek(next)..], until).find(is_late) else {
+                    break;
+                };
+                let (run, end) = (view(run, next, usize::MAX), run.record.end);
+                drop(index);
+                let rows = self.rows(run)?;
+                if let Some(row) = rows.within(next, until).find(|it| it.max_timestamp >= timestamp)
+                {
+                    return Ok(Some(row.base));
+                }
+                next = end;
             }
-            next = end;
-        }
-        Ok(None)
+            Ok(None)
+        })
     }
 
     /// Base offset and largest timestamp of the earliest entry in `[from, until)` with the largest
@@ -111,31 +105,25 @@ impl Log {
         from: Offset,
         until: Offset,
     ) -> Result<Option<(Offset, i64)>, ReadError> {
-        retry_if_moved(|| self.max_time_once(from, until))
-    }
-
-    fn max_time_once(
-        &self,
-        from: Offset,
-        until: Offset,
-    ) -> Result<Option<(Offset, i64)>, ReadError> {
-        let index = self.stream.index.lock();
-        let runs = within(&index.runs[index.seek(from)..], until);
-        let mut runs = Vec::from_iter(runs.map(|run| view(run, from, usize::MAX)));
-        drop(index);
-        // A run's largest timestamp is only an upper bound: at either end of the range, that entry may be outside the
-        // range.
-        runs.sort_by_key(|run| Reverse(run.record.max_timestamp));
-        let mut best = None;
-        for run in runs {
-            if best >= Some((run.record.max_timestamp, Reverse(run.record.first))) {
-                break;
+        retry_if_moved(|| {
+            let index = self.stream.index.lock();
+            let runs = within(&index.runs[index.seek(from)..], until);
+            let mut runs = Vec::from_iter(runs.map(|run| view(run, from, usize::MAX)));
+            drop(index);
+            // A run's largest timestamp is only an upper bound: at either end of the range, that entry may be outside the
+            // range.
+            runs.sort_by_key(|run| Reverse(run.record.max_timestamp));
+            let mut best = None;
+            for run in runs {
+                if best >= Some((run.record.max_timestamp, Reverse(run.record.first))) {
+                    break;
+                }
+                let rows = self.rows(run)?;
+                let rows = rows.within(from, until);
+                best = best.max(rows.map(|row| (row.max_timestamp, Reverse(row.base))).max());
             }
-            let rows = self.rows(run)?;
-            let rows = rows.within(from, until);
-            best = best.max(rows.map(|row| (row.max_timestamp, Reverse(row.base))).max());
-        }
-        Ok(best.map(|(time, Reverse(offset))| (offset, time)))
+            Ok(best.map(|(time, Reverse(offset))| (offset, time)))
+        })
     }
 
     /// The largest epoch that is at most `epoch` and has entries in `[from, until)`. Also returns the offset after that

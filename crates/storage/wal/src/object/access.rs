@@ -300,7 +300,7 @@ impl Log for ObjectLog {
             let found = self.part(
                 at,
                 until,
-                |entries| entries.take(left).map(header).collect(),
+                |entries| entries.take(left).map(EntryHeader::from).collect(),
                 |fetcher, _, piece, stop| fetcher.headers(piece, at, stop, left),
             );
             let found = match found {
@@ -492,17 +492,6 @@ fn take_up_to(
     taken
 }
 
-pub(crate) fn header(entry: &StoredEntry) -> EntryHeader {
-    EntryHeader {
-        base_offset: entry.base_offset,
-        record_count: entry.record_count,
-        epoch: entry.epoch,
-        version: entry.version,
-        attempt: entry.attempt,
-        max_timestamp: entry.max_timestamp,
-        payload_bytes: u32::try_from(entry.payload.len()).expect("an append is below 4 GiB"),
-    }
-}
 
 /// Of two entries in offset order, the one with the larger timestamp; the first on a tie.
 fn earliest_largest(first: (Offset, i64), second: (Offset, i64)) -> (Offset, i64) {
