@@ -1,10 +1,9 @@
 //! The journal as its callers see it: open, append, wait, close.
 
-use std::fmt;
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use std::{fmt, io};
 
 use thetis_os::{Process, ProcessLocal};
 use thetis_types::measure::{Latency, LatencySnapshot};
@@ -27,9 +26,11 @@ use crate::space::free_space::{Measured, Room};
 use crate::space::reclaim_policy::Garbage;
 use crate::space::reserve::FILE_BYTES_MIN;
 use crate::write::flush::Leader;
-use crate::write::prepare::{Pace, prepare};
+use crate::write::prepare::{Pace, Preparer, prepare};
+use crate::write::seal::Sealer;
+use crate::write::waiters::Then;
 use crate::write::watermarks::{Marks, Use};
-use crate::write::writer::{Then, Writer};
+use crate::write::writer::Writer;
 
 /// A position in the journal, after everything appended before it. It grows with each append, also across reopens, and
 /// is unrelated to the offsets of any stream.
@@ -291,7 +292,7 @@ impl Journal {
         if let Some(reason) = &writer.poisoned {
             return Some(Refusal::Poisoned { reason: Arc::clone(reason) });
         }
-        let reason = writer.full.clone();
+        let reason = writer.supply.full.clone();
         drop(writer);
         let space = self.shared.measure();
         if self.shared.measured.is_full() {
@@ -362,11 +363,12 @@ impl Journal {
         let shared = &self.shared;
         shared.marks.close();
         let mut writer = shared.writer.lock();
-        writer.ahead = 0;
-        let unused = std::mem::take(&mut writer.prepared);
-        writer.unwanted.extend(unused);
+        writer.supply.ahead = 0;
+        writer.supply.discard_prepared();
         shared.prepare.notify_one();
-        while !(writer.closed || writer.is_preparer_idle && writer.unwanted.is_empty()) {
+        while !(writer.closed
+            || writer.supply.is_preparer_idle && writer.supply.unwanted.is_empty())
+        {
             if shared.prepared.wait_for(&mut writer, timeout).timed_out() {
                 return;
             }
@@ -398,8 +400,8 @@ impl Journal {
             writer.release_closed();
         }
         let unsealed = std::mem::take(&mut writer.unsealed);
-        let mut unused = std::mem::take(&mut writer.unwanted);
-        unused.extend(std::mem::take(&mut writer.prepared));
+        let mut unused = std::mem::take(&mut writer.supply.unwanted);
+        unused.extend(std::mem::take(&mut writer.supply.prepared));
         drop(writer);
         for file in unsealed {
             if let Err(error) = shared.seal_file(&file) {
@@ -432,23 +434,23 @@ fn first_file(
     let bytes_max = options.file_bytes.min(disk.space(options.file_bytes).file_bytes_max());
     let header = FileHeader {
         id,
-        sequence: writer.next_sequence,
-        base: writer.next_base,
+        sequence: writer.supply.next_sequence,
+        base: writer.supply.next_base,
         bytes: block_ceil(bytes_max.min(options.first_file_bytes.max(FILE_BYTES_MIN))),
     };
     match prepare(disk, header, Use::Disk, &Pace::at_once(marks)) {
         Ok(file) => {
             let file = Arc::new(file);
-            writer.next_sequence += 1;
-            writer.next_base += header.bytes;
+            writer.supply.next_sequence += 1;
+            writer.supply.next_base += header.bytes;
             writer.install(Arc::clone(&file));
-            writer.ahead = 1;
+            writer.supply.ahead = 1;
             Ok(Some(file))
         }
         Err(error) if is_full(&error) => {
             tracing::warn!(%error, "the disk is full; the journal opens for reading");
-            writer.next_sequence += 1;
-            writer.full = Some(error.to_string().into());
+            writer.supply.next_sequence += 1;
+            writer.supply.full = Some(error.to_string().into());
             Ok(None)
         }
         Err(error) => Err(OpenError::io("preparing the first file")(error)),
@@ -464,8 +466,8 @@ impl Threads {
         };
         let start = || {
             let mut handles = threads.handles.lock();
-            handles.push(spawn("journal-prepare", Shared::prepare_files)?);
-            handles.push(spawn("journal-seal", Shared::seal_files)?);
+            handles.push(spawn("journal-prepare", |shared| Preparer { shared }.run())?);
+            handles.push(spawn("journal-seal", Sealer::run)?);
             handles.push(spawn("journal-tick", Shared::tick)?);
             for _ in 0..shared.options.flushes_in_flight_max {
                 handles.push(spawn("journal-flush", Shared::lead)?);

@@ -51,6 +51,9 @@
 //! | `space::reclaim_policy` | which files are worth reclaiming |
 //! | `space::regroup_policy` | which files are worth regrouping, and when |
 //! | `space::regroup_plan` | what one regrouping copies |
+//! | `write::file_supply` | the files that are prepared ahead |
+//! | `write::tail_cache` | the newest chunks, which stay in memory |
+//! | `write::waiters` | the threads and callbacks that wait for a flush |
 //! | `write::writer` | the write buffer |
 //! | `write::invariants` | what must hold of the write buffer |
 //! | `shared` | the state that all threads share |

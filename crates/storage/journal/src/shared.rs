@@ -21,8 +21,9 @@ use crate::space::free_space::{Measured, Room};
 use crate::space::reclaim_policy::Garbage;
 use crate::space::regroup_policy;
 use crate::space::reserve::Space;
+use crate::write::file_supply::FileRequest;
 use crate::write::watermarks::Marks;
-use crate::write::writer::{Next, Writer};
+use crate::write::writer::Writer;
 
 /// What every handle shares.
 pub(crate) struct Shared {
@@ -91,8 +92,8 @@ impl Shared {
     /// Called after files were removed. Retries preparing a file if that had failed because the disk was full.
     pub(crate) fn made_room(&self) {
         let mut writer = self.writer.lock();
-        if matches!(writer.next, Next::Failed { full: true, .. }) {
-            writer.next = Next::Idle;
+        if matches!(writer.supply.request, FileRequest::Failed { full: true, .. }) {
+            writer.supply.request = FileRequest::Idle;
             drop(writer);
             self.prepare.notify_one();
         }

@@ -507,7 +507,7 @@ impl Journal {
         let chunks = {
             let mut writer = self.shared.writer.lock();
             writer.unsealed.retain(|unsealed| !Arc::ptr_eq(unsealed, file));
-            writer.forget_chunks(file)
+            writer.tail.forget_chunks(file)
         };
         // Drop the chunks outside the lock, because the last one unmaps the file.
         drop(chunks);

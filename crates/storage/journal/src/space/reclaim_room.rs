@@ -37,9 +37,8 @@ impl Shared {
     pub(crate) fn release_large_files(&self, space: Space) {
         let bytes_max = 4 * space.file_bytes_max();
         let mut writer = self.writer.lock();
-        if writer.prepared.iter().any(|file| file.header.bytes > bytes_max) {
-            let unused = std::mem::take(&mut writer.prepared);
-            writer.unwanted.extend(unused);
+        if writer.supply.prepared.iter().any(|file| file.header.bytes > bytes_max) {
+            writer.supply.discard_prepared();
             self.prepare.notify_one();
         }
         let active = writer.active.as_ref().map(|it| it.file.header);

@@ -165,13 +165,13 @@ impl Journal {
         let mut writer = shared.writer.lock();
         let plan = Plan {
             first_id: shared.family.new_id(shared.disk.random()),
-            first_sequence: writer.next_sequence,
+            first_sequence: writer.supply.next_sequence,
             // The sources may have been written with a larger `file_bytes`.
             file_bytes: shared.options.file_bytes.max(bytes / (SEQUENCES / 2)),
             sources: files.iter().map(|file| (file.header.sequence, file.header.id)).collect(),
             starts,
         };
-        writer.next_sequence += SEQUENCES;
+        writer.supply.next_sequence += SEQUENCES;
         Some((plan, sources))
     }
 

@@ -18,8 +18,9 @@ use crate::index::{Index, push_entry};
 use crate::journal::{Append, Journal, Log, Position};
 use crate::shared::Shared;
 use crate::space::reserve::Priority;
+use crate::write::file_supply::FileRequest;
 use crate::write::try_append::Backoff;
-use crate::write::writer::{Next, Writer, frames_bytes_max};
+use crate::write::writer::{Writer, frames_bytes_max};
 
 /// Bytes a trim mark takes at most.
 const TRIM_BYTES_MAX: u64 = (2 * HEADER) as u64;
@@ -65,7 +66,8 @@ impl Shared {
             if writer.fits(bytes) && !writer.has_better(bytes) {
                 return Ok(true);
             }
-            if let Some(file) = writer.take_prepared(bytes) {
+            let needs_mapped = writer.has_better(bytes);
+            if let Some(file) = writer.supply.take_prepared(bytes, needs_mapped) {
                 self.roll_over(writer, file);
                 continue;
             }
@@ -81,7 +83,8 @@ impl Shared {
             return MutexGuard::unlocked(writer, || drop(self.halt(broken)));
         }
         self.files.write().insert(file.header.sequence, Arc::clone(&file));
-        writer.plan_ahead(self.options.file_bytes, self.disk.elapsed());
+        let filled = writer.active.as_ref().map_or(0, |active| active.end);
+        writer.supply.plan_ahead(filled, self.options.file_bytes, self.disk.elapsed());
         writer.install(file);
         writer.rolled_over = true;
     }
@@ -95,14 +98,20 @@ impl Shared {
         level: Durability,
         asked: &mut bool,
     ) -> Result<(), AppendError> {
-        match std::mem::replace(&mut writer.next, Next::Idle) {
+        match std::mem::replace(&mut writer.supply.request, FileRequest::Idle) {
             // A failure from before this append may no longer apply, so report a failure only after one new attempt.
-            Next::Failed { full: true, reason } if *asked => {
+            FileRequest::Failed { full: true, reason } if *asked => {
                 return Err(AppendError::Full { reason });
             }
-            Next::Failed { reason, .. } if *asked => return Err(AppendError::NoFile { reason }),
-            Next::Failed { .. } | Next::Idle => writer.next = Next::Wanted(bytes),
-            Next::Wanted(already) => writer.next = Next::Wanted(already.max(bytes)),
+            FileRequest::Failed { reason, .. } if *asked => {
+                return Err(AppendError::NoFile { reason });
+            }
+            FileRequest::Failed { .. } | FileRequest::Idle => {
+                writer.supply.request = FileRequest::Wanted(bytes)
+            }
+            FileRequest::Wanted(already) => {
+                writer.supply.request = FileRequest::Wanted(already.max(bytes))
+            }
         }
         *asked = true;
         if self.marks.used().is_none() {
@@ -123,13 +132,13 @@ impl Shared {
             if active.as_ref().is_some_and(is_behind) {
                 return Ok(self.appended(writer, false));
             }
-            if writer.prepared.iter().any(is_behind) {
-                while let Some(file) = writer.prepared.pop_front() {
+            if writer.supply.prepared.iter().any(is_behind) {
+                while let Some(file) = writer.supply.prepared.pop_front() {
                     if is_behind(&file) {
                         self.roll_over(&mut writer, file);
                         break;
                     }
-                    writer.unwanted.push(file);
+                    writer.supply.unwanted.push(file);
                 }
                 continue;
             }
@@ -182,7 +191,7 @@ impl Shared {
         writer.publish();
         let at = Position(writer.end);
         let rolled_over = std::mem::take(&mut writer.rolled_over);
-        let seal = rolled_over || writer.evicted.len() >= EVICTED_WAKE;
+        let seal = rolled_over || writer.tail.evicted.len() >= EVICTED_WAKE;
         let is_much = !writer.closing.is_empty() || writer.lag.has_steps();
         // SUBTLE: only one append wakes the background flush thread. A second wakeup could cut its next interval short.
         let wakes_ticker = !is_awaited && std::mem::take(&mut writer.ticker_idle);

@@ -165,8 +165,9 @@ impl Shared {
                 continue;
             }
             // Ignore data appended just now: its writer may be about to wait for `disk`.
-            let nobody_waits =
-                writer.durable < end_before && writer.waiters.is_empty() && !writer.is_flushing();
+            let nobody_waits = writer.durable < end_before
+                && writer.waiters.queue.is_empty()
+                && !writer.is_flushing();
             if nobody_waits && self.marks.used().is_none() && self.marks.ask(Durability::Memory) {
                 self.prepare.notify_one();
             }
@@ -225,7 +226,9 @@ mod tests {
             }
         };
         journal.wait(append(), Durability::Disk).unwrap();
-        until(&|writer| writer.ticker_idle && writer.is_preparer_idle && writer.wanted().is_none());
+        until(&|writer| {
+            writer.ticker_idle && writer.supply.is_preparer_idle && writer.supply.wanted().is_none()
+        });
         journal.shared.marks.forget_use();
         let at = append();
         until(&|writer| writer.durable >= at.0);
@@ -249,7 +252,7 @@ mod tests {
         let at = append_next(&journal.log(StreamId(1)), |_| Bytes::from_static(b"entry")).unwrap();
         until(&|writer| !writer.ticker_idle);
         journal.wait(at, Durability::Disk).unwrap();
-        until(&|writer| writer.is_preparer_idle && writer.wanted().is_none());
+        until(&|writer| writer.supply.is_preparer_idle && writer.supply.wanted().is_none());
         shared.marks.forget_use();
         until(&|writer| {
             shared.tick.notify_one();

@@ -24,7 +24,8 @@ use crate::memory::chunk::{CHUNK, padded_block};
 use crate::shared::Shared;
 use crate::write::invariants::check_region;
 use crate::write::parked::{Parked, WakeReason};
-use crate::write::writer::{Flight, Region, Waiter, Who, Writer};
+use crate::write::waiters::{Waiter, WakeTarget};
+use crate::write::writer::{Flight, Region, Writer};
 
 /// The kind of thread that runs a flush.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -152,7 +153,7 @@ impl Writer {
             return Plan { how: How::Synced, regions, syncs: self.unsynced(end), end, appends };
         }
         // If there are other waiters, pad the block so that the next flush need not wait for this one.
-        if flights_max > 1 && !self.waiters.is_empty() && !self.end.is_multiple_of(BLOCK) {
+        if flights_max > 1 && !self.waiters.queue.is_empty() && !self.end.is_multiple_of(BLOCK) {
             self.pad_block();
         }
         let mut regions = self.regions(self.taken);
@@ -231,10 +232,9 @@ impl Writer {
     /// Removes a thread whose timeout expired from the queue and ends the commit delay. Does nothing if the thread was
     /// notified in the meantime.
     fn give_up(&mut self, parked: &Arc<Parked>) {
-        let is_it =
-            |waiter: &Waiter| matches!(&waiter.who, Who::Thread(it) if Arc::ptr_eq(it, parked));
-        if let Some(place) = self.waiters.iter().position(is_it) {
-            self.waiters.remove(place);
+        let is_it = |waiter: &Waiter| matches!(&waiter.target, WakeTarget::Thread(it) if Arc::ptr_eq(it, parked));
+        if let Some(place) = self.waiters.queue.iter().position(is_it) {
+            self.waiters.queue.remove(place);
             self.gather.watched = false;
             self.gather.give_up();
         }
@@ -306,8 +306,8 @@ impl Shared {
             // One waiter sleeps with a timeout, to end the commit delay. The last expected append flushes at once.
             let until = held.filter(|_| !std::mem::replace(&mut writer.gather.watched, true));
             let parked = Parked::here(until.is_some());
-            let who = Who::Thread(Arc::clone(&parked));
-            writer.waiters.push_back(Waiter { at, level, who });
+            let target = WakeTarget::Thread(Arc::clone(&parked));
+            writer.waiters.queue.push_back(Waiter { at, level, target });
             drop(writer);
             match parked.sleep(until) {
                 Some(WakeReason::Reached) => return Ok(()),
@@ -363,7 +363,7 @@ impl Shared {
         let writer = self.writer.lock();
         // SUBTLE: a waiting thread runs no callbacks. It may be in the middle of an append and hold a lock that a
         // callback needs. They are left to one of the journal's threads, or to the thread that stops the journal.
-        if writer.stop || (!runs_callbacks && !writer.ready.is_empty()) {
+        if writer.stop || (!runs_callbacks && !writer.waiters.ready.is_empty()) {
             self.lead.notify_one();
         }
         if runs_callbacks { self.run_callbacks(writer) } else { writer }
@@ -422,24 +422,26 @@ impl Shared {
     pub(crate) fn tell(&self, mut writer: MutexGuard<'_, Writer>, leader: Leader, appends: usize) {
         let failure = writer.failure();
         let mut wake = Vec::new();
-        for _ in 0..writer.waiters.len() {
-            let Some(waiter) = writer.waiters.pop_front() else { break };
+        for _ in 0..writer.waiters.queue.len() {
+            let Some(waiter) = writer.waiters.queue.pop_front() else { break };
             let result = match (writer.reached(waiter.at, waiter.level), &failure) {
                 (true, _) => Ok(()),
                 (false, Some(failure)) => Err(failure.clone()),
                 (false, None) => {
-                    writer.waiters.push_back(waiter);
+                    writer.waiters.queue.push_back(waiter);
                     continue;
                 }
             };
-            match waiter.who {
-                Who::Thread(parked) if result.is_ok() => wake.push((parked, WakeReason::Reached)),
-                Who::Thread(parked) => wake.push((parked, WakeReason::Look)),
-                Who::Callback(then) => writer.ready.push_back((then, result)),
+            match waiter.target {
+                WakeTarget::Thread(parked) if result.is_ok() => {
+                    wake.push((parked, WakeReason::Reached))
+                }
+                WakeTarget::Thread(parked) => wake.push((parked, WakeReason::Look)),
+                WakeTarget::Callback(then) => writer.waiters.ready.push_back((then, result)),
             }
         }
         let is_anyone_served =
-            !wake.is_empty() || !writer.ready.is_empty() || leader != Leader::Serves;
+            !wake.is_empty() || !writer.waiters.ready.is_empty() || leader != Leader::Serves;
         if is_anyone_served {
             writer.gather.served(appends, self.disk.elapsed());
         }
@@ -470,13 +472,15 @@ impl Shared {
     /// journal's threads if a callback is first. The caller must wake the leader.
     fn pick_leader(&self, writer: &mut Writer) -> Option<Next> {
         let max = self.options.flushes_in_flight_max;
-        let place = (0..writer.waiters.len()).find(|place| {
-            let waiter = &writer.waiters[*place];
-            !writer.leaves_to_loop(waiter) && writer.may_start(waiter.at, waiter.level, max)
+        let place = (0..writer.waiters.queue.len()).find(|place| {
+            let waiter = &writer.waiters.queue[*place];
+            !writer.waiters.leaves_to_loop(waiter) && writer.may_start(waiter.at, waiter.level, max)
         })?;
-        let Who::Thread(parked) = &writer.waiters[place].who else { return Some(Next::Ours) };
+        let WakeTarget::Thread(parked) = &writer.waiters.queue[place].target else {
+            return Some(Next::Ours);
+        };
         let parked = Arc::clone(parked);
-        writer.waiters.remove(place);
+        writer.waiters.queue.remove(place);
         writer.gather.watched &= !parked.watches();
         Some(Next::Sleeper(parked))
     }
@@ -496,7 +500,7 @@ impl Shared {
     pub(crate) fn lead(&self) {
         let mut writer = self.writer.lock();
         while !writer.stop {
-            if !writer.ready.is_empty() && !writer.draining {
+            if !writer.waiters.ready.is_empty() && !writer.waiters.draining {
                 writer = self.run_callbacks(writer);
                 continue;
             }
@@ -508,8 +512,12 @@ impl Shared {
             let max = self.options.flushes_in_flight_max;
             let level = writer
                 .waiters
+                .queue
                 .iter()
-                .filter(|it| matches!(it.who, Who::Callback(_)) && !writer.leaves_to_loop(it))
+                .filter(|it| {
+                    matches!(it.target, WakeTarget::Callback(_))
+                        && !writer.waiters.leaves_to_loop(it)
+                })
                 .find(|waiter| writer.may_start(waiter.at, waiter.level, max))
                 .map(|waiter| waiter.level);
             match (level, level.and_then(|level| self.held(&writer, level))) {

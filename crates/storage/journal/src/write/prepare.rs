@@ -18,8 +18,9 @@ use crate::format::{block_ceil, mem};
 use crate::memory::chunk::{CHUNK, Pen};
 use crate::shared::Shared;
 use crate::space::reserve::Space;
+use crate::write::file_supply::{FileRequest, file_bytes_for};
 use crate::write::watermarks::{Marks, Use};
-use crate::write::writer::{Next, Writer, file_bytes_for};
+use crate::write::writer::Writer;
 
 /// Average flush size from which new files are no longer filled with zeros.
 const LARGE_FLUSH: u64 = 64 << 10;
@@ -116,19 +117,24 @@ fn write_zeros(io: &dyn File, until: u64, promise: Promise, pace: &Pace<'_>) -> 
     Ok(())
 }
 
-impl Shared {
+/// The thread that creates the files that the writer's `FileSupply` lacks.
+pub(crate) struct Preparer<'a> {
+    pub(crate) shared: &'a Shared,
+}
+
+impl Preparer<'_> {
     /// Closes files if descriptors are scarce. Many files may be waiting for the sealer, and each holds two
     /// descriptors.
     fn free_descriptors(&self, unsealed: Vec<Arc<JournalFile>>) {
-        if self.disk.lacks_descriptors() {
+        if self.shared.disk.lacks_descriptors() {
             unsealed.into_iter().for_each(|file| Handles::close_file(&file));
-            self.handles.close();
+            self.shared.handles.close();
         }
     }
 
     /// Prepares files as they are wanted until the journal stops.
-    pub(crate) fn prepare_files(&self) {
-        let mut writer = self.writer.lock();
+    pub(crate) fn run(&self) {
+        let mut writer = self.shared.writer.lock();
         // How many flushes had begun when a file was last prepared, and where the last of them ended.
         let mut before = (0, writer.taken);
         let mut has_looked = false;
@@ -137,58 +143,61 @@ impl Shared {
             let space = measured.take();
             if writer.halted.is_some() {
                 // Their names may belong to other files by now. The next open removes those that are unused.
-                writer.unwanted.clear();
+                writer.supply.unwanted.clear();
             }
-            if let Some(unwanted) = writer.unwanted.pop() {
+            if let Some(unwanted) = writer.supply.unwanted.pop() {
                 drop(writer);
-                if let Err(error) = self.disk.remove(&unwanted.name()) {
+                if let Err(error) = self.shared.disk.remove(&unwanted.name()) {
                     tracing::warn!(%error, file = unwanted.name(), "could not remove unused file");
                 }
-                writer = self.writer.lock();
+                writer = self.shared.writer.lock();
                 continue;
             }
             if writer.stop {
                 return;
             }
             // Wait until a durability level was requested, because that determines how to prepare the file.
-            let (Some(bytes), Some(made_for), false) =
-                (writer.wanted(), self.marks.used(), writer.closed || writer.halted.is_some())
-            else {
-                writer.is_preparer_idle = true;
-                self.prepared.notify_all();
-                self.prepare.wait(&mut writer);
-                writer.is_preparer_idle = false;
+            let (Some(bytes), Some(made_for), false) = (
+                writer.supply.wanted(),
+                self.shared.marks.used(),
+                writer.closed || writer.halted.is_some(),
+            ) else {
+                writer.supply.is_preparer_idle = true;
+                self.shared.prepared.notify_all();
+                self.shared.prepare.wait(&mut writer);
+                writer.supply.is_preparer_idle = false;
                 continue;
             };
             if made_for == Use::Disk && !std::mem::replace(&mut has_looked, true) {
-                let _ = self.prepare.wait_for(&mut writer, LOOK);
+                let _ = self.shared.prepare.wait_for(&mut writer, LOOK);
                 continue;
             }
             let Some(bytes_max) = space.map(Space::file_bytes_max) else {
-                measured = Some(MutexGuard::unlocked(&mut writer, || self.measure()));
+                measured = Some(MutexGuard::unlocked(&mut writer, || self.shared.measure()));
                 continue;
             };
-            writer.ahead = writer.ahead.min(mem(bytes_max / self.options.file_bytes).max(1));
-            if writer.wanted().is_none() {
+            writer.supply.ahead =
+                writer.supply.ahead.min(mem(bytes_max / self.shared.options.file_bytes).max(1));
+            if writer.supply.wanted().is_none() {
                 continue;
             }
             let made_for = match made_for {
                 // PERF: if files fill as fast as the device can write, syncing the zeros would halve the throughput.
                 // The few waiters for `disk` have to wait for the other writers' bytes anyway.
-                Use::Both if writer.ahead > 1 => Use::Weaker,
+                Use::Both if writer.supply.ahead > 1 => Use::Weaker,
                 Use::Disk if is_in_bulk(&writer, before) => Use::Bulk,
                 asked => asked,
             };
             let first = self.next_header(&mut writer, bytes, bytes_max, made_for);
-            let others = 1..writer.missing();
+            let others = 1..writer.supply.missing();
             let others = others
                 .map(|_| self.next_header(&mut writer, 0, bytes_max, made_for))
                 .collect::<Vec<_>>();
-            let is_asked = matches!(writer.next, Next::Wanted(_));
-            self.marks.forget_use();
+            let is_asked = matches!(writer.supply.request, FileRequest::Wanted(_));
+            self.shared.marks.forget_use();
             before = (writer.flushes, writer.taken);
             let pace = Pace {
-                marks: &self.marks,
+                marks: &self.shared.marks,
                 durable: writer.durable,
                 room: writer.active.as_ref().map_or(0, |it| it.file.header.bytes - it.end),
             };
@@ -196,7 +205,7 @@ impl Shared {
             drop(writer);
             self.free_descriptors(unsealed);
             self.prepare_all(first, others, made_for, &pace, is_asked);
-            writer = self.writer.lock();
+            writer = self.shared.writer.lock();
         }
     }
 
@@ -209,7 +218,7 @@ impl Shared {
         pace: &Pace<'_>,
         is_asked: bool,
     ) {
-        let prepare = |header| prepare(&*self.disk, header, made_for, pace);
+        let prepare = |header| prepare(&*self.shared.disk, header, made_for, pace);
         // PERF: preparing a file spends half its time waiting for the device, so several are prepared in parallel.
         thread::scope(|scope| {
             let start = |header| {
@@ -233,36 +242,40 @@ impl Shared {
         match &outcome {
             Ok(_) => {}
             // The directory may have been deleted, which says more than this error.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => self.check_active_name(),
-            Err(error) => self.halt_if_taken(error),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.shared.check_active_name()
+            }
+            Err(error) => self.shared.halt_if_taken(error),
         }
-        self.measure();
-        let mut writer = self.writer.lock();
+        self.shared.measure();
+        let mut writer = self.shared.writer.lock();
         let full = outcome.as_ref().err().filter(|error| is_full(error));
-        writer.full = full.map(|error| error.to_string().into());
-        let is_full = writer.full.is_some();
-        writer.next = match outcome {
+        writer.supply.full = full.map(|error| error.to_string().into());
+        let is_full = writer.supply.full.is_some();
+        writer.supply.request = match outcome {
             // An append that needs a larger file will request one again.
             Ok(file) => {
-                let is_needed = is_asked || !self.marks.is_closing();
+                let is_needed = is_asked || !self.shared.marks.is_closing();
                 match is_needed {
-                    true => writer.prepared.push_back(Arc::new(file)),
-                    false => writer.unwanted.push(Arc::new(file)),
+                    true => writer.supply.prepared.push_back(Arc::new(file)),
+                    false => writer.supply.unwanted.push(Arc::new(file)),
                 }
-                Next::Idle
+                FileRequest::Idle
             }
             // A request arrived during this attempt, perhaps after space was freed. Try again for it.
-            Err(_) if !is_asked && matches!(writer.next, Next::Wanted(_)) => return,
+            Err(_) if !is_asked && matches!(writer.supply.request, FileRequest::Wanted(_)) => {
+                return;
+            }
             Err(error) => {
                 tracing::warn!(%error, "could not prepare a journal file");
-                Next::Failed { full: is_full, reason: error.to_string().into() }
+                FileRequest::Failed { full: is_full, reason: error.to_string().into() }
             }
         };
         drop(writer);
         if is_full {
-            self.garbage.lacks_room();
+            self.shared.garbage.lacks_room();
         }
-        self.prepared.notify_all();
+        self.shared.prepared.notify_all();
     }
 
     /// The header of the next file, which has room for frames of `bytes` bytes. It exceeds `bytes_max` only if they
@@ -277,20 +290,22 @@ impl Shared {
         let usual = match &writer.active {
             // PERF: the zeros are written while the active file fills, and they delay its flushes. The first file is
             // small, so sizes grow gradually.
-            Some(active) if made_for.is_direct() => {
-                self.options.file_bytes.min(active.file.header.bytes.saturating_mul(GROWTH_MAX))
-            }
-            _ => self.options.file_bytes,
+            Some(active) if made_for.is_direct() => self
+                .shared
+                .options
+                .file_bytes
+                .min(active.file.header.bytes.saturating_mul(GROWTH_MAX)),
+            _ => self.shared.options.file_bytes,
         };
         let bytes = block_ceil(file_bytes_for(bytes));
         let header = FileHeader {
-            id: self.family.new_id(self.disk.random()),
-            sequence: writer.next_sequence,
-            base: writer.next_base,
+            id: self.shared.family.new_id(self.shared.disk.random()),
+            sequence: writer.supply.next_sequence,
+            base: writer.supply.next_base,
             bytes: bytes.max(block_ceil(usual.min(bytes_max))),
         };
-        writer.next_sequence += 1;
-        writer.next_base += header.bytes;
+        writer.supply.next_sequence += 1;
+        writer.supply.next_base += header.bytes;
         header
     }
 }

@@ -25,23 +25,27 @@ const SEAL_RETRY: Duration = Duration::from_secs(1);
 /// dropped, so that the next file can reuse the memory. The kernel may evict pages sooner.
 const PAGE_CACHE_BYTES_MAX: u64 = 2 << 30;
 
-/// Released windows whose bytes are still in the page cache, as file and offset.
-type Kept = VecDeque<(Weak<JournalFile>, u64)>;
+/// The thread that writes the footers of full files, and releases their memory.
+pub(crate) struct Sealer<'a> {
+    shared: &'a Shared,
+    /// Released windows whose bytes are still in the page cache, as file and offset.
+    kept: VecDeque<(Weak<JournalFile>, u64)>,
+}
 
-impl Shared {
+impl Sealer<'_> {
     /// Releases windows of mapped files. Once `kept` exceeds its limit, also drops the oldest from the page cache.
     ///
     /// PERF: the next file reuses the dropped pages. That memory is warm and, on a virtual machine, already backed by
     /// the host: 64 MiB of zeros take 12 ms there, but 50 to 100 ms in untouched memory. If pages were dropped at once,
     /// a reader that starts after the writers finish would read everything from the device.
-    fn let_go(&self, evicted: Vec<(Arc<JournalFile>, u64, Arc<Chunk>)>, kept: &mut Kept) {
+    fn release_windows(&mut self, evicted: Vec<(Arc<JournalFile>, u64, Arc<Chunk>)>) {
         for (file, at, window) in evicted {
             // Dropping the last window unmaps the file. That takes milliseconds, but blocks no append here.
             drop(window);
-            kept.push_back((Arc::downgrade(&file), at));
-            while kept.len() as u64 * CHUNK as u64 > PAGE_CACHE_BYTES_MAX {
-                let Some((file, at)) = kept.pop_front() else { break };
-                if let Some(io) = file.upgrade().and_then(|file| self.io(&file).ok()) {
+            self.kept.push_back((Arc::downgrade(&file), at));
+            while self.kept.len() as u64 * CHUNK as u64 > PAGE_CACHE_BYTES_MAX {
+                let Some((file, at)) = self.kept.pop_front() else { break };
+                if let Some(io) = file.upgrade().and_then(|file| self.shared.io(&file).ok()) {
                     io.forget(at..at + CHUNK as u64);
                 }
             }
@@ -49,13 +53,13 @@ impl Shared {
     }
 
     /// Seals files as they fill until the journal stops.
-    pub(crate) fn seal_files(&self) {
-        let mut kept = Kept::new();
-        let mut writer = self.writer.lock();
+    pub(crate) fn run(shared: &Shared) {
+        let mut sealer = Sealer { shared, kept: VecDeque::new() };
+        let mut writer = shared.writer.lock();
         loop {
-            if !writer.evicted.is_empty() {
-                let evicted = std::mem::take(&mut writer.evicted);
-                MutexGuard::unlocked(&mut writer, || self.let_go(evicted, &mut kept));
+            if !writer.tail.evicted.is_empty() {
+                let evicted = std::mem::take(&mut writer.tail.evicted);
+                MutexGuard::unlocked(&mut writer, || sealer.release_windows(evicted));
                 continue;
             }
             if writer.stop {
@@ -63,15 +67,16 @@ impl Shared {
             }
             let Some(file) = writer.unsealed.front().filter(|_| writer.halted.is_none()).cloned()
             else {
-                *self.garbage.seal_failure.lock() = None;
-                self.seal.wait(&mut writer);
+                *shared.garbage.seal_failure.lock() = None;
+                shared.seal.wait(&mut writer);
                 continue;
             };
             drop(writer);
-            let outcome = self.seal_file(&file);
+            let outcome = shared.seal_file(&file);
             let failure = outcome.as_ref().err().filter(|error| !is_full(error));
-            *self.garbage.seal_failure.lock() = failure.map(|it| format!("{}: {it}", file.name()));
-            writer = self.writer.lock();
+            *shared.garbage.seal_failure.lock() =
+                failure.map(|it| format!("{}: {it}", file.name()));
+            writer = shared.writer.lock();
             if !writer.unsealed.front().is_some_and(|front| Arc::ptr_eq(front, &file)) {
                 // The file had no live data and was reclaimed in the meantime.
                 continue;
@@ -84,8 +89,9 @@ impl Shared {
                 if writer.stop {
                     return;
                 }
-                let _ =
-                    self.seal.wait_for(&mut writer, self.options.os_flush_interval.max(SEAL_RETRY));
+                let _ = shared
+                    .seal
+                    .wait_for(&mut writer, shared.options.os_flush_interval.max(SEAL_RETRY));
                 continue;
             }
             writer.unsealed.pop_front();
@@ -93,17 +99,19 @@ impl Shared {
             let is_behind = writer.is_behind();
             MutexGuard::unlocked(&mut writer, || {
                 if !is_behind {
-                    self.pace.notify_all();
+                    shared.pace.notify_all();
                 }
-                if self.disk.lacks_descriptors() {
-                    self.handles.close();
+                if shared.disk.lacks_descriptors() {
+                    shared.handles.close();
                 }
-                self.list_files();
-                self.garbage.sealed(&file, &*self.disk);
+                shared.list_files();
+                shared.garbage.sealed(&file, &*shared.disk);
             });
         }
     }
+}
 
+impl Shared {
     /// Writes the footer of one file, and moves its rows from memory to that footer.
     pub(crate) fn seal_file(&self, file: &Arc<JournalFile>) -> io::Result<()> {
         let is_reclaimed = file.is_reclaimed.lock();

@@ -16,33 +16,23 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
-use thetis_types::{Durability, Offset, StreamId};
+use thetis_types::{Offset, StreamId};
 
 use crate::disk::Mapping;
-use crate::error::FlushError;
 use crate::files::JournalFile;
 use crate::format::file::FRAMES_AT;
 use crate::format::frame::{self, FrameHeader, HEADER, Salt, ZEROS, frame_at};
 use crate::format::{BLOCK, block_ceil, mem};
-use crate::memory::chunk::{CHUNK, Chunk, Pen};
+use crate::memory::chunk::Pen;
 use crate::options::Options;
 use crate::write::backpressure::{Lag, Undurable};
 use crate::write::check_schedule::CheckSchedule;
 use crate::write::commit_delay::Gather;
-use crate::write::parked::Parked;
+use crate::write::file_supply::FileSupply;
+use crate::write::tail_cache::TailCache;
+use crate::write::waiters::FlushWaiters;
 use crate::write::watermarks::Marks;
-
-/// Chunks kept for reuse; the rest goes back to the allocator.
-const POOL_CHUNKS_MAX: usize = 8;
-
-/// If a file fills in less than this time, [`BUSY_AHEAD`] files are prepared ahead. One is normally enough, but the
-/// device or the processor is sometimes busy, and the extra files cover those delays. An idle journal uses the space of
-/// only one prepared file.
-const BUSY_FILE_TIME: Duration = Duration::from_secs(2);
-/// Number of files prepared ahead in a busy journal. If files fill faster than one is made, they are made in parallel.
-const BUSY_AHEAD: usize = 3;
 
 /// Bytes reserved for trim marks in a large file.
 const MARKS_BYTES_MAX: u64 = 64 << 10;
@@ -58,38 +48,11 @@ pub(crate) struct Active {
     pub(crate) end: u64,
 }
 
-/// The state of the request for a new file, shared by appends and the preparer.
-pub(crate) enum Next {
-    /// No append is waiting.
-    Idle,
-    /// An append waits for a file with room for this many bytes of frames.
-    Wanted(u64),
-    /// The file could not be created; `full` says whether the disk was out of space.
-    Failed { full: bool, reason: Arc<str> },
-}
-
-/// A callback that receives the result of a flush.
-pub(crate) type Then = Box<dyn FnOnce(Result<(), FlushError>) + Send>;
-/// A callback that is ready to run, with its result.
-pub(crate) type Callback = (Then, Result<(), FlushError>);
-
 /// A direct flush in progress. Flushes finish in any order, but advance `durable` in the order they began.
 pub(crate) struct Flight {
     pub(crate) number: u64,
     pub(crate) end: u64,
     pub(crate) done: bool,
-}
-
-/// A thread or callback that waits for a position.
-pub(crate) struct Waiter {
-    pub(crate) at: u64,
-    pub(crate) level: Durability,
-    pub(crate) who: Who,
-}
-
-pub(crate) enum Who {
-    Thread(Arc<Parked>),
-    Callback(Then),
 }
 
 /// Bytes of a file: `(file, first byte, byte after the last)`.
@@ -102,22 +65,9 @@ pub(crate) struct Writer {
     pub(crate) closing: VecDeque<(Arc<JournalFile>, u64)>,
     /// Files whose bytes are all durable, waiting for their footer.
     pub(crate) unsealed: VecDeque<Arc<JournalFile>>,
-    /// Whether the preparer has nothing to do.
-    pub(crate) is_preparer_idle: bool,
-    /// Prepared files that turned out too small, to be removed.
-    pub(crate) unwanted: Vec<Arc<JournalFile>>,
-    /// Files prepared ahead, and how many there should be.
-    pub(crate) prepared: VecDeque<Arc<JournalFile>>,
-    pub(crate) ahead: usize,
-    /// When the active file became active.
-    since: Duration,
+    pub(crate) supply: FileSupply,
     /// The append that holds the lock has switched to a new file.
     pub(crate) rolled_over: bool,
-    pub(crate) next: Next,
-    /// The error, if preparing the last file failed because the disk was full.
-    pub(crate) full: Option<Arc<str>>,
-    pub(crate) next_sequence: u64,
-    pub(crate) next_base: u64,
 
     pub(crate) end: u64,
     pub(crate) taken: u64,
@@ -135,13 +85,7 @@ pub(crate) struct Writer {
     /// A sync of handed bytes is running; no other may start. With two concurrent syncs, the kernel may report a write
     /// error to only one of them and let the other succeed.
     pub(crate) syncing: bool,
-    pub(crate) waiters: VecDeque<Waiter>,
-    pub(crate) ready: VecDeque<Callback>,
-    pub(crate) draining: bool,
-    /// An event loop is to flush for the callbacks that wait for `disk`.
-    pub(crate) is_in_loop: bool,
-    /// The thread whose turn that flush is waiting for, and since when.
-    pub(crate) loop_turn: Option<(std::thread::ThreadId, Duration)>,
+    pub(crate) waiters: FlushWaiters,
     pub(crate) gather: Gather,
     /// The background flush thread sleeps until the next append.
     pub(crate) ticker_idle: bool,
@@ -156,12 +100,7 @@ pub(crate) struct Writer {
     /// The journal's threads must exit.
     pub(crate) stop: bool,
 
-    cached: VecDeque<(Arc<JournalFile>, usize)>,
-    cached_bytes_max: u64,
-    pool: Vec<Arc<Chunk>>,
-    /// Windows of mapped files evicted from the tail cache, each with its offset in the file. The sealer releases them,
-    /// outside the lock.
-    pub(crate) evicted: Vec<(Arc<JournalFile>, u64, Arc<Chunk>)>,
+    pub(crate) tail: TailCache,
     /// Mapped files with appends since their last [`Mapping::follow`]. The active file comes last.
     pub(crate) unfollowed: Vec<Arc<Mapping>>,
     marks: Arc<Marks>,
@@ -180,16 +119,8 @@ impl Writer {
             active: None,
             closing: VecDeque::new(),
             unsealed: VecDeque::new(),
-            is_preparer_idle: false,
-            unwanted: Vec::new(),
-            prepared: VecDeque::new(),
-            ahead: 0,
-            since: Duration::ZERO,
+            supply: FileSupply::new(next_sequence, next_base),
             rolled_over: false,
-            next: Next::Idle,
-            full: None,
-            next_sequence,
-            next_base,
             end: next_base,
             taken: next_base,
             handed: next_base,
@@ -200,11 +131,7 @@ impl Writer {
             flights: VecDeque::new(),
             exclusive: false,
             syncing: false,
-            waiters: VecDeque::new(),
-            ready: VecDeque::new(),
-            draining: false,
-            is_in_loop: false,
-            loop_turn: None,
+            waiters: FlushWaiters::default(),
             gather: Gather::default(),
             ticker_idle: false,
             records_end: 0,
@@ -213,10 +140,7 @@ impl Writer {
             halted: None,
             closed: false,
             stop: false,
-            cached: VecDeque::new(),
-            cached_bytes_max: options.tail_cache_bytes,
-            pool: Vec::new(),
-            evicted: Vec::new(),
+            tail: TailCache::new(options.tail_cache_bytes),
             unfollowed: Vec::new(),
             marks,
             appended_bytes: 0,
@@ -243,43 +167,7 @@ impl Writer {
     /// `bytes`. This happens when callers request a weaker level than the active file was made for.
     pub(crate) fn has_better(&self, bytes: u64) -> bool {
         let mapped = self.active.as_ref().is_some_and(|active| active.mapping.is_some());
-        !mapped && self.prepared.iter().any(|file| file.is_mapped() && has_room(file, bytes))
-    }
-
-    /// Decides how many files to keep prepared. Called at time `now`, when the active file is left.
-    pub(crate) fn plan_ahead(&mut self, file_bytes: u64, now: Duration) {
-        let took = now.saturating_sub(std::mem::replace(&mut self.since, now));
-        let filled = self.active.as_ref().map_or(0, |active| active.end);
-        // A file that was small, or was left early, is no sign of a busy journal.
-        let is_busy = filled >= file_bytes / 2 && took < BUSY_FILE_TIME;
-        self.ahead = if is_busy { BUSY_AHEAD } else { 1 };
-    }
-
-    /// Bytes of frames that the next file to prepare must have room for, if there is to be one.
-    pub(crate) fn wanted(&self) -> Option<u64> {
-        match self.next {
-            Next::Wanted(bytes) => Some(bytes),
-            Next::Idle => (self.prepared.len() < self.ahead).then_some(0),
-            Next::Failed { .. } => None,
-        }
-    }
-
-    /// How many files to prepare at once, when there is one to prepare.
-    pub(crate) fn missing(&self) -> usize {
-        self.ahead.saturating_sub(self.prepared.len()).max(1)
-    }
-
-    /// Takes the next prepared file with room for `bytes` of frames; a mapped one if `has_better` is true. Prepared
-    /// files before it are discarded, because files must be used in sequence order.
-    pub(crate) fn take_prepared(&mut self, bytes: u64) -> Option<Arc<JournalFile>> {
-        let better = self.has_better(bytes);
-        while let Some(file) = self.prepared.pop_front() {
-            if has_room(&file, bytes) && (file.is_mapped() || !better) {
-                return Some(file);
-            }
-            self.unwanted.push(file);
-        }
-        None
+        !mapped && self.supply.has_mapped(bytes)
     }
 
     /// Makes a prepared file the active one. The previous file then waits for its last flush and its footer.
@@ -297,13 +185,13 @@ impl Writer {
         let pen = match mapping.as_ref().and_then(|it| Pen::on(it, mem(FRAMES_AT))) {
             Some(pen) => pen,
             None => {
-                let mut pen = self.fresh_pen();
+                self.evict();
+                let mut pen = self.tail.fresh_pen();
                 pen.write(&ZEROS); // stands for the header block, not written from here
                 pen
             }
         };
-        file.keep_chunk(0, Arc::clone(pen.chunk()));
-        self.cached.push_back((Arc::clone(&file), 0));
+        self.tail.keep(&file, 0, &pen);
         // No bytes lie between the end of one file and the first frame of the next, so watermarks at the end of the old
         // file advance to that frame.
         let at = file.header.base + FRAMES_AT;
@@ -474,17 +362,16 @@ impl Writer {
 
     fn next_chunk(&mut self) {
         let mapping = self.active.as_ref().and_then(|active| active.mapping.clone());
+        self.evict();
         let pen = match mapping {
             Some(mapping) => {
-                self.evict();
                 Pen::on(&mapping, 0).expect("`fits` was asked before, and the mapping is as long")
             }
-            None => self.fresh_pen(),
+            None => self.tail.fresh_pen(),
         };
         let Some(active) = self.active.as_mut() else { return };
         active.chunk += 1;
-        active.file.keep_chunk(active.chunk, Arc::clone(pen.chunk()));
-        self.cached.push_back((Arc::clone(&active.file), active.chunk));
+        self.tail.keep(&active.file, active.chunk, &pen);
         active.pen = pen;
         self.note_window();
     }
@@ -497,56 +384,9 @@ impl Writer {
         }
     }
 
-    /// When the tail cache is full, evicts the oldest chunks whose bytes have reached the operating system.
     fn evict(&mut self) {
-        let full = |cached: usize| (cached as u64 + 1) * CHUNK as u64 > self.cached_bytes_max;
-        while full(self.cached.len()) {
-            let Some((file, number)) = self.cached.front() else { break };
-            let end = file.header.base + (*number as u64 + 1) * CHUNK as u64;
-            let active = self.active.as_ref().is_some_and(|active| Arc::ptr_eq(&active.file, file));
-            let gone = if active { end } else { file.header.base + file.data_end() };
-            if gone > self.handed.max(self.durable) {
-                break;
-            }
-            match file.evict_chunk(*number) {
-                Some(chunk) if chunk.is_mapped() => {
-                    let at = *number as u64 * CHUNK as u64;
-                    self.evicted.push((Arc::clone(file), at, chunk));
-                }
-                Some(chunk) if self.pool.len() < POOL_CHUNKS_MAX => self.pool.push(chunk),
-                _ => {}
-            }
-            self.cached.pop_front();
-        }
-    }
-
-    /// A pen on recycled memory when there is some.
-    fn fresh_pen(&mut self) -> Pen {
-        self.evict();
-        let mut held = Vec::new();
-        let mut found = None;
-        while found.is_none()
-            && let Some(chunk) = self.pool.pop()
-        {
-            match Arc::strong_count(&chunk) {
-                1 => found = Pen::reuse(chunk),
-                _ => held.push(chunk),
-            }
-        }
-        self.pool.append(&mut held);
-        found.unwrap_or_else(Pen::new)
-    }
-
-    /// Evicts the chunks of a file that is being deleted. Returns them, so that the caller can drop them outside the
-    /// lock.
-    pub(crate) fn forget_chunks(&mut self, file: &Arc<JournalFile>) -> Vec<Arc<Chunk>> {
-        let is_its = |other: &Arc<JournalFile>| Arc::ptr_eq(other, file);
-        let cached = self.cached.iter().filter(|(other, _)| is_its(other));
-        let mut chunks: Vec<_> = cached.filter_map(|(_, chunk)| file.evict_chunk(*chunk)).collect();
-        self.cached.retain(|(other, _)| !is_its(other));
-        let evicted = self.evicted.extract_if(.., |(other, ..)| is_its(other));
-        chunks.extend(evicted.map(|(_, _, chunk)| chunk));
-        chunks
+        let active = self.active.as_ref().map(|active| &active.file);
+        self.tail.evict(active, self.handed.max(self.durable));
     }
 
     /// Appended bytes that have not yet reached the operating system.
@@ -579,17 +419,6 @@ impl Writer {
     }
 }
 
-/// Whether frames of at most `bytes` fit into a fresh file.
-fn has_room(file: &JournalFile, bytes: u64) -> bool {
-    file_bytes_for(bytes) <= file.header.bytes
-}
-
-/// The size that a new file needs so that [`Writer::fits`] accepts `bytes` of frames after the initial frame, which
-/// names the preceding file.
-pub(crate) fn file_bytes_for(bytes: u64) -> u64 {
-    (FRAMES_AT + HEADER as u64 + BLOCK).saturating_add(bytes)
-}
-
 /// Bytes that frames of these payloads take at most, wherever the first begins.
 pub(crate) fn frames_bytes_max(payloads: impl Iterator<Item = u64>) -> u64 {
     payloads.map(|payload| frame::frame_bytes(payload) + HEADER as u64).fold(0, u64::saturating_add)
@@ -597,6 +426,10 @@ pub(crate) fn frames_bytes_max(payloads: impl Iterator<Item = u64>) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use thetis_types::Durability;
+
     use super::*;
 
     const MIB: u64 = 1 << 20;

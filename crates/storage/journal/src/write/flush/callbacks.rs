@@ -8,7 +8,8 @@ use thetis_types::{Durability, event_loop};
 
 use super::in_loop::LoopFlush;
 use crate::shared::Shared;
-use crate::write::writer::{Then, Waiter, Who, Writer};
+use crate::write::waiters::{Then, Waiter, WakeTarget};
+use crate::write::writer::Writer;
 
 impl Shared {
     /// Calls `then` once `at` has reached `level`. If it already has, the call is immediate; otherwise another thread
@@ -26,7 +27,7 @@ impl Shared {
     /// a lock that a callback needs.
     pub(crate) fn start_flush(self: &Arc<Self>, at: u64, level: Durability) {
         if let Some(mut writer) = self.add_callback(at, level, Box::new(|_outcome| ())) {
-            writer.ready.pop_back();
+            writer.waiters.ready.pop_back();
         }
     }
 
@@ -44,11 +45,11 @@ impl Shared {
             (true, _) => Ok(()),
             (false, Some(failure)) => Err(failure),
             (false, None) => {
-                self.queue(writer, Waiter { at, level, who: Who::Callback(then) });
+                self.queue(writer, Waiter { at, level, target: WakeTarget::Callback(then) });
                 return None;
             }
         };
-        writer.ready.push_back((then, result));
+        writer.waiters.ready.push_back((then, result));
         Some(writer)
     }
 
@@ -61,13 +62,14 @@ impl Shared {
         let max = self.options.flushes_in_flight_max;
         // PERF: wake only one thread. A request for many streams would otherwise wake a second one, which finds no work.
         let is_called = !writer.gather.watched
-            && writer.waiters.back().is_some_and(|last| {
-                let is_alike = matches!(last.who, Who::Callback(_)) && last.level == level;
+            && writer.waiters.queue.back().is_some_and(|last| {
+                let is_alike =
+                    matches!(last.target, WakeTarget::Callback(_)) && last.level == level;
                 is_alike && writer.may_start(last.at, level, max)
             });
-        let is_seen_to = is_called || writer.leaves_to_loop(&waiter);
-        writer.waiters.push_back(waiter);
-        if writer.is_loop_late(&*self.disk) {
+        let is_seen_to = is_called || writer.waiters.leaves_to_loop(&waiter);
+        writer.waiters.queue.push_back(waiter);
+        if writer.waiters.is_loop_late(&*self.disk) {
             return self.take_from_loop(writer);
         }
         if is_seen_to || !writer.may_start(at, level, max) {
@@ -95,12 +97,12 @@ impl Shared {
         &'a self,
         mut writer: MutexGuard<'a, Writer>,
     ) -> MutexGuard<'a, Writer> {
-        if writer.draining || writer.ready.is_empty() {
+        if writer.waiters.draining || writer.waiters.ready.is_empty() {
             return writer;
         }
-        writer.draining = true;
-        while !writer.ready.is_empty() {
-            let mut ready = std::mem::take(&mut writer.ready);
+        writer.waiters.draining = true;
+        while !writer.waiters.ready.is_empty() {
+            let mut ready = std::mem::take(&mut writer.waiters.ready);
             drop(writer);
             for (then, result) in ready.drain(..) {
                 // An uncaught panic would prevent the remaining callbacks, and all later ones, from running.
@@ -110,12 +112,12 @@ impl Shared {
                 }
             }
             writer = self.writer.lock();
-            if writer.ready.is_empty() {
+            if writer.waiters.ready.is_empty() {
                 // PERF: the next flush reuses the memory.
-                writer.ready = ready;
+                writer.waiters.ready = ready;
             }
         }
-        writer.draining = false;
+        writer.waiters.draining = false;
         writer
     }
 }
