@@ -1,8 +1,7 @@
 //! Reading what a stream wrote before it moved to this shard (docs/design/moves.md). This module
-//! has both sides: a read-only log that sends requests to the leader of the earlier part's shard,
-//! and that leader's handler. The caller provides the transport.
+//! has a read-only log that sends requests to the leader of the earlier part's shard. The caller provides the transport.
 
-mod wire;
+pub(crate) mod wire;
 
 use std::sync::{Arc, OnceLock};
 
@@ -13,18 +12,11 @@ use thetis_wal::{
     Then,
 };
 
-use crate::lane::Stream;
 use wire::{Question, Request, Response};
-
-/// Maximum payload bytes of one response. A response with a single entry may be larger.
-const READ_BYTES_MAX: usize = 4 << 20;
-
-/// Maximum entry headers in one response.
-const HEADERS_MAX: usize = 16_384;
 
 /// The transport to the leaders of other shards.
 pub trait ShardCalls: Send + Sync {
-    /// What [`answer_earlier`] returns for `request` on the node that leads `shard`. Blocks.
+    /// What [`crate::answer_earlier`] returns for `request` on the node that leads `shard`. Blocks.
     ///
     /// # Errors
     /// The shard has no leader, or the leader did not respond.
@@ -33,28 +25,6 @@ pub trait ShardCalls: Send + Sync {
 
 /// Set once the store is part of a cluster.
 pub(crate) type SharedCalls = Arc<OnceLock<Arc<dyn ShardCalls>>>;
-
-/// Handles a request for records of an earlier part, which `find` looks up. Reports a loss only if
-/// `is_leader` is still true after the read. Readers may skip lost records, and a former leader's
-/// files are no proof of a loss.
-pub fn answer_earlier(
-    request: &[u8],
-    find: impl FnOnce(StreamId) -> Option<Stream>,
-    is_leader: impl FnOnce(ShardId) -> bool,
-) -> Vec<u8> {
-    let Some(request) = Request::decode(request) else {
-        return wire::unavailable("the request cannot be understood");
-    };
-    let Some(part) = find(request.part) else {
-        return wire::unavailable("the node that was asked does not have them");
-    };
-    match answer(&part, request) {
-        Err(error) if error.behind().is_some() && !is_leader(request.part.shard()) => {
-            wire::unavailable("its leader is changing")
-        }
-        answered => wire::encode(&answered),
-    }
-}
 
 /// Decodes `bytes` as a request and as a response.
 ///
@@ -69,40 +39,6 @@ pub fn fuzz_earlier(bytes: &[u8]) {
     if let Some(answer) = decode(bytes.to_vec()) {
         assert_eq!(decode(wire::encode(&Ok(answer.clone()))), Some(answer));
     }
-}
-
-fn answer(part: &Stream, request: Request) -> Result<Response, ReadError> {
-    let Request { from, until, question, .. } = request;
-    let part = part.with_hidden();
-    let (stream, end) = (part.id(), part.committed_end());
-    if from < part.kept_from() || !part.is_end_known() {
-        let detail = "they are trimmed there, or their storage is unavailable".to_owned();
-        return Err(ReadError::Io { stream, offset: from, detail });
-    }
-    // The part may have lost its last records in a forced election.
-    if from >= end {
-        return Err(ReadError::Missing { stream, offset: from, next: until });
-    }
-    let until = until.min(end);
-    Ok(match question {
-        Question::Entries { bytes_max } => {
-            Response::Entries(part.entries_in(from, until, bytes_max.min(READ_BYTES_MAX))?)
-        }
-        Question::Headers { entries_max } => {
-            let mut headers = part.headers_in(from, entries_max.min(HEADERS_MAX))?;
-            headers.retain(|header| header.base_offset < until);
-            Response::Headers(headers)
-        }
-        Question::FirstAtTime { timestamp } => {
-            Response::Found(part.first_at_time_in(from, until, timestamp)?.map(|at| (at, 0)))
-        }
-        Question::MaxTime => Response::Found(part.max_time_in(from, until)?),
-        Question::EpochEnd { epoch } => {
-            let found = part.epoch_end_in(epoch, from, until)?;
-            Response::Found(found.map(|(epoch, end)| (end, epoch.0.into())))
-        }
-        Question::Bytes => Response::Bytes(part.bytes_between(from, until)?),
-    })
 }
 
 /// An earlier part as a log.

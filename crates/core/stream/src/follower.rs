@@ -6,11 +6,12 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
 use std::task::{Poll, Waker};
+use std::time::Duration;
 
+use thetis_types::clock::Clock;
 use thetis_types::sync::quiet::Mutex;
 
-use crate::lane::Stream;
-use crate::signal::{Listener, Signal};
+use crate::signal::{Listener, Signal, block_on};
 
 /// One reader of many streams, which it numbers with small *slots*. Clones are the same reader. Only one task may wait on it.
 #[derive(Clone, Default)]
@@ -51,12 +52,6 @@ pub struct Changes {
 }
 
 impl Follower {
-    /// Has `slot` marked whenever more of `stream` is committed or uploaded, or it is trimmed, sealed, deleted, moved or closed.
-    /// Check the stream after this call: earlier changes mark nothing.
-    pub fn follow(&self, stream: &Stream, slot: usize) -> Following {
-        self.follow_changes(stream.changes(), slot)
-    }
-
     /// Has `slot` marked whenever `changes` is raised.
     pub fn follow_changes(&self, changes: &Arc<Changes>, slot: usize) -> Following {
         let mut followers = changes.followers.lock();
@@ -150,6 +145,37 @@ impl Changes {
         }
         if self.has_followers.load(Ordering::Relaxed) {
             self.followers.lock().iter().for_each(|it| it.follower.mark(it.slot));
+        }
+    }
+
+    /// The first result of `check`, which is called after each change.
+    pub(crate) async fn wait_for<T>(&self, check: impl Fn() -> Option<T>) -> T {
+        loop {
+            let listener = self.listen();
+            match check() {
+                Some(found) => return found,
+                None => listener.await,
+            }
+        }
+    }
+
+    /// [`Changes::wait_for`] for threads. `None` once `timeout` has passed.
+    pub(crate) fn block_for<T>(
+        &self,
+        clock: &dyn Clock,
+        timeout: Option<Duration>,
+        check: impl Fn() -> Option<T>,
+    ) -> Option<T> {
+        let deadline = timeout.map(|timeout| clock.monotonic().saturating_add(timeout));
+        loop {
+            let listener = self.listen();
+            if let Some(found) = check() {
+                return Some(found);
+            }
+            let left = deadline.map(|deadline| deadline.saturating_sub(clock.monotonic()));
+            if left == Some(Duration::ZERO) || !block_on(listener, left) {
+                return None;
+            }
         }
     }
 }

@@ -10,95 +10,74 @@ use std::time::Duration;
 
 use thetis_types::sync::Mutex;
 use thetis_types::{
-    AttemptId, Durability, Entry, Head, Offset, Profile, StreamId, invariant, planted,
+    AttemptId, Durability, Epoch, Head, Home, Offset, Profile, StreamId, invariant,
 };
-use thetis_wal::{Append as WalAppend, EntrySummary, FlushError, Log, Position, Priority};
+use thetis_wal::{EntrySummary, FlushError, Log, Position};
 
-use crate::error::{AppendError, Refusal, StreamError};
-use crate::follower::Changes;
+use crate::error::{Refusal, StreamError};
+use crate::follower::{Changes, Follower, Following};
 use crate::invariants;
+use crate::materialize::is_copied;
 use crate::record::Lifecycle;
 use crate::signal::Listener;
-use crate::state::{Presence, Refused, Session, StreamState};
-use crate::store::Shared;
+use crate::state::{Presence, StreamState};
+use crate::store::{Medium, Shared};
+use calls::{Calls, Mark};
 
-mod acts;
-mod age;
+mod append;
 mod appending;
 mod backoff;
-mod backup;
-mod bill;
 mod calls;
-mod copy;
 mod drain;
 mod explain;
 mod hidden;
 mod leaving;
-mod locate;
 mod read;
-mod recent;
+mod record_lock;
 mod rewrite;
 mod roll;
+mod serve_earlier;
+mod sessions;
 mod status;
 mod stored_copies;
+mod times;
+mod traffic;
 mod trims;
+mod uploader;
+mod uploads;
 mod usage;
 
+pub use append::Append;
 pub use appending::Appending;
 pub use backoff::AppendBackoff;
-use calls::Calls;
-pub(crate) use drain::earlier_copies;
+pub use drain::Draining;
 pub use explain::Explained;
-pub(crate) use hidden::add_hidden;
-pub use leaving::{Departure, Hold, MOVE_WAIT_MAX};
+pub use hidden::HiddenTrims;
+pub use leaving::{Departure, Hold};
 pub use read::{Fate, Read};
-pub use rewrite::Rewriting;
-pub(crate) use stored_copies::{StoredCopies, StoredCopy, Unfinished};
-pub use usage::{Extent, Traffic};
+pub(crate) use record_lock::RecordLock;
+pub use rewrite::{Rewriting, Segments};
+pub use serve_earlier::answer_earlier;
+pub use sessions::Sessions;
+pub(crate) use stored_copies::{StoredCopies, StoredCopy, Unfinished, earlier_copies};
+pub use times::RecordTimes;
+pub use traffic::Traffic;
+pub(crate) use uploader::Uploader;
+pub use uploads::Uploads;
+pub use usage::{Extent, StreamUsage};
 
 /// How long an append waits for another operation on its stream, such as a change of profile,
 /// before it is refused with a retryable error. Long enough for a few metadata writes.
 pub const PAUSE_WAIT_MAX: Duration = Duration::from_millis(100);
 
-/// One append.
-#[derive(Clone, Debug)]
-pub struct Append {
-    /// What to append: committed whole or not at all.
-    pub entry: Entry,
-    /// Append only if the stream ends here: the public compare-and-set.
-    pub expected: Option<Offset>,
-    /// The session of the caller; needed while any session holds the stream.
-    pub session: Option<Session>,
-    /// Names the attempt; see [`Stream::attempt`].
-    pub attempt: AttemptId,
-    /// How much of a full disk's reserve the append may use.
-    pub priority: Priority,
-}
-
-impl Append {
-    /// An append of `entry` at the current end, without a session or an attempt id.
-    #[must_use]
-    pub fn of(entry: Entry) -> Append {
-        Append {
-            entry,
-            expected: None,
-            session: None,
-            attempt: AttemptId::NONE,
-            priority: Priority::Records,
-        }
-    }
-
-    /// [`Append::of`] for a small entry that consumers need even while the disk is full.
-    #[must_use]
-    pub fn bookkeeping(entry: Entry) -> Append {
-        Append { priority: Priority::Bookkeeping, ..Append::of(entry) }
-    }
-}
+/// How long an append or another operation waits for a move before it is refused with a retryable
+/// error. Also how long a move waits for holds to be dropped.
+pub const MOVE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A stream. Clones are the same stream.
 #[derive(Clone)]
 pub struct Stream {
-    lane: Arc<Lane>,
+    pub(crate) lane: Arc<Lane>,
     /// How often the lane's handles had been [revoked](crate::Store::revoke) when this one was given out.
     revocations: u32,
     /// See [`Stream::with_hidden`].
@@ -112,20 +91,6 @@ pub(crate) struct Open {
     pub(crate) log: Arc<dyn Log>,
     /// The stream's logs other than `log`. Boxed, because most streams have none.
     pub(crate) copies: Option<Box<StoredCopies>>,
-}
-
-/// A position to wait for, together with its log. Positions of different logs cannot be compared.
-#[derive(Clone)]
-struct Mark {
-    log: Arc<dyn Log>,
-    at: Position,
-    level: Durability,
-}
-
-impl Mark {
-    fn wait(&self) -> Result<(), FlushError> {
-        self.log.wait(self.at, self.level)
-    }
 }
 
 pub(crate) struct Lane {
@@ -142,9 +107,9 @@ pub(crate) struct Lane {
     profile: AtomicU8,
     /// Notified when the head advances or the lifecycle changes. It is an `Arc` so that the
     /// notifier can drop the lane first.
-    changes: Arc<Changes>,
-    /// Serialises the operations that write the stream's metadata record, such as trim and seal.
-    acts: Mutex<()>,
+    pub(crate) changes: Arc<Changes>,
+    /// See [`RecordLock`].
+    record_lock: Mutex<()>,
     /// Tracks appends that wait for a callback. Created on first use, since most streams are idle.
     calls: OnceLock<Arc<Calls>>,
     /// How many [`Hold`]s there are.
@@ -152,13 +117,13 @@ pub(crate) struct Lane {
     /// A write of the stream's metadata record had an unknown outcome, and may still happen.
     is_unsure: AtomicBool,
     bytes_read: AtomicU64,
-    traffic: usage::Counters,
+    traffic: traffic::Counters,
     /// See [`Stream::rewrites`].
     rewrites: AtomicU64,
     /// The cached result of [`Stream::oldest`], with the trim offset and the rewrite count for
     /// which it is valid.
     oldest: Mutex<Option<((Offset, u64), EntrySummary)>>,
-    /// The offset up to which [`Stream::aged_until`] has searched for future timestamps.
+    /// The offset up to which [`RecordTimes::aged_until`] has searched for future timestamps.
     timestamps_checked: AtomicU64,
 }
 
@@ -181,12 +146,12 @@ impl Lane {
             durability: AtomicU8::new(durability as u8),
             profile: AtomicU8::new(profile as u8),
             changes: Arc::default(),
-            acts: Mutex::new(()),
+            record_lock: Mutex::new(()),
             calls: OnceLock::new(),
             holds: AtomicU32::new(0),
             is_unsure: AtomicBool::new(false),
             bytes_read: AtomicU64::new(0),
-            traffic: usage::Counters::default(),
+            traffic: traffic::Counters::default(),
             rewrites: AtomicU64::new(0),
             oldest: Mutex::default(),
             timestamps_checked: AtomicU64::new(0),
@@ -258,6 +223,131 @@ impl Lane {
         }
         (open.state.head, advances)
     }
+
+    /// Checks, before any I/O, that the profile's engines exist and that the copy is not too far
+    /// behind.
+    fn admit(&self, copies: &StoredCopies, head: Head) -> Result<(), Refusal> {
+        let profile = self.profile();
+        self.shared.engines.admit(profile)?;
+        let Some(copy) = copies.copy.as_ref().filter(|_| is_copied(profile)) else { return Ok(()) };
+        let max = self.shared.limits.materializing.lag_max;
+        let lag = copy.lag(head, self.shared.clock.monotonic());
+        let is_behind = lag.exceeds(&max) && !self.is_backed_up();
+        if is_behind { Err(Refusal::Behind { lag, max }) } else { Ok(()) }
+    }
+
+    /// Schedules copying after the head has advanced from `before` to `head`.
+    #[cold]
+    fn copy_later(&self, copies: &mut StoredCopies, before: Head, head: Head) {
+        let Some(copy) = copies.copy.as_mut().filter(|_| is_copied(self.profile())) else { return };
+        let now = self.shared.clock.monotonic();
+        copy.see(if copy.is_behind() { head.end } else { before.end }, now);
+        self.put_on_agenda(copies, head);
+    }
+
+    /// Resumes the copying that was unfinished when the stream was last open.
+    fn begin_copying(&self) {
+        let Open { state, copies: Some(copies), .. } = &mut *self.open.lock() else { return };
+        for (copy, head) in copies.uploads(state.head) {
+            if copy.published.offset < head.end {
+                copy.see(copy.published.offset, self.shared.clock.monotonic());
+            }
+        }
+        self.put_on_agenda(copies, state.head);
+    }
+
+    fn put_on_agenda(&self, copies: &mut StoredCopies, head: Head) {
+        let rules = &self.shared.limits.materializing;
+        let open =
+            copies.copy.as_ref().and_then(|copy| copy.next_look(head, self.profile(), rules));
+        // Copy one sealed segment at a time, to bound the bytes in flight.
+        let sealed =
+            copies.unfinished.first().and_then(|it| it.copy.next_step_of_sealed(it.head, rules));
+        let due = open.into_iter().chain(sealed).min();
+        let due = due.filter(|_| self.shared.engines.has(Home::Object));
+        self.shared.agenda.set(self.id, copies.due, due);
+        copies.due = due;
+    }
+
+    fn is_backed_up(&self) -> bool {
+        self.shared.keeps_copied(self.id, self.profile())
+    }
+
+    /// Applies an event that may change the [`Status`].
+    fn apply(&self, event: impl FnOnce(&mut StreamState)) {
+        let state = &mut self.open.lock().state;
+        event(state);
+        self.status.publish(state);
+    }
+
+    /// Waits until all appends that were passed to the WAL before this call have finished.
+    fn await_in_flight(&self) -> Result<(), StreamError> {
+        let mark = {
+            let open = self.open.lock();
+            if open.state.is_broken() {
+                return Err(StreamError::Refused { stream: self.id, why: Refusal::Broken });
+            }
+            let last = open.state.last_in_flight();
+            last.map(|(at, level)| Mark { log: open.log.clone(), at, level })
+        };
+        let Some(mark) = mark else { return Ok(()) };
+        let result = mark.wait();
+        self.settle(&mark, result.as_ref());
+        result.map_err(|source| StreamError::Flush { stream: self.id, source })
+    }
+
+    #[inline]
+    fn presence(&self) -> Presence {
+        let all = [Presence::Here, Presence::Paused, Presence::Closed, Presence::Gone];
+        all[usize::from(self.status.presence.load(Ordering::Acquire))]
+    }
+
+    fn set_presence(&self, presence: Presence) {
+        self.apply(|state| state.present(presence));
+        self.changes.raise();
+    }
+
+    /// Waits a limited time for the end of a move that is under way. Returns false if no move is
+    /// under way.
+    fn await_move(&self) -> bool {
+        let is_leaving = self.presence().is_leaving();
+        if is_leaving {
+            let has_ended = || (!self.presence().is_leaving()).then_some(());
+            self.changes.block_for(&*self.shared.clock, Some(MOVE_WAIT_MAX), has_ended);
+        }
+        is_leaving
+    }
+
+    /// Refuses an operation on a stream that has moved or is moving.
+    fn check_present(&self) -> Result<(), StreamError> {
+        self.await_move();
+        let why = match self.presence() {
+            Presence::Here => return Ok(()),
+            Presence::Paused | Presence::Closed => Refusal::Paused,
+            Presence::Gone => Refusal::Moved,
+        };
+        Err(StreamError::Refused { stream: self.stream, why })
+    }
+
+    /// Ends the stream: it refuses appends from now on, and waiting readers are woken. Writes nothing, because the
+    /// caller has already made the deletion durable (invariant REFUSE-DURABLE).
+    pub(crate) fn end(&self) {
+        self.apply(|state| state.moved_to(Lifecycle::Deleting));
+        self.changes.raise();
+    }
+
+    /// If an append is waiting: the part, the offset that has to advance, and the medium. Never blocks, so a lane that is
+    /// locked counts as waiting.
+    pub(crate) fn waiting_append(&self) -> Option<(StreamId, Offset, Medium)> {
+        let end = Offset(self.committed.load(Ordering::Acquire));
+        let profile = self.profile();
+        let is_idle = |state: &StreamState| state.is_broken() || state.in_flight().next().is_none();
+        let Some(open) = self.open.try_lock().filter(|open| is_idle(&open.state)) else {
+            return Some((self.id, end, profile.home().into()));
+        };
+        let published = open.copies.as_ref()?.copy.as_ref()?.published.offset;
+        (profile.awaits_copy() && published < end).then_some((self.id, published, Medium::Bucket))
+    }
 }
 
 impl Stream {
@@ -314,143 +404,6 @@ impl Stream {
         AttemptId { since: self.committed_end(), nonce }
     }
 
-    /// Appends an entry. On return the entry has its offsets, but the caller must wait for the
-    /// [`Appending`] to know that it is committed. Appends to one stream commit in the order of
-    /// these calls. Blocks only if the WAL throttles appends or must open a new file, a refusal
-    /// must wait (REFUSE-DURABLE), or another operation has paused the stream ([`PAUSE_WAIT_MAX`]).
-    ///
-    /// # Errors
-    /// Refused by the stream or by the WAL: certainly not committed.
-    pub fn append(&self, append: &Append) -> Result<Appending, AppendError> {
-        let appending = self.append_uncounted(append);
-        appending.inspect_err(|error| self.lane.shared.outcomes.refuse(error.kind()))
-    }
-
-    /// Checks that the stream's disks have room for records.
-    ///
-    /// # Errors
-    /// The error that an append would get from a full disk.
-    pub fn check_space(&self) -> Result<(), AppendError> {
-        let log = self.lane.open.lock().log.clone();
-        let checked = log.check_space(Priority::Records, 0);
-        checked.map_err(|source| AppendError::Wal { stream: self.lane.id, source })
-    }
-
-    /// Whether so many bytes of records would fit on the stream's disks.
-    #[must_use]
-    pub fn has_room_for(&self, bytes: u64) -> bool {
-        let log = self.lane.open.lock().log.clone();
-        log.check_space(Priority::Records, bytes).is_ok()
-    }
-
-    fn append_uncounted(&self, append: &Append) -> Result<Appending, AppendError> {
-        let lane = &self.lane;
-        // Throttle before taking the lock, so that a slow engine does not block readers.
-        let pace = lane.shared.engines.keep_pace(self.profile().home(), self.durability());
-        pace.map_err(|source| AppendError::Wal { stream: lane.id, source })?;
-        let placed = self.place(append, None);
-        let placed = match placed {
-            Err(AppendError::Refused { why: Refusal::Paused, .. }) if self.pause_ends() => {
-                self.place(append, None)
-            }
-            placed => placed,
-        };
-        Ok(placed?.expect("it has waited for its place"))
-    }
-
-    /// Assigns offsets to an entry and passes it to the WAL. If `backoff` is given, returns `None`
-    /// instead of blocking.
-    fn place(
-        &self,
-        append: &Append,
-        mut backoff: Option<&mut AppendBackoff>,
-    ) -> Result<Option<Appending>, AppendError> {
-        let lane = &self.lane;
-        let bytes = append.entry.payload.len() as u64;
-        let refuse = |why| AppendError::Refused { stream: lane.id, why };
-        let mut guard = lane.open.lock();
-        if self.is_revoked() {
-            return Err(refuse(Refusal::Deleted));
-        }
-        let Open { state, log, copies } = &mut *guard;
-        let now = match append.session.is_some() || state.held.is_some() {
-            true => lane.shared.clock.monotonic(),
-            false => Duration::ZERO,
-        };
-        let placement = match state.place(&append.entry, append.expected, append.session, now) {
-            Ok(placement) => placement,
-            Err(Refused { why, after }) => {
-                if let Some(backoff) = backoff {
-                    backoff.has_met_move |= state.presence != Presence::Here;
-                    return backoff.refused(why, after.map(|_| state.accepted.end)).map_err(refuse);
-                }
-                let after = after.map(|(at, level)| Mark { log: log.clone(), at, level });
-                drop(guard);
-                return Err(refuse(self.refused(why, after)));
-            }
-        };
-        lane.check_step(&state.accepted, &placement.head).map_err(refuse)?;
-        if let Some(copies) = copies {
-            lane.admit(copies, state.head).map_err(refuse)?;
-        }
-        lane.shared.add_in_flight(bytes).map_err(refuse)?;
-        let wal_append = WalAppend {
-            epoch: placement.head.epoch,
-            version: placement.head.version,
-            base_offset: placement.base_offset,
-            attempt: append.attempt,
-            entry: &append.entry,
-        };
-        let asked = self.durability();
-        let taken = log.check_space(append.priority, bytes).and_then(|()| match &mut backoff {
-            None => log.append(&[wal_append]).map(Some),
-            Some(backoff) => log.try_append(&[wal_append], asked, &mut backoff.medium),
-        });
-        let at = match taken {
-            Ok(Some(at)) => at,
-            not_taken => {
-                lane.shared.remove_in_flight(bytes);
-                let not_taken = not_taken.map(|_| None);
-                return not_taken.map_err(|source| AppendError::Wal { stream: lane.id, source });
-            }
-        };
-        let level = state.placed(placement, at, asked);
-        if !log.reached(at, level) {
-            let mark = Mark { log: log.clone(), at, level };
-            drop(guard);
-            return Ok(Some(Appending::placed(lane.clone(), placement, mark, asked)));
-        }
-        // The entry is already safe, so commit it while we still hold the lock.
-        let advances = lane.advance(&mut guard, at, level);
-        drop(guard);
-        if advances {
-            lane.changes.raise();
-        }
-        Ok(Some(Appending::safe(lane.clone(), placement, level, asked)))
-    }
-
-    /// Delays a refusal until the state that it reports is safe (invariant REFUSE-DURABLE).
-    #[cold]
-    fn refused(&self, why: Refusal, after: Option<Mark>) -> Refusal {
-        if let Some(mark) = after.filter(|_| !planted("a refusal does not wait")) {
-            // If the flush fails, the reported state may be lost. The stream is then broken, and
-            // that refusal needs no wait.
-            let safe = mark.wait();
-            // Advance the head first: a caller that learns an end offset may read up to it.
-            self.lane.settle(&mark, safe.as_ref());
-            if safe.is_err() {
-                return Refusal::Broken;
-            }
-        }
-        why
-    }
-
-    /// Waits briefly for the operation that paused the stream. Returns whether to try again.
-    fn pause_ends(&self) -> bool {
-        self.find_open_segment();
-        self.await_move() || self.lane.acts.try_lock_for(PAUSE_WAIT_MAX).is_some()
-    }
-
     /// Whether both handles refer to the same opening of a stream. In a cluster, a stream is
     /// reopened after each move.
     #[must_use]
@@ -468,53 +421,20 @@ impl Stream {
     /// Waits until a record at or above `offset` is committed, the stream stops accepting appends,
     /// or the store closes ([`crate::Store::close`]). Returns the committed end. Cancel safe.
     pub async fn wait_committed(&self, offset: Offset) -> Offset {
-        self.wait_for(|| self.settled_beyond(offset)).await
+        self.lane.changes.wait_for(|| self.settled_beyond(offset)).await
     }
 
     /// [`Stream::wait_committed`] for readers: the record must be [visible](Stream::visible_end). Returns the visible end.
     pub async fn wait_beyond(&self, offset: Offset) -> Offset {
-        self.wait_for(|| self.visible_beyond(offset)).await
-    }
-
-    /// The first result of `check`, which is called after each change of the stream.
-    async fn wait_for<T>(&self, check: impl Fn() -> Option<T>) -> T {
-        loop {
-            let listener = self.listen();
-            match check() {
-                Some(found) => return found,
-                None => listener.await,
-            }
-        }
+        self.lane.changes.wait_for(|| self.visible_beyond(offset)).await
     }
 
     /// [`Stream::wait_beyond`] for threads, with an optional limit on the wait.
     #[must_use]
     pub fn block_beyond(&self, offset: Offset, timeout: Option<Duration>) -> Offset {
-        let deadline =
-            timeout.map(|timeout| self.lane.shared.clock.monotonic().saturating_add(timeout));
-        loop {
-            let listener = self.listen();
-            if let Some(end) = self.visible_beyond(offset) {
-                return end;
-            }
-            let Some(deadline) = deadline else {
-                appending::block_on(listener, None);
-                continue;
-            };
-            let left = deadline.saturating_sub(self.lane.shared.clock.monotonic());
-            if left.is_zero() || !appending::block_on(listener, Some(left)) {
-                return self.visible_end();
-            }
-        }
-    }
-
-    pub(crate) fn changes(&self) -> &Arc<Changes> {
-        &self.lane.changes
-    }
-
-    /// Wakes the stream's listeners.
-    pub(crate) fn tell(&self) {
-        self.lane.changes.raise();
+        let Lane { changes, shared, .. } = &*self.lane;
+        let end = changes.block_for(&*shared.clock, timeout, || self.visible_beyond(offset));
+        end.unwrap_or_else(|| self.visible_end())
     }
 
     fn visible_beyond(&self, offset: Offset) -> Option<Offset> {
@@ -533,20 +453,127 @@ impl Stream {
         done.then_some(state.head.end)
     }
 
-    /// Waits until all appends that were passed to the WAL before this call have finished.
-    fn drain(&self) -> Result<(), StreamError> {
-        let lane = &self.lane;
+    /// First offset that may be read.
+    #[inline]
+    #[must_use]
+    pub fn trim_offset(&self) -> Offset {
+        self.past_hidden(Offset(self.lane.status.trim.load(Ordering::Acquire)))
+    }
+
+    /// The first offset from `at` on that is not hidden from this handle.
+    #[inline]
+    fn past_hidden(&self, at: Offset) -> Offset {
+        if self.sees_hidden {
+            at
+        } else {
+            at.max(Offset(self.lane.status.hidden_end.load(Ordering::Acquire)))
+        }
+    }
+
+    #[inline]
+    fn is_revoked(&self) -> bool {
+        self.lane.status.revocations.load(Ordering::Acquire) != self.revocations
+    }
+
+    /// Makes this the only handle that works. To all others the stream is deleted.
+    pub(crate) fn revoke_others(&mut self) {
+        let mut open = self.lane.open.lock();
+        open.state.held = None;
+        self.revocations = self.revocations.wrapping_add(1);
+        self.lane.status.revocations.store(self.revocations, Ordering::Release);
+    }
+
+    /// Waits for the appends of revoked handles, before state is rebuilt from the records. If they fail, so do later ones.
+    pub fn await_revoked(&self) {
+        if self.revocations > 0 {
+            let _ = self.lane.await_in_flight();
+        }
+    }
+
+    /// The epoch appends are made under.
+    #[inline]
+    #[must_use]
+    pub fn epoch(&self) -> Epoch {
+        Epoch(self.lane.status.epoch.load(Ordering::Acquire))
+    }
+
+    /// What the stream allows.
+    #[inline]
+    #[must_use]
+    pub fn lifecycle(&self) -> Lifecycle {
+        if self.is_revoked() {
+            return Lifecycle::Deleting;
+        }
+        let ordinal = self.lane.status.lifecycle.load(Ordering::Acquire);
+        let mut all = [Lifecycle::Active, Lifecycle::Sealed, Lifecycle::Deleting].into_iter();
+        all.find(|it| *it as u8 == ordinal).expect("stored from a lifecycle")
+    }
+
+    /// Whether this handle will never see another change: the stream is deleted or has moved, or its store has closed.
+    #[must_use]
+    #[inline]
+    pub fn is_gone(&self) -> bool {
+        self.lifecycle() == Lifecycle::Deleting || self.has_left() || self.lane.shared.is_ended()
+    }
+
+    /// Whether the stream has moved to another part. If so, this handle accepts no appends and sees
+    /// no new records.
+    #[must_use]
+    pub fn has_left(&self) -> bool {
+        self.lane.presence() == Presence::Gone
+    }
+
+    /// Whether a move is under way, which may still fail.
+    #[must_use]
+    pub fn is_leaving(&self) -> bool {
+        self.lane.presence().is_leaving()
+    }
+
+    /// False while the engine of the open segment is missing. [`Stream::committed_end`] may then be
+    /// too small, so callers must not discard saved state that refers to later offsets.
+    #[must_use]
+    pub fn is_end_known(&self) -> bool {
+        self.lane.shared.engines.has(self.profile().home())
+    }
+
+    /// Makes the committed entries of the open segment safe at `disk`. This must precede sealing,
+    /// because entries lost from a sealed segment could not be appended again. Blocks.
+    ///
+    /// # Errors
+    /// The WAL failed.
+    pub fn flush(&self) -> Result<(), StreamError> {
         let mark = {
-            let open = lane.open.lock();
-            if open.state.is_broken() {
-                return Err(StreamError::Refused { stream: lane.id, why: Refusal::Broken });
-            }
-            let last = open.state.last_in_flight();
-            last.map(|(at, level)| Mark { log: open.log.clone(), at, level })
+            let open = self.lane.open.lock();
+            let at = open.state.last_settled();
+            Mark { log: open.log.clone(), at, level: Durability::Disk }
         };
-        let Some(mark) = mark else { return Ok(()) };
-        let result = mark.wait();
-        lane.settle(&mark, result.as_ref());
-        result.map_err(|source| StreamError::Flush { stream: lane.id, source })
+        mark.wait().map_err(|source| StreamError::Flush { stream: self.lane.id, source })
+    }
+
+    /// The time to stamp on anything that expires by age, in milliseconds since 1970. While the
+    /// clock is in doubt, it is the latest plausible time, and [`Stream::believed_ms`] the earliest.
+    #[must_use]
+    pub fn stamp_ms(&self) -> i64 {
+        self.lane.shared.stamp_ms()
+    }
+
+    /// The first offset that this part still has, hidden or not. Above [`Stream::trim_offset`] after [`Draining::trim_left`].
+    #[must_use]
+    pub fn kept_from(&self) -> Offset {
+        self.lane.open.lock().state.trim
+    }
+
+    /// See [`RestoreHold::allows_deletion`](crate::RestoreHold::allows_deletion).
+    #[must_use]
+    pub fn allows_expiry(&self) -> bool {
+        self.lane.shared.restore_hold.allows_deletion()
+    }
+}
+
+impl Follower {
+    /// Has `slot` marked whenever more of `stream` is committed or uploaded, or it is trimmed, sealed, deleted, moved or closed.
+    /// Check the stream after this call: earlier changes mark nothing.
+    pub fn follow(&self, stream: &Stream, slot: usize) -> Following {
+        self.follow_changes(&stream.lane.changes, slot)
     }
 }

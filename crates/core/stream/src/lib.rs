@@ -47,18 +47,20 @@ mod plan;
 pub mod rebuild;
 pub mod record;
 mod recover;
+mod released;
 mod signal;
 pub mod state;
 mod store;
 
-pub use earlier::{ShardCalls, answer_earlier, fuzz_earlier};
+pub use earlier::{ShardCalls, fuzz_earlier};
 pub use engines::Engines;
 pub use error::{AppendError, ExplainError, ReadError, StreamError};
 pub use follower::{Changes, Follower, Following};
 pub use generation::GenerationKind;
 pub use lane::{
-    Append, AppendBackoff, Appending, Departure, Explained, Extent, Fate, Hold, MOVE_WAIT_MAX,
-    PAUSE_WAIT_MAX, Read, Rewriting, Stream, Traffic,
+    Append, AppendBackoff, Appending, Departure, Draining, Explained, Extent, Fate, HiddenTrims,
+    Hold, MOVE_WAIT_MAX, PAUSE_WAIT_MAX, Read, RecordTimes, Rewriting, Segments, Sessions, Stream,
+    StreamUsage, Traffic, Uploads, answer_earlier,
 };
 pub use materialize::{Lag, Materializing};
 pub use record::{Earlier, Lifecycle, Segment, StreamRecord};

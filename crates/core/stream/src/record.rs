@@ -88,6 +88,20 @@ pub struct Hidden {
     pub until_ms: i64,
 }
 
+/// Adds a step. Records go in order, so a step that would expire no later than the last one becomes part of that.
+pub(crate) fn add_hidden(all: &mut Vec<Hidden>, mut step: Hidden) {
+    let is_full = all.len() >= HIDDEN_MAX;
+    if let Some(last) =
+        all.pop_if(|it| is_full || it.until_ms >= step.until_ms || it.before >= step.before)
+    {
+        step = Hidden {
+            before: step.before.max(last.before),
+            until_ms: step.until_ms.max(last.until_ms),
+        };
+    }
+    all.push(step);
+}
+
 /// A stream's metadata record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StreamRecord {

@@ -7,9 +7,12 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
 
 use event_listener::{Event, EventListener, Listener as _};
+use thetis_types::thread::{self, Thread};
 
 /// Tells any number of tasks and threads that something has changed.
 #[derive(Debug, Default)]
@@ -56,4 +59,31 @@ impl Drop for Listener {
             listener.discard();
         }
     }
+}
+
+/// Wakes a thread that blocks.
+pub(crate) struct Unpark(pub(crate) Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}
+
+/// Blocks until `listener` fires, or for about `most`. Returns whether it fired.
+pub(crate) fn block_on(mut listener: Listener, most: Option<Duration>) -> bool {
+    let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    let mut context = Context::from_waker(&waker);
+    // Consume a wake-up left over from an earlier wait.
+    thread::park_timeout(Duration::ZERO);
+    let mut is_over = false;
+    while Pin::new(&mut listener).poll(&mut context).is_pending() {
+        match most {
+            _ if is_over => return false,
+            Some(most) => thread::park_timeout(most),
+            None => thread::park(),
+        }
+        is_over = most.is_some();
+    }
+    true
 }

@@ -85,6 +85,12 @@ pub enum Presence {
     Gone,
 }
 
+impl Presence {
+    pub(crate) fn is_leaving(self) -> bool {
+        matches!(self, Presence::Paused | Presence::Closed)
+    }
+}
+
 /// The state on which all decisions about one stream are based.
 ///
 /// ```text

@@ -23,7 +23,7 @@ use thetis_wal::{FlushError, LogId};
 use crate::earlier::SharedCalls;
 use crate::engines::Engines;
 use crate::error::{Refusal, StreamError};
-use crate::lane::Stream;
+use crate::lane::{Stream, Uploader};
 use crate::materialize::{Agenda, Materializing};
 use crate::record::{INCARNATION, Segment, StreamRecord};
 use crate::recover::{self, FoundLogs};
@@ -239,6 +239,11 @@ impl Shared {
     fn write(&self, write: Write) -> Result<bool, MetaError> {
         is_done(&*self.meta, None, write)
     }
+
+    /// Whether the journal keeps what is copied of `part`.
+    pub(crate) fn keeps_copied(&self, part: StreamId, profile: Profile) -> bool {
+        profile.needs_objects() && !profile.awaits_objects() && self.backed_up.has(part)
+    }
 }
 
 /// Performs `write` and returns whether it took effect. `first` precedes `write` in the same batch,
@@ -439,7 +444,7 @@ impl Store {
     fn end_waits(&self) {
         self.shared.is_ended.store(true, Ordering::Release);
         // Wake the listeners that checked the flag before it was set.
-        self.streams.read().values().for_each(Stream::tell);
+        self.streams.read().values().for_each(|stream| stream.lane.changes.raise());
     }
 
     /// Performs the copies to objects that are due. For a store without materializer threads
@@ -447,7 +452,7 @@ impl Store {
     pub fn materialize(&self) {
         while let Some(id) = self.shared.agenda.take(self.shared.clock.monotonic()) {
             if let Some(stream) = self.get(id) {
-                stream.copy_some();
+                Uploader::of(&stream).copy_some();
             }
         }
     }
@@ -529,7 +534,7 @@ fn start_materializers(shared: &Shared, streams: &Arc<Streams>) -> Vec<JoinHandl
             while let Some(id) = agenda.wait(&*clock) {
                 let stream = streams.upgrade().and_then(|streams| streams.read().get(&id).cloned());
                 if let Some(stream) = stream {
-                    stream.copy_some();
+                    Uploader::of(&stream).copy_some();
                 }
             }
         };

@@ -16,7 +16,7 @@ pub(super) fn renew_grace_periods(
         for stream in topic.here().filter(|it| it.part().shard() == store.limits().shard) {
             let Some(last) = stream.hidden().pop() else { continue };
             match periods.records_until(topic, stream) {
-                Some(until_ms) => stream.keep_hidden_until(until_ms)?,
+                Some(until_ms) => stream.hidden_trims().keep_until(until_ms)?,
                 None if last.until_ms == 0 => stream.purge(last.before)?,
                 None => {}
             }

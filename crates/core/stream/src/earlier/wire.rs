@@ -6,7 +6,7 @@ use thetis_wal::{EntryHeader, ReadError};
 
 /// What is asked about a range of offsets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Question {
+pub(crate) enum Question {
     Entries { bytes_max: usize },
     Headers { entries_max: usize },
     FirstAtTime { timestamp: i64 },
@@ -16,15 +16,15 @@ pub(super) enum Question {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Request {
-    pub(super) part: StreamId,
-    pub(super) from: Offset,
-    pub(super) until: Offset,
-    pub(super) question: Question,
+pub(crate) struct Request {
+    pub(crate) part: StreamId,
+    pub(crate) from: Offset,
+    pub(crate) until: Offset,
+    pub(crate) question: Question,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Response {
+pub(crate) enum Response {
     Entries(Vec<StoredEntry>),
     Headers(Vec<EntryHeader>),
     /// An offset, with a timestamp or an epoch.
@@ -43,7 +43,7 @@ const DAMAGED: u8 = 7;
 const MISSING: u8 = 8;
 
 impl Request {
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let count = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         let (kind, argument) = match self.question {
             Question::Entries { bytes_max } => (1, count(bytes_max)),
@@ -59,7 +59,7 @@ impl Request {
         out
     }
 
-    pub(super) fn decode(mut bytes: &[u8]) -> Option<Request> {
+    pub(crate) fn decode(mut bytes: &[u8]) -> Option<Request> {
         let kind = bytes.try_get_u8().ok()?;
         let part = StreamId(bytes.try_get_u64_le().ok()?);
         let from = Offset(bytes.try_get_u64_le().ok()?);
@@ -78,17 +78,17 @@ impl Request {
     }
 }
 
-pub(super) fn unavailable(why: &str) -> Vec<u8> {
+pub(crate) fn unavailable(why: &str) -> Vec<u8> {
     [&[UNAVAILABLE], why.as_bytes()].concat()
 }
 
-pub(super) fn encode(answered: &Result<Response, ReadError>) -> Vec<u8> {
+pub(crate) fn encode(answered: &Result<Response, ReadError>) -> Vec<u8> {
     let mut out = Vec::new();
     match answered {
         Ok(Response::Entries(entries)) => {
             out.put_u8(ENTRIES);
             for entry in entries {
-                put_header(&mut out, &header_of(entry));
+                put_header(&mut out, &entry.into());
                 out.put_u8(entry.format as u8);
                 out.put_slice(&entry.payload);
             }
@@ -122,7 +122,7 @@ pub(super) fn encode(answered: &Result<Response, ReadError>) -> Vec<u8> {
 }
 
 /// The response to a request about `stream` from `from` on; `None` if the bytes are no response.
-pub(super) fn decode(
+pub(crate) fn decode(
     mut bytes: Bytes,
     stream: StreamId,
     from: Offset,
@@ -145,18 +145,6 @@ pub(super) fn decode(
         }
         _ => return None,
     })
-}
-
-fn header_of(entry: &StoredEntry) -> EntryHeader {
-    EntryHeader {
-        base_offset: entry.base_offset,
-        record_count: entry.record_count,
-        epoch: entry.epoch,
-        version: entry.version,
-        attempt: entry.attempt,
-        max_timestamp: entry.max_timestamp,
-        payload_bytes: u32::try_from(entry.payload.len()).expect("at most ENTRY_BYTES_MAX"),
-    }
 }
 
 fn put_header(out: &mut Vec<u8>, header: &EntryHeader) {

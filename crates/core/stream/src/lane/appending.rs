@@ -4,18 +4,17 @@ use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll, Wake, Waker};
-use std::time::Duration;
+use std::task::{Poll, Waker};
 
-use thetis_types::thread::{self, Thread};
+use thetis_types::thread;
 use thetis_types::{Durability, Offset, OffsetRange, Receipt, invariant};
 use thetis_wal::FlushError;
 
-use super::calls::{Ask, Calls};
-use super::{Lane, Mark};
+use super::Lane;
+use super::calls::{Ask, Calls, Mark};
 use crate::error::AppendError;
 use crate::invariants;
-use crate::signal::Listener;
+use crate::signal::Unpark;
 use crate::state::Placement;
 
 /// An append that has its offsets and is not yet known to be committed. Await it, or call
@@ -64,33 +63,6 @@ impl Group {
         };
         log.when(at, level, Box::new(complete));
     }
-}
-
-/// Wakes a thread that blocks.
-struct Unpark(Thread);
-
-impl Wake for Unpark {
-    fn wake(self: Arc<Self>) {
-        self.0.unpark();
-    }
-}
-
-/// Blocks until `listener` fires, or for about `most`. Returns whether it fired.
-pub(super) fn block_on(mut listener: Listener, most: Option<Duration>) -> bool {
-    let waker = Waker::from(Arc::new(Unpark(thread::current())));
-    let mut context = Context::from_waker(&waker);
-    // Consume a wake-up left over from an earlier wait.
-    thread::park_timeout(Duration::ZERO);
-    let mut is_over = false;
-    while Pin::new(&mut listener).poll(&mut context).is_pending() {
-        match most {
-            _ if is_over => return false,
-            Some(most) => thread::park_timeout(most),
-            None => thread::park(),
-        }
-        is_over = most.is_some();
-    }
-    true
 }
 
 impl Lane {
@@ -336,6 +308,7 @@ impl Drop for Appending {
 mod tests {
     use std::sync::atomic::AtomicUsize;
     use std::sync::{OnceLock, Weak};
+    use std::task::{Context, Wake};
 
     use bytes::Bytes;
     use thetis_meta::MemoryStore;

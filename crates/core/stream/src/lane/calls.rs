@@ -8,11 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Waker;
 
-use thetis_types::Offset;
 use thetis_types::sync::Mutex;
-use thetis_wal::FlushError;
+use thetis_types::{Durability, Offset};
+use thetis_wal::{FlushError, Log, Position};
 
-use super::Mark;
 use crate::follower::Changes;
 
 /// Maximum pending callbacks for one stream: one for each concurrent flush, plus one, so that the
@@ -28,6 +27,20 @@ pub(super) struct Calls {
     inner: Mutex<Inner>,
     /// The lane's, for a callback that has let go of the lane.
     pub(super) changes: Arc<Changes>,
+}
+
+/// A position to wait for, together with its log. Positions of different logs cannot be compared.
+#[derive(Clone)]
+pub(super) struct Mark {
+    pub(super) log: Arc<dyn Log>,
+    pub(super) at: Position,
+    pub(super) level: Durability,
+}
+
+impl Mark {
+    pub(super) fn wait(&self) -> Result<(), FlushError> {
+        self.log.wait(self.at, self.level)
+    }
 }
 
 /// A request for a WAL callback.
@@ -143,9 +156,9 @@ mod tests {
     use std::sync::atomic::AtomicUsize;
     use std::task::Wake;
 
-    use thetis_types::{Durability, StreamId};
+    use thetis_types::StreamId;
     use thetis_wal::memory::MemoryWal;
-    use thetis_wal::{LogId, Position, Wal};
+    use thetis_wal::{LogId, Wal};
 
     use super::*;
 

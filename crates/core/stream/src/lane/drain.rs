@@ -2,16 +2,11 @@
 //! (docs/design/moves.md). This module keeps the in-memory state in line with the stream's record,
 //! because the other shards delete the ranges that this metadata record no longer lists.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use thetis_types::{Offset, OffsetRange};
 
-use thetis_types::{Home, Offset, OffsetRange, StreamId};
-
-use super::{Read, StoredCopy, Stream};
-use crate::earlier::EarlierLog;
+use super::{Read, RecordLock, StoredCopy, Stream};
 use crate::error::{Refusal, StreamError};
-use crate::record::{Earlier, SEGMENTS_MAX, StreamRecord};
-use crate::store::Shared;
+use crate::record::{Earlier, SEGMENTS_MAX};
 
 /// Payload bytes of one read.
 const READ_BYTES: usize = 1 << 20;
@@ -19,28 +14,25 @@ const READ_BYTES: usize = 1 << 20;
 /// Bytes that are copied between two flushes.
 const UNFLUSHED_BYTES_MAX: usize = 32 << 20;
 
-/// The stored copies through which `stream` reads the earlier parts that `record` lists.
-pub(crate) fn earlier_copies(
-    shared: &Shared,
-    stream: StreamId,
-    record: &StreamRecord,
-) -> Vec<StoredCopy> {
-    let stored = |Earlier { part, range }| {
-        let log = Arc::new(EarlierLog::new(shared.calls.clone(), stream, part, range));
-        // For read planning, an earlier part ranks like objects.
-        StoredCopy {
-            part: Some(part),
-            ..StoredCopy::new(Home::Object, range.start, range.end, log)
-        }
-    };
-    record.earlier().map(stored).collect()
+/// Brings the records of a moved stream into its current part.
+#[derive(Clone, Copy)]
+pub struct Draining<'a> {
+    stream: &'a Stream,
 }
 
 impl Stream {
+    /// Its records in the shards that it has left.
+    #[must_use]
+    pub fn draining(&self) -> Draining<'_> {
+        Draining { stream: self }
+    }
+}
+
+impl Draining<'_> {
     /// The ranges that are still read from earlier parts, oldest first.
     #[must_use]
-    pub fn earlier(&self) -> Vec<Earlier> {
-        let open = self.lane.open.lock();
+    pub fn earlier(self) -> Vec<Earlier> {
+        let open = self.stream.lane.open.lock();
         let earlier = |stored: &StoredCopy| {
             let range = stored.held.range;
             let range =
@@ -56,26 +48,27 @@ impl Stream {
     ///
     /// # Errors
     /// Metadata, the WAL or the other shard failed. Reads are not affected.
-    pub fn drain_step(
-        &self,
+    pub fn step(
+        self,
         step_bytes: u64,
         goes_on: &mut dyn FnMut(usize) -> bool,
     ) -> Result<(), StreamError> {
-        let (record, _) = self.lane.shared.record(self.part())?;
+        let (record, _) = self.stream.lane.shared.record(self.stream.part())?;
         let Some(left) = record.earlier_range() else { return Ok(()) };
         if record.segments.len() >= SEGMENTS_MAX {
-            return Err(StreamError::Refused { stream: self.id(), why: Refusal::Segments });
+            return Err(StreamError::Refused { stream: self.stream.id(), why: Refusal::Segments });
         }
         // Each step adds a segment. Leave half of the segment limit for other uses.
         let steps_max = (SEGMENTS_MAX / 2).saturating_sub(record.segments.len()).max(1);
-        let whole = self.with_hidden();
+        let whole = self.stream.with_hidden();
         let steps = whole.bytes_between(left.start, left.end)?.div_ceil(step_bytes);
         let records = left.count().div_ceil(steps.clamp(1, steps_max as u64));
         let range = OffsetRange::new(Offset(left.end.0 - records), left.end);
-        let mut copy = self.begin_rewriting(&record, range, Vec::new())?;
+        let mut copy = self.stream.segments().begin_rewriting(&record, range, Vec::new())?;
         let mut unflushed = 0;
         while copy.left().count() > 0 {
-            let Read::Entries(entries) = whole.read_uncounted(copy.left().start, READ_BYTES)?
+            let Read::Entries(entries) =
+                whole.part_reader().read_uncounted(copy.left().start, READ_BYTES)?
             else {
                 return Ok(());
             };
@@ -100,72 +93,20 @@ impl Stream {
         copy.finish().map(drop)
     }
 
-    /// Resolves a write of the stream's metadata record whose outcome is unknown. Ensures that the
-    /// write cannot take effect later, then updates the in-memory state from the stored record.
-    /// Does nothing if there was no such write.
-    ///
-    /// # Errors
-    /// Metadata failed: call again.
-    pub fn settle(&self) -> Result<(), StreamError> {
-        if !self.lane.is_unsure.load(Ordering::Acquire) {
-            return Ok(());
-        }
-        let _act = self.lane.acts.lock();
-        self.settle_record()
-    }
-
-    /// Resolves a metadata write whose outcome is unknown, as [`Stream::settle`] does. The caller
-    /// already holds `acts`, the lock that serialises writes of the stream's metadata record.
-    pub(super) fn settle_record(&self) -> Result<(), StreamError> {
-        if self.lane.is_unsure.load(Ordering::Acquire) {
-            let record = self.update(|_| {})?;
-            self.lane.is_unsure.store(false, Ordering::Release);
-            self.follow_earlier(&record);
-            self.follow_trim(&record);
-        }
-        Ok(())
-    }
-
-    /// Switches reads to this part for the ranges that `record` no longer assigns to earlier parts.
-    pub(super) fn follow_earlier(&self, record: &StreamRecord) {
-        let lane = &self.lane;
-        let mut open = lane.open.lock();
-        let Some(copies) = open.copies.as_mut() else { return };
-        let (before, mut own): (Vec<_>, Vec<_>) =
-            copies.sealed.iter().cloned().partition(|stored| stored.part.is_some());
-        let Some(until) = before.iter().map(|stored| stored.held.range.end).max() else { return };
-        for (segment, next) in record.segments.iter().zip(record.segments.iter().skip(1)) {
-            let start = segment.start.max(record.trim);
-            let is_read = own.iter().any(|stored| stored.held.range.contains(start));
-            if start < until.min(next.start) && !is_read {
-                let log = lane.shared.engines.log(segment.home, segment.log, lane.id);
-                own.push(StoredCopy::new(segment.home, start, next.start, log));
-            }
-        }
-        copies.sealed =
-            earlier_copies(&lane.shared, self.id(), record).into_iter().chain(own).collect();
-    }
-
-    /// The first offset that this part still has, hidden or not. Above [`Stream::trim_offset`] after [`Stream::trim_left`].
-    #[must_use]
-    pub fn kept_from(&self) -> Offset {
-        self.lane.open.lock().state.trim
-    }
-
     /// Trims a part that the stream has left, once its offsets below `before` are no longer read.
     ///
     /// # Errors
     /// Metadata failed: call again.
-    pub fn trim_left(&self, before: Offset) -> Result<(), StreamError> {
-        let _act = self.lane.acts.lock();
-        let head = self.head();
+    pub fn trim_left(self, before: Offset) -> Result<(), StreamError> {
+        let lock = RecordLock::of(self.stream);
+        let head = self.stream.head();
         let before = before.min(head.end);
-        if before > self.kept_from() {
-            let record = self.lane.shared.update_record(self.part(), |record| {
+        if before > self.stream.kept_from() {
+            let record = self.stream.lane.shared.update_record(self.stream.part(), |record| {
                 record.trim = record.trim.max(before);
                 record.checkpoint = head;
             })?;
-            self.follow_trim(&record);
+            lock.follow_trim(&record);
         }
         Ok(())
     }

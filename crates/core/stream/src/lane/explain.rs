@@ -4,7 +4,7 @@
 use thetis_types::{Durability, Offset, Profile, StreamId};
 use thetis_wal::{CopyInfo, CopyState, EntryHeader, LogId};
 
-use super::Stream;
+use super::StreamUsage;
 use crate::error::{ExplainError, ReadError};
 use crate::plan::plan;
 use crate::record::{Earlier, Segment};
@@ -29,22 +29,23 @@ pub struct Explained {
     pub copies: Vec<CopyInfo>,
 }
 
-impl Stream {
+impl StreamUsage<'_> {
     /// Where the record at `offset` is stored, as a snapshot for operators. Reads the entry and the
     /// stream's metadata record.
     ///
     /// # Errors
     /// There is no record at `offset`, or the stream's metadata record cannot be read.
-    pub fn explain(&self, offset: Offset) -> Result<Explained, ExplainError> {
-        let view = self.view();
+    pub fn explain(self, offset: Offset) -> Result<Explained, ExplainError> {
+        let view = self.stream.view();
         if offset < view.trim {
             return Err(ExplainError::Trimmed { trim: view.trim });
         }
         if offset >= view.end && !view.is_end_unknown {
             return Err(ExplainError::End { end: view.end });
         }
-        let (stream, (record, _)) = (self.id(), self.lane.shared.record(self.part())?);
-        let (home, own) = (record.profile.home(), record.chain(self.part()));
+        let (stream, (record, _)) =
+            (self.stream.id(), self.stream.lane.shared.record(self.stream.part())?);
+        let (home, own) = (record.profile.home(), record.chain(self.stream.part()));
         let earlier =
             |it: Earlier| Segment { log: LogId(it.part.0), home, start: it.range.start, bytes: 0 };
         let chain: Vec<Segment> = record.earlier().map(earlier).chain(own).collect();
@@ -64,11 +65,12 @@ impl Stream {
             }
         }
         let missing = ReadError::missing(stream, offset);
-        let entry = self.headers(offset, 1).and_then(|found| found.first().copied().ok_or(missing));
+        let entry =
+            self.stream.headers(offset, 1).and_then(|found| found.first().copied().ok_or(missing));
         Ok(Explained {
             stream,
-            profile: self.profile(),
-            durability: self.durability(),
+            profile: self.stream.profile(),
+            durability: self.stream.durability(),
             segment: chain[behind - 1],
             segment_end: chain.get(behind).map(|next| next.start),
             entry,

@@ -9,15 +9,10 @@ use std::time::Duration;
 use thetis_types::{OffsetRange, StreamId, planted, thread};
 use thetis_wal::LogId;
 
-use super::appending::block_on;
-use super::{Lane, Stream};
+use super::{Lane, MOVE_WAIT_MAX, RecordLock, Stream};
 use crate::error::{Refusal, StreamError};
 use crate::record::{EARLIER_MAX, Earlier, Lifecycle, Origin, Segment, StreamRecord};
 use crate::state::Presence;
-
-/// How long an append or another operation waits for a move before it is refused with a retryable
-/// error. Also how long a move waits for holds to be dropped.
-pub const MOVE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The interval at which a move polls the number of holds.
 const HOLDS_LOOK_PAUSE: Duration = Duration::from_millis(1);
@@ -41,24 +36,6 @@ pub struct Departure {
 }
 
 impl Stream {
-    /// Whether the stream has moved to another part. If so, this handle accepts no appends and sees
-    /// no new records.
-    #[must_use]
-    pub fn has_left(&self) -> bool {
-        self.presence() == Presence::Gone
-    }
-
-    /// Whether a move is under way, which may still fail.
-    #[must_use]
-    pub fn is_leaving(&self) -> bool {
-        matches!(self.presence(), Presence::Paused | Presence::Closed)
-    }
-
-    fn set_presence(&self, presence: Presence) {
-        self.lane.apply(|state| state.present(presence));
-        self.tell();
-    }
-
     /// Keeps the stream from leaving. Does not block.
     ///
     /// # Errors
@@ -82,37 +59,9 @@ impl Stream {
     /// As [`Stream::try_hold`].
     pub fn hold(&self) -> Result<Hold, Refusal> {
         self.try_hold().or_else(|_| {
-            self.await_move();
+            self.lane.await_move();
             self.try_hold()
         })
-    }
-
-    /// Waits a limited time for the end of a move that is under way. Returns false if no move is
-    /// under way.
-    pub(super) fn await_move(&self) -> bool {
-        if !self.is_leaving() {
-            return false;
-        }
-        let clock = &self.lane.shared.clock;
-        let deadline = clock.monotonic().saturating_add(MOVE_WAIT_MAX);
-        loop {
-            let listener = self.listen();
-            let left = deadline.saturating_sub(clock.monotonic());
-            if !self.is_leaving() || left.is_zero() || !block_on(listener, Some(left)) {
-                return true;
-            }
-        }
-    }
-
-    /// Refuses an operation on a stream that has moved or is moving.
-    pub(super) fn check_present(&self) -> Result<(), StreamError> {
-        self.await_move();
-        let why = match self.presence() {
-            Presence::Here => return Ok(()),
-            Presence::Paused | Presence::Closed => Refusal::Paused,
-            Presence::Gone => Refusal::Moved,
-        };
-        Err(StreamError::Refused { stream: self.id(), why })
     }
 
     /// Pauses appends and other operations, and makes all committed records as durable as the next
@@ -122,10 +71,10 @@ impl Stream {
     /// The stream cannot move now, and stays in this shard.
     pub fn depart(&self) -> Result<Departure, StreamError> {
         let refuse = |why| StreamError::Refused { stream: self.id(), why };
-        let act = self.lane.acts.lock();
-        self.check_present()?;
+        let lock = RecordLock::of(self);
+        self.lane.check_present()?;
         if !planted("move: a write of the record is in doubt at the commit") {
-            self.settle_record()?;
+            lock.settle()?;
         }
         let (record, _) = self.lane.shared.record(self.part())?;
         if record.earlier().count() >= EARLIER_MAX {
@@ -137,15 +86,15 @@ impl Stream {
         if !self.is_end_known() || self.lane.open.lock().state.is_lost() {
             return Err(refuse(Refusal::Paused));
         }
-        self.set_presence(Presence::Paused);
+        self.lane.set_presence(Presence::Paused);
         let departure = Departure { stream: self.clone(), record };
-        drop(act);
-        self.drain()?;
+        drop(lock);
+        self.lane.await_in_flight()?;
         if !planted("move: the source does not flush") {
             self.flush()?;
         }
         // The next leader acknowledges a retried append as a duplicate, so publish it first.
-        if !self.is_published_soon() || !self.is_backed_up_soon() {
+        if !self.uploads().is_published_soon() || !self.uploads().is_backed_up_soon() {
             return Err(refuse(Refusal::Paused));
         }
         Ok(departure)
@@ -153,7 +102,7 @@ impl Stream {
 
     /// Event: metadata says that the stream goes on in another part.
     pub fn leave(&self) {
-        self.set_presence(Presence::Gone);
+        self.lane.set_presence(Presence::Gone);
         self.lane.shared.engines.note(crate::Note::Ended(self.part()));
     }
 }
@@ -170,7 +119,7 @@ impl Departure {
     /// # Errors
     /// A hold was kept for longer than [`MOVE_WAIT_MAX`].
     pub fn close(&self) -> Result<(), StreamError> {
-        self.stream.set_presence(Presence::Closed);
+        self.stream.lane.set_presence(Presence::Closed);
         for _ in 0..MOVE_WAIT_MAX.as_millis() / HOLDS_LOOK_PAUSE.as_millis() {
             if self.stream.lane.holds.load(Ordering::Acquire) == 0 {
                 return Ok(());
@@ -216,6 +165,6 @@ impl Departure {
 
 impl Drop for Departure {
     fn drop(&mut self) {
-        self.stream.set_presence(Presence::Here);
+        self.stream.lane.set_presence(Presence::Here);
     }
 }

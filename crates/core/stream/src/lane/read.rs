@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use thetis_types::{AttemptId, Epoch, Offset, OffsetRange, StoredEntry, StreamId};
+use thetis_types::{AttemptId, Epoch, Home, Offset, OffsetRange, ShardId, StoredEntry, StreamId};
+use thetis_wal::reference::Reference;
 use thetis_wal::{EntryHeader, EntrySummary, Log};
 
-use super::usage::payload_bytes;
-use super::{StoredCopy, Stream};
+use super::traffic::payload_bytes;
+use super::{Open, StoredCopy, Stream};
 use crate::error::{ReadError, StreamError};
 use crate::plan::plan;
-use crate::state::StreamState;
 use crate::store::Medium;
 
 /// Headers read at a time while looking up the outcome of an attempt.
@@ -63,7 +63,7 @@ impl View {
     /// # Errors
     /// All stored copies of a range failed. Returns the error that makes the reader skip the fewest
     /// offsets.
-    fn ask<T>(
+    pub(super) fn ask<T>(
         &self,
         from: Offset,
         until: Offset,
@@ -121,12 +121,15 @@ impl View {
     }
 }
 
+/// Reads what one part stores, even if the stream has left it. Counts no traffic.
+#[derive(Clone, Copy)]
+pub(super) struct PartReader<'a> {
+    stream: &'a Stream,
+}
+
 impl Stream {
-    /// False while the engine of the open segment is missing. [`Stream::committed_end`] may then be
-    /// too small, so callers must not discard saved state that refers to later offsets.
-    #[must_use]
-    pub fn is_end_known(&self) -> bool {
-        self.lane.shared.engines.has(self.profile().home())
+    pub(super) fn part_reader(&self) -> PartReader<'_> {
+        PartReader { stream: self }
     }
 
     pub(super) fn view(&self) -> View {
@@ -149,49 +152,6 @@ impl Stream {
         }
     }
 
-    /// Runs `read` on the current view, and retries if it lost this race:
-    ///
-    /// 1. The view says that the journal has the range.
-    /// 2. The range is copied to objects, or trimmed, and the journal reclaims it.
-    /// 3. The read from the journal fails.
-    ///
-    /// So an error is returned only if the trim offset and the stored copies have not changed.
-    fn with_view<T>(
-        &self,
-        mut read: impl FnMut(&View) -> Result<T, ReadError>,
-    ) -> Result<T, ReadError> {
-        loop {
-            let view = self.view();
-            let found = read(&view);
-            if found.is_ok() {
-                return found;
-            }
-            let now = self.view();
-            if now.trim == view.trim && now.places().eq(view.places()) {
-                return found;
-            }
-        }
-    }
-
-    /// Replaces `found` with a "moved" error if the stream has left this part and either the read
-    /// failed or the part was trimmed since. Such a part is trimmed and deleted once other parts
-    /// have its records, so clients must not see those records as trimmed or lost.
-    pub(super) fn unless_moved<T>(
-        &self,
-        at: Offset,
-        found: Result<T, ReadError>,
-    ) -> Result<T, ReadError> {
-        let is_moved = self.has_left() && {
-            let state = &self.lane.open.lock().state;
-            state.trim_when_left.is_some_and(|trim| found.is_err() || trim < state.trim)
-        };
-        if is_moved {
-            let detail = "the partition has moved; ask its leader".to_owned();
-            return Err(ReadError::Io { stream: self.id(), offset: at, detail });
-        }
-        found
-    }
-
     /// Reads whole entries, starting with the one that covers `from`. Returns at most `bytes_max`
     /// bytes of payload, unless the first entry alone is larger. The result may end early, where
     /// another segment or stored copy begins. No entry reaches beyond [`Stream::visible_end`].
@@ -212,20 +172,22 @@ impl Stream {
                 }
             }
             let bytes = payload_bytes(entries);
-            self.lane.traffic.read(&self.lane.open.lock(), from, entries, bytes);
+            self.lane.traffic.read(&self.lane.open.lock().state, from, entries, bytes);
         }
         Ok(read)
     }
 
     /// [`Stream::read`] for the server's own work, such as compaction. It sees all committed entries, and does not count as
-    /// [traffic](Stream::take_traffic).
+    /// [traffic](crate::StreamUsage::take_traffic).
     ///
     /// # Errors
     /// As [`Stream::read`].
     pub fn scan(&self, from: Offset, bytes_max: usize) -> Result<Read, ReadError> {
-        let read =
-            self.read_uncounted(from, bytes_max).inspect_err(|it| self.note_failure(from, it));
-        let read = self.unless_moved(from, read)?;
+        let read = self
+            .part_reader()
+            .read_uncounted(from, bytes_max)
+            .inspect_err(|it| self.part_reader().note_failure(from, it));
+        let read = self.part_reader().unless_moved(from, read)?;
         if let Read::Entries(entries) = &read {
             self.lane.bytes_read.fetch_add(payload_bytes(entries), Ordering::Relaxed);
         }
@@ -260,107 +222,10 @@ impl Stream {
         stored.inspect(|stored| stored.log.will_read(from));
     }
 
-    /// Bytes of payload that [`Stream::read`] has returned since the stream was opened here.
-    #[must_use]
-    pub fn bytes_read(&self) -> u64 {
-        self.lane.bytes_read.load(Ordering::Relaxed)
-    }
-
     /// How often stored entries were replaced, as compaction does, since the stream was opened here.
     #[must_use]
     pub fn rewrites(&self) -> u64 {
         self.lane.rewrites.load(Ordering::Acquire)
-    }
-
-    /// The entries of `[from, until)`. The range must be committed and not trimmed.
-    pub(crate) fn entries_in(
-        &self,
-        from: Offset,
-        until: Offset,
-        bytes_max: usize,
-    ) -> Result<Vec<StoredEntry>, ReadError> {
-        self.with_view(|view| {
-            let read = |log: &dyn Log, at, until| view.some(log.read(at, until, bytes_max)?, at);
-            Ok(view.ask(from, until, read)?.unwrap_or_default())
-        })
-    }
-
-    pub(super) fn read_uncounted(&self, from: Offset, bytes_max: usize) -> Result<Read, ReadError> {
-        self.with_view(|view| {
-            let View { trim, end, .. } = *view;
-            if from < trim {
-                return Ok(Read::Trimmed(trim));
-            }
-            if from >= end && !view.is_end_unknown {
-                return Ok(Read::End(end));
-            }
-            let read = |log: &dyn Log, at, until| view.some(log.read(at, until, bytes_max)?, at);
-            let stored = view.copies().find(|stored| stored.held.range.contains(from));
-            let read = || view.ask(from, end.max(Offset(from.0.saturating_add(1))), read);
-            let entries =
-                self.lane.shared.waits.during_read(stored.unwrap_or(&view.open).medium(), read)?;
-            Ok(Read::Entries(entries.unwrap_or_default()))
-        })
-    }
-
-    /// Base offset of the first readable entry whose largest timestamp is at least `timestamp`.
-    ///
-    /// # Errors
-    /// As [`Stream::read`].
-    pub fn first_at_time(&self, timestamp: i64) -> Result<Option<Offset>, ReadError> {
-        self.unless_moved(Offset(0), self.first_at_time_in(Offset(0), Offset(u64::MAX), timestamp))
-    }
-
-    /// [`Stream::first_at_time`] among the entries that overlap `[from, until)`. Also works on a
-    /// part that the stream has left.
-    ///
-    /// # Errors
-    /// As [`Stream::read`].
-    pub fn first_at_time_in(
-        &self,
-        from: Offset,
-        until: Offset,
-        timestamp: i64,
-    ) -> Result<Option<Offset>, ReadError> {
-        self.with_view(|view| {
-            view.ask(view.trim.max(from), view.end.min(until), |log, from, until| {
-                log.first_at_time(from, until, timestamp)
-            })
-        })
-    }
-
-    /// Base offset and timestamp of the earliest readable entry with the largest timestamp.
-    ///
-    /// # Errors
-    /// As [`Stream::read`].
-    pub fn max_time(&self) -> Result<Option<(Offset, i64)>, ReadError> {
-        self.max_time_from(Offset(0))
-    }
-
-    /// As [`Stream::max_time`], of the entries that have offsets from `from` on.
-    ///
-    /// # Errors
-    /// As [`Stream::read`].
-    pub fn max_time_from(&self, from: Offset) -> Result<Option<(Offset, i64)>, ReadError> {
-        self.unless_moved(from, self.max_time_in(from, Offset(u64::MAX)))
-    }
-
-    pub(crate) fn max_time_in(
-        &self,
-        from: Offset,
-        until: Offset,
-    ) -> Result<Option<(Offset, i64)>, ReadError> {
-        self.with_view(|view| {
-            let mut best: Option<(Offset, i64)> = None;
-            view.ask::<()>(view.trim.max(from), view.end.min(until), |log, from, until| {
-                let found = log.max_time(from, until)?;
-                if found.is_some_and(|(_, time)| best.is_none_or(|(_, before)| time > before)) {
-                    best = found;
-                }
-                Ok(None)
-            })?;
-            Ok(best)
-        })
     }
 
     /// The largest epoch not above `epoch` that has readable entries, and the offset after that
@@ -371,24 +236,7 @@ impl Stream {
         if epoch == view.epoch {
             return Some((epoch, view.end));
         }
-        self.epoch_end_in(epoch, Offset(0), Offset(u64::MAX)).ok().flatten()
-    }
-
-    pub(crate) fn epoch_end_in(
-        &self,
-        epoch: Epoch,
-        from: Offset,
-        until: Offset,
-    ) -> Result<Option<(Epoch, Offset)>, ReadError> {
-        self.with_view(|view| {
-            let mut last = None;
-            // Epochs never decrease, so the last piece with a match has the largest one.
-            view.ask::<()>(view.trim.max(from), view.end.min(until), |log, from, until| {
-                last = log.epoch_end(epoch, from, until).or(last);
-                Ok(None)
-            })?;
-            Ok(last)
-        })
+        self.part_reader().epoch_end_in(epoch, Offset(0), Offset(u64::MAX)).ok().flatten()
     }
 
     /// Up to `entries_max` entry headers from `from` on; empty only if nothing is committed there.
@@ -397,21 +245,7 @@ impl Stream {
     /// # Errors
     /// As [`Stream::read`].
     pub fn headers(&self, from: Offset, entries_max: usize) -> Result<Vec<EntryHeader>, ReadError> {
-        self.unless_moved(from, self.headers_in(from, entries_max))
-    }
-
-    /// Like `headers`, but also works on a part that the stream has left.
-    pub(crate) fn headers_in(
-        &self,
-        from: Offset,
-        entries_max: usize,
-    ) -> Result<Vec<EntryHeader>, ReadError> {
-        self.with_view(|view| {
-            let headers = view.ask(from.max(view.trim), view.end, |log, at, until| {
-                view.some(log.headers(at, until, entries_max)?, at)
-            });
-            Ok(headers?.unwrap_or_default())
-        })
+        self.part_reader().unless_moved(from, self.part_reader().headers_in(from, entries_max))
     }
 
     /// [`Stream::headers`] with only offsets, times and sizes. The journal serves these without
@@ -424,20 +258,16 @@ impl Stream {
         from: Offset,
         entries_max: usize,
     ) -> Result<Vec<EntrySummary>, ReadError> {
-        let found = self.with_view(|view| {
+        let found = self.part_reader().with_view(|view| {
             let found = view.ask(from.max(view.trim), view.end, |log, at, until| {
                 view.some(log.summaries(at, until, entries_max)?, at)
             });
             Ok(found?.unwrap_or_default())
         });
-        self.unless_moved(from, found.inspect_err(|error| self.note_failure(from, error)))
-    }
-
-    fn note_failure(&self, from: Offset, error: &ReadError) {
-        let shared = &self.lane.shared;
-        if !self.has_left() && self.is_end_known() {
-            shared.waits.note_failure(self.part(), from, error, shared.clock.monotonic());
-        }
+        self.part_reader().unless_moved(
+            from,
+            found.inspect_err(|error| self.part_reader().note_failure(from, error)),
+        )
     }
 
     /// The end and the largest timestamp of the entries that are stored together with the one at `at`, if that is known
@@ -461,22 +291,6 @@ impl Stream {
         let used =
             view.copies().filter(|it| it.held.range.end > view.trim && engines.has(it.held.home));
         used.map(StoredCopy::medium).max().unwrap_or(Medium::Disk)
-    }
-
-    /// If an append is waiting: the part, the offset that has to advance, and the medium. Never blocks, so a lane that is
-    /// locked counts as waiting.
-    pub(crate) fn waiting_append(&self) -> Option<(StreamId, Offset, Medium)> {
-        let (end, profile) = (self.committed_end(), self.profile());
-        let is_idle = |state: &StreamState| state.is_broken() || state.in_flight().next().is_none();
-        let Some(open) = self.lane.open.try_lock().filter(|open| is_idle(&open.state)) else {
-            return Some((self.part(), end, profile.home().into()));
-        };
-        let published = open.copies.as_ref()?.copy.as_ref()?.published.offset;
-        (profile.awaits_copy() && published < end).then_some((
-            self.part(),
-            published,
-            Medium::Bucket,
-        ))
     }
 
     /// The first entry that may be read. It is remembered until a trim or a rewrite, so asking again reads nothing.
@@ -524,7 +338,7 @@ impl Stream {
     /// # Errors
     /// As [`Stream::read`].
     pub fn exact_bytes(&self, from: Offset, until: Offset) -> Result<u64, ReadError> {
-        self.with_view(|view| {
+        self.part_reader().with_view(|view| {
             let mut bytes = 0;
             view.ask::<()>(from.max(view.trim), until.min(view.end), |log, from, until| {
                 bytes += log.bytes_between(from, until)?;
@@ -540,7 +354,7 @@ impl Stream {
     /// # Errors
     /// The stored bytes cannot be read, or the WAL has failed: ask again after reopening.
     pub fn recover_append(&self, attempt: AttemptId) -> Result<Fate, StreamError> {
-        self.drain()?;
+        self.lane.await_in_flight()?;
         let View { trim, end, .. } = self.view();
         let mut from = attempt.since.max(trim);
         while from < end {
@@ -554,5 +368,161 @@ impl Stream {
             from = next;
         }
         Ok(if attempt.since < trim { Fate::Trimmed(trim) } else { Fate::NotCommitted })
+    }
+
+    /// [`Stream::read`], if the entries are in the write buffer or there are none. Never blocks, so a task may call it.
+    #[must_use]
+    pub fn read_recent(&self, from: Offset, bytes_max: usize) -> Option<Read> {
+        // An append that waits for a file holds the lock.
+        let open = self.lane.open.try_lock()?;
+        let Open { state, log, copies } = &*open;
+        let is_in_open_log = copies.as_ref().is_none_or(|it| it.held_from <= from);
+        let is_plain = !self.has_left() && !self.lane.awaits_objects() && self.is_end_known();
+        if from < self.past_hidden(state.trim) || !is_in_open_log || !is_plain {
+            return None;
+        }
+        if from >= state.head.end {
+            return Some(Read::End(state.head.end));
+        }
+        let entries = log.read_recent(from, state.head.end, bytes_max)?;
+        let bytes = payload_bytes(&entries);
+        self.lane.bytes_read.fetch_add(bytes, Ordering::Relaxed);
+        self.lane.traffic.read(state, from, &entries, bytes);
+        Some(Read::Entries(entries))
+    }
+
+    /// A reference to approximately the entries that [`Stream::read`] would return, and the shard
+    /// whose journal or objects hold them. `None` if nothing can be read at `from`, or only this
+    /// node can read it.
+    #[must_use]
+    pub fn locate(&self, from: Offset, bytes_max: usize) -> Option<(ShardId, Reference)> {
+        let view = self.view();
+        if !(view.trim..view.end).contains(&from) {
+            return None;
+        }
+        let piece = plan(from, view.end, view.copies().map(|stored| stored.held), &[])?;
+        // No node has a replica of a journal in BookKeeper.
+        let stored =
+            view.copies().nth(piece.index).filter(|it| it.held.home != Home::BookKeeper)?;
+        let reference = stored.log.locate(from, piece.until, bytes_max)?;
+        Some((self.lane.shared.limits.shard, reference))
+    }
+}
+
+impl PartReader<'_> {
+    /// Runs `read` on the current view, and retries if it lost this race:
+    ///
+    /// 1. The view says that the journal has the range.
+    /// 2. The range is copied to objects, or trimmed, and the journal reclaims it.
+    /// 3. The read from the journal fails.
+    ///
+    /// So an error is returned only if the trim offset and the stored copies have not changed.
+    pub(super) fn with_view<T>(
+        self,
+        mut read: impl FnMut(&View) -> Result<T, ReadError>,
+    ) -> Result<T, ReadError> {
+        loop {
+            let view = self.stream.view();
+            let found = read(&view);
+            if found.is_ok() {
+                return found;
+            }
+            let now = self.stream.view();
+            if now.trim == view.trim && now.places().eq(view.places()) {
+                return found;
+            }
+        }
+    }
+
+    /// Replaces `found` with a "moved" error if the stream has left this part and either the read
+    /// failed or the part was trimmed since. Such a part is trimmed and deleted once other parts
+    /// have its records, so clients must not see those records as trimmed or lost.
+    pub(super) fn unless_moved<T>(
+        self,
+        at: Offset,
+        found: Result<T, ReadError>,
+    ) -> Result<T, ReadError> {
+        let is_moved = self.stream.has_left() && {
+            let state = &self.stream.lane.open.lock().state;
+            state.trim_when_left.is_some_and(|trim| found.is_err() || trim < state.trim)
+        };
+        if is_moved {
+            let detail = "the partition has moved; ask its leader".to_owned();
+            return Err(ReadError::Io { stream: self.stream.id(), offset: at, detail });
+        }
+        found
+    }
+
+    /// The entries of `[from, until)`. The range must be committed and not trimmed.
+    pub(crate) fn entries_in(
+        self,
+        from: Offset,
+        until: Offset,
+        bytes_max: usize,
+    ) -> Result<Vec<StoredEntry>, ReadError> {
+        self.with_view(|view| {
+            let read = |log: &dyn Log, at, until| view.some(log.read(at, until, bytes_max)?, at);
+            Ok(view.ask(from, until, read)?.unwrap_or_default())
+        })
+    }
+
+    pub(super) fn read_uncounted(self, from: Offset, bytes_max: usize) -> Result<Read, ReadError> {
+        self.with_view(|view| {
+            let View { trim, end, .. } = *view;
+            if from < trim {
+                return Ok(Read::Trimmed(trim));
+            }
+            if from >= end && !view.is_end_unknown {
+                return Ok(Read::End(end));
+            }
+            let read = |log: &dyn Log, at, until| view.some(log.read(at, until, bytes_max)?, at);
+            let stored = view.copies().find(|stored| stored.held.range.contains(from));
+            let read = || view.ask(from, end.max(Offset(from.0.saturating_add(1))), read);
+            let entries = self
+                .stream
+                .lane
+                .shared
+                .waits
+                .during_read(stored.unwrap_or(&view.open).medium(), read)?;
+            Ok(Read::Entries(entries.unwrap_or_default()))
+        })
+    }
+
+    pub(crate) fn epoch_end_in(
+        self,
+        epoch: Epoch,
+        from: Offset,
+        until: Offset,
+    ) -> Result<Option<(Epoch, Offset)>, ReadError> {
+        self.with_view(|view| {
+            let mut last = None;
+            // Epochs never decrease, so the last piece with a match has the largest one.
+            view.ask::<()>(view.trim.max(from), view.end.min(until), |log, from, until| {
+                last = log.epoch_end(epoch, from, until).or(last);
+                Ok(None)
+            })?;
+            Ok(last)
+        })
+    }
+
+    /// Like `headers`, but also works on a part that the stream has left.
+    pub(crate) fn headers_in(
+        self,
+        from: Offset,
+        entries_max: usize,
+    ) -> Result<Vec<EntryHeader>, ReadError> {
+        self.with_view(|view| {
+            let headers = view.ask(from.max(view.trim), view.end, |log, at, until| {
+                view.some(log.headers(at, until, entries_max)?, at)
+            });
+            Ok(headers?.unwrap_or_default())
+        })
+    }
+
+    fn note_failure(self, from: Offset, error: &ReadError) {
+        let shared = &self.stream.lane.shared;
+        if !self.stream.has_left() && self.stream.is_end_known() {
+            shared.waits.note_failure(self.stream.part(), from, error, shared.clock.monotonic());
+        }
     }
 }

@@ -19,11 +19,11 @@ use std::sync::atomic::Ordering;
 use thetis_meta::MetaError;
 use thetis_types::{
     AttemptId, Durability, Entry, Epoch, HeadVersion, Home, Offset, OffsetRange, StoredEntry,
-    planted,
+    planted, thread,
 };
 use thetis_wal::{Append as WalAppend, Log, LogId, Position, Priority};
 
-use super::{StoredCopy, Stream, copy};
+use super::{RecordLock, StoredCopy, Stream, uploader};
 use crate::error::StreamError;
 use crate::record::{Segment, StreamRecord};
 
@@ -35,7 +35,7 @@ const FRAGMENTED_SEGMENTS_MIN: usize = 8;
 pub struct Rewriting {
     stream: Stream,
     log: Arc<dyn Log>,
-    /// The same entries in objects, if the stream is [backed up](Stream::back_up), and the position of the last one.
+    /// The same entries in objects, if the stream is [backed up](crate::Uploads::back_up), and the position of the last one.
     backup: Option<(Arc<dyn Log>, Option<Position>)>,
     segment: Segment,
     /// The logs that it replaces.
@@ -51,12 +51,26 @@ pub struct Rewriting {
     may_be_named: bool,
 }
 
+/// Opens and rewrites the segments of a stream.
+#[derive(Clone, Copy)]
+pub struct Segments<'a> {
+    stream: &'a Stream,
+}
+
 impl Stream {
+    /// Its segments, for compaction.
+    #[must_use]
+    pub fn segments(&self) -> Segments<'_> {
+        Segments { stream: self }
+    }
+}
+
+impl Segments<'_> {
     /// The first offset of the open segment. Earlier records were rewritten, or were written before
     /// appends last changed engines.
     #[must_use]
-    pub fn open_from(&self) -> Offset {
-        self.lane.open.lock().copies.as_ref().map_or(Offset(0), |copies| copies.start)
+    pub fn open_from(self) -> Offset {
+        self.stream.lane.open.lock().copies.as_ref().map_or(Offset(0), |copies| copies.start)
     }
 
     /// Starts a rewrite of all committed records, and opens a new segment for later appends.
@@ -64,7 +78,7 @@ impl Stream {
     ///
     /// # Errors
     /// Metadata or the WAL failed, or objects are too far behind: try again later.
-    pub fn rewrite(&self) -> Result<Option<Rewriting>, StreamError> {
+    pub fn rewrite(self) -> Result<Option<Rewriting>, StreamError> {
         self.open_segment()?;
         self.rewrite_sealed(Offset(0))
     }
@@ -72,44 +86,44 @@ impl Stream {
     /// Opens a new segment for later appends, unless the open one is empty.
     ///
     /// # Errors
-    /// As [`Stream::rewrite`].
-    pub fn open_segment(&self) -> Result<(), StreamError> {
-        let _act = self.lane.acts.lock();
-        self.change(self.profile(), true)
+    /// As [`Segments::rewrite`].
+    pub fn open_segment(self) -> Result<(), StreamError> {
+        let lock = RecordLock::of(self.stream);
+        lock.change_profile(self.stream.profile(), true)
     }
 
     /// Where the first segment after the committed offset `at` begins. Opens one if there is none.
     ///
     /// # Errors
-    /// As [`Stream::rewrite`].
-    pub fn segment_after(&self, at: Offset) -> Result<Offset, StreamError> {
+    /// As [`Segments::rewrite`].
+    pub fn segment_after(self, at: Offset) -> Result<Offset, StreamError> {
         if self.open_from() <= at {
             self.open_segment()?;
         }
-        let (record, _) = self.lane.shared.record(self.lane.id)?;
+        let (record, _) = self.stream.lane.shared.record(self.stream.lane.id)?;
         let start = record.segments.iter().map(|it| it.start).find(|start| *start > at);
         Ok(start.unwrap_or_else(|| self.open_from()))
     }
 
     /// Whether failed rewrites have left many segments from `from` on. The number of segments is limited, so the
-    /// next try should use [`Stream::rewrite_sealed`].
+    /// next try should use [`Segments::rewrite_sealed`].
     ///
     /// # Errors
     /// Metadata failed.
-    pub fn is_fragmented(&self, from: Offset) -> Result<bool, StreamError> {
-        let (record, _) = self.lane.shared.record(self.lane.id)?;
+    pub fn is_fragmented(self, from: Offset) -> Result<bool, StreamError> {
+        let (record, _) = self.stream.lane.shared.record(self.stream.lane.id)?;
         let count = record.segments.iter().filter(|it| it.start >= from).count();
         Ok(count >= FRAGMENTED_SEGMENTS_MIN && record.trim < self.open_from())
     }
 
-    /// Starts a rewrite of the records before [`Stream::open_from`], without adding a segment. `kept_below`
+    /// Starts a rewrite of the records before [`Segments::open_from`], without adding a segment. `kept_below`
     /// is 0, or the start of a segment: the records before it stay as they are.
     ///
     /// # Errors
     /// Metadata failed: try again later.
-    pub fn rewrite_sealed(&self, kept_below: Offset) -> Result<Option<Rewriting>, StreamError> {
-        let lane = &self.lane;
-        let _act = lane.acts.lock();
+    pub fn rewrite_sealed(self, kept_below: Offset) -> Result<Option<Rewriting>, StreamError> {
+        let lane = &self.stream.lane;
+        let _lock = RecordLock::of(self.stream);
         let (record, _) = lane.shared.record(lane.id)?;
         let chain = record.chain(lane.id);
         let (open, sealed) = chain.split_last().expect("a chain has an open segment");
@@ -128,12 +142,12 @@ impl Stream {
 
     /// Starts a rewrite of `range`, which is stored in earlier parts and in the `replaced` logs.
     pub(super) fn begin_rewriting(
-        &self,
+        self,
         record: &StreamRecord,
         range: OffsetRange,
         replaced: Vec<LogId>,
     ) -> Result<Rewriting, StreamError> {
-        let (lane, profile) = (&self.lane, self.profile());
+        let (lane, profile) = (&self.stream.lane, self.stream.profile());
         let has_backup = lane.is_backed_up();
         let home =
             if profile.needs_objects() && !has_backup { Home::Object } else { profile.home() };
@@ -142,7 +156,7 @@ impl Stream {
         let listed = lane.shared.list_rewritten(lane.id, replaced.iter().copied().chain([log]));
         listed.map_err(|source| StreamError::Meta { stream: lane.id, source })?;
         Ok(Rewriting {
-            stream: self.clone(),
+            stream: self.stream.clone(),
             log: lane.shared.engines.log(home, log, lane.id),
             backup: has_backup.then(|| (lane.shared.engines.log(Home::Object, log, lane.id), None)),
             segment: Segment { log, home, ..record.chain(lane.id)[0] },
@@ -154,6 +168,26 @@ impl Stream {
             at: None,
             may_be_named: false,
         })
+    }
+
+    /// After a change of profile with an unknown outcome, it is not known which segment is open.
+    /// This function ends the doubt by opening a new segment.
+    pub(super) fn find_open_segment(self) {
+        if self.stream.lane.open.lock().state.is_lost()
+            && let Err(error) = self.stream.set_profile(self.stream.profile())
+        {
+            tracing::warn!(stream = %self.stream.lane.id, %error, "the open segment is not known yet");
+        }
+    }
+
+    /// [`Segments::find_open_segment`], which may write metadata, on a thread of its own.
+    pub(super) fn find_open_segment_soon(self) {
+        if self.stream.lane.open.lock().state.is_lost() {
+            let stream = self.stream.clone();
+            let finds = thread::Builder::new().name("find-segment".into());
+            // If the thread cannot be started, the next append tries again.
+            let _ = finds.spawn(move || stream.segments().find_open_segment());
+        }
     }
 }
 
@@ -174,7 +208,7 @@ impl Rewriting {
 
     /// Adds the next entry unchanged, so that the outcome of its attempt can still be looked up.
     pub(super) fn append_stored(&mut self, stored: &StoredEntry) -> Result<(), StreamError> {
-        let entry = copy::entry(stored);
+        let entry = uploader::entry(stored);
         self.append_as(Priority::Records, stored.attempt, stored.epoch, stored.base_offset, &entry)
     }
 
@@ -240,9 +274,9 @@ impl Rewriting {
         if !planted("move: a drained copy is named before it is flushed") {
             self.flush()?;
         }
-        let _act = lane.acts.lock();
+        let lock = RecordLock::of(&stream);
         let is_placed = Cell::new(false);
-        let updated = stream.update(|record| is_placed.set(self.take_place(record)));
+        let updated = lock.update(|record| is_placed.set(self.take_place(record)));
         let unknown =
             matches!(&updated, Err(StreamError::Meta { source: MetaError::Unknown { .. }, .. }));
         self.may_be_named = is_placed.get() && (updated.is_ok() || unknown);
@@ -266,7 +300,7 @@ impl Rewriting {
         copies.sealed = sealed.into();
         lane.rewrites.fetch_add(1, Ordering::Release);
         drop(open);
-        stream.follow_earlier(&record);
+        lock.follow_earlier(&record);
         self.logs().for_each(|(_, log)| log.trim(record.trim));
         old.iter().for_each(|stored| stored.log.discard());
         Ok(true)

@@ -5,37 +5,28 @@
 use std::sync::atomic::Ordering;
 
 use thetis_meta::MetaError;
-use thetis_types::{Durability, Home, Offset, Profile};
+use thetis_types::{Home, Offset, Profile};
 
-use super::acts::Pause;
-use super::{Mark, Open, StoredCopies, Stream};
+use super::record_lock::Pause;
+use super::{Open, RecordLock, StoredCopies, Stream};
 use crate::error::{Refusal, StreamError};
 use crate::materialize::{Copying, is_copied};
 use crate::record::{SEGMENTS_MAX, Segment};
 use crate::store::log_list::UNCOPIED;
 
-impl Stream {
-    /// Sets the profile, which decides where new records are stored and when they are acknowledged.
-    /// Existing records are not moved. Durable when it returns, and idempotent.
-    ///
-    /// # Errors
-    /// The profile needs an engine that is not configured, or metadata or the WAL failed: call
-    /// again. If a metadata response was lost, the stream refuses appends until a retry succeeds.
-    /// An append triggers such a retry too.
-    pub fn set_profile(&self, profile: Profile) -> Result<(), StreamError> {
-        let _act = self.lane.acts.lock();
-        self.change(self.lane.shared.usable(self.lane.with_backup(profile)), false)
-    }
-
-    /// [`Stream::set_profile`] for a caller that already holds `acts`, the lock that serialises
-    /// writes of the stream's metadata record. `begins_segment` forces a new segment.
-    pub(super) fn change(&self, profile: Profile, begins_segment: bool) -> Result<(), StreamError> {
-        let lane = &self.lane;
+impl RecordLock<'_> {
+    /// [`Stream::set_profile`] under the lock. `begins_segment` forces a new segment.
+    pub(super) fn change_profile(
+        &self,
+        profile: Profile,
+        begins_segment: bool,
+    ) -> Result<(), StreamError> {
+        let lane = &self.stream.lane;
         let refuse = |why| StreamError::Refused { stream: lane.id, why };
-        let before = self.profile();
+        let before = self.stream.profile();
         // The old profile's engine is needed too: without it the end of the stream is unknown.
         lane.shared.engines.admit(profile).map_err(refuse)?;
-        if !(lane.is_backed_up() && self.is_end_known()) {
+        if !(lane.is_backed_up() && self.stream.is_end_known()) {
             lane.shared.engines.admit(before).map_err(refuse)?;
         }
         let is_lost = lane.open.lock().state.is_lost();
@@ -43,13 +34,13 @@ impl Stream {
             return Ok(());
         }
         let paused = Pause::of(lane)?;
-        self.drain()?;
-        self.flush()?;
-        if begins_segment && !self.is_published_soon() {
+        lane.await_in_flight()?;
+        self.stream.flush()?;
+        if begins_segment && !self.stream.uploads().is_published_soon() {
             return Err(refuse(Refusal::Paused));
         }
-        let head = self.head();
-        let uncopied = self.uncopied_log();
+        let head = self.stream.head();
+        let uncopied = self.stream.uploads().uncopied_log();
         let mut next = None;
         // A copy always covers a whole segment. So start a new segment when copying starts, and
         // when it stops while the copy still lags. Records that were written without copying stay
@@ -91,16 +82,16 @@ impl Stream {
             }
             return Err(error);
         }
-        self.follow(profile, next);
+        self.follow_profile(profile, next);
         drop(paused);
         Ok(())
     }
 
     /// Applies a change that is already recorded in metadata: the new profile, and `next` as the
     /// open segment if there is one.
-    fn follow(&self, profile: Profile, next: Option<Segment>) {
-        let lane = &self.lane;
-        let before = self.profile();
+    fn follow_profile(&self, profile: Profile, next: Option<Segment>) {
+        let lane = &self.stream.lane;
+        let before = self.stream.profile();
         let mut guard = lane.open.lock();
         let Open { state, log, copies } = &mut *guard;
         if let Some(next) = next {
@@ -122,30 +113,20 @@ impl Stream {
         }
         drop(guard);
         // Appends that wait for publication may not need it under the new profile.
-        self.tell();
+        lane.changes.raise();
     }
+}
 
-    /// Makes the committed entries of the open segment safe at `disk`. This must precede sealing,
-    /// because entries lost from a sealed segment could not be appended again. Blocks.
+impl Stream {
+    /// Sets the profile, which decides where new records are stored and when they are acknowledged.
+    /// Existing records are not moved. Durable when it returns, and idempotent.
     ///
     /// # Errors
-    /// The WAL failed.
-    pub fn flush(&self) -> Result<(), StreamError> {
-        let mark = {
-            let open = self.lane.open.lock();
-            let at = open.state.last_settled();
-            Mark { log: open.log.clone(), at, level: Durability::Disk }
-        };
-        mark.wait().map_err(|source| StreamError::Flush { stream: self.lane.id, source })
-    }
-
-    /// After a change of profile with an unknown outcome, it is not known which segment is open.
-    /// This function ends the doubt by opening a new segment.
-    pub(super) fn find_open_segment(&self) {
-        if self.lane.open.lock().state.is_lost()
-            && let Err(error) = self.set_profile(self.profile())
-        {
-            tracing::warn!(stream = %self.lane.id, %error, "the open segment is not known yet");
-        }
+    /// The profile needs an engine that is not configured, or metadata or the WAL failed: call
+    /// again. If a metadata response was lost, the stream refuses appends until a retry succeeds.
+    /// An append triggers such a retry too.
+    pub fn set_profile(&self, profile: Profile) -> Result<(), StreamError> {
+        let lock = RecordLock::of(self);
+        lock.change_profile(self.lane.shared.usable(self.lane.with_backup(profile)), false)
     }
 }

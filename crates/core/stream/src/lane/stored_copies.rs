@@ -6,8 +6,11 @@ use std::time::Duration;
 use thetis_types::{Head, Home, Offset, OffsetRange, Profile, StreamId};
 use thetis_wal::{Log, LogId};
 
+use crate::earlier::EarlierLog;
 use crate::materialize::{Copying, is_copied};
 use crate::plan::Held;
+use crate::record::{Earlier, StreamRecord};
+use crate::store::Shared;
 
 /// A stored copy: a range of a stream in one engine.
 #[derive(Clone)]
@@ -159,4 +162,21 @@ impl StoredCopies {
     pub(super) fn all(&self) -> impl Iterator<Item = StoredCopy> {
         self.sealed.iter().cloned().chain(self.copied())
     }
+}
+
+/// The stored copies through which `stream` reads the earlier parts that `record` lists.
+pub(crate) fn earlier_copies(
+    shared: &Shared,
+    stream: StreamId,
+    record: &StreamRecord,
+) -> Vec<StoredCopy> {
+    let stored = |Earlier { part, range }| {
+        let log = Arc::new(EarlierLog::new(shared.calls.clone(), stream, part, range));
+        // For read planning, an earlier part ranks like objects.
+        StoredCopy {
+            part: Some(part),
+            ..StoredCopy::new(Home::Object, range.start, range.end, log)
+        }
+    };
+    record.earlier().map(stored).collect()
 }

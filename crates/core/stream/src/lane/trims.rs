@@ -1,13 +1,12 @@
-//! Trims many streams with one read and one write of metadata. It handles only the common case: a
-//! stream that is busy with another operation, or whose write fails, falls back to
-//! [`Stream::trim`].
+//! Trims a stream, or many with one read and one write of metadata. Such a batch handles only the common case: a
+//! stream that is busy with another operation, or whose write fails, falls back to [`Stream::trim`].
 
 use std::sync::Arc;
 
 use thetis_meta::{BATCH_WRITES_MAX, Condition, Key, MetaError, Write, batches};
 use thetis_types::{Durability, Offset};
 
-use super::Stream;
+use super::{RecordLock, Stream};
 use crate::error::StreamError;
 use crate::record::{Lifecycle, StreamRecord};
 use crate::store::{Shared, stream_key};
@@ -16,10 +15,40 @@ use crate::store::{Shared, stream_key};
 type Cut<'a> = (&'a Stream, Offset, Option<i64>);
 
 impl Stream {
-    /// See [`RestoreHold::allows_deletion`](crate::RestoreHold::allows_deletion).
-    #[must_use]
-    pub fn allows_expiry(&self) -> bool {
-        self.lane.shared.restore_hold.allows_deletion()
+    /// Permanently trims all offsets below `before` and returns the trim offset. Durable when it
+    /// returns, and idempotent.
+    ///
+    /// # Errors
+    /// `before` is past the committed end, or metadata failed. After a lost response, call again.
+    pub fn trim(&self, before: Offset) -> Result<Offset, StreamError> {
+        self.trim_until(before, None)
+    }
+
+    /// [`Stream::trim`]. With a time, the records are only hidden, and can be [restored](crate::HiddenTrims::restore) until then.
+    ///
+    /// # Errors
+    /// As [`Stream::trim`].
+    pub fn trim_until(&self, before: Offset, until_ms: Option<i64>) -> Result<Offset, StreamError> {
+        let lane = &self.lane;
+        let lock = RecordLock::of(self);
+        let (trim, head) = {
+            let state = &lane.open.lock().state;
+            (self.trim_offset(), state.head)
+        };
+        if self.is_revoked() {
+            return Err(StreamError::NotFound { stream: lane.id });
+        }
+        if before > head.end {
+            return Err(StreamError::TrimPastEnd { stream: lane.id, at: before, end: head.end });
+        }
+        if before <= trim {
+            return Ok(trim);
+        }
+        if until_ms.is_some() && self.durability() < Durability::Disk {
+            self.flush()?;
+        }
+        lock.update_trims(|record| lock.note_trim(record, before, until_ms))?;
+        Ok(self.trim_offset())
     }
 
     /// [`Stream::trim_until`] for each stream, with few writes. One outcome for each, in order.
@@ -43,46 +72,42 @@ impl Stream {
 }
 
 fn trim_batch(shared: &Shared, cuts: &[Cut<'_>]) -> Result<(), MetaError> {
-    let (mut acts, mut due) = (Vec::new(), Vec::new());
+    let mut due = Vec::new();
     for &(stream, before, until_ms) in cuts {
         // Never wait for one stream's lock while holding the locks of others.
-        let Some(act) = stream.lane.acts.try_lock() else { continue };
+        let Some(lock) = RecordLock::try_of(stream) else { continue };
         let is_here = !stream.is_leaving() && !stream.has_left() && !stream.is_revoked();
         let needs_flush = until_ms.is_some() && stream.durability() < Durability::Disk;
         if is_here && !needs_flush && stream.trim_offset() < before && before <= stream.head().end {
-            acts.push(act);
-            due.push((stream, before, until_ms));
+            due.push((lock, before, until_ms));
         }
     }
     if due.is_empty() || shared.is_broken() {
         return Ok(());
     }
-    let keys: Vec<Key> = due.iter().map(|(stream, ..)| stream_key(stream.lane.id)).collect();
+    let keys: Vec<Key> = due.iter().map(|(lock, ..)| stream_key(lock.stream.part())).collect();
     let found = shared.meta.get_all(&keys)?;
     let (mut records, mut writes) = (Vec::new(), Vec::new());
-    for ((stream, before, until_ms), (key, stored)) in
-        due.into_iter().zip(keys.into_iter().zip(found))
-    {
+    for ((lock, before, until_ms), (key, stored)) in due.iter().zip(keys.into_iter().zip(found)) {
         let Some(stored) = stored else { continue };
         let Ok(mut record) = StreamRecord::decode(&stored.value) else { continue };
         if !matches!(record.lifecycle, Lifecycle::Active | Lifecycle::Sealed) {
             continue;
         }
-        stream.note_trim(&mut record, before, until_ms);
+        lock.note_trim(&mut record, *before, *until_ms);
         writes.push(Write::put(key, record.encode()).only_if(Condition::Version(stored.version)));
-        records.push((stream, record));
+        records.push((lock, record));
     }
     let mut records = records.into_iter();
     for batch in batches(writes) {
         let its: Vec<_> = records.by_ref().take(batch.len()).collect();
         let outcomes = shared.meta.batch(batch);
         let outcomes = outcomes.inspect_err(|error| its.iter().for_each(|it| it.0.doubt(error)))?;
-        for (outcome, (stream, record)) in outcomes.iter().zip(its) {
+        for (outcome, (lock, record)) in outcomes.iter().zip(its) {
             if outcome.done().is_some() {
-                stream.follow_trim(&record);
+                lock.follow_trim(&record);
             }
         }
     }
-    drop(acts);
     Ok(())
 }

@@ -1,62 +1,14 @@
 //! Storage and traffic statistics of a stream. They are for operators and affect no decision.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use thetis_types::{ColdSort, Head, Home, Offset, OffsetRange, StoredEntry};
-use thetis_wal::Log;
+use thetis_types::{ColdSort, Home, OffsetRange};
+use thetis_wal::{Bill, Log, Purpose};
 
-use super::{Open, Stream};
-use crate::error::ReadError;
-
-/// What was appended to a stream and read from it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Traffic {
-    /// Offsets committed.
-    pub records_in: u64,
-    /// Their payload bytes.
-    pub bytes_in: u64,
-    /// Offsets that [`Stream::read`] has returned.
-    pub records_out: u64,
-    /// The payload bytes of their entries.
-    pub bytes_out: u64,
-}
-
-/// The [`Traffic`] that has not been taken yet.
-#[derive(Default)]
-pub(super) struct Counters {
-    records_in: AtomicU64,
-    bytes_in: AtomicU64,
-    records_out: AtomicU64,
-    bytes_out: AtomicU64,
-}
-
-/// PERF: the caller holds the lane's lock, so this needs no atomic addition.
-#[inline]
-fn add(sum: &AtomicU64, more: u64) {
-    sum.store(sum.load(Relaxed).wrapping_add(more), Relaxed);
-}
-
-impl Counters {
-    /// The caller holds the lane's lock.
-    #[inline]
-    pub(super) fn committed(&self, before: Head, after: Head) {
-        add(&self.records_in, after.end.0 - before.end.0);
-        add(&self.bytes_in, after.bytes - before.bytes);
-    }
-
-    /// `bytes` are those of the payloads.
-    pub(super) fn read(&self, _locked: &Open, from: Offset, entries: &[StoredEntry], bytes: u64) {
-        let end = entries.last().map_or(from, |last| last.range().end);
-        add(&self.records_out, end.0.saturating_sub(from.0));
-        add(&self.bytes_out, bytes);
-    }
-}
-
-pub(super) fn payload_bytes(entries: &[StoredEntry]) -> u64 {
-    entries.iter().map(|entry| entry.payload.len() as u64).sum()
-}
+use super::traffic::Counters;
+use super::{Stream, Traffic};
+use crate::error::{ReadError, StreamError};
 
 /// A range of readable offsets in one log.
 pub struct Extent {
@@ -78,16 +30,30 @@ impl Extent {
     }
 }
 
+/// Reports a stream's traffic, storage and cost.
+#[derive(Clone, Copy)]
+pub struct StreamUsage<'a> {
+    pub(super) stream: &'a Stream,
+}
+
 impl Stream {
+    /// Its statistics.
+    #[must_use]
+    pub fn usage(&self) -> StreamUsage<'_> {
+        StreamUsage { stream: self }
+    }
+}
+
+impl StreamUsage<'_> {
     /// Takes the traffic since the last call, if there was any. Meant for a single caller. Does not
     /// lock an idle stream.
     #[must_use]
-    pub fn take_traffic(&self) -> Option<Traffic> {
-        let Counters { records_in, bytes_in, records_out, bytes_out } = &self.lane.traffic;
+    pub fn take_traffic(self) -> Option<Traffic> {
+        let Counters { records_in, bytes_in, records_out, bytes_out } = &self.stream.lane.traffic;
         if [records_in, records_out, bytes_out].iter().all(|it| it.load(Relaxed) == 0) {
             return None;
         }
-        let _appends = self.lane.open.lock();
+        let _appends = self.stream.lane.open.lock();
         Some(Traffic {
             records_in: records_in.swap(0, Relaxed),
             bytes_in: bytes_in.swap(0, Relaxed),
@@ -96,10 +62,16 @@ impl Stream {
         })
     }
 
+    /// Bytes of payload that [`Stream::read`] has returned since the stream was opened here.
+    #[must_use]
+    pub fn bytes_read(self) -> u64 {
+        self.stream.lane.bytes_read.load(Relaxed)
+    }
+
     /// Where the readable offsets are stored, by first offset. Extents overlap where records are stored twice.
     #[must_use]
-    pub fn extents(&self) -> Vec<Extent> {
-        let view = self.view();
+    pub fn extents(self) -> Vec<Extent> {
+        let view = self.stream.view();
         let mut extents = Vec::from_iter(view.copies().filter_map(|stored| {
             let held = stored.held.range;
             let (start, end) = (held.start.max(view.trim), held.end.min(view.end));
@@ -111,5 +83,26 @@ impl Stream {
         }));
         extents.cold_sort_by_key(|it| it.range.start);
         extents
+    }
+
+    /// The stream's usage of the object store. Writes for journal segments are counted as copying.
+    ///
+    /// # Errors
+    /// The metadata store did not respond.
+    pub fn bill(self) -> Result<Bill, StreamError> {
+        let (stream, shared) = (self.stream.lane.id, &self.stream.lane.shared);
+        let mut total = Bill::default();
+        for segment in shared.record(stream)?.0.chain(stream) {
+            for (_, engine) in shared.engines.all() {
+                let mut bill = engine.bill(segment.log)?;
+                for spending in bill.spending.iter_mut().filter(|_| segment.home.is_journal()) {
+                    if spending.purpose == Purpose::Wal {
+                        spending.purpose = Purpose::Materialise;
+                    }
+                }
+                total.add(bill);
+            }
+        }
+        Ok(total)
     }
 }

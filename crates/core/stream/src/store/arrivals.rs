@@ -132,7 +132,7 @@ impl Store {
             }
             let _ = shared.meta.write(Write::delete(all_key().number(part.0)))?;
             shared.arrivals.lock().get_or_insert_default().remove(&part);
-            stream.inspect(|stream| stream.recheck_timestamps());
+            stream.inspect(|stream| stream.times().recheck_timestamps());
         }
         Ok(())
     }

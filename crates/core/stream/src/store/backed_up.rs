@@ -1,4 +1,4 @@
-//! Which parts are [backed up](crate::Stream::back_up). Owns their metadata records (docs/formats/stream-record.md).
+//! Which parts are [backed up](crate::Uploads::back_up). Owns their metadata records (docs/formats/stream-record.md).
 
 use std::collections::BTreeSet;
 

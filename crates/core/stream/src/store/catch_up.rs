@@ -12,9 +12,8 @@ use super::cover::{Cover, cover, held};
 use super::log_list::UNCOPIED;
 use super::{OpenError, Shared, Store, id_in, store_key, stream_key, streams_key};
 use crate::error::StreamError;
-use crate::lane::add_hidden;
 use crate::materialize::is_copied;
-use crate::record::{Hidden, Lifecycle, SEGMENTS_MAX, Segment, StreamRecord};
+use crate::record::{Hidden, Lifecycle, SEGMENTS_MAX, Segment, StreamRecord, add_hidden};
 use crate::recover::{FoundLogs, farthest_head};
 
 /// What all engines know without the stream records.

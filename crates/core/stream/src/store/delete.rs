@@ -9,7 +9,7 @@ use thetis_types::{StreamId, jobs};
 
 use super::{Store, stream_key};
 use crate::error::StreamError;
-use crate::lane::Stream;
+use crate::lane::{RecordLock, Stream};
 
 /// How long a deletion waits for another operation on the stream before it is deferred to the next
 /// round.
@@ -22,7 +22,7 @@ impl Store {
     /// No such stream, or metadata failed: call again.
     pub fn delete(&self, id: StreamId) -> Result<(), StreamError> {
         let stream = self.find(id)?.ok_or(StreamError::NotFound { stream: id })?;
-        stream.delete()?;
+        RecordLock::of(&stream).delete()?;
         self.forget(&[id]);
         // Otherwise the next open notes it.
         if let Ok((record, _)) = self.shared.record(id) {
@@ -43,7 +43,7 @@ impl Store {
         let mut streams = self.forget(ids);
         let withheld = ids.iter().filter(|id| self.shared.waits_for_journal(**id));
         streams.extend(withheld.filter_map(|id| Some(self.withheld.lock().remove(id)?.0)));
-        streams.iter().for_each(Stream::end);
+        streams.iter().for_each(|stream| stream.lane.end());
         self.abandoned.lock().extend(streams);
     }
 
@@ -52,7 +52,7 @@ impl Store {
         let Some(mut stream) = self.get(id).filter(|it| !it.has_left()) else { return };
         stream.revoke_others();
         self.streams.write().entry(id).and_modify(|it| *it = stream.clone());
-        stream.tell();
+        stream.lane.changes.raise();
     }
 
     /// Removes streams from the map of loaded streams, and returns them.
@@ -111,17 +111,17 @@ impl Store {
         for stream in streams {
             // Hold the lock until the logs are discarded, so that an earlier operation cannot add a
             // log to the stream.
-            let Some(act) = stream.begin_act(ACT_WAIT_MAX) else {
+            let Some(lock) = RecordLock::within(stream, ACT_WAIT_MAX) else {
                 jobs::delayed(stream.id(), "another operation on it has not ended");
                 contended.push(stream.clone());
                 continue;
             };
             match self.shared.record(stream.part()) {
                 Ok((record, version)) => {
-                    let record = stream.deleted(record);
+                    let record = lock.deleted(record);
                     let write = Write::put(stream_key(stream.part()), record.encode());
                     writes.push(write.only_if(Condition::Version(version)));
-                    deleted.push((stream, record, act));
+                    deleted.push((stream, record, lock));
                 }
                 // The stream's record was never created.
                 Err(StreamError::NotFound { .. }) => self.note_written(stream),
@@ -136,10 +136,10 @@ impl Store {
             return Ok(contended);
         }
         let outcomes = self.shared.meta.batch(writes)?;
-        for ((stream, record, _act), outcome) in deleted.into_iter().zip(outcomes) {
+        for ((stream, record, lock), outcome) in deleted.into_iter().zip(outcomes) {
             match outcome.done() {
                 Some(_) => {
-                    stream.discard();
+                    lock.discard();
                     self.note_tombstone(stream.part(), &record);
                     self.note_written(stream);
                 }

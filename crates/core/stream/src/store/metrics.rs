@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use thetis_types::measure::Samples;
 
 use super::Store;
-use crate::lane::Stream;
 use crate::materialize::Lag;
 
 impl Store {
@@ -28,7 +27,7 @@ impl Store {
             return;
         }
         let (mut highest, mut records, mut bytes) = (Lag::default(), 0, 0);
-        for lag in self.streams.read().values().filter_map(Stream::lag) {
+        for lag in self.streams.read().values().filter_map(|it| it.uploads().lag()) {
             highest.records = highest.records.max(lag.records);
             highest.bytes = highest.bytes.max(lag.bytes);
             highest.age = highest.age.max(lag.age);

@@ -93,7 +93,8 @@ impl Store {
         // The list replaces the one in the bucket, so it must have all streams.
         if self.unloaded.lock().is_none() {
             let parts = self.parts();
-            let starts = parts.iter().filter_map(|it| Some((it.part(), it.start_for_bucket()?)));
+            let starts =
+                parts.iter().filter_map(|it| Some((it.part(), it.uploads().start_for_bucket()?)));
             objects.note_starts(&starts.collect::<Vec<_>>());
         }
     }

@@ -13,7 +13,6 @@ use thetis_wal::LogId;
 
 use super::Store;
 use crate::error::ReadError;
-use crate::lane::Stream;
 
 /// A longer wait is a fault. With a look every 5 s, it is reported before clients give up after 30 s.
 const WAIT_MAX: Duration = Duration::from_secs(20);
@@ -233,7 +232,7 @@ impl Store {
             if is_writing || self.shared.engines.objects.is_some() {
                 let streams = self.streams.read();
                 let busy = streams.values().filter(|it| is_writing || it.profile().awaits_copy());
-                for wait @ (.., medium) in busy.filter_map(Stream::waiting_append) {
+                for wait @ (.., medium) in busy.filter_map(|it| it.lane.waiting_append()) {
                     let since = before.get(&wait).copied().unwrap_or(now);
                     appends.since.insert(wait, since);
                     let longest = appends.longest.entry(medium).or_default();
@@ -286,7 +285,7 @@ impl Store {
         let oldest = self
             .parts()
             .into_iter()
-            .filter_map(|it| it.lag())
+            .filter_map(|it| it.uploads().lag())
             .map(|lag| lag.age)
             .max()
             .unwrap_or_default();
