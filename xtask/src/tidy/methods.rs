@@ -9,28 +9,14 @@ use super::source::blank;
 /// Inherent methods of one type, outside tests. Types of one name in one crate count together.
 const METHODS_MAX: usize = 80;
 
-/// Types that have yet to be split, with their counts. A count may only fall.
-const OVERSIZED: &[(&str, usize)] = &[("stream::Store", 90), ("stream::Stream", 159)];
-
-/// The types that have too many methods, and the entries of [`OVERSIZED`] that are too high.
+/// The types that have too many methods.
 pub(crate) fn check(files: &[File]) -> Vec<String> {
-    findings(&count(files), OVERSIZED)
-}
-
-fn findings(counts: &BTreeMap<String, usize>, oversized: &[(&str, usize)]) -> Vec<String> {
-    let mut findings = Vec::new();
-    for (name, count) in counts {
-        let max = oversized.iter().find(|it| it.0 == name).map_or(METHODS_MAX, |it| it.1);
-        if *count > max {
-            findings.push(format!("{name} has {count} methods, more than {max}; split the type"));
-        }
-    }
-    for (name, max) in oversized {
-        if counts.get(*name).is_none_or(|count| count < max) {
-            findings.push(format!("{name} has under {max} methods; lower or remove its exception"));
-        }
-    }
-    findings
+    let oversized = count(files).into_iter().filter(|(_, count)| *count > METHODS_MAX);
+    oversized
+        .map(|(name, count)| {
+            format!("{name} has {count} methods, more than {METHODS_MAX}; split the type")
+        })
+        .collect()
 }
 
 /// By `crate::Type`. Relies on rustfmt's indentation.
@@ -80,10 +66,7 @@ mod tests {
             file("crates/core/b/src/lib.rs", "impl Big", 1),
             file("crates/core/a/src/three.rs", "impl<T: Into<u8>> crate::Big<T>", 1),
         ];
-        assert_eq!(findings(&count(&files[..4]), &[]).len(), 0);
-        let counts = count(&files);
-        assert_eq!(findings(&counts, &[]), ["a::Big has 81 methods, more than 80; split the type"]);
-        assert_eq!(findings(&counts, &[("a::Big", 81)]).len(), 0);
-        assert_eq!(findings(&counts, &[("a::Big", 82)]).len(), 1);
+        assert_eq!(check(&files[..4]).len(), 0);
+        assert_eq!(check(&files), ["a::Big has 81 methods, more than 80; split the type"]);
     }
 }

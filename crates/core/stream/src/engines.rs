@@ -94,13 +94,19 @@ impl Engines {
 
     /// Whether streams of `profile` can be written here.
     pub(crate) fn admit(&self, profile: Profile) -> Result<(), Refusal> {
-        if profile.home() == Home::BookKeeper && self.bookkeeper.is_none() {
+        if self.lacks_bookkeeper(profile) {
             return Err(Refusal::NoBookKeeper { profile });
         }
         match profile.needs_objects() && self.objects.is_none() {
             true => Err(Refusal::NoObjects { profile }),
             false => Ok(()),
         }
+    }
+
+    /// Whether a stream of `profile` needs BookKeeper, which is not configured. Such a stream is not loaded:
+    /// it would seem shorter than it is, and its readers would lose their positions.
+    pub(crate) fn lacks_bookkeeper(&self, profile: Profile) -> bool {
+        profile.home() == Home::BookKeeper && !self.has(Home::BookKeeper)
     }
 }
 

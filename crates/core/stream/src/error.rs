@@ -1,6 +1,6 @@
 //! Errors of the stream core. Each has a kind and says whether the operation took effect.
 
-use thetis_meta::MetaError;
+use thetis_meta::{MetaError, UnreadableRecord};
 use thetis_types::limits::{ENTRY_BYTES_MAX, ENTRY_RECORDS_MAX};
 use thetis_types::{Epoch, ErrorKind, Offset, OffsetRange, Outcome, Profile, StreamId};
 
@@ -326,5 +326,27 @@ impl StreamError {
             StreamError::Record { .. } => ErrorKind::Corrupt,
             StreamError::Read(source) => source.kind(),
         }
+    }
+}
+
+/// Why a store did not open.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// Metadata failed.
+    #[error("metadata: {0}")]
+    Meta(#[from] MetaError),
+    /// A record cannot be understood.
+    #[error("the record of {what} cannot be read: {detail}")]
+    Record {
+        /// The stream or store that the record belongs to.
+        what: String,
+        /// Why.
+        detail: String,
+    },
+}
+
+impl From<UnreadableRecord> for OpenError {
+    fn from(UnreadableRecord { key, detail }: UnreadableRecord) -> OpenError {
+        OpenError::Record { what: key.to_string(), detail }
     }
 }

@@ -14,6 +14,8 @@ use thetis_types::{
 };
 use thetis_wal::{EntrySummary, FlushError, Log, Position};
 
+use crate::context::StoreContext;
+use crate::context::waits::Medium;
 use crate::error::{Refusal, StreamError};
 use crate::follower::{Changes, Follower, Following};
 use crate::invariants;
@@ -21,7 +23,6 @@ use crate::materialize::is_copied;
 use crate::record::Lifecycle;
 use crate::signal::Listener;
 use crate::state::{Presence, StreamState};
-use crate::store::{Medium, Shared};
 use calls::{Calls, Mark};
 
 mod append;
@@ -98,7 +99,7 @@ pub(crate) struct Lane {
     stream: StreamId,
     /// See [`Stream::part`].
     id: StreamId,
-    shared: Arc<Shared>,
+    shared: Arc<StoreContext>,
     open: Mutex<Open>,
     /// `state.head.end`, for readers that only want to know whether to wait.
     committed: AtomicU64,
@@ -131,7 +132,7 @@ impl Lane {
     pub(crate) fn start(
         stream: StreamId,
         id: StreamId,
-        shared: Arc<Shared>,
+        shared: Arc<StoreContext>,
         open: Open,
         durability: Durability,
         profile: Profile,
@@ -380,7 +381,7 @@ impl Stream {
     /// The trusted time for expiry by age; see [`crate::Store::believed_ms`].
     #[must_use]
     pub fn believed_ms(&self) -> i64 {
-        self.lane.shared.believed_ms()
+        self.lane.shared.time.believed_ms()
     }
 
     /// What an acknowledged record survives.
@@ -554,7 +555,7 @@ impl Stream {
     /// clock is in doubt, it is the latest plausible time, and [`Stream::believed_ms`] the earliest.
     #[must_use]
     pub fn stamp_ms(&self) -> i64 {
-        self.lane.shared.stamp_ms()
+        self.lane.shared.time.stamp_ms()
     }
 
     /// The first offset that this part still has, hidden or not. Above [`Stream::trim_offset`] after [`Draining::trim_left`].

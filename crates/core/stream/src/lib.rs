@@ -25,6 +25,9 @@
 //! | `engines` | the WAL engines of a store |
 //! | `generation` | advancing the stamps and claims of those engines |
 //! | `lane` | one stream: locking, I/O, answering callers |
+//! | `context` | what the streams of a store share: limits, time, ids, counters |
+//! | `tables` | their metadata tables |
+//! | `released` | deprecated names of earlier releases |
 //! | `earlier` | reading what a stream wrote in other shards, before it moved |
 //! | `plan` | the choice of the copy to read from |
 //! | `materialize` | when committed records are copied to objects |
@@ -35,6 +38,7 @@
 //! | `signal` | waking the tasks and threads that wait for one change |
 //! | [`error`] | errors, each with its outcome |
 
+mod context;
 mod earlier;
 mod engines;
 pub mod error;
@@ -51,10 +55,14 @@ mod released;
 mod signal;
 pub mod state;
 mod store;
+mod tables;
 
+pub use context::Limits;
+pub use context::restore_hold::RestoreHold;
+pub use context::waits::Medium;
 pub use earlier::{ShardCalls, fuzz_earlier};
 pub use engines::Engines;
-pub use error::{AppendError, ExplainError, ReadError, StreamError};
+pub use error::{AppendError, ExplainError, OpenError, ReadError, StreamError};
 pub use follower::{Changes, Follower, Following};
 pub use generation::GenerationKind;
 pub use lane::{
@@ -67,9 +75,8 @@ pub use record::{Earlier, Lifecycle, Segment, StreamRecord};
 pub use signal::{Listener, Signal};
 pub use state::Session;
 pub use store::{
-    Limits, Medium, NewStream, NextPart, OpenError, OpenReport, RestoreHold, Store, StreamSpec,
-    earlier_parts, erase_streams, has_streams, measure_lag_records, part_record, plan_elsewhere,
-    reserve_parts, was_opened,
+    NewStream, NextPart, OpenReport, Store, StreamSpec, earlier_parts, erase_streams, has_streams,
+    measure_lag_records, part_record, plan_elsewhere, reserve_parts, was_opened,
 };
 pub use thetis_wal::ownership::{NAMES_MAX, NameBinding, Note, hash};
 pub use thetis_wal::reference::{Origin, Reference, Resolver};

@@ -4,29 +4,23 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use thetis_meta::record::RecordKind;
 use thetis_meta::{Component, Key, MetaError, MetaStore, Write, write_all};
 use thetis_types::{ColdSort, Epoch, Head, Home, Offset, OffsetRange, Profile, StreamId};
 use thetis_wal::LogId;
 use thetis_wal::object::rebuild::SurveyedLog;
 
-use crate::record::{
-    Earlier, INCARNATION, Lifecycle, NEXT_STREAM, Origin, SEGMENTS_MAX, Segment, StreamRecord,
-};
-use crate::store::{StreamSpec, store_key, stream_key, view_key};
+use crate::record::{Earlier, Lifecycle, Origin, SEGMENTS_MAX, Segment, StreamRecord};
+use crate::store::StreamSpec;
+use crate::tables::{NEXT_ID, OPENINGS, OWN, stream_key, view_key};
 
 /// Ids that are left out when metadata may lack the last reservations.
 const IDS_SKIPPED: u64 = 1_000;
-
-/// The kind of the metadata record that names an internal stream, as
-/// [`Store::own`](crate::Store::own) writes it.
-const OWN: RecordKind = RecordKind { kind: 0x0106, schema: 1 };
 
 /// If this metadata record names an internal stream, returns that stream and the settings to
 /// rebuild it with.
 #[must_use]
 pub fn own_stream(key: &Key, value: &Bytes, profile: Profile) -> Option<(StreamId, StreamSpec)> {
-    let id = StreamId(number_in(OWN, value)?);
+    let id = OWN.decode(value).ok()?;
     let Component::Word(name) = key.components().pop()? else { return None };
     Some((id, StreamSpec { profile, label: format!("own/{name}"), ..StreamSpec::default() }))
 }
@@ -35,12 +29,7 @@ pub fn own_stream(key: &Key, value: &Bytes, profile: Profile) -> Option<(StreamI
 /// `shard`.
 #[must_use]
 pub fn view_record(shard: Key, part: StreamId, view: StreamId) -> (Key, Bytes) {
-    (view_key(shard, part), OWN.seal(&view.0.to_le_bytes()))
-}
-
-fn number_in(kind: RecordKind, value: &Bytes) -> Option<u64> {
-    let (_, payload) = kind.open(value).ok()?;
-    Some(u64::from_le_bytes(payload[..].try_into().ok()?))
+    (view_key(shard, part), OWN.encode(&view))
 }
 
 /// Raises the counter of ids of the store under `scope`, whose metadata may lack the last reservations. No node may run.
@@ -49,9 +38,9 @@ fn number_in(kind: RecordKind, value: &Bytes) -> Option<u64> {
 /// Metadata failed; call again.
 pub fn skip_ids(meta: &dyn MetaStore, scope: Key) -> Result<(), MetaError> {
     let key = scope.word("store").word("next-stream");
-    let next = meta.get(&key)?.and_then(|it| number_in(NEXT_STREAM, &it.value));
+    let next = NEXT_ID.get_if_readable(meta, &key)?;
     let Some(next) = next.map(|it| it.saturating_add(IDS_SKIPPED)) else { return Ok(()) };
-    write_all(meta, vec![Write::put(key, NEXT_STREAM.seal(&next.to_le_bytes()))])
+    write_all(meta, vec![NEXT_ID.put(key, &next)])
 }
 
 /// A stream whose metadata record is lost.
@@ -292,8 +281,7 @@ pub fn rebuild(
     let logs = known.last().map_or(0, |log| log.0);
     let ids = streams.iter().map(|stream| stream.id.0).max().unwrap_or_default();
     skip_ids(meta, Key::root())?;
-    let used = meta.get(&store_key("next-stream"))?;
-    let used = used.and_then(|used| number_in(NEXT_STREAM, &used.value)).unwrap_or_default();
+    let used = NEXT_ID.get_if_readable(meta, &NEXT_ID.key())?.unwrap_or_default();
     let mut next = used.max(logs.max(ids) + 1);
     let mut epoch = Epoch(0);
     let mut writes = Vec::new();
@@ -304,8 +292,8 @@ pub fn rebuild(
         writes.push(Write::put(stream_key(stream.id), record.encode()));
     }
     let opened = epoch.0.saturating_add(1);
-    writes.push(Write::put(store_key("incarnation"), INCARNATION.seal(&opened.to_le_bytes())));
-    writes.push(Write::put(store_key("next-stream"), NEXT_STREAM.seal(&next.to_le_bytes())));
+    writes.push(OPENINGS.put(OPENINGS.key(), &opened));
+    writes.push(NEXT_ID.put(NEXT_ID.key(), &next));
     write_all(meta, writes)
 }
 

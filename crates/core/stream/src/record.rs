@@ -3,6 +3,7 @@
 //! `crate::lane` decides when to write it.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use thetis_meta::keyspace;
 use thetis_meta::record::{RecordError as EnvelopeError, RecordKind};
 use thetis_types::limits::OFFSET_MAX;
 use thetis_types::{
@@ -24,13 +25,10 @@ pub const EARLIER_MAX: usize = 64;
 pub const HIDDEN_MAX: usize = 32;
 
 /// The envelope of stream records.
-pub const STREAM: RecordKind = RecordKind { kind: 0x0101, schema: 5 };
-
-/// The envelope of the number of times the store was opened.
-pub const INCARNATION: RecordKind = RecordKind { kind: 0x0102, schema: 1 };
+pub const STREAM: RecordKind = keyspace::STREAMS.envelope;
 
 /// The envelope of the next unused id for a stream or a log.
-pub const NEXT_STREAM: RecordKind = RecordKind { kind: 0x0103, schema: 1 };
+pub const NEXT_STREAM: RecordKind = keyspace::NEXT_STREAM.envelope;
 
 /// The operations that a stream allows. Trimming, sealing and deleting are explicit operations
 /// recorded in the stream's record; an acknowledgement never causes one (invariant

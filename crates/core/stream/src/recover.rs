@@ -9,13 +9,13 @@ use std::sync::Arc;
 use thetis_types::{ColdSort, Head, Home, Offset, StreamId, set_of};
 use thetis_wal::{Log, LogId, RecoveredLog};
 
+use crate::context::StoreContext;
+use crate::context::log_list::UNCOPIED;
 use crate::engines::Engines;
 use crate::lane::{Lane, Open, StoredCopies, StoredCopy, Stream, Unfinished, earlier_copies};
 use crate::materialize::{Copying, Point, is_copied};
 use crate::record::{Lifecycle, Segment, StreamRecord};
 use crate::state::StreamState;
-use crate::store::Shared;
-use crate::store::log_list::UNCOPIED;
 
 /// The logs that engines found, until a stream claims them.
 #[derive(Default)]
@@ -92,7 +92,7 @@ impl FoundLogs {
 /// Discards `segments` in every engine that holds them, and returns the logs that were held. A
 /// segment also counts as held if an engine that might have it is not configured.
 pub(crate) fn discard(
-    shared: &Shared,
+    shared: &StoreContext,
     id: StreamId,
     record: &StreamRecord,
     segments: &[Segment],
@@ -124,7 +124,7 @@ fn bytes_by_copy(log: &dyn Log, own: RecoveredLog, copy: RecoveredLog) -> Option
 
 /// Makes the trims final whose records the log has lost, as in a forced election. New records would otherwise get hidden offsets.
 fn without_lost_hidden<'a>(
-    shared: &Shared,
+    shared: &StoreContext,
     record: &'a StreamRecord,
     open: &Segment,
     own: Option<RecoveredLog>,
@@ -145,7 +145,7 @@ fn without_lost_hidden<'a>(
 
 /// Recovers the part `id` from its record and the engines' logs.
 pub(crate) fn recover(
-    shared: &Arc<Shared>,
+    shared: &Arc<StoreContext>,
     id: StreamId,
     record: &StreamRecord,
     found: &mut FoundLogs,
@@ -227,7 +227,7 @@ fn point_at(log: &dyn Log, head: Head, offset: Offset) -> Point {
 
 /// Where the stream ends: rows @A, @B, @H and @I of docs/formats/stream-record.md.
 fn head(
-    shared: &Shared,
+    shared: &StoreContext,
     record: &StreamRecord,
     open: &Segment,
     own: Option<RecoveredLog>,
@@ -266,7 +266,7 @@ pub(crate) fn farthest_head(
 /// The sealed segments that are still being copied to objects (row @L). Leaves the found logs
 /// unclaimed.
 fn unfinished(
-    shared: &Shared,
+    shared: &StoreContext,
     id: StreamId,
     record: &StreamRecord,
     found: &FoundLogs,
@@ -310,7 +310,7 @@ fn unfinished(
 /// The stored copies of the sealed segments of `chain` that are not fully trimmed. Also trims from
 /// the journal the ranges that objects hold.
 fn sealed_copies(
-    shared: &Shared,
+    shared: &StoreContext,
     id: StreamId,
     chain: &[Segment],
     record: &StreamRecord,
@@ -372,7 +372,7 @@ pub(crate) fn trimmed_whole(id: StreamId, record: &StreamRecord) -> Vec<Segment>
 /// Whether the record of a deleted stream can be removed, because no engine holds its logs (row
 /// @D).
 pub(crate) fn is_forgotten(
-    shared: &Shared,
+    shared: &StoreContext,
     id: StreamId,
     record: &StreamRecord,
     found: &mut FoundLogs,

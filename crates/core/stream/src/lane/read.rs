@@ -10,9 +10,9 @@ use thetis_wal::{EntryHeader, EntrySummary, Log};
 
 use super::traffic::payload_bytes;
 use super::{Open, StoredCopy, Stream};
+use crate::context::waits::Medium;
 use crate::error::{ReadError, StreamError};
 use crate::plan::plan;
-use crate::store::Medium;
 
 /// Headers read at a time while looking up the outcome of an attempt.
 const RECOVER_PAGE_ENTRIES: usize = 1_024;

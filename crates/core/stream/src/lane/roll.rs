@@ -9,10 +9,10 @@ use thetis_types::{Home, Offset, Profile};
 
 use super::record_lock::Pause;
 use super::{Open, RecordLock, StoredCopies, Stream};
+use crate::context::log_list::UNCOPIED;
 use crate::error::{Refusal, StreamError};
 use crate::materialize::{Copying, is_copied};
 use crate::record::{SEGMENTS_MAX, Segment};
-use crate::store::log_list::UNCOPIED;
 
 impl RecordLock<'_> {
     /// [`Stream::set_profile`] under the lock. `begins_segment` forces a new segment.

@@ -6,11 +6,12 @@ use std::time::Duration;
 use thetis_types::{Head, Home, Offset, OffsetRange, Profile, StreamId};
 use thetis_wal::{Log, LogId};
 
+use crate::context::StoreContext;
+use crate::context::waits::Medium;
 use crate::earlier::EarlierLog;
 use crate::materialize::{Copying, is_copied};
 use crate::plan::Held;
 use crate::record::{Earlier, StreamRecord};
-use crate::store::Shared;
 
 /// A stored copy: a range of a stream in one engine.
 #[derive(Clone)]
@@ -22,8 +23,8 @@ pub(crate) struct StoredCopy {
 }
 
 impl StoredCopy {
-    pub(super) fn medium(&self) -> crate::Medium {
-        self.part.map_or(self.held.home.into(), |_| crate::Medium::OtherShard)
+    pub(super) fn medium(&self) -> Medium {
+        self.part.map_or(self.held.home.into(), |_| Medium::OtherShard)
     }
 
     /// The range `[start, end)` in the engine `home`. The range is empty if `start` is past `end`.
@@ -166,7 +167,7 @@ impl StoredCopies {
 
 /// The stored copies through which `stream` reads the earlier parts that `record` lists.
 pub(crate) fn earlier_copies(
-    shared: &Shared,
+    shared: &StoreContext,
     stream: StreamId,
     record: &StreamRecord,
 ) -> Vec<StoredCopy> {

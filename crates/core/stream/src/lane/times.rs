@@ -1,13 +1,13 @@
 //! The times of a stream's records. A record's age counts from its timestamp, or from its arrival if it was stamped in the
-//! future. `store/calendar.rs` says what time it is, and `store/arrivals.rs` keeps the arrival times.
+//! future. `context/calendar.rs` says what time it is, and `context/arrivals.rs` keeps the arrival times.
 
 use std::sync::atomic::Ordering;
 
 use thetis_types::{Home, Offset, planted};
 
 use super::{StoredCopy, Stream};
+use crate::context::arrivals::Arrival;
 use crate::error::ReadError;
-use crate::store::arrivals::Arrival;
 
 /// A timestamp that is at least this far ahead is in the future.
 const FUTURE_MS_MIN: i64 = 2_000;
@@ -147,7 +147,8 @@ impl RecordTimes<'_> {
     /// counts from the call that finds it. Blocks.
     #[must_use]
     pub fn aged_until(self, age_ms: u64) -> Offset {
-        let mut marks = match self.stream.lane.shared.arrivals_of(self.stream.part()) {
+        let shared = &self.stream.lane.shared;
+        let mut marks = match shared.arrivals.of(&*shared.meta, self.stream.part()) {
             Ok(marks) if !planted("time: a future timestamp is believed") => marks,
             _ => return Offset(0),
         };
@@ -178,17 +179,14 @@ impl RecordTimes<'_> {
         // To a clock that is behind, every timestamp is in the future.
         let may_be_behind = shared.clock.expiry_ms() < at_ms;
         let is_recent = |mark: &Arrival| at_ms.abs_diff(mark.at_ms) < age_ms / MARKS_PER_AGE_MAX;
-        if may_be_behind || shared.has_jumped_ahead() || marks.last().is_some_and(is_recent) {
+        if may_be_behind || shared.time.has_jumped_ahead() || marks.last().is_some_and(is_recent) {
             return Ok(());
         }
         let from = marks.last().map_or(checked, |mark| self.end_of(mark).max(checked));
         let future = self.first_maybe_since(from, until, at_ms.saturating_add(FUTURE_MS_MIN))?;
         if future.is_some() {
-            shared.add_arrival(
-                self.stream.part(),
-                marks,
-                Arrival { until, epoch: self.stream.epoch(), at_ms },
-            );
+            let new = Arrival { until, epoch: self.stream.epoch(), at_ms };
+            shared.arrivals.add(&*shared.meta, self.stream.part(), marks, new);
         }
         self.stream.lane.timestamps_checked.store(until.0, Ordering::Relaxed);
         Ok(())

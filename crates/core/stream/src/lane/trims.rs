@@ -7,9 +7,10 @@ use thetis_meta::{BATCH_WRITES_MAX, Condition, Key, MetaError, Write, batches};
 use thetis_types::{Durability, Offset};
 
 use super::{RecordLock, Stream};
+use crate::context::StoreContext;
 use crate::error::StreamError;
 use crate::record::{Lifecycle, StreamRecord};
-use crate::store::{Shared, stream_key};
+use crate::tables::stream_key;
 
 /// The arguments of [`Stream::trim_until`].
 type Cut<'a> = (&'a Stream, Offset, Option<i64>);
@@ -71,7 +72,7 @@ impl Stream {
     }
 }
 
-fn trim_batch(shared: &Shared, cuts: &[Cut<'_>]) -> Result<(), MetaError> {
+fn trim_batch(shared: &StoreContext, cuts: &[Cut<'_>]) -> Result<(), MetaError> {
     let mut due = Vec::new();
     for &(stream, before, until_ms) in cuts {
         // Never wait for one stream's lock while holding the locks of others.

@@ -3,18 +3,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use thetis_meta::{Key, KeyRange, MetaError, MetaStore, Write, pages, write_all};
+use thetis_meta::keyspace::{self, OVERTAKEN, STREAMS};
+use thetis_meta::{KeyRange, MetaError, MetaStore, Write, keys_under, pages, write_all};
 use thetis_types::{Epoch, Head, Home, Offset, StreamId};
 use thetis_wal::ownership::{Behind, Note};
 use thetis_wal::{LogId, RecoveredLog};
 
+use super::Store;
 use super::cover::{Cover, cover, held};
-use super::log_list::UNCOPIED;
-use super::{OpenError, Shared, Store, id_in, store_key, stream_key, streams_key};
-use crate::error::StreamError;
+use crate::context::StoreContext;
+use crate::context::log_list::UNCOPIED;
+use crate::error::{OpenError, StreamError};
 use crate::materialize::is_copied;
 use crate::record::{Hidden, Lifecycle, SEGMENTS_MAX, Segment, StreamRecord, add_hidden};
 use crate::recover::{FoundLogs, farthest_head};
+use crate::tables::{id_in, stream_key};
 
 /// What all engines know without the stream records.
 #[derive(Default)]
@@ -25,34 +28,15 @@ struct Evidence {
     starts: BTreeMap<StreamId, Head>,
 }
 
-/// The record of a stream that is sealed because it was continued after the backup.
-fn overtaken_key(id: StreamId) -> Key {
-    overtaken_prefix().number(id.0)
-}
-
-fn overtaken_prefix() -> Key {
-    Key::of("overtaken")
-}
-
 /// Whether a store was ever opened with `meta`, and so has had a journal. One that a recovery wrote was not.
 ///
 /// # Errors
 /// Metadata failed.
 pub fn was_opened(meta: &dyn MetaStore) -> Result<bool, MetaError> {
-    Ok(meta.get(&store_key("calendar"))?.is_some())
+    Ok(meta.get(&keyspace::CALENDAR.key())?.is_some())
 }
 
-impl Shared {
-    /// Refuses to let another stream continue `stream` if one that the metadata lacks has done so.
-    pub(crate) fn check_not_overtaken(&self, stream: StreamId) -> Result<(), StreamError> {
-        let stored = self.meta.get(&overtaken_key(stream));
-        let detail = "it is from a backup, and the stream was continued since; restore newer metadata, or use a new topic";
-        match stored.map_err(|source| StreamError::Meta { stream, source })? {
-            Some(_) => Err(StreamError::Record { stream, detail: detail.to_owned() }),
-            None => Ok(()),
-        }
-    }
-
+impl StoreContext {
     /// Whether the metadata is from a backup.
     pub(super) fn is_behind(&self, found: &FoundLogs) -> Result<bool, OpenError> {
         if Behind::read(&*self.meta)?.is_some() {
@@ -93,7 +77,7 @@ impl Shared {
             }
         }
         let mut is_complete = true;
-        for page in pages(&*self.meta, KeyRange::under(streams_key())) {
+        for page in pages(&*self.meta, KeyRange::under(STREAMS.key())) {
             let mut writes = Vec::new();
             for item in page? {
                 let id = id_in(&item.key)?;
@@ -109,7 +93,7 @@ impl Shared {
                 let new = self.caught_up(id, &old, &evidence, found)?;
                 let is_only_sealed = evidence.sealed.contains(&id) && !evidence.ended.contains(&id);
                 if new.lifecycle != old.lifecycle && !is_only_sealed {
-                    writes.push(Write::put(overtaken_key(id), ""));
+                    writes.push(Write::put(OVERTAKEN.key().number(id.0), ""));
                 }
                 writes.extend((new != old).then(|| Write::put(stream_key(id), new.encode())));
             }
@@ -262,12 +246,7 @@ impl Store {
     /// # Errors
     /// Metadata failed.
     pub fn overtaken(&self) -> Result<Vec<StreamId>, MetaError> {
-        let all = pages(&*self.shared.meta, KeyRange::under(overtaken_prefix()));
-        let all = all.collect::<Result<Vec<_>, _>>()?.concat();
-        Ok(all
-            .iter()
-            .filter_map(|it| it.key.number_under(&overtaken_prefix()))
-            .map(StreamId)
-            .collect())
+        let keys = keys_under(&*self.shared.meta, OVERTAKEN.key())?;
+        Ok(keys.iter().filter_map(|it| it.number_under(&OVERTAKEN.key())).map(StreamId).collect())
     }
 }

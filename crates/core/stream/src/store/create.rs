@@ -1,30 +1,18 @@
-//! Creating streams: allocating ids for streams and logs, and building a stream's first metadata
+//! Creating streams: giving them ids, and building a stream's first metadata
 //! record. A caller that references the stream in its own record may write both records together.
 
-use std::ops::Range;
-
-use bytes::Bytes;
-use thetis_meta::{
-    Condition, KeyRange, MetaError, MetaStore, Refusal, UPDATE_ATTEMPTS_MAX, Write, batches,
-    contended, pages,
-};
+use thetis_meta::{MetaError, MetaStore, Write, batches};
 use thetis_types::clock::Entropy;
-use thetis_types::{Durability, ErrorKind, Head, Offset, Profile, ShardId, StreamId};
+use thetis_types::{Durability, Head, Offset, Profile, ShardId, StreamId};
 use thetis_wal::LogId;
 
-use super::{Shared, Store, is_done, store_key, stream_key, streams_key};
+use super::Store;
+use crate::context::StoreContext;
+use crate::context::ids::reserve;
 use crate::lane::Stream;
-use crate::record::{LABEL_BYTES_MAX, Lifecycle, NEXT_STREAM, Segment, StreamRecord};
+use crate::record::{LABEL_BYTES_MAX, Lifecycle, Segment, StreamRecord};
 use crate::recover::{FoundLogs, recover};
-
-/// Ids that a store reserves by one metadata write. Any that are unused when it closes are never
-/// assigned, but the object engine keeps a bit for each id. So they are few, and other nodes reserve
-/// only what they use.
-const IDS_AT_ONCE: u64 = 64;
-
-/// The ids that restored metadata leaves out: at least more than a shard can have given to empty streams since the backup,
-/// and a random number more, in case the same backup is restored twice.
-const IDS_SKIPPED_AFTER_RESTORE: Range<u64> = 1 << 20..1 << 26;
+use crate::tables::{NEXT_ID, stream_key};
 
 /// The settings of a new stream.
 #[derive(Clone, Debug, Default)]
@@ -89,11 +77,11 @@ impl Store {
     /// # Errors
     /// Metadata failed.
     pub fn raise_id_counter(&self) -> Result<(), MetaError> {
-        let Shared { meta, entropy, above_logs, limits, .. } = &*self.shared;
+        let StoreContext { meta, entropy, above_logs, limits, .. } = &*self.shared;
         let first = limits.shard.first_stream().0;
-        let stored = meta.get(&store_key("next-stream"))?;
+        let stored = meta.get(&NEXT_ID.key())?;
         // A damaged counter gives no ids, and must not keep the existing streams from being served.
-        let next = stored.map_or(Some(first), |it| next_id(&it.value));
+        let next = stored.map_or(Some(first), |it| NEXT_ID.decode(&it.value).ok());
         if next.is_some_and(|next| (1..*above_logs).contains(&next)) {
             reserve(&**meta, &**entropy, *above_logs, 0)?;
         }
@@ -169,86 +157,4 @@ fn new_streams(first: u64, specs: &[StreamSpec]) -> Vec<NewStream> {
     };
     let ids = (first..).map(StreamId);
     ids.zip(specs).map(|(id, spec)| NewStream { id, record: record(id, spec) }).collect()
-}
-
-impl Shared {
-    /// Allocates `count` consecutive ids for streams or logs, and returns the first.
-    pub(super) fn reserve_ids(&self, count: u64) -> Result<u64, MetaError> {
-        let mut free = self.free_ids.lock();
-        if free.end - free.start < count {
-            *free = reserve(&*self.meta, &*self.entropy, self.above_logs, count.max(IDS_AT_ONCE))?;
-        }
-        let first = free.start;
-        free.start += count;
-        Ok(first)
-    }
-
-    /// Leaves out the ids that restored metadata has forgotten. A stream without records has no log that would show its id,
-    /// and if a newer backup is restored later, it would serve the records of the next stream with that id.
-    pub(super) fn skip_forgotten_ids(&self) -> Result<(), MetaError> {
-        let Range { start, end } = IDS_SKIPPED_AFTER_RESTORE;
-        let count = start + self.entropy.next_u64() % (end - start);
-        match reserve(&*self.meta, &*self.entropy, self.above_logs, count) {
-            // A damaged counter gives no ids.
-            Err(error) if error.kind() != ErrorKind::Corrupt => Err(error),
-            _ => Ok(()),
-        }
-    }
-}
-
-/// The smallest id, at least `from`, that is above all streams in metadata. A lower id could
-/// overwrite an existing stream.
-fn above_streams(meta: &dyn MetaStore, from: u64) -> Result<u64, MetaError> {
-    let mut free = from;
-    for page in pages(meta, KeyRange::under(streams_key()).starting_at(stream_key(StreamId(from))))
-    {
-        let last = page?.last().and_then(|item| item.key.number_under(&streams_key()));
-        free = last.map_or(free, |last| last.saturating_add(1));
-    }
-    Ok(free)
-}
-
-fn next_id(counter: &Bytes) -> Option<u64> {
-    let (_, payload) = NEXT_STREAM.open(counter).ok()?;
-    Some(u64::from_le_bytes(payload[..].try_into().ok()?))
-}
-
-/// Reserves `count` unused ids, none below `above`. The counter in metadata is not enough:
-/// metadata may have been restored from a backup, and a new stream would then find another stream's
-/// records in its log.
-pub(super) fn reserve(
-    meta: &dyn MetaStore,
-    entropy: &dyn Entropy,
-    above: u64,
-    count: u64,
-) -> Result<Range<u64>, MetaError> {
-    let key = store_key("next-stream");
-    for _ in 0..UPDATE_ATTEMPTS_MAX {
-        let stored = meta.get(&key)?;
-        let (next, condition) = match &stored {
-            None => (1, Condition::Absent),
-            Some(stored) => {
-                let next = next_id(&stored.value).ok_or_else(|| Refusal::Corrupt {
-                    what: "the record store/next-stream is not a number".into(),
-                })?;
-                (next, Condition::Version(stored.version))
-            }
-        };
-        let next = match next {
-            0 => 0,
-            next => above_streams(meta, next.max(above))?,
-        };
-        let after = next.saturating_add(count);
-        if next == 0 || after - next < count {
-            let what = format!("the record store/next-stream holds {next}");
-            return Err(Refusal::Corrupt { what }.into());
-        }
-        let value = NEXT_STREAM.seal(&after.to_le_bytes());
-        let token = entropy.next_u64() | 1;
-        let write = Write::put(key.clone(), value).only_if(condition).with_token(token);
-        if is_done(meta, None, write)? {
-            return Ok(next..after);
-        }
-    }
-    Err(contended(&key))
 }

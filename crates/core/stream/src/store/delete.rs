@@ -2,14 +2,19 @@
 //! memory. Then its metadata record is marked as deleted, which costs one flush for each batch of
 //! streams. A caller that has made the streams unreachable need not wait for the second step.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use thetis_meta::{BATCH_WRITES_MAX, Condition, MetaError, Write};
+use thetis_types::sync::Mutex;
 use thetis_types::{StreamId, jobs};
 
-use super::{Store, stream_key};
+use super::Store;
+use super::tombstones::Tombstones;
+use crate::context::StoreContext;
 use crate::error::StreamError;
 use crate::lane::{RecordLock, Stream};
+use crate::tables::stream_key;
 
 /// How long a deletion waits for another operation on the stream before it is deferred to the next
 /// round.
@@ -26,7 +31,7 @@ impl Store {
         self.forget(&[id]);
         // Otherwise the next open notes it.
         if let Ok((record, _)) = self.shared.record(id) {
-            self.note_tombstone(id, &record);
+            self.deletions.tombstones.note(&self.shared, id, &record);
         }
         Ok(())
     }
@@ -39,12 +44,12 @@ impl Store {
     pub fn abandon(&self, ids: &[StreamId]) {
         let loaded: Vec<StreamId> =
             ids.iter().copied().filter(|id| self.get(*id).is_some()).collect();
-        self.unfindable.lock().extend(loaded.into_iter().map(|id| (id, false)));
+        self.deletions.unfindable.lock().extend(loaded.into_iter().map(|id| (id, false)));
         let mut streams = self.forget(ids);
         let withheld = ids.iter().filter(|id| self.shared.waits_for_journal(**id));
         streams.extend(withheld.filter_map(|id| Some(self.withheld.lock().remove(id)?.0)));
         streams.iter().for_each(|stream| stream.lane.end());
-        self.abandoned.lock().extend(streams);
+        self.deletions.abandoned.lock().extend(streams);
     }
 
     /// Makes a stream count as deleted for all handles that were given out, and keeps it. Later lookups get a handle that works.
@@ -72,7 +77,33 @@ impl Store {
     /// Records the deletion of abandoned streams and discards their logs. The next call retries any
     /// failures. [`Store::reclaim`] calls this first. Returns whether there were any.
     pub fn delete_abandoned(&self) -> bool {
-        if self.shared.is_broken() {
+        self.deletions.write_abandoned(&self.shared)
+    }
+
+    /// Removes the metadata of the deleted streams whose space has been reclaimed. Call it
+    /// regularly.
+    ///
+    /// # Errors
+    /// Metadata failed; the next call continues.
+    pub fn remove_tombstones(&self) -> Result<(), MetaError> {
+        self.deletions.tombstones.remove_due(&self.shared)
+    }
+}
+
+/// The deletions of a store that are not complete.
+#[derive(Default)]
+pub(super) struct Deletions {
+    /// Streams that are deleted in memory but not yet in their records.
+    pub(super) abandoned: Mutex<Vec<Stream>>,
+    /// The ids of abandoned streams, so that [`Store::find`] does not load them again. The flag
+    /// says whether the deletion has been written.
+    pub(super) unfindable: Mutex<HashMap<StreamId, bool>>,
+    pub(super) tombstones: Tombstones,
+}
+
+impl Deletions {
+    fn write_abandoned(&self, shared: &StoreContext) -> bool {
+        if shared.is_broken() {
             return false;
         }
         // Remove these one round late: a concurrent lookup may have read the record before the
@@ -83,10 +114,10 @@ impl Store {
         let mut kept = Vec::new();
         while !left.is_empty() {
             let rest = left.split_off(left.len().min(BATCH_WRITES_MAX));
-            match self.delete_batch(&left) {
+            match self.delete_batch(shared, &left) {
                 Ok(contended) => kept.extend(contended),
                 Err(error) => {
-                    jobs::failed(self.limits().shard, error);
+                    jobs::failed(shared.limits.shard, error);
                     kept.extend(left);
                     kept.extend(rest);
                     break;
@@ -105,7 +136,11 @@ impl Store {
 
     /// Deletes `streams` with one metadata write. Returns the streams that are busy with another
     /// operation.
-    fn delete_batch(&self, streams: &[Stream]) -> Result<Vec<Stream>, MetaError> {
+    fn delete_batch(
+        &self,
+        shared: &StoreContext,
+        streams: &[Stream],
+    ) -> Result<Vec<Stream>, MetaError> {
         let mut contended = Vec::new();
         let (mut deleted, mut writes) = (Vec::new(), Vec::new());
         for stream in streams {
@@ -116,7 +151,7 @@ impl Store {
                 contended.push(stream.clone());
                 continue;
             };
-            match self.shared.record(stream.part()) {
+            match shared.record(stream.part()) {
                 Ok((record, version)) => {
                     let record = lock.deleted(record);
                     let write = Write::put(stream_key(stream.part()), record.encode());
@@ -135,12 +170,12 @@ impl Store {
         if writes.is_empty() {
             return Ok(contended);
         }
-        let outcomes = self.shared.meta.batch(writes)?;
+        let outcomes = shared.meta.batch(writes)?;
         for ((stream, record, lock), outcome) in deleted.into_iter().zip(outcomes) {
             match outcome.done() {
                 Some(_) => {
                     lock.discard();
-                    self.note_tombstone(stream.part(), &record);
+                    self.tombstones.note(shared, stream.part(), &record);
                     self.note_written(stream);
                 }
                 None => contended.push(stream.clone()),

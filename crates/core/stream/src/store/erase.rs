@@ -2,11 +2,12 @@
 //! without an open store. This module decides which records can be deleted with the shard's
 //! journal.
 
+use thetis_meta::keyspace::{BACKED_UP_PARTS, STREAMS};
 use thetis_meta::{Component, Item, KeyRange, MetaError, MetaStore, delete_under, pages};
 
-use super::log_list::{REWRITTEN, UNCOPIED};
-use super::{own, streams_key};
+use crate::context::log_list::{REWRITTEN, UNCOPIED};
 use crate::record::{Lifecycle, StreamRecord};
+use crate::tables::OWN;
 
 /// Whether a stream record can be deleted with its shard: the stream is deleted, or is an internal
 /// stream with the server's notes about the shard.
@@ -22,7 +23,7 @@ fn is_dispensable(item: &Item) -> bool {
 /// # Errors
 /// Metadata failed.
 pub fn has_streams(meta: &dyn MetaStore) -> Result<bool, MetaError> {
-    for page in pages(meta, KeyRange::under(streams_key())) {
+    for page in pages(meta, KeyRange::under(STREAMS.key())) {
         if !page?.iter().all(is_dispensable) {
             return Ok(true);
         }
@@ -38,9 +39,9 @@ pub fn has_streams(meta: &dyn MetaStore) -> Result<bool, MetaError> {
 /// Metadata failed; call again.
 pub fn erase_streams(meta: &dyn MetaStore) -> Result<(), MetaError> {
     let is_named = |item: &Item| matches!(item.key.components()[..], [_, Component::Word(_)]);
-    delete_under(meta, own::all(), is_named)?;
+    delete_under(meta, OWN.key(), is_named)?;
     delete_under(meta, REWRITTEN.all(), |_| true)?;
-    delete_under(meta, super::backed_up::all(), |_| true)?;
+    delete_under(meta, BACKED_UP_PARTS.key(), |_| true)?;
     delete_under(meta, UNCOPIED.all(), |_| true)?;
-    delete_under(meta, streams_key(), is_dispensable)
+    delete_under(meta, STREAMS.key(), is_dispensable)
 }

@@ -1,29 +1,22 @@
 //! Loads the streams of an opened store while it is already in use: single streams on demand, the
 //! rest in pages. Each stream is loaded exactly once, with its own logs.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
+use thetis_meta::keyspace::STREAMS;
 use thetis_meta::{Condition, Item, KeyRange, PAGE_ITEMS_MAX, Write, delete_under, write_all};
 use thetis_types::clock::EverySecond;
-use thetis_types::{Home, IdHashes, StreamId, set_of};
+use thetis_types::{StreamId, set_of};
 
-use super::log_list::UNCOPIED;
-use super::{OpenError, OpenReport, Store, forget_trimmed, id_in, stream_key, streams_key};
-use crate::error::StreamError;
+use super::{OpenReport, Store, Unloaded};
+use crate::context::StoreContext;
+use crate::context::log_list::UNCOPIED;
+use crate::error::{OpenError, Refusal, StreamError};
 use crate::lane::Stream;
-use crate::record::{Lifecycle, StreamRecord};
-use crate::recover::{FoundLogs, is_forgotten, recover};
-
-/// The recovery state of the streams that are not loaded yet. Its lock is held while a stream is
-/// loaded.
-#[derive(Default)]
-pub(super) struct Unloaded {
-    pub(super) logs: FoundLogs,
-    /// Streams deleted since the store opened. A record that was read earlier may still show them
-    /// as existing.
-    pub(super) deleted: HashSet<StreamId, IdHashes>,
-}
+use crate::record::{Lifecycle, Segment, StreamRecord};
+use crate::recover::{FoundLogs, discard, is_forgotten, recover, trimmed_whole};
+use crate::tables::{decode_record, id_in, read_record, stream_key};
 
 impl Store {
     /// The stream, unless it does not exist or is deleted. Reads its record if the stream is not
@@ -36,11 +29,8 @@ impl Store {
         if let Some(stream) = self.get(id) {
             return Ok(Some(stream));
         }
-        match self.shared.record(id) {
-            Ok((record, _)) => self.load_found(id, &record),
-            Err(StreamError::NotFound { .. }) => Ok(None),
-            Err(error) => Err(error),
-        }
+        let Some((record, _)) = read_record(&*self.shared.meta, id)? else { return Ok(None) };
+        self.load_found(id, &record)
     }
 
     /// Loads each of `ids` that [`Store::find`] would find. Consecutive ids share one metadata
@@ -56,19 +46,14 @@ impl Store {
             )
         };
         while let Some(first) = missing.first().copied() {
-            let range = KeyRange::under(streams_key()).starting_at(stream_key(first));
+            let range = KeyRange::under(STREAMS.key()).starting_at(stream_key(first));
             let page = self.shared.meta.range(&range, missing.len().min(PAGE_ITEMS_MAX));
             let page = page.map_err(|source| StreamError::Meta { stream: first, source })?;
             let mut last = None;
             for item in &page.items {
-                last = item.key.number_under(&streams_key()).map(StreamId);
+                last = item.key.number_under(&STREAMS.key()).map(StreamId);
                 if let Some(id) = last.filter(|id| missing.contains(id)) {
-                    let record = StreamRecord::decode(&item.stored.value);
-                    let record = record.map_err(|error| StreamError::Record {
-                        stream: id,
-                        detail: error.to_string(),
-                    })?;
-                    self.load_found(id, &record)?;
+                    self.load_found(id, &decode_record(id, &item.stored.value)?)?;
                 }
             }
             // Ids that the page skipped do not exist.
@@ -88,26 +73,21 @@ impl Store {
             return Ok(None);
         }
         if self.shared.waits_for_journal(id) {
-            return Err(StreamError::Refused { stream: id, why: crate::error::Refusal::Withheld });
+            return Err(StreamError::Refused { stream: id, why: Refusal::Withheld });
         }
-        if self.lacks_bookkeeper(record) {
+        if self.shared.engines.lacks_bookkeeper(record.profile) {
             return Err(StreamError::Refused {
                 stream: id,
-                why: crate::error::Refusal::NoBookKeeper { profile: record.profile },
+                why: Refusal::NoBookKeeper { profile: record.profile },
             });
         }
         let mut unloaded = self.unloaded.lock();
         // A stream that another node created has no logs here.
         let mut made_elsewhere = Unloaded::default();
         let unloaded = unloaded.as_mut().unwrap_or(&mut made_elsewhere);
-        let is_deleted = unloaded.deleted.contains(&id) || self.unfindable.lock().contains_key(&id);
+        let is_deleted =
+            unloaded.deleted.contains(&id) || self.deletions.unfindable.lock().contains_key(&id);
         Ok((!is_deleted).then(|| self.load_one(id, record, unloaded)))
-    }
-
-    /// Whether the stream needs BookKeeper, which is not configured. Such a stream is not loaded:
-    /// it would seem shorter than it is, and its readers would lose their positions.
-    fn lacks_bookkeeper(&self, record: &StreamRecord) -> bool {
-        record.profile.home() == Home::BookKeeper && !self.shared.engines.has(Home::BookKeeper)
     }
 
     /// Loads all streams that are not loaded yet. Others may use the store meanwhile.
@@ -118,7 +98,7 @@ impl Store {
         let incarnation = self.shared.incarnation;
         let mut report = OpenReport { incarnation, ..OpenReport::default() };
         let mut telling = EverySecond::of(&*self.shared.clock);
-        let mut range = Some(KeyRange::under(streams_key()));
+        let mut range = Some(KeyRange::under(STREAMS.key()));
         while let Some(part) = range {
             if telling.is_due() {
                 tracing::info!(streams = self.len(), "loading the streams");
@@ -136,12 +116,12 @@ impl Store {
             return Ok(report);
         }
         let unclaimed = unloaded.map_or_else(Vec::new, |unloaded| unloaded.logs.unclaimed());
-        report.unknown = self.discard_rewritten(unclaimed)?;
+        let is_gone = |part| self.get(part).is_none();
+        report.unknown = self.shared.discard_rewritten(unclaimed, &is_gone)?;
         self.shared.restore_hold.unknown_logs.store(report.unknown.len(), Ordering::Relaxed);
-        let is_gone =
-            |item: &Item| UNCOPIED.stream_of(&item.key).is_some_and(|id| self.get(id).is_none());
-        delete_under(&*self.shared.meta, UNCOPIED.all(), is_gone)?;
-        self.shared.backed_up.forget(&*self.shared.meta, |part| self.get(part).is_none())?;
+        let is_unused = |item: &Item| UNCOPIED.stream_of(&item.key).is_some_and(is_gone);
+        delete_under(&*self.shared.meta, UNCOPIED.all(), is_unused)?;
+        self.shared.backed_up.forget(&*self.shared.meta, is_gone)?;
         Ok(report)
     }
 
@@ -161,7 +141,7 @@ impl Store {
                 OpenError::Record { what: id.to_string(), detail: error.to_string() }
             })?;
             if record.lifecycle != Lifecycle::Deleting {
-                if self.lacks_bookkeeper(&record) {
+                if self.shared.engines.lacks_bookkeeper(record.profile) {
                     let detail = "it is in BookKeeper; set bookkeeper.url again".to_owned();
                     return Err(OpenError::Record {
                         what: format!("{id} ({})", record.label),
@@ -178,7 +158,7 @@ impl Store {
                 let its = Condition::Version(item.stored.version);
                 gone.push(Write::delete(item.key).only_if(its));
             } else {
-                self.note_tombstone(id, &record);
+                self.deletions.tombstones.note(&self.shared, id, &record);
                 report.deleting += 1;
             }
         }
@@ -194,5 +174,27 @@ impl Store {
         // Load under the lock of `streams`. Loading may schedule the stream for copying to objects,
         // and the thread that copies must then find the stream in `streams`.
         self.streams.write().entry(id).or_insert_with(load).clone()
+    }
+}
+
+/// Removes fully trimmed segments from the stream's metadata record once no engine holds them.
+fn forget_trimmed(
+    shared: &StoreContext,
+    id: StreamId,
+    record: &StreamRecord,
+    found: &mut FoundLogs,
+) {
+    if record.segments.is_empty() {
+        return;
+    }
+    let dead = trimmed_whole(id, record);
+    let held = discard(shared, id, record, &dead, found);
+    if held.len() == dead.len() {
+        return;
+    }
+    let is_gone = |segment: &Segment| dead.contains(segment) && !held.contains(&segment.log);
+    let forgotten = shared.update_record(id, |record| record.segments.retain(|it| !is_gone(it)));
+    if let Err(error) = forgotten {
+        tracing::debug!(stream = %id, %error, "trimmed segments stay in the record for now");
     }
 }

@@ -5,16 +5,17 @@
 //! never received. Without the rollback the stream would be unreadable, and the logs that the
 //! compaction replaced would be deleted.
 
-use thetis_meta::{KeyRange, pages};
 use thetis_types::{Head, Home, Offset, Profile, StreamId};
 use thetis_wal::RecoveredLog;
 
+use super::Store;
 use super::cover::{Cover, cover, held};
-use super::log_list::REWRITTEN;
-use super::{OpenError, Store, id_in, streams_key};
-use crate::error::StreamError;
+use crate::context::StoreContext;
+use crate::context::log_list::REWRITTEN;
+use crate::error::{OpenError, StreamError};
 use crate::record::{Lifecycle, SEGMENTS_MAX, Segment, StreamRecord};
 use crate::recover::{FoundLogs, trimmed_whole};
+use crate::tables::readable_records;
 
 impl Store {
     /// Truncates each stream to the records that the journal has; later offsets will be assigned
@@ -27,52 +28,58 @@ impl Store {
     pub fn accept_older_journal(&self) -> Result<(), OpenError> {
         let unloaded = self.unloaded.lock();
         let Some(unloaded) = unloaded.as_ref() else { return Ok(()) };
-        for page in pages(&*self.shared.meta, KeyRange::under(streams_key())) {
-            for item in page? {
-                let id = id_in(&item.key)?;
-                // Loading reports a record that cannot be read.
-                let Ok(record) = StreamRecord::decode(&item.stored.value) else { continue };
-                let taken = self.take_back_trim(id, record, &unloaded.logs);
-                let taken = taken.and_then(|record| self.take_back(id, &record, &unloaded.logs));
-                taken.map_err(|error| match error {
-                    StreamError::Meta { source, .. } => OpenError::Meta(source),
-                    StreamError::Record { detail, .. } => {
-                        OpenError::Record { what: id.to_string(), detail }
-                    }
-                    error => OpenError::Record { what: id.to_string(), detail: error.to_string() },
-                })?;
-            }
+        let rollback = JournalRollback { shared: &self.shared, found: &unloaded.logs };
+        for found in readable_records(&*self.shared.meta) {
+            let (id, record) = found?;
+            let taken = rollback.take_back_trim(id, record);
+            let taken = taken.and_then(|record| rollback.take_back(id, &record));
+            taken.map_err(|error| match error {
+                StreamError::Meta { source, .. } => OpenError::Meta(source),
+                StreamError::Record { detail, .. } => {
+                    OpenError::Record { what: id.to_string(), detail }
+                }
+                error => OpenError::Record { what: id.to_string(), detail: error.to_string() },
+            })?;
         }
         Ok(())
     }
 
+    /// For a replicated journal. While `has_stale_replica`, metadata keeps what
+    /// [`Store::accept_older_journal`] would need for that replica. Only the first call counts.
+    pub fn watch_replicas(&self, has_stale_replica: impl Fn() -> bool + Send + Sync + 'static) {
+        self.shared.has_stale_replica.get_or_init(|| Box::new(has_stale_replica));
+    }
+}
+
+/// Fits stream records to the logs of an older journal.
+struct JournalRollback<'a> {
+    shared: &'a StoreContext,
+    found: &'a FoundLogs,
+}
+
+impl JournalRollback<'_> {
     /// The cursor log is trimmed once later records repeat its cursors, and this journal may lack
     /// those. A copy in objects has them, because the trim waits for it.
     fn take_back_trim(
         &self,
         id: StreamId,
         record: StreamRecord,
-        found: &FoundLogs,
     ) -> Result<StreamRecord, StreamError> {
         let open = *record.chain(id).last().expect("a chain has an open segment");
-        let applies = record.label == "own/cursors" && found.peek(open.log, Home::Object).is_none();
-        let start = found.peek(open.log, Home::Journal).map(|it| it.start.max(open.start));
+        let applies =
+            record.label == "own/cursors" && self.found.peek(open.log, Home::Object).is_none();
+        let start = self.found.peek(open.log, Home::Journal).map(|it| it.start.max(open.start));
         match start.filter(|start| applies && *start < record.trim) {
             Some(start) => self.shared.update_record(id, |record| record.trim = start),
             None => Ok(record),
         }
     }
 
-    fn take_back(
-        &self,
-        id: StreamId,
-        record: &StreamRecord,
-        found: &FoundLogs,
-    ) -> Result<(), StreamError> {
+    fn take_back(&self, id: StreamId, record: &StreamRecord) -> Result<(), StreamError> {
         let Some((open, sealed @ [first, ..])) = record.segments.split_last() else {
             return Ok(());
         };
-        let mut logs = sealed_logs(record, found);
+        let mut logs = sealed_logs(record, self.found);
         let from = record.trim.max(first.start);
         let readable = cover(&logs, id, first.bytes, from).offsets;
         if record.lifecycle == Lifecycle::Deleting || from.plus(readable) >= open.start {
@@ -82,7 +89,7 @@ impl Store {
         // Only this journal has missed that the replaced logs were discarded.
         let mut listed = REWRITTEN.read(&*self.shared.meta, id).map_err(failed)?;
         listed.retain(|log| sealed.iter().all(|it| it.log != *log));
-        let alive = listed.iter().filter_map(|log| found.peek(*log, Home::Journal));
+        let alive = listed.iter().filter_map(|log| self.found.peek(*log, Home::Journal));
         for log in alive {
             // A rewrite replaces whole segments, so a replaced log lies within one of today's. But the metadata
             // of a forced new cluster may have missed the end of a rewrite, whose newer log spans several.
@@ -97,7 +104,7 @@ impl Store {
         let mut segments = [trimmed_whole(id, record), segments].concat();
         let is_shorter = end < open.start
             && record.profile == Profile::WalOnly
-            && held(open.log, found).is_none();
+            && held(open.log, self.found).is_none();
         // Without the object store, nothing shows which segments have a copy there.
         let lacks_objects = record.in_objects && !self.shared.engines.has(Home::Object);
         if offsets <= readable && (lacks_objects || !is_shorter) {

@@ -2,37 +2,23 @@
 //! their names (docs/formats/stream-record.md).
 
 use bytes::Bytes;
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Key, KeyRange, MetaError, PAGE_ITEMS_MAX, Write, write_all};
+use thetis_meta::{Key, KeyRange, MetaError, PAGE_ITEMS_MAX, write_all};
 use thetis_types::{Profile, StreamId};
 use thetis_wal::LogId;
 use thetis_wal::ownership::Note;
 
-use super::{NewStream, Shared, Store, StreamSpec, stream_key};
+use super::{NewStream, Store, StreamSpec};
+use crate::context::StoreContext;
 use crate::error::{Refusal, StreamError};
 use crate::lane::Stream;
+use crate::tables::{OWN, stream_key};
 
-/// The envelope of the metadata record that holds an internal stream's id.
-const OWN: RecordKind = RecordKind { kind: 0x0106, schema: 1 };
-
-pub(super) const WORD: &str = "own";
 const CURSORS: &str = "cursors";
-
-pub(super) fn all() -> Key {
-    Key::of(WORD)
-}
-
-/// The metadata record that names `stream`.
-pub(super) fn seal(stream: StreamId) -> Bytes {
-    OWN.seal(&stream.0.to_le_bytes())
-}
 
 /// The stream that a metadata record names.
 pub(super) fn open(value: &Bytes) -> Result<StreamId, StreamError> {
-    let broken = |detail: String| StreamError::Record { stream: StreamId(0), detail };
-    let (_, payload) = OWN.open(value).map_err(|it| broken(it.to_string()))?;
-    let bytes = payload[..].try_into().map_err(|_| broken("not a number".into()))?;
-    Ok(StreamId(u64::from_le_bytes(bytes)))
+    OWN.decode(value)
+        .map_err(|error| StreamError::Record { stream: StreamId(0), detail: error.to_string() })
 }
 
 fn failed(source: MetaError) -> StreamError {
@@ -43,7 +29,7 @@ fn spec(name: &str, profile: Profile) -> StreamSpec {
     StreamSpec { profile, label: format!("own/{name}"), ..StreamSpec::default() }
 }
 
-impl Shared {
+impl StoreContext {
     /// Gives restored metadata the log of cursors, if that was created after the backup.
     pub(super) fn adopt_cursors(&self, id: StreamId) -> Result<(), MetaError> {
         let profile = if self.engines.bookkeeper.as_ref().is_some_and(|it| it.may_have(LogId(id.0)))
@@ -52,7 +38,7 @@ impl Shared {
         } else {
             Profile::WalOnly
         };
-        self.adopt_own(all().word(CURSORS), id, &spec(CURSORS, profile))
+        self.adopt_own(OWN.key().word(CURSORS), id, &spec(CURSORS, profile))
     }
 
     /// Creates the records of the internal stream `id`, unless the metadata knows it or its name.
@@ -66,7 +52,7 @@ impl Shared {
             return Ok(());
         }
         let stream = NewStream::of(id, spec);
-        write_all(&*self.meta, vec![stream.write(), Write::put(key, seal(id))])
+        write_all(&*self.meta, vec![stream.write(), OWN.put(key, &id)])
     }
 }
 
@@ -79,7 +65,7 @@ impl Store {
     /// # Panics
     /// As [`Store::plan`].
     pub fn own(&self, name: &'static str, profile: Profile) -> Result<Stream, StreamError> {
-        let key = all().word(name);
+        let key = OWN.key().word(name);
         if let Some(stream) = self.find_own(&key)? {
             return Ok(stream);
         }
@@ -95,7 +81,7 @@ impl Store {
     /// # Errors
     /// Metadata failed or cannot be understood.
     pub fn has_own(&self, name: &'static str) -> Result<bool, StreamError> {
-        match self.find_own(&all().word(name)) {
+        match self.find_own(&OWN.key().word(name)) {
             Err(StreamError::Refused { why: Refusal::Withheld, .. }) => Ok(true),
             found => Ok(found?.is_some()),
         }
@@ -110,7 +96,7 @@ impl Store {
     pub(super) fn create_own(&self, key: Key, spec: StreamSpec) -> Result<Stream, StreamError> {
         let spec = StreamSpec { profile: self.shared.usable(spec.profile), ..spec };
         let new = self.plan(&[spec]).map_err(failed)?;
-        let name = Write::put(key, seal(new[0].id()));
+        let name = OWN.put(key, &new[0].id());
         write_all(&*self.shared.meta, vec![new[0].write(), name]).map_err(failed)?;
         Ok(self.begin(new).remove(0))
     }
@@ -120,7 +106,7 @@ impl Store {
     /// # Errors
     /// Metadata failed.
     pub fn own_count(&self) -> Result<usize, StreamError> {
-        let own = self.shared.meta.range(&KeyRange::under(all()), PAGE_ITEMS_MAX);
+        let own = self.shared.meta.range(&KeyRange::under(OWN.key()), PAGE_ITEMS_MAX);
         own.map(|page| page.items.len()).map_err(failed)
     }
 }

@@ -8,11 +8,13 @@ use thetis_types::clock::Entropy;
 use thetis_types::{Epoch, Head, ShardId, StreamId, planted};
 use thetis_wal::LogId;
 
-use super::{Store, create, own, stream_key, views};
+use super::{Store, own, views};
+use crate::context::ids::reserve;
 use crate::earlier::ShardCalls;
 use crate::error::StreamError;
 use crate::lane::Stream;
 use crate::record::{Earlier, Lifecycle, Origin, Segment, StreamRecord};
+use crate::tables::{OWN, read_record, stream_key};
 
 /// A part that is to begin, with the metadata record that
 /// [`Departure::next_record`](crate::Departure::next_record) gave.
@@ -70,7 +72,7 @@ impl Store {
             StreamRecord { takeovers, ..next.record.clone() }
         };
         let put = |next: &NextPart| Write::put(stream_key(next.part), record(next).encode());
-        let name = |view: &NextPart| Write::put(views::key(stream), own::seal(view.part));
+        let name = |view: &NextPart| OWN.put(views::key(stream), &view.part);
         // Write the stream's own record last, so that its existence implies the others.
         let writes = view.map(put).into_iter().chain(view.map(name)).chain([put(next)]);
         let condition = match planted("move: a part is created although it exists") {
@@ -114,7 +116,7 @@ pub fn reserve_parts(
     meta: &dyn MetaStore,
     entropy: &dyn Entropy,
 ) -> Result<[StreamId; 2], MetaError> {
-    let first = create::reserve(meta, entropy, shard.first_stream().0, 2)?.start;
+    let first = reserve(meta, entropy, shard.first_stream().0, 2)?.start;
     Ok([first, first + 1].map(StreamId))
 }
 
@@ -148,11 +150,6 @@ pub fn part_record(
     meta: &dyn MetaStore,
     part: StreamId,
 ) -> Result<Option<StreamRecord>, StreamError> {
-    let stored = meta.get(&stream_key(part));
-    let Some(stored) = stored.map_err(|source| StreamError::Meta { stream: part, source })? else {
-        return Ok(None);
-    };
-    let record = StreamRecord::decode(&stored.value)
-        .map_err(|error| StreamError::Record { stream: part, detail: error.to_string() })?;
-    Ok(Some(record).filter(|it| it.lifecycle != Lifecycle::Deleting))
+    let record = read_record(meta, part)?.map(|(record, _)| record);
+    Ok(record.filter(|it| it.lifecycle != Lifecycle::Deleting))
 }

@@ -3,13 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use thetis_meta::keyspace::STREAMS;
 use thetis_meta::{KeyRange, PAGE_ITEMS_MAX};
 use thetis_types::{Home, StreamId};
 use thetis_wal::{AppendError, Candidate, LogId, Reclaimed};
 
-use super::{OpenError, Store, id_in, streams_key};
-use crate::Engines;
+use super::Store;
+use crate::engines::Engines;
+use crate::error::OpenError;
 use crate::record::StreamRecord;
+use crate::tables::id_in;
 
 impl Store {
     /// The engines that the store was opened with.
@@ -116,7 +119,7 @@ impl Store {
     /// Metadata failed or cannot be understood.
     pub fn owners(&self, logs: &BTreeSet<LogId>) -> Result<BTreeMap<LogId, StreamId>, OpenError> {
         let mut owners = BTreeMap::new();
-        let mut range = Some(KeyRange::under(streams_key()));
+        let mut range = Some(KeyRange::under(STREAMS.key()));
         while let Some(part) = range.filter(|_| owners.len() < logs.len()) {
             let page = self.shared.meta.range(&part, PAGE_ITEMS_MAX)?;
             for item in page.items {

@@ -3,32 +3,26 @@
 //! (docs/formats/stream-record.md), not their content. A view belongs to one part of its stream,
 //! and is looked up by that part.
 
-use thetis_meta::{Component, Key, KeyRange, MetaError, Write, pages, write_all};
+use thetis_meta::{Component, Key, MetaError, Write, items, write_all};
 use thetis_types::{Durability, Profile, StreamId};
 use thetis_wal::ownership::Note;
 
-use super::{Shared, Store, StreamSpec, own};
+use super::{Store, StreamSpec, part_record};
+use crate::context::StoreContext;
 use crate::error::StreamError;
 use crate::lane::Stream;
-use crate::record::Lifecycle;
-
-const NAME: &str = "view";
+use crate::tables::{OWN, view_key};
 
 pub(super) fn key(source: StreamId) -> Key {
     view_key(Key::root(), source)
 }
 
-/// The key of the record that names the view of `source`, under the key prefix `shard`.
-pub(crate) fn view_key(shard: Key, source: StreamId) -> Key {
-    shard.word(own::WORD).number(source.0).word(NAME)
-}
-
 fn spec(profile: Profile) -> StreamSpec {
     let durability = Some(Durability::Disk);
-    StreamSpec { profile, durability, label: format!("own/{NAME}"), ..StreamSpec::default() }
+    StreamSpec { profile, durability, label: "own/view".to_owned(), ..StreamSpec::default() }
 }
 
-impl Shared {
+impl StoreContext {
     /// Gives restored metadata a view that was created after the backup, if it has the source.
     pub(super) fn adopt_view(&self, view: StreamId, source: StreamId) -> Result<(), MetaError> {
         match self.record(source) {
@@ -82,11 +76,7 @@ impl Store {
     /// # Errors
     /// Metadata failed or cannot be understood.
     pub fn is_deleted(&self, id: StreamId) -> Result<bool, StreamError> {
-        match self.shared.record(id) {
-            Ok((record, _)) => Ok(record.lifecycle == Lifecycle::Deleting),
-            Err(StreamError::NotFound { .. }) => Ok(true),
-            Err(error) => Err(error),
-        }
+        Ok(part_record(&*self.shared.meta, id)?.is_none())
     }
 
     /// The streams that have a view, including deleted streams.
@@ -95,11 +85,10 @@ impl Store {
     /// Metadata failed.
     pub fn viewed(&self) -> Result<Vec<StreamId>, MetaError> {
         let mut sources = Vec::new();
-        for page in pages(&*self.shared.meta, KeyRange::under(own::all())) {
-            for item in page? {
-                if let [_, Component::Number(source), _] = item.key.components()[..] {
-                    sources.push(StreamId(source));
-                }
+        for item in items(&*self.shared.meta, OWN.key()) {
+            let item = item?;
+            if let [_, Component::Number(source), _] = item.key.components()[..] {
+                sources.push(StreamId(source));
             }
         }
         Ok(sources)

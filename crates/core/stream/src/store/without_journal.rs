@@ -1,14 +1,17 @@
 //! A store whose journal is out of reach, and may have records (rows @M and @N of docs/formats/stream-record.md).
 //! Decides which streams are whole without it, and keeps the others from being served.
 
-use thetis_meta::{KeyRange, Write, pages, write_all};
+use thetis_meta::keyspace::STREAMS;
+use thetis_meta::{MetaStore, Write, items, write_all};
 use thetis_types::{Head, Home, Offset, Profile, StreamId, planted, set_of};
 use thetis_wal::RecoveredLog;
 
-use super::{OpenError, Shared, Store, id_in, stream_key, streams_key};
-use crate::error::{Refusal, StreamError};
+use super::Store;
+use crate::context::StoreContext;
+use crate::error::{OpenError, Refusal, StreamError};
 use crate::record::{Lifecycle, SEGMENTS_MAX, Segment, StreamRecord};
 use crate::recover::{FoundLogs, farthest_head};
+use crate::tables::{id_in, stream_key};
 
 /// Gives the offset up to which a stream (the second argument) needs one of its parts (the first), if it has left that part.
 type LeftEnd<'a> = &'a dyn Fn(StreamId, StreamId) -> Option<Offset>;
@@ -26,7 +29,7 @@ fn is_uncopied(id: StreamId, record: &StreamRecord, last_end: Offset, found: &Fo
     })
 }
 
-impl Shared {
+impl StoreContext {
     /// Whether the journal may be the only place of an acknowledged record (invariant KNOWN-END).
     fn needs_journal(
         &self,
@@ -48,20 +51,6 @@ impl Shared {
         let stream = record.origin.as_ref().map_or(id, |origin| origin.stream);
         lacks(Offset(u64::MAX)) && left_end(id, stream).is_none_or(lacks)
     }
-
-    /// The profile that a stream gets here for `wanted`. Objects keep the promises of a journal that is copied to them.
-    pub(crate) fn usable(&self, wanted: Profile) -> Profile {
-        let is_copied = wanted.home() == Home::Journal && wanted.needs_objects();
-        if is_copied && self.waiting.get().is_some() {
-            Profile::ObjectWalSyncObject
-        } else {
-            wanted
-        }
-    }
-
-    pub(super) fn waits_for_journal(&self, part: StreamId) -> bool {
-        self.waiting.get().is_some_and(|waiting| waiting.contains(&part))
-    }
 }
 
 impl Store {
@@ -75,8 +64,7 @@ impl Store {
     pub fn withhold_local_streams(&self, left_end: LeftEnd<'_>) -> Result<bool, OpenError> {
         let unloaded = self.unloaded.lock();
         let found = &unloaded.as_ref().expect("no stream is loaded yet").logs;
-        let (local, whole): (Vec<_>, Vec<_>) = self
-            .live_records()?
+        let (local, whole): (Vec<_>, Vec<_>) = live_records(&*self.shared.meta)?
             .into_iter()
             .partition(|(id, it)| self.shared.needs_journal(*id, it, found, left_end));
         if local.is_empty() {
@@ -103,20 +91,6 @@ impl Store {
         write_all(&*self.shared.meta, writes)?;
         self.shared.waiting.get_or_init(|| waiting);
         Ok(true)
-    }
-
-    fn live_records(&self) -> Result<Vec<(StreamId, StreamRecord)>, OpenError> {
-        let mut records = Vec::new();
-        for page in pages(&*self.shared.meta, KeyRange::under(streams_key())) {
-            for item in page? {
-                let id = id_in(&item.key)?;
-                let record = StreamRecord::decode(&item.stored.value).map_err(|error| {
-                    OpenError::Record { what: id.to_string(), detail: error.to_string() }
-                })?;
-                records.extend((record.lifecycle != Lifecycle::Deleting).then_some((id, record)));
-            }
-        }
-        Ok(records)
     }
 
     /// The parts that wait for the journal, with their streams and labels. They can only be [abandoned](Store::abandon).
@@ -153,4 +127,17 @@ impl Store {
     pub fn is_withheld(&self, part: StreamId) -> bool {
         self.shared.waits_for_journal(part) && self.withheld.lock().contains_key(&part)
     }
+}
+
+fn live_records(meta: &dyn MetaStore) -> Result<Vec<(StreamId, StreamRecord)>, OpenError> {
+    let mut records = Vec::new();
+    for item in items(meta, STREAMS.key()) {
+        let item = item?;
+        let id = id_in(&item.key)?;
+        let record = StreamRecord::decode(&item.stored.value).map_err(|error| {
+            OpenError::Record { what: id.to_string(), detail: error.to_string() }
+        })?;
+        records.extend((record.lifecycle != Lifecycle::Deleting).then_some((id, record)));
+    }
+    Ok(records)
 }

@@ -8,8 +8,9 @@ use thetis_meta::{Condition, KeyRange, MetaError, Write, pages, write_all};
 use thetis_types::{StreamId, set_of};
 use thetis_wal::LogId;
 
-use super::log_list::{Date, REWRITTEN};
-use super::{OpenError, Shared, Store};
+use crate::context::StoreContext;
+use crate::context::log_list::{Date, REWRITTEN};
+use crate::error::OpenError;
 
 /// How long a dead log stays listed. A forced election may choose a replica that still needs it.
 const LISTED_DAYS_MIN: u32 = 30;
@@ -23,7 +24,7 @@ fn day_of(time_ms: i64) -> u32 {
     u32::try_from(time_ms / (24 * 60 * 60 * 1000)).unwrap_or(0)
 }
 
-impl Shared {
+impl StoreContext {
     /// Lists the logs of a rewrite, and drops those of old rewrites that no engine has any more.
     pub(crate) fn list_rewritten(
         &self,
@@ -32,7 +33,7 @@ impl Shared {
     ) -> Result<(), MetaError> {
         let (mut logs, mut date) = REWRITTEN.read_dated(&*self.meta, stream)?;
         let has_stale_replica = self.has_stale_replica.get().is_some_and(|it| it());
-        let today = day_of(self.believed_ms());
+        let today = day_of(self.time.believed_ms());
         if !has_stale_replica
             && let Some(old) = date.take_if(|it| today.saturating_sub(it.day) >= LISTED_DAYS_MIN)
         {
@@ -41,7 +42,7 @@ impl Shared {
             logs.extend(newer);
         }
         logs.dedup();
-        let mut date = date.unwrap_or(Date { day: day_of(self.stamp_ms()), logs: logs.len() });
+        let mut date = date.unwrap_or(Date { day: day_of(self.time.stamp_ms()), logs: logs.len() });
         logs.extend(new);
         // Repeated failures of one step must not push other logs off the list.
         logs.dedup();
@@ -54,34 +55,31 @@ impl Shared {
         }
         REWRITTEN.write(&*self.meta, stream, &logs, Some(date))
     }
-}
 
-impl Store {
-    /// For a replicated journal. While `has_stale_replica`, metadata keeps what
-    /// [`Store::accept_older_journal`] would need for that replica. Only the first call counts.
-    pub fn watch_replicas(&self, has_stale_replica: impl Fn() -> bool + Send + Sync + 'static) {
-        self.shared.has_stale_replica.get_or_init(|| Box::new(has_stale_replica));
-    }
-
-    /// Discards the unreferenced `logs` that took part in a rewrite, and returns the others.
-    pub(super) fn discard_rewritten(&self, logs: Vec<LogId>) -> Result<Vec<LogId>, OpenError> {
+    /// Discards the unreferenced `logs` that took part in a rewrite, and returns the others. Deletes the lists of
+    /// streams that are gone.
+    pub(crate) fn discard_rewritten(
+        &self,
+        logs: Vec<LogId>,
+        is_gone: &dyn Fn(StreamId) -> bool,
+    ) -> Result<Vec<LogId>, OpenError> {
         let mut unknown: BTreeSet<LogId> = set_of(logs);
-        for page in pages(&*self.shared.meta, KeyRange::under(REWRITTEN.all())) {
+        for page in pages(&*self.meta, KeyRange::under(REWRITTEN.all())) {
             let mut gone = Vec::new();
             for item in page? {
                 let Some(stream) = REWRITTEN.stream_of(&item.key) else { continue };
                 let known = REWRITTEN.decode(&item.stored.value);
                 let dead: Vec<LogId> =
                     known.into_iter().filter(|log| unknown.remove(log)).collect();
-                for (_, engine) in self.shared.engines.all() {
+                for (_, engine) in self.engines.all() {
                     dead.iter().for_each(|log| engine.log(*log, stream).discard());
                 }
-                if dead.is_empty() && self.get(stream).is_none() {
+                if dead.is_empty() && is_gone(stream) {
                     let its = Condition::Version(item.stored.version);
                     gone.push(Write::delete(item.key).only_if(its));
                 }
             }
-            write_all(&*self.shared.meta, gone)?;
+            write_all(&*self.meta, gone)?;
         }
         Ok(unknown.into_iter().collect())
     }

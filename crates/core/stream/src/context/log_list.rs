@@ -2,8 +2,7 @@
 //! module has their keys and encoding.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Key, MetaError, MetaStore, Write, write_all};
+use thetis_meta::{Declaration, Key, MetaError, MetaStore, Write, keyspace, write_all};
 use thetis_types::StreamId;
 use thetis_wal::LogId;
 
@@ -11,36 +10,31 @@ use crate::error::StreamError;
 use crate::record::Segment;
 
 /// One kind of list. Each stream has its own, oldest log first.
-pub(crate) struct LogList {
-    name: &'static str,
-    envelope: RecordKind,
-}
+pub(crate) struct LogList(&'static Declaration);
 
 /// Logs that took part in a rewrite, and so may no longer belong to a stream. By the time a log
 /// drops off the list, the engines have long discarded it.
-pub(crate) const REWRITTEN: LogList =
-    LogList { name: "rewritten", envelope: RecordKind { kind: 0x0105, schema: 1 } };
+pub(crate) const REWRITTEN: LogList = LogList(&keyspace::REWRITTEN_LOGS);
 
 /// Logs of segments that were sealed before their copy in objects was complete. The stream's record
 /// does not distinguish them from segments that were never meant to be copied.
-pub(crate) const UNCOPIED: LogList =
-    LogList { name: "uncopied", envelope: RecordKind { kind: 0x0107, schema: 1 } };
+pub(crate) const UNCOPIED: LogList = LogList(&keyspace::UNCOPIED_LOGS);
 
 /// The first `logs` of a list were in it on `day`, counted from 1970.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub(super) struct Date {
-    pub(super) day: u32,
-    pub(super) logs: usize,
+pub(crate) struct Date {
+    pub(crate) day: u32,
+    pub(crate) logs: usize,
 }
 
 impl LogList {
     /// The prefix of the lists of all streams.
-    pub(super) fn all(&self) -> Key {
-        Key::of(self.name)
+    pub(crate) fn all(&self) -> Key {
+        self.0.key()
     }
 
     /// The stream whose list has `key`.
-    pub(super) fn stream_of(&self, key: &Key) -> Option<StreamId> {
+    pub(crate) fn stream_of(&self, key: &Key) -> Option<StreamId> {
         key.number_under(&self.all()).map(StreamId)
     }
 
@@ -52,7 +46,7 @@ impl LogList {
         Ok(self.read_dated(meta, stream)?.0)
     }
 
-    pub(super) fn read_dated(
+    pub(crate) fn read_dated(
         &self,
         meta: &dyn MetaStore,
         stream: StreamId,
@@ -76,7 +70,7 @@ impl LogList {
         self.write(meta, stream, &known, None).map_err(failed)
     }
 
-    pub(super) fn write(
+    pub(crate) fn write(
         &self,
         meta: &dyn MetaStore,
         stream: StreamId,
@@ -94,17 +88,17 @@ impl LogList {
             bytes.put_u32_le(date.day);
             bytes.put_u16_le(u16::try_from(date.logs).unwrap_or(0));
         }
-        self.envelope.seal(&bytes)
+        self.0.envelope.seal(&bytes)
     }
 
     /// Treats an unreadable list as empty, because it proves nothing about any log.
-    pub(super) fn decode(&self, value: &Bytes) -> Vec<LogId> {
-        let payload = self.envelope.open(value).map(|(_, payload)| payload).unwrap_or_default();
+    pub(crate) fn decode(&self, value: &Bytes) -> Vec<LogId> {
+        let payload = self.0.envelope.open(value).map(|(_, payload)| payload).unwrap_or_default();
         payload.chunks_exact(8).map(|mut log| LogId(log.get_u64_le())).collect()
     }
 
     fn date_in(&self, value: &Bytes) -> Option<Date> {
-        let (_, payload) = self.envelope.open(value).ok()?;
+        let (_, payload) = self.0.envelope.open(value).ok()?;
         let mut rest = payload.chunks_exact(8).remainder();
         Some(Date { day: rest.try_get_u32_le().ok()?, logs: rest.try_get_u16_le().ok()?.into() })
     }

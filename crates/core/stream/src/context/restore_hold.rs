@@ -4,26 +4,24 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use thetis_meta::{Key, MetaError, MetaStore, Write, write_all};
-
-use super::store_key;
+use thetis_meta::{Key, MetaError, MetaStore, Write, keyspace, write_all};
 
 /// Whether a store waits for its restore to be confirmed.
 pub struct RestoreHold {
     meta: Arc<dyn MetaStore>,
     is_active: AtomicBool,
     has_refused: AtomicBool,
-    pub(super) unknown_logs: AtomicUsize,
+    pub(crate) unknown_logs: AtomicUsize,
 }
 
 impl RestoreHold {
     /// The key of its record, within a shard. Deleting the record confirms the restore.
     #[must_use]
     pub fn key() -> Key {
-        store_key("restored")
+        keyspace::RESTORE_HOLD.key()
     }
 
-    pub(super) fn load(meta: Arc<dyn MetaStore>) -> Result<RestoreHold, MetaError> {
+    pub(crate) fn load(meta: Arc<dyn MetaStore>) -> Result<RestoreHold, MetaError> {
         let is_active = meta.get(&RestoreHold::key())?.is_some().into();
         Ok(RestoreHold { meta, is_active, has_refused: false.into(), unknown_logs: 0.into() })
     }

@@ -13,29 +13,26 @@
 //! Two times result. Deadlines are checked against the earliest plausible time, `believed_ms`, and
 //! ages count from the latest, `stamp_ms`. So nothing expires early, whichever of them is right.
 
-use std::sync::LazyLock;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, LazyLock};
 
-use thetis_meta::record::RecordKind;
-use thetis_meta::{MetaError, Write};
+use bytes::Bytes;
+use thetis_meta::{BinaryRecord, MetaError, MetaStore, Table, Write, keyspace};
 use thetis_types::clock::{Agreement, Clock};
-use thetis_types::{Offset, planted};
+use thetis_types::planted;
+use thetis_types::sync::Mutex;
 
-use super::{Shared, Store, store_key};
-use crate::lane::Stream;
-
-/// The envelope of [`Known`].
-const CALENDAR: RecordKind = RecordKind { kind: 0x0104, schema: 1 };
+const CALENDAR: Table<Known> = Table::binary(&keyspace::CALENDAR);
 
 /// The longest that the clock must run after a jump before it is trusted. After a downtime shorter
 /// than this, the clock is trusted at once.
-const DOUBTED_MAX_MS: i64 = 24 * 60 * 60 * 1000;
+pub(crate) const DOUBTED_MAX_MS: i64 = 24 * 60 * 60 * 1000;
 
 /// The interval at which the trusted time is saved.
 const WRITE_EVERY_MS: i64 = 60 * 60 * 1000;
 
 /// A larger jump is saved at once, so that a restart or a takeover does not mistake it for downtime.
-pub(super) const JUMP_MS_MAX: i64 = 60_000;
+const JUMP_MS_MAX: i64 = 60_000;
 
 /// Stamps follow a clock that is set back by no more than this.
 const SET_BACK_MS_MAX: i64 = 1000;
@@ -59,7 +56,7 @@ struct Known {
 /// Decides when the system clock is trusted. A reading is stored as the wall clock minus the
 /// monotonic clock, in milliseconds, so only a jump changes it.
 #[derive(Default)]
-pub(crate) struct Calendar {
+struct Calendar {
     /// The last trusted reading; `None` until there is a time to compare the clock with.
     believed: Option<i64>,
     /// Whether the store is new, and has had only this machine's clock to go by. The first node of a
@@ -203,21 +200,16 @@ impl Calendar {
             clock_ms: reading.saturating_add(passed),
             differs_since_ms: reading.saturating_add(since),
         };
-        Some(Write::put(store_key("calendar"), CALENDAR.seal(&known.encode())))
+        Some(CALENDAR.put(CALENDAR.key(), &known))
     }
 }
 
-impl Known {
-    fn encode(self) -> [u8; 24] {
-        let mut bytes = [0; 24];
-        let fields = [self.believed_ms, self.clock_ms, self.differs_since_ms];
-        for (to, field) in bytes.chunks_exact_mut(8).zip(fields) {
-            to.copy_from_slice(&field.to_le_bytes());
-        }
-        bytes
+impl BinaryRecord for Known {
+    fn encode(&self) -> Vec<u8> {
+        [self.believed_ms, self.clock_ms, self.differs_since_ms].map(i64::to_le_bytes).concat()
     }
 
-    fn decode(bytes: &[u8]) -> Option<Known> {
+    fn decode(bytes: Bytes) -> Option<Known> {
         let (fields, rest) = bytes.as_chunks::<8>();
         let [believed_ms, clock_ms, differs_since_ms] = fields else { return None };
         rest.is_empty().then(|| Known {
@@ -228,8 +220,20 @@ impl Known {
     }
 }
 
-impl Shared {
-    /// See [`Store::believed_ms`].
+/// The trusted time of one store.
+pub(crate) struct TrustedTime {
+    clock: Arc<dyn Clock>,
+    calendar: Mutex<Calendar>,
+    /// The calendar's time when it was last read. A clock that is behind it was set back.
+    stamp_floor_ms: AtomicI64,
+}
+
+impl TrustedTime {
+    pub(crate) fn new(clock: Arc<dyn Clock>) -> TrustedTime {
+        TrustedTime { clock, calendar: Mutex::default(), stamp_floor_ms: AtomicI64::new(0) }
+    }
+
+    /// See [`crate::Store::believed_ms`].
     pub(crate) fn believed_ms(&self) -> i64 {
         self.read_calendar(&mut self.calendar.lock())
     }
@@ -245,7 +249,7 @@ impl Shared {
         now_ms
     }
 
-    /// See [`Stream::stamp_ms`]. Takes no lock while the clock is sound.
+    /// See [`crate::Stream::stamp_ms`]. Takes no lock while the clock is sound.
     pub(crate) fn stamp_ms(&self) -> i64 {
         let clock_ms = match self.clock.agreement() {
             Agreement::Missing { latest_ms, .. } => latest_ms,
@@ -264,9 +268,12 @@ impl Shared {
     /// Loads the saved time, and returns the write that updates it, if any. A store that `is_new`
     /// has no time to compare with, so it trusts the clock. Without a majority it trusts none, because
     /// partitions may move into it.
-    pub(super) fn open_calendar(&self, is_new: bool) -> Result<Option<Write>, MetaError> {
-        let stored = self.meta.get(&store_key("calendar"))?;
-        let known = stored.and_then(|stored| Known::decode(&CALENDAR.open(&stored.value).ok()?.1));
+    pub(crate) fn load(
+        &self,
+        meta: &dyn MetaStore,
+        is_new: bool,
+    ) -> Result<Option<Write>, MetaError> {
+        let known = CALENDAR.get_if_readable(meta, &CALENDAR.key())?;
         let mut calendar = self.calendar.lock();
         match known {
             Some(known) => calendar.resume(known, &*self.clock),
@@ -279,68 +286,34 @@ impl Shared {
         self.read_calendar(&mut calendar);
         Ok(calendar.due_write(&*self.clock))
     }
-}
 
-impl Store {
-    /// The trusted time for expiry by age, in milliseconds since 1970. It follows the system clock
-    /// while the clock is trusted, and is never ahead of the clock. If no earlier process saved a
-    /// time, the result is in the distant past until the first call of [`Store::keep_calendar`].
-    #[must_use]
-    pub fn believed_ms(&self) -> i64 {
-        self.shared.believed_ms()
+    /// Whether the clock is far ahead of the trusted time.
+    pub(crate) fn has_jumped_ahead(&self) -> bool {
+        self.clock.expiry_ms().saturating_sub(self.believed_ms()) > JUMP_MS_MAX
     }
 
-    /// See [`Stream::stamp_ms`].
-    #[must_use]
-    pub fn stamp_ms(&self) -> i64 {
-        self.shared.stamp_ms()
-    }
-
-    /// Returns [`Store::believed_ms`], and occasionally saves it for the next process to compare
-    /// its clock with. Call this periodically.
-    pub fn keep_calendar(&self) -> i64 {
-        let clock = &*self.shared.clock;
-        if !lacks_agreement(clock) && self.shared.calendar.lock().believed.is_none() {
+    /// Returns the trusted time, and saves it if that is due. If no earlier process has saved one, the clock is compared with
+    /// `newest_record_ms`, which gets the clock's time.
+    pub(crate) fn keep(
+        &self,
+        meta: &dyn MetaStore,
+        newest_record_ms: &dyn Fn(i64) -> Option<i64>,
+    ) -> i64 {
+        let clock = &*self.clock;
+        if !lacks_agreement(clock) && self.calendar.lock().believed.is_none() {
             let now = clock.wall_ms();
-            let believed_ms = self.newest_record_ms(now).unwrap_or(now);
+            let believed_ms = newest_record_ms(now).unwrap_or(now);
             let known = Known { believed_ms, clock_ms: believed_ms, differs_since_ms: believed_ms };
-            self.shared.calendar.lock().resume(known, clock);
+            self.calendar.lock().resume(known, clock);
         }
         let (now, write) = {
-            let mut calendar = self.shared.calendar.lock();
-            (self.shared.read_calendar(&mut calendar), calendar.due_write(clock))
+            let mut calendar = self.calendar.lock();
+            (self.read_calendar(&mut calendar), calendar.due_write(clock))
         };
-        if let Some(Err(error)) = write.map(|write| self.shared.meta.write(write)) {
+        if let Some(Err(error)) = write.map(|write| meta.write(write)) {
             tracing::warn!(%error, "could not record the time; retrying in an hour");
         }
-        if let Err(error) = self.forget_arrivals() {
-            tracing::debug!(%error, "old arrival times stay for now");
-        }
         now
-    }
-
-    /// The timestamp of the newest record, or of the first one found that is recent enough to make
-    /// `now` plausible.
-    fn newest_record_ms(&self, now: i64) -> Option<i64> {
-        let streams: Vec<Stream> = self.streams.read().values().cloned().collect();
-        let mut newest = None;
-        for stream in streams {
-            let end = stream.committed_end();
-            if end <= stream.trim_offset() {
-                continue;
-            }
-            let last = stream
-                .summaries(Offset(end.0 - 1), 1)
-                .ok()
-                .and_then(|headers| headers.last().copied());
-            let date =
-                last.map(|header| header.max_timestamp).filter(|date| (0..=now).contains(date));
-            newest = newest.max(date);
-            if newest.is_some_and(|date| now - date <= DOUBTED_MAX_MS) {
-                break;
-            }
-        }
-        newest
     }
 }
 
@@ -382,7 +355,7 @@ mod tests {
             let now = self.calendar.now_ms(&self.clock);
             if let Some(write) = self.calendar.due_write(&self.clock) {
                 let thetis_meta::Change::Put { value, .. } = write.change else { unreachable!() };
-                self.known = Known::decode(&CALENDAR.open(&value).unwrap().1);
+                self.known = CALENDAR.decode(&value).ok();
             }
             now - self.clock.wall_ms()
         }
@@ -513,10 +486,10 @@ mod tests {
     #[test]
     fn golden_bytes_read_back() {
         let known = Known { believed_ms: 1, clock_ms: 0x0203, differs_since_ms: -1 };
-        let bytes = known.encode();
+        let bytes = Bytes::from(known.encode());
         assert_eq!(bytes[..10], [1, 0, 0, 0, 0, 0, 0, 0, 3, 2]);
         assert_eq!(bytes[16..], [0xff; 8]);
-        assert_eq!(Known::decode(&bytes), Some(known));
-        assert_eq!(Known::decode(&bytes[1..]), None);
+        assert_eq!(Known::decode(bytes.clone()), Some(known));
+        assert_eq!(Known::decode(bytes.slice(1..)), None);
     }
 }

@@ -1,20 +1,21 @@
 //! When records arrived, for streams in which a client has stamped a record in the future. Expiry removes a prefix of a
 //! stream, so such a record would keep all later ones. It counts from its arrival instead, and keeps its timestamp.
 //!
-//! Appends do nothing for this. `lane/age.rs` finds such records afterwards, whichever protocol or release wrote them.
+//! Appends do nothing for this. `lane/times.rs` finds such records afterwards, whichever protocol or release wrote them.
 //! This module keeps the marks (docs/formats/stream-record.md#arrival-times). A lost mark only delays expiry.
 
 use std::collections::BTreeMap;
 
 use bytes::{Buf as _, BufMut as _};
-use thetis_meta::record::RecordKind;
-use thetis_meta::{Key, KeyRange, MetaError, Write, pages};
+use thetis_meta::{Item, MetaError, MetaStore, Table, Write, items, keyspace};
+use thetis_types::sync::Mutex;
 use thetis_types::{Epoch, Offset, StreamId};
 
-use super::calendar::JUMP_MS_MAX;
-use super::{Shared, Store, store_key};
-
-const ARRIVALS: RecordKind = RecordKind { kind: 0x0108, schema: 1 };
+const ARRIVALS: Table<Vec<Arrival>> = Table::new(
+    &keyspace::ARRIVALS,
+    |marks| encode(marks),
+    |bytes| decode(&bytes).ok_or_else(|| "it is cut off".to_owned()),
+);
 
 /// Marks of one stream.
 const MARKS_MAX: usize = 64;
@@ -29,11 +30,10 @@ pub(crate) struct Arrival {
 }
 
 /// The marks by part, oldest first; `None` until they are loaded.
-pub(super) type Arrivals = Option<BTreeMap<StreamId, Vec<Arrival>>>;
+#[derive(Default)]
+pub(crate) struct Arrivals(Mutex<Option<MarksByPart>>);
 
-fn all_key() -> Key {
-    store_key("arrivals")
-}
+type MarksByPart = BTreeMap<StreamId, Vec<Arrival>>;
 
 fn encode(marks: &[Arrival]) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -72,68 +72,55 @@ fn push(marks: &mut Vec<Arrival>, new: Arrival) {
     }
 }
 
-impl Shared {
-    fn load_arrivals(&self) -> Result<(), MetaError> {
-        if self.arrivals.lock().is_some() {
+impl Arrivals {
+    fn load(&self, meta: &dyn MetaStore) -> Result<(), MetaError> {
+        if self.0.lock().is_some() {
             return Ok(());
         }
         let mut all = BTreeMap::new();
-        for page in pages(&*self.meta, KeyRange::under(all_key())) {
-            for item in page? {
-                let marks = ARRIVALS.open(&item.stored.value).ok().and_then(|it| decode(&it.1));
-                all.extend(item.key.number_under(&all_key()).map(StreamId).zip(marks));
-            }
+        for item in items(meta, ARRIVALS.key()) {
+            let Item { key, stored } = item?;
+            let marks = ARRIVALS.decode(&stored.value).ok();
+            all.extend(key.number_under(&ARRIVALS.key()).map(StreamId).zip(marks));
         }
-        self.arrivals.lock().get_or_insert(all);
+        self.0.lock().get_or_insert(all);
         Ok(())
     }
 
+    pub(crate) fn all(&self, meta: &dyn MetaStore) -> Result<MarksByPart, MetaError> {
+        self.load(meta)?;
+        Ok(self.0.lock().clone().unwrap_or_default())
+    }
+
     /// The marks of a part. Only the first call in a store reads metadata.
-    pub(crate) fn arrivals_of(&self, part: StreamId) -> Result<Vec<Arrival>, MetaError> {
-        self.load_arrivals()?;
-        Ok(self
-            .arrivals
-            .lock()
-            .as_ref()
-            .and_then(|all| all.get(&part))
-            .cloned()
-            .unwrap_or_default())
+    pub(crate) fn of(
+        &self,
+        meta: &dyn MetaStore,
+        part: StreamId,
+    ) -> Result<Vec<Arrival>, MetaError> {
+        self.load(meta)?;
+        Ok(self.0.lock().as_ref().and_then(|all| all.get(&part)).cloned().unwrap_or_default())
     }
 
     /// Replaces the marks of a part with `marks` and `new`. If the write fails, they still count in this process.
-    pub(crate) fn add_arrival(&self, part: StreamId, mut marks: Vec<Arrival>, new: Arrival) {
+    pub(crate) fn add(
+        &self,
+        meta: &dyn MetaStore,
+        part: StreamId,
+        mut marks: Vec<Arrival>,
+        new: Arrival,
+    ) {
         push(&mut marks, new);
-        let write = Write::put(all_key().number(part.0), ARRIVALS.seal(&encode(&marks)));
-        self.arrivals.lock().get_or_insert_default().insert(part, marks);
-        if let Err(error) = self.meta.write(write) {
+        let write = ARRIVALS.put(ARRIVALS.key().number(part.0), &marks);
+        self.0.lock().get_or_insert_default().insert(part, marks);
+        if let Err(error) = meta.write(write) {
             tracing::debug!(%part, %error, "an arrival time is not saved");
         }
     }
 
-    /// Whether the clock is far ahead of the trusted time.
-    pub(crate) fn has_jumped_ahead(&self) -> bool {
-        self.clock.expiry_ms().saturating_sub(self.believed_ms()) > JUMP_MS_MAX
-    }
-}
-
-impl Store {
-    /// Deletes the marks of streams that are gone or trimmed beyond them. After the clock has jumped ahead it deletes
-    /// all marks, because the clock may have been behind when they were made.
-    pub(super) fn forget_arrivals(&self) -> Result<(), MetaError> {
-        let shared = &self.shared;
-        shared.load_arrivals()?;
-        let all = shared.arrivals.lock().clone();
-        for (part, marks) in all.into_iter().flatten() {
-            let stream = self.streams.read().get(&part).cloned();
-            let until = marks.last().map_or(Offset(0), |mark| mark.until);
-            let is_needed = stream.as_ref().is_some_and(|stream| stream.trim_offset() < until);
-            if is_needed && !shared.has_jumped_ahead() {
-                continue;
-            }
-            let _ = shared.meta.write(Write::delete(all_key().number(part.0)))?;
-            shared.arrivals.lock().get_or_insert_default().remove(&part);
-            stream.inspect(|stream| stream.times().recheck_timestamps());
-        }
+    pub(crate) fn remove(&self, meta: &dyn MetaStore, part: StreamId) -> Result<(), MetaError> {
+        let _ = meta.write(Write::delete(ARRIVALS.key().number(part.0)))?;
+        self.0.lock().get_or_insert_default().remove(&part);
         Ok(())
     }
 }
@@ -145,7 +132,7 @@ mod tests {
     #[test]
     fn golden_bytes_read_back() {
         let marks = vec![Arrival { until: Offset(9), epoch: Epoch(2), at_ms: 0x0103 }];
-        let bytes = ARRIVALS.seal(&encode(&marks));
+        let bytes = ARRIVALS.encode(&marks);
         assert_eq!(
             bytes[..],
             [8, 1, 1, 0, 9, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 3, 1, 0, 0, 0, 0, 0, 0]
