@@ -120,8 +120,8 @@ fn use_stream(stream: &Stream) {
     }
     let _ = stream.read(Offset(0), 100);
     let _ = stream.read(Offset(u64::MAX), 100);
-    if let Ok(session) = stream.acquire(Duration::from_secs(1)) {
-        stream.release(session).expect("just taken");
+    if let Ok(session) = stream.sessions().acquire(Duration::from_secs(1)) {
+        stream.sessions().release(session).expect("just taken");
     }
     let _ = stream.seal();
 }

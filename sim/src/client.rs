@@ -226,7 +226,7 @@ impl Client {
     }
 
     fn acquire(&self, stream: &Stream, sessions: &mut Vec<(StreamId, Session)>) {
-        if let (Ok(session), true) = (stream.acquire(Duration::MAX), self.hears()) {
+        if let (Ok(session), true) = (stream.sessions().acquire(Duration::MAX), self.hears()) {
             self.world.tally.count("session");
             self.world.oracle.acquired(stream.id(), session);
             sessions.push((stream.id(), session));
@@ -237,7 +237,7 @@ impl Client {
         let Some((id, session)) = sessions.last() else { return };
         if let Some(stream) = self.node.store.get(*id) {
             self.world.oracle.release(*id, *session);
-            let _ = stream.release(*session);
+            let _ = stream.sessions().release(*session);
         }
     }
 

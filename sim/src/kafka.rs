@@ -167,7 +167,7 @@ impl History {
         assert!(has_ended, "a transaction stays open");
         // Failed rounds leave many segments. The next round then only merges those, and leaves out the newest records.
         let stream = front.partitions[COMPACTED].stream();
-        if stream.is_fragmented(thetis_types::Offset(0)).expect("nothing fails") {
+        if stream.segments().is_fragmented(thetis_types::Offset(0)).expect("nothing fails") {
             self.compact(&front);
         }
         let is_compacted = self.compact(&front);

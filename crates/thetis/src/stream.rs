@@ -229,7 +229,7 @@ impl Stream {
     /// Stored records cannot be read.
     pub fn offset_at(&self, timestamp_ms: i64) -> Result<Option<Offset>, Error> {
         self.readers.check_process()?;
-        let found = self.inner.first_at_time(timestamp_ms)?;
+        let found = self.inner.times().first_at_time(timestamp_ms)?;
         Ok(found.map(|offset| offset.max(self.start())))
     }
 
@@ -259,7 +259,7 @@ impl Stream {
     /// The stream is sealed or deleted, or the metadata store or the journal failed: call again.
     pub fn acquire(&self, lease: Duration) -> Result<Session, Error> {
         self.readers.check_process()?;
-        Ok(self.inner.acquire(lease)?)
+        Ok(self.inner.sessions().acquire(lease)?)
     }
 
     /// Extends a session: it now ends after `lease`.
@@ -268,7 +268,7 @@ impl Stream {
     /// The session was taken over, released, or has expired.
     pub fn renew(&self, session: Session, lease: Duration) -> Result<(), Error> {
         self.readers.check_process()?;
-        Ok(self.inner.renew(session, lease)?)
+        Ok(self.inner.sessions().renew(session, lease)?)
     }
 
     /// Ends a session.
@@ -277,7 +277,7 @@ impl Stream {
     /// The session was taken over, released, or has expired.
     pub fn release(&self, session: Session) -> Result<(), Error> {
         self.readers.check_process()?;
-        Ok(self.inner.release(session)?)
+        Ok(self.inner.sessions().release(session)?)
     }
 
     /// Returns the reader of this name, and creates it at [`Stream::start`] if it does not exist. Its position is

@@ -79,7 +79,7 @@ fn the_journal_gives_back_what_objects_have() {
             check(&stream);
             // Some of it is in the journal alone.
             append(&stream, 5);
-            let (copied, sent) = (stream.materialized().unwrap(), stream.committed_end());
+            let (copied, sent) = (stream.uploads().materialized().unwrap(), stream.committed_end());
             assert!(copied < sent);
             let id = stream.id();
             place.objects.crash(Durability::Disk);

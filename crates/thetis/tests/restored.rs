@@ -99,7 +99,7 @@ fn check(thetis: &Thetis, name: &str, numbers: std::ops::Range<u64>) {
 /// What a compaction does to the logs, without dropping a record.
 fn rewrite(thetis: &Thetis, name: &str) {
     let stream = thetis.catalog().get(name).unwrap().partition(0).unwrap().clone();
-    let mut rewriting = stream.rewrite().unwrap().unwrap();
+    let mut rewriting = stream.segments().rewrite().unwrap().unwrap();
     for number in rewriting.left().start.0..rewriting.left().end.0 {
         let entry = Entry {
             record_count: 1,

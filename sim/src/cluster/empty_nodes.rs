@@ -177,7 +177,7 @@ fn trim_first(site: &mut Site) {
     let stream = served(site.node(A).expect("it runs").catalog()).remove(0);
     let clients = site.shared.clients.clone();
     assert!(clients.write(&stream, RECORD));
-    while stream.materialized() == Some(stream.committed_end()) {
+    while stream.uploads().materialized() == Some(stream.committed_end()) {
         thread::sleep(SECOND / 1000);
     }
     clients.trim(&stream, Offset(1));
@@ -188,7 +188,9 @@ fn trim_first(site: &mut Site) {
 fn move_first(site: &mut Site) {
     found_with_local(site, Profile::WalAsyncObject);
     let left = local(site).expect("it was created");
-    assert!(site.wait(HEALING_MAX, |_| left.materialized() == Some(left.committed_end())));
+    assert!(
+        site.wait(HEALING_MAX, |_| left.uploads().materialized() == Some(left.committed_end()))
+    );
     let request = MoveRequest { to: ShardId(1), ..MoveRequest::default() };
     let catalog = site.node(A).expect("it runs").catalog();
     catalog.moves.request(&[(left.id(), request)]).expect("nothing fails yet");

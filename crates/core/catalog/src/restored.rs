@@ -88,7 +88,9 @@ fn findings(catalog: &Catalog, store: &Store, differences: &names::Differences) 
     let (missing, unknown) = (differences.missing.len(), store.restore_hold().unknown_logs());
     let topics = Vec::from_iter(catalog.topics.read().iter().cloned());
     let trimmed = topics.iter().filter(|topic| {
-        topic.here().any(|it| it.part().shard() == store.limits().shard && !it.hidden().is_empty())
+        topic.here().any(|it| {
+            it.part().shard() == store.limits().shard && !it.hidden_trims().list().is_empty()
+        })
     });
     let found = [
         (missing > 0).then(|| format!("it lacks {missing} topics, whose names are reserved")),

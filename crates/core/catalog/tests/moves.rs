@@ -124,8 +124,8 @@ fn a_partition_keeps_its_id_and_offsets_wherever_it_goes() {
     assert_eq!((last.id(), last.durability()), (first.id(), Durability::Memory));
     assert_eq!(values(&last), [1, 9, 3, 4, 5]);
     assert_eq!((last.head().bytes, last.readable_bytes().unwrap()), (5, 5));
-    assert_eq!(last.first_at_time(2).unwrap(), Some(Offset(1)));
-    assert_eq!(last.max_time().unwrap(), Some((Offset(1), 9)));
+    assert_eq!(last.times().first_at_time(2).unwrap(), Some(Offset(1)));
+    assert_eq!(last.times().max_time().unwrap(), Some((Offset(1), 9)));
     assert_eq!(last.epoch_end(first.epoch()), Some((first.epoch(), Offset(3))));
     assert_eq!(house.tidy(), [1, 1]);
 }
@@ -257,8 +257,8 @@ fn a_drain_copies_the_newest_records_first_and_keeps_their_attempts() {
     house.write(&[2, 3, 4]);
     house.move_to(1);
     house.write(&[5]);
-    house.stream().drain_step(2, &mut |_| true).unwrap();
-    assert_eq!(house.stream().earlier()[0].range, OffsetRange::at(Offset(0), 2));
+    house.stream().draining().step(2, &mut |_| true).unwrap();
+    assert_eq!(house.stream().draining().earlier()[0].range, OffsetRange::at(Offset(0), 2));
     assert_eq!(house.tidy(), [1, 0], "nobody has asked for the rest");
     house.shards.close(0);
     assert_eq!(house.tidy(), [0, 0]);
@@ -287,12 +287,12 @@ fn a_partition_that_moves_again_and_again_has_few_parts() {
 fn a_rewriting_takes_the_place_of_earlier_parts() {
     let mut house = House::new();
     house.write(&[1, 2]);
-    let mut late = house.stream().rewrite().unwrap().unwrap();
+    let mut late = house.stream().segments().rewrite().unwrap().unwrap();
     house.move_to(1);
     let both = Entry { record_count: 2, ..entry().entry };
     late.append(house.stream().epoch(), Offset(0), &both).unwrap();
     late.finish().unwrap_err();
-    let mut rewriting = house.stream().rewrite().unwrap().unwrap();
+    let mut rewriting = house.stream().segments().rewrite().unwrap().unwrap();
     rewriting.append(house.stream().epoch(), Offset(0), &both).unwrap();
     assert!(rewriting.finish().unwrap());
     house.write(&[3]);
@@ -371,8 +371,9 @@ fn a_throttled_drain_holds_up_no_other() {
         house.shards.try_move(name, 0, &MoveRequest { drains: true, ..to(1) }).unwrap();
     }
     house.shards.follow();
-    let earlier =
-        || ["t", "u"].map(|it| node.get(it).unwrap().partition(0).unwrap().earlier().len());
+    let earlier = || {
+        ["t", "u"].map(|it| node.get(it).unwrap().partition(0).unwrap().draining().earlier().len())
+    };
     assert!(node.earlier_parts.drain_some(Drains::Unthrottled, &|| true));
     assert_eq!(earlier(), [1, 0]);
     assert!(node.earlier_parts.drain_some(Drains::Throttled, &|| true));

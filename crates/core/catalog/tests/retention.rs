@@ -214,7 +214,11 @@ fn a_record_from_the_future_counts_from_its_arrival_across_restarts() {
         drop((catalog, stream));
         rig.clock.advance(Duration::from_secs(1));
         let (catalog, stream) = reopen(&rig);
-        assert_eq!(stream.first_within_age(3_600_000).unwrap(), Some(Offset(2)), "for a TTL");
+        assert_eq!(
+            stream.times().first_within_age(3_600_000).unwrap(),
+            Some(Offset(2)),
+            "for a TTL"
+        );
         assert_eq!(start(&catalog, &stream), 2);
         rig.clock.advance(Duration::from_secs(3_600));
         assert_eq!([start(&catalog, &stream), start(&catalog, &stream)], [3, 3]);

@@ -62,7 +62,7 @@ fn partitions_here(catalog: &Catalog) -> impl Iterator<Item = Stream> {
 }
 
 fn earlier_shards(stream: &Stream) -> Vec<u32> {
-    stream.earlier().iter().map(|it| it.part.shard().0).collect()
+    stream.draining().earlier().iter().map(|it| it.part.shard().0).collect()
 }
 
 impl Meter {
@@ -76,7 +76,8 @@ impl Meter {
         for stream in partitions_here(catalog) {
             let head = stream.head();
             let appends = head.version.0.saturating_mul(APPEND_BYTES);
-            let work = head.bytes.saturating_add(appends).saturating_add(stream.bytes_read());
+            let work =
+                head.bytes.saturating_add(appends).saturating_add(stream.usage().bytes_read());
             self.counted.insert(stream.part(), work);
             let done = before.get(&stream.part()).map_or(0, |before| work.saturating_sub(*before));
             let load = (u128::from(done) * 1_000).checked_div(passed.as_millis()).unwrap_or(0);

@@ -274,7 +274,7 @@ impl Lane {
         self.shared.keeps_copied(self.id, self.profile())
     }
 
-    /// Applies an event that may change the [`Status`].
+    /// Applies an event that may change the [`status::Status`].
     fn apply(&self, event: impl FnOnce(&mut StreamState)) {
         let state = &mut self.open.lock().state;
         event(state);

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use thetis_types::limits::{ENTRY_BYTES_MAX, ENTRY_RECORDS_MAX, OFFSET_MAX};
-use thetis_types::{Durability, Entry, Epoch, Head, HeadVersion, Offset, planted};
+use thetis_types::{Durability, Entry, Epoch, Head, Offset, planted};
 use thetis_wal::Position;
 
 use crate::error::Refusal;
@@ -382,12 +382,6 @@ impl StreamState {
     pub fn last_settled(&self) -> Position {
         // A position that is safe at some level is noted for the weaker ones, too.
         self.safe[Durability::Memory as usize]
-    }
-
-    /// The version a compare-and-set on the head expects.
-    #[must_use]
-    pub fn version(&self) -> HeadVersion {
-        self.head.version
     }
 
     fn validate(&self) {

@@ -132,7 +132,7 @@ impl Store {
     }
 
     /// Performs the copies to objects that are due. For a store without materializer threads
-    /// ([`Materializing::threads`]).
+    /// ([`crate::Materializing::threads`]).
     pub fn materialize(&self) {
         while let Some(id) = self.shared.agenda.take(self.shared.clock.monotonic()) {
             if let Some(stream) = self.get(id) {

@@ -184,7 +184,7 @@ fn a_reader_follows_what_moves_under_it() {
         let other = Arc::clone(&store);
         place.journal.interrupt_next_read(move || (0..4).for_each(|_| other.materialize()));
         assert!(look(&stream) > 0);
-        assert!(stream.materialized() > Some(Offset(0)), "nothing moved");
+        assert!(stream.uploads().materialized() > Some(Offset(0)), "nothing moved");
         let other = stream.clone();
         place.journal.interrupt_next_read(move || assert!(other.trim(Offset(8)).is_ok()));
         assert_eq!(stream.read(Offset(7), 1_000).unwrap(), Read::Trimmed(Offset(8)));
@@ -198,25 +198,28 @@ fn async_copies_in_steps_and_gives_the_journal_back() {
     let (store, stream) = place.start(Profile::WalAsyncObject, Durability::Disk);
     append(&stream, 3);
     store.materialize();
-    assert_eq!(stream.materialized(), Some(Offset(0)), "neither full nor old enough");
+    assert_eq!(stream.uploads().materialized(), Some(Offset(0)), "neither full nor old enough");
     append(&stream, 1);
     store.materialize();
-    assert_eq!(stream.materialized(), Some(Offset(4)), "full");
+    assert_eq!(stream.uploads().materialized(), Some(Offset(4)), "full");
     append(&stream, 1);
     place.clock.advance(place.rules.step_age);
     store.materialize();
-    assert_eq!(stream.materialized(), Some(Offset(5)), "old enough");
-    assert_eq!(stream.lag(), Some(Lag::default()));
+    assert_eq!(stream.uploads().materialized(), Some(Offset(5)), "old enough");
+    assert_eq!(stream.uploads().lag(), Some(Lag::default()));
     assert_eq!(place.held(&place.journal, &stream), Some((4, 5)));
     assert_eq!(place.held(&place.objects, &stream), Some((0, 5)));
     assert_eq!(count(&stream), 5);
     drop(store);
     let store = place.open();
     let stream = store.get(stream.id()).unwrap();
-    assert_eq!((stream.materialized(), stream.committed_end()), (Some(Offset(5)), Offset(5)));
+    assert_eq!(
+        (stream.uploads().materialized(), stream.committed_end()),
+        (Some(Offset(5)), Offset(5))
+    );
     append(&stream, 4);
     store.materialize();
-    assert_eq!(stream.materialized(), Some(Offset(9)), "it goes on where it was");
+    assert_eq!(stream.uploads().materialized(), Some(Offset(9)), "it goes on where it was");
     assert_eq!(count(&stream), 9);
     assert_eq!(stream.head().bytes, 90);
 }
@@ -236,7 +239,7 @@ fn objects_may_know_more_than_the_journal() {
     assert_eq!(stream.committed_end(), Offset(4), "the head is the farther of the two");
     append(&stream, 5);
     store.materialize();
-    assert_eq!((count(&stream), stream.materialized()), (9, Some(Offset(8))));
+    assert_eq!((count(&stream), stream.uploads().materialized()), (9, Some(Offset(8))));
     let store = place.open();
     assert_eq!(count(&store.get(stream.id()).unwrap()), 9);
 }
@@ -257,7 +260,7 @@ fn sync_tells_when_it_cannot_publish_in_time() {
     let error = poll(&mut waiting).expect("told").unwrap_err();
     assert_eq!((error.outcome(), error.kind()), (Outcome::Committed, ErrorKind::Unavailable));
     assert_eq!((stream.committed_end(), count(&stream)), (Offset(1), 0));
-    let mut patient = Box::pin(stream.published(Offset(1)));
+    let mut patient = Box::pin(stream.uploads().published(Offset(1)));
     let mut context = Context::from_waker(Waker::noop());
     assert!(patient.as_mut().poll(&mut context).is_pending(), "late is not published");
     // A later one has its own time.
@@ -299,7 +302,7 @@ fn whoever_is_too_far_behind_is_refused_before_io() {
     assert!(matches!(refused(&stream), Refusal::Behind { lag, .. } if lag.age > max.age));
     place.objects.set_full(false);
     store.materialize();
-    assert_eq!(stream.lag(), Some(Lag::default()));
+    assert_eq!(stream.uploads().lag(), Some(Lag::default()));
     append(&stream, 1);
     assert_eq!(place.held(&place.objects, &stream), Some((40, 52)));
     assert_eq!(count(&stream), 13);
@@ -314,11 +317,14 @@ fn copying_begins_and_ends_while_the_stream_lives() {
     stream.set_profile(Profile::WalAsyncObject).unwrap();
     append(&stream, 8);
     store.materialize();
-    assert_eq!(stream.materialized(), Some(Offset(108)));
+    assert_eq!(stream.uploads().materialized(), Some(Offset(108)));
     stream.set_profile(Profile::WalOnly).unwrap();
     append(&stream, 50);
     store.materialize();
-    assert_eq!((stream.lag(), stream.materialized()), (None, Some(Offset(108))));
+    assert_eq!(
+        (stream.uploads().lag(), stream.uploads().materialized()),
+        (None, Some(Offset(108)))
+    );
     assert_eq!(count(&stream), 158);
     // The journal is never behind the objects once they are left.
     place.journal.crash(Durability::Disk);
@@ -335,7 +341,7 @@ const SEALS: [fn(&Stream); 4] = [
     |stream| stream.set_profile(Profile::ObjectWalSyncObject).unwrap(),
     |stream| stream.set_profile(Profile::BookKeeperWalSyncObject).unwrap(),
     |stream| stream.set_profile(Profile::WalOnly).unwrap(),
-    |stream| drop(stream.rewrite().unwrap()),
+    |stream| drop(stream.segments().rewrite().unwrap()),
 ];
 
 /// Otherwise the bucket would have a gap for good.
@@ -358,12 +364,15 @@ fn a_sealed_segment_is_copied_to_its_end_after_failures_restarts_and_trims() {
                 stream = store.get(stream.id()).unwrap();
             }
             let left = 30 - copied.max(trim);
-            assert_eq!(stream.lag().map(|it| (it.records, it.bytes)), Some((left, left * 10)));
+            assert_eq!(
+                stream.uploads().lag().map(|it| (it.records, it.bytes)),
+                Some((left, left * 10))
+            );
             assert_eq!(count(&stream), 30 - trim);
             place.objects.set_full(false);
             place.clock.advance(Duration::from_secs(60));
             store.materialize();
-            assert_eq!(stream.lag().unwrap_or_default(), Lag::default());
+            assert_eq!(stream.uploads().lag().unwrap_or_default(), Lag::default());
             assert_eq!(place.held(&place.objects, &stream), Some((trim, 30)));
             assert_eq!(count(&place.open().get(stream.id()).unwrap()), 30 - trim);
         }
@@ -380,7 +389,7 @@ fn a_segment_may_be_sealed_while_a_step_is_under_way() {
         place.journal.interrupt_next_read(move || seal(&other));
         place.objects.hold();
         store.materialize();
-        assert_eq!(stream.open_from(), Offset(30));
+        assert_eq!(stream.segments().open_from(), Offset(30));
         place.objects.release();
         store.materialize();
         assert_eq!(place.held(&place.objects, &stream), Some((0, 30)));
@@ -410,15 +419,15 @@ fn a_segment_that_is_trimmed_or_rewritten_is_copied_no_more() {
         let place = Place::new();
         let (store, stream) = place.start(Profile::WalAsyncObject, Durability::Disk);
         append(&stream, 1);
-        let mut rewriting = stream.rewrite().unwrap().unwrap();
-        assert_eq!(stream.lag().map(|it| it.records), Some(1));
+        let mut rewriting = stream.segments().rewrite().unwrap().unwrap();
+        assert_eq!(stream.uploads().lag().map(|it| it.records), Some(1));
         if is_rewritten {
             rewriting.append(stream.epoch(), Offset(0), &entry()).unwrap();
             assert!(rewriting.finish().unwrap());
         } else {
             stream.trim(Offset(1)).unwrap();
         }
-        assert_eq!(stream.lag(), Some(Lag::default()));
+        assert_eq!(stream.uploads().lag(), Some(Lag::default()));
         store.materialize();
         assert_eq!(place.held(&place.objects, &stream), None);
     }

@@ -190,7 +190,7 @@ impl Act {
     fn perform(self, stream: &Stream) {
         match self {
             Act::Seal => assert_eq!(stream.seal().unwrap(), Offset(1)),
-            Act::Acquire => assert!(stream.acquire(Duration::from_secs(1)).is_ok()),
+            Act::Acquire => assert!(stream.sessions().acquire(Duration::from_secs(1)).is_ok()),
         }
     }
 }
@@ -203,7 +203,10 @@ fn an_act_that_was_refused_leaves_the_stream_as_it_was() {
     stream.append(&append("before")).unwrap().wait().unwrap();
     faults.set_rates(FaultRates { refuse: 1000, ..FaultRates::default() });
     assert!(matches!(stream.seal(), Err(StreamError::Meta { .. })));
-    assert!(matches!(stream.acquire(Duration::from_secs(9)), Err(StreamError::Meta { .. })));
+    assert!(matches!(
+        stream.sessions().acquire(Duration::from_secs(9)),
+        Err(StreamError::Meta { .. })
+    ));
     assert!(matches!(stream.trim(Offset(1)), Err(StreamError::Meta { .. })));
     assert!(rig.store.create(&[StreamSpec::default()]).is_err());
     faults.set_rates(FaultRates::default());
@@ -236,7 +239,7 @@ fn lost_answers_of_metadata_neither_double_nor_lose_an_act() {
     let epoch = stream.epoch();
     faults.set_rates(FaultRates { lose_answer: 1000, ..FaultRates::default() });
     assert_eq!(stream.trim(Offset(2)).unwrap(), Offset(2));
-    let session = stream.acquire(Duration::from_secs(9)).unwrap();
+    let session = stream.sessions().acquire(Duration::from_secs(9)).unwrap();
     assert_eq!(session.epoch.0, epoch.0 + 1, "a takeover was counted twice");
     stream.append(&under(session)).unwrap().wait().unwrap();
     assert_eq!(stream.seal().unwrap(), Offset(4));
@@ -327,18 +330,18 @@ fn a_zombie_is_refused_after_one_takeover_and_after_two() {
     let rig = Rig::new();
     let stream = rig.stream();
     let lease = Duration::from_secs(30);
-    let first = stream.acquire(lease).unwrap();
+    let first = stream.sessions().acquire(lease).unwrap();
     stream.append(&under(first)).unwrap().wait().unwrap();
-    let second = stream.acquire(lease).unwrap();
+    let second = stream.sessions().acquire(lease).unwrap();
     assert!(second.epoch > first.epoch);
     let fenced = |session: Session| {
         let why = refusal(stream.append(&under(session)));
         assert_eq!(why.kind(), ErrorKind::Fenced, "{why}");
-        assert!(stream.renew(session, lease).is_err());
-        assert!(stream.release(session).is_err());
+        assert!(stream.sessions().renew(session, lease).is_err());
+        assert!(stream.sessions().release(session).is_err());
     };
     fenced(first);
-    let third = stream.acquire(lease).unwrap();
+    let third = stream.sessions().acquire(lease).unwrap();
     fenced(first);
     fenced(second);
     let receipt = stream.append(&under(third)).unwrap().wait().unwrap();
@@ -352,27 +355,30 @@ fn a_zombie_is_refused_after_one_takeover_and_after_two() {
 fn while_a_session_is_held_others_are_refused() {
     let rig = Rig::new();
     let stream = rig.stream();
-    let session = stream.acquire(Duration::from_secs(30)).unwrap();
+    let session = stream.sessions().acquire(Duration::from_secs(30)).unwrap();
     let why = refusal(stream.append(&append("without")));
     assert_eq!(why, Refusal::SessionHeld { epoch: session.epoch });
-    stream.release(session).unwrap();
+    stream.sessions().release(session).unwrap();
     stream.append(&append("without")).unwrap().wait().unwrap();
     assert_eq!(refusal(stream.append(&under(session))).kind(), ErrorKind::Fenced);
-    assert!(stream.release(session).is_err(), "released twice");
+    assert!(stream.sessions().release(session).is_err(), "released twice");
 }
 
 #[test]
 fn a_session_lapses_unless_it_is_renewed() {
     let rig = Rig::new();
     let stream = rig.stream();
-    let session = stream.acquire(Duration::from_secs(10)).unwrap();
+    let session = stream.sessions().acquire(Duration::from_secs(10)).unwrap();
     rig.clock.advance(Duration::from_secs(9));
-    stream.renew(session, Duration::from_secs(10)).unwrap();
+    stream.sessions().renew(session, Duration::from_secs(10)).unwrap();
     rig.clock.advance(Duration::from_secs(9));
     stream.append(&under(session)).unwrap().wait().unwrap();
     rig.clock.advance(Duration::from_secs(1));
     assert_eq!(refusal(stream.append(&under(session))).kind(), ErrorKind::Fenced);
-    assert!(stream.renew(session, Duration::from_secs(10)).is_err(), "a lapsed session came back");
+    assert!(
+        stream.sessions().renew(session, Duration::from_secs(10)).is_err(),
+        "a lapsed session came back"
+    );
     stream.append(&append("anyone")).unwrap().wait().unwrap();
 }
 
@@ -382,8 +388,8 @@ fn the_longest_lease_is_for_ever() {
     let rig = Rig::new();
     let stream = rig.stream();
     rig.clock.advance(Duration::from_secs(1));
-    let session = stream.acquire(Duration::MAX).unwrap();
-    stream.renew(session, Duration::MAX).unwrap();
+    let session = stream.sessions().acquire(Duration::MAX).unwrap();
+    stream.sessions().renew(session, Duration::MAX).unwrap();
     rig.clock.advance(Duration::from_secs(1_000_000_000));
     stream.append(&under(session)).unwrap().wait().unwrap();
     assert_eq!(stream.block_beyond(Offset(0), Some(Duration::MAX)), Offset(1));
@@ -394,7 +400,7 @@ fn the_longest_lease_is_for_ever() {
 fn a_session_does_not_outlive_the_store() {
     let rig = Rig::new();
     let stream = rig.stream();
-    let session = stream.acquire(Duration::from_secs(30)).unwrap();
+    let session = stream.sessions().acquire(Duration::from_secs(30)).unwrap();
     let meta = rig.store.meta().clone();
     let again = open(&rig.wal, meta, &rig.clock, Limits::default());
     let stream = again.get(stream.id()).unwrap();
@@ -410,7 +416,7 @@ fn a_session_is_above_every_epoch_that_the_wal_knows() {
     let stream = rig.stream();
     let copy = rig.store.meta().range(&KeyRange::under(Key::of("stream")), 10).unwrap().items;
     for _ in 0..5 {
-        let session = stream.acquire(Duration::from_secs(30)).unwrap();
+        let session = stream.sessions().acquire(Duration::from_secs(30)).unwrap();
         stream.append(&under(session)).unwrap().wait().unwrap();
     }
     let epoch = stream.epoch();
@@ -421,7 +427,7 @@ fn a_session_is_above_every_epoch_that_the_wal_knows() {
     let again = open(&rig.wal, meta, &rig.clock, Limits::default());
     let stream = again.get(stream.id()).unwrap();
     assert_eq!((stream.committed_end(), stream.epoch()), (Offset(5), epoch));
-    let session = stream.acquire(Duration::from_secs(30)).unwrap();
+    let session = stream.sessions().acquire(Duration::from_secs(30)).unwrap();
     assert!(session.epoch > epoch, "FENCE: {} is not above {epoch}", session.epoch);
     stream.append(&under(session)).unwrap().wait().unwrap();
 }

@@ -133,26 +133,26 @@ fn a_record_is_explained_by_the_segment_that_has_it() {
     append(&stream, 3);
     stream.set_profile(Profile::ObjectWalSyncObject).unwrap();
     append(&stream, 2);
-    let before = stream.explain(Offset(3)).unwrap();
+    let before = stream.usage().explain(Offset(3)).unwrap();
     assert_eq!((before.segment.home, before.segment_end), (Home::Journal, Some(Offset(6))));
     assert_eq!(before.segment.log, LogId(stream.id().0));
     let entry = before.entry.unwrap();
     assert_eq!((entry.base_offset, entry.version), (Offset(2), HeadVersion(2)));
     assert_eq!(before.copies.len(), 1);
     assert_eq!(before.copies[0].range, entry_range(2));
-    let after = stream.explain(Offset(8)).unwrap();
+    let after = stream.usage().explain(Offset(8)).unwrap();
     assert_eq!((after.segment.home, after.segment.start), (Home::Object, Offset(6)));
     assert_eq!((after.segment_end, after.copies[0].range), (None, entry_range(8)));
 
     stream.trim(Offset(4)).unwrap();
-    let trimmed = stream.explain(Offset(3));
+    let trimmed = stream.usage().explain(Offset(3));
     assert!(matches!(trimmed, Err(ExplainError::Trimmed { trim: Offset(4) })), "{trimmed:?}");
-    let end = stream.explain(Offset(10));
+    let end = stream.usage().explain(Offset(10));
     assert!(matches!(end, Err(ExplainError::End { end: Offset(10) })), "{end:?}");
     // Where the engine is not there nobody knows the end, and any offset may be asked for.
     drop((stream, store));
     let blind = place.open_with(false).get(StreamId(1)).unwrap();
-    let unread = blind.explain(Offset(u64::MAX)).unwrap();
+    let unread = blind.usage().explain(Offset(u64::MAX)).unwrap();
     assert!(unread.entry.is_err() && unread.copies.is_empty());
 }
 
@@ -185,9 +185,9 @@ fn everything_is_asked_of_all_segments() {
         assert_eq!(stream.head().bytes, 64, "bytes of the whole stream");
         assert_eq!(stream.readable_bytes().unwrap(), 64);
         assert_eq!(stream.bytes_between(Offset(5), Offset(13)).unwrap(), 20);
-        assert_eq!(stream.first_at_time(7).unwrap(), Some(Offset(8)));
-        assert_eq!(stream.first_at_time(31).unwrap(), None);
-        assert_eq!(stream.max_time().unwrap(), Some((Offset(30), 30)));
+        assert_eq!(stream.times().first_at_time(7).unwrap(), Some(Offset(8)));
+        assert_eq!(stream.times().first_at_time(31).unwrap(), None);
+        assert_eq!(stream.times().max_time().unwrap(), Some((Offset(30), 30)));
         assert_eq!(stream.epoch_end(epoch), Some((epoch, Offset(32))));
         assert_eq!(stream.epoch_end(Epoch(epoch.0 + 9)), Some((epoch, Offset(32))));
         let fate = stream.recover_append(attempt).unwrap();

@@ -64,7 +64,8 @@ impl Traffic {
         self.clients.sample();
         let mut active = Vec::new();
         for topic in self.catalog.list() {
-            let traffic = topic.here().filter_map(|it| it.take_traffic()).reduce(rates::sum);
+            let traffic =
+                topic.here().filter_map(|it| it.usage().take_traffic()).reduce(rates::sum);
             active.extend(traffic.map(|traffic| (topic.id, traffic)));
         }
         let mut rates = self.rates.lock();

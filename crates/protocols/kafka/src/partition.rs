@@ -366,7 +366,7 @@ impl Partition {
     /// A log that was never trimmed or compacted says as much as what was saved. A short one costs less to read: in a cluster
     /// a look into metadata asks other nodes, and very many partitions may be loaded at once.
     fn is_short(&self) -> bool {
-        self.stream.trim_offset().max(self.stream.open_from()) == Offset(0)
+        self.stream.trim_offset().max(self.stream.segments().open_from()) == Offset(0)
             && self.stream.head().bytes <= SHORT_BYTES_MAX
             && !self.stream.profile().needs_objects()
     }
@@ -378,7 +378,7 @@ impl Partition {
         let whole = self.stream.with_hidden();
         let (stream, trim) = (whole.id(), whole.trim_offset());
         let known = trim..=self.stream.committed_end();
-        let sealed_until = self.stream.open_from();
+        let sealed_until = self.stream.segments().open_from();
         let is_short = self.is_short();
         let mut stale = Vec::new();
         let SavedProducers { mut producers, covered: from, further_parts } = match is_short {

@@ -20,7 +20,7 @@ pub(crate) async fn until_safe(stream: &Stream, at: Offset) -> Result<(), Refuse
         return Err(Refused::elsewhere());
     }
     match stream.profile().awaits_copy() {
-        true => until_uploaded(stream.published(at.plus(1))).await,
+        true => until_uploaded(stream.uploads().published(at.plus(1))).await,
         false => Ok(()),
     }
 }

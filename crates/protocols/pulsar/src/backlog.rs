@@ -17,7 +17,7 @@ pub(crate) const AGE_QUOTA: &str = "backlogQuotaMap/message_age";
 fn first_within(stream: &Stream, limits: Retention) -> Result<Offset, Refused> {
     // Before the search, so that a message that arrives meanwhile does not count as old.
     let (start, end) = (stream.trim_offset(), stream.committed_end());
-    let young = limits.age_ms.map(|ms| stream.first_within_age(ms)).transpose()?;
+    let young = limits.age_ms.map(|ms| stream.times().first_within_age(ms)).transpose()?;
     let small = limits.bytes.map(|bytes| start_of_last(stream, bytes)).transpose()?;
     Ok(young.map_or(start, |it| it.unwrap_or(end)).max(small.unwrap_or(start)))
 }

@@ -40,8 +40,8 @@ pub(crate) fn save_due(front: &Front) {
 /// Saves what the bucket has: a snapshot that is ahead of it would be of no use once the disks are lost.
 fn save(front: &Front, partition: &Partition) -> Result<(), Refused> {
     let (stream, mut head) = (&partition.stream, partition.stream.head());
-    head.bytes = head.bytes.saturating_sub(stream.lag().map_or(0, |lag| lag.bytes));
-    let until = stream.materialized().unwrap_or(Offset(u64::MAX));
+    head.bytes = head.bytes.saturating_sub(stream.uploads().lag().map_or(0, |lag| lag.bytes));
+    let until = stream.uploads().materialized().unwrap_or(Offset(u64::MAX));
     Sequences::catch_up_to(&*partition.meta, stream, until)?;
     if let Some(saved) = &mut *partition.sequences_saved.lock() {
         *saved = (partition.clock.wall_ms(), head);

@@ -51,7 +51,7 @@ async fn backed_up(
 ) -> Result<(), Refused> {
     let Some(cursors) = cursors.filter(|it| it.needs_backup(partition)) else { return Ok(()) };
     let whole = cursors.backed_up_by().map_or_else(|| block_in_place(|| cursors.back_up()), Ok)?;
-    until_uploaded(cursors.log().backed_up(end.max(whole))).await
+    until_uploaded(cursors.log().uploads().backed_up(end.max(whole))).await
 }
 
 /// Whether a change waits for the object store. A client subscribes to many partitions at once, so its next command must not

@@ -145,7 +145,7 @@ fn delete_if_empty(front: &Front, topic: &Topic, partition: &Partition) -> Resul
     let stream = &partition.stream;
     // Its compacted view may have messages that retention has taken from it.
     if front.compactor.compacted(stream)?.start() < stream.committed_end()
-        || !stream.hidden().is_empty()
+        || !stream.hidden_trims().list().is_empty()
         || !stream.allows_expiry()
     {
         return Ok(());

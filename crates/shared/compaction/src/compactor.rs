@@ -201,7 +201,7 @@ impl Compactor {
         // What the rounds of level 0 have found is not saved, so the first one after it compacts what they left out.
         let is_current = |it: &Compacted| it.stream.is_same(stream) && it.target == target;
         if !slot.as_ref().is_some_and(is_current) {
-            let progress = match stream.open_from() {
+            let progress = match stream.segments().open_from() {
                 Offset(0) => Progress::default(),
                 _ => Progress::load(&**self.store_of(stream)?.meta(), self.cluster_meta(), stream)?,
             };
@@ -444,7 +444,7 @@ impl Compacted {
             && self.damage.as_ref().is_none_or(|it| it.next_segment <= error.offset())
         {
             let at = error.offset().max(self.stream.kept_from());
-            let next_segment = self.stream.segment_after(at)?;
+            let next_segment = self.stream.segments().segment_after(at)?;
             let progress =
                 Progress { until: next_segment, unique_until: next_segment, ..Progress::default() };
             self.damage = Some(Damage { at, next_segment, progress });
@@ -470,7 +470,8 @@ impl Compacted {
 
 fn has_little_new(stream: &Stream, progress: &Progress) -> bool {
     // A move seals what was never compacted.
-    let from = if stream.part() == stream.id() { stream.open_from() } else { progress.until };
+    let from =
+        if stream.part() == stream.id() { stream.segments().open_from() } else { progress.until };
     let new = stream.bytes_between(from.max(stream.trim_offset()), stream.committed_end());
     new.is_ok_and(|bytes| bytes < INTERNAL_NEW_BYTES_MIN)
 }

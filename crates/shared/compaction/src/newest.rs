@@ -50,7 +50,8 @@ impl Arrivals {
             let since_ms = now_ms.saturating_sub_unsigned(age_ms);
             Ok::<_, ReadError>(
                 stream
-                    .first_maybe_since(from.max(stream.aged_until(age_ms)), end, since_ms)?
+                    .times()
+                    .first_maybe_since(from.max(stream.times().aged_until(age_ms)), end, since_ms)?
                     .unwrap_or(end),
             )
         };

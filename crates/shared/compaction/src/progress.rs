@@ -71,12 +71,12 @@ impl Progress {
     ) -> Result<Progress, MetaError> {
         let read = |meta: &dyn MetaStore, part| -> Result<Option<Progress>, MetaError> {
             let saved = PROGRESS.get_if_readable(meta, &key(part))?;
-            Ok(saved.filter(|it| it.until <= stream.open_from()))
+            Ok(saved.filter(|it| it.until <= stream.segments().open_from()))
         };
         if let Some(own) = read(meta, stream.part())? {
             return Ok(own);
         }
-        for Earlier { part, .. } in stream.earlier().into_iter().rev() {
+        for Earlier { part, .. } in stream.draining().earlier().into_iter().rev() {
             let shard = ScopedStore::new(cluster.clone(), shard_key(part.shard()), None);
             if let Some(found) = read(&shard, part)? {
                 // That record goes with its part.

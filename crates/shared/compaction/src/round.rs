@@ -116,13 +116,18 @@ impl Round<'_> {
         let now_ms = stream.believed_ms();
         let Some(until) = self.due_until(progress, now_ms)? else { return Ok(None) };
         // Only sealed records are safe on disk, and so may replace others.
-        let until =
-            if stream.is_fragmented(self.from)? { until.min(stream.open_from()) } else { until };
+        let until = if stream.segments().is_fragmented(self.from)? {
+            until.min(stream.segments().open_from())
+        } else {
+            until
+        };
         let (latest, until) = self.find_latest(progress.unique_until.min(until), until, goes_on)?;
-        if until > stream.open_from() {
-            stream.open_segment()?;
+        if until > stream.segments().open_from() {
+            stream.segments().open_segment()?;
         }
-        let Some(mut rewriting) = stream.rewrite_sealed(self.from)? else { return Ok(None) };
+        let Some(mut rewriting) = stream.segments().rewrite_sealed(self.from)? else {
+            return Ok(None);
+        };
         // A start replays the batches behind a snapshot, and would miss the sequence numbers of those that go now.
         let last_batches = match planted("compaction: producers are not saved first") {
             true => Vec::new(),
@@ -196,7 +201,7 @@ impl Round<'_> {
             _ if planted("compaction: open transactions take part") => end,
             0 => needed,
             lag_ms => {
-                let from = progress.until.max(stream.aged_until(lag_ms.unsigned_abs()));
+                let from = progress.until.max(stream.times().aged_until(lag_ms.unsigned_abs()));
                 first_since(stream, from, needed, now_ms.saturating_sub(lag_ms))?
             }
         };
@@ -230,7 +235,7 @@ impl Round<'_> {
         let oldest = stream.summaries(dirty_from, 1)?.first().map_or(now_ms, |it| it.max_timestamp);
         let lag_ms = self.policy.lag_ms_max;
         Ok(now_ms.saturating_sub(oldest) > lag_ms
-            || (lag_ms < i64::MAX && dirty_from < stream.aged_until(lag_ms.unsigned_abs())))
+            || (lag_ms < i64::MAX && dirty_from < stream.times().aged_until(lag_ms.unsigned_abs())))
     }
 }
 
@@ -241,7 +246,7 @@ fn first_since(
     until: Offset,
     since_ms: i64,
 ) -> Result<Offset, ReadError> {
-    let found = stream.first_at_time_in(from, until, since_ms.saturating_add(1))?;
+    let found = stream.times().first_at_time_in(from, until, since_ms.saturating_add(1))?;
     Ok(found.unwrap_or(until))
 }
 

@@ -84,7 +84,9 @@ pub(crate) fn dropped_until(
     let key = key(topic, partition);
     if let Some(stored) = meta.get(&key)? {
         // If it is damaged, any sealed tombstone may be gone.
-        return Ok(DROPPED.decode(&stored.value).unwrap_or_else(|_| partition.open_from()));
+        return Ok(DROPPED
+            .decode(&stored.value)
+            .unwrap_or_else(|_| partition.segments().open_from()));
     }
     // A round that misses this drops only tombstones whose values an earlier round has removed.
     write_all(meta, vec![DROPPED.put(key, &Offset(0)).only_if(Condition::Absent)])?;

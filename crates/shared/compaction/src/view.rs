@@ -285,17 +285,17 @@ impl Source {
         }))
     }
 
-    /// [`Stream::first_at_time`].
+    /// [`thetis_stream::RecordTimes::first_at_time`].
     ///
     /// # Errors
     /// As [`Stream::read`].
     pub fn first_at_time(&self, timestamp: i64) -> Result<Option<Offset>, ReadError> {
         if let Some((view, end)) = self.view()
-            && let Some(found) = view.first_at_time(timestamp)?.filter(|found| *found < end)
+            && let Some(found) = view.times().first_at_time(timestamp)?.filter(|found| *found < end)
         {
             return Ok(Some(found));
         }
-        self.partition.first_at_time(timestamp)
+        self.partition.times().first_at_time(timestamp)
     }
 }
 

@@ -221,7 +221,9 @@ impl Cursors {
     ) -> Result<Arc<Cursors>, CursorsError> {
         let log = store.own("cursors", profile)?;
         // A backup ends if the node no longer has an object store.
-        if profile.needs_objects() || (log.profile().needs_objects() && !log.has_object_store()) {
+        if profile.needs_objects()
+            || (log.profile().needs_objects() && !log.uploads().has_object_store())
+        {
             log.set_profile(profile)?;
         }
         let mut all = All::new();
@@ -454,14 +456,16 @@ impl Cursors {
     }
 
     fn has_earlier_profile(&self) -> bool {
-        self.log.profile().needs_objects() && self.log.trim_offset() < self.log.open_from()
+        self.log.profile().needs_objects()
+            && self.log.trim_offset() < self.log.segments().open_from()
     }
 
     /// Trims the log before the cursors that were written anew. False while they wait for their copy to objects: after a
     /// trim, a recovery from the bucket would find neither them nor the older records.
     fn trim_rewritten(&self) -> Result<bool, CursorsError> {
         let Some(range) = *self.rewritten.lock() else { return Ok(true) };
-        if self.log.lag().is_some() && self.log.materialized() < Some(range.end) {
+        if self.log.uploads().lag().is_some() && self.log.uploads().materialized() < Some(range.end)
+        {
             return Ok(false);
         }
         self.log.trim(range.start)?;

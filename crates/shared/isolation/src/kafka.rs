@@ -106,7 +106,7 @@ impl AtRest {
             .map_err(|error| CommittedError::Unknown(error.to_string()))?
             .filter(|(.., covered)| (start..=end).contains(covered))
             .unwrap_or_default();
-        let from = isolation.resume(covered, stream.open_from());
+        let from = isolation.resume(covered, stream.segments().open_from());
         walk(stream, from, |batch, entry| isolation.replay(batch, entry.range()))?;
         let mut loaded = self.loaded.lock();
         if loaded.len() >= LOADED_MAX {

@@ -170,7 +170,7 @@ pub trait Source: Send + Sync {
     /// # Errors
     /// The stream cannot be read.
     fn offset_at(&self, stream: &Stream, time_ms: i64) -> Result<Option<Offset>, Failure> {
-        stream.first_at_time(time_ms).map_err(Failure::unavailable)
+        stream.times().first_at_time(time_ms).map_err(Failure::unavailable)
     }
 
     /// How many of `offsets` the reader of this name has not finished, in a stream that this node leads. All of them, unless the

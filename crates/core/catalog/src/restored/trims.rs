@@ -14,10 +14,10 @@ pub(super) fn renew_grace_periods(
     let topics = Vec::from_iter(registry.topics.read().iter().cloned());
     for topic in &topics {
         for stream in topic.here().filter(|it| it.part().shard() == store.limits().shard) {
-            let Some(last) = stream.hidden().pop() else { continue };
+            let Some(last) = stream.hidden_trims().list().pop() else { continue };
             match periods.records_until(topic, stream) {
                 Some(until_ms) => stream.hidden_trims().keep_until(until_ms)?,
-                None if last.until_ms == 0 => stream.purge(last.before)?,
+                None if last.until_ms == 0 => stream.hidden_trims().purge(last.before)?,
                 None => {}
             }
         }
@@ -31,14 +31,14 @@ pub(crate) fn follow_earlier_parts(
     registry: &Registry,
     stream: &Stream,
 ) -> Result<(), CatalogError> {
-    if stream.hidden().is_empty() {
+    if stream.hidden_trims().list().is_empty() {
         return Ok(());
     }
-    for earlier in stream.earlier() {
+    for earlier in stream.draining().earlier() {
         let record =
             part_record(&registry.environment().meta_of(earlier.part.shard()), earlier.part)?;
         if let Some(record) = record.filter(|it| it.trim > earlier.range.start) {
-            stream.purge(record.trim)?;
+            stream.hidden_trims().purge(record.trim)?;
         }
     }
     Ok(())

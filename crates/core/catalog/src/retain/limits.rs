@@ -45,7 +45,8 @@ pub(super) struct Limits {
 
 impl Limits {
     pub(super) fn now(retention: Retention, stream: &Stream) -> Limits {
-        let aged_until = retention.age_ms.map_or(Offset(0), |age_ms| stream.aged_until(age_ms));
+        let aged_until =
+            retention.age_ms.map_or(Offset(0), |age_ms| stream.times().aged_until(age_ms));
         Limits { aged_until, ..Limits::of(retention, stream.believed_ms()) }
     }
 
@@ -74,7 +75,7 @@ impl Limits {
     }
 
     fn first_young(&self, stream: &Stream, since_ms: i64) -> Result<Option<Offset>, ReadError> {
-        stream.first_maybe_since(self.aged_until, Offset(u64::MAX), since_ms)
+        stream.times().first_maybe_since(self.aged_until, Offset(u64::MAX), since_ms)
     }
 
     /// About where the records end that they let go. It searches, and so is for reports, not for trims.
@@ -162,7 +163,7 @@ impl Judging<'_> {
     /// Lets whole slices of objects go. Judging their entries would download all of them, and some in every round.
     fn by_slices(&mut self) -> Result<(), ReadError> {
         let (start, mut judged) = (self.at, 0);
-        while let Some((end, time_ms)) = self.stream.slice_at(self.cut) {
+        while let Some((end, time_ms)) = self.stream.times().slice_at(self.cut) {
             judged += 1;
             if judged > SPANS_MAX || !jobs::advance() {
                 return Ok(());
@@ -296,7 +297,7 @@ impl Judging<'_> {
 /// They were appended before it. Else nothing behind them would ever go.
 fn behind_undated(stream: &Stream, start: Offset, limits: Limits) -> Result<Offset, ReadError> {
     let Some(keep_from_ms) = limits.keep_from_ms else { return Ok(start) };
-    let Some(dated) = stream.first_at_time(0)? else { return Ok(start) };
+    let Some(dated) = stream.times().first_at_time(0)? else { return Ok(start) };
     let entry = stream.summaries(dated, 1)?.pop();
     let is_old = entry.is_some_and(|it| (0..keep_from_ms).contains(&it.max_timestamp));
     Ok(if is_old { dated.max(start) } else { start })

@@ -30,7 +30,9 @@ pub(super) fn can_wait(
     let (start, end) = (stream.trim_offset(), stream.committed_end());
     // Compaction leaves entries without a timestamp.
     let first = match stream.oldest()? {
-        Some(oldest) if oldest.max_timestamp < 0 => stream.first_at_time(0)?.unwrap_or(start),
+        Some(oldest) if oldest.max_timestamp < 0 => {
+            stream.times().first_at_time(0)?.unwrap_or(start)
+        }
         _ => start,
     };
     if Limits::now(with_slack, stream).reach(stream, first)? {
@@ -48,12 +50,13 @@ pub(super) fn can_wait(
     let last = Offset(
         start.0 + u64::try_from(in_segment).unwrap_or(u64::MAX).min(records.saturating_sub(1)),
     );
-    let is_last_kept = match stream.slice_at(last) {
+    let is_last_kept = match stream.times().slice_at(last) {
         Some((_, time_ms)) => by_age.keep_from_ms <= Some(time_ms),
         None => !by_age.reach(stream, last)?,
     };
     // One late record there does not make the records before it old.
     let since_ms = by_age.keep_from_ms.unwrap_or(i64::MIN);
-    let aged = retention.age_ms.map_or(start, |it| stream.aged_until(it).max(start));
-    Ok(is_last_kept || (aged < last && stream.first_maybe_since(aged, last, since_ms)?.is_some()))
+    let aged = retention.age_ms.map_or(start, |it| stream.times().aged_until(it).max(start));
+    Ok(is_last_kept
+        || (aged < last && stream.times().first_maybe_since(aged, last, since_ms)?.is_some()))
 }

@@ -30,7 +30,7 @@ pub(crate) struct SpaceWatch {
 
 fn purge_or_report(stream: &Stream, before: Offset) {
     if stream.allows_expiry()
-        && let Err(error) = stream.purge(before)
+        && let Err(error) = stream.hidden_trims().purge(before)
     {
         jobs::delayed(stream.id(), error);
     }
@@ -123,7 +123,10 @@ impl Undo {
         for store in self.registry.stores() {
             let now_ms = store.believed_ms();
             let expired = |it: Stream| {
-                Some((it.hidden().iter().rfind(|step| step.until_ms <= now_ms)?.before, it))
+                Some((
+                    it.hidden_trims().list().iter().rfind(|step| step.until_ms <= now_ms)?.before,
+                    it,
+                ))
             };
             for (before, stream) in
                 store.parts().into_iter().filter_map(expired).take_while(|_| jobs::advance())
@@ -201,7 +204,9 @@ impl Undo {
 fn purge_oldest_records(store: &Store, wanted_bytes: u64) -> u64 {
     let parts = store.parts();
     let mut steps = Vec::from_iter(
-        parts.iter().flat_map(|it| it.hidden().into_iter().map(move |step| (step, it))),
+        parts
+            .iter()
+            .flat_map(|it| it.hidden_trims().list().into_iter().map(move |step| (step, it))),
     );
     steps.cold_sort_by_key(|(step, _)| step.until_ms);
     let mut freed = 0;

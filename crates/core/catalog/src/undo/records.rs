@@ -22,7 +22,7 @@ impl HiddenRecords {
     /// Those of `stream` from an offset on, if it has any. Blocks.
     #[must_use]
     pub fn of(stream: &Stream, from: Offset) -> Option<HiddenRecords> {
-        let steps = stream.hidden();
+        let steps = stream.hidden_trims().list();
         let end = steps.last()?.before;
         let start = from.max(stream.kept_from());
         let until_ms = steps.iter().find(|it| it.before > start)?.until_ms;
@@ -41,7 +41,7 @@ impl Undo {
         let view = self.registry.compacted_view(stream)?;
         for part in view.iter().chain([stream]) {
             trims::follow_earlier_parts(&self.registry, part)?;
-            part.restore(from)?;
+            part.hidden_trims().restore(from)?;
         }
         self.undone_trims.fetch_add(1, Ordering::Relaxed);
         // A view that began after the trim lacks these records, and has none that the partition lacks. It begins again.
@@ -60,7 +60,8 @@ impl Undo {
     /// As [`Undo::restore_records`].
     pub fn purge_records(&self, stream: &Stream) -> Result<(), CatalogError> {
         let view = self.registry.compacted_view(stream)?;
-        let mut both = view.iter().chain([stream]).filter(|it| !it.hidden().is_empty());
-        Ok(both.try_for_each(|it| it.purge(it.trim_offset()))?)
+        let mut both =
+            view.iter().chain([stream]).filter(|it| !it.hidden_trims().list().is_empty());
+        Ok(both.try_for_each(|it| it.hidden_trims().purge(it.trim_offset()))?)
     }
 }

@@ -104,7 +104,7 @@ fn a_full_shard_gets_a_successor_and_is_retired_when_its_records_are_trimmed() {
     let purposes = Vec::from_iter(node.overview.shards().iter().map(|it| (it.purpose, it.home)));
     assert_eq!(purposes, [(Purpose::Full, Some(1)), (Purpose::Open, Some(1))]);
     let moved = stream(&[&node], 0);
-    assert_eq!(moved.earlier().len(), 1, "nothing is copied");
+    assert_eq!(moved.draining().earlier().len(), 1, "nothing is copied");
     moved.trim(moved.committed_end()).unwrap();
     await_erased(&place, ShardId(0));
 }

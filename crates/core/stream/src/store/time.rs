@@ -16,7 +16,7 @@ impl Store {
         self.shared.time.believed_ms()
     }
 
-    /// See [`Stream::stamp_ms`].
+    /// See [`crate::Stream::stamp_ms`].
     #[must_use]
     pub fn stamp_ms(&self) -> i64 {
         self.shared.time.stamp_ms()

@@ -44,17 +44,17 @@ fn a_backup_is_made_on_request_and_the_stream_never_depends_on_it() {
     let place = Place::new();
     let (store, stream) = place.start(Profile::WalOnly, Durability::Disk);
     append(&stream, 1);
-    stream.back_up().unwrap();
+    stream.uploads().back_up().unwrap();
     stream.set_profile(Profile::WalOnly).unwrap();
-    let mut rewriting = stream.rewrite().unwrap().unwrap();
+    let mut rewriting = stream.segments().rewrite().unwrap().unwrap();
     rewriting.append(stream.epoch(), Offset(0), &entry()).unwrap();
     assert!(rewriting.finish().unwrap());
     // Less than a step, and then more than the lag that refuses other streams.
     for (entries, end) in [(1, Offset(2)), (98, Offset(100))] {
         append(&stream, entries);
-        assert_eq!(ready(stream.backed_up(end)), Poll::Pending);
+        assert_eq!(ready(stream.uploads().backed_up(end)), Poll::Pending);
         (0..entries).for_each(|_| store.materialize());
-        assert_eq!(ready(stream.backed_up(end)), Poll::Ready(true));
+        assert_eq!(ready(stream.uploads().backed_up(end)), Poll::Ready(true));
     }
     let id = stream.id();
     drop((store, stream));

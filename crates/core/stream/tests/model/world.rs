@@ -193,7 +193,7 @@ impl World {
     fn materialize(&self) {
         self.clock.advance(Duration::from_secs(1));
         self.store.materialize();
-        let (copied, end) = (self.stream.materialized(), self.stream.committed_end());
+        let (copied, end) = (self.stream.uploads().materialized(), self.stream.committed_end());
         assert!(copied.is_none_or(|copied| copied <= end), "the ruler");
     }
 
@@ -247,7 +247,7 @@ impl World {
     }
 
     fn acquire(&mut self) {
-        match self.stream.acquire(Duration::MAX) {
+        match self.stream.sessions().acquire(Duration::MAX) {
             Ok(session) => {
                 assert!(self.session.is_none_or(|old| old.epoch < session.epoch), "FENCE");
                 self.earlier = self.session.or(self.earlier);
@@ -368,7 +368,7 @@ pub(crate) fn run(level: Durability, at_once: Option<Durability>, steps: Vec<Ste
             Step::Acquire => world.acquire(),
             Step::Release => {
                 if let Some(session) = world.session.take() {
-                    world.stream.release(session).expect("it is held");
+                    world.stream.sessions().release(session).expect("it is held");
                     world.earlier = Some(session);
                 }
             }

@@ -133,7 +133,7 @@ fn a_rewrite_whose_end_the_metadata_has_missed_is_taken_whole() {
     let is_replica = Cell::new(true);
     let both = |stream: &Stream| {
         append(stream, 2);
-        stream.open_segment().unwrap();
+        stream.segments().open_segment().unwrap();
         append(stream, 2);
         let rewriting = rewrite(stream);
         if is_replica.replace(false) {
@@ -154,12 +154,12 @@ fn logs_that_do_not_fit_into_the_record_are_kept() {
     let both = |stream: &Stream| {
         for _ in 0..255 {
             append(stream, 1);
-            stream.open_segment().unwrap();
+            stream.segments().open_segment().unwrap();
         }
         append(stream, 1);
     };
     let place = survivor(both, |_, _, stream| {
-        let mut rewriting = stream.rewrite_sealed(Offset(0)).unwrap().unwrap();
+        let mut rewriting = stream.segments().rewrite_sealed(Offset(0)).unwrap().unwrap();
         rewriting.append(Epoch(1), Offset(0), &Entry { record_count: 510, ..entry(0) }).unwrap();
         assert!(rewriting.finish().unwrap());
         rounds(stream, 1);

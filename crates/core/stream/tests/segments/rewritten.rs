@@ -5,7 +5,7 @@ use super::*;
 
 /// Writes the stream anew, with one entry for each two. What is left unfinished changes nothing.
 pub(super) fn rewrite(stream: &Stream) -> thetis_stream::Rewriting {
-    let mut rewriting = stream.rewrite().unwrap().unwrap();
+    let mut rewriting = stream.segments().rewrite().unwrap().unwrap();
     let left = rewriting.left();
     let mut at = left.start;
     while at < left.end {

@@ -135,7 +135,7 @@ fn bill_of_process(backend: &Backend, stream: Option<StreamId>) -> Bill {
 fn bill_of_logs(backend: &Backend, topic: &Topic) -> Result<Bill, Error> {
     let mut total = Bill::default();
     for stream in topic.here() {
-        total.add(stream.bill().map_err(Error::unavailable)?);
+        total.add(stream.usage().bill().map_err(Error::unavailable)?);
     }
     let stores = backend.catalog.stores();
     for partition in topic.partitions.iter() {
@@ -144,7 +144,7 @@ fn bill_of_logs(backend: &Backend, topic: &Topic) -> Result<Bill, Error> {
         for part in set_of(earlier.into_iter().flatten().map(|it| it.part)) {
             let store = stores.iter().find(|it| it.limits().shard == part.shard());
             if let Some(stream) = store.and_then(|it| it.get(part)) {
-                total.add(stream.bill().map_err(Error::unavailable)?);
+                total.add(stream.usage().bill().map_err(Error::unavailable)?);
             }
         }
     }

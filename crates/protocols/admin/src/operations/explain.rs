@@ -153,7 +153,7 @@ fn locate(backend: &Backend, record: RecordName) -> Result<Result<RecordLocation
     let Some(stream) = store.and_then(|it| it.get(part)) else {
         return elsewhere(backend, part.shard()).map(Err);
     };
-    let explained = stream.explain(Offset(offset)).map_err(|error| {
+    let explained = stream.usage().explain(Offset(offset)).map_err(|error| {
         let why = format!("{name}/{partition}@{offset}: {error}");
         match error {
             ExplainError::Trimmed { .. } | ExplainError::End { .. } => Error::not_found(why),

@@ -64,7 +64,7 @@ impl Sizes {
                 bytes: local.unwrap_or_else(|| self.estimate(topic, stream, &extent)),
             }
         };
-        stream.extents().into_iter().map(range).collect()
+        stream.usage().extents().into_iter().map(range).collect()
     }
 
     /// The size of the partitions that this node leads.
@@ -99,7 +99,7 @@ impl Sizes {
         let deadline = clock.monotonic() + MEASURING_TIME_MAX;
         for stream in streams.take_while(|_| clock.monotonic() < deadline) {
             let rewrites = stream.rewrites();
-            let remote = stream.extents().into_iter().filter(|it| !is_local(it));
+            let remote = stream.usage().extents().into_iter().filter(|it| !is_local(it));
             let measured = Vec::from_iter(remote.filter_map(|it| {
                 Some(Measured { home: it.home, range: it.range, bytes: it.bytes().ok()?, rewrites })
             }));

@@ -233,7 +233,7 @@ fn look_up(
 /// The largest timestamp of the readable records.
 fn max_timestamp(stream: &Stream, bytes_max: usize) -> Result<Option<i64>, ErrorCode> {
     let trim = stream.trim_offset();
-    let max = stream.max_time().map_err(|failed| damaged(stream, &failed))?;
+    let max = stream.times().max_time().map_err(|failed| damaged(stream, &failed))?;
     let Some((base, timestamp)) = max else { return Ok(None) };
     if base >= trim {
         return Ok(Some(timestamp));
@@ -245,7 +245,7 @@ fn max_timestamp(stream: &Stream, bytes_max: usize) -> Result<Option<i64>, Error
         Read::Trimmed(_) => return max_timestamp(stream, bytes_max),
     };
     let Some(entry) = entry else { return Ok(None) };
-    let behind = stream.max_time_from(entry.range().end);
+    let behind = stream.times().max_time_from(entry.range().end);
     let mut max = behind.map_err(|failed| damaged(stream, &failed))?.map(|(_, time)| time);
     each_record(stream, &entry, trim, bytes_max, |_, time| max = max.max(Some(time)))?;
     Ok(max)
@@ -253,7 +253,8 @@ fn max_timestamp(stream: &Stream, bytes_max: usize) -> Result<Option<i64>, Error
 
 /// The first readable record, in offset order, whose own timestamp is at least `timestamp`.
 fn first_at(stream: &Stream, timestamp: i64, bytes_max: usize) -> Result<Found, ErrorCode> {
-    let first = stream.first_at_time(timestamp).map_err(|failed| damaged(stream, &failed))?;
+    let first =
+        stream.times().first_at_time(timestamp).map_err(|failed| damaged(stream, &failed))?;
     let Some(mut at) = first else { return Ok(Found::NONE) };
     let trim = stream.trim_offset();
     // The entry that covers the trim offset may have its only such record below it; then the next

@@ -511,7 +511,7 @@ impl PlacedBatch {
             return Err(Refused::after_append(error));
         }
         if is_awaited && !is_published {
-            let published = stream.published(self.range.end);
+            let published = stream.uploads().published(self.range.end);
             if !matches!(tokio::time::timeout(PUBLISHED_WAIT_MAX, published).await, Ok(true)) {
                 let why = "the batch is stored, and not yet in objects";
                 return Err(Refused::new(ErrorCode::NotEnoughReplicasAfterAppend, why));

@@ -27,7 +27,7 @@ pub(super) fn is_needed<M: Machine>(catalog: &Catalog, log: &Stream, records: &[
     // A profile that is set on the coordinators' topic is an operator's choice.
     let is_chosen =
         || catalog.get(M::TOPIC).is_some_and(|it| it.configs().set().contains_key(PROFILE));
-    log.has_object_store()
+    log.uploads().has_object_store()
         && !log.profile().awaits_objects()
         && !is_chosen()
         && records.iter().flat_map(M::topics_of).any(|topic| is_in_bucket(catalog, &topic))
@@ -37,6 +37,6 @@ pub(super) fn is_needed<M: Machine>(catalog: &Catalog, log: &Stream, records: &[
 pub(super) fn may_have_had_one(catalog: &Catalog, log: &Stream) -> bool {
     log.part() != log.id()
         && log.committed_end().0 > 0
-        && !log.is_backed_up()
+        && !log.uploads().is_backed_up()
         && catalog.list().iter().any(|topic| topic.config().profile.awaits_objects())
 }

@@ -91,7 +91,7 @@ impl<M: Machine> Running<M> {
         })?;
         // After a move or a recovery, the next compaction would take the records out of the bucket.
         if backup_end.is_some() || backup::may_have_had_one(&catalog, &stream) {
-            stream.back_up()?;
+            stream.uploads().back_up()?;
         }
         let starts_after = backup_end.filter(|_| M::WAITS_FOR_BACKUP == Waits::Machine);
         let clock = catalog.environment().clock.clone();
@@ -164,7 +164,8 @@ impl<M: Machine> Running<M> {
     /// Waits a limited time for [`Running::starts_after`].
     async fn may_start(&self) -> bool {
         let Some(end) = self.starts_after else { return true };
-        tokio::time::timeout(BACKUP_WAIT_MAX, self.stream.backed_up(end)).await == Ok(true)
+        tokio::time::timeout(BACKUP_WAIT_MAX, self.stream.uploads().backed_up(end)).await
+            == Ok(true)
     }
 
     /// The response to come; an error when the machine is gone.
@@ -245,8 +246,8 @@ impl<M: Machine> Running<M> {
         records: &[Record],
     ) -> Result<(), Outcome> {
         let needs_backup = backup::is_needed::<M>(&self.catalog, &self.stream, records);
-        if needs_backup && !self.stream.is_backed_up() {
-            tokio::task::block_in_place(|| self.stream.back_up()).map_err(|error| {
+        if needs_backup && !self.stream.uploads().is_backed_up() {
+            tokio::task::block_in_place(|| self.stream.uploads().back_up()).map_err(|error| {
                 tracing::warn!(topic = M::TOPIC, %error, "records were not accepted: their backup cannot begin");
                 Outcome::NotCommitted
             })?;
@@ -273,7 +274,8 @@ impl<M: Machine> Running<M> {
         let ((late, delayed), stream) = (oneshot::channel(), self.stream.clone());
         tokio::spawn(boxed(async move {
             if let Ok(response) = response.await
-                && tokio::time::timeout(BACKUP_WAIT_MAX, stream.backed_up(end)).await == Ok(true)
+                && tokio::time::timeout(BACKUP_WAIT_MAX, stream.uploads().backed_up(end)).await
+                    == Ok(true)
             {
                 let _ = late.send(response);
             }
@@ -334,9 +336,9 @@ impl<M: Machine> Running<M> {
             let is_safe = async {
                 let stream = &running.stream;
                 if awaits_backup {
-                    stream.backed_up(end).await
+                    stream.uploads().backed_up(end).await
                 } else {
-                    stream.published(end).await
+                    stream.uploads().published(end).await
                 }
             };
             if outcome == Outcome::Committed && !is_safe.await {
@@ -391,7 +393,7 @@ fn now(clock: &dyn Clock, stream: &Stream) -> Now {
 async fn keep_time<M: Machine>(running: Weak<Running<M>>, moved: Arc<Notify>) {
     let start = running.upgrade().and_then(|it| Some((it.stream.clone(), it.starts_after?)));
     if let Some((stream, end)) = start
-        && !stream.backed_up(end).await
+        && !stream.uploads().backed_up(end).await
     {
         return;
     }

@@ -76,7 +76,8 @@ impl Partition {
             Ok(_) => Ok(()),
             // Objects are late. The coordinator must not forget the transaction before they have its marker.
             Err(late)
-                if late.outcome() == Outcome::Committed && self.stream.published(until).await =>
+                if late.outcome() == Outcome::Committed
+                    && self.stream.uploads().published(until).await =>
             {
                 Ok(())
             }

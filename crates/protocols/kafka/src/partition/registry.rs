@@ -222,8 +222,9 @@ impl Registry {
         }
         // A snapshot that is ahead of the bucket would be of no use once the disks are lost.
         let is_ready = |it: &Arc<Partition>| {
-            let is_uploaded =
-                |state: &State| it.stream.materialized().is_none_or(|end| end >= state.covered);
+            let is_uploaded = |state: &State| {
+                it.stream.uploads().materialized().is_none_or(|end| end >= state.covered)
+            };
             it.state.lock().as_ref().is_some_and(|it| it.unwritten.is_some() && is_uploaded(it))
         };
         // One that is moving saves its own.

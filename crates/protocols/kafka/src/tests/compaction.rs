@@ -119,11 +119,11 @@ async fn retention_may_overtake_a_round_and_a_round_may_be_stopped() {
     let keys = ["a", "b", "c", "d"].map(|key| key.repeat(200_000));
     keys.iter().for_each(|key| append(&topic, &[key]));
     let stream = topic.partition(0).unwrap();
-    let is_writing = || stream.open_from() > Offset(0);
+    let is_writing = || stream.segments().open_from() > Offset(0);
     assert_eq!(tokio::task::block_in_place(|| node.broker.compact(|| !is_writing())), 0);
     assert_eq!(read(&topic, 0).len(), 4);
     append(&topic, &["e"]);
-    let trim = || stream.open_from() < Offset(5) || stream.trim(Offset(3)).is_ok();
+    let trim = || stream.segments().open_from() < Offset(5) || stream.trim(Offset(3)).is_ok();
     assert_eq!(tokio::task::block_in_place(|| node.broker.compact(trim)), 1);
     assert!(read(&topic, 3) == [(3, keys[3].clone()), (4, "e".to_owned())]);
 }

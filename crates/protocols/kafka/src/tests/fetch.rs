@@ -205,7 +205,8 @@ async fn a_response_that_is_nearly_full_does_not_read_all_other_partitions() {
     // The first use of a partition reads it, to learn its producers.
     client.fetch(&all_at(1)).await;
     let topic = client.topic.clone();
-    let bytes_read = || (0..50).map(|it| topic.partition(it).unwrap().bytes_read()).sum::<u64>();
+    let bytes_read =
+        || (0..50).map(|it| topic.partition(it).unwrap().usage().bytes_read()).sum::<u64>();
     let before = bytes_read();
     client.bytes_max = batch + 1;
     client.fetch(&all_at(0)).await;

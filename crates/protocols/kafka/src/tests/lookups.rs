@@ -61,7 +61,7 @@ async fn the_largest_timestamp_of_a_compressed_batch_is_corrected() {
             let broker = super::fetch::broker_with(settings);
             let topic = super::fetch::create(&broker, TOPIC);
             produce_batch(&broker, batch(codec, told)).await;
-            let max_time = topic.partition(0).unwrap().max_time().unwrap();
+            let max_time = topic.partition(0).unwrap().times().max_time().unwrap();
             assert_eq!(max_time, Some((Offset(0), stored)), "{codec:?} with {told}");
             assert_eq!(list(&broker, 7, 25, 1).await.offset, if stored == 30 { 1 } else { -1 });
         }

@@ -235,7 +235,7 @@ fn time_ms(text: &str) -> Result<u64, Failure> {
 
 fn younger_than(partition: &Partition, seconds: u64) -> Result<Offset, Refused> {
     let end = partition.stream.committed_end();
-    let search = || partition.stream.first_within_age(seconds.saturating_mul(1_000));
+    let search = || partition.stream.times().first_within_age(seconds.saturating_mul(1_000));
     Ok(tokio::task::block_in_place(search)?.unwrap_or(end))
 }
 

@@ -99,9 +99,9 @@ async fn a_checkpoint_spares_the_next_leader_the_messages() {
     cluster.clock.advance(Duration::from_secs(30));
     cluster.fronts[0].checkpoint();
     let partition = cluster.partition(0);
-    let before = partition.stream.bytes_read();
+    let before = partition.stream.usage().bytes_read();
     assert_eq!(partition.save_sequences().unwrap().last("p"), Some(2));
-    assert_eq!(partition.stream.bytes_read(), before);
+    assert_eq!(partition.stream.usage().bytes_read(), before);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -139,10 +139,10 @@ async fn a_batch_is_read_once_for_all_its_records_and_a_trim_still_counts() {
     assert_eq!(client.ask("APPEND t 1 1 1 1\nabcd").await, "OK 0 4 disk");
     let stream = node.front.stream("t").unwrap();
     assert_eq!(client.ask("GET t").await, "OK a");
-    let once = stream.bytes_read();
+    let once = stream.usage().bytes_read();
     assert_eq!(client.ask("GET t").await, "OK b");
     assert_eq!(client.ask("FETCH t 1 2").await, "OK 3 c");
-    assert_eq!(stream.bytes_read(), once);
+    assert_eq!(stream.usage().bytes_read(), once);
     stream.trim(Offset(3)).unwrap();
     assert!(client.ask("FETCH t 1 2").await.starts_with("ERR"));
     assert_eq!(client.ask("GET t").await, "OK d");
@@ -157,7 +157,7 @@ async fn a_kept_batch_outlives_neither_a_rewrite_nor_its_topic() {
     assert_eq!(client.ask("APPEND t 1 1 1\nabc").await, "OK 0 3 disk");
     assert_eq!(client.ask("GET t").await, "OK a");
     let stream = node.front.stream("t").unwrap();
-    let mut rewriting = stream.rewrite().unwrap().unwrap();
+    let mut rewriting = stream.segments().rewrite().unwrap().unwrap();
     let entry = thetis_types::Entry::of_records(["A", "B", "C"], 0).unwrap();
     rewriting.append(stream.epoch(), Offset(0), &entry).unwrap();
     assert!(rewriting.finish().unwrap());
@@ -179,9 +179,9 @@ async fn a_huge_batch_is_kept_in_pieces() {
         thetis_types::Entry::of_records(vec![Bytes::from_static(b"x"); 600_000], 0).unwrap();
     stream.append(&thetis_stream::Append::of(entry)).unwrap().wait().unwrap();
     assert_eq!(client.ask("GET t").await, "OK x");
-    let once = stream.bytes_read();
+    let once = stream.usage().bytes_read();
     assert_eq!(client.ask("GET t").await, "OK x");
-    assert_eq!(stream.bytes_read(), once);
+    assert_eq!(stream.usage().bytes_read(), once);
     assert_eq!(client.ask("FETCH t 1 599999").await, "OK 600000 x");
     node.stop().await;
 }

@@ -117,7 +117,10 @@ fn a_lookup_by_time_knows_only_the_records_that_are_left() {
     let node = Node::new(&EAGER);
     node.kafka(&["a=1", "a=2"]);
     node.compact();
-    assert_eq!(node.stream().max_time().unwrap(), Some((Offset(0), ManualClock::START_MS - 1)));
+    assert_eq!(
+        node.stream().times().max_time().unwrap(),
+        Some((Offset(0), ManualClock::START_MS - 1))
+    );
 }
 
 #[test]

@@ -7,7 +7,7 @@ use super::{Cursors, CursorsError};
 
 impl Cursors {
     /// Whether a change of a cursor of `partition` may be acknowledged only after [`Cursors::back_up`] and
-    /// [`Stream::backed_up`].
+    /// [`thetis_stream::Uploads::backed_up`].
     #[must_use]
     pub fn needs_backup(&self, partition: &Stream) -> bool {
         partition.profile().awaits_objects() && !self.log.profile().awaits_objects()
@@ -28,7 +28,7 @@ impl Cursors {
         if let Some(end) = *backed_up_by {
             return Ok(end);
         }
-        self.log.back_up()?;
+        self.log.uploads().back_up()?;
         if self.has_earlier_profile()
             && let Some(last) = self.rewrite_all()?
         {
@@ -44,6 +44,7 @@ impl Cursors {
         }
         self.back_up()?;
         self.log
+            .uploads()
             .wait_backed_up(self.log.committed_end())
             .then_some(())
             .ok_or(CursorsError::NotBackedUp)

@@ -176,8 +176,8 @@ fn a_log_of_a_weaker_profile_gets_all_its_cursors_into_objects() {
         make(&cursors, stream, "b", 0);
         cursors.shorten().unwrap();
         let log = cursors.log();
-        assert!(log.open_from() <= log.trim_offset());
-        assert_eq!(log.materialized(), Some(log.committed_end()));
+        assert!(log.segments().open_from() <= log.trim_offset());
+        assert_eq!(log.uploads().materialized(), Some(log.committed_end()));
         assert_eq!(
             Cursors::open(&store, Profile::WalSyncObject).unwrap().names(stream),
             ["a", "b"]

@@ -492,7 +492,6 @@ fn take_up_to(
     taken
 }
 
-
 /// Of two entries in offset order, the one with the larger timestamp; the first on a tie.
 fn earliest_largest(first: (Offset, i64), second: (Offset, i64)) -> (Offset, i64) {
     if second.1 > first.1 { second } else { first }

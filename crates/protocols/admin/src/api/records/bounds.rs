@@ -134,7 +134,7 @@ fn bounds(backend: &Backend, Starts { topic, starts }: Starts) -> Result<Bounds,
 
 /// The stream knows only the entry.
 fn first_at_time(backend: &Backend, stream: &Stream, ms: i64) -> Result<Option<Offset>, Error> {
-    let first = stream.first_at_time(ms).map_err(|it| Error::new(it.kind(), it))?;
+    let first = stream.times().first_at_time(ms).map_err(|it| Error::new(it.kind(), it))?;
     let Some(at) = first.map(|it| it.max(stream.trim_offset())) else { return Ok(None) };
     budget::reading(backend, stream, at.0, || {
         // Errors are left to the actual read.

@@ -162,7 +162,8 @@ fn views_with_more<'a>(
     backend: &Backend,
     streams: impl Iterator<Item = &'a Stream>,
 ) -> Result<Vec<Stream>, Error> {
-    let trimmed = streams.filter(|it| it.hidden().is_empty() && it.trim_offset().0 > 0);
+    let trimmed =
+        streams.filter(|it| it.hidden_trims().list().is_empty() && it.trim_offset().0 > 0);
     let views = trimmed.filter_map(|it| backend.catalog.compacted_view(it).transpose());
     views.collect::<Result<_, _>>().map_err(Error::unavailable)
 }

@@ -142,7 +142,7 @@ fn plan_here(backend: &Backend, wanted: Wanted) -> Result<Plan, Error> {
             }
             Before::Offset(offset) => offset,
             Before::TimeMs(ms) => {
-                stream.first_at_time(ms).map_err(Error::unavailable)?.map_or(end, |it| it.0)
+                stream.times().first_at_time(ms).map_err(Error::unavailable)?.map_or(end, |it| it.0)
             }
         };
         let records = before.saturating_sub(start);

@@ -278,7 +278,7 @@ async fn after_upload<T: Send + 'static>(
 ) -> T {
     let log = node.broker.catalog.get(topic).unwrap().partition(0).unwrap().clone();
     let written = log.committed_end().plus(1);
-    let task = tokio::spawn(async move { (request.await, log.materialized()) });
+    let task = tokio::spawn(async move { (request.await, log.uploads().materialized()) });
     let upload = || {
         node.broker.catalog.store().materialize();
         task.is_finished()
@@ -323,7 +323,7 @@ async fn a_reloaded_transaction_waits_for_the_upload_that_it_was_waiting_for() {
     let add = |it: &Node| {
         let (broker, log) = (it.broker.clone(), log(it));
         tokio::spawn(async move {
-            (broker.transactions.add(ID, producer, TOPIC, 0).await, log.materialized())
+            (broker.transactions.add(ID, producer, TOPIC, 0).await, log.uploads().materialized())
         })
     };
     let (before, first) = (log(&node).committed_end(), add(&node));
