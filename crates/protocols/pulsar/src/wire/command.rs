@@ -1,6 +1,7 @@
 //! The commands of the Pulsar protocol: their types, and the numbers that their fields use.
 
 #[macro_use]
+mod declare;
 mod messages;
 mod transactions;
 mod watchers;
@@ -86,129 +87,81 @@ impl SubscriptionType {
     }
 }
 
-/// A command. The number of its field is that of its type. The largest are boxed, because each command is moved many times.
-#[derive(Clone, PartialEq, prost::Oneof)]
-#[expect(missing_docs, reason = "names of the protocol")]
-pub enum Command {
-    #[prost(message, tag = "2")]
-    Connect(Connect),
-    #[prost(message, tag = "3")]
-    Connected(Connected),
-    #[prost(message, tag = "4")]
-    Subscribe(Box<Subscribe>),
-    #[prost(message, tag = "5")]
-    Producer(Box<Producer>),
-    #[prost(message, tag = "6")]
-    Send(Send),
-    #[prost(message, tag = "7")]
-    SendReceipt(SendReceipt),
-    #[prost(message, tag = "8")]
-    SendError(SendError),
-    #[prost(message, tag = "9")]
-    Message(Message),
-    #[prost(message, tag = "10")]
-    Ack(Ack),
-    #[prost(message, tag = "11")]
-    Flow(Flow),
-    #[prost(message, tag = "12")]
-    Unsubscribe(OfConsumer),
-    #[prost(message, tag = "13")]
-    Success(Success),
-    #[prost(message, tag = "14")]
-    Error(Error),
-    #[prost(message, tag = "15")]
-    CloseProducer(Close),
-    #[prost(message, tag = "16")]
-    CloseConsumer(Close),
-    #[prost(message, tag = "17")]
-    ProducerSuccess(ProducerSuccess),
-    #[prost(message, tag = "18")]
-    Ping(Nothing),
-    #[prost(message, tag = "19")]
-    Pong(Nothing),
-    #[prost(message, tag = "20")]
-    Redeliver(Redeliver),
-    #[prost(message, tag = "21")]
-    PartitionMetadata(PartitionMetadata),
-    #[prost(message, tag = "22")]
-    PartitionMetadataResponse(PartitionMetadataResponse),
-    #[prost(message, tag = "23")]
-    LookupTopic(LookupTopic),
-    #[prost(message, tag = "24")]
-    LookupTopicResponse(LookupTopicResponse),
-    #[prost(message, tag = "25")]
-    ConsumerStats(ConsumerStats),
-    #[prost(message, tag = "26")]
-    ConsumerStatsResponse(Box<ConsumerStatsResponse>),
-    #[prost(message, tag = "27")]
-    ReachedEnd(ReachedEnd),
-    #[prost(message, tag = "28")]
-    Seek(Seek),
-    #[prost(message, tag = "29")]
-    GetLastMessageId(OfConsumer),
-    #[prost(message, tag = "30")]
-    LastMessageIdResponse(Box<LastMessageIdResponse>),
-    #[prost(message, tag = "31")]
-    ActiveConsumerChange(ActiveConsumerChange),
-    #[prost(message, tag = "32")]
-    GetTopics(GetTopics),
-    #[prost(message, tag = "33")]
-    GetTopicsResponse(GetTopicsResponse),
-    #[prost(message, tag = "34")]
-    GetSchema(GetSchema),
-    #[prost(message, tag = "35")]
-    GetSchemaResponse(GetSchemaResponse),
-    #[prost(message, tag = "36")]
-    AuthChallenge(AuthChallenge),
-    #[prost(message, tag = "37")]
-    AuthResponse(AuthResponse),
-    #[prost(message, tag = "38")]
-    AckResponse(AckResponse),
-    #[prost(message, tag = "39")]
-    GetOrCreateSchema(GetOrCreateSchema),
-    #[prost(message, tag = "40")]
-    GetOrCreateSchemaResponse(GetOrCreateSchemaResponse),
-    #[prost(message, tag = "50")]
-    NewTransaction(NewTransaction),
-    #[prost(message, tag = "51")]
-    NewTransactionResponse(TransactionResponse),
-    #[prost(message, tag = "52")]
-    AddPartitions(AddPartitions),
-    #[prost(message, tag = "53")]
-    AddPartitionsResponse(TransactionResponse),
-    #[prost(message, tag = "54")]
-    AddSubscriptions(AddSubscriptions),
-    #[prost(message, tag = "55")]
-    AddSubscriptionsResponse(TransactionResponse),
-    #[prost(message, tag = "56")]
-    EndTransaction(EndTransaction),
-    #[prost(message, tag = "57")]
-    EndTransactionResponse(TransactionResponse),
-    #[prost(message, tag = "62")]
-    TransactionCoordinator(Numbered),
-    #[prost(message, tag = "63")]
-    TransactionCoordinatorResponse(Numbered),
-    #[prost(message, tag = "64")]
-    WatchTopics(WatchTopics),
-    #[prost(message, tag = "65")]
-    WatchTopicsSuccess(WatchTopicsSuccess),
-    #[prost(message, tag = "66")]
-    WatchTopicsUpdate(WatchTopicsUpdate),
-    #[prost(message, tag = "67")]
-    WatchTopicsClose(WatchTopicsClose),
+/// Declares [`Command`] and the message that holds one, from rows of `Name(body) = number of its type`.
+macro_rules! commands {
+    ($($name:ident($body:ty) = $tag:tt,)+) => {
+        /// A command. The number of its field is that of its type. The largest are boxed, because each command is moved many times.
+        #[derive(Clone, PartialEq, prost::Oneof)]
+        #[expect(missing_docs, reason = "names of the protocol")]
+        pub enum Command {
+            $(#[prost(message, tag = $tag)] $name($body),)+
+        }
+
+        /// The frame's own message: a type, and the command.
+        #[derive(Clone, PartialEq, prost::Message)]
+        pub(super) struct BaseCommand {
+            #[prost(int32, required, tag = "1")]
+            pub(super) r#type: i32,
+            #[prost(oneof = "Command", tags($($tag),+))]
+            pub(super) command: Option<Command>,
+        }
+    };
 }
 
-/// The frame's own message: a type, and the command.
-#[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct BaseCommand {
-    #[prost(int32, required, tag = "1")]
-    pub(super) r#type: i32,
-    #[prost(
-        oneof = "Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, \
-                31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 50, 51, 52, 53, 54, 55, 56, 57, 62, 63, 64, 65, 66, 67"
-    )]
-    pub(super) command: Option<Command>,
+commands! {
+    Connect(Connect) = 2,
+    Connected(Connected) = 3,
+    Subscribe(Box<Subscribe>) = 4,
+    Producer(Box<Producer>) = 5,
+    Send(Send) = 6,
+    SendReceipt(SendReceipt) = 7,
+    SendError(SendError) = 8,
+    Message(Message) = 9,
+    Ack(Ack) = 10,
+    Flow(Flow) = 11,
+    Unsubscribe(OfConsumer) = 12,
+    Success(Success) = 13,
+    Error(Error) = 14,
+    CloseProducer(Close) = 15,
+    CloseConsumer(Close) = 16,
+    ProducerSuccess(ProducerSuccess) = 17,
+    Ping(Nothing) = 18,
+    Pong(Nothing) = 19,
+    Redeliver(Redeliver) = 20,
+    PartitionMetadata(PartitionMetadata) = 21,
+    PartitionMetadataResponse(PartitionMetadataResponse) = 22,
+    LookupTopic(LookupTopic) = 23,
+    LookupTopicResponse(LookupTopicResponse) = 24,
+    ConsumerStats(ConsumerStats) = 25,
+    ConsumerStatsResponse(Box<ConsumerStatsResponse>) = 26,
+    ReachedEnd(ReachedEnd) = 27,
+    Seek(Seek) = 28,
+    GetLastMessageId(OfConsumer) = 29,
+    LastMessageIdResponse(Box<LastMessageIdResponse>) = 30,
+    ActiveConsumerChange(ActiveConsumerChange) = 31,
+    GetTopics(GetTopics) = 32,
+    GetTopicsResponse(GetTopicsResponse) = 33,
+    GetSchema(GetSchema) = 34,
+    GetSchemaResponse(GetSchemaResponse) = 35,
+    AuthChallenge(AuthChallenge) = 36,
+    AuthResponse(AuthResponse) = 37,
+    AckResponse(AckResponse) = 38,
+    GetOrCreateSchema(GetOrCreateSchema) = 39,
+    GetOrCreateSchemaResponse(GetOrCreateSchemaResponse) = 40,
+    NewTransaction(NewTransaction) = 50,
+    NewTransactionResponse(TransactionResponse) = 51,
+    AddPartitions(AddPartitions) = 52,
+    AddPartitionsResponse(TransactionResponse) = 53,
+    AddSubscriptions(AddSubscriptions) = 54,
+    AddSubscriptionsResponse(TransactionResponse) = 55,
+    EndTransaction(EndTransaction) = 56,
+    EndTransactionResponse(TransactionResponse) = 57,
+    TransactionCoordinator(Numbered) = 62,
+    TransactionCoordinatorResponse(Numbered) = 63,
+    WatchTopics(WatchTopics) = 64,
+    WatchTopicsSuccess(WatchTopicsSuccess) = 65,
+    WatchTopicsUpdate(WatchTopicsUpdate) = 66,
+    WatchTopicsClose(WatchTopicsClose) = 67,
 }
 
 impl Close {

@@ -1,587 +1,376 @@
 //! What commands say, as protobuf messages. What this server does not use is left out: unknown fields are passed over.
 
-use bytes::Bytes;
 use thetis_records::pulsar::KeyValue;
 
 use super::{AccessMode, ServerError, SubscriptionType};
 
-/// Declares protobuf messages, whose fields are all public.
-macro_rules! messages {
-    ($($(#[doc = $doc:literal])+ $name:ident { $($(#[$meta:meta])* $field:ident: $type:ty,)* })+) => {
-        $(
-            $(#[doc = $doc])+
-            #[derive(Clone, PartialEq, prost::Message)]
-            #[expect(missing_docs, reason = "names of the protocol")]
-            pub struct $name {
-                $($(#[$meta])* pub $field: $type,)*
-            }
-        )+
-    };
-}
-
-/// The same for messages without text, bytes or lists.
-macro_rules! small_messages {
-    ($($(#[doc = $doc:literal])+ $name:ident { $($(#[$meta:meta])* $field:ident: $type:ty,)* })+) => {
-        $(
-            $(#[doc = $doc])+
-            #[derive(Clone, Copy, PartialEq, prost::Message)]
-            #[allow(missing_docs, reason = "names of the protocol; one has none")]
-            pub struct $name {
-                $($(#[$meta])* pub $field: $type,)*
-            }
-        )+
-    };
-}
-
 messages! {
     /// What the values of a topic look like.
     Schema {
-        #[prost(string, required, tag = "1")]
-        name: String,
-        #[prost(bytes = "bytes", required, tag = "3")]
-        schema_data: Bytes,
-        #[prost(int32, required, tag = "4")]
-        r#type: i32,
-        #[prost(message, repeated, tag = "5")]
-        properties: Vec<KeyValue>,
+        required string name = 1;
+        required bytes schema_data = 3;
+        required int32 r#type = 4;
+        repeated message KeyValue properties = 5;
     }
 
     /// A message, or a place between messages.
     MessageId {
-        #[prost(uint64, required, tag = "1")]
-        ledger: u64,
-        #[prost(uint64, required, tag = "2")]
-        entry: u64,
-        #[prost(int32, optional, tag = "3")]
-        partition: Option<i32>,
-        #[prost(int32, optional, tag = "4")]
-        batch_index: Option<i32>,
-        #[prost(int64, repeated, packed = "false", tag = "5")]
-        ack_set: Vec<i64>,
-        #[prost(int32, optional, tag = "6")]
-        batch_size: Option<i32>,
-        #[prost(message, optional, boxed, tag = "7")]
-        first_chunk: Option<Box<MessageId>>,
+        required uint64 ledger = 1;
+        required uint64 entry = 2;
+        optional int32 partition = 3;
+        optional int32 batch_index = 4;
+        repeated int64 ack_set = 5 [packed = "false"];
+        optional int32 batch_size = 6;
+        optional message Box<MessageId> first_chunk = 7;
     }
 
     /// A client introduces itself.
     Connect {
-        #[prost(string, required, tag = "1")]
-        client_version: String,
-        #[prost(bytes = "bytes", optional, tag = "3")]
-        auth_data: Option<Bytes>,
-        #[prost(int32, optional, tag = "4")]
-        protocol_version: Option<i32>,
-        #[prost(string, optional, tag = "5")]
-        auth_method_name: Option<String>,
-        #[prost(string, optional, tag = "7")]
-        original_principal: Option<String>,
-        #[prost(message, optional, tag = "10")]
-        feature_flags: Option<FeatureFlags>,
+        required string client_version = 1;
+        optional bytes auth_data = 3;
+        optional int32 protocol_version = 4;
+        optional string auth_method_name = 5;
+        optional string original_principal = 7;
+        optional message FeatureFlags feature_flags = 10;
     }
 
     /// The answer to it.
     Connected {
-        #[prost(string, required, tag = "1")]
-        server_version: String,
-        #[prost(int32, optional, tag = "2")]
-        protocol_version: Option<i32>,
-        #[prost(int32, optional, tag = "3")]
-        max_message_size: Option<i32>,
-        #[prost(message, optional, tag = "4")]
-        feature_flags: Option<FeatureFlags>,
+        required string server_version = 1;
+        optional int32 protocol_version = 2;
+        optional int32 max_message_size = 3;
+        optional message FeatureFlags feature_flags = 4;
     }
 
     /// By what somebody proves who they are.
     AuthData {
-        #[prost(string, optional, tag = "1")]
-        auth_method_name: Option<String>,
-        #[prost(bytes = "bytes", optional, tag = "2")]
-        auth_data: Option<Bytes>,
+        optional string auth_method_name = 1;
+        optional bytes auth_data = 2;
     }
 
     /// A client proves once more who it is.
     AuthResponse {
-        #[prost(string, optional, tag = "1")]
-        client_version: Option<String>,
-        #[prost(message, optional, tag = "2")]
-        response: Option<AuthData>,
+        optional string client_version = 1;
+        optional message AuthData response = 2;
     }
 
     /// Which keys a consumer wants.
     KeySharedMeta {
-        #[prost(int32, required, tag = "1")]
-        mode: i32,
-        #[prost(message, repeated, tag = "3")]
-        hash_ranges: Vec<IntRange>,
+        required int32 mode = 1;
+        repeated message IntRange hash_ranges = 3;
     }
 
     /// A new consumer.
     Subscribe {
-        #[prost(string, required, tag = "1")]
-        topic: String,
-        #[prost(string, required, tag = "2")]
-        subscription: String,
-        #[prost(enumeration = "SubscriptionType", required, tag = "3")]
-        sub_type: i32,
-        #[prost(uint64, required, tag = "4")]
-        consumer_id: u64,
-        #[prost(uint64, required, tag = "5")]
-        request_id: u64,
-        #[prost(string, optional, tag = "6")]
-        consumer_name: Option<String>,
-        #[prost(int32, optional, tag = "7")]
-        priority_level: Option<i32>,
-        #[prost(bool, optional, tag = "8", default = "true")]
-        durable: Option<bool>,
-        #[prost(message, optional, tag = "9")]
-        start_message_id: Option<MessageId>,
-        #[prost(message, repeated, tag = "10")]
-        metadata: Vec<KeyValue>,
-        #[prost(bool, optional, tag = "11")]
-        read_compacted: Option<bool>,
-        #[prost(message, optional, tag = "12")]
-        schema: Option<Schema>,
-        #[prost(int32, optional, tag = "13")]
-        initial_position: Option<i32>,
-        #[prost(bool, optional, tag = "15", default = "true")]
-        force_topic_creation: Option<bool>,
-        #[prost(uint64, optional, tag = "16")]
-        start_message_rollback_duration_sec: Option<u64>,
-        #[prost(message, optional, tag = "17")]
-        key_shared_meta: Option<KeySharedMeta>,
-        #[prost(message, repeated, tag = "18")]
-        subscription_properties: Vec<KeyValue>,
-        #[prost(uint64, optional, tag = "19")]
-        consumer_epoch: Option<u64>,
+        required string topic = 1;
+        required string subscription = 2;
+        required enum SubscriptionType sub_type = 3;
+        required uint64 consumer_id = 4;
+        required uint64 request_id = 5;
+        optional string consumer_name = 6;
+        optional int32 priority_level = 7;
+        optional bool durable = 8 [default = "true"];
+        optional message MessageId start_message_id = 9;
+        repeated message KeyValue metadata = 10;
+        optional bool read_compacted = 11;
+        optional message Schema schema = 12;
+        optional int32 initial_position = 13;
+        optional bool force_topic_creation = 15 [default = "true"];
+        optional uint64 start_message_rollback_duration_sec = 16;
+        optional message KeySharedMeta key_shared_meta = 17;
+        repeated message KeyValue subscription_properties = 18;
+        optional uint64 consumer_epoch = 19;
     }
 
     /// A question about partitions.
     PartitionMetadata {
-        #[prost(string, required, tag = "1")]
-        topic: String,
-        #[prost(uint64, required, tag = "2")]
-        request_id: u64,
-        #[prost(bool, optional, tag = "6")]
-        may_create: Option<bool>,
+        required string topic = 1;
+        required uint64 request_id = 2;
+        optional bool may_create = 6;
     }
 
     /// The answer to it.
     PartitionMetadataResponse {
-        #[prost(uint32, optional, tag = "1")]
-        partitions: Option<u32>,
-        #[prost(uint64, required, tag = "2")]
-        request_id: u64,
-        #[prost(int32, optional, tag = "3")]
-        response: Option<i32>,
-        #[prost(enumeration = "ServerError", optional, tag = "4")]
-        error: Option<i32>,
-        #[prost(string, optional, tag = "5")]
-        message: Option<String>,
+        optional uint32 partitions = 1;
+        required uint64 request_id = 2;
+        optional int32 response = 3;
+        optional enum ServerError error = 4;
+        optional string message = 5;
     }
 
     /// Who serves a topic?
     LookupTopic {
-        #[prost(string, required, tag = "1")]
-        topic: String,
-        #[prost(uint64, required, tag = "2")]
-        request_id: u64,
-        #[prost(string, optional, tag = "7")]
-        advertised_listener_name: Option<String>,
+        required string topic = 1;
+        required uint64 request_id = 2;
+        optional string advertised_listener_name = 7;
     }
 
     /// The answer to it.
     LookupTopicResponse {
-        #[prost(string, optional, tag = "1")]
-        broker_service_url: Option<String>,
-        #[prost(string, optional, tag = "2")]
-        broker_service_url_tls: Option<String>,
-        #[prost(int32, optional, tag = "3")]
-        response: Option<i32>,
-        #[prost(uint64, required, tag = "4")]
-        request_id: u64,
-        #[prost(bool, optional, tag = "5")]
-        authoritative: Option<bool>,
-        #[prost(enumeration = "ServerError", optional, tag = "6")]
-        error: Option<i32>,
-        #[prost(string, optional, tag = "7")]
-        message: Option<String>,
-        #[prost(bool, optional, tag = "8")]
-        proxy_through_service_url: Option<bool>,
+        optional string broker_service_url = 1;
+        optional string broker_service_url_tls = 2;
+        optional int32 response = 3;
+        required uint64 request_id = 4;
+        optional bool authoritative = 5;
+        optional enum ServerError error = 6;
+        optional string message = 7;
+        optional bool proxy_through_service_url = 8;
     }
 
     /// A new producer.
     Producer {
-        #[prost(string, required, tag = "1")]
-        topic: String,
-        #[prost(uint64, required, tag = "2")]
-        producer_id: u64,
-        #[prost(uint64, required, tag = "3")]
-        request_id: u64,
-        #[prost(string, optional, tag = "4")]
-        producer_name: Option<String>,
-        #[prost(bool, optional, tag = "5")]
-        encrypted: Option<bool>,
-        #[prost(message, repeated, tag = "6")]
-        metadata: Vec<KeyValue>,
-        #[prost(message, optional, tag = "7")]
-        schema: Option<Schema>,
-        #[prost(uint64, optional, tag = "8")]
-        epoch: Option<u64>,
-        #[prost(bool, optional, tag = "9", default = "true")]
-        user_provided_producer_name: Option<bool>,
-        #[prost(enumeration = "AccessMode", optional, tag = "10")]
-        producer_access_mode: Option<i32>,
-        #[prost(uint64, optional, tag = "11")]
-        topic_epoch: Option<u64>,
-        #[prost(string, optional, tag = "13")]
-        initial_subscription_name: Option<String>,
+        required string topic = 1;
+        required uint64 producer_id = 2;
+        required uint64 request_id = 3;
+        optional string producer_name = 4;
+        optional bool encrypted = 5;
+        repeated message KeyValue metadata = 6;
+        optional message Schema schema = 7;
+        optional uint64 epoch = 8;
+        optional bool user_provided_producer_name = 9 [default = "true"];
+        optional enum AccessMode producer_access_mode = 10;
+        optional uint64 topic_epoch = 11;
+        optional string initial_subscription_name = 13;
     }
 
     /// Where a message is.
     SendReceipt {
-        #[prost(uint64, required, tag = "1")]
-        producer_id: u64,
-        #[prost(uint64, required, tag = "2")]
-        sequence_id: u64,
-        #[prost(message, optional, tag = "3")]
-        message_id: Option<MessageId>,
-        #[prost(uint64, optional, tag = "4")]
-        highest_sequence_id: Option<u64>,
+        required uint64 producer_id = 1;
+        required uint64 sequence_id = 2;
+        optional message MessageId message_id = 3;
+        optional uint64 highest_sequence_id = 4;
     }
 
     /// Why a message was not taken.
     SendError {
-        #[prost(uint64, required, tag = "1")]
-        producer_id: u64,
-        #[prost(uint64, required, tag = "2")]
-        sequence_id: u64,
-        #[prost(enumeration = "ServerError", required, tag = "3")]
-        error: i32,
-        #[prost(string, required, tag = "4")]
-        message: String,
+        required uint64 producer_id = 1;
+        required uint64 sequence_id = 2;
+        required enum ServerError error = 3;
+        required string message = 4;
     }
 
     /// A message for a consumer; it follows.
     Message {
-        #[prost(uint64, required, tag = "1")]
-        consumer_id: u64,
-        #[prost(message, required, tag = "2")]
-        message_id: MessageId,
-        #[prost(uint32, optional, tag = "3")]
-        redelivery_count: Option<u32>,
-        #[prost(int64, repeated, packed = "false", tag = "4")]
-        ack_set: Vec<i64>,
-        #[prost(uint64, optional, tag = "5")]
-        consumer_epoch: Option<u64>,
+        required uint64 consumer_id = 1;
+        required message MessageId message_id = 2;
+        optional uint32 redelivery_count = 3;
+        repeated int64 ack_set = 4 [packed = "false"];
+        optional uint64 consumer_epoch = 5;
     }
 
     /// Messages are finished.
     Ack {
-        #[prost(uint64, required, tag = "1")]
-        consumer_id: u64,
-        #[prost(int32, required, tag = "2")]
-        ack_type: i32,
-        #[prost(message, repeated, tag = "3")]
-        message_id: Vec<MessageId>,
-        #[prost(uint64, optional, tag = "6")]
-        txnid_least_bits: Option<u64>,
-        #[prost(uint64, optional, tag = "7")]
-        txnid_most_bits: Option<u64>,
-        #[prost(uint64, optional, tag = "8")]
-        request_id: Option<u64>,
+        required uint64 consumer_id = 1;
+        required int32 ack_type = 2;
+        repeated message MessageId message_id = 3;
+        optional uint64 txnid_least_bits = 6;
+        optional uint64 txnid_most_bits = 7;
+        optional uint64 request_id = 8;
     }
 
     /// That is durable.
     AckResponse {
-        #[prost(uint64, required, tag = "1")]
-        consumer_id: u64,
-        #[prost(uint64, optional, tag = "2")]
-        txnid_least_bits: Option<u64>,
-        #[prost(uint64, optional, tag = "3")]
-        txnid_most_bits: Option<u64>,
-        #[prost(enumeration = "ServerError", optional, tag = "4")]
-        error: Option<i32>,
-        #[prost(string, optional, tag = "5")]
-        message: Option<String>,
-        #[prost(uint64, optional, tag = "6")]
-        request_id: Option<u64>,
+        required uint64 consumer_id = 1;
+        optional uint64 txnid_least_bits = 2;
+        optional uint64 txnid_most_bits = 3;
+        optional enum ServerError error = 4;
+        optional string message = 5;
+        optional uint64 request_id = 6;
     }
 
     /// Sets a subscription to another place.
     Seek {
-        #[prost(uint64, required, tag = "1")]
-        consumer_id: u64,
-        #[prost(uint64, required, tag = "2")]
-        request_id: u64,
-        #[prost(message, optional, tag = "3")]
-        message_id: Option<MessageId>,
-        #[prost(uint64, optional, tag = "4")]
-        message_publish_time: Option<u64>,
+        required uint64 consumer_id = 1;
+        required uint64 request_id = 2;
+        optional message MessageId message_id = 3;
+        optional uint64 message_publish_time = 4;
     }
 
     /// Messages are to come again.
     Redeliver {
-        #[prost(uint64, required, tag = "1")]
-        consumer_id: u64,
-        #[prost(message, repeated, tag = "2")]
-        message_ids: Vec<MessageId>,
-        #[prost(uint64, optional, tag = "3")]
-        consumer_epoch: Option<u64>,
+        required uint64 consumer_id = 1;
+        repeated message MessageId message_ids = 2;
+        optional uint64 consumer_epoch = 3;
     }
 
     /// A request was done.
     Success {
-        #[prost(uint64, required, tag = "1")]
-        request_id: u64,
-        #[prost(message, optional, tag = "2")]
-        schema: Option<Schema>,
+        required uint64 request_id = 1;
+        optional message Schema schema = 2;
     }
 
     /// A producer may write.
     ProducerSuccess {
-        #[prost(uint64, required, tag = "1")]
-        request_id: u64,
-        #[prost(string, required, tag = "2")]
-        producer_name: String,
-        #[prost(int64, optional, tag = "3")]
-        last_sequence_id: Option<i64>,
-        #[prost(bytes = "bytes", optional, tag = "4")]
-        schema_version: Option<Bytes>,
-        #[prost(uint64, optional, tag = "5")]
-        topic_epoch: Option<u64>,
-        #[prost(bool, optional, tag = "6")]
-        producer_ready: Option<bool>,
+        required uint64 request_id = 1;
+        required string producer_name = 2;
+        optional int64 last_sequence_id = 3;
+        optional bytes schema_version = 4;
+        optional uint64 topic_epoch = 5;
+        optional bool producer_ready = 6;
     }
 
     /// A request was refused.
     Error {
-        #[prost(uint64, required, tag = "1")]
-        request_id: u64,
-        #[prost(enumeration = "ServerError", required, tag = "2")]
-        error: i32,
-        #[prost(string, required, tag = "3")]
-        message: String,
+        required uint64 request_id = 1;
+        required enum ServerError error = 2;
+        required string message = 3;
     }
 
     /// What the server knows of a consumer.
     ConsumerStatsResponse {
-        #[prost(uint64, required, tag = "1")]
-        request_id: u64,
-        #[prost(enumeration = "ServerError", optional, tag = "2")]
-        error_code: Option<i32>,
-        #[prost(string, optional, tag = "3")]
-        error_message: Option<String>,
-        #[prost(double, optional, tag = "4")]
-        rate_out: Option<f64>,
-        #[prost(double, optional, tag = "5")]
-        throughput_out: Option<f64>,
-        #[prost(double, optional, tag = "6")]
-        rate_redeliver: Option<f64>,
-        #[prost(string, optional, tag = "7")]
-        consumer_name: Option<String>,
-        #[prost(uint64, optional, tag = "8")]
-        available_permits: Option<u64>,
-        #[prost(uint64, optional, tag = "9")]
-        unacked_messages: Option<u64>,
-        #[prost(bool, optional, tag = "10")]
-        is_blocked: Option<bool>,
-        #[prost(string, optional, tag = "11")]
-        address: Option<String>,
-        #[prost(string, optional, tag = "12")]
-        connected_since: Option<String>,
-        #[prost(string, optional, tag = "13")]
-        r#type: Option<String>,
-        #[prost(double, optional, tag = "14")]
-        rate_expired: Option<f64>,
-        #[prost(uint64, optional, tag = "15")]
-        backlog: Option<u64>,
+        required uint64 request_id = 1;
+        optional enum ServerError error_code = 2;
+        optional string error_message = 3;
+        optional double rate_out = 4;
+        optional double throughput_out = 5;
+        optional double rate_redeliver = 6;
+        optional string consumer_name = 7;
+        optional uint64 available_permits = 8;
+        optional uint64 unacked_messages = 9;
+        optional bool is_blocked = 10;
+        optional string address = 11;
+        optional string connected_since = 12;
+        optional string r#type = 13;
+        optional double rate_expired = 14;
+        optional uint64 backlog = 15;
     }
 
     /// The last message of a topic, and how far the subscription is.
     LastMessageIdResponse {
-        #[prost(message, required, tag = "1")]
-        last_message_id: MessageId,
-        #[prost(uint64, required, tag = "2")]
-        request_id: u64,
-        #[prost(message, optional, tag = "3")]
-        consumer_mark_delete_position: Option<MessageId>,
+        required message MessageId last_message_id = 1;
+        required uint64 request_id = 2;
+        optional message MessageId consumer_mark_delete_position = 3;
     }
 
     /// Which topics has a namespace?
     GetTopics {
-        #[prost(uint64, required, tag = "1")]
-        request_id: u64,
-        #[prost(string, required, tag = "2")]
-        namespace: String,
-        #[prost(int32, optional, tag = "3")]
-        mode: Option<i32>,
+        required uint64 request_id = 1;
+        required string namespace = 2;
+        optional int32 mode = 3;
     }
 
     /// The answer to it.
     GetTopicsResponse {
-        #[prost(uint64, required, tag = "1")]
-        request_id: u64,
-        #[prost(string, repeated, tag = "2")]
-        topics: Vec<String>,
-        #[prost(bool, optional, tag = "3")]
-        filtered: Option<bool>,
-        #[prost(string, optional, tag = "4")]
-        topics_hash: Option<String>,
-        #[prost(bool, optional, tag = "5")]
-        changed: Option<bool>,
+        required uint64 request_id = 1;
+        repeated string topics = 2;
+        optional bool filtered = 3;
+        optional string topics_hash = 4;
+        optional bool changed = 5;
     }
 
     /// What do the values of a topic look like?
     GetSchema {
-        #[prost(uint64, required, tag = "1")]
-        request_id: u64,
-        #[prost(string, required, tag = "2")]
-        topic: String,
-        #[prost(bytes = "bytes", optional, tag = "3")]
-        schema_version: Option<Bytes>,
+        required uint64 request_id = 1;
+        required string topic = 2;
+        optional bytes schema_version = 3;
     }
 
     /// The answer to it.
     GetSchemaResponse {
-        #[prost(uint64, required, tag = "1")]
-        request_id: u64,
-        #[prost(enumeration = "ServerError", optional, tag = "2")]
-        error_code: Option<i32>,
-        #[prost(string, optional, tag = "3")]
-        error_message: Option<String>,
-        #[prost(message, optional, tag = "4")]
-        schema: Option<Schema>,
-        #[prost(bytes = "bytes", optional, tag = "5")]
-        schema_version: Option<Bytes>,
+        required uint64 request_id = 1;
+        optional enum ServerError error_code = 2;
+        optional string error_message = 3;
+        optional message Schema schema = 4;
+        optional bytes schema_version = 5;
     }
 
     /// A producer writes values of a form that may be new.
     GetOrCreateSchema {
-        #[prost(uint64, required, tag = "1")]
-        request_id: u64,
-        #[prost(string, required, tag = "2")]
-        topic: String,
-        #[prost(message, required, tag = "3")]
-        schema: Schema,
+        required uint64 request_id = 1;
+        required string topic = 2;
+        required message Schema schema = 3;
     }
 
     /// The answer to it.
     GetOrCreateSchemaResponse {
-        #[prost(uint64, required, tag = "1")]
-        request_id: u64,
-        #[prost(enumeration = "ServerError", optional, tag = "2")]
-        error_code: Option<i32>,
-        #[prost(string, optional, tag = "3")]
-        error_message: Option<String>,
-        #[prost(bytes = "bytes", optional, tag = "4")]
-        schema_version: Option<Bytes>,
+        required uint64 request_id = 1;
+        optional enum ServerError error_code = 2;
+        optional string error_message = 3;
+        optional bytes schema_version = 4;
     }
 
     /// A producer or a consumer ends; from the server, it has to connect again.
     Close {
-        #[prost(uint64, required, tag = "1")]
-        id: u64,
-        #[prost(uint64, required, tag = "2")]
-        request_id: u64,
-        #[prost(string, optional, tag = "3")]
-        assigned_url: Option<String>,
-        #[prost(string, optional, tag = "4")]
-        assigned_url_tls: Option<String>,
+        required uint64 id = 1;
+        required uint64 request_id = 2;
+        optional string assigned_url = 3;
+        optional string assigned_url_tls = 4;
     }
 
     /// Asks a client to prove once more who it is.
     AuthChallenge {
-        #[prost(message, optional, tag = "2")]
-        challenge: Option<AuthData>,
+        optional message AuthData challenge = 2;
     }
-}
-
-small_messages! {
     /// Numbers, both ends included.
+    #[derive(Copy)]
     IntRange {
-        #[prost(int32, required, tag = "1")]
-        start: i32,
-        #[prost(int32, required, tag = "2")]
-        end: i32,
+        required int32 start = 1;
+        required int32 end = 2;
     }
 
     /// What a side can do.
+    #[derive(Copy)]
     FeatureFlags {
-        #[prost(bool, optional, tag = "1")]
-        supports_auth_refresh: Option<bool>,
-        #[prost(bool, optional, tag = "2")]
-        supports_broker_entry_metadata: Option<bool>,
-        #[prost(bool, optional, tag = "3")]
-        supports_partial_producer: Option<bool>,
-        #[prost(bool, optional, tag = "4")]
-        supports_topic_watchers: Option<bool>,
-        #[prost(bool, optional, tag = "5")]
-        supports_metadata_without_creation: Option<bool>,
+        optional bool supports_auth_refresh = 1;
+        optional bool supports_broker_entry_metadata = 2;
+        optional bool supports_partial_producer = 3;
+        optional bool supports_topic_watchers = 4;
+        optional bool supports_metadata_without_creation = 5;
     }
 
     /// A message, which follows.
+    #[derive(Copy)]
     Send {
-        #[prost(uint64, required, tag = "1")]
-        producer_id: u64,
-        #[prost(uint64, required, tag = "2")]
-        sequence_id: u64,
-        #[prost(int32, optional, tag = "3")]
-        num_messages: Option<i32>,
-        #[prost(uint64, optional, tag = "4")]
-        txnid_least_bits: Option<u64>,
-        #[prost(uint64, optional, tag = "5")]
-        txnid_most_bits: Option<u64>,
-        #[prost(uint64, optional, tag = "6")]
-        highest_sequence_id: Option<u64>,
+        required uint64 producer_id = 1;
+        required uint64 sequence_id = 2;
+        optional int32 num_messages = 3;
+        optional uint64 txnid_least_bits = 4;
+        optional uint64 txnid_most_bits = 5;
+        optional uint64 highest_sequence_id = 6;
     }
 
     /// A consumer has room for more messages.
+    #[derive(Copy)]
     Flow {
-        #[prost(uint64, required, tag = "1")]
-        consumer_id: u64,
-        #[prost(uint32, required, tag = "2")]
-        permits: u32,
+        required uint64 consumer_id = 1;
+        required uint32 permits = 2;
     }
 
     /// A request about a consumer.
+    #[derive(Copy)]
     OfConsumer {
-        #[prost(uint64, required, tag = "1")]
-        consumer_id: u64,
-        #[prost(uint64, required, tag = "2")]
-        request_id: u64,
-        #[prost(bool, optional, tag = "3")]
-        force: Option<bool>,
+        required uint64 consumer_id = 1;
+        required uint64 request_id = 2;
+        optional bool force = 3;
     }
 
     /// A question for figures about a consumer.
+    #[derive(Copy)]
     ConsumerStats {
-        #[prost(uint64, required, tag = "1")]
-        request_id: u64,
-        #[prost(uint64, required, tag = "4")]
-        consumer_id: u64,
+        required uint64 request_id = 1;
+        required uint64 consumer_id = 4;
     }
 
     /// A topic was terminated, and the consumer has everything.
+    #[derive(Copy)]
     ReachedEnd {
-        #[prost(uint64, required, tag = "1")]
-        consumer_id: u64,
+        required uint64 consumer_id = 1;
     }
 
     /// Whether a consumer gets messages now.
+    #[derive(Copy)]
     ActiveConsumerChange {
-        #[prost(uint64, required, tag = "1")]
-        consumer_id: u64,
-        #[prost(bool, optional, tag = "2")]
-        is_active: Option<bool>,
+        required uint64 consumer_id = 1;
+        optional bool is_active = 2;
     }
 
     /// Nothing to say.
+    #[derive(Copy)]
     Nothing {}
 
     /// Any request of which only the number matters.
+    #[derive(Copy)]
     Numbered {
-        #[prost(uint64, required, tag = "1")]
-        request_id: u64,
+        required uint64 request_id = 1;
     }
 }

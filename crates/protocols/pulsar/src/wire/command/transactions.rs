@@ -5,67 +5,46 @@ use super::ServerError;
 messages! {
     /// Begins a transaction. The protocol calls the time-out seconds, but clients and brokers mean milliseconds.
     NewTransaction {
-        #[prost(uint64, required, tag = "1")]
-        request_id: u64,
-        #[prost(uint64, optional, tag = "2")]
-        timeout_ms: Option<u64>,
+        required uint64 request_id = 1;
+        optional uint64 timeout_ms = 2;
     }
 
     /// A transaction is going to write to these partitions.
     AddPartitions {
-        #[prost(uint64, required, tag = "1")]
-        request_id: u64,
-        #[prost(uint64, optional, tag = "2")]
-        txnid_least_bits: Option<u64>,
-        #[prost(uint64, optional, tag = "3")]
-        txnid_most_bits: Option<u64>,
-        #[prost(string, repeated, tag = "4")]
-        partitions: Vec<String>,
+        required uint64 request_id = 1;
+        optional uint64 txnid_least_bits = 2;
+        optional uint64 txnid_most_bits = 3;
+        repeated string partitions = 4;
     }
 
     /// A subscription of a partition.
     SubscriptionName {
-        #[prost(string, required, tag = "1")]
-        topic: String,
-        #[prost(string, required, tag = "2")]
-        subscription: String,
+        required string topic = 1;
+        required string subscription = 2;
     }
 
     /// A transaction is going to acknowledge messages of these subscriptions.
     AddSubscriptions {
-        #[prost(uint64, required, tag = "1")]
-        request_id: u64,
-        #[prost(uint64, optional, tag = "2")]
-        txnid_least_bits: Option<u64>,
-        #[prost(uint64, optional, tag = "3")]
-        txnid_most_bits: Option<u64>,
-        #[prost(message, repeated, tag = "4")]
-        subscriptions: Vec<SubscriptionName>,
+        required uint64 request_id = 1;
+        optional uint64 txnid_least_bits = 2;
+        optional uint64 txnid_most_bits = 3;
+        repeated message SubscriptionName subscriptions = 4;
     }
 
     /// Commits or aborts a transaction.
     EndTransaction {
-        #[prost(uint64, required, tag = "1")]
-        request_id: u64,
-        #[prost(uint64, optional, tag = "2")]
-        txnid_least_bits: Option<u64>,
-        #[prost(uint64, optional, tag = "3")]
-        txnid_most_bits: Option<u64>,
-        #[prost(bool, optional, tag = "4")]
-        aborts: Option<bool>,
+        required uint64 request_id = 1;
+        optional uint64 txnid_least_bits = 2;
+        optional uint64 txnid_most_bits = 3;
+        optional bool aborts = 4;
     }
 
     /// The answer to each of these requests.
     TransactionResponse {
-        #[prost(uint64, required, tag = "1")]
-        request_id: u64,
-        #[prost(uint64, optional, tag = "2")]
-        txnid_least_bits: Option<u64>,
-        #[prost(uint64, optional, tag = "3")]
-        txnid_most_bits: Option<u64>,
-        #[prost(enumeration = "ServerError", optional, tag = "4")]
-        error: Option<i32>,
-        #[prost(string, optional, tag = "5")]
-        message: Option<String>,
+        required uint64 request_id = 1;
+        optional uint64 txnid_least_bits = 2;
+        optional uint64 txnid_most_bits = 3;
+        optional enum ServerError error = 4;
+        optional string message = 5;
     }
 }

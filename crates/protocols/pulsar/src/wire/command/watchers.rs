@@ -3,45 +3,31 @@
 messages! {
     /// Asks for the topics that match a pattern, now and whenever they change.
     WatchTopics {
-        #[prost(uint64, required, tag = "1")]
-        request_id: u64,
-        #[prost(uint64, required, tag = "2")]
-        watcher_id: u64,
-        #[prost(string, required, tag = "3")]
-        namespace: String,
-        #[prost(string, required, tag = "4")]
-        pattern: String,
+        required uint64 request_id = 1;
+        required uint64 watcher_id = 2;
+        required string namespace = 3;
+        required string pattern = 4;
     }
 
     /// The answer to it.
     WatchTopicsSuccess {
-        #[prost(uint64, required, tag = "1")]
-        request_id: u64,
-        #[prost(uint64, required, tag = "2")]
-        watcher_id: u64,
-        #[prost(string, repeated, tag = "3")]
-        topics: Vec<String>,
-        #[prost(string, required, tag = "4")]
-        topics_hash: String,
+        required uint64 request_id = 1;
+        required uint64 watcher_id = 2;
+        repeated string topics = 3;
+        required string topics_hash = 4;
     }
 
     /// Topics were created or deleted.
     WatchTopicsUpdate {
-        #[prost(uint64, required, tag = "1")]
-        watcher_id: u64,
-        #[prost(string, repeated, tag = "2")]
-        new_topics: Vec<String>,
-        #[prost(string, repeated, tag = "3")]
-        deleted_topics: Vec<String>,
-        #[prost(string, required, tag = "4")]
-        topics_hash: String,
+        required uint64 watcher_id = 1;
+        repeated string new_topics = 2;
+        repeated string deleted_topics = 3;
+        required string topics_hash = 4;
     }
 
     /// Ends a watcher.
     WatchTopicsClose {
-        #[prost(uint64, required, tag = "1")]
-        request_id: u64,
-        #[prost(uint64, required, tag = "2")]
-        watcher_id: u64,
+        required uint64 request_id = 1;
+        required uint64 watcher_id = 2;
     }
 }
