@@ -14,23 +14,18 @@ const KEYS_MAX: usize = 200;
 type Follower = Box<dyn Fn(&[Key]) -> Result<(), HookError> + Send + Sync>;
 type CallAll = Box<dyn Fn(&[u8]) + Send + Sync>;
 
-/// Has all nodes apply a change before its client gets the response.
-pub struct Announcements {
-    registry: Arc<Registry>,
-    /// Each with the prefix of its keys.
-    followers: RwLock<Vec<(Key, Follower)>>,
-    call_all: OnceLock<CallAll>,
+component! {
+    /// Has all nodes apply a change before its client gets the response.
+    pub struct Announcements {
+        registry: Arc<Registry>,
+    } state {
+        /// Each with the prefix of its keys.
+        followers: RwLock<Vec<(Key, Follower)>>,
+        call_all: OnceLock<CallAll>,
+    }
 }
 
 impl Announcements {
-    pub(crate) fn new(registry: &Arc<Registry>) -> Arc<Announcements> {
-        Arc::new(Announcements {
-            registry: registry.clone(),
-            followers: RwLock::default(),
-            call_all: OnceLock::default(),
-        })
-    }
-
     /// Has announcements sent with `call_all`, which returns when the other nodes have responded or are given up. Only the
     /// first call counts.
     pub fn send_with(&self, call_all: impl Fn(&[u8]) + Send + Sync + 'static) {

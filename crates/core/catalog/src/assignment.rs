@@ -42,17 +42,16 @@ pub enum AssignError {
     Failed(String),
 }
 
-/// Asks the cluster for shards on certain nodes.
-pub struct Assignments {
-    registry: Arc<Registry>,
-    assigner: OnceLock<Arc<dyn Assigner>>,
+component! {
+    /// Asks the cluster for shards on certain nodes.
+    pub struct Assignments {
+        registry: Arc<Registry>,
+    } state {
+        assigner: OnceLock<Arc<dyn Assigner>>,
+    }
 }
 
 impl Assignments {
-    pub(crate) fn new(registry: &Arc<Registry>) -> Arc<Assignments> {
-        Arc::new(Assignments { registry: registry.clone(), assigner: OnceLock::default() })
-    }
-
     /// Has `assigner` respond from now on. The first call counts.
     pub fn set_assigner(&self, assigner: Arc<dyn Assigner>) {
         self.assigner.get_or_init(|| assigner);

@@ -67,10 +67,7 @@ impl Catalog {
     /// # Errors
     /// As [`Catalog::delete`], and [`CatalogError::Contended`].
     pub fn delete_unchanged(&self, topic: &Topic) -> Result<Arc<Topic>, CatalogError> {
-        self.deletions
-            .delete_at(&[&topic.name], Deleting::Unchanged(topic.version))
-            .pop()
-            .expect("one outcome for each name")
+        self.deletions.delete_one(&topic.name, Deleting::Unchanged(topic.version))
     }
 
     /// Deletes many topics with few flushes and one wait, each with its own outcome, in order.
@@ -90,11 +87,7 @@ impl Catalog {
                 if !matches!(outcome, Err(CatalogError::Contended { .. })) || id_of(name) != id {
                     break;
                 }
-                *outcome = self
-                    .deletions
-                    .delete_at(&[name], Deleting::AsSet)
-                    .pop()
-                    .expect("one outcome for each name");
+                *outcome = self.deletions.delete_one(name, Deleting::AsSet);
             }
         }
         let mut warned = |topic: Arc<Topic>| {

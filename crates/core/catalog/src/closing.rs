@@ -60,26 +60,16 @@ impl Request {
     }
 }
 
-/// Has the leaders of a deleted topic confirm that it takes no more records.
-pub struct Closings {
-    registry: Arc<Registry>,
-    leadership: Arc<Leadership>,
-    arrivals: Arc<Arrivals>,
+component! {
+    /// Has the leaders of a deleted topic confirm that it takes no more records.
+    pub struct Closings {
+        registry: Arc<Registry>,
+        leadership: Arc<Leadership>,
+        arrivals: Arc<Arrivals>,
+    }
 }
 
 impl Closings {
-    pub(crate) fn new(
-        registry: &Arc<Registry>,
-        leadership: &Arc<Leadership>,
-        arrivals: &Arc<Arrivals>,
-    ) -> Arc<Closings> {
-        Arc::new(Closings {
-            registry: registry.clone(),
-            leadership: leadership.clone(),
-            arrivals: arrivals.clone(),
-        })
-    }
-
     /// The requests for `topic`. They are written before it is deleted, so a deleted topic without any is closed.
     pub(crate) fn request_writes(&self, topic: &Topic, is_kept: bool) -> Vec<Write> {
         let mut shards = BTreeSet::new();

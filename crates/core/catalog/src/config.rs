@@ -97,7 +97,7 @@ impl ConfigKey {
         {
             fault += &format!("; write {meant:?}");
         }
-        Err(CatalogError::ConfigValue { key: self.name, value: value.into(), fault })
+        Err(CatalogError::bad_value(self.name, value, &fault))
     }
 
     fn fault(&self, value: &str) -> Option<String> {

@@ -158,11 +158,7 @@ impl Catalog {
         let policy = parsed.get(CLEANUP_POLICY);
         if topic.is_internal() && policy != topic.configs().get(CLEANUP_POLICY) {
             let fault = format!("{} is the server's own topic and keeps its policy", topic.name);
-            return Err(CatalogError::ConfigValue {
-                key: CLEANUP_POLICY,
-                value: policy.into(),
-                fault,
-            });
+            return Err(CatalogError::bad_value(CLEANUP_POLICY, policy, &fault));
         }
         if parsed.profile() != topic.configs().profile() {
             admit(&self.shards, &parsed)?;
@@ -235,11 +231,7 @@ impl Catalog {
             } else {
                 continue;
             };
-            return Err(CatalogError::ConfigValue {
-                key,
-                value: value.clone(),
-                fault: fault.to_owned(),
-            });
+            return Err(CatalogError::bad_value(key, value, fault));
         }
         let defaults = self.node_defaults().with(values)?;
         for topic in
@@ -260,11 +252,7 @@ impl Catalog {
                     "the copy {} would inherit it; first set it on the source topic",
                     topic.name
                 );
-                return Err(CatalogError::ConfigValue {
-                    key,
-                    value: new.get(key).to_owned(),
-                    fault,
-                });
+                return Err(CatalogError::bad_value(key, new.get(key), &fault));
             }
         }
         Ok(())

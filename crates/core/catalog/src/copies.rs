@@ -57,8 +57,7 @@ impl Origin<'_> {
 }
 
 fn set_by_links(value: &str) -> CatalogError {
-    let fault = "only a link sets it; see `thetis link create`".to_owned();
-    CatalogError::ConfigValue { key: LINK, value: value.to_owned(), fault }
+    CatalogError::bad_value(LINK, value, "only a link sets it; see `thetis link create`")
 }
 
 /// Refuses a client's topic that claims to be a copy.
@@ -140,9 +139,7 @@ impl Catalog {
         for (record, written) in records.into_iter().zip(written) {
             match written {
                 Ok(Some(version)) => {
-                    let topic =
-                        Arc::new(Topic::new(record, version, &self.shards, &self.defaults())?);
-                    self.topics.write().insert(topic.clone());
+                    let topic = self.install(record, version)?;
                     opened.push((topic.id, Some(topic.record())));
                 }
                 Ok(None) => {

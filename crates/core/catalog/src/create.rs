@@ -227,9 +227,7 @@ impl Catalog {
                     _ => CatalogError::Exists { name: record.name },
                 });
             };
-            let topic = Arc::new(Topic::new(record, version, &self.shards, &self.defaults())?);
-            self.topics.write().insert(topic.clone());
-            Ok(topic)
+            self.install(record, version)
         });
         let bound: Vec<Result<Arc<Topic>, CatalogError>> = bound.collect();
         self.publish(bound.iter().flatten().map(|topic| (topic.id, Some(topic.record()))));

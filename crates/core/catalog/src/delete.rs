@@ -69,30 +69,22 @@ impl Drop for Claim<'_> {
     }
 }
 
-/// Runs the steps of deletions, and finishes those that were interrupted.
-pub struct Deletions {
-    registry: Arc<Registry>,
-    hooks: Arc<Hooks>,
-    closings: Arc<Closings>,
-    grace_periods: Arc<GracePeriods>,
-    /// Topics whose deletion a thread of this process is working on.
-    deleting: Mutex<HashSet<TopicId>>,
+component! {
+    /// Runs the steps of deletions, and finishes those that were interrupted.
+    pub struct Deletions {
+        registry: Arc<Registry>,
+        hooks: Arc<Hooks>,
+        closings: Arc<Closings>,
+        grace_periods: Arc<GracePeriods>,
+    } state {
+        /// Topics whose deletion a thread of this process is working on.
+        deleting: Mutex<HashSet<TopicId>>,
+    }
 }
 
 impl Deletions {
-    pub(crate) fn new(
-        registry: &Arc<Registry>,
-        hooks: &Arc<Hooks>,
-        closings: &Arc<Closings>,
-        grace_periods: &Arc<GracePeriods>,
-    ) -> Arc<Deletions> {
-        Arc::new(Deletions {
-            registry: registry.clone(),
-            hooks: hooks.clone(),
-            closings: closings.clone(),
-            grace_periods: grace_periods.clone(),
-            deleting: Mutex::default(),
-        })
+    pub(crate) fn delete_one(&self, name: &str, how: Deleting) -> Deleted {
+        self.delete_at(&[name], how).pop().expect("one outcome for each name")
     }
 
     pub(crate) fn delete_at(&self, names: &[&str], how: Deleting) -> Vec<Deleted> {

@@ -223,6 +223,10 @@ pub enum CatalogError {
 }
 
 impl CatalogError {
+    pub(crate) fn bad_value(key: &'static str, value: &str, fault: &str) -> CatalogError {
+        CatalogError::ConfigValue { key, value: value.to_owned(), fault: fault.to_owned() }
+    }
+
     pub(crate) fn not_moved(is_retryable: bool, why: impl Into<String>) -> CatalogError {
         CatalogError::NotMoved { why: why.into(), is_retryable }
     }

@@ -112,24 +112,18 @@ pub trait TopicHooks: Send + Sync {
     }
 }
 
-/// What the protocols of this process have registered.
-pub struct Hooks {
-    registry: Arc<Registry>,
-    hooks: RwLock<Vec<Weak<dyn TopicHooks>>>,
-    record_schemas: OnceLock<Weak<dyn RecordSchemas>>,
-    site_state: OnceLock<Weak<dyn SiteState>>,
+component! {
+    /// What the protocols of this process have registered.
+    pub struct Hooks {
+        registry: Arc<Registry>,
+    } state {
+        hooks: RwLock<Vec<Weak<dyn TopicHooks>>>,
+        record_schemas: OnceLock<Weak<dyn RecordSchemas>>,
+        site_state: OnceLock<Weak<dyn SiteState>>,
+    }
 }
 
 impl Hooks {
-    pub(crate) fn new(registry: &Arc<Registry>) -> Arc<Hooks> {
-        Arc::new(Hooks {
-            registry: registry.clone(),
-            hooks: RwLock::default(),
-            record_schemas: OnceLock::default(),
-            site_state: OnceLock::default(),
-        })
-    }
-
     /// Has [`Hooks::site_state`] return `state`. Only the first call counts.
     pub fn set_site_state(&self, state: Weak<dyn SiteState>) {
         self.site_state.get_or_init(|| state);

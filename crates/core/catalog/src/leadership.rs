@@ -65,17 +65,16 @@ impl ReplicaError {
     }
 }
 
-/// Whether this node still leads a partition, and how many replicas are in sync.
-pub struct Leadership {
-    pub(crate) registry: Arc<Registry>,
-    replicas: RwLock<BTreeMap<ShardId, Arc<dyn ShardReplicas>>>,
+component! {
+    /// Whether this node still leads a partition, and how many replicas are in sync.
+    pub struct Leadership {
+        pub(crate) registry: Arc<Registry>,
+    } state {
+        replicas: RwLock<BTreeMap<ShardId, Arc<dyn ShardReplicas>>>,
+    }
 }
 
 impl Leadership {
-    pub(crate) fn new(registry: &Arc<Registry>) -> Arc<Leadership> {
-        Arc::new(Leadership { registry: registry.clone(), replicas: RwLock::default() })
-    }
-
     /// Whether a partition can have had another leader, or get one.
     #[must_use]
     #[inline]

@@ -12,6 +12,9 @@
 //! not written, are closed at once and deleted later ([`thetis_stream::Store::abandon`]). After a crash the next open
 //! recognises them by their label.
 
+#[macro_use]
+mod component;
+
 mod admission;
 mod announce;
 mod assignment;

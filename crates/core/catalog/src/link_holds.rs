@@ -69,16 +69,14 @@ impl Topic {
     }
 }
 
-/// Which records the links of other sites still need.
-pub struct LinkHolds {
-    registry: Arc<Registry>,
+component! {
+    /// Which records the links of other sites still need.
+    pub struct LinkHolds {
+        registry: Arc<Registry>,
+    }
 }
 
 impl LinkHolds {
-    pub(crate) fn new(registry: &Arc<Registry>) -> Arc<LinkHolds> {
-        Arc::new(LinkHolds { registry: registry.clone() })
-    }
-
     /// Notes for each topic the first offsets that the link `holder` lacks, by partition. Without offsets, its hold ends. Blocks.
     ///
     /// # Errors

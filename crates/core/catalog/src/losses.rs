@@ -115,34 +115,25 @@ impl Stored {
     }
 }
 
-/// Finds, counts and stores the records that were deleted before a reader had them.
-pub struct Losses {
-    registry: Arc<Registry>,
-    search: OnceLock<Search>,
-    /// Held while records are rewritten.
-    writing: Mutex<()>,
-    /// Since the start, by kind of reader.
-    counts: Mutex<BTreeMap<String, u64>>,
-    /// When each reader was last logged, by topic, kind and name.
-    logged_ms: Mutex<BTreeMap<(String, String, String), i64>>,
-    /// For each medium's retention.
-    unknown_since: [Mutex<Option<Duration>>; Medium::ALL.len()],
-    swept_at: Mutex<Option<Duration>>,
+component! {
+    /// Finds, counts and stores the records that were deleted before a reader had them.
+    pub struct Losses {
+        registry: Arc<Registry>,
+    } state {
+        search: OnceLock<Search>,
+        /// Held while records are rewritten.
+        writing: Mutex<()>,
+        /// Since the start, by kind of reader.
+        counts: Mutex<BTreeMap<String, u64>>,
+        /// When each reader was last logged, by topic, kind and name.
+        logged_ms: Mutex<BTreeMap<(String, String, String), i64>>,
+        /// For each medium's retention.
+        unknown_since: [Mutex<Option<Duration>>; Medium::ALL.len()],
+        swept_at: Mutex<Option<Duration>>,
+    }
 }
 
 impl Losses {
-    pub(crate) fn new(registry: &Arc<Registry>) -> Arc<Losses> {
-        Arc::new(Losses {
-            registry: registry.clone(),
-            search: OnceLock::default(),
-            writing: Mutex::default(),
-            counts: Mutex::default(),
-            logged_ms: Mutex::default(),
-            unknown_since: Default::default(),
-            swept_at: Mutex::default(),
-        })
-    }
-
     /// Has retention call `search` before it deletes records. That may block. Only the first call counts.
     pub fn search_readers_with(
         &self,

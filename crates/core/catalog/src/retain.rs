@@ -30,41 +30,23 @@ use crate::{
 /// With fewer reserves free, a disk is short of space. Producers are refused with less than one.
 pub(crate) const SHORT_RESERVES: u64 = 3;
 
-/// Deletes records: by retention, and on request.
-pub struct Trimmer {
-    registry: Arc<Registry>,
-    hooks: Arc<Hooks>,
-    admission: Arc<Admission>,
-    tables: Arc<TableProgress>,
-    losses: Arc<Losses>,
-    link_holds: Arc<LinkHolds>,
-    grace_periods: Arc<GracePeriods>,
-    /// Held by retention from its last look at the subscriptions until the trim.
-    trimming: [Mutex<()>; Medium::ALL.len()],
+component! {
+    /// Deletes records: by retention, and on request.
+    pub struct Trimmer {
+        registry: Arc<Registry>,
+        hooks: Arc<Hooks>,
+        admission: Arc<Admission>,
+        tables: Arc<TableProgress>,
+        losses: Arc<Losses>,
+        link_holds: Arc<LinkHolds>,
+        grace_periods: Arc<GracePeriods>,
+    } state {
+        /// Held by retention from its last look at the subscriptions until the trim.
+        trimming: [Mutex<()>; Medium::ALL.len()],
+    }
 }
 
 impl Trimmer {
-    pub(crate) fn new(
-        registry: &Arc<Registry>,
-        hooks: &Arc<Hooks>,
-        admission: &Arc<Admission>,
-        tables: &Arc<TableProgress>,
-        losses: &Arc<Losses>,
-        link_holds: &Arc<LinkHolds>,
-        grace_periods: &Arc<GracePeriods>,
-    ) -> Arc<Trimmer> {
-        Arc::new(Trimmer {
-            registry: registry.clone(),
-            hooks: hooks.clone(),
-            admission: admission.clone(),
-            tables: tables.clone(),
-            losses: losses.clone(),
-            link_holds: link_holds.clone(),
-            grace_periods: grace_periods.clone(),
-            trimming: Default::default(),
-        })
-    }
-
     /// Trims the partitions of one topic that this node leads, as [`crate::Catalog::retain`] would; returns how many were.
     ///
     /// # Errors

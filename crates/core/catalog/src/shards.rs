@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use thetis_meta::{MetaError, ScopedStore, Write};
+use thetis_meta::{MetaError, Write};
 use thetis_stream::{NewStream, Store, StreamError, StreamSpec, plan_elsewhere};
 use thetis_types::sync::RwLock;
 use thetis_types::{Profile, ShardId, StreamId, planted, thread};
 
 use crate::partition::Partition;
 use crate::view::{Shard, View};
-use crate::{Environment, Places, shard_key};
+use crate::{Environment, Places};
 
 /// For how long after the node's start new partitions wait until all shards are confirmed.
 const WAIT_FOR_ALL: Duration = Duration::from_secs(10);
@@ -223,7 +223,7 @@ impl Shards {
         if specs.is_empty() {
             return Ok(Vec::new());
         }
-        let part = ScopedStore::new(self.environment.meta.clone(), shard_key(shard), None);
+        let part = self.environment.meta_of(shard);
         let new = match self.store(shard) {
             Some(store) => store.plan(specs)?,
             None => plan_elsewhere(shard, &part, &*self.environment.entropy, specs)?,

@@ -9,11 +9,9 @@ use crate::{CatalogError, Configs, Topic};
 
 /// Whether the store has what the profile of `configs` needs.
 pub(crate) fn admit(shards: &Shards, configs: &Configs) -> Result<(), CatalogError> {
-    shards.admit(configs.profile()).map_err(|why| CatalogError::ConfigValue {
-        key: PROFILE,
-        value: configs.get(PROFILE).into(),
-        fault: why.to_string(),
-    })
+    shards
+        .admit(configs.profile())
+        .map_err(|why| CatalogError::bad_value(PROFILE, configs.get(PROFILE), &why.to_string()))
 }
 
 /// The streams of `topic` take `profile`, those that have another.

@@ -30,21 +30,17 @@ fn level_of(key: &str, value: &str) -> Level {
     }
 }
 
-/// Which topic settings this process and its cluster can put into effect.
-pub struct SettingSupport {
-    registry: Arc<Registry>,
-    /// Why settings are refused, by the prefix of their keys.
-    refusals: RwLock<BTreeMap<&'static str, String>>,
+component! {
+    /// Which topic settings this process and its cluster can put into effect.
+    pub struct SettingSupport {
+        registry: Arc<Registry>,
+    } state {
+        /// Why settings are refused, by the prefix of their keys.
+        refusals: RwLock<BTreeMap<&'static str, String>> = RwLock::new([(TABLE, NO_TABLES.to_owned())].into()),
+    }
 }
 
 impl SettingSupport {
-    pub(crate) fn new(registry: &Arc<Registry>) -> Arc<SettingSupport> {
-        Arc::new(SettingSupport {
-            registry: registry.clone(),
-            refusals: RwLock::new([(TABLE, NO_TABLES.to_owned())].into()),
-        })
-    }
-
     /// Refuses new values, except for the default, of the settings whose keys begin with `prefix`. `why` gives the reason and
     /// the remedy; `None` accepts them. At first only those of [`TABLE`] are refused.
     pub fn refuse(&self, prefix: &'static str, why: Option<String>) {
@@ -77,11 +73,7 @@ impl SettingSupport {
                 continue;
             }
             if let Some(fault) = self.objection(name, key.name, value) {
-                return Err(CatalogError::ConfigValue {
-                    key: key.name,
-                    value: value.clone(),
-                    fault,
-                });
+                return Err(CatalogError::bad_value(key.name, value, &fault));
             }
         }
         Ok(())

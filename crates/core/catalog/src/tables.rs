@@ -25,23 +25,18 @@ impl Topic {
     }
 }
 
-/// Which records the tables of topics still need.
-pub struct TableProgress {
-    registry: Arc<Registry>,
-    /// The first offset that each stream's table still needs, where that is known.
-    offsets: Mutex<BTreeMap<StreamId, Offset>>,
-    flusher: OnceLock<Weak<dyn TableFlusher>>,
+component! {
+    /// Which records the tables of topics still need.
+    pub struct TableProgress {
+        registry: Arc<Registry>,
+    } state {
+        /// The first offset that each stream's table still needs, where that is known.
+        offsets: Mutex<BTreeMap<StreamId, Offset>>,
+        flusher: OnceLock<Weak<dyn TableFlusher>>,
+    }
 }
 
 impl TableProgress {
-    pub(crate) fn new(registry: &Arc<Registry>) -> Arc<TableProgress> {
-        Arc::new(TableProgress {
-            registry: registry.clone(),
-            offsets: Mutex::default(),
-            flusher: OnceLock::default(),
-        })
-    }
-
     /// Uses `flusher` for as long as it exists. Only the first call counts.
     pub fn set_flusher(&self, flusher: Weak<dyn TableFlusher>) {
         self.flusher.get_or_init(|| flusher);
@@ -67,10 +62,8 @@ impl TableProgress {
     /// The first offset of `stream` that the table of `topic` may still need; `None` without a table.
     #[must_use]
     pub fn offset(&self, topic: &Topic, stream: &Stream) -> Option<Offset> {
-        topic.has_table().then(|| {
-            let known = self.offsets.lock().get(&stream.id()).copied();
-            known.unwrap_or_default().max(stream.trim_offset())
-        })
+        let reported = || self.reported_offset(stream.id()).unwrap_or_default();
+        topic.has_table().then(|| reported().max(stream.trim_offset()))
     }
 
     /// What [`TableProgress::set_offset`] was last given.

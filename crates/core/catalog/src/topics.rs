@@ -78,8 +78,7 @@ impl Topics {
 
     /// Whether the name of any topic begins so.
     pub(crate) fn has_prefix(&self, prefix: &str) -> bool {
-        let mut later = self.by_name.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
-        later.next().is_some_and(|ByName(topic)| topic.name.starts_with(prefix))
+        self.iter_from(prefix).next().is_some_and(|topic| topic.name.starts_with(prefix))
     }
 
     /// All of them, by name.
@@ -139,54 +138,36 @@ impl Topics {
     }
 }
 
-impl Borrow<str> for ByName {
-    fn borrow(&self) -> &str {
-        &self.0.name
-    }
+/// Has a wrapper of a topic compare as one of the topic's fields, so that a set finds it by that key.
+macro_rules! keyed_by {
+    ($wrapper:ident, $field:ident: $key:ty) => {
+        impl Borrow<$key> for $wrapper {
+            fn borrow(&self) -> &$key {
+                &self.0.$field
+            }
+        }
+
+        impl PartialEq for $wrapper {
+            fn eq(&self, other: &$wrapper) -> bool {
+                self.0.$field == other.0.$field
+            }
+        }
+
+        impl Eq for $wrapper {}
+
+        impl PartialOrd for $wrapper {
+            fn partial_cmp(&self, other: &$wrapper) -> Option<Ordering> {
+                Some(self.cmp(other))
+            }
+        }
+
+        impl Ord for $wrapper {
+            fn cmp(&self, other: &$wrapper) -> Ordering {
+                self.0.$field.cmp(&other.0.$field)
+            }
+        }
+    };
 }
 
-impl PartialEq for ByName {
-    fn eq(&self, other: &ByName) -> bool {
-        self.0.name == other.0.name
-    }
-}
-
-impl Eq for ByName {}
-
-impl PartialOrd for ByName {
-    fn partial_cmp(&self, other: &ByName) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for ByName {
-    fn cmp(&self, other: &ByName) -> Ordering {
-        self.0.name.cmp(&other.0.name)
-    }
-}
-
-impl Borrow<TopicId> for ById {
-    fn borrow(&self) -> &TopicId {
-        &self.0.id
-    }
-}
-
-impl PartialEq for ById {
-    fn eq(&self, other: &ById) -> bool {
-        self.0.id == other.0.id
-    }
-}
-
-impl Eq for ById {}
-
-impl PartialOrd for ById {
-    fn partial_cmp(&self, other: &ById) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for ById {
-    fn cmp(&self, other: &ById) -> Ordering {
-        self.0.id.cmp(&other.0.id)
-    }
-}
+keyed_by!(ByName, name: str);
+keyed_by!(ById, id: TopicId);

@@ -16,42 +16,19 @@ use crate::{
     Announcements, Closings, Deletions, GracePeriods, Hooks, Registry, TableProgress, Trimmer,
 };
 
-/// Restores and purges deleted topics and records.
-pub struct Undo {
-    registry: Arc<Registry>,
-    hooks: Arc<Hooks>,
-    announcements: Arc<Announcements>,
-    tables: Arc<TableProgress>,
-    closings: Arc<Closings>,
-    grace_periods: Arc<GracePeriods>,
-    deletions: Arc<Deletions>,
-    trimmer: Arc<Trimmer>,
-    /// Counts the trims that were undone here. No record that `restored::generations` watches shows them.
-    pub(crate) undone_trims: AtomicU64,
-}
-
-impl Undo {
-    #[expect(clippy::too_many_arguments, reason = "each is a component that it uses")]
-    pub(crate) fn new(
-        registry: &Arc<Registry>,
-        hooks: &Arc<Hooks>,
-        announcements: &Arc<Announcements>,
-        tables: &Arc<TableProgress>,
-        closings: &Arc<Closings>,
-        grace_periods: &Arc<GracePeriods>,
-        deletions: &Arc<Deletions>,
-        trimmer: &Arc<Trimmer>,
-    ) -> Arc<Undo> {
-        Arc::new(Undo {
-            registry: registry.clone(),
-            hooks: hooks.clone(),
-            announcements: announcements.clone(),
-            tables: tables.clone(),
-            closings: closings.clone(),
-            grace_periods: grace_periods.clone(),
-            deletions: deletions.clone(),
-            trimmer: trimmer.clone(),
-            undone_trims: AtomicU64::default(),
-        })
+component! {
+    /// Restores and purges deleted topics and records.
+    pub struct Undo {
+        registry: Arc<Registry>,
+        hooks: Arc<Hooks>,
+        announcements: Arc<Announcements>,
+        tables: Arc<TableProgress>,
+        closings: Arc<Closings>,
+        grace_periods: Arc<GracePeriods>,
+        deletions: Arc<Deletions>,
+        trimmer: Arc<Trimmer>,
+    } state {
+        /// Counts the trims that were undone here. No record that `restored::generations` watches shows them.
+        pub(crate) undone_trims: AtomicU64,
     }
 }

@@ -58,9 +58,7 @@ impl Configs {
     /// that they have read.
     pub(crate) fn check_effect(&self, topic: Option<&Topic>) -> Result<(), CatalogError> {
         let is_new = |key| topic.is_none_or(|it| it.configs().get(key) != self.get(key));
-        let refuse = |key, fault: String| {
-            Err(CatalogError::ConfigValue { key, value: self.get(key).to_owned(), fault })
-        };
+        let refuse = |key, fault: String| Err(CatalogError::bad_value(key, self.get(key), &fault));
         if is_new(TIERED) && self.get(TIERED) == "true" && !self.profile().needs_objects() {
             let fault = format!(
                 "the profile {} keeps nothing in an object store; also set {PROFILE}=WAL_ASYNC_OBJECT",
@@ -71,10 +69,8 @@ impl Configs {
         let config = self.typed();
         let (lag_min, lag_max) = (config.min_compaction_lag_ms, config.max_compaction_lag_ms);
         if lag_min > lag_max && (is_new(LAG_MIN) || is_new(LAG_MAX)) {
-            return refuse(
-                LAG_MIN,
-                format!("{LAG_MAX} is {lag_max}; lower the one or raise the other"),
-            );
+            let fault = format!("{LAG_MAX} is {lag_max}; lower the one or raise the other");
+            return refuse(LAG_MIN, fault);
         }
         let is_idle = !config.table_assumed_message.is_empty() && !config.table_assumes_latest;
         if is_new(ASSUME_MESSAGE) && is_idle {

@@ -131,3 +131,14 @@ fn each_setting_has_a_field_or_is_listed_as_without_effect() {
     let listed = effect::WITHOUT_EFFECT.iter().map(|(name, _)| *name);
     assert_eq!(idle.collect::<Vec<_>>(), listed.collect::<Vec<_>>());
 }
+
+#[test]
+fn every_allowed_word_has_a_typed_value() {
+    for key in KEYS {
+        let OneOf(words) = key.allowed else { continue };
+        for word in words {
+            let set = [(key.name.to_owned(), (*word).to_owned())].into();
+            Configs::parse(&set, &Defaults::default()).unwrap();
+        }
+    }
+}

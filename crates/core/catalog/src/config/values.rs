@@ -42,96 +42,69 @@ impl Setting for Cleanup {
     }
 }
 
-/// The codec of stored batches.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Compression {
-    /// The one that the producer chose.
-    Producer,
-    /// None.
-    Uncompressed,
-    /// Gzip.
-    Gzip,
-    /// Snappy.
-    Snappy,
-    /// LZ4.
-    Lz4,
-    /// Zstandard.
-    Zstd,
+/// Declares the types of settings that are one of several words, each variant with its word.
+macro_rules! word_settings {
+    ($(#[$doc:meta] pub enum $name:ident { $(#[$about:meta] $variant:ident = $word:literal,)+ })+) => {$(
+        #[$doc]
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub enum $name { $(#[$about] $variant,)+ }
+
+        impl Setting for $name {
+            fn of(checked: &str) -> $name {
+                match checked {
+                    $($word => $name::$variant,)+
+                    _ => unreachable!("checked when it was set"),
+                }
+            }
+        }
+    )+};
 }
 
-impl Setting for Compression {
-    fn of(checked: &str) -> Compression {
-        match checked {
-            "uncompressed" => Compression::Uncompressed,
-            "gzip" => Compression::Gzip,
-            "snappy" => Compression::Snappy,
-            "lz4" => Compression::Lz4,
-            "zstd" => Compression::Zstd,
-            _ => Compression::Producer,
-        }
+word_settings! {
+    /// The codec of stored batches.
+    pub enum Compression {
+        /// The one that the producer chose.
+        Producer = "producer",
+        /// None.
+        Uncompressed = "uncompressed",
+        /// Gzip.
+        Gzip = "gzip",
+        /// Snappy.
+        Snappy = "snappy",
+        /// LZ4.
+        Lz4 = "lz4",
+        /// Zstandard.
+        Zstd = "zstd",
     }
-}
 
-/// Whose clock stamps records.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum TimestampType {
-    /// The producer's.
-    CreateTime,
-    /// The server's.
-    LogAppendTime,
-}
-
-impl Setting for TimestampType {
-    fn of(checked: &str) -> TimestampType {
-        match checked {
-            "LogAppendTime" => TimestampType::LogAppendTime,
-            _ => TimestampType::CreateTime,
-        }
+    /// Whose clock stamps records.
+    pub enum TimestampType {
+        /// The producer's.
+        CreateTime = "CreateTime",
+        /// The server's.
+        LogAppendTime = "LogAppendTime",
     }
-}
 
-/// Whether a topic has a table, and with which columns.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum TableMode {
-    /// It has none.
-    Off,
-    /// The columns come from the schemas of the records.
-    Schema,
-    /// One column has the bytes of each value.
-    Raw,
-    /// It is a copy of the database table whose changes the records are.
-    Cdc,
-}
-
-impl Setting for TableMode {
-    fn of(checked: &str) -> TableMode {
-        match checked {
-            "schema" => TableMode::Schema,
-            "raw" => TableMode::Raw,
-            "cdc" => TableMode::Cdc,
-            _ => TableMode::Off,
-        }
+    /// Whether a topic has a table, and with which columns.
+    pub enum TableMode {
+        /// It has none.
+        Off = "off",
+        /// The columns come from the schemas of the records.
+        Schema = "schema",
+        /// One column has the bytes of each value.
+        Raw = "raw",
+        /// It is a copy of the database table whose changes the records are.
+        Cdc = "cdc",
     }
-}
 
-/// What of a new record must fit a schema of its topic.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Validation {
-    /// Nothing.
-    Off,
-    /// Its value.
-    Value,
-    /// Its key, too.
-    KeyAndValue,
-}
-
-impl Setting for Validation {
-    fn of(checked: &str) -> Validation {
-        match checked {
-            "value" => Validation::Value,
-            "key-and-value" => Validation::KeyAndValue,
-            _ => Validation::Off,
-        }
+    /// What of a new record must fit a schema of its topic.
+    pub enum Validation {
+        /// Nothing.
+        Off = "off",
+        /// Its value.
+        Value = "value",
+        /// Its key, too.
+        KeyAndValue = "key-and-value",
     }
 }
 

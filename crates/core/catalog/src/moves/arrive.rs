@@ -12,7 +12,7 @@ use thetis_types::{ShardId, StreamId, planted, set_of};
 use super::places::Known;
 use super::record::{self, StoredPlace, place_key, places_key};
 use crate::closing::Unconfirmed;
-use crate::{CatalogError, Change, Handovers, Leadership, Registry, Topic, TopicId};
+use crate::{CatalogError, Change, Handovers, Leadership, Registry, TopicId};
 
 /// Topics whose places are looked for one by one; for more, all places are read.
 const FEW_TOPICS: usize = 32;
@@ -20,35 +20,23 @@ const FEW_TOPICS: usize = 32;
 /// Places of deleted topics that one round reads again.
 const ORPHANS_MAX: usize = 64;
 
-/// Opens and closes parts on this node as the places of partitions change.
-pub(crate) struct Arrivals {
-    registry: Arc<Registry>,
-    leadership: Arc<Leadership>,
-    handovers: Arc<Handovers>,
-    /// What other nodes change about places.
-    pub(super) feed: Feed,
-    /// Held while a place is taken over in memory.
-    learning: Mutex<()>,
-    /// The parts in this node's shards that their stream has left, by number.
-    pub(super) left: Mutex<BTreeMap<StreamId, Stream>>,
+component! {
+    /// Opens and closes parts on this node as the places of partitions change.
+    pub(crate) struct Arrivals {
+        registry: Arc<Registry>,
+        leadership: Arc<Leadership>,
+        handovers: Arc<Handovers>,
+    } state {
+        /// What other nodes change about places.
+        pub(super) feed: Feed = Feed::new(registry.environment().meta.clone(), places_key()),
+        /// Held while a place is taken over in memory.
+        learning: Mutex<()>,
+        /// The parts in this node's shards that their stream has left, by number.
+        pub(super) left: Mutex<BTreeMap<StreamId, Stream>>,
+    }
 }
 
 impl Arrivals {
-    pub(crate) fn new(
-        registry: &Arc<Registry>,
-        leadership: &Arc<Leadership>,
-        handovers: &Arc<Handovers>,
-    ) -> Arc<Arrivals> {
-        Arc::new(Arrivals {
-            registry: registry.clone(),
-            leadership: leadership.clone(),
-            handovers: handovers.clone(),
-            feed: Feed::new(registry.environment().meta.clone(), places_key()),
-            learning: Mutex::default(),
-            left: Mutex::default(),
-        })
-    }
-
     /// Reads all places that have changed. The caller holds the lock of acts.
     pub(crate) fn read_places(&self) -> Result<(), CatalogError> {
         let learn = |key: &Key, stored| self.learn_key(key, stored);
@@ -174,13 +162,7 @@ impl Arrivals {
 
     fn place_topic_anew(&self, topic: TopicId) -> Result<(), CatalogError> {
         let Some(topic) = self.registry.get_by_id(topic) else { return Ok(()) };
-        let topic = Arc::new(Topic::new(
-            topic.record(),
-            topic.version,
-            &self.registry.shards,
-            &self.registry.defaults(),
-        )?);
-        self.registry.topics.write().insert(topic.clone());
+        let topic = self.registry.install(topic.record(), topic.version)?;
         // Its settings may have changed while a partition was on its way.
         self.registry.replaced(&topic)
     }

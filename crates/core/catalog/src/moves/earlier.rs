@@ -38,36 +38,22 @@ pub enum Drains {
     Throttled,
 }
 
-/// Reads, drains and deletes the parts that partitions have left.
-pub struct EarlierParts {
-    pub(super) registry: Arc<Registry>,
-    pub(super) hooks: Arc<Hooks>,
-    pub(super) leadership: Arc<Leadership>,
-    pub(super) arrivals: Arc<Arrivals>,
-    /// The last part that a collection has looked at.
-    collected: AtomicU64,
-    drain_bytes_per_second: AtomicU64,
-    calls: OnceLock<Arc<dyn ShardCalls>>,
+component! {
+    /// Reads, drains and deletes the parts that partitions have left.
+    pub struct EarlierParts {
+        pub(super) registry: Arc<Registry>,
+        pub(super) hooks: Arc<Hooks>,
+        pub(super) leadership: Arc<Leadership>,
+        pub(super) arrivals: Arc<Arrivals>,
+    } state {
+        /// The last part that a collection has looked at.
+        collected: AtomicU64,
+        drain_bytes_per_second: AtomicU64 = AtomicU64::new(DRAIN_BYTES_PER_SECOND),
+        calls: OnceLock<Arc<dyn ShardCalls>>,
+    }
 }
 
 impl EarlierParts {
-    pub(crate) fn new(
-        registry: &Arc<Registry>,
-        hooks: &Arc<Hooks>,
-        leadership: &Arc<Leadership>,
-        arrivals: &Arc<Arrivals>,
-    ) -> Arc<EarlierParts> {
-        Arc::new(EarlierParts {
-            registry: registry.clone(),
-            hooks: hooks.clone(),
-            leadership: leadership.clone(),
-            arrivals: arrivals.clone(),
-            collected: AtomicU64::default(),
-            drain_bytes_per_second: AtomicU64::new(DRAIN_BYTES_PER_SECOND),
-            calls: OnceLock::default(),
-        })
-    }
-
     /// How earlier parts in any shard are reached. Call it before a shard is served.
     pub fn set_calls(&self, calls: Arc<dyn ShardCalls>) {
         self.calls.get_or_init(|| calls);

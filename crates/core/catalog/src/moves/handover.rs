@@ -25,17 +25,15 @@ fn part_key(stream: StreamId, place: &Place) -> Key {
     stream_key(stream).number(place.moves.into()).number(place.part.0)
 }
 
-/// The state that protocols pass on when a partition moves.
-pub struct Handovers {
-    registry: Arc<Registry>,
-    leadership: Arc<Leadership>,
+component! {
+    /// The state that protocols pass on when a partition moves.
+    pub struct Handovers {
+        registry: Arc<Registry>,
+        leadership: Arc<Leadership>,
+    }
 }
 
 impl Handovers {
-    pub(crate) fn new(registry: &Arc<Registry>, leadership: &Arc<Leadership>) -> Arc<Handovers> {
-        Arc::new(Handovers { registry: registry.clone(), leadership: leadership.clone() })
-    }
-
     /// What `protocol` has handed over to this part of a partition with [`TopicHooks::leaving`], until it is cleared. Blocks
     /// only if anything came with the part.
     ///

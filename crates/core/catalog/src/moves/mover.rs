@@ -15,38 +15,23 @@ use crate::{CatalogError, Handovers, Hooks, Leadership, Registry, StoredPlace, T
 /// A longer step of [`Moves::follow_places`] is a fault, because clients give up after 30 s.
 const FOLLOWING_MAX: Duration = Duration::from_secs(20);
 
-/// Moves partitions to other shards.
-pub struct Moves {
-    pub(super) registry: Arc<Registry>,
-    pub(super) hooks: Arc<Hooks>,
-    pub(super) leadership: Arc<Leadership>,
-    pub(super) handovers: Arc<Handovers>,
-    pub(super) arrivals: Arc<Arrivals>,
-    /// When the step that follows the places began, while it lasts.
-    following_since: quiet::Mutex<Option<Duration>>,
-    /// Moves whose outcome this node does not know yet.
-    pub(super) unsettled: Mutex<Vec<Commit>>,
+component! {
+    /// Moves partitions to other shards.
+    pub struct Moves {
+        pub(super) registry: Arc<Registry>,
+        pub(super) hooks: Arc<Hooks>,
+        pub(super) leadership: Arc<Leadership>,
+        pub(super) handovers: Arc<Handovers>,
+        pub(super) arrivals: Arc<Arrivals>,
+    } state {
+        /// When the step that follows the places began, while it lasts.
+        following_since: quiet::Mutex<Option<Duration>>,
+        /// Moves whose outcome this node does not know yet.
+        pub(super) unsettled: Mutex<Vec<Commit>>,
+    }
 }
 
 impl Moves {
-    pub(crate) fn new(
-        registry: &Arc<Registry>,
-        hooks: &Arc<Hooks>,
-        leadership: &Arc<Leadership>,
-        handovers: &Arc<Handovers>,
-        arrivals: &Arc<Arrivals>,
-    ) -> Arc<Moves> {
-        Arc::new(Moves {
-            registry: registry.clone(),
-            hooks: hooks.clone(),
-            leadership: leadership.clone(),
-            handovers: handovers.clone(),
-            arrivals: arrivals.clone(),
-            following_since: quiet::Mutex::default(),
-            unsettled: Mutex::default(),
-        })
-    }
-
     /// Takes over the changes of places that this node has heard of, and goes on with moves whose outcome is open. Blocks.
     ///
     /// # Errors

@@ -238,9 +238,7 @@ impl Registry {
                     || planted("move: the first part is served")
             };
             if topic.partitions.iter().any(is_its) {
-                let topic =
-                    Topic::new(topic.record(), topic.version, &self.shards, &self.defaults())?;
-                self.topics.write().insert(Arc::new(topic));
+                self.install(topic.record(), topic.version)?;
             }
         }
         Ok(())

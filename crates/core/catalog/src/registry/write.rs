@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use thetis_meta::{Condition, MetaError, Write};
+use thetis_meta::{Condition, MetaError, Version, Write};
 use thetis_stream::{NameBinding, Note, hash};
 use thetis_types::map_of;
 
@@ -27,6 +27,17 @@ impl Registry {
         }
     }
 
+    /// Finds the streams of a record, and makes it the topic of its name in memory.
+    pub(crate) fn install(
+        &self,
+        record: TopicRecord,
+        version: Version,
+    ) -> Result<Arc<Topic>, CatalogError> {
+        let topic = Arc::new(Topic::new(record, version, &self.shards, &self.defaults())?);
+        self.topics.write().insert(topic.clone());
+        Ok(topic)
+    }
+
     /// Replaces the record of `topic`, which may name `added`: if it certainly was not, they are abandoned.
     pub(crate) fn replace(
         &self,
@@ -42,8 +53,7 @@ impl Registry {
             self.reread(&record.name)?;
             return Err(CatalogError::Contended { name: record.name });
         };
-        let topic = Arc::new(Topic::new(record, version, &self.shards, &self.defaults())?);
-        self.topics.write().insert(topic.clone());
+        let topic = self.install(record, version)?;
         self.publish([(topic.id, Some(topic.record()))]);
         Ok(topic)
     }

@@ -27,17 +27,16 @@ pub(crate) enum Deleting {
     KeptFor(i64),
 }
 
-/// Decides for how long deleted topics and records are kept.
-pub struct GracePeriods {
-    registry: Arc<Registry>,
-    acls_of: OnceLock<AclsOf>,
+component! {
+    /// Decides for how long deleted topics and records are kept.
+    pub struct GracePeriods {
+        registry: Arc<Registry>,
+    } state {
+        acls_of: OnceLock<AclsOf>,
+    }
 }
 
 impl GracePeriods {
-    pub(crate) fn new(registry: &Arc<Registry>) -> Arc<GracePeriods> {
-        Arc::new(GracePeriods { registry: registry.clone(), acls_of: OnceLock::default() })
-    }
-
     /// Has a restore compare the ACLs of a name with those at the deletion. `of` returns each with whether it allows, and must not block.
     pub fn watch_acls(&self, of: impl Fn(&str) -> Acls + Send + Sync + 'static) {
         self.acls_of.get_or_init(|| Box::new(of));

@@ -157,7 +157,7 @@ impl Undo {
         if how.replaces && self.registry.get(name).is_some() {
             self.tables.flush(&[name]);
             let kept_for = Deleting::KeptFor(kept.until_ms - kept.deleted_ms);
-            self.deletions.delete_at(&[name], kept_for).pop().transpose()?;
+            self.deletions.delete_one(name, kept_for)?;
         }
         self.finish_deletions_as(kept)?;
         let saved = self.saved_keys(kept)?;
