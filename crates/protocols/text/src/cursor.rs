@@ -27,7 +27,8 @@ pub(crate) const CURSOR_NAME_BYTES_MAX: usize = 249;
 /// The name of GET's own cursor. No client can say it.
 pub(crate) const QUEUE: &str = "";
 
-/// All cursors of a node.
+/// All cursors of a node. In a cluster it starts with none, and loads them with their streams: [`Cursors::load`].
+#[derive(Default)]
 pub(crate) struct Cursors {
     /// Where all are saved, on a node that runs alone.
     home: Option<Bookmarks>,
@@ -49,22 +50,7 @@ impl Cursors {
         let mut all = read(&home, CURSOR.key())?;
         let orphans = all.extract_if(.., |(stream, _), _| !exists(*stream));
         home.delete_all(orphans.map(|(_, cursor)| cursor.key().clone()))?;
-        Ok(Cursors {
-            home: Some(home),
-            homes: Mutex::default(),
-            all: Mutex::new(all),
-            charge: Mutex::default(),
-        })
-    }
-
-    /// Those of a node in a cluster, which takes them with their streams: [`Cursors::load`].
-    pub(crate) fn none() -> Cursors {
-        Cursors {
-            home: None,
-            homes: Mutex::default(),
-            all: Mutex::default(),
-            charge: Mutex::default(),
-        }
+        Ok(Cursors { home: Some(home), all: Mutex::new(all), ..Cursors::default() })
     }
 
     /// Whether each stream needs a [`Cursors::load`].

@@ -1,4 +1,4 @@
-//! Why a command was not done, and the one table from kinds of errors to the words clients see.
+//! Why a command was not done, and the words by which clients see the kinds of errors.
 
 use std::io;
 
@@ -218,20 +218,11 @@ impl Error {
     }
 }
 
-/// The table from kinds of errors to their words on the wire.
+/// The word for a kind on the wire.
 const fn word(kind: ErrorKind) -> &'static str {
     match kind {
-        ErrorKind::Invalid => "invalid",
         ErrorKind::NotFound => "not-found",
-        ErrorKind::Exists => "exists",
-        ErrorKind::Conflict => "conflict",
-        ErrorKind::Fenced => "fenced",
-        ErrorKind::Trimmed => "trimmed",
-        ErrorKind::Sealed => "sealed",
-        ErrorKind::Throttled => "throttled",
-        ErrorKind::Unavailable => "unavailable",
-        ErrorKind::Corrupt => "corrupt",
-        ErrorKind::Internal => "internal",
+        other => other.word(),
     }
 }
 

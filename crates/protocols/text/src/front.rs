@@ -95,15 +95,15 @@ impl OpenError {
     }
 }
 
-/// Where a command is done.
-pub(crate) enum Place {
-    /// Here; or it is refused here.
+/// Which node runs a command.
+pub(crate) enum CommandTarget {
+    /// This node runs or refuses it.
     Here,
-    /// By the node with this number.
+    /// The topic's leader, if one is known.
     Node(Result<u32, Error>),
-    /// By the nodes of the topic's segments.
+    /// The leaders of the topic's segments.
     Segments,
-    /// It is another node's, for one segment.
+    /// This node, for the one segment that another node has named.
     Segment,
 }
 
@@ -159,7 +159,7 @@ impl Front {
                 let exists = |stream| !matches!(store.find(stream), Ok(None));
                 Cursors::open(Bookmarks::new(meta.clone(), entropy.clone(), CURSOR), exists)?
             }
-            None => Cursors::none(),
+            None => Cursors::default(),
         };
         cursors.charge_to(&settings.clients.account);
         let access = match &settings.access {
@@ -238,25 +238,25 @@ impl Front {
         Ok(&self.cursors)
     }
 
-    /// Where a command is to be done.
-    pub(crate) fn place(&self, command: &Command) -> Place {
-        let Some(name) = command.topic() else { return Place::Here };
+    /// Which node has to run `command`.
+    pub(crate) fn target_of(&self, command: &Command) -> CommandTarget {
+        let Some(name) = command.topic() else { return CommandTarget::Here };
         if names::split(name).is_some() {
-            return Place::Segment;
+            return CommandTarget::Segment;
         }
         // What fails here fails again where the command is done, and is told there.
-        let Ok(topic) = self.find(name) else { return Place::Here };
+        let Ok(topic) = self.find(name) else { return CommandTarget::Here };
         let is_elsewhere = match &topic.partitions {
             Partitions::One(only) => only.here().is_none() && !topic.is_internal(),
             Partitions::Many(_) => false,
             Partitions::Segments(all) => match command.is_for_first_segment() {
                 true if all.streams()[0].here().is_none() => true,
-                _ => return Place::Segments,
+                _ => return CommandTarget::Segments,
             },
         };
         match is_elsewhere {
-            true => Place::Node(self.leader(&topic, topic.partitions[0].id())),
-            false => Place::Here,
+            true => CommandTarget::Node(self.leader(&topic, topic.partitions[0].id())),
+            false => CommandTarget::Here,
         }
     }
 

@@ -12,7 +12,7 @@ use tokio::task::block_in_place;
 
 use crate::command::{self, Command};
 use crate::forward;
-use crate::front::{Front, Place};
+use crate::front::{CommandTarget, Front};
 use crate::map;
 use crate::reply::Reply;
 
@@ -61,8 +61,8 @@ pub(crate) fn watch_lease(
 /// Releases a session wherever its topic is. False if that has to be tried again.
 async fn release(front: &Front, topic: &str, session: Session) -> bool {
     let command = Command::Release { topic: topic.to_owned(), session };
-    let answer: Bytes = match front.place(&command) {
-        Place::Node(Ok(node)) => {
+    let answer: Bytes = match front.target_of(&command) {
+        CommandTarget::Node(Ok(node)) => {
             let request = format!("RELEASE {topic} {}", command::show_session(session));
             let Ok((answer, peer)) = forward::ask(&front.settings, node, request.as_bytes()).await
             else {
@@ -71,9 +71,9 @@ async fn release(front: &Front, topic: &str, session: Session) -> bool {
             peer.keep(&front.settings.peers);
             answer
         }
-        Place::Node(Err(_)) => return false,
-        Place::Segments | Place::Segment => return true,
-        Place::Here => {
+        CommandTarget::Node(Err(_)) => return false,
+        CommandTarget::Segments | CommandTarget::Segment => return true,
+        CommandTarget::Here => {
             let done = block_in_place(|| map::act(front, command));
             done.unwrap_or_else(|error| error.reply()).body().clone()
         }

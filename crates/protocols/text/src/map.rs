@@ -251,14 +251,15 @@ fn exclusive(front: &Front, command: Command) -> Result<Reply, Error> {
     }
 }
 
-/// Has another node do a command. Returns its response, and the connection to keep.
+/// Has the `leader` run a command, if one was found. Returns its response, and the connection to keep.
 pub(crate) async fn forward(
     front: &Front,
-    node: u32,
+    leader: Result<u32, Error>,
     command: &Command,
     body: &Bytes,
     stop: &mut watch::Receiver<bool>,
 ) -> Result<(Bytes, Peer), Error> {
+    let node = leader?;
     let is_repeatable = command.is_repeatable();
     let asked = forward::ask(&front.settings, node, body);
     let asked = tokio::select! {

@@ -42,12 +42,8 @@ pub(crate) struct Segments<'a> {
     stop: watch::Receiver<bool>,
 }
 
-impl Segments<'_> {
-    pub(crate) fn new<'a>(
-        front: &'a Front,
-        pace: &'a Pace,
-        stop: &watch::Receiver<bool>,
-    ) -> Segments<'a> {
+impl<'a> Segments<'a> {
+    pub(crate) fn new(front: &'a Front, pace: &'a Pace, stop: &watch::Receiver<bool>) -> Self {
         Segments { front, pace, stop: stop.clone() }
     }
 
@@ -97,13 +93,8 @@ impl Segments<'_> {
             Partition::Here(_) => return self.act_here(command.clone()).await,
             Partition::Elsewhere(stream) => *stream,
         };
-        let asked = match self.front.leader(topic, stream) {
-            Ok(place) => {
-                map::forward(self.front, place, command, body, &mut self.stop.clone()).await
-            }
-            Err(error) => Err(error),
-        };
-        match asked {
+        let leader = self.front.leader(topic, stream);
+        match map::forward(self.front, leader, command, body, &mut self.stop.clone()).await {
             Ok((answer, mut peer)) => {
                 let held = peer.take_held();
                 peer.keep(&self.front.settings.peers);
@@ -378,7 +369,7 @@ impl Segments<'_> {
         state["sealed_segments"] = counts.collect::<Map<_, _>>().into();
         state["segment_leaders"] = leaders.collect::<Map<_, _>>().into();
         state["start"] = self.first_from(name, Offset(0)).await?.0.into();
-        let queue = self.front.queue(&self.first(name)?, Offset(u64::MAX)).map_err(Reply::from)?;
+        let queue = self.front.queue(&self.first(name)?, Offset(u64::MAX))?;
         state["queue"] = queue.position().0.into();
         Ok(Reply::bare(state.to_string()))
     }

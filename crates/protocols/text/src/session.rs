@@ -7,7 +7,6 @@
 
 mod following;
 mod replies;
-mod rights;
 
 use std::io;
 use std::net::SocketAddr;
@@ -30,7 +29,7 @@ use crate::allowed::{self, LastRequest};
 use crate::command::{self, Command};
 use crate::error::Error;
 use crate::forward::Relay;
-use crate::front::{Front, Place, Settings};
+use crate::front::{CommandTarget, Front, Settings};
 use crate::map::{self, Placed, Reader};
 use crate::moves::Request;
 use crate::queue::Handed;
@@ -366,7 +365,10 @@ impl Session {
             Ok(command) => {
                 self.see_through(Request::new(&self.front, command, body), has_followed).await
             }
-            Err(fault) => self.answer(&Reply::error(fault)).await,
+            Err(fault) => {
+                self.answer_appends().await?;
+                self.write(&Reply::error(fault)).await
+            }
         }
     }
 
@@ -392,16 +394,16 @@ impl Session {
     }
 
     async fn attempt(&mut self, request: &Request, has_followed: bool) -> Attempt {
-        match (self.front.place(&request.command), &request.command) {
-            (Place::Node(place), _) if !self.is_peer => self.forward(place, request).await,
-            (Place::Segments, command) => self.act_on_segments(command).await,
-            (Place::Segment, command) => self.act_on_segment(command).await,
+        match (self.front.target_of(&request.command), &request.command) {
+            (CommandTarget::Node(node), _) if !self.is_peer => self.forward(node, request).await,
+            (CommandTarget::Segments, command) => self.act_on_segments(command).await,
+            (CommandTarget::Segment, command) => self.act_on_segment(command).await,
             (_, Command::Put { topic, value }) => {
                 self.append(&command::Append::put(topic.clone(), value.clone()), true).await
             }
             (_, Command::Append(append)) => self.append(append, false).await,
             (_, command) => {
-                // What was asked before is done and answered before.
+                // Replies keep the order of their requests.
                 self.answer_appends().await?;
                 self.act(command.clone(), has_followed).await
             }
@@ -474,12 +476,12 @@ impl Session {
             Command::Topics => {
                 let topics = || self.caller.as_ref().map(|it| map::topics(&self.front, it));
                 let (reply, (), _held) =
-                    self.charged(|| (topics().unwrap_or_else(Reply::ok), ())).await;
+                    self.reply_in_budget(|| (topics().unwrap_or_else(Reply::ok), ())).await;
                 self.offer(reply).await
             }
             Command::Fetch { .. } | Command::Cursors { .. } => {
                 let act = || map::act(&self.front, command.clone()).unwrap_or_else(|it| it.reply());
-                let (reply, (), _held) = self.charged(|| (act(), ())).await;
+                let (reply, (), _held) = self.reply_in_budget(|| (act(), ())).await;
                 self.offer(reply).await
             }
             // The END that was sent is its answer.
@@ -487,7 +489,7 @@ impl Session {
             Command::Stop => self.offer(Reply::error("invalid STOP: nothing is followed")).await,
             Command::Get { topic } => {
                 let get = || map::get(&self.front, &topic).unwrap_or_else(|it| (it.reply(), None));
-                let (reply, handed, _held) = self.charged(get).await;
+                let (reply, handed, _held) = self.reply_in_budget(get).await;
                 self.hand(reply, handed).await
             }
             Command::Read(read) => {
@@ -514,7 +516,7 @@ impl Session {
         Ok(refusal)
     }
 
-    /// Does a command for a topic of several segments, behind what was asked before.
+    /// Does a command for a topic of several segments, after the replies to earlier appends.
     async fn act_on_segments(&mut self, command: &Command) -> Attempt {
         self.answer_appends().await?;
         let segments = Segments::new(&self.front, &self.pace, &self.stop);
@@ -542,14 +544,11 @@ impl Session {
         self.offer(reply).await
     }
 
-    /// Has another node do a command, behind what was asked before.
-    async fn forward(&mut self, place: Result<u32, Error>, request: &Request) -> Attempt {
+    /// Has another node do a command, after the replies to earlier appends.
+    async fn forward(&mut self, leader: Result<u32, Error>, request: &Request) -> Attempt {
         let Request { command, body, .. } = request;
         self.answer_appends().await?;
-        let asked = match place {
-            Ok(place) => map::forward(&self.front, place, command, body, &mut self.stop).await,
-            Err(error) => Err(error),
-        };
+        let asked = map::forward(&self.front, leader, command, body, &mut self.stop).await;
         let (answer, mut peer) = match asked {
             Ok(asked) => asked,
             Err(error) if matches!(command, Command::Put { .. }) => {

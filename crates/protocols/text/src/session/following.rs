@@ -9,7 +9,7 @@ use super::{Session, SessionError};
 use crate::command::{Command, Read};
 use crate::error::Error;
 use crate::forward::{self, Relay};
-use crate::front::Place;
+use crate::front::CommandTarget;
 use crate::map::{self, Reader};
 use crate::moves::Request;
 use crate::reply::{Reply, records};
@@ -33,9 +33,9 @@ impl Session {
 
     async fn try_to_follow(&mut self, request: &Request, read: &Read) -> Result<Offset, Reply> {
         let Request { command, body, .. } = request;
-        match self.front.place(command) {
-            Place::Node(node) if !self.is_peer => {
-                let asked = map::forward(&self.front, node?, command, body, &mut self.stop);
+        match self.front.target_of(command) {
+            CommandTarget::Node(node) if !self.is_peer => {
+                let asked = map::forward(&self.front, node, command, body, &mut self.stop);
                 let (answer, peer) = asked.await?;
                 let reply = Reply::of(answer);
                 let Some(at) = reply.number() else {
@@ -45,14 +45,14 @@ impl Session {
                 self.relayed = Some(Relay::new(peer, reply.body()));
                 Ok(at)
             }
-            Place::Segments => {
+            CommandTarget::Segments => {
                 let segments = Segments::new(&self.front, &self.pace, &self.stop);
                 let at = segments.place(&read.topic, &read.from).await?;
                 self.following_segments = Some((read.clone(), at));
                 Ok(at)
             }
-            Place::Segment => Err(Error::UnknownTopic { name: read.topic.clone() }.reply()),
-            Place::Here | Place::Node(_) => {
+            CommandTarget::Segment => Err(Error::UnknownTopic { name: read.topic.clone() }.reply()),
+            CommandTarget::Here | CommandTarget::Node(_) => {
                 Ok(self.following.insert(Reader::new(&self.front, read)?).at())
             }
         }
@@ -85,6 +85,14 @@ impl Session {
             self.relay(sent).await?;
         }
         Ok(true)
+    }
+
+    /// Ends following with an error.
+    pub(super) async fn end_following(&mut self, refusal: Reply) -> Result<(), SessionError> {
+        let here = self.following.take().map(|reader| reader.at());
+        let relayed = self.relayed.take().map(|relay| Offset(relay.at()));
+        let at = here.or(relayed).or(self.following_segments.take().map(|(_, at)| at));
+        self.write_all(&[refusal, Reply::end_at(at.unwrap_or_default())]).await
     }
 
     /// Passes on what the node of a followed topic has sent; ends following when that is over.

@@ -1,4 +1,4 @@
-//! The way of replies to the client: the memory for large ones, and writing them.
+//! Writes replies to the client, and charges large ones to the memory budget.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use thetis_net::Clients;
@@ -6,13 +6,13 @@ use thetis_net::memory::{Held, SMALL_BYTES};
 use tokio::io::AsyncWriteExt as _;
 
 use super::{Session, SessionError, WRITE_STALL_MAX};
+use crate::leases::watch_lease;
 use crate::reply::Reply;
 use crate::wire::LENGTH_BYTES;
 
 impl Session {
-    /// The reply that `make` gives, and the memory that it holds until it is written. If the node has no room for it, it is
-    /// dropped and made again when there is.
-    pub(super) async fn charged<T>(
+    /// Builds a reply and reserves its memory. If the budget has no room, drops the reply, waits for room, and builds it again.
+    pub(super) async fn reply_in_budget<T>(
         &self,
         make: impl Fn() -> (Reply, T),
     ) -> (Reply, T, Option<Held>) {
@@ -33,21 +33,24 @@ impl Session {
         (reply, other, Some(held))
     }
 
-    /// Answers what needs no doing, behind what was asked before.
-    pub(super) async fn answer(&mut self, reply: &Reply) -> Result<(), SessionError> {
-        self.answer_appends().await?;
-        self.write(reply).await
+    /// Writes the final reply to a command. Before that, it audits a change, and checks the right of a read that may have waited.
+    pub(super) async fn conclude(&mut self, reply: &Reply) -> Result<(), SessionError> {
+        if let (Some(command), Some(caller)) = (self.asked.leasing.take(), &self.caller) {
+            watch_lease(&self.front, caller, command, reply);
+        }
+        let refusal = self.asked.end(self.caller.as_deref(), reply);
+        if self.asked.is_reading() {
+            self.check_expiry()?;
+        }
+        self.write(refusal.as_ref().unwrap_or(reply)).await
     }
 
     pub(super) async fn write(&mut self, reply: &Reply) -> Result<(), SessionError> {
         self.write_all(std::slice::from_ref(reply)).await
     }
 
-    /// Writes replies in one piece.
+    /// Sends the frames of all `replies` in one write.
     pub(super) async fn write_all(&mut self, replies: &[Reply]) -> Result<(), SessionError> {
-        if replies.is_empty() {
-            return Ok(());
-        }
         let bodies = || replies.iter().map(Reply::body);
         let mut framed = BytesMut::with_capacity(bodies().map(|b| LENGTH_BYTES + b.len()).sum());
         for body in bodies().map(bounded) {
@@ -67,7 +70,7 @@ impl Session {
     }
 }
 
-/// The body, or, should it not fit a frame, an error in its place.
+/// Replaces a body that is too large for a frame with an error.
 fn bounded(body: &Bytes) -> Bytes {
     match u32::try_from(body.len()) {
         Ok(_) => body.clone(),
