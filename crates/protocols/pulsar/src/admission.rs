@@ -121,9 +121,7 @@ impl Admitter {
         }
         check_room(&policies, MAX_PRODUCERS, ServerError::ProducerBusy, || {
             // It may have come back before the server noticed that it was gone.
-            let are_same = partition.show_producers(|seat| {
-                Arc::ptr_eq(&seat.outbox, outbox) && seat.id == producer.producer_id
-            });
+            let are_same = partition.show_producers(|it| it.is(outbox, producer.producer_id));
             are_same.into_iter().filter(|is_same| !is_same).count()
         })?;
         if !producer.initial_subscription_name().is_empty() {

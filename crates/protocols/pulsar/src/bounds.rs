@@ -4,7 +4,7 @@
 use thetis_records::pulsar::KeyValue;
 
 use crate::error::Refused;
-use crate::wire::{Producer, Schema, ServerError, Subscribe};
+use crate::wire::{Producer, Schema, Subscribe};
 
 /// Bytes of the name of a subscription, a producer or a consumer, and of a topic's name as clients write it.
 pub(crate) const NAME_BYTES_MAX: usize = 1 << 10;
@@ -39,7 +39,7 @@ pub(crate) fn at_most(what: &str, count: usize, max: usize) -> Result<(), Refuse
     if count <= max {
         return Ok(());
     }
-    Err(Refused::new(ServerError::NotAllowedError, format!("{count} {what}; the limit is {max}")))
+    Err(Refused::not_allowed(format!("{count} {what}; the limit is {max}")))
 }
 
 pub(crate) fn check_name(of: &str, name: &str) -> Result<(), Refused> {

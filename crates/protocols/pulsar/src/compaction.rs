@@ -17,7 +17,6 @@ use crate::names::TopicName;
 use crate::partition::Partition;
 use crate::policies::{Kind, Policies, number};
 use crate::topics::is_visible;
-use crate::wire::ServerError;
 
 /// The mark of a partition that says how far an administrator has asked for its view.
 const ASKED_UNTIL: &str = "compactedTo";
@@ -30,12 +29,6 @@ const BUILD_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The pause between two looks at a view that another thread builds.
 const BUILD_LOOK_PAUSE: Duration = Duration::from_millis(50);
-
-impl From<CompactionError> for Refused {
-    fn from(error: CompactionError) -> Refused {
-        Refused::new(ServerError::ServiceNotReady, error.to_string())
-    }
-}
 
 /// A message stays until all durable subscriptions have acknowledged it.
 impl Protocol for Front {

@@ -12,7 +12,7 @@ use crate::names::TopicName;
 use crate::policies::form::{COUNT, Form, INTEGER};
 use crate::policies::table::{DELETE_MODES, SUBSCRIPTION_TYPES, TOPIC_TYPES};
 use crate::policies::{Kind, PolicyStore, is_confirmed};
-use crate::wire::{ServerError, SubscriptionType};
+use crate::wire::SubscriptionType;
 
 /// The name of the record.
 pub(crate) const RECORD: &str = "configuration";
@@ -102,7 +102,7 @@ impl Configuration {
     ) -> Result<(), Refused> {
         match self.get::<usize>(name) {
             max if max > 0 && count() > max => {
-                Err(Refused::new(ServerError::NotAllowedError, format!("{name} is {max}")))
+                Err(Refused::not_allowed(format!("{name} is {max}")))
             }
             _ => Ok(()),
         }
@@ -134,7 +134,7 @@ impl Configuration {
             return Ok(());
         }
         let message = format!("subscriptions of the type {} are turned off", kind.name());
-        Err(Refused::new(ServerError::NotAllowedError, message))
+        Err(Refused::not_allowed(message))
     }
 
     /// The partitions of a topic that is created on first use.

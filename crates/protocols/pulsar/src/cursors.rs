@@ -15,7 +15,6 @@ use tokio::task::block_in_place;
 use crate::error::Refused;
 use crate::moves::PROTOCOL;
 use crate::topics::Topics;
-use crate::wire::ServerError;
 
 /// The cursors of each shard that has been asked for them.
 pub(crate) struct CursorLogs {
@@ -155,7 +154,7 @@ impl CursorLogs {
         let message = format!(
             "the node's limit of {max} bytes for subscriptions is reached; delete some, or raise clients.memory"
         );
-        Err(Refused::new(ServerError::NotAllowedError, message))
+        Err(Refused::not_allowed(message))
     }
 
     /// Adds how near subscriptions are to their limit of ranges.

@@ -16,7 +16,6 @@ use tokio::task::block_in_place;
 use crate::blocking_table::BlockingTable;
 use crate::error::Refused;
 use crate::policies::Policies;
-use crate::wire::ServerError;
 
 const SEQUENCES: Table<Snapshot, Refused> = Table::json(&keyspace::PULSAR_SEQUENCES);
 
@@ -284,7 +283,7 @@ impl Sequences {
             };
             let admitted = self.admission.admit(stream, count, count_max, &self.charge, forget);
             self.charge.set(self.producers.bytes());
-            admitted.map_err(|it| Refused::new(ServerError::ServiceNotReady, it.to_string()))?;
+            admitted.map_err(|it| Refused::not_ready(it.to_string()))?;
         } else if is_generated(&metadata.producer_name) {
             self.producers.forget_unnamed(stream.believed_ms());
         }

@@ -1,6 +1,7 @@
 //! Why a client is refused, in the words and numbers of the protocol.
 
-use thetis_catalog::{AppendRefusal, CatalogError, ReplicaError};
+use thetis_catalog::{AppendRefusal, CatalogError, ReplicaError, ValidationError};
+use thetis_compaction::CompactionError;
 use thetis_cursor::CursorsError;
 use thetis_isolation::CommittedError;
 use thetis_meta::{MetaError, UnreadableRecord};
@@ -31,6 +32,16 @@ impl Refused {
         Refused { error, message }
     }
 
+    /// The client must not repeat the request.
+    pub(crate) fn not_allowed(message: impl Into<String>) -> Refused {
+        Refused::new(ServerError::NotAllowedError, message)
+    }
+
+    /// The client should try again later.
+    pub(crate) fn not_ready(message: impl Into<String>) -> Refused {
+        Refused::new(ServerError::ServiceNotReady, message)
+    }
+
     /// There is no such topic.
     pub(crate) fn topic(name: impl std::fmt::Display) -> Refused {
         Refused::new(ServerError::TopicNotFound, format!("there is no topic {name}"))
@@ -43,16 +54,17 @@ impl Refused {
 
     /// The client has to look for the topic again.
     pub(crate) fn elsewhere() -> Refused {
-        Refused::new(
-            ServerError::ServiceNotReady,
-            "another node serves the topic; look it up again",
-        )
+        Refused::not_ready("another node serves the topic; look it up again")
     }
 }
 
-impl From<Full> for Refused {
-    fn from(full: Full) -> Refused {
-        Refused::new(ServerError::NotAllowedError, full.to_string())
+/// Splits an outcome into the three optional fields of a response: the value, or else the error's code and its message.
+pub(crate) fn response_fields<T>(
+    outcome: Result<T, Refused>,
+) -> (Option<T>, Option<i32>, Option<String>) {
+    match outcome {
+        Ok(value) => (Some(value), None, None),
+        Err(Refused { error, message }) => (None, Some(error.into()), Some(message)),
     }
 }
 
@@ -69,34 +81,27 @@ fn of_kind(kind: ErrorKind) -> ServerError {
     }
 }
 
-/// Refusals of these errors, which all say of what kind they are.
+/// Converts errors to refusals with the same text. The closure chooses the code.
 macro_rules! refused {
-    ($($error:ty),+) => {
+    ($($error:ty),+ => $code:expr) => {
         $(impl From<$error> for Refused {
             fn from(error: $error) -> Refused {
-                Refused::new(of_kind(error.kind()), error.to_string())
+                let code: fn(&$error) -> ServerError = $code;
+                Refused::new(code(&error), error.to_string())
             }
         })+
     };
 }
 
-refused!(AppendRefusal, CatalogError, StreamError, MetaError, ReadError, ReplicaError);
+refused!(AppendRefusal, CatalogError, MetaError, ReadError => |it| of_kind(it.kind()));
+refused!(ReplicaError, StreamError, ValidationError => |it| of_kind(it.kind()));
+refused!(CommittedError, CompactionError, CursorsError => |_| ServerError::ServiceNotReady);
+refused!(Full => |_| ServerError::NotAllowedError);
+refused!(thetis_access::Denied => |_| ServerError::AuthorizationError);
 
 impl From<UnreadableRecord> for Refused {
     fn from(error: UnreadableRecord) -> Refused {
         Refused::new(ServerError::MetadataError, error.detail)
-    }
-}
-
-impl From<CursorsError> for Refused {
-    fn from(error: CursorsError) -> Refused {
-        Refused::new(ServerError::ServiceNotReady, error.to_string())
-    }
-}
-
-impl From<CommittedError> for Refused {
-    fn from(error: CommittedError) -> Refused {
-        Refused::new(ServerError::ServiceNotReady, error.to_string())
     }
 }
 
@@ -114,18 +119,10 @@ impl From<AppendError> for Refused {
     }
 }
 
-impl From<thetis_access::Denied> for Refused {
-    fn from(denied: thetis_access::Denied) -> Refused {
-        Refused::new(ServerError::AuthorizationError, denied.to_string())
-    }
-}
-
 impl From<thetis_access::ChangeError> for Refused {
     fn from(error: thetis_access::ChangeError) -> Refused {
         match error {
-            thetis_access::ChangeError::Limit(why) => {
-                Refused::new(ServerError::NotAllowedError, why)
-            }
+            thetis_access::ChangeError::Limit(why) => Refused::not_allowed(why),
             thetis_access::ChangeError::Meta(error) => error.into(),
         }
     }

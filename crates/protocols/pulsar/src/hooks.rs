@@ -104,10 +104,8 @@ impl TopicHooks for Front {
     }
 
     fn consumers(&self, streams: &[Stream]) -> Vec<Arc<dyn thetis_catalog::Consumers>> {
-        let open = |stream: &Stream| {
-            self.partitions.get(stream.id()).filter(|it| it.stream.is_same(stream))
-        };
-        let all = streams.iter().filter_map(open).flat_map(|it| it.open_subscriptions());
+        let open = streams.iter().filter_map(|it| self.partitions.of(it));
+        let all = open.flat_map(|it| it.open_subscriptions());
         all.filter(|it| it.redelivers()).map(|it| it as _).collect()
     }
 

@@ -15,7 +15,6 @@ use parking_lot::Mutex;
 
 use crate::error::Refused;
 use crate::rates::{Amount, Reading};
-use crate::wire::ServerError;
 use policy::{Limit, Limits};
 
 /// The longest wait before the limit is looked at again: it may have been raised.
@@ -193,7 +192,7 @@ impl Throttle {
                 limit.allowed.messages,
                 limit.period.as_secs()
             );
-            return Err(Refused::new(ServerError::NotAllowedError, message));
+            return Err(Refused::not_allowed(message));
         }
         usage.add(Some(limit), Amount::new(1, 0), now);
         Ok(())

@@ -42,8 +42,8 @@ pub(crate) async fn hold(stream: &Stream) -> Result<Option<Hold>, Refused> {
     held.map(Some).ok_or_else(Refused::elsewhere)
 }
 
-/// Shared by a producer's seat and its messages that have no receipt yet. When the last of them goes, it closes a producer
-/// that has lost its seat. A client that is closed before it has its receipts sends those messages again.
+/// Shared by a connected producer and its messages that have no receipt yet. When the last of them goes, it closes a producer
+/// that was disconnected. A client that is closed before it has its receipts sends those messages again.
 pub(crate) struct Receipts {
     outbox: Arc<Outbox>,
     close: Mutex<Option<Close>>,

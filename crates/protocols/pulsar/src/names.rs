@@ -84,6 +84,11 @@ impl TopicName {
         self.namespace == "pulsar/system" && topic == "transaction_coordinator_assign"
     }
 
+    /// The name under which clients reach a stream of this topic: its own, unless it `is_partitioned`.
+    pub(crate) fn of_stream(&self, is_partitioned: bool, index: u32) -> TopicName {
+        if is_partitioned { self.with_partition(index) } else { self.clone() }
+    }
+
     /// The name of one of its partitions.
     pub(crate) fn with_partition(&self, index: u32) -> TopicName {
         TopicName { local: partition_name(&self.local, index), ..self.clone() }

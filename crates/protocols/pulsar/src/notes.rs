@@ -17,7 +17,7 @@ use crate::partition::Partition;
 use crate::partition::subscription::Subscription;
 use crate::rules::Turn;
 use crate::topics::Topics;
-use crate::wire::{ServerError, Subscribe, SubscriptionType};
+use crate::wire::{Subscribe, SubscriptionType};
 
 pub(crate) type Properties = BTreeMap<String, String>;
 
@@ -91,7 +91,7 @@ impl SubscriptionNotes {
         }
         if self.topics.may_have_released_leaders() {
             let message = "subscriptions keep properties once all nodes are upgraded";
-            return Err(Refused::new(ServerError::ServiceNotReady, message));
+            return Err(Refused::not_ready(message));
         }
         let held = moves::hold(&partition.stream).await?;
         let record = position.set_notes(notes);

@@ -2,7 +2,7 @@
 
 mod exclusive;
 mod gate;
-pub(crate) mod places;
+pub(crate) mod message_ids;
 pub(crate) mod subscription;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -51,9 +51,9 @@ pub(crate) struct Peer {
 }
 
 /// A producer that is connected.
-pub(crate) struct Seat {
+pub(crate) struct ConnectedProducer {
     pub(crate) outbox: Arc<Outbox>,
-    /// By what its client calls it.
+    /// Its id within its connection.
     pub(crate) id: u64,
     pub(crate) name: String,
     pub(crate) mode: AccessMode,
@@ -61,24 +61,31 @@ pub(crate) struct Seat {
     pub(crate) traffic: Arc<Traffic>,
     /// The epoch in which it had the topic for itself, if it comes back.
     pub(crate) epoch: Option<u64>,
-    /// What tells it that it may write, if it has to wait for that.
+    /// The response to its request, which is sent once it may write.
     pub(crate) success: ProducerSuccess,
     pub(crate) receipts: Arc<Receipts>,
 }
 
+impl ConnectedProducer {
+    /// Whether it is the producer `id` of the connection that has `outbox`.
+    pub(crate) fn is(&self, outbox: &Arc<Outbox>, id: u64) -> bool {
+        Arc::ptr_eq(&self.outbox, outbox) && self.id == id
+    }
+}
+
 #[derive(Default)]
 struct Producers {
-    seated: BTreeMap<String, Seat>,
+    active: BTreeMap<String, ConnectedProducer>,
     /// Those that wait until they are alone.
-    waiting: VecDeque<Seat>,
+    waiting: VecDeque<ConnectedProducer>,
     /// Rises whenever another producer gets the topic for itself.
     epoch: Option<u64>,
 }
 
 impl Producers {
-    fn exclusive(&self) -> Option<&Seat> {
+    fn exclusive(&self) -> Option<&ConnectedProducer> {
         // Such a producer is alone.
-        self.seated.values().next().filter(|seat| seat.mode != AccessMode::Shared)
+        self.active.values().next().filter(|producer| producer.mode != AccessMode::Shared)
     }
 }
 
@@ -267,58 +274,64 @@ impl Partition {
         });
     }
 
-    /// Lets a producer write, or has it wait. What it is told goes to its outbox.
-    pub(crate) fn seat(self: &Arc<Self>, seat: Seat) -> Result<(), Refused> {
+    /// Lets a producer write, or queues it for exclusive access. Sends the response, unless that is a refusal.
+    pub(crate) fn add_producer(
+        self: &Arc<Self>,
+        producer: ConnectedProducer,
+    ) -> Result<(), Refused> {
         let mut producers = self.producers.lock();
-        if let Some(other) = producers.seated.get(&seat.name)
-            && !(Arc::ptr_eq(&other.outbox, &seat.outbox) && other.id == seat.id)
+        if let Some(other) = producers.active.get(&producer.name)
+            && !other.is(&producer.outbox, producer.id)
         {
-            let message = format!("a producer named {:?} is connected already", seat.name);
+            let message = format!("a producer named {:?} is connected already", producer.name);
             return Err(Refused::new(ServerError::ProducerBusy, message));
         }
-        if seat.mode != AccessMode::Shared && seat.epoch.is_some() && seat.epoch < producers.epoch {
+        if producer.mode != AccessMode::Shared
+            && producer.epoch.is_some()
+            && producer.epoch < producers.epoch
+        {
             return Err(Refused::new(
                 ServerError::ProducerFenced,
                 "another producer has taken the topic meanwhile",
             ));
         }
         let holder = producers.exclusive().map(|holder| holder.name.clone());
-        match (seat.mode, holder) {
-            (AccessMode::Shared, Some(holder)) if holder != seat.name => {
+        match (producer.mode, holder) {
+            (AccessMode::Shared, Some(holder)) if holder != producer.name => {
                 let message = format!("the producer {holder:?} has the topic for itself");
                 return Err(Refused::new(ServerError::ProducerBusy, message));
             }
-            (AccessMode::Exclusive, _) if !producers.seated.is_empty() => {
+            (AccessMode::Exclusive, _) if !producers.active.is_empty() => {
                 let message = "the topic has other producers".to_owned();
                 return Err(Refused::new(ServerError::ProducerFenced, message));
             }
-            (AccessMode::WaitForExclusive, _) if !producers.seated.is_empty() => {
-                let waits = ProducerSuccess { producer_ready: Some(false), ..seat.success.clone() };
-                seat.outbox.send(&Command::ProducerSuccess(waits));
-                producers.waiting.push_back(seat);
+            (AccessMode::WaitForExclusive, _) if !producers.active.is_empty() => {
+                let waits =
+                    ProducerSuccess { producer_ready: Some(false), ..producer.success.clone() };
+                producer.outbox.send(&Command::ProducerSuccess(waits));
+                producers.waiting.push_back(producer);
                 return Ok(());
             }
             (AccessMode::ExclusiveWithFencing, _) => {
-                for (_, other) in std::mem::take(&mut producers.seated) {
+                for (_, other) in std::mem::take(&mut producers.active) {
                     other.outbox.send(&Command::CloseProducer(Close::unasked(other.id)));
                 }
             }
             _ => {}
         }
-        self.admit(&mut producers, seat);
+        self.admit(&mut producers, producer);
         Ok(())
     }
 
     /// A producer is gone. The next one that waited for that may write.
     pub(crate) fn leave(self: &Arc<Self>, outbox: &Arc<Outbox>, id: u64, name: &str) {
         let mut producers = self.producers.lock();
-        let is_it = |seat: &Seat| Arc::ptr_eq(&seat.outbox, outbox) && seat.id == id;
-        if producers.seated.get(name).is_some_and(is_it) {
-            producers.seated.remove(name);
+        if producers.active.get(name).is_some_and(|it| it.is(outbox, id)) {
+            producers.active.remove(name);
         } else {
-            producers.waiting.retain(|seat| !is_it(seat));
+            producers.waiting.retain(|it| !it.is(outbox, id));
         }
-        if producers.seated.is_empty()
+        if producers.active.is_empty()
             && let Some(next) = producers.waiting.pop_front()
         {
             self.admit(&mut producers, next);
@@ -328,8 +341,8 @@ impl Partition {
     /// The way of a producer's receipts, if it may still write: another one may have taken the topic for itself.
     pub(crate) fn receipts_of(&self, outbox: &Arc<Outbox>, name: &str) -> Option<Arc<Receipts>> {
         let producers = self.producers.lock();
-        let seat = producers.seated.get(name).filter(|seat| Arc::ptr_eq(&seat.outbox, outbox))?;
-        Some(seat.receipts.clone())
+        let producer = producers.active.get(name).filter(|it| Arc::ptr_eq(&it.outbox, outbox))?;
+        Some(producer.receipts.clone())
     }
 
     /// The subscription of this name, if it is there.
@@ -458,8 +471,7 @@ impl Partition {
 
     /// Acknowledges everything before `end` in all durable subscriptions.
     pub(crate) async fn expire(self: &Arc<Self>, end: Offset) -> Result<(), Refused> {
-        let Some(cursors) = &self.cursors else { return Ok(()) };
-        for name in cursors.names(self.stream.part()) {
+        for name in self.durable_names() {
             self.expire_in(&name, end).await?;
         }
         Ok(())
@@ -481,13 +493,13 @@ impl Partition {
     }
 
     /// What `show` says of each producer.
-    pub(crate) fn show_producers<T>(&self, show: impl Fn(&Seat) -> T) -> Vec<T> {
-        self.producers.lock().seated.values().map(show).collect()
+    pub(crate) fn show_producers<T>(&self, show: impl Fn(&ConnectedProducer) -> T) -> Vec<T> {
+        self.producers.lock().active.values().map(show).collect()
     }
 
     /// Whether there are producers or consumers.
     pub(crate) fn is_used(&self) -> bool {
-        !self.producers.lock().seated.is_empty() || self.has_consumers()
+        !self.producers.lock().active.is_empty() || self.has_consumers()
     }
 
     pub(crate) fn has_consumers(&self) -> bool {
@@ -503,17 +515,15 @@ impl Partition {
     /// The same, also for producers that wait: another node may serve the partition. After a move they are told which.
     pub(crate) fn dismiss(&self) {
         let waiting = std::mem::take(&mut self.producers.lock().waiting);
-        for seat in waiting {
-            seat.outbox.refuse(seat.success.request_id, Refused::elsewhere());
+        for producer in waiting {
+            producer.outbox.refuse(producer.success.request_id, Refused::elsewhere());
         }
         let Some(context) = self.context.upgrade() else { return self.disconnect() };
         let urls = context.topics.next_urls(&self.stream);
         match &urls {
-            Some(urls) => std::mem::take(&mut self.producers.lock().seated).into_iter().for_each(
-                |(_, seat)| {
-                    seat.receipts.then_close(moves::close_for(seat.id, urls.clone()));
-                },
-            ),
+            Some(urls) => std::mem::take(&mut self.producers.lock().active)
+                .into_values()
+                .for_each(|it| it.receipts.then_close(moves::close_for(it.id, urls.clone()))),
             None => self.disconnect_producers(),
         }
         let meta = context.topics.catalog.environment().meta.clone();
@@ -521,7 +531,7 @@ impl Partition {
     }
 
     pub(crate) fn disconnect_producers(&self) {
-        std::mem::take(&mut self.producers.lock().seated)
+        std::mem::take(&mut self.producers.lock().active)
             .into_iter()
             .for_each(|(_, it)| it.receipts.close_soon(it.id));
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use thetis_access::{Attempt, Resource};
 use thetis_catalog::Named;
 use thetis_catalog::producers::Checkpoints;
+use thetis_stream::Stream;
 use thetis_types::sync::Mutex;
 use thetis_types::{ShardId, StreamId};
 use tokio::task::block_in_place;
@@ -18,7 +19,6 @@ use crate::ledgers::Numbering;
 use crate::names::TopicName;
 use crate::partition::{Context, Partition};
 use crate::topics::{Topics, partition_count};
-use crate::wire::ServerError;
 
 /// Confirmations that fail in a row before clients are sent on. A producer that is sent on may repeat messages.
 const FAILURES_MAX: usize = 2;
@@ -59,6 +59,11 @@ impl Partitions {
         self.by_stream.lock().get(&stream).cloned()
     }
 
+    /// The same, unless it was opened before the stream left this node and came back.
+    pub(crate) fn of(&self, stream: &Stream) -> Option<Arc<Partition>> {
+        self.by_stream.lock().get(&stream.id()).filter(|it| it.stream.is_same(stream)).cloned()
+    }
+
     /// The topic or partition of this name; made if need be and allowed.
     pub(crate) fn open(&self, name: &TopicName, creates: bool) -> Result<Arc<Partition>, Refused> {
         // A client of a deleted topic reconnects to its partitions. Topics of those names would keep it from being created again.
@@ -68,23 +73,15 @@ impl Partitions {
             None => Named { topic: self.creator.make(name, creates, None)?, partition: None },
         };
         if index.is_none() && partition_count(&topic) > 0 {
-            let message = format!("{name} has partitions: name one of them");
-            return Err(Refused::new(ServerError::NotAllowedError, message));
+            return Err(Refused::not_allowed(format!("{name} has partitions: name one of them")));
         }
         let (topic, stream) =
             self.topics.stream_here(name, topic, index.unwrap_or(0).cast_signed())?;
         let stream = &stream;
-        let partitions = self.by_stream.lock();
-        if let Some(known) = partitions.get(&stream.id())
-            && known.stream.is_same(stream)
-        {
-            return Ok(known.clone());
+        if let Some(known) = self.of(stream) {
+            return Ok(known);
         }
-        drop(partitions);
-        let cursors = match name.is_persistent {
-            true => Some(self.cursors.of(stream)?),
-            false => None,
-        };
+        let cursors = name.is_persistent.then(|| self.cursors.of(stream)).transpose()?;
         let numbering = Numbering::of(&self.context.policies, &topic)?;
         let ledgers = numbering.of_partition(index.unwrap_or(0));
         let mut partitions = self.by_stream.lock();

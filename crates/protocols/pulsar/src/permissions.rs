@@ -15,7 +15,6 @@ use crate::error::Refused;
 use crate::names::TopicName;
 use crate::policies::table::SUBSCRIPTION_AUTH_MODE;
 use crate::policies::{Kind, Policies, PolicyStore};
-use crate::wire::ServerError;
 
 /// The role of clients that do not authenticate.
 const ANONYMOUS_ROLE: &str = "anonymous";
@@ -55,8 +54,7 @@ impl Scope {
     pub(crate) fn topic(name: &TopicName) -> Result<Scope, Refused> {
         let name = name.stored();
         if name == ANY_NAME {
-            let message = "an ACL for this name would apply to all topics";
-            return Err(Refused::new(ServerError::NotAllowedError, message));
+            return Err(Refused::not_allowed("an ACL for this name would apply to all topics"));
         }
         Ok(Scope { pattern: Pattern::Literal, name, actions: Scope::USE })
     }
@@ -80,7 +78,7 @@ impl Scope {
         };
         if let Some(unknown) = grants.values().flatten().find(|it| !is_known(it)) {
             let message = format!("{unknown:?} is no action; use produce or consume");
-            return Err(Refused::new(ServerError::NotAllowedError, message));
+            return Err(Refused::not_allowed(message));
         }
         let mut changes = Vec::new();
         for (role, wanted) in grants {
@@ -89,7 +87,7 @@ impl Scope {
                 let is_wanted = wanted.iter().any(|it| it == action);
                 let change =
                     if is_wanted { Change::AddRule(rule) } else { Change::RemoveRule(rule) };
-                change.check().map_err(|why| Refused::new(ServerError::NotAllowedError, why))?;
+                change.check().map_err(Refused::not_allowed)?;
                 changes.push(change);
                 if role.starts_with(GROUP_PREFIX) {
                     // As 0.4.0 stored it.

@@ -61,7 +61,7 @@ impl Source for Front {
                 before = (Some(topic.id), cursors.names(stream.part()));
                 before.1.iter().for_each(|name| show(name));
             }
-            let partition = self.partitions.get(stream.id()).filter(|it| it.stream.is_same(stream));
+            let partition = self.partitions.of(stream);
             let open = partition.map(|it| it.open_subscriptions()).unwrap_or_default();
             open.iter().filter(|it| !it.is_durable()).for_each(|it| show(&it.name));
         }
@@ -113,8 +113,7 @@ fn report_subscriptions(
     query: &Query,
     into: &mut Report,
 ) {
-    let partition = front.partitions.get(stream.id());
-    let partition = partition.filter(|it| it.stream.is_same(stream));
+    let partition = front.partitions.of(stream);
     let names = match (&query.only, &partition) {
         (Some(only), _) => only.get(&place.topic).into_iter().flatten().cloned().collect(),
         (None, Some(partition)) => partition.subscription_names(),
@@ -175,10 +174,8 @@ fn change_subscription(
     name: &str,
     to: Option<Offset>,
 ) -> Result<(), Failure> {
-    let of = match front.catalog.get(topic).map(|it| partition_count(&it)) {
-        None | Some(0) => name_of(topic)?,
-        Some(_) => name_of(topic)?.with_partition(*index),
-    };
+    let is_partitioned = front.catalog.get(topic).is_some_and(|it| partition_count(&it) > 0);
+    let of = name_of(topic)?.of_stream(is_partitioned, *index);
     let partition = front.partitions.confirmed(&of).map_err(refusal)?;
     if partition.topic != *topic {
         return Err(Failure::Conflict(format!("the topic {of} hides the partition of this name")));
@@ -256,17 +253,17 @@ fn served(topics: &[Arc<Topic>]) -> impl Iterator<Item = (&Topic, u32, &Stream)>
 }
 
 fn producers(partition: &Partition) -> Vec<Producer> {
-    partition.show_producers(|seat| Producer {
+    partition.show_producers(|producer| Producer {
         protocol: WriterProtocol::Pulsar,
-        id: seat.name.clone(),
+        id: producer.name.clone(),
         topic: partition.topic.clone(),
         partition: partition.index.unwrap_or(0),
         epoch: None,
         last_sequence: None,
         last_write_ms: None,
         transaction_offset: None,
-        host: Some(seat.peer.host.clone()),
-        connected_ms: Some(seat.peer.since_ms),
+        host: Some(producer.peer.host.clone()),
+        connected_ms: Some(producer.peer.since_ms),
     })
 }
 

@@ -84,7 +84,7 @@ impl Admission {
             }
             _ => return Ok(()),
         };
-        Err(Refused::new(ServerError::NotAllowedError, why))
+        Err(Refused::not_allowed(why))
     }
 }
 

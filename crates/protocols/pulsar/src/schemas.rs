@@ -17,7 +17,7 @@ use crate::configuration::Configurations;
 use crate::error::Refused;
 use crate::names::TopicName;
 use crate::partition::Partition;
-use crate::partition::places::read_at;
+use crate::partition::message_ids::read_at;
 use crate::policies::table::{COMPATIBILITY, SCHEMA_REQUIRED};
 use crate::policies::{Kind, PolicyStore, put};
 use crate::shared_schemas::SharedSchemas;

@@ -85,7 +85,11 @@ impl Front {
 
     /// Rewrites the cursor logs that are long or old. Blocks for as long as their storage is away.
     pub fn shorten_cursor_logs(&self) {
-        upkeep::shorten_cursor_logs(self);
+        for cursors in self.cursors.loaded().into_values() {
+            if let Err(error) = cursors.shorten() {
+                jobs::failed("the log of cursors", error);
+            }
+        }
     }
 
     /// Saves the sequence numbers of partitions in objects, if that is due. To be called every few seconds. Blocks.

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use futures_util::future::Either;
 use thetis_access::rights::Protocol;
-use thetis_access::{Caller, Operation};
+use thetis_access::{Caller, Operation, Resource};
 use thetis_cursor::ConsumerId;
 use thetis_net::memory::{STALL_MAX, TooSlow};
 use thetis_net::tls::Tls;
@@ -43,7 +43,6 @@ use crate::outbox::Outbox;
 use crate::partition::Peer;
 use crate::partition::subscription::Subscription;
 use crate::runtime;
-use crate::topics::allow_topic;
 use crate::wire::{
     AuthChallenge, AuthData, Close, Command, Connect, Connected, FeatureFlags, Frame, FrameError,
     ServerError,
@@ -303,7 +302,6 @@ impl Session {
             }
             (Some(command), Some(caller)) => {
                 let caller = caller.clone();
-                self.count_response(&command);
                 self.act(command, &caller).await;
                 Ok(())
             }
@@ -403,7 +401,7 @@ impl Session {
             return;
         }
         for (id, Writer { partition, name, .. }) in &self.producers {
-            if allow_topic(caller, Operation::Write, &partition.topic).is_err() {
+            if !caller.may(Operation::Write, Resource::Topic, &partition.topic) {
                 partition.leave(&self.outbox, *id, name);
                 self.outbox.send(&Command::CloseProducer(Close::unasked(*id)));
             }

@@ -13,12 +13,10 @@ use tokio::task::block_in_place;
 use crate::error::Refused;
 use crate::names::TopicName;
 use crate::topics::Topics;
-use crate::wire::ServerError;
 
 impl From<Unavailable> for Refused {
     fn from(why: Unavailable) -> Refused {
-        let message = format!("the topic's schemas cannot be read now: {why}");
-        Refused::new(ServerError::ServiceNotReady, message)
+        Refused::not_ready(format!("the topic's schemas cannot be read now: {why}"))
     }
 }
 
@@ -71,19 +69,15 @@ impl SharedSchemas {
         is_needed.then(|| Sharing { resolver: resolver.clone(), topic })
     }
 
-    fn sharing_of(&self, topic: Arc<Topic>) -> Option<Sharing> {
-        let resolver = self.resolver.get().filter(|_| topic.config().shares_schemas)?.clone();
-        Some(Sharing { resolver, topic })
-    }
-
     /// Does `work` if the topic shares its schemas.
     pub(crate) fn if_shared<T>(
         &self,
         name: &TopicName,
         work: impl FnOnce(&Resolver, &Topic) -> Result<T, SchemaError>,
     ) -> Result<Option<T>, SchemaError> {
-        let sharing = self.topics.resolve(name)?.and_then(|it| self.sharing_of(it.topic));
-        sharing.map(|it| block_in_place(|| work(&it.resolver, &it.topic))).transpose()
+        let named = self.topics.resolve(name)?.filter(|it| it.topic.config().shares_schemas);
+        let (Some(resolver), Some(named)) = (self.resolver.get(), named) else { return Ok(None) };
+        block_in_place(|| work(resolver, &named.topic)).map(Some)
     }
 
     /// Gives each side the schemas of the other. The first client with a schema says where keys go.

@@ -167,7 +167,7 @@ impl SiteState for Front {
         to: Option<&Value>,
     ) -> Result<bool, HookError> {
         let of = TopicName::of_stored(&topic.name).ok_or("Pulsar has no name for the topic")?;
-        let of = if partition_count(topic) == 0 { of } else { of.with_partition(index) };
+        let of = of.of_stream(partition_count(topic) > 0, index);
         let partition = self.partitions.open(&of, false)?;
         let to = to.map(SiteSubscription::deserialize).transpose()?;
         Ok(self.runtime.block_on(set_subscription(self, &partition, name, to.as_ref()))?)

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use thetis_access::rights::Row;
-use thetis_access::{Caller, Operation, Resource};
+use thetis_access::{Caller, Resource};
 use thetis_catalog::{Catalog, Level, Named, Partitions, Topic};
 use thetis_stream::{Store, Stream};
 use tokio::task::block_in_place;
@@ -11,7 +11,6 @@ use tokio::task::block_in_place;
 use crate::error::Refused;
 use crate::names::TopicName;
 use crate::settings::{Urls, urls_of};
-use crate::wire::ServerError;
 
 /// Whether clients of this protocol see a topic.
 pub(crate) fn is_visible(topic: &Topic) -> bool {
@@ -24,19 +23,6 @@ pub(crate) fn partition_count(topic: &Topic) -> u32 {
         1 if !topic.config().is_partitioned => 0,
         count => count,
     }
-}
-
-/// Whether `caller` may do this with the topic that has this name in the catalog. Records nothing.
-pub(crate) fn allow_topic(
-    caller: &Caller,
-    operation: Operation,
-    topic: &str,
-) -> Result<(), Refused> {
-    if caller.may(operation, Resource::Topic, topic) {
-        return Ok(());
-    }
-    let message = format!("{} lacks the right to {operation:?} for {topic}", caller.principal());
-    Err(Refused::new(ServerError::AuthorizationError, message))
 }
 
 /// The catalog as this protocol sees it.
@@ -84,7 +70,7 @@ impl Topics {
             "{topic} is both a topic and a partition of {}; read what you need from the former, then delete it",
             hidden.topic.name
         );
-        Err(Refused::new(ServerError::NotAllowedError, message))
+        Err(Refused::not_allowed(message))
     }
 
     /// Takes over what other nodes have just done to a topic.

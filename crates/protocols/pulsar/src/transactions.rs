@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use thetis_catalog::{Catalog, Partition as Place, split_partition_name};
+use thetis_catalog::{Catalog, Partition, split_partition_name};
 use thetis_isolation::Committed;
 pub(crate) use thetis_isolation::State;
 pub(crate) use thetis_isolation::pulsar::{Part, Transaction, TransactionId};
@@ -18,6 +18,7 @@ use thetis_isolation::pulsar::{abort, key};
 use thetis_meta::{
     Condition, Key, MetaStore, Table, UPDATE_ATTEMPTS_MAX, Write, contended, keyspace, write_all,
 };
+use thetis_types::retry::DoublingBackoff;
 use thetis_types::{Offset, StreamId, planted};
 use tokio::sync::Notify;
 use tokio::task::block_in_place;
@@ -46,9 +47,10 @@ pub(crate) const PARTS_MAX: usize = 10_000;
 /// How long after an abort messages may still reach a stream, because they were accepted just before it.
 const LATE_MS_MAX: i64 = 3_600_000;
 
-/// First and longest pause between two looks at an open transaction. It may time out, or end on another node.
-const LOOK_PAUSE_MIN: Duration = Duration::from_millis(10);
-const LOOK_PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The pauses between two looks at an open transaction. It may time out, or end on another node.
+const LOOK_BACKOFF: DoublingBackoff = DoublingBackoff::from_millis(10, 500);
+/// The pause between two checks whether a commit is backed up.
+const BACKUP_PAUSE: Duration = Duration::from_millis(500);
 
 /// Random bits in an id. The time is above them, so that the id of a committed transaction is not given out again.
 const RANDOM_BITS: u32 = 20;
@@ -273,7 +275,7 @@ impl Transactions {
                 || self.records().delete(key(id)).is_err()
                 || self.is_backup_behind()
             {
-                runtime::sleep(LOOK_PAUSE_MAX).await;
+                runtime::sleep(BACKUP_PAUSE).await;
             }
         };
         let late = "the transaction is committed, but the object store does not have that yet";
@@ -303,14 +305,13 @@ impl Transactions {
 
     /// Waits until a transaction has ended. Cancel safe.
     pub(crate) async fn ended(&self, id: TransactionId) -> State {
-        let mut pause = LOOK_PAUSE_MIN;
+        let mut backoff = LOOK_BACKOFF;
         loop {
             let any_ends = self.ends.notified();
             if let Ok(state @ (State::Committed | State::Aborted)) = self.state(id) {
                 return state;
             }
-            let _ = runtime::timeout(pause, any_ends).await;
-            pause = (2 * pause).min(LOOK_PAUSE_MAX);
+            let _ = runtime::timeout(backoff.next_pause(), any_ends).await;
         }
     }
 
@@ -334,7 +335,7 @@ impl Transactions {
     /// Aborts transactions that have timed out, and forgets aborted ones whose id nothing carries any more.
     pub(crate) fn sweep(
         &self,
-        place_of: impl Fn(&Part) -> Result<Option<Place>, Refused>,
+        place_of: impl Fn(&Part) -> Result<Option<Partition>, Refused>,
     ) -> Result<(), Refused> {
         let now_ms = self.now_ms();
         let expiry_ms = self.catalog.environment().clock.expiry_ms();
@@ -377,7 +378,7 @@ impl Transactions {
     }
 
     /// The partition, if its topic is deleted and can be restored. Its aborted messages would come back with it.
-    fn kept_place(&self, part: &Part) -> Result<Option<Place>, Refused> {
+    fn kept_place(&self, part: &Part) -> Result<Option<Partition>, Refused> {
         self.catalog.refresh_kept()?;
         Ok(if self.catalog.is_kept(part.stream) {
             self.catalog.kept_partition(part.stream)?
@@ -391,17 +392,17 @@ impl Transactions {
         &self,
         id: TransactionId,
         part: &Part,
-        place: Option<Place>,
+        place: Option<Partition>,
     ) -> Result<Option<Part>, Refused> {
         Ok(match (place, &part.subscription) {
-            (Some(Place::Elsewhere(_)), _) => Some(part.clone()),
+            (Some(Partition::Elsewhere(_)), _) => Some(part.clone()),
             (_, Some(subscription)) => {
                 let key = acks_key(part.stream, subscription).number(id);
                 acks_in(&*self.catalog.environment().meta).delete(key)?;
                 None
             }
             (None, None) => None,
-            (Some(Place::Here(stream)), None) => {
+            (Some(Partition::Here(stream)), None) => {
                 // A later leader may have messages of the transaction behind the end that this node knows.
                 if part.end.is_none() && self.catalog.leadership.confirm_served(&stream).is_err() {
                     return Ok(Some(part.clone()));
@@ -465,7 +466,7 @@ mod tests {
             || drop(stream.append(&Append::of(Entry::of_record("x".into(), 0))).unwrap().wait());
         let is_aborted_a_day_later = || {
             clock.advance(Duration::from_secs(86_400));
-            transactions.sweep(|_| Ok(Some(Place::Here(stream.clone())))).unwrap();
+            transactions.sweep(|_| Ok(Some(Partition::Here(stream.clone())))).unwrap();
             transactions.get(id).unwrap().map(|it| it.aborted_ms.is_some())
         };
         for _ in 0..3 {

@@ -1,9 +1,9 @@
-//! Maintenance at intervals: forgets partitions and transactions that are gone, keeps the logs of cursors short, limits
+//! Maintenance at intervals: forgets partitions and transactions that are gone, limits
 //! backlogs, and deletes what has expired. The catalog trims.
 
 use std::sync::Arc;
 
-use thetis_catalog::{Cut, Loss, Partition as Place, Topic};
+use thetis_catalog::{Cut, Loss, Partition as CatalogPartition, Topic};
 use thetis_report::{ReaderKind, Source as _};
 use thetis_types::clock::Agreement;
 use thetis_types::{Offset, OffsetRange, jobs};
@@ -21,7 +21,7 @@ use crate::resumption;
 use crate::topics::{is_visible, partition_count};
 use crate::transactions::Part;
 
-/// Does all of it but [`shorten_cursor_logs`]. Blocks.
+/// Blocks. [`Front::shorten_cursor_logs`] runs apart from it, because that may wait for an object store.
 pub(crate) fn keep_up(front: &Front) {
     front.partitions.let_go();
     front.cursors.forget_former_parts();
@@ -41,17 +41,8 @@ pub(crate) fn keep_up(front: &Front) {
     }
 }
 
-/// Apart from the rest, because it may wait for an object store.
-pub(crate) fn shorten_cursor_logs(front: &Front) {
-    for cursors in front.cursors.loaded().into_values() {
-        if let Err(error) = cursors.shorten() {
-            jobs::failed("the log of cursors", error);
-        }
-    }
-}
-
 /// Where the partition is that a part of a transaction names.
-fn place_of_part(front: &Front, part: &Part) -> Result<Option<Place>, Refused> {
+fn place_of_part(front: &Front, part: &Part) -> Result<Option<CatalogPartition>, Refused> {
     let Some(name) = TopicName::parse(&part.topic) else { return Ok(None) };
     match front.topics.place_of(&name)? {
         // The topic that is known here may be a predecessor of the transaction's.
@@ -100,10 +91,7 @@ fn apply(
         if front.cursors.of(stream)?.needed_from(stream.part()).is_none() {
             continue;
         }
-        let name = match partition_count(topic) {
-            0 => name.clone(),
-            _ => name.with_partition(index),
-        };
+        let name = name.of_stream(partition_count(topic) > 0, index);
         let partition = front.partitions.open(&name, false)?;
         // Otherwise a topic hides the partition, and has policies of its own.
         if partition.topic == topic.name {

@@ -3,7 +3,7 @@
 use serde_json::{Number, Value};
 
 use crate::front::Front;
-use crate::partition::{Partition, Seat};
+use crate::partition::{ConnectedProducer, Partition};
 use crate::rates::{Counted, Meters, Reading};
 
 /// The path of the topic's policy that keeps the dispatch rate of one subscription, if `path` is about that.
@@ -26,7 +26,11 @@ pub(super) fn of_partition(front: &Front, partition: &Partition, mut stats: Valu
 }
 
 /// Of a producer.
-pub(super) fn of_publisher(partition: &Partition, publisher: &Seat, mut stats: Value) -> Value {
+pub(super) fn of_publisher(
+    partition: &Partition,
+    publisher: &ConnectedProducer,
+    mut stats: Value,
+) -> Value {
     add_incoming(&mut stats, publisher.traffic.read(Counted::Sent, partition.clock.monotonic()));
     stats
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::http::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use thetis_access::{Caller, Operation};
+use thetis_access::{Caller, Operation, Resource};
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 use thetis_types::{map_of, set_of};
 
@@ -21,7 +21,6 @@ use crate::front::Front;
 use crate::names::TopicName;
 use crate::permissions::{ADMINISTER, Grants, Scope};
 use crate::policies::{CLUSTER, Kind, Policies};
-use crate::topics::allow_topic;
 
 pub(super) async fn act(
     front: &Arc<Front>,
@@ -278,7 +277,7 @@ fn topics_of(
         };
         name.namespace == namespace
             && is_wanted
-            && allow_topic(caller, Operation::Describe, &name.stored()).is_ok()
+            && caller.may(Operation::Describe, Resource::Topic, &name.stored())
     };
     Ok(AdminResponse::Is(front.topics.names(is_its).iter().map(ToString::to_string).collect()))
 }

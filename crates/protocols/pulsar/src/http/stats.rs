@@ -2,7 +2,7 @@
 
 use axum::http::StatusCode;
 use serde_json::{Value, json};
-use thetis_access::{Caller, Operation};
+use thetis_access::{Caller, Operation, Resource};
 use thetis_cursor::Cursor;
 use thetis_records::pulsar::KeyValue;
 use thetis_types::{Offset, OffsetRange};
@@ -16,7 +16,6 @@ use crate::front::Front;
 use crate::names::TopicName;
 use crate::partition::{Partition, Peer};
 use crate::rates::time_text;
-use crate::topics::allow_topic;
 use crate::transactions::TransactionId;
 use crate::wire::SubscriptionType;
 
@@ -45,10 +44,11 @@ pub(super) fn of_partition(
     partition: &Partition,
     asked: &AdminRequest<'_>,
 ) -> Result<Value, Failure> {
-    let mut publishers = partition.show_producers(|seat| {
-        let mode = format!("{:?}", seat.mode);
-        let own = json!({ "producerId": seat.id, "producerName": seat.name, "accessMode": mode });
-        with_peer(&seat.peer, rates::of_publisher(partition, seat, own))
+    let mut publishers = partition.show_producers(|producer| {
+        let mode = format!("{:?}", producer.mode);
+        let own =
+            json!({ "producerId": producer.id, "producerName": producer.name, "accessMode": mode });
+        with_peer(&producer.peer, rates::of_publisher(partition, producer, own))
     });
     publishers.retain(|_| !asked.says("excludePublishers"));
     let names = partition.subscription_names();
@@ -181,7 +181,7 @@ pub(super) fn of_transaction(
     let sees = |topic: &str| {
         TopicName::parse(topic)
             .and_then(|it| front.topics.topic_of(&it).ok())
-            .is_some_and(|it| allow_topic(caller, Operation::Describe, &it.stored()).is_ok())
+            .is_some_and(|it| caller.may(Operation::Describe, Resource::Topic, &it.stored()))
     };
     let found =
         found.filter(|it| knows(&it.owner) || it.parts.iter().all(|part| sees(&part.topic)));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::http::{Method, StatusCode};
 use serde_json::{Value, json};
-use thetis_access::{Caller, Operation};
+use thetis_access::{Caller, Operation, Resource};
 use thetis_types::set_of;
 use tokio::task::block_in_place;
 
@@ -23,7 +23,6 @@ use crate::permissions::Scope;
 use crate::policies::Kind;
 use crate::policies::table::MAX_SUBSCRIPTIONS;
 use crate::rules;
-use crate::topics::allow_topic;
 use crate::wire::ServerError;
 
 /// Parts of a path that name a topic: domain, tenant, namespace and its own name.
@@ -203,7 +202,7 @@ fn list(front: &Front, caller: &Caller, asked: &AdminRequest<'_>) -> AdminResult
     let is_its = |name: &TopicName| {
         name.namespace == namespace
             && name.is_persistent == is_persistent
-            && allow_topic(caller, Operation::Describe, &name.stored()).is_ok()
+            && caller.may(Operation::Describe, Resource::Topic, &name.stored())
     };
     let names = match rest {
         [] => front.topics.names(is_its),

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::{Partition, Producers, Seat};
+use super::{ConnectedProducer, Partition, Producers};
 use crate::error::Refused;
 use crate::outbox::Outbox;
 use crate::wire::{AccessMode, Command, ProducerSuccess};
@@ -20,30 +20,36 @@ impl Partition {
         Ok(())
     }
 
-    /// Seats a producer, and tells it that it may write.
-    pub(super) fn admit(self: &Arc<Self>, producers: &mut Producers, mut seat: Seat) {
-        if seat.mode == AccessMode::Shared {
-            seat.outbox.send(&Command::ProducerSuccess(seat.success.clone()));
+    /// Makes a producer active, and tells it that it may write.
+    pub(super) fn admit(
+        self: &Arc<Self>,
+        producers: &mut Producers,
+        mut producer: ConnectedProducer,
+    ) {
+        if producer.mode == AccessMode::Shared {
+            producer.outbox.send(&Command::ProducerSuccess(producer.success.clone()));
         } else {
             self.set_gate();
             let next = producers.epoch.map_or(0, |it| it.saturating_add(1));
-            producers.epoch = seat.epoch.or(Some(next)).max(producers.epoch);
-            seat.success.topic_epoch = producers.epoch;
+            producers.epoch = producer.epoch.or(Some(next)).max(producers.epoch);
+            producer.success.topic_epoch = producers.epoch;
             let this = self.clone();
-            let (outbox, id, success) = (seat.outbox.clone(), seat.id, seat.success.clone());
+            let (outbox, id, success) =
+                (producer.outbox.clone(), producer.id, producer.success.clone());
             tokio::task::spawn_blocking(move || this.announce(&outbox, id, success));
         }
-        producers.seated.insert(seat.name.clone(), seat);
+        producers.active.insert(producer.name.clone(), producer);
     }
 
-    /// Stores the epoch of a seated producer, and responds to its request. Blocks.
+    /// Stores the epoch of an active producer, and responds to its request. Blocks.
     fn announce(self: &Arc<Self>, outbox: &Arc<Outbox>, id: u64, success: ProducerSuccess) {
         let stored = self.raise_mark(EPOCH, success.topic_epoch());
         let request_id = success.request_id;
         let producers = self.producers.lock();
-        let is_it =
-            |it: &Seat| Arc::ptr_eq(&it.outbox, outbox) && it.success.request_id == request_id;
-        match (producers.seated.values().any(is_it), stored) {
+        let is_it = |it: &ConnectedProducer| {
+            Arc::ptr_eq(&it.outbox, outbox) && it.success.request_id == request_id
+        };
+        match (producers.active.values().any(is_it), stored) {
             (true, Ok(())) => outbox.send(&Command::ProducerSuccess(success)),
             (true, Err(refused)) => {
                 drop(producers);

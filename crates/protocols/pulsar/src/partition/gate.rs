@@ -13,15 +13,14 @@ use super::Partition;
 use crate::backlog;
 use crate::error::Refused;
 use crate::policies::Policies;
-use crate::wire::ServerError;
 
 /// How long [`Partition::without_writers`] keeps writers out: longer than any act waits for metadata.
 const WITHOUT_WRITERS_MAX: Duration = Duration::from_secs(600);
 
 impl Gate for Partition {
     fn closed(&self) -> Option<Closed> {
-        if let Some(seat) = self.producers.lock().exclusive() {
-            return Some(Closed::Exclusive { producer: seat.name.clone() });
+        if let Some(producer) = self.producers.lock().exclusive() {
+            return Some(Closed::Exclusive { producer: producer.name.clone() });
         }
         if !self.was_over_quota.load(Ordering::Relaxed) {
             return None;
@@ -114,6 +113,6 @@ impl Partition {
             "{} was not terminated: a Kafka transaction is open from offset {}; try again when it has ended",
             self.name, stable.0
         );
-        Err(Refused::new(ServerError::NotAllowedError, message))
+        Err(Refused::not_allowed(message))
     }
 }

@@ -15,7 +15,7 @@ use crate::acks;
 use crate::allowance::{CONSUMER_BYTES, Charge, READER_BYTES, RING_BYTES};
 use crate::bounds;
 use crate::compaction;
-use crate::error::Refused;
+use crate::error::{Refused, response_fields};
 use crate::front::Front;
 use crate::names::TopicName;
 use crate::partition::Partition;
@@ -175,7 +175,8 @@ impl Session {
     /// An acknowledgement that cannot be deferred. A client that asks for an answer gets it when that is durable.
     pub(super) async fn acknowledge(&mut self, ack: Ack, caller: &Caller) {
         let Ack { consumer_id, request_id, txnid_least_bits, txnid_most_bits, .. } = ack;
-        let Ok((_, subscription)) = self.consumer(consumer_id) else { return };
+        let Ok((consumer, subscription)) = self.consumer(consumer_id) else { return };
+        subscription.count_acknowledged(consumer, &ack);
         let noted = async {
             let Some(id) = txnid_least_bits else { return subscription.acknowledge(&ack).await };
             self.join(id, &*subscription.partition()?, Some(subscription.name.clone()), caller)?;
@@ -188,8 +189,7 @@ impl Session {
                 (Ok(None), Some(id)) => subscription.save_pending(id).await,
                 (Ok(appending), _) => subscription.until_safe(appending).await,
             };
-            let (error, message) =
-                durable.err().map(|it| (i32::from(it.error), it.message)).unzip();
+            let (_, error, message) = response_fields(durable);
             let answer = AckResponse {
                 consumer_id,
                 txnid_least_bits,
@@ -213,8 +213,7 @@ impl Session {
             (Some(id), _) => partition.cursor_at(&source, id, &subscription.cuts())?,
             (None, Some(ms)) => Cursor::at(partition.offset_at(&source, ms)?),
             (None, None) => {
-                let message = "a seek needs the id of a message or a time";
-                return Err(Refused::new(ServerError::NotAllowedError, message));
+                return Err(Refused::not_allowed("a seek needs the id of a message or a time"));
             }
         };
         subscription.seek_to(cursor, seek.message_id.as_ref()).await?;
@@ -270,7 +269,7 @@ impl Session {
 fn check_compacted(subscribe: &Subscribe, has_view: bool) -> Result<(), Refused> {
     if subscribe.read_compacted() && !has_view {
         let message = "only exclusive and failover subscriptions of persistent topics read the compacted view";
-        return Err(Refused::new(ServerError::NotAllowedError, message));
+        return Err(Refused::not_allowed(message));
     }
     Ok(())
 }

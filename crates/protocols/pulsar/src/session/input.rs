@@ -13,9 +13,7 @@ use tokio::task::block_in_place;
 use super::{Session, SessionError};
 use crate::error::Refused;
 use crate::runtime;
-use crate::wire::{
-    Command, FRAME_BYTES_MAX, Frame, FrameError, Nothing, RawFrame, ServerError, cut, missing,
-};
+use crate::wire::{Command, FRAME_BYTES_MAX, Frame, FrameError, Nothing, RawFrame, cut, missing};
 
 /// Room made for arriving bytes at a time.
 const READ_BYTES: usize = 64 << 10;
@@ -137,7 +135,7 @@ impl Session {
     /// Tells the client why its connection ends. Which request it was is not known.
     fn refuse_frame(&self, error: FrameError) -> SessionError {
         if matches!(error, FrameError::TooLarge { .. } | FrameError::TooManyParts) {
-            let refused = Refused::new(ServerError::NotAllowedError, error.to_string());
+            let refused = Refused::not_allowed(error.to_string());
             self.outbox.refuse(u64::MAX, refused);
         }
         error.into()

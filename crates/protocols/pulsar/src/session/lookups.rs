@@ -15,7 +15,7 @@ use tokio::task::block_in_place;
 
 use super::requests::name_of;
 use super::{ASSURED_REQUESTS, Session};
-use crate::error::Refused;
+use crate::error::{Refused, response_fields};
 use crate::front::Front;
 use crate::lookup;
 use crate::names::TopicName;
@@ -23,7 +23,7 @@ use crate::node_calls::is_served_by;
 use crate::outbox::Outbox;
 use crate::runtime;
 use crate::settings::Urls;
-use crate::wire::{Command, LookupTopic, LookupTopicResponse, ServerError};
+use crate::wire::{Command, LookupTopic, LookupTopicResponse};
 
 /// How long a lookup waits at most: about one failover. This node may be the one that is cut off.
 const WAIT_MAX: Duration = Duration::from_secs(4);
@@ -91,8 +91,7 @@ fn find(
 ) -> Result<(TopicName, Option<Partition>), Refused> {
     let name = name_of(&request.topic)?;
     if let Some(wanted) = request.advertised_listener_name.as_ref().filter(|it| !it.is_empty()) {
-        let message = format!("there is no listener {wanted:?}: name none");
-        return Err(Refused::new(ServerError::NotAllowedError, message));
+        return Err(Refused::not_allowed(format!("there is no listener {wanted:?}: name none")));
     }
     lookup::place_for(front, caller, &name).map(|place| (name, place))
 }
@@ -138,22 +137,17 @@ fn now(front: &Front) -> Duration {
 }
 
 fn response(front: &Front, request_id: u64, urls: Result<Urls, Refused>) -> Command {
-    Command::LookupTopicResponse(match urls {
-        Ok((plain, tls)) => LookupTopicResponse {
-            broker_service_url: plain,
-            broker_service_url_tls: tls,
-            response: Some(CONNECT),
-            request_id,
-            authoritative: Some(true),
-            proxy_through_service_url: Some(front.settings.keeps_service_url),
-            ..LookupTopicResponse::default()
-        },
-        Err(Refused { error, message }) => LookupTopicResponse {
-            response: Some(FAILED),
-            request_id,
-            error: Some(error.into()),
-            message: Some(message),
-            ..LookupTopicResponse::default()
-        },
+    let (urls, error, message) = response_fields(urls);
+    let is_found = urls.is_some();
+    let (plain, tls) = urls.unwrap_or_default();
+    Command::LookupTopicResponse(LookupTopicResponse {
+        broker_service_url: plain,
+        broker_service_url_tls: tls,
+        response: Some(if is_found { CONNECT } else { FAILED }),
+        request_id,
+        authoritative: is_found.then_some(true),
+        error,
+        message,
+        proxy_through_service_url: is_found.then_some(front.settings.keeps_service_url),
     })
 }

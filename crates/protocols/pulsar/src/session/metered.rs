@@ -1,4 +1,4 @@
-//! What a connection does for statistics and for limits on rates: it counts messages and responses, and makes producers wait.
+//! What a connection does for statistics and for limits on rates: it counts messages and subscribe requests, and makes producers wait.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,23 +68,6 @@ impl Session {
         let name = subscribe.consumer_name().to_owned();
         let who = Subscriber { host: self.host.clone(), name, id: subscribe.consumer_id };
         partition.throttle.count_subscribe(who, self.now())
-    }
-
-    /// Counts a command that is about to be done, if it is a consumer's response to messages.
-    pub(super) fn count_response(&self, command: &Command) {
-        match command {
-            Command::Ack(ack) => {
-                if let Some((id, subscription, _)) = self.consumers.get(&ack.consumer_id) {
-                    subscription.count_acknowledged(*id, ack);
-                }
-            }
-            Command::Redeliver(redeliver) => {
-                if let Some((id, subscription, _)) = self.consumers.get(&redeliver.consumer_id) {
-                    subscription.count_redelivered(*id, redeliver);
-                }
-            }
-            _ => {}
-        }
     }
 
     /// Statistics that have only the rates of a consumer.

@@ -25,7 +25,7 @@ use crate::error::Refused;
 use crate::front::Front;
 use crate::moves::Receipts;
 use crate::names::TopicName;
-use crate::partition::{Partition, Seat};
+use crate::partition::{ConnectedProducer, Partition};
 use crate::policies::Policies;
 use crate::reload;
 use crate::topics::partition_count;
@@ -96,7 +96,7 @@ impl Session {
         };
         self.producers.insert(id, writer);
         let receipts = Receipts::new(outbox.clone());
-        let seated = partition.seat(Seat {
+        let added = partition.add_producer(ConnectedProducer {
             outbox,
             id,
             name: producer_name,
@@ -107,10 +107,10 @@ impl Session {
             success,
             receipts,
         });
-        if seated.is_err() {
+        if added.is_err() {
             self.producers.remove(&id);
         }
-        seated
+        added
     }
 
     /// Refuses a producer that exceeds a limit of its own, of the connection or of the node.
@@ -251,12 +251,11 @@ impl Session {
         topic: &Topic,
         partition: &Partition,
     ) -> Result<(Entry, Metadata), Refused> {
-        // Clients give up on the message, and keep their connection.
-        let not_allowed = |why: String| Refused::new(ServerError::NotAllowedError, why);
+        // After `not_allowed`, clients give up on the message and keep their connection.
         check_metadata(&message)?;
         let mut parsed = parse(&message)
             .map_err(|error| Refused::new(ServerError::ChecksumError, error.to_string()))?;
-        check_count(&parsed).map_err(|error| not_allowed(error.to_string()))?;
+        check_count(&parsed).map_err(|error| Refused::not_allowed(error.to_string()))?;
         bounds::check_name("producer", &parsed.metadata.producer_name)?;
         partition.admission.check_message(&parsed.metadata)?;
         if let Some(id) = send.txnid_least_bits.or(parsed.metadata.txnid_least_bits) {
@@ -265,14 +264,14 @@ impl Session {
             let caller = self.caller.clone().expect("a client with a producer has connected");
             self.join(id, partition, None, &caller).map_err(|refused| match refused.error {
                 ServerError::TransactionNotFound | ServerError::InvalidTxnStatus => {
-                    not_allowed(refused.message)
+                    Refused::not_allowed(refused.message)
                 }
                 _ => refused,
             })?;
             // Some clients name the transaction in the command only.
             if parsed.metadata.txnid_least_bits.replace(id) != Some(id) {
-                message =
-                    in_transaction(&message, id).map_err(|error| not_allowed(error.to_string()))?;
+                message = in_transaction(&message, id)
+                    .map_err(|error| Refused::not_allowed(error.to_string()))?;
             }
         }
         let entry = match partition.is_plain && !validate::is_needed(topic, partition) {
@@ -316,7 +315,7 @@ fn check_metadata(message: &Bytes) -> Result<(), Refused> {
         return Ok(());
     }
     let why = format!("a message exceeds the limit of {MESSAGE_PROPERTIES_MAX} properties");
-    Err(Refused::new(ServerError::NotAllowedError, why))
+    Err(Refused::not_allowed(why))
 }
 
 /// The values of a message or a batch, which may have to be expanded.
@@ -326,7 +325,7 @@ pub(super) fn plain_entry(parsed: &Parsed) -> Result<Entry, Refused> {
         true => tokio::task::block_in_place(|| to_plain(parsed)),
         false => to_plain(parsed),
     };
-    entry.map_err(|error| Refused::new(ServerError::NotAllowedError, error.to_string()))
+    entry.map_err(|error| Refused::not_allowed(error.to_string()))
 }
 
 /// What became of a message.

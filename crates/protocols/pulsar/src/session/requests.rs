@@ -8,7 +8,7 @@ use tokio::task::block_in_place;
 
 use super::{Session, schemas, transact};
 use crate::bounds;
-use crate::error::Refused;
+use crate::error::{Refused, response_fields};
 use crate::front::Front;
 use crate::lookup;
 use crate::names::TopicName;
@@ -33,9 +33,7 @@ impl Session {
             Command::Producer(producer) => {
                 (producer.request_id, self.add_producer(*producer, caller).await.map(|()| None))
             }
-            Command::Subscribe(subscribe) => {
-                return self.subscribe(*subscribe, caller).await;
-            }
+            Command::Subscribe(subscribe) => return self.subscribe(*subscribe, caller).await,
             Command::Flow(flow) => {
                 if let Ok((id, subscription)) = self.consumer(flow.consumer_id) {
                     subscription.permit(id, flow.permits);
@@ -45,6 +43,7 @@ impl Session {
             Command::Ack(ack) => return self.acknowledge(ack, caller).await,
             Command::Redeliver(redeliver) => {
                 if let Ok((id, subscription)) = self.consumer(redeliver.consumer_id) {
+                    subscription.count_redelivered(id, &redeliver);
                     subscription.refuse(id, &redeliver);
                 }
                 return;
@@ -54,9 +53,7 @@ impl Session {
                 // Behind the receipts of its messages.
                 return self.answer_later(async move { Some(success(close.request_id)) }).await;
             }
-            Command::CloseConsumer(close) => {
-                return self.close_after_acks(&close).await;
-            }
+            Command::CloseConsumer(close) => return self.close_after_acks(&close).await,
             Command::Unsubscribe(of) => {
                 let done = self.unsubscribe(of.consumer_id, of.force()).await;
                 (of.request_id, done.map(|()| Some(success(of.request_id))))
@@ -160,21 +157,11 @@ impl Session {
                 let found = name_of(&of.topic).and_then(|name| {
                     lookup::partitions_of(&self.front, caller, &name, of.may_create.unwrap_or(true))
                 });
-                Command::PartitionMetadataResponse(match found {
-                    Ok(partitions) => PartitionMetadataResponse {
-                        partitions: Some(partitions),
-                        request_id,
-                        response: Some(0),
-                        ..PartitionMetadataResponse::default()
-                    },
-                    Err(Refused { error, message }) => PartitionMetadataResponse {
-                        request_id,
-                        response: Some(METADATA_FAILED),
-                        error: Some(error.into()),
-                        message: Some(message),
-                        ..PartitionMetadataResponse::default()
-                    },
-                })
+                let (partitions, error, message) = response_fields(found);
+                let response = Some(if error.is_some() { METADATA_FAILED } else { 0 });
+                let body =
+                    PartitionMetadataResponse { partitions, request_id, response, error, message };
+                Command::PartitionMetadataResponse(body)
             }
             Command::GetSchema(of) => {
                 Command::GetSchemaResponse(schemas::tell_schema(&self.front, &of, caller))

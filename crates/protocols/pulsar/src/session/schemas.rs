@@ -9,7 +9,7 @@ use thetis_schema::topic::{Registered, Schema};
 use super::Session;
 use super::requests::name_of;
 use crate::bounds;
-use crate::error::Refused;
+use crate::error::{Refused, response_fields};
 use crate::front::Front;
 use crate::partition::Partition;
 use crate::rules::Turn;
@@ -71,15 +71,10 @@ impl Session {
                 None => self.front.schemas.register(&name, &from_wire(&of.schema)).await,
             }
         };
-        let mut response =
-            GetOrCreateSchemaResponse { request_id: of.request_id, ..Default::default() };
-        match version.await {
-            Ok(version) => response.schema_version = Some(version),
-            Err(Refused { error, message }) => {
-                response.error_code = Some(error.into());
-                response.error_message = Some(message);
-            }
-        }
+        let request_id = of.request_id;
+        let (schema_version, error_code, error_message) = response_fields(version.await);
+        let response =
+            GetOrCreateSchemaResponse { request_id, error_code, error_message, schema_version };
         self.outbox.send(&Command::GetOrCreateSchemaResponse(response));
     }
 }
@@ -96,16 +91,9 @@ pub(super) fn tell_schema(front: &Front, of: &GetSchema, caller: &Caller) -> Get
         }
         front.schemas.get(&name, version)
     });
-    let mut response = GetSchemaResponse { request_id: of.request_id, ..Default::default() };
-    match found {
-        Ok(found) => {
-            response.schema = Some(to_wire(found.schema));
-            response.schema_version = Some(version_bytes(found.version));
-        }
-        Err(Refused { error, message }) => {
-            response.error_code = Some(error.into());
-            response.error_message = Some(message);
-        }
-    }
-    response
+    let request_id = of.request_id;
+    let (found, error_code, error_message) = response_fields(found);
+    let schema_version = found.as_ref().map(|it| version_bytes(it.version));
+    let schema = found.map(|it| to_wire(it.schema));
+    GetSchemaResponse { request_id, error_code, error_message, schema, schema_version }
 }

@@ -7,7 +7,7 @@ use thetis_access::{Caller, Operation, Resource};
 
 use super::Session;
 use crate::bounds;
-use crate::error::Refused;
+use crate::error::{Refused, response_fields};
 use crate::front::Front;
 use crate::names::TopicName;
 use crate::partition::Partition;
@@ -25,7 +25,7 @@ const JOINED_MS_MAX: u64 = 1_000;
 const JOINED_MAX: usize = 1_000;
 
 fn answer(request_id: u64, id: TransactionId, done: Result<(), Refused>) -> TransactionResponse {
-    let (error, message) = done.err().map(|it| (i32::from(it.error), it.message)).unzip();
+    let (_, error, message) = response_fields(done);
     TransactionResponse {
         request_id,
         txnid_least_bits: Some(id),

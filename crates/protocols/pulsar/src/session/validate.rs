@@ -1,6 +1,6 @@
 //! What the settings `thetis.schema.*` do to a message on its way into the stream.
 
-use thetis_catalog::{Topic, ValidationError};
+use thetis_catalog::Topic;
 use thetis_records::convert::schemas::KeyPlace;
 use thetis_records::pulsar::chunks::Chunk;
 use thetis_records::pulsar::{Metadata, client, parse};
@@ -12,7 +12,6 @@ use super::Session;
 use super::produce::plain_entry;
 use crate::error::Refused;
 use crate::partition::Partition;
-use crate::wire::ServerError;
 
 /// Whether a message needs [`Session::validated`].
 pub(super) fn is_needed(topic: &Topic, partition: &Partition) -> bool {
@@ -74,16 +73,5 @@ fn as_plain(resolver: &Resolver, topic: &Topic, entry: &Entry) -> Result<Entry, 
 }
 
 fn not_allowed(why: impl ToString) -> Refused {
-    Refused::new(ServerError::NotAllowedError, why.to_string())
-}
-
-impl From<ValidationError> for Refused {
-    fn from(error: ValidationError) -> Refused {
-        match error {
-            ValidationError::Invalid(_) => not_allowed(error),
-            ValidationError::Unavailable(_) => {
-                Refused::new(ServerError::ServiceNotReady, error.to_string())
-            }
-        }
-    }
+    Refused::not_allowed(why.to_string())
 }

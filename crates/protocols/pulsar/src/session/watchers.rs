@@ -5,7 +5,7 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_access::{Caller, Operation};
+use thetis_access::{Caller, Operation, Resource};
 use thetis_pattern::{Pattern, PatternError, with_pattern};
 use tokio::sync::Mutex;
 use tokio::task::block_in_place;
@@ -17,7 +17,6 @@ use crate::error::Refused;
 use crate::front::Front;
 use crate::names::TopicName;
 use crate::outbox::Outbox;
-use crate::topics::allow_topic;
 use crate::wire::{Command, ServerError, WatchTopics, WatchTopicsSuccess, WatchTopicsUpdate};
 
 /// Watchers of one connection.
@@ -80,7 +79,7 @@ impl Watcher {
         let listed = with_pattern(clients, &self.pattern, |pattern| {
             Ok(self.charged(self.matching(pattern)?))
         });
-        let refused = |error| Refused::new(ServerError::NotAllowedError, format!("{error}"));
+        let refused = |error| Refused::not_allowed(format!("{error}"));
         listed.await.map_err(refused)?
     }
 
@@ -89,7 +88,7 @@ impl Watcher {
         for (name, count) in self.front.topics.counts(|name| name.namespace == self.namespace) {
             let text = name.to_string();
             if is_match(pattern, &text)?
-                && allow_topic(&self.caller, Operation::Describe, &name.stored()).is_ok()
+                && self.caller.may(Operation::Describe, Resource::Topic, &name.stored())
             {
                 names.extend((0..count).map(|index| name.with_partition(index).to_string()));
                 names.extend((count == 0).then_some(text));

@@ -162,7 +162,7 @@ async fn clients_are_sent_to_the_target_behind_their_receipts() {
     writer.send(0).await;
     let Command::SendReceipt(first) = writer.receive().await else { panic!() };
     // As if a receipt were still on its way.
-    let outstanding = partition.show_producers(|seat| seat.receipts.clone());
+    let outstanding = partition.show_producers(|producer| producer.receipts.clone());
 
     cluster.depart(1);
     let url = cluster.fronts[1].settings.service_urls().0;
@@ -190,7 +190,7 @@ async fn clients_are_sent_to_the_target_behind_their_receipts() {
 async fn a_dismissed_producer_is_closed_behind_its_receipts_or_after_a_while() {
     let cluster = Cluster::new().await;
     let (partition, mut writer) = (cluster.partition(0), cluster.producer(0).await);
-    let outstanding = partition.show_producers(|seat| seat.receipts.clone());
+    let outstanding = partition.show_producers(|producer| producer.receipts.clone());
     partition.dismiss();
     outstanding[0].send(&Command::Pong(wire::Nothing {}));
     assert!(matches!(writer.receive().await, Command::Pong(_)));

@@ -93,7 +93,7 @@ impl Consumer {
         if let Start::After(id) = &options.start {
             if links.is_partitioned() {
                 let why = "a messageId belongs to one partition: read TOPIC-partition-N from it";
-                return Err(Refused::new(ServerError::NotAllowedError, why));
+                return Err(Refused::not_allowed(why));
             }
             partitions[0].position = Some(id.clone());
         }
@@ -371,7 +371,7 @@ impl Consumer {
             return;
         }
         let all = Redeliver { consumer_id: self.links.id(slot), ..Redeliver::default() };
-        if self.options.is_shared() {
+        if self.options.kind.is_shared() {
             for some in entries.chunks(REDELIVERED_AT_ONCE) {
                 let message_ids = some.iter().map(|id| id.to_wire()).collect();
                 self.links

@@ -1,7 +1,7 @@
 //! The JSON of the WebSocket API, with its forms of ids and times.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_PAD_INDIFFERENT};
@@ -15,10 +15,8 @@ use thetis_records::pulsar::{KeyValue, Metadata, SingleMetadata};
 use super::publisher::Outgoing;
 use super::socket::ErrorCode;
 use crate::bounds::MESSAGE_PROPERTIES_MAX;
+use crate::rates::time_text;
 use crate::wire::MessageId;
-
-/// The last millisecond of the year 9999, which is the last that can be written.
-const TIME_MS_MAX: u64 = 253_402_300_799_999;
 
 /// Bytes of the id of a message, in base64.
 const ID_BYTES_MAX: usize = 16 << 10;
@@ -181,12 +179,12 @@ pub(super) fn message(
     let mut message = json!({
         "messageId": write_id(id),
         "properties": object(&single.properties),
-        "publishTime": write_time(entry.publish_time),
+        "publishTime": time_text(entry.publish_time),
         "redeliveryCount": redeliveries,
     });
     message["payload"] = STANDARD.encode(value).into();
     if let Some(ms) = single.event_time.filter(|ms| *ms > 0) {
-        message["eventTime"] = write_time(ms).into();
+        message["eventTime"] = time_text(ms).into();
     }
     if let Some(key) = &single.partition_key {
         message["key"] = key.clone().into();
@@ -230,11 +228,6 @@ pub(super) fn read_id(text: &str) -> Result<MessageId, String> {
     id.ok_or_else(|| format!("{text:?} is no messageId: give the one of a message"))
 }
 
-fn write_time(ms: u64) -> String {
-    let time = UNIX_EPOCH + Duration::from_millis(ms.min(TIME_MS_MAX));
-    humantime::format_rfc3339_millis(time).to_string()
-}
-
 /// Milliseconds since 1970 of a time in RFC 3339.
 fn read_time(text: &str) -> Option<u64> {
     let (local, offset) = match text.strip_suffix('Z') {
@@ -270,13 +263,13 @@ mod tests {
     #[test]
     fn times_are_read_with_any_offset() {
         let ms = read_time("2021-10-29T16:01:38.967-07:00").unwrap();
-        assert_eq!(write_time(ms), "2021-10-29T23:01:38.967Z");
+        assert_eq!(time_text(ms), "2021-10-29T23:01:38.967Z");
         assert_eq!(read_time("2021-10-30T04:31:38.967+05:30"), Some(ms));
         assert_eq!(read_time("2021-10-29T23:01:38Z"), Some(ms - 967));
         for bad in ["", "yesterday", "2021-10-29T23:01:38", "1970-01-01T00:00:00+01:00", "ääää"]
         {
             assert_eq!(read_time(bad), None, "{bad}");
         }
-        assert_eq!(write_time(u64::MAX), "9999-12-31T23:59:59.999Z");
+        assert_eq!(time_text(u64::MAX), "9999-12-31T23:59:59.999Z");
     }
 }

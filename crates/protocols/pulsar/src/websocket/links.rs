@@ -103,10 +103,7 @@ impl Links {
 
     fn grow(&mut self, count: u32) {
         for index in (0..count).skip(self.slots.len()) {
-            let name = match self.is_partitioned {
-                true => self.topic.with_partition(index),
-                false => self.topic.clone(),
-            };
+            let name = self.topic.of_stream(self.is_partitioned, index);
             let id = index.into();
             self.slots.push(Slot { name, id, leader: None, is_open: false, was_open: false });
         }

@@ -2,32 +2,18 @@
 
 use tokio::time::timeout;
 
-use super::client::Client;
 use super::endpoint::Endpoint;
 use super::json::{self, Publish};
-use super::publisher::{Options, Publisher};
+use super::publisher::Publisher;
 use super::socket::{Ending, ErrorCode, Socket};
 use crate::error::Refused;
-use crate::names::TopicName;
 
-pub(super) struct Producer {
-    client: Client,
-    /// Messages are tagged with their context.
-    publisher: Publisher<Option<String>>,
-}
+/// A publisher whose messages are tagged with their context.
+pub(super) type Producer = Publisher<Option<String>>;
 
 impl Producer {
-    /// Blocks.
-    pub(super) fn new(
-        client: &Client,
-        topic: TopicName,
-        options: Options,
-    ) -> Result<Self, Refused> {
-        Ok(Producer { client: client.clone(), publisher: Publisher::new(client, topic, options)? })
-    }
-
     fn respond(&mut self, socket: &mut Socket) {
-        for (context, outcome) in self.publisher.outcomes.drain(..) {
+        for (context, outcome) in self.outcomes.drain(..) {
             socket
                 .respond(json::receipt(context, outcome.map_err(|why| (ErrorCode::Unknown, why))));
         }
@@ -36,11 +22,11 @@ impl Producer {
 
 impl Endpoint for Producer {
     fn is_open(&self) -> bool {
-        self.publisher.is_open()
+        Publisher::is_open(self)
     }
 
     fn has_room(&self) -> bool {
-        self.publisher.has_room()
+        Publisher::has_room(self)
     }
 
     fn take(&mut self, request: &str, socket: &mut Socket) -> Result<(), Ending> {
@@ -51,7 +37,7 @@ impl Endpoint for Producer {
         match message {
             Ok(message) => {
                 let bytes = context.as_ref().map_or(0, String::len);
-                self.publisher.publish(message, context, bytes);
+                self.publish(message, context, bytes);
             }
             Err(failure) => socket.respond(json::receipt(context, Err(failure))),
         }
@@ -64,13 +50,13 @@ impl Endpoint for Producer {
     }
 
     async fn work(&mut self) -> Result<(), Refused> {
-        self.publisher.work().await
+        Publisher::work(self).await
     }
 
     async fn close(&mut self, socket: &mut Socket, ending: Ending) -> Ending {
         // What fails here is reported with each message.
-        let _ = timeout(ending.wait_max, self.publisher.close()).await;
-        self.publisher.give_up(&format!("{}; the message may be stored", ending.reason()));
+        let _ = timeout(ending.wait_max, Publisher::close(self)).await;
+        self.give_up(&format!("{}; the message may be stored", ending.reason()));
         self.respond(socket);
         ending
     }

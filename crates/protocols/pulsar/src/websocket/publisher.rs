@@ -121,15 +121,10 @@ pub(super) struct Outgoing {
 }
 
 /// The tags of some messages, and the memory that the messages take with them.
+#[derive(Default)]
 struct Tags<T> {
     all: Vec<T>,
     bytes: usize,
-}
-
-impl<T> Default for Tags<T> {
-    fn default() -> Tags<T> {
-        Tags { all: Vec::new(), bytes: 0 }
-    }
 }
 
 /// A message or a batch that has no receipt yet.
@@ -142,6 +137,7 @@ struct Entry<T> {
 }
 
 /// What is on its way to one partition.
+#[derive(Default)]
 struct Queue<T> {
     /// The messages of the next batch.
     batch: Vec<(SingleMetadata, Bytes)>,
@@ -149,15 +145,9 @@ struct Queue<T> {
     entries: VecDeque<Entry<T>>,
 }
 
-impl<T> Default for Queue<T> {
-    fn default() -> Queue<T> {
-        Queue { batch: Vec::new(), batch_tags: Tags::default(), entries: VecDeque::new() }
-    }
-}
-
 /// A producer on all partitions of a topic.
 pub(super) struct Publisher<T> {
-    client: Client,
+    pub(super) client: Client,
     options: Options,
     /// The same on all partitions and after each failover, so that deduplication drops what is sent again.
     name: String,
@@ -174,7 +164,7 @@ pub(super) struct Publisher<T> {
     pub(super) outcomes: Vec<(T, Result<MessageId, String>)>,
 }
 
-impl<T> Publisher<T> {
+impl<T: Default> Publisher<T> {
     /// Blocks.
     pub(super) fn new(
         client: &Client,

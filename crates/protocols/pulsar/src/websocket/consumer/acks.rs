@@ -13,7 +13,7 @@ const BATCH_MESSAGES_MAX: i32 = 1 << 20;
 const COMMAND_WEIGHT_MAX: usize = 1_000;
 
 /// A message. Those of a partition are in the order of their offsets.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(super) struct Id {
     /// The index of its partition in `Links`.
     pub(super) slot: usize,

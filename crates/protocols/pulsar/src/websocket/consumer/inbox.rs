@@ -13,7 +13,7 @@ use thetis_records::pulsar::{ContentError, Metadata, Parsed, SingleMetadata, par
 use super::acks::Id;
 use crate::allowance::{Allowance, Charge};
 use crate::error::Refused;
-use crate::wire::{Message, ServerError};
+use crate::wire::Message;
 
 /// Bytes of entries at which no more are read; one more may follow.
 const WAITING_BYTES_MAX: usize = 1 << 20;
@@ -71,6 +71,7 @@ pub(super) struct Incoming {
 }
 
 /// The first chunks of a large message.
+#[derive(Default)]
 struct Chunked {
     /// The partition, the producer and the sequence id.
     of: (usize, String, u64),
@@ -219,13 +220,7 @@ impl Inbox {
         let begun = self.chunked.iter().position(|it| it.of == of);
         let mut message = match begun.and_then(|at| self.chunked.remove(at)) {
             Some(begun) => begun,
-            None if metadata.chunk_id() == 0 => Chunked {
-                of,
-                next_chunk: 0,
-                payload: Vec::new(),
-                ids: Vec::new(),
-                charges: Vec::new(),
-            },
+            None if metadata.chunk_id() == 0 => Chunked { of, ..Chunked::default() },
             // Its beginning lies before where the consumer began.
             None => return Ok(None),
         };
@@ -244,7 +239,7 @@ impl Inbox {
             let why = format!(
                 "a message has over {CHUNKED_BYTES_MAX} bytes: read it with the binary protocol"
             );
-            return Err(Refused::new(ServerError::NotAllowedError, why));
+            return Err(Refused::not_allowed(why));
         }
         self.chunked.push_back(message);
         while self.chunked.len() > CHUNKED_MAX

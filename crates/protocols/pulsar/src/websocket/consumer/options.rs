@@ -14,7 +14,9 @@ const WINDOW_MAX: u32 = 1_000;
 const NACK_DELAY: Duration = Duration::from_secs(60);
 
 /// Where a new subscription begins.
+#[derive(Default)]
 pub(super) enum Start {
+    #[default]
     Latest,
     Earliest,
     /// Behind this message.
@@ -22,14 +24,16 @@ pub(super) enum Start {
 }
 
 /// What is done with an encrypted message.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Encrypted {
     /// It stays unacknowledged.
+    #[default]
     Fail,
     Discard,
     Consume,
 }
 
+#[derive(Default)]
 pub(in crate::websocket) struct Options {
     pub(super) is_reader: bool,
     pub(super) subscription: String,
@@ -58,21 +62,12 @@ impl Options {
         ];
         let window = parameters.number("receiverQueueSize", 0)?.unwrap_or(WINDOW_MAX);
         Ok(Options {
-            is_reader: false,
             subscription,
             kind: SubscriptionType::Exclusive,
-            is_durable: false,
-            start: Start::Latest,
-            name: None,
-            priority: None,
             window: window.clamp(1, WINDOW_MAX),
-            pulls: false,
-            ack_timeout: None,
             nack_delay: NACK_DELAY,
-            dead_letters: None,
-            encrypted: parameters
-                .one_of("cryptoFailureAction", &actions)?
-                .unwrap_or(Encrypted::Fail),
+            encrypted: parameters.one_of("cryptoFailureAction", &actions)?.unwrap_or_default(),
+            ..Options::default()
         })
     }
 
@@ -131,7 +126,7 @@ impl Options {
                 .refuse("deadLetterTopic", "without maxRedeliverCount")
                 .map(|()| None);
         };
-        if !self.is_shared() {
+        if !self.kind.is_shared() {
             let why =
                 "maxRedeliverCount has no effect unless subscriptionType is Shared or Key_Shared";
             return Err(why.to_owned());
@@ -142,10 +137,5 @@ impl Options {
             Some(other) if other != *topic => Ok(Some((count, other))),
             _ => Err(format!("deadLetterTopic is {name:?}: give the name of another topic")),
         }
-    }
-
-    /// Whether single messages can be redelivered.
-    pub(super) fn is_shared(&self) -> bool {
-        matches!(self.kind, SubscriptionType::Shared | SubscriptionType::KeyShared)
     }
 }

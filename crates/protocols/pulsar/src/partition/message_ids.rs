@@ -1,4 +1,4 @@
-//! From ids of messages and times to places in the stream of a partition, and back.
+//! Translates message ids and publish times to the offsets of a partition, and offsets to message ids.
 
 use thetis_compaction::Source;
 use thetis_cursor::Cursor;
@@ -36,12 +36,12 @@ impl Partition {
         }
     }
 
-    /// All of its messages, as consumers see them that do not read the compacted view.
+    /// The source for consumers that read every message, not the compacted view.
     pub(crate) fn whole(&self) -> Source {
         Source::whole(self.stream.clone())
     }
 
-    /// An entry id with its ledger, as tools write a position. All ones are the place before the first message.
+    /// An entry id with its ledger, as tools write a position. `u64::MAX` is the position before the first message.
     pub(crate) fn position_text(&self, entry: u64) -> String {
         format!("{}:{}", self.ledgers.at(entry), entry.cast_signed())
     }
@@ -84,7 +84,7 @@ impl Partition {
         Ok(opened.map_or(entry, part))
     }
 
-    /// A cursor before the message of this id, for a subscription that cuts entries so.
+    /// A cursor before the message of this id, for a subscription that splits entries by `cuts`.
     ///
     /// Clients drop what comes before their message in its batch. So the cursor is at the start of the batch, unless an ack
     /// set says more, or the message is in a part with another id.
@@ -125,8 +125,8 @@ impl Partition {
         }))
     }
 
-    /// Where the only consumer of a subscription that is not durable goes on, which was sent away at `saved`. `asked` is where it
-    /// wants to begin, because of `id`. It may be a new client with the old name, so it never misses what it asks for.
+    /// Where a reader resumes that was disconnected at `saved`. It asks for `id`, which is at `asked`. It may be a new client with
+    /// the old name, so it never misses a message that it asks for.
     pub(crate) fn resumed_at(
         &self,
         saved: Offset,
