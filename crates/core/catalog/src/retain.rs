@@ -153,10 +153,14 @@ impl Trimmer {
             self.policies(&hooks)?.rule(topic).map_or(Retention::FOREVER, |it| it.retention);
         for stream in streams {
             // Retention leaves a compacted view alone.
-            if self.registry.compacted_view(stream)?.is_some_and(|it| !it.hidden().is_empty()) {
+            if self
+                .registry
+                .compacted_view(stream)?
+                .is_some_and(|it| !it.hidden_trims().list().is_empty())
+            {
                 return Ok(false);
             }
-            if stream.hidden().is_empty() {
+            if stream.hidden_trims().list().is_empty() {
                 continue;
             }
             let last = Offset(stream.trim_offset().0.saturating_sub(1));

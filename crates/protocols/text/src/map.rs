@@ -227,15 +227,15 @@ fn exclusive(front: &Front, command: Command) -> Result<Reply, Error> {
     match command {
         Command::Acquire { topic, lease } => {
             front.plain(names::topic_of(&topic))?;
-            let session = front.stream(&topic)?.acquire(lease)?;
+            let session = front.stream(&topic)?.sessions().acquire(lease)?;
             Ok(Reply::ok_with(command::show_session(session)))
         }
         Command::Renew { topic, session, lease } => {
-            front.confirmed(&topic)?.renew(session, lease)?;
+            front.confirmed(&topic)?.sessions().renew(session, lease)?;
             Ok(Reply::ok())
         }
         Command::Release { topic, session } => {
-            front.confirmed(&topic)?.release(session)?;
+            front.confirmed(&topic)?.sessions().release(session)?;
             Ok(Reply::ok())
         }
         Command::Attempt { topic } => Ok(Reply::ok_with(front.stream(&topic)?.attempt())),

@@ -180,7 +180,9 @@ impl EarlierParts {
             invariants::check_left(&self.registry.shards, left, known.place.part)?;
         }
         match is_needed {
-            true => Ok(cuts.into_iter().try_for_each(|(part, cut)| part.trim_left(cut))?),
+            true => {
+                Ok(cuts.into_iter().try_for_each(|(part, cut)| part.draining().trim_left(cut))?)
+            }
             false => self.delete_part(&store, left),
         }
     }
@@ -201,7 +203,9 @@ impl EarlierParts {
         let Some(store) = self.registry.shards.store(shard) else { return 0 };
         let known = places.streams_in(shard).into_iter().filter_map(|id| places.known(id));
         let drains = |known: &Known| {
-            store.get(known.place.part).is_some_and(|it| is_due(known, &it.earlier(), &view))
+            store
+                .get(known.place.part)
+                .is_some_and(|it| is_due(known, &it.draining().earlier(), &view))
         };
         known.filter(drains).count()
     }
@@ -249,15 +253,14 @@ impl EarlierParts {
         let mut has_drained = false;
         for stream in [Some(&partition), view.as_ref()].into_iter().flatten() {
             stream.settle()?;
-            let earlier = stream.earlier();
+            let earlier = stream.draining().earlier();
             let rate = || self.drain_rate(&known, &partition, queue).filter(|_| goes_on());
             if is_due(&known, &earlier, &cluster) && rate().is_some() {
                 let mut pace = |bytes| pace(bytes, &rate);
-                stream.drain_step(
-                    within_reach(DRAIN_STEP_BYTES, DRAIN_STEP_BYTES_SIMULATED),
-                    &mut pace,
-                )?;
-                has_drained |= stream.earlier() != earlier;
+                stream
+                    .draining()
+                    .step(within_reach(DRAIN_STEP_BYTES, DRAIN_STEP_BYTES_SIMULATED), &mut pace)?;
+                has_drained |= stream.draining().earlier() != earlier;
             }
         }
         Ok(has_drained)

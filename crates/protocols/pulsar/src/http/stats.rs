@@ -54,7 +54,7 @@ pub(super) fn of_partition(
     let names = partition.subscription_names();
     let subscriptions: Value =
         names.iter().map(|name| (name, of_subscription(front, partition, name, asked))).collect();
-    let last = block_in_place(|| partition.stream.max_time()).unwrap_or_default();
+    let last = block_in_place(|| partition.stream.times().max_time()).unwrap_or_default();
     let deduplicates = partition.sequences.lock().is_some();
     let mut figures = json!({
         "msgInCounter": partition.stream.committed_end().0,

@@ -89,13 +89,13 @@ impl Partition {
     ) -> Result<T, Refused> {
         block_in_place(|| {
             let session = match self.stream.lifecycle() {
-                Lifecycle::Active => Some(self.stream.acquire(WITHOUT_WRITERS_MAX)?),
+                Lifecycle::Active => Some(self.stream.sessions().acquire(WITHOUT_WRITERS_MAX)?),
                 _ => None,
             };
             let done = act();
             if let Some(session) = session {
                 // It fails only if the stream has ended or has another writer.
-                let _ = self.stream.release(session);
+                let _ = self.stream.sessions().release(session);
             }
             done
         })

@@ -179,7 +179,7 @@ async fn clients_are_sent_to_the_target_behind_their_receipts() {
     let mut writer = cluster.client(1).await;
     let response = writer.ask(Command::Producer(Box::new(producer("p")))).await;
     assert!(matches!(response, Command::ProducerSuccess(it) if it.last_sequence_id == Some(0)));
-    assert_eq!(cluster.partition(1).stream.bytes_read(), 0, "the snapshot has all numbers");
+    assert_eq!(cluster.partition(1).stream.usage().bytes_read(), 0, "the snapshot has all numbers");
     writer.send(1).await;
     let Command::SendReceipt(second) = writer.receive().await else { panic!() };
     assert_eq!(second.message_id, first.message_id.map(|it| wire::MessageId { entry: 1, ..it }));
