@@ -2,6 +2,7 @@
 //! and returns findings; this one finds the files, runs the checks and prints what they found.
 
 mod assertions;
+mod cycles;
 mod edges;
 mod entrances;
 mod features;
@@ -68,6 +69,7 @@ pub(crate) fn run(repository: &Path) -> Result<bool> {
         findings.extend(words::check_text(file));
     }
     findings.extend(assertions::check(&files, &metadata, &text_of(&files, "Cargo.toml")?));
+    findings.extend(cycles::check(&files));
     findings.extend(edges::check(&metadata));
     findings.extend(features::check(repository)?);
     findings.extend(methods::check(&files));

@@ -102,11 +102,10 @@ pub use record::{Format, TopicId, TopicRecord, TopicSegment};
 pub use registry::Registry;
 pub use restored::checksums::{
     ChecksumFeed, ChecksumGeneration, Checksums, KindSet, LINKS_KIND, RARE_KINDS, RIGHTS,
-    observe_changes,
 };
 pub use restored::generations::advance_first_generation;
 pub use restored::lost::{HighWaterMarks, accept_lost_changes, end_sessions, first_schema_id};
-pub use restored::{confirm_restore, restored_shards};
+pub use restored::{confirm_restore, observe_changes, restored_shards};
 pub use retain::{Held, HeldRecords, Holder, Outlook, Passed, Threat, Trimmer, start_of_last};
 pub use retention::{Retention, RetentionPolicies, RetentionPolicy};
 pub use schemas::{InvalidRecord, RecordSchemas, ValidationError};

@@ -180,3 +180,8 @@ pub fn confirm_restore(catalog: &Catalog) -> Result<Vec<ShardId>, CatalogError> 
     write_all(meta, shards.iter().map(|it| Write::delete(hold_key(*it))).collect())?;
     follow_confirmation(catalog).map(|()| shards)
 }
+
+/// Has each writer of records with checksums on this node call `observer` before its write returns. Only the first call counts.
+pub fn observe_changes(catalog: &Catalog, observer: Box<dyn Fn(checksums::KindSet) + Send + Sync>) {
+    let _ = catalog.restores.observer.set(observer);
+}

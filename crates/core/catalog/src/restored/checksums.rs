@@ -11,7 +11,6 @@ use thetis_meta::{
 };
 use thetis_stream::hash;
 
-use crate::Catalog;
 use crate::bucket::kept::{self, Records};
 use crate::record::topic_key;
 
@@ -57,11 +56,6 @@ pub(super) fn kinds() -> [(Key, &'static str); KINDS] {
         kinds[position] = (key, name);
     }
     kinds
-}
-
-/// Has each writer of such records on this node call `observer` before its write returns. Only the first call counts.
-pub fn observe_changes(catalog: &Catalog, observer: Box<dyn Fn(KindSet) + Send + Sync>) {
-    let _ = catalog.restores.observer.set(observer);
 }
 
 /// Follows the checksums of one metadata store.
