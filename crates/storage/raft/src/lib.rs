@@ -54,7 +54,6 @@ pub use frame::inquiry::Standing;
 pub use link::{Dialing, Network, Stream, Tcp};
 pub use log::LOG_FILE;
 pub use member::{Member, Options, Peer, Status};
-pub use message::REMOVED;
 pub use original::running_original;
 pub use progress::{MemberProgress, Progress};
 pub use types::{ClusterId, MemberId};

@@ -9,7 +9,7 @@ use thetis_meta::{Key, KeyRange, LeaseId, Page, Renewal, Versioned};
 use crate::types::{MemberId, Types};
 
 /// Why a member has failed whose cluster goes on without it. Leaders send this text.
-pub const REMOVED: &str = "this node was removed from the cluster";
+pub(crate) const REMOVED: &str = "this node was removed from the cluster";
 
 /// A request. The comment names the type of the answer, which is said as a `Result` of it and [`Broken`].
 #[derive(Serialize, Deserialize)]
