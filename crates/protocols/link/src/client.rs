@@ -12,6 +12,7 @@ mod error;
 mod groups;
 mod member;
 mod producer;
+pub(crate) mod requests;
 mod topics;
 mod users;
 

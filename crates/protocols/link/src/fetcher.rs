@@ -412,12 +412,10 @@ impl Fetcher {
                 .then(|| schemas.unknown_ids(new.iter().flat_map(|it| batches(it))))
                 .flatten();
             if !new.is_empty()
-                && unknown
-                    .as_ref()
-                    .is_none_or(|it| !it.is_empty() || !schemas.confirms_ids(run.here(), now))
+                && unknown.as_ref().is_none_or(|it| !it.is_empty() || !schemas.confirms_ids(now))
             {
                 let named = unknown.and_then(|mut it| it.pop_first());
-                let covered = schemas.cover(run.here(), run.remote.id(), now, named);
+                let covered = schemas.cover(now, named);
                 // Records are rescued although the registry is gone. The command has said so.
                 covered.or_else(|fault| {
                     if run.remote.definition.is_finished { Ok(()) } else { Err(fault) }

@@ -6,7 +6,6 @@ use thetis_catalog::Topic;
 use thetis_meta::keyspace;
 
 use crate::fault::Fault;
-use crate::here::Here;
 use crate::records::Identity;
 use crate::remote::Remote;
 use crate::source::{self, Listing, Source};
@@ -17,12 +16,8 @@ use crate::source::{self, Listing, Source};
 pub(crate) struct Foreign(String);
 
 /// Refuses a listing of another cluster. Does no I/O.
-pub(crate) fn check_listing(
-    here: &Here,
-    remote: &Remote,
-    listing: &Listing,
-) -> Result<(), Foreign> {
-    let identity = here.records.identity(remote.id());
+pub(crate) fn check_listing(remote: &Remote, listing: &Listing) -> Result<(), Foreign> {
+    let identity = remote.here.records.identity(remote.id());
     match (identity.as_ref().and_then(|it| it.cluster_id.as_ref()), &listing.cluster_id) {
         (Some(known), Some(found)) if known != found => Err(Foreign(format!(
             "the source is now another cluster, {found} instead of {known}, so nothing is copied; correct its address, or keep \
@@ -34,7 +29,8 @@ pub(crate) fn check_listing(
 }
 
 /// Asks whether the source is still the link's, and binds a link that is not bound yet. Blocks.
-pub(crate) fn check(here: &Here, remote: &Remote, source: &mut Source) -> Result<(), Fault> {
+pub(crate) fn check(remote: &Remote, source: &mut Source) -> Result<(), Fault> {
+    let here = &remote.here;
     let switches = here.records.switches(&remote.name);
     let mut copies = here.copies(&remote.name);
     copies.retain(|it| switches.rescued_in(&it.name).is_none());
@@ -44,7 +40,7 @@ pub(crate) fn check(here: &Here, remote: &Remote, source: &mut Source) -> Result
             || switches.decided().any(|(name, it, _)| listing.same(name, &it.source_id).is_some())
     };
     let listing = source.list(Some(copies.iter().take(1).map(|it| &it.name[..]).collect()))?;
-    check_listing(here, remote, &listing)?;
+    check_listing(remote, &listing)?;
     // Apache Kafka takes its id from its configuration, so it keeps that when it loses its disks.
     let is_site =
         copies.iter().filter_map(|it| it.origin()).any(|it| source::is_site(it.source_id));
@@ -61,19 +57,15 @@ pub(crate) fn check(here: &Here, remote: &Remote, source: &mut Source) -> Result
         here.records.catch_up()?;
     }
     if here.records.identity(remote.id()).is_none() {
-        bind(here, remote, listing.cluster_id, &copies)?;
+        bind(remote, listing.cluster_id, &copies)?;
     }
     Ok(())
 }
 
 /// Whether a source that is no Thetis has none of the topics that were switched. They are often deleted on purpose, so this
 /// alone stops nothing. Blocks.
-pub(crate) fn lacks_switched(
-    here: &Here,
-    remote: &Remote,
-    source: &mut Source,
-) -> Result<bool, Fault> {
-    let switches = here.records.switches(&remote.name);
+pub(crate) fn lacks_switched(remote: &Remote, source: &mut Source) -> Result<bool, Fault> {
+    let switches = remote.here.records.switches(&remote.name);
     if switches.decided().all(|(_, it, _)| source::is_site(&it.source_id)) {
         return Ok(false);
     }
@@ -81,12 +73,8 @@ pub(crate) fn lacks_switched(
     Ok(switches.decided().all(|(name, it, _)| listing.same(name, &it.source_id).is_none()))
 }
 
-fn bind(
-    here: &Here,
-    remote: &Remote,
-    cluster_id: Option<String>,
-    copies: &[Arc<Topic>],
-) -> Result<(), Fault> {
+fn bind(remote: &Remote, cluster_id: Option<String>, copies: &[Arc<Topic>]) -> Result<(), Fault> {
+    let here = &remote.here;
     // Release 0.4.0 has made these copies, and accepted any gap.
     let compacted = copies.iter().filter(|it| it.config().cleanup.compacts);
     let gaps = compacted.flat_map(|it| &it.partitions).map(|it| (it.id(), 0));

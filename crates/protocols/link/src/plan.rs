@@ -1,7 +1,5 @@
 //! The dry run of a link: what it would copy, which rights it lacks, and what has no counterpart here. Changes nothing.
 
-use std::sync::Arc;
-
 use thetis_access::Operation;
 use thetis_kafka::wire::{EARLIEST_TIMESTAMP, ErrorCode, LATEST_TIMESTAMP};
 use thetis_meta::keyspace;
@@ -10,7 +8,6 @@ use thetis_types::set_of;
 
 use crate::client::ClientError;
 use crate::fault::Fault;
-use crate::here::Here;
 use crate::link::Link;
 use crate::remote::Remote;
 use crate::source::{Source, lacks};
@@ -18,19 +15,19 @@ use crate::state::topics::Survey;
 use crate::state::{Purpose, Round, acls, groups};
 
 /// Blocks.
-pub(crate) fn make(here: &Arc<Here>, remote: &Remote) -> LinkPlan {
+pub(crate) fn make(remote: &Remote) -> LinkPlan {
     let mut plan = LinkPlan::default();
-    if here.catalog.view().level < keyspace::LINK_DEFINITIONS.level {
+    if remote.here.catalog.view().level < keyspace::LINK_DEFINITIONS.level {
         let why = "this cluster may have nodes that do not support links; finish its upgrade with `thetis cluster upgrade`";
         plan.problems.push(why.to_owned());
     }
-    if let Err(fault) = fill(here, remote, &mut remote.source(), &mut plan) {
+    if let Err(fault) = fill(remote, &mut remote.source(), &mut plan) {
         plan.problems.push(with_remedy(remote, &fault));
     }
     match &remote.schemas {
         Some(schemas) => {
             let mut conflicts = Vec::new();
-            plan.schemas = schemas.plan(here, &mut conflicts).unwrap_or_else(|fault| {
+            plan.schemas = schemas.plan(&mut conflicts).unwrap_or_else(|fault| {
                 conflicts.push(fault.to_string());
                 0
             });
@@ -46,21 +43,16 @@ pub(crate) fn make(here: &Arc<Here>, remote: &Remote) -> LinkPlan {
     plan
 }
 
-fn fill(
-    here: &Arc<Here>,
-    remote: &Remote,
-    source: &mut Source,
-    plan: &mut LinkPlan,
-) -> Result<(), Fault> {
+fn fill(remote: &Remote, source: &mut Source, plan: &mut LinkPlan) -> Result<(), Fault> {
     plan.source_cluster_id = source.list(Some(Vec::new()))?.cluster_id;
-    if plan.source_cluster_id.as_deref() == Some(here.broker.cluster_id()) {
+    if plan.source_cluster_id.as_deref() == Some(remote.here.broker.cluster_id()) {
         return Err("the source is this cluster; name the brokers of another one".into());
     }
-    let link = Link::new(&remote.name, here.clone());
+    let link = Link::new(&remote.name, remote.here.clone());
     let round = Round { link: &link, remote, purpose: Purpose::Plan, only: None };
     let (mut survey, outcome) = Survey::copy(&round, source)?;
     for chosen in survey.chosen.iter().filter(|it| it.is_new()) {
-        if let Err(error) = here.catalog.check(&chosen.spec) {
+        if let Err(error) = remote.here.catalog.check(&chosen.spec) {
             survey.problems.add(&chosen.spec.name, error);
         }
     }

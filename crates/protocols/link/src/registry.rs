@@ -7,6 +7,7 @@ mod listing;
 mod subjects;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -35,9 +36,6 @@ const PAUSE_FACTOR: u32 = 4;
 /// So many versions are listed for all new records, which also covers those that name a schema in an unknown way.
 const CHEAP_VERSIONS_MAX: usize = 100;
 
-/// A link's name and id.
-type LinkId<'a> = (&'a str, u64);
-
 #[derive(Default)]
 struct Progress {
     imported: Imported,
@@ -48,6 +46,9 @@ struct Progress {
 
 /// The registry of a link's source. All its functions block.
 pub(crate) struct SchemaCopier {
+    here: Arc<Here>,
+    /// Its name and id.
+    link: (String, u64),
     lister: Lister,
     progress: Mutex<Progress>,
     /// The link has finished, so schemas are only rescued.
@@ -60,12 +61,19 @@ pub(crate) struct SchemaCopier {
 
 impl SchemaCopier {
     /// `None` if the link names no registry.
-    pub(crate) fn new(link: &Definition, secrets: &Secrets) -> Result<Option<SchemaCopier>, Fault> {
+    pub(crate) fn new(
+        here: &Arc<Here>,
+        name: &str,
+        link: &Definition,
+        secrets: &Secrets,
+    ) -> Result<Option<SchemaCopier>, Fault> {
         if link.registry_url.is_empty() {
             return Ok(None);
         }
         let lister = Lister { http: Http::new(link, secrets)?, known: Mutex::default() };
         Ok(Some(SchemaCopier {
+            here: here.clone(),
+            link: (name.to_owned(), link.id),
             lister,
             progress: Mutex::default(),
             rescues: link.is_finished,
@@ -74,9 +82,18 @@ impl SchemaCopier {
         }))
     }
 
+    fn baseline(&self, writes: bool) -> Result<Baseline<'_>, Fault> {
+        Baseline::read(&self.here, (&self.link.0, self.link.1), KIND, writes)
+    }
+
+    fn is_finished(&self) -> Result<bool, Fault> {
+        self.here.records.catch_up()?;
+        Ok(self.here.records.definition(&self.link.0).is_none_or(|it| it.0.is_finished))
+    }
+
     /// How many versions the source has. Adds those that cannot be imported to `problems`.
-    pub(crate) fn plan(&self, here: &Here, problems: &mut Vec<String>) -> Result<usize, Fault> {
-        let (all, view) = (self.lister.list()?.all, here.registry.view()?);
+    pub(crate) fn plan(&self, problems: &mut Vec<String>) -> Result<usize, Fault> {
+        let (all, view) = (self.lister.list()?.all, self.here.registry.view()?);
         let rescued = import::rescued_originals(&view, &all);
         let others = all.values().filter(|it| !rescued.iter().any(|ours| it.has_id_of(ours)));
         let mut conflicts = others.filter(|it| {
@@ -126,13 +143,13 @@ impl SchemaCopier {
     }
 
     /// Whether the source still had the ids of the last listing at the time `since`. An emptied one gives them out again.
-    pub(crate) fn confirms_ids(&self, here: &Here, since: Duration) -> bool {
+    pub(crate) fn confirms_ids(&self, since: Duration) -> bool {
         let mut confirmed_at = self.confirmed_at.lock();
         if *confirmed_at < since {
-            std::thread::sleep((*confirmed_at + PAUSE_MIN).saturating_sub(here.now()));
+            std::thread::sleep((*confirmed_at + PAUSE_MIN).saturating_sub(self.here.now()));
             let (began, highest) =
-                (here.now(), self.ids.lock().as_ref().and_then(|it| it.last().copied()));
-            if !highest.is_some_and(|id| self.has_id(id)) {
+                (self.here.now(), self.ids.lock().as_ref().and_then(|it| it.last().copied()));
+            if highest.and_then(|id| self.by_id(id, "")).is_none() {
                 self.forget_versions();
                 return false;
             }
@@ -141,36 +158,28 @@ impl SchemaCopier {
         true
     }
 
-    fn has_id(&self, id: u32) -> bool {
-        self.lister
-            .http
-            .get::<Value>(&["schemas", "ids", &id.to_string()], "")
-            .is_ok_and(|it| it.is_some())
+    /// What the source tells of a schema id; `None` if it has none, or fails.
+    fn by_id(&self, id: u32, query: &str) -> Option<Value> {
+        self.lister.http.get(&["schemas", "ids", &id.to_string()], query).ok()?
     }
 
     /// Returns when all schemas are here that the source had at the time `since`. A record that was at the source by then
     /// names no others. `named` is an id that one may name.
-    pub(crate) fn cover(
-        &self,
-        here: &Here,
-        link: LinkId<'_>,
-        since: Duration,
-        named: Option<u32>,
-    ) -> Result<(), Fault> {
-        let named = named.filter(|id| self.has_id(*id));
+    pub(crate) fn cover(&self, since: Duration, named: Option<u32>) -> Result<(), Fault> {
+        let named = named.filter(|id| self.by_id(*id, "").is_some());
         let mut progress = self.progress.lock();
         if progress.covered.is_none_or(|it| it < since) {
             // A new schema is rare, and worth a listing at once.
             if named.is_none() {
-                std::thread::sleep(progress.next_at.saturating_sub(here.now()));
+                std::thread::sleep(progress.next_at.saturating_sub(self.here.now()));
             }
-            self.import(here, link, &mut progress)?;
+            self.import(&mut progress)?;
         }
         let is_missing =
             named.zip(self.ids.lock().as_ref()).is_some_and(|(id, all)| !all.contains(&id));
         if is_missing {
             self.forget_versions();
-            self.import(here, link, &mut progress)?;
+            self.import(&mut progress)?;
         }
         Ok(())
     }
@@ -180,21 +189,14 @@ impl SchemaCopier {
         self.lister.known.lock().clear();
     }
 
-    fn import(
-        &self,
-        here: &Here,
-        link: LinkId<'_>,
-        progress: &mut Progress,
-    ) -> Result<Listing, Fault> {
-        let began = here.now();
+    fn import(&self, progress: &mut Progress) -> Result<Listing, Fault> {
+        let began = self.here.now();
         let listing = self.lister.list();
         progress.next_at =
-            here.now() + PAUSE_MIN.max(PAUSE_FACTOR * here.now().saturating_sub(began));
-        let (listing, view) = (listing?, here.registry.view()?);
-        let was_copied = |it: &Version| {
-            Baseline::read(here, link, KIND, false).is_ok_and(|all| is_copied(&all, it))
-        };
-        let imported = match is_finished(here, link)? {
+            self.here.now() + PAUSE_MIN.max(PAUSE_FACTOR * self.here.now().saturating_sub(began));
+        let (listing, view) = (listing?, self.here.registry.view()?);
+        let was_copied = |it: &Version| self.baseline(false).is_ok_and(|all| is_copied(&all, it));
+        let imported = match self.is_finished()? {
             true if !self.rescues => Err("the link has finished".into()),
             true => import::rescue(&view, &listing.all).map(drop),
             false => progress.imported.import(&view, &listing.all, &was_copied),
@@ -210,18 +212,13 @@ impl SchemaCopier {
     }
 
     /// Also copies soft deletions and the settings of subjects. Only compares unless it `writes`.
-    pub(crate) fn copy_all(
-        &self,
-        here: &Here,
-        link: LinkId<'_>,
-        writes: bool,
-    ) -> Result<Outcome, Fault> {
-        let baseline = Baseline::read(here, link, KIND, writes)?;
+    pub(crate) fn copy_all(&self, writes: bool) -> Result<Outcome, Fault> {
+        let baseline = self.baseline(writes)?;
         let listing = match writes {
-            true => self.import(here, link, &mut self.progress.lock())?,
+            true => self.import(&mut self.progress.lock())?,
             false => self.lister.list()?,
         };
-        let view = here.registry.view()?;
+        let view = self.here.registry.view()?;
         let highest = self.highest_id(&listing);
         let subjects = baseline
             .scopes()
@@ -240,7 +237,7 @@ impl SchemaCopier {
             view.retire_ids(&all, id)?;
         }
         let may_write =
-            || if is_finished(here, link)? { Err("the link has finished".into()) } else { Ok(()) };
+            || if self.is_finished()? { Err("the link has finished".into()) } else { Ok(()) };
         let mut differences = subjects::copy(&view, &self.lister, baseline, &listing, &may_write)?;
         differences.extend(self.progress.lock().imported.refused.values().cloned());
         let listed = set_of(listing.all.keys().map(|(subject, _)| subject));
@@ -258,20 +255,15 @@ impl SchemaCopier {
     fn highest_id(&self, listing: &Listing) -> Option<u32> {
         let any = listing.all.values().find(|it| !it.subject.starts_with(":."))?;
         // Not every registry tells.
-        let told = self
-            .lister
-            .http
-            .get::<Value>(&["schemas", "ids", &any.id.to_string()], "fetchMaxId=true");
-        u32::try_from(told.ok()??["maxId"].as_u64()?)
-            .ok()
-            .filter(|it| *it < i32::MAX.unsigned_abs())
+        let told = self.by_id(any.id, "fetchMaxId=true")?["maxId"].as_u64()?;
+        u32::try_from(told).ok().filter(|it| *it < i32::MAX.unsigned_abs())
     }
 
     /// Saves the schemas that the source has beyond a finished link. Returns what is not rescued.
-    pub(crate) fn rescue(&self, here: &Here) -> Result<Vec<String>, Fault> {
+    pub(crate) fn rescue(&self) -> Result<Vec<String>, Fault> {
         self.forget_versions();
         let _importing = self.progress.lock();
-        import::rescue(&here.registry.view()?, &self.lister.list()?.all)
+        import::rescue(&self.here.registry.view()?, &self.lister.list()?.all)
     }
 }
 
@@ -280,9 +272,4 @@ fn is_copied(baseline: &Baseline<'_>, version: &Version) -> bool {
         baseline.get(&version.subject.to_string(), &version.number.to_string()),
         Some(Memo::Written(_))
     )
-}
-
-fn is_finished(here: &Here, (link, _): LinkId<'_>) -> Result<bool, Fault> {
-    here.records.catch_up()?;
-    Ok(here.records.definition(link).is_none_or(|it| it.0.is_finished))
 }

@@ -30,6 +30,8 @@ pub const SYSTEM_AUTHORITIES: &str = "system";
 /// A source, ready to be asked.
 pub(crate) struct Remote {
     pub(crate) name: String,
+    /// The cluster into which it is copied.
+    pub(crate) here: Arc<Here>,
     pub(crate) definition: Arc<Definition>,
     pub(crate) target: Target,
     pub(crate) schemas: Option<SchemaCopier>,
@@ -39,7 +41,7 @@ pub(crate) struct Remote {
 
 impl Remote {
     pub(crate) fn new(
-        here: &Here,
+        here: &Arc<Here>,
         name: &str,
         definition: Arc<Definition>,
         secrets: &Secrets,
@@ -80,8 +82,9 @@ impl Remote {
             target.mechanism =
                 (definition.mechanism == LinkMechanism::Plain).then_some(Sasl::Plain);
         }
-        let schemas = SchemaCopier::new(&definition, secrets)?;
-        Ok(Remote { name: name.to_owned(), definition, target, schemas, brokers: Mutex::default() })
+        let schemas = SchemaCopier::new(here, name, &definition, secrets)?;
+        let (name, here) = (name.to_owned(), here.clone());
+        Ok(Remote { name, here, definition, target, schemas, brokers: Mutex::default() })
     }
 
     /// What tells the link from all others, also from earlier ones of its name.
@@ -96,7 +99,7 @@ impl Remote {
     pub(crate) fn source(&self) -> Source {
         let mut target = self.target.clone();
         target.addresses.extend_from_slice(&self.brokers.lock());
-        Source::new(&target)
+        Source::at(&target, target.addresses[0].clone())
     }
 
     /// Whether it copies the source's topic `name`.

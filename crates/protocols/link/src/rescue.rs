@@ -14,6 +14,7 @@ use crate::fault::Fault;
 use crate::here::PartitionName;
 use crate::link::Run;
 use crate::records::{Cut, RESCUED, Switch};
+use crate::registry::SchemaCopier;
 use crate::remarks::some_of;
 use crate::side::Side;
 use crate::source::{self, Source, told};
@@ -107,12 +108,11 @@ pub(crate) fn begin(run: &Run) -> Result<Vec<String>, Failure> {
     let mut source = run.remote.source();
     let stranded = find(run, &mut source, true).map_err(unreachable)?;
     let schemas = run.remote.schemas.as_ref().filter(|_| run.remote.definition.is_finished);
-    let mut notes =
-        schemas.map_or(Ok(Vec::new()), |it| it.rescue(run.here())).unwrap_or_else(|why| {
-            vec![format!(
-                "schemas are not rescued, so repeat the command before you delete the link: {why}"
-            )]
-        });
+    let mut notes = schemas.map_or(Ok(Vec::new()), SchemaCopier::rescue).unwrap_or_else(|why| {
+        vec![format!(
+            "schemas are not rescued, so repeat the command before you delete the link: {why}"
+        )]
+    });
     for (name, stranded) in &stranded {
         let failed = |why| Failure::unknown(format_args!("{name} was not rescued: {why}"));
         begin_topic(run, &mut source, name, stranded).map_err(failed)?;

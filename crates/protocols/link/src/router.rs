@@ -77,7 +77,7 @@ impl Router {
             let now = run.here().now();
             // Records are rescued from whichever cluster has got them.
             if !run.remote.definition.is_finished
-                && let Err(foreign) = identity::check_listing(run.here(), &run.remote, &listing)
+                && let Err(foreign) = identity::check_listing(&run.remote, &listing)
             {
                 return self.assign(assigned).and(Err(foreign.into()));
             }

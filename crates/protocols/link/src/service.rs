@@ -219,22 +219,6 @@ impl Service {
         remote.map_err(|why| Failure::Invalid(why.to_string()))
     }
 
-    fn alter(
-        &self,
-        nodes: AllNodes<'_>,
-        name: &str,
-        settings: LinkSettings,
-    ) -> Result<Arc<Run>, Failure> {
-        self.update(nodes, name, |definition| {
-            let mut secrets = self
-                .here
-                .records
-                .secrets(name, definition.secrets)
-                .map_err(Failure::unavailable)?;
-            self.merged(name, definition, &mut secrets, settings).map(|_| Some(secrets))
-        })
-    }
-
     fn set_paused(
         &self,
         nodes: AllNodes<'_>,
@@ -381,8 +365,7 @@ impl Links for Service {
             ..Definition::default()
         };
         let mut secrets = Secrets::default();
-        let mut plan =
-            plan::make(&self.here, &self.merged(name, &mut definition, &mut secrets, settings)?);
+        let mut plan = plan::make(&self.merged(name, &mut definition, &mut secrets, settings)?);
         let links = self.here.records.definitions();
         plan.problems.extend(links.contains_key(name).then(exists));
         plan.problems.extend(
@@ -427,7 +410,13 @@ impl Links for Service {
     ) -> Result<LinkStatus, Failure> {
         let (run, mut notes) = (self.current(name)?, Vec::new());
         match change {
-            LinkChange::Alter(settings) => drop(self.alter(nodes, name, *settings)?),
+            LinkChange::Alter(settings) => {
+                self.update(nodes, name, |definition| {
+                    let secrets = self.here.records.secrets(name, definition.secrets);
+                    let mut secrets = secrets.map_err(Failure::unavailable)?;
+                    self.merged(name, definition, &mut secrets, *settings).map(|_| Some(secrets))
+                })?;
+            }
             LinkChange::Pause => drop(self.set_paused(nodes, name, true)?),
             LinkChange::Resume { skips_trimmed } => {
                 switch::take_back(&run, nodes, &self.here.copies(name))?;

@@ -1,10 +1,11 @@
 //! Reads a partition of the source for a comparison with its copy.
 
 use thetis_kafka::AS_STORED;
-use thetis_kafka::wire::{ErrorCode, FetchPartition, FetchRequest, FetchTopic};
+use thetis_kafka::wire::{ErrorCode, FetchRequest};
 use thetis_records::kafka::{BatchError, Batches, copied};
 use thetis_types::Entry;
 
+use crate::client::{ClientError, requests};
 use crate::fault::Fault;
 use crate::fingerprint::Fingerprint;
 use crate::here::{Cluster as _, PartitionName};
@@ -50,17 +51,7 @@ impl Side {
         name: &PartitionName,
         next: &mut i64,
     ) -> Result<Option<Entries>, Fault> {
-        let asked = FetchPartition {
-            partition: name.1,
-            fetch_offset: *next,
-            partition_max_bytes: READ_BYTES,
-            ..FetchPartition::default()
-        };
-        let topics = vec![FetchTopic {
-            topic: name.0.clone(),
-            partitions: vec![asked],
-            ..Default::default()
-        }];
+        let topics = vec![requests::fetch_topic(&name.0, &[(name.1, *next)], READ_BYTES)];
         let isolation_level = if self.is_site { AS_STORED } else { 0 };
         let request = FetchRequest { topics, isolation_level, ..FetchRequest::default() };
         let mut attempts = 0;
@@ -83,9 +74,7 @@ impl Side {
             *next = start.copied().unwrap_or(*next);
             return Ok(start.is_none().then(Vec::new));
         }
-        crate::client::ClientError::check(response.error_code, None, || {
-            format!("read {}/{}", name.0, name.1)
-        })?;
+        ClientError::check(response.error_code, None, || format!("read {}/{}", name.0, name.1))?;
         let converted = crate::legacy::convert(&mut response.records);
         // A faulty message further on may be beyond what is compared.
         if response.records.parts.is_empty() {

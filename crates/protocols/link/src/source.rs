@@ -7,14 +7,13 @@ use serde::de::DeserializeOwned;
 use thetis_access::Operation;
 use thetis_catalog::Origin;
 use thetis_kafka::wire::{
-    AUTHORIZED_OPERATIONS_UNKNOWN, ApiKey, Call, DescribeConfigsRequest, DescribeConfigsResource,
-    DescribeConfigsResult, ErrorCode, MetadataRequest, MetadataRequestTopic, MetadataTopic,
+    AUTHORIZED_OPERATIONS_UNKNOWN, ApiKey, Call, DescribeConfigsResult, ErrorCode, MetadataTopic,
     Request, Uuid,
 };
 use thetis_net::Address;
 use thetis_types::{ColdSort, map_of};
 
-use crate::client::{Client, ClientError, RESOURCE_TOPIC, Target};
+use crate::client::{Client, ClientError, RESOURCE_TOPIC, Target, requests};
 use crate::fault::Fault;
 use crate::here::{Cluster, PartitionName};
 
@@ -76,12 +75,7 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// Connects when it is first asked.
-    pub(crate) fn new(target: &Target) -> Source {
-        Source { client: Client::unconnected(target.addresses[0].clone(), target.clone()) }
-    }
-
-    /// A source of which only this broker is asked, under any id.
+    /// Connects when it is first asked. Until it lists topics, only this broker is asked, under any id.
     pub(crate) fn at(target: &Target, address: Address) -> Source {
         Source { client: Client::unconnected(address, target.clone()) }
     }
@@ -97,14 +91,9 @@ impl Source {
         names: Option<Vec<&str>>,
         with_rights: bool,
     ) -> Result<Listing, ClientError> {
-        let asked =
-            |name: &str| MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
-        let response = self.client.ask_metadata(&MetadataRequest {
-            topics: names.map(|names| names.into_iter().map(asked).collect()),
-            allow_auto_topic_creation: false,
-            include_topic_authorized_operations: with_rights,
-            ..MetadataRequest::default()
-        })?;
+        let mut request = requests::metadata(names);
+        request.include_topic_authorized_operations = with_rights;
+        let response = self.client.ask_metadata(&request)?;
         let topics = response.topics.into_iter().filter_map(|mut topic| {
             topic.partitions.cold_sort_by_key(|it| it.partition_index);
             Some((topic.name.clone()?, topic))
@@ -135,13 +124,7 @@ impl Source {
         mut visit: impl FnMut(DescribeConfigsResult) -> Result<(), Fault>,
     ) -> Result<(), Fault> {
         for topics in topics.chunks(DESCRIBED_MAX) {
-            let resources = topics.iter().map(|name| DescribeConfigsResource {
-                resource_type: RESOURCE_TOPIC,
-                resource_name: (*name).to_owned(),
-                configuration_keys: keys.map(|keys| keys.iter().map(|it| (*it).into()).collect()),
-            });
-            let request =
-                DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
+            let request = requests::configs(RESOURCE_TOPIC, topics, keys);
             let response = match node {
                 Some(node) => self.client.ask_node(node, &request, i16::MAX, Duration::ZERO),
                 None => self.client.ask(&request),

@@ -10,7 +10,7 @@ use thetis_report::links::{
 use thetis_types::{map_of, set_of};
 
 use crate::calls::{self, Report, What};
-use crate::here::PartitionName;
+use crate::here::Offsets;
 use crate::link::{Run, WARNED_AFTER};
 use crate::partition::CopiedPartition;
 use crate::records::{Cut, Switch};
@@ -21,7 +21,7 @@ use crate::state::{Purpose, Round, outputs};
 const WARNINGS_MAX: usize = 10;
 
 /// The reports of all nodes as one, and the highest end that any has seen in each partition of the source.
-fn reports(nodes: AllNodes<'_>, name: &str) -> (Report, BTreeMap<PartitionName, i64>) {
+fn reports(nodes: AllNodes<'_>, name: &str) -> (Report, Offsets) {
     let replies = calls::call::<Report>(nodes, name, What::Report);
     let (mut all, mut ends) =
         (Report { faults: replies.missing, ..Report::default() }, BTreeMap::new());
@@ -120,9 +120,8 @@ fn first_fault(topic: &LinkTopic) -> Option<String> {
     Some(format!("{}/{}: {}", topic.topic, worst.partition, worst.fault.as_ref()?))
 }
 
-/// One for each partition. Two nodes may report one that is moving, or none.
-fn placed(topic: &Topic, reported: Vec<LinkPartition>) -> Vec<LinkPartition> {
-    let unknown = |partition| LinkPartition {
+fn unknown_partition(partition: i32) -> LinkPartition {
+    LinkPartition {
         partition,
         end: None,
         source_end: None,
@@ -130,8 +129,12 @@ fn placed(topic: &Topic, reported: Vec<LinkPartition>) -> Vec<LinkPartition> {
         stopped: None,
         fault: None,
         is_unchecked: false,
-    };
-    let mut all = Vec::from_iter((0..topic.partition_count().cast_signed()).map(unknown));
+    }
+}
+
+/// One for each partition. Two nodes may report one that is moving, or none.
+fn placed(topic: &Topic, reported: Vec<LinkPartition>) -> Vec<LinkPartition> {
+    let mut all = Vec::from_iter((0..topic.partition_count().cast_signed()).map(unknown_partition));
     for it in reported {
         if let Some(place) = usize::try_from(it.partition).ok().and_then(|at| all.get_mut(at))
             && place.end <= it.end
@@ -143,26 +146,13 @@ fn placed(topic: &Topic, reported: Vec<LinkPartition>) -> Vec<LinkPartition> {
 }
 
 /// A topic as it was at its switch. The lag in records counts all that the source is known to have beyond that.
-fn switched(
-    name: &str,
-    switch: &Switch,
-    cuts: &[Cut],
-    ends: &BTreeMap<PartitionName, i64>,
-) -> LinkTopic {
+fn switched(name: &str, switch: &Switch, cuts: &[Cut], ends: &Offsets) -> LinkTopic {
     let partitions = Vec::from_iter((0..).zip(cuts).map(|(partition, cut)| {
         let Cut { end, source_end: seen, lag_ms, .. } = cut;
         let source_end = ends.get(&(name.to_owned(), partition)).copied().max(*seen);
         let lag_records = source_end.map(|it| u64::try_from(it - end).unwrap_or(0));
         let lag = LinkLag { lag_records, lag_ms: *lag_ms };
-        LinkPartition {
-            partition,
-            end: Some(*end),
-            source_end,
-            lag,
-            stopped: None,
-            fault: None,
-            is_unchecked: false,
-        }
+        LinkPartition { end: Some(*end), source_end, lag, ..unknown_partition(partition) }
     }));
     LinkTopic {
         topic: name.to_owned(),

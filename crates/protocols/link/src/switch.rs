@@ -1,7 +1,7 @@
 //! Opens copies for writing: a promotion, which loses nothing, and a failover, which records what it may have lost.
 //! The steps and their crash table are in docs/formats/links.md.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use thetis_types::{map_of, set_of};
 use crate::calls::{self, Halted, What, call};
 use crate::choice;
 use crate::fault::Fault;
-use crate::here::PartitionName;
+use crate::here::Offsets;
 use crate::link::{Run, TICK};
 use crate::partition::{CopiedPartition, millis};
 use crate::records::{Cut, Switch, Switches};
@@ -35,8 +35,6 @@ const STEP_TIME_MAX: Duration = Duration::from_secs(20);
 const ABORTED_MAX: usize = 5_000;
 /// Producer ids that a switch leaves to the source, which has given out some that no copied record has.
 const RESERVED_PRODUCER_IDS: i64 = 1 << 32;
-
-type Ends = BTreeMap<PartitionName, i64>;
 
 /// The switch of some topics of a link. All its functions block.
 pub(crate) struct Switching<'a> {
@@ -229,7 +227,7 @@ impl Switching<'_> {
         deadline: Duration,
     ) -> Result<(), Fault> {
         let here = self.run.here();
-        let mut quiet: Option<(Ends, Duration)> = None;
+        let mut quiet: Option<(Offsets, Duration)> = None;
         while !topics.is_empty() {
             let asked_at = here.now();
             let checked = source_ends(source, topics).and_then(|ends| {
@@ -258,7 +256,7 @@ impl Switching<'_> {
     }
 
     /// Whether each copy ends where its source does, and was compared with it within the time `recent`.
-    fn check_copied(&self, ends: &Ends, recent: Duration) -> Result<(), Fault> {
+    fn check_copied(&self, ends: &Offsets, recent: Duration) -> Result<(), Fault> {
         for topic in status::gather(self.run, self.nodes).topics {
             for LinkPartition { partition, end, lag, stopped, fault, is_unchecked, .. } in
                 topic.partitions
@@ -464,7 +462,7 @@ impl Switching<'_> {
 struct Stopped(String);
 
 /// The ends of the source's partitions, if it has exactly those of the copies, and no open transaction in them.
-fn source_ends(source: &mut Source, topics: &[Arc<Topic>]) -> Result<Ends, Fault> {
+fn source_ends(source: &mut Source, topics: &[Arc<Topic>]) -> Result<Offsets, Fault> {
     let listing = source.list(Some(topics.iter().map(|it| &it.name[..]).collect()))?;
     // In this order, only an open transaction makes the stable end the lower one.
     let ends = source.offsets(&listing, LATEST_TIMESTAMP, false)?;

@@ -84,8 +84,7 @@ pub(crate) fn copy_now(
 }
 
 fn copy(round: &Round<'_>, source: &mut Source, (name, step): Part) -> Result<Outcome, Fault> {
-    let mut outcome =
-        identity::check(round.here(), round.remote, source).and_then(|()| step(round, source));
+    let mut outcome = identity::check(round.remote, source).and_then(|()| step(round, source));
     for _ in 1..ATTEMPTS_MAX {
         if outcome.as_ref().is_err_and(|it| it.is::<Overtaken>()) {
             outcome = step(round, source);
@@ -112,7 +111,7 @@ fn forget(run: &Run, name: &str, is_ours: bool) -> bool {
 fn copy_schemas(round: &Round<'_>, source: &mut Source) -> Result<Outcome, Fault> {
     let mut outcome = site::copy_all_schemas(round, source)?;
     if let Some(schemas) = &round.remote.schemas {
-        outcome.add(schemas.copy_all(round.here(), round.remote.id(), round.writes())?);
+        outcome.add(schemas.copy_all(round.writes())?);
     }
     Ok(outcome)
 }

@@ -3,10 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use thetis_kafka::records::{Attributes, BatchBuilder, BatchError, Batches, Codec, Header, Record};
 use thetis_kafka::wire::{AbortedTransaction, Records};
 use thetis_types::set_of;
+
+use super::ClientError;
 
 /// Bytes one batch may expand to; what is larger is refused rather than held.
 const EXPANDED_BYTES_MAX: usize = 256 << 20;
@@ -79,29 +81,18 @@ pub(super) struct Opened {
     pub(super) next_offset: Option<i64>,
 }
 
-/// A batch that cannot be read, and where it begins (-1 when that cannot be read either).
-#[derive(Debug)]
-pub(super) struct Unreadable {
-    pub(super) offset: i64,
-    pub(super) error: BatchError,
-}
-
 /// Takes the batches of an answer apart. A last batch that the server cut short is left for the
-/// next request. Records of the `aborted` transactions are left out.
+/// next request. Records of the `aborted` transactions are left out. `unreadable` makes the
+/// error for the batch at an offset, which is -1 if it cannot be read either.
 pub(super) fn open(
     records: &Records,
     aborted: &[AbortedTransaction],
-) -> Result<Opened, Unreadable> {
+    unreadable: impl Fn(i64, BatchError) -> ClientError,
+) -> Result<Opened, ClientError> {
     let blob = match records.parts.as_slice() {
         [] => return Ok(Opened::default()),
         [one] => one.clone(),
-        many => many
-            .iter()
-            .fold(BytesMut::new(), |mut all, part| {
-                all.extend_from_slice(part);
-                all
-            })
-            .freeze(),
+        many => many.concat().into(),
     };
     let mut opened = Opened::default();
     let mut ahead: BTreeSet<(i64, i64)> =
@@ -112,12 +103,9 @@ pub(super) fn open(
         let batch = match batch {
             Ok(batch) => batch,
             Err(BatchError::Truncated { .. }) if opened.next_offset.is_some() => break,
-            Err(error) => {
-                return Err(Unreadable { offset: opened.next_offset.unwrap_or(-1), error });
-            }
+            Err(error) => return Err(unreadable(opened.next_offset.unwrap_or(-1), error)),
         };
-        let offset = batch.header.base_offset;
-        let unreadable = |error| Unreadable { offset, error };
+        let unreadable = |error| unreadable(batch.header.base_offset, error);
         batch.verify().map_err(unreadable)?;
         let begun = ahead.extract_if(..=(batch.header.last_offset(), i64::MAX), |_| true);
         aborting.extend(begun.map(|(_, producer_id)| producer_id));

@@ -223,23 +223,19 @@ impl Connection {
         version_max: i16,
         wait: Duration,
     ) -> Result<R::Response, ClientError> {
-        let (min, max) = (R::API.version_min(), R::API.version_max().min(version_max));
-        let theirs = self.versions.get(&R::API.key());
-        let version = theirs.map(|theirs| max.min(*theirs.end()));
-        match (version, theirs) {
-            (Some(version), Some(theirs)) if version >= min && version >= *theirs.start() => {
-                self.exchange(request, version, wait)
-            }
-            _ => Err(ClientError::Version {
-                address: self.address.clone(),
-                api: R::API,
-                theirs: theirs.map_or("no version".to_owned(), |range| {
-                    format!("versions {} to {}", range.start(), range.end())
-                }),
-                min,
-                max,
-            }),
-        }
+        self.exchange(request, self.common_version(R::API, version_max)?, wait)
+    }
+
+    fn common_version(&self, api: ApiKey, version_max: i16) -> Result<i16, ClientError> {
+        let (min, max) = (api.version_min(), api.version_max().min(version_max));
+        let theirs = match self.versions.get(&api.key()).map(|it| (*it.start(), *it.end())) {
+            Some((first, last)) if max.min(last) >= min.max(first) => return Ok(max.min(last)),
+            Some((first, last)) => format!("versions {first} to {last}"),
+            None => "no version".to_owned(),
+        };
+        let address = &self.address;
+        let why = format!("{address} speaks {api} in {theirs}, this client in {min} to {max}");
+        Err(ClientError::Version(why))
     }
 
     fn exchange<R: Call>(
@@ -251,14 +247,15 @@ impl Connection {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let segments =
             encode_request(version, self.correlation_id, Some(&self.target.client_id), request)
-                .map_err(|error| ClientError::Encode { api: R::API, error })?;
+                .map_err(|why| ClientError::Encode(format!("could not write {}: {why}", R::API)))?;
         let frame = self.exchange_frames(R::API, &segments, wait)?;
-        let (found, answer) = decode_response::<R>(version, frame).map_err(|error| {
-            ClientError::Garbled { address: self.address.clone(), api: R::API, error }
-        })?;
+        let (found, answer) = decode_response::<R>(version, frame)
+            .map_err(|error| self.bad_response(R::API, "is invalid", &error))?;
         if found != self.correlation_id {
-            let (address, expected) = (self.address.clone(), self.correlation_id);
-            return Err(ClientError::OutOfStep { address, expected, found });
+            let (address, expected) = (&self.address, self.correlation_id);
+            let why =
+                format!("{address} responded to request {found} where {expected} was expected");
+            return Err(ClientError::InvalidResponse(why));
         }
         Ok(answer)
     }
@@ -282,7 +279,7 @@ impl Connection {
         let mut length = [0; 4];
         self.stream.read_exact(&mut length).map_err(|error| self.lost(api, error))?;
         let length = i32::from_be_bytes(length);
-        let bad_frame = |error| ClientError::Frame { address: self.address.clone(), api, error };
+        let bad_frame = |error: FrameError| self.bad_response(api, "cannot be read", &error);
         let bytes = usize::try_from(length).map_err(|_| bad_frame(FrameError::Negative(length)))?;
         if bytes > FRAME_BYTES_MAX {
             return Err(bad_frame(FrameError::TooLarge { bytes, max: FRAME_BYTES_MAX }));
@@ -296,6 +293,11 @@ impl Connection {
             Ok(_) => Err(self.lost(api, io::ErrorKind::UnexpectedEof.into())),
             Err(error) => Err(self.lost(api, error)),
         }
+    }
+
+    fn bad_response(&self, api: ApiKey, problem: &str, why: &dyn std::fmt::Display) -> ClientError {
+        let address = &self.address;
+        ClientError::InvalidResponse(format!("the response of {address} to {api} {problem}: {why}"))
     }
 
     fn lost(&self, api: ApiKey, error: io::Error) -> ClientError {

@@ -8,15 +8,14 @@ use std::time::Duration;
 
 use thetis_kafka::records::Record;
 use thetis_kafka::wire::{
-    EARLIEST_TIMESTAMP, ErrorCode, FetchPartition, FetchPartitionResponse, FetchRequest,
-    FetchTopic, LATEST_TIMESTAMP,
+    EARLIEST_TIMESTAMP, ErrorCode, FetchPartitionResponse, FetchRequest, FetchTopic,
+    LATEST_TIMESTAMP,
 };
 use thetis_types::map_of;
 use thetis_types::retry::DoublingBackoff;
 
-use super::batches::{self, Unreadable};
 use super::topics::{Topic, by_leader, wait_ms};
-use super::{ATTEMPTS_MAX, BACKOFF, Client, ClientError, Offsets, PAUSE_MS_MAX};
+use super::{ATTEMPTS_MAX, BACKOFF, Client, ClientError, Offsets, PAUSE_MS_MAX, batches, requests};
 
 /// How long all leaders together may hold fetches that find nothing. Short, since heartbeats and signals wait meanwhile.
 const FETCH_WAIT: Duration = Duration::from_millis(500);
@@ -284,18 +283,9 @@ impl Consumer {
                 positions.iter().filter(|(_, at)| self.options.follow || at.next < at.end);
             let wanted = Vec::from_iter(unfinished.map(|(partition, _)| *partition));
             for (leader, partitions) in by_leader(topic, &wanted)? {
-                let partitions = partitions.into_iter().map(|partition| FetchPartition {
-                    partition,
-                    fetch_offset: positions[&partition].next,
-                    partition_max_bytes: PARTITION_BYTES_MAX,
-                    ..FetchPartition::default()
-                });
-                let (topic, partitions) = (topic.name.clone(), partitions.collect());
-                leaders.entry(leader).or_default().push(FetchTopic {
-                    topic,
-                    partitions,
-                    ..FetchTopic::default()
-                });
+                let offsets = Vec::from_iter(partitions.iter().map(|it| (*it, positions[it].next)));
+                let asked = requests::fetch_topic(&topic.name, &offsets, PARTITION_BYTES_MAX);
+                leaders.entry(leader).or_default().push(asked);
             }
         }
         Ok(leaders)
@@ -396,10 +386,10 @@ impl Reading {
             position.end = position.end.min(found.last_stable_offset);
         }
         let aborted = found.aborted_transactions.as_deref().unwrap_or_default();
-        let opened =
-            batches::open(&found.records, aborted).map_err(|Unreadable { offset, error }| {
-                ClientError::Records { topic: self.topic.name.clone(), partition, offset, error }
-            })?;
+        let opened = batches::open(&found.records, aborted, |offset, why| {
+            let what = format!("partition {partition} of {}", self.topic.name);
+            ClientError::Records(format!("could not read {what} at offset {offset}: {why}"))
+        })?;
         // A batch is returned whole also when its middle was asked for, and may reach past the end
         // that was seen at the start.
         let (from, until) = (position.next, if options.follow { i64::MAX } else { position.end });

@@ -2,8 +2,7 @@
 
 use std::io;
 
-use thetis_kafka::records::BatchError;
-use thetis_kafka::wire::{ApiKey, DecodeError, EncodeError, ErrorCode, FrameError};
+use thetis_kafka::wire::{ApiKey, ErrorCode};
 use thetis_net::Address;
 use thetis_types::{ErrorKind, Outcome};
 
@@ -40,60 +39,17 @@ pub enum ClientError {
         /// What the system says.
         error: io::Error,
     },
-    /// The answer is not one.
-    #[error("the response of {address} to {api} is invalid: {error}")]
-    Garbled {
-        /// Where.
-        address: Address,
-        /// What was asked.
-        api: ApiKey,
-        /// What is wrong with it.
-        error: DecodeError,
-    },
-    /// A frame that cannot be an answer.
-    #[error("the response of {address} to {api} cannot be read: {error}")]
-    Frame {
-        /// Where.
-        address: Address,
-        /// What was asked.
-        api: ApiKey,
-        /// What is wrong with it.
-        error: FrameError,
-    },
-    /// An answer to something else.
-    #[error("{address} responded to request {found} where {expected} was expected")]
-    OutOfStep {
-        /// Where.
-        address: Address,
-        /// Number of the request that was sent.
-        expected: i32,
-        /// Number in the answer.
-        found: i32,
-    },
+    /// The response cannot be decoded, or belongs to another request.
+    #[error("{0}")]
+    InvalidResponse(String),
     /// No version in common.
-    #[error("{address} speaks {api} in {theirs}, this client in {min} to {max}")]
-    Version {
-        /// Where.
-        address: Address,
-        /// What was to be asked.
-        api: ApiKey,
-        /// `no version` or `versions 0 to 2`.
-        theirs: String,
-        /// Lowest of ours.
-        min: i16,
-        /// Highest of ours.
-        max: i16,
-    },
-    /// A request that has no place on the wire.
-    #[error("could not write {api}: {error}")]
-    Encode {
-        /// What was to be asked.
-        api: ApiKey,
-        /// Why not.
-        error: EncodeError,
-    },
+    #[error("{0}")]
+    Version(String),
+    /// A request or its records cannot be encoded.
+    #[error("{0}")]
+    Encode(String),
     /// The server refused.
-    #[error("could not {what}: {code}{}", Detail(message.as_deref()))]
+    #[error("could not {what}: {code}{}", detail(message.as_deref()))]
     Refused {
         /// What was asked, such as `create topic a`.
         what: String,
@@ -123,7 +79,10 @@ pub enum ClientError {
         nearest: Option<String>,
     },
     /// The group has members, and only they may change its offsets.
-    #[error("group {group} has members, so its offsets cannot be changed{}", Members(members))]
+    #[error(
+        "group {group} has members, so its offsets cannot be changed{}",
+        first_members(members)
+    )]
     GroupInUse {
         /// The group.
         group: String,
@@ -155,23 +114,8 @@ pub enum ClientError {
         end: i64,
     },
     /// Stored records that cannot be read.
-    #[error("could not read partition {partition} of {topic} at offset {offset}: {error}")]
-    Records {
-        /// The topic.
-        topic: String,
-        /// The partition.
-        partition: i32,
-        /// Where in it.
-        offset: i64,
-        /// What is wrong.
-        error: BatchError,
-    },
-    /// Records that do not make a batch.
-    #[error("could not make a batch of records: {error}")]
-    Unsealed {
-        /// Why not.
-        error: BatchError,
-    },
+    #[error("{0}")]
+    Records(String),
     /// Records whose fate is unknown after every attempt to resolve it.
     #[error(
         "{records} records for partition {partition} of {topic} may or may not have been written: \
@@ -190,28 +134,20 @@ pub enum ClientError {
 }
 
 /// Shows the server's own words, when there are any.
-struct Detail<'a>(Option<&'a str>);
-
-impl std::fmt::Display for Detail<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.map_or(Ok(()), |words| write!(f, ": {words}"))
-    }
+fn detail(message: Option<&str>) -> String {
+    message.map(|words| format!(": {words}")).unwrap_or_default()
 }
 
 /// Members that an error names; the rest is counted.
 const MEMBERS_NAMED_MAX: usize = 3;
 
 /// Shows the first members of a group.
-struct Members<'a>(&'a [String]);
-
-impl std::fmt::Display for Members<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (named, others) = self.0.split_at(self.0.len().min(MEMBERS_NAMED_MAX));
-        match (named, others.len()) {
-            ([], _) => Ok(()),
-            (named, 0) => write!(f, ": {}", named.join(", ")),
-            (named, count) => write!(f, ": {} and {count} more", named.join(", ")),
-        }
+fn first_members(members: &[String]) -> String {
+    let (named, others) = members.split_at(members.len().min(MEMBERS_NAMED_MAX));
+    match (named, others.len()) {
+        ([], _) => String::new(),
+        (named, 0) => format!(": {}", named.join(", ")),
+        (named, count) => format!(": {} and {count} more", named.join(", ")),
     }
 }
 
@@ -231,13 +167,7 @@ impl ClientError {
 
     /// Whether the connection cannot be used after this.
     pub(super) fn ends_connection(&self) -> bool {
-        matches!(
-            self,
-            ClientError::Lost { .. }
-                | ClientError::Garbled { .. }
-                | ClientError::Frame { .. }
-                | ClientError::OutOfStep { .. }
-        )
+        matches!(self, ClientError::Lost { .. } | ClientError::InvalidResponse(_))
     }
 
     /// Whether no server was reached, so that no request was sent.
@@ -265,13 +195,10 @@ impl ClientError {
         match self {
             ClientError::Unreachable { .. } | ClientError::Lost { .. } => ErrorKind::Unavailable,
             ClientError::NotKafka { .. }
-            | ClientError::Version { .. }
-            | ClientError::Encode { .. }
-            | ClientError::Unsealed { .. }
+            | ClientError::Version(_)
+            | ClientError::Encode(_)
             | ClientError::OffsetOutOfRange { .. } => ErrorKind::Invalid,
-            ClientError::Garbled { .. }
-            | ClientError::Frame { .. }
-            | ClientError::OutOfStep { .. } => ErrorKind::Internal,
+            ClientError::InvalidResponse(_) => ErrorKind::Internal,
             ClientError::Refused { code: ErrorCode::TopicAlreadyExists, .. } => ErrorKind::Exists,
             ClientError::Refused { code, .. } if code.retriable() => ErrorKind::Unavailable,
             ClientError::Refused { .. } => ErrorKind::Invalid,
@@ -279,7 +206,7 @@ impl ClientError {
             | ClientError::UnknownGroup { .. }
             | ClientError::UnknownPartition { .. } => ErrorKind::NotFound,
             ClientError::GroupInUse { .. } => ErrorKind::Conflict,
-            ClientError::Records { .. } => ErrorKind::Corrupt,
+            ClientError::Records(_) => ErrorKind::Corrupt,
             ClientError::Uncertain { cause, .. } => cause.kind(),
         }
     }

@@ -250,14 +250,12 @@ impl Lane {
         self.building_bytes = 0;
         let content_bytes: usize = records.iter().map(NewRecord::content_bytes).sum();
         let stamp = stamp.map(|(id, epoch)| Stamp { id, epoch, sequence: self.sequence });
-        let bytes = batches::seal(&records, stamp, compression)
-            .map_err(|error| ClientError::Unsealed { error })?;
+        let bytes = batches::seal(&records, stamp, compression).map_err(|why| {
+            ClientError::Encode(format!("could not make a batch of records: {why}"))
+        })?;
         let count = i32::try_from(records.len()).unwrap_or(i32::MAX);
         // Sequences wrap from the largest to zero, as the protocol has it.
-        self.sequence = self
-            .sequence
-            .checked_add(count)
-            .unwrap_or_else(|| self.sequence.wrapping_add(count) & i32::MAX);
+        self.sequence = self.sequence.wrapping_add(count) & i32::MAX;
         self.sealed = Some(Sealed {
             bytes,
             records: count.unsigned_abs(),
@@ -284,11 +282,7 @@ impl Lane {
             code => {
                 let words = result.error_message.as_deref();
                 let what = || format!("write to {topic}/{}", result.index);
-                let refused = ClientError::check(code, words, what);
-                if let Err(error) = &refused {
-                    self.doubt(error);
-                }
-                refused
+                ClientError::check(code, words, what).inspect_err(|error| self.doubt(error))
             }
         }
     }
@@ -321,15 +315,13 @@ impl Client {
             transaction_timeout_ms: wait_ms(WRITE_WAIT),
             ..InitProducerIdRequest::default()
         };
-        let answer = self.retrying(|client| {
-            let answer = client.ask(&request)?;
+        self.retrying(|client| {
+            let answer = match client.ask(&request) {
+                Err(ClientError::Version(_)) => return Ok(None),
+                answer => answer?,
+            };
             ClientError::check(answer.error_code, None, || "get a producer id".to_owned())?;
-            Ok(answer)
-        });
-        match answer {
-            Ok(answer) => Ok(Some((answer.producer_id, answer.producer_epoch))),
-            Err(ClientError::Version { .. }) => Ok(None),
-            Err(error) => Err(error),
-        }
+            Ok(Some((answer.producer_id, answer.producer_epoch)))
+        })
     }
 }

@@ -9,14 +9,13 @@ use thetis_kafka::wire::{
     AlterConfigsResource, AlterableConfig, CreatableTopic, CreatableTopicConfig,
     CreatePartitionsRequest, CreatePartitionsTopic, CreateTopicsRequest, DeleteRecordsPartition,
     DeleteRecordsRequest, DeleteRecordsTopic, DeleteTopicState, DeleteTopicsRequest,
-    DescribeConfigsRequest, DescribeConfigsResource, ErrorCode, IncrementalAlterConfigsRequest,
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, MetadataRequest,
-    MetadataRequestTopic, MetadataResponse, MetadataTopic,
+    DescribeConfigsResult, ErrorCode, IncrementalAlterConfigsRequest, ListOffsetsPartition,
+    ListOffsetsRequest, ListOffsetsTopic, MetadataRequest, MetadataResponse, MetadataTopic,
 };
 use thetis_net::Address;
 use thetis_types::{ColdSort, map_of};
 
-use super::{Client, ClientError};
+use super::{Client, ClientError, requests};
 use thetis_types::spelling::nearest;
 
 /// How long the server may take to create or delete a topic.
@@ -165,16 +164,8 @@ impl Client {
         &mut self,
         topic: Option<(&str, bool)>,
     ) -> Result<MetadataResponse, ClientError> {
-        let request = MetadataRequest {
-            topics: topic.map(|(name, _)| {
-                vec![MetadataRequestTopic {
-                    name: Some(name.to_owned()),
-                    ..MetadataRequestTopic::default()
-                }]
-            }),
-            allow_auto_topic_creation: topic.is_some_and(|(_, create)| create),
-            ..MetadataRequest::default()
-        };
+        let mut request = requests::metadata(topic.map(|(name, _)| vec![name]));
+        request.allow_auto_topic_creation = topic.is_some_and(|(_, create)| create);
         self.ask_metadata(&request)
     }
 
@@ -346,14 +337,12 @@ impl Client {
         name: &str,
         all: bool,
     ) -> Result<BTreeMap<String, String>, ClientError> {
-        let request =
-            DescribeConfigsRequest { include_synonyms: true, ..describe_configs(name, None) };
-        let answer = match self.retrying(|client| client.ask(&request)) {
-            Err(ClientError::Version { .. }) => return Ok(BTreeMap::new()),
-            answer => answer?,
+        let results = match self.all_configs(name) {
+            Err(ClientError::Version(_)) => Vec::new(),
+            results => results?,
         };
         let mut configs = BTreeMap::new();
-        for result in answer.results {
+        for result in results {
             ClientError::check(result.error_code, result.error_message.as_deref(), || {
                 format!("read the configuration of {name}")
             })?;
@@ -370,10 +359,7 @@ impl Client {
 
     /// What the settings of a topic would be if it set none, as far as the server tells.
     pub fn topic_defaults(&mut self, name: &str) -> Result<BTreeMap<String, String>, ClientError> {
-        let request =
-            DescribeConfigsRequest { include_synonyms: true, ..describe_configs(name, None) };
-        let answer = self.retrying(|client| client.ask(&request))?;
-        let configs = answer.results.into_iter().flat_map(|result| result.configs);
+        let configs = self.all_configs(name)?.into_iter().flat_map(|it| it.configs);
         let defaults = configs.filter_map(|config| {
             let default = config.synonyms.into_iter().find(|it| it.source != SOURCE_TOPIC)?;
             // Apache Kafka may name `log.retention.hours` for `retention.ms`.
@@ -383,22 +369,27 @@ impl Client {
         Ok(map_of(defaults))
     }
 
+    fn all_configs(&mut self, name: &str) -> Result<Vec<DescribeConfigsResult>, ClientError> {
+        let mut request = requests::configs(RESOURCE_TOPIC, &[name], None);
+        request.include_synonyms = true;
+        Ok(self.retrying(|client| client.ask(&request))?.results)
+    }
+
     /// Whether the server says that it is a `dev` build of Thetis. It tells those who may read the settings of `topic`.
     pub fn is_dev_build(&mut self, topic: &str) -> bool {
-        let request = describe_configs(topic, Some(vec![thetis_kafka::DEV_BUILD.to_owned()]));
+        let request = requests::configs(RESOURCE_TOPIC, &[topic], Some(&[thetis_kafka::DEV_BUILD]));
         let results = self.ask(&request).map(|it| it.results).unwrap_or_default();
         results.iter().flat_map(|it| &it.configs).any(|it| it.name == thetis_kafka::DEV_BUILD)
     }
 
     /// The status of a topic, from all of its leaders. Empty if the server has none, as Apache Kafka and earlier releases.
     pub fn topic_status(&mut self, topic: &Topic) -> Result<Status, ClientError> {
-        let request = describe_configs(&topic.name, Some(vec![STATUS.to_owned()]));
-        let all: Vec<i32> = topic.partitions.iter().map(|partition| partition.index).collect();
+        let request = requests::configs(RESOURCE_TOPIC, &[&topic.name], Some(&[STATUS]));
         let mut whole = Status::default();
-        for leader in by_leader(topic, &all)?.into_keys() {
+        for leader in by_leader(topic, &topic.indexes())?.into_keys() {
             let answer =
                 match self.retrying(|it| it.ask_node(leader, &request, i16::MAX, Duration::ZERO)) {
-                    Err(ClientError::Version { .. }) => continue,
+                    Err(ClientError::Version(_)) => continue,
                     answer => answer?,
                 };
             for result in answer.results {
@@ -474,19 +465,6 @@ impl Client {
         }
         Ok(offsets)
     }
-}
-
-fn describe_configs(
-    topic: &str,
-    configuration_keys: Option<Vec<String>>,
-) -> DescribeConfigsRequest {
-    let resource_name = topic.to_owned();
-    let resource = DescribeConfigsResource {
-        resource_type: RESOURCE_TOPIC,
-        resource_name,
-        configuration_keys,
-    };
-    DescribeConfigsRequest { resources: vec![resource], ..DescribeConfigsRequest::default() }
 }
 
 /// The partitions of `topic` that `wanted` names, by the node that leads them.

@@ -110,11 +110,11 @@ fn may_be_emptied(
     if round.purpose == Purpose::Plan {
         return Ok(false);
     }
-    identity::check(round.here(), round.remote, source)?;
+    identity::check(round.remote, source)?;
     let is_known = |it: u64| baseline.get(&(it % SCOPES).to_string(), &it.to_string()).is_some();
     let has_lost_all =
         baseline.scopes().next().is_some() && !theirs.iter().map(checksum).any(is_known);
-    Ok(has_lost_all && identity::lacks_switched(round.here(), round.remote, source)?)
+    Ok(has_lost_all && identity::lacks_switched(round.remote, source)?)
 }
 
 /// Another node may have just written ACLs, which would seem to be deleted here.

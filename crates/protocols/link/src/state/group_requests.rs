@@ -191,33 +191,24 @@ pub(super) fn read_here<'a>(
     mut here: &Here,
     groups: &'a [Group],
 ) -> Result<Vec<(&'a Group, i32, Committed)>, Fault> {
+    let mut by_coordinator = BTreeMap::<_, Vec<_>>::new();
+    for groups in groups.chunks(GROUPS_MAX) {
+        let coordinator_keys = groups.iter().map(|it| it.name.clone()).collect();
+        let request = FindCoordinatorRequest { coordinator_keys, ..Default::default() };
+        let coordinators = here.ask(here.node(), FIND_VERSION, request)?.coordinators;
+        for (group, found) in groups.iter().zip(coordinators) {
+            check(&group.name, found.error_code)?;
+            by_coordinator.entry((found.node_id, group.is_share)).or_default().push(group);
+        }
+    }
     let mut all = Vec::new();
-    for ((node, is_share), groups) in by_coordinator(here, groups)? {
+    for ((node, is_share), groups) in by_coordinator {
         for groups in groups.chunks(GROUPS_MAX) {
             let names = groups.iter().map(|it| it.name.clone()).collect();
             let mut own = offsets_of(&mut here, node, names, is_share, false)?;
             all.extend(
                 groups.iter().map(|it| (*it, node, own.remove(&it.name).unwrap_or_default())),
             );
-        }
-    }
-    Ok(all)
-}
-
-/// By their coordinator here, and by whether they are share groups.
-fn by_coordinator<'a>(
-    mut here: &Here,
-    groups: &'a [Group],
-) -> Result<BTreeMap<(i32, bool), Vec<&'a Group>>, Fault> {
-    let mut all = BTreeMap::<_, Vec<_>>::new();
-    for groups in groups.chunks(GROUPS_MAX) {
-        let coordinator_keys = groups.iter().map(|it| it.name.clone()).collect();
-        let request = FindCoordinatorRequest { coordinator_keys, ..Default::default() };
-        for (group, found) in
-            groups.iter().zip(here.ask(here.node(), FIND_VERSION, request)?.coordinators)
-        {
-            check(&group.name, found.error_code)?;
-            all.entry((found.node_id, group.is_share)).or_default().push(group);
         }
     }
     Ok(all)

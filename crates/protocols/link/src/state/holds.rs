@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use thetis_kafka::wire::{ErrorCode, FetchPartition, FetchRequest, FetchTopic};
+use thetis_kafka::wire::{ErrorCode, FetchRequest};
 use thetis_kafka::{AS_STORED, SITE};
 
 use super::Round;
+use crate::client::requests;
 use crate::fault::Fault;
 use crate::here::Cluster as _;
 use crate::remarks::Outcome;
@@ -81,16 +82,8 @@ fn send(
     let mut is_held = true;
     for topics in topics.chunks(TOPICS_MAX) {
         let topics = topics.iter().map(|(name, ends)| {
-            let partitions = (0..).zip(ends).map(|(partition, &fetch_offset)| FetchPartition {
-                partition,
-                fetch_offset,
-                ..FetchPartition::default()
-            });
-            FetchTopic {
-                topic: name.clone(),
-                partitions: partitions.collect(),
-                ..Default::default()
-            }
+            let offsets = Vec::from_iter((0..).zip(ends.iter().copied()));
+            requests::fetch_topic(name, &offsets, 0)
         });
         let request = FetchRequest {
             isolation_level: AS_STORED,

@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 use thetis_catalog::SiteState;
 use thetis_kafka::SITE_SPACES;
-use thetis_kafka::wire::{DescribeConfigsRequest, DescribeConfigsResource, ErrorCode};
+use thetis_kafka::wire::ErrorCode;
 use thetis_types::set_of;
 
 use super::{Purpose, Round};
 use crate::baseline::{Baseline, Named, Written};
 use crate::choice;
+use crate::client::requests;
 use crate::fault::Fault;
 use crate::reconcile::{Item, Verdict};
 use crate::remarks::{Outcome, Remarks};
@@ -26,13 +27,8 @@ pub(super) type Spaces = BTreeMap<String, Map<String, Value>>;
 
 /// The source's spaces in which the link may choose topics, also those that have none yet. `None` without the right.
 pub(super) fn read(round: &Round<'_>, source: &mut Source) -> Result<Option<Spaces>, Fault> {
-    let resources = vec![DescribeConfigsResource {
-        resource_type: RESOURCE_BROKER,
-        resource_name: String::new(),
-        configuration_keys: Some(vec![SITE_SPACES.to_owned()]),
-    }];
-    let results =
-        source.client.ask(&DescribeConfigsRequest { resources, ..Default::default() })?.results;
+    let request = requests::configs(RESOURCE_BROKER, &[""], Some(&[SITE_SPACES]));
+    let results = source.client.ask(&request)?.results;
     let Some(result) = results.first().filter(|it| it.error_code == ErrorCode::None) else {
         return Ok(None);
     };

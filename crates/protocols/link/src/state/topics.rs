@@ -15,7 +15,6 @@ use super::policies::{self, Spaces};
 use super::{Purpose, Round, settings, uncopied};
 use crate::choice;
 use crate::fault::Fault;
-use crate::here::Here;
 use crate::records::RESCUED;
 use crate::remarks::{Outcome, Remarks};
 use crate::remote::Remote;
@@ -81,7 +80,7 @@ impl Survey {
     pub(crate) fn copy(round: &Round<'_>, source: &mut Source) -> Result<(Survey, Outcome), Fault> {
         let (here, mut outcome) = (round.here(), Outcome::default());
         let baseline = round.baseline(policies::KIND)?;
-        let mut survey = Survey::of(here, round.remote, source)?;
+        let mut survey = Survey::of(round.remote, source)?;
         let spaces = survey.spaces(round, source, &mut outcome)?;
         let of_pulsar = survey.chosen.iter().filter(|it| it.policies.is_some());
         let new = set_of(of_pulsar.clone().filter(|it| it.is_new()).map(|it| &it.spec.name[..]));
@@ -98,7 +97,8 @@ impl Survey {
         Ok((survey, outcome))
     }
 
-    fn of(here: &Here, remote: &Remote, source: &mut Source) -> Result<Survey, Fault> {
+    fn of(remote: &Remote, source: &mut Source) -> Result<Survey, Fault> {
+        let here = &remote.here;
         let (mut listing, mut notes) = (source.list(None)?, Remarks::default());
         let (switches, link) = (here.records.switches(&remote.name), &remote.definition);
         let copies = set_of(here.copies(&remote.name).iter().map(|it| it.name.clone()));
@@ -123,7 +123,7 @@ impl Survey {
             if result.configs.iter().any(|it| it.name == PROFILE) {
                 of_thetis.insert(result.resource_name.clone());
             }
-            survey.choose(here, remote, &result)
+            survey.choose(remote, &result)
         })?;
         survey.chosen.cold_sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
         let names = Vec::from_iter(of_thetis.iter().map(String::as_str));
@@ -165,15 +165,10 @@ impl Survey {
         Ok(spaces)
     }
 
-    fn choose(
-        &mut self,
-        here: &Here,
-        remote: &Remote,
-        result: &DescribeConfigsResult,
-    ) -> Result<(), Fault> {
+    fn choose(&mut self, remote: &Remote, result: &DescribeConfigsResult) -> Result<(), Fault> {
         let name = &result.resource_name;
         let Some(topic) = self.listing.topics.get(name) else { return Ok(()) };
-        let copy = here.catalog.find(name)?;
+        let copy = remote.here.catalog.find(name)?;
         let problem = match (result.error_code, copy.as_ref().map(|it| it.origin())) {
             (ErrorCode::UnknownTopicOrPartition, _) => return Ok(()),
             (ErrorCode::TopicAuthorizationFailed, _) => {
@@ -197,7 +192,7 @@ impl Survey {
                     self.notes
                         .add(name, "it is left out, but stays a copy until you delete it here");
                 }
-                let configs = settings::of(here, result, &mut self.notes);
+                let configs = settings::of(&remote.here, result, &mut self.notes);
                 let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
                 let kept = copy.as_ref().and_then(|it| Some(it.origin()?.source_id.to_owned()));
                 self.chosen.push(Chosen {
