@@ -251,15 +251,8 @@ impl Compactor {
             true => arrivals.spared_from(stream, topic.config(), progress.until)?,
             false => Offset(u64::MAX),
         };
-        let round = Round {
-            stream,
-            protocol,
-            target: *target,
-            policy: Policy::of(topic.config()),
-            hold,
-            from,
-            spared_from,
-        };
+        let whole = Round::new(stream, protocol, *target, Policy::of(topic.config()));
+        let round = Round { hold, from, spared_from, ..whole };
         let Some(written) = round.write(progress, goes_on)? else { return Ok(false) };
         self.catalog.hooks.prepare_removal(topic, stream).map_err(HookError::from)?;
         let view = self.view(stream, false)?;

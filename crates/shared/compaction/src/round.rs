@@ -43,15 +43,7 @@ pub fn compact(
     config: &TopicConfig,
     progress: &mut Progress,
 ) -> Result<bool, CompactionError> {
-    let round = Round {
-        stream,
-        protocol,
-        target: Target::Topic,
-        policy: Policy::of(config),
-        hold: None,
-        from: Offset(0),
-        spared_from: Offset(u64::MAX),
-    };
+    let round = Round::new(stream, protocol, Target::Topic, Policy::of(config));
     let written = round.write(progress, &mut || true)?;
     written.map_or(Ok(false), |written| written.finish(progress))
 }
@@ -96,7 +88,18 @@ impl Written {
     }
 }
 
-impl Round<'_> {
+impl<'a> Round<'a> {
+    /// A round in which all records take part, and no tombstone waits for a table.
+    pub(crate) fn new(
+        stream: &'a Stream,
+        protocol: &'a dyn Protocol,
+        target: Target,
+        policy: Policy,
+    ) -> Round<'a> {
+        let (from, spared_from) = (Offset(0), Offset(u64::MAX));
+        Round { stream, protocol, target, policy, hold: None, from, spared_from }
+    }
+
     /// Writes the new form, if a round is due.
     pub(crate) fn write(
         &self,
@@ -202,7 +205,8 @@ impl Round<'_> {
             0 => needed,
             lag_ms => {
                 let from = progress.until.max(stream.times().aged_until(lag_ms.unsigned_abs()));
-                first_since(stream, from, needed, now_ms.saturating_sub(lag_ms))?
+                let since_ms = now_ms.saturating_sub(lag_ms).saturating_add(1);
+                stream.times().first_at_time_in(from, needed, since_ms)?.unwrap_or(needed)
             }
         };
         // A subscription may be in the middle of an entry.
@@ -237,17 +241,6 @@ impl Round<'_> {
         Ok(now_ms.saturating_sub(oldest) > lag_ms
             || (lag_ms < i64::MAX && dirty_from < stream.times().aged_until(lag_ms.unsigned_abs())))
     }
-}
-
-/// The first entry in `[from, until)` that is not older than `since_ms`.
-fn first_since(
-    stream: &Stream,
-    from: Offset,
-    until: Offset,
-    since_ms: i64,
-) -> Result<Offset, ReadError> {
-    let found = stream.times().first_at_time_in(from, until, since_ms.saturating_add(1))?;
-    Ok(found.unwrap_or(until))
 }
 
 /// Has empty batches stand for the offsets that are left below `until`.

@@ -160,20 +160,11 @@ impl View {
         dirty_ratio_min: f64,
         goes_on: GoesOn<'_>,
     ) -> Result<bool, CompactionError> {
-        let round = Round {
-            stream: &self.stream,
-            protocol: &Protocols::default(),
-            target: Target::View { topic_start: self.partition.with_hidden().trim_offset() },
-            policy: Policy {
-                dirty_ratio_min,
-                lag_ms_min: 0,
-                lag_ms_max: i64::MAX,
-                tombstones_kept_ms: 0,
-            },
-            hold: None,
-            from: Offset(0),
-            spared_from: Offset(u64::MAX),
-        };
+        let target = Target::View { topic_start: self.partition.with_hidden().trim_offset() };
+        let policy =
+            Policy { dirty_ratio_min, lag_ms_min: 0, lag_ms_max: i64::MAX, tombstones_kept_ms: 0 };
+        let protocol = Protocols::default();
+        let round = Round::new(&self.stream, &protocol, target, policy);
         let Some(written) = round.write(progress, goes_on)? else { return Ok(false) };
         let is_done = written.finish(progress)?;
         if is_done {
