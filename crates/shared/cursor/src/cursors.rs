@@ -228,17 +228,11 @@ impl Cursors {
         }
         let mut all = All::new();
         let written = replay(&log, &mut all)?;
-        let mut known: Option<(StreamId, bool)> = None;
-        let mut exists = |stream: StreamId| match known {
-            Some((of, exists)) if of == stream => exists,
-            _ => {
-                // One that cannot be read is not gone.
-                let exists = !matches!(store.find(stream), Ok(None));
-                known = Some((stream, exists));
-                exists
-            }
-        };
-        all.retain(|(stream, _), _| exists(*stream));
+        let mut exists = BTreeMap::new();
+        all.retain(|(stream, _), _| {
+            // One that cannot be read is not gone.
+            *exists.entry(*stream).or_insert_with(|| !matches!(store.find(*stream), Ok(None)))
+        });
         let mut bytes = 0;
         for ((_, name), kept) in &all {
             let mut kept = kept.lock();

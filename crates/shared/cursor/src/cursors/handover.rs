@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use thetis_meta::record::RecordKind;
 use thetis_stream::Stream;
 use thetis_types::sync::{Mutex, quiet};
-use thetis_types::{Offset, OffsetRange, StreamId, planted};
+use thetis_types::{Offset, StreamId, planted};
 
 use super::notes::WithoutCutting;
-use super::{Cursors, CursorsError, Notes, is, noted};
+use super::{Cursors, CursorsError, Notes, finish_ranges, is, noted};
 use crate::cursor::Cursor;
 
 /// The envelope of a handover.
@@ -81,9 +81,7 @@ impl Cursors {
         let mut last = None;
         for Handed { name, mark, finished, notes } in all {
             let mut cursor = Cursor::at(Offset(mark));
-            for (start, count) in finished {
-                cursor.finish(OffsetRange::at(Offset(start), count));
-            }
+            finish_ranges(&mut cursor, &finished);
             let position = self.get_or_make(part, &name, Offset(mark));
             position.set(cursor);
             let has_notes = notes != Notes::default();
