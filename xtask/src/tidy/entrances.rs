@@ -28,6 +28,8 @@ pub(super) fn check(file: &File) -> Vec<String> {
         return Vec::new();
     }
     let code: String = blank(production(&file.text)).split_whitespace().collect();
+    // Without an argument, `trim` only reads an offset.
+    let code = code.replace(".trim()", "");
     let found = DIRECT_CALLS.iter().filter(|call| code.contains(*call));
     found.map(|call| format!("{path}: `{call}` is for the core; use `catalog.partition`")).collect()
 }
