@@ -1,7 +1,5 @@
 //! The commands of the Pulsar protocol: their types, and the numbers that their fields use.
 
-#[macro_use]
-mod declare;
 mod messages;
 mod transactions;
 mod watchers;

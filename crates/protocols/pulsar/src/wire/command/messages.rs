@@ -4,7 +4,7 @@ use thetis_records::pulsar::KeyValue;
 
 use super::{AccessMode, ServerError, SubscriptionType};
 
-messages! {
+thetis_types::protobuf_messages! {
     /// What the values of a topic look like.
     Schema {
         required string name = 1;
@@ -372,5 +372,19 @@ messages! {
     #[derive(Copy)]
     Numbered {
         required uint64 request_id = 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use crate::wire::{MessageId, Subscribe};
+
+    #[test]
+    fn labels_tags_and_options_reach_the_encoding() {
+        let id = MessageId { entry: 7, ack_set: vec![1, 2], ..MessageId::default() };
+        assert_eq!(id.encode_to_vec(), [1 << 3, 0, 2 << 3, 7, 5 << 3, 1, 5 << 3, 2]);
+        assert!(Subscribe::default().durable());
     }
 }

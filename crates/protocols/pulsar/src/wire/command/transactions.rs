@@ -2,7 +2,7 @@
 
 use super::ServerError;
 
-messages! {
+thetis_types::protobuf_messages! {
     /// Begins a transaction. The protocol calls the time-out seconds, but clients and brokers mean milliseconds.
     NewTransaction {
         required uint64 request_id = 1;

@@ -1,6 +1,6 @@
 //! What commands say that watch the topics of a namespace.
 
-messages! {
+thetis_types::protobuf_messages! {
     /// Asks for the topics that match a pattern, now and whenever they change.
     WatchTopics {
         required uint64 request_id = 1;
