@@ -267,7 +267,7 @@ impl ResponseStream {
     }
 
     fn decode<M: ResponseMessage>(&self, bytes: Bytes, spent: &mut Spent) -> Result<M, Trouble> {
-        let items = M::shape().count(&bytes);
+        let items = M::SHAPE.count(&bytes);
         spent.items += 1 + items.ok_or_else(|| self.link.broke("its response is garbled"))?;
         spent.bytes += bytes.len();
         if spent.items > ITEMS_MAX || spent.bytes > ANSWER_BYTES_MAX {

@@ -18,9 +18,7 @@ pub(crate) static FLAT: Shape = Shape(&[]);
 
 /// A message that comes from a store.
 pub(crate) trait ResponseMessage: Message + Default {
-    fn shape() -> &'static Shape {
-        &FLAT
-    }
+    const SHAPE: &'static Shape = &FLAT;
 }
 
 impl ResponseMessage for () {}

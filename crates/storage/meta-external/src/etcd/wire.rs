@@ -2,7 +2,6 @@
 //! optional fields: on the wire both are the same.
 
 use bytes::Bytes;
-use prost::Message;
 
 use crate::error::code;
 use crate::shape::{FLAT, ResponseMessage, Shape};
@@ -37,191 +36,124 @@ pub(crate) const CODES: [(&str, u32); 7] = [
 const TARGET_REVISION: i32 = 2;
 const TARGET_VALUE: i32 = 3;
 
-#[derive(Clone, Message)]
-pub(crate) struct Header {
-    #[prost(int64, tag = "3")]
-    pub(crate) revision: i64,
-}
+thetis_types::protobuf_messages! {
+    Header {
+        implicit int64 revision = 3;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct KeyValue {
-    #[prost(string, tag = "1")]
-    pub(crate) key: String,
-    #[prost(int64, tag = "3")]
-    pub(crate) revision: i64,
-    #[prost(int64, tag = "4")]
-    pub(crate) writes: i64,
-    #[prost(bytes = "bytes", tag = "5")]
-    pub(crate) value: Bytes,
-    #[prost(int64, tag = "6")]
-    pub(crate) lease: i64,
-}
+    KeyValue {
+        implicit string key = 1;
+        implicit int64 revision = 3;
+        implicit int64 writes = 4;
+        implicit bytes value = 5;
+        implicit int64 lease = 6;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Range {
-    #[prost(string, tag = "1")]
-    pub(crate) key: String,
-    #[prost(string, tag = "2")]
-    pub(crate) end: String,
-    #[prost(int64, tag = "3")]
-    pub(crate) limit: i64,
-}
+    Range {
+        implicit string key = 1;
+        implicit string end = 2;
+        implicit int64 limit = 3;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct RangeResponse {
-    #[prost(message, repeated, tag = "2")]
-    pub(crate) rows: Vec<KeyValue>,
-    #[prost(bool, tag = "3")]
-    pub(crate) more: bool,
-}
+    RangeResponse {
+        repeated message KeyValue rows = 2;
+        implicit bool more = 3;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Put {
-    #[prost(string, tag = "1")]
-    pub(crate) key: String,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub(crate) value: Bytes,
-    #[prost(int64, tag = "3")]
-    pub(crate) lease: i64,
-}
+    Put {
+        implicit string key = 1;
+        implicit bytes value = 2;
+        implicit int64 lease = 3;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Delete {
-    #[prost(string, tag = "1")]
-    pub(crate) key: String,
-}
+    Delete {
+        implicit string key = 1;
+    }
 
-/// A test for equality.
-#[derive(Clone, Message)]
-pub(crate) struct Compare {
-    #[prost(int32, tag = "2")]
-    pub(crate) target: i32,
-    #[prost(string, tag = "3")]
-    pub(crate) key: String,
-    #[prost(int64, optional, tag = "6")]
-    pub(crate) revision: Option<i64>,
-    #[prost(bytes = "bytes", optional, tag = "7")]
-    pub(crate) value: Option<Bytes>,
-}
+    /// A test for equality.
+    Compare {
+        implicit int32 target = 2;
+        implicit string key = 3;
+        optional int64 revision = 6;
+        optional bytes value = 7;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Op {
-    #[prost(message, optional, tag = "1")]
-    pub(crate) range: Option<Range>,
-    #[prost(message, optional, tag = "2")]
-    pub(crate) put: Option<Put>,
-    #[prost(message, optional, tag = "3")]
-    pub(crate) delete: Option<Delete>,
-    #[prost(message, optional, tag = "4")]
-    pub(crate) txn: Option<Txn>,
-}
+    Op {
+        optional message Range range = 1;
+        optional message Put put = 2;
+        optional message Delete delete = 3;
+        optional message Txn txn = 4;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct OpResponse {
-    #[prost(message, optional, tag = "1")]
-    pub(crate) range: Option<RangeResponse>,
-    #[prost(message, optional, tag = "4")]
-    pub(crate) txn: Option<TxnResponse>,
-}
+    OpResponse {
+        optional message RangeResponse range = 1;
+        optional message TxnResponse txn = 4;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Txn {
-    #[prost(message, repeated, tag = "1")]
-    pub(crate) compare: Vec<Compare>,
-    #[prost(message, repeated, tag = "2")]
-    pub(crate) success: Vec<Op>,
-    #[prost(message, repeated, tag = "3")]
-    pub(crate) failure: Vec<Op>,
-}
+    Txn {
+        repeated message Compare compare = 1;
+        repeated message Op success = 2;
+        repeated message Op failure = 3;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct TxnResponse {
-    #[prost(message, optional, tag = "1")]
-    pub(crate) header: Option<Header>,
-    #[prost(bool, tag = "2")]
-    pub(crate) succeeded: bool,
-    #[prost(message, repeated, tag = "3")]
-    pub(crate) responses: Vec<OpResponse>,
-}
+    TxnResponse {
+        optional message Header header = 1;
+        implicit bool succeeded = 2;
+        repeated message OpResponse responses = 3;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct WatchRequest {
-    #[prost(message, optional, tag = "1")]
-    pub(crate) create: Option<WatchCreate>,
-}
+    WatchRequest {
+        optional message WatchCreate create = 1;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct WatchCreate {
-    #[prost(string, tag = "1")]
-    pub(crate) key: String,
-    #[prost(string, tag = "2")]
-    pub(crate) end: String,
-}
+    WatchCreate {
+        implicit string key = 1;
+        implicit string end = 2;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct WatchResponse {
-    #[prost(bool, tag = "4")]
-    pub(crate) canceled: bool,
-    #[prost(message, repeated, tag = "11")]
-    pub(crate) events: Vec<Event>,
-}
+    WatchResponse {
+        implicit bool canceled = 4;
+        repeated message Event events = 11;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Event {
-    #[prost(message, optional, tag = "2")]
-    pub(crate) row: Option<KeyValue>,
-}
+    Event {
+        optional message KeyValue row = 2;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Grant {
-    #[prost(int64, tag = "1")]
-    pub(crate) seconds: i64,
-}
+    Grant {
+        implicit int64 seconds = 1;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Lease {
-    #[prost(int64, tag = "1")]
-    pub(crate) id: i64,
-}
+    Lease {
+        implicit int64 id = 1;
+    }
 
-/// Answers a grant and a renewal.
-#[derive(Clone, Message)]
-pub(crate) struct LeaseResponse {
-    #[prost(int64, tag = "2")]
-    pub(crate) id: i64,
-    #[prost(int64, tag = "3")]
-    pub(crate) seconds: i64,
-}
+    /// Answers a grant and a renewal.
+    LeaseResponse {
+        implicit int64 id = 2;
+        implicit int64 seconds = 3;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Login {
-    #[prost(string, tag = "1")]
-    pub(crate) name: String,
-    #[prost(string, tag = "2")]
-    pub(crate) password: String,
-}
+    Login {
+        implicit string name = 1;
+        implicit string password = 2;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Token {
-    #[prost(string, tag = "2")]
-    pub(crate) token: String,
+    Token {
+        implicit string token = 2;
+    }
 }
 
 static RANGE_RESPONSE: Shape = Shape(&[(2, &FLAT)]);
 static OP_RESPONSE: Shape = Shape(&[(1, &RANGE_RESPONSE), (4, &TXN_RESPONSE)]);
 static TXN_RESPONSE: Shape = Shape(&[(3, &OP_RESPONSE)]);
-static WATCH_RESPONSE: Shape = Shape(&[(11, &FLAT)]);
 
 impl ResponseMessage for TxnResponse {
-    fn shape() -> &'static Shape {
-        &TXN_RESPONSE
-    }
+    const SHAPE: &'static Shape = &TXN_RESPONSE;
 }
 
 impl ResponseMessage for WatchResponse {
-    fn shape() -> &'static Shape {
-        &WATCH_RESPONSE
-    }
+    const SHAPE: &'static Shape = &Shape(&[(11, &FLAT)]);
 }
 
 impl ResponseMessage for LeaseResponse {}

@@ -1,7 +1,6 @@
 //! The messages of Oxia's client API, with only the fields that are used. What Oxia calls a version is a *stamp* here.
 
 use bytes::Bytes;
-use prost::Message;
 
 use crate::shape::{FLAT, ResponseMessage, Shape};
 
@@ -31,226 +30,146 @@ pub(crate) const SESSION_ENDED: i32 = 3;
 /// How a call about a session that has ended is refused.
 pub(crate) const NO_SESSION: &str = "session not found";
 
-#[derive(Clone, Message)]
-pub(crate) struct AssignmentsRequest {
-    #[prost(string, tag = "1")]
-    pub(crate) namespace: String,
-}
+thetis_types::protobuf_messages! {
+    AssignmentsRequest {
+        implicit string namespace = 1;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Assignments {
-    #[prost(message, repeated, tag = "1")]
-    pub(crate) namespaces: Vec<Namespace>,
-}
+    Assignments {
+        repeated message Namespace namespaces = 1;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Namespace {
-    #[prost(string, tag = "1")]
-    pub(crate) name: String,
-    #[prost(message, optional, tag = "2")]
-    pub(crate) shards: Option<Shards>,
-}
+    Namespace {
+        implicit string name = 1;
+        optional message Shards shards = 2;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Shards {
-    #[prost(message, repeated, tag = "1")]
-    pub(crate) shards: Vec<Shard>,
-}
+    Shards {
+        repeated message Shard shards = 1;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Shard {
-    #[prost(int64, tag = "1")]
-    pub(crate) shard: i64,
-    #[prost(string, tag = "2")]
-    pub(crate) leader: String,
-    #[prost(message, optional, tag = "3")]
-    pub(crate) hashes: Option<Hashes>,
-}
+    Shard {
+        implicit int64 shard = 1;
+        implicit string leader = 2;
+        optional message Hashes hashes = 3;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Hashes {
-    #[prost(fixed32, tag = "1")]
-    pub(crate) min: u32,
-    #[prost(fixed32, tag = "2")]
-    pub(crate) max: u32,
-}
+    Hashes {
+        implicit fixed32 min = 1;
+        implicit fixed32 max = 2;
+    }
 
-/// Applied in one step, the puts first. Each part has its own outcome.
-#[derive(Clone, Message)]
-pub(crate) struct WriteRequest {
-    #[prost(int64, optional, tag = "1")]
-    pub(crate) shard: Option<i64>,
-    #[prost(message, repeated, tag = "2")]
-    pub(crate) puts: Vec<Put>,
-    #[prost(message, repeated, tag = "3")]
-    pub(crate) deletes: Vec<Delete>,
-}
+    /// Applied in one step, the puts first. Each part has its own outcome.
+    WriteRequest {
+        optional int64 shard = 1;
+        repeated message Put puts = 2;
+        repeated message Delete deletes = 3;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Put {
-    #[prost(string, tag = "1")]
-    pub(crate) key: String,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub(crate) value: Bytes,
-    #[prost(int64, optional, tag = "3")]
-    pub(crate) expected: Option<i64>,
-    #[prost(int64, optional, tag = "4")]
-    pub(crate) session: Option<i64>,
-    #[prost(string, tag = "6")]
-    pub(crate) partition: String,
-}
+    Put {
+        implicit string key = 1;
+        implicit bytes value = 2;
+        optional int64 expected = 3;
+        optional int64 session = 4;
+        implicit string partition = 6;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Delete {
-    #[prost(string, tag = "1")]
-    pub(crate) key: String,
-    #[prost(int64, optional, tag = "2")]
-    pub(crate) expected: Option<i64>,
-    #[prost(string, tag = "3")]
-    pub(crate) partition: String,
-}
+    Delete {
+        implicit string key = 1;
+        optional int64 expected = 2;
+        implicit string partition = 3;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct WriteResponse {
-    #[prost(message, repeated, tag = "1")]
-    pub(crate) puts: Vec<Record>,
-    #[prost(message, repeated, tag = "2")]
-    pub(crate) deletes: Vec<Record>,
-}
+    WriteResponse {
+        repeated message Record puts = 1;
+        repeated message Record deletes = 2;
+    }
 
-/// Answers a get. The answers to a put and a delete have its first fields.
-#[derive(Clone, Message)]
-pub(crate) struct Record {
-    #[prost(int32, tag = "1")]
-    pub(crate) status: i32,
-    #[prost(message, optional, tag = "2")]
-    pub(crate) stamp: Option<Stamp>,
-    #[prost(bytes = "bytes", tag = "3")]
-    pub(crate) value: Bytes,
-    #[prost(string, tag = "4")]
-    pub(crate) key: String,
-}
+    /// Answers a get. The answers to a put and a delete have its first fields.
+    Record {
+        implicit int32 status = 1;
+        optional message Stamp stamp = 2;
+        implicit bytes value = 3;
+        implicit string key = 4;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Stamp {
-    #[prost(int64, tag = "1")]
-    pub(crate) id: i64,
-    #[prost(int64, tag = "2")]
-    pub(crate) changes: i64,
-    #[prost(int64, optional, tag = "5")]
-    pub(crate) session: Option<i64>,
-}
+    Stamp {
+        implicit int64 id = 1;
+        implicit int64 changes = 2;
+        optional int64 session = 5;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct ReadRequest {
-    #[prost(int64, optional, tag = "1")]
-    pub(crate) shard: Option<i64>,
-    #[prost(message, repeated, tag = "2")]
-    pub(crate) gets: Vec<Get>,
-}
+    ReadRequest {
+        optional int64 shard = 1;
+        repeated message Get gets = 2;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Get {
-    #[prost(string, tag = "1")]
-    pub(crate) key: String,
-    #[prost(bool, tag = "2")]
-    pub(crate) with_value: bool,
-}
+    Get {
+        implicit string key = 1;
+        implicit bool with_value = 2;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct ScanRequest {
-    #[prost(int64, optional, tag = "1")]
-    pub(crate) shard: Option<i64>,
-    #[prost(string, tag = "2")]
-    pub(crate) start: String,
-    #[prost(string, tag = "3")]
-    pub(crate) end: String,
-}
+    ScanRequest {
+        optional int64 shard = 1;
+        implicit string start = 2;
+        implicit string end = 3;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Records {
-    #[prost(message, repeated, tag = "1")]
-    pub(crate) records: Vec<Record>,
-}
+    Records {
+        repeated message Record records = 1;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Follow {
-    #[prost(int64, tag = "1")]
-    pub(crate) shard: i64,
-}
+    Follow {
+        implicit int64 shard = 1;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Notifications {
-    #[prost(message, repeated, tag = "4")]
-    pub(crate) entries: Vec<Entry>,
-}
+    Notifications {
+        repeated message Entry entries = 4;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Entry {
-    #[prost(string, tag = "1")]
-    pub(crate) key: String,
-    #[prost(message, optional, tag = "2")]
-    pub(crate) change: Option<Changed>,
-}
+    Entry {
+        implicit string key = 1;
+        optional message Changed change = 2;
+    }
 
-/// A delete has no stamp.
-#[derive(Clone, Message)]
-pub(crate) struct Changed {
-    #[prost(int64, optional, tag = "2")]
-    pub(crate) stamp: Option<i64>,
-}
+    /// A delete has no stamp.
+    Changed {
+        optional int64 stamp = 2;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct CreateSession {
-    #[prost(int64, tag = "1")]
-    pub(crate) shard: i64,
-    #[prost(uint32, tag = "2")]
-    pub(crate) timeout_ms: u32,
-}
+    CreateSession {
+        implicit int64 shard = 1;
+        implicit uint32 timeout_ms = 2;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Created {
-    #[prost(int64, tag = "1")]
-    pub(crate) id: i64,
-}
+    Created {
+        implicit int64 id = 1;
+    }
 
-#[derive(Clone, Message)]
-pub(crate) struct Session {
-    #[prost(int64, tag = "1")]
-    pub(crate) shard: i64,
-    #[prost(int64, tag = "2")]
-    pub(crate) id: i64,
+    Session {
+        implicit int64 shard = 1;
+        implicit int64 id = 2;
+    }
 }
 
 /// Of the messages whose first field is their only list.
 static LIST: Shape = Shape(&[(1, &FLAT)]);
 static NAMESPACE: Shape = Shape(&[(2, &LIST)]);
-static NAMESPACES: Shape = Shape(&[(1, &NAMESPACE)]);
-static WRITE_RESPONSE: Shape = Shape(&[(1, &FLAT), (2, &FLAT)]);
-static ENTRIES: Shape = Shape(&[(4, &FLAT)]);
 
 impl ResponseMessage for Assignments {
-    fn shape() -> &'static Shape {
-        &NAMESPACES
-    }
+    const SHAPE: &'static Shape = &Shape(&[(1, &NAMESPACE)]);
 }
 
 impl ResponseMessage for WriteResponse {
-    fn shape() -> &'static Shape {
-        &WRITE_RESPONSE
-    }
+    const SHAPE: &'static Shape = &Shape(&[(1, &FLAT), (2, &FLAT)]);
 }
 
 impl ResponseMessage for Records {
-    fn shape() -> &'static Shape {
-        &LIST
-    }
+    const SHAPE: &'static Shape = &LIST;
 }
 
 impl ResponseMessage for Notifications {
-    fn shape() -> &'static Shape {
-        &ENTRIES
-    }
+    const SHAPE: &'static Shape = &Shape(&[(4, &FLAT)]);
 }
 
 impl ResponseMessage for Created {}
