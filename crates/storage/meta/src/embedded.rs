@@ -40,7 +40,7 @@ use group::{Groups, Load};
 use held::HeldFile;
 use medium::{LookedAt, Medium, Overlay};
 pub use tables::FORMAT_VERSION;
-use tables::{Changes, DatabaseOpenFault, Fault, Owner, Tables, Written};
+use tables::{Changes, Fault, Owner, Tables, Written};
 
 use crate::lease::Leases;
 use crate::memory::PageBuilder;
@@ -201,8 +201,7 @@ impl EmbeddedStore {
                 )) => {
                     backend = self.medium.attach().map_err(refuse_io)?;
                     let overlay = Overlay::over(Arc::clone(&backend)).map_err(refuse_io)?;
-                    let flush_failed = Arc::clone(&self.flush_failed);
-                    (open_tables(&*self.medium, Arc::new(overlay), &flush_failed)?, Some(why))
+                    (open_tables(&*self.medium, Arc::new(overlay), &self.flush_failed)?, Some(why))
                 }
                 Err(error) => return Err(error),
             };
@@ -232,10 +231,8 @@ impl EmbeddedStore {
             let cause: Cause = Arc::new(io::Error::other("the committing thread panicked"));
             Err(MetaError::Unknown { cause })
         };
-        match self.groups.submit(request, load, |requests| self.commit(requests), broken) {
-            Ok(answer) => answer,
-            Err(overfull) => Err(Refusal::Busy { waiting: overfull.waiting }.into()),
-        }
+        let reply = self.groups.submit(request, load, |requests| self.commit(requests), broken);
+        reply.map_err(|overfull| Refusal::Busy { waiting: overfull.waiting })?
     }
 
     /// Runs a group of requests in one transaction and answers each.
@@ -489,7 +486,7 @@ pub(crate) fn create_if_missing(directory: &Directory) -> Result<(), MetaError> 
     file.set_len(0).map_err(refuse_io)?;
     let backend = FileBackend::new(file).map_err(|error| Fault::from(error).into_refusal())?;
     let whole = Tables::open(Arc::new(backend), &Arc::default(), Some(Owner::Alone));
-    let whole = whole.map_err(|fault| refuse_open(fault, &path))?;
+    let whole = whole.map_err(|fault| fault.at_opening(&path))?;
     // Renamed while it is held open, and so while nobody else can take it for a leftover.
     let named = directory.rename_new(EMBEDDED_FILE_NEW, EMBEDDED_FILE);
     named.and_then(|()| directory.sync()).map_err(refuse_io)?;
@@ -503,14 +500,7 @@ fn open_tables(
     flush_failed: &Arc<AtomicBool>,
 ) -> Result<Tables, MetaError> {
     let opened = Tables::open(backend, flush_failed, medium.owner());
-    opened.map_err(|fault| refuse_open(fault, medium.path()))
-}
-
-fn refuse_open(fault: DatabaseOpenFault, path: &Path) -> MetaError {
-    match fault {
-        DatabaseOpenFault::InUse => Refusal::InUse { path: path.to_path_buf() }.into(),
-        DatabaseOpenFault::Fault(fault) => fault.into_refusal().into(),
-    }
+    opened.map_err(|fault| fault.at_opening(medium.path()).into())
 }
 
 pub(crate) fn refuse_io(error: io::Error) -> MetaError {

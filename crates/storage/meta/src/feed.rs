@@ -10,7 +10,7 @@ use std::time::Duration;
 use thetis_types::sync::Mutex;
 use thetis_types::{set_of, thread};
 
-use crate::{Key, KeyRange, MetaError, MetaStore, PAGE_ITEMS_MAX, Versioned, Wake, Watch};
+use crate::{Key, MetaError, MetaStore, PAGE_ITEMS_MAX, Versioned, Wake, Watch, items};
 
 /// Keys of a page that cost about as much as one key that is read by name.
 const PAGED_PER_NAMED: usize = 8;
@@ -131,15 +131,11 @@ impl Feed {
     ) -> Result<usize, E> {
         let mut unseen = set_of(known);
         let mut count = 0;
-        let mut range = Some(KeyRange::under(self.prefix.clone()));
-        while let Some(part) = range {
-            let page = self.meta.range(&part, PAGE_ITEMS_MAX)?;
-            count += page.items.len();
-            for item in page.items {
-                unseen.remove(&item.key);
-                apply(&item.key, Some(item.stored))?;
-            }
-            range = page.next;
+        for item in items(&*self.meta, self.prefix.clone()) {
+            let item = item?;
+            count += 1;
+            unseen.remove(&item.key);
+            apply(&item.key, Some(item.stored))?;
         }
         unseen.iter().try_for_each(|key| apply(key, None))?;
         Ok(count)

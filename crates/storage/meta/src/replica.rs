@@ -23,11 +23,10 @@ use redb::ReadTransaction;
 use serde::{Deserialize, Serialize};
 use thetis_os::Directory;
 
-use self::checked::{refuse_opening, without_panic};
-use crate::embedded::medium::PRIVATE;
-use crate::embedded::medium::sync_directory;
+use self::checked::open_checked;
+use crate::embedded::medium::{PRIVATE, sync_directory};
 pub use crate::embedded::tables::Rows;
-use crate::embedded::tables::{Changes, DatabaseOpenFault, Fault, Owner, Tables, position_in};
+use crate::embedded::tables::{Changes, Fault, Owner, Tables, position_in};
 use crate::embedded::{create_if_missing, refuse_io};
 use crate::memory::PageBuilder;
 use crate::watch::Watches;
@@ -436,12 +435,7 @@ fn open_tables(
     path: &Path,
     owner: Option<Owner>,
 ) -> Result<Opened, MetaError> {
-    let tables = without_panic(path, || {
-        Tables::open(file.clone(), &Arc::default(), owner).map_err(|fault| match fault {
-            DatabaseOpenFault::InUse => Refusal::InUse { path: path.to_owned() }.into(),
-            DatabaseOpenFault::Fault(fault) => refuse_opening(fault, path),
-        })
-    })?;
+    let tables = open_checked(path, || Tables::open(file.clone(), &Arc::default(), owner))?;
     Ok(Opened { tables: Arc::new(tables), file })
 }
 

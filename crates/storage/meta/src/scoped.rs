@@ -73,20 +73,12 @@ impl MetaStore for ScopedStore {
         self.whole.watch(&self.prefix.clone().join(prefix))
     }
 
-    fn grant_lease(&self, ttl: Duration) -> Result<LeaseId, MetaError> {
-        self.whole.grant_lease(ttl)
-    }
-
-    fn renew_lease(&self, lease: LeaseId) -> Result<Renewal, MetaError> {
-        self.whole.renew_lease(lease)
-    }
-
-    fn revoke_lease(&self, lease: LeaseId) -> Result<(), MetaError> {
-        self.whole.revoke_lease(lease)
-    }
-
-    fn sweep(&self) -> Result<u64, MetaError> {
-        self.whole.sweep()
+    crate::forward_reads_and_leases! {
+        whole:
+        grant_lease(ttl: Duration) -> LeaseId;
+        renew_lease(lease: LeaseId) -> Renewal;
+        revoke_lease(lease: LeaseId) -> ();
+        sweep() -> u64;
     }
 }
 

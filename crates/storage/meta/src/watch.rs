@@ -166,11 +166,9 @@ impl Watches {
 
     /// Wakes everybody for changes whose keys [`Watches::changed`] is told later.
     pub fn wake_early(&self) {
-        self.open
-            .lock()
-            .iter()
-            .filter_map(Weak::upgrade)
-            .for_each(|state| state.wake(Wake::Changed));
+        for state in self.open.lock().iter().filter_map(Weak::upgrade) {
+            state.wake(Wake::Changed);
+        }
     }
 
     /// Whether anybody watches.
@@ -181,11 +179,9 @@ impl Watches {
 
     /// Wakes everybody: any key may have changed.
     pub fn wake_all(&self, why: Wake) {
-        for watch in self.open.lock().iter() {
-            if let Some(state) = watch.upgrade() {
-                *state.keys.lock() = None;
-                state.wake(why);
-            }
+        for state in self.open.lock().iter().filter_map(Weak::upgrade) {
+            *state.keys.lock() = None;
+            state.wake(why);
         }
     }
 }

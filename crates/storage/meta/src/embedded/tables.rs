@@ -1,14 +1,15 @@
 //! The tables of `meta.redb`: `docs/formats/meta.md` in code. Owns the bytes of rows and the
 //! format version; does not decide which writes happen, nor what a failure means to their callers.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use redb::{
-    Database, DatabaseError, ReadableDatabase, ReadableTable, ReadableTableMetadata,
-    StorageBackend, Table, TableDefinition, TableHandle, WriteTransaction,
+    Database, ReadableDatabase, ReadableTable, ReadableTableMetadata, StorageBackend, Table,
+    TableDefinition, TableHandle, WriteTransaction,
 };
 
 use super::medium::Watched;
@@ -94,6 +95,14 @@ fault_from!(
 );
 
 impl Fault {
+    /// The refusal to open the file at `path`.
+    pub(crate) fn at_opening(self, path: &Path) -> Refusal {
+        match self {
+            Fault::Engine(redb::Error::DatabaseAlreadyOpen) => Refusal::InUse { path: path.into() },
+            fault => fault.into_refusal(),
+        }
+    }
+
     /// As an answer to a caller whose change certainly did not happen.
     pub(crate) fn into_refusal(self) -> Refusal {
         use std::io::ErrorKind::{FileTooLarge, InvalidData, QuotaExceeded, StorageFull};
@@ -142,22 +151,18 @@ impl Tables {
         backend: Arc<dyn StorageBackend>,
         flush_failed: &Arc<AtomicBool>,
         owner: Option<Owner>,
-    ) -> Result<Tables, DatabaseOpenFault> {
+    ) -> Result<Tables, Fault> {
         let watched = Watched { inner: backend, flush_failed: Arc::clone(flush_failed) };
         let database = Database::builder()
             .set_cache_size(CACHE_BYTES_MAX)
             // The engine verifies its checksums at no other time: a flipped bit would be served, or end the
             // process.
             .set_check_integrity_on_open(true)
-            .create_with_backend(watched)
-            .map_err(|error| match error {
-                DatabaseError::DatabaseAlreadyOpen => DatabaseOpenFault::InUse,
-                error => DatabaseOpenFault::Fault(error.into()),
-            })?;
+            .create_with_backend(watched)?;
         let tables = Tables { database, is_settled: AtomicBool::new(false) };
-        let found = tables.check_format().map_err(DatabaseOpenFault::Fault)?;
+        let found = tables.check_format()?;
         if owner.is_some_and(|owner| owner != found) {
-            return Err(DatabaseOpenFault::Fault(Fault::Owner(found)));
+            return Err(Fault::Owner(found));
         }
         Ok(tables)
     }
@@ -195,9 +200,7 @@ impl Tables {
 
     /// The last version given.
     pub(crate) fn version(&self) -> Result<u64, Fault> {
-        let store = self.database.begin_read()?.open_table(STORE)?;
-        let version = store.get(STORE_VERSION)?.map(|version| version.value());
-        version.ok_or_else(no_version)
+        last_version(&self.database.begin_read()?.open_table(STORE)?)
     }
 
     /// All leases and their times to live.
@@ -282,14 +285,6 @@ impl Tables {
     }
 }
 
-/// Why a file could not be opened.
-pub(crate) enum DatabaseOpenFault {
-    /// Somebody else has it.
-    InUse,
-    /// Anything else.
-    Fault(Fault),
-}
-
 /// The changes of one transaction; sees its own.
 pub(crate) struct Changes<'t> {
     values: Table<'t, &'static [u8], &'static [u8]>,
@@ -306,8 +301,7 @@ impl<'t> Changes<'t> {
         apply: impl FnOnce(&mut Changes<'_>) -> Result<T, Fault>,
     ) -> Result<(T, u64, u64, bool), Fault> {
         let mut store = txn.open_table(STORE)?;
-        let before = store.get(STORE_VERSION)?.map(|version| version.value());
-        let before = before.ok_or_else(no_version)?;
+        let before = last_version(&store)?;
         let mut changes = Changes {
             values: txn.open_table(VALUES)?,
             leases: txn.open_table(LEASES)?,
@@ -445,8 +439,9 @@ impl<'t> Changes<'t> {
     }
 }
 
-fn no_version() -> Fault {
-    Fault::Row("the table of the store names no last version".to_string())
+fn last_version(store: &impl ReadableTable<&'static str, u64>) -> Result<u64, Fault> {
+    let version = store.get(STORE_VERSION)?.map(|version| version.value());
+    version.ok_or_else(|| Fault::Row("the table of the store names no last version".to_string()))
 }
 
 fn lease_key(lease: LeaseId, key: &Key) -> Vec<u8> {

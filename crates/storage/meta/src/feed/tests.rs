@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::conformance::ManualClock;
-use crate::{LeaseId, MemoryStore, Page, Refusal, Renewal, Watches, Write, WriteOutcome};
+use crate::{KeyRange, LeaseId, MemoryStore, Page, Refusal, Renewal, Watches, Write, WriteOutcome};
 use crate::{WATCH_KEYS_MAX, write_all};
 
 const KEYS: u64 = 10_000;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 use redb::backends::FileBackend;
-use redb::{Database, DatabaseError, StorageBackend};
+use redb::{Database, StorageBackend};
 use rustix::fs::Advice;
 
 use crate::embedded::medium::{Overlay, Watched, settle};
@@ -104,14 +104,7 @@ impl CheckedFile {
         let backend = Watched { inner: self.clone(), flush_failed: Arc::default() };
         let mut builder = Database::builder();
         builder.set_cache_size(cache_bytes).set_check_integrity_on_open(true);
-        without_panic(path, || {
-            builder.create_with_backend(backend).map_err(|error| match error {
-                DatabaseError::DatabaseAlreadyOpen => {
-                    Refusal::InUse { path: path.to_owned() }.into()
-                }
-                error => refuse_opening(error.into(), path),
-            })
-        })
+        open_checked(path, || Ok(builder.create_with_backend(backend)?))
     }
 
     /// The first damage that a read or the scrub has found.
@@ -316,12 +309,13 @@ fn corrupt(what: String) -> MetaError {
 }
 
 /// Why a file did not open. What redb objects to is damage, unless the medium refused a write.
-pub(super) fn refuse_opening(fault: Fault, path: &Path) -> MetaError {
+fn refuse_opening(fault: Fault, path: &Path) -> MetaError {
+    use redb::Error::{DatabaseAlreadyOpen, Io, PreviousIo};
     let refusal = match fault {
-        Fault::Engine(error) if !matches!(error, redb::Error::Io(_) | redb::Error::PreviousIo) => {
+        Fault::Engine(error) if !matches!(error, Io(_) | PreviousIo | DatabaseAlreadyOpen) => {
             Refusal::Corrupt { what: error.to_string() }
         }
-        fault => fault.into_refusal(),
+        fault => fault.at_opening(path),
     };
     match refusal {
         Refusal::Corrupt { what } => corrupt(format!("{}: {what}", path.display())),
@@ -330,10 +324,11 @@ pub(super) fn refuse_opening(fault: Fault, path: &Path) -> MetaError {
 }
 
 /// Opens a file. redb asserts some properties of a header before it has verified a checksum.
-pub(super) fn without_panic<T>(
+pub(super) fn open_checked<T>(
     path: &Path,
-    open: impl FnOnce() -> Result<T, MetaError>,
+    open: impl FnOnce() -> Result<T, Fault>,
 ) -> Result<T, MetaError> {
     let opened = catch_unwind(AssertUnwindSafe(open));
-    opened.unwrap_or_else(|_| Err(corrupt(format!("{} is invalid", path.display()))))
+    let opened = opened.map_err(|_| corrupt(format!("{} is invalid", path.display())))?;
+    opened.map_err(|fault| refuse_opening(fault, path))
 }

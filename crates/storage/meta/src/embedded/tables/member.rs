@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Changes, FORMAT_OF_MEMBER, Fault, LEASE_KEYS, LEASES, STORE, STORE_FORMAT, STORE_VERSION,
-    Tables, VALUES, decode_key, decode_row, lease_key, no_version,
+    Tables, VALUES, decode_key, decode_row, last_version, lease_key,
 };
 
 /// What only a member of a cluster has: the name of a fact and the fact, encoded by the cluster's engine.
@@ -118,8 +118,7 @@ impl Rows {
     ) -> Result<Rows, Fault> {
         let mut rows = Rows::default();
         if after.is_none() {
-            let version = read.open_table(STORE)?.get(STORE_VERSION)?.map(|found| found.value());
-            rows.version = Some(version.ok_or_else(no_version)?);
+            rows.version = Some(last_version(&read.open_table(STORE)?)?);
             for row in read.open_table(LEASES)?.iter()? {
                 let (lease, ttl_ms) = row?;
                 rows.leases.push((lease.value(), ttl_ms.value()));
