@@ -42,7 +42,7 @@ use self::service::Bucket;
 use self::wire::Failure;
 use crate::{
     Cause, OBJECT_BYTES_MAX, ObjectError, ObjectInfo, ObjectKey, ObjectStore, Page, Place, Request,
-    Settings, billing, size_of,
+    Settings, beyond, billing, size_of,
 };
 
 /// Threads that speak with the store.
@@ -351,10 +351,6 @@ impl ObjectStore for BucketObjects {
 
 fn info(key: ObjectKey, meta: &ObjectMeta) -> ObjectInfo {
     ObjectInfo { key, size: meta.size, created_ms: meta.last_modified.timestamp_millis() }
-}
-
-fn beyond(key: &ObjectKey, range: &Range<u64>, size: u64) -> ObjectError {
-    ObjectError::Range { key: key.clone(), start: range.start, end: range.end, size }
 }
 
 #[cfg(test)]

@@ -33,18 +33,15 @@ impl ObjectKey {
         let text = text.into();
         let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
         let what = if text.len() > KEY_BYTES_MAX {
-            Some("it is too long")
+            "it is too long"
         } else if text.split('/').any(|segment| segment.chars().all(|c| c == '.')) {
-            Some("a segment is empty or made of dots")
+            "a segment is empty or made of dots"
         } else if !text.chars().all(|c| plain(c) || c == '/') {
-            Some("it has another character")
+            "it has another character"
         } else {
-            None
+            return Ok(ObjectKey(text));
         };
-        match what {
-            Some(what) => Err(KeyError { text, what }),
-            None => Ok(ObjectKey(text)),
-        }
+        Err(KeyError { text, what })
     }
 
     /// The key of an object that another program has named, which may also have `=`. Listings leave those out.

@@ -58,37 +58,23 @@ pub const PAGE_KEYS_MAX: usize = 1000;
 /// Keys in one page of a bucket that lists in no order. It reads the whole prefix for each page, so [`pages`] asks for this many.
 const SORTED_KEYS_MAX: usize = 1_000_000;
 
-/// What a store can be asked, one for each method of [`ObjectStore`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Request {
-    /// [`ObjectStore::create`].
-    Create,
-    /// [`ObjectStore::read`].
-    Read,
-    /// [`ObjectStore::head`].
-    Head,
-    /// [`ObjectStore::list`].
-    List,
-    /// [`ObjectStore::delete`].
-    Delete,
-}
-
-impl Request {
-    /// All of them, in the order of their numbers.
-    pub const ALL: [Request; 5] =
-        [Request::Create, Request::Read, Request::Head, Request::List, Request::Delete];
-
-    /// The word for it, a verb.
-    #[must_use]
-    pub const fn word(self) -> &'static str {
-        match self {
-            Request::Create => "create",
-            Request::Read => "read",
-            Request::Head => "head",
-            Request::List => "list",
-            Request::Delete => "delete",
-        }
+thetis_types::named_enum! {
+    /// What a store can be asked, one for each method of [`ObjectStore`].
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum Request {
+        /// [`ObjectStore::create`].
+        Create = "create",
+        /// [`ObjectStore::read`].
+        Read = "read",
+        /// [`ObjectStore::head`].
+        Head = "head",
+        /// [`ObjectStore::list`].
+        List = "list",
+        /// [`ObjectStore::delete`].
+        Delete = "delete",
     }
+    /// The word for it, a verb.
+    pub fn word;
 }
 
 /// What a store knows of an object without its bytes.
@@ -159,6 +145,10 @@ pub(crate) fn size_of(key: &ObjectKey, parts: &[Bytes]) -> Result<u64, ObjectErr
         return Err(ObjectError::TooLarge { key: key.clone(), bytes, max: OBJECT_BYTES_MAX });
     }
     Ok(bytes)
+}
+
+pub(crate) fn beyond(key: &ObjectKey, range: &Range<u64>, size: u64) -> ObjectError {
+    ObjectError::Range { key: key.clone(), start: range.start, end: range.end, size }
 }
 
 /// Where a store keeps its objects.

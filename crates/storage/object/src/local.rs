@@ -30,8 +30,8 @@ use thetis_types::clock::Clock;
 use thetis_types::sync::Mutex;
 
 use crate::{
-    Cause, ObjectError, ObjectInfo, ObjectKey, ObjectStore, Page, Place, Request, page_keys,
-    size_of,
+    Cause, ObjectError, ObjectInfo, ObjectKey, ObjectStore, Page, Place, Request, beyond,
+    page_keys, size_of,
 };
 
 /// Where files grow. No object can have this name.
@@ -224,9 +224,7 @@ impl ObjectStore for LocalObjects {
         self.prepare(&[bytes])
             .and_then(|file| self.name(file, &path, |it| it.persist(&path)))
             .map_err(|error| refused(Request::Create, key, &error))?;
-        self.sync_names(&path).map_err(|error| {
-            ObjectError::unknown(Request::Create, key, cause(&error), error.to_string())
-        })
+        self.sync_names(&path).map_err(|error| unknown(Request::Create, key, &error))
     }
 
     fn create(&self, key: &ObjectKey, parts: &[Bytes]) -> Result<(), ObjectError> {
@@ -239,9 +237,7 @@ impl ObjectStore for LocalObjects {
         match (is_new, synced) {
             (true, Ok(())) => Ok(()),
             (false, Ok(())) => Err(ObjectError::Exists { key: key.clone() }),
-            (true, Err(error)) => {
-                Err(ObjectError::unknown(Request::Create, key, cause(&error), error.to_string()))
-            }
+            (true, Err(error)) => Err(unknown(Request::Create, key, &error)),
             (false, Err(error)) => Err(refused(Request::Create, key, &error)),
         }
     }
@@ -253,12 +249,7 @@ impl ObjectStore for LocalObjects {
         let size = metadata.len();
         let bytes = range.end.checked_sub(range.start).filter(|_| range.end <= size);
         let Some(bytes) = bytes.and_then(|bytes| usize::try_from(bytes).ok()) else {
-            return Err(ObjectError::Range {
-                key: key.clone(),
-                start: range.start,
-                end: range.end,
-                size,
-            });
+            return Err(beyond(key, &range, size));
         };
         let mut buffer = vec![0; bytes];
         file.read_exact_at(&mut buffer, range.start).map_err(|error| failed(&error))?;
@@ -296,9 +287,10 @@ impl ObjectStore for LocalObjects {
     fn delete(&self, key: &ObjectKey) -> Result<(), ObjectError> {
         let path = self.path(key);
         match fs::remove_file(&path) {
-            Ok(()) => self.sync_names(&path).map(|()| self.prune(&path)).map_err(|error| {
-                ObjectError::unknown(Request::Delete, key, cause(&error), error.to_string())
-            }),
+            Ok(()) => self
+                .sync_names(&path)
+                .map(|()| self.prune(&path))
+                .map_err(|error| unknown(Request::Delete, key, &error)),
             Err(error) if is_missing(&error) => {
                 self.must_be_there().map_err(|error| refused(Request::Delete, key, &error))
             }
@@ -401,6 +393,10 @@ fn refused(request: Request, key: &ObjectKey, error: &io::Error) -> ObjectError 
         _ => error.to_string(),
     };
     ObjectError::refused(request, key, cause, detail)
+}
+
+fn unknown(request: Request, key: &ObjectKey, error: &io::Error) -> ObjectError {
+    ObjectError::unknown(request, key, cause(error), error.to_string())
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use thetis_types::clock::Clock;
 use thetis_types::sync::RwLock;
 
-use crate::{ObjectError, ObjectInfo, ObjectKey, ObjectStore, Page, page_keys, size_of};
+use crate::{ObjectError, ObjectInfo, ObjectKey, ObjectStore, Page, beyond, page_keys, size_of};
 
 /// A store in memory. Clones share it.
 #[derive(Clone)]
@@ -54,12 +54,7 @@ impl ObjectStore for MemoryObjects {
         let objects = self.objects.read();
         let (bytes, _) =
             objects.get(key).ok_or_else(|| ObjectError::Missing { key: key.clone() })?;
-        let beyond = || ObjectError::Range {
-            key: key.clone(),
-            start: range.start,
-            end: range.end,
-            size: bytes.len() as u64,
-        };
+        let beyond = || beyond(key, &range, bytes.len() as u64);
         let start = usize::try_from(range.start).map_err(|_| beyond())?;
         let end = usize::try_from(range.end).map_err(|_| beyond())?;
         if start > end || end > bytes.len() {
@@ -79,10 +74,7 @@ impl ObjectStore for MemoryObjects {
         keys_max: usize,
     ) -> Result<Page, ObjectError> {
         let objects = self.objects.read();
-        let first = match after {
-            Some(after) => Bound::Excluded(after.max(prefix)),
-            None => Bound::Excluded(prefix),
-        };
+        let first = Bound::Excluded(after.map_or(prefix, |after| after.max(prefix)));
         let mut found = objects
             .range((first, Bound::Unbounded))
             .filter(|(key, _)| key.is_under(prefix))

@@ -13,62 +13,41 @@ use thetis_types::measure::{Figure, Latency, Samples};
 use crate::billing::{self, Payer};
 use crate::{ObjectError, ObjectInfo, ObjectKey, ObjectStore, Page, Place, Request};
 
-/// What a request is made for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Purpose {
-    /// To make records durable, and to find them again after a crash.
-    Wal,
-    /// To write records in the form that is read.
-    Materialise,
-    /// To make few large objects of many small ones.
-    Merge,
-    /// To answer a reader.
-    Read,
-    /// To delete what nothing names.
-    Collect,
-    /// To pass records to a leader in another zone.
-    Staging,
-    /// To write and maintain a table.
-    Table,
-    /// Anything else, such as backups of metadata.
-    Other,
+thetis_types::named_enum! {
+    /// What a request is made for.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum Purpose {
+        /// To make records durable, and to find them again after a crash.
+        Wal = "wal",
+        /// To write records in the form that is read.
+        Materialise = "materialise",
+        /// To make few large objects of many small ones.
+        Merge = "merge",
+        /// To answer a reader.
+        Read = "read",
+        /// To delete what nothing names.
+        Collect = "collect",
+        /// To pass records to a leader in another zone.
+        Staging = "staging",
+        /// To write and maintain a table.
+        Table = "table",
+        /// Anything else, such as backups of metadata.
+        Other = "other",
+    }
+    /// The word for it.
+    pub fn word;
 }
 
 impl Purpose {
     /// The first of all, in their order.
-    pub const FIRST: Purpose = Purpose::Wal;
-
-    const ALL: [Purpose; 8] = [
-        Purpose::Wal,
-        Purpose::Materialise,
-        Purpose::Merge,
-        Purpose::Read,
-        Purpose::Collect,
-        Purpose::Staging,
-        Purpose::Table,
-        Purpose::Other,
-    ];
-
-    /// The word for it.
-    #[must_use]
-    pub const fn word(self) -> &'static str {
-        match self {
-            Purpose::Wal => "wal",
-            Purpose::Materialise => "materialise",
-            Purpose::Merge => "merge",
-            Purpose::Read => "read",
-            Purpose::Collect => "collect",
-            Purpose::Staging => "staging",
-            Purpose::Table => "table",
-            Purpose::Other => "other",
-        }
-    }
+    pub const FIRST: Purpose = Purpose::ALL[0];
 }
 
 /// Counts by request.
 type ByRequest = [Counts; Request::ALL.len()];
 
 /// A store whose requests are counted.
+#[derive(Clone)]
 pub struct MeteredObjects {
     inner: Arc<dyn ObjectStore>,
     clock: Arc<dyn Clock>,
@@ -134,25 +113,15 @@ impl MeteredObjects {
     /// The same store, for requests of one purpose.
     #[must_use]
     pub fn for_purpose(&self, purpose: Purpose) -> Arc<dyn ObjectStore> {
-        Arc::new(self.view(purpose, None))
+        Arc::new(View { meter: self.clone(), purpose, act: None })
     }
 
     /// The same store, for one act of that purpose.
     #[must_use]
     pub fn for_act(&self, purpose: Purpose) -> Act {
         let counts: Arc<ByRequest> = Arc::default();
-        Act { store: Arc::new(self.view(purpose, Some(Arc::clone(&counts)))), counts }
-    }
-
-    fn view(&self, purpose: Purpose, act: Option<Arc<ByRequest>>) -> View {
-        View {
-            inner: Arc::clone(&self.inner),
-            clock: Arc::clone(&self.clock),
-            counts: Arc::clone(&self.counts),
-            times: Arc::clone(&self.times),
-            purpose,
-            act,
-        }
+        let view = View { meter: self.clone(), purpose, act: Some(Arc::clone(&counts)) };
+        Act { store: Arc::new(view), counts }
     }
 
     /// Adds what was counted so far. Of what never happened nothing is said.
@@ -192,10 +161,7 @@ impl MeteredObjects {
 }
 
 struct View {
-    inner: Arc<dyn ObjectStore>,
-    clock: Arc<dyn Clock>,
-    counts: Arc<[ByRequest; Purpose::ALL.len()]>,
-    times: Arc<[Latency; Request::ALL.len()]>,
+    meter: MeteredObjects,
     purpose: Purpose,
     /// Of the act it is for, if that is counted on its own.
     act: Option<Arc<ByRequest>>,
@@ -209,21 +175,22 @@ impl View {
         call: impl FnOnce() -> Result<T, ObjectError>,
         bytes: impl FnOnce(&T) -> u64,
     ) -> Result<T, ObjectError> {
-        let started = self.clock.monotonic();
+        let MeteredObjects { inner, clock, counts, times } = &self.meter;
+        let started = clock.monotonic();
         let payer = Payer::new(self.purpose, []);
         let (answer, mut sent) = billing::counted(|| payer.pays(call));
-        self.times[request as usize].record(self.clock.monotonic().saturating_sub(started));
+        times[request as usize].record(clock.monotonic().saturating_sub(started));
         let (failures, bytes) = match &answer {
             Ok(answer) => (0, bytes(answer)),
             Err(ObjectError::Refused { .. } | ObjectError::Unknown { .. }) => (1, 0),
             // The store works: it said what there is.
             Err(_) => (0, 0),
         };
-        if sent.is_empty() && !matches!(self.inner.place(), Some(Place::Bucket(_))) {
+        if sent.is_empty() && !matches!(inner.place(), Some(Place::Bucket(_))) {
             payer.pays(|| billing::add(request, 1, bytes));
             sent.push(RequestCount { request, requests: 1, bytes });
         }
-        for counts in self.act.as_deref().into_iter().chain([&self.counts[self.purpose as usize]]) {
+        for counts in self.act.as_deref().into_iter().chain([&counts[self.purpose as usize]]) {
             counts[request as usize].failures.fetch_add(failures, Ordering::Relaxed);
             for RequestCount { request, requests, bytes } in &sent {
                 counts[*request as usize].requests.fetch_add(*requests, Ordering::Relaxed);
@@ -237,21 +204,21 @@ impl View {
 impl ObjectStore for View {
     fn create(&self, key: &ObjectKey, parts: &[Bytes]) -> Result<(), ObjectError> {
         let bytes = parts.iter().map(|part| part.len() as u64).sum();
-        self.count(Request::Create, || self.inner.create(key, parts), |()| bytes)
+        self.count(Request::Create, || self.meter.inner.create(key, parts), |()| bytes)
     }
 
     fn read(&self, key: &ObjectKey, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        let read = || self.inner.read(key, range);
+        let read = || self.meter.inner.read(key, range);
         self.count(Request::Read, read, |bytes| bytes.len() as u64)
     }
 
     fn read_up_to(&self, key: &ObjectKey, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        let read = || self.inner.read_up_to(key, range);
+        let read = || self.meter.inner.read_up_to(key, range);
         self.count(Request::Read, read, |bytes| bytes.len() as u64)
     }
 
     fn head(&self, key: &ObjectKey) -> Result<Option<ObjectInfo>, ObjectError> {
-        self.count(Request::Head, || self.inner.head(key), |_| 0)
+        self.count(Request::Head, || self.meter.inner.head(key), |_| 0)
     }
 
     fn list(
@@ -260,11 +227,11 @@ impl ObjectStore for View {
         after: Option<&ObjectKey>,
         keys_max: usize,
     ) -> Result<Page, ObjectError> {
-        self.count(Request::List, || self.inner.list(prefix, after, keys_max), |_| 0)
+        self.count(Request::List, || self.meter.inner.list(prefix, after, keys_max), |_| 0)
     }
 
     fn delete(&self, key: &ObjectKey) -> Result<(), ObjectError> {
-        self.count(Request::Delete, || self.inner.delete(key), |()| 0)
+        self.count(Request::Delete, || self.meter.inner.delete(key), |()| 0)
     }
 }
 

@@ -2,10 +2,10 @@
 //! responses mean together. `client` decides which requests may be carried out twice.
 
 use std::pin::pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::select;
+use thetis_types::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::wire::Failure;
@@ -77,10 +77,6 @@ impl State {
 }
 
 impl Hedging {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sends `request`, and once more if it is slow. The connection of the slower one is closed.
     pub(super) async fn send<T, F>(
         &self,
@@ -99,16 +95,16 @@ impl Hedging {
             let sent = Instant::now();
             let result = request().await;
             if matches!(result, Ok(_) | Err(Failure::Answered { status: 404, .. })) {
-                self.state().responded(twice, bytes, sent.elapsed());
+                self.0.lock().responded(twice, bytes, sent.elapsed());
             }
             result
         };
         let mut first = pin!(timed());
-        let delay = self.state().delay(twice, bytes);
+        let delay = self.0.lock().delay(twice, bytes);
         if let Ok(result) = timeout(delay, &mut first).await {
             return result;
         }
-        if !self.state().take_hedge() {
+        if !self.0.lock().take_hedge() {
             return first.await;
         }
         tracing::debug!(?delay, "a slow request to the object store is sent a second time");

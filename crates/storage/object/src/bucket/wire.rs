@@ -84,14 +84,8 @@ impl Failure {
 
     /// The failure that `error` brings along.
     pub(super) fn of(error: &object_store::Error) -> Failure {
-        let mut next: Option<&(dyn Error + 'static)> = Some(error);
-        while let Some(one) = next {
-            if let Some(failure) = one.downcast_ref::<Failure>() {
-                return failure.clone();
-            }
-            next = one.source();
-        }
-        Failure::Lost { detail: error.to_string() }
+        let known = causes(error).find_map(|it| it.downcast_ref::<Failure>());
+        known.cloned().unwrap_or_else(|| Failure::Lost { detail: error.to_string() })
     }
 
     /// The same failure, or what is to be done about it where the credentials of `source` are too old.
@@ -312,11 +306,11 @@ fn is_unsent(error: &HttpError) -> bool {
 
 /// The last of a chain of errors says what happened; those before it, that something did.
 fn innermost(error: &HttpError) -> String {
-    let mut last: &dyn Error = error;
-    while let Some(next) = last.source() {
-        last = next;
-    }
-    last.to_string()
+    causes(error).last().unwrap_or(error).to_string()
+}
+
+fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |error| (*error).source())
 }
 
 /// Code and message of a refusal, or what there is instead.

@@ -117,13 +117,12 @@ impl Source {
             (None, Some(_)) => return Err(format!("{SECRET_KEY} is set, but not {KEY_ID}").into()),
             (None, None) => {}
         }
-        if variable("AWS_WEB_IDENTITY_TOKEN_FILE").is_some() {
-            return match variable("AWS_ROLE_ARN") {
-                Some(_) => Ok(Source::WebIdentity),
-                None => Err("AWS_WEB_IDENTITY_TOKEN_FILE is set, but not AWS_ROLE_ARN"
-                    .to_owned()
-                    .into()),
-            };
+        let has_both = |first: &str, second: &str| match (variable(first), variable(second)) {
+            (Some(_), None) => Err(format!("{first} is set, but not {second}")),
+            (first, _) => Ok(first.is_some()),
+        };
+        if has_both("AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN")? {
+            return Ok(Source::WebIdentity);
         }
         if let Some(file) = file(&variable)? {
             return Ok(file);
@@ -131,14 +130,9 @@ impl Source {
         if variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI").is_some() {
             return Ok(Source::Container);
         }
-        if variable("AWS_CONTAINER_CREDENTIALS_FULL_URI").is_some() {
-            return match variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE") {
-                Some(_) => Ok(Source::Container),
-                None => Err("AWS_CONTAINER_CREDENTIALS_FULL_URI is set, but not \
-                             AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"
-                    .to_owned()
-                    .into()),
-            };
+        if has_both("AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")?
+        {
+            return Ok(Source::Container);
         }
         match endpoint {
             Some(endpoint) => Ok(Source::Instance { endpoint: Some(endpoint) }),
@@ -294,13 +288,9 @@ impl CredentialProvider for FileProvider {
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
         let read = read(&self.path, &self.profile);
         let mut last = self.last.lock();
-        match read {
-            Ok(keys) => Ok(Arc::new(last.insert(keys).credential())),
-            Err(why) => match &*last {
-                Some(keys) => Ok(Arc::new(keys.credential())),
-                None => Err(object_store::Error::Generic { store: "S3", source: why.into() }),
-            },
-        }
+        let keys = read.or_else(|why| last.take().ok_or(why));
+        let failed = |why: String| object_store::Error::Generic { store: "S3", source: why.into() };
+        Ok(Arc::new(last.insert(keys.map_err(failed)?).credential()))
     }
 }
 
