@@ -267,8 +267,7 @@ pub fn setting(name: &str, value: &str) -> String {
 
 /// As much of a client's text as a field takes.
 pub(crate) fn cut(text: &str) -> &str {
-    let end = (0..=FIELD_BYTES_MAX.min(text.len())).rev().find(|at| text.is_char_boundary(*at));
-    &text[..end.unwrap_or(0)]
+    &text[..text.floor_char_boundary(FIELD_BYTES_MAX)]
 }
 
 #[cfg(test)]

@@ -16,44 +16,35 @@ pub const ITERATIONS_MIN: u32 = 4096;
 /// Most rounds of a credential.
 pub const ITERATIONS_MAX: u32 = 16_384;
 
-/// How a password is hashed.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
-pub enum Mechanism {
-    /// With SHA-256.
-    #[serde(rename = "SCRAM-SHA-256")]
-    Sha256,
-    /// With SHA-512.
-    #[serde(rename = "SCRAM-SHA-512")]
-    Sha512,
+thetis_types::named_enum! {
+    /// How a password is hashed.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+    pub enum Mechanism {
+        /// With SHA-256.
+        #[serde(rename = "SCRAM-SHA-256")]
+        Sha256 = "SCRAM-SHA-256",
+        /// With SHA-512.
+        #[serde(rename = "SCRAM-SHA-512")]
+        Sha512 = "SCRAM-SHA-512",
+    }
+    /// Its registered name.
+    pub fn name;
 }
 
 impl Mechanism {
-    /// All of them.
-    pub const ALL: [Mechanism; 2] = [Mechanism::Sha256, Mechanism::Sha512];
-
-    /// Its registered name.
-    #[must_use]
-    pub fn name(self) -> &'static str {
+    fn algorithm(self) -> hmac::Algorithm {
         match self {
-            Mechanism::Sha256 => "SCRAM-SHA-256",
-            Mechanism::Sha512 => "SCRAM-SHA-512",
+            Mechanism::Sha256 => hmac::HMAC_SHA256,
+            Mechanism::Sha512 => hmac::HMAC_SHA512,
         }
     }
 
     pub(crate) fn hmac(self, key: &[u8], text: &[u8]) -> hmac::Tag {
-        let algorithm = match self {
-            Mechanism::Sha256 => hmac::HMAC_SHA256,
-            Mechanism::Sha512 => hmac::HMAC_SHA512,
-        };
-        hmac::sign(&hmac::Key::new(algorithm, key), text)
+        hmac::sign(&hmac::Key::new(self.algorithm(), key), text)
     }
 
     pub(crate) fn digest(self, bytes: &[u8]) -> digest::Digest {
-        let algorithm = match self {
-            Mechanism::Sha256 => &digest::SHA256,
-            Mechanism::Sha512 => &digest::SHA512,
-        };
-        digest::digest(algorithm, bytes)
+        digest::digest(self.algorithm().digest_algorithm(), bytes)
     }
 
     /// The password, made expensive to guess.

@@ -39,7 +39,7 @@ use event_listener::Event;
 use parking_lot::{Mutex, RwLock};
 use passwords::Passwords;
 use quota::Meters;
-use thetis_meta::{Key, MetaError, MetaStore, Wake, Watch, batches};
+use thetis_meta::{Key, MetaError, MetaStore, Wake, Watch, write_all};
 use thetis_types::clock::Entropy;
 use thetis_types::{map_of, set_of, thread};
 
@@ -336,8 +336,7 @@ impl Access {
         self.state.read().check_room(&changes).map_err(ChangeError::Limit)?;
         let writes = Vec::from_iter(changes.iter().cloned().map(Change::into_write));
         let keys = Vec::from_iter(writes.iter().map(|it| it.key.clone()));
-        let written = batches(writes).into_iter().try_for_each(|it| self.meta.batch(it).map(drop));
-        if let Err(error) = written {
+        if let Err(error) = write_all(&*self.meta, writes) {
             drop(reading);
             // Only metadata knows which of them were made. If it cannot tell, the first error says why.
             let _ = self.read();

@@ -5,7 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use std::num::NonZeroUsize;
 use std::sync::{Arc, OnceLock, Weak};
 
-use event_listener::{Event, Listener as _};
+use event_listener::Event;
 use parking_lot::Mutex;
 use ring::hmac;
 use subtle::ConstantTimeEq as _;
@@ -50,16 +50,6 @@ impl Check {
                 return *is_right;
             }
             done.await;
-        }
-    }
-
-    fn wait(&self) -> bool {
-        loop {
-            let done = self.done.listen();
-            if let Some(is_right) = self.is_right.get() {
-                return *is_right;
-            }
-            done.wait();
         }
     }
 
@@ -165,7 +155,7 @@ impl Passwords {
         }
         *blocked.entry(host.clone()).or_default() += 1;
         drop(blocked);
-        let is_right = self.start(claim).wait();
+        let is_right = *self.start(claim).is_right.wait();
         let mut blocked = self.blocked.lock();
         blocked.entry(host).and_modify(|own| *own -= 1);
         blocked.retain(|_, own| *own > 0);
@@ -265,6 +255,6 @@ mod tests {
             check
         };
         let checks: Vec<_> = (0..passwords.threads_max + 4).map(start).collect();
-        assert!(checks.iter().all(|check| !check.wait()));
+        assert!(checks.iter().all(|check| !check.is_right.wait()));
     }
 }

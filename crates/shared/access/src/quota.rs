@@ -20,30 +20,19 @@ const MICROS_PER_PERCENT: f64 = 10_000.0;
 /// At this many meters, those that no connection holds are dropped, even if their clients still owe a wait.
 const METERS_MAX: usize = 10_000;
 
-/// What is limited. The names are those of Apache Kafka.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Limit {
-    /// Bytes a second that producers send.
-    Produced,
-    /// Bytes a second that consumers take.
-    Consumed,
-    /// Percent of one thread's time that requests use. Its meter counts microseconds.
-    RequestTime,
-}
-
-impl Limit {
-    /// All of them.
-    pub const ALL: [Limit; 3] = [Limit::Produced, Limit::Consumed, Limit::RequestTime];
-
-    /// Its name.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Limit::Produced => "producer_byte_rate",
-            Limit::Consumed => "consumer_byte_rate",
-            Limit::RequestTime => "request_percentage",
-        }
+thetis_types::named_enum! {
+    /// What is limited. The names are those of Apache Kafka.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+    pub enum Limit {
+        /// Bytes a second that producers send.
+        Produced = "producer_byte_rate",
+        /// Bytes a second that consumers take.
+        Consumed = "consumer_byte_rate",
+        /// Percent of one thread's time that requests use. Its meter counts microseconds.
+        RequestTime = "request_percentage",
     }
+    /// Its name.
+    pub fn name;
 }
 
 /// One name, or all that have no quota of their own.

@@ -1,7 +1,5 @@
 //! The records in metadata (docs/formats/access.md): their keys, reading them, and the writes of a change.
 
-use std::fmt::Display;
-
 use bytes::Bytes;
 use thetis_meta::{
     Component, Key, KeyRange, MetaError, MetaStore, Table, UnreadableRecord, Write, items, keyspace,
@@ -83,8 +81,7 @@ pub(crate) fn read_all(meta: &dyn MetaStore) -> Result<Vec<Change>, MetaError> {
 
 /// What has become of the record with this key, which is without the prefix of [`all`].
 pub(crate) fn read_one(meta: &dyn MetaStore, key: &Key) -> Result<Option<Change>, MetaError> {
-    let whole = Key::decode(&[all().as_bytes(), key.as_bytes()].concat());
-    let key = whole.map_err(|error| corrupt(key, &error))?;
+    let key = all().join(key);
     change_of(&key, meta.get(&key)?.map(|stored| stored.value).as_ref())
 }
 
@@ -122,10 +119,6 @@ pub(crate) fn read_rules(
         range = page.next;
     }
     Ok(rules)
-}
-
-fn corrupt(key: &Key, why: &dyn Display) -> MetaError {
-    UnreadableRecord { key: key.clone(), detail: why.to_string() }.into()
 }
 
 /// The change after which `key` has this value, or none. `None` for a record of a later release.
@@ -166,5 +159,6 @@ fn change_of(key: &Key, value: Option<&Bytes>) -> Result<Option<Change>, MetaErr
 }
 
 fn parsed<T: serde::de::DeserializeOwned>(key: &Key, json: &[u8]) -> Result<T, MetaError> {
-    serde_json::from_slice(json).map_err(|error| corrupt(key, &error))
+    serde_json::from_slice(json)
+        .map_err(|error| UnreadableRecord { key: key.clone(), detail: error.to_string() }.into())
 }

@@ -15,43 +15,32 @@ use std::fmt;
 
 use crate::{Operation, Resource};
 
-/// A way to talk to a node.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Protocol {
-    /// The Kafka protocol.
-    Kafka,
-    /// Pulsar's binary protocol.
-    Pulsar,
-    /// Pulsar's admin and WebSocket APIs.
-    PulsarHttp,
-    /// The text protocol.
-    Text,
-    /// The admin listener.
-    Admin,
-    /// The HTTP API on the admin listener.
-    Api,
-    /// The Iceberg REST catalog on the admin listener.
-    Iceberg,
-    /// The REST API of the schema registry.
-    Registry,
+thetis_types::named_enum! {
+    /// A way to talk to a node.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+    pub enum Protocol {
+        /// The Kafka protocol.
+        Kafka = "kafka",
+        /// Pulsar's binary protocol.
+        Pulsar = "pulsar",
+        /// Pulsar's admin and WebSocket APIs.
+        PulsarHttp = "pulsar-http",
+        /// The text protocol.
+        Text = "text",
+        /// The admin listener.
+        Admin = "admin",
+        /// The HTTP API on the admin listener.
+        Api = "api",
+        /// The Iceberg REST catalog on the admin listener.
+        Iceberg = "iceberg",
+        /// The REST API of the schema registry.
+        Registry = "registry",
+    }
+    /// Its name in the audit trail.
+    pub fn name;
 }
 
 impl Protocol {
-    /// Its name in the audit trail.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Protocol::Kafka => "kafka",
-            Protocol::Pulsar => "pulsar",
-            Protocol::PulsarHttp => "pulsar-http",
-            Protocol::Text => "text",
-            Protocol::Admin => "admin",
-            Protocol::Api => "api",
-            Protocol::Iceberg => "iceberg",
-            Protocol::Registry => "registry",
-        }
-    }
-
     /// Its part of the table. The admin listener and its API define each row with its operation, in `thetis_admin`.
     #[must_use]
     pub fn rows(self) -> &'static [Row] {

@@ -18,39 +18,28 @@ pub const ANY_NAME: &str = "*";
 /// The principal in a rule that is about everybody.
 pub const ANY_USER: &str = "User:*";
 
-/// A kind of thing that there are rules about.
-#[derive(
-    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize, JsonSchema,
-)]
-#[serde(rename_all = "kebab-case")]
-pub enum Resource {
-    /// A topic of any protocol.
-    Topic,
-    /// A consumer group.
-    Group,
-    /// The cluster as a whole; its name is `kafka-cluster`.
-    Cluster,
-    /// The name of a producer that uses transactions.
-    TransactionalId,
-    /// A token that stands for a user.
-    DelegationToken,
-    /// A user, whom others may let act for them.
-    User,
-}
-
-impl Resource {
-    /// What messages call it.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Resource::Topic => "topic",
-            Resource::Group => "group",
-            Resource::Cluster => "cluster",
-            Resource::TransactionalId => "transactional id",
-            Resource::DelegationToken => "delegation token",
-            Resource::User => "user",
-        }
+thetis_types::named_enum! {
+    /// A kind of thing that there are rules about.
+    #[derive(
+        Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize, JsonSchema,
+    )]
+    #[serde(rename_all = "kebab-case")]
+    pub enum Resource {
+        /// A topic of any protocol.
+        Topic = "topic",
+        /// A consumer group.
+        Group = "group",
+        /// The cluster as a whole; its name is `kafka-cluster`.
+        Cluster = "cluster",
+        /// The name of a producer that uses transactions.
+        TransactionalId = "transactional id",
+        /// A token that stands for a user.
+        DelegationToken = "delegation token",
+        /// A user, whom others may let act for them.
+        User = "user",
     }
+    /// What messages call it.
+    pub fn name;
 }
 
 /// The name of the one cluster there is.

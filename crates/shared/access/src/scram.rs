@@ -167,12 +167,8 @@ impl Proof {
 
 /// The value of one attribute; extensions beside it are left alone.
 fn value<'a>(message: &'a str, name: &str) -> Result<&'a str, ScramError> {
-    let attributes = message.split(',').filter_map(|attribute| attribute.split_once('='));
-    attributes
-        .into_iter()
-        .find(|(found, _)| *found == name)
-        .map(|it| it.1)
-        .ok_or(ScramError::Malformed)
+    let found = message.split(',').find_map(|it| it.strip_prefix(name)?.strip_prefix('='));
+    found.ok_or(ScramError::Malformed)
 }
 
 fn unescaped(name: &str) -> Result<String, ScramError> {
