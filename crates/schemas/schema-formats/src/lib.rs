@@ -40,10 +40,11 @@ use crate::shape::Shape;
 use crate::value::Value;
 
 /// The language of a schema.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Format {
     /// Apache Avro.
+    #[default]
     Avro,
     /// Protocol Buffers.
     Protobuf,

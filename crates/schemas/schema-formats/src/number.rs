@@ -15,6 +15,12 @@ pub fn unscaled(text: &str, scale: u8) -> Option<i128> {
     let digits: i128 = [whole, fraction].concat().parse().ok()?;
     let exponent = i64::from(exponent.parse::<i32>().ok()?);
     let shift = exponent + i64::from(scale) - i64::try_from(fraction.len()).ok()?;
+    shifted(digits, shift)
+}
+
+/// `digits` times ten to the power of `shift`, if that is a whole number and fits.
+#[inline]
+pub(crate) fn shifted(digits: i128, shift: i64) -> Option<i128> {
     let factor = 10_i128.checked_pow(shift.unsigned_abs().try_into().ok()?)?;
     if shift >= 0 {
         digits.checked_mul(factor)

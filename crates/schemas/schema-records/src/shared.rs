@@ -250,7 +250,7 @@ impl Sides<'_> {
     ) -> Result<BTreeMap<Content, Version>, Unavailable> {
         let mut origins = BTreeMap::new();
         for version in self.versions(side, true) {
-            if let Some(half) = self.imported(&version, like)? {
+            if let Some(half) = import_like(&self.view.parsed(&version)?, like) {
                 origins.insert(content(&half), version);
             }
         }
@@ -274,15 +274,6 @@ impl Sides<'_> {
         }
     }
 
-    /// A version of a subject as a Pulsar schema, with the Protobuf message of `like`.
-    fn imported(
-        &self,
-        version: &Version,
-        like: &topic::Schema,
-    ) -> Result<Option<topic::Schema>, Unavailable> {
-        Ok(import_like(&self.view.parsed(version)?, like))
-    }
-
     /// Gives Pulsar each version of the subjects that it lacks. Returns whether there was one.
     fn import(&self, links: &Links, client: Option<&topic::Schema>) -> Result<bool, Unavailable> {
         let key = links.state.keys.iter().rfind(|it| !it.is_deleted);
@@ -290,7 +281,7 @@ impl Sides<'_> {
         let key =
             key.filter(|it| model.key_place != KeyPlace::Untyped && !links.has(Side::Key, it));
         if let Some(key) = key {
-            let imported = self.imported(key, &model.key)?;
+            let imported = import_like(&self.view.parsed(key)?, &model.key);
             model.key = imported
                 .or_else(|| links.latest.as_ref().map(|it| it.key.clone()))
                 .unwrap_or_default();
@@ -299,7 +290,7 @@ impl Sides<'_> {
         for version in
             links.state.values.iter().filter(|it| !it.is_deleted && !links.has(Side::Value, it))
         {
-            values.extend(self.imported(version, &model.value)?);
+            values.extend(import_like(&self.view.parsed(version)?, &model.value));
         }
         if values.is_empty() && key.is_some() && links.latest.is_some() {
             values.push(model.value.clone());

@@ -3,25 +3,29 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What is demanded of a new schema.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum Level {
-    /// Nothing.
-    None,
-    /// It reads what was written with the latest schema.
-    #[default]
-    Backward,
-    /// It reads what was written with any earlier schema.
-    BackwardTransitive,
-    /// The latest schema reads what is written with it.
-    Forward,
-    /// Every earlier schema reads what is written with it.
-    ForwardTransitive,
-    /// Both directions, with the latest schema.
-    Full,
-    /// Both directions, with every earlier schema.
-    FullTransitive,
+thetis_types::named_enum! {
+    /// What is demanded of a new schema.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
+    #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+    pub enum Level {
+        /// Nothing.
+        None = "NONE",
+        /// It reads what was written with the latest schema.
+        #[default]
+        Backward = "BACKWARD",
+        /// It reads what was written with any earlier schema.
+        BackwardTransitive = "BACKWARD_TRANSITIVE",
+        /// The latest schema reads what is written with it.
+        Forward = "FORWARD",
+        /// Every earlier schema reads what is written with it.
+        ForwardTransitive = "FORWARD_TRANSITIVE",
+        /// Both directions, with the latest schema.
+        Full = "FULL",
+        /// Both directions, with every earlier schema.
+        FullTransitive = "FULL_TRANSITIVE",
+    }
+    /// Its name, such as `FULL_TRANSITIVE`.
+    pub fn name;
 }
 
 /// Which of two schemas is the reader's.
@@ -33,36 +37,18 @@ pub enum Direction {
     OldReadsNew,
 }
 
-impl Level {
-    /// All levels.
-    pub const ALL: [Level; 7] = [
-        Level::None,
-        Level::Backward,
-        Level::BackwardTransitive,
-        Level::Forward,
-        Level::ForwardTransitive,
-        Level::Full,
-        Level::FullTransitive,
-    ];
+impl Direction {
+    /// The reader and the writer, in this order.
+    pub fn reader_and_writer<T>(self, new: T, old: T) -> (T, T) {
+        if self == Direction::NewReadsOld { (new, old) } else { (old, new) }
+    }
+}
 
+impl Level {
     /// The level of this name, in any case.
     #[must_use]
     pub fn of(name: &str) -> Option<Level> {
         Level::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(name))
-    }
-
-    /// Its name, such as `FULL_TRANSITIVE`.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Level::None => "NONE",
-            Level::Backward => "BACKWARD",
-            Level::BackwardTransitive => "BACKWARD_TRANSITIVE",
-            Level::Forward => "FORWARD",
-            Level::ForwardTransitive => "FORWARD_TRANSITIVE",
-            Level::Full => "FULL",
-            Level::FullTransitive => "FULL_TRANSITIVE",
-        }
     }
 
     /// The comparisons that a new schema must pass, newest first. `earlier` has the oldest schema first.

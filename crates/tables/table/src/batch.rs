@@ -33,6 +33,7 @@ pub(crate) const TIMESTAMP_MS_MAX: i64 = 253_402_300_799_999;
 pub(crate) const DAY_MS: i64 = 86_400_000;
 
 /// The records of one commit.
+#[derive(Default)]
 pub struct Batch {
     pub(crate) days: BTreeMap<i32, Vec<Pending>>,
     /// In a copy, the records that give no row because a later one has their key.
@@ -119,22 +120,15 @@ impl Batch {
         let steps_max = bytes_max.saturating_mul(STEPS_PER_BYTE).max(STEPS_MIN)
             / divisor.min(FIRST_BATCH_DIVISOR);
         Batch {
-            schema_bytes: 0,
-            records: 0,
             records_max: (steps_max / 4 * 3 / steps_per_record.max(1)).max(1),
             steps_max,
-            days: BTreeMap::new(),
-            superseded: Vec::new(),
-            forms: Vec::new(),
             reads_embedded: progress.reads_embedded,
             is_copy: progress.origin.is_copy,
-            has_decoded_keys: false,
-            has_raw: false,
-            bytes: 0,
             bytes_max,
             divisor,
             // All until a commit fails, and one in the smallest batch.
             days_max: (DAYS_MAX / divisor.div_ceil(FIRST_BATCH_DIVISOR).pow(2)).max(1),
+            ..Batch::default()
         }
     }
 

@@ -111,7 +111,7 @@ impl Position {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Progress {
     version: u32,
     pub(crate) origin: Origin,
@@ -131,15 +131,7 @@ pub(crate) struct Progress {
 
 impl Progress {
     pub(crate) fn new(origin: Origin, generation: i64) -> Progress {
-        Progress {
-            version: VERSION,
-            origin,
-            generation,
-            partitions: BTreeMap::new(),
-            reads_embedded: true,
-            truncated: None,
-            key_fields: BTreeSet::new(),
-        }
+        Progress { version: VERSION, origin, generation, reads_embedded: true, ..Self::default() }
     }
 
     pub(crate) fn of(table: &Table) -> Result<Option<Progress>, Error> {

@@ -95,16 +95,16 @@ impl WellKnown {
                 [Value::Bytes(bytes), _, Value::Int(written_scale)],
             ) => {
                 let digits = digits(bytes, budget)?;
-                let rescaled = rescale(&digits, i32::from(scale).saturating_sub(*written_scale));
-                let fitting =
-                    rescaled.filter(|number| number.unsigned_abs() < 10_u128.pow(precision.into()));
+                let shift = i64::from(scale) - i64::from(*written_scale);
+                let rescaled = digits.parse().ok().and_then(|it| number::shifted(it, shift));
+                let fitting = rescaled.and_then(|it| scalar::decimal(it, precision));
                 let misfit = || {
                     format!(
                         "{} does not fit decimal({precision}, {scale})",
                         with_point(&digits, *written_scale)
                     )
                 };
-                return Ok(Value::Decimal(fitting.ok_or_else(misfit)?));
+                return Ok(fitting.ok_or_else(misfit)?);
             }
             (WellKnown::DecimalText, [Value::Bytes(bytes), _, Value::Int(scale)]) => {
                 with_point(&digits(bytes, budget)?, *scale)
@@ -217,17 +217,6 @@ fn digits(bytes: &[u8], budget: &mut Budget) -> Result<String, Misfit> {
     }
     budget.spend(bytes.len().pow(2) / 16)?;
     Ok(number::digits(bytes))
-}
-
-/// `digits` times ten to the `power`, if that is a whole number.
-fn rescale(digits: &str, power: i32) -> Option<i128> {
-    let number: i128 = digits.parse().ok()?;
-    let factor = 10_i128.checked_pow(power.unsigned_abs())?;
-    if power >= 0 {
-        number.checked_mul(factor)
-    } else {
-        (number % factor == 0).then_some(number / factor)
-    }
 }
 
 fn decimal_fields(digits: i128, scale: i32) -> Json {

@@ -2,9 +2,9 @@
 
 use thetis_catalog::Topic;
 use thetis_records::convert::schemas::KeyPlace;
+use thetis_schema::Level;
 use thetis_schema::registry::{Error, Guard, Mode, Subject};
 use thetis_schema::topic::{Schema, SchemaError, SchemaType, Strategy};
-use thetis_schema::{Direction, Level};
 use thetis_schema_formats::{Format, Parsed, Policy};
 
 use super::forms::Export;
@@ -182,18 +182,13 @@ impl Sides<'_> {
     ) -> Result<Option<String>, Error> {
         for (version, direction) in level.comparisons(&self.versions(side, false)) {
             let (old, number) = (&self.view.parsed(version)?, version.number);
-            let (reader, writer, what) = match direction {
-                Direction::NewReadsOld => {
-                    (new, old, format!("the schema cannot read version {number}"))
-                }
-                Direction::OldReadsNew => {
-                    (old, new, format!("version {number} cannot read the schema"))
-                }
-            };
+            let (reader, writer) = direction.reader_and_writer(new, old);
             if let Some(why) = reader.reads(writer, Policy::Lenient).first()
                 && !self.resolver.may_narrow(old, new)
             {
-                return Ok(Some(format!("{what}: {why}")));
+                let old_name = format!("version {number}");
+                let (reader, writer) = direction.reader_and_writer("the schema", &old_name);
+                return Ok(Some(format!("{reader} cannot read {writer}: {why}")));
             }
         }
         Ok(None)

@@ -264,20 +264,16 @@ impl View<'_> {
             }
             check_time()?;
             let (old, new, number) = (&self.parsed(version)?, &candidate.parsed, version.number);
-            let (reader, writer, what) = match direction {
-                Direction::NewReadsOld => {
-                    (new, old, format!("the new schema cannot read version {number}"))
-                }
-                Direction::OldReadsNew => {
-                    (old, new, format!("version {number} cannot read the new schema"))
-                }
-            };
+            let (reader, writer) = direction.reader_and_writer(new, old);
             let reasons = reader.reads(writer, config.policy());
             if !reasons.is_empty() {
                 if self.is_excused(config.level(), old, new) {
                     continue;
                 }
-                return Ok(reasons.iter().map(|reason| format!("{what}: {reason}")).collect());
+                let old_name = format!("version {number}");
+                let (reader, writer) = direction.reader_and_writer("the new schema", &old_name);
+                let explain = |reason| format!("{reader} cannot read {writer}: {reason}");
+                return Ok(reasons.iter().map(explain).collect());
             }
             candidate.passed.insert(comparison);
         }

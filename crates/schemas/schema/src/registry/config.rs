@@ -7,42 +7,31 @@ use thetis_types::set_of;
 
 use crate::Level;
 
-/// Which changes a subject takes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "UPPERCASE")]
-pub enum Mode {
-    /// All but imports.
-    #[default]
-    ReadWrite,
-    /// None.
-    ReadOnly,
-    /// None. On a context, it also applies to subjects that have their own mode.
-    #[serde(rename = "READONLY_OVERRIDE")]
-    ReadOnlyOverride,
-    /// New schemas bring their ids, and are not checked for compatibility.
-    Import,
+thetis_types::named_enum! {
+    /// Which changes a subject takes.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+    #[serde(rename_all = "UPPERCASE")]
+    pub enum Mode {
+        /// All but imports.
+        #[default]
+        ReadWrite = "READWRITE",
+        /// None.
+        ReadOnly = "READONLY",
+        /// None. On a context, it also applies to subjects that have their own mode.
+        #[serde(rename = "READONLY_OVERRIDE")]
+        ReadOnlyOverride = "READONLY_OVERRIDE",
+        /// New schemas bring their ids, and are not checked for compatibility.
+        Import = "IMPORT",
+    }
+    /// Its name, such as `READWRITE`.
+    pub fn name;
 }
 
 impl Mode {
-    /// All modes.
-    pub const ALL: [Mode; 4] =
-        [Mode::ReadWrite, Mode::ReadOnly, Mode::ReadOnlyOverride, Mode::Import];
-
     /// The mode of this name, in any case.
     #[must_use]
     pub fn of(name: &str) -> Option<Mode> {
         Mode::ALL.into_iter().find(|mode| mode.name().eq_ignore_ascii_case(name))
-    }
-
-    /// Its name, such as `READWRITE`.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Mode::ReadWrite => "READWRITE",
-            Mode::ReadOnly => "READONLY",
-            Mode::ReadOnlyOverride => "READONLY_OVERRIDE",
-            Mode::Import => "IMPORT",
-        }
     }
 }
 

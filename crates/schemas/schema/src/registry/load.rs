@@ -209,10 +209,6 @@ pub(super) fn too_many_references() -> Error {
     ))
 }
 
-fn text_bytes(text: &str, dependencies: &[(String, String)]) -> usize {
-    text.len() + dependencies.iter().map(|(_, text)| text.len()).sum::<usize>()
-}
-
 /// Other registries and Pulsar accept Avro with flaws, such as a default of the wrong type. What they have must stay
 /// readable, so a flaw is returned with the schema.
 pub(super) fn parse(
@@ -220,7 +216,8 @@ pub(super) fn parse(
     text: &str,
     dependencies: &[(String, String)],
 ) -> Result<(Parsed, Option<ParseError>), Error> {
-    if text_bytes(text, dependencies) <= PARALLEL_PARSE_BYTES_MAX {
+    let imported_bytes: usize = dependencies.iter().map(|(_, text)| text.len()).sum();
+    if text.len() + imported_bytes <= PARALLEL_PARSE_BYTES_MAX {
         return parse_here(format, text, dependencies);
     }
     let (text, dependencies) = (text.to_owned(), dependencies.to_vec());

@@ -105,7 +105,7 @@ impl Definition {
 }
 
 /// A schema to register, look up or check.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Draft {
     /// Its language.
     pub format: Format,
@@ -134,19 +134,7 @@ pub struct Draft {
 impl Draft {
     /// A schema that has only a text.
     pub fn new(format: Format, text: impl Into<String>) -> Draft {
-        Draft {
-            format,
-            text: text.into(),
-            references: Vec::new(),
-            metadata: None,
-            rule_set: None,
-            normalize: false,
-            is_unchecked: false,
-            is_deleted: false,
-            id: None,
-            version: None,
-            guid: None,
-        }
+        Draft { format, text: text.into(), ..Draft::default() }
     }
 
     /// Whether it is a Protobuf descriptor in base64.

@@ -107,11 +107,7 @@ impl Record {
         let bytes = schema.name.len() + schema.definition.len() + properties;
         let listed =
             Listed { version, r#type: schema.r#type, registered_ms, bytes, is_deleted: false };
-        self.versions.push(Entry {
-            listed,
-            exact: Digest::of(&schema.definition),
-            place: Place::Inline(schema),
-        });
+        self.versions.push(Entry::inline(listed, schema));
         version
     }
 
@@ -186,6 +182,10 @@ impl Record {
 }
 
 impl Entry {
+    pub(super) fn inline(listed: Listed, schema: Schema) -> Entry {
+        Entry { listed, exact: Digest::of(&schema.definition), place: Place::Inline(schema) }
+    }
+
     pub(super) fn identity(&self) -> Digest {
         match &self.place {
             Place::Stored { identity, .. } => *identity,

@@ -166,16 +166,14 @@ impl Comparable {
         match (&self.content, &old.content) {
             // Protobuf's readers do not use the Avro definition.
             _ if self.r#type == SchemaType::PROTOBUF => None,
-            (Content::Avro(new), Content::Avro(old)) => match direction {
-                Direction::NewReadsOld => Some(format!(
-                    "it cannot read that version's data: {}",
-                    new.resolves(old).first()?
-                )),
-                Direction::OldReadsNew => Some(format!(
-                    "that version cannot read its data: {}",
-                    old.resolves(new).first()?
-                )),
-            },
+            (Content::Avro(new), Content::Avro(old)) => {
+                let (reader, writer) = direction.reader_and_writer(new, old);
+                let what = match direction {
+                    Direction::NewReadsOld => "it cannot read that version's data",
+                    Direction::OldReadsNew => "that version cannot read its data",
+                };
+                Some(format!("{what}: {}", reader.resolves(writer).first()?))
+            }
             (Content::Message(new), Content::Message(old)) if new != old => {
                 Some(format!("the message is {new:.200}; keep {old:.200}, or use another topic"))
             }

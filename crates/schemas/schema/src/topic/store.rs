@@ -213,11 +213,8 @@ impl<'a> Schemas<'a> {
             if may_be_stale && exported.versions.iter().all(is_here) && exported.next <= old.next {
                 return Ok(());
             }
-            let entry = |(listed, schema): &(Listed, Schema)| Entry {
-                listed: *listed,
-                exact: Digest::of(&schema.definition),
-                place: Place::Inline(schema.clone()),
-            };
+            let entry =
+                |(listed, schema): &(Listed, Schema)| Entry::inline(*listed, schema.clone());
             let versions = exported.versions.iter().map(entry).collect();
             let mut record = Record { next: exported.next, versions };
             record.make_room()?;
@@ -368,22 +365,17 @@ fn prefix() -> Key {
 
 fn exact(live: &[Entry], schema: &Schema) -> Option<u64> {
     let digest = Digest::of(&schema.definition);
-    Some(
-        live.iter()
-            .find(|it| it.listed.r#type == schema.r#type && it.exact == digest)?
-            .listed
-            .version,
-    )
+    first_version(live, schema, |it| it.exact == digest)
 }
 
 fn equal(live: &[Entry], schema: &Schema, new: &Comparable) -> Option<u64> {
     let identity = new.identity(schema);
-    Some(
-        live.iter()
-            .find(|it| it.listed.r#type == schema.r#type && it.identity() == identity)?
-            .listed
-            .version,
-    )
+    first_version(live, schema, |it| it.identity() == identity)
+}
+
+fn first_version(live: &[Entry], schema: &Schema, is_it: impl Fn(&Entry) -> bool) -> Option<u64> {
+    let found = live.iter().find(|it| it.listed.r#type == schema.r#type && is_it(it))?;
+    Some(found.listed.version)
 }
 
 fn contended() -> SchemaError {

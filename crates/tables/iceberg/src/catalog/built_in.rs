@@ -95,10 +95,14 @@ fn read_metadata(folder: &Folder, path: &str) -> Result<Metadata, Error> {
 
 /// The version that the directory shows.
 fn hint(folder: &Folder) -> Result<Option<i64>, Error> {
-    match folder.read_whole(&folder.path(HINT)) {
-        Ok(text) => Ok(String::from_utf8_lossy(&text).trim().parse().ok()),
+    let text = unless_missing(folder.read_whole(&folder.path(HINT)))?;
+    Ok(text.and_then(|text| String::from_utf8_lossy(&text).trim().parse().ok()))
+}
+
+fn unless_missing<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
+    match read {
         Err(error) if error.is_missing_file() => Ok(None),
-        Err(error) => Err(error),
+        read => read.map(Some),
     }
 }
 
@@ -242,11 +246,8 @@ impl BuiltIn {
             return Ok(None);
         };
         let later = Pointer { version, file: names::copy(version), ..pointer.clone() };
-        match read_metadata(folder, &later.path()) {
-            Ok(metadata) => Ok((metadata.table_uuid == pointer.uuid).then_some(later)),
-            Err(error) if error.is_missing_file() => Ok(None),
-            Err(error) => Err(error),
-        }
+        let metadata = unless_missing(read_metadata(folder, &later.path()))?;
+        Ok(metadata.is_some_and(|it| it.table_uuid == pointer.uuid).then_some(later))
     }
 }
 
@@ -367,12 +368,9 @@ impl Catalog for BuiltIn {
             };
             let shown =
                 hint(&folder)?.map(|it| read_metadata(&folder, &folder.path(&names::copy(it))));
-            let has_hint = match shown {
-                Some(Err(error)) if !error.is_missing_file() => return Err(error),
-                shown => {
-                    shown.is_some_and(|it| it.ok().is_none_or(|it| it.table_uuid == pointer.uuid))
-                }
-            };
+            let shown = shown.map(unless_missing).transpose()?;
+            let has_hint =
+                shown.is_some_and(|it| it.is_none_or(|it| it.table_uuid == pointer.uuid));
             let note = Some((root.clone(), path));
             all.push(Remains { folder, uuid: pointer.uuid, has_hint, named: [].into(), note });
         }
