@@ -63,7 +63,7 @@ struct Shared {
 }
 
 /// What a listener counts.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Counts {
     protocol: &'static str,
     open: AtomicUsize,
@@ -183,15 +183,8 @@ impl Clients {
 
     /// The gate of one listener, which lets in `max` clients, and no more than there may be of all.
     pub(crate) fn gate(&self, protocol: &'static str, max: usize, kind: Kind) -> Gate {
-        let counts = Arc::new(Counts {
-            protocol,
-            open: AtomicUsize::new(0),
-            accepted: AtomicUsize::new(0),
-            refused: AtomicUsize::new(0),
-            is_reserved: kind.is_reserved,
-            needs_login: kind.needs_login,
-            newcomers: Mutex::default(),
-        });
+        let Kind { is_reserved, needs_login } = kind;
+        let counts = Arc::new(Counts { protocol, is_reserved, needs_login, ..Counts::default() });
         self.shared.protocols.lock().push(Arc::clone(&counts));
         Gate { shared: Arc::clone(&self.shared), account: self.account.clone(), counts, max }
     }

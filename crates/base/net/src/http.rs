@@ -31,7 +31,6 @@ use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::listener::Said;
-use crate::memory::Memory;
 use crate::tls::Tls;
 use crate::{Clients, Connection, Newcomer, Serving, told_to_stop};
 pub use body::BODY_BYTES_MAX;
@@ -138,31 +137,19 @@ where
         has_tls: options.tls.is_some(),
         requires_login: options.requires_login,
     };
-    let Options { protocol, connections_max, clients, is_reserved, tls, .. } = options;
-    let Options { sites, timeouts, error, .. } = options;
-    let memory = clients.memory.clone();
-    let options = crate::Options {
-        protocol,
-        connections_max,
-        clients,
-        is_reserved,
-        tls,
+    let listener = crate::Options {
+        protocol: options.protocol,
+        connections_max: options.connections_max,
+        clients: options.clients.clone(),
+        is_reserved: options.is_reserved,
+        tls: options.tls.clone(),
         plain_refusal: TLS_REQUIRED,
         limits_error_log: false,
     };
-    let lasting = Arc::new(Semaphore::new(connections_max / 2));
-    let server = Server {
-        authenticator,
-        handler,
-        sites,
-        exposure,
-        said: Said::default(),
-        memory,
-        lasting,
-        timeouts,
-        error,
-    };
-    listen(socket, options, timeouts, Arc::new(server), stop)
+    let lasting = Arc::new(Semaphore::new(options.connections_max / 2));
+    let (timeouts, said) = (options.timeouts, Said::default());
+    let server = Server { authenticator, handler, options, exposure, said, lasting };
+    listen(socket, listener, timeouts, Arc::new(server), stop)
 }
 
 /// Not generic, so that hyper's server is compiled once, in this crate.
@@ -204,14 +191,11 @@ enum Closed {
 struct Server<A, H> {
     authenticator: A,
     handler: H,
-    sites: Sites,
+    options: Options,
     exposure: Exposure,
     said: Said,
-    memory: Memory,
     /// Half of the listener's places may be kept between requests. So idle clients never fill it.
     lasting: Arc<Semaphore>,
-    timeouts: Timeouts,
-    error: fn(StatusCode, &str) -> Response,
 }
 
 /// A connection's place on its listener.
@@ -310,8 +294,8 @@ where
     }
 
     fn no_room(&self) -> Response {
-        ([(CONNECTION, "close")], (self.error)(StatusCode::SERVICE_UNAVAILABLE, outbox::NO_ROOM))
-            .into_response()
+        let refusal = (self.options.error)(StatusCode::SERVICE_UNAVAILABLE, outbox::NO_ROOM);
+        ([(CONNECTION, "close")], refusal).into_response()
     }
 }
 
@@ -339,7 +323,8 @@ where
         if let Some(user) = A::user(&caller) {
             place.newcomer.name_user(user);
         }
-        match tokio::time::timeout(self.timeouts.body, body::read(body, &self.memory)).await {
+        let body = body::read(body, &self.options.clients.memory);
+        match tokio::time::timeout(self.options.timeouts.body, body).await {
             Ok(Ok((body, _held))) => {
                 place.newcomer.admit();
                 let mut response = (self.handler)(caller, Request::from_parts(head, body)).await;
@@ -349,10 +334,11 @@ where
                 }
                 response
             }
-            Ok(Err(unread)) => (self.error)(unread.status(), &unread.to_string()),
+            Ok(Err(unread)) => (self.options.error)(unread.status(), &unread.to_string()),
             Err(_) => {
-                let why = format!("the body did not arrive within {:?}", self.timeouts.body);
-                (self.error)(StatusCode::REQUEST_TIMEOUT, &why)
+                let why =
+                    format!("the body did not arrive within {:?}", self.options.timeouts.body);
+                (self.options.error)(StatusCode::REQUEST_TIMEOUT, &why)
             }
         }
     }
@@ -365,12 +351,12 @@ where
         let in_address = || self.authenticator.token_in(&head.uri).map(Authorization::Bearer);
         credentials.authorization = credentials.authorization.or_else(in_address);
         let has_token = matches!(credentials.authorization, Some(Authorization::Bearer(_)));
-        if let Err(foreign) = self.sites.check(self.exposure, head, has_token) {
+        if let Err(foreign) = self.options.sites.check(self.exposure, head, has_token) {
             if self.said.is_news(credentials.address, "foreign".to_owned()) {
                 let why = foreign.to_string();
                 tracing::warn!(address = credentials.host, why, "refused an HTTP request");
             }
-            return Err((self.error)(StatusCode::FORBIDDEN, &foreign.to_string()));
+            return Err((self.options.error)(StatusCode::FORBIDDEN, &foreign.to_string()));
         }
         // Browsers and some tools first ask without credentials, and are not trying any out.
         let has_tried = credentials.authorization.is_some();
@@ -388,7 +374,7 @@ where
             Err(error) => {
                 tracing::error!(%error, "the authentication of a request failed unexpectedly");
                 let why = "the request failed unexpectedly; see the log";
-                Err((self.error)(StatusCode::INTERNAL_SERVER_ERROR, why))
+                Err((self.options.error)(StatusCode::INTERNAL_SERVER_ERROR, why))
             }
         }
     }

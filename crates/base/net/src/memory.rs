@@ -65,13 +65,21 @@ pub const BYTES_DEFAULT: usize = 512 << 20;
 /// The budget. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Memory {
-    requests: Part,
-    large_requests: Part,
-    decoded: Part,
-    large_decoded: Part,
-    work: Part,
-    large_work: Part,
+    requests: SplitPart,
+    decoded: SplitPart,
+    work: SplitPart,
     answers: Part,
+}
+
+/// A part for usual sizes and one for large ones, so that neither waits for the other.
+#[derive(Clone, Debug)]
+struct SplitPart([Part; 2]);
+
+impl SplitPart {
+    fn for_size(&self, bytes: usize) -> &Part {
+        let [usual, large] = &self.0;
+        if bytes > USUAL_REQUEST_BYTES_MAX { large } else { usual }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -131,13 +139,11 @@ impl Memory {
     /// A budget of about `bytes`.
     #[must_use]
     pub fn new(bytes: usize) -> Memory {
+        let split = |usual, large| SplitPart([Part::new(usual), Part::new(large)]);
         Memory {
-            requests: Part::new(bytes / 8),
-            large_requests: Part::new(bytes / 8),
-            decoded: Part::new(bytes / 32),
-            large_decoded: Part::new(bytes / 16),
-            work: Part::new(bytes / 32),
-            large_work: Part::new(bytes / 8),
+            requests: split(bytes / 8, bytes / 8),
+            decoded: split(bytes / 32, bytes / 16),
+            work: split(bytes / 32, bytes / 8),
             answers: Part::new(bytes / 2),
         }
     }
@@ -145,10 +151,7 @@ impl Memory {
     /// Waits for room for a request of `bytes`; one that is larger than its whole part gets all of that.
     /// Cancel safe.
     pub async fn request(&self, bytes: usize) -> Held {
-        let part = match bytes > USUAL_REQUEST_BYTES_MAX {
-            true => &self.large_requests,
-            false => &self.requests,
-        };
+        let part = self.requests.for_size(bytes);
         let mut held = part.take(units(bytes)).await;
         let since = Instant::now();
         let arrival =
@@ -159,34 +162,26 @@ impl Memory {
 
     /// Waits for room for a decoded request and its response; more than its whole part gets all of that. Cancel safe.
     pub async fn decoded(&self, bytes: usize) -> Held {
-        self.part_for_decoded(bytes).take(units(bytes)).await
+        self.decoded.for_size(bytes).take(units(bytes)).await
     }
 
     /// As [`Memory::decoded`], if there is room at once.
     #[must_use]
     pub fn try_decoded(&self, bytes: usize) -> Option<Held> {
-        self.part_for_decoded(bytes).try_take(units(bytes))
-    }
-
-    fn part_for_decoded(&self, bytes: usize) -> &Part {
-        if bytes > USUAL_REQUEST_BYTES_MAX { &self.large_decoded } else { &self.decoded }
+        self.decoded.for_size(bytes).try_take(units(bytes))
     }
 
     /// Waits for room for `bytes` that the node makes of what a client sent or asks for; more than its whole part gets all
     /// of that. The caller holds no other memory for work meanwhile, and waits for no client while it holds this. Cancel
     /// safe.
     pub async fn work(&self, bytes: usize) -> Held {
-        self.part_for_work(bytes).take(units(bytes)).await
+        self.work.for_size(bytes).take(units(bytes)).await
     }
 
     /// As [`Memory::work`], if there is room at once.
     #[must_use]
     pub fn try_work(&self, bytes: usize) -> Option<Held> {
-        self.part_for_work(bytes).try_take(units(bytes))
-    }
-
-    fn part_for_work(&self, bytes: usize) -> &Part {
-        if bytes > USUAL_REQUEST_BYTES_MAX { &self.large_work } else { &self.work }
+        self.work.for_size(bytes).try_take(units(bytes))
     }
 
     /// Takes what is fair now of the `bytes` that an answer may have, at least [`SMALL_BYTES`].
@@ -224,25 +219,15 @@ impl Memory {
     /// What is held at this moment, or promised to a client that waits for more.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
-        let parts = [
-            &self.requests,
-            &self.large_requests,
-            &self.decoded,
-            &self.large_decoded,
-            &self.work,
-            &self.large_work,
-            &self.answers,
-        ];
-        let held = parts.map(|part| part.units_max - part.free.available_permits());
-        held.iter().sum::<usize>() * UNIT
+        let split = [&self.requests, &self.decoded, &self.work].into_iter().flat_map(|it| &it.0);
+        let held = |part: &Part| part.units_max - part.free.available_permits();
+        split.chain([&self.answers]).map(held).sum::<usize>() * UNIT
     }
 
     /// Whether a request waits for memory, or soon will.
     #[must_use]
     pub fn is_short_for_requests(&self) -> bool {
-        [&self.requests, &self.large_requests, &self.decoded, &self.large_decoded]
-            .into_iter()
-            .any(Part::is_short)
+        self.requests.0.iter().chain(&self.decoded.0).any(Part::is_short)
     }
 
     /// Whether an answer waits for memory, or soon will.

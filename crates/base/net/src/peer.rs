@@ -98,16 +98,10 @@ impl Service {
 impl fmt::Display for Service {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Service::Metadata => "metadata",
-            Service::Replication => "replication",
             Service::Kafka => "Kafka",
-            Service::Text => "text",
             Service::PulsarAdmin => "Pulsar admin",
             Service::PulsarGateway => "Pulsar gateway",
-            Service::Relay => "relay",
-            Service::Api => "api",
-            Service::Renewal => "renewal",
-            Service::Changes => "changes",
+            other => other.label(),
         })
     }
 }

@@ -198,12 +198,9 @@ impl Tls {
 
     fn verifying_clients(self, authorities: &Path, insists: bool) -> Result<Tls, TlsError> {
         let useless = |error| TlsError::Useless { path: authorities.to_owned(), error };
-        let mut roots = RootCertStore::empty();
         let found = files::authorities(authorities)?;
         let expiries = files::expiries(&found);
-        for authority in found {
-            roots.add(authority).map_err(useless)?;
-        }
+        let roots = root_store(&found).map_err(useless)?;
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
         let verifier = if insists { verifier } else { verifier.allow_unauthenticated() };
         let verifier = verifier.build().map_err(|it| useless(Error::General(it.to_string())))?;
@@ -342,10 +339,7 @@ pub fn client_with_certificate(
 }
 
 fn trust(trusted: &[CertificateDer<'static>]) -> Result<Trust, Error> {
-    let mut roots = RootCertStore::empty();
-    for certificate in trusted {
-        roots.add(certificate.clone())?;
-    }
+    let roots = root_store(trusted)?;
     let usual = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider()).build();
     let usual = usual.map_err(|error| match error {
         VerifierBuilderError::NoRootAnchors => Error::NoCertificatesPresented,
@@ -356,4 +350,10 @@ fn trust(trusted: &[CertificateDer<'static>]) -> Result<Trust, Error> {
 
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
+}
+
+fn root_store(authorities: &[CertificateDer<'_>]) -> Result<RootCertStore, Error> {
+    let mut roots = RootCertStore::empty();
+    authorities.iter().try_for_each(|it| roots.add(it.clone()))?;
+    Ok(roots)
 }

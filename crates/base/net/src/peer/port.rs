@@ -169,14 +169,11 @@ struct Acceptor {
 impl Acceptor {
     async fn run(self, listener: TcpListener, stop: watch::Receiver<bool>) {
         let options = Options {
-            protocol: "cluster",
-            connections_max: GREETINGS_MAX,
-            clients: Clients::default(),
-            is_reserved: true,
             tls: self.peers.credentials().tls.as_ref().map(NodeTls::listener),
             plain_refusal: &released::TLS_NEEDED,
             // A node that is refused tries again and again.
             limits_error_log: true,
+            ..Options::for_nodes("cluster", GREETINGS_MAX, Clients::default())
         };
         tokio::spawn(renewal::run(self.peers.clone()));
         // A connection stays a newcomer for as long as it is here.

@@ -145,10 +145,7 @@ impl NodeTls {
         if trusted.len() > AUTHORITIES_MAX {
             return Err(TlsError::Public { path: authorities.to_owned() });
         }
-        let mut roots = RootCertStore::empty();
-        for authority in trusted.iter().cloned() {
-            roots.add(authority).map_err(useless)?;
-        }
+        let roots = super::root_store(&trusted).map_err(useless)?;
         let identity = files::identity(certificate, key)?;
         let expiry_seconds = files::expiry_seconds(&identity.cert, &trusted);
         let tls = NodeTls::new(roots, identity).map_err(useless)?;
