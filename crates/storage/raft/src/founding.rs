@@ -40,7 +40,7 @@ impl Member {
         let identity = Identity::new(ClusterId(cluster), MemberId(name(entropy)));
         let position = Position::founding(identity.member, &options.address);
         become_member(directory, identity, Founding::WithData, &position)?;
-        Member::start(directory, options, Vec::new())
+        Member::open(directory, options)
     }
 
     /// Joins the cluster that one of `members`, addresses, belongs to; goes on where an earlier attempt was broken
@@ -55,7 +55,7 @@ impl Member {
         members: Vec<String>,
     ) -> Result<Member, MetaError> {
         let address = options.address.clone();
-        let member = if is_member(directory)? {
+        let member = if Member::owns(directory)? {
             Member::open_with_seeds(directory, options, members)?
         } else {
             let network = Arc::clone(&options.network);
@@ -72,7 +72,17 @@ impl Member {
     /// # Errors
     /// Its metadata cannot be opened. That says nothing about it, and nothing in it may be replaced.
     pub fn owns(directory: &Path) -> Result<bool, MetaError> {
-        is_member(directory)
+        if crate::files::has_identity(directory) {
+            return Ok(true);
+        }
+        if !directory.join(EMBEDDED_FILE).exists() {
+            return Ok(false);
+        }
+        match Replica::open(directory) {
+            Ok(_) => Ok(true),
+            Err(MetaError::Refused(Refusal::OfNoMember)) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     /// The first half of [`Member::join`] for a cluster that is known: makes the directory that of a new member.
@@ -88,19 +98,7 @@ impl Member {
     ) -> Result<Member, MetaError> {
         let identity = Identity::new(cluster, MemberId(name(&*options.entropy)));
         become_member(directory, identity, Founding::Empty, &Position::default())?;
-        Member::start(directory, options, members)
-    }
-
-    /// [`Member::open`], with addresses at which to look for the leader while the member knows none.
-    ///
-    /// # Errors
-    /// As [`Member::open`].
-    pub fn open_with_seeds(
-        directory: &Path,
-        options: Options,
-        seeds: Vec<String>,
-    ) -> Result<Member, MetaError> {
-        Member::start(directory, options, seeds)
+        Member::open_with_seeds(directory, options, members)
     }
 
     /// The second half of [`Member::join`]: has the cluster add this member at `address`, unless it is added already.
@@ -123,26 +121,11 @@ fn become_member(
     founding: Founding,
     position: &Position,
 ) -> Result<(), MetaError> {
-    if is_member(directory)? {
+    if Member::owns(directory)? {
         return Err(Refusal::OfMember.into());
     }
     Log::create(directory, identity).map_err(unavailable)?;
     Replica::claim(directory, founding, &encode(position))
-}
-
-/// Whether a directory belongs to a member. An error says nothing about it, and nothing may be replaced then.
-fn is_member(directory: &Path) -> Result<bool, MetaError> {
-    if crate::files::has_identity(directory) {
-        return Ok(true);
-    }
-    if !directory.join(EMBEDDED_FILE).exists() {
-        return Ok(false);
-    }
-    match Replica::open(directory) {
-        Ok(_) => Ok(true),
-        Err(MetaError::Refused(Refusal::OfNoMember)) => Ok(false),
-        Err(error) => Err(error),
-    }
 }
 
 /// Asks members which cluster they belong to. One that may still be starting is asked again until `timeout` is over.
@@ -156,14 +139,8 @@ async fn find(
         let mut failure = io::Error::other("no member was named; give the address of at least one");
         let mut may_be_starting = false;
         for address in &members {
-            let error = match Link::open(
-                &*network,
-                address,
-                Hello { cluster: None, to: None },
-                RESPONSE_WAIT_MIN,
-            )
-            .await
-            {
+            let hello = Hello { cluster: None, to: None };
+            let error = match Link::open(&*network, address, hello, RESPONSE_WAIT_MIN).await {
                 Ok(link) => return Ok(link.peer.cluster),
                 Err(error) => error,
             };

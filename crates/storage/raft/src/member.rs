@@ -110,13 +110,17 @@ impl Member {
     /// for damage that no other member can repair; otherwise as
     /// [`thetis_meta::EmbeddedStore::open`].
     pub fn open(directory: &Path, options: Options) -> Result<Member, MetaError> {
-        Member::start(directory, options, Vec::new())
+        Member::open_with_seeds(directory, options, Vec::new())
     }
 
-    pub(crate) fn start(
+    /// [`Member::open`], with addresses at which to look for the leader while the member knows none.
+    ///
+    /// # Errors
+    /// As [`Member::open`].
+    pub fn open_with_seeds(
         directory: &Path,
         options: Options,
-        known: Vec<String>,
+        seeds: Vec<String>,
     ) -> Result<Member, MetaError> {
         let mut files = Files::open(directory, None)?;
         let findings = Arc::new(Findings::default());
@@ -132,7 +136,7 @@ impl Member {
             member: identity.member,
             address: options.address.into(),
         };
-        let router = Arc::new(Router::new(links, Some(host.clone()), known));
+        let router = Arc::new(Router::new(links, Some(host.clone()), seeds));
         let (stop, stopped) = watch::channel(false);
         let served = host.clone();
         let session = move |connection, _, stop| served.clone().serve(connection, stop);

@@ -32,6 +32,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(10);
 const PART_BYTES: usize = 1 << 20;
 
 /// Makes connections to members.
+#[derive(Clone)]
 pub(crate) struct Peers {
     pub(crate) links: Arc<Links>,
     pub(crate) reach: Arc<Reach>,
@@ -40,9 +41,7 @@ pub(crate) struct Peers {
 
 /// One member, over a connection of its own.
 pub(crate) struct Peer {
-    links: Arc<Links>,
-    reach: Arc<Reach>,
-    responses: Arc<Responses>,
+    shared: Peers,
     member: MemberId,
     /// Where `link` leads. At first, where the log has the member, which may be too new for [`Links::addresses`].
     address: String,
@@ -54,14 +53,8 @@ impl RaftNetworkFactory<Types> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> Peer {
-        Peer {
-            links: Arc::clone(&self.links),
-            reach: Arc::clone(&self.reach),
-            responses: Arc::clone(&self.responses),
-            member: MemberId(target),
-            address: node.addr.clone(),
-            link: None,
-        }
+        let address = node.addr.clone();
+        Peer { shared: self.clone(), member: MemberId(target), address, link: None }
     }
 }
 
@@ -88,17 +81,16 @@ impl Peer {
         request: &Request,
         at_most: Duration,
     ) -> Result<T, Unreachable<Types>> {
+        let links = &self.shared.links;
         let asked = async {
             // SUBTLE: a process may still respond at the old address, if the member has started on a copy of its directory.
             // It must not count for the member.
-            if let Some(moved) =
-                self.links.addresses.of(self.member).filter(|it| *it != self.address)
-            {
+            if let Some(moved) = links.addresses.of(self.member).filter(|it| *it != self.address) {
                 (self.address, self.link) = (moved, None);
             }
             let mut link = match self.link.take() {
                 Some(link) => link,
-                None => self.links.open(&self.address, Some(self.member)).await?,
+                None => links.open(&self.address, Some(self.member)).await?,
             };
             let answer: Result<T, Broken> = timeout(at_most, link.ask(request)).await??;
             self.link = Some(link);
@@ -116,15 +108,17 @@ impl RaftNetworkV2<Types> for Peer {
         rpc: AppendEntriesRequest<Types>,
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        if self.reach.is_paused(rpc.vote.leader_id.term) {
+        let Peers { links, reach, .. } = &self.shared;
+        if reach.is_paused(rpc.vote.leader_id.term) {
             let error = io::Error::other("the leader has no majority, and lets the others elect");
             return Err(Unreachable::new(&error).into());
         }
         // No further heartbeat is sent while one waits on a dead connection.
-        let at_most = if rpc.entries.is_empty() { self.links.response_max() } else { ANSWER_MAX };
+        let at_most = if rpc.entries.is_empty() { links.response_max() } else { ANSWER_MAX };
         let committed = rpc.leader_commit;
         let answer: Appended = self.ask(&Request::Append(rpc), at_most).await?;
-        self.responses.note(self.member, answer.as_ref().is_ok_and(|last| *last >= committed));
+        let has_caught_up = answer.as_ref().is_ok_and(|last| *last >= committed);
+        self.shared.responses.note(self.member, has_caught_up);
         Ok(answer.into())
     }
 
