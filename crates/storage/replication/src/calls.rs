@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use thetis_types::sync::{Mutex, RwLock};
 
-use crate::network::{Network, Socket, connect_within};
+use crate::network::{Socket, connect_within};
 use crate::peer::Peer;
+use crate::service::ReplicaService;
 use crate::wire::{self, DATA_BYTES_MAX, Data, Receiver, Refusal, Request, Response};
 
 /// How long a node may take to accept a connection, and for each piece of a response.
@@ -48,35 +49,34 @@ pub(crate) struct Calls {
     idle: Mutex<BTreeMap<Peer, Vec<Arc<dyn Socket>>>>,
 }
 
-impl Calls {
-    pub(crate) fn set_answer(
+impl ReplicaService {
+    /// Registers `answer` as the handler for calls of this kind. It runs on the thread of each call's connection.
+    pub fn answer_calls(
         &self,
         kind: CallKind,
         answer: impl Fn(&[u8]) -> Vec<u8> + Send + Sync + 'static,
     ) {
-        self.handlers.write().insert(kind as u8, Arc::new(answer));
+        self.calls.handlers.write().insert(kind as u8, Arc::new(answer));
     }
 
-    pub(crate) fn call(
-        &self,
-        network: &Arc<dyn Network>,
-        peer: &Peer,
-        kind: CallKind,
-        request: &[u8],
-    ) -> io::Result<Vec<u8>> {
-        let idle = self.idle.lock().get_mut(peer).and_then(Vec::pop);
+    /// The response of `peer` to a `request` of at most 4 MiB. Blocks.
+    ///
+    /// # Errors
+    /// The node cannot be reached, refuses, or takes too long.
+    pub fn call(&self, peer: &Peer, kind: CallKind, request: &[u8]) -> io::Result<Vec<u8>> {
+        let idle = self.calls.idle.lock().get_mut(peer).and_then(Vec::pop);
         let (socket, response) = match idle.map(|it| (exchange(&*it, kind, request), it)) {
             Some((Ok(response), socket)) => (socket, response),
             Some((Err(error), _)) if is_timeout(&error) => return Err(error),
             // There was no idle connection, or the other end had closed it.
             _ => {
-                let socket = connect_within(network, peer, TIMEOUT)?;
+                let socket = connect_within(&self.network, peer, TIMEOUT)?;
                 socket.set_timeout(TIMEOUT)?;
                 let response = exchange(&*socket, kind, request)?;
                 (socket, response)
             }
         };
-        let mut idle = self.idle.lock();
+        let mut idle = self.calls.idle.lock();
         if !idle.contains_key(peer) {
             // It may replace a peer that is never called again. The others connect anew.
             idle.values_mut().for_each(Vec::clear);
@@ -89,7 +89,7 @@ impl Calls {
     }
 
     /// Responds to the first call of a connection, and to all that follow.
-    pub(crate) fn serve(
+    pub(crate) fn serve_calls(
         &self,
         mut socket: &dyn Socket,
         receiver: &mut Receiver<impl Read>,
@@ -97,7 +97,7 @@ impl Calls {
         mut request: Vec<u8>,
     ) -> io::Result<()> {
         loop {
-            let Some(answer) = self.handlers.read().get(&kind).cloned() else {
+            let Some(answer) = self.calls.handlers.read().get(&kind).cloned() else {
                 let refusal = Refusal::failed("the node does not accept such calls yet");
                 return wire::send(&mut socket, &Response::Refused(refusal), &Data::default());
             };

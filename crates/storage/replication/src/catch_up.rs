@@ -245,15 +245,8 @@ impl Stager<'_> {
             return Ok(false);
         };
         let len = self.replicator.inventory.length(&sealed.name());
-        let keeps_up = |link: &&Link| link.follows && link.touched.is_none() && link.away.is_none();
-        let from = self
-            .replicator
-            .order
-            .lock()
-            .links
-            .values()
-            .find(keeps_up)
-            .map(|it| (it.node, it.address.clone()));
+        let source = |link: &Link| link.keeps_up().then(|| (link.node, link.address.clone()));
+        let from = self.replicator.order.lock().links.values().find_map(source);
         let Some((node, from)) = from.filter(|_| len >= FETCHED_BYTES_MIN) else {
             return Ok(false);
         };

@@ -269,11 +269,15 @@ impl Order {
     }
 
     fn has_quorum(&self, set: &[ReplicaId], number: u64) -> bool {
-        let has = |replica: &&ReplicaId| {
-            Some(**replica) == self.own
-                || self.links.get(replica).is_some_and(|it| it.acked >= number)
+        self.count(set, |link| link.acked >= number) >= quorum(set.len())
+    }
+
+    /// How many replicas of `set` satisfy `is_so`. This node's replica always counts.
+    pub(crate) fn count(&self, set: &[ReplicaId], is_so: impl Fn(&Link) -> bool) -> usize {
+        let counts = |replica: &&ReplicaId| {
+            Some(**replica) == self.own || self.links.get(replica).is_some_and(&is_so)
         };
-        set.iter().filter(has).count() >= quorum(set.len())
+        set.iter().filter(counts).count()
     }
 
     /// Whether the change is committed: a quorum of each replica set has it. The change must already be done locally.
@@ -406,6 +410,11 @@ impl Order {
 }
 
 impl Link {
+    /// Whether it is reached, has caught up and gets each change.
+    pub(crate) fn keeps_up(&self) -> bool {
+        self.follows && self.touched.is_none() && self.away.is_none()
+    }
+
     /// Stops queueing changes for the replica, and drops its queue.
     pub(crate) fn unfollow(&mut self) {
         self.follows = false;

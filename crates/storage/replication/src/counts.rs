@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::change_order::{Link, Order};
 use crate::disk::ReplicatedDisk;
-use crate::ids::{ReplicaId, quorum};
+use crate::ids::quorum;
 use crate::wire::{Change, Data};
 
 /// How long a follower may be silent and still count as in sync. It is pinged every second.
@@ -23,19 +23,11 @@ impl Link {
     }
 
     fn is_in_sync(&self, now: Duration) -> bool {
-        self.is_reached(now) && self.touched.is_none() && self.follows
+        self.keeps_up() && !self.is_silent(now)
     }
 }
 
 impl Order {
-    /// How many replicas of `set` satisfy `is_so`. This node's replica always counts.
-    fn count(&self, set: &[ReplicaId], is_so: impl Fn(&Link) -> bool) -> usize {
-        let counts = |replica: &&ReplicaId| {
-            Some(**replica) == self.own || self.links.get(replica).is_some_and(&is_so)
-        };
-        set.iter().filter(counts).count()
-    }
-
     /// The smallest number of replicas that satisfy `is_so` in any replica set. While the shard's replicas are being
     /// changed, a takeover may ask either the old or the new set.
     fn least(&self, is_so: impl Fn(&Link) -> bool) -> usize {

@@ -35,8 +35,7 @@ pub(crate) struct Followers {
 /// The nodes of the followers. Fails unless all are in sync, because a lagging one would need a copy of each new
 /// file.
 fn in_sync(order: &Order) -> io::Result<BTreeMap<ReplicaId, Peer>> {
-    let keeps_up = |link: &Link| link.follows && link.touched.is_none() && link.away.is_none();
-    if order.ended.is_some() || !order.links.values().all(keeps_up) {
+    if order.ended.is_some() || !order.links.values().all(Link::keeps_up) {
         return Err(io::Error::new(io::ErrorKind::WouldBlock, "a replica is not in sync"));
     }
     Ok(map_of(order.links.iter().map(|(replica, link)| (*replica, link.peer()))))

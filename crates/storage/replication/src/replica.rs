@@ -14,7 +14,7 @@ pub(crate) mod staging;
 mod tests;
 
 use std::any::Any;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use thetis_journal::{
 };
 use thetis_types::ShardId;
 use thetis_types::planted;
-use thetis_types::sync::{Mutex, MutexGuard};
+use thetis_types::sync::Mutex;
 
 use self::session::{Held, Session};
 use self::staging::{Staging, remove_staged};
@@ -546,8 +546,7 @@ impl State {
         if planted("copy: it has the epoch of new contents before them") {
             self.identity.contents = self.identity.fence;
         }
-        self.session =
-            Some(Session { applied: None, files: BTreeMap::new(), staged: BTreeMap::new() });
+        self.session = Some(Session::default());
         Ok(())
     }
 
@@ -576,12 +575,5 @@ impl State {
         self.identity.moves.clear();
         self.identity.removals.clear();
         Ok(self.identity.write(disk)?)
-    }
-}
-
-impl std::fmt::Debug for Replica {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let state: MutexGuard<'_, State> = self.state.lock();
-        f.debug_struct("Copy").field("identity", &state.identity).finish_non_exhaustive()
     }
 }

@@ -11,7 +11,7 @@ use thetis_journal::Disk;
 use thetis_types::ShardId;
 use thetis_types::sync::Mutex;
 
-use crate::calls::{CallKind, Calls};
+use crate::calls::Calls;
 use crate::disk::ReplicatedDisk;
 use crate::fetch::Fetches;
 use crate::floor::Floor;
@@ -47,7 +47,7 @@ pub struct ReplicaService {
     /// The directories of `open`, whose own lock is held while a disk is used.
     disks: Mutex<BTreeMap<ShardId, Arc<dyn Disk>>>,
     pub(crate) scrubber: Scrubber,
-    calls: Calls,
+    pub(crate) calls: Calls,
     limits: Mutex<Limits>,
 }
 
@@ -120,23 +120,6 @@ impl ReplicaService {
         });
         self.forget(shard);
         Ok(renewed?)
-    }
-
-    /// Registers `answer` as the handler for calls of this kind. It runs on the thread of each call's connection.
-    pub fn answer_calls(
-        &self,
-        kind: CallKind,
-        answer: impl Fn(&[u8]) -> Vec<u8> + Send + Sync + 'static,
-    ) {
-        self.calls.set_answer(kind, answer);
-    }
-
-    /// The response of `peer` to a `request` of at most 4 MiB. Blocks.
-    ///
-    /// # Errors
-    /// The node cannot be reached, refuses, or takes too long.
-    pub fn call(&self, peer: &Peer, kind: CallKind, request: &[u8]) -> io::Result<Vec<u8>> {
-        self.calls.call(&self.network, peer, kind, request)
     }
 
     pub(crate) fn replica(&self, shard: ShardId) -> Result<Arc<Replica>, Refusal> {
@@ -254,7 +237,7 @@ impl ReplicaService {
         self.check_not_suspended()?;
         if let Request::Call { kind } = first {
             let request = data.to_vec();
-            return self.calls.serve(socket, &mut receiver, kind, request);
+            return self.serve_calls(socket, &mut receiver, kind, request);
         }
         if let Request::Regroup { shard, epoch, session, bytes_per_second } = first {
             let job = regroup::Job { epoch, session, bytes_per_second, plan: data.to_vec() };

@@ -25,6 +25,7 @@ struct Zeros([u8; ZEROS]);
 static NOTHING: Zeros = Zeros([0; ZEROS]);
 
 /// What is known of the files while the changes of one leader arrive.
+#[derive(Default)]
 pub(super) struct Session {
     /// The last change applied; `None` while new contents are staged.
     pub(super) applied: Option<u64>,
