@@ -160,6 +160,12 @@ impl Client {
         if well < self.url.ack_quorum { Err(self.too_few(well)) } else { Ok(()) }
     }
 
+    fn new_ensemble(&self, purpose: Purpose) -> Result<Vec<String>, Error> {
+        let mut names = self.bookies_in_order(purpose)?;
+        names.truncate(self.url.ensemble);
+        if names.len() < self.url.ack_quorum { Err(self.too_few(names.len())) } else { Ok(names) }
+    }
+
     fn too_few(&self, well: usize) -> Error {
         let what = format!(
             "too few writable bookies respond in BookKeeper: {well}, with ack_quorum {}",
@@ -193,11 +199,7 @@ impl Client {
         purpose: Purpose,
         labels: &[(&str, &str)],
     ) -> Result<Writer, Error> {
-        let mut ensemble = self.bookies_in_order(purpose)?;
-        ensemble.truncate(self.url.ensemble);
-        if ensemble.len() < self.url.ack_quorum {
-            return Err(self.too_few(ensemble.len()));
-        }
+        let ensemble = self.new_ensemble(purpose)?;
         if ensemble.len() < self.url.write_quorum {
             tracing::warn!(
                 ledger = id,
@@ -217,11 +219,7 @@ impl Client {
     /// that their garbage collection therefore deletes.
     pub(crate) fn has_reserve(self: &Arc<Client>) -> bool {
         let probe = || {
-            let mut ensemble = self.bookies_in_order(Purpose::Finish)?;
-            ensemble.truncate(self.url.ensemble);
-            if ensemble.len() < self.url.ack_quorum {
-                return Err(self.too_few(ensemble.len()));
-            }
+            let ensemble = self.new_ensemble(Purpose::Finish)?;
             let ledger = Ledger::new(self.new_id()?, ensemble, &self.url, &[], 0);
             let entry = ledger::Entry { id: 0, confirmed: -1, length: 1, data: "?".into() };
             let body = ledger.wrap(&entry);

@@ -250,15 +250,16 @@ impl Wal for LedgerWal {
                 format!("the journal in BookKeeper stopped: {why}; restart"),
             ));
         }
+        let degraded = |what| Fault::new(FaultCode::BookKeeperDegraded, "bookkeeper", what);
         let fault = self.journal.fault();
         if let Some(why) = self.refusal.as_ref().filter(|_| fault.is_none()) {
-            return Some(Fault::new(FaultCode::BookKeeperDegraded, "bookkeeper", why.to_string()));
+            return Some(degraded(why.to_string()));
         }
         if let Some(why) = self.owned.client.full()
             && fault.as_ref().is_none_or(Fault::is_transient)
         {
             let what = format!("BookKeeper is full, and producers are refused: {why}");
-            return Some(Fault::new(FaultCode::BookKeeperDegraded, "bookkeeper", what));
+            return Some(degraded(what));
         }
         fault.or_else(|| {
             let awaited = self.owned.awaited.lock().clone();
@@ -266,11 +267,7 @@ impl Wal for LedgerWal {
                 awaited.map(|why| format!("the journal in BookKeeper waits (ACK-DURABLE): {why}"));
             let what = awaited.or_else(|| self.checked.lock().clone());
             let what = what.unwrap_or_else(|| self.owned.client.troubles().join("; "));
-            (!what.is_empty()).then_some(Fault::new(
-                FaultCode::BookKeeperDegraded,
-                "bookkeeper",
-                what,
-            ))
+            (!what.is_empty()).then(|| degraded(what))
         })
     }
 
