@@ -2,7 +2,6 @@
 //! Owns the layers' order, the relations between settings and the loading of real sources. Values
 //! are read in `value`, the table is in `settings`, the documentation in `explain`.
 
-pub mod bookkeeper;
 pub mod explain;
 mod layers;
 pub mod listeners;
@@ -350,10 +349,11 @@ impl Settings {
 }
 
 fn origin_of<'a>(chosen: &'a [Chosen], key: &str) -> &'a Origin {
-    chosen
-        .iter()
-        .find(|chosen| chosen.setting.name.key == key)
-        .map_or(&Origin::Default, |c| &c.origin)
+    find_chosen(chosen, key).map_or(&Origin::Default, |it| &it.origin)
+}
+
+pub(crate) fn find_chosen<'a>(chosen: &'a [Chosen], key: &str) -> Option<&'a Chosen> {
+    chosen.iter().find(|it| it.setting.name.key == key)
 }
 
 fn read_file(path: &Path) -> Result<String, ConfigError> {
@@ -372,7 +372,7 @@ fn read_file(path: &Path) -> Result<String, ConfigError> {
 /// Checks the times of groups against each other.
 fn check_group_times(settings: &Settings, chosen: &[Chosen], problems: &mut Vec<Problem>) {
     let mut check = |is_in_order: bool, low: &str, high: &str| {
-        let find = |key: &str| chosen.iter().find(|it| it.setting.name.key == key);
+        let find = |key: &str| find_chosen(chosen, key);
         if let (false, Some(low), Some(high)) = (is_in_order, find(low), find(high)) {
             let set = if low.origin == Origin::Default { high } else { low };
             let show = |it: &Chosen| format!("{} {}", it.setting.name.key, it.text);
@@ -450,44 +450,23 @@ fn check_relations(settings: &Settings, chosen: &[Chosen], problems: &mut Vec<Pr
             problems.push(Problem::HalfOfTokens { origin, missing });
         }
     }
-    check_tls_files(settings, chosen, problems);
+    check_tls_files(chosen, problems);
 }
 
 /// Files that are needed together.
-fn check_tls_files(settings: &Settings, chosen: &[Chosen], problems: &mut Vec<Problem>) {
-    let tls: [&[(&'static str, &OptionalFile)]; 6] = [
-        &[
-            ("kafka.tls_certificate_file", &settings.kafka_tls_certificate_file),
-            ("kafka.tls_key_file", &settings.kafka_tls_key_file),
-        ],
-        &[
-            ("text.tls_certificate_file", &settings.text_tls_certificate_file),
-            ("text.tls_key_file", &settings.text_tls_key_file),
-        ],
-        &[
-            ("pulsar.tls_certificate_file", &settings.pulsar_tls_certificate_file),
-            ("pulsar.tls_key_file", &settings.pulsar_tls_key_file),
-        ],
-        &[
-            ("admin.tls_certificate_file", &settings.admin_tls_certificate_file),
-            ("admin.tls_key_file", &settings.admin_tls_key_file),
-        ],
-        &[
-            ("registry.tls_certificate_file", &settings.registry_tls_certificate_file),
-            ("registry.tls_key_file", &settings.registry_tls_key_file),
-        ],
-        &[
-            ("cluster.tls_certificate_file", &settings.cluster_tls_certificate_file),
-            ("cluster.tls_key_file", &settings.cluster_tls_key_file),
-            ("cluster.tls_ca_file", &settings.cluster_tls_ca_file),
-        ],
-    ];
-    for files in tls {
-        let set = files.iter().find(|(_, file)| file.0.is_some());
-        let missing = files.iter().find(|(_, file)| file.0.is_none());
-        if let (Some((set, _)), Some((missing, _))) = (set, missing) {
-            let origin = origin_of(chosen, set).clone();
-            problems.push(Problem::HalfOfTls { origin, set, missing });
+fn check_tls_files(chosen: &[Chosen], problems: &mut Vec<Problem>) {
+    for section in ["kafka", "text", "pulsar", "admin", "registry", "cluster"] {
+        // Only the cluster has the third.
+        let keys = ["certificate", "key", "ca"].map(|file| format!("{section}.tls_{file}_file"));
+        let files = || keys.iter().filter_map(|key| find_chosen(chosen, key));
+        if let Some(set) = files().find(|it| !it.text.is_empty())
+            && let Some(missing) = files().find(|it| it.text.is_empty())
+        {
+            problems.push(Problem::HalfOfTls {
+                origin: set.origin.clone(),
+                set: set.setting.name.key,
+                missing: missing.setting.name.key,
+            });
         }
     }
 }

@@ -28,9 +28,9 @@ use crate::services::checksums::ChecksumService;
 use crate::services::disk::DiskHealth;
 use crate::services::links::LinkService;
 use crate::services::maintenance::Maintenance;
-use crate::services::peers::ForNodes;
-use crate::services::sharing::Sharing;
-use crate::services::{compaction, expiry, kafka, pulsar, registry, sampling, tables, text};
+use crate::services::{
+    compaction, expiry, kafka, peers, pulsar, registry, sampling, sharing, tables, text,
+};
 use crate::startup::Startup;
 use crate::storage::clustered::{Clustered, Endpoints, is_clustered};
 use crate::storage::stopping::Watchdog;
@@ -47,7 +47,6 @@ pub struct Node {
     /// The admin listener and the watch over files, which stop after all other tasks.
     probes: Tasks,
     phase: Phase,
-    admin: Option<Listening>,
     tasks: Tasks,
     services: Vec<Arc<dyn Service>>,
     storage: Storage,
@@ -83,7 +82,7 @@ impl Node {
     /// As [`Node::start`].
     pub async fn start_in(settings: &Settings, process: Process) -> Result<Node, Error> {
         block_in_place(|| tables::check(settings))?;
-        let (startup, _canceller) = Startup::begin();
+        let (startup, _is_awaited) = Startup::begin();
         let is_clustered_by_settings = is_clustered(settings);
         let settings = &with_recovered_cluster(settings);
         let clients = clients(settings);
@@ -129,7 +128,6 @@ impl Node {
         let mut node = Node {
             probes,
             phase,
-            admin: admin.as_ref().map(Admin::listening),
             tasks: Tasks::new(),
             services: Vec::new(),
             storage,
@@ -183,9 +181,6 @@ impl Node {
         let kafka = kafka.open(&context, &process)?;
         let text = text.map(|text| text.open(&context)).transpose()?;
         let pulsar = pulsar.open(&context)?;
-        let for_nodes = port.map(|it| {
-            ForNodes::open(it.port, &kafka, text.as_ref(), &pulsar, &self.phase, &context)
-        });
         let tables = tables::TableService::open(&context)?;
         let links = LinkService::open(&context, kafka.broker.clone());
         let servers = Servers {
@@ -199,15 +194,18 @@ impl Node {
         self.run(Maintenance::open(&context));
         self.run(DiskHealth::open(&context));
         compaction::run(&context, pulsar.server.clone(), &mut self.tasks);
-        expiry::run(&context, &servers, !pulsar.listeners().is_empty(), &mut self.tasks);
+        expiry::run(&context, &servers, pulsar.sockets.has_listeners(), &mut self.tasks);
         self.run(tables.clone());
         self.run(links);
         self.run(kafka);
         text.into_iter().for_each(|text| self.run(text));
         self.run(pulsar);
-        self.run(Sharing::open(&context));
+        sharing::run(&context, &mut self.tasks);
         registry_api.into_iter().for_each(|service| self.run(service));
-        for_nodes.into_iter().for_each(|service| self.run(service));
+        if let Some(NodePort { port, .. }) = port {
+            let (phase, clients) = (self.phase.clone(), context.clients.clone());
+            peers::run(port, &servers, phase, clients, &mut self.tasks);
+        }
         // Last: it reports the metrics of the others.
         let backend =
             Admin::backend(&context, process, servers, self.services.clone(), self.jobs());
@@ -238,8 +236,7 @@ impl Node {
     /// All listeners for clients. The first of [`Protocol::Kafka`] is that of `kafka.listen`.
     #[must_use]
     pub fn listeners(&self) -> Vec<Listening> {
-        let services = self.services.iter().flat_map(|service| service.listeners());
-        services.chain(self.admin.clone()).collect()
+        self.tasks.listeners.iter().chain(&self.probes.listeners).cloned().collect()
     }
 
     /// The address of the first listener of a protocol.
@@ -257,7 +254,7 @@ impl Node {
     /// What another node names in `cluster.join`. `None` if this one runs alone or has an external metadata store.
     #[must_use]
     pub fn join_address(&self) -> Option<String> {
-        self.storage.clustered()?.join_address()
+        self.storage.clustered()?.metadata.address()
     }
 
     /// The certificates, keys and logins that the node reads again when their files change, and on request.

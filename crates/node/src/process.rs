@@ -6,7 +6,7 @@ use thetis_admin::api::events::Events;
 use thetis_admin::api::settings::NodeSetting;
 use thetis_kafka::{Loggers, ROOT_LOGGER};
 
-use crate::config::{Chosen, Config, Origin};
+use crate::config::{Chosen, Config, Origin, find_chosen};
 
 /// `THETIS_KAFKA_LISTEN` in the container image.
 const IMAGE_KAFKA_LISTEN: &str = "0.0.0.0:9092";
@@ -28,7 +28,7 @@ impl Process {
     /// A program with this configuration, whose log adds to `events`.
     #[must_use]
     pub fn of(config: &Config, events: Events) -> Process {
-        let chosen = |key: &str| config.chosen.iter().find(|it| it.setting.name.key == key);
+        let chosen = |key: &str| find_chosen(&config.chosen, key);
         let is_unset = |key| chosen(key).is_none_or(|it| it.origin == Origin::Default);
         // The image cannot set `admin.listen` too: its variable would override a mounted configuration file.
         let is_from_image = chosen("kafka.listen").is_some_and(|it| {

@@ -21,13 +21,8 @@ use crate::supervisor::Tasks;
 
 /// A part of a running node: the server of a protocol, or work in the background.
 pub(crate) trait Service: Send + Sync + 'static {
-    /// Where it accepts clients.
-    fn listeners(&self) -> Vec<Listening> {
-        Vec::new()
-    }
-
-    /// Starts its tasks and jobs. Called once.
-    fn run(&mut self, tasks: &mut Tasks);
+    /// Starts its listeners, tasks and jobs. Called once.
+    fn run(&mut self, _tasks: &mut Tasks) {}
 
     /// The jobs that it starts and stops by itself.
     fn jobs(&self) -> Vec<Jobs> {

@@ -2,10 +2,10 @@
 //! is cancelled. No wait for other nodes or for names has a time limit: a restart would only begin it again.
 
 use std::fmt::Display;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use thetis_admin::Phase;
 use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep};
@@ -24,38 +24,29 @@ pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(500);
 #[derive(Clone)]
 pub(crate) struct Startup {
     pub(crate) phase: Phase,
-    is_cancelled: Arc<AtomicBool>,
+    is_awaited: Weak<()>,
     /// The last wait in the log, and when it was written.
     logged: Arc<Mutex<(String, Instant)>>,
 }
 
-/// Cancels the waits of a start when it is dropped.
-pub(crate) struct Canceller(Arc<AtomicBool>);
-
-impl Drop for Canceller {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 impl Startup {
-    pub(crate) fn begin() -> (Startup, Canceller) {
-        let is_cancelled = Arc::new(AtomicBool::new(false));
-        let canceller = Canceller(Arc::clone(&is_cancelled));
+    /// The start is cancelled when the second value is dropped.
+    pub(crate) fn begin() -> (Startup, Arc<()>) {
+        let guard = Arc::new(());
         let logged = Arc::new(Mutex::new((String::new(), Instant::now())));
-        (Startup { phase: Phase::default(), is_cancelled, logged }, canceller)
+        (Startup { phase: Phase::default(), is_awaited: Arc::downgrade(&guard), logged }, guard)
     }
 
     /// Reports that the node waits for `what`. Returns false once the start is cancelled.
     pub(crate) fn keep_waiting(&self, what: &str) -> bool {
         self.phase.wait_for(what);
-        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.logged.lock();
         let pause = if logged.0 == what { LOG_AGAIN } else { LOG_PAUSE_MIN };
         if logged.1.elapsed() >= pause {
             tracing::info!("waiting for {what}");
             *logged = (what.to_owned(), Instant::now());
         }
-        !self.is_cancelled.load(Ordering::Relaxed)
+        self.is_awaited.strong_count() > 0
     }
 
     /// [`Startup::keep_waiting`], then the pause before the next attempt. Blocks.

@@ -218,7 +218,7 @@ impl Storage {
         match self {
             Storage::Alone(thetis) => thetis.close().map_err(|error| error.to_string()),
             Storage::Clustered(node) => {
-                node.leave();
+                node.cluster().leave();
                 Ok(())
             }
         }

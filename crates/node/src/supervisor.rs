@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::task::{Id, JoinError, JoinSet};
 
 use crate::Error;
+use crate::service::Listening;
 
 /// How often the jobs are checked for a panic.
 const PANIC_CHECK_EVERY: Duration = Duration::from_secs(2);
@@ -25,6 +26,8 @@ pub(crate) type Stop = watch::Receiver<bool>;
 /// Dropping the set aborts its tasks, and stops its jobs.
 pub(crate) struct Tasks {
     pub(crate) jobs: Jobs,
+    /// Where the tasks accept clients, in the order of their start.
+    pub(crate) listeners: Vec<Listening>,
     running: JoinSet<Result<(), Error>>,
     names: HashMap<Id, &'static str>,
     stop: watch::Sender<bool>,
@@ -43,8 +46,8 @@ impl Tasks {
             let _runtime = runtime.enter();
             body();
         });
-        let (running, names, stop) = Default::default();
-        let mut tasks = Tasks { jobs: jobs.clone(), running, names, stop };
+        let (listeners, running, names, stop) = Default::default();
+        let mut tasks = Tasks { jobs: jobs.clone(), listeners, running, names, stop };
         tasks.guard("the watch over jobs", async move {
             loop {
                 tokio::time::sleep(PANIC_CHECK_EVERY).await;

@@ -37,9 +37,8 @@ pub(super) fn issuer(
     let mapping = super::mapping::of(settings)?;
     let keys = match (&settings.access_token_keys_file.0, Endpoint::of(settings)?) {
         (None, None) => return Ok(None),
-        (Some(path), None) => in_file(path, reloads)?,
+        (Some(path), _) => in_file(path, reloads)?,
         (None, Some(endpoint)) => at_url(endpoint, reloads, tasks)?,
-        (Some(_), Some(_)) => return Err(both_are_set()),
     };
     let claim = mapping.user_claim.as_str();
     if mapping.has_other_roles
@@ -64,16 +63,8 @@ pub(super) fn issuer(
 /// Refuses what [`issuer`] would, and fetches nothing.
 pub(super) fn check(settings: &Settings, reloads: &Reloads) -> Result<(), Error> {
     super::mapping::of(settings)?;
-    match (&settings.access_token_keys_file.0, Endpoint::of(settings)?) {
-        (None, _) => Ok(()),
-        (Some(path), None) => in_file(path, reloads).map(drop),
-        (Some(_), Some(_)) => Err(both_are_set()),
-    }
-}
-
-fn both_are_set() -> Error {
-    Error::settings("access.token_keys_file and access.token_keys_url are both set")
-        .hint("leave one of them out")
+    Endpoint::of(settings)?;
+    settings.access_token_keys_file.0.iter().try_for_each(|path| in_file(path, reloads).map(drop))
 }
 
 fn in_file(path: &Path, reloads: &Reloads) -> Result<Arc<KeySet>, Error> {
@@ -142,6 +133,10 @@ impl Endpoint {
             tracing::warn!(
                 "access.token_keys_url has no TLS: anyone who can change its response can log in as any user"
             );
+        }
+        if settings.access_token_keys_file.0.is_some() {
+            let message = "access.token_keys_file and access.token_keys_url are both set";
+            return Err(Error::settings(message).hint("leave one of them out"));
         }
         Ok(Some(endpoint))
     }

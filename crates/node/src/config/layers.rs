@@ -10,7 +10,8 @@ use toml::de::{DeTable, DeValue};
 use super::settings::{Name, Setting, Settings, TABLE};
 use super::{
     ADMIN_VARIABLE, CONFIG_VARIABLE, Config, ConfigError, LOGIN_VARIABLE, Origin, PROFILE_VARIABLE,
-    Preset, Problem, SERVER_VARIABLE, UnknownVariable, check_relations, origin_of, syntax,
+    Preset, Problem, SERVER_VARIABLE, UnknownVariable, check_relations, find_chosen, origin_of,
+    syntax,
 };
 use thetis_types::spelling::nearest;
 
@@ -104,9 +105,7 @@ impl Layers {
 
     /// Checks every layer's outcome and their relations.
     pub(super) fn resolve(mut self) -> Result<Config, ConfigError> {
-        let text_of = |key: &'static str| {
-            self.chosen.iter().find(|chosen| chosen.setting.name.key == key).map_or("", |c| &c.text)
-        };
+        let text_of = |key| find_chosen(&self.chosen, key).map_or("", |it| &it.text);
         // A text that was refused is not in `chosen`, so what is there reads; a problem found here
         // would be a relation between a row's two readings and is reported as such.
         let mut settings = Settings::read(text_of).map_err(|error| Problem::Value {

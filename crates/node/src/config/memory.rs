@@ -5,7 +5,7 @@ use std::path::Path;
 
 use thetis_types::quantity::bare;
 
-use super::value::{ByteSize, Value, ValueError};
+use super::value::{self, ByteSize, Value, ValueError};
 
 /// With less, a node has no room for its own buffers.
 const MEMORY_MIN: ByteSize = ByteSize::mib(64);
@@ -30,12 +30,7 @@ impl Value for NodeMemory {
         if bare(text).eq_ignore_ascii_case("auto") {
             return Ok(NodeMemory::Auto);
         }
-        let size = ByteSize::parse(text)?;
-        if !(MEMORY_MIN..=MEMORY_MAX).contains(&size) {
-            let (min, max) = (MEMORY_MIN.show(), MEMORY_MAX.show());
-            return Err(ValueError::Range { found: size.show(), min, max });
-        }
-        Ok(NodeMemory::Fixed(size))
+        value::read(text, Some((MEMORY_MIN, MEMORY_MAX))).map(NodeMemory::Fixed)
     }
 
     fn show(&self) -> String {

@@ -18,12 +18,12 @@ mod topics;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use thetis_bookkeeper::client::Url as BookKeeperUrl;
 use thetis_meta_external::StoreUrl;
 use thetis_types::{Durability, Profile};
 
+use self::row::settings;
 pub use self::row::{Name, Setting};
-use self::row::{read, settings};
-use super::bookkeeper::BookKeeperUrl;
 use super::listeners::Listeners;
 use super::memory::NodeMemory;
 use super::price::Price;
@@ -32,7 +32,7 @@ use super::sites::{Hosts, Origins};
 use super::table_location::TableLocation;
 use super::value::{
     Address, Advertised, ByteSize, Listen, LogFormat, LogLevel, OptionalFile, OptionalUrl,
-    Principals, Retention, Value, ValueError,
+    Principals, Retention, Value, ValueError, read,
 };
 
 /// About the longest time that Kafka's milliseconds of 32 bits can say.

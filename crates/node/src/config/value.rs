@@ -6,6 +6,7 @@ mod address;
 mod path;
 
 use std::collections::BTreeSet;
+use std::str::FromStr;
 use std::time::Duration;
 
 use thetis_meta_external::{StoreUrl, UrlError};
@@ -126,11 +127,17 @@ impl Value for Duration {
 
 /// Reads the longest wait for a response from the command line.
 pub fn wait(text: &str) -> Result<Duration, ValueError> {
-    let (min, max) = (Duration::from_millis(1), Duration::from_secs(86_400));
-    let wait = Duration::parse(text)?;
-    match (min..=max).contains(&wait) {
-        true => Ok(wait),
-        false => Err(ValueError::Range { found: wait.show(), min: min.show(), max: max.show() }),
+    read(text, Some((Duration::from_millis(1), Duration::from_secs(86_400))))
+}
+
+/// Reads `text` and holds it against the bounds of its setting.
+pub(super) fn read<T: Value>(text: &str, bounds: Option<(T, T)>) -> Result<T, ValueError> {
+    let value = T::parse(text)?;
+    match bounds {
+        Some((min, max)) if value < min || value > max => {
+            Err(ValueError::Range { found: value.show(), min: min.show(), max: max.show() })
+        }
+        _ => Ok(value),
     }
 }
 
@@ -225,12 +232,17 @@ impl Value for OptionalUrl {
     }
 }
 
-impl Value for Option<StoreUrl> {
+/// The URL of another service, whose client parses it.
+pub trait ServiceUrl: FromStr<Err: Into<ValueError>> + ToString + PartialOrd {}
+impl ServiceUrl for StoreUrl {}
+impl ServiceUrl for thetis_bookkeeper::client::Url {}
+
+impl<T: ServiceUrl> Value for Option<T> {
     const UNIT: &'static str = "url|empty";
 
     fn parse(text: &str) -> Result<Self, ValueError> {
         let text = bare(text);
-        Ok((!text.is_empty()).then(|| text.parse()).transpose()?)
+        (!text.is_empty()).then(|| T::from_str(text)).transpose().map_err(Into::into)
     }
 
     fn show(&self) -> String {

@@ -80,6 +80,8 @@ impl Admin {
         let options = Options { authenticates, tls, sites: sites(settings), provider, clients };
         let served = thetis_admin::serve(phase, options, socket, tasks.stop());
         tasks.spawn("the admin listener", served);
+        let scheme = if has_tls { "https://" } else { "http://" };
+        tasks.listeners.push(Listening::new(Protocol::Admin, scheme, bound));
         Ok(Some(Admin { bound, host, has_tls }))
     }
 
@@ -92,11 +94,6 @@ impl Admin {
         };
         let name = if self.has_tls { PUBLISHED_WITH_TLS_AS } else { PUBLISHED_AS };
         endpoints.add(name, Address { host, port: self.bound.port() });
-    }
-
-    pub(crate) fn listening(&self) -> Listening {
-        let scheme = if self.has_tls { "https://" } else { "http://" };
-        Listening::new(Protocol::Admin, scheme, self.bound)
     }
 
     /// What the operations work on. `/metrics` reports on `services`.

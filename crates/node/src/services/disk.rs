@@ -10,7 +10,6 @@ use thetis_types::{Fault, FaultCode};
 
 use crate::service::{Context, Service};
 use crate::storage::Storage;
-use crate::supervisor::Tasks;
 
 /// A write or flush that has not returned after this time is a fault, whatever other nodes' disks do.
 const STALL_MAX: Duration = Duration::from_secs(5);
@@ -57,8 +56,6 @@ impl DiskHealth {
 }
 
 impl Service for DiskHealth {
-    fn run(&mut self, _: &mut Tasks) {}
-
     fn metrics(&self, into: &mut Samples) {
         let help = "Age of the oldest write or flush of a journal that the disk has not finished";
         into.gauge("journal_stall_seconds", help, self.stall().as_secs());

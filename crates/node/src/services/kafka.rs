@@ -66,11 +66,7 @@ impl Sockets {
             || Broker::open(storage.catalog().clone(), self.settings(context, process)),
         )?;
         broker.join_compaction(&context.compactor);
-        let listening = |(listener, _, bound): &(Listener, _, _)| {
-            let name = listener.other.as_ref().map_or("", |it| &it.name);
-            Listening::new(Protocol::Kafka, name, *bound)
-        };
-        Ok(Kafka { broker, listeners: self.all.iter().map(listening).collect(), sockets: self.all })
+        Ok(Kafka { broker, sockets: self.all })
     }
 
     fn settings(&self, context: &Context<'_>, process: &Process) -> thetis_kafka::Settings {
@@ -150,17 +146,14 @@ fn limits(settings: &Settings) -> thetis_kafka::Settings {
 
 pub(crate) struct Kafka {
     pub(crate) broker: Arc<Broker>,
-    listeners: Vec<Listening>,
     sockets: Vec<(Listener, TcpListener, SocketAddr)>,
 }
 
 impl Service for Kafka {
-    fn listeners(&self) -> Vec<Listening> {
-        self.listeners.clone()
-    }
-
     fn run(&mut self, tasks: &mut Tasks) {
-        for (listener, socket, _) in self.sockets.drain(..) {
+        for (listener, socket, bound) in self.sockets.drain(..) {
+            let name = listener.other.as_ref().map_or("", |it| &it.name);
+            tasks.listeners.push(Listening::new(Protocol::Kafka, name, bound));
             let served = thetis_kafka::serve(self.broker.clone(), listener, socket, tasks.stop());
             tasks.spawn("the Kafka listener", served);
         }

@@ -4,7 +4,6 @@ use crate::config::settings::Settings;
 use crate::config::value::Listen;
 use crate::reload::Reloads;
 use crate::service::{Context, Service};
-use crate::supervisor::Tasks;
 use crate::{Error, Process};
 
 /// There never is such a listener.
@@ -35,6 +34,4 @@ impl Sockets {
     }
 }
 
-impl Service for Sockets {
-    fn run(&mut self, _: &mut Tasks) {}
-}
+impl Service for Sockets {}

@@ -5,7 +5,6 @@ use thetis_admin::Backend;
 use crate::Error;
 use crate::config::settings::Settings;
 use crate::service::{Context, Service};
-use crate::supervisor::Tasks;
 
 pub(crate) fn check(settings: &Settings) -> Result<(), Error> {
     let of = |it: &Settings| {
@@ -56,6 +55,4 @@ impl TableService {
     }
 }
 
-impl Service for TableService {
-    fn run(&mut self, _: &mut Tasks) {}
-}
+impl Service for TableService {}

@@ -137,10 +137,7 @@ impl Sockets {
             context.compactor.clone(),
         );
         server.set_resolver(context.resolver.clone());
-        let listening = |(scheme, _, bound): &(Scheme, _, _)| {
-            Listening::new(Protocol::Pulsar, scheme.prefix(), *bound)
-        };
-        Ok(Pulsar { server, listeners: self.all.iter().map(listening).collect(), sockets: self })
+        Ok(Pulsar { server, sockets: self })
     }
 }
 
@@ -195,17 +192,13 @@ pub(crate) fn token_keys(
 
 pub(crate) struct Pulsar {
     pub(crate) server: Arc<Front>,
-    listeners: Vec<Listening>,
-    sockets: Sockets,
+    pub(crate) sockets: Sockets,
 }
 
 impl Service for Pulsar {
-    fn listeners(&self) -> Vec<Listening> {
-        self.listeners.clone()
-    }
-
     fn run(&mut self, tasks: &mut Tasks) {
-        for (scheme, socket, _) in self.sockets.all.drain(..) {
+        for (scheme, socket, bound) in self.sockets.all.drain(..) {
+            tasks.listeners.push(Listening::new(Protocol::Pulsar, scheme.prefix(), bound));
             let server = self.server.clone();
             let tls = self.sockets.tls.clone().filter(|_| scheme.is_encrypted());
             match scheme {

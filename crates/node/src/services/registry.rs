@@ -63,26 +63,21 @@ impl Sockets {
             context.clients.clone(),
             cluster_id,
         );
-        let scheme = if self.options.tls.is_some() { "https://" } else { "http://" };
-        let listening = Listening::new(Protocol::Registry, scheme, self.bound);
-        RegistryApi { server: Arc::new(server), listening, sockets: Some(self) }
+        RegistryApi { server: Arc::new(server), sockets: Some(self) }
     }
 }
 
 pub(crate) struct RegistryApi {
     server: Arc<Server>,
-    listening: Listening,
     /// Until it runs.
     sockets: Option<Sockets>,
 }
 
 impl Service for RegistryApi {
-    fn listeners(&self) -> Vec<Listening> {
-        vec![self.listening.clone()]
-    }
-
     fn run(&mut self, tasks: &mut Tasks) {
-        if let Some(Sockets { socket, options, .. }) = self.sockets.take() {
+        if let Some(Sockets { socket, bound, options }) = self.sockets.take() {
+            let scheme = if options.tls.is_some() { "https://" } else { "http://" };
+            tasks.listeners.push(Listening::new(Protocol::Registry, scheme, bound));
             let served = self.server.clone().serve(socket, options, tasks.stop());
             tasks.spawn("the schema registry", served);
         }

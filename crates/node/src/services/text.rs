@@ -68,12 +68,9 @@ pub(crate) struct Text {
 }
 
 impl Service for Text {
-    fn listeners(&self) -> Vec<Listening> {
-        vec![Listening::new(Protocol::Text, "", self.bound)]
-    }
-
     fn run(&mut self, tasks: &mut Tasks) {
         if let Some(socket) = self.socket.take() {
+            tasks.listeners.push(Listening::new(Protocol::Text, "", self.bound));
             let served = thetis_text::serve(self.server.clone(), socket, tasks.stop());
             tasks.spawn("the text listener", served);
         }

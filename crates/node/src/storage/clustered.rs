@@ -108,7 +108,7 @@ pub struct Clustered {
     cluster: Cluster,
     pub(crate) racks: Racks,
     _replicas: Serving,
-    pub(super) metadata: Arc<Metadata>,
+    pub(crate) metadata: Arc<Metadata>,
     warning: Option<String>,
     data: Arc<Directory>,
     peers: Peers,
@@ -199,11 +199,6 @@ impl Clustered {
         });
     }
 
-    /// What another node names in `cluster.join`; none with an external metadata store.
-    pub(crate) fn join_address(&self) -> Option<String> {
-        self.metadata.address()
-    }
-
     /// Waits until the node's part of the metadata has stopped, or another process runs as this node. The node must end
     /// then: it serves nothing any more, and others might go on giving it shards.
     pub(crate) async fn failed(&self) -> Error {
@@ -267,11 +262,6 @@ impl Clustered {
         };
         remove().map_err(|error| Error::failed(error.to_string()))?;
         Origin::remove(self.data.path())
-    }
-
-    /// Hands over what the node serves.
-    pub(crate) fn leave(&self) {
-        self.cluster.leave();
     }
 }
 

@@ -16,7 +16,6 @@ use thetis_wal::OpenWal;
 use thetis_wal::object::DiskCache;
 
 use crate::Error;
-use crate::config::bookkeeper::BookKeeperUrl;
 use crate::config::settings::Settings;
 use crate::config::value::{OptionalUrl, Retention};
 
@@ -32,7 +31,7 @@ pub(crate) fn open(settings: &Settings, opener: Opener<'_>) -> Result<Thetis, Er
         journal: journal_options(settings),
         objects: objects(settings, &clock)?,
     };
-    let bookkeeper = bookkeeper(settings)?;
+    let bookkeeper = bookies(settings)?.map(|client| ledgers(client, settings));
     let open = || Thetis::open_for_server(&settings.data_dir, options, bookkeeper, opener);
     let (thetis, recovery) = tokio::task::block_in_place(open).map_err(|error| {
         let failure = not_opened(settings, &error);
@@ -108,15 +107,10 @@ pub(crate) fn journal_options(settings: &Settings) -> thetis_journal::Options {
     }
 }
 
-/// What opens journals in BookKeeper, if there is one. Checked once here, because a shard that cannot be opened later
-/// only says so in the log.
-pub(crate) fn bookkeeper(settings: &Settings) -> Result<Option<OpenWal>, Error> {
-    Ok(bookies(settings)?.map(|client| ledgers(client, settings)))
-}
-
-/// The client of BookKeeper, if there is one.
+/// The client of BookKeeper, if there is one. Checked once here, because a shard that cannot be opened later only says
+/// so in the log.
 pub(crate) fn bookies(settings: &Settings) -> Result<Option<Arc<Client>>, Error> {
-    let BookKeeperUrl(Some(url)) = &settings.bookkeeper_url else { return Ok(None) };
+    let Some(url) = &settings.bookkeeper_url else { return Ok(None) };
     let client = Client::connect(url, Arc::new(SystemClock::default()), Arc::new(SystemEntropy))
         .map_err(|error| Error::failed(format!("bookkeeper.url: {error}")))?;
     Ok(Some(client))

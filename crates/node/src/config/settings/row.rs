@@ -1,7 +1,7 @@
 //! What a row of the table of settings is, and the macro that makes the table and the struct from rows. Owns no setting.
 
 use super::TABLE;
-use crate::config::value::{Value, ValueError};
+use crate::config::value::ValueError;
 
 /// What a setting is called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,17 +51,6 @@ impl Setting {
     /// The row that has this key in its name or alias.
     pub fn by_key(key: &str) -> Option<(&'static Setting, Name)> {
         Setting::all_names().find(|(_, name)| name.key == key)
-    }
-}
-
-/// Reads `text` and holds it against the bounds of its setting.
-pub(super) fn read<T: Value>(text: &str, bounds: Option<(T, T)>) -> Result<T, ValueError> {
-    let value = T::parse(text)?;
-    match bounds {
-        Some((min, max)) if value < min || value > max => {
-            Err(ValueError::Range { found: value.show(), min: min.show(), max: max.show() })
-        }
-        _ => Ok(value),
     }
 }
 

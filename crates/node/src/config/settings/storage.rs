@@ -47,7 +47,7 @@ macro_rules! rows {
         /// Apache BookKeeper for topics whose profile begins with BOOKKEEPER_: the metadataServiceUri of its
         /// bookies, such as zk://HOST:PORT/ledgers, optionally with ?ensemble=3&write_quorum=3&ack_quorum=2.
         /// Empty for none. Records stored there cannot be read without this setting.
-        bookkeeper_url: BookKeeperUrl { key: "bookkeeper.url", flag: "bookkeeper", default: "" }
+        bookkeeper_url: Option<BookKeeperUrl> { key: "bookkeeper.url", flag: "bookkeeper", default: "" }
 
         /// Object store for topics whose profile needs one: s3://BUCKET/PREFIX, optionally with
         /// ?endpoint=URL&region=NAME, or gs://BUCKET/PREFIX, or az://CONTAINER/PREFIX?account=NAME, or

@@ -1,5 +1,6 @@
 //! From the settings to the storage and the catalog of tables.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use thetis::SystemClock;
@@ -17,19 +18,16 @@ const NO_PLACE: &str = "the cluster has no place for tables; on all nodes, set t
 
 /// Refuses settings that cannot work. Sends and writes nothing.
 pub(crate) fn check(settings: &Settings) -> Result<(), Error> {
+    let refused = |why: &dyn Display| Error::settings(format!("table.location: {why}"));
     match (&settings.table_location, table_catalog::options(settings)?) {
         (None, _) => Ok(()),
         (Some(TableLocation::Directory(path)), _) => {
             crate::check::directory("table.location", path)
         }
-        (Some(_), Some(foreign)) => {
-            foreign.check_bucket().map_err(|why| Error::settings(format!("table.location: {why}")))
-        }
+        (Some(_), Some(foreign)) => foreign.check_bucket().map_err(|why| refused(&why)),
         (Some(bucket), None) => {
             let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
-            storage(bucket, &clock)
-                .map(drop)
-                .map_err(|why| Error::settings(format!("table.location: {why}")))
+            storage(bucket, &clock).map(drop).map_err(|why| refused(&why))
         }
     }
 }
