@@ -15,6 +15,7 @@ use thetis_types::{StreamId, boxed, jobs, set_of};
 use tokio::sync::mpsc::unbounded_channel;
 
 pub use self::lag::GroupLag;
+pub(crate) use self::lag::ask_ends;
 use self::metrics::RequestTimes;
 use crate::cluster::absent::Absent;
 use crate::cluster::all_topics::AllTopics;

@@ -93,12 +93,12 @@ impl Cluster {
     }
 }
 
-/// A topic's id as clients know it.
-pub(crate) fn wire_id(id: TopicId) -> Uuid {
-    Uuid(*id.0.as_bytes())
-}
-
 /// The stream's epoch, as clients know it.
 pub(crate) fn leader_epoch(stream: &Stream) -> i32 {
     wire_epoch(stream.epoch())
+}
+
+/// A topic's id as clients know it.
+pub(crate) fn wire_id(id: TopicId) -> Uuid {
+    Uuid(*id.0.as_bytes())
 }

@@ -8,12 +8,10 @@ use std::collections::BTreeMap;
 use thetis_catalog::config::{Allowed, ConfigKey, ConfigType, check_all};
 use thetis_meta::{Key, MetaError, MetaStore, Table, keys_under, keyspace};
 
+use crate::error_codes::{Fault, invalid_request};
 use crate::wire::ErrorCode;
 pub use group::ConsumerTimes;
 pub(crate) use group::{GroupConfig, GroupConfigs};
-
-/// An error code, and the message for a person.
-pub(crate) type Fault = (ErrorCode, String);
 
 const SETTINGS: Table<BTreeMap<String, String>> = Table::json(&keyspace::KAFKA_SETTINGS);
 
@@ -205,7 +203,7 @@ impl Kind {
         to: impl Fn(BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Fault>,
     ) -> Result<(), Fault> {
         if name.is_empty() {
-            return Err((ErrorCode::InvalidRequest, "the resource has no name".to_owned()));
+            return Err(invalid_request("the resource has no name"));
         }
         let check = |set| {
             let set = to(set)?;

@@ -24,9 +24,9 @@ use crate::peers::Peers;
 use crate::reassignment::throttle;
 use crate::share::Shares;
 use crate::wire::{
-    ErrorCode, OffsetCommitPartition, OffsetCommitPartitionResponse, OffsetCommitRequest,
-    OffsetCommitResponse, OffsetCommitTopicResponse, OffsetDeletePartition, OffsetDeleteRequest,
-    OffsetDeleteResponse, OffsetDeleteTopic,
+    ErrorCode, OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse,
+    OffsetCommitTopicResponse, OffsetDeletePartition, OffsetDeleteRequest, OffsetDeleteResponse,
+    OffsetDeleteTopic, PartitionOutcome,
 };
 
 /// Version of OffsetDelete between nodes.
@@ -131,17 +131,10 @@ impl Cleanup {
 
     /// Serves the request of [`Cleanup::restore`]. The response has one code for all offsets.
     pub(crate) async fn serve_restore(&self, request: OffsetCommitRequest) -> OffsetCommitResponse {
-        let partition = |it: OffsetCommitPartition| CommitPartition {
-            partition: it.partition_index,
-            offset: it.committed_offset,
-            leader_epoch: it.committed_leader_epoch,
-            metadata: it.committed_metadata.unwrap_or_default(),
-            timestamp_ms: None,
-        };
         let topics = request
             .topics
             .into_iter()
-            .map(|it| (it.name, it.partitions.into_iter().map(partition).collect()));
+            .map(|it| (it.name, it.partitions.into_iter().map(Into::into).collect()));
         let commit = Commit {
             group_id: request.group_id,
             member_id: request.member_id,
@@ -159,7 +152,7 @@ impl Cleanup {
             }
             _ => ErrorCode::CoordinatorNotAvailable,
         };
-        let partitions = vec![OffsetCommitPartitionResponse { partition_index: 0, error_code }];
+        let partitions = vec![PartitionOutcome { partition_index: 0, error_code }];
         OffsetCommitResponse {
             topics: vec![OffsetCommitTopicResponse { partitions, ..Default::default() }],
             ..Default::default()
@@ -219,10 +212,21 @@ impl Cleanup {
         }
         for (index, names) in by_index {
             if self.groups.forget_topics(index, &Arc::new(names)).await.is_err() {
-                let error_code = ErrorCode::CoordinatorNotAvailable;
-                return OffsetDeleteResponse { error_code, ..Default::default() };
+                return ErrorCode::CoordinatorNotAvailable.into();
             }
         }
         OffsetDeleteResponse::default()
+    }
+}
+
+impl From<OffsetCommitPartition> for CommitPartition {
+    fn from(it: OffsetCommitPartition) -> CommitPartition {
+        CommitPartition {
+            partition: it.partition_index,
+            offset: it.committed_offset,
+            leader_epoch: it.committed_leader_epoch,
+            metadata: it.committed_metadata.unwrap_or_default(),
+            timestamp_ms: None,
+        }
     }
 }

@@ -30,6 +30,7 @@ use thetis_stream::{Append, AppendBackoff, AppendError, Appending, Lifecycle, Me
 use thetis_types::account::{Account, Charge, Full, Purpose};
 use thetis_types::sync::Mutex;
 use thetis_types::{Offset, StreamId, planted};
+use tokio::task::block_in_place;
 
 use crate::isolation::{Confirmation, Ends, Isolation, Saved};
 use crate::partition::fence::{Fence, Fences};
@@ -334,7 +335,7 @@ impl Partition {
         let state = match slot {
             Some(state) => state,
             None => {
-                let state = slot.insert(blocking(|| self.load(now_ms))?);
+                let state = slot.insert(block_in_place(|| self.load(now_ms))?);
                 self.is_loaded.store(true, Ordering::Release);
                 state
             }
@@ -587,9 +588,4 @@ fn save(meta: Arc<dyn MetaStore>, snapshot: Snapshot) {
             tracing::warn!(%error, "a snapshot of producers was not saved");
         }
     });
-}
-
-/// Runs what may wait for a disk without holding up other connections.
-fn blocking<T>(act: impl FnOnce() -> T) -> T {
-    tokio::task::block_in_place(act)
 }

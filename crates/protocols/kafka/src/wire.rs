@@ -48,7 +48,6 @@ use std::fmt;
 
 use bytes::Bytes;
 
-pub(crate) use PartitionOutcome as OffsetCommitPartitionResponse;
 pub use access::*;
 pub use apis::{ApiKey, Request, Response};
 pub use array::Array;

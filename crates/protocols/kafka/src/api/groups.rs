@@ -10,8 +10,8 @@ use crate::coordinator::partition_of;
 use crate::error_codes::abortable;
 use crate::group::OFFSETS_TOPIC;
 use crate::group::message::{
-    Commit, CommitPartition, FetchOffsets, Heartbeat, InTransaction, Join, Leave, MemberIdentity,
-    Protocol, State, Sync,
+    Commit, FetchOffsets, Heartbeat, InTransaction, Join, Leave, MemberIdentity, Protocol, State,
+    Sync,
 };
 use crate::group::{Code, Request, Response};
 use crate::transaction::{Producer, TRANSACTIONS_TOPIC};
@@ -313,13 +313,7 @@ pub(super) async fn commit_within(
                 error_code: if known { TAKEN } else { ErrorCode::UnknownTopicOrPartition },
             });
             if known {
-                taken.push(CommitPartition {
-                    partition: index,
-                    offset: partition.committed_offset,
-                    leader_epoch: partition.committed_leader_epoch,
-                    metadata: partition.committed_metadata.unwrap_or_default(),
-                    timestamp_ms: None,
-                });
+                taken.push(partition.into());
             }
         }
         let name = topic.name.clone();

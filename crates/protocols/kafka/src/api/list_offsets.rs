@@ -23,7 +23,7 @@ use crate::wire::{
     EpochEndOffset, ErrorCode, LATEST_TIERED_TIMESTAMP, LATEST_TIMESTAMP, ListOffsetsPartition,
     ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
     ListOffsetsTopicResponse, MAX_TIMESTAMP, OffsetForLeaderEpochRequest,
-    OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
+    OffsetForLeaderEpochResponse, OffsetForLeaderPartition, OffsetForLeaderTopicResult,
 };
 
 /// Stands for a lookup that has met a batch that expands further than usual, until it is repeated.
@@ -32,22 +32,8 @@ const EXPANDS_FAR: ErrorCode = ErrorCode::MessageTooLarge;
 /// The epoch and the end offset of an epoch that has not begun.
 const UNDEFINED: (i32, i64) = (-1, -1);
 
-/// An offset as ListOffsets gives it: with its timestamp and epoch, -1 where there is none.
-#[derive(Clone, Copy)]
-struct Found {
-    offset: i64,
-    timestamp: i64,
-    leader_epoch: i32,
-}
-
-impl Found {
-    const NONE: Found = Found { offset: -1, timestamp: -1, leader_epoch: -1 };
-
-    fn bare(stream: &Stream, offset: Offset) -> Found {
-        let leader_epoch = leader_epoch(stream);
-        Found { offset: offset.0.cast_signed(), timestamp: -1, leader_epoch }
-    }
-}
+/// An offset with its timestamp and epoch. The default has -1 for each: nothing was found.
+type FoundOffset = ListOffsetsPartitionResponse;
 
 pub(super) async fn list(
     broker: &Broker,
@@ -148,45 +134,42 @@ impl Lookup<'_> {
         partition: &ListOffsetsPartition,
         bytes_max: usize,
     ) -> ListOffsetsPartitionResponse {
+        let found = self.find(topic, partition, bytes_max).unwrap_or_else(Into::into);
+        ListOffsetsPartitionResponse { partition_index: partition.partition_index, ..found }
+    }
+
+    fn find(
+        &self,
+        topic: Option<&Arc<Topic>>,
+        partition: &ListOffsetsPartition,
+        bytes_max: usize,
+    ) -> Result<FoundOffset, ErrorCode> {
         let Lookup { broker, version, is_committed, since } = *self;
-        let stream = check_timestamp(partition.timestamp, version)
-            .and_then(|()| stream_of(topic, partition.partition_index));
-        let found = stream.and_then(|stream| {
-            broker.cluster.check_epoch(stream, partition.current_leader_epoch)?;
-            broker.cluster.leadership.confirm_blocking(stream, since)?;
-            let needs_stable_end = is_committed && partition.timestamp != EARLIEST_TIMESTAMP;
-            if let Some(topic) = topic.filter(|_| needs_stable_end) {
-                broker.partitions.load_ahead(topic, stream);
-            }
-            let end = match needs_stable_end || !stream.is_end_known() {
-                true => broker.committed.stable_end(stream),
-                false => Ok(stream.committed_end()),
-            };
-            let end =
-                end.map_err(|_unknown| ErrorCode::KafkaStorageError)?.min(stream.visible_end());
-            let found = look_up(stream, partition, end, bytes_max)?;
-            let old = (version == 0).then(|| old_style(stream, partition, found, end));
-            Ok((found, old.unwrap_or_default()))
-        });
-        let (error_code, (found, old_style_offsets)) = match found {
-            Ok(found) => (ErrorCode::None, found),
-            Err(code) => (code, (Found::NONE, Vec::new())),
-        };
-        ListOffsetsPartitionResponse {
-            partition_index: partition.partition_index,
-            error_code,
-            old_style_offsets,
-            timestamp: found.timestamp,
-            offset: found.offset,
-            leader_epoch: found.leader_epoch,
+        check_timestamp(partition.timestamp, version)?;
+        let known_epoch = partition.current_leader_epoch;
+        let stream =
+            broker.cluster.led_stream(topic, partition.partition_index, known_epoch, since)?;
+        let needs_stable_end = is_committed && partition.timestamp != EARLIEST_TIMESTAMP;
+        if let Some(topic) = topic.filter(|_| needs_stable_end) {
+            broker.partitions.load_ahead(topic, stream);
         }
+        let end = match needs_stable_end || !stream.is_end_known() {
+            true => broker.committed.stable_end(stream),
+            false => Ok(stream.committed_end()),
+        };
+        let end = end.map_err(|_unknown| ErrorCode::KafkaStorageError)?.min(stream.visible_end());
+        let mut found = look_up(stream, partition, end, bytes_max)?;
+        if version == 0 {
+            found.old_style_offsets = old_style(stream, partition, found.offset, end);
+        }
+        Ok(found)
     }
 }
 
 /// What version 0 responds: the offset that was found, or else the end, and then the start. Apache Kafka lists the starts
 /// of its segments there, and a partition counts as one segment.
-fn old_style(stream: &Stream, asked: &ListOffsetsPartition, found: Found, end: Offset) -> Vec<i64> {
-    let first = if found.offset < 0 { end.0.cast_signed() } else { found.offset };
+fn old_style(stream: &Stream, asked: &ListOffsetsPartition, found: i64, end: Offset) -> Vec<i64> {
+    let first = if found < 0 { end.0.cast_signed() } else { found };
     let start = Some(stream.trim_offset().0.cast_signed()).filter(|start| *start < first);
     let count = usize::try_from(asked.max_num_offsets).unwrap_or(0);
     std::iter::once(first).chain(start).take(count).collect()
@@ -211,19 +194,23 @@ fn look_up(
     asked: &ListOffsetsPartition,
     end: Offset,
     bytes_max: usize,
-) -> Result<Found, ErrorCode> {
-    let if_seen =
-        |found: Found| if found.offset < end.0.cast_signed() { found } else { Found::NONE };
+) -> Result<FoundOffset, ErrorCode> {
+    let bare = |offset: Offset| FoundOffset {
+        offset: offset.0.cast_signed(),
+        leader_epoch: leader_epoch(stream),
+        ..FoundOffset::default()
+    };
+    let if_seen = |found: FoundOffset| {
+        if found.offset < end.0.cast_signed() { found } else { FoundOffset::default() }
+    };
     match asked.timestamp {
-        LATEST_TIMESTAMP => Ok(Found::bare(stream, end)),
-        EARLIEST_TIMESTAMP | EARLIEST_LOCAL_TIMESTAMP => {
-            Ok(Found::bare(stream, stream.trim_offset()))
-        }
+        LATEST_TIMESTAMP => Ok(bare(end)),
+        EARLIEST_TIMESTAMP | EARLIEST_LOCAL_TIMESTAMP => Ok(bare(stream.trim_offset())),
         // Nothing is tiered.
-        LATEST_TIERED_TIMESTAMP | EARLIEST_PENDING_UPLOAD_TIMESTAMP => Ok(Found::NONE),
+        LATEST_TIERED_TIMESTAMP | EARLIEST_PENDING_UPLOAD_TIMESTAMP => Ok(FoundOffset::default()),
         MAX_TIMESTAMP => match max_timestamp(stream, bytes_max)? {
             Some(timestamp) => first_at(stream, timestamp, bytes_max).map(if_seen),
-            None => Ok(Found::NONE),
+            None => Ok(FoundOffset::default()),
         },
         timestamp if timestamp >= 0 => first_at(stream, timestamp, bytes_max).map(if_seen),
         _ => Err(ErrorCode::UnsupportedVersion),
@@ -252,10 +239,10 @@ fn max_timestamp(stream: &Stream, bytes_max: usize) -> Result<Option<i64>, Error
 }
 
 /// The first readable record, in offset order, whose own timestamp is at least `timestamp`.
-fn first_at(stream: &Stream, timestamp: i64, bytes_max: usize) -> Result<Found, ErrorCode> {
+fn first_at(stream: &Stream, timestamp: i64, bytes_max: usize) -> Result<FoundOffset, ErrorCode> {
     let first =
         stream.times().first_at_time(timestamp).map_err(|failed| damaged(stream, &failed))?;
-    let Some(mut at) = first else { return Ok(Found::NONE) };
+    let Some(mut at) = first else { return Ok(FoundOffset::default()) };
     let trim = stream.trim_offset();
     // The entry that covers the trim offset may have its only such record below it; then the next
     // entries are asked.
@@ -264,7 +251,7 @@ fn first_at(stream: &Stream, timestamp: i64, bytes_max: usize) -> Result<Found, 
         let read = stream.scan(at_or_after, 1).map_err(|failed| damaged(stream, &failed))?;
         let entries = match read {
             Read::Entries(entries) => entries,
-            Read::End(_) => return Ok(Found::NONE),
+            Read::End(_) => return Ok(FoundOffset::default()),
             Read::Trimmed(_) => return first_at(stream, timestamp, bytes_max),
         };
         for entry in entries {
@@ -277,7 +264,13 @@ fn first_at(stream: &Stream, timestamp: i64, bytes_max: usize) -> Result<Found, 
                 found = found.or((time >= timestamp).then_some((offset, time)));
             })?;
             if let Some((offset, timestamp)) = found {
-                return Ok(Found { offset, timestamp, leader_epoch: wire_epoch(entry.epoch) });
+                let leader_epoch = wire_epoch(entry.epoch);
+                return Ok(FoundOffset {
+                    offset,
+                    timestamp,
+                    leader_epoch,
+                    ..FoundOffset::default()
+                });
             }
         }
     }
@@ -342,17 +335,14 @@ fn ends_of_epochs(
     let since = broker.cluster.leadership.now();
     let topics = request.topics.into_iter().map(|asked| {
         let topic = broker.cluster.topic(&asked.topic);
-        let partitions = asked.partitions.into_iter().map(|partition| {
-            let found = stream_of(topic.as_ref(), partition.partition).and_then(|stream| {
-                broker.cluster.check_epoch(stream, partition.current_leader_epoch)?;
-                broker.cluster.leadership.confirm_blocking(stream, since)?;
-                end_of_epoch(broker, stream, partition.leader_epoch)
-            });
-            let (error_code, (leader_epoch, end_offset)) = match found {
-                Ok(found) => (ErrorCode::None, found),
-                Err(code) => (code, UNDEFINED),
-            };
-            EpochEndOffset { error_code, partition: partition.partition, leader_epoch, end_offset }
+        let partitions = asked.partitions.into_iter().map(|asked| {
+            let OffsetForLeaderPartition { partition, current_leader_epoch, leader_epoch } = asked;
+            let stream =
+                broker.cluster.led_stream(topic.as_ref(), partition, current_leader_epoch, since);
+            let found = stream.and_then(|stream| end_of_epoch(broker, stream, leader_epoch));
+            let error_code = found.err().unwrap_or_default();
+            let (leader_epoch, end_offset) = found.unwrap_or(UNDEFINED);
+            EpochEndOffset { error_code, partition, leader_epoch, end_offset }
         });
         OffsetForLeaderTopicResult { partitions: partitions.collect(), topic: asked.topic }
     });

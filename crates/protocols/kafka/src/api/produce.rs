@@ -28,7 +28,7 @@ use crate::cluster::leadership::NotLeader;
 use crate::cluster::nodes::Leaders;
 use crate::error_codes::{self, abortable, stream_of};
 use crate::partition::producers::Refusal;
-use crate::partition::{Partition, Placed, Tried};
+use crate::partition::{Partition, Placed, Refused as PartitionRefusal, Tried};
 use crate::records::{self, Batch, BatchError, BatchHeader, Codec};
 use crate::transaction::Producer;
 use crate::wire::{
@@ -74,10 +74,9 @@ pub(crate) fn refuse(
 ) -> Vec<ProduceTopicResponse> {
     let refused = |partition: ProducePartition| ProducePartitionResponse {
         index: partition.index,
-        error_code,
         base_offset: -1,
         error_message: Some(why.to_owned()),
-        ..ProducePartitionResponse::default()
+        ..error_code.into()
     };
     let topics = topics.into_iter().map(|topic| ProduceTopicResponse {
         name: topic.name,
@@ -173,11 +172,7 @@ pub(crate) async fn place(
     arrivals::wait(&broker.cluster, || {
         request.topic_data.iter().map(|topic| {
             let partitions = topic.partition_data.iter().map(|it| it.index);
-            let found = match version < IDS_VERSION_MIN {
-                true => broker.catalog.get(&topic.name),
-                false => broker.cluster.topic_by_id(topic.topic_id),
-            };
-            (found, partitions)
+            (known_topic(broker, topic, version), partitions)
         })
     })
     .await;
@@ -205,17 +200,16 @@ pub(crate) async fn place(
             let stream_id = place.map(thetis_catalog::Partition::id);
             let stream = stream_of(found.as_ref(), index);
             let log_start_offset = stream.as_ref().map_or(-1, |s| s.trim_offset().0.cast_signed());
-            let mut outcome = if !matches!(acks, -1..=1) && place.is_some() {
-                Err(ErrorCode::InvalidRequiredAcks.into())
-            } else {
-                match (&found, stream) {
-                    (Some(topic), Ok(stream)) => {
-                        let id = transactional_id.as_deref();
-                        place_one(broker, topic, stream, partition, version, id, &mut placed).await
-                    }
-                    (None, _) => Err(unknown.into()),
-                    (_, refused) => Err(refused.err().unwrap_or_default().into()),
+            let mut outcome = match (&found, stream) {
+                _ if !matches!(acks, -1..=1) && place.is_some() => {
+                    Err(ErrorCode::InvalidRequiredAcks.into())
                 }
+                (Some(topic), Ok(stream)) => {
+                    let id = transactional_id.as_deref();
+                    place_one(broker, topic, stream, partition, version, id, &mut placed).await
+                }
+                (None, _) => Err(unknown.into()),
+                (_, Err(code)) => Err(code.into()),
             };
             if let Err(refused) = &mut outcome {
                 refused.records.truncate(record_errors_left);
@@ -231,6 +225,14 @@ pub(crate) async fn place(
         behind.make_retriable(&mut placed);
     }
     placed
+}
+
+/// The topic of a request. Metadata is not asked for a name that this node does not know.
+fn known_topic(broker: &Broker, asked: &ProduceTopic, version: i16) -> Option<Arc<Topic>> {
+    match version < IDS_VERSION_MIN {
+        true => broker.catalog.get(&asked.name),
+        false => broker.cluster.topic_by_id(asked.topic_id),
+    }
 }
 
 async fn place_one(
@@ -282,7 +284,7 @@ async fn place_one(
             verified = None;
             continue;
         }
-        match placed?.map_err(|refused| Refused::from_partition(&refused))? {
+        match placed?? {
             Placed::Unverified { ends } => {
                 let id = transactional_id.unwrap_or_default();
                 let name = (topic.name.as_str(), partition.index);
@@ -331,10 +333,9 @@ fn admit<'a>(
 ) -> Result<AdmittedAppend<'a>, Refused> {
     let handle = broker.catalog.partition(partition.stream());
     handle.admit(checked).or_else(|refusal| {
-        match partition.is_repeat(header, checked.append.entry.max_timestamp) {
-            Ok(true) => Ok(AdmittedAppend::exempt(partition.stream(), &checked.append)),
-            Ok(false) => Err(refusal.into()),
-            Err(unknown) => Err(Refused::from_partition(&unknown)),
+        match partition.is_repeat(header, checked.append.entry.max_timestamp)? {
+            true => Ok(AdmittedAppend::exempt(partition.stream(), &checked.append)),
+            false => Err(refusal.into()),
         }
     })
 }
@@ -355,35 +356,37 @@ async fn verify(
     }
     broker.transactions.add(transactional_id, producer, topic, index).await?;
     // Each transaction has an epoch of its own, so even a producer that was forgotten begins at 0.
-    let is_known = || partition.knows(producer.id).map_err(|it| Refused::from_partition(&it));
-    if header.base_sequence != 0 && !is_known()? {
-        return Err(Refused::from_partition(&Refusal::OutOfOrderSequenceNumber.into()));
+    if header.base_sequence != 0 && !partition.knows(producer.id)? {
+        return Err(PartitionRefusal::from(Refusal::OutOfOrderSequenceNumber).into());
     }
     Ok(())
+}
+
+impl From<PartitionRefusal> for Refused {
+    fn from(refused: PartitionRefusal) -> Refused {
+        let code = match &refused {
+            PartitionRefusal::Sequence(refusal) => {
+                ErrorCode::from_code(refusal.number()).unwrap_or(ErrorCode::UnknownServerError)
+            }
+            // OUT_OF_ORDER_SEQUENCE_NUMBER is fatal for librdkafka if there is no earlier batch.
+            PartitionRefusal::MayHavePredecessor | PartitionRefusal::Crowded(_) => {
+                ErrorCode::NotEnoughReplicas
+            }
+            PartitionRefusal::Append(failed) => error_codes::of_append(failed),
+            PartitionRefusal::Memory(_) => ErrorCode::PolicyViolation,
+            PartitionRefusal::OutsideTransaction => ErrorCode::InvalidTxnState,
+            PartitionRefusal::CoordinatorFenced => ErrorCode::TransactionCoordinatorFenced,
+            PartitionRefusal::Marker(fault) => error_codes::of_batch(fault),
+            PartitionRefusal::Load(_) => ErrorCode::KafkaStorageError,
+            PartitionRefusal::InFlight => ErrorCode::RequestTimedOut,
+        };
+        Refused::new(code, refused)
+    }
 }
 
 impl Refused {
     fn new(code: ErrorCode, why: impl ToString) -> Refused {
         Refused { code, message: Some(why.to_string()), records: Vec::new() }
-    }
-
-    fn from_partition(refused: &crate::partition::Refused) -> Refused {
-        use crate::partition::Refused as Partition;
-        let code = match refused {
-            Partition::Sequence(refusal) => {
-                ErrorCode::from_code(refusal.number()).unwrap_or(ErrorCode::UnknownServerError)
-            }
-            // OUT_OF_ORDER_SEQUENCE_NUMBER is fatal for librdkafka if there is no earlier batch.
-            Partition::MayHavePredecessor | Partition::Crowded(_) => ErrorCode::NotEnoughReplicas,
-            Partition::Append(failed) => error_codes::of_append(failed),
-            Partition::Memory(_) => ErrorCode::PolicyViolation,
-            Partition::OutsideTransaction => ErrorCode::InvalidTxnState,
-            Partition::CoordinatorFenced => ErrorCode::TransactionCoordinatorFenced,
-            Partition::Marker(fault) => error_codes::of_batch(fault),
-            Partition::Load(_) => ErrorCode::KafkaStorageError,
-            Partition::InFlight => ErrorCode::RequestTimedOut,
-        };
-        Refused::new(code, refused)
     }
 
     fn after_append(error: ReplicaError) -> Refused {
@@ -497,7 +500,7 @@ impl PlacedBatch {
                 match settled {
                     Ok(_receipt) => true,
                     Err(late) if late.outcome() == Outcome::Committed => false,
-                    Err(failed) => return Err(Refused::from_partition(&failed.into())),
+                    Err(failed) => return Err(PartitionRefusal::from(failed).into()),
                 }
             }
             None => false,

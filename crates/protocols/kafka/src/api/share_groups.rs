@@ -1,10 +1,10 @@
 //! Members and progress of share groups, as requests about groups of the consumer protocol and their offsets.
 
-use thetis_types::Offset;
+use thetis_types::{Offset, map_of, set_of};
 
 use super::Client;
 use super::{consumer_groups, groups};
-use crate::broker::Broker;
+use crate::broker::{Broker, ask_ends};
 use crate::cluster::wire_id;
 use crate::error_codes::{Fault, invalid_request};
 use crate::group::{LEAVING, SHARE_TOOL};
@@ -15,17 +15,13 @@ use crate::wire::{
     AlteredShareTopic, ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest,
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeletedShareTopic,
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, DescribedConsumer,
-    DescribedShareGroup, DescribedShareMember, ErrorCode, GroupProgress, LATEST_TIMESTAMP,
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, OffsetCommitPartition,
+    DescribedShareGroup, DescribedShareMember, ErrorCode, GroupProgress, OffsetCommitPartition,
     OffsetCommitRequest, OffsetCommitTopic, OffsetDeletePartition, OffsetDeleteRequest,
     OffsetDeleteTopic, OffsetFetchPartitionResponse, OffsetFetchRequest, OffsetFetchTopic,
     PartitionOutcome, PartitionProgress, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, ShareOffsetsGroup, ShareOffsetsTopic,
     ShareStart, ShareTopicName, TopicProgress, Uuid,
 };
-
-/// Version of ListOffsets between nodes.
-const LIST_VERSION: i16 = 5;
 
 pub(super) async fn heartbeat(
     broker: &Broker,
@@ -145,16 +141,8 @@ async fn lag(broker: &Broker, topic: &str, stored: &OffsetFetchPartitionResponse
     let end = if let Some(stream) = place.here() {
         stream.visible_end()
     } else {
-        let partitions = vec![ListOffsetsPartition {
-            partition_index,
-            timestamp: LATEST_TIMESTAMP,
-            ..Default::default()
-        }];
-        let request = ListOffsetsRequest {
-            topics: vec![ListOffsetsTopic { name: topic.name.clone(), partitions }],
-            ..Default::default()
-        };
-        let response = broker.peers.ask(place.id(), LIST_VERSION, &request).await.ok()?;
+        let indexes = map_of([(topic.name.clone(), set_of([partition_index]))]);
+        let response = ask_ends(&broker.peers, place.id(), indexes).await.ok()?;
         Offset(u64::try_from(response.topics.first()?.partitions.first()?.offset).ok()?)
     };
     Some(Deliveries::decode(start, stored.metadata.as_deref()?).lag(end))

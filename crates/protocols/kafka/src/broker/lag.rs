@@ -14,9 +14,10 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Broker;
 use crate::cluster::leadership::Moment;
-use crate::peers::Peers;
+use crate::peers::{CallError, Peers};
 use crate::wire::{
-    ErrorCode, LATEST_TIMESTAMP, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+    ErrorCode, LATEST_TIMESTAMP, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse,
+    ListOffsetsTopic,
 };
 
 /// How long a scrape waits for other nodes.
@@ -156,7 +157,7 @@ async fn remote_ends(
     let mut calls = JoinSet::new();
     for (stream, indexes) in shards.into_values() {
         let peers = peers.clone();
-        calls.spawn(async move { peers.ask(stream, LIST_VERSION, &latest(indexes)).await });
+        calls.spawn(async move { ask_ends(&peers, stream, indexes).await });
     }
     let mut ends = Ends::new();
     while let Ok(Some(called)) = timeout_at(deadline, calls.join_next()).await {
@@ -170,7 +171,12 @@ async fn remote_ends(
     ends
 }
 
-fn latest(indexes: Indexes) -> ListOffsetsRequest {
+/// Asks the leader of `stream` for the ends of partitions.
+pub(crate) async fn ask_ends(
+    peers: &Peers,
+    stream: StreamId,
+    indexes: Indexes,
+) -> Result<ListOffsetsResponse, CallError> {
     let partition = |partition_index| ListOffsetsPartition {
         partition_index,
         timestamp: LATEST_TIMESTAMP,
@@ -180,5 +186,6 @@ fn latest(indexes: Indexes) -> ListOffsetsRequest {
         name,
         partitions: indexes.into_iter().map(partition).collect(),
     });
-    ListOffsetsRequest { topics: topics.collect(), ..ListOffsetsRequest::default() }
+    let request = ListOffsetsRequest { topics: topics.collect(), ..ListOffsetsRequest::default() };
+    peers.ask(stream, LIST_VERSION, &request).await
 }

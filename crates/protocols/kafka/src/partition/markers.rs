@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use thetis_stream::{Append, AppendBackoff, Appending, Lifecycle};
 use thetis_types::{Entry, EntryFormat, Offset, Outcome, planted};
 
-use super::{Partition, Refused, STATE_WAIT_MAX, State, Tried, blocking, facts};
+use super::{Partition, Refused, STATE_WAIT_MAX, State, Tried, facts};
 use crate::isolation::{Aborted, Marker};
 use crate::partition::fence::Fence;
 use crate::partition::producers::{Refusal, Verdict};
@@ -243,7 +243,7 @@ impl Partition {
         match self.state.try_lock() {
             Some(mut slot) => act(&mut slot),
             // Perhaps it is loaded at this moment.
-            None => blocking(|| act(&mut self.state.lock())),
+            None => tokio::task::block_in_place(|| act(&mut self.state.lock())),
         }
     }
 }

@@ -30,11 +30,14 @@ pub(super) async fn without_records<R: AsyncRead + Unpin>(
     }
     arrivals.buffer.advance(size_of::<i32>());
     let mut skim = Skim { arrivals, left: bytes, kept: BytesMut::new(), is_flexible: false };
-    let is_whole = skim.request().await?.is_some() && skim.skip(skim.left).await?.is_some();
-    Ok(is_whole.then(|| skim.kept.freeze()))
+    match skim.request().await {
+        Ok(()) => Ok(Some(skim.kept.freeze())),
+        Err(SkimError::Malformed) => Ok(None),
+        Err(SkimError::Session(error)) => Err(error),
+    }
 }
 
-/// A walk through one request. Each step is `None` where the request is not what it should be.
+/// A walk through one request.
 struct Skim<'a, R> {
     arrivals: &'a mut Arrivals<R>,
     /// Bytes of the request that were not taken yet.
@@ -43,52 +46,51 @@ struct Skim<'a, R> {
     is_flexible: bool,
 }
 
-type Step<T> = Result<Option<T>, SessionError>;
-
-/// Goes on with the value of a step, or ends the walk.
-macro_rules! step {
-    ($step:expr) => {
-        match $step.await? {
-            Some(value) => value,
-            None => return Ok(None),
-        }
-    };
+#[derive(Debug, thiserror::Error)]
+enum SkimError {
+    #[error("it is no Produce request, or ends early")]
+    Malformed,
+    #[error(transparent)]
+    Session(#[from] SessionError),
 }
 
+type Step<T> = Result<T, SkimError>;
+
 impl<R: AsyncRead + Unpin> Skim<'_, R> {
-    /// The header and every field.
+    /// The header, every field, and whatever follows them.
     async fn request(&mut self) -> Step<()> {
-        let mut header = step!(self.keep(HEADER_BYTES));
+        let mut header = self.keep(HEADER_BYTES).await?;
         let (api, version) = (ApiKey::from_key(header.get_i16()), header.get_i16());
         if api != Some(ApiKey::Produce) || !ApiKey::Produce.serves(version) {
-            return Ok(None);
+            return Err(SkimError::Malformed);
         }
         // The client id keeps the older encoding in flexible headers too.
-        step!(self.string());
+        self.string().await?;
         self.is_flexible = ApiKey::Produce.flexible(version);
-        step!(self.tags());
+        self.tags().await?;
         // The transactional id, acks and the timeout.
-        step!(self.string());
-        step!(self.keep(size_of::<i16>() + size_of::<i32>()));
-        for _topic in 0..step!(self.length()).unwrap_or(0) {
+        self.string().await?;
+        self.keep(size_of::<i16>() + size_of::<i32>()).await?;
+        for _topic in 0..self.length().await?.unwrap_or(0) {
             match version < IDS_VERSION_MIN {
-                true => step!(self.string()),
-                false => drop(step!(self.keep(size_of::<Uuid>()))),
+                true => self.string().await?,
+                false => drop(self.keep(size_of::<Uuid>()).await?),
             }
-            for _partition in 0..step!(self.length()).unwrap_or(0) {
-                step!(self.keep(size_of::<i32>()));
-                step!(self.records());
-                step!(self.tags());
+            for _partition in 0..self.length().await?.unwrap_or(0) {
+                self.keep(size_of::<i32>()).await?;
+                self.records().await?;
+                self.tags().await?;
             }
-            step!(self.tags());
+            self.tags().await?;
         }
-        self.tags().await
+        self.tags().await?;
+        self.skip(self.left).await
     }
 
     /// Puts null in the place of records.
     async fn records(&mut self) -> Step<()> {
         let before = self.kept.len();
-        let length = step!(self.length());
+        let length = self.length().await?;
         self.kept.truncate(before);
         self.kept.extend_from_slice(if self.is_flexible { &[0] } else { &[0xff; 4] });
         self.skip(length.unwrap_or(0)).await
@@ -96,68 +98,68 @@ impl<R: AsyncRead + Unpin> Skim<'_, R> {
 
     async fn string(&mut self) -> Step<()> {
         let length = match self.is_flexible {
-            true => step!(self.length()),
+            true => self.length().await?,
             false => {
-                let length = step!(self.keep(size_of::<i16>())).get_i16();
+                let length = self.keep(size_of::<i16>()).await?.get_i16();
                 usize::try_from(length).ok()
             }
         };
-        step!(self.keep(length.unwrap_or(0)));
-        Ok(Some(()))
+        self.keep(length.unwrap_or(0)).await?;
+        Ok(())
     }
 
     /// Tagged fields, of which Produce has none that matter.
     async fn tags(&mut self) -> Step<()> {
         if self.is_flexible {
-            for _tag in 0..step!(self.varint()) {
-                step!(self.varint());
-                let bytes = step!(self.varint());
-                step!(self.keep(bytes));
+            for _tag in 0..self.varint().await? {
+                self.varint().await?;
+                let bytes = self.varint().await?;
+                self.keep(bytes).await?;
             }
         }
-        Ok(Some(()))
+        Ok(())
     }
 
-    /// The length of a list, a text or records; `None` inside is null.
+    /// The length of a list, a text or records; `None` is null.
     async fn length(&mut self) -> Step<Option<usize>> {
-        Ok(Some(match self.is_flexible {
-            true => step!(self.varint()).checked_sub(1),
-            false => usize::try_from(step!(self.keep(size_of::<i32>())).get_i32()).ok(),
-        }))
+        Ok(match self.is_flexible {
+            true => self.varint().await?.checked_sub(1),
+            false => usize::try_from(self.keep(size_of::<i32>()).await?.get_i32()).ok(),
+        })
     }
 
     async fn varint(&mut self) -> Step<usize> {
         let mut value = 0;
         for shift in [0, 7, 14, 21, 28] {
-            let byte = usize::from(step!(self.keep(1)).get_u8());
+            let byte = usize::from(self.keep(1).await?.get_u8());
             value |= (byte & 0x7f) << shift;
             if byte < 0x80 {
-                return Ok(Some(value));
+                return Ok(value);
             }
         }
-        Ok(None)
+        Err(SkimError::Malformed)
     }
 
     /// Takes bytes that stay.
     async fn keep(&mut self, count: usize) -> Step<Bytes> {
         if count > self.left || self.kept.len() + count > KEPT_BYTES_MAX {
-            return Ok(None);
+            return Err(SkimError::Malformed);
         }
         while self.arrivals.buffer.len() < count {
             if !self.arrivals.more().await? {
-                return Ok(None);
+                return Err(SkimError::Malformed);
             }
         }
         self.left -= count;
         let bytes = self.arrivals.buffer.split_to(count).freeze();
         self.kept.extend_from_slice(&bytes);
-        Ok(Some(bytes))
+        Ok(bytes)
     }
 
     /// Takes bytes that do not.
     async fn skip(&mut self, count: usize) -> Step<()> {
         if count > self.left {
-            return Ok(None);
+            return Err(SkimError::Malformed);
         }
         self.left -= count;
         let mut rest = count;
@@ -166,10 +168,10 @@ impl<R: AsyncRead + Unpin> Skim<'_, R> {
             self.arrivals.buffer.advance(here);
             rest -= here;
             if rest == 0 {
-                return Ok(Some(()));
+                return Ok(());
             }
             if !self.arrivals.more().await? {
-                return Ok(None);
+                return Err(SkimError::Malformed);
             }
         }
     }

@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 
 use thetis_catalog::config::{KEYS, UNDO_MS};
-use thetis_catalog::{CatalogError, ConfigKey, Defaults};
+use thetis_catalog::{ConfigKey, Defaults};
 use thetis_meta::keyspace;
 use thetis_types::map_of;
 
 use super::{is_noted, source, synonym};
 use crate::broker::Broker;
-use crate::configs::{ALL_BROKERS, BROKER, Fault};
-use crate::error_codes;
-use crate::wire::{ConfigSynonym, ErrorCode};
+use crate::configs::{ALL_BROKERS, BROKER};
+use crate::error_codes::{Fault, catalog_fault, invalid_request};
+use crate::wire::ConfigSynonym;
 
 type Values = BTreeMap<String, String>;
 
@@ -87,16 +87,17 @@ pub(super) fn change(
         set.retain(|name, _| is_of_broker(name));
         if !set.is_empty() && catalog.view().level < keyspace::TOPIC_DEFAULTS.level {
             let why = "nothing was changed: older nodes would ignore defaults; run `thetis cluster upgrade` first";
-            return Err((ErrorCode::InvalidRequest, why.to_owned()));
+            return Err(invalid_request(why));
         }
         Ok(set)
     };
-    let told = |failed: CatalogError| (error_codes::of_catalog(&failed), failed.to_string());
     BROKER.change(meta, ALL_BROKERS, true, for_brokers)?;
     if validate_only {
-        return catalog.check_defaults(&for_topics(catalog.cluster_defaults())?).map_err(told);
+        return catalog
+            .check_defaults(&for_topics(catalog.cluster_defaults())?)
+            .map_err(catalog_fault);
     }
-    catalog.update_defaults(&for_topics).map_err(told)??;
+    catalog.update_defaults(&for_topics).map_err(catalog_fault)??;
     BROKER.change(meta, ALL_BROKERS, false, for_brokers)
 }
 
@@ -107,10 +108,7 @@ pub(super) fn refusal(name: &str) -> Fault {
         Some((default, _)) => format!("set {default} for all brokers, with --entity-default"),
         None => "`thetis config explain` lists what a node reads when it starts".to_owned(),
     };
-    (
-        ErrorCode::InvalidRequest,
-        format!("{name} cannot be set here, so nothing was changed; {remedy}"),
-    )
+    invalid_request(format!("{name} cannot be set here, so nothing was changed; {remedy}"))
 }
 
 /// The setting of the server that gives a topic's setting its default.

@@ -1,7 +1,7 @@
 //! Takes the partitions of one request into their transaction together (KIP-890). If the coordinator's log waits for objects,
 //! each partition would otherwise wait for an upload of its own.
 
-use super::{IDS_VERSION_MIN, PRODUCER};
+use super::{PRODUCER, known_topic};
 use crate::broker::Broker;
 use crate::records::BatchHeader;
 use crate::transaction::{Partitions, Producer, TRANSACTIONS_TOPIC};
@@ -13,10 +13,7 @@ pub(super) async fn add_all(broker: &Broker, id: &str, topics: &[ProduceTopic], 
     let is_slow = log.is_some_and(|it| it.config().profile.needs_objects());
     let (mut first, mut partitions) = (None, Partitions::new());
     for asked in topics {
-        let found = match version < IDS_VERSION_MIN {
-            true => broker.catalog.get(&asked.name),
-            false => broker.cluster.topic_by_id(asked.topic_id),
-        };
+        let found = known_topic(broker, asked, version);
         let found = found.filter(|it| is_slow || it.config().profile.awaits_objects());
         let Some(topic) = found.filter(|it| PRODUCER.check_topic(it).is_ok()) else { continue };
         for partition in asked.partition_data.iter().filter(|it| topic.place(it.index).is_some()) {

@@ -26,8 +26,7 @@ pub(super) async fn validate(
     let Err(error) = checked.await else {
         return Ok(());
     };
-    let is_repeat = partition.is_repeat(header, entry.max_timestamp);
-    if is_repeat.map_err(|it| Refused::from_partition(&it))? {
+    if partition.is_repeat(header, entry.max_timestamp)? {
         return Ok(());
     }
     let message = Some(error.to_string());
@@ -35,7 +34,7 @@ pub(super) async fn validate(
         ValidationError::Invalid(records) => (ErrorCode::InvalidRecord, records),
         // Every producer sends the batch again after this code, and knows that it is not stored.
         ValidationError::Unavailable(_) => {
-            partition.expect_again(header).map_err(|it| Refused::from_partition(&it))?;
+            partition.expect_again(header)?;
             (ErrorCode::NotEnoughReplicas, Vec::new())
         }
     };
