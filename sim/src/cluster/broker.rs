@@ -15,8 +15,8 @@ use std::time::Duration;
 use thetis_catalog::{AdmittedAppend, Catalog};
 use thetis_compaction::Progress;
 use thetis_cursor::Position;
+use thetis_kafka::group;
 use thetis_kafka::group::message::{Commit, CommitPartition, FetchOffsets, InTransaction};
-use thetis_kafka::group::{self, Code};
 use thetis_kafka::partition::producers::Refusal;
 use thetis_kafka::partition::{Partition, Placed, Refused, Tried};
 use thetis_kafka::records::BatchBuilder;
@@ -212,7 +212,7 @@ impl Broker {
         let group::Response::Commit(codes) = groups.ask(self, commit, deadline)? else {
             return None;
         };
-        (codes[0].1[0].1 == Code::None).then_some(ErrorCode::None)
+        (codes[0].1[0].1 == ErrorCode::None).then_some(ErrorCode::None)
     }
 
     /// The committed offset of a group, or -1. `None` also while a transaction has one that is not decided.
@@ -230,6 +230,6 @@ impl Broker {
         let response = self.groups.current(self)?.ask(self, fetch, deadline)?;
         let group::Response::FetchOffsets(topics) = response else { return None };
         let fetched = &topics[0].1[0];
-        (fetched.code == Code::None).then_some(fetched.offset)
+        (fetched.code == ErrorCode::None).then_some(fetched.offset)
     }
 }

@@ -18,7 +18,7 @@ use tokio::task::block_in_place;
 
 use crate::coordinator::{Unreachable, partition_of};
 use crate::group::message::{Commit, CommitPartition, TopicNames};
-use crate::group::{Code, Groups, KeptOffsets, OFFSETS_TOPIC, Request, Response};
+use crate::group::{Groups, KeptOffsets, OFFSETS_TOPIC, Request, Response};
 use crate::partition::{Registry, saved_prefixes};
 use crate::peers::Peers;
 use crate::reassignment::throttle;
@@ -145,7 +145,9 @@ impl Cleanup {
             transaction: None,
         };
         // A share group that was deleted meanwhile stays deleted.
-        let is_done = |(_, code): &(i32, Code)| matches!(code, Code::None | Code::GroupIdNotFound);
+        let is_done = |(_, code): &(i32, ErrorCode)| {
+            matches!(code, ErrorCode::None | ErrorCode::GroupIdNotFound)
+        };
         let error_code = match self.groups.ask(Request::Commit(commit)).await {
             Ok(Response::Commit(codes)) if codes.iter().flat_map(|it| &it.1).all(is_done) => {
                 ErrorCode::None

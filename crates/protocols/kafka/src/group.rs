@@ -30,7 +30,6 @@ use std::time::Duration;
 use thetis_types::clock::Entropy;
 
 mod by_topic;
-mod code;
 mod commit;
 mod consume;
 mod consumers;
@@ -60,7 +59,6 @@ mod sync;
 #[cfg(test)]
 mod tests;
 
-pub use code::Code;
 pub use consumers::{ASSIGNORS, Classic, Consumer, LEAVING, LEAVING_FOR_NOW, Share, Topics};
 pub(crate) use coordinators::{Groups, OFFSETS_TOPIC};
 pub(crate) use kept::{KeptOffsets, RESTORER};
@@ -75,6 +73,7 @@ use message::{Commit, Description, InTransaction, Joined, Left, State, Synced};
 use crate::coordinator::memory::Room;
 use crate::isolation::Ends;
 use crate::partition::fence::Fences;
+use crate::wire::ErrorCode;
 use by_topic::GroupsByTopic;
 use outbox::{OffsetName, Outbox, Pending};
 use settings::{
@@ -207,7 +206,7 @@ impl Coordinator {
 
     fn request(&mut self, now: Now, to: ReplyTo, request: Request) {
         if !self.has_room_for(&request) {
-            return self.outbox.reply(to, refuse(request, Code::CoordinatorLoadInProgress));
+            return self.outbox.reply(to, refuse(request, ErrorCode::CoordinatorLoadInProgress));
         }
         let group = request.group_id().and_then(|id| self.groups.get_mut(id));
         // Committed offsets are readable at any time: the table holds durable ones only.
@@ -221,7 +220,7 @@ impl Coordinator {
             if group.deferred.len() < self.settings.deferred_requests_max {
                 group.deferred.push_back((to, request));
             } else {
-                self.outbox.reply(to, refuse(request, Code::CoordinatorLoadInProgress));
+                self.outbox.reply(to, refuse(request, ErrorCode::CoordinatorLoadInProgress));
             }
             return;
         }
@@ -229,7 +228,7 @@ impl Coordinator {
             Request::Join(join) => {
                 if let Err(code) = self.admit_join(&join) {
                     let member_id =
-                        if code == Code::UnknownServerError { "" } else { &join.member_id };
+                        if code == ErrorCode::UnknownServerError { "" } else { &join.member_id };
                     self.outbox.reply(to, Response::Join(Joined::refused(code, member_id)));
                     return;
                 }
@@ -278,7 +277,7 @@ impl Coordinator {
                 | Request::DeleteOffsets { .. }
         );
         if needs_name && group_id.is_empty() {
-            return self.outbox.reply(to, refuse(request, Code::InvalidGroupId));
+            return self.outbox.reply(to, refuse(request, ErrorCode::InvalidGroupId));
         }
         if !self.groups.contains_key(&group_id) {
             let response = refuse_without_group(request);
@@ -318,10 +317,10 @@ impl Coordinator {
             }
             Request::DeleteGroup { .. } => {
                 if !group.is_empty() {
-                    turn.outbox.reply(to, Response::DeleteGroup(Code::NonEmptyGroup));
+                    turn.outbox.reply(to, Response::DeleteGroup(ErrorCode::NonEmptyGroup));
                 } else if !group.delete(turn, Some(to)) {
                     group.forget();
-                    turn.outbox.reply(to, Response::DeleteGroup(Code::None));
+                    turn.outbox.reply(to, Response::DeleteGroup(ErrorCode::None));
                 }
             }
             Request::DeleteOffsets { topics, .. } => group.delete_offsets(turn, to, topics),
@@ -338,12 +337,12 @@ impl Coordinator {
     }
 
     /// Makes the group a first join comes to. An id that no group knows is not a first join.
-    fn admit_join(&mut self, join: &message::Join) -> Result<(), Code> {
+    fn admit_join(&mut self, join: &message::Join) -> Result<(), ErrorCode> {
         join::check(join, &self.settings)?;
         if self.groups.contains_key(&join.group_id) {
             Ok(())
         } else if !join.member_id.is_empty() {
-            Err(Code::UnknownMemberId)
+            Err(ErrorCode::UnknownMemberId)
         } else {
             self.create(&join.group_id)
         }
@@ -351,21 +350,21 @@ impl Coordinator {
 
     /// Makes the group of a consumer that manages its partitions itself. A generation of a group
     /// that does not exist is an old one.
-    fn admit_commit(&mut self, commit: &Commit) -> Result<(), Code> {
+    fn admit_commit(&mut self, commit: &Commit) -> Result<(), ErrorCode> {
         if commit.group_id.len() > GROUP_ID_BYTES_MAX {
-            Err(Code::InvalidGroupId)
+            Err(ErrorCode::InvalidGroupId)
         } else if self.groups.contains_key(&commit.group_id) {
             Ok(())
         } else if commit.generation >= 0 {
-            Err(Code::IllegalGeneration)
+            Err(ErrorCode::IllegalGeneration)
         } else {
             self.create(&commit.group_id)
         }
     }
 
-    fn create(&mut self, group_id: &str) -> Result<(), Code> {
+    fn create(&mut self, group_id: &str) -> Result<(), ErrorCode> {
         if self.groups.len() >= self.settings.groups_max {
-            return Err(Code::CoordinatorLoadInProgress);
+            return Err(ErrorCode::CoordinatorLoadInProgress);
         }
         self.groups.insert(group_id.to_owned(), Group::new(group_id));
         Ok(())
@@ -501,7 +500,7 @@ impl Coordinator {
             offsets.extend(of_group);
         }
         if offsets.is_empty() {
-            self.outbox.reply(to, Response::ForgetTopic(Code::None));
+            self.outbox.reply(to, Response::ForgetTopic(ErrorCode::None));
         } else {
             self.outbox.persist(records, Pending::ForgetTopic { topics, reply_to: to, offsets });
         }
@@ -529,7 +528,7 @@ fn refuse_without_group(request: Request) -> Response {
             Response::FetchOffsets(read_offsets(topics, |_, p| offsets::fetched(p, None)))
         }
         Request::Describe { group_id } => Response::Describe(Description {
-            code: Code::None,
+            code: ErrorCode::None,
             group_id,
             state: State::Dead,
             protocol_type: String::new(),
@@ -538,21 +537,21 @@ fn refuse_without_group(request: Request) -> Response {
         }),
         Request::DescribeConsumers { .. } => Response::DescribeConsumers(None),
         Request::Leave(leave) => {
-            let unknown = |m| (m, Code::UnknownMemberId);
+            let unknown = |m| (m, ErrorCode::UnknownMemberId);
             Response::Leave(Left {
-                code: Code::None,
+                code: ErrorCode::None,
                 members: leave.members.into_iter().map(unknown).collect(),
             })
         }
         Request::DeleteGroup { .. } | Request::DeleteOffsets { .. } => {
-            refuse(request, Code::GroupIdNotFound)
+            refuse(request, ErrorCode::GroupIdNotFound)
         }
-        request => refuse(request, Code::UnknownMemberId),
+        request => refuse(request, ErrorCode::UnknownMemberId),
     }
 }
 
 /// The same code for whatever was asked.
-fn refuse(request: Request, code: Code) -> Response {
+fn refuse(request: Request, code: ErrorCode) -> Response {
     match request {
         Request::Join(join) => Response::Join(Joined::refused(code, &join.member_id)),
         Request::Sync(_) => Response::Sync(Synced::refused(code)),

@@ -14,7 +14,7 @@ use thetis_types::Offset;
 use crate::broker::Broker;
 use crate::coordinator::Unreachable;
 use crate::group::message::{Commit, CommitPartition};
-use crate::group::{Code, OFFSETS_TOPIC, Reporter, Request, Response, SHARE_TOOL};
+use crate::group::{OFFSETS_TOPIC, Reporter, Request, Response, SHARE_TOOL};
 use crate::partition::{ActiveProducer, End};
 use crate::share::deliveries::Deliveries;
 use crate::share::progress::new_revision;
@@ -130,17 +130,22 @@ impl Broker {
     fn change_group(&self, request: Request) -> Result<(), Failure> {
         let name = request.group_id().unwrap_or_default().to_owned();
         let code = match self.block_on(self.groups.ask(request))? {
-            Response::Commit(topics) | Response::DeleteOffsets { code: Code::None, topics } => {
+            Response::Commit(topics)
+            | Response::DeleteOffsets { code: ErrorCode::None, topics } => {
                 let mut codes = topics.into_iter().flat_map(|it| it.1).map(|it| it.1);
-                codes.find(|code| *code != Code::None).unwrap_or(Code::None)
+                codes.find(|code| *code != ErrorCode::None).unwrap_or(ErrorCode::None)
             }
             Response::DeleteGroup(code) | Response::DeleteOffsets { code, .. } => code,
-            _ => Code::UnknownServerError,
+            _ => ErrorCode::UnknownServerError,
         };
         match code {
-            Code::None => Ok(()),
-            Code::GroupIdNotFound => Err(Failure::NotFound(format!("there is no group {name:?}"))),
-            Code::NonEmptyGroup | Code::UnknownMemberId | Code::GroupSubscribedToTopic => {
+            ErrorCode::None => Ok(()),
+            ErrorCode::GroupIdNotFound => {
+                Err(Failure::NotFound(format!("there is no group {name:?}")))
+            }
+            ErrorCode::NonEmptyGroup
+            | ErrorCode::UnknownMemberId
+            | ErrorCode::GroupSubscribedToTopic => {
                 Err(Failure::Conflict(format!("group {name} has members; stop them first")))
             }
             // Other partitions of the request may have been taken.

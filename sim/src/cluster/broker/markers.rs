@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_kafka::group::{self, Code};
+use thetis_kafka::group;
 use thetis_kafka::partition::producers::Refusal;
 use thetis_kafka::partition::{End, Refused};
 use thetis_kafka::transaction::{Coordinator, Markers, Request};
+use thetis_kafka::wire::ErrorCode;
 use thetis_stream::AppendBackoff;
 use thetis_types::{schedule, thread};
 
@@ -93,10 +94,10 @@ impl Broker {
     fn mark_offsets(self: &Arc<Self>, end: End) -> Option<Marked> {
         let request = group::Request::EndTransaction(end);
         match self.groups.current(self)?.ask(self, request, Deadline::of_call())? {
-            group::Response::EndTransaction(Code::None | Code::InvalidProducerEpoch) => {
+            group::Response::EndTransaction(ErrorCode::None | ErrorCode::InvalidProducerEpoch) => {
                 Some(Marked::Done)
             }
-            group::Response::EndTransaction(Code::TransactionCoordinatorFenced) => {
+            group::Response::EndTransaction(ErrorCode::TransactionCoordinatorFenced) => {
                 Some(Marked::Fenced)
             }
             _ => None,

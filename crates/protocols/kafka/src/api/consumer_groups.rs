@@ -8,13 +8,12 @@ use thetis_pattern::with_pattern;
 
 use super::Client;
 use super::blocking;
-use super::groups::wire;
 use super::metadata::operations;
 use crate::broker::Broker;
 use crate::cluster::wire_id;
 use crate::error_codes::{Fault, invalid_request};
 use crate::group::message::{ConsumerHeartbeat, Matches};
-use crate::group::{ASSIGNORS, Code, LEAVING, LEAVING_FOR_NOW, Request, Response, Share};
+use crate::group::{ASSIGNORS, LEAVING, LEAVING_FOR_NOW, Request, Response, Share};
 use crate::wire::{
     ConsumerAssignment, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, ConsumerPartitions,
@@ -73,7 +72,7 @@ pub(super) async fn heartbeat(
             Err(why) => return Err((why.code(), why.to_string())),
         }
     };
-    let response = response.map_err(|code| (wire(code), refusal(code, &beat)))?;
+    let response = response.map_err(|code| (code, refusal(code, &beat)))?;
     Ok(ConsumerGroupHeartbeatResponse {
         member_id: Some(response.member_id),
         member_epoch: response.epoch,
@@ -136,31 +135,31 @@ fn check(request: &ConsumerGroupHeartbeatRequest) -> Result<(), Fault> {
     }
 }
 
-fn refusal(code: Code, beat: &ConsumerHeartbeat) -> String {
+fn refusal(code: ErrorCode, beat: &ConsumerHeartbeat) -> String {
     let ConsumerHeartbeat { group_id, member_id, epoch, .. } = beat;
     match code {
-        Code::CoordinatorLoadInProgress => {
+        ErrorCode::CoordinatorLoadInProgress => {
             "the coordinator is busy, or at the limit of kafka.coordinator_memory or node.memory; try again"
                 .to_owned()
         }
-        Code::GroupIdNotFound => {
+        ErrorCode::GroupIdNotFound => {
             format!(
                 "there is no group {group_id:?}, or it is of another type, or its classic members need their own assignor"
             )
         }
-        Code::UnknownMemberId => {
+        ErrorCode::UnknownMemberId => {
             format!("group {group_id:?} has no member {member_id:?}; join again")
         }
-        Code::FencedMemberEpoch => {
+        ErrorCode::FencedMemberEpoch => {
             format!(
                 "member {member_id:?} is not in epoch {epoch}; release all partitions, and join again"
             )
         }
-        Code::UnreleasedInstanceId | Code::FencedInstanceId => {
+        ErrorCode::UnreleasedInstanceId | ErrorCode::FencedInstanceId => {
             let instance = beat.group_instance_id.as_deref().unwrap_or_default();
             format!("another member is instance {instance:?} of group {group_id:?}")
         }
-        Code::GroupMaxSizeReached => format!("group {group_id:?} is full"),
+        ErrorCode::GroupMaxSizeReached => format!("group {group_id:?} is full"),
         code => format!("{code:?}; try again"),
     }
 }

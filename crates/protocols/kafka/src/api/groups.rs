@@ -13,7 +13,7 @@ use crate::group::message::{
     Commit, FetchOffsets, Heartbeat, InTransaction, Join, Leave, MemberIdentity, Protocol, State,
     Sync,
 };
-use crate::group::{Code, Request, Response};
+use crate::group::{Request, Response};
 use crate::transaction::{Producer, TRANSACTIONS_TOPIC};
 use crate::wire::{
     DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroup, DescribeGroupsRequest,
@@ -26,10 +26,6 @@ use crate::wire::{
     OffsetFetchTopicResponse, PartitionOutcome, SyncGroupRequest, SyncGroupResponse,
     TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitTopicResponse,
 };
-
-pub(super) fn wire(code: Code) -> ErrorCode {
-    ErrorCode::from_code(code.number()).unwrap_or(ErrorCode::UnknownServerError)
-}
 
 /// A copy: a group keeps these bytes for long, and a slice would keep the whole read buffer.
 fn own(bytes: &Bytes) -> Bytes {
@@ -83,7 +79,7 @@ pub(super) async fn join(
                 metadata: member.metadata,
             });
             JoinGroupResponse {
-                error_code: wire(joined.code),
+                error_code: joined.code,
                 generation_id: joined.generation,
                 protocol_type: joined.protocol_type,
                 // Nullable from version 7 on; empty before.
@@ -122,7 +118,7 @@ pub(super) async fn sync(
         protocol_type: synced.protocol_type,
         protocol_name: synced.protocol,
         assignment: synced.assignment,
-        ..wire(synced.code).into()
+        ..synced.code.into()
     })
 }
 
@@ -134,7 +130,7 @@ pub(super) async fn heartbeat(broker: &Broker, request: HeartbeatRequest) -> Hea
         generation: request.generation_id,
     };
     let response = asked!(broker, Request::Heartbeat(heartbeat), Response::Heartbeat);
-    response.map_or_else(|code| code, wire).into()
+    response.unwrap_or_else(|code| code).into()
 }
 
 pub(super) async fn leave(
@@ -157,15 +153,15 @@ pub(super) async fn leave(
     let left = asked!(broker, Request::Leave(leave), Response::Leave)?;
     // Before version 3 there is one member, and one code for it and all.
     if version < 3 {
-        let of_member = left.members.first().map_or(Code::None, |(_, code)| *code);
-        return Ok(wire(if left.code == Code::None { of_member } else { left.code }).into());
+        let of_member = left.members.first().map_or(ErrorCode::None, |(_, code)| *code);
+        return Ok((if left.code == ErrorCode::None { of_member } else { left.code }).into());
     }
     let members = left.members.into_iter().map(|(member, code)| LeftMember {
         member_id: member.member_id,
         group_instance_id: member.group_instance_id,
-        error_code: wire(code),
+        error_code: code,
     });
-    Ok(LeaveGroupResponse { members: members.collect(), ..wire(left.code).into() })
+    Ok(LeaveGroupResponse { members: members.collect(), ..left.code.into() })
 }
 
 /// Stands for the coordinator's response about a partition until there is one.
@@ -248,7 +244,7 @@ async fn ask_to_commit(
     broker: &Broker,
     mut commit: Commit,
     transaction: Option<OfTransaction<'_>>,
-) -> Result<Vec<(String, Vec<(i32, Code)>)>, ErrorCode> {
+) -> Result<Vec<(String, Vec<(i32, ErrorCode)>)>, ErrorCode> {
     let Some(OfTransaction { id, producer, joins }) = transaction else {
         return asked!(broker, Request::Commit(commit), Response::Commit);
     };
@@ -350,10 +346,10 @@ pub(super) async fn commit_within(
 fn merge_codes(
     partitions: &mut [PartitionOutcome],
     placeholder: ErrorCode,
-    codes: Vec<(i32, Code)>,
+    codes: Vec<(i32, ErrorCode)>,
 ) {
     let asked = partitions.iter_mut().filter(|it| it.error_code == placeholder);
-    asked.zip(codes).for_each(|(partition, (_, code))| partition.error_code = wire(code));
+    asked.zip(codes).for_each(|(partition, (_, code))| partition.error_code = code);
 }
 
 pub(super) async fn fetch_offsets(
@@ -402,7 +398,7 @@ async fn fetch_group(
     };
     let response = match broker.groups.ask(Request::FetchOffsets(fetch)).await {
         Ok(Response::FetchOffsets(found)) => Ok(found),
-        Ok(Response::NoOffsets(code)) => Err(wire(code)),
+        Ok(Response::NoOffsets(code)) => Err(code),
         Ok(_) => Err(ErrorCode::UnknownServerError),
         Err(why) => Err(why.code()),
     };
@@ -419,7 +415,7 @@ async fn fetch_group(
             committed_offset: fetched.offset,
             committed_leader_epoch: fetched.leader_epoch,
             metadata: Some(fetched.metadata),
-            error_code: wire(fetched.code),
+            error_code: fetched.code,
         });
         let partitions = partitions.collect();
         OffsetFetchTopicResponse { name, partitions, ..Default::default() }
@@ -469,7 +465,7 @@ pub(super) async fn describe(
                     protocol_type: described.protocol_type,
                     protocol_data: described.protocol,
                     members: members.collect(),
-                    ..wire(described.code).into()
+                    ..described.code.into()
                 }
             }
             Err(error_code) => DescribedGroup {
@@ -494,7 +490,7 @@ pub(super) async fn delete(broker: &Broker, request: DeleteGroupsRequest) -> Del
     for group_id in request.groups_names {
         let ask = Request::DeleteGroup { group_id: group_id.clone() };
         let response = asked!(broker, ask, Response::DeleteGroup);
-        let error_code = response.map_or_else(|code| code, wire);
+        let error_code = response.unwrap_or_else(|code| code);
         results.push(DeletedGroup { group_id, ..error_code.into() });
     }
     DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() }
@@ -524,8 +520,8 @@ pub(super) async fn delete_offsets(
     }
     let ask = Request::DeleteOffsets { group_id: request.group_id, topics: known };
     let codes = match broker.groups.ask(ask).await {
-        Ok(Response::DeleteOffsets { code: Code::None, topics }) => topics,
-        Ok(Response::DeleteOffsets { code, .. }) => return wire(code).into(),
+        Ok(Response::DeleteOffsets { code: ErrorCode::None, topics }) => topics,
+        Ok(Response::DeleteOffsets { code, .. }) => return code.into(),
         Ok(other) => return unexpected(&other).into(),
         Err(why) => return why.code().into(),
     };

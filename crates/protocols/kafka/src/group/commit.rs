@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 use thetis_types::set_of;
 
-use super::Code;
 use super::consumers::{self, Topics};
 use super::message::{Commit, InTransaction, Now, Record, ReplyTo, Response, State};
 use super::outbox::{OffsetName, Pending};
@@ -13,15 +12,16 @@ use super::record::{self, OffsetValue};
 use super::settings::Settings;
 use super::share_groups::{SHARE_LEADER, SHARE_TOOL};
 use super::state::{Group, Turn};
+use crate::wire::ErrorCode;
 
 /// Topics of a response, each with a code for its partitions.
-pub(super) type Codes = Vec<(String, Vec<(i32, Code)>)>;
+pub(super) type Codes = Vec<(String, Vec<(i32, ErrorCode)>)>;
 
 impl Group {
     pub(super) fn commit(&mut self, turn: &mut Turn<'_>, to: ReplyTo, commit: &Commit) {
         let overloaded = turn.outbox.in_flight_count() >= turn.settings.commits_in_flight_max;
         let checked = match self.check_commit(commit, turn.topics) {
-            Ok(()) if overloaded => Err(Code::CoordinatorLoadInProgress),
+            Ok(()) if overloaded => Err(ErrorCode::CoordinatorLoadInProgress),
             checked => checked,
         };
         if let Err(code) = checked {
@@ -38,7 +38,7 @@ impl Group {
                 let code =
                     self.check_offset(turn.settings, topic, asked.partition, &asked.metadata);
                 of_topic.push((asked.partition, code));
-                if code != Code::None {
+                if code != ErrorCode::None {
                     continue;
                 }
                 let expires = |kept: i64| turn.now.wall_ms.saturating_add(kept);
@@ -78,7 +78,7 @@ impl Group {
         }
     }
 
-    fn check_commit(&self, commit: &Commit, topics: &dyn Topics) -> Result<(), Code> {
+    fn check_commit(&self, commit: &Commit, topics: &dyn Topics) -> Result<(), ErrorCode> {
         if commit.member_id == super::RESTORER {
             return self.check_restore(commit, topics);
         }
@@ -97,22 +97,22 @@ impl Group {
         }
         if by_itself {
             // While the group has members, only they commit.
-            return Err(Code::UnknownMemberId);
+            return Err(ErrorCode::UnknownMemberId);
         }
         if let Some(consumers) = self.present_consumers() {
             return consumers.check_commit(commit, topics);
         }
         self.roster.check_member(&commit.member_id, commit.group_instance_id.as_deref())?;
         if commit.generation != self.generation {
-            return Err(Code::IllegalGeneration);
+            return Err(ErrorCode::IllegalGeneration);
         }
         match self.state {
             // A member that has not rejoined still holds its partitions and says how far it came.
             State::Stable | State::PreparingRebalance | State::Empty => Ok(()),
             // A refusal would abort the transaction of a member that keeps its partitions.
             State::CompletingRebalance if commit.transaction.is_some() => Ok(()),
-            State::CompletingRebalance => Err(Code::RebalanceInProgress),
-            State::Dead => Err(Code::CoordinatorNotAvailable),
+            State::CompletingRebalance => Err(ErrorCode::RebalanceInProgress),
+            State::Dead => Err(ErrorCode::CoordinatorNotAvailable),
         }
     }
 
@@ -122,20 +122,20 @@ impl Group {
         topic: &str,
         partition: i32,
         metadata: &str,
-    ) -> Code {
+    ) -> ErrorCode {
         let metadata_bytes_max =
             if self.is_share() { usize::MAX } else { settings.offset_metadata_bytes_max }
                 .min(i16::MAX as usize);
         if topic.len() > TOPIC_NAME_BYTES_MAX {
-            Code::UnknownTopicOrPartition
+            ErrorCode::UnknownTopicOrPartition
         } else if metadata.len() > metadata_bytes_max {
-            Code::OffsetMetadataTooLarge
+            ErrorCode::OffsetMetadataTooLarge
         } else if self.offsets.count() >= settings.offsets_per_group_max
             && !self.offsets.contains(topic, partition)
         {
-            Code::CoordinatorLoadInProgress
+            ErrorCode::CoordinatorLoadInProgress
         } else {
-            Code::None
+            ErrorCode::None
         }
     }
 
@@ -154,7 +154,8 @@ impl Group {
         let has_members = !self.is_empty();
         let read = self.subscribed_topics();
         if has_members && read.is_none() {
-            let refused = Response::DeleteOffsets { code: Code::NonEmptyGroup, topics: Vec::new() };
+            let refused =
+                Response::DeleteOffsets { code: ErrorCode::NonEmptyGroup, topics: Vec::new() };
             turn.outbox.reply(to, refused);
             return;
         }
@@ -162,7 +163,7 @@ impl Group {
         let mut superseded = Vec::new();
         for (topic, partitions) in asked {
             let is_read = has_members && read.as_ref().is_some_and(|r| r.contains(&topic));
-            let code = if is_read { Code::GroupSubscribedToTopic } else { Code::None };
+            let code = if is_read { ErrorCode::GroupSubscribedToTopic } else { ErrorCode::None };
             if !is_read {
                 let known: BTreeSet<i32> = set_of(partitions.iter().copied());
                 superseded.extend(self.pending_where(|of, p| of == topic && known.contains(&p)));
@@ -172,7 +173,7 @@ impl Group {
             topics.push((topic, partitions.into_iter().map(|p| (p, code)).collect()));
         }
         if offsets.is_empty() && superseded.is_empty() {
-            turn.outbox.reply(to, Response::DeleteOffsets { code: Code::None, topics });
+            turn.outbox.reply(to, Response::DeleteOffsets { code: ErrorCode::None, topics });
             return;
         }
         let records = self.bury(&offsets);
@@ -259,7 +260,7 @@ impl Group {
 }
 
 /// The same code for every partition of a commit.
-pub(super) fn refuse_commit(commit: &Commit, code: Code) -> Codes {
+pub(super) fn refuse_commit(commit: &Commit, code: ErrorCode) -> Codes {
     let of = |(topic, partitions): &(String, Vec<super::message::CommitPartition>)| {
         (topic.clone(), partitions.iter().map(|p| (p.partition, code)).collect())
     };

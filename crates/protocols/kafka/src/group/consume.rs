@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use super::Coordinator;
 use super::consumers::{Consumers, record};
 use super::join::{MIN_REBALANCE_WAIT, new_member_id};
 use super::member::timeout;
@@ -15,7 +16,7 @@ use super::outbox::Pending;
 use super::presence::{Heard, Presence, Rebalancing, Seen};
 use super::settings::RECORD_RETRY_DELAY;
 use super::state::{Group, Turn};
-use super::{Code, Coordinator};
+use crate::wire::ErrorCode;
 
 impl Coordinator {
     /// Handles heartbeats of one group.
@@ -27,7 +28,7 @@ impl Coordinator {
     ) {
         if !self.groups.contains_key(group_id) {
             let joins = beats.iter().any(|(_, beat)| beat.epoch == 0);
-            let made = if joins { self.create(group_id) } else { Err(Code::GroupIdNotFound) };
+            let made = if joins { self.create(group_id) } else { Err(ErrorCode::GroupIdNotFound) };
             if let Err(code) = made {
                 let refuse = |(to, _)| self.outbox.reply(to, Response::Consume(Err(code)));
                 return beats.into_iter().for_each(refuse);
@@ -53,7 +54,7 @@ impl Group {
         };
         let Some(mut next) = next else {
             let refuse =
-                |(to, _)| turn.outbox.reply(to, Response::Consume(Err(Code::GroupIdNotFound)));
+                |(to, _)| turn.outbox.reply(to, Response::Consume(Err(ErrorCode::GroupIdNotFound)));
             return beats.into_iter().for_each(refuse);
         };
         let mut heard = Vec::new();
@@ -66,7 +67,7 @@ impl Group {
             } else {
                 let is_missing = next == Consumers::default() && beat.epoch != 0;
                 let refused = match is_missing {
-                    true => Some(Code::GroupIdNotFound),
+                    true => Some(ErrorCode::GroupIdNotFound),
                     false => next.hear(&beat, turn.settings.group_size_max).err(),
                 };
                 next.is_share |= beat.is_share && refused.is_none();
@@ -74,13 +75,13 @@ impl Group {
             }
         }
         next.retarget(turn.topics);
-        let hear = |(reply_to, beat, refused): (ReplyTo, ConsumerHeartbeat, Option<Code>)| {
+        let hear = |(reply_to, beat, refused): (ReplyTo, ConsumerHeartbeat, Option<ErrorCode>)| {
             let response = refused.map_or_else(|| Ok(next.response(&beat)), Err);
             Heard {
                 reply_to,
                 seen: response.is_ok().then(|| Seen::of(&beat)),
                 response: Response::Consume(response),
-                unwritten: Response::Consume(Err(Code::CoordinatorNotAvailable)),
+                unwritten: Response::Consume(Err(ErrorCode::CoordinatorNotAvailable)),
             }
         };
         let heard: Vec<Heard> = heard.into_iter().map(hear).collect();
@@ -149,7 +150,7 @@ impl Group {
         let now = turn.now.monotonic;
         if let Some(next) = next {
             for id in self.roster.members.keys().cloned().collect::<Vec<_>>() {
-                self.roster.answer_waiting(turn, &id, Code::RebalanceInProgress);
+                self.roster.answer_waiting(turn, &id, ErrorCode::RebalanceInProgress);
             }
             self.forget_classic();
             self.presences.retain(|id, _| next.members.contains_key(id));

@@ -17,10 +17,10 @@ use std::time::Duration;
 use thetis_catalog::TopicId;
 use thetis_types::{map_of, set_of};
 
-use super::Code;
 use super::member::{clipped, timeout};
 use super::message::{Commit, ConsumerHeartbeat, Consuming, Protocol};
 use super::settings::CONSUMER_SESSION_TIMEOUT;
+use crate::wire::ErrorCode;
 
 pub(super) mod assign;
 pub(super) mod record;
@@ -148,11 +148,15 @@ impl Consumers {
     }
 
     /// The member with this id. If it names an instance, it must be the one that holds it.
-    pub(super) fn member(&self, id: &str, instance: Option<&str>) -> Result<&Arc<Consumer>, Code> {
+    pub(super) fn member(
+        &self,
+        id: &str,
+        instance: Option<&str>,
+    ) -> Result<&Arc<Consumer>, ErrorCode> {
         match instance.map(|instance| self.holder_of(instance)) {
-            Some(None) => Err(Code::UnknownMemberId),
-            Some(Some(holder)) if holder != id => Err(Code::FencedInstanceId),
-            _ => self.members.get(id).ok_or(Code::UnknownMemberId),
+            Some(None) => Err(ErrorCode::UnknownMemberId),
+            Some(Some(holder)) if holder != id => Err(ErrorCode::FencedInstanceId),
+            _ => self.members.get(id).ok_or(ErrorCode::UnknownMemberId),
         }
     }
 
@@ -163,7 +167,7 @@ impl Consumers {
         classic: Classic,
         is_first: bool,
         size_max: usize,
-    ) -> Result<(), Code> {
+    ) -> Result<(), ErrorCode> {
         let instance = beat.group_instance_id.as_deref();
         let holder = instance.and_then(|instance| self.holder_of(instance)).cloned();
         let is_common = |protocol: &Protocol| {
@@ -175,7 +179,7 @@ impl Consumers {
             others.all(|other| other.protocols.iter().any(|it| it.name == protocol.name))
         };
         if !classic.protocols.iter().any(is_common) {
-            return Err(Code::InconsistentGroupProtocol);
+            return Err(ErrorCode::InconsistentGroupProtocol);
         }
         // Ids that were handed out are not remembered. A member that was removed must learn that it lost its partitions.
         let may_be_new =
@@ -190,7 +194,11 @@ impl Consumers {
     }
 
     /// Takes over what a member says of itself. [`Consumers::retarget`] and [`Consumers::response`] come next.
-    pub(super) fn hear(&mut self, beat: &ConsumerHeartbeat, size_max: usize) -> Result<(), Code> {
+    pub(super) fn hear(
+        &mut self,
+        beat: &ConsumerHeartbeat,
+        size_max: usize,
+    ) -> Result<(), ErrorCode> {
         let instance = beat.group_instance_id.as_deref();
         if beat.epoch == 0 {
             let holder = instance.and_then(|instance| self.holder_of(instance)).cloned();
@@ -200,7 +208,7 @@ impl Consumers {
                 .and_then(|it| self.members.get(it));
             // Static members of the classic protocol do not say that they leave.
             if other.is_some_and(|it| it.epoch != LEAVING_FOR_NOW && it.classic.is_none()) {
-                return Err(Code::UnreleasedInstanceId);
+                return Err(ErrorCode::UnreleasedInstanceId);
             }
             self.join(beat, holder, size_max)?;
         } else {
@@ -226,10 +234,10 @@ impl Consumers {
                     if !self.is_share
                         && !owned.is_some_and(|owned| owned.is_subset(&member.assigned))
                     {
-                        return Err(Code::FencedMemberEpoch);
+                        return Err(ErrorCode::FencedMemberEpoch);
                     }
                 }
-                _ => return Err(Code::FencedMemberEpoch),
+                _ => return Err(ErrorCode::FencedMemberEpoch),
             }
         }
         self.update(beat, None);
@@ -242,7 +250,7 @@ impl Consumers {
         beat: &ConsumerHeartbeat,
         holder: Option<String>,
         size_max: usize,
-    ) -> Result<(), Code> {
+    ) -> Result<(), ErrorCode> {
         let before = match holder.filter(|holder| *holder != beat.member_id) {
             None => self.members.get(&beat.member_id).cloned(),
             Some(holder) => {
@@ -257,7 +265,7 @@ impl Consumers {
         };
         if before.is_none() {
             if self.members.len() >= size_max {
-                return Err(Code::GroupMaxSizeReached);
+                return Err(ErrorCode::GroupMaxSizeReached);
             }
             self.is_changed = true;
         }
@@ -451,17 +459,21 @@ impl Consumers {
     }
 
     /// Whether a member may commit or read offsets with this epoch.
-    pub(super) fn check(&self, id: &str, epoch: i32) -> Result<(), Code> {
+    pub(super) fn check(&self, id: &str, epoch: i32) -> Result<(), ErrorCode> {
         match self.member(id, None)? {
             member if member.epoch == epoch => Ok(()),
-            member if member.classic.is_some() => Err(Code::IllegalGeneration),
-            _ => Err(Code::StaleMemberEpoch),
+            member if member.classic.is_some() => Err(ErrorCode::IllegalGeneration),
+            _ => Err(ErrorCode::StaleMemberEpoch),
         }
     }
 
     /// As [`Consumers::check`], but an earlier epoch is enough for partitions that the member has had ever since (KIP-1251).
     /// A commit often crosses the heartbeat that raises the epoch, and a refusal would abort its transaction.
-    pub(super) fn check_commit(&self, commit: &Commit, topics: &dyn Topics) -> Result<(), Code> {
+    pub(super) fn check_commit(
+        &self,
+        commit: &Commit,
+        topics: &dyn Topics,
+    ) -> Result<(), ErrorCode> {
         let member = self.member(&commit.member_id, None)?;
         let was_held = |topic: &str, partition: i32| {
             let since =

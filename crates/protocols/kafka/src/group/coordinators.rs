@@ -13,7 +13,7 @@ use tokio::sync::mpsc::unbounded_channel;
 use super::message::TopicNames;
 use super::record::{Key, decode_key};
 use super::{
-    Code, Coordinator, Effect, Event, Loading, Now, Record, Request, Response, Settings, Topics,
+    Coordinator, Effect, Event, Loading, Now, Record, Request, Response, Settings, Topics,
 };
 use crate::cluster::leadership::Leadership;
 use crate::configs::GroupConfigs;
@@ -148,13 +148,10 @@ impl Groups {
     pub(crate) async fn end_transaction(&self, index: i32, end: End) -> Result<(), ErrorCode> {
         let index = usize::try_from(index).map_err(|_| ErrorCode::UnknownTopicOrPartition)?;
         match self.coordinators.ask_partition(index, Request::EndTransaction(end)).await {
-            Ok(Response::EndTransaction(Code::None)) => Ok(()),
-            Ok(Response::EndTransaction(Code::InvalidProducerEpoch)) => {
-                Err(ErrorCode::InvalidProducerEpoch)
-            }
-            Ok(Response::EndTransaction(Code::TransactionCoordinatorFenced)) => {
-                Err(ErrorCode::TransactionCoordinatorFenced)
-            }
+            Ok(Response::EndTransaction(ErrorCode::None)) => Ok(()),
+            Ok(Response::EndTransaction(
+                code @ (ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced),
+            )) => Err(code),
             Ok(_) | Err(Unreachable::NotAvailable) => Err(ErrorCode::CoordinatorNotAvailable),
             Err(Unreachable::Elsewhere) => Err(ErrorCode::NotLeaderOrFollower),
         }
@@ -233,7 +230,7 @@ impl Groups {
         })?;
         let request = Request::ForgetTopic { topics: topics.clone() };
         match self.coordinators.ask_partition(index, request).await? {
-            Response::ForgetTopic(Code::None) => Ok(()),
+            Response::ForgetTopic(ErrorCode::None) => Ok(()),
             _ => Err(Unreachable::NotAvailable),
         }
     }

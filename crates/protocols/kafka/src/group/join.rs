@@ -10,22 +10,23 @@ use thetis_types::set_of;
 use super::member::{Member, clipped, timeout};
 use super::message::{Join, Joined, Record, ReplyTo, Response, State};
 use super::outbox::{Pending, StaticRejoin};
+use super::record;
 use super::roster::{detached, rebalance_timeout};
 use super::settings::{
     GROUP_ID_BYTES_MAX, GROUP_RECORD_BYTES_MAX, INSTANCE_ID_BYTES_MAX, NEW_MEMBER_JOIN_TIMEOUT,
     PROTOCOLS_PER_MEMBER_MAX, Settings,
 };
 use super::state::{Group, Rebalance, Turn};
-use super::{Code, record};
+use crate::wire::ErrorCode;
 
 /// Checks what can be said of a join without its group.
-pub(super) fn check(join: &Join, settings: &Settings) -> Result<(), Code> {
+pub(super) fn check(join: &Join, settings: &Settings) -> Result<(), ErrorCode> {
     if join.group_id.is_empty() || join.group_id.len() > GROUP_ID_BYTES_MAX {
-        return Err(Code::InvalidGroupId);
+        return Err(ErrorCode::InvalidGroupId);
     }
     let bounds = settings.session_timeout_ms_min..=settings.session_timeout_ms_max;
     if !bounds.contains(&join.session_timeout_ms) {
-        return Err(Code::InvalidSessionTimeout);
+        return Err(ErrorCode::InvalidSessionTimeout);
     }
     let mut names = BTreeSet::new();
     let text_max = i16::MAX as usize;
@@ -33,15 +34,15 @@ pub(super) fn check(join: &Join, settings: &Settings) -> Result<(), Code> {
         && join.protocols.len() <= PROTOCOLS_PER_MEMBER_MAX
         && join.protocols.iter().all(|p| p.name.len() <= text_max && names.insert(&p.name));
     if !fits {
-        return Err(Code::InconsistentGroupProtocol);
+        return Err(ErrorCode::InconsistentGroupProtocol);
     }
     let bytes: usize = join.protocols.iter().map(|p| p.metadata.len()).sum();
     if bytes > GROUP_RECORD_BYTES_MAX {
-        return Err(Code::UnknownServerError);
+        return Err(ErrorCode::UnknownServerError);
     }
     let instance_bytes = join.group_instance_id.as_ref().map_or(1, String::len);
     if instance_bytes == 0 || instance_bytes > INSTANCE_ID_BYTES_MAX {
-        return Err(Code::UnknownMemberId);
+        return Err(ErrorCode::UnknownMemberId);
     }
     Ok(())
 }
@@ -50,7 +51,7 @@ impl Group {
     /// Handles a join that passed [`check`].
     pub(super) fn join(&mut self, turn: &mut Turn<'_>, to: ReplyTo, join: Join) {
         if self.is_share() {
-            let response = Joined::refused(Code::InconsistentGroupProtocol, &join.member_id);
+            let response = Joined::refused(ErrorCode::InconsistentGroupProtocol, &join.member_id);
             return turn.outbox.reply(to, Response::Join(response));
         }
         if self.has_consumers() {
@@ -59,11 +60,11 @@ impl Group {
         let refused = if !self.has_room_for(&join.member_id, turn.settings) {
             let held = self.roster.members.contains_key(&join.member_id);
             if held {
-                self.expel(turn, &join.member_id, Code::GroupMaxSizeReached);
+                self.expel(turn, &join.member_id, ErrorCode::GroupMaxSizeReached);
             }
-            Some((Code::GroupMaxSizeReached, ""))
+            Some((ErrorCode::GroupMaxSizeReached, ""))
         } else if !self.admits(&join.protocol_type, &join.protocols) {
-            Some((Code::InconsistentGroupProtocol, join.member_id.as_str()))
+            Some((ErrorCode::InconsistentGroupProtocol, join.member_id.as_str()))
         } else {
             None
         };
@@ -104,9 +105,9 @@ impl Group {
             let refused = if self.roster.pending_members.len() < turn.settings.group_size_max {
                 let lapses = turn.now.monotonic + timeout(join.session_timeout_ms);
                 self.roster.pending_members.insert(member_id.clone(), lapses);
-                Joined::refused(Code::MemberIdRequired, &member_id)
+                Joined::refused(ErrorCode::MemberIdRequired, &member_id)
             } else {
-                Joined::refused(Code::CoordinatorLoadInProgress, "")
+                Joined::refused(ErrorCode::CoordinatorLoadInProgress, "")
             };
             turn.outbox.reply(to, Response::Join(refused));
         } else {
@@ -145,7 +146,7 @@ impl Group {
     /// The response to a member of the present generation.
     pub(super) fn joined(&self, member_id: &str) -> Joined {
         Joined {
-            code: Code::None,
+            code: ErrorCode::None,
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),
             protocol: self.protocol.clone(),
@@ -206,7 +207,7 @@ impl Group {
         member_id: String,
     ) {
         let leader_before = self.roster.leader.clone();
-        self.roster.answer_waiting(turn, &holder, Code::FencedInstanceId);
+        self.roster.answer_waiting(turn, &holder, ErrorCode::FencedInstanceId);
         let Some(before) = self.roster.members.get(&holder).cloned() else { return };
         self.roster.rename_member(&holder, &member_id);
         // In a stable group the response goes out when the new id is durable, not by a rebalance.
@@ -220,7 +221,7 @@ impl Group {
             let value = self.to_record(|m| m.assignment.clone());
             if value.len() > GROUP_RECORD_BYTES_MAX {
                 self.roster.undo_static_rejoin(&member_id, before, leader_before);
-                let response = Joined::refused(Code::UnknownServerError, "");
+                let response = Joined::refused(ErrorCode::UnknownServerError, "");
                 turn.outbox.reply(to, Response::Join(response));
                 return;
             }
@@ -267,7 +268,7 @@ impl Group {
     }
 
     /// Removes a member, and draws the consequence: a rebalance, or the end of one.
-    pub(super) fn expel(&mut self, turn: &mut Turn<'_>, member_id: &str, code: Code) {
+    pub(super) fn expel(&mut self, turn: &mut Turn<'_>, member_id: &str, code: ErrorCode) {
         self.roster.answer_waiting(turn, member_id, code);
         if self.roster.take_member(member_id).is_none() {
             return;
@@ -297,7 +298,7 @@ impl Group {
         if self.state == State::PreparingRebalance {
             return;
         }
-        self.roster.fail_waiting_syncs(turn, Code::RebalanceInProgress);
+        self.roster.fail_waiting_syncs(turn, ErrorCode::RebalanceInProgress);
         self.roster.pending_sync.clear();
         self.sync_deadline = None;
         let deadline = turn.now.monotonic + self.roster.rebalance_timeout();

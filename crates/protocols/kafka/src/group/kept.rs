@@ -7,11 +7,11 @@ use thetis_meta::record::ENVELOPE_BYTES;
 use thetis_meta::{MetaStore, Table, Write, keyspace};
 use thetis_types::set_of;
 
+use super::Coordinator;
 use super::consumers::Topics;
 use super::message::Commit;
 use super::state::Group;
-use super::{Code, Coordinator};
-use crate::wire::{OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic};
+use crate::wire::{ErrorCode, OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic};
 
 const OFFSETS: Table<KeptOffsets, HookError> = Table::json(&keyspace::KEPT_OFFSETS);
 const WORD: &str = "kafka";
@@ -111,12 +111,16 @@ impl Coordinator {
 
 impl Group {
     /// Only for a topic that does not exist, which no client can commit to. A restore that has stalled must not set readers back.
-    pub(super) fn check_restore(&self, commit: &Commit, topics: &dyn Topics) -> Result<(), Code> {
+    pub(super) fn check_restore(
+        &self,
+        commit: &Commit,
+        topics: &dyn Topics,
+    ) -> Result<(), ErrorCode> {
         if commit.topics.iter().any(|(topic, _)| topics.find(topic).is_some()) {
-            return Err(Code::UnknownMemberId);
+            return Err(ErrorCode::UnknownMemberId);
         }
         (self.is_share() == (commit.generation == OF_SHARE_GROUP))
             .then_some(())
-            .ok_or(Code::GroupIdNotFound)
+            .ok_or(ErrorCode::GroupIdNotFound)
     }
 }

@@ -1,4 +1,4 @@
-//! What goes into the coordinator and what comes out of it: plain values, no wire types.
+//! What goes into the coordinator and what comes out of it: plain values, no wire messages.
 //!
 //! Owns the vocabulary only. The broker's map turns requests of the wire into these and these
 //! answers into responses of the version that was asked.
@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::Code;
 use super::consumers::{Consumer, Share};
 use crate::partition::End;
+use crate::wire::ErrorCode;
 
 pub use crate::coordinator::machine::{Now, Record, ReplyTo, Token, Written};
 
@@ -305,26 +305,26 @@ pub enum Response {
     /// To [`Request::Sync`].
     Sync(Synced),
     /// To [`Request::Heartbeat`].
-    Heartbeat(Code),
+    Heartbeat(ErrorCode),
     /// To [`Request::Leave`].
     Leave(Left),
     /// To [`Request::Consume`].
-    Consume(Result<Consuming, Code>),
+    Consume(Result<Consuming, ErrorCode>),
     /// To [`Request::Consume`]: say which topics this regular expression matches, and ask again. With what it
     /// matched before, if only topics have changed since.
     Match(String, Option<Matches>),
     /// To [`Request::Commit`]: a code for every partition of the request, in its order.
-    Commit(Vec<(String, Vec<(i32, Code)>)>),
+    Commit(Vec<(String, Vec<(i32, ErrorCode)>)>),
     /// To [`Request::Commit`]: one of the producer's transactions has ended meanwhile, perhaps this one. Make sure again.
     Unverified,
     /// To [`Request::CountEnds`].
     Ends(u64),
     /// To [`Request::EndTransaction`].
-    EndTransaction(Code),
+    EndTransaction(ErrorCode),
     /// To [`Request::FetchOffsets`].
     FetchOffsets(Vec<(String, Vec<FetchedOffset>)>),
     /// To [`Request::FetchOffsets`]: the member may not read them.
-    NoOffsets(Code),
+    NoOffsets(ErrorCode),
     /// To [`Request::List`], by name.
     List(Vec<Listing>),
     /// To [`Request::Describe`].
@@ -332,17 +332,17 @@ pub enum Response {
     /// To [`Request::DescribeConsumers`]; `None` if there is no such group of this protocol.
     DescribeConsumers(Option<ConsumersDescription>),
     /// To [`Request::DeleteGroup`].
-    DeleteGroup(Code),
+    DeleteGroup(ErrorCode),
     /// To [`Request::DeleteOffsets`].
     DeleteOffsets {
         /// About the group as a whole.
-        code: Code,
+        code: ErrorCode,
         /// A code for every partition of the request; empty when `code` is an error.
-        topics: Vec<(String, Vec<(i32, Code)>)>,
+        topics: Vec<(String, Vec<(i32, ErrorCode)>)>,
     },
     /// To [`Request::ForgetTopic`]: the offsets are durably gone, or they are not and the request
     /// has to be made again.
-    ForgetTopic(Code),
+    ForgetTopic(ErrorCode),
 }
 
 /// A member as the leader is told of it.
@@ -360,7 +360,7 @@ pub struct JoinedMember {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
     /// Result.
-    pub code: Code,
+    pub code: ErrorCode,
     /// The generation; -1 on error.
     pub generation: i32,
     /// Type of the group's protocols.
@@ -380,7 +380,7 @@ pub struct Joined {
 impl Joined {
     /// A refusal.
     #[must_use]
-    pub fn refused(code: Code, member_id: &str) -> Joined {
+    pub fn refused(code: ErrorCode, member_id: &str) -> Joined {
         Joined {
             code,
             generation: -1,
@@ -398,7 +398,7 @@ impl Joined {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synced {
     /// Result.
-    pub code: Code,
+    pub code: ErrorCode,
     /// Type of the group's protocols.
     pub protocol_type: Option<String>,
     /// The protocol chosen.
@@ -410,7 +410,7 @@ pub struct Synced {
 impl Synced {
     /// A refusal.
     #[must_use]
-    pub fn refused(code: Code) -> Synced {
+    pub fn refused(code: ErrorCode) -> Synced {
         Synced { code, protocol_type: None, protocol: None, assignment: Bytes::new() }
     }
 }
@@ -432,9 +432,9 @@ pub struct Consuming {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Left {
     /// About the request as a whole.
-    pub code: Code,
+    pub code: ErrorCode,
     /// A code for each member of the request, in its order.
-    pub members: Vec<(MemberIdentity, Code)>,
+    pub members: Vec<(MemberIdentity, ErrorCode)>,
 }
 
 /// A committed offset as read; offset and epoch are -1 and the text empty when there is none.
@@ -448,8 +448,8 @@ pub struct FetchedOffset {
     pub leader_epoch: i32,
     /// Its text.
     pub metadata: String,
-    /// [`Code::UnstableOffsetCommit`] where it may still change.
-    pub code: Code,
+    /// [`ErrorCode::UnstableOffsetCommit`] where it may still change.
+    pub code: ErrorCode,
 }
 
 /// State of a group.
@@ -537,8 +537,8 @@ pub struct DescribedMember {
 /// A group as shown. One that does not exist is shown as [`State::Dead`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
-    /// Result; also [`Code::None`] for a group that does not exist.
-    pub code: Code,
+    /// Result; also [`ErrorCode::None`] for a group that does not exist.
+    pub code: ErrorCode,
     /// Its name.
     pub group_id: String,
     /// Its state.

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use thetis_types::set_of;
 
-use super::Code;
 use super::consumers::{Classic, Consumer, Consumers, Share, Topics};
 use super::embedded::{Assignment, Named, Subscription};
 use super::join::new_member_id;
@@ -26,6 +25,7 @@ use super::message::{
 use super::presence::{Heard, Rebalancing, Seen};
 use super::roster::{detached, rebalance_timeout};
 use super::state::{CONSUMER_PROTOCOL_TYPE, Group, Turn};
+use crate::wire::ErrorCode;
 
 /// Assignors whose members can do without the user data of an assignment, which the server does not make.
 const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
@@ -121,10 +121,10 @@ impl Group {
             join.member_id = new_member_id(named, turn.entropy);
         }
         let Some(beat) = as_heartbeat(&join, turn.topics) else {
-            return turn.outbox.reply(to, refusal(Code::InconsistentGroupProtocol));
+            return turn.outbox.reply(to, refusal(ErrorCode::InconsistentGroupProtocol));
         };
         if is_first && join.requires_known_member_id && join.group_instance_id.is_none() {
-            let response = Joined::refused(Code::MemberIdRequired, &join.member_id);
+            let response = Joined::refused(ErrorCode::MemberIdRequired, &join.member_id);
             return turn.outbox.reply(to, Response::Join(response));
         }
         let classic = Classic {
@@ -142,10 +142,10 @@ impl Group {
             generation: next.response(&beat).epoch,
             protocol_type: Some(join.protocol_type),
             protocol,
-            ..Joined::refused(Code::None, &join.member_id)
+            ..Joined::refused(ErrorCode::None, &join.member_id)
         });
         let seen = Some(Seen { rebalancing: Rebalancing::Joined, ..Seen::of(&beat) });
-        let unwritten = refusal(Code::CoordinatorNotAvailable);
+        let unwritten = refusal(ErrorCode::CoordinatorNotAvailable);
         self.replace_consumers(turn, next, vec![Heard { reply_to: to, response, unwritten, seen }]);
     }
 
@@ -163,11 +163,11 @@ impl Group {
             if protocol.is_none()
                 || sync.protocol_type.as_ref().is_some_and(|it| it != CONSUMER_PROTOCOL_TYPE)
             {
-                return Err(Code::InconsistentGroupProtocol);
+                return Err(ErrorCode::InconsistentGroupProtocol);
             }
             self.see(turn, &Seen::of_classic(&sync.member_id, &member, Rebalancing::Synced));
             Ok(Synced {
-                code: Code::None,
+                code: ErrorCode::None,
                 protocol_type: Some(CONSUMER_PROTOCOL_TYPE.to_owned()),
                 protocol: protocol.cloned(),
                 assignment: assignment_of(&member, turn.topics),
@@ -193,13 +193,13 @@ impl Group {
         let mut next = self.consumers.clone().unwrap_or_default();
         next.retarget(turn.topics);
         let (code, rebalancing) = match next.has_step(&beat.member_id) {
-            true => (Code::RebalanceInProgress, Rebalancing::Told),
-            false => (Code::None, Rebalancing::AsBefore),
+            true => (ErrorCode::RebalanceInProgress, Rebalancing::Told),
+            false => (ErrorCode::None, Rebalancing::AsBefore),
         };
         let heard = Heard {
             reply_to: to,
             response: Response::Heartbeat(code),
-            unwritten: Response::Heartbeat(Code::CoordinatorNotAvailable),
+            unwritten: Response::Heartbeat(ErrorCode::CoordinatorNotAvailable),
             seen: Some(Seen::of_classic(&beat.member_id, &member, rebalancing)),
         };
         self.replace_consumers(turn, next, vec![heard]);
@@ -213,15 +213,15 @@ impl Group {
             let holder =
                 instance.and_then(|it| next.holder_of(it)).filter(|_| named.member_id.is_empty());
             let id = holder.unwrap_or(&named.member_id).clone();
-            let code = next.member(&id, instance).err().unwrap_or(Code::None);
-            if code == Code::None {
+            let code = next.member(&id, instance).err().unwrap_or(ErrorCode::None);
+            if code == ErrorCode::None {
                 next.remove(&id);
             }
             (named, code)
         });
-        let response = Response::Leave(Left { code: Code::None, members: members.collect() });
+        let response = Response::Leave(Left { code: ErrorCode::None, members: members.collect() });
         let unwritten =
-            Response::Leave(Left { code: Code::CoordinatorNotAvailable, members: Vec::new() });
+            Response::Leave(Left { code: ErrorCode::CoordinatorNotAvailable, members: Vec::new() });
         next.retarget(turn.topics);
         self.replace_consumers(
             turn,
@@ -235,11 +235,12 @@ impl Group {
         id: &str,
         instance: Option<&str>,
         generation: i32,
-    ) -> Result<Arc<Consumer>, Code> {
-        let member = self.consumers.as_ref().ok_or(Code::UnknownMemberId)?.member(id, instance)?;
+    ) -> Result<Arc<Consumer>, ErrorCode> {
+        let member =
+            self.consumers.as_ref().ok_or(ErrorCode::UnknownMemberId)?.member(id, instance)?;
         match member.classic {
-            None => Err(Code::UnknownMemberId),
-            Some(_) if member.epoch != generation => Err(Code::IllegalGeneration),
+            None => Err(ErrorCode::UnknownMemberId),
+            Some(_) if member.epoch != generation => Err(ErrorCode::IllegalGeneration),
             Some(_) => Ok(member.clone()),
         }
     }

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Code;
 use super::message::FetchedOffset;
 use super::record::OffsetValue;
+use crate::wire::ErrorCode;
 
 /// Estimated memory of a topic in a group's offsets, and of one offset.
 pub(super) const TOPIC_BYTES: usize = 1_024;
@@ -210,6 +210,6 @@ pub(super) fn fetched(partition: i32, value: Option<&OffsetValue>) -> FetchedOff
         offset: value.map_or(-1, |v| v.offset),
         leader_epoch: value.map_or(-1, |v| v.leader_epoch),
         metadata: value.map_or_else(String::new, |v| v.metadata.clone()),
-        code: Code::None,
+        code: ErrorCode::None,
     }
 }

@@ -41,7 +41,7 @@ pub(super) enum Pending {
         offsets: Vec<(OffsetName, OffsetValue)>,
         transaction: Option<InTransaction>,
         /// The response when the batch is durable.
-        codes: Vec<(String, Vec<(i32, super::Code)>)>,
+        codes: Vec<(String, Vec<(i32, crate::wire::ErrorCode)>)>,
     },
     /// The end of a transaction in which these offsets were committed.
     EndTransaction {
@@ -62,7 +62,7 @@ pub(super) enum Pending {
     DeleteOffsets {
         reply_to: ReplyTo,
         offsets: Vec<OffsetName>,
-        topics: Vec<(String, Vec<(i32, super::Code)>)>,
+        topics: Vec<(String, Vec<(i32, crate::wire::ErrorCode)>)>,
     },
     /// Some offsets of deleted topics in open transactions, with their producers; the rest follows.
     ForgetUncommitted { topics: TopicNames, reply_to: ReplyTo, offsets: Vec<(i64, OffsetName)> },

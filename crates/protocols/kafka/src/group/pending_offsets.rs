@@ -12,15 +12,16 @@ use thetis_types::{Offset, set_of};
 
 use thetis_types::planted;
 
+use super::Coordinator;
 use super::message::{FetchedOffset, InTransaction, Now, Record, ReplyTo, Response, TopicNames};
 use super::offsets::{OFFSET_BYTES, PendingOffset};
 use super::outbox::{OffsetName, Pending, Superseded};
 use super::record::{self, OffsetValue};
 use super::settings::TOMBSTONES_PER_BATCH_MAX;
 use super::state::Group;
-use super::{Code, Coordinator};
 use crate::partition::fence::{Fence, has_epoch};
 use crate::partition::{ActiveProducer, End, Producer};
+use crate::wire::ErrorCode;
 
 /// How long a producer's fence is kept after it was written.
 const FENCE_KEPT_MS: i64 = 2 * FENCE_RENEWED_AFTER_MS;
@@ -68,7 +69,7 @@ impl Group {
                 let name = (topic.clone(), fetched.partition);
                 if self.in_transactions.values().any(|pending| pending.contains_key(&name)) {
                     *fetched = FetchedOffset {
-                        code: Code::UnstableOffsetCommit,
+                        code: ErrorCode::UnstableOffsetCommit,
                         ..super::offsets::fetched(fetched.partition, None)
                     };
                 }
@@ -145,7 +146,9 @@ impl Coordinator {
         if producers.into_iter().any(|id| self.outbox.has_in_flight(id)) {
             // Offsets in flight would outlive the marker and end with the next transaction, or be removed in place of the
             // superseded ones. A fence in flight may be higher than this one. The sender tries again.
-            return self.outbox.reply(to, Response::EndTransaction(Code::CoordinatorNotAvailable));
+            return self
+                .outbox
+                .reply(to, Response::EndTransaction(ErrorCode::CoordinatorNotAvailable));
         }
         let (mut records, mut offsets) = (Vec::new(), Vec::new());
         for group_id in self.in_transactions.get(&producer_id).into_iter().flatten() {
@@ -168,7 +171,7 @@ impl Coordinator {
         let fence = self.new_fence(now, end);
         records.extend(fence.map(|fence| record::fence(producer_id, fence)));
         if records.is_empty() {
-            self.outbox.reply(to, Response::EndTransaction(Code::None));
+            self.outbox.reply(to, Response::EndTransaction(ErrorCode::None));
             return;
         }
         let pending =
@@ -243,7 +246,9 @@ impl Coordinator {
         durable: bool,
     ) {
         if !durable {
-            return self.outbox.reply(to, Response::ForgetTopic(Code::CoordinatorNotAvailable));
+            return self
+                .outbox
+                .reply(to, Response::ForgetTopic(ErrorCode::CoordinatorNotAvailable));
         }
         self.remove_pending(now, offsets);
         self.forget_pending(to, topics);
@@ -274,12 +279,12 @@ impl Coordinator {
     }
 
     /// Refuses the marker of an earlier transaction.
-    fn check_end(&self, end: End) -> Result<(), Code> {
+    fn check_end(&self, end: End) -> Result<(), ErrorCode> {
         if self.open_epochs.get(&end.producer.id).is_some_and(|open| end.precedes(*open)) {
-            return Err(Code::InvalidProducerEpoch);
+            return Err(ErrorCode::InvalidProducerEpoch);
         }
         if self.fences.refuses(end.producer.id, end.coordinator_epoch) {
-            return Err(Code::TransactionCoordinatorFenced);
+            return Err(ErrorCode::TransactionCoordinatorFenced);
         }
         Ok(())
     }

@@ -6,10 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use thetis_types::set_of;
 
-use super::Code;
 use super::member::{Member, timeout};
 use super::message::{Join, Joined, MemberIdentity, Protocol, ReplyTo, Response, Synced};
 use super::state::Turn;
+use crate::wire::ErrorCode;
 
 /// Who belongs to a group, or is about to.
 #[derive(Debug, Default)]
@@ -34,15 +34,15 @@ impl Roster {
         &self,
         member_id: &str,
         group_instance_id: Option<&str>,
-    ) -> Result<(), Code> {
+    ) -> Result<(), ErrorCode> {
         if let Some(instance) = group_instance_id {
             match self.static_members.get(instance) {
-                None => return Err(Code::UnknownMemberId),
-                Some(holder) if holder != member_id => return Err(Code::FencedInstanceId),
+                None => return Err(ErrorCode::UnknownMemberId),
+                Some(holder) if holder != member_id => return Err(ErrorCode::FencedInstanceId),
                 Some(_) => {}
             }
         }
-        if self.members.contains_key(member_id) { Ok(()) } else { Err(Code::UnknownMemberId) }
+        if self.members.contains_key(member_id) { Ok(()) } else { Err(ErrorCode::UnknownMemberId) }
     }
 
     pub(super) fn awaiting_join_count(&self) -> usize {
@@ -119,7 +119,7 @@ impl Roster {
         member.session_timeout = timeout(join.session_timeout_ms);
         member.rebalance_timeout = rebalance_timeout(join);
         if let Some(superseded) = std::mem::replace(&mut member.awaiting_join, awaiting_join) {
-            let response = Joined::refused(Code::RebalanceInProgress, member_id);
+            let response = Joined::refused(ErrorCode::RebalanceInProgress, member_id);
             turn.outbox.reply(superseded, Response::Join(response));
         }
     }
@@ -138,7 +138,7 @@ impl Roster {
     }
 
     /// Answers whatever a member waits for with an error.
-    pub(super) fn answer_waiting(&mut self, turn: &mut Turn<'_>, member_id: &str, code: Code) {
+    pub(super) fn answer_waiting(&mut self, turn: &mut Turn<'_>, member_id: &str, code: ErrorCode) {
         let Some(member) = self.members.get_mut(member_id) else { return };
         if let Some(to) = member.awaiting_join.take() {
             turn.outbox.reply(to, Response::Join(Joined::refused(code, member_id)));
@@ -148,7 +148,7 @@ impl Roster {
         }
     }
 
-    pub(super) fn fail_waiting_syncs(&mut self, turn: &mut Turn<'_>, code: Code) {
+    pub(super) fn fail_waiting_syncs(&mut self, turn: &mut Turn<'_>, code: ErrorCode) {
         for member in self.members.values_mut() {
             if let Some(to) = member.awaiting_sync.take() {
                 turn.outbox.reply(to, Response::Sync(Synced::refused(code)));
@@ -177,11 +177,11 @@ impl Roster {
     }
 
     /// The id of a member that leaves. An operator names a static member by instance id alone.
-    pub(super) fn find_leaving(&self, identity: &MemberIdentity) -> Result<String, Code> {
+    pub(super) fn find_leaving(&self, identity: &MemberIdentity) -> Result<String, ErrorCode> {
         let instance = identity.group_instance_id.as_deref();
         if identity.member_id.is_empty() {
             let holder = instance.and_then(|i| self.static_members.get(i));
-            return holder.cloned().ok_or(Code::UnknownMemberId);
+            return holder.cloned().ok_or(ErrorCode::UnknownMemberId);
         }
         if !self.pending_members.contains_key(&identity.member_id) {
             self.check_member(&identity.member_id, instance)?;

@@ -5,7 +5,6 @@
 
 use bytes::Bytes;
 
-use super::Code;
 use super::Coordinator;
 use super::commit::Codes;
 use super::consumers::Consumers;
@@ -14,6 +13,7 @@ use super::outbox::{OffsetName, Pending, StaticRejoin};
 use super::presence::Heard;
 use super::record::OffsetValue;
 use super::settings::RECORD_RETRY_DELAY;
+use crate::wire::ErrorCode;
 
 impl Coordinator {
     /// Acts on all batches whose fate is known and whose predecessors are settled.
@@ -36,7 +36,7 @@ impl Coordinator {
                         group.recorded(value);
                         group.assigned(turn, assignments);
                     } else {
-                        group.assignment_failed(turn, Code::CoordinatorNotAvailable);
+                        group.assignment_failed(turn, ErrorCode::CoordinatorNotAvailable);
                     }
                 });
                 self.resume(now, &group_id);
@@ -61,7 +61,8 @@ impl Coordinator {
                     self.fences.raise(producer_id, fence);
                 }
                 self.settle_end(now, producer_id, commits, offsets, durable);
-                let code = if durable { Code::None } else { Code::CoordinatorNotAvailable };
+                let code =
+                    if durable { ErrorCode::None } else { ErrorCode::CoordinatorNotAvailable };
                 self.outbox.reply(reply_to, Response::EndTransaction(code));
             }
             Pending::FencesExpired { producer_ids } if durable => {
@@ -80,9 +81,9 @@ impl Coordinator {
             Pending::DeleteOffsets { reply_to, offsets, topics } => {
                 self.settle_tombstones(now, &offsets, durable);
                 let response = if durable {
-                    Response::DeleteOffsets { code: Code::None, topics }
+                    Response::DeleteOffsets { code: ErrorCode::None, topics }
                 } else {
-                    let code = Code::CoordinatorNotAvailable;
+                    let code = ErrorCode::CoordinatorNotAvailable;
                     Response::DeleteOffsets { code, topics: Vec::new() }
                 };
                 self.outbox.reply(reply_to, response);
@@ -108,7 +109,7 @@ impl Coordinator {
         if durable {
             self.forget_topics(reply_to, topics, offsets.last());
         } else {
-            let response = Response::ForgetTopic(Code::CoordinatorNotAvailable);
+            let response = Response::ForgetTopic(ErrorCode::CoordinatorNotAvailable);
             self.outbox.reply(reply_to, response);
         }
     }
@@ -159,7 +160,7 @@ impl Coordinator {
                     rejoin.leader_before,
                 );
                 group.roster.touch(turn, &holder);
-                let response = Joined::refused(Code::CoordinatorNotAvailable, "");
+                let response = Joined::refused(ErrorCode::CoordinatorNotAvailable, "");
                 turn.outbox.reply(rejoin.reply_to, Response::Join(response));
             }
         });
@@ -211,7 +212,8 @@ impl Coordinator {
                 group.forget();
             }
             if let Some(to) = reply_to {
-                let code = if durable { Code::None } else { Code::CoordinatorNotAvailable };
+                let code =
+                    if durable { ErrorCode::None } else { ErrorCode::CoordinatorNotAvailable };
                 turn.outbox.reply(to, Response::DeleteGroup(code));
             }
         });
@@ -257,8 +259,8 @@ impl Coordinator {
 
 fn refused(mut codes: Codes) -> Codes {
     for (_, code) in codes.iter_mut().flat_map(|(_, partitions)| partitions) {
-        if *code == Code::None {
-            *code = Code::CoordinatorNotAvailable;
+        if *code == ErrorCode::None {
+            *code = ErrorCode::CoordinatorNotAvailable;
         }
     }
     codes

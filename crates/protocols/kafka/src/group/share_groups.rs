@@ -1,9 +1,9 @@
 //! What sets share groups (KIP-932) apart from other groups of the consumer protocol. Their members commit nothing: the
 //! leader of a partition stores the group's progress as its offset (`docs/formats/consumer-offsets.md`).
 
-use super::Code;
 use super::message::{Commit, ConsumerHeartbeat, ReplyTo, Response};
 use super::state::{Group, Turn};
+use crate::wire::ErrorCode;
 
 /// The member id in a commit of a partition's leader. Its generation is the revision that it replaces, 0 for none.
 pub(crate) const SHARE_LEADER: &str = "thetis.share-leader";
@@ -24,13 +24,13 @@ impl Group {
         let is_share = self.is_share()
             || self.is_vacant() && beats.first().is_some_and(|(_, beat)| beat.is_share);
         for (to, _) in beats.extract_if(.., |(_, beat)| beat.is_share != is_share) {
-            turn.outbox.reply(to, Response::Consume(Err(Code::GroupIdNotFound)));
+            turn.outbox.reply(to, Response::Consume(Err(ErrorCode::GroupIdNotFound)));
         }
         beats
     }
 
     /// A leader must name the stored revision, so that it undoes neither a reset nor the work of a later leader.
-    pub(super) fn check_progress(&self, commit: &Commit) -> Result<(), Code> {
+    pub(super) fn check_progress(&self, commit: &Commit) -> Result<(), ErrorCode> {
         let is_current = |topic: &str, partition| {
             !self.offsets.is_changing(topic, partition)
                 && self.offsets.fetch(topic, partition).leader_epoch.max(0) == commit.generation
@@ -39,12 +39,12 @@ impl Group {
         let are_current =
             topics.all(|(topic, its)| its.iter().all(|it| is_current(topic, it.partition)));
         match commit.member_id.as_str() {
-            _ if !self.is_share() => Err(Code::GroupIdNotFound),
+            _ if !self.is_share() => Err(ErrorCode::GroupIdNotFound),
             SHARE_LEADER if are_current => Ok(()),
-            SHARE_LEADER => Err(Code::IllegalGeneration),
+            SHARE_LEADER => Err(ErrorCode::IllegalGeneration),
             SHARE_TOOL if self.is_empty() => Ok(()),
-            SHARE_TOOL => Err(Code::NonEmptyGroup),
-            _ => Err(Code::GroupIdNotFound),
+            SHARE_TOOL => Err(ErrorCode::NonEmptyGroup),
+            _ => Err(ErrorCode::GroupIdNotFound),
         }
     }
 }

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use thetis_types::clock::Entropy;
 use thetis_types::{map_of, set_of};
 
-use super::Code;
 use super::consumers::{Consumers, Topics};
 use super::member::Member;
 use super::message::{
@@ -21,6 +20,7 @@ use super::presence::Presence;
 use super::record::{self, GroupValue};
 use super::roster::Roster;
 use super::settings::Settings;
+use crate::wire::ErrorCode;
 
 /// Type of the protocols of ordinary consumers; the only one whose metadata is understood here.
 pub(super) const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
@@ -325,7 +325,7 @@ impl Group {
             assignment: if stable { m.assignment.clone() } else { Bytes::new() },
         });
         Description {
-            code: Code::None,
+            code: ErrorCode::None,
             group_id: self.id.clone(),
             state: self.state,
             protocol_type: self.protocol_type.clone().unwrap_or_default(),

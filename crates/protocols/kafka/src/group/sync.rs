@@ -6,11 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use thetis_types::map_of;
 
-use super::Code;
 use super::message::{Heartbeat, Leave, Left, ReplyTo, Response, State, Sync, Synced};
 use super::outbox::Pending;
 use super::settings::GROUP_RECORD_BYTES_MAX;
 use super::state::{Group, Turn};
+use crate::wire::ErrorCode;
 
 impl Group {
     pub(super) fn sync(&mut self, turn: &mut Turn<'_>, to: ReplyTo, sync: Sync) {
@@ -18,8 +18,8 @@ impl Group {
             return self.sync_consumers(turn, to, &sync);
         }
         let in_time = match self.state {
-            State::Empty | State::Dead => Err(Code::UnknownMemberId),
-            State::PreparingRebalance => Err(Code::RebalanceInProgress),
+            State::Empty | State::Dead => Err(ErrorCode::UnknownMemberId),
+            State::PreparingRebalance => Err(ErrorCode::RebalanceInProgress),
             State::CompletingRebalance | State::Stable => Ok(()),
         };
         let checked = self.check_sync(&sync).and(in_time);
@@ -38,7 +38,7 @@ impl Group {
             return;
         }
         if let Some(superseded) = member.awaiting_sync.replace(to) {
-            let response = Synced::refused(Code::RebalanceInProgress);
+            let response = Synced::refused(ErrorCode::RebalanceInProgress);
             turn.outbox.reply(superseded, Response::Sync(response));
         }
         if self.roster.is_leader(&sync.member_id) {
@@ -46,16 +46,16 @@ impl Group {
         }
     }
 
-    fn check_sync(&self, sync: &Sync) -> Result<(), Code> {
+    fn check_sync(&self, sync: &Sync) -> Result<(), ErrorCode> {
         self.roster.check_member(&sync.member_id, sync.group_instance_id.as_deref())?;
         if sync.generation != self.generation {
-            return Err(Code::IllegalGeneration);
+            return Err(ErrorCode::IllegalGeneration);
         }
         let differs = |said: &Option<String>, is: &Option<String>| said.is_some() && said != is;
         if differs(&sync.protocol_type, &self.protocol_type)
             || differs(&sync.protocol, &self.protocol)
         {
-            return Err(Code::InconsistentGroupProtocol);
+            return Err(ErrorCode::InconsistentGroupProtocol);
         }
         Ok(())
     }
@@ -74,7 +74,7 @@ impl Group {
             .then(|| self.to_record(|m| assignments.get(&m.id).cloned().unwrap_or_default()))
             .filter(|value| value.len() <= GROUP_RECORD_BYTES_MAX);
         let Some(value) = value else {
-            self.assignment_failed(turn, Code::UnknownServerError);
+            self.assignment_failed(turn, ErrorCode::UnknownServerError);
             return;
         };
         let group_id = self.id.clone();
@@ -104,14 +104,14 @@ impl Group {
     }
 
     /// The assignment could not be recorded: everybody joins anew.
-    pub(super) fn assignment_failed(&mut self, turn: &mut Turn<'_>, code: Code) {
+    pub(super) fn assignment_failed(&mut self, turn: &mut Turn<'_>, code: ErrorCode) {
         self.roster.fail_waiting_syncs(turn, code);
         self.prepare_rebalance(turn);
     }
 
     fn synced(&self, assignment: Bytes) -> Synced {
         Synced {
-            code: Code::None,
+            code: ErrorCode::None,
             protocol_type: self.protocol_type.clone(),
             protocol: self.protocol.clone(),
             assignment,
@@ -126,13 +126,13 @@ impl Group {
         let checked = self.roster.check_member(&beat.member_id, beat.group_instance_id.as_deref());
         let code = match checked {
             Err(code) => code,
-            Ok(()) if beat.generation != self.generation => Code::IllegalGeneration,
+            Ok(()) if beat.generation != self.generation => ErrorCode::IllegalGeneration,
             Ok(()) => {
                 self.roster.touch(turn, &beat.member_id);
                 match self.state {
-                    State::PreparingRebalance => Code::RebalanceInProgress,
-                    State::CompletingRebalance | State::Stable => Code::None,
-                    State::Empty | State::Dead => Code::UnknownMemberId,
+                    State::PreparingRebalance => ErrorCode::RebalanceInProgress,
+                    State::CompletingRebalance | State::Stable => ErrorCode::None,
+                    State::Empty | State::Dead => ErrorCode::UnknownMemberId,
                 }
             }
         };
@@ -148,7 +148,7 @@ impl Group {
             let code = match self.roster.find_leaving(&identity) {
                 Ok(member_id) => {
                     self.take_leaving(turn, &member_id);
-                    Code::None
+                    ErrorCode::None
                 }
                 Err(code) => code,
             };
@@ -157,14 +157,14 @@ impl Group {
         // Drawn once for the whole batch: with a member's leaving taken by itself, the last but
         // one could end a rebalance that the last is about to disturb.
         self.complete_join_if_all_joined(turn);
-        turn.outbox.reply(to, Response::Leave(Left { code: Code::None, members }));
+        turn.outbox.reply(to, Response::Leave(Left { code: ErrorCode::None, members }));
     }
 
     fn take_leaving(&mut self, turn: &mut Turn<'_>, member_id: &str) {
         if self.roster.pending_members.remove(member_id).is_some() {
             return;
         }
-        self.roster.answer_waiting(turn, member_id, Code::UnknownMemberId);
+        self.roster.answer_waiting(turn, member_id, ErrorCode::UnknownMemberId);
         self.roster.take_member(member_id);
         if matches!(self.state, State::Stable | State::CompletingRebalance) {
             self.prepare_rebalance(turn);
@@ -198,7 +198,7 @@ impl Group {
                 // It cannot speak before we do; its session starts anew with our response.
                 member.session_deadline = None;
             } else {
-                self.expel(turn, &member_id, Code::UnknownMemberId);
+                self.expel(turn, &member_id, ErrorCode::UnknownMemberId);
             }
         }
         if !self.is_settling && due(self.rebalance.map(|r| r.deadline)) {
@@ -212,7 +212,7 @@ impl Group {
             self.sync_deadline = None;
             let late: Vec<String> = self.roster.pending_sync.iter().cloned().collect();
             for member_id in &late {
-                self.roster.answer_waiting(turn, member_id, Code::UnknownMemberId);
+                self.roster.answer_waiting(turn, member_id, ErrorCode::UnknownMemberId);
                 self.roster.take_member(member_id);
             }
             if !late.is_empty() {

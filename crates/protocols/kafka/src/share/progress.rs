@@ -9,7 +9,7 @@ use thetis_types::StreamId;
 use crate::cluster::Cluster;
 use crate::coordinator::partition_of;
 use crate::group::message::{Commit, CommitPartition, FetchOffsets};
-use crate::group::{Code, Groups, OFFSETS_TOPIC, Request, Response, SHARE_LEADER};
+use crate::group::{Groups, OFFSETS_TOPIC, Request, Response, SHARE_LEADER};
 use crate::peers::Peers;
 use crate::wire::{
     ErrorCode, OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic, OffsetFetchRequest,
@@ -50,7 +50,7 @@ impl ProgressStore {
             let fetch = FetchOffsets { group_id, topics, requires_stable: false, member: None };
             let response = self.groups.ask(Request::FetchOffsets(fetch)).await.ok()?;
             let Response::FetchOffsets(mut topics) = response else { return None };
-            let found = topics.pop()?.1.pop().filter(|it| it.code == Code::None)?;
+            let found = topics.pop()?.1.pop().filter(|it| it.code == ErrorCode::None)?;
             return Some(Stored {
                 start: found.offset,
                 revision: found.leader_epoch,
@@ -99,7 +99,7 @@ impl ProgressStore {
             };
             let response = self.groups.ask(Request::Commit(commit)).await.ok()?;
             let Response::Commit(topics) = response else { return None };
-            return (topics.first()?.1.first()?.1 == Code::None).then_some(());
+            return (topics.first()?.1.first()?.1 == ErrorCode::None).then_some(());
         };
         let partition = OffsetCommitPartition {
             partition_index: index,

@@ -22,7 +22,7 @@ use crate::api;
 use crate::api::{Client, Reply};
 use crate::group::OFFSETS_TOPIC;
 use crate::group::message::{Commit, CommitPartition, FetchOffsets};
-use crate::group::{Code, Request, Response};
+use crate::group::{Request, Response};
 use crate::records::{Attributes, BatchBuilder, Codec};
 use crate::wire::{
     ErrorCode, FetchPartition, FetchRequest, FetchTopic, ProducePartition,
@@ -233,7 +233,7 @@ async fn stays_pending<T>(response: &mut PendingResponse<T>) -> bool {
 }
 
 fn committed() -> Response {
-    Response::Commit(vec![(TOPIC.into(), vec![(0, Code::None)])])
+    Response::Commit(vec![(TOPIC.into(), vec![(0, ErrorCode::None)])])
 }
 
 /// Incident: a producer was told to try again, and without idempotence stored the batch twice.

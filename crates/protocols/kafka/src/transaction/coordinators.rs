@@ -139,8 +139,11 @@ impl Transactions {
         partition: i32,
     ) -> Result<(), ErrorCode> {
         let named = AddPartitionsToTxnTransaction {
+            transactional_id: id.to_owned(),
+            producer_id: producer.id,
+            producer_epoch: producer.epoch,
             verify_only: true,
-            ..with_partition(id, producer, topic, partition)
+            topics: vec![TxnTopic { name: topic.to_owned(), partitions: vec![partition] }],
         };
         let (id, topic) = (id.to_owned(), topic.to_owned());
         self.ask_of(Request::Verify { id, producer, topic, partition }, named).await
@@ -223,21 +226,5 @@ impl Transactions {
             .flat_map(|result| result.topic_results)
             .flat_map(|topic| topic.results_by_partition);
         partitions.next().map_or(ErrorCode::CoordinatorNotAvailable, |it| it.partition_error_code)
-    }
-}
-
-/// One partition of a producer's transaction.
-fn with_partition(
-    id: &str,
-    producer: Producer,
-    topic: &str,
-    partition: i32,
-) -> AddPartitionsToTxnTransaction {
-    AddPartitionsToTxnTransaction {
-        transactional_id: id.to_owned(),
-        producer_id: producer.id,
-        producer_epoch: producer.epoch,
-        verify_only: false,
-        topics: vec![TxnTopic { name: topic.to_owned(), partitions: vec![partition] }],
     }
 }

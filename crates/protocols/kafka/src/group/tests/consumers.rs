@@ -11,7 +11,8 @@ use crate::configs::{ConsumerTimes, GROUP, GroupConfigs};
 use crate::coordinator::Machine;
 use crate::group::consumers::{LEAVING, LEAVING_FOR_NOW, Share};
 use crate::group::message::*;
-use crate::group::{Code, Coordinator, Settings};
+use crate::group::{Coordinator, Settings};
+use crate::wire::ErrorCode;
 
 /// A heartbeat that says nothing new.
 pub(super) fn beat(member: &str, epoch: i32) -> ConsumerHeartbeat {
@@ -430,5 +431,8 @@ fn a_full_group_refuses_members() {
     let mut scene = Scene::with(Settings { group_size_max: 1, ..Settings::default() });
     scene.topics.set("t", 1);
     scene.consume(first("a"));
-    assert_eq!(scene.consume(first("b")), format!("b: consume {:?}", Code::GroupMaxSizeReached));
+    assert_eq!(
+        scene.consume(first("b")),
+        format!("b: consume {:?}", ErrorCode::GroupMaxSizeReached)
+    );
 }

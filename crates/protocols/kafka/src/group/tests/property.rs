@@ -6,8 +6,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::scene::*;
-use crate::group::Code;
 use crate::group::message::*;
+use crate::wire::ErrorCode;
 
 /// One thing that happens. Members and ids are indices into what the clients have heard so far.
 #[derive(Clone, Debug)]
@@ -123,23 +123,26 @@ impl World {
                 if !joined.member_id.is_empty() {
                     self.clients[client].member_id = joined.member_id;
                 }
-                if joined.code == Code::None {
+                if joined.code == ErrorCode::None {
                     assert!(joined.generation >= self.generation, "generations never go back");
                     self.generation = joined.generation;
                     assert!(!joined.leader.is_empty());
                     self.clients[client].generation = joined.generation;
                     self.clients[client].led =
                         joined.members.into_iter().map(|m| m.member_id).collect();
-                } else if matches!(joined.code, Code::UnknownMemberId | Code::FencedInstanceId) {
+                } else if matches!(
+                    joined.code,
+                    ErrorCode::UnknownMemberId | ErrorCode::FencedInstanceId
+                ) {
                     self.clients[client] = Client::default();
                 }
             }
-            Response::Commit(topics) if topics[0].1[0].1 == Code::None => {
+            Response::Commit(topics) if topics[0].1[0].1 == ErrorCode::None => {
                 let (partition, offset) = commits.expect("a commit was asked");
                 assert!(self.is_durable(partition, offset), "answered before it was durable");
                 self.promised.insert(partition, offset);
             }
-            Response::Sync(synced) if synced.code == Code::None => {
+            Response::Sync(synced) if synced.code == ErrorCode::None => {
                 let text = String::from_utf8(synced.assignment.to_vec()).unwrap();
                 // A static member that comes back to a stable group gets a new id, and what was
                 // assigned to the old one.

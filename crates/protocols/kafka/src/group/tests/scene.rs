@@ -13,7 +13,8 @@ use thetis_types::clock::Entropy;
 use crate::group::consumers::record::{decode_group, decode_member};
 use crate::group::message::*;
 use crate::group::record::{Key, decode_group_value, decode_key, decode_offset_value};
-use crate::group::{Code, Coordinator, Loading, Settings, Share, Topics};
+use crate::group::{Coordinator, Loading, Settings, Share, Topics};
+use crate::wire::ErrorCode;
 
 /// Counts, so that the n-th member id is known beforehand.
 struct Counting(AtomicU64);
@@ -346,7 +347,7 @@ fn show_assignment(bytes: &Bytes) -> String {
     }
 }
 
-fn show_codes(topics: &[(String, Vec<(i32, Code)>)]) -> String {
+fn show_codes(topics: &[(String, Vec<(i32, ErrorCode)>)]) -> String {
     let mut shown = Vec::new();
     for (topic, partitions) in topics {
         shown.extend(partitions.iter().map(|(p, code)| format!("{topic}-{p}:{code:?}")));
@@ -356,7 +357,7 @@ fn show_codes(topics: &[(String, Vec<(i32, Code)>)]) -> String {
 
 pub(super) fn show(response: &Response) -> String {
     match response {
-        Response::Join(j) if j.code != Code::None => {
+        Response::Join(j) if j.code != ErrorCode::None => {
             format!("join {:?} id={}", j.code, short(&j.member_id))
         }
         Response::Join(j) => {
@@ -371,7 +372,7 @@ pub(super) fn show(response: &Response) -> String {
                 if j.skip_assignment { " skip" } else { "" }
             )
         }
-        Response::Sync(s) if s.code != Code::None => format!("sync {:?}", s.code),
+        Response::Sync(s) if s.code != ErrorCode::None => format!("sync {:?}", s.code),
         Response::Sync(s) => show_assignment(&s.assignment),
         Response::Heartbeat(code) => format!("heartbeat {code:?}"),
         Response::Leave(l) => {
@@ -390,7 +391,7 @@ pub(super) fn show(response: &Response) -> String {
                 shown.extend(partitions.iter().map(|o| {
                     let (p, at, epoch) = (o.partition, o.offset, o.leader_epoch);
                     match o.code {
-                        Code::None => format!("{topic}-{p}={at}/{epoch}{:?}", o.metadata),
+                        ErrorCode::None => format!("{topic}-{p}={at}/{epoch}{:?}", o.metadata),
                         code => format!("{topic}-{p}:{code:?}"),
                     }
                 }));
