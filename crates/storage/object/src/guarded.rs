@@ -63,3 +63,38 @@ impl<S: GuardedStore> ObjectStore for S {
         self.inner().delete(key)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use thetis_types::clock::ManualClock;
+
+    use super::*;
+    use crate::Cause;
+    use crate::memory::MemoryObjects;
+
+    struct NoDeletes(MemoryObjects);
+
+    impl GuardedStore for NoDeletes {
+        fn inner(&self) -> &dyn ObjectStore {
+            &self.0
+        }
+
+        fn admit(&self, request: Request, key: &ObjectKey) -> Result<(), ObjectError> {
+            match request {
+                Request::Delete => Err(ObjectError::refused(request, key, Cause::Unfit, "kept")),
+                _ => Ok(()),
+            }
+        }
+    }
+
+    #[test]
+    fn only_admitted_requests_reach_the_store() {
+        let store = NoDeletes(MemoryObjects::new(Arc::new(ManualClock::default())));
+        let key = ObjectKey::new("a").unwrap();
+        store.create(&key, &[Bytes::from("x")]).unwrap();
+        store.delete(&key).unwrap_err();
+        assert_eq!(store.read(&key, 0..1).unwrap(), "x");
+    }
+}
