@@ -17,7 +17,7 @@ use thetis_net::Clients;
 use thetis_net::peer::Peers;
 use thetis_net::tls::Tls;
 use thetis_stream::{Session, Stream};
-use thetis_types::{ErrorKind, Offset, StreamId};
+use thetis_types::{Offset, StreamId};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::AbortHandle;
 
@@ -86,14 +86,6 @@ impl Default for Settings {
 #[derive(Debug, thiserror::Error)]
 #[error("the cursors, users and ACLs cannot be loaded: {0}")]
 pub struct OpenError(#[from] MetaError);
-
-impl OpenError {
-    /// What to do about it.
-    #[must_use]
-    pub fn kind(&self) -> ErrorKind {
-        self.0.kind()
-    }
-}
 
 /// Which node runs a command.
 pub(crate) enum CommandTarget {

@@ -30,7 +30,6 @@ mod varint;
 use std::cmp::Ordering;
 
 use bytes::Bytes;
-use thetis_types::ErrorKind;
 
 use crate::limits::{EXPANDED_BYTES_MAX, HEADERS_MAX, Large, USUAL_BYTES_MAX};
 
@@ -246,19 +245,6 @@ pub enum BatchError {
         /// What is wrong there.
         what: &'static str,
     },
-}
-
-impl BatchError {
-    /// What to do about it.
-    #[must_use]
-    pub fn kind(&self) -> ErrorKind {
-        match self {
-            BatchError::Crc { .. } | BatchError::Compression { .. } | BatchError::Record { .. } => {
-                ErrorKind::Corrupt
-            }
-            _ => ErrorKind::Invalid,
-        }
-    }
 }
 
 /// The header of a batch, as found; [`validate`] says whether it may be believed.

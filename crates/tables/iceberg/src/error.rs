@@ -2,7 +2,6 @@
 
 use thetis_meta::{MetaError, UnreadableRecord};
 use thetis_object::ObjectError;
-use thetis_types::ErrorKind;
 
 /// Why an operation failed, and the remedy.
 #[derive(Debug, thiserror::Error)]
@@ -67,17 +66,5 @@ impl Error {
 
     pub(crate) fn is_missing_file(&self) -> bool {
         matches!(self, Error::Object(ObjectError::Missing { .. }))
-    }
-
-    /// What the caller should do.
-    #[must_use]
-    pub fn kind(&self) -> ErrorKind {
-        match self {
-            Error::Object(error) => error.kind(),
-            Error::Meta(error) => error.kind(),
-            Error::Unavailable(_) | Error::Gone(_) => ErrorKind::Unavailable,
-            Error::Invalid(_) | Error::Taken(_) | Error::Elsewhere { .. } => ErrorKind::Invalid,
-            Error::Malformed { .. } => ErrorKind::Corrupt,
-        }
     }
 }

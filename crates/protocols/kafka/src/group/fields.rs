@@ -1,7 +1,6 @@
 //! Reads and writes the single fields of records in the offsets log, and of the bytes that classic consumers embed.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use thetis_types::ErrorKind;
 
 /// Why bytes are not a record of the offsets log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -32,17 +31,6 @@ pub enum RecordError {
         /// What is wrong.
         why: &'static str,
     },
-}
-
-impl RecordError {
-    /// What the caller should do.
-    #[must_use]
-    pub const fn kind(&self) -> ErrorKind {
-        match self {
-            RecordError::Incomplete { .. } | RecordError::Corrupt { .. } => ErrorKind::Corrupt,
-            RecordError::Unsupported { .. } => ErrorKind::Unavailable,
-        }
-    }
 }
 
 pub(super) fn put_string(out: &mut BytesMut, text: &str) {

@@ -23,7 +23,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use thetis_types::{ErrorKind, Offset, Outcome};
+use thetis_types::Offset;
 
 mod snapshot;
 #[cfg(test)]
@@ -120,28 +120,6 @@ impl Refusal {
     #[must_use]
     pub const fn number(self) -> i16 {
         self as i16
-    }
-
-    /// What the caller should do.
-    #[must_use]
-    pub const fn kind(self) -> ErrorKind {
-        match self {
-            Refusal::OutOfOrderSequenceNumber => ErrorKind::Conflict,
-            Refusal::DuplicateSequenceNumber => ErrorKind::Exists,
-            Refusal::InvalidProducerEpoch => ErrorKind::Fenced,
-            Refusal::InvalidRecord => ErrorKind::Invalid,
-        }
-    }
-
-    /// Whether the batch is in the log.
-    #[must_use]
-    pub const fn outcome(self) -> Outcome {
-        match self {
-            Refusal::DuplicateSequenceNumber => Outcome::Committed,
-            Refusal::OutOfOrderSequenceNumber
-            | Refusal::InvalidProducerEpoch
-            | Refusal::InvalidRecord => Outcome::NotCommitted,
-        }
     }
 }
 

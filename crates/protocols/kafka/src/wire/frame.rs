@@ -1,7 +1,6 @@
 //! Frames: a length and that many bytes. Owns how they are cut out of what has arrived.
 
 use bytes::{Buf, Bytes, BytesMut};
-use thetis_types::ErrorKind;
 
 /// A frame that cannot be one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -17,14 +16,6 @@ pub enum FrameError {
         /// Bytes allowed.
         max: usize,
     },
-}
-
-impl FrameError {
-    /// What to do about it: send something else.
-    #[must_use]
-    pub fn kind(&self) -> ErrorKind {
-        ErrorKind::Invalid
-    }
 }
 
 /// Cuts the first frame off `buffer`, without its length and without copying. `None` when it has

@@ -6,7 +6,6 @@
 //! nesting needs no limit of its own.
 
 use bytes::Bytes;
-use thetis_types::ErrorKind;
 
 use super::{STRING_BYTES_MAX, Wire};
 use crate::records::read_varint;
@@ -98,12 +97,6 @@ pub enum DecodeFault {
 }
 
 impl DecodeError {
-    /// What to do about it: change the bytes.
-    #[must_use]
-    pub fn kind(&self) -> ErrorKind {
-        ErrorKind::Invalid
-    }
-
     /// Names the field, unless an inner one has been named already.
     #[must_use]
     pub(crate) fn in_field(mut self, field: &'static str) -> DecodeError {

@@ -1,7 +1,7 @@
 //! [`Writer`]: collects one frame as segments, without copying large payloads.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use thetis_types::{Epoch, ErrorKind, StoredEntry};
+use thetis_types::{Epoch, StoredEntry};
 
 use super::{STRING_BYTES_MAX, Wire};
 use crate::records::{PATCHED_PREFIX_BYTES, write_varint};
@@ -53,14 +53,6 @@ pub enum EncodeError {
         /// Highest known.
         max: i16,
     },
-}
-
-impl EncodeError {
-    /// What to do about it: nothing a peer can do.
-    #[must_use]
-    pub fn kind(&self) -> ErrorKind {
-        ErrorKind::Internal
-    }
 }
 
 /// Collects a frame as segments: the small parts side by side in one buffer, large payloads as

@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use thetis_types::{ErrorKind, Offset};
+use thetis_types::Offset;
 
 use super::{
     BATCHES_REMEMBERED_MAX, Placed, Position, Producer, Producers, SEQUENCE_COUNT, Settings,
@@ -49,17 +49,6 @@ pub enum SnapshotError {
         /// What is wrong.
         why: &'static str,
     },
-}
-
-impl SnapshotError {
-    /// What the caller should do.
-    #[must_use]
-    pub const fn kind(&self) -> ErrorKind {
-        match self {
-            SnapshotError::Incomplete { .. } | SnapshotError::Corrupt { .. } => ErrorKind::Corrupt,
-            SnapshotError::Unsupported { .. } => ErrorKind::Unavailable,
-        }
-    }
 }
 
 impl Producers {
