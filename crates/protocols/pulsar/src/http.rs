@@ -17,7 +17,7 @@
 mod body;
 mod brokers;
 mod forward;
-pub(crate) mod message;
+mod message;
 mod partitions;
 mod permissions;
 mod policies;
@@ -37,6 +37,7 @@ use axum::body::Bytes;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderName, HeaderValue, Request, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
+use percent_encoding::percent_decode_str;
 use serde_json::json;
 use thetis_access::Caller;
 use thetis_access::rights::Protocol;
@@ -52,8 +53,7 @@ use crate::lookup;
 use crate::websocket::{self, Client};
 pub use forward::serve_nodes;
 use message::{
-    AdminRequest, AdminResponse, AdminResult, Failure, error_response, number, path_of, query_of,
-    topic_name,
+    AdminRequest, AdminResponse, AdminResult, Failure, error_response, number, query_of, topic_name,
 };
 pub(crate) use topics::calls::{copy_subscriptions, has_consumers};
 
@@ -126,7 +126,7 @@ impl Authenticator for Logins {
 pub(crate) async fn respond(client: Client, request: Request<Bytes>) -> Response {
     let (client, entry) = match rights::admit(client, &request) {
         Ok(admitted) => admitted,
-        Err(failure) => return failure.into_response(),
+        Err(Failure { status, reason }) => return error_response(status, &reason),
     };
     let response = dispatch(client, request).await;
     if let Some(entry) = entry {
@@ -137,7 +137,8 @@ pub(crate) async fn respond(client: Client, request: Request<Bytes>) -> Response
 
 async fn dispatch(client: Client, request: Request<Bytes>) -> Response {
     if request.uri().path().starts_with(websocket::PREFIX) {
-        return websocket::respond(client, &request.into_parts().0).await.into_response();
+        let accepted = websocket::respond(client, &request.into_parts().0).await;
+        return accepted.unwrap_or_else(|(status, reason)| error_response(status, &reason));
     }
     // Statistics and lists grow with the topics, and policies are parsed at each use.
     crate::runtime::off_thread(administer(client, request)).await
@@ -162,14 +163,16 @@ async fn administer(client: Client, request: Request<Bytes>) -> Response {
             *response.extensions_mut() = http::header_spelling("X-Pulsar-PROPERTY").await;
             response
         }
-        Err(failure) => failure.into_response(),
+        Err(Failure { status, reason }) => error_response(status, &reason),
     }
 }
 
 async fn act(front: &Arc<Front>, caller: Caller, request: Request<Bytes>) -> AdminResult {
     let (head, body) = request.into_parts();
     body::check(&body)?;
-    let parts = path_of(&head.uri);
+    let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+    let parts: Vec<String> =
+        head.uri.path().split('/').filter(|part| !part.is_empty()).map(decode).collect();
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
     let query = query_of(&head.uri);
     let asked = |path| AdminRequest { method: head.method.clone(), path, query, body };

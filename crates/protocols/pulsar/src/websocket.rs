@@ -25,6 +25,7 @@ use axum::http::{HeaderName, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use percent_encoding::percent_decode_str;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use thetis_net::http::{Upgraded, upgrade};
 use thetis_net::memory::SMALL_BYTES;
@@ -33,7 +34,6 @@ use tokio::task::block_in_place;
 use tokio::time::timeout;
 
 use crate::error::Refused;
-use crate::http::message::{Failure, path_of};
 use crate::names::TopicName;
 use crate::wire::ServerError;
 pub(crate) use client::Client;
@@ -53,8 +53,15 @@ const OPEN_WAIT_MAX: Duration = Duration::from_secs(30);
 /// What is hashed with the client's key to accept it (RFC 6455).
 const ACCEPT_SUFFIX: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
+/// The status and the reason with which a handshake fails.
+pub(crate) type Rejection = (StatusCode, String);
+
+fn bad_request(reason: String) -> Rejection {
+    (StatusCode::BAD_REQUEST, reason)
+}
+
 /// With the status that Pulsar gives.
-fn rejected(refused: Refused) -> Failure {
+fn rejected(refused: Refused) -> Rejection {
     let status = match refused.error {
         ServerError::InvalidTopicName | ServerError::NotAllowedError => StatusCode::BAD_REQUEST,
         ServerError::AuthorizationError => StatusCode::FORBIDDEN,
@@ -70,7 +77,7 @@ fn rejected(refused: Refused) -> Failure {
         | ServerError::ProducerBlockedQuotaExceededException => StatusCode::SERVICE_UNAVAILABLE,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
-    Failure::new(status, refused.message)
+    (status, refused.message)
 }
 
 /// The parameter `token` of a request to this API. Browsers cannot set headers there.
@@ -79,21 +86,23 @@ pub(crate) fn token_in(uri: &Uri) -> Option<String> {
 }
 
 /// Opens the producer, consumer or reader that a request asks for, and accepts its socket.
-pub(crate) async fn respond(client: Client, head: &Parts) -> Result<Response, Failure> {
-    let path = path_of(&head.uri);
+pub(crate) async fn respond(client: Client, head: &Parts) -> Result<Response, Rejection> {
+    let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+    let path: Vec<String> =
+        head.uri.path().split('/').filter(|it| !it.is_empty()).map(decode).collect();
     let path: Vec<&str> = path.iter().map(String::as_str).collect();
     let ["ws", "v2", role, domain, tenant, namespace, topic, rest @ ..] = &path[..] else {
         return Err(no_such_path());
     };
     let name = format!("{domain}://{tenant}/{namespace}/{topic}");
-    let name = TopicName::parse(&name)
-        .ok_or_else(|| Failure::bad_request(format!("{name} is no topic's name")))?;
+    let name =
+        TopicName::parse(&name).ok_or_else(|| bad_request(format!("{name} is no topic's name")))?;
     let response = accept(head)?;
     let mut parameters = Parameters::of(&head.uri);
     parameters.text("token");
     let options = match (*role, rest) {
         ("producer", []) => {
-            let options = publisher::Options::read(parameters).map_err(Failure::bad_request)?;
+            let options = publisher::Options::read(parameters).map_err(bad_request)?;
             return open(&client, Producer::new(&client, name, options), response).await;
         }
         ("consumer", [subscription]) => {
@@ -102,18 +111,17 @@ pub(crate) async fn respond(client: Client, head: &Parts) -> Result<Response, Fa
         ("reader", []) => consumer::Options::of_reader(parameters, client.random()),
         _ => return Err(no_such_path()),
     };
-    open(&client, Consumer::new(&client, name, options.map_err(Failure::bad_request)?), response)
-        .await
+    open(&client, Consumer::new(&client, name, options.map_err(bad_request)?), response).await
 }
 
-pub(crate) fn no_such_path() -> Failure {
+pub(crate) fn no_such_path() -> Rejection {
     let reason = "the paths are /ws/v2/producer|consumer|reader/persistent|non-persistent/TENANT/NAMESPACE/TOPIC, \
         and for a consumer /SUBSCRIPTION behind it";
-    Failure::not_found(reason)
+    (StatusCode::NOT_FOUND, reason.to_owned())
 }
 
 /// The response that completes the handshake.
-fn accept(head: &Parts) -> Result<Response, Failure> {
+fn accept(head: &Parts) -> Result<Response, Rejection> {
     let has = |name: HeaderName, wanted: &str| {
         let values = head.headers.get_all(name).into_iter().filter_map(|it| it.to_str().ok());
         values.flat_map(|it| it.split(',')).any(|it| it.trim().eq_ignore_ascii_case(wanted))
@@ -123,7 +131,7 @@ fn accept(head: &Parts) -> Result<Response, Failure> {
         && has(header::UPGRADE, "websocket")
         && has(header::SEC_WEBSOCKET_VERSION, "13");
     let Some(key) = head.headers.get(header::SEC_WEBSOCKET_KEY).filter(|_| is_handshake) else {
-        return Err(Failure::bad_request("this path needs a WebSocket client of version 13"));
+        return Err(bad_request("this path needs a WebSocket client of version 13".to_owned()));
     };
     let hash = digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key.as_bytes(), ACCEPT_SUFFIX].concat());
     let headers = [
@@ -139,7 +147,7 @@ async fn open(
     client: &Client,
     endpoint: Result<impl Endpoint, Refused>,
     mut response: Response,
-) -> Result<Response, Failure> {
+) -> Result<Response, Rejection> {
     let mut endpoint = endpoint.map_err(rejected)?;
     let opened = async {
         while !endpoint.is_open() {
@@ -151,7 +159,7 @@ async fn open(
         let reason = format!(
             "a partition had no leader that serves WebSocket clients for {OPEN_WAIT_MAX:?}; connect again"
         );
-        Failure::new(StatusCode::SERVICE_UNAVAILABLE, reason)
+        (StatusCode::SERVICE_UNAVAILABLE, reason)
     };
     timeout(OPEN_WAIT_MAX, opened).await.map_err(late)?.map_err(rejected)?;
     let client = client.clone();

@@ -1,6 +1,6 @@
 //! `/admin/v2/brokers/...`: the nodes, and their dynamic configuration.
 
-use axum::http::Method;
+use axum::http::{Method, StatusCode};
 use serde_json::json;
 
 use super::message::{AdminRequest, AdminResponse, AdminResult, Failure};
@@ -39,7 +39,7 @@ pub(super) fn act(front: &Front, asked: &AdminRequest<'_>) -> AdminResult {
         (&Method::GET, [other]) => {
             let own = &front.settings.cluster;
             let reason = format!("{other} is neither a route nor this cluster, which is {own}");
-            Err(Failure::not_found(reason))
+            Err(Failure::new(StatusCode::NOT_FOUND, reason))
         }
         _ => Err(Failure::nothing()),
     }
@@ -52,7 +52,7 @@ fn change(front: &Front, name: &str, value: Option<&str>) -> AdminResult {
         None if names().any(|it| it == name) => Ok(()),
         None => Err(format!("{name} is not a dynamic setting")),
     };
-    checked.map_err(Failure::precondition)?;
+    checked.map_err(|reason| Failure::new(StatusCode::PRECONDITION_FAILED, reason))?;
     front.policies.change(Kind::Broker, RECORD, |all| {
         let copy = (name == DELETES_INACTIVE).then(|| format!("{CONFIRMED}{name}"));
         for name in copy.into_iter().chain([name.to_owned()]) {

@@ -2,8 +2,8 @@
 
 use axum::Json;
 use axum::body::Bytes;
-use axum::http::{Method, StatusCode, Uri};
-use axum::response::{IntoResponse, Response};
+use axum::http::{Method, StatusCode};
+use axum::response::{IntoResponse as _, Response};
 use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -43,12 +43,6 @@ impl<'a> AdminRequest<'a> {
         serde_json::from_slice(&self.body).map_err(|error| Failure::unreadable(&error))
     }
 
-    /// The same for a body that may be empty or null.
-    pub(super) fn read_or_default<T: DeserializeOwned + Default>(&self) -> Result<T, Failure> {
-        let read: Option<T> = if self.body.is_empty() { None } else { self.read()? };
-        Ok(read.unwrap_or_default())
-    }
-
     pub(super) fn parameter(&self, name: &str) -> Option<&str> {
         self.query.iter().find(|(key, _)| key == name).map(|(_, value)| &value[..])
     }
@@ -58,22 +52,8 @@ impl<'a> AdminRequest<'a> {
     }
 }
 
-/// A field of a request, which may be missing.
-pub(super) fn field<T: DeserializeOwned + Default>(value: &Value) -> Result<T, Failure> {
-    let read: Result<Option<T>, _> = serde_json::from_value(value.clone());
-    Ok(read.map_err(|error| Failure::unreadable(&error))?.unwrap_or_default())
-}
-
-fn decode(text: &str) -> String {
-    percent_decode_str(text).decode_utf8_lossy().into_owned()
-}
-
-/// The decoded parts of a path. The check of rights and the handlers must see the same ones.
-pub(crate) fn path_of(uri: &Uri) -> Vec<String> {
-    uri.path().split('/').filter(|part| !part.is_empty()).map(decode).collect()
-}
-
-pub(super) fn query_of(uri: &Uri) -> Vec<(String, String)> {
+pub(super) fn query_of(uri: &axum::http::Uri) -> Vec<(String, String)> {
+    let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let pairs = uri.query().unwrap_or_default().split('&').filter_map(|pair| pair.split_once('='));
     pairs.map(|(key, value)| (decode(key), decode(value))).collect()
 }
@@ -93,46 +73,27 @@ pub(super) enum AdminResponse {
     Message(Vec<(String, String)>, Vec<u8>),
 }
 
-/// The status and the reason with which a request or a WebSocket handshake fails.
-pub(crate) struct Failure {
+/// Why not.
+pub(super) struct Failure {
     pub(super) status: StatusCode,
     pub(super) reason: String,
 }
 
 impl Failure {
-    pub(crate) fn new(status: StatusCode, reason: impl Into<String>) -> Failure {
+    pub(super) fn new(status: StatusCode, reason: impl Into<String>) -> Failure {
         Failure { status, reason: reason.into() }
     }
 
-    pub(crate) fn bad_request(reason: impl Into<String>) -> Failure {
-        Failure::new(StatusCode::BAD_REQUEST, reason)
-    }
-
-    pub(crate) fn not_found(reason: impl Into<String>) -> Failure {
-        Failure::new(StatusCode::NOT_FOUND, reason)
-    }
-
-    pub(crate) fn conflict(reason: impl Into<String>) -> Failure {
-        Failure::new(StatusCode::CONFLICT, reason)
-    }
-
-    pub(crate) fn precondition(reason: impl Into<String>) -> Failure {
-        Failure::new(StatusCode::PRECONDITION_FAILED, reason)
-    }
-
-    fn unreadable(error: &serde_json::Error) -> Failure {
-        Failure::bad_request(format!("the body cannot be read: {error}"))
+    pub(super) fn unreadable(error: &serde_json::Error) -> Failure {
+        Failure::new(StatusCode::BAD_REQUEST, format!("the body cannot be read: {error}"))
     }
 
     /// There is no such path.
     pub(super) fn nothing() -> Failure {
-        Failure::not_found("there is no such page; see docs/protocols/pulsar-admin.md")
-    }
-}
-
-impl IntoResponse for Failure {
-    fn into_response(self) -> Response {
-        error_response(self.status, &self.reason)
+        Failure::new(
+            StatusCode::NOT_FOUND,
+            "there is no such page; see docs/protocols/pulsar-admin.md",
+        )
     }
 }
 
@@ -167,10 +128,10 @@ pub(super) fn topic_name(path: &[&str]) -> Result<TopicName, Failure> {
         }
         _ => None,
     };
-    name.ok_or_else(|| Failure::bad_request("the path names no topic"))
+    name.ok_or_else(|| Failure::new(StatusCode::BAD_REQUEST, "the path names no topic"))
 }
 
 pub(super) fn number<T: std::str::FromStr>(text: &str) -> Result<T, Failure> {
-    let failed = |_| Failure::bad_request(format!("{text:?} is not a number"));
+    let failed = |_| Failure::new(StatusCode::BAD_REQUEST, format!("{text:?} is not a number"));
     text.parse().map_err(failed)
 }

@@ -5,7 +5,7 @@ mod analyze;
 
 use std::sync::Arc;
 
-use axum::http::Method;
+use axum::http::{Method, StatusCode};
 use serde_json::{Value, json};
 use thetis_catalog::TrimCause;
 use thetis_cursor::Cursor;
@@ -14,7 +14,7 @@ use thetis_stream::Read;
 use thetis_types::{Offset, OffsetRange, jobs};
 use tokio::task::block_in_place;
 
-use super::message::{AdminRequest, AdminResponse, AdminResult, Failure, field, number};
+use super::message::{AdminRequest, AdminResponse, AdminResult, Failure, number};
 use super::stats;
 use super::unload::{DESTINATION, unload};
 use crate::acks;
@@ -71,7 +71,7 @@ pub(super) async fn act(
         (&Method::PUT, ["subscription", of]) => {
             if partition.with_cursor(of, |_| ()).is_some() {
                 let reason = format!("there is a subscription {of} already");
-                return Err(Failure::conflict(reason));
+                return Err(Failure::new(StatusCode::CONFLICT, reason));
             }
             front.admitter.check_new_subscription(partition, true)?;
             let said = if asked.body.is_empty() { Value::from("latest") } else { asked.read()? };
@@ -86,7 +86,8 @@ pub(super) async fn act(
         (&Method::POST, ["subscription", of, "analyzeBacklog"]) => {
             let cursor =
                 partition.with_cursor(of, Clone::clone).ok_or_else(|| Refused::subscription(of))?;
-            let from = offset_of(partition, &asked.read_or_default()?)?;
+            let said = if asked.body.is_empty() { Value::Null } else { asked.read()? };
+            let from = offset_of(partition, &said)?;
             return Ok(AdminResponse::Is(analyze::backlog(partition, &cursor, from)?));
         }
         (&Method::DELETE, ["subscription", of]) => {
@@ -147,7 +148,8 @@ fn trim(front: &Front, partition: &Partition) -> Result<(), Refused> {
 
 /// The properties of a subscription in a request, which may have none.
 fn properties_in(said: &Value) -> Result<Properties, Failure> {
-    let properties = field(said)?;
+    let read: Result<Option<Properties>, _> = serde_json::from_value(said.clone());
+    let properties = read.map_err(|error| Failure::unreadable(&error))?.unwrap_or_default();
     check_properties(&properties)?;
     Ok(properties)
 }
@@ -179,7 +181,7 @@ pub(super) async fn unsubscribe(
     let _turn = partition.admission.turn().await;
     if !existing(partition, of).await?.is_idle() && !forces {
         let reason = format!("{of} has consumers; close them, or add ?force=true");
-        return Err(Failure::precondition(reason));
+        return Err(Failure::new(StatusCode::PRECONDITION_FAILED, reason));
     }
     Ok(partition.unsubscribe(of).await?)
 }
@@ -228,7 +230,7 @@ fn time_ms(text: &str) -> Result<u64, Failure> {
     let time = number(text)?;
     let Some((unit, ms)) = thetis_types::quantity::other_time_unit(time) else { return Ok(time) };
     let reason = format!("{time} looks like {unit} since 1970; write milliseconds: {ms}");
-    Err(Failure::precondition(reason))
+    Err(Failure::new(StatusCode::PRECONDITION_FAILED, reason))
 }
 
 fn younger_than(partition: &Partition, seconds: u64) -> Result<Offset, Refused> {
@@ -252,7 +254,9 @@ fn skipped(partition: &Partition, cursor: &Cursor, mut count: u64) -> Offset {
 fn steps(position: &str) -> Result<u64, Failure> {
     match number(position)? {
         count @ 1..=POSITION_MAX => Ok(count),
-        _ => Err(Failure::bad_request(format!("a position is 1 to {POSITION_MAX}"))),
+        _ => {
+            Err(Failure::new(StatusCode::BAD_REQUEST, format!("a position is 1 to {POSITION_MAX}")))
+        }
     }
 }
 
@@ -277,7 +281,7 @@ fn from_end(partition: &Partition, position: &str) -> Result<Offset, Failure> {
 }
 
 fn no_message() -> Failure {
-    Failure::not_found("there is no such message")
+    Failure::new(StatusCode::NOT_FOUND, "there is no such message")
 }
 
 /// The entry that covers an offset, in the form that tools read.

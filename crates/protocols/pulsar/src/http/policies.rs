@@ -1,7 +1,7 @@
 //! Requests that set, show or remove one policy, and the document with all policies of a namespace. The requests have the same
 //! form for namespaces and topics. Which values are accepted is in `crate::policies::table`.
 
-use axum::http::Method;
+use axum::http::{Method, StatusCode};
 use serde_json::{Map, Value, json};
 use thetis_catalog::Topic;
 
@@ -40,6 +40,10 @@ impl Owner<'_> {
             Owner::Topic(_, name) => name.to_string(),
         }
     }
+}
+
+fn invalid(reason: String) -> Failure {
+    Failure::new(StatusCode::PRECONDITION_FAILED, reason)
 }
 
 pub(super) fn is_this_cluster(front: &Front, name: &str) -> bool {
@@ -89,7 +93,7 @@ pub(super) fn checked(
             Err(format!("{said} is not a value of {}: use a JSON object", policy.names()[0]))
         }
     };
-    all.map_err(Failure::precondition)
+    all.map_err(invalid)
 }
 
 fn value_of(policies: &Policies, policy: &Policy, kind: Kind, key: Option<&str>) -> Option<Value> {
@@ -132,9 +136,7 @@ pub(super) fn of_document(front: &Front, document: &Value) -> Result<Policies, F
     for (field, value) in document.as_object().into_iter().flatten() {
         let known = POLICIES.iter().filter_map(|it| it.field?.split('/').next());
         if !is_unset(value) && *value != false && !known.chain(OTHER_FIELDS).any(|it| it == field) {
-            return Err(Failure::precondition(format!(
-                "a namespace cannot have {field}: leave it out"
-            )));
+            return Err(invalid(format!("a namespace cannot have {field}: leave it out")));
         }
     }
     let mut policies = Policies::new();
@@ -291,5 +293,5 @@ pub(super) fn existing(front: &Front, kind: Kind, name: &str) -> Result<Policies
         name == built_in(kind) || (kind == Kind::Cluster && is_this_cluster(front, name));
     let found = front.policies.get(kind, name)?.or(is_built_in.then(Policies::new));
     // In the words that tools know.
-    found.ok_or_else(|| Failure::not_found(format!("{kind:?} does not exist")))
+    found.ok_or_else(|| Failure::new(StatusCode::NOT_FOUND, format!("{kind:?} does not exist")))
 }

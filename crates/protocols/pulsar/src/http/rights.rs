@@ -5,11 +5,12 @@ use std::sync::LazyLock;
 
 use axum::body::Bytes;
 use axum::http::{Method, Request};
+use percent_encoding::percent_decode_str;
 use thetis_access::audit::{Entry, setting};
 use thetis_access::rights::{Effect, Instead, Protocol, Right, Row};
 use thetis_access::{Attempt, CLUSTER, Operation, Resource};
 
-use super::message::{AdminRequest, Failure, path_of, query_of, topic_name};
+use super::message::{AdminRequest, Failure, query_of, topic_name};
 use super::unload::DESTINATION;
 use super::{policies, rates};
 use crate::creation::allow_creation;
@@ -112,12 +113,15 @@ pub(super) fn admit(
     client.identity =
         client.identity.acting_for(original.as_deref(), access, Protocol::PulsarHttp)?;
 
-    let parts = path_of(request.uri());
+    let path = request.uri().path();
+    let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
+    let parts: Vec<String> = path.split('/').filter(|it| !it.is_empty()).map(decode).collect();
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
     let found = ROUTES.iter().find_map(|it| Some((it, it.matches(request.method(), &parts)?)));
     let Some((route, names)) = found else {
-        let is_socket = request.uri().path().starts_with(websocket::PREFIX);
-        return Err(if is_socket { websocket::no_such_path() } else { Failure::nothing() });
+        let (status, reason) = websocket::no_such_path();
+        let is_socket = path.starts_with(websocket::PREFIX);
+        return Err(if is_socket { Failure::new(status, reason) } else { Failure::nothing() });
     };
     let caller = client.caller();
     let attempt = caller.attempt(route.row);

@@ -106,7 +106,7 @@ fn shown(Registered { version, schema, registered_ms }: Registered) -> Value {
 fn read(asked: &AdminRequest<'_>) -> Result<Schema, Failure> {
     let said: Value = asked.read()?;
     let kind = SchemaType::of(said["type"].as_str().unwrap_or_default())
-        .map_err(|why| Failure::bad_request(why.to_string()))?;
+        .map_err(|why| Failure::new(StatusCode::BAD_REQUEST, why.to_string()))?;
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let properties = said["properties"].as_object().into_iter().flatten();
     let properties = map_of(properties.map(|(key, value)| (key.clone(), text(value))));

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::http::{Method, StatusCode};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use thetis_access::{Caller, Operation, Resource};
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 use thetis_types::{map_of, set_of};
 
-use super::message::{AdminRequest, AdminResponse, AdminResult, Failure, field};
+use super::message::{AdminRequest, AdminResponse, AdminResult, Failure};
 use super::permissions;
 use super::policies::{self, Owner, built_in, existing, renamed};
 use super::topics;
@@ -58,12 +59,24 @@ pub(super) fn checked(name: &str) -> Result<&str, Failure> {
         return Ok(name);
     }
     let reason = format!("{name:?} is not a valid name; use letters, digits and -_=.");
-    Err(Failure::precondition(reason))
+    Err(Failure::new(StatusCode::PRECONDITION_FAILED, reason))
 }
 
 pub(super) fn names(front: &Front, kind: Kind, prefix: &str) -> Result<BTreeSet<String>, Failure> {
     let all = front.policies.owners(kind)?.into_iter().chain([built_in(kind).to_owned()]);
     Ok(set_of(all.filter(|name| name.starts_with(prefix))))
+}
+
+/// The object in the body of a request, which may have none.
+fn body(asked: &AdminRequest<'_>) -> Result<Policies, Failure> {
+    let said: Option<Policies> = if asked.body.is_empty() { None } else { asked.read()? };
+    Ok(said.unwrap_or_default())
+}
+
+/// A field of a request, which may be missing.
+fn field<T: DeserializeOwned + Default>(value: &Value) -> Result<T, Failure> {
+    let read: Result<Option<T>, _> = serde_json::from_value(value.clone());
+    Ok(read.map_err(|error| Failure::unreadable(&error))?.unwrap_or_default())
 }
 
 /// Creates a record with PUT, or changes it with POST.
@@ -77,7 +90,7 @@ fn save(front: &Front, kind: Kind, name: &str, method: &Method, said: &Policies)
         front.policies.change(kind, name, |all| all.extend(said.clone()))?;
     } else if !front.policies.create(kind, name, said)? {
         let reason = format!("there is a {kind:?} {name} already");
-        return Err(Failure::conflict(reason));
+        return Err(Failure::new(StatusCode::CONFLICT, reason));
     }
     Ok(AdminResponse::Done)
 }
@@ -97,7 +110,7 @@ pub(super) fn check_room(
     let others = names(front, kind, prefix)?;
     let count = || if others.contains(name) { 0 } else { others.len() + 1 };
     let checked = configuration.check_limit(limit, count);
-    checked.map_err(|it| Failure::precondition(it.message))
+    checked.map_err(|it| Failure::new(StatusCode::PRECONDITION_FAILED, it.message))
 }
 
 /// Refuses to delete what is not empty, unless the request forces it and the setting `permit` allows that.
@@ -110,7 +123,7 @@ fn check_deletion(
     if is_empty {
         Ok(())
     } else if !asked.says("force") {
-        Err(Failure::conflict("it is not empty: delete what is in it first"))
+        Err(Failure::new(StatusCode::CONFLICT, "it is not empty: delete what is in it first"))
     } else if front.configurations.of_cluster()?.get(permit) {
         Ok(())
     } else {
@@ -121,7 +134,7 @@ fn check_deletion(
 fn cluster(front: &Front, name: &str, asked: &AdminRequest<'_>) -> AdminResult {
     match asked.method {
         Method::PUT | Method::POST => {
-            save(front, Kind::Cluster, name, &asked.method, &asked.read_or_default()?)
+            save(front, Kind::Cluster, name, &asked.method, &body(asked)?)
         }
         Method::GET => Ok(AdminResponse::Is(existing(front, Kind::Cluster, name)?.into())),
         Method::DELETE => {
@@ -137,7 +150,7 @@ fn tenant(front: &Front, name: &str, asked: &AdminRequest<'_>) -> AdminResult {
     let scope = Scope::tenant(name);
     match asked.method {
         Method::PUT | Method::POST => {
-            let mut said: Policies = asked.read_or_default()?;
+            let mut said = body(asked)?;
             let roles: Vec<String> = field(&said.remove("adminRoles").unwrap_or_default())?;
             let grants = roles.into_iter().map(|role| (role, vec![ADMINISTER.to_owned()]));
             said.entry("allowedClusters").and_modify(|it| *it = renamed(front, it.take(), CLUSTER));
@@ -179,7 +192,7 @@ async fn namespace(
     let name = &format!("{tenant}/{local}");
     if asked.method == Method::PUT && asked.path.is_empty() {
         check_room(front, "maxNamespacesPerTenant", Kind::Namespace, &format!("{tenant}/"), name)?;
-        return create_namespace(front, name, &asked.read_or_default::<Policies>()?.into());
+        return create_namespace(front, name, &body(asked)?.into());
     }
     let (mut known, scope) = (existing(front, Kind::Namespace, name)?, Scope::namespace(name));
     let clusters = known.entry("replication").or_insert(json!([CLUSTER])).clone();
@@ -223,7 +236,7 @@ fn create_namespace(front: &Front, name: &str, said: &Value) -> AdminResult {
     let mut all: Vec<(_, Grants)> = vec![(Scope::namespace(name), field(&auth["namespace_auth"])?)];
     let mut topics = Vec::new();
     for (topic, grants) in field::<Policies>(&auth["destination_auth"])? {
-        let foreign = || Failure::bad_request(format!("{topic} is not in {name}"));
+        let foreign = || Failure::new(StatusCode::BAD_REQUEST, format!("{topic} is not in {name}"));
         let topic =
             TopicName::parse(&topic).filter(|it| it.namespace == name).ok_or_else(foreign)?;
         let topic = front.topics.topic_of(&topic)?;

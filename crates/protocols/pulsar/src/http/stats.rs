@@ -1,5 +1,6 @@
 //! Figures of topics and transactions, in the form that Pulsar's tools read.
 
+use axum::http::StatusCode;
 use serde_json::{Value, json};
 use thetis_access::{Caller, Operation, Resource};
 use thetis_cursor::Cursor;
@@ -184,7 +185,8 @@ pub(super) fn of_transaction(
     };
     let found =
         found.filter(|it| knows(&it.owner) || it.parts.iter().all(|part| sees(&part.topic)));
-    let found = found.ok_or_else(|| Failure::not_found("there is no such transaction"))?;
+    let found =
+        found.ok_or_else(|| Failure::new(StatusCode::NOT_FOUND, "there is no such transaction"))?;
     let (mut produced, mut acked) = (json!({}), json!({}));
     for part in &found.parts {
         match &part.subscription {

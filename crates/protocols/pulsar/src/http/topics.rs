@@ -167,7 +167,7 @@ async fn check_subscriptions(
         rules::check_room(&policies, MAX_SUBSCRIPTIONS, ServerError::NotAllowedError, || {
             names.len()
         })
-        .map_err(|it| Failure::precondition(it.message))?;
+        .map_err(|it| Failure::new(StatusCode::PRECONDITION_FAILED, it.message))?;
     }
     Ok(())
 }
@@ -215,7 +215,8 @@ fn list(front: &Front, caller: &Caller, asked: &AdminRequest<'_>) -> AdminResult
 fn wanted_count(said: &Value) -> Result<u32, Failure> {
     let count = crate::policies::number(said.get("partitions").unwrap_or(said));
     let count = count.and_then(|count| u32::try_from(count).ok());
-    count.ok_or_else(|| Failure::bad_request("the body is no number of partitions"))
+    count
+        .ok_or_else(|| Failure::new(StatusCode::BAD_REQUEST, "the body is no number of partitions"))
 }
 
 fn create(
@@ -226,7 +227,7 @@ fn create(
 ) -> AdminResult {
     let properties = policies::of_properties(front, properties)?;
     if front.creator.create(name, partitions)?.is_none() {
-        return Err(Failure::conflict(format!("there is a topic {name} already")));
+        return Err(Failure::new(StatusCode::CONFLICT, format!("there is a topic {name} already")));
     }
     let now_ms = front.catalog.environment().clock.wall_ms();
     front.policies.change(Kind::Topic, &name.to_string(), |all| {
@@ -238,7 +239,7 @@ fn create(
 
 async fn grow(front: &Arc<Front>, name: &TopicName, total: u32) -> AdminResult {
     if calls::each(front, name)?.contains(name) {
-        return Err(Failure::conflict(format!("{name} has no partitions")));
+        return Err(Failure::new(StatusCode::CONFLICT, format!("{name} has no partitions")));
     }
     front.configurations.check_room(name, total)?;
     let have = front.topics.get(name)?.ok_or_else(|| Refused::topic(name))?.partition_count();
@@ -258,7 +259,7 @@ async fn delete(front: &Arc<Front>, name: &TopicName, forces: bool) -> AdminResu
         if !forces && calls::is_used(front, &partition).await? {
             let reason =
                 format!("{name} has producers or consumers; close them, or add ?force=true");
-            return Err(Failure::precondition(reason));
+            return Err(Failure::new(StatusCode::PRECONDITION_FAILED, reason));
         }
     }
     delete_all(front, std::slice::from_ref(name))?;

@@ -1,5 +1,6 @@
 //! `unload`: the clients of a partition connect again. With `destinationBroker`, the partition moves to that node first.
 
+use axum::http::StatusCode;
 use thetis_catalog::MoveRequest;
 use tokio::task::block_in_place;
 
@@ -20,7 +21,7 @@ pub(super) fn check_bundle(bundle: &str) -> Result<(), Failure> {
         return Ok(());
     }
     let reason = format!("there is no bundle {bundle}; a namespace has only {BUNDLE}");
-    Err(Failure::precondition(reason))
+    Err(Failure::new(StatusCode::PRECONDITION_FAILED, reason))
 }
 
 /// Unloads a partition that this node serves.
@@ -41,7 +42,7 @@ pub(super) fn unload(
     let to = to.ok_or_else(|| {
         let reason =
             format!("node {node} cannot accept partitions now; name another {DESTINATION}");
-        Failure::precondition(reason)
+        Failure::new(StatusCode::PRECONDITION_FAILED, reason)
     })?;
     let topic = front.catalog.get(&partition.topic).ok_or_else(Refused::elsewhere)?;
     let request = MoveRequest { to, drains: false, replicas: Vec::new() };
@@ -59,5 +60,5 @@ fn node_at(front: &Front, address: &str) -> Result<Option<u32>, Failure> {
     }
     let known = Vec::from_iter(all.into_iter().map(|it| it.address)).join(", ");
     let reason = format!("{DESTINATION} {address} is no broker; name one of {known}");
-    Err(Failure::precondition(reason))
+    Err(Failure::new(StatusCode::PRECONDITION_FAILED, reason))
 }
