@@ -13,6 +13,8 @@ use crate::{
     Topic, TrimCause,
 };
 
+type Confirmed = Result<(), ReplicaError>;
+
 /// A partition that this node serves, or served a moment ago. It only borrows, so it costs nothing to make.
 #[derive(Clone, Copy)]
 pub struct PartitionHandle<'a> {
@@ -91,10 +93,7 @@ impl<'a> PartitionHandle<'a> {
     ///
     /// # Errors
     /// [`ReplicaError::NotLeader`].
-    pub fn confirm(
-        self,
-        block: fn(&dyn Fn() -> Result<(), ReplicaError>) -> Result<(), ReplicaError>,
-    ) -> Result<(), ReplicaError> {
+    pub fn confirm(self, block: fn(&dyn Fn() -> Confirmed) -> Confirmed) -> Confirmed {
         if !self.catalog.leadership.can_change() {
             return Ok(());
         }

@@ -223,10 +223,10 @@ impl Connection {
         version_max: i16,
         wait: Duration,
     ) -> Result<R::Response, ClientError> {
-        self.exchange(request, self.common_version(R::API, version_max)?, wait)
+        self.exchange(request, self.negotiated_version(R::API, version_max)?, wait)
     }
 
-    fn common_version(&self, api: ApiKey, version_max: i16) -> Result<i16, ClientError> {
+    fn negotiated_version(&self, api: ApiKey, version_max: i16) -> Result<i16, ClientError> {
         let (min, max) = (api.version_min(), api.version_max().min(version_max));
         let theirs = match self.versions.get(&api.key()).map(|it| (*it.start(), *it.end())) {
             Some((first, last)) if max.min(last) >= min.max(first) => return Ok(max.min(last)),
