@@ -143,7 +143,7 @@ impl LastRequest {
         }
     }
 
-    fn refusal(&self, caller: &Caller) -> Option<Reply> {
+    pub(crate) fn refusal(&self, caller: &Caller) -> Option<Reply> {
         let (row, topic) = self.reading.as_ref()?;
         let denied = caller.attempt(row).check(Resource::Topic, topic).err()?;
         Some(Reply::error(refusal(&denied)))

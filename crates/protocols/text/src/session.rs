@@ -238,6 +238,7 @@ impl Session {
             // All at once: a buffer that grows bit by bit is copied each time.
             buffer.reserve(if held.is_some() { missing } else { READ_BYTES });
             let timeout = if held.is_some() { idle_max.min(PACE_INTERVAL) } else { idle_max };
+            let at = self.next_followed();
             let woken = self.wait(&mut buffer, timeout).await;
             self.check_expiry()?;
             match woken {
@@ -252,7 +253,8 @@ impl Session {
                         return Err(SessionError::Idle(idle_max));
                     }
                 }
-                Woken::Revoked(refusal) => self.end_following(refusal).await?,
+                Woken::Revoked(refusal) => self.end_following(refusal, at).await?,
+                Woken::Relayed(_) | Woken::Read(_) if self.end_if_revoked(at).await? => {}
                 Woken::Ready(is_more) => self.push(is_more).await?,
                 Woken::Relayed(sent) => self.relay(sent).await?,
                 Woken::Read(answer) => self.push_segments(answer).await?,

@@ -87,12 +87,30 @@ impl Session {
         Ok(true)
     }
 
+    /// The first offset that the client has not got.
+    pub(super) fn next_followed(&self) -> Offset {
+        let here = self.following.as_ref().map(Reader::at);
+        let relayed = self.relayed.as_ref().map(|relay| Offset(relay.at()));
+        here.or(relayed).or(self.following_segments.as_ref().map(|(_, at)| *at)).unwrap_or_default()
+    }
+
     /// Ends following with an error.
-    pub(super) async fn end_following(&mut self, refusal: Reply) -> Result<(), SessionError> {
-        let here = self.following.take().map(|reader| reader.at());
-        let relayed = self.relayed.take().map(|relay| Offset(relay.at()));
-        let at = here.or(relayed).or(self.following_segments.take().map(|(_, at)| at));
-        self.write_all(&[refusal, Reply::end_at(at.unwrap_or_default())]).await
+    pub(super) async fn end_following(
+        &mut self,
+        refusal: Reply,
+        at: Offset,
+    ) -> Result<(), SessionError> {
+        (self.following, self.relayed, self.following_segments) = (None, None, None);
+        self.write_all(&[refusal, Reply::end_at(at)]).await
+    }
+
+    /// Ends following if the right is gone. Call it between reading and sending: the read may have waited, and found records that
+    /// were appended after the right was removed.
+    pub(super) async fn end_if_revoked(&mut self, at: Offset) -> Result<bool, SessionError> {
+        match self.caller.as_deref().and_then(|caller| self.asked.refusal(caller)) {
+            Some(refusal) => self.end_following(refusal, at).await.map(|()| true),
+            None => Ok(false),
+        }
     }
 
     /// Passes on what the node of a followed topic has sent; ends following when that is over.
@@ -119,7 +137,9 @@ impl Session {
         if !is_more {
             return self.write(&Reply::end_at(reader.at())).await;
         }
+        let at = reader.at();
         match reader.read(&self.front.settings.clients, &self.pace).await {
+            Ok(_) if self.end_if_revoked(at).await? => Ok(()),
             Ok((reply, _held)) => {
                 if !reply.is_empty_answer() {
                     self.write(&reply).await?;

@@ -24,7 +24,7 @@ use nodes::{Nodes, environment};
 pub(super) struct Cluster {
     pub(super) ports: [u16; 2],
     shards: Nodes,
-    memories: Vec<thetis_net::memory::Memory>,
+    pub(super) clients: Vec<thetis_net::Clients>,
     /// Nodes go on until it is dropped.
     _stop: watch::Sender<bool>,
 }
@@ -39,7 +39,7 @@ impl Cluster {
         let environment = environment();
         let (stop, stopped) = watch::channel(false);
         let (mut ports, mut catalogs) = ([0; 2], Vec::new());
-        let mut memories = Vec::new();
+        let mut clients = Vec::new();
         let others = Peers::default();
         let mut directory = HashMap::new();
         for node_id in 0..2 {
@@ -53,7 +53,7 @@ impl Cluster {
                 access: access.clone(),
                 ..Settings::default()
             };
-            memories.push(settings.clients.memory.clone());
+            clients.push(settings.clients.clone());
             let front = Front::open(catalog.clone(), settings).unwrap();
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             ports[node_id as usize] = listener.local_addr().unwrap().port();
@@ -78,7 +78,7 @@ impl Cluster {
         });
         let catalogs = catalogs.try_into().ok().unwrap();
         let shards = Nodes::new(environment, catalogs, peers, vec![0, 1]);
-        Cluster { ports, shards, memories, _stop: stop }
+        Cluster { ports, shards, clients, _stop: stop }
     }
 
     async fn client(&self, node: usize) -> Client {
@@ -447,7 +447,7 @@ async fn a_large_reply_of_another_node_waits_for_memory_here() {
     let value = "x".repeat(200_000);
     assert_eq!(client.ask(&format!("PUT large {value}")).await, "OK");
     let far = 1 - cluster.shard_of("large");
-    let (mut client, memory) = (cluster.client(far).await, &cluster.memories[far]);
+    let (mut client, memory) = (cluster.client(far).await, &cluster.clients[far].memory);
     // Less than the reply needs is left, and a waiting reply gets that much.
     let most = memory.whole_answer(memory.bytes_max() / 2 - 100_000).await;
     client.send("READ large 0").await;

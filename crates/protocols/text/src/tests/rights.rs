@@ -128,6 +128,41 @@ async fn every_command_needs_the_right_of_its_row_and_no_other() {
     }
 }
 
+/// FOLLOW checked its right before it waited for a turn to read.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_that_has_waited_sends_nothing_without_the_right() {
+    let access = access();
+    let cluster = Cluster::with(Some(access.clone())).await;
+    let mut owner = Client::of(&access, cluster.ports[0], "owner", &EVERYTHING, &[]).await;
+    assert_eq!(owner.ask("REGISTER orders").await, "OK");
+    assert_eq!(owner.ask("PUT orders before").await, "OK");
+    let released = Arc::new(std::sync::OnceLock::new());
+    for clients in &cluster.clients {
+        while tokio::time::timeout(std::time::Duration::ZERO, clients.turns.read(|| ()))
+            .await
+            .is_ok()
+        {
+            let (clients, released) = (clients.clone(), released.clone());
+            tokio::spawn(async move { clients.turns.read(|| *released.wait()).await });
+            tokio::task::yield_now().await;
+        }
+    }
+    let mut readers = Vec::new();
+    for port in cluster.ports {
+        let mut reader = Client::of(&access, port, "r", &[READ], &[]).await;
+        assert_eq!(reader.ask("FOLLOW orders start").await, "OK 0");
+        readers.push(reader);
+    }
+    access.change(vec![Change::RemoveRule(rule("r", Permission::Allow, READ))]).unwrap();
+    assert_eq!(owner.ask("PUT orders after").await, "OK");
+    released.set(()).unwrap();
+    for mut reader in readers {
+        let reply = reader.receive().await;
+        assert!(reply.starts_with("ERR denied"), "{reply}");
+        assert_eq!(reader.receive().await, "END 0");
+    }
+}
+
 /// FOLLOW and READ went on with the right that they had at their start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reading_ends_with_the_right_on_any_node_and_for_segments() {
