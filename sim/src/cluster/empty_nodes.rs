@@ -83,7 +83,8 @@ fn found_with_local(site: &mut Site, profile: Profile) {
 /// Empties the leader and one or both followers, and checks the topic in objects. Returns their old disks.
 fn unmount(site: &mut Site) -> Vec<(u32, Snapshot)> {
     let nodes = one_of::<&[u32]>(&[&[A, B], &[A, C], &[A, B, C]]);
-    nodes.iter().for_each(|node| site.end(*node, End::Kill));
+    // The leader last: a kill takes time, in which two followers could take the shard over.
+    nodes.iter().rev().for_each(|node| site.end(*node, End::Kill));
     let disks = nodes.iter().map(|node| (*node, site.machines[node].snapshot())).collect();
     nodes.iter().for_each(|node| site.end(*node, End::DiskLost));
     nodes.iter().for_each(|node| site.start(*node));
