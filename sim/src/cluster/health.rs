@@ -90,6 +90,17 @@ pub(super) fn a_leader_cannot_reopen(site: &mut Site) {
     );
 }
 
+/// Each append is refused at once, so none waits.
+pub(super) fn no_file_can_be_created(site: &mut Site) {
+    site.found(1);
+    let fault = sim::Fault { call: Call::Create, after: 0, sticky: true };
+    site.machines[&A].disk(SHARD).fail(Some(fault));
+    for bytes in [5_000, 20] {
+        assert!((0..1_000).any(|_| !site.write(A, bytes)), "the prepared files never fill");
+    }
+    site.check_stalls_are_named();
+}
+
 /// The node's other calls to the metadata succeed, but it opens no partition that is created or moved there.
 pub(super) fn a_change_of_a_topic_hangs(site: &mut Site) {
     site.found(1);

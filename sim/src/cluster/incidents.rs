@@ -33,7 +33,7 @@ const COMMIT: Step = Step::End { commits: true };
 const ABORT: Step = Step::End { commits: false };
 
 /// One for each failure.
-pub const INCIDENTS: [Scenario; 30] = [
+pub const INCIDENTS: [Scenario; 31] = [
     Scenario {
         rule: "the marker of a replaced coordinator arrives late",
         fault: "markers: the coordinator epoch is ignored",
@@ -143,6 +143,11 @@ pub const INCIDENTS: [Scenario; 30] = [
         rule: "a leader cannot reopen its shard",
         fault: "health: a shard with a leader counts as served",
         steps: super::health::a_leader_cannot_reopen,
+    },
+    Scenario {
+        rule: "no journal file can be created",
+        fault: "health: failed appends are not reported",
+        steps: super::health::no_file_can_be_created,
     },
     Scenario {
         rule: "a change of a topic hangs",

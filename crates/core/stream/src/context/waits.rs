@@ -14,6 +14,16 @@ use crate::error::ReadError;
 
 /// A longer wait is a fault. With a look every 5 s, it is reported before clients give up after 30 s.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(20);
+
+/// The refusals of a part since it last took an append.
+#[derive(Clone)]
+struct RepeatedRefusal {
+    end: Offset,
+    first_at: Duration,
+    last_at: Duration,
+    /// The last reason.
+    why: String,
+}
 /// The least time between two visits of all streams.
 const VISIT_EVERY: Duration = Duration::from_secs(1);
 /// Streams whose failed reads are remembered.
@@ -65,8 +75,8 @@ pub(crate) struct Waits {
     appends: Mutex<Appends>,
     /// The last append that an engine has held back for long: when it was tried, its medium, and its wait.
     held_back: Mutex<Option<(Duration, Medium, Duration)>>,
-    /// The parts that refuse appends for now: their end, and the first and the last refusal there.
-    paused: Mutex<BTreeMap<StreamId, (Offset, Duration, Duration)>>,
+    /// The parts that refuse appends for now.
+    refusals: Mutex<BTreeMap<StreamId, RepeatedRefusal>>,
     pub(crate) unresumed: Mutex<Option<String>>,
     /// By part.
     pub(crate) unreadable: Mutex<BTreeMap<StreamId, Unreadable>>,
@@ -119,11 +129,11 @@ impl Waits {
     }
 
     /// Notes that a part that ends at `end` has refused an append, and should soon accept it.
-    pub(crate) fn note_paused(&self, part: StreamId, end: Offset, now: Duration) {
-        let mut paused = self.paused.lock();
-        let same = paused.get(&part).filter(|it| it.0 == end && now < it.2 + WAIT_MAX);
-        let first_at = same.map_or(now, |it| it.1);
-        paused.insert(part, (end, first_at, now));
+    pub(crate) fn note_refusal(&self, part: StreamId, end: Offset, why: &str, now: Duration) {
+        let mut refusals = self.refusals.lock();
+        let same = refusals.get(&part).filter(|it| it.end == end && now < it.last_at + WAIT_MAX);
+        let first_at = same.map_or(now, |it| it.first_at);
+        refusals.insert(part, RepeatedRefusal { end, first_at, last_at: now, why: why.to_owned() });
     }
 
     /// Remembers the first offset at which a read of a part has failed, until [`crate::Store::reread`] succeeds there.
@@ -147,16 +157,16 @@ impl Waits {
         }
     }
 
-    /// The longest that a part has refused appends. `is_at` says whether a part still ends at an offset.
-    pub(crate) fn longest_pause(
+    /// The longest that a part has refused appends, and why. `is_at` says whether a part still ends at an offset.
+    pub(crate) fn longest_refusal(
         &self,
         now: Duration,
         is_at: &dyn Fn(StreamId, Offset) -> bool,
-    ) -> Option<Duration> {
-        self.paused.lock().retain(|_, (.., last_at)| now < *last_at + WAIT_MAX);
-        let paused = self.paused.lock().clone();
-        let lasting = paused.into_iter().filter(|(part, (end, ..))| is_at(*part, *end));
-        lasting.map(|(_, (_, first_at, last_at))| last_at.saturating_sub(first_at)).max()
+    ) -> Option<(Duration, String)> {
+        self.refusals.lock().retain(|_, it| now < it.last_at + WAIT_MAX);
+        let refusals = self.refusals.lock().clone();
+        let lasting = refusals.into_iter().filter(|(part, it)| is_at(*part, it.end));
+        lasting.map(|(_, it)| (it.last_at.saturating_sub(it.first_at), it.why)).max()
     }
 
     /// The longest wait of an append for each medium. `waiting` visits the streams.

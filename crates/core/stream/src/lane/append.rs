@@ -55,7 +55,7 @@ impl Stream {
     /// Refused by the stream or by the WAL: certainly not committed.
     pub fn append(&self, append: &Append) -> Result<Appending, AppendError> {
         let appending = self.append_uncounted(append);
-        appending.inspect_err(|error| self.lane.shared.outcomes.refuse(error.kind()))
+        appending.inspect_err(|error| self.note_refusal(error))
     }
 
     /// Checks that the stream's disks have room for records.
@@ -202,11 +202,23 @@ impl Stream {
             let (shared, medium) = (&self.lane.shared, self.profile().home().into());
             shared.waits.note_held_back(medium, backoff.medium.waited(), &*shared.clock);
         }
-        if let Err(AppendError::Refused { why: Refusal::Paused | Refusal::Broken, .. }) = tried {
-            let shared = &self.lane.shared;
-            shared.waits.note_paused(self.part(), self.committed_end(), shared.clock.monotonic());
-        }
-        tried.inspect_err(|error| self.lane.shared.outcomes.refuse(error.kind()))
+        tried.inspect_err(|error| self.note_refusal(error))
+    }
+
+    /// Counts a refusal. One that is no fault of the client is reported if it lasts.
+    #[cold]
+    fn note_refusal(&self, error: &AppendError) {
+        let shared = &self.lane.shared;
+        shared.outcomes.refuse(error.kind());
+        let why = match error {
+            AppendError::Refused { why: Refusal::Paused | Refusal::Broken, .. } => {
+                "it waits for the metadata, or for its recovery"
+            }
+            _ if planted("health: failed appends are not reported") => return,
+            AppendError::Wal { source: thetis_wal::AppendError::Io { detail }, .. } => detail,
+            _ => return,
+        };
+        shared.waits.note_refusal(self.part(), self.committed_end(), why, shared.clock.monotonic());
     }
 }
 

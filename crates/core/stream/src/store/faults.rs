@@ -49,8 +49,10 @@ impl Store {
         let is_at = |part, end| {
             self.get(part).is_some_and(|it| !it.has_left() && it.committed_end() == end)
         };
-        faults.extend(waits.longest_pause(now, &is_at).filter(|age| *age >= WAIT_MAX).map(|age| {
-            let what = format!("a partition of {shard} has refused appends for {} s: it waits for the metadata, or for its recovery", age.as_secs());
+        let refusal = waits.longest_refusal(now, &is_at).filter(|(age, _)| *age >= WAIT_MAX);
+        faults.extend(refusal.map(|(age, why)| {
+            let seconds = age.as_secs();
+            let what = format!("a partition of {shard} has refused appends for {seconds} s: {why}");
             Fault::new(FaultCode::AppendsWaiting, shard, what).aged(age)
         }));
         faults
