@@ -25,11 +25,23 @@ impl Thetis {
     /// # Errors
     /// No thread can be started.
     pub fn maintain(&self, interval: Duration) -> Result<Maintenance, Error> {
-        self.readers.check_process()?;
+        self.store.check_process()?;
         let jobs = ProcessLocal::new(Jobs::new(self.catalog().environment().clock.clone()));
         let maintenance = Maintenance { thetis: self.clone(), jobs };
         let started = self.start_jobs(&maintenance.jobs, interval.max(INTERVAL_MIN), false);
         started.map(|_| maintenance).map_err(|source| Error::Thread { source })
+    }
+
+    /// What is wrong; empty if all is well. Call it every few seconds: the wait of an append or a read counts from the first
+    /// call that finds it.
+    #[must_use]
+    pub fn faults(&self) -> Vec<Fault> {
+        match self.store.jobs.owned() {
+            Ok(jobs) => [self.catalog().faults(), jobs.faults()].concat(),
+            Err(forked) => {
+                vec![Fault::new(FaultCode::StorageStopped, "journal", forked.to_string())]
+            }
+        }
     }
 
     /// For the server, which also applies the default retention. Returns the jobs that free local space.
@@ -40,9 +52,9 @@ impl Thetis {
         interval: Duration,
         applies_defaults: bool,
     ) -> std::io::Result<Vec<Waker>> {
-        let readers = self.readers.clone();
+        let store = self.store.clone();
         jobs.start(Job::every("reader-trims", interval), move || {
-            if let Err(error) = readers.registry().trim_all(&readers.catalog) {
+            if let Err(error) = store.readers.trim_all(&store.catalog) {
                 jobs::failed("streams that are trimmed when read", error);
             }
         })?;
@@ -61,18 +73,14 @@ impl Maintenance {
     /// How each job is doing.
     #[must_use]
     pub fn jobs(&self) -> Vec<JobReport> {
-        [self.jobs.reports(), self.thetis.readers.jobs.reports()].concat()
+        [self.jobs.reports(), self.thetis.store.jobs.reports()].concat()
     }
 
-    /// What is wrong; empty if all is well. Call it every few seconds: the wait of an append or a read counts from the first
-    /// call that finds it.
+    /// [`Thetis::faults`], and those of these jobs.
     #[must_use]
     pub fn faults(&self) -> Vec<Fault> {
-        if let Err(forked) = self.jobs.owned() {
-            return vec![Fault::new(FaultCode::StorageStopped, "journal", forked.to_string())];
-        }
-        [self.thetis.catalog().faults(), self.jobs.faults(), self.thetis.readers.jobs.faults()]
-            .concat()
+        let of_jobs = self.jobs.owned().map(Jobs::faults).unwrap_or_default();
+        [self.thetis.faults(), of_jobs].concat()
     }
 }
 

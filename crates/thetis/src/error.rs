@@ -190,8 +190,8 @@ pub enum Error {
         /// The limit.
         max: usize,
     },
-    /// A reader cannot move past the end.
-    #[error("{at} is past the end of the stream, {end}")]
+    /// A reader cannot move past the end of its stream, or commit past its own position.
+    #[error("{at} is past the end of the stream or of what the reader has returned, {end}")]
     PastEnd {
         /// The requested offset.
         at: Offset,

@@ -22,19 +22,21 @@
 //! | to | use |
 //! |---|---|
 //! | continue where you stopped, across restarts | a named [`Reader`]: `orders.reader("billing")?.read_next()?` |
+//! | save a position only when your work is done | [`Stream::manual_reader`], [`Reader::commit`] |
+//! | make records durable that were acknowledged at `os` or `memory` | [`Stream::flush`] |
 //! | wait for new records | [`Stream::follow`] |
 //! | write from async code | [`Stream::append_async`], [`Stream::follow_async`]; any runtime will do |
 //! | keep many appends in progress | [`Stream::start_append`] |
 //! | replace the Walrus engine | [`walrus`], which has its API |
 //!
-//! A server can open the same directory later.
+//! A server can open the same directory later. Offsets never change, so the tail of a stream cannot be truncated, as a Raft log requires.
 //!
 //! # The directory and the process
 //!
 //! - The path is looked up once, at the open. A later change of the working directory has no effect, and the directory may be
 //!   renamed as a whole.
 //! - If the journal's current file is deleted, moved or replaced, appends fail. If `meta.redb` is, changes of metadata fail.
-//!   [`Maintenance::faults`] and [`Thetis::close`] name the file. At `os` and `memory`, appends succeed until the next flush.
+//!   [`Thetis::faults`] and [`Thetis::close`] name the file. At `os` and `memory`, appends succeed until the next flush.
 //! - An open directory belongs to one process. In a child after `fork`, calls that can fail return [`Error::Forked`], and a drop
 //!   does nothing. Do not call the others there, such as [`Stream::end`]: they may wait for a thread that the child lacks.
 //! - A child inherits the directory's locks. If the parent dies without closing, they last until the child exits or calls `exec`.
@@ -71,14 +73,19 @@
 //! This crate has the library's interface and assembles the storage crates, which contain all rules of
 //! storage.
 
+mod append;
 mod assemble;
 mod background;
+mod blocking;
 mod clock;
 mod directory_id;
 mod error;
 mod keyed;
 mod open;
+mod open_store;
 mod readers;
+mod reading;
+mod reclaimer;
 mod records;
 mod recover;
 mod source;
@@ -86,6 +93,7 @@ mod stream;
 mod trim;
 pub mod walrus;
 
+pub use append::Appending;
 #[doc(hidden)]
 pub use assemble::{Opener, check_complete};
 pub use background::Maintenance;
@@ -98,18 +106,21 @@ pub use open::{Flush, Objects, Opened, Options, Thetis};
 pub use readers::{
     READER_BATCH_RECORDS_MAX, READER_NAME_BYTES_MAX, READERS_MAX, Reader, ReaderInfo, Saves,
 };
+pub use reading::{Follow, FollowAsync, Records};
 pub use records::Record;
 pub use recover::{
     PerhapsLost, RECOVERED_CLUSTER_FILE, RecoverError, Recovered, RecoveredPartition,
     RecoveredTopic, RecoveryPlan, check_vacant, recover,
 };
-pub use stream::{Appending, Follow, FollowAsync, Records, Retention, Stream};
-pub use thetis_stream::{Fate, Session};
+pub use stream::{Retention, Stream};
+pub use thetis_journal::{IoChoice, Options as JournalOptions, Recovery};
+pub use thetis_stream::{Fate, Materializing, OpenReport, Session};
 pub use thetis_types::jobs::JobReport;
 pub use thetis_types::{
-    AttemptId, Durability, Epoch, Fault, FaultCode, HeadVersion, Offset, OffsetRange, Outcome,
-    Receipt, Severity,
+    AttemptId, Durability, Epoch, ErrorKind, Fault, FaultCode, HeadVersion, Offset, OffsetRange,
+    Outcome, Receipt, Severity,
 };
+pub use thetis_wal::Reclaimed;
 
 /// Compiles the program in the README.
 #[cfg(doctest)]

@@ -5,20 +5,21 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use thetis_catalog::{Catalog, CatalogError, Format, Partition, Partitions, Topic, TopicSpec};
 use thetis_journal::{Journal, Recovery};
 use thetis_object::ObjectStore;
 use thetis_stream::{Materializing, OpenReport};
-use thetis_types::{Durability, Fault};
+use thetis_types::Durability;
 use thetis_wal::journal::JournalWal;
 use thetis_wal::{AppendError, OpenWal, Reclaimed};
 
 use crate::assemble::{Assembled, Opener, assemble};
 use crate::error::Error;
 use crate::keyed::keyed_dir;
-use crate::readers::{Readers, Registry};
+use crate::open_store::OpenStore;
 use crate::stream::Stream;
 
 /// How long bytes wait for a flush that nobody asks for: [`Flush::Never`]. A full file is sealed,
@@ -95,14 +96,14 @@ pub struct Opened {
 
 /// An open directory of streams. Clones share it.
 ///
-/// If the last clone is dropped without [`Thetis::close`], no acknowledged record is lost. The next open then
-/// scans the last journal file, and readers with [`Saves::Every`](crate::Saves::Every) start from their last
-/// saved position.
+/// When its last clone, stream and reader are dropped, the directory is flushed and closed, which blocks. Unlike with
+/// [`Thetis::close`], a failure is only logged, and readers start from their last saved position.
 #[derive(Clone)]
 pub struct Thetis {
     catalog: Arc<Catalog>,
     wal: Arc<JournalWal>,
-    pub(crate) readers: Arc<Readers>,
+    /// Dropped last: it closes only a catalog that has no other user.
+    pub(crate) store: Arc<OpenStore>,
 }
 
 impl Thetis {
@@ -151,6 +152,7 @@ impl Thetis {
         let (thetis, recovery) =
             Thetis::open_for_server(dir.as_ref(), options, None, Opener::Owner(name))?;
         let streams = thetis.catalog.load()?;
+        thetis.store.closes_on_drop.store(true, Ordering::Relaxed);
         Ok((thetis, Opened { recovery, streams }))
     }
 
@@ -163,9 +165,8 @@ impl Thetis {
         opener: Opener<'_>,
     ) -> Result<(Thetis, Recovery), Error> {
         let Assembled { catalog, wal, recovery } = assemble(dir, options, bookkeeper, opener)?;
-        let readers =
-            Arc::new(Readers::new(Registry::open(catalog.store().clone())?, catalog.clone()));
-        Ok((Thetis { catalog, wal, readers }, recovery))
+        let store = Arc::new(OpenStore::new(catalog.clone())?);
+        Ok((Thetis { catalog, wal, store }, recovery))
     }
 
     /// Opens the directory that belongs to `key` under `root` ([`keyed_dir`]), with the default options.
@@ -195,7 +196,7 @@ impl Thetis {
     /// The name is not allowed, it is [`Error::NotPlain`] or has several partitions, or the metadata
     /// store failed.
     pub fn stream(&self, name: &str) -> Result<Stream, Error> {
-        self.readers.check_process()?;
+        self.store.check_process()?;
         let topic = match self.catalog.find(name)? {
             Some(topic) => topic,
             None => {
@@ -214,7 +215,7 @@ impl Thetis {
         check_served(&topic)?;
         match &topic.partitions {
             Partitions::One(Partition::Here(only)) => {
-                Ok(Stream::new(only.clone(), &topic, &self.catalog, &self.readers))
+                Ok(Stream::new(only.clone(), &topic, &self.store))
             }
             _ => Err(Error::Partitioned {
                 name: name.to_owned(),
@@ -228,7 +229,7 @@ impl Thetis {
     /// # Errors
     /// As [`Thetis::stream`].
     pub fn find(&self, name: &str) -> Result<Option<Stream>, Error> {
-        self.readers.check_process()?;
+        self.store.check_process()?;
         self.catalog.find(name)?.map(|topic| self.stream(&topic.name)).transpose()
     }
 
@@ -237,11 +238,11 @@ impl Thetis {
     /// # Errors
     /// [`Error::NotPlain`], the topic has segments, or the metadata store failed.
     pub fn partition(&self, name: &str, index: u32) -> Result<Option<Stream>, Error> {
-        self.readers.check_process()?;
+        self.store.check_process()?;
         let Some(topic) = self.catalog.find(name)? else { return Ok(None) };
         check_served(&topic)?;
         let stream = i32::try_from(index).ok().and_then(|index| topic.partition(index));
-        Ok(stream.map(|stream| Stream::new(stream.clone(), &topic, &self.catalog, &self.readers)))
+        Ok(stream.map(|stream| Stream::new(stream.clone(), &topic, &self.store)))
     }
 
     /// Returns the names of all streams, sorted.
@@ -256,26 +257,29 @@ impl Thetis {
     /// # Errors
     /// There is no such stream, or the metadata store failed: call again.
     pub fn delete(&self, name: &str) -> Result<(), Error> {
-        self.readers.check_process()?;
+        self.store.check_process()?;
+        self.store.expect_deletions();
         let topic = self.catalog.delete(name)?;
         for stream in topic.here().filter(|_| self.catalog.kept_topic(name, topic.id).is_none()) {
             // The stream is gone, so what fails here is found and deleted at the next open.
-            let _ = self.readers.registry().delete(stream);
+            let _ = self.store.readers.delete(stream);
         }
         Ok(())
     }
 
     /// Applies [`Stream::trim_when_read`] and [`Stream::set_retention`], then frees the space of trimmed and
-    /// deleted records. Call it from time to time, or use [`Thetis::maintain`].
+    /// deleted records. Returns what was freed since the last call. Local space also comes back by itself; with a
+    /// bucket, call this from time to time, or use [`Thetis::maintain`].
     ///
     /// # Errors
     /// The disk or the metadata store failed. No other record is affected; a later call continues. Or records
     /// are due, but wait for [`Thetis::confirm_restore`].
     pub fn reclaim(&self) -> Result<Reclaimed, Error> {
-        self.readers.check_process()?;
-        self.readers.registry().trim_all(&self.catalog)?;
+        self.store.check_process()?;
+        self.store.readers.trim_all(&self.catalog)?;
         self.catalog.retain_chosen();
-        let reclaimed = self.catalog.store().reclaim().map_err(|error| {
+        let mut unreported = self.store.reclaimer.unreported.lock();
+        let mut reclaimed = self.catalog.store().reclaim().map_err(|error| {
             // Its own words are those of an append.
             let detail = match error {
                 AppendError::Io { detail } => detail,
@@ -288,6 +292,9 @@ impl Thetis {
                 "the metadata is from a backup, so nothing expires until the restore is confirmed";
             return Err(Error::Space { detail: detail.to_owned() });
         }
+        let earlier = std::mem::take(&mut *unreported);
+        reclaimed.files += earlier.files;
+        reclaimed.bytes += earlier.bytes;
         Ok(reclaimed)
     }
 
@@ -298,8 +305,17 @@ impl Thetis {
     /// # Errors
     /// The metadata store failed: call again.
     pub fn confirm_restore(&self) -> Result<bool, Error> {
-        self.readers.check_process()?;
+        self.store.check_process()?;
         Ok(!thetis_catalog::confirm_restore(&self.catalog)?.is_empty())
+    }
+
+    /// [`Stream::flush`] for all streams.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn flush(&self) -> Result<(), Error> {
+        self.store.check_process()?;
+        self.store.flush()
     }
 
     /// Flushes all records and reader positions to disk and closes the journal. Remaining clones and streams
@@ -310,16 +326,9 @@ impl Thetis {
     /// The last flush failed: records acknowledged at `os` or `memory` may be lost. Or the journal or the metadata was
     /// deleted or replaced while it was open.
     pub fn close(self) -> Result<(), Error> {
-        self.readers.check_process()?;
-        let saved = self.readers.registry().save_all();
-        self.catalog.store().engines().release();
-        let closed = self.catalog.store().close();
-        // After it, damage in the last change is told from a write that a crash tore. Where it fails
-        // nothing is lost.
-        let _ = self.catalog.store().meta().sweep();
-        closed.map_err(|error| Error::Flush { detail: error.to_string() })?;
-        let lost = self.catalog.store().meta().fault().filter(Fault::is_stopped);
-        lost.map_or(saved, |lost| Err(Error::Flush { detail: lost.what }))
+        self.store.check_process()?;
+        let saved = self.store.readers.save_all();
+        self.store.close().and(saved)
     }
 
     /// The topics, for protocol servers.

@@ -2,7 +2,7 @@
 //!
 //! This file has the public interface. `cursor` decides the order of saving a position and returning
 //! records, `set` knows what all readers of a stream have read. A reader prevents trimming only with
-//! [`Stream::trim_when_read`](crate::Stream::trim_when_read).
+//! [`Stream::trim_when_read`].
 
 mod cursor;
 pub(crate) mod record;
@@ -18,13 +18,15 @@ use thetis_stream::Store;
 use thetis_types::Offset;
 
 pub use cursor::READER_BATCH_RECORDS_MAX;
-use cursor::{Cursor, Taken, Want};
-pub(crate) use saver::Readers;
+use cursor::{Cursor, ReaderHandleId, Taken, Want};
+pub(crate) use saver::IntervalSaver;
 pub use set::{READER_NAME_BYTES_MAX, READERS_MAX};
 pub(crate) use set::{ReaderSet, Registry};
 
 use crate::error::Error;
+use crate::open_store::OpenStore;
 use crate::records::Record;
+use crate::stream::Stream;
 
 /// When a reader's position is saved.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -34,18 +36,19 @@ pub enum Saves {
     #[default]
     Each,
     /// From time to time, and only for records of earlier reads: at least once. After a crash some records are
-    /// returned again, none is skipped.
+    /// returned again, none is skipped. Records count as finished when the [`Reader`] that returned them reads again, even
+    /// at the end of the stream. So give each worker a clone of its own.
     Every {
-        /// The most records that are returned again, or the last batch if that is larger. Zero counts as
-        /// one.
+        /// The most records that are returned again, or all from the oldest unfinished batch on if those are more. Zero
+        /// counts as one.
         records: u32,
-        /// If set, a background thread also saves the position, so that records returned longer ago than this
+        /// If set, a background thread also saves the position, so that records finished longer ago than this
         /// are not returned again (accurate to half the interval).
         interval: Option<Duration>,
     },
 }
 
-/// A reader, as [`Stream::readers`](crate::Stream::readers) lists it.
+/// A reader, as [`Stream::readers`] lists it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReaderInfo {
     /// Its name.
@@ -66,26 +69,27 @@ pub struct Reader {
     topic: Arc<Topic>,
     set: Arc<ReaderSet>,
     cursor: Arc<Cursor>,
-    saves: Saves,
+    /// `None` for a manual reader.
+    saves: Option<Saves>,
+    id: ReaderHandleId,
     /// Keeps the thread that saves alive, and the directory open.
-    readers: Arc<Readers>,
+    store: Arc<OpenStore>,
 }
 
 impl Reader {
-    pub(crate) fn open(
-        readers: &Arc<Readers>,
-        topic: &Arc<Topic>,
-        stream: &thetis_stream::Stream,
-        name: &str,
-        saves: Saves,
-    ) -> Result<Reader, Error> {
-        let set = readers.registry().of(stream);
+    pub(crate) fn open(stream: &Stream, name: &str, saves: Option<Saves>) -> Result<Reader, Error> {
+        let store = stream.store.clone();
+        let set = store.readers.of(&stream.inner);
         let cursor = set.open(name)?;
-        if let Saves::Every { interval: Some(interval), .. } = saves {
-            readers.look_within(interval)?;
+        if let Some(Saves::Every { interval: Some(interval), .. }) = saves {
+            store.saver.look_within(interval, &store.readers, &store.jobs)?;
             cursor.save_within(interval);
         }
-        Ok(Reader { topic: topic.clone(), set, cursor, saves, readers: readers.clone() })
+        if set.trims() {
+            store.expect_deletions();
+        }
+        let topic = stream.topic.clone();
+        Ok(Reader { topic, set, cursor, saves, id: ReaderHandleId::default(), store })
     }
 
     /// Its name.
@@ -125,7 +129,7 @@ impl Reader {
     /// # Errors
     /// As [`Reader::read_next`].
     pub fn peek(&self) -> Result<Option<Record>, Error> {
-        self.readers.check_process()?;
+        self.store.check_process()?;
         Ok(self.cursor.peek(Want::ONE)?.pop())
     }
 
@@ -142,7 +146,7 @@ impl Reader {
         bytes_max: usize,
         records_max: usize,
     ) -> Result<Vec<Record>, Error> {
-        self.readers.check_process()?;
+        self.store.check_process()?;
         self.cursor.peek(Want { bytes_max, records_max })
     }
 
@@ -152,16 +156,26 @@ impl Reader {
     /// [`Error::Trimmed`] below the start, [`Error::PastEnd`] past the end, or the metadata store failed. The reader
     /// has not moved.
     pub fn seek(&self, to: Offset) -> Result<(), Error> {
-        self.readers.check_process()?;
+        self.store.check_process()?;
         self.set.seek(&self.cursor, to)
     }
 
-    /// Saves the position now. Only useful with [`Saves::Every`].
+    /// Saves that all records before `next` are finished: after a crash the reader continues there. It does not move now, and an
+    /// offset below [`Reader::saved`] changes nothing.
+    ///
+    /// # Errors
+    /// [`Error::PastEnd`] if `next` is past [`Reader::position`], or the metadata store failed: call again.
+    pub fn commit(&self, next: Offset) -> Result<(), Error> {
+        self.store.check_process()?;
+        self.cursor.commit(next)
+    }
+
+    /// [`Reader::commit`] of all that this reader and its clones have returned.
     ///
     /// # Errors
     /// The metadata store failed: call again.
     pub fn save(&self) -> Result<(), Error> {
-        self.readers.check_process()?;
+        self.store.check_process()?;
         self.cursor.save()
     }
 
@@ -184,11 +198,11 @@ impl Reader {
     }
 
     fn take(&self, want: Want) -> Result<Vec<Record>, Error> {
-        self.readers.check_process()?;
-        let Taken { records, wants_trim } = self.cursor.take(want, self.saves)?;
+        self.store.check_process()?;
+        let Taken { records, wants_trim } = self.cursor.take(want, self.saves, &self.id)?;
         if wants_trim {
             // The records in hand matter more than the space: a later trim goes on.
-            let _ = self.set.trim_passed(&self.readers.catalog, &self.topic);
+            let _ = self.set.trim_passed(&self.store.catalog, &self.topic);
         }
         Ok(records)
     }

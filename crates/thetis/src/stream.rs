@@ -1,29 +1,20 @@
 //! A stream as an application sees it: append, read forward, follow the tail, trim.
 
-use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use bytes::Bytes;
-use thetis_catalog::{AppendSource, Catalog, Format, Topic, TrimCause, config};
-use thetis_os::ProcessLocal;
-use thetis_stream::{Append, Fate, Read, Session};
-use thetis_types::{AttemptId, Durability, Entry, Offset, OffsetRange, Receipt};
+use thetis_catalog::{Format, Topic, TrimCause, config};
+use thetis_stream::{Append, Fate, Session};
+use thetis_types::{AttemptId, Durability, Entry, Offset, Receipt};
 
+use crate::append::Appending;
 use crate::error::Error;
-use crate::readers::{Reader, ReaderInfo, Readers, Saves};
-use crate::records::{self, Fetched, Record};
+use crate::open_store::OpenStore;
+use crate::readers::{Reader, ReaderInfo, Saves};
+use crate::reading::{Follow, FollowAsync, Records};
+use crate::records;
 use crate::trim::trim;
-
-/// Entries fetched at a time while reading, about.
-///
-/// PERF: the processor's cache still has what was fetched when the application gets it. With 10 000 records of 100 bytes
-/// at a time, reading takes a third longer.
-const READ_ENTRIES: usize = 512;
-/// Bytes of payload fetched at a time: at least so many...
-const READ_BYTES_MIN: usize = 32 << 10;
-/// ...and at most; a larger entry is fetched alone.
-const READ_BYTES_MAX: usize = 1 << 20;
 
 /// Limits on what a stream keeps; see [`Stream::set_retention`]. The default keeps everything.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -37,21 +28,27 @@ pub struct Retention {
 /// A named, append-only sequence of records. Clones are the same stream.
 #[derive(Clone)]
 pub struct Stream {
-    inner: thetis_stream::Stream,
-    readers: Arc<Readers>,
-    catalog: Arc<Catalog>,
+    pub(crate) inner: thetis_stream::Stream,
     /// As it was when this handle was made.
-    topic: Arc<Topic>,
+    pub(crate) topic: Arc<Topic>,
+    /// Only for a plain topic that has a retention. A server applies that of other topics.
+    pub(crate) starts_retention: Option<Arc<Once>>,
+    pub(crate) store: Arc<OpenStore>,
 }
 
 impl Stream {
     pub(crate) fn new(
         inner: thetis_stream::Stream,
         topic: &Arc<Topic>,
-        catalog: &Arc<Catalog>,
-        readers: &Arc<Readers>,
+        store: &Arc<OpenStore>,
     ) -> Stream {
-        Stream { inner, readers: readers.clone(), catalog: catalog.clone(), topic: topic.clone() }
+        let has_retention = topic.format == Format::Plain && topic.sets_retention();
+        Stream {
+            inner,
+            starts_retention: has_retention.then(|| Arc::new(Once::new())),
+            store: store.clone(),
+            topic: topic.clone(),
+        }
     }
 
     /// Refuses a topic that a Kafka or Pulsar client has created.
@@ -98,9 +95,7 @@ impl Stream {
     /// # Errors
     /// The record was not appended.
     pub fn start_append(&self, value: impl AsRef<[u8]>) -> Result<Appending, Error> {
-        let mut appending = self.place(self.one(value), None)?;
-        appending.inner.start();
-        Ok(appending)
+        Ok(self.place(self.one(value), None)?.started())
     }
 
     /// Appends one or more records with all options: expected end, session ([`Stream::acquire`]) and attempt
@@ -119,14 +114,14 @@ impl Stream {
         self.submit(Append { expected, session, attempt, ..Append::of(entry) })?.wait()
     }
 
-    /// [`Stream::append`] for async code.
+    /// [`Stream::append`] for async code. While the disk has no room for the record, it waits on another thread.
     ///
     /// # Errors
-    /// As [`Stream::append`].
+    /// As [`Stream::append`]; with kind `Throttled` while 256 MiB of records wait there.
     ///
     /// Cancel safety: once the future was polled, the record is appended even if the future is dropped.
     pub async fn append_async(&self, value: impl AsRef<[u8]>) -> Result<Receipt, Error> {
-        self.place(self.one(value), None)?.await
+        self.submit_async(self.one(value)).await
     }
 
     /// [`Stream::append_batch`] for async code.
@@ -140,7 +135,7 @@ impl Stream {
         values: impl IntoIterator<Item = T>,
     ) -> Result<Receipt, Error> {
         let entry = records::batch(values, self.now_ms())?;
-        self.place(entry, None)?.await
+        self.submit_async(entry).await
     }
 
     fn now_ms(&self) -> i64 {
@@ -155,11 +150,16 @@ impl Stream {
         self.submit(Append { expected, ..Append::of(entry) })
     }
 
-    fn submit(&self, append: Append) -> Result<Appending, Error> {
-        self.readers.check_process()?;
-        let partition = self.catalog.partition(&self.inner);
-        let checked = partition.check(&self.topic, AppendSource::Library, append)?;
-        Ok(Appending { inner: ProcessLocal::new(partition.admit(&checked)?.place()?) })
+    /// Makes all acknowledged records survive a loss of power, whatever the stream's durability. Returns an offset below which
+    /// all records do.
+    ///
+    /// # Errors
+    /// The disk failed: records that were acknowledged at `os` or `memory` may be lost.
+    pub fn flush(&self) -> Result<Offset, Error> {
+        self.store.check_process()?;
+        let end = self.end();
+        self.inner.flush()?;
+        Ok(end)
     }
 
     /// Returns an id for one call of [`Stream::append_with`], whose outcome [`Stream::recover_append`] then
@@ -175,7 +175,7 @@ impl Stream {
     /// # Errors
     /// Stored records cannot be read, or the journal has failed: open the directory again, then ask.
     pub fn recover_append(&self, attempt: AttemptId) -> Result<Fate, Error> {
-        self.readers.check_process()?;
+        self.store.check_process()?;
         Ok(self.inner.recover_append(attempt)?)
     }
 
@@ -184,12 +184,8 @@ impl Stream {
     /// # Errors
     /// [`Error::Trimmed`] if `from` is below [`Stream::start`]. Damaged records are errors among the items.
     pub fn read(&self, from: Offset) -> Result<Records, Error> {
-        self.readers.check_process()?;
-        let fetched = Fetched::default();
-        let (stream, head) = (self.clone(), self.inner.head());
-        // An entry has one record or more. Once some were fetched, their size is known.
-        let bytes = bytes_to_fetch(head.bytes, head.end.0);
-        let mut records = Records { stream, at: from, bytes, fetched, has_failed: false };
+        self.store.check_process()?;
+        let mut records = Records::new(self, from);
         records.fetch()?;
         Ok(records)
     }
@@ -208,7 +204,8 @@ impl Stream {
     /// # Errors
     /// As [`Stream::read`].
     pub fn follow_async(&self, from: Offset) -> Result<FollowAsync, Error> {
-        Ok(FollowAsync { records: self.read(from)? })
+        self.store.check_process()?;
+        FollowAsync::new(Records::new(self, from))
     }
 
     /// The first offset that can be read.
@@ -228,7 +225,7 @@ impl Stream {
     /// # Errors
     /// Stored records cannot be read.
     pub fn offset_at(&self, timestamp_ms: i64) -> Result<Option<Offset>, Error> {
-        self.readers.check_process()?;
+        self.store.check_process()?;
         let found = self.inner.times().first_at_time(timestamp_ms)?;
         Ok(found.map(|offset| offset.max(self.start())))
     }
@@ -238,8 +235,9 @@ impl Stream {
     /// # Errors
     /// `before` is past the end, or the metadata store failed: call again.
     pub fn trim(&self, before: Offset) -> Result<Offset, Error> {
-        self.readers.check_process()?;
-        trim(&self.catalog, &self.topic, &self.inner, before, TrimCause::Request)
+        self.store.check_process()?;
+        self.store.expect_deletions();
+        trim(&self.store.catalog, &self.topic, &self.inner, before, TrimCause::Request)
     }
 
     /// Makes the stream read-only for ever and returns its final end.
@@ -247,7 +245,7 @@ impl Stream {
     /// # Errors
     /// The metadata store or the journal failed: call again.
     pub fn seal(&self) -> Result<Offset, Error> {
-        self.readers.check_process()?;
+        self.store.check_process()?;
         self.topic.check_not_copy("sealed")?;
         Ok(self.inner.seal()?)
     }
@@ -258,7 +256,7 @@ impl Stream {
     /// # Errors
     /// The stream is sealed or deleted, or the metadata store or the journal failed: call again.
     pub fn acquire(&self, lease: Duration) -> Result<Session, Error> {
-        self.readers.check_process()?;
+        self.store.check_process()?;
         Ok(self.inner.sessions().acquire(lease)?)
     }
 
@@ -267,7 +265,7 @@ impl Stream {
     /// # Errors
     /// The session was taken over, released, or has expired.
     pub fn renew(&self, session: Session, lease: Duration) -> Result<(), Error> {
-        self.readers.check_process()?;
+        self.store.check_process()?;
         Ok(self.inner.sessions().renew(session, lease)?)
     }
 
@@ -276,7 +274,7 @@ impl Stream {
     /// # Errors
     /// The session was taken over, released, or has expired.
     pub fn release(&self, session: Session) -> Result<(), Error> {
-        self.readers.check_process()?;
+        self.store.check_process()?;
         Ok(self.inner.sessions().release(session)?)
     }
 
@@ -294,14 +292,24 @@ impl Stream {
     /// # Errors
     /// As [`Stream::reader`].
     pub fn reader_with(&self, name: &str, saves: Saves) -> Result<Reader, Error> {
-        self.readers.check_process()?;
-        Reader::open(&self.readers, &self.topic, &self.inner, name, saves)
+        self.store.check_process()?;
+        Reader::open(self, name, Some(saves))
+    }
+
+    /// [`Stream::reader`] for a program that says itself what it has finished, with [`Reader::commit`]. Neither reading nor
+    /// [`Thetis::close`](crate::Thetis::close) saves the position.
+    ///
+    /// # Errors
+    /// As [`Stream::reader`].
+    pub fn manual_reader(&self, name: &str) -> Result<Reader, Error> {
+        self.store.check_process()?;
+        Reader::open(self, name, None)
     }
 
     /// Lists all readers, sorted by name.
     #[must_use]
     pub fn readers(&self) -> Vec<ReaderInfo> {
-        self.readers.registry().of(&self.inner).list()
+        self.store.readers.of(&self.inner).list()
     }
 
     /// Deletes a reader. Records that only it had not read can then be trimmed ([`Stream::trim_when_read`]).
@@ -309,27 +317,30 @@ impl Stream {
     /// # Errors
     /// [`Error::NoReader`], or the metadata store failed: call again.
     pub fn drop_reader(&self, name: &str) -> Result<(), Error> {
-        self.readers.check_process()?;
-        self.readers.registry().of(&self.inner).drop_reader(name)
+        self.store.check_process()?;
+        self.store.readers.of(&self.inner).drop_reader(name)
     }
 
     /// Sets whether records are deleted once all named readers have read them. The setting is stored; it is off
     /// by default. A stream without readers keeps everything.
     ///
-    /// Up to 1 MiB of records that were read may remain; [`Stream::trim_read`] and
-    /// [`Thetis::reclaim`](crate::Thetis::reclaim) delete these too.
+    /// Up to 1 MiB of records that were read may remain for a few seconds; [`Stream::trim_read`] and
+    /// [`Thetis::reclaim`](crate::Thetis::reclaim) delete these at once.
     ///
     /// # Errors
     /// The metadata store failed: call again.
     pub fn trim_when_read(&self, trims: bool) -> Result<(), Error> {
-        self.readers.check_process()?;
-        self.readers.registry().of(&self.inner).set_trims(trims)
+        self.store.check_process()?;
+        if trims {
+            self.store.expect_deletions();
+        }
+        self.store.readers.of(&self.inner).set_trims(trims)
     }
 
     /// Whether records are deleted once all readers have read them.
     #[must_use]
     pub fn is_trimmed_when_read(&self) -> bool {
-        self.readers.registry().of(&self.inner).trims()
+        self.store.readers.of(&self.inner).trims()
     }
 
     /// Deletes the records that all readers have read, if [`Stream::trim_when_read`] is on. Returns the start.
@@ -337,8 +348,9 @@ impl Stream {
     /// # Errors
     /// The metadata store failed: call again.
     pub fn trim_read(&self) -> Result<Offset, Error> {
-        self.readers.check_process()?;
-        self.readers.registry().of(&self.inner).trim_passed(&self.catalog, &self.topic)
+        self.store.check_process()?;
+        self.store.expect_deletions();
+        self.store.readers.of(&self.inner).trim_passed(&self.store.catalog, &self.topic)
     }
 
     /// Size of the records that can be read, to the precision of whole batches.
@@ -346,7 +358,7 @@ impl Stream {
     /// # Errors
     /// The journal's index cannot be read.
     pub fn size_bytes(&self) -> Result<u64, Error> {
-        self.readers.check_process()?;
+        self.store.check_process()?;
         Ok(self.inner.readable_bytes()?)
     }
 
@@ -362,14 +374,15 @@ impl Stream {
     /// # Errors
     /// The stream was deleted, or the metadata store failed: call again.
     pub fn set_durability(&self, durability: Option<Durability>) -> Result<(), Error> {
-        self.readers.check_process()?;
+        self.store.check_process()?;
         let value = durability.map(Durability::name);
-        self.catalog.change_configs(self.topic.id, &[(config::DURABILITY, value)])?;
+        self.store.catalog.change_configs(self.topic.id, &[(config::DURABILITY, value)])?;
         Ok(())
     }
 
     /// Limits the age and the size of what the stream keeps, whether it was read or not.
-    /// [`Thetis::reclaim`](crate::Thetis::reclaim) applies the limits, to the precision of whole batches. Stored as
+    /// A process that has set the limits, or appends to the stream, applies them every few seconds and at its close.
+    /// [`Thetis::reclaim`](crate::Thetis::reclaim) applies them at once. They cut between whole batches. Stored as
     /// the topic settings `retention.ms` and `retention.bytes`.
     ///
     /// Without this call the library keeps everything. A server that opens the directory applies its own
@@ -378,7 +391,7 @@ impl Stream {
     /// # Errors
     /// The stream was deleted, or the metadata store failed: call again.
     pub fn set_retention(&self, retention: Retention) -> Result<(), Error> {
-        self.readers.check_process()?;
+        self.store.check_process()?;
         let number = |limit: Option<i64>| limit.unwrap_or(-1).to_string();
         let age_ms = number(retention.age.map(|age| i64::try_from(age.as_millis()).unwrap_or(-1)));
         let bytes = number(retention.bytes.map(|bytes| i64::try_from(bytes).unwrap_or(-1)));
@@ -386,169 +399,8 @@ impl Stream {
             (config::RETENTION_MS, Some(age_ms.as_str())),
             (config::RETENTION_BYTES, Some(bytes.as_str())),
         ];
-        self.catalog.change_configs(self.topic.id, &changes)?;
+        self.store.catalog.change_configs(self.topic.id, &changes)?;
+        self.store.reclaimer.apply_retention_of(self.topic.id, &self.store.jobs);
         Ok(())
-    }
-}
-
-/// An append in progress. Await it, or call [`Appending::wait`]. Dropping it does not undo the append.
-#[must_use = "the append is not acknowledged before this is waited for"]
-pub struct Appending {
-    inner: ProcessLocal<thetis_stream::Appending>,
-}
-
-impl Appending {
-    /// The offsets that the records have if the append succeeds.
-    #[must_use]
-    pub fn range(&self) -> OffsetRange {
-        self.inner.range()
-    }
-
-    /// Blocks until the append is committed and durable.
-    ///
-    /// # Errors
-    /// [`Error::outcome`] says whether it may have been appended.
-    pub fn wait(self) -> Result<Receipt, Error> {
-        Ok(self.inner.into_owned()?.wait()?)
-    }
-}
-
-impl IntoFuture for Appending {
-    type Output = Result<Receipt, Error>;
-    type IntoFuture = std::pin::Pin<Box<dyn Future<Output = Self::Output> + Send>>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { Ok(self.inner.into_owned()?.committed().await?) })
-    }
-}
-
-/// How many bytes to fetch where `count` entries have so many.
-fn bytes_to_fetch(bytes: u64, count: u64) -> usize {
-    let mean = usize::try_from(bytes / count.max(1)).unwrap_or(usize::MAX);
-    mean.saturating_mul(READ_ENTRIES).clamp(READ_BYTES_MIN, READ_BYTES_MAX)
-}
-
-/// An iterator over records; see [`Stream::read`]. It ends after an error.
-pub struct Records {
-    stream: Stream,
-    /// Where to fetch from next, and how many bytes.
-    at: Offset,
-    bytes: usize,
-    fetched: Fetched,
-    has_failed: bool,
-}
-
-impl Records {
-    /// Fetches more, if there is more. Records that were trimmed meanwhile are an error, not
-    /// silence.
-    fn fetch(&mut self) -> Result<(), Error> {
-        self.stream.readers.check_process()?;
-        let from = self.at;
-        match self.stream.readers.registry().source.read(&self.stream.inner, from, self.bytes)? {
-            Read::Entries(entries) => {
-                let bytes = entries.iter().map(|entry| entry.payload.len() as u64).sum();
-                self.bytes = bytes_to_fetch(bytes, entries.len() as u64);
-                self.at = entries.last().map_or(from, |last| last.range().end);
-                self.fetched = Fetched::open(entries, from)?;
-                Ok(())
-            }
-            Read::End(next) => {
-                self.at = from.max(next);
-                // Who follows may wait here for long, and needs no room for what was read.
-                self.fetched = Fetched::default();
-                Ok(())
-            }
-            Read::Trimmed(start) => Err(Error::Trimmed { at: from, start }),
-        }
-    }
-
-    #[inline]
-    fn next_or_end(&mut self) -> Option<Result<Record, Error>> {
-        if self.has_failed {
-            return None;
-        }
-        let next = match self.fetched.next() {
-            None => self.fetch().map_or_else(|error| Some(Err(error)), |()| self.fetched.next()),
-            next => next,
-        };
-        self.has_failed = matches!(next, Some(Err(_)));
-        next
-    }
-}
-
-impl Iterator for Records {
-    type Item = Result<Record, Error>;
-
-    #[inline]
-    fn next(&mut self) -> Option<Self::Item> {
-        self.next_or_end()
-    }
-}
-
-/// An iterator over records that waits for new ones; see [`Stream::follow`].
-pub struct Follow {
-    records: Records,
-}
-
-impl Follow {
-    /// Returns the next record, or `None` if there is none within `timeout`.
-    pub fn next_within(&mut self, timeout: Duration) -> Option<Result<Record, Error>> {
-        self.next_before(Some(timeout))
-    }
-
-    fn next_before(&mut self, timeout: Option<Duration>) -> Option<Result<Record, Error>> {
-        let (mut seen, mut began) = (Offset(0), None);
-        loop {
-            let next = self.records.next_or_end();
-            if next.is_some() || self.records.has_failed {
-                return next;
-            }
-            let Stream { inner, catalog, .. } = &self.records.stream;
-            let left = timeout.map(|timeout| {
-                let now = catalog.store().clock().monotonic();
-                timeout.saturating_sub(now.saturating_sub(*began.get_or_insert(now)))
-            });
-            // At an open transaction the stream goes on, but has nothing to read.
-            let at = self.records.at.max(seen);
-            let is_over = seen > self.records.at && left == Some(Duration::ZERO);
-            seen = inner.block_beyond(at, left);
-            if seen <= at || is_over {
-                return None;
-            }
-        }
-    }
-}
-
-impl Iterator for Follow {
-    type Item = Result<Record, Error>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.next_before(None)
-    }
-}
-
-/// Records one after the other, for async code; see [`Stream::follow_async`].
-pub struct FollowAsync {
-    records: Records,
-}
-
-impl FollowAsync {
-    /// Waits for the next record. Returns `None` when everything was read and the stream is sealed or deleted or the
-    /// directory closed.
-    ///
-    /// Cancel safety: no record is lost if the future is dropped.
-    pub async fn next(&mut self) -> Option<Result<Record, Error>> {
-        let mut seen = Offset(0);
-        loop {
-            let next = self.records.next_or_end();
-            if next.is_some() || self.records.has_failed {
-                return next;
-            }
-            let at = self.records.at.max(seen);
-            seen = self.records.stream.inner.wait_beyond(at).await;
-            if seen <= at {
-                return None;
-            }
-        }
     }
 }

@@ -322,7 +322,7 @@ impl Walrus {
 
     /// Refuses a call in a forked child, before it takes a lock.
     fn check_process(&self) -> io::Result<()> {
-        self.thetis.readers.check_process().map_err(|forked| to_io(forked.into()))
+        self.thetis.store.check_process().map_err(|forked| to_io(forked.into()))
     }
 }
 

@@ -12,6 +12,7 @@ mod library;
 mod materialize;
 mod own_process;
 mod ownership;
+mod promises;
 mod readers;
 mod recover;
 mod released_api;

@@ -157,7 +157,9 @@ fn a_lost_journal_file_is_refused_and_a_reclaimed_one_is_not() {
         if is_closed {
             thetis.close().unwrap()
         } else {
-            drop(thetis)
+            // While the catalog has a user, a drop does not close the journal.
+            let catalog = thetis.catalog().clone();
+            drop((thetis, catalog))
         }
 
         let files = fs::read_dir(dir.join("journal")).unwrap().map(|it| it.unwrap().path());

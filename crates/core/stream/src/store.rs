@@ -131,6 +131,12 @@ impl Store {
         closed.into_iter().collect()
     }
 
+    /// Whether [`Store::close`] has run.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.shared.is_ended()
+    }
+
     /// Performs the copies to objects that are due. For a store without materializer threads
     /// ([`crate::Materializing::threads`]).
     pub fn materialize(&self) {

@@ -11,7 +11,7 @@
 //! never skips. Owns nothing of other readers of the stream; trimming is `super::set`'s.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -56,10 +56,24 @@ pub(crate) struct Cursor {
     state: Mutex<State>,
 }
 
+/// Tells the handles of one reader apart. A clone is another handle.
+#[derive(Default)]
+pub(crate) struct ReaderHandleId(Arc<()>);
+
+impl Clone for ReaderHandleId {
+    fn clone(&self) -> ReaderHandleId {
+        ReaderHandleId::default()
+    }
+}
+
 /// What the lock guards.
 pub(crate) struct State {
     /// Records from `next` on.
     ahead: VecDeque<Record>,
+    /// Where the last batch of each relaxed handle begins. The program may still work on it.
+    in_hand: Vec<(Weak<()>, Offset)>,
+    /// Where the records end that manual handles have returned. Only a commit passes them.
+    manual_end: Offset,
     /// When the oldest advance was made that is not saved.
     unsaved_since: Option<Duration>,
     /// The shortest interval any handle asked for.
@@ -84,6 +98,8 @@ impl Cursor {
     ) -> Cursor {
         let state = State {
             ahead: VecDeque::new(),
+            in_hand: Vec::new(),
+            manual_end: Offset(0),
             unsaved_since: None,
             interval: None,
             passed_bytes: 0,
@@ -123,25 +139,34 @@ impl Cursor {
     }
 
     /// The next records, moving past them. After an error nothing has moved.
-    pub(crate) fn take(&self, want: Want, saves: Saves) -> Result<Taken, Error> {
+    pub(crate) fn take(
+        &self,
+        want: Want,
+        saves: Option<Saves>,
+        handle: &ReaderHandleId,
+    ) -> Result<Taken, Error> {
         let mut state = self.live()?;
+        state
+            .in_hand
+            .retain(|(it, _)| it.strong_count() > 0 && it.as_ptr() != Arc::as_ptr(&handle.0));
+        if state.unsaved_since.is_none() && self.finished(&state) > self.saved() {
+            state.unsaved_since = Some(self.source.store.clock().monotonic());
+        }
         let (count, bytes) = self.gather(&mut state, want)?;
         if count == 0 {
             return Ok(Taken { records: Vec::new(), wants_trim: false });
         }
         let after = state.ahead[count - 1].offset.plus(1);
         match saves {
-            Saves::Each => self.save_at(&mut state, after)?,
-            Saves::Every { records, .. } => {
-                let unsaved = self.bookmark.position().since(self.saved());
-                if unsaved > 0 && unsaved + count as u64 > u64::from(records.max(1)) {
-                    let near_side = self.bookmark.position();
-                    self.save_at(&mut state, near_side)?;
+            Some(Saves::Each) => self.save_at(&mut state, after)?,
+            Some(Saves::Every { records, .. }) => {
+                let first = self.bookmark.position();
+                if first.since(self.saved()) + count as u64 > u64::from(records.max(1)) {
+                    self.save_finished(&mut state)?;
                 }
-                if state.unsaved_since.is_none() {
-                    state.unsaved_since = Some(self.source.store.clock().monotonic());
-                }
+                state.in_hand.push((Arc::downgrade(&handle.0), first));
             }
+            None => state.manual_end = after,
         }
         self.bookmark.set(after);
         let overhead = RECORD_OVERHEAD_BYTES * count as u64;
@@ -208,6 +233,7 @@ impl Cursor {
     /// Goes elsewhere, durably.
     pub(crate) fn move_to(&self, state: &mut State, to: Offset) -> Result<(), Error> {
         self.save_at(state, to)?;
+        state.manual_end = Offset(0);
         state.ahead.clear();
         Ok(())
     }
@@ -219,16 +245,57 @@ impl Cursor {
         self.save_at(&mut state, next)
     }
 
-    /// Saves what was handed out longer ago than the interval. After a failure, the next call or the next
+    /// The same at the close of the directory, unless the program commits itself.
+    pub(crate) fn save_at_close(&self) -> Result<(), Error> {
+        let mut state = self.live()?;
+        if state.manual_end > self.saved() {
+            return Ok(());
+        }
+        self.save_at(&mut state, self.bookmark.position())
+    }
+
+    pub(crate) fn commit(&self, next: Offset) -> Result<(), Error> {
+        let _state = self.live()?;
+        match self.bookmark.position() {
+            end if next > end => Err(Error::PastEnd { at: next, end }),
+            _ => self.save_behind(next),
+        }
+    }
+
+    /// The offset before which the program has finished all records.
+    fn finished(&self, state: &State) -> Offset {
+        if state.manual_end > self.saved() {
+            return self.saved();
+        }
+        state.in_hand.iter().map(|(_, first)| *first).fold(self.bookmark.position(), Offset::min)
+    }
+
+    fn save_finished(&self, state: &mut State) -> Result<(), Error> {
+        self.save_behind(self.finished(state))?;
+        state.unsaved_since = None;
+        Ok(())
+    }
+
+    /// Advances `saved`, and leaves `next`. Needs the lock.
+    fn save_behind(&self, at: Offset) -> Result<(), Error> {
+        if at > self.saved() {
+            let next = self.bookmark.position();
+            self.bookmark.save_at(at)?;
+            self.bookmark.set(next);
+        }
+        Ok(())
+    }
+
+    /// Saves what was finished longer ago than the interval. After a failure, the next call or the next
     /// read tries again.
     pub(crate) fn save_if_due(&self, now: Duration) {
         let mut state = self.state.lock();
         let (Some(since), Some(interval)) = (state.unsaved_since, state.interval) else { return };
-        if !state.is_dropped && now.saturating_sub(since) >= interval {
-            let next = self.bookmark.position();
-            if let Err(error) = self.save_at(&mut state, next) {
-                jobs::delayed("a reader", error);
-            }
+        if !state.is_dropped
+            && now.saturating_sub(since) >= interval
+            && let Err(error) = self.save_finished(&mut state)
+        {
+            jobs::delayed("a reader", error);
         }
     }
 
@@ -239,6 +306,7 @@ impl Cursor {
 
     fn save_at(&self, state: &mut State, at: Offset) -> Result<(), Error> {
         self.bookmark.save_at(at)?;
+        state.in_hand.clear();
         state.unsaved_since = None;
         Ok(())
     }

@@ -6,58 +6,40 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use thetis_catalog::Catalog;
-use thetis_os::{Forked, ProcessLocal};
 use thetis_types::jobs::{Job, Jobs, Next, Waker};
 
 use super::set::Registry;
-use crate::SystemClock;
 use crate::error::Error;
 
 /// The shortest time between two looks.
 const TICK_MIN: Duration = Duration::from_millis(1);
 
-/// The registry with its job. Dropping it ends the job, and waits for that: the directory is
-/// free when the last handle is gone.
-///
-/// Every handle shares this. In a forked child it leaks the catalog, so that no part of the store is dropped there.
-pub(crate) struct Readers {
-    registry: ProcessLocal<Arc<Registry>>,
-    pub(crate) catalog: ProcessLocal<Arc<Catalog>>,
-    pub(crate) jobs: ProcessLocal<Jobs>,
+/// The job, once a reader needs it.
+pub(crate) struct IntervalSaver {
     /// The time between two looks.
     tick: Arc<Mutex<Duration>>,
     saver: Mutex<Option<Waker>>,
 }
 
-impl Readers {
-    pub(crate) fn new(registry: Registry, catalog: Arc<Catalog>) -> Readers {
-        Readers {
-            registry: ProcessLocal::new(Arc::new(registry)),
-            catalog: ProcessLocal::new(catalog),
-            jobs: ProcessLocal::new(Jobs::new(Arc::new(SystemClock::default()))),
-            tick: Arc::new(Mutex::new(Duration::MAX)),
-            saver: Mutex::new(None),
-        }
+impl Default for IntervalSaver {
+    fn default() -> IntervalSaver {
+        IntervalSaver { tick: Arc::new(Mutex::new(Duration::MAX)), saver: Mutex::new(None) }
     }
+}
 
-    /// Refuses a call in a forked child. Call it before taking a lock, which no thread would release there.
-    #[inline]
-    pub(crate) fn check_process(&self) -> Result<(), Forked> {
-        self.catalog.owned().map(drop)
-    }
-
-    pub(crate) fn registry(&self) -> &Registry {
-        &self.registry
-    }
-
+impl IntervalSaver {
     /// Looks at all readers at least every half `interval` from now on.
-    pub(crate) fn look_within(&self, interval: Duration) -> Result<(), Error> {
+    pub(crate) fn look_within(
+        &self,
+        interval: Duration,
+        readers: &Arc<Registry>,
+        jobs: &Jobs,
+    ) -> Result<(), Error> {
         let mut saver = self.saver.lock();
         if saver.is_none() {
-            let (registry, tick) = (Arc::clone(&self.registry), self.tick.clone());
+            let (registry, tick) = (readers.clone(), self.tick.clone());
             let job = Job { stop_wait: Duration::MAX, ..Job::every("reader-saves", TICK_MIN) };
-            let started = self.jobs.start(job, move || {
+            let started = jobs.start(job, move || {
                 registry.save_due();
                 Next::After(*tick.lock())
             });
@@ -69,13 +51,5 @@ impl Readers {
             saver.iter().for_each(Waker::wake);
         }
         Ok(())
-    }
-}
-
-impl Drop for Readers {
-    fn drop(&mut self) {
-        if let Ok(jobs) = self.jobs.owned() {
-            jobs.stop();
-        }
     }
 }

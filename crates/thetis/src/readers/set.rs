@@ -133,7 +133,7 @@ impl ReaderSet {
 
     fn save_all(&self) -> Result<(), Error> {
         let cursors: Vec<_> = self.members.lock().by_name.values().cloned().collect();
-        cursors.iter().try_for_each(|cursor| match cursor.save() {
+        cursors.iter().try_for_each(|cursor| match cursor.save_at_close() {
             Err(Error::NoReader { .. }) => Ok(()),
             saved => saved,
         })

@@ -1,6 +1,8 @@
 //! One topic: its stream, and the one reader that is the engine's cursor. Owns when that reader is
 //! made: with the first read, so that a topic which is only written costs no more than its stream.
 
+use std::sync::Arc;
+
 use parking_lot::Mutex;
 
 use super::settings::ReadConsistency;
@@ -14,7 +16,7 @@ const CURSOR: &str = "walrus";
 /// A topic.
 pub(crate) struct Topic {
     pub(crate) stream: Stream,
-    reader: Mutex<Option<Reader>>,
+    reader: Mutex<Option<Arc<Reader>>>,
 }
 
 impl Topic {
@@ -23,14 +25,14 @@ impl Topic {
     }
 
     /// The cursor. What it has durably passed is trimmed.
-    pub(crate) fn reader(&self, consistency: ReadConsistency) -> Result<Reader, Error> {
+    pub(crate) fn reader(&self, consistency: ReadConsistency) -> Result<Arc<Reader>, Error> {
         let mut slot = self.reader.lock();
         if let Some(reader) = &*slot {
             return Ok(reader.clone());
         }
         let reader = self.stream.reader_with(CURSOR, consistency.saves())?;
         self.stream.trim_when_read(true)?;
-        Ok(slot.insert(reader).clone())
+        Ok(slot.insert(Arc::new(reader)).clone())
     }
 
     /// Entries not consumed; all of them while there is no cursor.

@@ -1,0 +1,92 @@
+//! What all handles of a directory share, and how the directory is closed: by a call, or when the last handle is dropped.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use thetis_catalog::Catalog;
+use thetis_os::{Forked, ProcessLocal};
+use thetis_types::Fault;
+use thetis_types::jobs::Jobs;
+
+use crate::SystemClock;
+use crate::blocking::BlockingQueue;
+use crate::error::Error;
+use crate::readers::{IntervalSaver, Registry};
+use crate::reclaimer::Reclaimer;
+
+/// In a forked child it leaks its parts, so that no part of the store is dropped there.
+pub(crate) struct OpenStore {
+    pub(crate) readers: ProcessLocal<Arc<Registry>>,
+    pub(crate) reclaimer: ProcessLocal<Arc<Reclaimer>>,
+    pub(crate) catalog: ProcessLocal<Arc<Catalog>>,
+    pub(crate) jobs: ProcessLocal<Jobs>,
+    pub(crate) saver: IntervalSaver,
+    /// The async appends that found no room, and all appends behind them.
+    pub(crate) appends: BlockingQueue,
+    /// False in a server, which decides itself how it ends.
+    pub(crate) closes_on_drop: AtomicBool,
+}
+
+impl OpenStore {
+    pub(crate) fn new(catalog: Arc<Catalog>) -> Result<OpenStore, Error> {
+        let readers = Arc::new(Registry::open(catalog.store().clone())?);
+        Ok(OpenStore {
+            reclaimer: ProcessLocal::new(Arc::new(Reclaimer::new(&catalog, &readers))),
+            readers: ProcessLocal::new(readers),
+            catalog: ProcessLocal::new(catalog),
+            jobs: ProcessLocal::new(Jobs::new(Arc::new(SystemClock::default()))),
+            saver: IntervalSaver::default(),
+            appends: BlockingQueue::default(),
+            closes_on_drop: AtomicBool::new(false),
+        })
+    }
+
+    /// Refuses a call in a forked child. Call it before taking a lock, which no thread would release there.
+    #[inline]
+    pub(crate) fn check_process(&self) -> Result<(), Forked> {
+        self.catalog.owned().map(drop)
+    }
+
+    /// Call it before anything that deletes records, now or later. Blocks.
+    pub(crate) fn expect_deletions(&self) {
+        // An earlier process may have ended before its reclaimer ran.
+        if self.reclaimer.start(&self.jobs) {
+            self.reclaimer.free_files();
+        }
+    }
+
+    pub(crate) fn flush(&self) -> Result<(), Error> {
+        let topics = self.catalog.list();
+        Ok(topics.iter().flat_map(|topic| topic.here()).try_for_each(|stream| stream.flush())?)
+    }
+
+    /// Saves no reader.
+    pub(crate) fn close(&self) -> Result<(), Error> {
+        self.appends.await_earlier();
+        self.reclaimer.finish();
+        let store = self.catalog.store();
+        store.engines().release();
+        let closed = store.close();
+        // After it, damage in the last change is told from a write that a crash tore. Where it fails
+        // nothing is lost.
+        let _ = store.meta().sweep();
+        closed.map_err(|error| Error::Flush { detail: error.to_string() })?;
+        let lost = store.meta().fault().filter(Fault::is_stopped);
+        lost.map_or(Ok(()), |lost| Err(Error::Flush { detail: lost.what }))
+    }
+}
+
+impl Drop for OpenStore {
+    fn drop(&mut self) {
+        let Ok(jobs) = self.jobs.owned() else { return };
+        jobs.stop();
+        self.appends.await_earlier();
+        if *self.closes_on_drop.get_mut() && !self.catalog.store().is_closed() {
+            // A program may go on with the catalog alone.
+            let is_shared = Arc::strong_count(&self.catalog) > 1;
+            if let Err(error) = if is_shared { self.flush() } else { self.close() } {
+                tracing::error!(%error, "a dropped directory could not be flushed");
+            }
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Frees local space without a call from the program. Its job starts with the first call that deletes records, so a program
+//! that only reads deletes nothing. Buckets are left to `Thetis::reclaim` and `Thetis::maintain`.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use thetis_catalog::{Catalog, TopicId};
+use thetis_types::Home;
+use thetis_types::jobs::{self, Job, Jobs};
+use thetis_wal::Reclaimed;
+
+use crate::readers::Registry;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+pub(crate) struct Reclaimer {
+    catalog: Weak<Catalog>,
+    readers: Arc<Registry>,
+    is_started: AtomicBool,
+    /// Locked during a round.
+    is_finished: Mutex<bool>,
+    /// The topics whose retention is applied: this process has set it, or appends to them.
+    retained: Mutex<BTreeSet<TopicId>>,
+    /// What was freed since `Thetis::reclaim` last reported it. Locked while files are freed.
+    pub(crate) unreported: Mutex<Reclaimed>,
+}
+
+impl Reclaimer {
+    pub(crate) fn new(catalog: &Arc<Catalog>, readers: &Arc<Registry>) -> Reclaimer {
+        Reclaimer {
+            catalog: Arc::downgrade(catalog),
+            readers: readers.clone(),
+            is_started: AtomicBool::new(false),
+            is_finished: Mutex::new(false),
+            retained: Mutex::default(),
+            unreported: Mutex::default(),
+        }
+    }
+
+    /// Returns whether this call has started the job. Does not block.
+    pub(crate) fn start(self: &Arc<Self>, jobs: &Jobs) -> bool {
+        if self.is_started.swap(true, Ordering::Relaxed) {
+            return false;
+        }
+        let reclaimer = self.clone();
+        let job = Job { stop_wait: Duration::MAX, ..Job::every("library-space", INTERVAL) };
+        if let Err(error) = jobs.start(job, move || reclaimer.round(false)) {
+            tracing::warn!(%error, "no thread can be started to free space");
+            self.is_started.store(false, Ordering::Relaxed);
+        }
+        true
+    }
+
+    pub(crate) fn apply_retention_of(self: &Arc<Self>, topic: TopicId, jobs: &Jobs) {
+        self.retained.lock().insert(topic);
+        self.start(jobs);
+    }
+
+    /// The last round. A short-lived process has no other.
+    pub(crate) fn finish(&self) {
+        self.round(true);
+    }
+
+    fn round(&self, is_last: bool) {
+        let mut is_finished = self.is_finished.lock();
+        let is_due = !*is_finished && self.is_started.load(Ordering::Relaxed);
+        *is_finished |= is_last;
+        let Some(catalog) = self.catalog.upgrade().filter(|_| is_due) else { return };
+        if let Err(error) = self.readers.trim_all(&catalog) {
+            jobs::failed("streams that are trimmed when read", error);
+        }
+        let retained = self.retained.lock().clone();
+        for id in retained {
+            // Without a retention of its own it would get a server's default.
+            let Some(topic) = catalog.get_by_id(id).filter(|it| it.sets_retention()) else {
+                self.retained.lock().remove(&id);
+                continue;
+            };
+            if let Err(error) = catalog.trimmer.retain_topic(&topic) {
+                jobs::failed(format_args!("topic {:?}", topic.name), error);
+            }
+        }
+        self.free_in(&catalog);
+    }
+
+    /// Removes the journal's files that hold only deleted records.
+    pub(crate) fn free_files(&self) {
+        let is_finished = self.is_finished.lock();
+        self.catalog.upgrade().filter(|_| !*is_finished).inspect(|it| self.free_in(it));
+    }
+
+    fn free_in(&self, catalog: &Catalog) {
+        let mut unreported = self.unreported.lock();
+        catalog.store().delete_abandoned();
+        match catalog.store().reclaim_in(Home::Journal) {
+            Ok(freed) => {
+                unreported.files += freed.files;
+                unreported.bytes += freed.bytes;
+            }
+            Err(error) => jobs::failed("the journal's files", error),
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! What a program may rely on without further calls: a drop flushes, readers skip nothing, space comes back, async calls yield.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
+
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use tempfile::{TempDir, tempdir};
+use thetis::{Durability, Error, Flush, Offset, Options, Retention, Saves, Stream, Thetis};
+use thetis_types::testing::eventually;
+
+/// Nothing reaches the disk unless it is asked for.
+fn open(dir: &TempDir) -> Thetis {
+    let mut options =
+        Options { durability: Durability::Memory, ..Options::default() }.flush(Flush::Never);
+    options.journal.file_bytes = 1 << 20;
+    Thetis::open_with(dir.path(), options).unwrap().0
+}
+
+fn filled(thetis: &Thetis, count: usize, bytes: usize) -> Stream {
+    let stream = thetis.stream("orders").unwrap();
+    for _ in 0..count {
+        stream.append(vec![0; bytes]).unwrap();
+    }
+    stream
+}
+
+fn poll_once<F: Future>(future: F) -> Poll<F::Output> {
+    pin!(future).poll(&mut Context::from_waker(Waker::noop()))
+}
+
+#[test]
+fn whichever_handle_is_dropped_last_flushes() {
+    let dir = tempdir().unwrap();
+    for run in 0..5 {
+        let thetis = open(&dir);
+        let stream = filled(&thetis, 0, 0);
+        let last: Box<dyn Send> = match run {
+            0 => Box::new(thetis.clone()),
+            1 => Box::new(stream.reader("r").unwrap()),
+            2 => Box::new(stream.follow(Offset(0)).unwrap()),
+            3 => Box::new(thetis.maintain(Duration::from_secs(3_600)).unwrap()),
+            _ => Box::new(thetis.catalog().clone()),
+        };
+        filled(&thetis, 100, 10);
+        drop((thetis, stream, last));
+        assert_eq!(open(&dir).stream("orders").unwrap().end(), Offset(100 * (run + 1)));
+    }
+}
+
+#[test]
+fn flushed_records_outlast_a_crash() {
+    let dir = tempdir().unwrap();
+    // A server's directory is not flushed when it is dropped.
+    let options =
+        Options { durability: Durability::Memory, ..Options::default() }.flush(Flush::Never);
+    let (thetis, _) = Thetis::open_unloaded(dir.path(), options, None).unwrap();
+    thetis.catalog().load().unwrap();
+    assert_eq!(filled(&thetis, 100, 10).flush().unwrap(), Offset(100));
+    drop(thetis);
+    assert_eq!(open(&dir).stream("orders").unwrap().end(), Offset(100));
+}
+
+#[test]
+fn the_timer_saves_only_what_a_later_read_has_confirmed() {
+    let dir = tempdir().unwrap();
+    let saves = Saves::Every { records: 1_000, interval: Some(Duration::from_millis(2)) };
+    let reader = filled(&open(&dir), 10, 1).reader_with("r", saves).unwrap();
+    assert_eq!([4, 6].map(|bytes| reader.read_batch(bytes).unwrap().len()), [4, 6]);
+    eventually("the first batch is saved", || reader.saved() > Offset(0));
+    assert_eq!((reader.saved(), reader.position()), (Offset(4), Offset(10)));
+    assert_eq!(reader.read_next().unwrap(), None);
+    eventually("the second batch is saved", || reader.saved() == Offset(10));
+}
+
+#[test]
+fn a_worker_saves_nothing_past_the_record_of_another() {
+    let dir = tempdir().unwrap();
+    let saves = Saves::Every { records: 1, interval: None };
+    let quick = filled(&open(&dir), 10, 1).reader_with("r", saves).unwrap();
+    let slow = quick.clone();
+    for worker in [&quick, &slow, &quick, &quick, &quick] {
+        worker.read_next().unwrap();
+    }
+    assert_eq!(quick.saved(), Offset(1));
+    slow.read_next().unwrap();
+    assert_eq!(quick.saved(), Offset(4));
+    drop(slow);
+    quick.read_next().unwrap();
+    assert_eq!(quick.saved(), Offset(6));
+}
+
+#[test]
+fn a_manual_reader_continues_at_its_commit() {
+    let dir = tempdir().unwrap();
+    let thetis = open(&dir);
+    let reader = filled(&thetis, 10, 1).manual_reader("r").unwrap();
+    reader.read_batch(5).unwrap();
+    assert!(matches!(reader.commit(Offset(6)), Err(Error::PastEnd { .. })));
+    reader.commit(Offset(3)).unwrap();
+    reader.commit(Offset(2)).unwrap();
+    assert_eq!(reader.read_next().unwrap().unwrap().offset, Offset(5));
+    drop(reader);
+    thetis.close().unwrap();
+    assert_eq!(open(&dir).stream("orders").unwrap().readers()[0].position, Offset(3));
+}
+
+fn journal_files(dir: &TempDir) -> usize {
+    let paths = std::fs::read_dir(dir.path().join("journal")).unwrap().map(|it| it.unwrap().path());
+    paths.filter(|it| it.extension().is_some_and(|it| it == "journal")).count()
+}
+
+#[test]
+fn short_runs_free_what_they_delete() {
+    let ways: [fn(&Thetis, &Stream, bool); 4] = [
+        |_, stream, _| _ = stream.trim(stream.end()).unwrap(),
+        |thetis, _, _| thetis.delete("orders").unwrap(),
+        |_, stream, is_first_run| {
+            if is_first_run {
+                stream.set_retention(Retention { age: None, bytes: Some(1) }).unwrap();
+            }
+        },
+        |_, stream, is_first_run| {
+            if is_first_run {
+                stream.trim_when_read(true).unwrap();
+            }
+            stream.reader("r").unwrap().read_batch(usize::MAX).unwrap();
+        },
+    ];
+    for (number, delete) in ways.into_iter().enumerate() {
+        let dir = tempdir().unwrap();
+        for run in 0..4 {
+            let thetis = open(&dir);
+            delete(&thetis, &filled(&thetis, 30, 100_000), run == 0);
+        }
+        let files = journal_files(&dir);
+        assert!(files <= 4, "way {number} leaves {files} files");
+    }
+}
+
+#[test]
+fn a_long_run_frees_space_and_reports_it() {
+    let dir = tempdir().unwrap();
+    let thetis = open(&dir);
+    let stream = filled(&thetis, 50, 100_000);
+    let files = journal_files(&dir);
+    stream.set_retention(Retention { age: None, bytes: Some(1) }).unwrap();
+    eventually("files are freed", || journal_files(&dir) < files);
+    assert!(thetis.reclaim().unwrap().files > 0);
+    assert_eq!(thetis.faults(), []);
+}
+
+#[test]
+fn an_async_append_that_has_to_wait_yields() {
+    let dir = tempdir().unwrap();
+    let thetis = open(&dir);
+    let stream = filled(&thetis, 1, 1);
+    let topic = thetis.catalog().get("orders").unwrap();
+    let _pause = topic.partition(0).unwrap().depart().unwrap();
+    // The pause ends in a refusal, which a blocking poll would return.
+    assert!((0..5).any(|_| poll_once(stream.append_async("x")).is_pending()));
+}
+
+#[tokio::test]
+async fn dropped_futures_lose_no_record_and_keep_the_order() {
+    let dir = tempdir().unwrap();
+    let stream = open(&dir).stream("orders").unwrap();
+    for number in 0..60_u8 {
+        // The large ones wait for a file of their own.
+        let value = [number].repeat(if number % 20 == 15 { 2 << 20 } else { 1 });
+        match number % 7 {
+            6 => _ = stream.append(value).unwrap(),
+            _ => drop(poll_once(stream.append_async(value))),
+        }
+    }
+    drop(stream);
+    let mut follow = open(&dir).stream("orders").unwrap().follow_async(Offset(0)).unwrap();
+    for number in 0..60 {
+        let next = match poll_once(follow.next()) {
+            Poll::Ready(next) => next,
+            Poll::Pending => follow.next().await,
+        };
+        assert_eq!(next.unwrap().unwrap().value[0], number);
+    }
+}
