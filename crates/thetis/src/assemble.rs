@@ -79,7 +79,7 @@ pub(crate) fn assemble(
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
     check_directory(dir, &options, opener)?;
     std::fs::create_dir_all(dir).map_err(directory)?;
-    let disk = Arc::new(OsDisk::new(dir.join(JOURNAL)).map_err(directory)?);
+    let disk = Arc::new(OsDisk::new(dir.join(JOURNAL)).map_err(directory)?.with_shared_reserve());
     let open = || JournalWal::open(disk.clone(), options.journal.clone());
     let (opened, meta) = beside_meta(dir, &clock, || when_free(open, is_journal_held));
     let (wal, recovery) = opened?;

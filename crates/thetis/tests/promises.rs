@@ -183,3 +183,14 @@ async fn dropped_futures_lose_no_record_and_keep_the_order() {
         assert_eq!(next.unwrap().unwrap().value[0], number);
     }
 }
+
+#[test]
+fn stores_share_their_reserve_of_descriptors() {
+    let dirs = [(); 20].map(|()| tempdir().unwrap());
+    let _stores = dirs.each_ref().map(open);
+    let descriptors = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+    let reserved = descriptors
+        .filter(|it| it.path().read_link().is_ok_and(|it| it.ends_with("dev/null")))
+        .count();
+    assert!((16..100).contains(&reserved), "{reserved} descriptors are reserved");
+}

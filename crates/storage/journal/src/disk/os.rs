@@ -69,7 +69,7 @@ pub struct OsDisk {
     /// For cold reads, where the kernel allows them.
     rings: Mutex<Option<Arc<Rings>>>,
     device: Arc<Device>,
-    reserve: Reserve,
+    reserve: Arc<Reserve>,
     opened: Instant,
     timer: Arc<CallTimer>,
 }
@@ -130,10 +130,16 @@ impl OsDisk {
             mapped: AtomicBool::new(false),
             copies_on_write: AtomicBool::new(false),
             rings: Mutex::new(None),
-            reserve: Reserve::default(),
+            reserve: Arc::default(),
             opened,
             timer: Arc::new(CallTimer::new(move || opened.elapsed())),
         })
+    }
+
+    /// Shares the reserve of descriptors within the process, which may have very many stores.
+    #[must_use]
+    pub fn with_shared_reserve(self) -> OsDisk {
+        OsDisk { reserve: Reserve::of_process(), ..self }
     }
 
     /// The directory, unless it is another store's.
