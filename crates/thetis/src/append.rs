@@ -1,5 +1,7 @@
 //! Gives an append its offsets, in the order of the calls. A blocking call waits for room itself; an async one leaves that to a queue.
 
+use std::fmt;
+
 use thetis_catalog::{AppendSource, Catalog, Topic};
 use thetis_os::ProcessLocal;
 use thetis_stream::error::Refusal;
@@ -78,6 +80,12 @@ fn place(
 #[must_use = "the append is not acknowledged before this is waited for"]
 pub struct Appending {
     inner: ProcessLocal<thetis_stream::Appending>,
+}
+
+impl fmt::Debug for Appending {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Appending").field("range", &self.range()).finish_non_exhaustive()
+    }
 }
 
 impl Appending {

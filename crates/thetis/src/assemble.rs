@@ -37,6 +37,11 @@ use crate::recover::RECOVERED_CLUSTER_FILE;
 
 const JOURNAL: &str = "journal";
 
+/// Whether `dir` certainly has no part of a store. Opening it reports a single missing part, or a refused access.
+pub(crate) fn has_no_store(dir: &Path) -> bool {
+    [JOURNAL, EMBEDDED_FILE].iter().all(|part| dir.join(part).try_exists().is_ok_and(|it| !it))
+}
+
 /// The longest that an open waits for what this process is letting go of, about.
 const IN_USE_WAIT_MAX: Duration = Duration::from_secs(5);
 

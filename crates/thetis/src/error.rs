@@ -20,6 +20,17 @@ pub enum Error {
         #[source]
         source: std::io::Error,
     },
+    /// The directory has no store, and none was created.
+    #[error("{path} has no store; check the path, or create one with Thetis::open")]
+    NoStore {
+        /// The directory.
+        path: String,
+    },
+    /// A reader would wait for ever.
+    #[error(
+        "no more records will come: the stream is sealed or deleted, or its directory is closed"
+    )]
+    Ended,
     /// Space was not reclaimed; a later call tries again.
     #[error("could not reclaim space: {detail}")]
     Space {
@@ -281,7 +292,8 @@ impl Error {
             Error::Open(OpenError::Record { .. })
             | Error::Framing { .. }
             | Error::ReaderRecord { .. } => ErrorKind::Corrupt,
-            Error::NoReader { .. } => ErrorKind::NotFound,
+            Error::NoReader { .. } | Error::NoStore { .. } => ErrorKind::NotFound,
+            Error::Ended => ErrorKind::Sealed,
             Error::TooManyReaders { .. } => ErrorKind::Throttled,
             Error::Catalog(error) => error.kind(),
             Error::Append(error) => error.kind(),

@@ -3,6 +3,7 @@
 //! Several such directories under one root, by key, are named in `crate::keyed`.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,7 +17,7 @@ use thetis_types::Durability;
 use thetis_wal::journal::JournalWal;
 use thetis_wal::{AppendError, OpenWal, Reclaimed};
 
-use crate::assemble::{Assembled, Opener, assemble};
+use crate::assemble::{Assembled, Opener, assemble, has_no_store};
 use crate::error::Error;
 use crate::keyed::keyed_dir;
 use crate::open_store::OpenStore;
@@ -117,6 +118,12 @@ pub struct Thetis {
     pub(crate) store: Arc<OpenStore>,
 }
 
+impl fmt::Debug for Thetis {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Thetis").finish_non_exhaustive()
+    }
+}
+
 impl Thetis {
     /// Opens `dir` with the default options, and creates it if it does not exist. If this process has just
     /// dropped the directory, unfinished appends may still use it; the call waits up to 5 s for them.
@@ -134,6 +141,20 @@ impl Thetis {
     /// As [`Thetis::open`].
     pub fn open_with(dir: impl AsRef<Path>, options: Options) -> Result<(Thetis, Opened), Error> {
         Thetis::open_restored(dir, options, "")
+    }
+
+    /// [`Thetis::open_with`] that creates nothing, so a mistyped path or a missing mount does not look like an empty log.
+    ///
+    /// # Errors
+    /// [`Error::NoStore`], or as [`Thetis::open`].
+    pub fn open_existing(
+        dir: impl AsRef<Path>,
+        options: Options,
+    ) -> Result<(Thetis, Opened), Error> {
+        if has_no_store(dir.as_ref()) {
+            return Err(Error::NoStore { path: dir.as_ref().display().to_string() });
+        }
+        Thetis::open_with(dir, options)
     }
 
     /// [`Thetis::open_with`] for servers, which returns before streams are loaded, of which there may be very many.

@@ -9,12 +9,12 @@ pub(crate) mod record;
 mod saver;
 mod set;
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_catalog::Topic;
 use thetis_cursor::bookmark::Bookmarks;
-use thetis_stream::Store;
+use thetis_stream::{Lifecycle, Store};
 use thetis_types::Offset;
 
 pub use cursor::READER_BATCH_RECORDS_MAX;
@@ -24,7 +24,6 @@ pub use set::{READER_NAME_BYTES_MAX, READERS_MAX};
 pub(crate) use set::{ReaderSet, Registry};
 
 use crate::error::Error;
-use crate::open_store::OpenStore;
 use crate::records::Record;
 use crate::stream::Stream;
 
@@ -66,19 +65,27 @@ pub struct ReaderInfo {
 /// the position.
 #[derive(Clone)]
 pub struct Reader {
-    topic: Arc<Topic>,
     set: Arc<ReaderSet>,
     cursor: Arc<Cursor>,
     /// `None` for a manual reader.
     saves: Option<Saves>,
     id: ReaderHandleId,
-    /// Keeps the thread that saves alive, and the directory open.
-    store: Arc<OpenStore>,
+    /// Keeps the directory open.
+    stream: Stream,
+}
+
+impl fmt::Debug for Reader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Reader")
+            .field("stream", &self.stream)
+            .field("name", &self.name())
+            .finish_non_exhaustive()
+    }
 }
 
 impl Reader {
     pub(crate) fn open(stream: &Stream, name: &str, saves: Option<Saves>) -> Result<Reader, Error> {
-        let store = stream.store.clone();
+        let store = &stream.store;
         let set = store.readers.of(&stream.inner);
         let cursor = set.open(name)?;
         if let Some(Saves::Every { interval: Some(interval), .. }) = saves {
@@ -88,8 +95,7 @@ impl Reader {
         if set.trims() {
             store.expect_deletions();
         }
-        let topic = stream.topic.clone();
-        Ok(Reader { topic, set, cursor, saves, id: ReaderHandleId::default(), store })
+        Ok(Reader { set, cursor, saves, id: ReaderHandleId::default(), stream: stream.clone() })
     }
 
     /// Its name.
@@ -105,6 +111,29 @@ impl Reader {
     /// metadata store failed. The reader has not moved; call again.
     pub fn read_next(&self) -> Result<Option<Record>, Error> {
         Ok(self.take(Want::ONE)?.pop())
+    }
+
+    /// [`Reader::read_next`] that waits up to `timeout` for a record.
+    ///
+    /// # Errors
+    /// As [`Reader::read_next`], or [`Error::Ended`] if none can come any more.
+    pub fn next_within(&self, timeout: Duration) -> Result<Option<Record>, Error> {
+        self.stream.store.check_process()?;
+        let (stream, store) = (&self.stream.inner, self.stream.store.catalog.store());
+        let deadline = store.clock().monotonic().saturating_add(timeout);
+        loop {
+            // Both before the read, so that no record falls between them.
+            let has_ended = stream.lifecycle() != Lifecycle::Active || store.is_closed();
+            let end = stream.visible_end();
+            let left = deadline.saturating_sub(store.clock().monotonic());
+            match self.read_next()? {
+                None if has_ended && (end >= stream.committed_end() || store.is_closed()) => {
+                    return Err(Error::Ended);
+                }
+                None if !left.is_zero() => _ = stream.block_beyond(end, Some(left)),
+                next => return Ok(next),
+            }
+        }
     }
 
     /// Returns the next records: as many as fit into `bytes_max` bytes, but at least one and at most
@@ -129,7 +158,7 @@ impl Reader {
     /// # Errors
     /// As [`Reader::read_next`].
     pub fn peek(&self) -> Result<Option<Record>, Error> {
-        self.store.check_process()?;
+        self.stream.store.check_process()?;
         Ok(self.cursor.peek(Want::ONE)?.pop())
     }
 
@@ -146,7 +175,7 @@ impl Reader {
         bytes_max: usize,
         records_max: usize,
     ) -> Result<Vec<Record>, Error> {
-        self.store.check_process()?;
+        self.stream.store.check_process()?;
         self.cursor.peek(Want { bytes_max, records_max })
     }
 
@@ -156,7 +185,7 @@ impl Reader {
     /// [`Error::Trimmed`] below the start, [`Error::PastEnd`] past the end, or the metadata store failed. The reader
     /// has not moved.
     pub fn seek(&self, to: Offset) -> Result<(), Error> {
-        self.store.check_process()?;
+        self.stream.store.check_process()?;
         self.set.seek(&self.cursor, to)
     }
 
@@ -166,7 +195,7 @@ impl Reader {
     /// # Errors
     /// [`Error::PastEnd`] if `next` is past [`Reader::position`], or the metadata store failed: call again.
     pub fn commit(&self, next: Offset) -> Result<(), Error> {
-        self.store.check_process()?;
+        self.stream.store.check_process()?;
         self.cursor.commit(next)
     }
 
@@ -175,7 +204,7 @@ impl Reader {
     /// # Errors
     /// The metadata store failed: call again.
     pub fn save(&self) -> Result<(), Error> {
-        self.store.check_process()?;
+        self.stream.store.check_process()?;
         self.cursor.save()
     }
 
@@ -198,11 +227,11 @@ impl Reader {
     }
 
     fn take(&self, want: Want) -> Result<Vec<Record>, Error> {
-        self.store.check_process()?;
+        self.stream.store.check_process()?;
         let Taken { records, wants_trim } = self.cursor.take(want, self.saves, &self.id)?;
         if wants_trim {
             // The records in hand matter more than the space: a later trim goes on.
-            let _ = self.set.trim_passed(&self.store.catalog, &self.topic);
+            let _ = self.set.trim_passed(&self.stream.store.catalog, &self.stream.topic);
         }
         Ok(records)
     }

@@ -1,5 +1,6 @@
 //! Reads a stream from an offset: to its end, or following its tail. Named readers are in `readers`.
 
+use std::fmt;
 use std::time::Duration;
 
 use thetis_catalog::Format;
@@ -35,6 +36,12 @@ pub struct Records {
     bytes: usize,
     fetched: Fetched,
     has_failed: bool,
+}
+
+impl fmt::Debug for Records {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Records").field("stream", &self.stream).finish_non_exhaustive()
+    }
 }
 
 impl Records {
@@ -109,6 +116,7 @@ impl Iterator for Records {
 }
 
 /// An iterator over records that waits for new ones; see [`Stream::follow`].
+#[derive(Debug)]
 pub struct Follow {
     pub(crate) records: Records,
 }
@@ -155,6 +163,12 @@ pub struct FollowAsync {
     records: Records,
     /// It outlasts a future that is dropped.
     reading: Option<PendingCall<Result<Read, Error>>>,
+}
+
+impl fmt::Debug for FollowAsync {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FollowAsync").field("records", &self.records).finish_non_exhaustive()
+    }
 }
 
 impl FollowAsync {

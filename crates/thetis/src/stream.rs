@@ -1,5 +1,6 @@
 //! A stream as an application sees it: append, read forward, follow the tail, trim.
 
+use std::fmt;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
@@ -34,6 +35,12 @@ pub struct Stream {
     /// Only for a plain topic that has a retention. A server applies that of other topics.
     pub(crate) starts_retention: Option<Arc<Once>>,
     pub(crate) store: Arc<OpenStore>,
+}
+
+impl fmt::Debug for Stream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Stream").field("name", &self.topic.name).finish_non_exhaustive()
+    }
 }
 
 impl Stream {

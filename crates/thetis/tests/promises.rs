@@ -194,3 +194,32 @@ fn stores_share_their_reserve_of_descriptors() {
         .count();
     assert!((16..100).contains(&reserved), "{reserved} descriptors are reserved");
 }
+
+#[test]
+fn a_reader_waits_for_a_record_until_none_can_come() {
+    let ends: [fn(&Thetis, &Stream); 2] =
+        [|_, stream| _ = stream.seal().unwrap(), |thetis, _| thetis.clone().close().unwrap()];
+    for end in ends {
+        let dir = tempdir().unwrap();
+        let thetis = open(&dir);
+        let stream = filled(&thetis, 0, 0);
+        let reader = stream.reader("r").unwrap();
+        assert_eq!(reader.next_within(Duration::from_millis(1)).unwrap(), None);
+        let worker =
+            std::thread::spawn(move || [(); 2].map(|()| reader.next_within(Duration::MAX)));
+        stream.append("x").unwrap();
+        eventually("the record is read", || stream.readers()[0].unread == 0);
+        end(&thetis, &stream);
+        assert!(matches!(worker.join().unwrap(), [Ok(Some(_)), Err(Error::Ended)]));
+    }
+}
+
+#[test]
+fn only_an_existing_store_opens_as_one() {
+    let dir = tempdir().unwrap();
+    let opened = Thetis::open_existing(&dir, Options::default());
+    assert!(matches!(opened, Err(Error::NoStore { .. })));
+    assert_eq!(dir.path().read_dir().unwrap().count(), 0);
+    filled(&open(&dir), 1, 1);
+    assert_eq!(Thetis::open_existing(&dir, Options::default()).unwrap().0.names(), ["orders"]);
+}
