@@ -267,8 +267,13 @@ pub(crate) fn run(command: &SchemaCommand) -> Result<Exit, Failure> {
             let node = target.admin.node()?;
             let detail = match target.owner()? {
                 OwnerName::Subject(SubjectName { subject }) => {
-                    // No subject has so many versions.
-                    let version = version.try_into().unwrap_or(u32::MAX);
+                    let too_high = |_| {
+                        Failure::usage(format!(
+                            "version is {version}; it must be at most {}",
+                            u32::MAX
+                        ))
+                    };
+                    let version = version.try_into().map_err(too_high)?;
                     node.call(subjects::SHOW_VERSION, &SubjectVersion { subject, version })?
                 }
                 OwnerName::Topic(TopicName { topic }) => {

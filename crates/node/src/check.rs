@@ -69,7 +69,25 @@ pub(crate) fn storage_access(data: &Path, objects_url: Option<&str>) -> io::Resu
         access(file, Access::READ_OK | Access::WRITE_OK)?;
     }
     let objects = objects_url.and_then(|url| url.strip_prefix("file://"));
-    objects.map_or(Ok(()), |path| creatable_directory(Path::new(path)))
+    objects.map_or(Ok(()), |path| bucket_access(Path::new(path)))
+}
+
+/// Checks the upper levels of a directory of objects, which is where a start reads and writes.
+fn bucket_access(root: &Path) -> io::Result<()> {
+    const ENTRIES_MAX: usize = 10_000;
+    creatable_directory(root)?;
+    let mut paths = vec![root.to_owned()];
+    for next in 0..ENTRIES_MAX {
+        let Some(path) = paths.get(next) else { break };
+        if path.is_dir() {
+            writable_directory(path)?;
+            let entries = path.read_dir()?.flatten().filter(|it| it.file_name() != "lost+found");
+            paths.extend(entries.take(ENTRIES_MAX - paths.len()).map(|it| it.path()));
+        } else if path.exists() {
+            access(path, Access::READ_OK)?;
+        }
+    }
+    Ok(())
 }
 
 /// A node creates the file, but not its directory.

@@ -368,8 +368,8 @@ async fn open_storage(
         };
         let storage = opened.map_err(|error| {
             match storage_access(&settings.data_dir, settings.objects_url.0.as_deref()) {
-                Ok(()) => error,
-                Err(cause) => error.explain_access(&cause),
+                Err(cause) if error.remedy().is_none() => error.explain_access(&cause),
+                _ => error,
             }
         })?;
         Ok((storage, port))

@@ -159,4 +159,16 @@ fn a_directory_of_another_user_is_refused_with_the_remedy() {
         let said = shell.ends(command, code).concat();
         assert!(said.contains("chown -R 65532:7"), "{line}: {said}");
     }
+    // Only a directory inside the bucket is another user's.
+    let own = shell.home.path().join("own");
+    fs::create_dir_all(own.join("bucket/~unfinished")).unwrap();
+    for directory in [own.clone(), own.join("bucket")] {
+        std::os::unix::fs::chown(directory, Some(65532), None).unwrap();
+    }
+    fs::set_permissions(own.join("bucket/~unfinished"), Permissions::from_mode(0o700)).unwrap();
+    let mut command = shell
+        .command(&format!("{serve} --data own/data --objects file://{}/bucket", own.display()));
+    command.uid(65532).gid(7);
+    let said = shell.ends(command, 1).concat();
+    assert!(said.contains("chown -R 65532:7"), "{said}");
 }
