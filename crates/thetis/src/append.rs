@@ -1,6 +1,7 @@
 //! Gives an append its offsets, in the order of the calls. A blocking call waits for room itself; an async one leaves that to a queue.
 
 use std::fmt;
+use std::sync::atomic::Ordering;
 
 use thetis_catalog::{AppendSource, Catalog, Topic};
 use thetis_os::ProcessLocal;
@@ -12,26 +13,27 @@ use crate::blocking::PendingCall;
 use crate::error::Error;
 use crate::stream::Stream;
 
-/// The memory of queued appends from which async ones are refused. Their callers may have given up long ago.
-const QUEUED_BYTES_MAX: u64 = 256 << 20;
-
 impl Stream {
     pub(crate) fn submit(&self, append: Append) -> Result<Appending, Error> {
         self.begin_append()?;
         match self.store.appends.bytes() {
-            0 => place(&self.store.catalog, &self.topic, &self.inner, append),
+            0 => {
+                let is_async = self.store.is_async.load(Ordering::Relaxed);
+                place(&self.store.catalog, &self.topic, &self.inner, append, is_async)
+            }
             _ => self.enqueue(append)?.wait(),
         }
     }
 
     pub(crate) async fn submit_async(&self, entry: Entry) -> Result<Receipt, Error> {
         self.begin_append()?;
+        self.store.is_async.store(true, Ordering::Relaxed);
         let partition = self.store.catalog.partition(&self.inner);
         let checked = partition.check(&self.topic, AppendSource::Library, Append::of(entry))?;
         let placed = match self.store.appends.bytes() {
             0 => partition.admit(&checked)?.try_place(&mut AppendBackoff::default())?,
-            bytes @ QUEUED_BYTES_MAX.. => {
-                let why = Refusal::InFlightBytes { bytes, max: QUEUED_BYTES_MAX };
+            bytes if bytes >= self.store.queued_bytes_max => {
+                let why = Refusal::InFlightBytes { bytes, max: self.store.queued_bytes_max };
                 return Err(AppendError::Refused { stream: self.inner.id(), why }.into());
             }
             _ => None,
@@ -59,21 +61,33 @@ impl Stream {
         let (catalog, topic, stream) =
             (self.store.catalog.clone(), self.topic.clone(), self.inner.clone());
         self.store.appends.push(append.entry.payload.len() as u64, move || {
-            place(&catalog, &topic, &stream, append).map(Appending::started)
+            place(&catalog, &topic, &stream, append, true).map(Appending::started)
         })
     }
 }
 
+/// The stream's own wait for room holds its lock, which async calls take too. So beside them, this waits between attempts.
 #[inline]
 fn place(
     catalog: &Catalog,
     topic: &Topic,
     stream: &thetis_stream::Stream,
     append: Append,
+    is_beside_async: bool,
 ) -> Result<Appending, Error> {
     let partition = catalog.partition(stream);
     let checked = partition.check(topic, AppendSource::Library, append)?;
-    Ok(Appending { inner: ProcessLocal::new(partition.admit(&checked)?.place()?) })
+    let admitted = partition.admit(&checked)?;
+    if !is_beside_async {
+        return Ok(Appending { inner: ProcessLocal::new(admitted.place()?) });
+    }
+    let mut backoff = AppendBackoff::default();
+    loop {
+        match admitted.try_place(&mut backoff)? {
+            Some(placed) => return Ok(Appending { inner: ProcessLocal::new(placed) }),
+            None => std::thread::sleep(backoff.pause()),
+        }
+    }
 }
 
 /// An append in progress. Await it, or call [`Appending::wait`]. Dropping it does not undo the append.

@@ -39,7 +39,10 @@ const JOURNAL: &str = "journal";
 
 /// Whether `dir` certainly has no part of a store. Opening it reports a single missing part, or a refused access.
 pub(crate) fn has_no_store(dir: &Path) -> bool {
-    [JOURNAL, EMBEDDED_FILE].iter().all(|part| dir.join(part).try_exists().is_ok_and(|it| !it))
+    let is_missing = |error: std::io::Error| error.kind() == NotFound;
+    let is_own = |file: std::fs::DirEntry| file.path().extension().is_some_and(|it| it == JOURNAL);
+    dir.join(EMBEDDED_FILE).metadata().map_or_else(is_missing, |it| it.len() == 0)
+        && dir.join(JOURNAL).read_dir().map_or_else(is_missing, |it| !it.flatten().any(is_own))
 }
 
 /// The longest that an open waits for what this process is letting go of, about.

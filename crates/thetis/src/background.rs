@@ -54,7 +54,7 @@ impl Thetis {
     ) -> std::io::Result<Vec<Waker>> {
         let store = self.store.clone();
         jobs.start(Job::every("reader-trims", interval), move || {
-            if let Err(error) = store.readers.trim_all(&store.catalog) {
+            if let Err(error) = store.readers.trim_all(&store.catalog, 0) {
                 jobs::failed("streams that are trimmed when read", error);
             }
         })?;

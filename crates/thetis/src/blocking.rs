@@ -24,6 +24,7 @@ struct QueuedCalls {
     /// `None` while there is no thread.
     waiting: Mutex<Option<VecDeque<QueuedCall>>>,
     bytes: AtomicU64,
+    thread: Mutex<Option<thread::ThreadId>>,
 }
 
 type QueuedCall = Box<dyn FnOnce() + Send>;
@@ -74,6 +75,11 @@ impl BlockingQueue {
 
     /// Blocks until the calls that were pushed so far have finished.
     pub(crate) fn await_earlier(&self) {
+        // A waker may own its task, and so drop the last handle on the queue's own thread.
+        if *self.0.thread.lock() == Some(thread::current().id()) {
+            return std::iter::from_fn(|| self.0.waiting.lock().as_mut()?.pop_front())
+                .for_each(|call| call());
+        }
         // A push fails only if there is no thread, and then there is no call.
         if self.bytes() > 0
             && let Ok(pending) = self.push(0, || ())
@@ -85,6 +91,7 @@ impl BlockingQueue {
 
 impl QueuedCalls {
     fn run(&self) {
+        *self.thread.lock() = Some(thread::current().id());
         loop {
             let mut waiting = self.waiting.lock();
             let Some(call) = waiting.as_mut().and_then(VecDeque::pop_front) else {
@@ -119,5 +126,22 @@ impl<T> Future for PendingCall<T> {
             return Poll::Pending;
         };
         Poll::Ready(result.unwrap_or_else(|panic| resume_unwind(panic)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn its_own_thread_can_wait_for_the_queue() {
+        let queue = Arc::new(BlockingQueue::default());
+        let same = queue.clone();
+        let outer = queue.push(0, move || {
+            let inner = same.push(0, || 7).unwrap();
+            same.await_earlier();
+            inner.wait()
+        });
+        assert_eq!(outer.unwrap().wait(), 7);
     }
 }

@@ -197,8 +197,9 @@ impl Thetis {
         bookkeeper: Option<OpenWal>,
         opener: Opener<'_>,
     ) -> Result<(Thetis, Recovery), Error> {
+        let queued_bytes_max = options.journal.tail_cache_bytes.saturating_mul(2);
         let Assembled { catalog, wal, recovery } = assemble(dir, options, bookkeeper, opener)?;
-        let store = Arc::new(OpenStore::new(catalog.clone())?);
+        let store = Arc::new(OpenStore::new(catalog.clone(), queued_bytes_max)?);
         Ok((Thetis { catalog, wal, store }, recovery))
     }
 
@@ -309,7 +310,7 @@ impl Thetis {
     /// are due, but wait for [`Thetis::confirm_restore`].
     pub fn reclaim(&self) -> Result<Reclaimed, Error> {
         self.store.check_process()?;
-        self.store.readers.trim_all(&self.catalog)?;
+        self.store.readers.trim_all(&self.catalog, 0)?;
         self.catalog.retain_chosen();
         let mut unreported = self.store.reclaimer.unreported.lock();
         let mut reclaimed = self.catalog.store().reclaim().map_err(|error| {

@@ -23,12 +23,16 @@ pub(crate) struct OpenStore {
     pub(crate) saver: IntervalSaver,
     /// The async appends that found no room, and all appends behind them.
     pub(crate) appends: BlockingQueue,
+    /// The memory of that queue from which async appends are refused. Their callers may have given up long ago.
+    pub(crate) queued_bytes_max: u64,
+    /// Whether the program has made an async call.
+    pub(crate) is_async: AtomicBool,
     /// False in a server, which decides itself how it ends.
     pub(crate) closes_on_drop: AtomicBool,
 }
 
 impl OpenStore {
-    pub(crate) fn new(catalog: Arc<Catalog>) -> Result<OpenStore, Error> {
+    pub(crate) fn new(catalog: Arc<Catalog>, queued_bytes_max: u64) -> Result<OpenStore, Error> {
         let readers = Arc::new(Registry::open(catalog.store().clone())?);
         Ok(OpenStore {
             reclaimer: ProcessLocal::new(Arc::new(Reclaimer::new(&catalog, &readers))),
@@ -37,6 +41,8 @@ impl OpenStore {
             jobs: ProcessLocal::new(Jobs::new(Arc::new(SystemClock::default()))),
             saver: IntervalSaver::default(),
             appends: BlockingQueue::default(),
+            queued_bytes_max,
+            is_async: AtomicBool::new(false),
             closes_on_drop: AtomicBool::new(false),
         })
     }

@@ -18,6 +18,7 @@ use thetis_stream::{Lifecycle, Store};
 use thetis_types::Offset;
 
 pub use cursor::READER_BATCH_RECORDS_MAX;
+pub(crate) use cursor::TRIM_AFTER_BYTES;
 use cursor::{Cursor, ReaderHandleId, Taken, Want};
 pub(crate) use saver::IntervalSaver;
 pub use set::{READER_NAME_BYTES_MAX, READERS_MAX};
@@ -36,7 +37,7 @@ pub enum Saves {
     Each,
     /// From time to time, and only for records of earlier reads: at least once. After a crash some records are
     /// returned again, none is skipped. Records count as finished when the [`Reader`] that returned them reads again, even
-    /// at the end of the stream. So give each worker a clone of its own.
+    /// at the end of the stream, or is dropped without a panic. So give each worker a clone of its own.
     Every {
         /// The most records that are returned again, or all from the oldest unfinished batch on if those are more. Zero
         /// counts as one.
@@ -69,6 +70,7 @@ pub struct Reader {
     cursor: Arc<Cursor>,
     /// `None` for a manual reader.
     saves: Option<Saves>,
+    _manual: Option<Arc<()>>,
     id: ReaderHandleId,
     /// Keeps the directory open.
     stream: Stream,
@@ -95,7 +97,15 @@ impl Reader {
         if set.trims() {
             store.expect_deletions();
         }
-        Ok(Reader { set, cursor, saves, id: ReaderHandleId::default(), stream: stream.clone() })
+        let _manual = saves.is_none().then(|| cursor.open_manually()).transpose()?;
+        Ok(Reader {
+            _manual,
+            set,
+            cursor,
+            saves,
+            id: ReaderHandleId::default(),
+            stream: stream.clone(),
+        })
     }
 
     /// Its name.

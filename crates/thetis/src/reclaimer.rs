@@ -12,7 +12,7 @@ use thetis_types::Home;
 use thetis_types::jobs::{self, Job, Jobs};
 use thetis_wal::Reclaimed;
 
-use crate::readers::Registry;
+use crate::readers::{Registry, TRIM_AFTER_BYTES};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
@@ -69,7 +69,7 @@ impl Reclaimer {
         let is_due = !*is_finished && self.is_started.load(Ordering::Relaxed);
         *is_finished |= is_last;
         let Some(catalog) = self.catalog.upgrade().filter(|_| is_due) else { return };
-        if let Err(error) = self.readers.trim_all(&catalog) {
+        if let Err(error) = self.readers.trim_all(&catalog, TRIM_AFTER_BYTES) {
             jobs::failed("streams that are trimmed when read", error);
         }
         let retained = self.retained.lock().clone();

@@ -1,6 +1,7 @@
 //! A stream as an application sees it: append, read forward, follow the tail, trim.
 
 use std::fmt;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
@@ -124,7 +125,7 @@ impl Stream {
     /// [`Stream::append`] for async code. While the disk has no room for the record, it waits on another thread.
     ///
     /// # Errors
-    /// As [`Stream::append`]; with kind `Throttled` while 256 MiB of records wait there.
+    /// As [`Stream::append`]; with kind `Throttled` while twice the journal's `tail_cache_bytes` wait there.
     ///
     /// Cancel safety: once the future was polled, the record is appended even if the future is dropped.
     pub async fn append_async(&self, value: impl AsRef<[u8]>) -> Result<Receipt, Error> {
@@ -212,6 +213,7 @@ impl Stream {
     /// As [`Stream::read`].
     pub fn follow_async(&self, from: Offset) -> Result<FollowAsync, Error> {
         self.store.check_process()?;
+        self.store.is_async.store(true, Ordering::Relaxed);
         FollowAsync::new(Records::new(self, from))
     }
 
@@ -304,7 +306,7 @@ impl Stream {
     }
 
     /// [`Stream::reader`] for a program that says itself what it has finished, with [`Reader::commit`]. Neither reading nor
-    /// [`Thetis::close`](crate::Thetis::close) saves the position.
+    /// [`Thetis::close`](crate::Thetis::close) saves the position. Once all its handles are dropped, the next one begins at the last commit.
     ///
     /// # Errors
     /// As [`Stream::reader`].
@@ -325,14 +327,17 @@ impl Stream {
     /// [`Error::NoReader`], or the metadata store failed: call again.
     pub fn drop_reader(&self, name: &str) -> Result<(), Error> {
         self.store.check_process()?;
+        if self.is_trimmed_when_read() {
+            self.store.expect_deletions();
+        }
         self.store.readers.of(&self.inner).drop_reader(name)
     }
 
     /// Sets whether records are deleted once all named readers have read them. The setting is stored; it is off
     /// by default. A stream without readers keeps everything.
     ///
-    /// Up to 1 MiB of records that were read may remain for a few seconds; [`Stream::trim_read`] and
-    /// [`Thetis::reclaim`](crate::Thetis::reclaim) delete these at once.
+    /// Up to 1 MiB of records that were read may remain; [`Stream::trim_read`] and
+    /// [`Thetis::reclaim`](crate::Thetis::reclaim) delete these too.
     ///
     /// # Errors
     /// The metadata store failed: call again.

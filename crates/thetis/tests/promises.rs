@@ -88,6 +88,10 @@ fn a_worker_saves_nothing_past_the_record_of_another() {
     drop(slow);
     quick.read_next().unwrap();
     assert_eq!(quick.saved(), Offset(6));
+    let failing = quick.clone();
+    std::thread::spawn(move || panic!("at {:?}", failing.read_next())).join().unwrap_err();
+    while quick.read_next().unwrap().is_some() {}
+    assert_eq!(quick.saved(), Offset(7));
 }
 
 #[test]
@@ -101,6 +105,8 @@ fn a_manual_reader_continues_at_its_commit() {
     reader.commit(Offset(2)).unwrap();
     assert_eq!(reader.read_next().unwrap().unwrap().offset, Offset(5));
     drop(reader);
+    let again = thetis.stream("orders").unwrap().manual_reader("r").unwrap().read_next();
+    assert_eq!(again.unwrap().unwrap().offset, Offset(3));
     thetis.close().unwrap();
     assert_eq!(open(&dir).stream("orders").unwrap().readers()[0].position, Offset(3));
 }
@@ -136,6 +142,17 @@ fn short_runs_free_what_they_delete() {
         let files = journal_files(&dir);
         assert!(files <= 4, "way {number} leaves {files} files");
     }
+}
+
+/// Programs for Walrus read them again by their position.
+#[test]
+fn a_few_consumed_records_stay_until_a_call_deletes_them() {
+    let dir = tempdir().unwrap();
+    let stream = filled(&open(&dir), 5, 10);
+    stream.trim_when_read(true).unwrap();
+    stream.reader("r").unwrap().read_batch(30).unwrap();
+    drop(stream);
+    assert_eq!(open(&dir).stream("orders").unwrap().start(), Offset(0));
 }
 
 #[test]
@@ -217,9 +234,10 @@ fn a_reader_waits_for_a_record_until_none_can_come() {
 #[test]
 fn only_an_existing_store_opens_as_one() {
     let dir = tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("journal")).unwrap();
     let opened = Thetis::open_existing(&dir, Options::default());
     assert!(matches!(opened, Err(Error::NoStore { .. })));
-    assert_eq!(dir.path().read_dir().unwrap().count(), 0);
+    assert_eq!(dir.path().read_dir().unwrap().count(), 1);
     filled(&open(&dir), 1, 1);
     assert_eq!(Thetis::open_existing(&dir, Options::default()).unwrap().0.names(), ["orders"]);
 }

@@ -29,10 +29,10 @@ const AHEAD_BYTES: usize = 1 << 20;
 /// The most records that one batch read returns.
 pub const READER_BATCH_RECORDS_MAX: usize = 65_536;
 /// What a record counts for beside its payload when passed bytes are added up.
-const RECORD_OVERHEAD_BYTES: u64 = 64;
+pub(super) const RECORD_OVERHEAD_BYTES: u64 = 64;
 /// Bytes passed after which the stream is trimmed, if it is trimmed when read. Each trim is a
 /// metadata write.
-const TRIM_AFTER_BYTES: u64 = 1 << 20;
+pub(crate) const TRIM_AFTER_BYTES: u64 = 1 << 20;
 
 /// How much a call takes.
 #[derive(Clone, Copy)]
@@ -66,6 +66,15 @@ impl Clone for ReaderHandleId {
     }
 }
 
+impl Drop for ReaderHandleId {
+    fn drop(&mut self) {
+        // The records of a worker that panics stay in its hand.
+        if std::thread::panicking() {
+            std::mem::forget(self.0.clone());
+        }
+    }
+}
+
 /// What the lock guards.
 pub(crate) struct State {
     /// Records from `next` on.
@@ -74,6 +83,8 @@ pub(crate) struct State {
     in_hand: Vec<(Weak<()>, Offset)>,
     /// Where the records end that manual handles have returned. Only a commit passes them.
     manual_end: Offset,
+    /// Lives as long as any manual handle.
+    manual_handles: Weak<()>,
     /// When the oldest advance was made that is not saved.
     unsaved_since: Option<Duration>,
     /// The shortest interval any handle asked for.
@@ -100,6 +111,7 @@ impl Cursor {
             ahead: VecDeque::new(),
             in_hand: Vec::new(),
             manual_end: Offset(0),
+            manual_handles: Weak::new(),
             unsaved_since: None,
             interval: None,
             passed_bytes: 0,
@@ -252,6 +264,18 @@ impl Cursor {
             return Ok(());
         }
         self.save_at(&mut state, self.bookmark.position())
+    }
+
+    /// The token for a new manual handle. If it is the only one, the records that earlier ones have not committed come again.
+    pub(crate) fn open_manually(&self) -> Result<Arc<()>, Error> {
+        let mut state = self.live()?;
+        let others = state.manual_handles.upgrade();
+        if others.is_none() && state.manual_end > self.saved() {
+            self.move_to(&mut state, self.saved())?;
+        }
+        let token = others.unwrap_or_default();
+        state.manual_handles = Arc::downgrade(&token);
+        Ok(token)
     }
 
     pub(crate) fn commit(&self, next: Offset) -> Result<(), Error> {

@@ -13,7 +13,7 @@ use thetis_meta::Write;
 use thetis_stream::{Lifecycle, Store, Stream, StreamError};
 use thetis_types::{Offset, StreamId};
 
-use super::cursor::Cursor;
+use super::cursor::{Cursor, RECORD_OVERHEAD_BYTES};
 use super::record::{self, Named};
 use super::{ReaderInfo, bookmarks};
 use crate::error::Error;
@@ -131,6 +131,19 @@ impl ReaderSet {
         }
     }
 
+    /// How much [`ReaderSet::trim_passed`] would delete.
+    fn passed_bytes(&self) -> Result<u64, Error> {
+        let members = self.members.lock();
+        let start = self.stream.trim_offset();
+        match members.by_name.values().map(|cursor| cursor.saved()).min() {
+            Some(passed) if members.trims && passed > start => {
+                Ok(self.stream.bytes_between(start, passed)?
+                    + RECORD_OVERHEAD_BYTES * passed.since(start))
+            }
+            _ => Ok(0),
+        }
+    }
+
     fn save_all(&self) -> Result<(), Error> {
         let cursors: Vec<_> = self.members.lock().by_name.values().cloned().collect();
         cursors.iter().try_for_each(|cursor| match cursor.save_at_close() {
@@ -236,15 +249,17 @@ impl Registry {
         self.sets.lock().values().cloned().collect()
     }
 
-    /// Trims every stream that is trimmed when read.
-    pub(crate) fn trim_all(&self, catalog: &Catalog) -> Result<(), Error> {
+    /// Trims every stream that is trimmed when read, if that deletes at least `bytes_min`.
+    pub(crate) fn trim_all(&self, catalog: &Catalog, bytes_min: u64) -> Result<(), Error> {
         if !self.all().iter().any(|set| set.trims()) {
             return Ok(());
         }
         for topic in catalog.list() {
             for stream in topic.here() {
                 let set = self.sets.lock().get(&stream.id()).cloned();
-                if let Some(set) = set.filter(|it| it.stream.lifecycle() != Lifecycle::Deleting) {
+                if let Some(set) = set.filter(|it| it.stream.lifecycle() != Lifecycle::Deleting)
+                    && (bytes_min == 0 || set.passed_bytes()? >= bytes_min)
+                {
                     set.trim_passed(catalog, &topic)?;
                 }
             }
