@@ -268,10 +268,8 @@ pub(crate) fn run(command: &SchemaCommand) -> Result<Exit, Failure> {
             let detail = match target.owner()? {
                 OwnerName::Subject(SubjectName { subject }) => {
                     let too_high = |_| {
-                        Failure::usage(format!(
-                            "version is {version}; it must be at most {}",
-                            u32::MAX
-                        ))
+                        let why = format!("version is {version}; it must be at most {}", u32::MAX);
+                        Failure::new(Exit::Failed, why)
                     };
                     let version = version.try_into().map_err(too_high)?;
                     node.call(subjects::SHOW_VERSION, &SubjectVersion { subject, version })?

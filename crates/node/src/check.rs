@@ -60,7 +60,9 @@ fn creatable_directory(path: &Path) -> io::Result<()> {
 pub(crate) fn storage_access(data: &Path, objects_url: Option<&str>) -> io::Result<()> {
     creatable_directory(data)?;
     let mut files = vec![data.join(thetis_meta::EMBEDDED_FILE), data.join(thetis_raft::LOG_FILE)];
-    for shard in journals_in(data)? {
+    // A first start opens the bucket before it creates the data directory.
+    let shards = if data.exists() { journals_in(data)? } else { Vec::new() };
+    for shard in shards {
         let journal = data.join(journal_of(shard));
         writable_directory(&journal)?;
         files.extend(journal.read_dir()?.flatten().map(|entry| entry.path()));

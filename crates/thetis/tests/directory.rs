@@ -34,7 +34,7 @@ fn a_second_open_is_refused_and_says_why() {
     let first = Thetis::open(dir.path()).unwrap();
     first.stream("orders").unwrap().append("x").unwrap();
     for _ in 0..3 {
-        let error = Thetis::open(dir.path()).err().expect("two held one directory");
+        let error = Thetis::open(dir.path()).expect_err("two held one directory");
         assert!(matches!(error, Error::Journal(_)), "{error}");
         assert!(error.to_string().contains("use"), "{error}");
     }
@@ -80,7 +80,7 @@ fn a_closed_directory_can_be_opened_when_old_handles_are_gone() {
     thetis.close().unwrap();
     assert_eq!(old.append("after").unwrap_err().outcome(), thetis::Outcome::NotCommitted);
     assert_eq!(all(&old).len(), 1, "what is there can still be read");
-    let error = Thetis::open(dir.path()).err().expect("two metadata stores over one file");
+    let error = Thetis::open(dir.path()).expect_err("two metadata stores over one file");
     assert_eq!(error.kind(), thetis_types::ErrorKind::Unavailable, "{error}");
     drop(old);
     let again = Thetis::open(dir.path()).unwrap();

@@ -66,7 +66,7 @@ fn everything_acknowledged_comes_back_and_goes_on() {
     std::mem::forget(thetis);
 
     let dir = tempfile::tempdir().unwrap();
-    let refused = open(dir.path(), &bucket).err().expect("the bucket is another's").to_string();
+    let refused = open(dir.path(), &bucket).expect_err("the bucket is another's").to_string();
     assert!(refused.contains("thetis recover"), "{refused}");
     let found = recover(dir.path(), &*bucket, Default::default(), |_, _| {}).unwrap();
     let names: Vec<&str> = found.topics.iter().map(|topic| &*topic.name).collect();
@@ -121,7 +121,7 @@ fn users_come_back_but_not_those_that_were_removed() {
 fn a_directory_with_the_shards_of_a_cluster_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join(thetis::RECOVERED_CLUSTER_FILE), "").unwrap();
-    let refused = Thetis::open(dir.path()).err().expect("it would lack partitions").to_string();
+    let refused = Thetis::open(dir.path()).expect_err("it would lack partitions").to_string();
     assert!(refused.contains("--cluster HOST:PORT"), "{refused}");
 }
 
@@ -187,7 +187,7 @@ fn objects_that_are_not_mounted_are_missed_at_the_start() {
     let elsewhere = home.path().join("elsewhere");
     std::fs::rename(&mounted, &elsewhere).unwrap();
     std::fs::create_dir(&mounted).unwrap();
-    let refused = open(&dir, &store()).err().expect("nothing is mounted").to_string();
+    let refused = open(&dir, &store()).expect_err("nothing is mounted").to_string();
     assert!(refused.contains(&*mounted.to_string_lossy()), "{refused}");
     assert_eq!(std::fs::read_dir(&mounted).unwrap().count(), 0);
 
@@ -196,7 +196,7 @@ fn objects_that_are_not_mounted_are_missed_at_the_start() {
     assert_eq!(values(&open(&dir, &store()).unwrap(), "orders", 0), [b"record"]);
 
     // The data directory may be the one that is not mounted.
-    let refused = open(&home.path().join("new"), &store()).err().expect("it has no metadata");
+    let refused = open(&home.path().join("new"), &store()).expect_err("it has no metadata");
     assert!(refused.to_string().contains("not mounted"), "{refused}");
     assert!(!home.path().join("new").exists());
 }
