@@ -9,7 +9,7 @@ use thetis_net::peer::{Port, Service};
 use super::admin::Servers;
 use crate::supervisor::Tasks;
 
-/// Starts them. Once the port is dropped, it refuses the services that nobody has taken.
+/// Starts the services for other nodes. Once the port is dropped, it refuses calls to any service that was not started.
 pub(crate) fn run(
     port: Port,
     servers: &Servers,

@@ -83,7 +83,7 @@ impl Asker {
 
     /// Leaves in a response's authorized operations only those that the client may do.
     fn limit_operations(&self, resource: Resource, name: &str, operations: &mut i32) {
-        // Where nobody asked, only the highest bit is set.
+        // If the client did not ask for the operations, only the highest bit is set.
         if *operations > 0 {
             *operations &= self.operations(resource, name).0.cast_signed();
         }
