@@ -16,12 +16,14 @@ use thetis_catalog::{AdmittedAppend, Catalog};
 use thetis_compaction::Progress;
 use thetis_cursor::Position;
 use thetis_kafka::group;
-use thetis_kafka::group::message::{Commit, CommitPartition, FetchOffsets, InTransaction};
+use thetis_kafka::group::message::{Commit, InTransaction};
 use thetis_kafka::partition::producers::Refusal;
 use thetis_kafka::partition::{Partition, Placed, Refused, Tried};
 use thetis_kafka::records::BatchBuilder;
 use thetis_kafka::transaction::{self, Request, Response};
-use thetis_kafka::wire::ErrorCode;
+use thetis_kafka::wire::{
+    ErrorCode, OffsetCommitPartition, OffsetCommitTopic, OffsetFetchGroup, OffsetFetchTopic,
+};
 use thetis_stream::{AppendBackoff, Stream};
 use thetis_types::sync::Mutex;
 use thetis_types::{Offset, thread};
@@ -193,12 +195,11 @@ impl Broker {
                 ends,
             });
         }
-        let partition = CommitPartition {
-            partition: 0,
-            offset,
-            leader_epoch: -1,
-            metadata: String::new(),
-            timestamp_ms: None,
+        let partition = OffsetCommitPartition { committed_offset: offset, ..Default::default() };
+        let topic = OffsetCommitTopic {
+            name: TOPIC.to_owned(),
+            partitions: vec![partition],
+            ..Default::default()
         };
         let commit = group::Request::Commit(Commit {
             group_id,
@@ -206,7 +207,7 @@ impl Broker {
             group_instance_id: None,
             generation: -1,
             retention_ms: None,
-            topics: vec![(TOPIC.to_owned(), vec![partition])],
+            topics: vec![topic],
             transaction,
         });
         let group::Response::Commit(codes) = groups.ask(self, commit, deadline)? else {
@@ -221,15 +222,16 @@ impl Broker {
         group_id: String,
         deadline: Deadline,
     ) -> Option<i64> {
-        let fetch = group::Request::FetchOffsets(FetchOffsets {
-            group_id,
-            topics: Some(vec![(TOPIC.to_owned(), vec![0])]),
-            requires_stable: true,
-            member: None,
-        });
+        let topic = OffsetFetchTopic {
+            name: TOPIC.to_owned(),
+            partition_indexes: vec![0],
+            ..Default::default()
+        };
+        let group = OffsetFetchGroup { group_id, topics: Some(vec![topic]), ..Default::default() };
+        let fetch = group::Request::FetchOffsets { group, requires_stable: true };
         let response = self.groups.current(self)?.ask(self, fetch, deadline)?;
         let group::Response::FetchOffsets(topics) = response else { return None };
-        let fetched = &topics[0].1[0];
-        (fetched.code == ErrorCode::None).then_some(fetched.offset)
+        let fetched = &topics[0].partitions[0];
+        (fetched.error_code == ErrorCode::None).then_some(fetched.committed_offset)
     }
 }

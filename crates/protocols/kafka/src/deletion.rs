@@ -17,16 +17,16 @@ use tokio::runtime::Handle;
 use tokio::task::block_in_place;
 
 use crate::coordinator::{Unreachable, partition_of};
-use crate::group::message::{Commit, CommitPartition, TopicNames};
+use crate::group::message::TopicNames;
 use crate::group::{Groups, KeptOffsets, OFFSETS_TOPIC, Request, Response};
 use crate::partition::{Registry, saved_prefixes};
 use crate::peers::Peers;
 use crate::reassignment::throttle;
 use crate::share::Shares;
 use crate::wire::{
-    ErrorCode, OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse,
-    OffsetCommitTopicResponse, OffsetDeletePartition, OffsetDeleteRequest, OffsetDeleteResponse,
-    OffsetDeleteTopic, PartitionOutcome,
+    ErrorCode, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopicResponse,
+    OffsetDeletePartition, OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteTopic,
+    PartitionOutcome,
 };
 
 /// Version of OffsetDelete between nodes.
@@ -131,24 +131,11 @@ impl Cleanup {
 
     /// Serves the request of [`Cleanup::restore`]. The response has one code for all offsets.
     pub(crate) async fn serve_restore(&self, request: OffsetCommitRequest) -> OffsetCommitResponse {
-        let topics = request
-            .topics
-            .into_iter()
-            .map(|it| (it.name, it.partitions.into_iter().map(Into::into).collect()));
-        let commit = Commit {
-            group_id: request.group_id,
-            member_id: request.member_id,
-            group_instance_id: None,
-            generation: request.generation_id_or_member_epoch,
-            retention_ms: None,
-            topics: topics.collect(),
-            transaction: None,
-        };
         // A share group that was deleted meanwhile stays deleted.
         let is_done = |(_, code): &(i32, ErrorCode)| {
             matches!(code, ErrorCode::None | ErrorCode::GroupIdNotFound)
         };
-        let error_code = match self.groups.ask(Request::Commit(commit)).await {
+        let error_code = match self.groups.ask(Request::Commit(request.into())).await {
             Ok(Response::Commit(codes)) if codes.iter().flat_map(|it| &it.1).all(is_done) => {
                 ErrorCode::None
             }
@@ -218,17 +205,5 @@ impl Cleanup {
             }
         }
         OffsetDeleteResponse::default()
-    }
-}
-
-impl From<OffsetCommitPartition> for CommitPartition {
-    fn from(it: OffsetCommitPartition) -> CommitPartition {
-        CommitPartition {
-            partition: it.partition_index,
-            offset: it.committed_offset,
-            leader_epoch: it.committed_leader_epoch,
-            metadata: it.committed_metadata.unwrap_or_default(),
-            timestamp_ms: None,
-        }
     }
 }

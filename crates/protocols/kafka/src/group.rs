@@ -68,13 +68,14 @@ pub(crate) use report::Reporter;
 pub use settings::Settings;
 pub(crate) use share_groups::{SHARE_LEADER, SHARE_TOOL};
 
-use message::{Commit, Description, InTransaction, Joined, Left, State, Synced};
+use message::{Commit, InTransaction, State};
 
 use crate::coordinator::memory::Room;
 use crate::isolation::Ends;
 use crate::partition::fence::Fences;
-use crate::wire::ErrorCode;
+use crate::wire::{DescribedGroup, ErrorCode, LeaveGroupResponse};
 use by_topic::GroupsByTopic;
+use offsets::OffsetTable;
 use outbox::{OffsetName, Outbox, Pending};
 use settings::{
     GROUP_ID_BYTES_MAX, GROUPS_PER_RETENTION_STEP_MAX, RETENTION_RESUME_DELAY,
@@ -212,7 +213,7 @@ impl Coordinator {
         // Committed offsets are readable at any time: the table holds durable ones only.
         let reads_only = matches!(
             request,
-            Request::FetchOffsets(_)
+            Request::FetchOffsets { .. }
                 | Request::DescribeConsumers { .. }
                 | Request::CountEnds { .. }
         );
@@ -229,7 +230,7 @@ impl Coordinator {
                 if let Err(code) = self.admit_join(&join) {
                     let member_id =
                         if code == ErrorCode::UnknownServerError { "" } else { &join.member_id };
-                    self.outbox.reply(to, Response::Join(Joined::refused(code, member_id)));
+                    self.outbox.reply(to, Response::refused_join(code, member_id));
                     return;
                 }
                 let group_id = join.group_id.clone();
@@ -288,18 +289,14 @@ impl Coordinator {
             Request::Sync(sync) => group.sync(turn, to, sync),
             Request::Heartbeat(beat) => group.heartbeat(turn, to, &beat),
             Request::Leave(leave) => group.leave(turn, to, leave),
-            Request::FetchOffsets(fetch) => {
-                let consumers = group.present_consumers().zip(fetch.member.as_ref());
-                let checked = consumers.map(|(group, (id, epoch))| group.check(id, *epoch));
+            Request::FetchOffsets { group: asked, requires_stable } => {
+                let consumers = group.present_consumers().zip(asked.member_id);
+                let checked = consumers.map(|(group, id)| group.check(&id, asked.member_epoch));
                 if let Some(Err(code)) = checked {
                     return turn.outbox.reply(to, Response::NoOffsets(code));
                 }
-                let offsets = &group.offsets;
-                let mut topics = match fetch.topics {
-                    None => offsets.fetch_all(),
-                    Some(topics) => read_offsets(topics, |t, p| offsets.fetch(t, p)),
-                };
-                if fetch.requires_stable {
+                let mut topics = group.offsets.fetch_topics(asked.topics);
+                if requires_stable {
                     group.hide_unstable(&mut topics);
                 }
                 turn.outbox.reply(to, Response::FetchOffsets(topics));
@@ -490,11 +487,7 @@ impl Coordinator {
                 .offsets
                 .partitions_of(&topics, last.map(|last| (last.topic.as_str(), last.partition)))
                 .take(TOMBSTONES_PER_BATCH_MAX - offsets.len())
-                .map(|(topic, partition)| OffsetName {
-                    group_id: group_id.clone(),
-                    topic: topic.to_owned(),
-                    partition,
-                })
+                .map(|(topic, partition)| group.offset_name(topic, partition))
                 .collect();
             records.extend(group.bury(&of_group));
             offsets.extend(of_group);
@@ -507,41 +500,21 @@ impl Coordinator {
     }
 }
 
-fn read_offsets<T>(
-    topics: Vec<(String, Vec<i32>)>,
-    read: impl Fn(&str, i32) -> T,
-) -> Vec<(String, Vec<T>)> {
-    topics
-        .into_iter()
-        .map(|(topic, partitions)| {
-            let values = partitions.into_iter().map(|p| read(&topic, p)).collect();
-            (topic, values)
-        })
-        .collect()
-}
-
 /// The response to a request about a group that does not exist.
 fn refuse_without_group(request: Request) -> Response {
     match request {
-        Request::FetchOffsets(fetch) => {
-            let topics = fetch.topics.unwrap_or_default();
-            Response::FetchOffsets(read_offsets(topics, |_, p| offsets::fetched(p, None)))
+        Request::FetchOffsets { group, .. } => {
+            Response::FetchOffsets(OffsetTable::default().fetch_topics(group.topics))
         }
-        Request::Describe { group_id } => Response::Describe(Description {
-            code: ErrorCode::None,
+        Request::Describe { group_id } => Response::Describe(DescribedGroup {
             group_id,
-            state: State::Dead,
-            protocol_type: String::new(),
-            protocol: String::new(),
-            members: Vec::new(),
+            group_state: State::Dead.name().to_owned(),
+            ..Default::default()
         }),
         Request::DescribeConsumers { .. } => Response::DescribeConsumers(None),
         Request::Leave(leave) => {
-            let unknown = |m| (m, ErrorCode::UnknownMemberId);
-            Response::Leave(Left {
-                code: ErrorCode::None,
-                members: leave.members.into_iter().map(unknown).collect(),
-            })
+            let members = leave.members.into_iter().map(|it| it.left(ErrorCode::UnknownMemberId));
+            Response::Leave(LeaveGroupResponse { members: members.collect(), ..Default::default() })
         }
         Request::DeleteGroup { .. } | Request::DeleteOffsets { .. } => {
             refuse(request, ErrorCode::GroupIdNotFound)
@@ -553,20 +526,20 @@ fn refuse_without_group(request: Request) -> Response {
 /// The same code for whatever was asked.
 fn refuse(request: Request, code: ErrorCode) -> Response {
     match request {
-        Request::Join(join) => Response::Join(Joined::refused(code, &join.member_id)),
-        Request::Sync(_) => Response::Sync(Synced::refused(code)),
+        Request::Join(join) => Response::refused_join(code, &join.member_id),
+        Request::Sync(_) => Response::Sync(code.into()),
         Request::Heartbeat(_) => Response::Heartbeat(code),
-        Request::Leave(_) => Response::Leave(Left { code, members: Vec::new() }),
+        Request::Leave(_) => Response::Leave(code.into()),
         Request::Consume(_) => Response::Consume(Err(code)),
         Request::Commit(commit) => Response::Commit(commit::refuse_commit(&commit, code)),
         Request::Describe { group_id } => {
             let mut description = Group::new(&group_id).description();
-            description.code = code;
+            description.error_code = code;
             Response::Describe(description)
         }
         Request::DeleteGroup { .. } => Response::DeleteGroup(code),
         Request::DeleteOffsets { .. } => Response::DeleteOffsets { code, topics: Vec::new() },
-        Request::FetchOffsets(_)
+        Request::FetchOffsets { .. }
         | Request::DescribeConsumers { .. }
         | Request::List
         | Request::ForgetTopic { .. }

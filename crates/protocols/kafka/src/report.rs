@@ -13,13 +13,12 @@ use thetis_types::Offset;
 
 use crate::broker::Broker;
 use crate::coordinator::Unreachable;
-use crate::group::message::{Commit, CommitPartition};
 use crate::group::{OFFSETS_TOPIC, Reporter, Request, Response, SHARE_TOOL};
 use crate::partition::{ActiveProducer, End};
 use crate::share::deliveries::Deliveries;
 use crate::share::progress::new_revision;
 use crate::transaction::{self, State};
-use crate::wire::ErrorCode;
+use crate::wire::{ErrorCode, OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic};
 
 impl Source for Broker {
     fn report_local(&self, query: &Query, into: &mut Report) -> Result<(), Failure> {
@@ -107,24 +106,20 @@ impl Broker {
     ) -> Result<(), Failure> {
         let is_share = kind == ReaderKind::ShareGroup;
         let offsets = offsets.into_iter().map(|((topic, index), offset)| {
-            let partition = CommitPartition {
-                partition: index.cast_signed(),
-                offset: offset.cast_signed(),
-                leader_epoch: if is_share { new_revision(&self.catalog) } else { -1 },
-                metadata: String::new(),
-                timestamp_ms: None,
+            let partition = OffsetCommitPartition {
+                partition_index: index.cast_signed(),
+                committed_offset: offset.cast_signed(),
+                committed_leader_epoch: if is_share { new_revision(&self.catalog) } else { -1 },
+                committed_metadata: None,
             };
             (topic, partition)
         });
-        self.change_group(Request::Commit(Commit {
-            group_id,
-            member_id: if is_share { SHARE_TOOL.to_owned() } else { String::new() },
-            group_instance_id: None,
-            generation: -1,
-            retention_ms: None,
-            topics: by_topic(offsets),
-            transaction: None,
-        }))
+        let topic =
+            |(name, partitions)| OffsetCommitTopic { name, partitions, ..Default::default() };
+        let topics = by_topic(offsets).into_iter().map(topic).collect();
+        let member_id = if is_share { SHARE_TOOL.to_owned() } else { String::new() };
+        let commit = OffsetCommitRequest { group_id, member_id, topics, ..Default::default() };
+        self.change_group(Request::Commit(commit.into()))
     }
 
     fn change_group(&self, request: Request) -> Result<(), Failure> {

@@ -9,19 +9,16 @@ use crate::coordinator::backup::is_in_bucket;
 use crate::coordinator::partition_of;
 use crate::error_codes::abortable;
 use crate::group::OFFSETS_TOPIC;
-use crate::group::message::{
-    Commit, FetchOffsets, Heartbeat, InTransaction, Join, Leave, MemberIdentity, Protocol, State,
-    Sync,
-};
+use crate::group::message::{Commit, InTransaction, Join, State};
 use crate::group::{Request, Response};
 use crate::transaction::{Producer, TRANSACTIONS_TOPIC};
 use crate::wire::{
     DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroup, DescribeGroupsRequest,
-    DescribeGroupsResponse, DescribedGroup, DescribedGroupMember, ErrorCode, HeartbeatRequest,
-    HeartbeatResponse, JoinGroupMember, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
-    LeaveGroupResponse, LeftMember, OffsetCommitPartition, OffsetCommitRequest,
-    OffsetCommitResponse, OffsetCommitTopic, OffsetCommitTopicResponse, OffsetDeleteRequest,
-    OffsetDeleteResponse, OffsetDeleteTopicResponse, OffsetFetchGroup, OffsetFetchGroupResponse,
+    DescribeGroupsResponse, DescribedGroup, ErrorCode, HeartbeatRequest, HeartbeatResponse,
+    JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, LeavingMember,
+    OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
+    OffsetCommitTopicResponse, OffsetDeleteRequest, OffsetDeleteResponse,
+    OffsetDeleteTopicResponse, OffsetFetchGroup, OffsetFetchGroupResponse,
     OffsetFetchPartitionResponse, OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic,
     OffsetFetchTopicResponse, PartitionOutcome, SyncGroupRequest, SyncGroupResponse,
     TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitTopicResponse,
@@ -50,12 +47,12 @@ macro_rules! asked {
 
 pub(super) async fn join(
     broker: &Broker,
-    request: JoinGroupRequest,
+    mut request: JoinGroupRequest,
     version: i16,
     client: Client,
 ) -> JoinGroupResponse {
     let member_id = request.member_id.clone();
-    let protocols = request.protocols.into_iter();
+    request.protocols.iter_mut().for_each(|it| it.metadata = own(&it.metadata));
     let join = Join {
         group_id: request.group_id,
         member_id: request.member_id,
@@ -65,103 +62,41 @@ pub(super) async fn join(
         session_timeout_ms: request.session_timeout_ms,
         rebalance_timeout_ms: request.rebalance_timeout_ms,
         protocol_type: request.protocol_type,
-        protocols: protocols
-            .map(|p| Protocol { name: p.name, metadata: own(&p.metadata) })
-            .collect(),
+        protocols: request.protocols,
         requires_known_member_id: version >= 4,
         can_skip_assignment: version >= 9,
     };
-    match asked!(broker, Request::Join(join), Response::Join) {
-        Ok(joined) => {
-            let members = joined.members.into_iter().map(|member| JoinGroupMember {
-                member_id: member.member_id,
-                group_instance_id: member.group_instance_id,
-                metadata: member.metadata,
-            });
-            JoinGroupResponse {
-                error_code: joined.code,
-                generation_id: joined.generation,
-                protocol_type: joined.protocol_type,
-                // Nullable from version 7 on; empty before.
-                protocol_name: joined.protocol.or_else(|| (version < 7).then(String::new)),
-                leader: joined.leader,
-                skip_assignment: joined.skip_assignment,
-                member_id: joined.member_id,
-                members: members.collect(),
-                ..JoinGroupResponse::default()
-            }
-        }
-        Err(error_code) => JoinGroupResponse {
-            protocol_name: (version < 7).then(String::new),
-            member_id,
-            ..error_code.into()
-        },
-    }
+    let joined = asked!(broker, Request::Join(join), Response::Join);
+    joined.unwrap_or_else(|code| JoinGroupResponse { member_id, ..code.into() })
 }
 
 pub(super) async fn sync(
     broker: &Broker,
-    request: SyncGroupRequest,
+    mut request: SyncGroupRequest,
 ) -> Result<SyncGroupResponse, ErrorCode> {
-    let assignments = request.assignments.into_iter();
-    let sync = Sync {
-        group_id: request.group_id,
-        member_id: request.member_id,
-        group_instance_id: request.group_instance_id,
-        generation: request.generation_id,
-        protocol_type: request.protocol_type,
-        protocol: request.protocol_name,
-        assignments: assignments.map(|a| (a.member_id, own(&a.assignment))).collect(),
-    };
-    let synced = asked!(broker, Request::Sync(sync), Response::Sync)?;
-    Ok(SyncGroupResponse {
-        protocol_type: synced.protocol_type,
-        protocol_name: synced.protocol,
-        assignment: synced.assignment,
-        ..synced.code.into()
-    })
+    request.assignments.iter_mut().for_each(|it| it.assignment = own(&it.assignment));
+    asked!(broker, Request::Sync(request), Response::Sync)
 }
 
 pub(super) async fn heartbeat(broker: &Broker, request: HeartbeatRequest) -> HeartbeatResponse {
-    let heartbeat = Heartbeat {
-        group_id: request.group_id,
-        member_id: request.member_id,
-        group_instance_id: request.group_instance_id,
-        generation: request.generation_id,
-    };
-    let response = asked!(broker, Request::Heartbeat(heartbeat), Response::Heartbeat);
+    let response = asked!(broker, Request::Heartbeat(request), Response::Heartbeat);
     response.unwrap_or_else(|code| code).into()
 }
 
 pub(super) async fn leave(
     broker: &Broker,
-    request: LeaveGroupRequest,
+    mut request: LeaveGroupRequest,
     version: i16,
 ) -> Result<LeaveGroupResponse, ErrorCode> {
-    let members = if version < 3 {
-        vec![MemberIdentity { member_id: request.member_id, group_instance_id: None }]
-    } else {
-        let members = request.members.into_iter();
-        members
-            .map(|member| MemberIdentity {
-                member_id: member.member_id,
-                group_instance_id: member.group_instance_id,
-            })
-            .collect()
-    };
-    let leave = Leave { group_id: request.group_id, members };
-    let left = asked!(broker, Request::Leave(leave), Response::Leave)?;
-    // Before version 3 there is one member, and one code for it and all.
-    if version < 3 {
-        let of_member = left.members.first().map_or(ErrorCode::None, |(_, code)| *code);
-        return Ok((if left.code == ErrorCode::None { of_member } else { left.code }).into());
+    if version >= 3 {
+        return asked!(broker, Request::Leave(request), Response::Leave);
     }
-    let members = left.members.into_iter().map(|(member, code)| LeftMember {
-        member_id: member.member_id,
-        group_instance_id: member.group_instance_id,
-        error_code: code,
-    });
-    Ok(LeaveGroupResponse { members: members.collect(), ..left.code.into() })
+    // Before version 3 there is one member, and one code for it and all.
+    let member_id = std::mem::take(&mut request.member_id);
+    request.members = vec![LeavingMember { member_id, ..Default::default() }];
+    let left = asked!(broker, Request::Leave(request), Response::Leave)?;
+    let of_member = left.members.first().map_or(ErrorCode::None, |it| it.error_code);
+    Ok((if left.error_code == ErrorCode::None { of_member } else { left.error_code }).into())
 }
 
 /// Stands for the coordinator's response about a partition until there is one.
@@ -257,7 +192,7 @@ async fn ask_to_commit(
     let partition = offsets_partition(broker, &commit.group_id)?;
     // The transaction must reach the bucket before these offsets, or nothing would end them after a recovery. Naming their
     // topic in it has that effect.
-    let mut inputs = commit.topics.iter().map(|(name, _)| name);
+    let mut inputs = commit.topics.iter().map(|topic| &topic.name);
     let has_backups = !is_in_bucket(&broker.catalog, TRANSACTIONS_TOPIC);
     let backed_up_input =
         inputs.find(|it| has_backups && is_in_bucket(&broker.catalog, it)).cloned();
@@ -292,41 +227,17 @@ async fn ask_to_commit(
 
 pub(super) async fn commit_within(
     broker: &Broker,
-    request: OffsetCommitRequest,
+    mut request: OffsetCommitRequest,
     transaction: Option<OfTransaction<'_>>,
 ) -> OffsetCommitResponse {
-    // Partitions of topics that do not exist are refused here; the coordinator knows no topics.
-    let mut known = Vec::new();
-    let mut responses: Vec<OffsetCommitTopicResponse> = Vec::new();
-    for topic in request.topics {
-        let exists = broker.cluster.topic(&topic.name);
-        let (mut taken, mut partitions) = (Vec::new(), Vec::new());
-        for partition in topic.partitions {
-            let index = partition.partition_index;
-            let known = exists.as_ref().is_some_and(|topic| topic.place(index).is_some());
-            partitions.push(PartitionOutcome {
-                partition_index: index,
-                error_code: if known { TAKEN } else { ErrorCode::UnknownTopicOrPartition },
-            });
-            if known {
-                taken.push(partition.into());
-            }
-        }
-        let name = topic.name.clone();
+    let mut responses = Vec::new();
+    for OffsetCommitTopic { name, partitions, .. } in &mut request.topics {
+        let partitions = refuse_unknown(broker, name, partitions, |it| it.partition_index, TAKEN);
+        let name = name.clone();
         responses.push(OffsetCommitTopicResponse { name, partitions, ..Default::default() });
-        known.push((topic.name, taken));
     }
-    if known.iter().any(|(_, partitions)| !partitions.is_empty()) {
-        let commit = Commit {
-            group_id: request.group_id,
-            member_id: request.member_id,
-            group_instance_id: request.group_instance_id,
-            generation: request.generation_id_or_member_epoch,
-            retention_ms: Some(request.retention_time_ms).filter(|ms| *ms >= 0),
-            topics: known,
-            transaction: None,
-        };
-        match ask_to_commit(broker, commit, transaction).await {
+    if request.topics.iter().any(|topic| !topic.partitions.is_empty()) {
+        match ask_to_commit(broker, request.into(), transaction).await {
             Ok(topics) => {
                 for (response, (_, codes)) in responses.iter_mut().zip(topics) {
                     merge_codes(&mut response.partitions, TAKEN, codes);
@@ -340,6 +251,27 @@ pub(super) async fn commit_within(
         }
     }
     OffsetCommitResponse { topics: responses, ..OffsetCommitResponse::default() }
+}
+
+/// Takes out the partitions that do not exist; the coordinator knows no topics. Returns the results of all, with
+/// `placeholder` for those that stay.
+fn refuse_unknown<T>(
+    broker: &Broker,
+    topic: &str,
+    partitions: &mut Vec<T>,
+    index_of: fn(&T) -> i32,
+    placeholder: ErrorCode,
+) -> Vec<PartitionOutcome> {
+    let topic = broker.cluster.topic(topic);
+    let mut results = Vec::new();
+    partitions.retain(|partition| {
+        let partition_index = index_of(partition);
+        let exists = topic.as_ref().is_some_and(|topic| topic.place(partition_index).is_some());
+        let error_code = if exists { placeholder } else { ErrorCode::UnknownTopicOrPartition };
+        results.push(PartitionOutcome { partition_index, error_code });
+        exists
+    });
+    results
 }
 
 /// Gives the coordinator's codes to the partitions that have `placeholder`. Both lists are in the order of the request.
@@ -384,43 +316,18 @@ async fn fetch_group(
     group: OffsetFetchGroup,
     requires_stable: bool,
 ) -> OffsetFetchGroupResponse {
-    let OffsetFetchGroup { group_id, topics, member_id, member_epoch } = group;
-    let named = |topics: &Vec<OffsetFetchTopic>| {
-        let named = topics.iter().map(|t| (t.name.clone(), t.partition_indexes.clone()));
-        named.collect()
-    };
-    let topics_asked = topics.as_ref().map(named);
-    let fetch = FetchOffsets {
-        group_id: group_id.clone(),
-        topics: topics_asked,
-        requires_stable,
-        member: member_id.map(|id| (id, member_epoch)),
-    };
-    let response = match broker.groups.ask(Request::FetchOffsets(fetch)).await {
-        Ok(Response::FetchOffsets(found)) => Ok(found),
-        Ok(Response::NoOffsets(code)) => Err(code),
-        Ok(_) => Err(ErrorCode::UnknownServerError),
-        Err(why) => Err(why.code()),
-    };
-    let found = match response {
-        Ok(found) => found,
-        Err(error_code) => {
-            let topics = unfetched(topics.unwrap_or_default(), ErrorCode::None).collect();
-            return OffsetFetchGroupResponse { group_id, topics, error_code };
+    let ask = Request::FetchOffsets { group: group.clone(), requires_stable };
+    let OffsetFetchGroup { group_id, topics, .. } = group;
+    let error_code = match broker.groups.ask(ask).await {
+        Ok(Response::FetchOffsets(topics)) => {
+            return OffsetFetchGroupResponse { group_id, topics, error_code: ErrorCode::None };
         }
+        Ok(Response::NoOffsets(code)) => code,
+        Ok(_) => ErrorCode::UnknownServerError,
+        Err(why) => why.code(),
     };
-    let topics = found.into_iter().map(|(name, offsets)| {
-        let partitions = offsets.into_iter().map(|fetched| OffsetFetchPartitionResponse {
-            partition_index: fetched.partition,
-            committed_offset: fetched.offset,
-            committed_leader_epoch: fetched.leader_epoch,
-            metadata: Some(fetched.metadata),
-            error_code: fetched.code,
-        });
-        let partitions = partitions.collect();
-        OffsetFetchTopicResponse { name, partitions, ..Default::default() }
-    });
-    OffsetFetchGroupResponse { group_id, topics: topics.collect(), error_code: ErrorCode::None }
+    let topics = unfetched(topics.unwrap_or_default(), ErrorCode::None).collect();
+    OffsetFetchGroupResponse { group_id, topics, error_code }
 }
 
 /// The results of topics whose offsets are not told, with `code` for each partition.
@@ -449,31 +356,12 @@ pub(super) async fn describe(
     let mut groups = Vec::new();
     for group_id in request.groups {
         let ask = Request::Describe { group_id: group_id.clone() };
-        let mut group = match asked!(broker, ask, Response::Describe) {
-            Ok(described) => {
-                let members = described.members.into_iter().map(|member| DescribedGroupMember {
-                    member_id: member.member_id,
-                    group_instance_id: member.group_instance_id,
-                    client_id: member.client_id,
-                    client_host: member.client_host,
-                    member_metadata: member.metadata,
-                    member_assignment: member.assignment,
-                });
-                DescribedGroup {
-                    group_id,
-                    group_state: described.state.name().to_owned(),
-                    protocol_type: described.protocol_type,
-                    protocol_data: described.protocol,
-                    members: members.collect(),
-                    ..described.code.into()
-                }
-            }
-            Err(error_code) => DescribedGroup {
-                group_id,
-                group_state: State::Dead.name().to_owned(),
-                ..error_code.into()
-            },
-        };
+        let described = asked!(broker, ask, Response::Describe);
+        let mut group = described.unwrap_or_else(|code| DescribedGroup {
+            group_id,
+            group_state: State::Dead.name().to_owned(),
+            ..code.into()
+        });
         if version >= 6 && group.error_code == ErrorCode::None && group.group_state == "Dead" {
             group.error_code = ErrorCode::GroupIdNotFound;
             group.error_message = Some(format!("there is no group {:?}", group.group_id));
@@ -496,7 +384,7 @@ pub(super) async fn delete(broker: &Broker, request: DeleteGroupsRequest) -> Del
     DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() }
 }
 
-/// Deletes offsets of partitions that exist; the coordinator knows no topics.
+/// Deletes offsets of partitions that exist.
 pub(super) async fn delete_offsets(
     broker: &Broker,
     request: OffsetDeleteRequest,
@@ -504,18 +392,10 @@ pub(super) async fn delete_offsets(
     let mut known = Vec::new();
     let mut topics = Vec::new();
     for topic in request.topics {
-        let found = broker.cluster.topic(&topic.name);
-        let exists = |index| found.as_ref().is_some_and(|found| found.place(index).is_some());
-        let asked = topic.partitions.iter().map(|partition| partition.partition_index);
-        let partitions = asked.clone().map(|partition_index| PartitionOutcome {
-            partition_index,
-            error_code: match exists(partition_index) {
-                true => ErrorCode::None,
-                false => ErrorCode::UnknownTopicOrPartition,
-            },
-        });
-        let partitions = partitions.collect();
-        known.push((topic.name.clone(), asked.filter(|index| exists(*index)).collect()));
+        let mut indexes = Vec::from_iter(topic.partitions.iter().map(|it| it.partition_index));
+        let partitions =
+            refuse_unknown(broker, &topic.name, &mut indexes, |it| *it, ErrorCode::None);
+        known.push((topic.name.clone(), indexes));
         topics.push(OffsetDeleteTopicResponse { name: topic.name, partitions });
     }
     let ask = Request::DeleteOffsets { group_id: request.group_id, topics: known };

@@ -7,7 +7,7 @@ use thetis_types::set_of;
 use crate::broker::Broker;
 use crate::cluster::nodes::Nodes;
 use crate::group::{Request, Response};
-use crate::wire::{ErrorCode, ListGroupsRequest, ListGroupsResponse, ListedGroup};
+use crate::wire::{ErrorCode, ListGroupsRequest, ListGroupsResponse};
 
 pub(super) async fn list(broker: &Broker, request: ListGroupsRequest) -> ListGroupsResponse {
     // Clients are sent here as soon as this node is elected, and would take a list without its new groups for complete.
@@ -35,16 +35,9 @@ pub(super) async fn list(broker: &Broker, request: ListGroupsRequest) -> ListGro
     let mut groups = BTreeMap::new();
     for response in responses {
         let Response::List(listings) = response else { continue };
-        for listing in listings {
-            let group_type = listing.kind;
-            if is_asked(&states, listing.state) && is_asked(&types, group_type) {
-                let group = ListedGroup {
-                    group_id: listing.group_id.clone(),
-                    protocol_type: listing.protocol_type,
-                    group_state: listing.state.to_owned(),
-                    group_type: group_type.to_owned(),
-                };
-                groups.insert(listing.group_id, group);
+        for group in listings {
+            if is_asked(&states, &group.group_state) && is_asked(&types, &group.group_type) {
+                groups.insert(group.group_id.clone(), group);
             }
         }
     }

@@ -12,7 +12,7 @@ use super::record::{self, OffsetValue};
 use super::settings::Settings;
 use super::share_groups::{SHARE_LEADER, SHARE_TOOL};
 use super::state::{Group, Turn};
-use crate::wire::ErrorCode;
+use crate::wire::{ErrorCode, OffsetCommitTopic};
 
 /// Topics of a response, each with a code for its partitions.
 pub(super) type Codes = Vec<(String, Vec<(i32, ErrorCode)>)>;
@@ -32,35 +32,36 @@ impl Group {
             self.roster.touch(turn, &commit.member_id);
         }
         let (mut records, mut offsets, mut codes) = (Vec::new(), Vec::new(), Vec::new());
-        for (topic, partitions) in &commit.topics {
+        for OffsetCommitTopic { name: topic, partitions, .. } in &commit.topics {
             let mut of_topic = Vec::with_capacity(partitions.len());
             for asked in partitions {
-                let code =
-                    self.check_offset(turn.settings, topic, asked.partition, &asked.metadata);
-                of_topic.push((asked.partition, code));
+                let partition = asked.partition_index;
+                let metadata = asked.committed_metadata.as_deref().unwrap_or_default();
+                let code = self.check_offset(turn.settings, topic, partition, metadata);
+                of_topic.push((partition, code));
                 if code != ErrorCode::None {
                     continue;
                 }
                 let expires = |kept: i64| turn.now.wall_ms.saturating_add(kept);
                 let expire_timestamp_ms = commit.retention_ms.filter(|ms| *ms >= 0).map(expires);
                 let value = OffsetValue {
-                    offset: asked.offset,
+                    offset: asked.committed_offset,
                     // The record of an offset with an expiry has no room for the epoch; clients
                     // that send the one do not know the other.
-                    leader_epoch: expire_timestamp_ms.map_or(asked.leader_epoch, |_| -1),
-                    metadata: asked.metadata.clone(),
-                    commit_timestamp_ms: asked.timestamp_ms.unwrap_or(turn.now.wall_ms),
+                    leader_epoch: expire_timestamp_ms.map_or(asked.committed_leader_epoch, |_| -1),
+                    metadata: metadata.to_owned(),
+                    commit_timestamp_ms: turn.now.wall_ms,
                     expire_timestamp_ms,
                 };
                 let key = match commit.transaction {
-                    None => record::offset_key(&self.id, topic, asked.partition),
+                    None => record::offset_key(&self.id, topic, partition),
                     Some(InTransaction { producer_id, .. }) => {
-                        record::pending_key(producer_id, &self.id, topic, asked.partition)
+                        record::pending_key(producer_id, &self.id, topic, partition)
                     }
                 };
                 records.push(Record { key, value: Some(record::offset_value(&value)) });
-                self.offsets.begin(topic, asked.partition);
-                offsets.push((self.offset_name(topic, asked.partition), value));
+                self.offsets.begin(topic, partition);
+                offsets.push((self.offset_name(topic, partition), value));
             }
             codes.push((topic.clone(), of_topic));
         }
@@ -195,13 +196,9 @@ impl Group {
     /// Deletes the group with all its offsets. The group must be settled and empty. A group that
     /// has nothing in the log has nothing to wait for; then the result is false.
     pub(super) fn delete(&mut self, turn: &mut Turn<'_>, reply_to: Option<ReplyTo>) -> bool {
-        assert!(self.is_empty() && !self.is_settling, "{}: {}", self.id, self.state);
-        let names: Vec<OffsetName> =
-            self.offsets.slots().map(|(t, p, _)| self.offset_name(t, p)).collect();
-        let mut records: Vec<Record> = names
-            .iter()
-            .map(|n| record::tombstone(record::offset_key(&n.group_id, &n.topic, n.partition)))
-            .collect();
+        assert!(self.is_empty() && !self.is_settling, "{}: {:?}", self.id, self.state);
+        let keys = self.offsets.slots().map(|(t, p, _)| record::offset_key(&self.id, t, p));
+        let mut records: Vec<Record> = keys.map(record::tombstone).collect();
         if self.durable.is_some() {
             records.push(record::tombstone(record::group_key(&self.id)));
         }
@@ -261,8 +258,8 @@ impl Group {
 
 /// The same code for every partition of a commit.
 pub(super) fn refuse_commit(commit: &Commit, code: ErrorCode) -> Codes {
-    let of = |(topic, partitions): &(String, Vec<super::message::CommitPartition>)| {
-        (topic.clone(), partitions.iter().map(|p| (p.partition, code)).collect())
+    let of = |topic: &OffsetCommitTopic| {
+        (topic.name.clone(), topic.partitions.iter().map(|p| (p.partition_index, code)).collect())
     };
     commit.topics.iter().map(of).collect()
 }

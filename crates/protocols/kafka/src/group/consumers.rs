@@ -18,9 +18,9 @@ use thetis_catalog::TopicId;
 use thetis_types::{map_of, set_of};
 
 use super::member::{clipped, timeout};
-use super::message::{Commit, ConsumerHeartbeat, Consuming, Protocol};
+use super::message::{Commit, ConsumerHeartbeat, Consuming};
 use super::settings::CONSUMER_SESSION_TIMEOUT;
-use crate::wire::ErrorCode;
+use crate::wire::{ErrorCode, JoinGroupProtocol};
 
 pub(super) mod assign;
 pub(super) mod record;
@@ -88,7 +88,7 @@ pub struct Consumer {
 pub struct Classic {
     pub(super) session_timeout_ms: i32,
     /// Kept for the time when the group is a classic one again.
-    pub(super) protocols: Vec<Protocol>,
+    pub(super) protocols: Vec<JoinGroupProtocol>,
 }
 
 impl Classic {
@@ -170,7 +170,7 @@ impl Consumers {
     ) -> Result<(), ErrorCode> {
         let instance = beat.group_instance_id.as_deref();
         let holder = instance.and_then(|instance| self.holder_of(instance)).cloned();
-        let is_common = |protocol: &Protocol| {
+        let is_common = |protocol: &JoinGroupProtocol| {
             let others = self
                 .members
                 .iter()
@@ -475,15 +475,14 @@ impl Consumers {
         topics: &dyn Topics,
     ) -> Result<(), ErrorCode> {
         let member = self.member(&commit.member_id, None)?;
-        let was_held = |topic: &str, partition: i32| {
+        let was_held = |(topic, partition): (&str, i32)| {
             let since =
                 topics.find(topic).and_then(|(id, _)| member.held_since.get(&(id, partition)));
             since.is_some_and(|since| *since <= commit.generation)
         };
-        let mut asked = commit.topics.iter();
         if member.classic.is_none()
             && commit.generation < member.epoch
-            && asked.all(|(topic, all)| all.iter().all(|it| was_held(topic, it.partition)))
+            && commit.partitions().all(was_held)
         {
             return Ok(());
         }

@@ -8,7 +8,7 @@ use thetis_types::clock::Entropy;
 use thetis_types::set_of;
 
 use super::member::{Member, clipped, timeout};
-use super::message::{Join, Joined, Record, ReplyTo, Response, State};
+use super::message::{Join, Record, ReplyTo, Response, State};
 use super::outbox::{Pending, StaticRejoin};
 use super::record;
 use super::roster::{detached, rebalance_timeout};
@@ -17,7 +17,7 @@ use super::settings::{
     PROTOCOLS_PER_MEMBER_MAX, Settings,
 };
 use super::state::{Group, Rebalance, Turn};
-use crate::wire::ErrorCode;
+use crate::wire::{ErrorCode, JoinGroupResponse};
 
 /// Checks what can be said of a join without its group.
 pub(super) fn check(join: &Join, settings: &Settings) -> Result<(), ErrorCode> {
@@ -51,8 +51,9 @@ impl Group {
     /// Handles a join that passed [`check`].
     pub(super) fn join(&mut self, turn: &mut Turn<'_>, to: ReplyTo, join: Join) {
         if self.is_share() {
-            let response = Joined::refused(ErrorCode::InconsistentGroupProtocol, &join.member_id);
-            return turn.outbox.reply(to, Response::Join(response));
+            let response =
+                Response::refused_join(ErrorCode::InconsistentGroupProtocol, &join.member_id);
+            return turn.outbox.reply(to, response);
         }
         if self.has_consumers() {
             return self.join_consumers(turn, to, join);
@@ -69,7 +70,7 @@ impl Group {
             None
         };
         if let Some((code, member_id)) = refused {
-            turn.outbox.reply(to, Response::Join(Joined::refused(code, member_id)));
+            turn.outbox.reply(to, Response::refused_join(code, member_id));
         } else if join.member_id.is_empty() {
             self.join_unknown(turn, to, join);
         } else {
@@ -105,11 +106,11 @@ impl Group {
             let refused = if self.roster.pending_members.len() < turn.settings.group_size_max {
                 let lapses = turn.now.monotonic + timeout(join.session_timeout_ms);
                 self.roster.pending_members.insert(member_id.clone(), lapses);
-                Joined::refused(ErrorCode::MemberIdRequired, &member_id)
+                Response::refused_join(ErrorCode::MemberIdRequired, &member_id)
             } else {
-                Joined::refused(ErrorCode::CoordinatorLoadInProgress, "")
+                Response::refused_join(ErrorCode::CoordinatorLoadInProgress, "")
             };
-            turn.outbox.reply(to, Response::Join(refused));
+            turn.outbox.reply(to, refused);
         } else {
             self.add_and_rebalance(turn, to, join, member_id);
         }
@@ -123,7 +124,7 @@ impl Group {
             return;
         }
         if let Err(code) = self.roster.check_member(&member_id, join.group_instance_id.as_deref()) {
-            turn.outbox.reply(to, Response::Join(Joined::refused(code, &member_id)));
+            turn.outbox.reply(to, Response::refused_join(code, &member_id));
             return;
         }
         let unchanged =
@@ -144,20 +145,19 @@ impl Group {
     }
 
     /// The response to a member of the present generation.
-    pub(super) fn joined(&self, member_id: &str) -> Joined {
-        Joined {
-            code: ErrorCode::None,
-            generation: self.generation,
+    pub(super) fn joined(&self, member_id: &str) -> JoinGroupResponse {
+        JoinGroupResponse {
+            generation_id: self.generation,
             protocol_type: self.protocol_type.clone(),
-            protocol: self.protocol.clone(),
+            protocol_name: self.protocol.clone(),
             leader: self.roster.leader.clone().unwrap_or_default(),
-            skip_assignment: false,
             member_id: member_id.to_owned(),
             members: if self.roster.is_leader(member_id) {
                 self.joined_members()
             } else {
                 Vec::new()
             },
+            ..Default::default()
         }
     }
 
@@ -221,8 +221,8 @@ impl Group {
             let value = self.to_record(|m| m.assignment.clone());
             if value.len() > GROUP_RECORD_BYTES_MAX {
                 self.roster.undo_static_rejoin(&member_id, before, leader_before);
-                let response = Joined::refused(ErrorCode::UnknownServerError, "");
-                turn.outbox.reply(to, Response::Join(response));
+                let response = Response::refused_join(ErrorCode::UnknownServerError, "");
+                turn.outbox.reply(to, response);
                 return;
             }
             let rejoin = StaticRejoin {
@@ -370,7 +370,7 @@ impl Group {
         let wait = self.roster.rebalance_timeout().max(MIN_REBALANCE_WAIT);
         self.sync_deadline = Some(turn.now.monotonic + wait);
         self.roster.pending_sync = set_of(self.roster.members.keys().cloned());
-        let responses: Vec<(ReplyTo, Joined)> = self
+        let responses: Vec<(ReplyTo, JoinGroupResponse)> = self
             .roster
             .members
             .values()
@@ -388,7 +388,7 @@ impl Group {
 
     /// Records a generation without members.
     pub(super) fn record_emptied(&mut self, turn: &mut Turn<'_>) {
-        assert!(self.state == State::Empty, "{}: {}", self.id, self.state);
+        assert!(self.state == State::Empty, "{}: {:?}", self.id, self.state);
         let value = self.to_record(|_| Bytes::new());
         let pending = Pending::Emptied { group_id: self.id.clone(), value: value.clone() };
         self.persist_group(turn, value, pending);

@@ -101,8 +101,10 @@ impl Coordinator {
                     bytes = 0;
                 }
                 let it = group.offsets.fetch(topic, partition);
-                bytes += OFFSET_BYTES + it.metadata.len();
-                all.last_mut()?.offsets.push((partition, it.offset, it.leader_epoch, it.metadata));
+                let text = it.metadata.unwrap_or_default();
+                bytes += OFFSET_BYTES + text.len();
+                let offset = (partition, it.committed_offset, it.committed_leader_epoch, text);
+                all.last_mut()?.offsets.push(offset);
             }
         }
         (!is_pending).then_some(all)
@@ -116,7 +118,7 @@ impl Group {
         commit: &Commit,
         topics: &dyn Topics,
     ) -> Result<(), ErrorCode> {
-        if commit.topics.iter().any(|(topic, _)| topics.find(topic).is_some()) {
+        if commit.topics.iter().any(|topic| topics.find(&topic.name).is_some()) {
             return Err(ErrorCode::UnknownMemberId);
         }
         (self.is_share() == (commit.generation == OF_SHARE_GROUP))

@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::message::{JoinedMember, Protocol, ReplyTo};
+use super::message::ReplyTo;
 use super::record::MemberValue;
+use crate::wire::{JoinGroupMember, JoinGroupProtocol};
 
 /// Bytes kept of a client's id and host: they are for people, and stand in every record.
 const CLIENT_TEXT_BYTES_MAX: usize = 255;
 
 /// A member. At most one of its join and its sync waits for a response.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Member {
     pub(super) id: String,
     pub(super) group_instance_id: Option<String>,
@@ -21,7 +22,7 @@ pub(super) struct Member {
     pub(super) session_timeout: Duration,
     pub(super) rebalance_timeout: Duration,
     /// Never empty; names are distinct.
-    pub(super) protocols: Vec<Protocol>,
+    pub(super) protocols: Vec<JoinGroupProtocol>,
     pub(super) assignment: Bytes,
     /// Its first join has not been answered, so it sends no heartbeats yet.
     pub(super) is_new: bool,
@@ -49,8 +50,8 @@ impl Member {
         self.session_deadline = Some(now + self.session_timeout);
     }
 
-    pub(super) fn as_joined(&self, protocol: &str) -> JoinedMember {
-        JoinedMember {
+    pub(super) fn as_joined(&self, protocol: &str) -> JoinGroupMember {
+        JoinGroupMember {
             member_id: self.id.clone(),
             group_instance_id: self.group_instance_id.clone(),
             metadata: self.metadata(protocol).cloned().unwrap_or_default(),
@@ -73,20 +74,18 @@ impl Member {
     /// A member as replayed. It offers only the protocol the log knows of; its session starts
     /// when the coordinator does.
     pub(super) fn from_record(value: MemberValue, protocol: &str) -> Member {
-        let session_timeout = timeout(value.session_timeout_ms);
+        let protocol =
+            JoinGroupProtocol { name: protocol.to_owned(), metadata: value.subscription };
         Member {
             id: value.member_id,
             group_instance_id: value.group_instance_id,
             client_id: value.client_id,
             client_host: value.client_host,
-            session_timeout,
+            session_timeout: timeout(value.session_timeout_ms),
             rebalance_timeout: timeout(value.rebalance_timeout_ms),
-            protocols: vec![Protocol { name: protocol.to_owned(), metadata: value.subscription }],
+            protocols: vec![protocol],
             assignment: value.assignment,
-            is_new: false,
-            awaiting_join: None,
-            awaiting_sync: None,
-            session_deadline: None,
+            ..Member::default()
         }
     }
 }

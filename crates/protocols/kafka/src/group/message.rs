@@ -1,18 +1,20 @@
-//! What goes into the coordinator and what comes out of it: plain values, no wire messages.
+//! What goes into the coordinator and what comes out of it: plain values.
 //!
-//! Owns the vocabulary only. The broker's map turns requests of the wire into these and these
-//! answers into responses of the version that was asked.
+//! Owns the vocabulary only. A message of the wire that says all that is needed is used as it is, and means the same in
+//! every version. The handlers in `api` deal with what differs between versions.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use super::consumers::{Consumer, Share};
 use crate::partition::End;
-use crate::wire::ErrorCode;
+use crate::wire::{
+    DescribedGroup, ErrorCode, HeartbeatRequest, JoinGroupProtocol, JoinGroupResponse,
+    LeaveGroupRequest, LeaveGroupResponse, LeavingMember, LeftMember, ListedGroup,
+    OffsetCommitRequest, OffsetCommitTopic, OffsetFetchGroup, OffsetFetchTopicResponse,
+    SyncGroupRequest, SyncGroupResponse,
+};
 
 pub use crate::coordinator::machine::{Now, Record, ReplyTo, Token, Written};
 
@@ -29,17 +31,22 @@ pub enum Request {
     /// Become or stay a member. Answered when the group's next generation begins.
     Join(Join),
     /// Fetch one's assignment; the leader brings everybody's.
-    Sync(Sync),
+    Sync(SyncGroupRequest),
     /// Say that one is alive.
-    Heartbeat(Heartbeat),
-    /// Leave, one or several members.
-    Leave(Leave),
+    Heartbeat(HeartbeatRequest),
+    /// Leave, one or several members. Only those in `members` count.
+    Leave(LeaveGroupRequest),
     /// Join, stay in or leave a group of the consumer protocol.
     Consume(ConsumerHeartbeat),
     /// Commit offsets.
     Commit(Commit),
     /// Read committed offsets.
-    FetchOffsets(FetchOffsets),
+    FetchOffsets {
+        /// The group, its partitions by the topic's name, and perhaps the member that asks.
+        group: OffsetFetchGroup,
+        /// Refuse to say what an open transaction may still change.
+        requires_stable: bool,
+    },
     /// Say how many transactions have ended here; see [`InTransaction`].
     CountEnds {
         /// The group.
@@ -85,12 +92,12 @@ impl Request {
     pub fn group_id(&self) -> Option<&str> {
         match self {
             Request::Join(Join { group_id, .. })
-            | Request::Sync(Sync { group_id, .. })
-            | Request::Heartbeat(Heartbeat { group_id, .. })
-            | Request::Leave(Leave { group_id, .. })
+            | Request::Sync(SyncGroupRequest { group_id, .. })
+            | Request::Heartbeat(HeartbeatRequest { group_id, .. })
+            | Request::Leave(LeaveGroupRequest { group_id, .. })
             | Request::Consume(ConsumerHeartbeat { group_id, .. })
             | Request::Commit(Commit { group_id, .. })
-            | Request::FetchOffsets(FetchOffsets { group_id, .. })
+            | Request::FetchOffsets { group: OffsetFetchGroup { group_id, .. }, .. }
             | Request::CountEnds { group_id }
             | Request::Describe { group_id }
             | Request::DescribeConsumers { group_id }
@@ -99,15 +106,6 @@ impl Request {
             Request::List | Request::ForgetTopic { .. } | Request::EndTransaction(_) => None,
         }
     }
-}
-
-/// A protocol (assignment strategy) a member offers, most wanted first.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Protocol {
-    /// Its name.
-    pub name: String,
-    /// The member's metadata under it; its subscription, for consumers.
-    pub metadata: Bytes,
 }
 
 /// JoinGroup.
@@ -130,45 +128,13 @@ pub struct Join {
     pub rebalance_timeout_ms: i32,
     /// Type of the protocols, such as `consumer` or `connect`.
     pub protocol_type: String,
-    /// The protocols it offers.
-    pub protocols: Vec<Protocol>,
+    /// The protocols it offers, most wanted first.
+    pub protocols: Vec<JoinGroupProtocol>,
     /// Version 4 and later: a new dynamic member is sent back once to learn its id, so that
     /// a client that disconnects leaves no member behind.
     pub requires_known_member_id: bool,
     /// Version 9 and later: the client knows the field `skip_assignment`.
     pub can_skip_assignment: bool,
-}
-
-/// SyncGroup.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sync {
-    /// The group.
-    pub group_id: String,
-    /// The member.
-    pub member_id: String,
-    /// Its static name.
-    pub group_instance_id: Option<String>,
-    /// The generation it has joined.
-    pub generation: i32,
-    /// Checked when present (version 5 and later).
-    pub protocol_type: Option<String>,
-    /// Checked when present (version 5 and later).
-    pub protocol: Option<String>,
-    /// From the leader: the assignment of each member.
-    pub assignments: Vec<(String, Bytes)>,
-}
-
-/// Heartbeat.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Heartbeat {
-    /// The group.
-    pub group_id: String,
-    /// The member.
-    pub member_id: String,
-    /// Its static name.
-    pub group_instance_id: Option<String>,
-    /// The generation it believes in.
-    pub generation: i32,
 }
 
 /// ConsumerGroupHeartbeat. What is `None` is as the member said before.
@@ -220,39 +186,6 @@ pub struct Matches {
     pub topics: BTreeSet<String>,
 }
 
-/// A member of a group by either of its names.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MemberIdentity {
-    /// Its id; empty when it is named by instance id alone.
-    pub member_id: String,
-    /// Its static name.
-    pub group_instance_id: Option<String>,
-}
-
-/// LeaveGroup.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Leave {
-    /// The group.
-    pub group_id: String,
-    /// Who leaves.
-    pub members: Vec<MemberIdentity>,
-}
-
-/// An offset to commit.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CommitPartition {
-    /// The partition.
-    pub partition: i32,
-    /// The next offset to read.
-    pub offset: i64,
-    /// Leader epoch of the last record read, -1 when unknown.
-    pub leader_epoch: i32,
-    /// Text of the client's own.
-    pub metadata: String,
-    /// Time of the commit, milliseconds since 1970; `None`: now (only version 1 sends one).
-    pub timestamp_ms: Option<i64>,
-}
-
 /// OffsetCommit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Commit {
@@ -266,10 +199,32 @@ pub struct Commit {
     pub generation: i32,
     /// Milliseconds to keep the offsets (versions 2 to 4); `None`: the configured retention.
     pub retention_ms: Option<i64>,
-    /// Topics with their offsets.
-    pub topics: Vec<(String, Vec<CommitPartition>)>,
+    /// Topics, by name, with their offsets.
+    pub topics: Vec<OffsetCommitTopic>,
     /// Set when the offsets count only if a transaction commits.
     pub transaction: Option<InTransaction>,
+}
+
+impl Commit {
+    /// The topic and the partition of each offset.
+    pub(super) fn partitions(&self) -> impl Iterator<Item = (&str, i32)> {
+        let topics = self.topics.iter();
+        topics.flat_map(|of| of.partitions.iter().map(|it| (of.name.as_str(), it.partition_index)))
+    }
+}
+
+impl From<OffsetCommitRequest> for Commit {
+    fn from(request: OffsetCommitRequest) -> Commit {
+        Commit {
+            group_id: request.group_id,
+            member_id: request.member_id,
+            group_instance_id: request.group_instance_id,
+            generation: request.generation_id_or_member_epoch,
+            retention_ms: Some(request.retention_time_ms).filter(|ms| *ms >= 0),
+            topics: request.topics,
+            transaction: None,
+        }
+    }
 }
 
 /// The transaction in which offsets are committed. Its coordinator has said that it is open, after [`Request::CountEnds`]
@@ -284,30 +239,17 @@ pub struct InTransaction {
     pub ends: u64,
 }
 
-/// OffsetFetch.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FetchOffsets {
-    /// The group.
-    pub group_id: String,
-    /// Topics and partitions; `None`: all that have an offset.
-    pub topics: Option<Vec<(String, Vec<i32>)>>,
-    /// Refuse to say what an open transaction may still change.
-    pub requires_stable: bool,
-    /// Id and epoch of a member that asks; `None` for others.
-    pub member: Option<(String, i32)>,
-}
-
 /// A response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response {
     /// To [`Request::Join`].
-    Join(Joined),
+    Join(JoinGroupResponse),
     /// To [`Request::Sync`].
-    Sync(Synced),
+    Sync(SyncGroupResponse),
     /// To [`Request::Heartbeat`].
     Heartbeat(ErrorCode),
     /// To [`Request::Leave`].
-    Leave(Left),
+    Leave(LeaveGroupResponse),
     /// To [`Request::Consume`].
     Consume(Result<Consuming, ErrorCode>),
     /// To [`Request::Consume`]: say which topics this regular expression matches, and ask again. With what it
@@ -322,13 +264,13 @@ pub enum Response {
     /// To [`Request::EndTransaction`].
     EndTransaction(ErrorCode),
     /// To [`Request::FetchOffsets`].
-    FetchOffsets(Vec<(String, Vec<FetchedOffset>)>),
+    FetchOffsets(Vec<OffsetFetchTopicResponse>),
     /// To [`Request::FetchOffsets`]: the member may not read them.
     NoOffsets(ErrorCode),
     /// To [`Request::List`], by name.
-    List(Vec<Listing>),
-    /// To [`Request::Describe`].
-    Describe(Description),
+    List(Vec<ListedGroup>),
+    /// To [`Request::Describe`]. A group that does not exist is shown as [`State::Dead`], without an error.
+    Describe(DescribedGroup),
     /// To [`Request::DescribeConsumers`]; `None` if there is no such group of this protocol.
     DescribeConsumers(Option<ConsumersDescription>),
     /// To [`Request::DeleteGroup`].
@@ -345,73 +287,17 @@ pub enum Response {
     ForgetTopic(ErrorCode),
 }
 
-/// A member as the leader is told of it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct JoinedMember {
-    /// Its id.
-    pub member_id: String,
-    /// Its static name.
-    pub group_instance_id: Option<String>,
-    /// Its metadata under the chosen protocol.
-    pub metadata: Bytes,
-}
-
-/// Response to a join.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Joined {
-    /// Result.
-    pub code: ErrorCode,
-    /// The generation; -1 on error.
-    pub generation: i32,
-    /// Type of the group's protocols.
-    pub protocol_type: Option<String>,
-    /// The protocol chosen.
-    pub protocol: Option<String>,
-    /// The leader's id; empty on error.
-    pub leader: String,
-    /// The leader is not to assign: the group is stable and keeps its assignment.
-    pub skip_assignment: bool,
-    /// The member's own id.
-    pub member_id: String,
-    /// All members, for the leader alone.
-    pub members: Vec<JoinedMember>,
-}
-
-impl Joined {
-    /// A refusal.
-    #[must_use]
-    pub fn refused(code: ErrorCode, member_id: &str) -> Joined {
-        Joined {
-            code,
-            generation: -1,
-            protocol_type: None,
-            protocol: None,
-            leader: String::new(),
-            skip_assignment: false,
-            member_id: member_id.to_owned(),
-            members: Vec::new(),
-        }
+impl Response {
+    pub(super) fn refused_join(code: ErrorCode, member_id: &str) -> Response {
+        Response::Join(JoinGroupResponse { member_id: member_id.to_owned(), ..code.into() })
     }
 }
 
-/// Response to a sync.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Synced {
-    /// Result.
-    pub code: ErrorCode,
-    /// Type of the group's protocols.
-    pub protocol_type: Option<String>,
-    /// The protocol chosen.
-    pub protocol: Option<String>,
-    /// The member's assignment.
-    pub assignment: Bytes,
-}
-
-impl Synced {
-    /// A refusal.
-    #[must_use]
-    pub fn refused(code: ErrorCode) -> Synced {
-        Synced { code, protocol_type: None, protocol: None, assignment: Bytes::new() }
+impl LeavingMember {
+    /// Its part of the response.
+    pub(super) fn left(self, error_code: ErrorCode) -> LeftMember {
+        let LeavingMember { member_id, group_instance_id, .. } = self;
+        LeftMember { member_id, group_instance_id, error_code }
     }
 }
 
@@ -428,76 +314,24 @@ pub struct Consuming {
     pub waits: bool,
 }
 
-/// Response to a leave.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Left {
-    /// About the request as a whole.
-    pub code: ErrorCode,
-    /// A code for each member of the request, in its order.
-    pub members: Vec<(MemberIdentity, ErrorCode)>,
-}
-
-/// A committed offset as read; offset and epoch are -1 and the text empty when there is none.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FetchedOffset {
-    /// The partition.
-    pub partition: i32,
-    /// The committed offset.
-    pub offset: i64,
-    /// Its leader epoch.
-    pub leader_epoch: i32,
-    /// Its text.
-    pub metadata: String,
-    /// [`ErrorCode::UnstableOffsetCommit`] where it may still change.
-    pub code: ErrorCode,
-}
-
-/// State of a group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
-    /// No members; it may have offsets.
-    Empty,
-    /// Waiting for members to join.
-    PreparingRebalance,
-    /// Waiting for the leader's assignment and for its record to be durable.
-    CompletingRebalance,
-    /// Members have their assignments.
-    Stable,
-    /// No such group.
-    Dead,
-}
-
-impl State {
+thetis_types::named_enum! {
+    /// State of a group.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub enum State {
+        /// No members; it may have offsets.
+        #[default]
+        Empty = "Empty",
+        /// Waiting for members to join.
+        PreparingRebalance = "PreparingRebalance",
+        /// Waiting for the leader's assignment and for its record to be durable.
+        CompletingRebalance = "CompletingRebalance",
+        /// Members have their assignments.
+        Stable = "Stable",
+        /// No such group.
+        Dead = "Dead",
+    }
     /// The name Kafka's tools know.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            State::Empty => "Empty",
-            State::PreparingRebalance => "PreparingRebalance",
-            State::CompletingRebalance => "CompletingRebalance",
-            State::Stable => "Stable",
-            State::Dead => "Dead",
-        }
-    }
-}
-
-impl fmt::Display for State {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
-
-/// A group in a list.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listing {
-    /// Its name.
-    pub group_id: String,
-    /// Type of its protocols; empty when it never had members.
-    pub protocol_type: String,
-    /// The name of its state.
-    pub state: &'static str,
-    /// `classic`, `consumer` or `share`.
-    pub kind: &'static str,
+    pub fn name;
 }
 
 /// A group of the consumer protocol as shown.
@@ -515,38 +349,4 @@ pub struct ConsumersDescription {
     pub assignor: &'static str,
     /// Its members by id, each with what it is to have in the end.
     pub members: Vec<(String, Arc<Consumer>, Share)>,
-}
-
-/// A member as shown.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DescribedMember {
-    /// Its id.
-    pub member_id: String,
-    /// Its static name.
-    pub group_instance_id: Option<String>,
-    /// The client's name for itself.
-    pub client_id: String,
-    /// Where it connects from.
-    pub client_host: String,
-    /// Its metadata under the chosen protocol; empty unless the group is stable.
-    pub metadata: Bytes,
-    /// Its assignment; empty unless the group is stable.
-    pub assignment: Bytes,
-}
-
-/// A group as shown. One that does not exist is shown as [`State::Dead`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Description {
-    /// Result; also [`ErrorCode::None`] for a group that does not exist.
-    pub code: ErrorCode,
-    /// Its name.
-    pub group_id: String,
-    /// Its state.
-    pub state: State,
-    /// Type of its protocols.
-    pub protocol_type: String,
-    /// The protocol chosen; empty unless the group is stable.
-    pub protocol: String,
-    /// Its members, by id.
-    pub members: Vec<DescribedMember>,
 }

@@ -19,13 +19,14 @@ use super::consumers::{Classic, Consumer, Consumers, Share, Topics};
 use super::embedded::{Assignment, Named, Subscription};
 use super::join::new_member_id;
 use super::member::{Member, milliseconds, timeout};
-use super::message::{
-    ConsumerHeartbeat, Heartbeat, Join, Joined, Leave, Left, ReplyTo, Response, State, Sync, Synced,
-};
+use super::message::{ConsumerHeartbeat, Join, ReplyTo, Response, State};
 use super::presence::{Heard, Rebalancing, Seen};
 use super::roster::{detached, rebalance_timeout};
 use super::state::{CONSUMER_PROTOCOL_TYPE, Group, Turn};
-use crate::wire::ErrorCode;
+use crate::wire::{
+    ErrorCode, HeartbeatRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse,
+    SyncGroupRequest, SyncGroupResponse,
+};
 
 /// Assignors whose members can do without the user data of an assignment, which the server does not make.
 const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
@@ -95,10 +96,8 @@ impl Group {
                 rebalance_timeout: timeout(member.rebalance_timeout_ms),
                 protocols: classic.protocols.clone(),
                 assignment: assignment_of(member, turn.topics),
-                is_new: false,
-                awaiting_join: None,
-                awaiting_sync: None,
                 session_deadline: Some(turn.now.monotonic + member.session_timeout()),
+                ..Member::default()
             })
         });
         for member in members.collect::<Vec<_>>() {
@@ -115,7 +114,7 @@ impl Group {
         let is_first = join.member_id.is_empty();
         let mut next = self.consumers.clone().unwrap_or_default();
         let known_as = join.member_id.clone();
-        let refusal = |code| Response::Join(Joined::refused(code, &known_as));
+        let refusal = |code| Response::refused_join(code, &known_as);
         if is_first {
             let named = join.group_instance_id.as_deref().unwrap_or(&join.client_id);
             join.member_id = new_member_id(named, turn.entropy);
@@ -124,8 +123,8 @@ impl Group {
             return turn.outbox.reply(to, refusal(ErrorCode::InconsistentGroupProtocol));
         };
         if is_first && join.requires_known_member_id && join.group_instance_id.is_none() {
-            let response = Joined::refused(ErrorCode::MemberIdRequired, &join.member_id);
-            return turn.outbox.reply(to, Response::Join(response));
+            let response = Response::refused_join(ErrorCode::MemberIdRequired, &join.member_id);
+            return turn.outbox.reply(to, response);
         }
         let classic = Classic {
             session_timeout_ms: join.session_timeout_ms,
@@ -138,54 +137,61 @@ impl Group {
         }
         next.retarget(turn.topics);
         // Without a leader, no member assigns.
-        let response = Response::Join(Joined {
-            generation: next.response(&beat).epoch,
+        let response = Response::Join(JoinGroupResponse {
+            generation_id: next.response(&beat).epoch,
             protocol_type: Some(join.protocol_type),
-            protocol,
-            ..Joined::refused(ErrorCode::None, &join.member_id)
+            protocol_name: protocol,
+            member_id: join.member_id,
+            ..Default::default()
         });
         let seen = Some(Seen { rebalancing: Rebalancing::Joined, ..Seen::of(&beat) });
         let unwritten = refusal(ErrorCode::CoordinatorNotAvailable);
         self.replace_consumers(turn, next, vec![Heard { reply_to: to, response, unwritten, seen }]);
     }
 
-    pub(super) fn sync_consumers(&mut self, turn: &mut Turn<'_>, to: ReplyTo, sync: &Sync) {
+    pub(super) fn sync_consumers(
+        &mut self,
+        turn: &mut Turn<'_>,
+        to: ReplyTo,
+        sync: &SyncGroupRequest,
+    ) {
         let found = self.classic_member(
             &sync.member_id,
             sync.group_instance_id.as_deref(),
-            sync.generation,
+            sync.generation_id,
         );
         let synced = found.and_then(|member| {
             let protocols = member.classic.iter().flat_map(|classic| &classic.protocols);
             // A member that joined before the upgrade names what the group had chosen.
             let mut names = protocols.map(|protocol| &protocol.name);
-            let protocol = names.find(|name| sync.protocol.as_ref().is_none_or(|it| it == *name));
+            let protocol =
+                names.find(|name| sync.protocol_name.as_ref().is_none_or(|it| it == *name));
             if protocol.is_none()
                 || sync.protocol_type.as_ref().is_some_and(|it| it != CONSUMER_PROTOCOL_TYPE)
             {
                 return Err(ErrorCode::InconsistentGroupProtocol);
             }
             self.see(turn, &Seen::of_classic(&sync.member_id, &member, Rebalancing::Synced));
-            Ok(Synced {
-                code: ErrorCode::None,
+            Ok(SyncGroupResponse {
                 protocol_type: Some(CONSUMER_PROTOCOL_TYPE.to_owned()),
-                protocol: protocol.cloned(),
+                protocol_name: protocol.cloned(),
                 assignment: assignment_of(&member, turn.topics),
+                ..Default::default()
             })
         });
-        turn.outbox.reply(to, Response::Sync(synced.unwrap_or_else(Synced::refused)));
+        turn.outbox.reply(to, Response::Sync(synced.unwrap_or_else(Into::into)));
     }
 
     pub(super) fn heartbeat_consumers(
         &mut self,
         turn: &mut Turn<'_>,
         to: ReplyTo,
-        beat: &Heartbeat,
+        beat: &HeartbeatRequest,
     ) {
         let member = match self.classic_member(
             &beat.member_id,
             beat.group_instance_id.as_deref(),
-            beat.generation,
+            beat.generation_id,
         ) {
             Ok(member) => member,
             Err(code) => return turn.outbox.reply(to, Response::Heartbeat(code)),
@@ -206,7 +212,12 @@ impl Group {
     }
 
     /// Tools remove members of either protocol this way.
-    pub(super) fn leave_consumers(&mut self, turn: &mut Turn<'_>, to: ReplyTo, leave: Leave) {
+    pub(super) fn leave_consumers(
+        &mut self,
+        turn: &mut Turn<'_>,
+        to: ReplyTo,
+        leave: LeaveGroupRequest,
+    ) {
         let mut next = self.consumers.clone().unwrap_or_default();
         let members = leave.members.into_iter().map(|named| {
             let instance = named.group_instance_id.as_deref();
@@ -217,11 +228,11 @@ impl Group {
             if code == ErrorCode::None {
                 next.remove(&id);
             }
-            (named, code)
+            named.left(code)
         });
-        let response = Response::Leave(Left { code: ErrorCode::None, members: members.collect() });
-        let unwritten =
-            Response::Leave(Left { code: ErrorCode::CoordinatorNotAvailable, members: Vec::new() });
+        let left = LeaveGroupResponse { members: members.collect(), ..Default::default() };
+        let response = Response::Leave(left);
+        let unwritten = Response::Leave(ErrorCode::CoordinatorNotAvailable.into());
         next.retarget(turn.topics);
         self.replace_consumers(
             turn,

@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::message::FetchedOffset;
 use super::record::OffsetValue;
-use crate::wire::ErrorCode;
+use crate::wire::{
+    ErrorCode, OffsetFetchPartitionResponse, OffsetFetchTopic, OffsetFetchTopicResponse,
+};
 
 /// Estimated memory of a topic in a group's offsets, and of one offset.
 pub(super) const TOPIC_BYTES: usize = 1_024;
@@ -183,33 +184,40 @@ impl OffsetTable {
     }
 
     /// What is committed for one partition.
-    pub(super) fn fetch(&self, topic: &str, partition: i32) -> FetchedOffset {
+    pub(super) fn fetch(&self, topic: &str, partition: i32) -> OffsetFetchPartitionResponse {
         let slot = self.topics.get(topic).and_then(|p| p.get(&partition));
         fetched(partition, slot.and_then(|s| s.committed.as_ref()))
     }
 
-    /// All that is committed.
-    pub(super) fn fetch_all(&self) -> Vec<(String, Vec<FetchedOffset>)> {
-        let of_topic = |partitions: &BTreeMap<i32, Slot>| -> Vec<FetchedOffset> {
-            let committed =
-                |(p, slot): (&i32, &Slot)| Some(fetched(*p, Some(slot.committed.as_ref()?)));
-            partitions.iter().filter_map(committed).collect()
-        };
-        self.topics
-            .iter()
-            .map(|(topic, partitions)| (topic.clone(), of_topic(partitions)))
-            .filter(|(_, partitions)| !partitions.is_empty())
-            .collect()
+    /// What is committed for the partitions of `asked`. With `None`, all that is committed.
+    pub(super) fn fetch_topics(
+        &self,
+        asked: Option<Vec<OffsetFetchTopic>>,
+    ) -> Vec<OffsetFetchTopicResponse> {
+        let topics = asked.unwrap_or_else(|| self.committed_partitions()).into_iter();
+        Vec::from_iter(topics.map(|OffsetFetchTopic { name, partition_indexes, .. }| {
+            let partitions = partition_indexes.iter().map(|it| self.fetch(&name, *it)).collect();
+            OffsetFetchTopicResponse { name, partitions, ..Default::default() }
+        }))
+    }
+
+    fn committed_partitions(&self) -> Vec<OffsetFetchTopic> {
+        let topics = self.topics.iter().map(|(name, slots)| {
+            let committed = slots.iter().filter(|(_, slot)| slot.committed.is_some());
+            let partition_indexes = committed.map(|(partition, _)| *partition).collect();
+            OffsetFetchTopic { name: name.clone(), partition_indexes, ..Default::default() }
+        });
+        topics.filter(|it| !it.partition_indexes.is_empty()).collect()
     }
 }
 
 /// An offset as read; the response for a partition that has none.
-pub(super) fn fetched(partition: i32, value: Option<&OffsetValue>) -> FetchedOffset {
-    FetchedOffset {
-        partition,
-        offset: value.map_or(-1, |v| v.offset),
-        leader_epoch: value.map_or(-1, |v| v.leader_epoch),
-        metadata: value.map_or_else(String::new, |v| v.metadata.clone()),
-        code: ErrorCode::None,
+pub(super) fn fetched(partition: i32, value: Option<&OffsetValue>) -> OffsetFetchPartitionResponse {
+    OffsetFetchPartitionResponse {
+        partition_index: partition,
+        committed_offset: value.map_or(-1, |v| v.offset),
+        committed_leader_epoch: value.map_or(-1, |v| v.leader_epoch),
+        metadata: Some(value.map_or_else(String::new, |v| v.metadata.clone())),
+        error_code: ErrorCode::None,
     }
 }

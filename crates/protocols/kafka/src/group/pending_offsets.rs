@@ -13,7 +13,7 @@ use thetis_types::{Offset, set_of};
 use thetis_types::planted;
 
 use super::Coordinator;
-use super::message::{FetchedOffset, InTransaction, Now, Record, ReplyTo, Response, TopicNames};
+use super::message::{InTransaction, Now, Record, ReplyTo, Response, TopicNames};
 use super::offsets::{OFFSET_BYTES, PendingOffset};
 use super::outbox::{OffsetName, Pending, Superseded};
 use super::record::{self, OffsetValue};
@@ -21,7 +21,7 @@ use super::settings::TOMBSTONES_PER_BATCH_MAX;
 use super::state::Group;
 use crate::partition::fence::{Fence, has_epoch};
 use crate::partition::{ActiveProducer, End, Producer};
-use crate::wire::ErrorCode;
+use crate::wire::{ErrorCode, OffsetFetchTopicResponse};
 
 /// How long a producer's fence is kept after it was written.
 const FENCE_KEPT_MS: i64 = 2 * FENCE_RENEWED_AFTER_MS;
@@ -63,15 +63,13 @@ impl Group {
     }
 
     /// Takes offsets out of a response that an open transaction may change.
-    pub(super) fn hide_unstable(&self, topics: &mut [(String, Vec<FetchedOffset>)]) {
-        for (topic, offsets) in topics {
-            for fetched in offsets {
-                let name = (topic.clone(), fetched.partition);
+    pub(super) fn hide_unstable(&self, topics: &mut [OffsetFetchTopicResponse]) {
+        for topic in topics {
+            for fetched in &mut topic.partitions {
+                let name = (topic.name.clone(), fetched.partition_index);
                 if self.in_transactions.values().any(|pending| pending.contains_key(&name)) {
-                    *fetched = FetchedOffset {
-                        code: ErrorCode::UnstableOffsetCommit,
-                        ..super::offsets::fetched(fetched.partition, None)
-                    };
+                    *fetched = super::offsets::fetched(fetched.partition_index, None);
+                    fetched.error_code = ErrorCode::UnstableOffsetCommit;
                 }
             }
         }
@@ -206,21 +204,8 @@ impl Coordinator {
     pub(super) fn forget_pending(&mut self, to: ReplyTo, topics: TopicNames) {
         let mut offsets: Vec<(i64, OffsetName)> = Vec::new();
         let group_ids: BTreeSet<&String> = set_of(self.in_transactions.values().flatten());
-        for (group_id, group) in
-            group_ids.into_iter().filter_map(|id| self.groups.get_key_value(id))
-        {
-            for (producer_id, pending) in &group.in_transactions {
-                offsets.extend(pending.keys().filter(|(name, _)| topics.contains(name)).map(
-                    |(topic, partition)| {
-                        let name = OffsetName {
-                            group_id: group_id.clone(),
-                            topic: topic.clone(),
-                            partition: *partition,
-                        };
-                        (*producer_id, name)
-                    },
-                ));
-            }
+        for group in group_ids.into_iter().filter_map(|id| self.groups.get(id)) {
+            offsets.extend(group.pending_where(|topic, _| topics.contains(topic)));
         }
         let in_flight =
             self.outbox.pending_offsets().filter(|(_, name)| topics.contains(&name.topic));

@@ -75,9 +75,9 @@ impl Reporter<'_> {
         Some(Reader {
             kind,
             name: listing.group_id,
-            state: listing.state.to_owned(),
+            state: listing.group_state,
             mode: (!group.is_share() && !listing.protocol_type.is_empty())
-                .then(|| listing.kind.to_owned()),
+                .then_some(listing.group_type),
             obstacle: rebalance(group.state, &members).or_else(|| self.failed_starts(group)),
             members: members.into_iter().map(|it| it.member).collect(),
             positions,

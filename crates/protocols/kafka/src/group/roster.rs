@@ -7,9 +7,9 @@ use bytes::Bytes;
 use thetis_types::set_of;
 
 use super::member::{Member, timeout};
-use super::message::{Join, Joined, MemberIdentity, Protocol, ReplyTo, Response, Synced};
+use super::message::{Join, ReplyTo, Response};
 use super::state::Turn;
-use crate::wire::ErrorCode;
+use crate::wire::{ErrorCode, JoinGroupProtocol, LeavingMember};
 
 /// Who belongs to a group, or is about to.
 #[derive(Debug, Default)]
@@ -119,8 +119,8 @@ impl Roster {
         member.session_timeout = timeout(join.session_timeout_ms);
         member.rebalance_timeout = rebalance_timeout(join);
         if let Some(superseded) = std::mem::replace(&mut member.awaiting_join, awaiting_join) {
-            let response = Joined::refused(ErrorCode::RebalanceInProgress, member_id);
-            turn.outbox.reply(superseded, Response::Join(response));
+            let response = Response::refused_join(ErrorCode::RebalanceInProgress, member_id);
+            turn.outbox.reply(superseded, response);
         }
     }
 
@@ -141,17 +141,17 @@ impl Roster {
     pub(super) fn answer_waiting(&mut self, turn: &mut Turn<'_>, member_id: &str, code: ErrorCode) {
         let Some(member) = self.members.get_mut(member_id) else { return };
         if let Some(to) = member.awaiting_join.take() {
-            turn.outbox.reply(to, Response::Join(Joined::refused(code, member_id)));
+            turn.outbox.reply(to, Response::refused_join(code, member_id));
         }
         if let Some(to) = member.awaiting_sync.take() {
-            turn.outbox.reply(to, Response::Sync(Synced::refused(code)));
+            turn.outbox.reply(to, Response::Sync(code.into()));
         }
     }
 
     pub(super) fn fail_waiting_syncs(&mut self, turn: &mut Turn<'_>, code: ErrorCode) {
         for member in self.members.values_mut() {
             if let Some(to) = member.awaiting_sync.take() {
-                turn.outbox.reply(to, Response::Sync(Synced::refused(code)));
+                turn.outbox.reply(to, Response::Sync(code.into()));
                 member.touch(turn.now.monotonic);
             }
         }
@@ -177,7 +177,7 @@ impl Roster {
     }
 
     /// The id of a member that leaves. An operator names a static member by instance id alone.
-    pub(super) fn find_leaving(&self, identity: &MemberIdentity) -> Result<String, ErrorCode> {
+    pub(super) fn find_leaving(&self, identity: &LeavingMember) -> Result<String, ErrorCode> {
         let instance = identity.group_instance_id.as_deref();
         if identity.member_id.is_empty() {
             let holder = instance.and_then(|i| self.static_members.get(i));
@@ -192,8 +192,8 @@ impl Roster {
 
 /// SUBTLE: the bytes of a request are slices of its frame; kept as they are, a member would hold
 /// the whole frame in memory.
-pub(super) fn detached(protocols: &[Protocol]) -> Vec<Protocol> {
-    let detach = |p: &Protocol| Protocol {
+pub(super) fn detached(protocols: &[JoinGroupProtocol]) -> Vec<JoinGroupProtocol> {
+    let detach = |p: &JoinGroupProtocol| JoinGroupProtocol {
         name: p.name.clone(),
         metadata: Bytes::copy_from_slice(&p.metadata),
     };

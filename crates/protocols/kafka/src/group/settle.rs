@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::Coordinator;
 use super::commit::Codes;
 use super::consumers::Consumers;
-use super::message::{Joined, Now, ReplyTo, Request, Response, TopicNames, Written};
+use super::message::{Now, ReplyTo, Request, Response, TopicNames, Written};
 use super::outbox::{OffsetName, Pending, StaticRejoin};
 use super::presence::Heard;
 use super::record::OffsetValue;
@@ -160,8 +160,8 @@ impl Coordinator {
                     rejoin.leader_before,
                 );
                 group.roster.touch(turn, &holder);
-                let response = Joined::refused(ErrorCode::CoordinatorNotAvailable, "");
-                turn.outbox.reply(rejoin.reply_to, Response::Join(response));
+                let response = Response::refused_join(ErrorCode::CoordinatorNotAvailable, "");
+                turn.outbox.reply(rejoin.reply_to, response);
             }
         });
         self.resume(now, &group_id);

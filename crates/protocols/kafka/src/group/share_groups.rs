@@ -31,16 +31,14 @@ impl Group {
 
     /// A leader must name the stored revision, so that it undoes neither a reset nor the work of a later leader.
     pub(super) fn check_progress(&self, commit: &Commit) -> Result<(), ErrorCode> {
-        let is_current = |topic: &str, partition| {
+        let is_current = |(topic, partition): (&str, i32)| {
             !self.offsets.is_changing(topic, partition)
-                && self.offsets.fetch(topic, partition).leader_epoch.max(0) == commit.generation
+                && self.offsets.fetch(topic, partition).committed_leader_epoch.max(0)
+                    == commit.generation
         };
-        let mut topics = commit.topics.iter();
-        let are_current =
-            topics.all(|(topic, its)| its.iter().all(|it| is_current(topic, it.partition)));
         match commit.member_id.as_str() {
             _ if !self.is_share() => Err(ErrorCode::GroupIdNotFound),
-            SHARE_LEADER if are_current => Ok(()),
+            SHARE_LEADER if commit.partitions().all(is_current) => Ok(()),
             SHARE_LEADER => Err(ErrorCode::IllegalGeneration),
             SHARE_TOOL if self.is_empty() => Ok(()),
             SHARE_TOOL => Err(ErrorCode::NonEmptyGroup),

@@ -3,10 +3,11 @@
 use super::Coordinator;
 use super::consumers::{Consumer, ELEMENT_BYTES, names_bytes};
 use super::member::Member;
-use super::message::{Commit, ConsumerHeartbeat, Protocol, Request};
+use super::message::{Commit, ConsumerHeartbeat, Request};
 use super::offsets::{OFFSET_BYTES, TOPIC_BYTES};
 use super::state::Group;
 use crate::coordinator::memory::Growth;
+use crate::wire::JoinGroupProtocol;
 
 const GROUP_BYTES: usize = 2_048;
 const MEMBER_BYTES: usize = 1_024;
@@ -49,7 +50,7 @@ impl Consumer {
     }
 }
 
-fn bytes_of(protocols: &[Protocol]) -> usize {
+fn bytes_of(protocols: &[JoinGroupProtocol]) -> usize {
     protocols.iter().map(|it| ELEMENT_BYTES + it.name.len() + it.metadata.len()).sum()
 }
 
@@ -71,7 +72,7 @@ impl Coordinator {
                 let Some(group) = group else { return true };
                 let before: usize =
                     group.roster.members.values().map(|it| it.assignment.len()).sum();
-                let after: usize = sync.assignments.iter().map(|(_, it)| it.len()).sum();
+                let after: usize = sync.assignments.iter().map(|it| it.assignment.len()).sum();
                 (Growth::Existing, after.saturating_sub(before))
             }
             Request::Consume(beat) if beat.epoch >= 0 => {
@@ -103,16 +104,18 @@ fn added_by_heartbeat(beat: &ConsumerHeartbeat, member: Option<&Consumer>) -> us
 fn added_by_commit(commit: &Commit, group: Option<&Group>) -> (Growth, usize) {
     let mut growth = Growth::Existing;
     let mut bytes = 0;
-    for (topic, partitions) in &commit.topics {
-        for asked in partitions {
-            let before = group.and_then(|it| it.offsets.metadata_bytes(topic, asked.partition));
+    for topic in &commit.topics {
+        for asked in &topic.partitions {
+            let before =
+                group.and_then(|it| it.offsets.metadata_bytes(&topic.name, asked.partition_index));
+            let after = asked.committed_metadata.as_ref().map_or(0, String::len);
             if before.is_none() {
                 growth = Growth::Group;
             }
             // An offset in a transaction stands beside the committed one.
             bytes += match before.filter(|_| commit.transaction.is_none()) {
-                Some(before) => asked.metadata.len().saturating_sub(before),
-                None => OFFSET_BYTES + asked.metadata.len(),
+                Some(before) => after.saturating_sub(before),
+                None => OFFSET_BYTES + after,
             };
         }
     }

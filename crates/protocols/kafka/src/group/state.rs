@@ -11,16 +11,16 @@ use thetis_types::{map_of, set_of};
 
 use super::consumers::{Consumers, Topics};
 use super::member::Member;
-use super::message::{
-    DescribedMember, Description, JoinedMember, Listing, Now, Protocol, ReplyTo, Request, State,
-};
+use super::message::{Now, ReplyTo, Request, State};
 use super::offsets::{OffsetTable, PendingOffsets};
 use super::outbox::Outbox;
 use super::presence::Presence;
 use super::record::{self, GroupValue};
 use super::roster::Roster;
 use super::settings::Settings;
-use crate::wire::ErrorCode;
+use crate::wire::{
+    DescribedGroup, DescribedGroupMember, JoinGroupMember, JoinGroupProtocol, ListedGroup,
+};
 
 /// Type of the protocols of ordinary consumers; the only one whose metadata is understood here.
 pub(super) const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
@@ -59,7 +59,7 @@ pub(super) struct Rebalance {
 ///
 /// INVARIANT: without members the group is `Empty` or `PreparingRebalance`; with members it is not
 /// `Empty`, has a leader, and the leader is one of them. See [`Group::validate`].
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Group {
     pub(super) id: String,
     pub(super) state: State,
@@ -105,30 +105,7 @@ pub(super) struct Group {
 
 impl Group {
     pub(super) fn new(id: &str) -> Group {
-        Group {
-            id: id.to_owned(),
-            state: State::Empty,
-            generation: 0,
-            protocol_type: None,
-            protocol: None,
-            state_since_ms: None,
-            roster: Roster::default(),
-            rebalance: None,
-            member_added: false,
-            sync_deadline: None,
-            consumers: None,
-            presences: BTreeMap::new(),
-            offsets: OffsetTable::default(),
-            in_transactions: BTreeMap::new(),
-            durable: None,
-            record_due: None,
-            is_settling: false,
-            deferred: VecDeque::new(),
-            wake: None,
-            pending_bytes: 0,
-            counted_bytes: 0,
-            restarts: Default::default(),
-        }
+        Group { id: id.to_owned(), ..Group::default() }
     }
 
     /// Takes the state that a record of the log describes. A group has the protocol of its last record.
@@ -181,11 +158,7 @@ impl Group {
     /// The group goes on with the consumer protocol.
     pub(super) fn forget_classic(&mut self) {
         self.state = State::Empty;
-        self.roster.members.clear();
-        self.roster.static_members.clear();
-        self.roster.pending_members.clear();
-        self.roster.pending_sync.clear();
-        self.roster.leader = None;
+        self.roster = Roster::default();
         self.rebalance = None;
         self.member_added = false;
         self.sync_deadline = None;
@@ -229,7 +202,7 @@ impl Group {
     }
 
     /// Whether a member that offers `protocols` could take part.
-    pub(super) fn admits(&self, protocol_type: &str, protocols: &[Protocol]) -> bool {
+    pub(super) fn admits(&self, protocol_type: &str, protocols: &[JoinGroupProtocol]) -> bool {
         if self.roster.members.is_empty() {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
@@ -250,7 +223,7 @@ impl Group {
     }
 
     /// The members as the leader is told of them.
-    pub(super) fn joined_members(&self) -> Vec<JoinedMember> {
+    pub(super) fn joined_members(&self) -> Vec<JoinGroupMember> {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         self.roster.members.values().map(|m| m.as_joined(protocol)).collect()
     }
@@ -302,35 +275,35 @@ impl Group {
             .min()
     }
 
-    pub(super) fn listing(&self) -> Listing {
+    pub(super) fn listing(&self) -> ListedGroup {
         let consumers = self.present_consumers();
         let kind = consumers.map(|it| if it.is_share { "share" } else { CONSUMER_PROTOCOL_TYPE });
-        Listing {
+        ListedGroup {
             group_id: self.id.clone(),
             protocol_type: kind.or(self.protocol_type.as_deref()).unwrap_or_default().to_owned(),
-            state: consumers.map_or(self.state.name(), Consumers::state),
-            kind: kind.unwrap_or("classic"),
+            group_state: consumers.map_or(self.state.name(), Consumers::state).to_owned(),
+            group_type: kind.unwrap_or("classic").to_owned(),
         }
     }
 
-    pub(super) fn description(&self) -> Description {
+    pub(super) fn description(&self) -> DescribedGroup {
         let stable = self.state == State::Stable;
         let protocol = self.protocol.as_deref().filter(|_| stable).unwrap_or_default();
-        let members = self.roster.members.values().map(|m| DescribedMember {
+        let members = self.roster.members.values().map(|m| DescribedGroupMember {
             member_id: m.id.clone(),
             group_instance_id: m.group_instance_id.clone(),
             client_id: m.client_id.clone(),
             client_host: m.client_host.clone(),
-            metadata: m.metadata(protocol).cloned().unwrap_or_default(),
-            assignment: if stable { m.assignment.clone() } else { Bytes::new() },
+            member_metadata: m.metadata(protocol).cloned().unwrap_or_default(),
+            member_assignment: if stable { m.assignment.clone() } else { Bytes::new() },
         });
-        Description {
-            code: ErrorCode::None,
+        DescribedGroup {
             group_id: self.id.clone(),
-            state: self.state,
+            group_state: self.state.name().to_owned(),
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
-            protocol: protocol.to_owned(),
+            protocol_data: protocol.to_owned(),
             members: members.collect(),
+            ..Default::default()
         }
     }
 
@@ -347,18 +320,18 @@ impl Group {
             State::CompletingRebalance | State::Stable => {
                 assert!(
                     !self.roster.members.is_empty(),
-                    "{}: {} without members",
+                    "{}: {:?} without members",
                     self.id,
                     self.state
                 );
-                assert!(self.protocol.is_some(), "{}: {} without protocol", self.id, self.state);
+                assert!(self.protocol.is_some(), "{}: {:?} without protocol", self.id, self.state);
             }
             State::Dead => panic!("{}: a dead group is kept", self.id),
         }
         assert_eq!(
             self.rebalance.is_some(),
             self.state == State::PreparingRebalance,
-            "{}: {} and its timer",
+            "{}: {:?} and its timer",
             self.id,
             self.state
         );

@@ -6,14 +6,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use thetis_types::map_of;
 
-use super::message::{Heartbeat, Leave, Left, ReplyTo, Response, State, Sync, Synced};
+use super::message::{ReplyTo, Response, State};
 use super::outbox::Pending;
 use super::settings::GROUP_RECORD_BYTES_MAX;
 use super::state::{Group, Turn};
-use crate::wire::ErrorCode;
+use crate::wire::{
+    ErrorCode, HeartbeatRequest, LeaveGroupRequest, LeaveGroupResponse, SyncGroupAssignment,
+    SyncGroupRequest, SyncGroupResponse,
+};
 
 impl Group {
-    pub(super) fn sync(&mut self, turn: &mut Turn<'_>, to: ReplyTo, sync: Sync) {
+    pub(super) fn sync(&mut self, turn: &mut Turn<'_>, to: ReplyTo, sync: SyncGroupRequest) {
         if self.has_consumers() {
             return self.sync_consumers(turn, to, &sync);
         }
@@ -24,7 +27,7 @@ impl Group {
         };
         let checked = self.check_sync(&sync).and(in_time);
         if let Err(code) = checked {
-            turn.outbox.reply(to, Response::Sync(Synced::refused(code)));
+            turn.outbox.reply(to, Response::Sync(code.into()));
             return;
         }
         self.roster.pending_sync.remove(&sync.member_id);
@@ -33,27 +36,25 @@ impl Group {
         if stable {
             member.touch(turn.now.monotonic);
             let assignment = member.assignment.clone();
-            let response = Response::Sync(self.synced(assignment));
-            turn.outbox.reply(to, response);
+            turn.outbox.reply(to, self.synced(assignment));
             return;
         }
         if let Some(superseded) = member.awaiting_sync.replace(to) {
-            let response = Synced::refused(ErrorCode::RebalanceInProgress);
-            turn.outbox.reply(superseded, Response::Sync(response));
+            turn.outbox.reply(superseded, Response::Sync(ErrorCode::RebalanceInProgress.into()));
         }
         if self.roster.is_leader(&sync.member_id) {
             self.assign(turn, sync.assignments);
         }
     }
 
-    fn check_sync(&self, sync: &Sync) -> Result<(), ErrorCode> {
+    fn check_sync(&self, sync: &SyncGroupRequest) -> Result<(), ErrorCode> {
         self.roster.check_member(&sync.member_id, sync.group_instance_id.as_deref())?;
-        if sync.generation != self.generation {
+        if sync.generation_id != self.generation {
             return Err(ErrorCode::IllegalGeneration);
         }
         let differs = |said: &Option<String>, is: &Option<String>| said.is_some() && said != is;
         if differs(&sync.protocol_type, &self.protocol_type)
-            || differs(&sync.protocol, &self.protocol)
+            || differs(&sync.protocol_name, &self.protocol)
         {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
@@ -62,12 +63,12 @@ impl Group {
 
     /// Records the leader's assignment. Members it left out get an empty one; ids it made up are
     /// dropped.
-    fn assign(&mut self, turn: &mut Turn<'_>, assignments: Vec<(String, Bytes)>) {
+    fn assign(&mut self, turn: &mut Turn<'_>, assignments: Vec<SyncGroupAssignment>) {
         let assignments: BTreeMap<String, Bytes> = map_of(
             assignments
                 .into_iter()
-                .filter(|(id, _)| self.roster.members.contains_key(id))
-                .map(|(id, bytes)| (id, Bytes::copy_from_slice(&bytes))),
+                .filter(|it| self.roster.members.contains_key(&it.member_id))
+                .map(|it| (it.member_id, Bytes::copy_from_slice(&it.assignment))),
         );
         let bytes: usize = assignments.values().map(Bytes::len).sum();
         let value = (bytes <= GROUP_RECORD_BYTES_MAX)
@@ -98,8 +99,7 @@ impl Group {
             }
         }
         for (to, assignment) in responses {
-            let response = Response::Sync(self.synced(assignment));
-            turn.outbox.reply(to, response);
+            turn.outbox.reply(to, self.synced(assignment));
         }
     }
 
@@ -109,16 +109,16 @@ impl Group {
         self.prepare_rebalance(turn);
     }
 
-    fn synced(&self, assignment: Bytes) -> Synced {
-        Synced {
-            code: ErrorCode::None,
+    fn synced(&self, assignment: Bytes) -> Response {
+        Response::Sync(SyncGroupResponse {
             protocol_type: self.protocol_type.clone(),
-            protocol: self.protocol.clone(),
+            protocol_name: self.protocol.clone(),
             assignment,
-        }
+            ..Default::default()
+        })
     }
 
-    pub(super) fn heartbeat(&mut self, turn: &mut Turn<'_>, to: ReplyTo, beat: &Heartbeat) {
+    pub(super) fn heartbeat(&mut self, turn: &mut Turn<'_>, to: ReplyTo, beat: &HeartbeatRequest) {
         self.downgrade(turn);
         if self.has_consumers() {
             return self.heartbeat_consumers(turn, to, beat);
@@ -126,7 +126,7 @@ impl Group {
         let checked = self.roster.check_member(&beat.member_id, beat.group_instance_id.as_deref());
         let code = match checked {
             Err(code) => code,
-            Ok(()) if beat.generation != self.generation => ErrorCode::IllegalGeneration,
+            Ok(()) if beat.generation_id != self.generation => ErrorCode::IllegalGeneration,
             Ok(()) => {
                 self.roster.touch(turn, &beat.member_id);
                 match self.state {
@@ -139,7 +139,7 @@ impl Group {
         turn.outbox.reply(to, Response::Heartbeat(code));
     }
 
-    pub(super) fn leave(&mut self, turn: &mut Turn<'_>, to: ReplyTo, leave: Leave) {
+    pub(super) fn leave(&mut self, turn: &mut Turn<'_>, to: ReplyTo, leave: LeaveGroupRequest) {
         if self.has_consumers() {
             return self.leave_consumers(turn, to, leave);
         }
@@ -152,12 +152,13 @@ impl Group {
                 }
                 Err(code) => code,
             };
-            members.push((identity, code));
+            members.push(identity.left(code));
         }
         // Drawn once for the whole batch: with a member's leaving taken by itself, the last but
         // one could end a rebalance that the last is about to disturb.
         self.complete_join_if_all_joined(turn);
-        turn.outbox.reply(to, Response::Leave(Left { code: ErrorCode::None, members }));
+        turn.outbox
+            .reply(to, Response::Leave(LeaveGroupResponse { members, ..Default::default() }));
     }
 
     fn take_leaving(&mut self, turn: &mut Turn<'_>, member_id: &str) {

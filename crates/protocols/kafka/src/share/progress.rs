@@ -8,12 +8,11 @@ use thetis_types::StreamId;
 
 use crate::cluster::Cluster;
 use crate::coordinator::partition_of;
-use crate::group::message::{Commit, CommitPartition, FetchOffsets};
 use crate::group::{Groups, OFFSETS_TOPIC, Request, Response, SHARE_LEADER};
 use crate::peers::Peers;
 use crate::wire::{
-    ErrorCode, OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic, OffsetFetchRequest,
-    OffsetFetchTopic,
+    ErrorCode, OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic, OffsetFetchGroup,
+    OffsetFetchRequest, OffsetFetchTopic,
 };
 
 /// Version of OffsetFetch and OffsetCommit between nodes.
@@ -45,24 +44,21 @@ impl ProgressStore {
     pub(super) async fn load(&self, group: &str, topic: &str, index: i32) -> Option<Stored> {
         let group_id = group.to_owned();
         let name = topic.to_owned();
-        let Some(stream) = self.remote_coordinator(group) else {
-            let topics = Some(vec![(name, vec![index])]);
-            let fetch = FetchOffsets { group_id, topics, requires_stable: false, member: None };
-            let response = self.groups.ask(Request::FetchOffsets(fetch)).await.ok()?;
-            let Response::FetchOffsets(mut topics) = response else { return None };
-            let found = topics.pop()?.1.pop().filter(|it| it.code == ErrorCode::None)?;
-            return Some(Stored {
-                start: found.offset,
-                revision: found.leader_epoch,
-                text: found.metadata,
-            });
-        };
         let topic = OffsetFetchTopic { name, partition_indexes: vec![index], ..Default::default() };
-        let request =
-            OffsetFetchRequest { group_id, topics: Some(vec![topic]), ..Default::default() };
-        let mut response = self.peers.ask(stream, OFFSETS_VERSION, &request).await.ok()?;
-        let found = response.topics.pop()?.partitions.pop()?;
-        ([response.error_code, found.error_code] == [ErrorCode::None; 2]).then(|| Stored {
+        let topics = Some(vec![topic]);
+        let mut topics = if let Some(stream) = self.remote_coordinator(group) {
+            let request = OffsetFetchRequest { group_id, topics, ..Default::default() };
+            let response = self.peers.ask(stream, OFFSETS_VERSION, &request).await.ok()?;
+            (response.error_code == ErrorCode::None).then_some(response.topics)?
+        } else {
+            let group = OffsetFetchGroup { group_id, topics, ..Default::default() };
+            let request = Request::FetchOffsets { group, requires_stable: false };
+            let response = self.groups.ask(request).await.ok()?;
+            let Response::FetchOffsets(topics) = response else { return None };
+            topics
+        };
+        let found = topics.pop()?.partitions.pop()?;
+        (found.error_code == ErrorCode::None).then(|| Stored {
             start: found.committed_offset,
             revision: found.committed_leader_epoch,
             text: found.metadata.unwrap_or_default(),
@@ -78,36 +74,13 @@ impl ProgressStore {
         revision: i32,
         next: Stored,
     ) -> Option<()> {
-        let Some(stream) = self.remote_coordinator(group) else {
-            // The coordinator does not know topics, and would keep progress in one that is deleted.
-            self.cluster.topic(topic)?;
-            let partition = CommitPartition {
-                partition: index,
-                offset: next.start,
-                leader_epoch: next.revision,
-                metadata: next.text,
-                timestamp_ms: None,
-            };
-            let commit = Commit {
-                group_id: group.to_owned(),
-                member_id: SHARE_LEADER.to_owned(),
-                group_instance_id: None,
-                generation: revision,
-                retention_ms: None,
-                topics: vec![(topic.to_owned(), vec![partition])],
-                transaction: None,
-            };
-            let response = self.groups.ask(Request::Commit(commit)).await.ok()?;
-            let Response::Commit(topics) = response else { return None };
-            return (topics.first()?.1.first()?.1 == ErrorCode::None).then_some(());
-        };
         let partition = OffsetCommitPartition {
             partition_index: index,
             committed_offset: next.start,
             committed_leader_epoch: next.revision,
             committed_metadata: Some(next.text),
         };
-        let topic = OffsetCommitTopic {
+        let offsets = OffsetCommitTopic {
             name: topic.to_owned(),
             partitions: vec![partition],
             ..Default::default()
@@ -116,8 +89,15 @@ impl ProgressStore {
             group_id: group.to_owned(),
             member_id: SHARE_LEADER.to_owned(),
             generation_id_or_member_epoch: revision,
-            topics: vec![topic],
+            topics: vec![offsets],
             ..Default::default()
+        };
+        let Some(stream) = self.remote_coordinator(group) else {
+            // The coordinator does not know topics, and would keep progress in one that is deleted.
+            self.cluster.topic(topic)?;
+            let response = self.groups.ask(Request::Commit(request.into())).await.ok()?;
+            let Response::Commit(topics) = response else { return None };
+            return (topics.first()?.1.first()?.1 == ErrorCode::None).then_some(());
         };
         let response = self.peers.ask(stream, OFFSETS_VERSION, &request).await.ok()?;
         (response.topics.first()?.partitions.first()?.error_code == ErrorCode::None).then_some(())

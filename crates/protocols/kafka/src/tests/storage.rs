@@ -21,13 +21,13 @@ use thetis_wal::memory::MemoryWal;
 use crate::api;
 use crate::api::{Client, Reply};
 use crate::group::OFFSETS_TOPIC;
-use crate::group::message::{Commit, CommitPartition, FetchOffsets};
+use crate::group::message::Commit;
 use crate::group::{Request, Response};
 use crate::records::{Attributes, BatchBuilder, Codec};
 use crate::wire::{
-    ErrorCode, FetchPartition, FetchRequest, FetchTopic, ProducePartition,
-    ProducePartitionResponse, ProduceRequest, ProduceTopic, Request as WireRequest,
-    Response as WireResponse,
+    ErrorCode, FetchPartition, FetchRequest, FetchTopic, OffsetCommitPartition, OffsetCommitTopic,
+    OffsetFetchGroup, ProducePartition, ProducePartitionResponse, ProduceRequest, ProduceTopic,
+    Request as WireRequest, Response as WireResponse,
 };
 use crate::{Broker, Settings};
 
@@ -162,12 +162,11 @@ impl Node {
     }
 
     fn commit(&self, offset: i64) -> PendingResponse<Response> {
-        let partition = CommitPartition {
-            partition: 0,
-            offset,
-            leader_epoch: -1,
-            metadata: String::new(),
-            timestamp_ms: None,
+        let partition = OffsetCommitPartition { committed_offset: offset, ..Default::default() };
+        let topic = OffsetCommitTopic {
+            name: TOPIC.into(),
+            partitions: vec![partition],
+            ..Default::default()
         };
         let request = Request::Commit(Commit {
             group_id: "billing".into(),
@@ -175,7 +174,7 @@ impl Node {
             group_instance_id: None,
             generation: -1,
             retention_ms: None,
-            topics: vec![(TOPIC.into(), vec![partition])],
+            topics: vec![topic],
             transaction: None,
         });
         let broker = self.broker.clone();
@@ -390,11 +389,11 @@ async fn committed_offsets_are_compacted_once_there_are_many() {
     let topic = node.broker.catalog.get(OFFSETS_TOPIC).unwrap();
     let stream = topic.partition(0).unwrap();
     assert!(stream.bytes_between(Offset(0), stream.committed_end()).unwrap() < 1_000);
-    let group_id = "billing".into();
-    let fetch = FetchOffsets { group_id, topics: None, requires_stable: false, member: None };
-    let found = node.broker.groups.ask(Request::FetchOffsets(fetch)).await;
+    let group = OffsetFetchGroup { group_id: "billing".into(), ..Default::default() };
+    let found =
+        node.broker.groups.ask(Request::FetchOffsets { group, requires_stable: false }).await;
     let Ok(Response::FetchOffsets(topics)) = found else { panic!("{found:?}") };
-    assert_eq!(topics[0].1[0].offset, commits);
+    assert_eq!(topics[0].partitions[0].committed_offset, commits);
 }
 
 /// What had come was read again after each commit, and dropped again.

@@ -11,8 +11,9 @@ use super::{Classic, Consumer, Consumers, Share};
 use crate::group::fields::{
     Reader, RecordError, put_bytes, put_count, put_nullable_string, put_string,
 };
-use crate::group::message::{Protocol, Record};
+use crate::group::message::Record;
 use crate::group::record::{CONSUMER_KEY_VERSION, CONSUMERS_KEY_VERSION, tombstone};
+use crate::wire::JoinGroupProtocol;
 
 /// Version written of both values.
 const VALUE_VERSION: i16 = 0;
@@ -165,7 +166,7 @@ pub(in crate::group) fn decode_member(bytes: &Bytes) -> Result<Arc<Consumer>, Re
 fn classic(from: &mut Reader<'_>) -> Result<Classic, RecordError> {
     let session_timeout_ms = from.i32()?;
     let protocols = (0..from.count(2 + 4)?)
-        .map(|_| Ok(Protocol { name: from.string()?, metadata: from.bytes()? }));
+        .map(|_| Ok(JoinGroupProtocol { name: from.string()?, metadata: from.bytes()? }));
     Ok(Classic { session_timeout_ms, protocols: protocols.collect::<Result<_, _>>()? })
 }
 

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
-use super::scene::{Scene, commit, describe, join, offset};
+use super::scene::{Scene, commit, describe, join, offset, offsets_in};
 use crate::configs::{ConsumerTimes, GROUP, GroupConfigs};
 use crate::coordinator::Machine;
 use crate::group::consumers::{LEAVING, LEAVING_FOR_NOW, Share};
 use crate::group::message::*;
 use crate::group::{Coordinator, Settings};
 use crate::wire::ErrorCode;
+use crate::wire::OffsetFetchGroup;
 
 /// A heartbeat that says nothing new.
 pub(super) fn beat(member: &str, epoch: i32) -> ConsumerHeartbeat {
@@ -117,14 +118,10 @@ fn epochs_fence_members() {
     assert_eq!(scene.ask("a", of("a", 1)), "a: commit t-0:StaleMemberEpoch\n", "it began anew");
     assert_eq!(scene.ask("b", of("b", 2)), "b: commit t-0:UnknownMemberId\n");
     assert!(scene.ask("a", of("a", 2)).ends_with("a: commit t-0:None\n"));
-    let fetch = |epoch| {
-        let (group_id, member) = ("g".into(), Some(("a".to_owned(), epoch)));
-        Request::FetchOffsets(FetchOffsets {
-            group_id,
-            topics: None,
-            requires_stable: true,
-            member,
-        })
+    let fetch = |member_epoch| {
+        let (group_id, member_id) = ("g".into(), Some("a".to_owned()));
+        let group = OffsetFetchGroup { group_id, member_id, member_epoch, topics: None };
+        Request::FetchOffsets { group, requires_stable: false }
     };
     assert_eq!(scene.ask("a", fetch(1)), "a: offsets StaleMemberEpoch\n");
     assert_eq!(scene.ask("a", fetch(2)), "a: offsets t-0=7/-1\"\"\n");
@@ -237,7 +234,7 @@ fn an_empty_group_changes_its_protocol() {
 fn a_deleted_group_is_gone_after_a_restart() {
     let mut scene = scene_of(1);
     scene.consume(first("a"));
-    let own = Commit { topics: vec![("t".into(), vec![offset(0, 3)])], ..commit("a", 1, 0, 3) };
+    let own = Commit { topics: vec![offsets_in("t", vec![offset(0, 3)])], ..commit("a", 1, 0, 3) };
     scene.ask("a", Request::Commit(own));
     let delete = || Request::DeleteGroup { group_id: "g".into() };
     assert_eq!(scene.ask("?", delete()), "?: deleted NonEmptyGroup\n");

@@ -8,6 +8,7 @@ use super::scene::*;
 use crate::group::embedded::Assignment;
 use crate::group::message::*;
 use crate::group::{LEAVING, LEAVING_FOR_NOW};
+use crate::wire::{JoinGroupProtocol, SyncGroupRequest};
 
 fn assignment(partitions: &[i32]) -> Bytes {
     Assignment::write(&[("t".to_owned(), partitions.to_vec())])
@@ -18,14 +19,14 @@ fn owning(member: &str, partitions: &[i32]) -> Request {
     let metadata =
         [&subscription(&["t"])[..], &[0; 4], &assignment(partitions)[2..]].concat().into();
     Request::Join(Join {
-        protocols: vec![Protocol { name: "range".into(), metadata }],
+        protocols: vec![JoinGroupProtocol { name: "range".into(), metadata }],
         ..rejoin(member)
     })
 }
 
 fn assign(member: &str, generation: i32, assignment: Bytes) -> Request {
     let Request::Sync(sync) = sync(member, generation, &[]) else { unreachable!() };
-    Request::Sync(Sync { assignments: vec![(id(member), assignment)], ..sync })
+    Request::Sync(SyncGroupRequest { assignments: vec![assigned(id(member), assignment)], ..sync })
 }
 
 /// A classic group of `c#1`, which reads both partitions.
@@ -83,9 +84,7 @@ fn a_static_member_changes_its_protocol_and_keeps_its_partitions() {
     scene.consume(named(beat("a", LEAVING_FOR_NOW)));
     expect(scene, Request::Join(static_join("c")), "joined 2 range as c#2 led by  []");
     expect(scene, sync("c#2", 2, &[]), r#"synced [("t", [0, 1])]"#);
-    let members =
-        vec![MemberIdentity { member_id: String::new(), group_instance_id: Some("c".into()) }];
-    expect(scene, Request::Leave(Leave { group_id: "g".into(), members }), "left None [/c:None]");
+    expect(scene, remove_instances(&["c"]), "left None [/c:None]");
 }
 
 #[test]

@@ -2,9 +2,10 @@
 
 use super::scene::*;
 use crate::group::Event;
-use crate::group::message::{Commit, CommitPartition, InTransaction, Request, Token, Written};
+use crate::group::message::{Commit, InTransaction, Request, Token, Written};
 use crate::group::settings::{Settings, TOMBSTONES_PER_BATCH_MAX};
 use crate::partition::{End, Producer};
+use crate::wire::OffsetCommitPartition;
 
 fn ask_commit(scene: &mut Scene, commit: Commit) -> String {
     scene.ask("c", Request::Commit(commit))
@@ -29,9 +30,12 @@ fn delete() -> Request {
 fn an_offset_comes_back_whole_after_a_restart() {
     let mut s = Scene::new();
     s.stable(&["a"]);
-    let whole =
-        CommitPartition { leader_epoch: 7, metadata: "half way \u{2713}".into(), ..offset(3, 500) };
-    let commit = Commit { topics: vec![("t".into(), vec![whole])], ..commit("a#1", 1, 0, 0) };
+    let whole = OffsetCommitPartition {
+        committed_leader_epoch: 7,
+        committed_metadata: Some("half way \u{2713}".into()),
+        ..offset(3, 500)
+    };
+    let commit = Commit { topics: vec![offsets_in("t", vec![whole])], ..commit("a#1", 1, 0, 0) };
     assert_eq!(ask_commit(&mut s, commit), "log: g/t-3=500\nc: commit t-3:None\n");
     let expected = "f: offsets t-3=500/7\"half way \u{2713}\"\n";
     assert_eq!(s.ask("f", fetch_all()), expected);
@@ -211,11 +215,14 @@ fn one_partition_is_refused_and_the_others_are_not() {
     let settings =
         Settings { offset_metadata_bytes_max: 3, offsets_per_group_max: 2, ..Settings::default() };
     let mut s = Scene::with(settings);
-    let with_text = |p: i32, text: &str| CommitPartition { metadata: text.into(), ..offset(p, 1) };
+    let with_text = |p: i32, text: &str| OffsetCommitPartition {
+        committed_metadata: Some(text.into()),
+        ..offset(p, 1)
+    };
     let topics = vec![
-        ("t".into(), vec![with_text(0, "abc"), with_text(1, "abcd"), with_text(2, "")]),
-        ("u".repeat(250), vec![offset(0, 1)]),
-        ("v".into(), vec![offset(0, 1)]),
+        offsets_in("t", vec![with_text(0, "abc"), with_text(1, "abcd"), with_text(2, "")]),
+        offsets_in(&"u".repeat(250), vec![offset(0, 1)]),
+        offsets_in("v", vec![offset(0, 1)]),
     ];
     assert_eq!(
         ask_commit(&mut s, Commit { topics, ..own(0, 0) }),
@@ -245,7 +252,7 @@ fn offsets_of_a_deleted_topic_go_with_it() {
     let mut s = Scene::new();
     ask_commit(&mut s, own(0, 100));
     ask_commit(&mut s, Commit { group_id: "h".into(), ..own(1, 100) });
-    let other = Commit { topics: vec![("u".into(), vec![offset(0, 7)])], ..own(0, 0) };
+    let other = Commit { topics: vec![offsets_in("u", vec![offset(0, 7)])], ..own(0, 0) };
     ask_commit(&mut s, other);
     s.log = Log::Holds;
     ask_commit(&mut s, own(2, 100));
@@ -273,7 +280,7 @@ fn a_large_topic_is_forgotten_batch_by_batch() {
     let mut s = Scene::new();
     let count = i32::try_from(TOMBSTONES_PER_BATCH_MAX).unwrap() + 1;
     let partitions = (0..count).map(|p| offset(p, 1)).collect();
-    ask_commit(&mut s, Commit { topics: vec![("t".into(), partitions)], ..own(0, 0) });
+    ask_commit(&mut s, Commit { topics: vec![offsets_in("t", partitions)], ..own(0, 0) });
     let said = s.ask("d", forget("t"));
     assert_eq!(said.matches("log: ").count(), 2);
     assert!(said.ends_with("d: forgotten None\n"));
@@ -344,7 +351,7 @@ fn a_deletion_that_the_log_refuses_leaves_the_group() {
 fn single_offsets_are_deleted_unless_their_topic_is_read() {
     let mut s = Scene::new();
     s.stable(&["a"]);
-    let partitions = vec![("t".into(), vec![offset(0, 1)]), ("u".into(), vec![offset(0, 1)])];
+    let partitions = vec![offsets_in("t", vec![offset(0, 1)]), offsets_in("u", vec![offset(0, 1)])];
     ask_commit(&mut s, Commit { topics: partitions, ..commit("a#1", 1, 0, 0) });
     let ask = Request::DeleteOffsets {
         group_id: "g".into(),
@@ -397,7 +404,7 @@ fn offsets_expire_by_steps() {
     let mut s = Scene::new();
     let count = i32::try_from(TOMBSTONES_PER_BATCH_MAX).unwrap() + 1;
     let partitions = (0..count).map(|p| offset(p, 1)).collect();
-    ask_commit(&mut s, Commit { topics: vec![("t".into(), partitions)], ..own(0, 0) });
+    ask_commit(&mut s, Commit { topics: vec![offsets_in("t", partitions)], ..own(0, 0) });
     ask_commit(&mut s, Commit { group_id: "h".into(), ..own(0, 0) });
     assert_eq!(s.pass(7 * DAY_MS + 600_000).matches("log: ").count(), 3, "two for g, one for h");
     assert_eq!(s.ask("?", Request::List), "?: groups \n");

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use super::scene::*;
 use crate::group::message::*;
-use crate::wire::ErrorCode;
+use crate::wire::{ErrorCode, SyncGroupRequest};
 
 /// One thing that happens. Members and ids are indices into what the clients have heard so far.
 #[derive(Clone, Debug)]
@@ -123,15 +123,15 @@ impl World {
                 if !joined.member_id.is_empty() {
                     self.clients[client].member_id = joined.member_id;
                 }
-                if joined.code == ErrorCode::None {
-                    assert!(joined.generation >= self.generation, "generations never go back");
-                    self.generation = joined.generation;
+                if joined.error_code == ErrorCode::None {
+                    assert!(joined.generation_id >= self.generation, "generations never go back");
+                    self.generation = joined.generation_id;
                     assert!(!joined.leader.is_empty());
-                    self.clients[client].generation = joined.generation;
+                    self.clients[client].generation = joined.generation_id;
                     self.clients[client].led =
                         joined.members.into_iter().map(|m| m.member_id).collect();
                 } else if matches!(
-                    joined.code,
+                    joined.error_code,
                     ErrorCode::UnknownMemberId | ErrorCode::FencedInstanceId
                 ) {
                     self.clients[client] = Client::default();
@@ -142,7 +142,7 @@ impl World {
                 assert!(self.is_durable(partition, offset), "answered before it was durable");
                 self.promised.insert(partition, offset);
             }
-            Response::Sync(synced) if synced.code == ErrorCode::None => {
+            Response::Sync(synced) if synced.error_code == ErrorCode::None => {
                 let text = String::from_utf8(synced.assignment.to_vec()).unwrap();
                 // A static member that comes back to a stable group gets a new id, and what was
                 // assigned to the old one.
@@ -206,14 +206,14 @@ impl World {
             }
             Step::Sync { client } => {
                 let Client { member_id, generation, led } = self.clients[client].clone();
-                let assign = |m: String| (m.clone(), Bytes::from(m));
-                let asked = Sync {
+                let assign = |m: String| assigned(m.clone(), m);
+                let asked = SyncGroupRequest {
                     group_id: "g".into(),
                     member_id,
                     group_instance_id: None,
-                    generation,
+                    generation_id: generation,
                     protocol_type: None,
-                    protocol: None,
+                    protocol_name: None,
                     assignments: led.into_iter().map(assign).collect(),
                 };
                 self.request(client, None, Request::Sync(asked));
@@ -281,8 +281,8 @@ impl World {
         let [Effect::Reply { response: Response::FetchOffsets(topics), .. }] = &effects[..] else {
             panic!("{effects:?}")
         };
-        let of_t = topics.iter().flat_map(|(_, partitions)| partitions);
-        of_t.map(|o| (o.partition, o.offset)).collect()
+        let of_t = topics.iter().flat_map(|topic| &topic.partitions);
+        of_t.map(|o| (o.partition_index, o.committed_offset)).collect()
     }
 
     /// Lets everything come to rest: the log takes what it has, and time passes.

@@ -1,8 +1,9 @@
 //! Joining, syncing, leaving and falling silent, as transcripts.
 
 use super::scene::*;
-use crate::group::message::{Join, Leave, MemberIdentity, Request, Written};
+use crate::group::message::{Join, Request, Written};
 use crate::group::settings::Settings;
+use crate::wire::{JoinGroupProtocol, SyncGroupRequest};
 
 fn ask_join(scene: &mut Scene, join: Join) -> String {
     let who = join.client_id.clone();
@@ -185,8 +186,8 @@ fn a_join_repeated_before_the_sync_is_answered_again() {
     );
 }
 
-fn protocol_of(topic: &str) -> crate::group::message::Protocol {
-    crate::group::message::Protocol { name: "range".into(), metadata: subscription(&[topic]) }
+fn protocol_of(topic: &str) -> JoinGroupProtocol {
+    JoinGroupProtocol { name: "range".into(), metadata: subscription(&[topic]) }
 }
 
 #[test]
@@ -207,7 +208,7 @@ fn generations_and_members_are_checked() {
     assert_eq!(s.ask("a", sync("a#1", 2, &[])), "a: sync IllegalGeneration\n");
     assert_eq!(s.ask("a", sync("a#9", 1, &[])), "a: sync UnknownMemberId\n");
     let Request::Sync(wrong) = sync("a#1", 1, &[]) else { unreachable!() };
-    let wrong = crate::group::message::Sync { protocol: Some("sticky".into()), ..wrong };
+    let wrong = SyncGroupRequest { protocol_name: Some("sticky".into()), ..wrong };
     assert_eq!(s.ask("a", Request::Sync(wrong)), "a: sync InconsistentGroupProtocol\n");
     let mut elsewhere = heartbeat("a#1", 1);
     if let Request::Heartbeat(beat) = &mut elsewhere {
@@ -278,7 +279,7 @@ fn members_leave_in_batches() {
     );
     assert_eq!(ask_join(&mut s, rejoin("c#3")), "c: joined 2 range as c#3 led by c#3 [c#3]\n");
     assert_eq!(s.ask("c", leave(&["c#3"])), "log: g generation 3 []\nc: left None [c#3:None]\n");
-    let nobody = Request::Leave(Leave { group_id: "nobody".into(), members: vec![] });
+    let nobody = leave_group("nobody", vec![]);
     assert_eq!(s.ask("x", nobody), "x: left None []\n");
 }
 
@@ -363,13 +364,7 @@ fn a_static_member_is_removed_by_its_instance_id() {
     s.pass(6_000);
     s.ask("b", sync("b#2", 1, &[]));
     s.ask("i", sync("i#1", 1, &[]));
-    let by_instance = Request::Leave(Leave {
-        group_id: "g".into(),
-        members: vec![
-            MemberIdentity { member_id: String::new(), group_instance_id: Some("i".into()) },
-            MemberIdentity { member_id: String::new(), group_instance_id: Some("j".into()) },
-        ],
-    });
+    let by_instance = remove_instances(&["i", "j"]);
     assert_eq!(s.ask("x", by_instance), "x: left None [/i:None /j:UnknownMemberId]\n");
     assert_eq!(ask_join(&mut s, rejoin("b#2")), "b: joined 2 range as b#2 led by b#2 [b#2]\n");
 }

@@ -14,7 +14,11 @@ use crate::group::consumers::record::{decode_group, decode_member};
 use crate::group::message::*;
 use crate::group::record::{Key, decode_group_value, decode_key, decode_offset_value};
 use crate::group::{Coordinator, Loading, Settings, Share, Topics};
-use crate::wire::ErrorCode;
+use crate::wire::{
+    ErrorCode, HeartbeatRequest, JoinGroupProtocol, LeaveGroupRequest, LeavingMember, LeftMember,
+    ListedGroup, OffsetCommitPartition, OffsetCommitTopic, OffsetFetchGroup, OffsetFetchTopic,
+    OffsetFetchTopicResponse, SyncGroupAssignment, SyncGroupRequest,
+};
 
 /// Counts, so that the n-th member id is known beforehand.
 struct Counting(AtomicU64);
@@ -240,8 +244,8 @@ fn short(id: &str) -> String {
     short().unwrap_or_else(|| id.to_owned())
 }
 
-pub(super) fn protocol(name: &str) -> Protocol {
-    Protocol { name: name.to_owned(), metadata: subscription(&["t"]) }
+pub(super) fn protocol(name: &str) -> JoinGroupProtocol {
+    JoinGroupProtocol { name: name.to_owned(), metadata: subscription(&["t"]) }
 }
 
 /// A consumer's subscription to topics.
@@ -282,36 +286,54 @@ pub(super) fn static_join(instance: &str) -> Join {
     Join { group_instance_id: Some(instance.into()), ..join(instance) }
 }
 
+pub(super) fn assigned(member_id: String, assignment: impl Into<Bytes>) -> SyncGroupAssignment {
+    SyncGroupAssignment { member_id, assignment: assignment.into() }
+}
+
 /// A sync in which each of `members` is assigned its own name.
 pub(super) fn sync(member: &str, generation: i32, members: &[&str]) -> Request {
-    Request::Sync(Sync {
+    Request::Sync(SyncGroupRequest {
         group_id: "g".into(),
         member_id: id(member),
         group_instance_id: None,
-        generation,
+        generation_id: generation,
         protocol_type: Some("consumer".into()),
-        protocol: None,
-        assignments: members.iter().map(|m| (id(m), Bytes::from(format!("for {m}")))).collect(),
+        protocol_name: None,
+        assignments: members.iter().map(|m| assigned(id(m), format!("for {m}"))).collect(),
     })
 }
 
 pub(super) fn heartbeat(member: &str, generation: i32) -> Request {
-    Request::Heartbeat(Heartbeat {
+    Request::Heartbeat(HeartbeatRequest {
         group_id: "g".into(),
         member_id: id(member),
         group_instance_id: None,
-        generation,
+        generation_id: generation,
     })
 }
 
 pub(super) fn leave(members: &[&str]) -> Request {
-    let identity = |m: &&str| MemberIdentity { member_id: id(m), group_instance_id: None };
-    Request::Leave(Leave { group_id: "g".into(), members: members.iter().map(identity).collect() })
+    let identity = |m: &&str| LeavingMember { member_id: id(m), ..Default::default() };
+    leave_group("g", members.iter().map(identity).collect())
 }
 
-pub(super) fn offset(partition: i32, offset: i64) -> CommitPartition {
-    let metadata = String::new();
-    CommitPartition { partition, offset, leader_epoch: -1, metadata, timestamp_ms: None }
+/// An operator removes static members by their instance ids.
+pub(super) fn remove_instances(instances: &[&str]) -> Request {
+    let identity =
+        |it: &&str| LeavingMember { group_instance_id: Some((*it).into()), ..Default::default() };
+    leave_group("g", instances.iter().map(identity).collect())
+}
+
+pub(super) fn leave_group(group_id: &str, members: Vec<LeavingMember>) -> Request {
+    Request::Leave(LeaveGroupRequest { group_id: group_id.into(), members, ..Default::default() })
+}
+
+pub(super) fn offset(partition_index: i32, committed_offset: i64) -> OffsetCommitPartition {
+    OffsetCommitPartition { partition_index, committed_offset, ..Default::default() }
+}
+
+pub(super) fn offsets_in(topic: &str, partitions: Vec<OffsetCommitPartition>) -> OffsetCommitTopic {
+    OffsetCommitTopic { name: topic.into(), partitions, ..Default::default() }
 }
 
 /// A member's commit of one offset of topic `t`.
@@ -322,7 +344,7 @@ pub(super) fn commit(member: &str, generation: i32, partition: i32, at: i64) -> 
         group_instance_id: None,
         generation,
         retention_ms: None,
-        topics: vec![("t".into(), vec![offset(partition, at)])],
+        topics: vec![offsets_in("t", vec![offset(partition, at)])],
         transaction: None,
     }
 }
@@ -332,8 +354,14 @@ pub(super) fn fetch_all() -> Request {
 }
 
 pub(super) fn fetch(topics: Option<Vec<(String, Vec<i32>)>>, requires_stable: bool) -> Request {
-    let group_id = "g".into();
-    Request::FetchOffsets(FetchOffsets { group_id, topics, requires_stable, member: None })
+    let topic = |(name, partition_indexes)| OffsetFetchTopic {
+        name,
+        partition_indexes,
+        ..Default::default()
+    };
+    let topics = topics.map(|topics| topics.into_iter().map(topic).collect());
+    let group = OffsetFetchGroup { group_id: "g".into(), topics, ..Default::default() };
+    Request::FetchOffsets { group, requires_stable }
 }
 
 pub(super) fn describe() -> Request {
@@ -357,41 +385,43 @@ fn show_codes(topics: &[(String, Vec<(i32, ErrorCode)>)]) -> String {
 
 pub(super) fn show(response: &Response) -> String {
     match response {
-        Response::Join(j) if j.code != ErrorCode::None => {
-            format!("join {:?} id={}", j.code, short(&j.member_id))
+        Response::Join(j) if j.error_code != ErrorCode::None => {
+            format!("join {:?} id={}", j.error_code, short(&j.member_id))
         }
         Response::Join(j) => {
             let members: Vec<String> = j.members.iter().map(|m| short(&m.member_id)).collect();
             format!(
                 "joined {} {} as {} led by {} [{}]{}",
-                j.generation,
-                j.protocol.as_deref().unwrap_or("-"),
+                j.generation_id,
+                j.protocol_name.as_deref().unwrap_or("-"),
                 short(&j.member_id),
                 short(&j.leader),
                 members.join(" "),
                 if j.skip_assignment { " skip" } else { "" }
             )
         }
-        Response::Sync(s) if s.code != ErrorCode::None => format!("sync {:?}", s.code),
+        Response::Sync(s) if s.error_code != ErrorCode::None => format!("sync {:?}", s.error_code),
         Response::Sync(s) => show_assignment(&s.assignment),
         Response::Heartbeat(code) => format!("heartbeat {code:?}"),
         Response::Leave(l) => {
-            let name = |m: &MemberIdentity| match &m.group_instance_id {
+            let name = |m: &LeftMember| match &m.group_instance_id {
                 Some(instance) => format!("{}/{instance}", short(&m.member_id)),
                 None => short(&m.member_id),
             };
             let members: Vec<String> =
-                l.members.iter().map(|(m, code)| format!("{}:{code:?}", name(m))).collect();
-            format!("left {:?} [{}]", l.code, members.join(" "))
+                l.members.iter().map(|m| format!("{}:{:?}", name(m), m.error_code)).collect();
+            format!("left {:?} [{}]", l.error_code, members.join(" "))
         }
         Response::Commit(topics) => format!("commit {}", show_codes(topics)),
         Response::FetchOffsets(topics) => {
             let mut shown = Vec::new();
-            for (topic, partitions) in topics {
+            for OffsetFetchTopicResponse { name: topic, partitions, .. } in topics {
                 shown.extend(partitions.iter().map(|o| {
-                    let (p, at, epoch) = (o.partition, o.offset, o.leader_epoch);
-                    match o.code {
-                        ErrorCode::None => format!("{topic}-{p}={at}/{epoch}{:?}", o.metadata),
+                    let text = o.metadata.as_ref().expect("never null");
+                    let (p, at, epoch) =
+                        (o.partition_index, o.committed_offset, o.committed_leader_epoch);
+                    match o.error_code {
+                        ErrorCode::None => format!("{topic}-{p}={at}/{epoch}{text:?}"),
                         code => format!("{topic}-{p}:{code:?}"),
                     }
                 }));
@@ -399,7 +429,8 @@ pub(super) fn show(response: &Response) -> String {
             format!("offsets {}", shown.join(" "))
         }
         Response::List(groups) => {
-            let of = |g: &Listing| format!("{}:{}:{}", g.group_id, g.protocol_type, g.state);
+            let of =
+                |g: &ListedGroup| format!("{}:{}:{}", g.group_id, g.protocol_type, g.group_state);
             format!("groups {}", groups.iter().map(of).collect::<Vec<_>>().join(" "))
         }
         Response::Describe(d) => {
@@ -407,10 +438,20 @@ pub(super) fn show(response: &Response) -> String {
                 .members
                 .iter()
                 .map(|m| {
-                    format!("{}={}", short(&m.member_id), String::from_utf8_lossy(&m.assignment))
+                    format!(
+                        "{}={}",
+                        short(&m.member_id),
+                        String::from_utf8_lossy(&m.member_assignment)
+                    )
                 })
                 .collect();
-            format!("{} {} {} [{}]", d.state, d.protocol_type, d.protocol, members.join(", "))
+            format!(
+                "{} {} {} [{}]",
+                d.group_state,
+                d.protocol_type,
+                d.protocol_data,
+                members.join(", ")
+            )
         }
         Response::DeleteGroup(code) => format!("deleted {code:?}"),
         Response::DeleteOffsets { code, topics } => {
