@@ -538,7 +538,7 @@ fn refuse(request: Request, code: ErrorCode) -> Response {
             Response::Describe(description)
         }
         Request::DeleteGroup { .. } => Response::DeleteGroup(code),
-        Request::DeleteOffsets { .. } => Response::DeleteOffsets { code, topics: Vec::new() },
+        Request::DeleteOffsets { .. } => Response::DeleteOffsets(Err(code)),
         Request::FetchOffsets { .. }
         | Request::DescribeConsumers { .. }
         | Request::List

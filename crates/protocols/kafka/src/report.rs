@@ -125,12 +125,11 @@ impl Broker {
     fn change_group(&self, request: Request) -> Result<(), Failure> {
         let name = request.group_id().unwrap_or_default().to_owned();
         let code = match self.block_on(self.groups.ask(request))? {
-            Response::Commit(topics)
-            | Response::DeleteOffsets { code: ErrorCode::None, topics } => {
+            Response::Commit(topics) | Response::DeleteOffsets(Ok(topics)) => {
                 let mut codes = topics.into_iter().flat_map(|it| it.1).map(|it| it.1);
                 codes.find(|code| *code != ErrorCode::None).unwrap_or(ErrorCode::None)
             }
-            Response::DeleteGroup(code) | Response::DeleteOffsets { code, .. } => code,
+            Response::DeleteGroup(code) | Response::DeleteOffsets(Err(code)) => code,
             _ => ErrorCode::UnknownServerError,
         };
         match code {

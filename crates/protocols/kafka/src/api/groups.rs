@@ -9,7 +9,7 @@ use crate::coordinator::backup::is_in_bucket;
 use crate::coordinator::partition_of;
 use crate::error_codes::abortable;
 use crate::group::OFFSETS_TOPIC;
-use crate::group::message::{Commit, InTransaction, Join, State};
+use crate::group::message::{Codes, Commit, InTransaction, Join, State};
 use crate::group::{Request, Response};
 use crate::transaction::{Producer, TRANSACTIONS_TOPIC};
 use crate::wire::{
@@ -179,7 +179,7 @@ async fn ask_to_commit(
     broker: &Broker,
     mut commit: Commit,
     transaction: Option<OfTransaction<'_>>,
-) -> Result<Vec<(String, Vec<(i32, ErrorCode)>)>, ErrorCode> {
+) -> Result<Codes, ErrorCode> {
     let Some(OfTransaction { id, producer, joins }) = transaction else {
         return asked!(broker, Request::Commit(commit), Response::Commit);
     };
@@ -399,11 +399,9 @@ pub(super) async fn delete_offsets(
         topics.push(OffsetDeleteTopicResponse { name: topic.name, partitions });
     }
     let ask = Request::DeleteOffsets { group_id: request.group_id, topics: known };
-    let codes = match broker.groups.ask(ask).await {
-        Ok(Response::DeleteOffsets { code: ErrorCode::None, topics }) => topics,
-        Ok(Response::DeleteOffsets { code, .. }) => return code.into(),
-        Ok(other) => return unexpected(&other).into(),
-        Err(why) => return why.code().into(),
+    let codes = match asked!(broker, ask, Response::DeleteOffsets) {
+        Ok(Ok(codes)) => codes,
+        Ok(Err(code)) | Err(code) => return code.into(),
     };
     // The coordinator answers in the order of what it was asked: the partitions that exist.
     for (topic, (_, codes)) in topics.iter_mut().zip(codes) {

@@ -6,16 +6,13 @@ use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 use thetis_types::set_of;
 
 use super::consumers::{self, Topics};
-use super::message::{Commit, InTransaction, Now, Record, ReplyTo, Response, State};
+use super::message::{Codes, Commit, InTransaction, Now, Record, ReplyTo, Response, State};
 use super::outbox::{OffsetName, Pending};
 use super::record::{self, OffsetValue};
 use super::settings::Settings;
 use super::share_groups::{SHARE_LEADER, SHARE_TOOL};
 use super::state::{Group, Turn};
 use crate::wire::{ErrorCode, OffsetCommitTopic};
-
-/// Topics of a response, each with a code for its partitions.
-pub(super) type Codes = Vec<(String, Vec<(i32, ErrorCode)>)>;
 
 impl Group {
     pub(super) fn commit(&mut self, turn: &mut Turn<'_>, to: ReplyTo, commit: &Commit) {
@@ -155,10 +152,7 @@ impl Group {
         let has_members = !self.is_empty();
         let read = self.subscribed_topics();
         if has_members && read.is_none() {
-            let refused =
-                Response::DeleteOffsets { code: ErrorCode::NonEmptyGroup, topics: Vec::new() };
-            turn.outbox.reply(to, refused);
-            return;
+            return turn.outbox.reply(to, Response::DeleteOffsets(Err(ErrorCode::NonEmptyGroup)));
         }
         let (mut topics, mut offsets) = (Codes::new(), Vec::new());
         let mut superseded = Vec::new();
@@ -174,7 +168,7 @@ impl Group {
             topics.push((topic, partitions.into_iter().map(|p| (p, code)).collect()));
         }
         if offsets.is_empty() && superseded.is_empty() {
-            turn.outbox.reply(to, Response::DeleteOffsets { code: ErrorCode::None, topics });
+            turn.outbox.reply(to, Response::DeleteOffsets(Ok(topics)));
             return;
         }
         let records = self.bury(&offsets);

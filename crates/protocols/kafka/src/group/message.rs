@@ -239,6 +239,9 @@ pub struct InTransaction {
     pub ends: u64,
 }
 
+/// Topics of a response, each with a code for its partitions.
+pub type Codes = Vec<(String, Vec<(i32, ErrorCode)>)>;
+
 /// A response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response {
@@ -256,7 +259,7 @@ pub enum Response {
     /// matched before, if only topics have changed since.
     Match(String, Option<Matches>),
     /// To [`Request::Commit`]: a code for every partition of the request, in its order.
-    Commit(Vec<(String, Vec<(i32, ErrorCode)>)>),
+    Commit(Codes),
     /// To [`Request::Commit`]: one of the producer's transactions has ended meanwhile, perhaps this one. Make sure again.
     Unverified,
     /// To [`Request::CountEnds`].
@@ -275,13 +278,8 @@ pub enum Response {
     DescribeConsumers(Option<ConsumersDescription>),
     /// To [`Request::DeleteGroup`].
     DeleteGroup(ErrorCode),
-    /// To [`Request::DeleteOffsets`].
-    DeleteOffsets {
-        /// About the group as a whole.
-        code: ErrorCode,
-        /// A code for every partition of the request; empty when `code` is an error.
-        topics: Vec<(String, Vec<(i32, ErrorCode)>)>,
-    },
+    /// To [`Request::DeleteOffsets`]: a code for every partition of the request, or one about the group as a whole.
+    DeleteOffsets(Result<Codes, ErrorCode>),
     /// To [`Request::ForgetTopic`]: the offsets are durably gone, or they are not and the request
     /// has to be made again.
     ForgetTopic(ErrorCode),

@@ -96,16 +96,20 @@ impl OffsetTable {
         self.slot(topic, partition).in_flight += 1;
     }
 
-    /// A record begun before is durable: `value` is the partition's offset, or it has none.
-    pub(super) fn settle(&mut self, topic: &str, partition: i32, value: Option<OffsetValue>) {
-        self.finish(topic, partition);
-        self.set(topic, partition, value);
-    }
-
-    /// A record begun before is not in the log.
-    pub(super) fn give_up(&mut self, topic: &str, partition: i32) {
-        self.finish(topic, partition);
-        self.prune(topic, partition);
+    /// A record begun before has settled. If it `takes_effect`, `value` is the partition's offset, or it has none.
+    pub(super) fn settle(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        value: Option<OffsetValue>,
+        takes_effect: bool,
+    ) {
+        let slot = self.slot(topic, partition);
+        slot.in_flight = slot.in_flight.checked_sub(1).expect("each record settles once");
+        match takes_effect {
+            true => self.set(topic, partition, value),
+            false => self.prune(topic, partition),
+        }
     }
 
     /// Sets what the log says.
@@ -133,11 +137,6 @@ impl OffsetTable {
         self.topics.retain(|_, partitions| !partitions.is_empty());
         self.count = self.topics.values().map(BTreeMap::len).sum();
         self.metadata_bytes = 0;
-    }
-
-    fn finish(&mut self, topic: &str, partition: i32) {
-        let slot = self.slot(topic, partition);
-        slot.in_flight = slot.in_flight.checked_sub(1).expect("each record settles once");
     }
 
     fn slot(&mut self, topic: &str, partition: i32) -> &mut Slot {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::consumers::Consumers;
 use super::member::Member;
 use super::message::{
-    Effect, InTransaction, Record, ReplyTo, Response, Token, TopicNames, Written,
+    Codes, Effect, InTransaction, Record, ReplyTo, Response, Token, TopicNames, Written,
 };
 use super::presence::Heard;
 use super::record::{OffsetValue, pending_key, tombstone};
@@ -41,7 +41,7 @@ pub(super) enum Pending {
         offsets: Vec<(OffsetName, OffsetValue)>,
         transaction: Option<InTransaction>,
         /// The response when the batch is durable.
-        codes: Vec<(String, Vec<(i32, crate::wire::ErrorCode)>)>,
+        codes: Codes,
     },
     /// The end of a transaction in which these offsets were committed.
     EndTransaction {
@@ -59,11 +59,7 @@ pub(super) enum Pending {
     /// Offsets that expired.
     Expired { offsets: Vec<OffsetName> },
     /// Offsets that a client deleted.
-    DeleteOffsets {
-        reply_to: ReplyTo,
-        offsets: Vec<OffsetName>,
-        topics: Vec<(String, Vec<(i32, crate::wire::ErrorCode)>)>,
-    },
+    DeleteOffsets { reply_to: ReplyTo, offsets: Vec<OffsetName>, topics: Codes },
     /// Some offsets of deleted topics in open transactions, with their producers; the rest follows.
     ForgetUncommitted { topics: TopicNames, reply_to: ReplyTo, offsets: Vec<(i64, OffsetName)> },
     /// Some offsets of deleted topics; the rest follows.

@@ -126,7 +126,9 @@ impl Coordinator {
             if durable {
                 self.set_pending(producer_id, group_id, (topic.clone(), partition), Some(value));
             }
-            self.with_group(now, group_id, |group, _| group.offsets.give_up(&topic, partition));
+            self.with_group(now, group_id, |group, _| {
+                group.offsets.settle(&topic, partition, None, false);
+            });
         }
     }
 
@@ -315,9 +317,8 @@ impl Coordinator {
             if durable {
                 self.set_pending(producer_id, &group_id, (topic.clone(), partition), None);
             }
-            self.with_group(now, &group_id, |group, _| match commits && durable {
-                true => group.offsets.settle(&topic, partition, Some(value)),
-                false => group.offsets.give_up(&topic, partition),
+            self.with_group(now, &group_id, |group, _| {
+                group.offsets.settle(&topic, partition, Some(value), commits && durable);
             });
         }
     }

@@ -34,13 +34,10 @@ impl Loading {
     /// When it is not a record of the offsets log; then nothing is taken over. The caller decides
     /// whether to go on without it; it should not do so silently.
     pub fn replay(&mut self, record: &Record) -> Result<(), RecordError> {
-        let groups = &mut self.coordinator.groups;
         match record::decode_key(&record.key)? {
             Key::Offset { group_id, topic, partition } => {
                 let value = record.value.as_ref().map(record::decode_offset_value).transpose()?;
-                let group =
-                    groups.entry(group_id).or_insert_with_key(|group_id| Group::new(group_id));
-                group.offsets.set(&topic, partition, value);
+                self.group(group_id).offsets.set(&topic, partition, value);
             }
             Key::Pending { producer_id, group_id, topic, partition } => {
                 let value = record.value.as_ref().map(record::decode_offset_value).transpose()?;
@@ -54,8 +51,7 @@ impl Loading {
             },
             Key::Group { group_id } => {
                 let value = record.value.as_ref().map(record::decode_group_value).transpose()?;
-                let group =
-                    groups.entry(group_id).or_insert_with_key(|group_id| Group::new(group_id));
+                let group = self.group(group_id);
                 match value {
                     Some(value) => group.restore(value),
                     None => group.forget_members(),
@@ -64,8 +60,7 @@ impl Loading {
             Key::Consumers { group_id } => {
                 let epoch =
                     record.value.as_ref().map(consumers::record::decode_group).transpose()?;
-                let group =
-                    groups.entry(group_id).or_insert_with_key(|group_id| Group::new(group_id));
+                let group = self.group(group_id);
                 match epoch {
                     Some((epoch, is_share)) => {
                         group.forget_classic();
@@ -78,8 +73,7 @@ impl Loading {
             Key::Consumer { group_id, member_id } => {
                 let value =
                     record.value.as_ref().map(consumers::record::decode_member).transpose()?;
-                let group =
-                    groups.entry(group_id).or_insert_with_key(|group_id| Group::new(group_id));
+                let group = self.group(group_id);
                 if let Some(member) = value {
                     // Compaction may have left only a later record of the group itself.
                     group.forget_classic();
@@ -90,6 +84,10 @@ impl Loading {
             }
         }
         Ok(())
+    }
+
+    fn group(&mut self, group_id: String) -> &mut Group {
+        self.coordinator.groups.entry(group_id).or_insert_with_key(|group_id| Group::new(group_id))
     }
 
     /// [`Loading::start_with`] the default session timeout for all groups.

@@ -3,16 +3,12 @@
 //! Owns the order of those two (invariant ACK-DURABLE). CRASH(@A), CRASH(@B): before the first nobody
 //! was answered, whether the record is in the log or not.
 
-use bytes::Bytes;
-
 use super::Coordinator;
-use super::commit::Codes;
-use super::consumers::Consumers;
-use super::message::{Now, ReplyTo, Request, Response, TopicNames, Written};
+use super::message::{Codes, Now, ReplyTo, Request, Response, TopicNames, Written};
 use super::outbox::{OffsetName, Pending, StaticRejoin};
-use super::presence::Heard;
 use super::record::OffsetValue;
 use super::settings::RECORD_RETRY_DELAY;
+use super::state::{Group, Turn};
 use crate::wire::ErrorCode;
 
 impl Coordinator {
@@ -28,25 +24,30 @@ impl Coordinator {
 
     fn settle_one(&mut self, now: Now, pending: Pending, written: Written) {
         let durable = written == Written::Durable;
+        let code = if durable { ErrorCode::None } else { ErrorCode::CoordinatorNotAvailable };
         match pending {
             Pending::Assignment { group_id, value, assignments } => {
-                self.with_group(now, &group_id, |group, turn| {
-                    group.is_settling = false;
+                self.settle_group(now, &group_id, |group, turn| {
                     if durable {
                         group.recorded(value);
                         group.assigned(turn, assignments);
                     } else {
-                        group.assignment_failed(turn, ErrorCode::CoordinatorNotAvailable);
+                        group.assignment_failed(turn, code);
                     }
                 });
-                self.resume(now, &group_id);
             }
             Pending::Emptied { group_id, value } => {
-                self.settle_emptied(now, &group_id, value, durable);
+                self.settle_group(now, &group_id, |group, _| match durable {
+                    true => group.recorded(value),
+                    false => group.record_due = Some(now.monotonic + RECORD_RETRY_DELAY),
+                });
             }
             Pending::StaticRejoin(rejoin) => self.settle_static_rejoin(now, *rejoin, durable),
             Pending::Consumers { group_id, next, heard } => {
-                self.settle_consumers(now, &group_id, *next, heard, durable);
+                self.settle_group(now, &group_id, |group, turn| match durable {
+                    true => group.consumers_replaced(turn, Some(*next), heard),
+                    false => group.consumers_kept(turn, heard),
+                });
             }
             Pending::Commit { group_id, reply_to, offsets, transaction, codes } => {
                 match transaction {
@@ -61,8 +62,6 @@ impl Coordinator {
                     self.fences.raise(producer_id, fence);
                 }
                 self.settle_end(now, producer_id, commits, offsets, durable);
-                let code =
-                    if durable { ErrorCode::None } else { ErrorCode::CoordinatorNotAvailable };
                 self.outbox.reply(reply_to, Response::EndTransaction(code));
             }
             Pending::FencesExpired { producer_ids } if durable => {
@@ -70,7 +69,7 @@ impl Coordinator {
             }
             Pending::FencesExpired { .. } => {}
             Pending::DeleteGroup { group_id, reply_to } => {
-                self.settle_delete(now, &group_id, reply_to, durable);
+                self.settle_delete(now, &group_id, reply_to, code);
             }
             Pending::Expired { offsets } => {
                 self.settle_tombstones(now, &offsets, durable);
@@ -80,13 +79,8 @@ impl Coordinator {
             }
             Pending::DeleteOffsets { reply_to, offsets, topics } => {
                 self.settle_tombstones(now, &offsets, durable);
-                let response = if durable {
-                    Response::DeleteOffsets { code: ErrorCode::None, topics }
-                } else {
-                    let code = ErrorCode::CoordinatorNotAvailable;
-                    Response::DeleteOffsets { code, topics: Vec::new() }
-                };
-                self.outbox.reply(reply_to, response);
+                let topics = if durable { Ok(topics) } else { Err(code) };
+                self.outbox.reply(reply_to, Response::DeleteOffsets(topics));
             }
             Pending::ForgetUncommitted { topics, reply_to, offsets } => {
                 self.settle_forget_pending(now, reply_to, topics, offsets, durable);
@@ -114,41 +108,9 @@ impl Coordinator {
         }
     }
 
-    fn settle_emptied(&mut self, now: Now, group_id: &str, value: Bytes, durable: bool) {
-        self.with_group(now, group_id, |group, _| {
-            group.is_settling = false;
-            if durable {
-                group.recorded(value);
-            } else {
-                group.record_due = Some(now.monotonic + RECORD_RETRY_DELAY);
-            }
-        });
-        self.resume(now, group_id);
-    }
-
-    fn settle_consumers(
-        &mut self,
-        now: Now,
-        group_id: &str,
-        next: Consumers,
-        heard: Vec<Heard>,
-        durable: bool,
-    ) {
-        self.with_group(now, group_id, |group, turn| {
-            group.is_settling = false;
-            if durable {
-                group.consumers_replaced(turn, Some(next), heard);
-            } else {
-                group.consumers_kept(turn, heard);
-            }
-        });
-        self.resume(now, group_id);
-    }
-
     fn settle_static_rejoin(&mut self, now: Now, rejoin: StaticRejoin, durable: bool) {
         let group_id = rejoin.group_id.clone();
-        self.with_group(now, &group_id, |group, turn| {
-            group.is_settling = false;
+        self.settle_group(now, &group_id, |group, turn| {
             if durable {
                 group.recorded(rejoin.value.clone());
                 group.static_rejoined(turn, rejoin);
@@ -164,7 +126,6 @@ impl Coordinator {
                 turn.outbox.reply(rejoin.reply_to, response);
             }
         });
-        self.resume(now, &group_id);
     }
 
     fn settle_commit(
@@ -176,11 +137,7 @@ impl Coordinator {
     ) {
         self.with_group(now, group_id, |group, _| {
             for (name, value) in offsets {
-                if durable {
-                    group.offsets.settle(&name.topic, name.partition, Some(value));
-                } else {
-                    group.offsets.give_up(&name.topic, name.partition);
-                }
+                group.offsets.settle(&name.topic, name.partition, Some(value), durable);
             }
         });
     }
@@ -189,38 +146,38 @@ impl Coordinator {
         for of_group in offsets.chunk_by(|a, b| a.group_id == b.group_id) {
             self.with_group(now, &of_group[0].group_id, |group, _| {
                 for name in of_group {
-                    if durable {
-                        group.offsets.settle(&name.topic, name.partition, None);
-                    } else {
-                        group.offsets.give_up(&name.topic, name.partition);
-                    }
+                    group.offsets.settle(&name.topic, name.partition, None, durable);
                 }
             });
         }
     }
 
-    fn settle_delete(
+    fn settle_delete(&mut self, now: Now, group_id: &str, to: Option<ReplyTo>, code: ErrorCode) {
+        self.settle_group(now, group_id, |group, turn| {
+            if code == ErrorCode::None {
+                group.forget();
+            }
+            if let Some(to) = to {
+                turn.outbox.reply(to, Response::DeleteGroup(code));
+            }
+        });
+    }
+
+    /// Ends a group's wait for its record, and lets `act` draw the consequences. Then handles what waited for the record,
+    /// and the timers that stood still meanwhile.
+    fn settle_group(
         &mut self,
         now: Now,
         group_id: &str,
-        reply_to: Option<ReplyTo>,
-        durable: bool,
+        act: impl FnOnce(&mut Group, &mut Turn<'_>),
     ) {
         self.with_group(now, group_id, |group, turn| {
             group.is_settling = false;
-            if durable {
-                group.forget();
-            }
-            if let Some(to) = reply_to {
-                let code =
-                    if durable { ErrorCode::None } else { ErrorCode::CoordinatorNotAvailable };
-                turn.outbox.reply(to, Response::DeleteGroup(code));
-            }
+            act(group, turn);
         });
         self.resume(now, group_id);
     }
 
-    /// Handles what waited for the group's record, then the timers that stood still meanwhile.
     fn resume(&mut self, now: Now, group_id: &str) {
         let deferred = self.groups.get_mut(group_id).map(|g| std::mem::take(&mut g.deferred));
         // A group that is gone must be gone before they ask for it.

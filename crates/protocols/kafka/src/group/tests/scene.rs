@@ -454,9 +454,8 @@ pub(super) fn show(response: &Response) -> String {
             )
         }
         Response::DeleteGroup(code) => format!("deleted {code:?}"),
-        Response::DeleteOffsets { code, topics } => {
-            format!("deleted {code:?} {}", show_codes(topics))
-        }
+        Response::DeleteOffsets(Ok(topics)) => format!("deleted None {}", show_codes(topics)),
+        Response::DeleteOffsets(Err(code)) => format!("deleted {code:?} "),
         Response::ForgetTopic(code) => format!("forgotten {code:?}"),
         Response::Unverified => "unverified".to_owned(),
         Response::Ends(count) => format!("{count} ends"),
