@@ -64,7 +64,7 @@ pub(crate) use coordinators::{Groups, OFFSETS_TOPIC};
 pub(crate) use kept::{KeptOffsets, RESTORER};
 pub use message::{Effect, Event, Now, Record, ReplyTo, Request, Response, Token, Written};
 pub use replay::Loading;
-pub(crate) use report::Reporter;
+pub(crate) use report::{Reporter, name_groups};
 pub use settings::Settings;
 pub(crate) use share_groups::{SHARE_LEADER, SHARE_TOOL};
 

@@ -13,7 +13,7 @@ use thetis_types::Offset;
 
 use crate::broker::Broker;
 use crate::coordinator::Unreachable;
-use crate::group::{OFFSETS_TOPIC, Reporter, Request, Response, SHARE_TOOL};
+use crate::group::{OFFSETS_TOPIC, Reporter, Request, Response, SHARE_TOOL, name_groups};
 use crate::partition::{ActiveProducer, End};
 use crate::share::deliveries::Deliveries;
 use crate::share::progress::new_revision;
@@ -24,11 +24,12 @@ impl Source for Broker {
     fn report_local(&self, query: &Query, into: &mut Report) -> Result<(), Failure> {
         if query.kinds.iter().any(|kind| kind.is_group()) {
             let reporter = Reporter { catalog: &self.catalog, query, finished_in };
-            self.block_on(self.groups.report(&reporter, &mut into.readers))
-                .map_err(Failure::unavailable)?;
+            self.block_on(self.groups.coordinators.load_all()).map_err(Failure::unavailable)?;
+            self.groups.coordinators.each(|_, it| reporter.report(it, &mut into.readers));
         }
         if query.transactions {
-            self.block_on(self.transactions.load()).map_err(Failure::unavailable)?;
+            self.block_on(self.transactions.coordinators.load_all())
+                .map_err(Failure::unavailable)?;
             self.transactions.each_open(|id, it| into.transactions.push(reported(id, it)));
         }
         let topics = match &query.topic {
@@ -40,7 +41,9 @@ impl Source for Broker {
     }
 
     fn name_local(&self, show: Namer<'_>) -> Result<(), Failure> {
-        self.block_on(self.groups.name_all(show)).map_err(Failure::unavailable)
+        self.block_on(self.groups.coordinators.load_all()).map_err(Failure::unavailable)?;
+        self.groups.coordinators.each(|_, it| name_groups(it, show));
+        Ok(())
     }
 
     fn offset_at(&self, stream: &Stream, time_ms: i64) -> Result<Option<Offset>, Failure> {

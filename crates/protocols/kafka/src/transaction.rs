@@ -115,7 +115,7 @@ enum Step {
 }
 
 /// All transactional ids of one partition of the log. Made by [`Loading`].
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Coordinator {
     settings: Settings,
     slots: BTreeMap<String, Slot>,

@@ -169,7 +169,7 @@ pub(super) async fn commit_in_transaction(
 
 /// The partition of the offsets topic that has a group.
 pub(super) fn offsets_partition(broker: &Broker, group_id: &str) -> Result<i32, ErrorCode> {
-    let topic = super::blocking(|| broker.groups.topic());
+    let topic = super::blocking(|| broker.groups.coordinators.topic());
     let topic = topic.map_err(|_unavailable| ErrorCode::CoordinatorNotAvailable)?;
     Ok(i32::try_from(partition_of(group_id, topic.partitions.len())).unwrap_or(i32::MAX))
 }

@@ -23,7 +23,7 @@ pub(super) async fn list(broker: &Broker, request: ListGroupsRequest) -> ListGro
     {
         return ErrorCode::CoordinatorLoadInProgress.into();
     }
-    let responses = match broker.groups.ask_all(&Request::List).await {
+    let responses = match broker.groups.coordinators.ask_all(&Request::List).await {
         Ok(responses) => responses,
         Err(why) => return why.code().into(),
     };

@@ -357,8 +357,8 @@ fn coordinator(
     since: Moment,
 ) -> Result<MetadataBroker, Fault> {
     let topic = match key_type {
-        COORDINATOR_GROUP => broker.groups.topic(),
-        COORDINATOR_TRANSACTION => broker.transactions.topic(),
+        COORDINATOR_GROUP => broker.groups.coordinators.topic(),
+        COORDINATOR_TRANSACTION => broker.transactions.coordinators.topic(),
         _ => return Err(invalid_request("only groups and transactions have coordinators")),
     };
     let topic = topic.map_err(|error| (ErrorCode::CoordinatorNotAvailable, error.to_string()))?;

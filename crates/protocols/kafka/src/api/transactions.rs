@@ -383,7 +383,7 @@ pub(super) async fn list(
     broker: &Broker,
     request: ListTransactionsRequest,
 ) -> Result<ListTransactionsResponse, ErrorCode> {
-    let responses = broker.transactions.ask_all(&Request::List).await?;
+    let responses = broker.transactions.coordinators.ask_all(&Request::List).await?;
     let now_ms = broker.catalog.environment().clock.wall_ms();
     let states = &request.state_filters;
     let names: HashSet<&str> = states.iter().map(String::as_str).collect();

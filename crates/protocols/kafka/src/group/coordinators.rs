@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_catalog::{Catalog, CatalogError, HookError, Topic, TopicId};
+use thetis_catalog::{Catalog, CatalogError, HookError, TopicId};
 use thetis_stream::Stream;
 use thetis_types::StreamId;
 use tokio::sync::mpsc::unbounded_channel;
@@ -115,7 +115,7 @@ impl Topics for Catalog {
 /// All groups of this node: those whose partitions of the offsets topic it serves.
 pub(crate) struct Groups {
     catalog: Arc<Catalog>,
-    coordinators: Coordinators<Coordinator>,
+    pub(crate) coordinators: Coordinators<Coordinator>,
 }
 
 impl Groups {
@@ -131,11 +131,6 @@ impl Groups {
         let coordinators =
             Coordinators::open(leadership, (settings, configs), partition_count, tasks, memory)?;
         Ok(Groups { catalog: leadership.catalog().clone(), coordinators })
-    }
-
-    /// The offsets topic, made if it does not exist. Blocks.
-    pub(crate) fn topic(&self) -> Result<Arc<Topic>, CatalogError> {
-        self.coordinators.topic()
     }
 
     /// Asks the coordinator of the request's group.
@@ -166,11 +161,6 @@ impl Groups {
             }
         });
         active
-    }
-
-    /// Asks all coordinators of this node the same; none if there is no offsets topic yet.
-    pub(crate) async fn ask_all(&self, request: &Request) -> Result<Vec<Response>, Unreachable> {
-        self.coordinators.ask_all(request).await
     }
 
     /// Other partitions of the offsets topic are served here than before.
@@ -204,7 +194,8 @@ impl Groups {
             return;
         }
         topics.retain(|topic| self.catalog.kept_as(topic).is_empty());
-        if self.ask_all(&Request::ForgetTopic { topics: Arc::new(topics) }).await.is_err() {
+        let request = Request::ForgetTopic { topics: Arc::new(topics) };
+        if self.coordinators.ask_all(&request).await.is_err() {
             tracing::warn!("offsets committed for deleted topics could not be removed");
         }
     }
@@ -270,24 +261,6 @@ impl Groups {
                 tokio::task::block_in_place(|| kept.save(&*self.catalog.environment().meta, puts))?;
             }
         }
-        Ok(())
-    }
-
-    /// Adds the reports of this node's groups.
-    pub(crate) async fn report(
-        &self,
-        reporter: &super::Reporter<'_>,
-        into: &mut Vec<thetis_report::Reader>,
-    ) -> Result<(), Unreachable> {
-        self.coordinators.load_all().await?;
-        self.coordinators.each(|_, coordinator| reporter.report(coordinator, into));
-        Ok(())
-    }
-
-    /// Names the groups that this node coordinates.
-    pub(crate) async fn name_all(&self, show: thetis_report::Namer<'_>) -> Result<(), Unreachable> {
-        self.coordinators.load_all().await?;
-        self.coordinators.each(|_, coordinator| super::report::name_groups(coordinator, show));
         Ok(())
     }
 

@@ -39,7 +39,7 @@ fn kind_of(group: &Group) -> ReaderKind {
     if group.is_share() { ReaderKind::ShareGroup } else { ReaderKind::Group }
 }
 
-pub(super) fn name_groups(coordinator: &Coordinator, show: Namer<'_>) {
+pub(crate) fn name_groups(coordinator: &Coordinator, show: Namer<'_>) {
     coordinator.groups.iter().for_each(|(id, group)| show(kind_of(group), id, None));
 }
 

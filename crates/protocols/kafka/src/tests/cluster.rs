@@ -455,7 +455,7 @@ async fn a_transaction_has_partitions_of_several_nodes() {
     use super::transactions::{ID, add, begin, end, produce, seen};
     let mut cluster = Cluster::new();
     cluster.create(0, -1).await;
-    let topic = tokio::task::block_in_place(|| cluster.nodes[0].transactions.topic());
+    let topic = tokio::task::block_in_place(|| cluster.nodes[0].transactions.coordinators.topic());
     let partitions = topic.unwrap().partitions.clone();
     let place = crate::coordinator::partition_of(ID, partitions.len());
     let coordinator = cluster.nodes[partitions[place].id().shard().0 as usize].clone();

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_catalog::{Catalog, CatalogError, Topic};
+use thetis_catalog::{Catalog, CatalogError};
 use thetis_types::{boxed, map_of, set_of};
 use tokio::sync::mpsc::unbounded_channel;
 
@@ -72,7 +72,7 @@ impl Machine for Coordinator {
 
 /// All transactions of this node: those whose partitions of the topic it serves.
 pub(crate) struct Transactions {
-    coordinators: Coordinators<Coordinator>,
+    pub(crate) coordinators: Coordinators<Coordinator>,
     peers: Arc<Peers>,
 }
 
@@ -93,24 +93,9 @@ impl Transactions {
         Ok(Transactions { coordinators, peers })
     }
 
-    /// The topic, made if it does not exist. Blocks.
-    pub(crate) fn topic(&self) -> Result<Arc<Topic>, CatalogError> {
-        self.coordinators.topic()
-    }
-
     /// Asks the coordinator of a transactional id.
     pub(crate) async fn ask(&self, id: &str, request: Request) -> Result<Response, Unreachable> {
         self.coordinators.ask(id, request).await
-    }
-
-    /// Asks all coordinators of this node the same.
-    pub(crate) async fn ask_all(&self, request: &Request) -> Result<Vec<Response>, Unreachable> {
-        self.coordinators.ask_all(request).await
-    }
-
-    /// Waits until all coordinators of this node are loaded.
-    pub(crate) async fn load(&self) -> Result<(), Unreachable> {
-        self.coordinators.load_all().await
     }
 
     /// Shows the transactions that have partitions without a marker. `show` must be quick: requests wait meanwhile.
@@ -138,15 +123,10 @@ impl Transactions {
         topic: &str,
         partition: i32,
     ) -> Result<(), ErrorCode> {
-        let named = AddPartitionsToTxnTransaction {
-            transactional_id: id.to_owned(),
-            producer_id: producer.id,
-            producer_epoch: producer.epoch,
-            verify_only: true,
-            topics: vec![TxnTopic { name: topic.to_owned(), partitions: vec![partition] }],
-        };
-        let (id, topic) = (id.to_owned(), topic.to_owned());
-        self.ask_of(Request::Verify { id, producer, topic, partition }, named).await
+        let topics = vec![TxnTopic { name: topic.to_owned(), partitions: vec![partition] }];
+        let request =
+            Request::Verify { id: id.to_owned(), producer, topic: topic.to_owned(), partition };
+        self.ask_of(id, producer, topics, request).await
     }
 
     /// Takes a partition into the transaction of a producer that writes to it.
@@ -172,23 +152,27 @@ impl Transactions {
             name: name.clone(),
             partitions: indexes.iter().copied().collect(),
         };
+        let topics = partitions.iter().map(topic).collect();
+        let request = Request::Add { id: id.to_owned(), producer, partitions };
+        self.ask_of(id, producer, topics, request).await
+    }
+
+    /// Asks the coordinator of a transaction about `topics`, also on another node; the code for the producer if it refuses.
+    async fn ask_of(
+        &self,
+        id: &str,
+        producer: Producer,
+        topics: Vec<TxnTopic>,
+        request: Request,
+    ) -> Result<(), ErrorCode> {
         let named = AddPartitionsToTxnTransaction {
             transactional_id: id.to_owned(),
             producer_id: producer.id,
             producer_epoch: producer.epoch,
-            verify_only: false,
-            topics: partitions.iter().map(topic).collect(),
+            verify_only: matches!(request, Request::Verify { .. }),
+            topics,
         };
-        self.ask_of(Request::Add { id: id.to_owned(), producer, partitions }, named).await
-    }
-
-    /// Asks the coordinator of a transaction, on another node in the form of `named`; the code for the producer if it refuses.
-    async fn ask_of(
-        &self,
-        request: Request,
-        named: AddPartitionsToTxnTransaction,
-    ) -> Result<(), ErrorCode> {
-        let code = match self.ask(&named.transactional_id, request).await {
+        let code = match self.ask(id, request).await {
             Ok(Response::Done(code)) => code,
             Ok(_) => ErrorCode::UnknownServerError,
             Err(Unreachable::NotAvailable) => ErrorCode::CoordinatorNotAvailable,

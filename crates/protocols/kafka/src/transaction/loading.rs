@@ -1,6 +1,6 @@
 //! State from the log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use thetis_types::planted;
 
@@ -8,7 +8,6 @@ use super::{
     Coordinator, Settings, Slot, State, Step, Transaction, after, decode_key, decode_value, record,
 };
 use crate::coordinator::machine::{Now, Record};
-use crate::coordinator::memory::Room;
 
 /// A coordinator that is still reading its log.
 #[derive(Debug)]
@@ -40,16 +39,7 @@ impl Loading {
     /// Ends the replay. What was decided and not carried out goes on with the first tick.
     #[must_use]
     pub fn start(self, now: Now) -> Coordinator {
-        let mut coordinator = Coordinator {
-            settings: self.settings,
-            slots: BTreeMap::new(),
-            timers: BTreeSet::new(),
-            next_token: 0,
-            in_flight: BTreeMap::new(),
-            effects: Vec::new(),
-            bytes: 0,
-            room: Room::default(),
-        };
+        let mut coordinator = Coordinator { settings: self.settings, ..Coordinator::default() };
         for (id, transaction) in self.transactions {
             let step = match transaction.state.is_decided() {
                 true if planted("transactions: a start takes markers for written") => {

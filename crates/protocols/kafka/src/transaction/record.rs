@@ -59,48 +59,29 @@ messages! {
     }
 }
 
-/// State of a transactional id. Numbers are Kafka's.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(i8)]
-pub enum State {
-    /// It has a producer, and had no transaction since.
-    Empty = 0,
-    /// A transaction is open.
-    Ongoing = 1,
-    /// It is committed, and not all partitions know.
-    PrepareCommit = 2,
-    /// It is aborted, and not all partitions know.
-    PrepareAbort = 3,
-    /// The last one was committed.
-    CompleteCommit = 4,
-    /// The last one was aborted.
-    CompleteAbort = 5,
+thetis_types::named_enum! {
+    /// State of a transactional id. The log has Kafka's numbers, which count from 0 in this order.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    #[repr(i8)]
+    pub enum State {
+        /// It has a producer, and had no transaction since.
+        Empty = "Empty",
+        /// A transaction is open.
+        Ongoing = "Ongoing",
+        /// It is committed, and not all partitions know.
+        PrepareCommit = "PrepareCommit",
+        /// It is aborted, and not all partitions know.
+        PrepareAbort = "PrepareAbort",
+        /// The last one was committed.
+        CompleteCommit = "CompleteCommit",
+        /// The last one was aborted.
+        CompleteAbort = "CompleteAbort",
+    }
+    /// The name Kafka's tools know.
+    pub fn name;
 }
 
 impl State {
-    /// All of them.
-    pub const ALL: [State; 6] = [
-        State::Empty,
-        State::Ongoing,
-        State::PrepareCommit,
-        State::PrepareAbort,
-        State::CompleteCommit,
-        State::CompleteAbort,
-    ];
-
-    /// The name Kafka's tools know.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            State::Empty => "Empty",
-            State::Ongoing => "Ongoing",
-            State::PrepareCommit => "PrepareCommit",
-            State::PrepareAbort => "PrepareAbort",
-            State::CompleteCommit => "CompleteCommit",
-            State::CompleteAbort => "CompleteAbort",
-        }
-    }
-
     /// Whether its end is decided, and not carried out.
     #[must_use]
     pub const fn is_decided(self) -> bool {

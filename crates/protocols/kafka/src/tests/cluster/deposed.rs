@@ -106,7 +106,8 @@ async fn a_deposed_group_coordinator_responds_to_nothing_from_memory() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deposed_transaction_coordinator_lets_no_batch_into_a_transaction() {
     let cluster = Cluster::new();
-    let log = tokio::task::block_in_place(|| cluster.nodes[0].transactions.topic()).unwrap();
+    let log =
+        tokio::task::block_in_place(|| cluster.nodes[0].transactions.coordinators.topic()).unwrap();
     let at = log.partitions[partition_of(ID, log.partitions.len())].id().shard().0 as usize;
     let index = cluster.partition_in(1 - at).await;
     let node = &cluster.nodes[at];

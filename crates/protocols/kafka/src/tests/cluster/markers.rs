@@ -37,7 +37,7 @@ impl Stalled {
         let cluster = Cluster::new();
         cluster.create(0, -1).await;
         let first = &cluster.nodes[0];
-        let log = tokio::task::block_in_place(|| first.transactions.topic()).unwrap();
+        let log = tokio::task::block_in_place(|| first.transactions.coordinators.topic()).unwrap();
         let place = partition_of(ID, log.partitions.len());
         let shard = log.partitions[place].id().shard().0 as usize;
         let other = u32::try_from(1 - shard).unwrap();

@@ -154,7 +154,7 @@ async fn transactions_outlive_the_moves_of_their_partition_and_their_coordinator
     for shards_share_a_node in [false, true] {
         let mut cluster = Cluster::new();
         let index = cluster.partition_in(0).await;
-        block_in_place(|| cluster.nodes[0].transactions.topic()).unwrap();
+        block_in_place(|| cluster.nodes[0].transactions.coordinators.topic()).unwrap();
         if shards_share_a_node {
             cluster.shards.serve(1, 0);
         }
