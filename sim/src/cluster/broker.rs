@@ -196,18 +196,13 @@ impl Broker {
             });
         }
         let partition = OffsetCommitPartition { committed_offset: offset, ..Default::default() };
-        let topic = OffsetCommitTopic {
-            name: TOPIC.to_owned(),
-            partitions: vec![partition],
-            ..Default::default()
-        };
         let commit = group::Request::Commit(Commit {
             group_id,
             member_id: String::new(),
             group_instance_id: None,
             generation: -1,
             retention_ms: None,
-            topics: vec![topic],
+            topics: vec![OffsetCommitTopic::named(TOPIC.to_owned(), [partition])],
             transaction,
         });
         let group::Response::Commit(codes) = groups.ask(self, commit, deadline)? else {

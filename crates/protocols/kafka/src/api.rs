@@ -54,7 +54,7 @@ use crate::wire::{ApiKey, ApiVersionsResponse, Call, ErrorCode, Request, Respons
 use crate::zones::zone_in;
 
 /// The client at the other end of a connection.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Client {
     /// What it calls itself; empty when it does not.
     pub(crate) id: String,

@@ -58,13 +58,7 @@ impl Broker {
         version: i16,
         request: Request,
     ) -> Pin<Box<dyn Future<Output = Option<Response>> + Send>> {
-        let client = Client {
-            id: String::new(),
-            host: String::new(),
-            is_node: true,
-            consumer: api::Consumer::default(),
-            caller: None,
-        };
+        let client = Client { is_node: true, ..Client::default() };
         Box::pin(
             async move { Some(api::respond(self, request, version, client).await.ok()??.response) },
         )

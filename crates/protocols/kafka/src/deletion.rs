@@ -25,8 +25,7 @@ use crate::reassignment::throttle;
 use crate::share::Shares;
 use crate::wire::{
     ErrorCode, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopicResponse,
-    OffsetDeletePartition, OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteTopic,
-    PartitionOutcome,
+    OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteTopic, PartitionOutcome,
 };
 
 /// Version of OffsetDelete between nodes.
@@ -173,11 +172,8 @@ impl Cleanup {
         stream: StreamId,
         names: &TopicNames,
     ) -> Result<(), HookError> {
-        let partition = OffsetDeletePartition { partition_index: i32::try_from(index)? };
-        let topic = |name: &String| OffsetDeleteTopic {
-            name: name.clone(),
-            partitions: vec![partition.clone()],
-        };
+        let index = i32::try_from(index)?;
+        let topic = |name: &String| OffsetDeleteTopic::of(name.clone(), [index]);
         let request = OffsetDeleteRequest {
             group_id: String::new(),
             topics: names.iter().map(topic).collect(),

@@ -117,8 +117,7 @@ impl Broker {
             };
             (topic, partition)
         });
-        let topic =
-            |(name, partitions)| OffsetCommitTopic { name, partitions, ..Default::default() };
+        let topic = |(name, partitions)| OffsetCommitTopic::named(name, partitions);
         let topics = by_topic(offsets).into_iter().map(topic).collect();
         let member_id = if is_share { SHARE_TOOL.to_owned() } else { String::new() };
         let commit = OffsetCommitRequest { group_id, member_id, topics, ..Default::default() };

@@ -436,10 +436,7 @@ pub(crate) async fn acknowledge(
         && group_id.is_some()
         && member_id.as_ref().is_some_and(|id| !id.is_empty())
     {
-        return ShareAcknowledgeResponse {
-            error_code: ErrorCode::InvalidShareSessionEpoch,
-            ..Default::default()
-        };
+        return ErrorCode::InvalidShareSessionEpoch.into();
     }
     let request = ShareFetchRequest {
         group_id,

@@ -36,7 +36,7 @@ pub(crate) struct Zones {
     pub(crate) resolver: Option<Arc<Resolver>>,
     /// None without an object store.
     pub(crate) stager: Option<Stager>,
-    counts: [AtomicU64; Counted::ALL.len()],
+    counts: [AtomicU64; METRICS.len()],
 }
 
 /// Bytes of records that are counted.
@@ -52,18 +52,27 @@ pub(crate) enum Counted {
     Staged,
 }
 
-impl Counted {
-    const ALL: [Counted; 8] = [
-        Counted::ProducedInRack,
-        Counted::ProducedAcrossRacks,
-        Counted::FetchedInRack,
-        Counted::FetchedAcrossRacks,
-        Counted::ReadFromReplica,
-        Counted::ReadFromObjects,
-        Counted::ReadFromLeader,
-        Counted::Staged,
-    ];
-}
+/// The name of a metric and its help, or the name of a label and its value.
+type Texts = (&'static str, &'static str);
+
+const CLIENTS: Texts =
+    ("kafka_rack_bytes", "Bytes of records from and to Kafka clients that name their rack or zone");
+const RELAYED: Texts = (
+    "kafka_relayed_bytes",
+    "Bytes of records in partitions of other leaders, by the way they took",
+);
+
+/// Each count with its metric, its direction and its other label.
+const METRICS: [(Counted, Texts, &str, Texts); 8] = [
+    (Counted::ProducedInRack, CLIENTS, "produced", ("rack", "same")),
+    (Counted::ProducedAcrossRacks, CLIENTS, "produced", ("rack", "other")),
+    (Counted::FetchedInRack, CLIENTS, "fetched", ("rack", "same")),
+    (Counted::FetchedAcrossRacks, CLIENTS, "fetched", ("rack", "other")),
+    (Counted::ReadFromReplica, RELAYED, "fetched", ("via", "replica")),
+    (Counted::ReadFromObjects, RELAYED, "fetched", ("via", "objects")),
+    (Counted::ReadFromLeader, RELAYED, "fetched", ("via", "leader")),
+    (Counted::Staged, RELAYED, "produced", ("via", "objects")),
+];
 
 impl Zones {
     pub(crate) fn new(
@@ -99,28 +108,10 @@ impl Zones {
 
     /// Adds the counts, if this node has a rack.
     pub(crate) fn measure(&self, into: &mut Samples) {
-        const CLIENTS: (&str, &str) = (
-            "kafka_rack_bytes",
-            "Bytes of records from and to Kafka clients that name their rack or zone",
-        );
-        const RELAYED: (&str, &str) = (
-            "kafka_relayed_bytes",
-            "Bytes of records in partitions of other leaders, by the way they took",
-        );
         if self.cluster.rack.is_none() {
             return;
         }
-        for what in Counted::ALL {
-            let ((family, help), direction, label) = match what {
-                Counted::ProducedInRack => (CLIENTS, "produced", ("rack", "same")),
-                Counted::ProducedAcrossRacks => (CLIENTS, "produced", ("rack", "other")),
-                Counted::FetchedInRack => (CLIENTS, "fetched", ("rack", "same")),
-                Counted::FetchedAcrossRacks => (CLIENTS, "fetched", ("rack", "other")),
-                Counted::ReadFromReplica => (RELAYED, "fetched", ("via", "replica")),
-                Counted::ReadFromObjects => (RELAYED, "fetched", ("via", "objects")),
-                Counted::ReadFromLeader => (RELAYED, "fetched", ("via", "leader")),
-                Counted::Staged => (RELAYED, "produced", ("via", "objects")),
-            };
+        for (what, (family, help), direction, label) in METRICS {
             let bytes = Figure::Counter(self.counts[what as usize].load(Ordering::Relaxed));
             into.add(family, help, &[("direction", direction), label], bytes);
         }

@@ -8,8 +8,8 @@ use thetis_access::Access;
 use thetis_catalog::{Catalog, Location, Topic};
 use thetis_kafka::Broker;
 use thetis_kafka::wire::{
-    ApiKey, Call, EARLIEST_TIMESTAMP, ErrorCode, LATEST_TIMESTAMP, ListOffsetsPartition,
-    ListOffsetsRequest, ListOffsetsTopic, Request,
+    ApiKey, Call, EARLIEST_TIMESTAMP, ErrorCode, LATEST_TIMESTAMP, ListOffsetsRequest,
+    ListOffsetsTopic, Request,
 };
 use thetis_meta::MetaStore;
 use thetis_schema::registry::Registry;
@@ -54,12 +54,7 @@ pub(crate) trait Cluster {
         let mut offsets = BTreeMap::new();
         for partitions in partitions.chunks(PARTITIONS_MAX) {
             let topics = partitions.chunk_by(|a, b| a.0 == b.0).map(|its| {
-                let asked = its.iter().map(|(_, index)| ListOffsetsPartition {
-                    partition_index: *index,
-                    timestamp,
-                    ..ListOffsetsPartition::default()
-                });
-                ListOffsetsTopic { name: its[0].0.clone(), partitions: asked.collect() }
+                ListOffsetsTopic::at(its[0].0.clone(), its.iter().map(|it| it.1), timestamp)
             });
             let (topics, isolation_level) = (topics.collect(), is_committed.into());
             let request = ListOffsetsRequest { topics, isolation_level, ..Default::default() };

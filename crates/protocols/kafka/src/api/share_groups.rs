@@ -16,9 +16,9 @@ use crate::wire::{
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeletedShareTopic,
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, DescribedConsumer,
     DescribedShareGroup, DescribedShareMember, ErrorCode, GroupProgress, OffsetCommitPartition,
-    OffsetCommitRequest, OffsetCommitTopic, OffsetDeletePartition, OffsetDeleteRequest,
-    OffsetDeleteTopic, OffsetFetchPartitionResponse, OffsetFetchRequest, OffsetFetchTopic,
-    PartitionOutcome, PartitionProgress, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
+    OffsetCommitRequest, OffsetCommitTopic, OffsetDeleteRequest, OffsetDeleteTopic,
+    OffsetFetchPartitionResponse, OffsetFetchRequest, OffsetFetchTopic, PartitionOutcome,
+    PartitionProgress, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, ShareOffsetsGroup, ShareOffsetsTopic,
     ShareStart, ShareTopicName, TopicProgress, Uuid,
 };
@@ -184,11 +184,9 @@ pub(super) async fn alter_offsets(
         committed_leader_epoch: new_revision(&broker.catalog),
         committed_metadata: None,
     };
-    let topics = topics.into_iter().map(|it| OffsetCommitTopic {
-        name: it.topic_name,
-        partitions: it.partitions.into_iter().map(offset).collect(),
-        ..Default::default()
-    });
+    let topics = topics
+        .into_iter()
+        .map(|it| OffsetCommitTopic::named(it.topic_name, it.partitions.into_iter().map(offset)));
     let request = OffsetCommitRequest {
         group_id,
         member_id: SHARE_TOOL.to_owned(),
@@ -220,9 +218,7 @@ pub(super) async fn delete_offsets(
     let topics = request.topics.into_iter().map(|ShareTopicName { topic_name: name }| {
         // Of a topic that does not exist, one partition gets the error.
         let count = broker.cluster.topic(&name).map_or(1, |topic| topic.partitions.len());
-        let partitions =
-            (0..).take(count).map(|partition_index| OffsetDeletePartition { partition_index });
-        OffsetDeleteTopic { name, partitions: partitions.collect() }
+        OffsetDeleteTopic::of(name, (0..).take(count))
     });
     let request = OffsetDeleteRequest { group_id: request.group_id, topics: topics.collect() };
     let response = groups::delete_offsets(broker, request).await;

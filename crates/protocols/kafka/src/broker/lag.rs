@@ -16,8 +16,7 @@ use super::Broker;
 use crate::cluster::leadership::Moment;
 use crate::peers::{CallError, Peers};
 use crate::wire::{
-    ErrorCode, LATEST_TIMESTAMP, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse,
-    ListOffsetsTopic,
+    ErrorCode, LATEST_TIMESTAMP, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
 
 /// How long a scrape waits for other nodes.
@@ -177,15 +176,8 @@ pub(crate) async fn ask_ends(
     stream: StreamId,
     indexes: Indexes,
 ) -> Result<ListOffsetsResponse, CallError> {
-    let partition = |partition_index| ListOffsetsPartition {
-        partition_index,
-        timestamp: LATEST_TIMESTAMP,
-        ..ListOffsetsPartition::default()
-    };
-    let topics = indexes.into_iter().map(|(name, indexes)| ListOffsetsTopic {
-        name,
-        partitions: indexes.into_iter().map(partition).collect(),
-    });
+    let topics =
+        indexes.into_iter().map(|(name, of)| ListOffsetsTopic::at(name, of, LATEST_TIMESTAMP));
     let request = ListOffsetsRequest { topics: topics.collect(), ..ListOffsetsRequest::default() };
     peers.ask(stream, LIST_VERSION, &request).await
 }

@@ -67,16 +67,12 @@ impl KeptOffsets {
                 committed_metadata: Some(text),
             }
         };
-        let partitions = self.offsets.into_iter().map(partition).collect();
+        let partitions = self.offsets.into_iter().map(partition);
         OffsetCommitRequest {
             group_id: self.group,
             member_id: RESTORER.to_owned(),
             generation_id_or_member_epoch: if self.is_share { OF_SHARE_GROUP } else { -1 },
-            topics: vec![OffsetCommitTopic {
-                name: topic.to_owned(),
-                partitions,
-                ..Default::default()
-            }],
+            topics: vec![OffsetCommitTopic::named(topic.to_owned(), partitions)],
             ..Default::default()
         }
     }

@@ -80,16 +80,11 @@ impl ProgressStore {
             committed_leader_epoch: next.revision,
             committed_metadata: Some(next.text),
         };
-        let offsets = OffsetCommitTopic {
-            name: topic.to_owned(),
-            partitions: vec![partition],
-            ..Default::default()
-        };
         let request = OffsetCommitRequest {
             group_id: group.to_owned(),
             member_id: SHARE_LEADER.to_owned(),
             generation_id_or_member_epoch: revision,
-            topics: vec![offsets],
+            topics: vec![OffsetCommitTopic::named(topic.to_owned(), [partition])],
             ..Default::default()
         };
         let Some(stream) = self.remote_coordinator(group) else {

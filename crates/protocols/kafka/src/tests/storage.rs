@@ -163,18 +163,13 @@ impl Node {
 
     fn commit(&self, offset: i64) -> PendingResponse<Response> {
         let partition = OffsetCommitPartition { committed_offset: offset, ..Default::default() };
-        let topic = OffsetCommitTopic {
-            name: TOPIC.into(),
-            partitions: vec![partition],
-            ..Default::default()
-        };
         let request = Request::Commit(Commit {
             group_id: "billing".into(),
             member_id: String::new(),
             group_instance_id: None,
             generation: -1,
             retention_ms: None,
-            topics: vec![topic],
+            topics: vec![OffsetCommitTopic::named(TOPIC.into(), [partition])],
             transaction: None,
         });
         let broker = self.broker.clone();

@@ -199,3 +199,15 @@ messages! {
         end_offset: i64 [0..] = -1,
     }
 }
+
+impl ListOffsetsTopic {
+    /// Asks for the same timestamp in these partitions of a topic.
+    pub fn at(name: String, indexes: impl IntoIterator<Item = i32>, timestamp: i64) -> Self {
+        let partition = |partition_index| ListOffsetsPartition {
+            partition_index,
+            timestamp,
+            ..Default::default()
+        };
+        ListOffsetsTopic { name, partitions: indexes.into_iter().map(partition).collect() }
+    }
+}

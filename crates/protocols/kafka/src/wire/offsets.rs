@@ -120,3 +120,21 @@ messages! {
         partitions: Vec<PartitionOutcome> [0..],
     }
 }
+
+impl OffsetCommitTopic {
+    /// For the versions that name topics.
+    pub fn named(
+        name: String,
+        partitions: impl IntoIterator<Item = OffsetCommitPartition>,
+    ) -> Self {
+        OffsetCommitTopic { name, partitions: Vec::from_iter(partitions), topic_id: Uuid::ZERO }
+    }
+}
+
+impl OffsetDeleteTopic {
+    /// These partitions of a topic.
+    pub fn of(name: String, indexes: impl IntoIterator<Item = i32>) -> Self {
+        let partition = |partition_index| OffsetDeletePartition { partition_index };
+        OffsetDeleteTopic { name, partitions: indexes.into_iter().map(partition).collect() }
+    }
+}

@@ -8,8 +8,8 @@ use thetis_kafka::group::record::assigned_partitions;
 use thetis_kafka::wire::{
     COORDINATOR_GROUP, ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest,
     ErrorCode, FindCoordinatorRequest, ListGroupsRequest, ListedGroup, MetadataRequest,
-    OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic, OffsetDeletePartition,
-    OffsetDeleteRequest, OffsetDeleteTopic, OffsetFetchRequest, ShareGroupDescribeRequest,
+    OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic, OffsetDeleteRequest,
+    OffsetDeleteTopic, OffsetFetchRequest, ShareGroupDescribeRequest,
 };
 use thetis_net::Address;
 use thetis_types::ColdSort;
@@ -122,11 +122,7 @@ pub(super) fn commit_request(group: &str, offsets: &Offsets) -> OffsetCommitRequ
             committed_metadata: Some(String::new()),
             ..OffsetCommitPartition::default()
         });
-        OffsetCommitTopic {
-            name: name.clone(),
-            partitions: partitions.collect(),
-            ..OffsetCommitTopic::default()
-        }
+        OffsetCommitTopic::named(name.clone(), partitions)
     });
     OffsetCommitRequest {
         group_id: group.to_owned(),
@@ -338,11 +334,8 @@ impl Client {
         group: &Group,
         topics: &BTreeMap<String, Vec<i32>>,
     ) -> Result<(), ClientError> {
-        let topics = topics.iter().map(|(name, partitions)| {
-            let partition = |index: &i32| OffsetDeletePartition { partition_index: *index };
-            let partitions = partitions.iter().map(partition).collect();
-            OffsetDeleteTopic { name: name.clone(), partitions }
-        });
+        let topics =
+            topics.iter().map(|(name, its)| OffsetDeleteTopic::of(name.clone(), its.clone()));
         let request =
             OffsetDeleteRequest { group_id: group.name.clone(), topics: topics.collect() };
         self.retrying(|client| {

@@ -9,8 +9,8 @@ use thetis_kafka::wire::{
     AlterConfigsResource, AlterableConfig, CreatableTopic, CreatableTopicConfig,
     CreatePartitionsRequest, CreatePartitionsTopic, CreateTopicsRequest, DeleteRecordsPartition,
     DeleteRecordsRequest, DeleteRecordsTopic, DeleteTopicState, DeleteTopicsRequest,
-    DescribeConfigsResult, ErrorCode, IncrementalAlterConfigsRequest, ListOffsetsPartition,
-    ListOffsetsRequest, ListOffsetsTopic, MetadataRequest, MetadataResponse, MetadataTopic,
+    DescribeConfigsResult, ErrorCode, IncrementalAlterConfigsRequest, ListOffsetsRequest,
+    ListOffsetsTopic, MetadataRequest, MetadataResponse, MetadataTopic,
 };
 use thetis_net::Address;
 use thetis_types::{ColdSort, map_of};
@@ -441,20 +441,8 @@ impl Client {
     ) -> Result<BTreeMap<i32, i64>, ClientError> {
         let mut offsets = BTreeMap::new();
         for (leader, partitions) in by_leader(topic, wanted)? {
-            let request = ListOffsetsRequest {
-                topics: vec![ListOffsetsTopic {
-                    name: topic.name.clone(),
-                    partitions: partitions
-                        .iter()
-                        .map(|index| ListOffsetsPartition {
-                            partition_index: *index,
-                            timestamp,
-                            ..ListOffsetsPartition::default()
-                        })
-                        .collect(),
-                }],
-                ..ListOffsetsRequest::default()
-            };
+            let topics = vec![ListOffsetsTopic::at(topic.name.clone(), partitions, timestamp)];
+            let request = ListOffsetsRequest { topics, ..ListOffsetsRequest::default() };
             let answer = self.ask_node(leader, &request, i16::MAX, Duration::ZERO)?;
             for result in answer.topics.into_iter().flat_map(|topic| topic.partitions) {
                 ClientError::check(result.error_code, None, || {

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use thetis_kafka::wire::{
     AlterShareGroupOffsetsRequest, ApiKey, DeleteGroupsRequest, DeleteShareGroupOffsetsRequest,
     DescribeShareGroupOffsetsRequest, ErrorCode, FindCoordinatorRequest, ListGroupsRequest,
-    OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic, OffsetDeletePartition,
-    OffsetDeleteRequest, OffsetDeleteTopic, OffsetFetchGroup, OffsetFetchRequest,
-    OffsetFetchTopicResponse, ShareOffsetsGroup, ShareStart, ShareStartTopic, ShareTopicName,
+    OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic, OffsetDeleteRequest,
+    OffsetDeleteTopic, OffsetFetchGroup, OffsetFetchRequest, OffsetFetchTopicResponse,
+    ShareOffsetsGroup, ShareStart, ShareStartTopic, ShareTopicName,
 };
 use thetis_types::{map_of, set_of};
 
@@ -249,7 +249,7 @@ pub(super) fn commit(
                 committed_metadata: text.clone(),
                 ..OffsetCommitPartition::default()
             });
-            OffsetCommitTopic { name, partitions: partitions.collect(), ..Default::default() }
+            OffsetCommitTopic::named(name, partitions)
         });
         let request =
             OffsetCommitRequest { group_id, topics: topics.collect(), ..Default::default() };
@@ -274,13 +274,8 @@ pub(super) fn delete(
         let response = here.ask(node, 0, DeleteShareGroupOffsetsRequest { group_id, topics })?;
         response.responses.iter().map(|it| it.error_code).chain([response.error_code]).collect()
     } else {
-        let topics = by_topic.map(|its| OffsetDeleteTopic {
-            name: its[0].0.clone(),
-            partitions: its
-                .iter()
-                .map(|it| OffsetDeletePartition { partition_index: it.1 })
-                .collect(),
-        });
+        let topics =
+            by_topic.map(|its| OffsetDeleteTopic::of(its[0].0.clone(), its.iter().map(|it| it.1)));
         let response =
             here.ask(node, 0, OffsetDeleteRequest { group_id, topics: topics.collect() })?;
         let partitions = response.topics.iter().flat_map(|it| &it.partitions);

@@ -333,7 +333,7 @@ pub(super) fn offset(partition_index: i32, committed_offset: i64) -> OffsetCommi
 }
 
 pub(super) fn offsets_in(topic: &str, partitions: Vec<OffsetCommitPartition>) -> OffsetCommitTopic {
-    OffsetCommitTopic { name: topic.into(), partitions, ..Default::default() }
+    OffsetCommitTopic::named(topic.into(), partitions)
 }
 
 /// A member's commit of one offset of topic `t`.
