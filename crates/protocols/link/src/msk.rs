@@ -36,10 +36,10 @@ impl MskIam {
         }
         let signer = AwsSigner::new("kafka-cluster", &region, false).map_err(|why| {
             let cause = match &why {
-// Its remedy is for a bucket.
-SetupError::NoCredentials { .. } => "there are no credentials",
-SetupError::Invalid(cause) => cause,
-};
+                // Its remedy is for a bucket.
+                SetupError::NoCredentials { .. } => "there are no credentials",
+                SetupError::Invalid(cause) => cause,
+            };
             format!(
                 "{cause}; start each node with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, with AWS_PROFILE, or for the \
                  instance's role with AWS_EC2_METADATA_SERVICE_ENDPOINT"
