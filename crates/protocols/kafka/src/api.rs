@@ -46,7 +46,6 @@ pub(crate) use zones::respond as respond_in_zone;
 pub(crate) use self::list_offsets::offset_at;
 use crate::broker::Broker;
 use crate::charge::Current;
-use crate::coordinator::Unreachable;
 use crate::error_codes::Fault;
 use crate::fetch;
 use crate::share;
@@ -171,12 +170,6 @@ impl Consumer {
 #[derive(Debug, thiserror::Error)]
 #[error("a batch sent with acks=0 was refused")]
 pub(crate) struct SilentFailure;
-
-impl From<Unreachable> for ErrorCode {
-    fn from(why: Unreachable) -> ErrorCode {
-        why.code()
-    }
-}
 
 /// A handler's response, or one that has only its error.
 fn or_error<R: From<E> + Into<Response>, E>(result: Result<R, E>) -> Response {
@@ -317,7 +310,7 @@ pub(crate) async fn respond(
         }
         Request::OffsetCommit(request) => topic_ids::commit(broker, request, version).await.into(),
         Request::OffsetFetch(request) => topic_ids::fetch(broker, request, version).await.into(),
-        Request::ListGroups(request) => list_groups::list(broker, request).await.into(),
+        Request::ListGroups(request) => or_error(list_groups::list(broker, request).await),
         Request::DescribeGroups(request) => groups::describe(broker, request, version).await.into(),
         Request::DeleteGroups(request) => groups::delete(broker, request).await.into(),
         Request::OffsetDelete(request) if client.is_node && request.group_id.is_empty() => {

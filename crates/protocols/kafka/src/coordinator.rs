@@ -110,10 +110,10 @@ pub(crate) enum Unreachable {
     NotAvailable,
 }
 
-impl Unreachable {
-    /// What a client is told.
-    pub(crate) fn code(self) -> ErrorCode {
-        match self {
+/// What a client is told.
+impl From<Unreachable> for ErrorCode {
+    fn from(why: Unreachable) -> ErrorCode {
+        match why {
             Unreachable::Elsewhere => ErrorCode::NotCoordinator,
             Unreachable::NotAvailable => ErrorCode::CoordinatorNotAvailable,
         }

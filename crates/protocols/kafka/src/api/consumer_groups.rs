@@ -69,7 +69,7 @@ pub(super) async fn heartbeat(
             }
             Ok(Response::Consume(response)) => break response,
             Ok(_) => return Err((ErrorCode::UnknownServerError, "no response".to_owned())),
-            Err(why) => return Err((why.code(), why.to_string())),
+            Err(why) => return Err((why.into(), why.to_string())),
         }
     };
     let response = response.map_err(|code| (code, refusal(code, &beat)))?;
@@ -236,7 +236,7 @@ pub(super) async fn describe_one(
             let why = format!("there is no group {group_id:?} of the type {kind}");
             return refused(ErrorCode::GroupIdNotFound, why);
         }
-        Err(why) => return refused(why.code(), why.to_string()),
+        Err(why) => return refused(why.into(), why.to_string()),
     };
     let assignment = |share: &Share| DescribedAssignment {
         topic_partitions: by_topic(share)

@@ -40,7 +40,7 @@ macro_rules! asked {
         match $broker.groups.ask($request).await {
             Ok($kind(response)) => Ok(response),
             Ok(other) => Err(unexpected(&other)),
-            Err(why) => Err(why.code()),
+            Err(why) => Err(ErrorCode::from(why)),
         }
     };
 }
@@ -311,7 +311,7 @@ pub(super) async fn fetch_offsets(
     OffsetFetchResponse { topics: response.topics, ..response.error_code.into() }
 }
 
-async fn fetch_group(
+pub(super) async fn fetch_group(
     broker: &Broker,
     group: OffsetFetchGroup,
     requires_stable: bool,
@@ -324,7 +324,7 @@ async fn fetch_group(
         }
         Ok(Response::NoOffsets(code)) => code,
         Ok(_) => ErrorCode::UnknownServerError,
-        Err(why) => why.code(),
+        Err(why) => why.into(),
     };
     let topics = unfetched(topics.unwrap_or_default(), ErrorCode::None).collect();
     OffsetFetchGroupResponse { group_id, topics, error_code }

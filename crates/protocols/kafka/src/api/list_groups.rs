@@ -9,7 +9,10 @@ use crate::cluster::nodes::Nodes;
 use crate::group::{Request, Response};
 use crate::wire::{ErrorCode, ListGroupsRequest, ListGroupsResponse};
 
-pub(super) async fn list(broker: &Broker, request: ListGroupsRequest) -> ListGroupsResponse {
+pub(super) async fn list(
+    broker: &Broker,
+    request: ListGroupsRequest,
+) -> Result<ListGroupsResponse, ErrorCode> {
     // Clients are sent here as soon as this node is elected, and would take a list without its new groups for complete.
     let nodes = Nodes::of(&broker.cluster);
     let is_awaited = |it: &thetis_catalog::Partition| {
@@ -21,12 +24,9 @@ pub(super) async fn list(broker: &Broker, request: ListGroupsRequest) -> ListGro
         .get(crate::group::OFFSETS_TOPIC)
         .is_some_and(|it| it.partitions.iter().any(is_awaited))
     {
-        return ErrorCode::CoordinatorLoadInProgress.into();
+        return Err(ErrorCode::CoordinatorLoadInProgress);
     }
-    let responses = match broker.groups.coordinators.ask_all(&Request::List).await {
-        Ok(responses) => responses,
-        Err(why) => return why.code().into(),
-    };
+    let responses = broker.groups.coordinators.ask_all(&Request::List).await?;
     let lowered = |filter: &[String]| set_of(filter.iter().map(|it| it.to_ascii_lowercase()));
     let (states, types) = (lowered(&request.states_filter), lowered(&request.types_filter));
     let is_asked = |filter: &BTreeSet<String>, value: &str| {
@@ -41,5 +41,5 @@ pub(super) async fn list(broker: &Broker, request: ListGroupsRequest) -> ListGro
             }
         }
     }
-    ListGroupsResponse { groups: groups.into_values().collect(), ..ListGroupsResponse::default() }
+    Ok(ListGroupsResponse { groups: groups.into_values().collect(), ..Default::default() })
 }

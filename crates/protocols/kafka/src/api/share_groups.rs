@@ -9,7 +9,7 @@ use crate::cluster::wire_id;
 use crate::error_codes::{Fault, invalid_request};
 use crate::group::{LEAVING, SHARE_TOOL};
 use crate::share::deliveries::Deliveries;
-use crate::share::progress::{OFFSETS_VERSION, new_revision};
+use crate::share::progress::new_revision;
 use crate::wire::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlteredShareStart,
     AlteredShareTopic, ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest,
@@ -17,7 +17,7 @@ use crate::wire::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, DescribedConsumer,
     DescribedShareGroup, DescribedShareMember, ErrorCode, GroupProgress, OffsetCommitPartition,
     OffsetCommitRequest, OffsetCommitTopic, OffsetDeleteRequest, OffsetDeleteTopic,
-    OffsetFetchPartitionResponse, OffsetFetchRequest, OffsetFetchTopic, PartitionOutcome,
+    OffsetFetchGroup, OffsetFetchPartitionResponse, OffsetFetchTopic, PartitionOutcome,
     PartitionProgress, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, ShareOffsetsGroup, ShareOffsetsTopic,
     ShareStart, ShareTopicName, TopicProgress, Uuid,
@@ -103,9 +103,8 @@ pub(super) async fn describe_offsets(
             ..Default::default()
         };
         let topics = topics.map(|topics| topics.into_iter().map(named).collect());
-        let request =
-            OffsetFetchRequest { group_id: group_id.clone(), topics, ..Default::default() };
-        let stored = groups::fetch_offsets(broker, request, OFFSETS_VERSION).await;
+        let group = OffsetFetchGroup { group_id, topics, ..Default::default() };
+        let stored = groups::fetch_group(broker, group, false).await;
         let mut topics = Vec::new();
         for topic in stored.topics {
             let mut partitions = Vec::new();
@@ -125,10 +124,9 @@ pub(super) async fn describe_offsets(
             });
         }
         described.push(GroupProgress {
-            group_id,
+            group_id: stored.group_id,
             topics,
-            error_code: stored.error_code,
-            error_message: None,
+            ..stored.error_code.into()
         });
     }
     DescribeShareGroupOffsetsResponse { groups: described, ..Default::default() }

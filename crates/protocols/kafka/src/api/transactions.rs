@@ -231,7 +231,7 @@ async fn done(broker: &Broker, id: &str, ask: Request, version: i16) -> ErrorCod
         }
         Ok(Response::Done(code)) => code,
         Ok(other) => unexpected(&other),
-        Err(why) => why.code(),
+        Err(why) => why.into(),
     }
 }
 
@@ -332,7 +332,7 @@ pub(super) async fn describe(
                 .map(|(_, transaction)| transaction)
                 .ok_or(ErrorCode::TransactionalIdNotFound),
             Ok(other) => Err(unexpected(&other)),
-            Err(why) => Err(why.code()),
+            Err(why) => Err(why.into()),
         };
         transaction_states.push(match found {
             Ok(transaction) => described(id, transaction),

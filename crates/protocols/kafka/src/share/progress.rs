@@ -16,7 +16,7 @@ use crate::wire::{
 };
 
 /// Version of OffsetFetch and OffsetCommit between nodes.
-pub(crate) const OFFSETS_VERSION: i16 = 7;
+const OFFSETS_VERSION: i16 = 7;
 
 /// Progress as the coordinator has it.
 pub(super) struct Stored {

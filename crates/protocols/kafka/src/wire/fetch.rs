@@ -202,6 +202,7 @@ messages! {
 
 impl ListOffsetsTopic {
     /// Asks for the same timestamp in these partitions of a topic.
+    #[must_use]
     pub fn at(name: String, indexes: impl IntoIterator<Item = i32>, timestamp: i64) -> Self {
         let partition = |partition_index| ListOffsetsPartition {
             partition_index,

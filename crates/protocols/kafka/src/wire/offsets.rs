@@ -123,6 +123,7 @@ messages! {
 
 impl OffsetCommitTopic {
     /// For the versions that name topics.
+    #[must_use]
     pub fn named(
         name: String,
         partitions: impl IntoIterator<Item = OffsetCommitPartition>,
@@ -133,6 +134,7 @@ impl OffsetCommitTopic {
 
 impl OffsetDeleteTopic {
     /// These partitions of a topic.
+    #[must_use]
     pub fn of(name: String, indexes: impl IntoIterator<Item = i32>) -> Self {
         let partition = |partition_index| OffsetDeletePartition { partition_index };
         OffsetDeleteTopic { name, partitions: indexes.into_iter().map(partition).collect() }
