@@ -7,9 +7,9 @@ use thetis_access::{
 use thetis_admin::api::NoParams;
 use thetis_admin::api::acls::{self, AclFilter, Acls, DeleteAcls, ListAcls};
 
-use crate::admin::AdminArgs;
 use crate::exit::Failure;
 use crate::output::{self, word};
+use crate::request::{AdminRequest, json_help};
 
 /// Subcommands of `thetis acl`.
 #[derive(Subcommand, Debug)]
@@ -39,6 +39,7 @@ Examples:
 
 /// Names ACLs.
 #[derive(Args, Debug)]
+#[command(mut_args(json_help("Print one line of JSON for each ACL")))]
 pub(crate) struct AclArgs {
     /// The user, as alice or User:alice; '*' is everybody. Group:NAME is a group in tokens.
     #[arg(long, visible_alias = "principal", value_name = "NAME")]
@@ -74,11 +75,8 @@ pub(crate) struct AclArgs {
     /// ACLs that deny. They win over those that allow.
     #[arg(long)]
     deny: bool,
-    /// Print one line of JSON for each ACL.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    admin: AdminArgs,
+    request: AdminRequest,
 }
 
 /// Takes the spellings of Kafka's tools and of rpk, too.
@@ -160,18 +158,18 @@ pub(crate) fn run(command: &AclCommand) -> Result<(), Failure> {
     match command {
         AclCommand::Add(args) => {
             let new = Acls { acls: args.new_acls() };
-            let added = args.admin.node()?.call_with(acls::ADD_ACLS, &NoParams {}, &new)?;
-            print(added.acls, args.json)?;
+            let added = args.request.node()?.call_with(acls::ADD_ACLS, &NoParams {}, &new)?;
+            print(added.acls, args.request.json)?;
         }
         AclCommand::List(args) => {
-            let node = args.admin.node()?;
+            let node = args.request.node()?;
             let mut acls = Vec::new();
             for filter in args.filters() {
                 acls.extend(
                     node.list(acls::LIST_ACLS, &ListAcls { filter, ..Default::default() })?,
                 );
             }
-            print(acls, args.json)?;
+            print(acls, args.request.json)?;
         }
         AclCommand::Delete { acls, dry_run } => delete(acls, *dry_run)?,
     }
@@ -179,12 +177,12 @@ pub(crate) fn run(command: &AclCommand) -> Result<(), Failure> {
 }
 
 fn delete(args: &AclArgs, dry_run: bool) -> Result<(), Failure> {
-    let node = args.admin.node()?;
+    let node = args.request.node()?;
     let mut count = 0;
     for filter in args.filters() {
         let Acls { acls } = node.call(acls::DELETE_ACLS, &DeleteAcls { filter, dry_run })?;
         count += acls.len();
-        match args.json {
+        match args.request.json {
             true => output::json(acls)?,
             false => {
                 acls.iter().try_for_each(|acl| output::deleted(dry_run, &format!("ACL: {acl}")))?

@@ -14,9 +14,9 @@ use thetis_admin::api::state::{self, ApplyState, Pruned, StateApplied, StateChan
 use thetis_admin::api::{NoParams, Outcome};
 use thetis_net::http::BODY_BYTES_MAX;
 
-use crate::admin::AdminArgs;
 use crate::exit::{Exit, Failure};
 use crate::output;
+use crate::request::{AdminRequest, json_help};
 use crate::values::variant;
 pub(crate) use file::StateFile;
 
@@ -31,6 +31,7 @@ Examples:
   thetis export > state.toml
   thetis apply state.toml --dry-run
   thetis apply state.toml --prune acls,settings")]
+#[command(mut_args(json_help("Print one line of JSON for each change")))]
 pub(crate) struct ApplyArgs {
     /// A TOML file, as `thetis export` writes it.
     file: PathBuf,
@@ -41,21 +42,8 @@ pub(crate) struct ApplyArgs {
     /// Show the difference, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Print one line of JSON for each change.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    admin: AdminArgs,
-}
-
-/// Arguments of `thetis export`.
-#[derive(Args, Debug)]
-pub(crate) struct ExportArgs {
-    /// Print one line of JSON, as the HTTP API has it.
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    admin: AdminArgs,
+    request: AdminRequest,
 }
 
 /// Runs `thetis apply`.
@@ -67,9 +55,9 @@ pub(crate) fn run(args: &ApplyArgs) -> Result<(), Failure> {
         return Err(Failure::usage(format!("{why}; nothing was changed")));
     }
     let StateApplied { changes, kept, problems } =
-        args.admin.node()?.call_with(state::APPLY_STATE, &NoParams {}, &body)?;
+        args.request.node()?.call_with(state::APPLY_STATE, &NoParams {}, &body)?;
     // A closed pipe must not hide a problem.
-    let printed = if args.json { output::json(&changes) } else { print(&changes) };
+    let printed = if args.request.json { output::json(&changes) } else { print(&changes) };
     kept.iter().for_each(|it| output::note(&format!("thetis: kept {it}")));
     problems.iter().for_each(|it| output::note(&format!("thetis: {}", file.locate(it))));
     if !problems.is_empty() {
@@ -80,7 +68,7 @@ pub(crate) fn run(args: &ApplyArgs) -> Result<(), Failure> {
             .hint("the listed changes were made; apply it again for the rest"));
     }
     printed?;
-    if !args.json {
+    if !args.request.json {
         let [created, updated, deleted] = ["create", "update", "delete"]
             .map(|action| changes.iter().filter(|it| it.action == action).count());
         output::line(&match args.dry_run {
@@ -108,12 +96,11 @@ fn too_large(body: &impl serde::Serialize) -> Option<String> {
 }
 
 /// Runs `thetis export`.
-pub(crate) fn export(args: &ExportArgs) -> Result<(), Failure> {
-    let StateExport { state, omitted } =
-        args.admin.node()?.call(state::EXPORT_STATE, &NoParams {})?;
+pub(crate) fn export(request: &AdminRequest) -> Result<(), Failure> {
+    let StateExport { state, omitted } = request.node()?.call(state::EXPORT_STATE, &NoParams {})?;
     let omitted = omitted.iter().map(|it| format!("the export lacks {it}"));
     omitted.chain(too_large(&state)).for_each(output::warn);
-    if args.json {
+    if request.json {
         output::json([state])?;
     } else {
         let text = toml::to_string(&state).map_err(|error| {

@@ -1,4 +1,4 @@
-//! The command tree. Owns the names of commands and what is global; each command's arguments stand
+//! The command tree. Owns the names of commands and what is global; each command's own arguments stand
 //! with the command.
 
 mod aliases;
@@ -10,6 +10,7 @@ use thetis_node::config::{self, Config};
 
 use crate::exit::{self, Exit, Failure};
 use crate::flags::SettingFlags;
+use crate::request::{AdminRequest, json_help};
 use crate::{
     acl, apply, check, cluster, consume, cost, demo, events, explain, gc, group, health, inspect,
     jobs, link, load, manual, output, produce, profile, quota, reader, recover, repl, schema,
@@ -73,11 +74,17 @@ enum Command {
     /// Make topics, users, ACLs, quotas and namespaces match a file.
     Apply(apply::ApplyArgs),
     /// Print the topics, users, ACLs, quotas and namespaces as a file for `thetis apply`.
-    Export(apply::ExportArgs),
+    #[command(mut_args(json_help("Print one line of JSON, as the HTTP API has it")))]
+    Export(AdminRequest),
     /// Check the health and the load balance of all nodes.
-    Health(health::HealthArgs),
+    #[command(after_help = "\
+The exit code is 1 if a node is degraded, failing or unreachable. Warnings and the balance do not change it.")]
+    #[command(mut_args(json_help("Print JSON")))]
+    Health(AdminRequest),
     /// Show whether the background jobs of all nodes make progress.
-    Jobs(jobs::JobsArgs),
+    #[command(after_help = "The exit code is 1 if a job is overdue, or a node does not respond.")]
+    #[command(mut_args(json_help("Print lines of JSON")))]
+    Jobs(AdminRequest),
     /// Show the recent events of all nodes.
     Events(events::EventsArgs),
     /// Write records from stdin or a file to a topic.
@@ -97,7 +104,8 @@ enum Command {
     /// Reclaim space now, or show what holds it.
     Gc(gc::GcArgs),
     /// Show the nodes of a cluster and what they serve.
-    Cluster(cluster::ClusterArgs),
+    #[command(subcommand)]
+    Cluster(cluster::ClusterCommand),
     /// Show what the cluster or a topic costs in the object store.
     Cost(cost::CostArgs),
     /// Show the files and frames of a data directory's journal, or the slices of an object.
@@ -193,7 +201,7 @@ impl Cli {
             Command::Top(args) => top::run(args),
             Command::Explain(args) => return explain::run(args),
             Command::Gc(args) => gc::run(args),
-            Command::Cluster(args) => cluster::run(args),
+            Command::Cluster(command) => cluster::run(command),
             Command::Cost(args) => cost::run(args),
             Command::Inspect(args) => return inspect::run(args),
             Command::Verify(args) => return verify::run(args),

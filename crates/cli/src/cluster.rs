@@ -13,26 +13,22 @@ use thetis_admin::operations::cluster::{
     self, Cluster, ClusterElection, ClusterShard, ElectLeaders, NodeNumber, RemoveNode,
 };
 
-use crate::admin::{AdminArgs, Node};
+use crate::admin::Node;
 use crate::exit::Failure;
 use crate::output::{self, Table};
+use crate::request::{AdminRequest, json_help};
 
 /// How often a command that waits looks again.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// How often it looks before it says what it waits for: five seconds, where handing over takes less than one.
 const LOOKS_BEFORE_WORD: u32 = 25;
 
-/// Arguments of `thetis cluster`.
-#[derive(Args, Debug)]
-pub(crate) struct ClusterArgs {
-    #[command(subcommand)]
-    command: Command,
-}
-
+/// Subcommands of `thetis cluster`.
 #[derive(Subcommand, Debug)]
-enum Command {
+pub(crate) enum ClusterCommand {
     /// Show the nodes, and for each shard its leader and the state of its replicas
-    Status(StatusArgs),
+    #[command(mut_args(json_help("Print JSON")))]
+    Status(AdminRequest),
     /// Make a node that was started with --join a full member: it gets shards, and a vote unless five other nodes have one
     Add(NodeArgs),
     /// Even out load, partitions and replicas now, and move shards to the nodes that should lead them; waits until it is done
@@ -62,27 +58,15 @@ settings as they are, and a topic that the backup lacks can be created again, at
 }
 
 #[derive(Args, Debug)]
-struct StatusArgs {
-    /// Print JSON.
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
-#[derive(Args, Debug)]
-struct NodeArgs {
+pub(crate) struct NodeArgs {
     /// Number of the node.
     node: u32,
-    /// Print one line of JSON.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    admin: AdminArgs,
+    request: AdminRequest,
 }
 
 #[derive(Args, Debug)]
-struct RemoveArgs {
+pub(crate) struct RemoveArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Remove it although a shard cannot get a leader without it.
@@ -94,31 +78,26 @@ struct RemoveArgs {
 }
 
 #[derive(Args, Debug)]
-struct UpgradeArgs {
+pub(crate) struct UpgradeArgs {
     /// Show the level that the cluster would have, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Print one line of JSON.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    admin: AdminArgs,
+    request: AdminRequest,
 }
 
 #[derive(Args, Debug)]
-struct ConfirmRestoreArgs {
+pub(crate) struct ConfirmRestoreArgs {
     /// Show whether there is a restore to confirm, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Print one line of JSON.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    admin: AdminArgs,
+    request: AdminRequest,
 }
 
 #[derive(Args, Debug)]
-struct ElectArgs {
+#[command(mut_args(json_help("Print one line of JSON for each shard")))]
+pub(crate) struct ElectArgs {
     /// Number of the shard [default: all that cannot get a leader].
     shard: Option<u32>,
     /// Do it, and give up the records that only the missing replicas have.
@@ -127,58 +106,55 @@ struct ElectArgs {
     /// Show what may be lost, and change nothing, also with --force.
     #[arg(long)]
     dry_run: bool,
-    /// Print one line of JSON for each shard.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    admin: AdminArgs,
+    request: AdminRequest,
 }
 
 impl NodeArgs {
     fn call(&self, operation: AdminOperation<NodeNumber, Cluster>) -> Result<Cluster, Failure> {
-        self.admin.node()?.call(operation, &NodeNumber { node: self.node })
+        self.request.node()?.call(operation, &NodeNumber { node: self.node })
     }
 
     /// Prints the `change` under `--json`, and otherwise the `state` of the node.
     fn finish(&self, change: &str, state: &str) -> Result<(), Failure> {
         let changed = json!({ "node": self.node, "change": change });
-        finish(self.json, &changed, &format!("node {} {state}", self.node))
+        finish(self.request.json, &changed, &format!("node {} {state}", self.node))
     }
 }
 
 /// Runs it.
-pub(crate) fn run(args: &ClusterArgs) -> Result<(), Failure> {
-    match &args.command {
-        Command::Status(args) => status(args),
-        Command::Add(args) => {
+pub(crate) fn run(command: &ClusterCommand) -> Result<(), Failure> {
+    match command {
+        ClusterCommand::Status(args) => status(args),
+        ClusterCommand::Add(args) => {
             args.call(cluster::ADD_NODE)?;
-            balance_shards(&args.admin)?;
+            balance_shards(&args.request)?;
             args.finish("added", "is a full member of the cluster")
         }
-        Command::Balance(args) => moves::balance(args),
-        Command::Move(args) => moves::move_partitions(args),
-        Command::Decommission(args) => moves::decommission(args),
-        Command::Drain(args) => {
+        ClusterCommand::Balance(args) => moves::balance(args),
+        ClusterCommand::Move(args) => moves::move_partitions(args),
+        ClusterCommand::Decommission(args) => moves::decommission(args),
+        ClusterCommand::Drain(args) => {
             args.call(cluster::DRAIN_NODE)?;
-            let node = args.admin.node()?;
+            let node = args.request.node()?;
             await_shards(|| cluster_of(&node), |shard| shard.owner != Some(args.node))?;
             args.finish("drained", "serves nothing any more; it can be stopped")
         }
-        Command::Resume(args) => {
+        ClusterCommand::Resume(args) => {
             args.call(cluster::RESUME_NODE)?;
             args.finish("resumed", "is in service again")
         }
-        Command::Remove(args) => remove(args),
-        Command::Elect(args) => elect(args),
-        Command::ForceNew(args) => force_new::run(args),
-        Command::Upgrade(args) => upgrade(args),
-        Command::ConfirmRestore(args) => confirm_restore(args),
+        ClusterCommand::Remove(args) => remove(args),
+        ClusterCommand::Elect(args) => elect(args),
+        ClusterCommand::ForceNew(args) => force_new::run(args),
+        ClusterCommand::Upgrade(args) => upgrade(args),
+        ClusterCommand::ConfirmRestore(args) => confirm_restore(args),
     }
 }
 
 fn remove(args: &RemoveArgs) -> Result<(), Failure> {
-    let RemoveArgs { node: NodeArgs { node, json, admin }, force, dry_run } = args;
-    let admin = admin.node()?;
+    let RemoveArgs { node: NodeArgs { node, request }, force, dry_run } = args;
+    let admin = request.node()?;
     let which = RemoveNode { node: *node, force: *force };
     // A path of its own: an older node would pass over a parameter, and remove the node.
     let before: Cluster = match dry_run {
@@ -190,7 +166,7 @@ fn remove(args: &RemoveArgs) -> Result<(), Failure> {
     }
     let shards =
         before.shards.iter().filter(|shard| shard.copies.iter().any(|it| it.node == *node));
-    if *json {
+    if request.json {
         let shards = Vec::from_iter(shards.map(|it| it.shard));
         return Ok(output::json([
             json!({ "node": node, "change": "removed", "shards": shards, "dry_run": dry_run }),
@@ -206,17 +182,17 @@ fn remove(args: &RemoveArgs) -> Result<(), Failure> {
 }
 
 fn upgrade(args: &UpgradeArgs) -> Result<(), Failure> {
-    let node = args.admin.node()?;
+    let node = args.request.node()?;
     if !args.dry_run {
         let Cluster { level, .. } = node.call(cluster::UPGRADE_CLUSTER, &NoParams {})?;
         let text = format!("the cluster is at level {level}; older releases cannot join it");
-        return finish(args.json, &json!({ "level": level, "dry_run": false }), &text);
+        return finish(args.request.json, &json!({ "level": level, "dry_run": false }), &text);
     }
     let Cluster { node: asked, level, level_available, .. } = cluster_of(&node)?;
     if asked.is_none() {
         return Err(Failure::failed("the node runs alone, and has no level"));
     }
-    if args.json {
+    if args.request.json {
         return Ok(output::json([
             json!({ "level": level.max(level_available), "dry_run": true }),
         ])?);
@@ -235,7 +211,7 @@ fn upgrade(args: &UpgradeArgs) -> Result<(), Failure> {
 
 fn confirm_restore(args: &ConfirmRestoreArgs) -> Result<(), Failure> {
     let operation = if args.dry_run { cluster::CHECK_RESTORE } else { cluster::CONFIRM_RESTORE };
-    let shards = args.admin.node()?.call(operation, &NoParams {})?.shards;
+    let shards = args.request.node()?.call(operation, &NoParams {})?.shards;
     let text = match shards {
         0 => "there is no restore to confirm",
         _ if args.dry_run => {
@@ -243,16 +219,16 @@ fn confirm_restore(args: &ConfirmRestoreArgs) -> Result<(), Failure> {
         }
         _ => "the restore is confirmed; records expire again",
     };
-    finish(args.json, &json!({ "shards": shards, "dry_run": args.dry_run }), text)
+    finish(args.request.json, &json!({ "shards": shards, "dry_run": args.dry_run }), text)
 }
 
 fn elect(args: &ElectArgs) -> Result<(), Failure> {
     let is_done = args.force && !args.dry_run;
     let which = ElectLeaders { force: is_done, shard: args.shard };
-    let elections = args.admin.node()?.call(cluster::ELECT_LEADERS, &which)?;
+    let elections = args.request.node()?.call(cluster::ELECT_LEADERS, &which)?;
     if elections.is_empty() {
         let text = "no election is needed: there is a leader, or enough replicas to choose one";
-        return if args.json { Ok(()) } else { say(text) };
+        return if args.request.json { Ok(()) } else { say(text) };
     }
     let verb = if is_done { "goes" } else { "would go" };
     for election in &elections {
@@ -260,7 +236,7 @@ fn elect(args: &ElectArgs) -> Result<(), Failure> {
         let text = format!(
             "shard {shard} {verb} on from node {leader}, without nodes {given_up:?}: {loss}"
         );
-        finish(args.json, election, &text)?;
+        finish(args.request.json, election, &text)?;
     }
     if args.dry_run {
         output::note("nothing was changed; write --force without --dry-run to do it");
@@ -274,8 +250,8 @@ fn elect(args: &ElectArgs) -> Result<(), Failure> {
 }
 
 /// Moves shards to the nodes that should lead them.
-fn balance_shards(admin: &AdminArgs) -> Result<(), Failure> {
-    let node = admin.node()?;
+fn balance_shards(request: &AdminRequest) -> Result<(), Failure> {
+    let node = request.node()?;
     // Again and again: a replica may have everything only later.
     let balance = || node.call(cluster::BALANCE_SHARDS, &NoParams {});
     await_shards(balance, |it| it.owner.is_some() && it.moves_to.is_none())
@@ -315,9 +291,9 @@ fn say(what: &str) -> Result<(), Failure> {
     Ok(output::line(what)?)
 }
 
-fn status(args: &StatusArgs) -> Result<(), Failure> {
-    let cluster = cluster_of(&args.admin.node()?)?;
-    if args.json {
+fn status(request: &AdminRequest) -> Result<(), Failure> {
+    let cluster = cluster_of(&request.node()?)?;
+    if request.json {
         return Ok(output::json([cluster])?);
     }
     let Some(asked) = cluster.node else {

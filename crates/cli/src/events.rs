@@ -4,13 +4,15 @@ use clap::Args;
 use thetis_admin::api::Paging;
 use thetis_admin::api::events::{Event, LIST_EVENTS, Level, ListEvents};
 
-use crate::admin::{AdminArgs, warn_unanswered};
+use crate::admin::warn_unanswered;
 use crate::exit::Failure;
 use crate::output::{self, word};
+use crate::request::{AdminRequest, json_help};
 use crate::values::one_of;
 
 /// Arguments of `thetis events`.
 #[derive(Args, Debug)]
+#[command(mut_args(json_help("Print one line of JSON for each event")))]
 pub(crate) struct EventsArgs {
     /// Only events whose message contains this.
     text: Option<String>,
@@ -23,11 +25,8 @@ pub(crate) struct EventsArgs {
     /// How many of the newest, up to 1000.
     #[arg(long, short = 'n', value_name = "COUNT", default_value_t = 50)]
     limit: u32,
-    /// Print one line of JSON for each event.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    admin: AdminArgs,
+    request: AdminRequest,
 }
 
 /// Runs it.
@@ -35,10 +34,10 @@ pub(crate) fn run(args: &EventsArgs) -> Result<(), Failure> {
     let paging = Paging { limit: Some(args.limit as usize), cursor: None };
     let search = args.text.clone().unwrap_or_default();
     let filter = ListEvents { node: args.node, level: args.level, search, paging };
-    let page = args.admin.node()?.call(LIST_EVENTS, &filter)?;
+    let page = args.request.node()?.call(LIST_EVENTS, &filter)?;
     page.unanswered.iter().for_each(warn_unanswered);
     let events = page.items.into_iter().rev();
-    if args.json {
+    if args.request.json {
         output::json(events)?;
     } else {
         for Event { time_ms, node, level, message } in events {

@@ -11,15 +11,18 @@ use thetis_types::map_of;
 
 use crate::exit::Failure;
 use crate::output;
+use crate::request::{KafkaRequest, json_help};
 use crate::reset::{PositionArgs, print_changes};
-use crate::server::ServerArgs;
 use thetis_link::client::{Client, ClientError, Group, Member, Offsets, Position, Start};
 
 /// Subcommands of `thetis group`.
 #[derive(Subcommand, Debug)]
 pub(crate) enum GroupCommand {
     /// List the groups with their state, members and lag.
-    List(ListArgs),
+    #[command(after_help = "\
+LAG is the number of records between what the group has committed and the end, in all partitions.")]
+    #[command(mut_args(json_help("Print one line of JSON for each group")))]
+    List(KafkaRequest),
     /// Show how far a group has read in each partition, and its members.
     Describe(DescribeArgs),
     /// Change where a group without members continues reading.
@@ -28,29 +31,14 @@ pub(crate) enum GroupCommand {
     Delete(DeleteArgs),
 }
 
-/// Arguments of `thetis group list`.
-#[derive(Args, Debug)]
-#[command(after_help = "\
-LAG is the number of records between what the group has committed and the end, in all partitions.")]
-pub(crate) struct ListArgs {
-    /// Print one line of JSON for each group.
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    server: ServerArgs,
-}
-
 /// Arguments of `thetis group describe`.
 #[derive(Args, Debug)]
 #[command(after_help = "`thetis reader describe GROUP` also says why a group is stuck.")]
 pub(crate) struct DescribeArgs {
     /// Name of the group.
     group: String,
-    /// Print one line of JSON.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    server: ServerArgs,
+    request: KafkaRequest,
 }
 
 /// Arguments of `thetis group reset`.
@@ -65,6 +53,7 @@ Examples:
   thetis group reset billing --to @2026-01-31T12:00:00Z --topic orders
   thetis group reset billing --to 42 --topic orders/3
   thetis group reset billing --shift -100")]
+#[command(mut_args(json_help("Print one line of JSON for each partition")))]
 pub(crate) struct ResetArgs {
     /// Name of the group.
     group: String,
@@ -76,11 +65,8 @@ pub(crate) struct ResetArgs {
     /// Show what would be changed, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Print one line of JSON for each partition.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    server: ServerArgs,
+    request: KafkaRequest,
 }
 
 /// Arguments of `thetis group delete`.
@@ -99,11 +85,8 @@ pub(crate) struct DeleteArgs {
     /// Show what would be deleted, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Print one line of JSON.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    server: ServerArgs,
+    request: KafkaRequest,
 }
 
 /// A topic, or one partition of it.
@@ -208,8 +191,8 @@ pub(crate) fn run(command: &GroupCommand) -> Result<(), Failure> {
     }
 }
 
-fn list(args: &ListArgs) -> Result<(), Failure> {
-    let mut client = args.server.connect()?;
+fn list(request: &KafkaRequest) -> Result<(), Failure> {
+    let mut client = request.connect()?;
     let groups = client.groups()?;
     let mut ends = Ends::default();
     let mut rows = Vec::new();
@@ -230,11 +213,11 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
         "LAG" => it.lag,
     };
     let none = "there are no groups; a consumer with a group.id creates one";
-    Ok(output::list(args.json, &rows, &table.or_note(none))?)
+    Ok(output::list(request.json, &rows, &table.or_note(none))?)
 }
 
 fn describe(args: &DescribeArgs) -> Result<(), Failure> {
-    let mut client = args.server.connect()?;
+    let mut client = args.request.connect()?;
     let group = client.group(&args.group)?;
     let committed = client.committed(&group)?;
     let partitions = Ends::default().of(&mut client, &group, &committed)?;
@@ -253,7 +236,7 @@ fn describe(args: &DescribeArgs) -> Result<(), Failure> {
         partitions,
         members: members.collect(),
     };
-    if args.json {
+    if args.request.json {
         return Ok(output::json([described])?);
     }
     output::line(&format!("{}: {}, lag {}", described.group, described.state, described.lag))?;
@@ -342,7 +325,7 @@ fn lag(partitions: &[DescribedPartition]) -> i64 {
 }
 
 fn reset(args: &ResetArgs) -> Result<(), Failure> {
-    let mut client = args.server.connect()?;
+    let mut client = args.request.connect()?;
     let group = match client.group(&args.group) {
         Ok(group) => Some(group),
         // Offsets may be set before the first member comes, if it is said where.
@@ -444,14 +427,14 @@ fn show_reset(args: &ResetArgs, before: &Offsets, targets: &Offsets) -> Result<(
             dry_run: args.dry_run,
         })
     });
-    if args.json {
+    if args.request.json {
         return Ok(output::json(rows)?);
     }
     print_changes(rows.map(|it| cells![it.topic, it.partition, it.from, it.to]), args.dry_run)
 }
 
 fn delete(args: &DeleteArgs) -> Result<(), Failure> {
-    let mut client = args.server.connect()?;
+    let mut client = args.request.connect()?;
     let group = client.group(&args.group)?;
     let committed = client.committed(&group)?;
     // The server decides this itself, if it is asked.
@@ -490,7 +473,7 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
 fn show_deleted(args: &DeleteArgs, offsets: &BTreeMap<String, Vec<i32>>) -> Result<(), Failure> {
     let DeleteArgs { group, dry_run, .. } = args;
     let is_whole = args.topic.is_empty();
-    if args.json {
+    if args.request.json {
         let offsets = (!is_whole).then_some(offsets);
         return Ok(output::json([Deleted {
             group,

@@ -1,27 +1,13 @@
 //! `thetis health`: whether all nodes are well and evenly loaded, and what is not.
 
-use clap::Args;
 use serde::Serialize;
 use thetis_admin::api::NoParams;
 use thetis_admin::api::cluster::{Balance, SHOW_BALANCE};
 use thetis_admin::api::health::{Health, SHOW_HEALTH, Status};
 
-use crate::admin::AdminArgs;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table, word};
-
-/// Arguments of `thetis health`.
-#[derive(Args, Debug)]
-#[command(
-    after_help = "The exit code is 1 if a node is degraded, failing or unreachable. Warnings and the balance do not change it."
-)]
-pub(crate) struct HealthArgs {
-    /// Print JSON.
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    admin: AdminArgs,
-}
+use crate::request::AdminRequest;
 
 /// The output of `--json`. Fields are only added.
 #[derive(Serialize)]
@@ -32,12 +18,12 @@ struct Report<'a> {
 }
 
 /// Runs it.
-pub(crate) fn run(args: &HealthArgs) -> Result<Exit, Failure> {
-    let node = args.admin.node()?;
+pub(crate) fn run(request: &AdminRequest) -> Result<Exit, Failure> {
+    let node = request.node()?;
     let health = node.call(SHOW_HEALTH, &NoParams {})?;
     // A cluster in trouble may not know its balance, and its problems matter more.
     let balance = node.call(SHOW_BALANCE, &NoParams {}).map_err(Failure::into_message);
-    if args.json {
+    if request.json {
         output::json([Report { health: &health, balance: balance.as_ref().ok() }])?;
     } else {
         output::line(&format!("status:  {}", word(health.status)))?;

@@ -1,27 +1,15 @@
 //! `thetis jobs`: whether the background work of all nodes makes progress.
 
-use clap::Args;
 use thetis_admin::api::jobs::{Job, Jobs, SHOW_JOBS};
 use thetis_admin::api::{NoParams, Unanswered};
 
-use crate::admin::AdminArgs;
 use crate::exit::{Exit, Failure};
 use crate::output;
-
-/// Arguments of `thetis jobs`.
-#[derive(Args, Debug)]
-#[command(after_help = "The exit code is 1 if a job is overdue, or a node does not respond.")]
-pub(crate) struct JobsArgs {
-    /// Print lines of JSON.
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    admin: AdminArgs,
-}
+use crate::request::AdminRequest;
 
 /// Runs it.
-pub(crate) fn run(args: &JobsArgs) -> Result<Exit, Failure> {
-    let Jobs { jobs, unanswered } = args.admin.node()?.call(SHOW_JOBS, &NoParams {})?;
+pub(crate) fn run(request: &AdminRequest) -> Result<Exit, Failure> {
+    let Jobs { jobs, unanswered } = request.node()?.call(SHOW_JOBS, &NoParams {})?;
     let table = table! { for it in &jobs;
         "JOB" => it.name,
         "NODE" => it.node,
@@ -30,7 +18,7 @@ pub(crate) fn run(args: &JobsArgs) -> Result<Exit, Failure> {
         "LAST SUCCESS" => it.last_success_ms.map(output::time),
         "LAST ERROR" => it.fault.clone().or_else(|| last_error(it)),
     };
-    output::list(args.json, &jobs, &table)?;
+    output::list(request.json, &jobs, &table)?;
     for Unanswered { node, why } in &unanswered {
         output::note(&format!("thetis: the jobs of node {node} are missing: {why}"));
     }

@@ -17,9 +17,9 @@ use thetis_node::config::value::wait;
 use thetis_types::ColdSort;
 
 use self::settings::SettingArgs;
-use crate::admin::AdminArgs;
 use crate::exit::{Exit, Failure};
 use crate::output;
+use crate::request::{AdminRequest, json_help};
 
 /// Partitions in one request to compare them.
 const COMPARED_MAX: usize = 2_000;
@@ -32,47 +32,68 @@ pub(crate) enum LinkCommand {
     /// Begin to copy topics, with their settings, groups, ACLs and schemas. The copies are read-only.
     Create(DefineArgs),
     /// List the links, with their lag and faults.
-    List(RequestArgs),
+    #[command(mut_args(json_help("Print JSON")))]
+    List(AdminRequest),
     /// Show the lag of each topic in records and seconds, and what is wrong.
-    #[command(visible_alias = "describe")]
-    Status(StatusArgs),
+    #[command(visible_alias = "describe", mut_args(json_help("Print JSON")))]
+    Status {
+        /// The link's name; without one, all are listed.
+        name: Option<String>,
+        /// Show each partition.
+        #[arg(long)]
+        partitions: bool,
+        #[command(flatten)]
+        request: AdminRequest,
+    },
     /// Change the settings of a link. Those that are not given stay.
     Alter(DefineArgs),
     /// Stop copying for now.
     Pause(NamedArgs),
     /// Resume copying, including the partitions that have stopped.
-    Resume(ResumeArgs),
+    Resume {
+        /// Give up the records that the source deleted before they were copied.
+        #[arg(long)]
+        skip_trimmed: bool,
+        #[command(flatten)]
+        link: NamedArgs,
+    },
     /// Copy topics, settings, offsets, subscriptions, ACLs and schemas now, instead of within seconds.
     Sync(NamedArgs),
     /// Compare records, keys, settings, positions, ACLs and schemas with the source.
     Verify(NamedArgs),
     /// Open the copies for writing, once writes to the source have stopped and all its records are here.
-    Promote(PromoteArgs),
+    Promote {
+        /// Longest wait for writes to the source to stop and for the copies to catch up.
+        #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = wait)]
+        wait: Duration,
+        #[command(flatten)]
+        switch: SwitchArgs,
+    },
     /// Open the copies for writing at once, and record what may be lost. For a source that is gone.
     Failover(SwitchArgs),
     /// Copy the records that the source has beyond a switch into topics named TOPIC.rescued.
     Rescue(NamedArgs),
     /// Delete a link whose topics are all switched or deleted.
-    Delete(DeleteArgs),
-}
-
-/// Arguments of all subcommands.
-#[derive(Args, Debug)]
-pub(crate) struct RequestArgs {
-    /// Print JSON.
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    admin: AdminArgs,
+    Delete {
+        /// Check that it can be deleted, and change nothing.
+        #[arg(long)]
+        dry_run: bool,
+        /// Delete it although its source has records that are not here.
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        link: NamedArgs,
+    },
 }
 
 /// Arguments that name one link.
 #[derive(Args, Debug)]
+#[command(mut_args(json_help("Print JSON")))]
 pub(crate) struct NamedArgs {
     /// The link's name.
     name: String,
     #[command(flatten)]
-    request: RequestArgs,
+    request: AdminRequest,
 }
 
 /// Arguments that give a link its settings.
@@ -80,28 +101,6 @@ pub(crate) struct NamedArgs {
 pub(crate) struct DefineArgs {
     #[command(flatten)]
     settings: SettingArgs,
-    #[command(flatten)]
-    link: NamedArgs,
-}
-
-/// Arguments of `thetis link status`.
-#[derive(Args, Debug)]
-pub(crate) struct StatusArgs {
-    /// The link's name; without one, all are listed.
-    name: Option<String>,
-    /// Show each partition.
-    #[arg(long)]
-    partitions: bool,
-    #[command(flatten)]
-    request: RequestArgs,
-}
-
-/// Arguments of `thetis link resume`.
-#[derive(Args, Debug)]
-pub(crate) struct ResumeArgs {
-    /// Give up the records that the source deleted before they were copied.
-    #[arg(long)]
-    skip_trimmed: bool,
     #[command(flatten)]
     link: NamedArgs,
 }
@@ -120,29 +119,6 @@ pub(crate) struct SwitchArgs {
     link: NamedArgs,
 }
 
-/// Arguments of `thetis link promote`.
-#[derive(Args, Debug)]
-pub(crate) struct PromoteArgs {
-    /// Longest wait for writes to the source to stop and for the copies to catch up.
-    #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = wait)]
-    wait: Duration,
-    #[command(flatten)]
-    switch: SwitchArgs,
-}
-
-/// Arguments of `thetis link delete`.
-#[derive(Args, Debug)]
-pub(crate) struct DeleteArgs {
-    /// Check that it can be deleted, and change nothing.
-    #[arg(long)]
-    dry_run: bool,
-    /// Delete it although its source has records that are not here.
-    #[arg(long)]
-    force: bool,
-    #[command(flatten)]
-    link: NamedArgs,
-}
-
 impl NamedArgs {
     /// Changes the link, and shows it.
     fn change<B: Serialize>(
@@ -151,7 +127,7 @@ impl NamedArgs {
         body: &B,
     ) -> Result<(), Failure> {
         let name = LinkName { link: self.name.clone() };
-        let status = self.request.admin.node()?.call_with(operation, &name, body)?;
+        let status = self.request.node()?.call_with(operation, &name, body)?;
         Ok(show::status(&status, false, self.request.json)?)
     }
 }
@@ -162,26 +138,25 @@ pub(crate) fn run(command: &LinkCommand) -> Result<Exit, Failure> {
         LinkCommand::Plan(args) => return create(args, true),
         LinkCommand::Create(args) => return create(args, false),
         LinkCommand::Verify(link) => return verify(link),
-        LinkCommand::List(request)
-        | LinkCommand::Status(StatusArgs { name: None, request, .. }) => {
-            let all = request.admin.node()?.list(links::LIST_LINKS, &Paging::default())?;
+        LinkCommand::List(request) | LinkCommand::Status { name: None, request, .. } => {
+            let all = request.node()?.list(links::LIST_LINKS, &Paging::default())?;
             Ok(show::list(&all, request.json)?)
         }
-        LinkCommand::Status(StatusArgs { name: Some(name), partitions, request }) => {
+        LinkCommand::Status { name: Some(name), partitions, request } => {
             let name = LinkName { link: name.clone() };
-            let status = request.admin.node()?.call(links::DESCRIBE_LINK, &name)?;
+            let status = request.node()?.call(links::DESCRIBE_LINK, &name)?;
             Ok(show::status(&status, *partitions, request.json)?)
         }
         LinkCommand::Alter(args) => args.link.change(links::ALTER_LINK, &args.settings.body()?),
         LinkCommand::Pause(link) => link.change(links::PAUSE_LINK, &()),
-        LinkCommand::Resume(ResumeArgs { skip_trimmed, link }) => {
+        LinkCommand::Resume { skip_trimmed, link } => {
             let how = ResumeLink { link: link.name.clone(), skip_trimmed: *skip_trimmed };
-            let status = link.request.admin.node()?.call(links::RESUME_LINK, &how)?;
+            let status = link.request.node()?.call(links::RESUME_LINK, &how)?;
             Ok(show::status(&status, false, link.request.json)?)
         }
         LinkCommand::Sync(link) => link.change(links::SYNC_LINK, &()),
         LinkCommand::Rescue(link) => link.change(links::RESCUE_LINK, &()),
-        LinkCommand::Promote(PromoteArgs { wait, switch }) => {
+        LinkCommand::Promote { wait, switch } => {
             let SwitchArgs { topics, dry_run, link } = switch;
             let which = SwitchTopics { topics: topics.clone(), dry_run: *dry_run };
             let wait_ms = Some(wait.as_millis().try_into().unwrap_or(u64::MAX));
@@ -192,7 +167,7 @@ pub(crate) fn run(command: &LinkCommand) -> Result<Exit, Failure> {
             let which = SwitchTopics { topics: topics.clone(), dry_run: *dry_run };
             link.change(links::FAIL_OVER_LINK, &which).map(|()| output::end_dry_run(*dry_run))
         }
-        LinkCommand::Delete(args) => delete(args),
+        LinkCommand::Delete { dry_run, force, link } => delete(link, *dry_run, *force),
     }?;
     Ok(Exit::Done)
 }
@@ -205,7 +180,7 @@ fn create(args: &DefineArgs, is_dry_run: bool) -> Result<Exit, Failure> {
         return Err(failure.hint("name some of its brokers with --source HOST:PORT"));
     }
     let new = NewLink { name: name.clone(), dry_run: is_dry_run, settings };
-    let plan = request.admin.node()?.call_with(links::CREATE_LINK, &NoParams {}, &new)?;
+    let plan = request.node()?.call_with(links::CREATE_LINK, &NoParams {}, &new)?;
     if request.json {
         output::json([&plan])?;
     } else {
@@ -224,7 +199,7 @@ fn create(args: &DefineArgs, is_dry_run: bool) -> Result<Exit, Failure> {
 }
 
 fn verify(link: &NamedArgs) -> Result<Exit, Failure> {
-    let node = link.request.admin.node()?;
+    let node = link.request.node()?;
     let name = LinkName { link: link.name.clone() };
     let (mut done, mut left) = (Vec::new(), Vec::new());
     loop {
@@ -243,13 +218,13 @@ fn verify(link: &NamedArgs) -> Result<Exit, Failure> {
     Ok(if done.iter().all(|it| it.difference.is_none()) { Exit::Done } else { Exit::Damaged })
 }
 
-fn delete(DeleteArgs { dry_run, force, link }: &DeleteArgs) -> Result<(), Failure> {
-    let which = DeleteLink { link: link.name.clone(), dry_run: *dry_run, force: *force };
-    let deleted = link.request.admin.node()?.call(links::DELETE_LINK, &which)?;
+fn delete(link: &NamedArgs, dry_run: bool, force: bool) -> Result<(), Failure> {
+    let which = DeleteLink { link: link.name.clone(), dry_run, force };
+    let deleted = link.request.node()?.call(links::DELETE_LINK, &which)?;
     if link.request.json {
         return Ok(output::json([deleted])?);
     }
-    output::deleted(*dry_run, &format!("link {}", link.name))?;
-    output::end_dry_run(*dry_run);
+    output::deleted(dry_run, &format!("link {}", link.name))?;
+    output::end_dry_run(dry_run);
     Ok(())
 }

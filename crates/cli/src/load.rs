@@ -16,7 +16,7 @@ use thetis_types::clock::{Clock as _, Entropy as _};
 use thetis_types::quantity;
 
 use crate::exit::{Exit, Failure};
-use crate::server::ServerArgs;
+use crate::request::{KafkaRequest, json_help};
 use crate::stop::Stop;
 use crate::values::positive;
 use crate::{output, produce, topic};
@@ -42,6 +42,7 @@ Examples:
   thetis load
   thetis load --rate 20000 --duration 1m --size 200
   thetis load --records 1000000 --producers 16 --set thetis.durability=os")]
+#[command(mut_args(json_help("Print the report as one line of JSON")))]
 pub(crate) struct LoadArgs {
     /// Write for this long.
     #[arg(long, short, value_name = "DURATION", value_parser = wait)]
@@ -78,11 +79,8 @@ pub(crate) struct LoadArgs {
     /// Do not read the records back.
     #[arg(long)]
     no_read: bool,
-    /// Print the report as one line of JSON.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    server: ServerArgs,
+    request: KafkaRequest,
 }
 
 impl LoadArgs {
@@ -146,7 +144,7 @@ impl fmt::Display for Rate {
 
 /// Runs the test, and prints its report.
 pub(crate) fn run(args: &LoadArgs) -> Result<Exit, Failure> {
-    let mut client = args.server.connect()?;
+    let mut client = args.request.connect()?;
     let stop = Stop::at_signal()?;
     if let Some(name) = &args.topic {
         client.topic(name, false)?;
@@ -204,7 +202,7 @@ fn measure(client: &Client, topic: &str, args: &LoadArgs, stop: &Stop) -> Result
     let latency_ms = Percentiles { p50, p95, p99, p999, max };
     let report =
         Report { topic, written, latency_ms, read: read.as_ref().ok().and_then(Option::as_ref) };
-    if args.json {
+    if args.request.json {
         output::json([report])?;
     } else {
         output::line(&format!("written  {}", report.written))?;

@@ -47,6 +47,7 @@ mod reader;
 mod recover;
 mod remedies;
 mod repl;
+mod request;
 mod reset;
 mod schema;
 mod search;

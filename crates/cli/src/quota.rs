@@ -7,9 +7,9 @@ use thetis_admin::api::quotas::{self, DEFAULT, DeleteQuota, Quota};
 use thetis_admin::api::{NoParams, Paging};
 use thetis_node::config::value::{ByteSize, Value as _};
 
-use crate::admin::AdminArgs;
 use crate::exit::Failure;
 use crate::output;
+use crate::request::{AdminRequest, json_help};
 
 /// Subcommands of `thetis quota`.
 #[derive(Subcommand, Debug)]
@@ -19,17 +19,20 @@ pub(crate) enum QuotaCommand {
 Examples:
   thetis quota set --user alice --produce-rate 10MiB
   thetis quota set --default-client-id --request-percentage 25")]
+    #[command(mut_args(json_help("Print one line of JSON for each quota")))]
     Set {
         #[command(flatten)]
         entity: Entity,
         #[command(flatten)]
         limits: Limits,
         #[command(flatten)]
-        args: QuotaArgs,
+        request: AdminRequest,
     },
     /// List the quotas.
-    List(QuotaArgs),
+    #[command(mut_args(json_help("Print one line of JSON for each quota")))]
+    List(AdminRequest),
     /// Delete a quota.
+    #[command(mut_args(json_help("Print one line of JSON for each quota")))]
     Delete {
         #[command(flatten)]
         entity: Entity,
@@ -40,7 +43,7 @@ Examples:
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
-        args: QuotaArgs,
+        request: AdminRequest,
     },
 }
 
@@ -85,19 +88,10 @@ pub(crate) struct Limits {
     request_percentage: Option<serde_json::Number>,
 }
 
-#[derive(Args, Debug)]
-pub(crate) struct QuotaArgs {
-    /// Print one line of JSON for each quota.
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
 /// Runs one of them.
 pub(crate) fn run(command: &QuotaCommand) -> Result<(), Failure> {
     match command {
-        QuotaCommand::Set { entity, limits, args } => {
+        QuotaCommand::Set { entity, limits, request } => {
             let [user, client_id] = entity.names();
             let wanted = Quota {
                 user,
@@ -106,20 +100,20 @@ pub(crate) fn run(command: &QuotaCommand) -> Result<(), Failure> {
                 consumer_byte_rate: limits.consume_rate.map(|it| it.0 as f64),
                 request_percentage: limits.request_percentage.as_ref().and_then(|it| it.as_f64()),
             };
-            let quota = args.admin.node()?.call_with(quotas::SET_QUOTA, &NoParams {}, &wanted)?;
-            print(vec![quota], args.json)?;
+            let quota = request.node()?.call_with(quotas::SET_QUOTA, &NoParams {}, &wanted)?;
+            print(vec![quota], request.json)?;
         }
-        QuotaCommand::List(args) => {
-            print(args.admin.node()?.list(quotas::LIST_QUOTAS, &Paging::default())?, args.json)?
+        QuotaCommand::List(request) => {
+            print(request.node()?.list(quotas::LIST_QUOTAS, &Paging::default())?, request.json)?
         }
-        QuotaCommand::Delete { entity, only, dry_run, args } => {
+        QuotaCommand::Delete { entity, only, dry_run, request } => {
             let [user, client_id] = entity.names();
             let which = DeleteQuota { user, client_id, only: only.clone(), dry_run: *dry_run };
-            let quota = args.admin.node()?.call(quotas::DELETE_QUOTA, &which)?;
-            if !args.json {
+            let quota = request.node()?.call(quotas::DELETE_QUOTA, &which)?;
+            if !request.json {
                 output::deleted(*dry_run, "these limits:")?;
             }
-            print(vec![quota], args.json)?;
+            print(vec![quota], request.json)?;
             output::end_dry_run(*dry_run);
         }
     }

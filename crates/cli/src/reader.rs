@@ -11,9 +11,10 @@ use thetis_admin::api::readers::{
 };
 use thetis_types::quantity;
 
-use crate::admin::{AdminArgs, Node};
+use crate::admin::Node;
 use crate::exit::Failure;
 use crate::output;
+use crate::request::{AdminRequest, json_help};
 use crate::reset::{PositionArgs, print_changes};
 use crate::values::one_of;
 
@@ -75,6 +76,7 @@ fn kind(text: &str) -> Result<ReaderKind, &'static str> {
 }
 
 #[derive(Args, Debug)]
+#[command(mut_args(json_help("Print lines of JSON")))]
 struct Selection<K: Kinds> {
     #[command(flatten)]
     kinds: K,
@@ -82,11 +84,8 @@ struct Selection<K: Kinds> {
     #[arg(long)]
     #[arg(value_parser = crate::values::topic)]
     topic: Option<String>,
-    /// Print lines of JSON.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    admin: AdminArgs,
+    request: AdminRequest,
 }
 
 /// When a wait is too long.
@@ -210,7 +209,7 @@ fn list<K: Kinds>(args: &ListArgs<K>) -> Result<(), Failure> {
         stuck_after_ms: args.after.ms(),
         ..args.selection.filter()
     };
-    let readers = args.selection.admin.node()?.list(LIST_READERS, &filter)?;
+    let readers = args.selection.request.node()?.list(LIST_READERS, &filter)?;
     let table = table! { for it in &readers;
         "NAME" => it.id.name,
         "KIND" => it.id.kind.name().replace('_', "-"),
@@ -223,10 +222,10 @@ fn list<K: Kinds>(args: &ListArgs<K>) -> Result<(), Failure> {
     let stuck = if args.stuck { "stuck " } else { "" };
     let losing = if args.losing { " that lose records" } else { "" };
     let none = format!("there are no {stuck}{}s{losing}", K::NOUN);
-    output::list(args.selection.json, &readers, &table.or_note(&none))?;
+    output::list(args.selection.request.json, &readers, &table.or_note(&none))?;
     let loss = |it: &ReaderSummary| Some(format!("{}: {}", it.id, it.losing.as_ref()?.message));
     let losses = Vec::from_iter(readers.iter().filter_map(loss));
-    if !args.selection.json && !losses.is_empty() {
+    if !args.selection.request.json && !losses.is_empty() {
         output::line("")?;
         losses.iter().try_for_each(|it| output::line(it))?;
     }
@@ -235,11 +234,11 @@ fn list<K: Kinds>(args: &ListArgs<K>) -> Result<(), Failure> {
 
 fn describe<K: Kinds>(args: &DescribeArgs<K>) -> Result<(), Failure> {
     let DescribeArgs { name, after, selection } = args;
-    let node = selection.admin.node()?;
+    let node = selection.request.node()?;
     let named = selection.find(&node, name)?;
     let detail =
         node.call(DESCRIBE_READER, &DescribeReader { named, stuck_after_ms: after.ms() })?;
-    if selection.json {
+    if selection.request.json {
         return Ok(output::json([detail])?);
     }
     let ReaderSummary { id, state, mode, lag, stuck, losing, .. } = detail.summary;
@@ -276,11 +275,11 @@ fn reset<K: Kinds>(args: &ResetArgs<K>) -> Result<(), Failure> {
     if let ResetTarget::TimeMs(ms) = to {
         output::note(&format!("the time is {}", output::time(ms.cast_signed())));
     }
-    let node = selection.admin.node()?;
+    let node = selection.request.node()?;
     let reader = ChangeReader { named: selection.find(&node, name)?, dry_run: *dry_run };
     let changed =
         node.call_with(RESET_READER, &reader, &ResetReader { to, partition: args.partition })?;
-    if selection.json {
+    if selection.request.json {
         return Ok(output::json([changed])?);
     }
     let rows = changed.partitions.iter().map(|it| cells![it.topic, it.partition, it.from, it.to]);
@@ -289,10 +288,10 @@ fn reset<K: Kinds>(args: &ResetArgs<K>) -> Result<(), Failure> {
 
 fn delete<K: Kinds>(args: &ChangeArgs<K>) -> Result<(), Failure> {
     let ChangeArgs { name, dry_run, selection } = args;
-    let node = selection.admin.node()?;
+    let node = selection.request.node()?;
     let reader = ChangeReader { named: selection.find(&node, name)?, dry_run: *dry_run };
     let changed = node.call(DELETE_READER, &reader)?;
-    if selection.json {
+    if selection.request.json {
         return Ok(output::json([changed])?);
     }
     let what = match selection.topic.as_ref().filter(|_| changed.id.kind.is_group()) {

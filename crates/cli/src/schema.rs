@@ -19,9 +19,9 @@ use thetis_input::encoding;
 use thetis_schema_formats::Format;
 use thetis_types::map_of;
 
-use crate::admin::AdminArgs;
 use crate::exit::{Exit, Failure};
 use crate::output;
+use crate::request::{AdminRequest, json_help};
 
 /// Subcommands of `thetis schema`.
 #[derive(Subcommand, Debug)]
@@ -100,6 +100,7 @@ Examples:
 }
 
 #[derive(Args, Debug)]
+#[command(mut_args(json_help("Print lines of JSON")))]
 pub(crate) struct Target {
     /// A subject of the registry, such as orders-value.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
@@ -107,11 +108,8 @@ pub(crate) struct Target {
     /// In place of a subject, the Pulsar schema of this topic.
     #[arg(long, value_name = "TOPIC", conflicts_with = "subject", value_parser = crate::values::topic)]
     topic: Option<String>,
-    /// Print lines of JSON.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    admin: AdminArgs,
+    request: AdminRequest,
 }
 
 #[derive(Args, Debug)]
@@ -182,8 +180,8 @@ impl Target {
 
     fn history(&self) -> Result<schemas::SchemaHistory, Failure> {
         match self.owner()? {
-            OwnerName::Subject(name) => self.admin.node()?.call(subjects::SHOW_HISTORY, &name),
-            OwnerName::Topic(name) => self.admin.node()?.call(topics::SHOW_HISTORY, &name),
+            OwnerName::Subject(name) => self.request.node()?.call(subjects::SHOW_HISTORY, &name),
+            OwnerName::Topic(name) => self.request.node()?.call(topics::SHOW_HISTORY, &name),
         }
     }
 
@@ -201,7 +199,7 @@ impl Target {
     }
 
     fn print(&self, item: &impl Serialize, text: &str) -> Result<Exit, Failure> {
-        output::result(self.json, item, &format!("{}\n", text.trim_end()))?;
+        output::result(self.request.json, item, &format!("{}\n", text.trim_end()))?;
         Ok(Exit::Done)
     }
 }
@@ -264,7 +262,7 @@ pub(crate) fn run(command: &SchemaCommand) -> Result<Exit, Failure> {
                 Some(version) => *version,
                 None => target.versions(false)?.last().map_or(0, |it| it.version),
             };
-            let node = target.admin.node()?;
+            let node = target.request.node()?;
             let detail = match target.owner()? {
                 OwnerName::Subject(SubjectName { subject }) => {
                     let too_high = |_| {
@@ -309,7 +307,7 @@ pub(crate) fn run(command: &SchemaCommand) -> Result<Exit, Failure> {
 
 fn list(target: &Target, deleted: bool) -> Result<Exit, Failure> {
     let filter = ListSchemas { deleted, ..ListSchemas::default() };
-    let all = target.admin.node()?.list(schemas::LIST_SCHEMAS, &filter)?;
+    let all = target.request.node()?.list(schemas::LIST_SCHEMAS, &filter)?;
     let table = table! { for it in &all;
         "NAME" => it.name,
         "KIND" => output::word(it.kind),
@@ -318,7 +316,7 @@ fn list(target: &Target, deleted: bool) -> Result<Exit, Failure> {
         "ID" => it.latest.id,
         "TYPE" => it.latest.r#type,
     };
-    output::list(target.json, &all, &table)?;
+    output::list(target.request.json, &all, &table)?;
     Ok(Exit::Done)
 }
 
@@ -331,12 +329,12 @@ fn list_versions(target: &Target, deleted: bool) -> Result<Exit, Failure> {
         "REGISTERED" => output::time(it.registered_ms),
         "STATE" => if it.deleted { "deleted" } else { "live" },
     };
-    output::list(target.json, &all, &table)?;
+    output::list(target.request.json, &all, &table)?;
     Ok(Exit::Done)
 }
 
 fn register(new: &New, id: Option<u32>, version: Option<u32>) -> Result<Exit, Failure> {
-    let node = new.target.admin.node()?;
+    let node = new.target.request.node()?;
     let added = match new.target.owner()? {
         OwnerName::Subject(name) => {
             let schema = subjects::NewSchema { id, version, ..new.for_subject()? };
@@ -352,7 +350,7 @@ fn register(new: &New, id: Option<u32>, version: Option<u32>) -> Result<Exit, Fa
 }
 
 fn check(new: &New) -> Result<Exit, Failure> {
-    let node = new.target.admin.node()?;
+    let node = new.target.request.node()?;
     let found = match new.target.owner()? {
         OwnerName::Subject(it) => node.call_with(subjects::CHECK_SCHEMA, &it, &new.for_subject()?),
         OwnerName::Topic(it) => node.call_with(topics::CHECK_SCHEMA, &it, &new.for_topic()?),
@@ -372,7 +370,7 @@ fn delete(
     permanent: bool,
     dry_run: bool,
 ) -> Result<Exit, Failure> {
-    let node = target.admin.node()?;
+    let node = target.request.node()?;
     let deleted = match target.owner()? {
         OwnerName::Subject(SubjectName { subject }) => {
             let which = DeleteSubject { subject, version, permanent, dry_run };
@@ -382,7 +380,7 @@ fn delete(
             node.call(topics::DELETE_VERSIONS, &DeleteSchema { topic, permanent, dry_run })?
         }
     };
-    if target.json {
+    if target.request.json {
         output::json([deleted])?;
     } else {
         let numbers = Vec::from_iter(deleted.versions.iter().map(u64::to_string));
@@ -403,7 +401,7 @@ fn settings(target: &Target, change: SubjectChange) -> Result<SchemaSettings, Fa
     if target.is_named() && !is_change {
         return Ok(target.history()?.settings);
     }
-    let node = target.admin.node()?;
+    let node = target.request.node()?;
     match target.owner().ok() {
         None if is_change => node.call_with(subjects::CHANGE_DEFAULTS, &NoParams {}, &change),
         None => node.call(subjects::SHOW_DEFAULTS, &NoParams {}),

@@ -11,9 +11,9 @@ use thetis_admin::api::records::{
     SearchField, SearchParams, Selection, SkippedOffsets, TopicEnd,
 };
 
-use crate::admin::AdminArgs;
 use crate::exit::Failure;
 use crate::place::Place;
+use crate::request::{AdminRequest, json_help};
 use crate::values::one_of;
 use crate::{output, values};
 use thetis_link::client::Start;
@@ -30,6 +30,7 @@ Examples:
   thetis search orders --where 'value.total > 100 and headers.source = web'
   thetis search orders --regex 'status.:.(failed|lost)' --in value --from @-2h
   thetis search logs timeout --ignore-case --from end --count 10")]
+#[command(mut_args(json_help("Print each record as one line of JSON")))]
 pub(crate) struct SearchArgs {
     /// Name of the topic.
     #[arg(value_parser = crate::values::topic)]
@@ -61,17 +62,14 @@ pub(crate) struct SearchArgs {
     /// Stop after this many matches.
     #[arg(long, short, value_name = "COUNT", value_parser = values::positive::<usize>)]
     count: Option<usize>,
-    /// Print each record as one line of JSON.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    admin: AdminArgs,
+    request: AdminRequest,
 }
 
 /// Searches up to the end that the topic had at the start, or until there are enough matches.
 pub(crate) fn run(args: &SearchArgs) -> Result<(), Failure> {
     let mut search = search_of(args)?;
-    let node = args.admin.node()?;
+    let node = args.request.node()?;
     let style = ProgressStyle::with_template("searching {bar:20} {percent}%  {eta} left  {msg}");
     // It is hidden unless stderr is a terminal.
     let bar = ProgressBar::new(1).with_style(style.expect("the template is valid"));
@@ -80,7 +78,7 @@ pub(crate) fn run(args: &SearchArgs) -> Result<(), Failure> {
     loop {
         search.read.limit = Some((wanted - found).min(PAGE_ITEMS_MAX));
         let page = node.call(SEARCH_RECORDS, &search)?;
-        bar.suspend(|| print(&page, args.json))?;
+        bar.suspend(|| print(&page, args.request.json))?;
         found += page.items.len();
         scanned_bytes += page.scanned_bytes;
         let summary = format!(

@@ -5,15 +5,16 @@ use thetis_admin::api::Unanswered;
 use thetis_admin::api::tables::{self, DropTable, ListTables, TableDetail, TableFault};
 use thetis_admin::api::topics::NamedTopic;
 
-use crate::admin::AdminArgs;
 use crate::exit::Failure;
 use crate::output::{self, counted, word};
+use crate::request::{AdminRequest, json_help};
 
 /// Subcommands of `thetis table`.
 #[derive(Subcommand, Debug)]
 pub(crate) enum TableCommand {
     /// List the tables of topics, with their lag and faults.
-    List(RequestArgs),
+    #[command(mut_args(json_help("Print one line of JSON for each table")))]
+    List(AdminRequest),
     /// Show where a table is, how far each partition has come, and a query for DuckDB.
     #[command(visible_alias = "describe")]
     Show(NamedArgs),
@@ -22,24 +23,15 @@ pub(crate) enum TableCommand {
     Drop(DropArgs),
 }
 
-/// Arguments of all subcommands.
-#[derive(Args, Debug)]
-pub(crate) struct RequestArgs {
-    /// Print one line of JSON for each table.
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
 /// Arguments that name one table.
 #[derive(Args, Debug)]
+#[command(mut_args(json_help("Print one line of JSON for each table")))]
 pub(crate) struct NamedArgs {
     /// The table's topic.
     #[arg(value_parser = crate::values::topic)]
     topic: String,
     #[command(flatten)]
-    request: RequestArgs,
+    request: AdminRequest,
 }
 
 /// Arguments of `thetis table drop`.
@@ -66,8 +58,8 @@ pub(crate) fn run(command: &TableCommand) -> Result<(), Failure> {
     }
 }
 
-fn list(args: &RequestArgs) -> Result<(), Failure> {
-    let all = args.admin.node()?.list(tables::LIST_TABLES, &ListTables::default())?;
+fn list(request: &AdminRequest) -> Result<(), Failure> {
+    let all = request.node()?.list(tables::LIST_TABLES, &ListTables::default())?;
     let table = table! { for it in &all;
         "TOPIC" => it.status.topic,
         "STATE" => word(it.state),
@@ -80,8 +72,8 @@ fn list(args: &RequestArgs) -> Result<(), Failure> {
         "LOST" => it.lost_records,
     };
     let none = "no topic that you may see keeps a table; the topic setting thetis.table=schema creates one";
-    output::list(args.json, &all, &table.or_note(none))?;
-    for TableDetail { status, .. } in all.iter().filter(|_| !args.json) {
+    output::list(request.json, &all, &table.or_note(none))?;
+    for TableDetail { status, .. } in all.iter().filter(|_| !request.json) {
         for it in &status.faults {
             output::note(&format!("{}: {}", status.topic, fault(it)));
         }
@@ -91,7 +83,7 @@ fn list(args: &RequestArgs) -> Result<(), Failure> {
 
 fn show(NamedArgs { topic, request }: &NamedArgs) -> Result<(), Failure> {
     let detail =
-        request.admin.node()?.call(tables::DESCRIBE_TABLE, &NamedTopic { topic: topic.clone() })?;
+        request.node()?.call(tables::DESCRIBE_TABLE, &NamedTopic { topic: topic.clone() })?;
     for Unanswered { node, why } in &detail.unanswered {
         output::warn(format!("the partitions of node {node} are missing: {why}"));
     }
@@ -156,7 +148,7 @@ fn waiting(lag_ms: u64) -> Option<String> {
 fn remove(args: &DropArgs) -> Result<(), Failure> {
     let DropArgs { dry_run, purge, named: NamedArgs { topic, request } } = args;
     let which = DropTable { topic: topic.clone(), dry_run: *dry_run, purge: *purge };
-    let dropped = request.admin.node()?.call(tables::DROP_TABLE, &which)?;
+    let dropped = request.node()?.call(tables::DROP_TABLE, &which)?;
     if request.json {
         return Ok(output::json([dropped])?);
     }

@@ -13,9 +13,10 @@ use thetis_admin::api::nodes::{LIST_NODES, ListNodes, NodeSummary};
 use thetis_admin::api::topics::{LIST_TOPICS, ListTopics, TopicSummary};
 use thetis_admin::api::{Page, Paging};
 
-use crate::admin::{AdminArgs, Node, warn_unanswered};
+use crate::admin::{Node, warn_unanswered};
 use crate::exit::Failure;
 use crate::output::{self, Table};
+use crate::request::{AdminRequest, json_help};
 use crate::values::{one_of, variant};
 
 /// The time between two screens.
@@ -35,6 +36,7 @@ Sizes are those of one replica.
 Examples:
   thetis top clients               # which client sends the most requests
   thetis top topics --sort disk    # which topic fills the disk")]
+#[command(mut_args(json_help("Print one line of JSON for each row, or one for the overview")))]
 pub(crate) struct TopArgs {
     /// What to list [default: the first few nodes, topics and clients].
     #[arg(value_enum)]
@@ -54,11 +56,8 @@ pub(crate) struct TopArgs {
     /// Print once, also on a terminal.
     #[arg(long)]
     once: bool,
-    /// Print one line of JSON for each row, or one for the overview.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    admin: AdminArgs,
+    request: AdminRequest,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -107,8 +106,8 @@ fn word(value: &impl ValueEnum) -> String {
 /// Asks and shows, again and again on a terminal.
 pub(crate) fn run(args: &TopArgs) -> Result<(), Failure> {
     args.check()?;
-    let node = args.admin.node()?;
-    if args.json {
+    let node = args.request.node()?;
+    if args.request.json {
         return args.print_json(&node);
     }
     let mut screen = args.screen(&node)?;

@@ -19,6 +19,7 @@ use thetis_types::quantity::bare;
 use crate::admin::Addresses;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};
+use crate::request::{AdminRequest, KafkaRequest, json_help};
 use crate::server::ServerArgs;
 use crate::values::positive;
 use crate::{consume, produce};
@@ -41,7 +42,8 @@ pub(crate) enum TopicCommand {
     /// Delete topics and all their records.
     Delete(delete::DeleteArgs),
     /// List the deleted topics and records that can be restored.
-    Deleted(undo::RequestArgs),
+    #[command(mut_args(json_help("Print one line of JSON for each topic")))]
+    Deleted(AdminRequest),
     /// Bring back a deleted topic with its settings and readers, or the deleted records of a topic.
     #[command(alias = "undelete")]
     Restore(undo::RestoreArgs),
@@ -86,15 +88,13 @@ pub(crate) struct CreateArgs {
 
 /// Arguments of `thetis topic list`.
 #[derive(Args, Debug)]
+#[command(mut_args(json_help("Print one line of JSON for each topic")))]
 pub(crate) struct ListArgs {
     /// Also list the topics in which the cluster keeps its own state.
     #[arg(long)]
     internal: bool,
-    /// Print one line of JSON for each topic.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    server: ServerArgs,
+    request: KafkaRequest,
 }
 
 /// Arguments of `thetis topic describe`.
@@ -106,11 +106,8 @@ pub(crate) struct DescribeArgs {
     /// Show all settings, also those that follow the server's defaults.
     #[arg(long)]
     all: bool,
-    /// Print one line of JSON.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    server: ServerArgs,
+    request: KafkaRequest,
 }
 
 /// What `create`, `alter` and `delete` print under `--json`. Fields are only added.
@@ -246,7 +243,7 @@ fn create_one(
 }
 
 fn list(args: &ListArgs) -> Result<(), Failure> {
-    let topics = args.server.connect()?.topics()?;
+    let topics = args.request.connect()?.topics()?;
     let shown = topics.iter().filter(|topic| args.internal || !topic.internal);
     let rows: Vec<Listed<'_>> = shown
         .map(|topic| Listed {
@@ -260,11 +257,11 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
         "PARTITIONS" => it.partitions,
     };
     let none = "there are no topics; create one with `thetis topic create NAME`";
-    Ok(output::list(args.json, &rows, &table.or_note(none))?)
+    Ok(output::list(args.request.json, &rows, &table.or_note(none))?)
 }
 
 fn describe(args: &DescribeArgs) -> Result<(), Failure> {
-    let mut client = args.server.connect()?;
+    let mut client = args.request.connect()?;
     let topic = client.topic(&args.name, false)?;
     let all = topic.indexes();
     let starts = client.offsets_at(&topic, &all, EARLIEST_TIMESTAMP)?;
@@ -290,7 +287,7 @@ fn describe(args: &DescribeArgs) -> Result<(), Failure> {
         held: status.held.shown,
         held_omitted: status.held.omitted,
     };
-    Ok(output::result(args.json, &described, &tables(&described))?)
+    Ok(output::result(args.request.json, &described, &tables(&described))?)
 }
 
 /// What `describe` prints for people.

@@ -7,10 +7,11 @@ use thetis_admin::api::readers::writers::{
 use thetis_admin::api::readers::{TransactionSummary, WriterProtocol};
 use thetis_types::set_of;
 
-use crate::admin::{AdminArgs, Node};
+use crate::admin::Node;
 use crate::exit::Failure;
 use crate::output::{self, Table, TableCell as _};
 use crate::reader::{StuckAfter, some, some_and_more};
+use crate::request::{AdminRequest, json_help};
 use crate::values::one_of;
 
 /// Subcommands of `thetis transaction`.
@@ -33,16 +34,14 @@ pub(crate) enum ProducerCommand {
 
 /// Arguments of both lists.
 #[derive(Args, Debug)]
+#[command(mut_args(json_help("Print one line of JSON for each")))]
 pub(crate) struct TopicArgs {
     /// Only those of this topic.
     #[arg(long)]
     #[arg(value_parser = crate::values::topic)]
     topic: Option<String>,
-    /// Print one line of JSON for each.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    admin: AdminArgs,
+    request: AdminRequest,
 }
 
 /// Arguments of `thetis transaction list`.
@@ -67,11 +66,8 @@ pub(crate) struct NamedArgs {
     /// Its protocol, if both have a transaction of this id.
     #[arg(long, value_parser = one_of::<WriterProtocol>(&["kafka", "pulsar"]))]
     protocol: Option<WriterProtocol>,
-    /// Print one line of JSON.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    admin: AdminArgs,
+    request: AdminRequest,
 }
 
 /// Arguments of `thetis transaction abort`.
@@ -97,7 +93,7 @@ pub(crate) fn run(command: &TransactionCommand) -> Result<(), Failure> {
 pub(crate) fn producers(command: &ProducerCommand) -> Result<(), Failure> {
     let ProducerCommand::List(args) = command;
     let filter = ListProducers { topic: args.topic.clone(), ..ListProducers::default() };
-    let all = args.admin.node()?.list(writers::LIST_PRODUCERS, &filter)?;
+    let all = args.request.node()?.list(writers::LIST_PRODUCERS, &filter)?;
     let table = table! { for it in &all;
         "TOPIC" => it.topic,
         "PARTITION" => it.partition,
@@ -108,7 +104,7 @@ pub(crate) fn producers(command: &ProducerCommand) -> Result<(), Failure> {
         "HOST" => it.host,
     };
     let none = "there are no producers; of Kafka's, only idempotent ones are known";
-    Ok(output::list(args.json, &all, &table.or_note(none))?)
+    Ok(output::list(args.request.json, &all, &table.or_note(none))?)
 }
 
 fn list(args: &ListArgs) -> Result<(), Failure> {
@@ -119,7 +115,7 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
         stuck_after_ms: after.ms(),
         ..ListTransactions::default()
     };
-    let all = selection.admin.node()?.list(writers::LIST_TRANSACTIONS, &filter)?;
+    let all = selection.request.node()?.list(writers::LIST_TRANSACTIONS, &filter)?;
     let table = table! { for it in &all;
         "ID" => it.transaction.id,
         "PROTOCOL" => it.transaction.protocol.name(),
@@ -131,12 +127,12 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
         "WAITING" => some_and_more(&it.held_readers, it.held_readers_omitted),
     };
     let none = if *hanging { "no transaction hangs" } else { "no transaction is open" };
-    Ok(output::list(selection.json, &all, &table.or_note(none))?)
+    Ok(output::list(selection.request.json, &all, &table.or_note(none))?)
 }
 
 fn describe(args: &NamedArgs) -> Result<(), Failure> {
-    let summary = args.find(&args.admin.node()?)?;
-    if args.json {
+    let summary = args.find(&args.request.node()?)?;
+    if args.request.json {
         return Ok(output::json([summary])?);
     }
     let (state, age) = (state(&summary), seconds(summary.age_ms));
@@ -162,7 +158,7 @@ fn describe(args: &NamedArgs) -> Result<(), Failure> {
 }
 
 fn abort(AbortArgs { dry_run, named }: &AbortArgs) -> Result<(), Failure> {
-    let node = named.admin.node()?;
+    let node = named.request.node()?;
     let protocol = match named.protocol {
         Some(protocol) => protocol,
         None => named.find(&node)?.transaction.protocol,
@@ -170,7 +166,7 @@ fn abort(AbortArgs { dry_run, named }: &AbortArgs) -> Result<(), Failure> {
     let which =
         AbortTransaction { protocol, id: named.id.clone(), started_ms: None, dry_run: *dry_run };
     let aborted = node.call(writers::ABORT_TRANSACTION, &which)?;
-    if named.json {
+    if named.request.json {
         return Ok(output::json([aborted])?);
     }
     let verb = if *dry_run { "would abort" } else { "aborted" };

@@ -2,67 +2,44 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use serde::Serialize;
 use thetis_input::secret;
 
 use crate::exit::Failure;
 use crate::output::{self, Table, warn};
-use crate::server::ServerArgs;
+use crate::request::{KafkaRequest, json_help};
 
 /// Subcommands of `thetis user`.
 #[derive(Subcommand, Debug)]
 pub(crate) enum UserCommand {
     /// Add a user, or give one another password.
-    Add(AddArgs),
-    /// List the users.
-    List(ListArgs),
-    /// Remove a user. Connections that it has stay open.
-    Remove(RemoveArgs),
-}
-
-/// Arguments of `thetis user add`.
-#[derive(Args, Debug)]
-#[command(after_help = "\
+    #[command(after_help = "\
 Example:
   openssl rand -hex 16 > alice.txt
   thetis user add alice --password-file alice.txt")]
-pub(crate) struct AddArgs {
-    /// Name of the user.
-    name: String,
-    /// File with the password on a line.
-    #[arg(long, value_name = "FILE")]
-    password_file: PathBuf,
-    /// Print one line of JSON.
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    server: ServerArgs,
-}
-
-/// Arguments of `thetis user list`.
-#[derive(Args, Debug)]
-pub(crate) struct ListArgs {
-    /// Print one line of JSON for each user.
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    server: ServerArgs,
-}
-
-/// Arguments of `thetis user remove`.
-#[derive(Args, Debug)]
-pub(crate) struct RemoveArgs {
-    /// Name of the user.
-    name: String,
-    /// Show what would be deleted, and change nothing.
-    #[arg(long)]
-    dry_run: bool,
-    /// Print one line of JSON.
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    server: ServerArgs,
+    Add {
+        /// Name of the user.
+        name: String,
+        /// File with the password on a line.
+        #[arg(long, value_name = "FILE")]
+        password_file: PathBuf,
+        #[command(flatten)]
+        request: KafkaRequest,
+    },
+    /// List the users.
+    #[command(mut_args(json_help("Print one line of JSON for each user")))]
+    List(KafkaRequest),
+    /// Remove a user. Connections that it has stay open.
+    Remove {
+        /// Name of the user.
+        name: String,
+        /// Show what would be deleted, and change nothing.
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        request: KafkaRequest,
+    },
 }
 
 /// A line of `list --json`. Fields are only added.
@@ -83,40 +60,39 @@ struct Changed<'a> {
 /// Runs one of them.
 pub(crate) fn run(command: &UserCommand) -> Result<(), Failure> {
     match command {
-        UserCommand::Add(args) => {
-            let password = secret::password(&args.password_file, warn)?;
-            if password.starts_with(&format!("{}:", args.name)) {
+        UserCommand::Add { name, password_file, request } => {
+            let password = secret::password(password_file, warn)?;
+            if password.starts_with(&format!("{name}:")) {
                 warn(format!(
-                    "the password begins with \"{}:\"; unlike a login file, a password file has no name",
-                    args.name
+                    "the password begins with \"{name}:\"; unlike a login file, a password file has no name"
                 ));
             }
-            args.server.connect()?.add_user(&args.name, &password)?;
-            if args.json {
-                output::json([Changed { user: &args.name, change: "added", dry_run: false }])?;
+            request.connect()?.add_user(name, &password)?;
+            if request.json {
+                output::json([Changed { user: name, change: "added", dry_run: false }])?;
             }
         }
-        UserCommand::List(args) => {
-            let users = args.server.connect()?.users()?;
+        UserCommand::List(request) => {
+            let users = request.connect()?.users()?;
             let listed =
                 Vec::from_iter(users.iter().map(|(user, mechanisms)| Listed { user, mechanisms }));
             let rows = listed.iter().map(|it| cells![it.user, it.mechanisms.join(" ")]);
-            output::list(args.json, &listed, &Table::of(&["USER", "MECHANISMS"], rows))?;
+            output::list(request.json, &listed, &Table::of(&["USER", "MECHANISMS"], rows))?;
         }
-        UserCommand::Remove(args) => {
-            args.server.connect()?.remove_user(&args.name, args.dry_run)?;
-            if args.json {
+        UserCommand::Remove { name, dry_run, request } => {
+            request.connect()?.remove_user(name, *dry_run)?;
+            if request.json {
                 return Ok(output::json([Changed {
-                    user: &args.name,
+                    user: name,
                     change: "removed",
-                    dry_run: args.dry_run,
+                    dry_run: *dry_run,
                 }])?);
             }
             output::deleted(
-                args.dry_run,
-                &format!("user {}; its ACLs and its open connections stay", args.name),
+                *dry_run,
+                &format!("user {name}; its ACLs and its open connections stay"),
             )?;
-            output::end_dry_run(args.dry_run);
+            output::end_dry_run(*dry_run);
         }
     }
     Ok(())

@@ -17,7 +17,7 @@ use crate::exit::Failure;
 use crate::output;
 
 #[derive(Args, Debug)]
-pub(super) struct ForceNewArgs {
+pub(crate) struct ForceNewArgs {
     #[command(flatten)]
     data: DataArgs,
     /// Do it. The other nodes must never be started with their old disks afterwards.

@@ -10,9 +10,10 @@ use thetis_admin::operations::cluster::{self, Cluster, ClusterShard, NodeNumber}
 use thetis_admin::operations::moves::{self, ClusterPlan, MovePartitions, PartitionMove};
 
 use super::{LOOK_EVERY, NodeArgs, balance_shards, cluster_of, finish};
-use crate::admin::{AdminArgs, Node};
+use crate::admin::Node;
 use crate::exit::Failure;
 use crate::output::{self, Table, counted};
+use crate::request::{AdminRequest, json_help};
 
 /// Looks between two lines of progress: two seconds.
 const LOOKS_BETWEEN_LINES: u32 = 10;
@@ -27,7 +28,8 @@ const FAILED_LOOKS_MAX: u32 = 50;
 const MOVES_SHOWN_MAX: usize = 10;
 
 #[derive(Args, Debug)]
-pub(super) struct MoveArgs {
+#[command(mut_args(json_help("Print JSON")))]
+pub(crate) struct MoveArgs {
     /// The partition, such as orders/3; without a number, all of the topic.
     #[arg(value_name = "TOPIC[/PARTITION]")]
     #[arg(value_parser = crate::values::topic)]
@@ -38,30 +40,25 @@ pub(super) struct MoveArgs {
     /// Copy its old records to that node's shard, too, and wait for that.
     #[arg(long)]
     drain: bool,
-    /// Print JSON.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    admin: AdminArgs,
+    request: AdminRequest,
 }
 
 #[derive(Args, Debug)]
-pub(super) struct BalanceArgs {
+#[command(mut_args(json_help("Print JSON")))]
+pub(crate) struct BalanceArgs {
     /// Show what would move and why, and change nothing.
     #[arg(long)]
     dry_run: bool,
     /// Only move shards to the nodes that should lead them; move no partition and no replica.
     #[arg(long, conflicts_with = "dry_run")]
     leaders_only: bool,
-    /// Print JSON.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    admin: AdminArgs,
+    request: AdminRequest,
 }
 
 #[derive(Args, Debug)]
-pub(super) struct DecommissionArgs {
+pub(crate) struct DecommissionArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Keep the node after all. It gets a new shard, and load by balancing.
@@ -85,15 +82,15 @@ fn split_partition(name: &str) -> Result<(String, Option<u32>), Failure> {
 }
 
 pub(super) fn move_partitions(args: &MoveArgs) -> Result<(), Failure> {
-    let MoveArgs { partition, to, drain, json, admin } = args;
-    let node = admin.node()?;
+    let MoveArgs { partition, to, drain, request } = args;
+    let node = request.node()?;
     let (topic, index) = split_partition(partition)?;
     let asked = MovePartitions { topic, partition: index, node: *to, drain: *drain };
     loop {
         // The node waits for some seconds.
         let moved = node.call(moves::MOVE_PARTITIONS, &asked)?;
         if moved.pending == 0 {
-            return finish(*json, &moved, &format!("node {to} leads {partition}"));
+            return finish(request.json, &moved, &format!("node {to} leads {partition}"));
         }
         let what = if *drain { "to move and copy" } else { "to move" };
         let all = counted(moved.partitions, "partition");
@@ -102,22 +99,22 @@ pub(super) fn move_partitions(args: &MoveArgs) -> Result<(), Failure> {
 }
 
 pub(super) fn balance(args: &BalanceArgs) -> Result<(), Failure> {
-    let node = args.admin.node()?;
+    let node = args.request.node()?;
     if args.dry_run {
         let plan = node.call(moves::SHOW_PLAN, &NoParams {})?;
         let shards = cluster_of(&node)?.shards;
-        finish(args.json, &plan, plan_text(&plan, &shards).trim_end())?;
+        finish(args.request.json, &plan, plan_text(&plan, &shards).trim_end())?;
         output::end_dry_run(true);
         return Ok(());
     }
-    balance_shards(&args.admin)?;
+    balance_shards(&args.request)?;
     let spread = "the shards are spread evenly";
     if args.leaders_only {
-        return finish(args.json, &ClusterPlan::default(), spread);
+        return finish(args.request.json, &ClusterPlan::default(), spread);
     }
     if cluster_of(&node)?.level == 0 {
         output::note("partitions cannot move before `thetis cluster upgrade`");
-        return finish(args.json, &ClusterPlan::default(), spread);
+        return finish(args.request.json, &ClusterPlan::default(), spread);
     }
     let cluster = watch(&node, |cluster, looks| {
         let closed = cluster.shards.iter().filter(|it| is_ending(it, cluster)).count();
@@ -140,13 +137,13 @@ pub(super) fn balance(args: &BalanceArgs) -> Result<(), Failure> {
         })
     })?;
     if plan.replicas.is_empty() && plan.moves_planned == 0 {
-        return finish(args.json, &plan, spread);
+        return finish(args.request.json, &plan, spread);
     }
     // A home that has got a replica can lead.
-    balance_shards(&args.admin)?;
+    balance_shards(&args.request)?;
     let (moves, replicas) =
         (counted(plan.moves_planned, "partition"), counted(plan.replicas.len(), "replica"));
-    finish(args.json, &plan, &format!("moved {moves} and {replicas}\n{spread}"))
+    finish(args.request.json, &plan, &format!("moved {moves} and {replicas}\n{spread}"))
 }
 
 /// Whether a shard is closed, or about to be because its home is decommissioned or removed.
@@ -157,7 +154,7 @@ fn is_ending(shard: &ClusterShard, cluster: &Cluster) -> bool {
 }
 
 pub(super) fn decommission(args: &DecommissionArgs) -> Result<(), Failure> {
-    let (leaving, node) = (args.node.node, args.node.admin.node()?);
+    let (leaving, node) = (args.node.node, args.node.request.node()?);
     let which = NodeNumber { node: leaving };
     if args.cancel {
         let before = cluster_of(&node)?.nodes;
@@ -166,13 +163,13 @@ pub(super) fn decommission(args: &DecommissionArgs) -> Result<(), Failure> {
             before.iter().any(|it| it.node == leaving && (it.decommissioned || it.draining));
         let state =
             if was_out { "is in service again" } else { "is in service; it was not leaving" };
-        return finish(args.node.json, &cluster, &format!("node {leaving} {state}"));
+        return finish(args.node.request.json, &cluster, &format!("node {leaving} {state}"));
     }
     if args.dry_run {
         let cluster = node.call(cluster::CHECK_DECOMMISSION, &which)?;
         let held = holdings(leaving, &cluster).unwrap_or_else(|| "nothing".to_owned());
         finish(
-            args.node.json,
+            args.node.request.json,
             &cluster,
             &format!("would decommission node {leaving}, which has {held}"),
         )?;
@@ -193,7 +190,7 @@ pub(super) fn decommission(args: &DecommissionArgs) -> Result<(), Failure> {
         return Err(Failure::failed(format!("node {leaving} stays: that was cancelled")));
     }
     let done = format!("node {leaving} is now empty; stop it, and the cluster removes it");
-    finish(args.node.json, &cluster, &done)
+    finish(args.node.request.json, &cluster, &done)
 }
 
 /// What keeps a node from leaving, as text.

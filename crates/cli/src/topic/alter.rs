@@ -16,7 +16,7 @@ use thetis_types::spelling::nearest;
 use super::{Changed, name_and_value};
 use crate::exit::Failure;
 use crate::output;
-use crate::server::ServerArgs;
+use crate::request::KafkaRequest;
 use crate::values::positive;
 use thetis_link::client::{Client, SettingChange, Start, Topic};
 
@@ -48,16 +48,13 @@ pub(crate) struct AlterArgs {
     /// Show what would be changed and deleted, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Print one line of JSON.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    server: ServerArgs,
+    request: KafkaRequest,
 }
 
 pub(super) fn run(args: &AlterArgs) -> Result<(), Failure> {
     let set = in_kafkas_form(&args.set)?;
-    let mut client = args.server.connect()?;
+    let mut client = args.request.connect()?;
     let topic = client.topic(&args.name, false)?;
     // A user may add partitions without the right to read settings.
     let has_settings = !set.is_empty() || !args.unset.is_empty();
@@ -76,7 +73,7 @@ pub(super) fn run(args: &AlterArgs) -> Result<(), Failure> {
     if has_settings && !args.dry_run {
         client.alter_topic(&args.name, &changes, false)?;
     }
-    if args.json {
+    if args.request.json {
         output::json([Changed {
             topic: &args.name,
             change: "altered",

@@ -12,7 +12,7 @@ use super::{Changed, unchanged};
 use crate::exit::Failure;
 use crate::output::{self, Table};
 use crate::place::Place;
-use crate::server::ServerArgs;
+use crate::request::{KafkaRequest, json_help};
 use thetis_link::client::{Client, ClientError, Start, Topic};
 
 /// Arguments of `thetis topic trim`.
@@ -24,6 +24,7 @@ Examples:
   thetis topic trim orders --before @2026-01-31 --dry-run
   thetis topic trim orders --before 42 -p 3
   thetis topic trim orders --before end")]
+#[command(mut_args(json_help("Print one line of JSON for each partition")))]
 pub(crate) struct TrimArgs {
     /// Name of the topic.
     #[arg(value_parser = crate::values::topic)]
@@ -38,15 +39,13 @@ pub(crate) struct TrimArgs {
     /// Show what would be deleted, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Print one line of JSON for each partition.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    server: ServerArgs,
+    request: KafkaRequest,
 }
 
 /// Arguments of `thetis topic delete`.
 #[derive(Args, Debug)]
+#[command(mut_args(json_help("Print one line of JSON for each topic")))]
 pub(crate) struct DeleteArgs {
     /// Names of the topics.
     #[arg(value_name = "NAME", required = true, value_parser = crate::values::topic)]
@@ -57,11 +56,8 @@ pub(crate) struct DeleteArgs {
     /// Show what would be deleted, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Print one line of JSON for each topic.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    server: ServerArgs,
+    request: KafkaRequest,
 }
 
 /// A line of `trim --json`. Fields are only added.
@@ -77,7 +73,7 @@ struct Trimmed<'a> {
 }
 
 pub(super) fn trim(args: &TrimArgs) -> Result<(), Failure> {
-    let mut client = args.server.connect()?;
+    let mut client = args.request.connect()?;
     let topic = client.topic(&args.name, false)?;
     check_unprotected(&mut client, &topic.name, "trimmed")?;
     let wanted = match args.partition {
@@ -96,7 +92,7 @@ pub(super) fn trim(args: &TrimArgs) -> Result<(), Failure> {
         to: starts.get(partition).copied().unwrap_or(place.next),
         dry_run: args.dry_run,
     });
-    if args.json {
+    if args.request.json {
         return Ok(output::json(rows)?);
     }
     let deleted = if args.dry_run { "TO DELETE" } else { "DELETED" };
@@ -111,7 +107,7 @@ pub(super) fn trim(args: &TrimArgs) -> Result<(), Failure> {
 }
 
 pub(super) fn delete(args: &DeleteArgs) -> Result<(), Failure> {
-    let mut client = args.server.connect()?;
+    let mut client = args.request.connect()?;
     // All are looked up first, so that a mistyped name deletes nothing.
     let mut found = Vec::<(&str, Option<Topic>)>::new();
     for name in &args.names {
@@ -127,10 +123,12 @@ pub(super) fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     for (name, topic) in &found {
         match topic {
             Some(topic) => delete_one(&mut client, args, name, topic),
-            None => unchanged(name, "does not exist", args.json),
+            None => unchanged(name, "does not exist", args.request.json),
         }?;
     }
-    output::end_dry_run(args.dry_run && !args.json && found.iter().any(|it| it.1.is_some()));
+    output::end_dry_run(
+        args.dry_run && !args.request.json && found.iter().any(|it| it.1.is_some()),
+    );
     Ok(())
 }
 
@@ -149,7 +147,7 @@ fn delete_one(
     {
         output::warn(warning);
     }
-    if args.json {
+    if args.request.json {
         return Ok(output::json([Changed {
             topic: name,
             change: "deleted",

@@ -7,22 +7,13 @@ use thetis_admin::api::topics::deleted::{
     self, Deleted, DeletedChanged, PurgeDeleted, RestoreOptions,
 };
 
-use crate::admin::AdminArgs;
 use crate::exit::Failure;
 use crate::output::{self, counted};
-
-/// Arguments of all three.
-#[derive(Args, Debug)]
-pub(crate) struct RequestArgs {
-    /// Print one line of JSON for each topic.
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    admin: AdminArgs,
-}
+use crate::request::{AdminRequest, json_help};
 
 /// Arguments of `thetis topic purge`.
 #[derive(Args, Debug)]
+#[command(mut_args(json_help("Print one line of JSON for each topic")))]
 pub(crate) struct NamedArgs {
     /// The topic's name.
     name: String,
@@ -33,7 +24,7 @@ pub(crate) struct NamedArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    request: RequestArgs,
+    request: AdminRequest,
 }
 
 /// Arguments of `thetis topic restore`.
@@ -55,8 +46,8 @@ pub(crate) struct RestoreArgs {
     named: NamedArgs,
 }
 
-pub(super) fn list(args: &RequestArgs) -> Result<(), Failure> {
-    let all = args.admin.node()?.list(deleted::LIST_DELETED, &Paging::default())?;
+pub(super) fn list(request: &AdminRequest) -> Result<(), Failure> {
+    let all = request.node()?.list(deleted::LIST_DELETED, &Paging::default())?;
     let table = table! { for it in &all;
         "TOPIC" => it.topic,
         "DELETED" => it.deleted_ms.map_or("only records".to_owned(), output::time),
@@ -66,21 +57,21 @@ pub(super) fn list(args: &RequestArgs) -> Result<(), Failure> {
         "ID" => it.id,
     };
     let none = "nothing can be restored; the setting topic.undo keeps what is deleted for a time";
-    Ok(output::list(args.json, &all, &table.or_note(none))?)
+    Ok(output::list(request.json, &all, &table.or_note(none))?)
 }
 
 pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     let RestoreArgs { replace, accept_acls, partition, from, ref named } = *args;
     let options = RestoreOptions { id: named.id.clone(), replace, accept_acls, partition, from };
     let topic = ChangeTopic { topic: named.name.clone(), dry_run: named.dry_run };
-    let node = named.request.admin.node()?;
+    let node = named.request.node()?;
     show("restore", named, node.call_with(deleted::RESTORE_DELETED, &topic, &options)?)
 }
 
 pub(super) fn purge(args: &NamedArgs) -> Result<(), Failure> {
     let what =
         PurgeDeleted { topic: args.name.clone(), id: args.id.clone(), dry_run: args.dry_run };
-    show("purge", args, args.request.admin.node()?.call(deleted::PURGE_DELETED, &what)?)
+    show("purge", args, args.request.node()?.call(deleted::PURGE_DELETED, &what)?)
 }
 
 fn show(
