@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::http::header::{ALLOW, WWW_AUTHENTICATE};
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
@@ -18,7 +17,7 @@ use crate::api::{Code, Error, PREFIX, ROUTES, session};
 #[cfg(feature = "tables")]
 use crate::iceberg;
 use crate::phase::{Current, Unready};
-use crate::routes::{error_response, no_such_page};
+use crate::routes::{Route, error_response, no_such_page};
 use crate::{Backend, ConsoleProvider, Phase, console, operations};
 
 /// Checks passwords against the node's users.
@@ -33,7 +32,7 @@ pub(crate) struct Passwords {
 pub(crate) enum Admitted {
     /// The node knows no users, and has no operations.
     Unready(Unready),
-    Running(Caller, Router),
+    Running(Caller, Arc<Backend>),
     /// A request to the API.
     Api(Sender),
     /// A request to the API with a session that cannot be checked now, and why.
@@ -62,8 +61,8 @@ impl Authenticator for Passwords {
         if path.starts_with(iceberg::PREFIX) {
             return iceberg::admit(self, path, credentials).map(Admitted::Iceberg);
         }
-        let (backend, router) = match self.phase.current() {
-            Current::Running(backend, router) => (backend, router),
+        let backend = match self.phase.current() {
+            Current::Running(backend) => backend,
             Current::Unready(unready) => return Some(Admitted::Unready(unready)),
         };
         if path.starts_with(PREFIX) {
@@ -73,7 +72,7 @@ impl Authenticator for Passwords {
         }
         let access = backend.access.clone();
         if matches!(path, "/health" | "/ready" | "/caught-up") {
-            return Some(Admitted::Running(Caller::free(&access), router));
+            return Some(Admitted::Running(Caller::free(&access), backend));
         }
         let host = &credentials.host;
         let (user, groups) = match &credentials.authorization {
@@ -86,7 +85,7 @@ impl Authenticator for Passwords {
             }
             _ => return None,
         };
-        Some(Admitted::Running(Caller::in_groups(&access, &user, groups, host.clone()), router))
+        Some(Admitted::Running(Caller::in_groups(&access, &user, groups, host.clone()), backend))
     }
 
     fn user(admitted: &Admitted) -> Option<&str> {
@@ -177,17 +176,18 @@ pub(crate) fn log_in(access: &Access, host: &str, user: &str, password: &str) ->
     login.by_password(user, password)
 }
 
-/// Checks a request against its row in the table of rights; one without a row reaches no route. Returns its entry in the
-/// audit trail if it is a change, and the response if it is refused.
+/// Finds the route of a request, and checks the rights of its row. Also returns its entry in the audit trail if it is a
+/// change, and the response if it is refused.
 pub(crate) fn authorize(
     caller: &Caller,
     method: &Method,
     uri: &Uri,
-) -> Result<Option<Entry>, Box<Response>> {
+) -> Result<(&'static Route, Option<Entry>), Box<Response>> {
     let method = if method == Method::HEAD { "GET" } else { method.as_str() };
-    let rows = operations::ROWS.iter().filter(|row| row.path() == uri.path());
-    let Some(row) = rows.clone().find(|row| row.method() == method) else {
-        let allowed = Vec::from_iter(rows.map(|row| row.method())).join(",");
+    let routes = operations::ROUTES.all.iter().filter(|it| it.row.path() == uri.path());
+    let Some(route @ Route { row, .. }) = routes.clone().find(|it| it.row.method() == method)
+    else {
+        let allowed = Vec::from_iter(routes.map(|it| it.row.method())).join(",");
         if allowed.is_empty() {
             return Err(no_such_page().into());
         }
@@ -201,7 +201,7 @@ pub(crate) fn authorize(
     }
     let entry =
         || attempt.change(Resource::Cluster, CLUSTER).detail(uri.query().unwrap_or_default());
-    Ok((row.effect == Effect::Changes).then(entry))
+    Ok((route, (row.effect == Effect::Changes).then(entry)))
 }
 
 #[cfg(test)]
@@ -222,7 +222,8 @@ mod tests {
             let outcome = authorize(&caller, &method.parse().unwrap(), &path.parse().unwrap());
             outcome.map_or_else(|refusal| refusal.status(), |_| StatusCode::OK).as_u16()
         };
-        for row in operations::ROWS.iter().filter(|row| !row.needs.is_empty()) {
+        for row in operations::ROUTES.all.iter().map(|it| it.row).filter(|it| !it.needs.is_empty())
+        {
             let (method, path) = (row.method(), row.path());
             let rule = Rule {
                 resource: Resource::Cluster,

@@ -98,7 +98,7 @@ impl IntoResponse for Refusal {
 pub(crate) fn admit(passwords: &Passwords, path: &str, sent: &Credentials) -> Option<Client> {
     match passwords.phase.current() {
         Current::Unready(unready) => Some(Client::Unchecked(unready.to_string())),
-        Current::Running(backend, _) if path == "/iceberg/v1/oauth/tokens" => {
+        Current::Running(backend) if path == "/iceberg/v1/oauth/tokens" => {
             let basic = match &sent.authorization {
                 Some(Authorization::Basic { user, password }) => {
                     Some((user.clone(), password.clone()))
@@ -107,7 +107,7 @@ pub(crate) fn admit(passwords: &Passwords, path: &str, sent: &Credentials) -> Op
             };
             Some(Client::New { backend, host: sent.host.clone(), basic })
         }
-        Current::Running(backend, _) => {
+        Current::Running(backend) => {
             // PyIceberg sends this when it has no token.
             let none = Authorization::Bearer("None".to_owned());
             let authorization = sent.authorization.as_ref().filter(|it| **it != none);

@@ -29,15 +29,15 @@ mod traffic;
 
 use std::collections::BTreeMap;
 
-use axum::body::{Body, Bytes};
+use axum::body::Bytes;
 use axum::http::Request;
 use axum::response::{IntoResponse as _, Response};
+use thetis_access::Caller;
 use thetis_net::peer::Incoming;
 use thetis_net::tls::Tls;
 use thetis_net::{Clients, Serving, http};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tower_service::Service as _;
 
 use authenticator::{Admitted, Passwords, authorize};
 
@@ -137,13 +137,8 @@ pub fn serve_nodes(
 }
 
 async fn respond(phase: Phase, admitted: Admitted, request: Request<Bytes>) -> Response {
-    let (mut router, entry) = match admitted {
-        Admitted::Running(caller, router) => {
-            match authorize(&caller, request.method(), request.uri()) {
-                Ok(entry) => (router, entry),
-                Err(refusal) => return *refusal,
-            }
-        }
+    let (caller, backend) = match admitted {
+        Admitted::Running(caller, backend) => (caller, backend),
         #[cfg(feature = "tables")]
         Admitted::Iceberg(client) => return iceberg::respond(client, request).await,
         Admitted::File(file) => return file,
@@ -156,12 +151,16 @@ async fn respond(phase: Phase, admitted: Admitted, request: Request<Bytes>) -> R
         Admitted::Unready(unready) => {
             let path = request.uri().path();
             // It needs no user.
-            let router = if path == "/health" { phase.routes_soon().await } else { None };
-            let Some(router) = router else { return unready.response(path) };
-            (router, None)
+            let backend = if path == "/health" { phase.backend_soon().await } else { None };
+            let Some(backend) = backend else { return unready.response(path) };
+            (Caller::free(&backend.access), backend)
         }
     };
-    let Ok(response) = router.call(request.map(Body::from)).await;
+    let (route, entry) = match authorize(&caller, request.method(), request.uri()) {
+        Ok(allowed) => allowed,
+        Err(refusal) => return *refusal,
+    };
+    let response = route.respond(backend, request).await;
     if let Some(entry) = entry {
         entry.end(Some(response.status()).filter(|status| !status.is_success()));
     }

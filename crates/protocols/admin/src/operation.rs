@@ -169,10 +169,9 @@ mod tests {
     #[test]
     fn the_document_shows_the_rights_of_each_operation_once() {
         const DOCUMENT: &str = include_str!("../../../../docs/reference/rights.md");
+        let admin = Vec::from_iter(crate::operations::ROUTES.all.iter().map(|route| route.row));
         let api = Vec::from_iter(crate::api::ROUTES.all.iter().map(|route| route.row));
-        for (heading, rows) in
-            [("The admin listener", &*crate::operations::ROWS), ("The HTTP API", &api)]
-        {
+        for (heading, rows) in [("The admin listener", &admin), ("The HTTP API", &api)] {
             let section = DOCUMENT.split("\n## ").find(|it| it.starts_with(heading)).unwrap();
             let mut shown = Vec::new();
             for line in section.lines().filter(|it| it.starts_with("| `")) {

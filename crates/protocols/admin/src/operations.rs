@@ -4,7 +4,7 @@
 pub mod cluster;
 pub mod cost;
 pub mod explain;
-mod health;
+pub mod health;
 pub(crate) mod metrics;
 pub mod moves;
 pub mod space;
@@ -12,14 +12,10 @@ pub mod verify;
 
 use std::sync::LazyLock;
 
-use thetis_access::rights::Row;
-
 use crate::routes::Routes;
 
-/// The rights of all of them.
-pub(crate) static ROWS: LazyLock<Vec<&Row>> = LazyLock::new(|| all().rows);
-
-pub(crate) fn all() -> Routes {
+/// All of them.
+pub(crate) static ROUTES: LazyLock<Routes> = LazyLock::new(|| {
     let mut routes = Routes::default();
     health::routes(&mut routes);
     metrics::routes(&mut routes);
@@ -30,4 +26,4 @@ pub(crate) fn all() -> Routes {
     moves::routes(&mut routes);
     verify::routes(&mut routes);
     routes
-}
+});

@@ -5,10 +5,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use tokio::sync::watch;
 
-use crate::{Backend, operations};
+use crate::Backend;
 
 /// How long `/health` waits for a node that starts. Most starts are over by then, so a script that takes any response
 /// for "ready" goes on working; and it is below the second that Kubernetes allows a probe.
@@ -21,7 +20,7 @@ pub struct Phase(watch::Sender<Current>);
 #[derive(Clone)]
 pub(crate) enum Current {
     Unready(Unready),
-    Running(Arc<Backend>, Router),
+    Running(Arc<Backend>),
 }
 
 /// A node that accepts no clients.
@@ -59,7 +58,7 @@ impl Phase {
     /// The node accepts clients.
     pub fn run(&self, backend: Arc<Backend>) {
         backend.catalog.tables.set_flusher(Arc::<Backend>::downgrade(&backend));
-        self.0.send_replace(Current::Running(backend.clone(), operations::all().over(backend)));
+        self.0.send_replace(Current::Running(backend));
     }
 
     /// The node stops. Drops the backend.
@@ -67,13 +66,13 @@ impl Phase {
         self.0.send_replace(Current::Unready(Unready::Stopping));
     }
 
-    /// The routes, if the node runs now or within a moment.
-    pub(crate) async fn routes_soon(&self) -> Option<Router> {
+    /// The backend, if the node runs now or within a moment.
+    pub(crate) async fn backend_soon(&self) -> Option<Arc<Backend>> {
         let mut phase = self.0.subscribe();
         let started =
             phase.wait_for(|it| !matches!(it, Current::Unready(Unready::Starting { .. })));
         match &*tokio::time::timeout(START_WAIT_MAX, started).await.ok()?.ok()? {
-            Current::Running(_, router) => Some(router.clone()),
+            Current::Running(backend) => Some(backend.clone()),
             Current::Unready(_) => None,
         }
     }
@@ -81,7 +80,7 @@ impl Phase {
     /// `None` unless the node runs.
     pub(crate) fn backend(&self) -> Option<Arc<Backend>> {
         match &*self.0.borrow() {
-            Current::Running(backend, _) => Some(backend.clone()),
+            Current::Running(backend) => Some(backend.clone()),
             Current::Unready(_) => None,
         }
     }

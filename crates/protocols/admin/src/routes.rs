@@ -1,13 +1,12 @@
-//! Turns a typed operation into an HTTP route: reads its parameters, runs it on a thread that may block, and writes its
-//! result or its error. Knows no operation.
+//! The table of the operations outside the API. A route reads its parameters, runs its operation on a thread that may block,
+//! and writes its result or its error. Knows no operation.
 
 use std::sync::Arc;
 
-use axum::extract::State;
-use axum::http::{StatusCode, Uri};
+use axum::Json;
+use axum::body::Bytes;
+use axum::http::{Request, StatusCode};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodFilter, MethodRouter, on};
-use axum::{Json, Router};
 use serde::Serialize;
 use thetis_access::rights::{Effect, Protocol, Row};
 use thetis_types::boxed_fn;
@@ -26,60 +25,56 @@ impl Parameters for NoParams {
     const USAGE: &'static str = "this page takes no parameters";
 }
 
-/// The operations outside the API.
+type Handler = Box<dyn Fn(&Backend, &Request<Bytes>) -> Result<Response, Error> + Send + Sync>;
+
+pub(crate) struct Route {
+    pub(crate) row: &'static Row,
+    handler: Handler,
+}
+
+impl Route {
+    pub(crate) async fn respond(
+        &'static self,
+        backend: Arc<Backend>,
+        request: Request<Bytes>,
+    ) -> Response {
+        // The errors of these routes have no code.
+        let without_code = |error: Error| error_response(error.code.status(), &error.error);
+        blocking(move || (self.handler)(&backend, &request).unwrap_or_else(without_code)).await
+    }
+}
+
+/// The table. Handlers may block.
 #[derive(Default)]
 pub(crate) struct Routes {
-    router: Router<Arc<Backend>>,
-    pub(crate) rows: Vec<&'static Row>,
+    pub(crate) all: Vec<Route>,
 }
 
 impl Routes {
     pub(crate) const PROTOCOL: Protocol = Protocol::Admin;
 
-    /// Adds an operation whose handler may block.
+    /// Adds an operation that responds with JSON.
     pub(crate) fn add<P: Parameters, T: Serialize + 'static>(
         &mut self,
         AdminOperation { row, .. }: AdminOperation<P, T>,
         handler: fn(&Backend, P) -> Result<T, Error>,
     ) {
-        let respond = move |backend: &Backend, uri: &Uri| {
-            let params = read(uri, row.effect == Effect::Changes).map_err(Error::malformed)?;
-            Ok(Json(handler(backend, params)?).into_response())
-        };
-        self.insert(row, untyped(method_of(row), Arc::new(respond)));
+        let handler: Handler = Box::new(move |backend, request| {
+            let params = read(request.uri(), row.effect == Effect::Changes);
+            Ok(Json(handler(backend, params.map_err(Error::malformed)?)?).into_response())
+        });
+        self.all.push(Route { row, handler });
     }
 
     /// Adds an operation whose handler chooses its own status or content type.
-    pub(crate) fn add_raw<P, T, X: 'static>(
+    pub(crate) fn add_raw<P, T>(
         &mut self,
         AdminOperation { row, .. }: AdminOperation<P, T>,
         _media_type: &str,
-        handler: impl axum::handler::Handler<X, Arc<Backend>>,
+        handler: fn(&Backend, &Request<Bytes>) -> Result<Response, Error>,
     ) {
-        self.insert(row, on(method_of(row), handler));
+        self.all.push(Route { row, handler: Box::new(handler) });
     }
-
-    fn insert(&mut self, row: &'static Row, route: MethodRouter<Arc<Backend>>) {
-        self.router = std::mem::take(&mut self.router).route(row.path(), route);
-        self.rows.push(row);
-    }
-
-    pub(crate) fn over(self, backend: Arc<Backend>) -> Router {
-        self.router.fallback(|| async { no_such_page() }).with_state(backend)
-    }
-}
-
-fn method_of(row: &Row) -> MethodFilter {
-    if row.method() == "GET" { MethodFilter::GET } else { MethodFilter::POST }
-}
-
-type Handler = Arc<dyn Fn(&Backend, &Uri) -> Result<Response, Error> + Send + Sync>;
-
-/// Without type parameters, so that axum's layers are compiled once.
-fn untyped(method: MethodFilter, handler: Handler) -> MethodRouter<Arc<Backend>> {
-    on(method, move |State(backend): State<Arc<Backend>>, uri: Uri| {
-        blocking(move || handler(&backend, &uri).unwrap_or_else(without_code))
-    })
 }
 
 /// Makes a response on a thread that may block.
@@ -100,9 +95,4 @@ pub(crate) fn no_such_page() -> Response {
 
 pub(crate) fn error_response(status: StatusCode, why: &str) -> Response {
     (status, Json(serde_json::json!({ "error": why }))).into_response()
-}
-
-/// An error as the routes outside the API send it.
-pub(crate) fn without_code(error: Error) -> Response {
-    error_response(error.code.status(), &error.error)
 }

@@ -1,10 +1,8 @@
 //! `/explain`: where a record is stored.
 
-use std::sync::Arc;
-
 use axum::Json;
-use axum::extract::State;
-use axum::http::Uri;
+use axum::body::Bytes;
+use axum::http::Request;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -16,7 +14,7 @@ use thetis_wal::CopyState;
 use crate::api::Error;
 use crate::api::topics::check_partition;
 use crate::parameters::{Parameters, read};
-use crate::routes::{JSON, Routes, blocking, without_code};
+use crate::routes::{JSON, Routes};
 use crate::{Backend, admin_origin};
 
 operations! {
@@ -129,15 +127,12 @@ pub struct StoredCopy {
     pub readers: usize,
 }
 
-async fn explain_or_redirect(State(backend): State<Arc<Backend>>, uri: Uri) -> Response {
-    let respond = move || {
-        let ExplainQuery { offset, topic, partition } =
-            read(&uri, false).map_err(Error::malformed)?;
-        let path = uri.path_and_query().map_or("/", |path| path.as_str());
-        let found = locate(&backend, RecordName { topic, partition, offset })?;
-        Ok(found.map(Json).map_err(|origin| Redirect::temporary(&(origin + path))).into_response())
-    };
-    blocking(move || respond().unwrap_or_else(without_code)).await
+fn explain_or_redirect(backend: &Backend, request: &Request<Bytes>) -> Result<Response, Error> {
+    let ExplainQuery { offset, topic, partition } =
+        read(request.uri(), false).map_err(Error::malformed)?;
+    let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
+    let found = locate(backend, RecordName { topic, partition, offset })?;
+    Ok(found.map(Json).map_err(|origin| Redirect::temporary(&(origin + path))).into_response())
 }
 
 pub(crate) fn explain(backend: &Backend, record: RecordName) -> Result<RecordLocation, Error> {

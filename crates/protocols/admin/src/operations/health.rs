@@ -2,35 +2,36 @@
 //! balancers; other nodes do not count, or the loss of one would take all out of service. `/caught-up`: whether its
 //! replicas have also caught up since it started, for rolling restarts.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use axum::Json;
-use axum::extract::State;
-use axum::http::StatusCode;
+use axum::body::Bytes;
+use axum::http::{Request, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use serde::Serialize;
 
 use crate::Backend;
+use crate::api::Error;
 use crate::api::health::{Problem, Severity, Status, status};
 use crate::faults::redact;
 use crate::phase::Unready;
-use crate::routes::{JSON, Routes, blocking, error_response};
+use crate::routes::{JSON, Routes, error_response};
 
 operations! {
     /// Say whether the node does its work
     PROBE_HEALTH: "GET /health", [].note("no login either"),
         health(()) -> Health as JSON;
     /// Say whether the node accepts clients
-    PROBE_READY: "GET /ready", [].note("no login either"),
+    pub PROBE_READY: "GET /ready", [].note("no login either"),
         ready(()) -> Ready as JSON;
     /// Say whether the node's replicas have caught up
     PROBE_CAUGHT_UP: "GET /caught-up", [].note("no login either"),
         caught_up(()) -> Ready as JSON;
 }
 
+/// Whether a node accepts clients, and what it waits for.
 #[derive(Serialize)]
-struct Ready {
+pub struct Ready {
     ready: bool,
     status: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -39,8 +40,8 @@ struct Ready {
 
 const RUNNING: Ready = Ready { ready: true, status: "running", waits_for: None };
 
-async fn ready() -> Json<Ready> {
-    Json(RUNNING)
+fn ready(_: &Backend, _: &Request<Bytes>) -> Result<Response, Error> {
+    Ok(Json(RUNNING).into_response())
 }
 
 fn not_ready(status: &'static str, waits_for: Option<String>) -> Response {
@@ -82,41 +83,34 @@ impl Unready {
 
 /// Once it has succeeded, it does so until the node stops. Replicas are out of sync for a moment whenever their leader
 /// changes, and the loss of one node must not make the others unready.
-async fn caught_up(State(backend): State<Arc<Backend>>) -> Response {
-    if backend.has_caught_up.load(Ordering::Relaxed) {
-        return Json(RUNNING).into_response();
-    }
-    blocking(move || {
+fn caught_up(backend: &Backend, _: &Request<Bytes>) -> Result<Response, Error> {
+    if !backend.has_caught_up.load(Ordering::Relaxed) {
         let waits_for =
             backend.member.as_ref().and_then(|it| it.cluster().health.catch_up_waits_for());
         if waits_for.is_some() {
-            return not_ready("catching_up", waits_for);
+            return Ok(not_ready("catching_up", waits_for));
         }
         backend.has_caught_up.store(true, Ordering::Relaxed);
-        Json(RUNNING).into_response()
-    })
-    .await
+    }
+    Ok(Json(RUNNING).into_response())
 }
 
-async fn health(State(backend): State<Arc<Backend>>) -> Response {
-    blocking(move || {
-        let mut faults = backend.faults();
-        // The probes need no login, so they name no topic where the API needs one.
-        if backend.requires_login {
-            faults.iter_mut().for_each(|(fault, _)| redact(fault));
-            faults.dedup_by_key(|(fault, _)| (fault.code, fault.what.clone()));
-        }
-        let problem = |(fault, since_ms)| Problem::of(backend.node_id(), fault, Some(since_ms));
-        let problems = Vec::from_iter(faults.into_iter().map(problem));
-        let (code, status) = verdict(&problems);
-        let [faults, warnings] = [false, true].map(|are_warnings| {
-            let chosen =
-                problems.iter().filter(|it| (it.severity == Severity::Warning) == are_warnings);
-            chosen.map(|it| it.message.clone()).collect()
-        });
-        (code, Json(Health { status, faults, warnings, problems, waits_for: None })).into_response()
-    })
-    .await
+fn health(backend: &Backend, _: &Request<Bytes>) -> Result<Response, Error> {
+    let mut faults = backend.faults();
+    // The probes need no login, so they name no topic where the API needs one.
+    if backend.requires_login {
+        faults.iter_mut().for_each(|(fault, _)| redact(fault));
+        faults.dedup_by_key(|(fault, _)| (fault.code, fault.what.clone()));
+    }
+    let problem = |(fault, since_ms)| Problem::of(backend.node_id(), fault, Some(since_ms));
+    let problems = Vec::from_iter(faults.into_iter().map(problem));
+    let (code, status) = verdict(&problems);
+    let [faults, warnings] = [false, true].map(|are_warnings| {
+        let chosen =
+            problems.iter().filter(|it| (it.severity == Severity::Warning) == are_warnings);
+        chosen.map(|it| it.message.clone()).collect()
+    });
+    Ok((code, Json(Health { status, faults, warnings, problems, waits_for: None })).into_response())
 }
 
 /// A supervisor restarts a node that fails, so a fault that a restart would not mend only degrades it.

@@ -6,14 +6,13 @@ pub(crate) mod lag;
 mod process;
 mod usage;
 
-use std::sync::Arc;
-
-use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::body::Bytes;
+use axum::http::{Request, header};
 use axum::response::{IntoResponse as _, Response};
 
 use crate::Backend;
-use crate::routes::{Routes, blocking, error_response};
+use crate::api::{Code, Error};
+use crate::routes::Routes;
 use exposition::Format;
 use usage::Usage;
 
@@ -23,16 +22,12 @@ operations! {
         metrics(()) -> String as "text/plain";
 }
 
-async fn metrics(State(backend): State<Arc<Backend>>, headers: HeaderMap) -> Response {
-    let types = headers.get(header::ACCEPT).and_then(|types| types.to_str().ok());
+fn metrics(backend: &Backend, request: &Request<Bytes>) -> Result<Response, Error> {
+    let types = request.headers().get(header::ACCEPT).and_then(|types| types.to_str().ok());
     let format = Format::accepted(types);
-    blocking(move || {
-        let mut samples = backend.node.metrics();
-        backend.measure_health(&mut samples);
-        match exposition::text(format, samples, Usage::of(&backend), backend.node.lags()) {
-            Ok(text) => ([(header::CONTENT_TYPE, format.content_type())], text).into_response(),
-            Err(error) => error_response(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
-        }
-    })
-    .await
+    let mut samples = backend.node.metrics();
+    backend.measure_health(&mut samples);
+    let text = exposition::text(format, samples, Usage::of(backend), backend.node.lags());
+    let text = text.map_err(|error| Error::new(Code::Internal, error))?;
+    Ok(([(header::CONTENT_TYPE, format.content_type())], text).into_response())
 }
