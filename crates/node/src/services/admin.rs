@@ -259,7 +259,7 @@ impl thetis_admin::Node for WholeNode {
             partition,
             records,
         };
-        let backlogs = thetis_admin::Backlogs(self.pulsar.backlogs());
+        let backlogs = self.pulsar.backlogs();
         Lags { shown: lags.into_iter().map(lag).collect(), omitted, backlogs }
     }
 

@@ -48,7 +48,6 @@ pub use faults::KnownFaults;
 pub use iceberg::OpenWarehouse;
 pub use operation::{AdminOperation, ClientRequest};
 pub use operations::cost::Prices;
-pub use operations::metrics::backlog::Backlogs;
 pub use operations::metrics::lag::{LAG_SERIES_MAX, Lag, Lags};
 pub use operations::space::{Candidate, Hold, Reclaimed, Space, TableHold, space};
 pub use operations::verify::{DamagedFile, Verified};

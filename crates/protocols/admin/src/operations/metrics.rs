@@ -1,6 +1,5 @@
 //! `/metrics`, for Prometheus. The parts of the node count their own (`thetis_types::measure`).
 
-pub(crate) mod backlog;
 mod exposition;
 pub(crate) mod lag;
 mod process;
@@ -27,7 +26,7 @@ fn metrics(backend: &Backend, request: &Request<Bytes>) -> Result<Response, Erro
     let format = Format::accepted(types);
     let mut samples = backend.node.metrics();
     backend.measure_health(&mut samples);
-    let text = exposition::text(format, samples, Usage::of(backend), backend.node.lags());
+    let text = exposition::text(format, samples, Usage::of(backend));
     let text = text.map_err(|error| Error::new(Code::Internal, error))?;
     Ok(([(header::CONTENT_TYPE, format.content_type())], text).into_response())
 }

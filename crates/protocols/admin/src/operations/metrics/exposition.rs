@@ -9,7 +9,6 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use thetis_types::measure::{Figure, LATENCY_BOUNDS_US, LatencySnapshot, Sample, Samples};
 
-use super::lag::Lags;
 use super::process::Process;
 use super::usage::Usage;
 
@@ -52,14 +51,12 @@ pub(crate) fn text(
     format: Format,
     samples: Samples,
     usage: Usage,
-    lags: Lags,
 ) -> Result<String, std::fmt::Error> {
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Process));
     let of_node = registry.sub_registry_with_prefix(PREFIX);
     of_node.register_collector(Box::new(Families(samples)));
     of_node.register_collector(Box::new(usage));
-    of_node.register_collector(Box::new(lags));
     let mut text = String::new();
     match format {
         Format::Prometheus => encoding::prometheus_text::encode(&mut text, &registry)?,
@@ -140,7 +137,7 @@ mod tests {
         samples.gauge("streams", "Streams", 3);
         samples.add("appends", "Appends", &outcome("refused"), Figure::Counter(1));
         samples.add("flush_seconds", "Flushes", &[], Figure::Latency(latency.snapshot()));
-        let text = text(Format::OpenMetrics, samples, Usage::default(), Lags::default()).unwrap();
+        let text = text(Format::OpenMetrics, samples, Usage::default()).unwrap();
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(
             lines.iter().filter(|line| line.starts_with("# TYPE thetis_appends")).count(),

@@ -1,9 +1,11 @@
-//! How far consumer groups are behind: the one metric with labels that users chose, which is why its series are
-//! limited.
+//! How far consumer groups and Pulsar's subscriptions are behind. Users choose the labels, so the series are limited.
 
-use prometheus_client::collector::Collector;
-use prometheus_client::encoding::DescriptorEncoder;
-use prometheus_client::metrics::MetricType;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use thetis_types::ColdSort;
+
+use super::usage::Usage;
 
 /// Partitions of groups whose lag the metrics show.
 pub const LAG_SERIES_MAX: usize = 10_000;
@@ -28,26 +30,32 @@ pub struct Lags {
     pub shown: Vec<Lag>,
     /// Partitions of groups that were left out because there are more.
     pub omitted: usize,
-    /// The same for subscriptions.
-    pub backlogs: super::backlog::Backlogs,
+    /// The unacknowledged messages in the partitions of one node, by topic and subscription.
+    pub backlogs: BTreeMap<(String, String), u64>,
 }
 
-impl Collector for Lags {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        if !self.shown.is_empty() {
+impl Lags {
+    pub(super) fn add_to(&self, usage: &mut Usage) {
+        for Lag { group, topic, partition, records } in &self.shown {
             let help = "Records between the committed offset of a consumer group and the end";
-            let kind = MetricType::Gauge;
-            let mut family = encoder.encode_descriptor("consumer_lag_records", help, None, kind)?;
-            for Lag { group, topic, partition, records } in &self.shown {
-                let partition = partition.to_string();
-                let labels = [("group", group), ("topic", topic), ("partition", &partition)];
-                family.encode_family(&labels)?.encode_gauge(records)?;
-            }
+            let partition = partition.to_string();
+            let labels = [("group", &group[..]), ("topic", topic), ("partition", &partition)];
+            usage.gauge("consumer_lag_records", help, &labels, *records);
         }
         let help = "Partitions of consumer groups whose lag is unknown now, or not shown because there are too many";
-        let mut omitted =
-            encoder.encode_descriptor("consumer_lag_omitted", help, None, MetricType::Gauge)?;
-        omitted.encode_gauge(&(self.omitted as u64))?;
-        self.backlogs.encode(encoder)
+        usage.gauge("consumer_lag_omitted", help, &[], self.omitted as u64);
+
+        let mut largest = Vec::from_iter(&self.backlogs);
+        largest.cold_sort_by_key(|(_, records)| Reverse(**records));
+        largest.truncate(LAG_SERIES_MAX);
+        for &((topic, subscription), records) in &largest {
+            let help =
+                "Unacknowledged messages of a subscription in the partitions that the node leads";
+            let labels = [("topic", &topic[..]), ("subscription", subscription)];
+            usage.gauge("subscription_backlog_records", help, &labels, *records);
+        }
+        let help = "Subscriptions whose backlog is not shown because too many have a larger one";
+        let omitted = self.backlogs.len() - largest.len();
+        usage.gauge("subscription_backlog_omitted", help, &[], omitted as u64);
     }
 }

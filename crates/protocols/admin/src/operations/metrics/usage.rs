@@ -2,13 +2,13 @@
 //! only the largest and the busiest get series.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use thetis_net::usage::ClientUsage;
 use thetis_report::{TablePartition, TableStatus};
+use thetis_types::ColdSort;
 
 use crate::Backend;
 use crate::api::clients::ClientName;
@@ -22,6 +22,7 @@ type Labels<'a> = &'a [(&'static str, &'a str)];
 
 #[derive(Debug)]
 struct Family {
+    name: &'static str,
     help: &'static str,
     kind: MetricType,
     series: Vec<Series>,
@@ -33,9 +34,9 @@ struct Series {
     value: u64,
 }
 
-/// The families, by name.
+/// The families, in the order in which they are written.
 #[derive(Debug, Default)]
-pub(crate) struct Usage(BTreeMap<&'static str, Family>);
+pub(crate) struct Usage(Vec<Family>);
 
 impl Usage {
     pub(super) fn of(backend: &Backend) -> Usage {
@@ -68,6 +69,8 @@ impl Usage {
                 expiry,
             );
         }
+        usage.0.cold_sort_by_key(|it| it.name);
+        backend.node.lags().add_to(&mut usage);
         usage
     }
 
@@ -90,20 +93,11 @@ impl Usage {
         for (size, topic) in topics {
             let total = rates.total(topic.id);
             let labels = &[("topic", topic.name.as_str())];
-            self.counter(
-                "topic_in_records",
-                "Records appended to a topic",
-                labels,
-                total.records_in,
-            );
-            self.counter("topic_in_bytes", "Bytes appended to a topic", labels, total.bytes_in);
-            self.counter(
-                "topic_out_records",
-                "Records read from a topic",
-                labels,
-                total.records_out,
-            );
-            self.counter("topic_out_bytes", "Bytes read from a topic", labels, total.bytes_out);
+            let mut counter = |name, help, value| self.counter(name, help, labels, value);
+            counter("topic_in_records", "Records appended to a topic", total.records_in);
+            counter("topic_in_bytes", "Bytes appended to a topic", total.bytes_in);
+            counter("topic_out_records", "Records read from a topic", total.records_out);
+            counter("topic_out_bytes", "Bytes read from a topic", total.bytes_out);
             let elsewhere = [("objects", size.object_bytes), ("bookkeeper", size.bookkeeper_bytes)];
             let elsewhere = elsewhere.into_iter().filter(|(_, bytes)| *bytes > 0);
             for (place, bytes) in elsewhere.chain([("disk", size.disk_bytes)]) {
@@ -120,12 +114,8 @@ impl Usage {
         let lag_ms = |it: &TableStatus| it.partitions.iter().map(|it| it.lag_ms).max().unwrap_or(0);
         let harm = |it: &TableStatus| (it.faults.len(), sum(it, |it| it.lost_records));
         let omitted = keep_top(&mut tables, TOPICS_MAX, harm, lag_ms);
-        self.gauge(
-            "tables_omitted",
-            "Tables that have no series because there are too many",
-            &[],
-            omitted,
-        );
+        let help = "Tables that have no series because there are too many";
+        self.gauge("tables_omitted", help, &[], omitted);
         for table in &tables {
             let mut gauge =
                 |name, help, value| self.gauge(name, help, &[("topic", &table.topic)], value);
@@ -158,15 +148,11 @@ impl Usage {
                 ("host", name.host.as_deref().unwrap_or_default()),
             ];
             let total = tally.total;
-            self.counter(
-                "client_connects",
-                "Connections opened by a client",
-                labels,
-                total.connects,
-            );
-            self.counter("client_requests", "Requests of a client", labels, total.requests);
-            self.counter("client_in_bytes", "Bytes received from a client", labels, total.bytes_in);
-            self.counter("client_out_bytes", "Bytes sent to a client", labels, total.bytes_out);
+            let mut counter = |name, help, value| self.counter(name, help, labels, value);
+            counter("client_connects", "Connections opened by a client", total.connects);
+            counter("client_requests", "Requests of a client", total.requests);
+            counter("client_in_bytes", "Bytes received from a client", total.bytes_in);
+            counter("client_out_bytes", "Bytes sent to a client", total.bytes_out);
         }
     }
 
@@ -174,12 +160,22 @@ impl Usage {
         self.family(name, help, MetricType::Counter).add(labels, value);
     }
 
-    fn gauge(&mut self, name: &'static str, help: &'static str, labels: Labels<'_>, value: u64) {
+    pub(super) fn gauge(
+        &mut self,
+        name: &'static str,
+        help: &'static str,
+        labels: Labels<'_>,
+        value: u64,
+    ) {
         self.family(name, help, MetricType::Gauge).add(labels, value);
     }
 
     fn family(&mut self, name: &'static str, help: &'static str, kind: MetricType) -> &mut Family {
-        self.0.entry(name).or_insert(Family { help, kind, series: Vec::new() })
+        let index = self.0.iter().position(|it| it.name == name).unwrap_or(self.0.len());
+        if index == self.0.len() {
+            self.0.push(Family { name, help, kind, series: Vec::new() });
+        }
+        &mut self.0[index]
     }
 }
 
@@ -208,7 +204,7 @@ fn keep_top<T, A: Ord, B: Ord>(
 
 impl Collector for Usage {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        for (name, Family { help, kind, series }) in &self.0 {
+        for Family { name, help, kind, series } in &self.0 {
             let mut family = encoder.encode_descriptor(name, help, None, *kind)?;
             for Series { labels, value } in series {
                 match kind {
