@@ -242,68 +242,56 @@ fn add(backend: &Backend, number: NodeNumber) -> Result<Cluster, Error> {
     let member = backend.member()?;
     let mut nodes = member.cluster().overview.nodes().into_iter();
     let found = nodes.find(|it| it.node.id == number.node && !it.is_away);
-    let name = found.ok_or_else(|| unknown(member, number))?.name;
+    let name = found.ok_or_else(|| unknown(member, number.node))?.name;
     member.give_vote(name).map_err(Error::unavailable)?;
     resume(backend, number)
 }
 
 pub(crate) fn drain(backend: &Backend, number: NodeNumber) -> Result<Cluster, Error> {
-    set_draining(backend, number, true)
+    set_draining(backend, number.node, true)
 }
 
 pub(crate) fn resume(backend: &Backend, number: NodeNumber) -> Result<Cluster, Error> {
-    set_draining(backend, number, false)
+    set_draining(backend, number.node, false)
 }
 
-fn set_draining(
-    backend: &Backend,
-    number: NodeNumber,
-    is_draining: bool,
-) -> Result<Cluster, Error> {
+fn set_draining(backend: &Backend, node: u32, is_draining: bool) -> Result<Cluster, Error> {
     let member = backend.member()?;
-    match member.cluster().operator.drain(number.node, is_draining).map_err(Error::unavailable)? {
+    match member.cluster().operator.drain(node, is_draining).map_err(Error::unavailable)? {
         true => Ok(describe(member)),
-        false => Err(unknown(member, number)),
+        false => Err(unknown(member, node)),
     }
 }
 
-pub(crate) fn decommission(
-    backend: &Backend,
-    NodeNumber { node }: NodeNumber,
-) -> Result<Cluster, Error> {
+pub(crate) fn decommission(backend: &Backend, number: NodeNumber) -> Result<Cluster, Error> {
     let member = backend.member()?;
-    member.cluster().operator.decommission(node, false).map_err(|it| refusal(&it))?;
+    member.cluster().operator.decommission(number.node, false)?;
     Ok(describe(member))
 }
 
-pub(crate) fn check_decommission(
-    backend: &Backend,
-    NodeNumber { node }: NodeNumber,
-) -> Result<Cluster, Error> {
+pub(crate) fn check_decommission(backend: &Backend, number: NodeNumber) -> Result<Cluster, Error> {
     let member = backend.member()?;
-    member.cluster().operator.decommission(node, true).map_err(|it| refusal(&it))?;
+    member.cluster().operator.decommission(number.node, true)?;
     Ok(describe(member))
 }
 
-fn check_removal(
-    backend: &Backend,
-    RemoveNode { node, force }: RemoveNode,
-) -> Result<Cluster, Error> {
+/// The name of a node in the metadata store, if the node can be removed.
+fn removable(member: &dyn ClusterMember, which: RemoveNode) -> Result<u64, Error> {
+    let name = member.cluster().operator.removable(which.node, which.force)?;
+    name.ok_or_else(|| unknown(member, which.node))
+}
+
+fn check_removal(backend: &Backend, which: RemoveNode) -> Result<Cluster, Error> {
     let member = backend.member()?;
-    let name = member.cluster().operator.removable(node, force).map_err(|it| refusal(&it))?;
-    name.map(|_| describe(member)).ok_or_else(|| unknown(member, NodeNumber { node }))
+    removable(member, which)?;
+    Ok(describe(member))
 }
 
 /// Removes a node that is gone for good: its membership first, so that another try finds its name again.
-pub(crate) fn remove(
-    backend: &Backend,
-    RemoveNode { node, force }: RemoveNode,
-) -> Result<Cluster, Error> {
+pub(crate) fn remove(backend: &Backend, which: RemoveNode) -> Result<Cluster, Error> {
     let member = backend.member()?;
-    let name = member.cluster().operator.removable(node, force).map_err(|it| refusal(&it))?;
-    let name = name.ok_or_else(|| unknown(member, NodeNumber { node }))?;
-    member.remove_member(name).map_err(Error::unavailable)?;
-    member.cluster().operator.forget_if(node, force).map_err(Error::unavailable)?;
+    member.remove_member(removable(member, which)?).map_err(Error::unavailable)?;
+    member.cluster().operator.forget_if(which.node, which.force).map_err(Error::unavailable)?;
     Ok(describe(member))
 }
 
@@ -319,7 +307,7 @@ fn elect(
             "there is no shard {shard}; `thetis cluster status` shows all"
         )));
     }
-    let elections = cluster.operator.elect(shard.map(ShardId), force).map_err(|it| refusal(&it))?;
+    let elections = cluster.operator.elect(shard.map(ShardId), force)?;
     let elections = elections.into_iter().map(|election| ClusterElection {
         shard: election.shard.0,
         leader: election.leader,
@@ -350,21 +338,21 @@ fn restored(shards: Result<Vec<ShardId>, CatalogError>) -> Result<RestoredShards
     Ok(RestoredShards { shards: shards.len() })
 }
 
-/// The error of an operation on the cluster.
-pub(super) fn refusal(error: &thetis_cluster::Error) -> Error {
-    match error {
-        thetis_cluster::Error::NoNode { .. } => Error::not_found(error),
-        thetis_cluster::Error::LowLevel | thetis_cluster::Error::TooFewNodes { .. } => {
-            Error::conflict(error)
+impl From<thetis_cluster::Error> for Error {
+    fn from(error: thetis_cluster::Error) -> Error {
+        use thetis_cluster::Error::{LowLevel, Meta, NoNode, TooFewNodes};
+        match error {
+            NoNode { .. } => Error::not_found(error),
+            LowLevel | TooFewNodes { .. } => Error::conflict(error),
+            Meta(_) => Error::unavailable(format!(
+                "{error}. This needs a quorum of the metadata; start the nodes that are down, and check the network between them"
+            )),
+            _ => Error::unavailable(error),
         }
-        thetis_cluster::Error::Meta(_) => Error::unavailable(format!(
-            "{error}. This needs a quorum of the metadata; start the nodes that are down, and check the network between them"
-        )),
-        _ => Error::unavailable(error),
     }
 }
 
-fn unknown(member: &dyn ClusterMember, NodeNumber { node }: NodeNumber) -> Error {
+fn unknown(member: &dyn ClusterMember, node: u32) -> Error {
     let flag = if member.external_store().is_some() { "--metadata" } else { "--join" };
     Error::not_found(format!(
         "there is no node {node}; `thetis cluster status` shows all, and `thetis serve {flag}` starts a new one"

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use thetis_catalog::{Catalog, Partition};
 use thetis_types::{StreamId, set_of};
 
-use super::cluster::refusal;
 use crate::Backend;
+use crate::api::topics::check_partition;
 use crate::api::{Error, NoParams};
 use crate::parameters::Parameters;
 use crate::routes::Routes;
@@ -130,16 +130,13 @@ pub(crate) fn move_partitions(backend: &Backend, asked: MovePartitions) -> Resul
     // Another node may have added partitions a moment ago.
     backend.catalog.look(&name).map_err(Error::unavailable)?;
     let topic = backend.topic(&name)?;
-    let mut streams: Vec<StreamId> = topic.partitions.iter().map(Partition::id).collect();
-    if let Some(index) = partition {
-        let last = streams.len() - 1;
-        streams = vec![*streams.get(index as usize).ok_or_else(|| {
-            Error::not_found(format!("topic {name:?} has no partition {index}; its last is {last}"))
-        })?];
-    }
-    cluster.moves.move_partitions(&streams, node, drain).map_err(|it| refusal(&it))?;
-    let left = cluster.moves.await_partitions(&streams, (node, drain), MOVE_WAIT_MAX);
-    let pending = left.map_err(|it| refusal(&it))?.len();
+    check_partition(&topic, partition)?;
+    let streams = match partition {
+        Some(index) => vec![topic.partitions[index as usize].id()],
+        None => topic.partitions.iter().map(Partition::id).collect(),
+    };
+    cluster.moves.move_partitions(&streams, node, drain)?;
+    let pending = cluster.moves.await_partitions(&streams, (node, drain), MOVE_WAIT_MAX)?.len();
     Ok(Moved { topic: name, node, partitions: streams.len(), pending })
 }
 
@@ -152,8 +149,7 @@ fn run_plan(backend: &Backend, _: NoParams) -> Result<ClusterPlan, Error> {
 }
 
 pub(crate) fn rebalance(backend: &Backend, is_dry_run: bool) -> Result<ClusterPlan, Error> {
-    let plan =
-        backend.member()?.cluster().moves.rebalance(is_dry_run).map_err(|it| refusal(&it))?;
+    let plan = backend.member()?.cluster().moves.rebalance(is_dry_run)?;
     let listed = || plan.moves.iter().take(PLANNED_LISTED_MAX);
     let mut names = names(&backend.catalog, &set_of(listed().map(|it| it.stream)));
     let moves = listed().filter_map(|planned| {
