@@ -41,6 +41,7 @@ pub use bounds::Selection;
 pub use download::ValueParams;
 pub use encode::{EncodeParams, split_record_error};
 pub use filter::Filter;
+pub(super) use leaders::TopicRef;
 pub use read::{ReadParams, SearchParams};
 
 pub use append::{PartitionBatch, Producer};

@@ -11,7 +11,6 @@ mod types;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use thetis_access::rights::Right;
 use thetis_access::{Attempt, Caller, Operation};
 
 use super::{Error, NoParams, Request, Routes};
@@ -41,10 +40,6 @@ pub struct ApplyState {
     /// Only say what would change.
     #[serde(default)]
     pub dry_run: bool,
-}
-
-fn check_right(attempt: Attempt<'_>, right: Right, name: &str) -> Result<(), Error> {
-    Ok(attempt.require(right, name)?)
 }
 
 fn check_cluster(attempt: Attempt<'_>, operation: Operation) -> Result<(), Error> {

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use thetis_access::Resource;
 use thetis_catalog::{TableFlusher, Topic};
 use thetis_report::{Dropped, Dropping};
 pub use thetis_report::{TableContents, TableFault, TablePartition, TableStatus};
@@ -189,18 +188,13 @@ fn list(
     request: &Request,
     ListTables { search, paging }: ListTables,
 ) -> Result<Page<TableDetail>, Error> {
-    paging.page_of(request, |_| Ok(all_tables(request, &search.to_lowercase())))
-}
-
-fn all_tables(request: &Request, search: &str) -> Listed<TableDetail> {
-    let mut topics = request.backend.catalog.list();
-    topics.retain(|it| {
-        it.has_table()
-            && it.name.to_lowercase().contains(search)
-            && request.may(Resource::Topic, &it.name)
-    });
-    let mut gathered = Gathered::ask(&request.backend, None);
-    Listed::whole(topics.iter().map(|it| gathered.take(it)).collect(), gathered.unanswered)
+    paging.page_of(request, |_| {
+        let mut topics = topics::found(request, &search);
+        topics.retain(|it| it.has_table());
+        let mut gathered = Gathered::ask(&request.backend, None);
+        let tables = topics.iter().map(|it| gathered.take(it)).collect();
+        Ok(Listed::whole(tables, gathered.unanswered))
+    })
 }
 
 fn describe(

@@ -19,6 +19,7 @@ use thetis_catalog::{Topic, TopicId};
 use thetis_types::ColdSort;
 
 use super::framework::calls::Replies;
+use super::records::TopicRef;
 use super::{Call, Error, Listed, Page, Paging, Request, Routes, Unanswered};
 use crate::Backend;
 pub(super) use change::check_name;
@@ -85,24 +86,6 @@ pub struct ChangeTopic {
     pub dry_run: bool,
 }
 
-/// Names a topic to another node, which may not have heard of it yet.
-#[derive(Clone, Serialize, Deserialize)]
-struct TopicKey {
-    name: String,
-    id: TopicId,
-}
-
-impl TopicKey {
-    fn of(topic: &Topic) -> TopicKey {
-        TopicKey { name: topic.name.clone(), id: topic.id }
-    }
-
-    fn find(&self, backend: &Backend) -> Result<Arc<Topic>, Error> {
-        let topic = Some(current(backend, &self.name)?).filter(|it| it.id == self.id);
-        topic.ok_or_else(|| Error::not_found(format!("topic {:?} was just deleted", self.name)))
-    }
-}
-
 /// A topic with the changes that other nodes have made a moment ago.
 pub(super) fn current(backend: &Backend, name: &str) -> Result<Arc<Topic>, Error> {
     // No topic has a name that is too long for a key of the metadata.
@@ -139,14 +122,14 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 /// Of one topic, or of all.
-const USAGE: Call<Option<TopicKey>, Vec<(TopicId, Usage)>> = Call::new("topic-usage", usage_here);
+const USAGE: Call<Option<TopicRef>, Vec<(TopicId, Usage)>> = Call::new("topic-usage", usage_here);
 
 /// Of these topics.
 const USAGE_OF: Call<Vec<TopicId>, Vec<(TopicId, Usage)>> = Call::new("topic-usage-of", usage_of);
 
-fn usage_here(backend: &Backend, only: Option<TopicKey>) -> Result<Vec<(TopicId, Usage)>, Error> {
+fn usage_here(backend: &Backend, only: Option<TopicRef>) -> Result<Vec<(TopicId, Usage)>, Error> {
     let topics = match only {
-        Some(key) => vec![key.find(backend)?],
+        Some(key) => vec![key.current(backend)?],
         None => backend.catalog.list(),
     };
     Ok(measure(backend, topics))
@@ -173,7 +156,7 @@ struct ClusterUsage {
 
 impl ClusterUsage {
     fn gather(backend: &Backend, only: Option<&Topic>) -> ClusterUsage {
-        ClusterUsage::sum(USAGE.on_all(backend, &only.map(TopicKey::of)))
+        ClusterUsage::sum(USAGE.on_all(backend, &only.map(TopicRef::of)))
     }
 
     fn of(backend: &Backend, topics: &[Arc<Topic>]) -> ClusterUsage {
@@ -242,7 +225,7 @@ fn list(
 }
 
 /// The topics that the user may see and whose names contain `search`, by name.
-fn found(request: &Request, search: &str) -> Vec<Arc<Topic>> {
+pub(super) fn found(request: &Request, search: &str) -> Vec<Arc<Topic>> {
     let (search, mut topics) = (search.to_lowercase(), request.backend.catalog.list());
     topics.retain(|it| {
         it.name.to_lowercase().contains(&search) && request.may(Resource::Topic, &it.name)

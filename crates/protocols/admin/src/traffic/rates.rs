@@ -22,6 +22,7 @@ const TOPIC_RATES_MAX: usize = 250_000;
 /// One sample of the topics that had traffic, sorted by id.
 type Sample = Box<[(TopicId, RecordRates)]>;
 
+#[derive(Default)]
 pub(crate) struct Rates {
     /// The monotonic time of the last sample.
     pub(crate) sampled: Duration,
@@ -68,13 +69,7 @@ impl AddAssign for RecordRates {
 
 impl Rates {
     pub(super) fn new(now: Duration) -> Rates {
-        Rates {
-            sampled: now,
-            of_node: VecDeque::new(),
-            of_topics: VecDeque::new(),
-            totals: HashMap::new(),
-            changes: 0,
-        }
+        Rates { sampled: now, ..Rates::default() }
     }
 
     /// Takes the traffic since the last sample.

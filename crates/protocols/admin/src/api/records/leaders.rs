@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 
 use super::budget::now;
 use crate::Backend;
-use crate::api::{Code, Error, Outcome, Request};
+use crate::api::{Code, Error, Outcome, Request, topics};
 
 /// How long a request waits for a failover or a move, and how often it tries meanwhile.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -43,15 +43,15 @@ impl TryFrom<String> for Binary {
     }
 }
 
-/// A topic in a call. A later topic of the same name is another one.
+/// A topic in a call to another node, which may not have heard of it yet. A later topic of the same name is another one.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct TopicRef {
+pub(crate) struct TopicRef {
     name: String,
     id: TopicId,
 }
 
 impl TopicRef {
-    pub(super) fn of(topic: &Topic) -> TopicRef {
+    pub(crate) fn of(topic: &Topic) -> TopicRef {
         TopicRef { name: topic.name.clone(), id: topic.id }
     }
 
@@ -64,6 +64,12 @@ impl TopicRef {
         let found = catalog.look(&self.name).map_err(Error::unavailable)?;
         let deleted = || Error::not_found(format!("the topic {:?} was deleted", self.name));
         found.filter(|topic| topic.id == self.id).ok_or_else(deleted)
+    }
+
+    /// The topic with the changes that other nodes have made a moment ago.
+    pub(crate) fn current(&self, backend: &Backend) -> Result<Arc<Topic>, Error> {
+        let topic = Some(topics::current(backend, &self.name)?).filter(|it| it.id == self.id);
+        topic.ok_or_else(|| Error::not_found(format!("topic {:?} was just deleted", self.name)))
     }
 
     /// The stream of a partition that this node was taken to lead.

@@ -17,7 +17,7 @@ use thetis_catalog::{
 use thetis_types::{map_of, set_of};
 
 use super::plan::{Edits, Plan, Problems, Refusal, Stage, Work};
-use super::{Pruned, State, StateExport, TopicEntry, TopicProtocol, check_right};
+use super::{Pruned, State, StateExport, TopicEntry, TopicProtocol};
 use crate::Backend;
 use crate::api::Error;
 use crate::api::topics::{check_name, find_setting, stored_name};
@@ -305,7 +305,7 @@ pub(super) fn plan(plan: &mut Plan<'_>, state: &State) -> Result<BTreeSet<String
 }
 
 fn allow(plan: &Plan<'_>, operation: Operation, topic: &str) -> Result<(), Error> {
-    check_right(plan.attempt, Right(operation, Resource::Topic), topic)
+    Ok(plan.attempt.require(Right(operation, Resource::Topic), topic)?)
 }
 
 /// Returns whether the topic goes.

@@ -13,7 +13,7 @@ use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 use thetis_types::{Offset, StreamId};
 
 use super::trim::{after_steps, by_leader, stream_of};
-use super::{ChangeTopic, TopicKey};
+use super::{ChangeTopic, TopicRef};
 use crate::Backend;
 use crate::api::{Call, Error, Listed, Page, Paging, Request, Routes, Unanswered};
 
@@ -92,7 +92,7 @@ pub struct PurgeDeleted {
 /// The deleted records in the partitions of one leader.
 #[derive(Serialize, Deserialize)]
 struct Wanted {
-    topic: TopicKey,
+    topic: TopicRef,
     partitions: Vec<u32>,
     /// None for a purge.
     restored_from: Option<u64>,
@@ -326,7 +326,7 @@ fn change_records(
     let mut is_lasting = false;
     for (done, (node, partitions)) in by_leader(backend, topic, partition)?.into_iter().enumerate()
     {
-        let wanted = Wanted { topic: TopicKey::of(topic), partitions, restored_from, dry_run };
+        let wanted = Wanted { topic: TopicRef::of(topic), partitions, restored_from, dry_run };
         let (found, lasts) = CHANGE
             .on(backend, node, &wanted)
             .map_err(|error| if dry_run { error } else { after_steps(done, error) })?;
@@ -344,7 +344,7 @@ fn change_records(
 
 /// Returns the records, and whether retention would leave any of them.
 fn change_here(backend: &Backend, wanted: Wanted) -> Result<(Deleted, bool), Error> {
-    let (catalog, topic) = (&backend.catalog, wanted.topic.find(backend)?);
+    let (catalog, topic) = (&backend.catalog, wanted.topic.current(backend)?);
     let mut streams =
         wanted.partitions.iter().map(|it| stream_of(&topic, *it)).collect::<Result<Vec<_>, _>>()?;
     streams

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_stream::Stream;
 
-use super::{PartitionDetail, PartitionLog, StoredSize, TopicKey, current};
+use super::{PartitionDetail, PartitionLog, StoredSize, TopicRef, current};
 use crate::Backend;
 use crate::api::{Call, Error, Page, Paging, Request, Routes};
 
@@ -26,7 +26,7 @@ struct List {
 
 #[derive(Serialize, Deserialize)]
 struct Wanted {
-    topic: TopicKey,
+    topic: TopicRef,
     partitions: Vec<u32>,
 }
 
@@ -34,7 +34,7 @@ const LOGS: Call<Wanted, Vec<(u32, PartitionLog)>> = Call::new("partition-logs",
 
 fn logs_here(backend: &Backend, wanted: Wanted) -> Result<Vec<(u32, PartitionLog)>, Error> {
     let Backend { catalog, traffic, .. } = backend;
-    let topic = wanted.topic.find(backend)?;
+    let topic = wanted.topic.current(backend)?;
     let here = |index: u32| Some((index, topic.partitions.get(index as usize)?.here()?));
     let streams = Vec::from_iter(wanted.partitions.into_iter().filter_map(here));
     traffic.sizes.measure(catalog, streams.iter().map(|(_, stream)| Stream::clone(stream)));
@@ -55,7 +55,7 @@ fn list(request: &Request, List { topic, paging }: List) -> Result<Page<Partitio
     let backend = &request.backend;
     let topic = current(backend, &topic)?;
     let mut page = paging.page((0..topic.partition_count()).collect(), Vec::new())?;
-    let wanted = Wanted { topic: TopicKey::of(&topic), partitions: page.items.clone() };
+    let wanted = Wanted { topic: TopicRef::of(&topic), partitions: page.items.clone() };
     let replies = LOGS.on_all(backend, &wanted);
     page.unanswered = replies.unanswered;
     let mut logs = HashMap::new();

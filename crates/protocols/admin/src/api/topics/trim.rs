@@ -9,7 +9,7 @@ use thetis_catalog::{Topic, TrimCause};
 use thetis_stream::Stream;
 use thetis_types::{ColdSort, Offset};
 
-use super::{ChangeTopic, PartitionTrimmed, TopicKey, TopicTrimmed, current};
+use super::{ChangeTopic, PartitionTrimmed, TopicRef, TopicTrimmed, current};
 use crate::Backend;
 use crate::api::{Call, Error, Outcome, Request, Routes};
 
@@ -41,14 +41,14 @@ enum Before {
 /// The partitions of one leader.
 #[derive(Serialize, Deserialize)]
 struct Wanted {
-    topic: TopicKey,
+    topic: TopicRef,
     partitions: Vec<u32>,
     before: Before,
 }
 
 #[derive(Serialize, Deserialize)]
 struct Plan {
-    topic: TopicKey,
+    topic: TopicRef,
     /// Each with the offset that was asked for. That may lie before the start, where a compacted view still has records.
     partitions: Vec<(PartitionTrimmed, u64)>,
 }
@@ -68,7 +68,7 @@ fn trim(
     check(&topic, &trim)?;
     let mut plans = Vec::new();
     for (node, partitions) in by_leader(backend, &topic, trim.partition)? {
-        let wanted = Wanted { topic: TopicKey::of(&topic), partitions, before: trim.before };
+        let wanted = Wanted { topic: TopicRef::of(&topic), partitions, before: trim.before };
         plans.push((node, PLAN.on(backend, node, &wanted)?));
     }
     if !dry_run {
@@ -125,7 +125,7 @@ pub(super) fn stream_of(topic: &Topic, partition: u32) -> Result<&Stream, Error>
 }
 
 fn plan_here(backend: &Backend, wanted: Wanted) -> Result<Plan, Error> {
-    let topic = wanted.topic.find(backend)?;
+    let topic = wanted.topic.current(backend)?;
     let mut partitions = Vec::new();
     for partition in wanted.partitions {
         let stream = stream_of(&topic, partition)?;
@@ -152,7 +152,7 @@ fn plan_here(backend: &Backend, wanted: Wanted) -> Result<Plan, Error> {
 }
 
 fn trim_here(backend: &Backend, plan: Plan) -> Result<(), Error> {
-    let topic = plan.topic.find(backend)?;
+    let topic = plan.topic.current(backend)?;
     let trim = |partition, before| -> Result<Offset, Error> {
         let partition = backend.catalog.partition(stream_of(&topic, partition)?);
         Ok(partition.delete_records(&topic, Offset(before))?)
