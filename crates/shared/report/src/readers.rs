@@ -2,45 +2,34 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use thetis_types::named_enum;
 
 /// Members that one message names.
 const NAMED_MAX: usize = 3;
 
-/// A kind of reader.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
-)]
-#[serde(rename_all = "snake_case")]
-pub enum ReaderKind {
-    /// A Kafka consumer group.
-    Group,
-    /// A Kafka share group.
-    ShareGroup,
-    /// A Pulsar subscription.
-    Subscription,
-    /// A cursor of the text protocol.
-    Cursor,
-    /// The queue of the text protocol's GET. Its name is `GET`.
-    Queue,
+named_enum! {
+    /// A kind of reader.
+    #[derive(
+        Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+    )]
+    #[serde(rename_all = "snake_case")]
+    pub enum ReaderKind {
+        /// A Kafka consumer group.
+        Group = "group",
+        /// A Kafka share group.
+        ShareGroup = "share_group",
+        /// A Pulsar subscription.
+        Subscription = "subscription",
+        /// A cursor of the text protocol.
+        Cursor = "cursor",
+        /// The queue of the text protocol's GET. Its name is `GET`.
+        Queue = "queue",
+    }
+    /// Its name in the API.
+    pub fn name;
 }
 
 impl ReaderKind {
-    /// All kinds.
-    pub const ALL: [ReaderKind; 5] =
-        [Self::Group, Self::ShareGroup, Self::Subscription, Self::Cursor, Self::Queue];
-
-    /// Its name in the API.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Group => "group",
-            Self::ShareGroup => "share_group",
-            Self::Subscription => "subscription",
-            Self::Cursor => "cursor",
-            Self::Queue => "queue",
-        }
-    }
-
     /// Whether it is one of Kafka's, whose names are unique in the cluster. The others belong to one topic.
     #[must_use]
     pub fn is_group(self) -> bool {

@@ -5,28 +5,22 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_types::measure::{Figure, Samples};
+use thetis_types::named_enum;
 
-/// A protocol that has producers and transactions.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
-)]
-#[serde(rename_all = "snake_case")]
-pub enum WriterProtocol {
-    /// Kafka.
-    Kafka,
-    /// Pulsar.
-    Pulsar,
-}
-
-impl WriterProtocol {
-    /// Its name in the API.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Kafka => "kafka",
-            Self::Pulsar => "pulsar",
-        }
+named_enum! {
+    /// A protocol that has producers and transactions.
+    #[derive(
+        Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+    )]
+    #[serde(rename_all = "snake_case")]
+    pub enum WriterProtocol {
+        /// Kafka.
+        Kafka = "kafka",
+        /// Pulsar.
+        Pulsar = "pulsar",
     }
+    /// Its name in the API.
+    pub fn name;
 }
 
 /// An idempotent Kafka producer that a partition remembers, or a Pulsar producer that is connected to it.
@@ -54,31 +48,22 @@ pub struct Producer {
     pub connected_ms: Option<i64>,
 }
 
-/// The state of a transaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum TransactionState {
-    /// Its producer has not ended it.
-    Open,
-    /// It is committed, and some partitions lack the marker.
-    Committing,
-    /// It is aborted, and some partitions lack the marker.
-    Aborting,
-    /// It is open in a partition, and no coordinator knows it. It never times out.
-    Orphaned,
-}
-
-impl TransactionState {
-    /// Its name in the API.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Open => "open",
-            Self::Committing => "committing",
-            Self::Aborting => "aborting",
-            Self::Orphaned => "orphaned",
-        }
+named_enum! {
+    /// The state of a transaction.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+    #[serde(rename_all = "snake_case")]
+    pub enum TransactionState {
+        /// Its producer has not ended it.
+        Open = "open",
+        /// It is committed, and some partitions lack the marker.
+        Committing = "committing",
+        /// It is aborted, and some partitions lack the marker.
+        Aborting = "aborting",
+        /// It is open in a partition, and no coordinator knows it. It never times out.
+        Orphaned = "orphaned",
     }
+    /// Its name in the API.
+    pub fn name;
 }
 
 /// A transaction that has not ended.
