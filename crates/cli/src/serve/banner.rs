@@ -60,47 +60,34 @@ pub(super) fn text(config: &Config, facts: &Facts) -> String {
         ),
         Durability::Memory => "an acknowledged record is lost when the process ends".to_owned(),
     };
-    format!(
-        "\
-thetis {version}
-{file}  data        {data}
-{metadata}  durability  {durability}: {survives}
-  i/o         {io}
-  kafka       {kafka}, advertised as {at}
-{listeners}{text}{pulsar}{registry}{admin}
-{next}
-",
-        version = env!("CARGO_PKG_VERSION"),
-        file = file(config).map_or_else(String::new, |path| format!("  config      {path}\n")),
-        data = settings.data_dir.display(),
-        metadata = settings
-            .metadata_url
-            .as_ref()
-            .map_or_else(String::new, |url| format!("  metadata    {}\n", url.place())),
-        durability = settings.durability,
-        io = facts.io_path,
-        kafka = facts.kafka,
-        at = facts.advertised,
-        listeners = Vec::from_iter(
-            facts.listeners.iter().map(|(name, at)| format!("              {at}, as {name}\n"))
-        )
-        .concat(),
-        text = facts.text.map_or_else(String::new, |at| {
-            format!("  text        {at}, such as {}\n", repl(settings, facts, at))
-        }),
-        pulsar = Vec::from_iter(
-            facts.pulsar.iter().map(|at| format!("  pulsar      {}\n", link(at, facts)))
-        )
-        .concat(),
-        registry = facts
-            .registry
-            .as_ref()
-            .map_or_else(String::new, |at| format!("  registry    {}\n", link(at, facts))),
-        admin = facts.admin.map_or_else(String::new, |at| {
-            format!("  admin       {at}, such as {}\n", curl(settings, facts, at))
-        }),
-        next = next(settings, facts),
-    )
+    let mut text = format!("thetis {}\n", env!("CARGO_PKG_VERSION"));
+    let mut row = |name: &str, value: String| text += &format!("  {name:12}{value}\n");
+    if let Some(path) = file(config) {
+        row("config", path);
+    }
+    row("data", settings.data_dir.display().to_string());
+    if let Some(url) = &settings.metadata_url {
+        row("metadata", url.place().to_owned());
+    }
+    row("durability", format!("{}: {survives}", settings.durability));
+    row("i/o", facts.io_path.clone());
+    row("kafka", format!("{}, advertised as {}", facts.kafka, facts.advertised));
+    for (name, at) in &facts.listeners {
+        row("", format!("{at}, as {name}"));
+    }
+    if let Some(at) = facts.text {
+        row("text", format!("{at}, such as {}", repl(settings, facts, at)));
+    }
+    for url in &facts.pulsar {
+        row("pulsar", link(url, facts));
+    }
+    if let Some(url) = &facts.registry {
+        row("registry", link(url, facts));
+    }
+    if let Some(at) = facts.admin {
+        row("admin", format!("{at}, such as {}", curl(settings, facts, at)));
+    }
+    format!("{text}\n{}\n", next(settings, facts))
 }
 
 /// The same as one log line, for programs.
