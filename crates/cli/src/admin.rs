@@ -15,6 +15,7 @@ use reqwest::header::{CONTENT_TYPE, LOCATION};
 use reqwest::{StatusCode, redirect};
 use serde::de::DeserializeOwned;
 use thetis_admin::api::records::ENCODE_RECORDS;
+use thetis_admin::operations::health::PROBE_READY;
 use thetis_admin::{ClientRequest, NO_SUCH_PAGE};
 use thetis_net::tls::{ClientConfig, TlsFault};
 use thetis_net::{Protocol, Socket};
@@ -381,7 +382,7 @@ impl Listener {
 
     /// The system accepts connections for a process that hangs. A request may take minutes, so it would not tell.
     async fn hangs(&self, client: reqwest::Client) -> bool {
-        let probe = client.get(format!("{self}/ready")).timeout(PROBE_WAIT_MAX);
+        let probe = client.get(format!("{self}{}", PROBE_READY.row.path())).timeout(PROBE_WAIT_MAX);
         probe.send().await.is_err_and(|error| error.is_timeout())
     }
 
