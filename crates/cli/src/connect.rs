@@ -72,11 +72,12 @@ impl ConnectArgs {
         else {
             let from_variable = || Some(parse(&in_variable?, format!("env {variable}")));
             let addresses = given.map(Ok).or_else(from_variable).transpose()?;
-            return Ok(Resolved { addresses, trust: self.tls.load()?, login: self.login.load()? });
+            let trust = self.tls.load(None)?;
+            return Ok(Resolved { addresses, trust, login: self.login.load(None)? });
         };
         let place = format!("profile {name}");
-        let trust = self.tls.load_or(profile.tls_ca.as_deref()).map_err(|it| it.within(&place))?;
-        let login = self.login.load_or(profile.login.as_deref()).map_err(|it| it.within(&place))?;
+        let trust = self.tls.load(profile.tls_ca.as_deref()).map_err(|it| it.within(&place))?;
+        let login = self.login.load(profile.login.as_deref()).map_err(|it| it.within(&place))?;
         let addresses = match (given, saved(profile)) {
             (Some(given), _) => given,
             (None, Some(text)) => parse(&text, place)?,

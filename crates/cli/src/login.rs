@@ -19,13 +19,8 @@ pub(crate) struct LoginArgs {
 }
 
 impl LoginArgs {
-    /// Whom to log in as; `None` if nobody says.
-    pub(crate) fn load(&self) -> Result<Option<Login>, Failure> {
-        self.load_or(None)
-    }
-
-    /// The same, with the file of a profile in place of the flag.
-    pub(crate) fn load_or(&self, saved: Option<&Path>) -> Result<Option<Login>, Failure> {
+    /// Whom to log in as; `None` if nobody says. `saved` is the file of a profile, in place of the flag.
+    pub(crate) fn load(&self, saved: Option<&Path>) -> Result<Option<Login>, Failure> {
         let named = thetis_node::config::path_variable(LOGIN_VARIABLE);
         read(self.login.as_deref().or(saved).or(named.as_deref()))
     }

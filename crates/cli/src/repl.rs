@@ -99,14 +99,14 @@ pub(crate) fn run(config: Option<&Path>, args: &ReplArgs) -> Result<Exit, Failur
 
 /// Connects and says the token, or the user.
 fn open(address: &Address, args: &ReplArgs) -> Result<Client, Failure> {
-    let tls = args.tls.load()?;
+    let tls = args.tls.load(None)?;
     let wait = args.timeout.min(GREETING_WAIT_MAX);
     let mut client = Client::connect_within(&address.host, address.port, tls.as_ref(), wait)
         .map_err(|error| unconnected(address, tls.is_some(), wait, error))?;
     client.set_wait(Some(args.timeout))?;
     if let Some(path) = &args.token_file {
         client.authenticate(&thetis_input::secret::token(path, output::warn)?)?;
-    } else if let Some(login) = args.login.load()? {
+    } else if let Some(login) = args.login.load(None)? {
         client.log_in(&login.user, &login.password)?;
     }
     Ok(client)

@@ -19,16 +19,8 @@ pub(crate) struct TlsArgs {
 }
 
 impl TlsArgs {
-    /// What a client of such a listener needs; `None` without the flag.
-    pub(crate) fn load(&self) -> Result<Option<Arc<ClientConfig>>, Failure> {
-        self.load_or(None)
-    }
-
-    /// The same, with the file of a profile in place of the flag.
-    pub(crate) fn load_or(
-        &self,
-        saved: Option<&Path>,
-    ) -> Result<Option<Arc<ClientConfig>>, Failure> {
+    /// What a client of such a listener needs; `None` without the flag, and without the `saved` file of a profile.
+    pub(crate) fn load(&self, saved: Option<&Path>) -> Result<Option<Arc<ClientConfig>>, Failure> {
         read(self.tls_ca.as_deref().or(saved))
     }
 }
