@@ -173,9 +173,9 @@ impl Cli {
             }
         }
         match &self.command {
-            Command::Demo(args) => return demo::run(file, args),
+            Command::Demo(args) => demo::run(file, args),
             Command::Serve(args) => return serve::run(file, args),
-            Command::Topic(command) => return topic::run(command),
+            Command::Topic(command) => topic::run(command),
             Command::Group(command) => group::run(command),
             Command::Subscription(command) => reader::run(command),
             Command::Reader(command) => reader::run(command),
@@ -193,10 +193,10 @@ impl Cli {
             Command::Jobs(args) => return jobs::run(args),
             Command::Events(args) => events::run(args),
             Command::Config(ConfigCommand::Show(args)) => settings::show(args),
-            Command::Produce(args) => return produce::run(args),
-            Command::Consume(args) => return consume::run(args),
+            Command::Produce(args) => produce::run(args),
+            Command::Consume(args) => consume::run(args),
             Command::Search(args) => search::run(args),
-            Command::Load(args) => return load::run(args),
+            Command::Load(args) => load::run(args),
             Command::Repl(args) => return repl::run(file, args),
             Command::Top(args) => top::run(args),
             Command::Explain(args) => return explain::run(args),
@@ -216,10 +216,10 @@ impl Cli {
                 Ok(())
             }
             Command::Config(ConfigCommand::Check(args)) => return check::run(file, args),
-            Command::Profile(args) => return profile::run(args),
-            Command::Version(args) => return version::run(args),
-            Command::Completions(args) => return manual::completions(Cli::command(), args),
-            Command::Manual(args) => return manual::pages(Cli::command(), args),
+            Command::Profile(args) => profile::run(args),
+            Command::Version(args) => version::run(args),
+            Command::Completions(args) => manual::completions(Cli::command(), args),
+            Command::Manual(args) => manual::pages(Cli::command(), args),
         }?;
         Ok(Exit::Done)
     }

@@ -9,7 +9,7 @@ use thetis_stdio::input;
 use thetis_types::quantity;
 
 use crate::admin::{Addresses, Node};
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::place::Place;
 use crate::server::ServerArgs;
 use crate::stop::Stop;
@@ -102,7 +102,7 @@ pub(crate) struct ConsumeArgs {
 }
 
 /// Prints records until the end or the count is reached, or the output is closed.
-pub(crate) fn run(args: &ConsumeArgs) -> Result<Exit, Failure> {
+pub(crate) fn run(args: &ConsumeArgs) -> Result<(), Failure> {
     let topics = [&args.topics[..], &args.topic[..]].concat();
     // In kcat and rpk, -f takes a format.
     if let Some(word) = topics.iter().find(|word| args.follow && word.starts_with('%')) {
@@ -128,7 +128,7 @@ pub(crate) fn run(args: &ConsumeArgs) -> Result<Exit, Failure> {
     let left = member.map(|member| member.leave(&mut consumer)).transpose();
     printed?;
     left?;
-    Ok(Exit::Done)
+    Ok(())
 }
 
 fn print(

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde::Serialize;
 
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::output;
 use crate::stop::{POLL_EVERY, Stop};
 use nodes::{Node, Nodes};
@@ -58,7 +58,7 @@ struct Ready<'a> {
 }
 
 /// Runs the demo until a signal, or until its last node has ended.
-pub(crate) fn run(config: Option<&Path>, args: &DemoArgs) -> Result<Exit, Failure> {
+pub(crate) fn run(config: Option<&Path>, args: &DemoArgs) -> Result<(), Failure> {
     if config.is_some() {
         return Err(Failure::usage("the demo takes no configuration file")
             .hint("leave --config out, or run a node with `thetis serve`"));
@@ -67,7 +67,7 @@ pub(crate) fn run(config: Option<&Path>, args: &DemoArgs) -> Result<Exit, Failur
     output::note(&format!("starting {}", output::counted(args.nodes, "node")));
     let mut nodes = Nodes::start(args)?;
     nodes.wait_until_ready(&stop)?;
-    let Some(_traffic) = Traffic::start(&nodes.all, &stop)? else { return Ok(Exit::Done) };
+    let Some(_traffic) = Traffic::start(&nodes.all, &stop)? else { return Ok(()) };
     let ready = Ready {
         ready: true,
         console: format!("http://{}/", nodes.all[0].admin),
@@ -83,7 +83,7 @@ pub(crate) fn run(config: Option<&Path>, args: &DemoArgs) -> Result<Exit, Failur
         nodes.watch()?;
     }
     // Dropping ends the traffic, then the nodes.
-    Ok(Exit::Done)
+    Ok(())
 }
 
 fn welcome(Ready { console, data, nodes, .. }: &Ready<'_>, args: &DemoArgs) -> String {

@@ -1,5 +1,5 @@
 //! Exit codes, which are a promise to scripts, and failures, which are messages to people. Owns the
-//! conversion of each kind of error into the two; every command returns `Result<Exit, Failure>`.
+//! conversion of each kind of error into the two; a command returns an `Exit` only if it has several.
 
 use std::fmt::Display;
 use std::io;

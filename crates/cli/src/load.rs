@@ -15,7 +15,7 @@ use thetis_node::config::value::wait;
 use thetis_types::clock::{Clock as _, Entropy as _};
 use thetis_types::quantity;
 
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::request::{KafkaRequest, json_help};
 use crate::stop::Stop;
 use crate::values::positive;
@@ -143,7 +143,7 @@ impl fmt::Display for Rate {
 }
 
 /// Runs the test, and prints its report.
-pub(crate) fn run(args: &LoadArgs) -> Result<Exit, Failure> {
+pub(crate) fn run(args: &LoadArgs) -> Result<(), Failure> {
     let mut client = args.request.connect()?;
     let stop = Stop::at_signal()?;
     if let Some(name) = &args.topic {
@@ -176,7 +176,7 @@ fn warn_of_dev_builds(client: &Client, topic: &str) {
     ));
 }
 
-fn measure(client: &Client, topic: &str, args: &LoadArgs, stop: &Stop) -> Result<Exit, Failure> {
+fn measure(client: &Client, topic: &str, args: &LoadArgs, stop: &Stop) -> Result<(), Failure> {
     let producer = |_| {
         // The test cuts the batches itself.
         let options = ProducerOptions {
@@ -193,7 +193,7 @@ fn measure(client: &Client, topic: &str, args: &LoadArgs, stop: &Stop) -> Result
 
     let (written, latencies, outcome) = write::run(producers, args, stop, &bar("writing"));
     if let (Err(_), 0) = (&outcome, written.records) {
-        return Ok(outcome.map(|()| Exit::Done)?);
+        return Ok(outcome?);
     }
     warn_of_dev_builds(client, topic);
     let consumer = consumer.filter(|_| !stop.is_set());
@@ -212,7 +212,7 @@ fn measure(client: &Client, topic: &str, args: &LoadArgs, stop: &Stop) -> Result
         report.read.map(|rate| output::line(&format!("read     {rate}"))).transpose()?;
     }
     outcome?;
-    read.map(|_| Exit::Done)
+    read.map(drop)
 }
 
 /// Reads what was appended since `consumer` was made.

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::{Args, Command};
 use clap_complete::Shell;
 
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::output;
 
 /// Arguments of `thetis completions`.
@@ -30,15 +30,15 @@ pub(crate) struct ManualArgs {
 }
 
 /// Prints a shell's completions.
-pub(crate) fn completions(mut tree: Command, args: &CompletionsArgs) -> Result<Exit, Failure> {
+pub(crate) fn completions(mut tree: Command, args: &CompletionsArgs) -> Result<(), Failure> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut tree, "thetis", &mut script);
     output::text(&String::from_utf8_lossy(&script))?;
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Writes `thetis.1` and a page for each command, or the page in Markdown.
-pub(crate) fn pages(tree: Command, args: &ManualArgs) -> Result<Exit, Failure> {
+pub(crate) fn pages(tree: Command, args: &ManualArgs) -> Result<(), Failure> {
     let written = if args.markdown {
         std::fs::write(args.directory.join("commands.md"), markdown::page(tree))
     } else {
@@ -47,6 +47,5 @@ pub(crate) fn pages(tree: Command, args: &ManualArgs) -> Result<Exit, Failure> {
     written.map_err(|error| {
         let directory = args.directory.display();
         Failure::failed(format!("could not write into {directory}: {error}"))
-    })?;
-    Ok(Exit::Done)
+    })
 }

@@ -23,7 +23,7 @@ use thetis_types::clock::Clock;
 use thetis_types::quantity::bare;
 
 use crate::admin::Addresses;
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::output;
 use crate::place;
 use crate::server::ServerArgs;
@@ -235,7 +235,7 @@ impl Producers<'_> {
 }
 
 /// Writes every record of the input, then prints what went where.
-pub(crate) fn run(args: &ProduceArgs) -> Result<Exit, Failure> {
+pub(crate) fn run(args: &ProduceArgs) -> Result<(), Failure> {
     let source = open(args)?;
     let client = args.server.connect()?;
     let mut producers = Producers {
@@ -259,7 +259,7 @@ pub(crate) fn run(args: &ProduceArgs) -> Result<Exit, Failure> {
     let told = summary(args, &producers.written(), sent.as_ref().is_err_and(Failure::is_uncertain));
     sent?;
     told?;
-    Ok(Exit::Done)
+    Ok(())
 }
 
 fn open(args: &ProduceArgs) -> Result<Box<dyn BufRead>, Failure> {

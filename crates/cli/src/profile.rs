@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use serde::Serialize;
 
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::output;
 use crate::profile_file::{Profile, Saved};
 use crate::{admin, login, server, tls};
@@ -100,7 +100,7 @@ struct Line<'a> {
 }
 
 /// Runs one of the subcommands.
-pub(crate) fn run(args: &ProfileArgs) -> Result<Exit, Failure> {
+pub(crate) fn run(args: &ProfileArgs) -> Result<(), Failure> {
     let mut saved = Saved::read()?;
     let report = |name: Option<&String>, change: &str, dry_run: bool, words: String| {
         let changed = serde_json::json!({"profile": name, "change": change, "dry_run": dry_run});
@@ -137,7 +137,7 @@ pub(crate) fn run(args: &ProfileArgs) -> Result<Exit, Failure> {
             output::end_dry_run(*dry_run);
         }
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 fn set(profile: &mut Profile, args: &SetArgs) -> Result<(), Failure> {

@@ -17,7 +17,7 @@ use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 use thetis_types::quantity::bare;
 
 use crate::admin::Addresses;
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::output::{self, Table};
 use crate::request::{AdminRequest, KafkaRequest, json_help};
 use crate::server::ServerArgs;
@@ -162,7 +162,7 @@ struct DescribedPartition<'a> {
 }
 
 /// Runs one of the subcommands.
-pub(crate) fn run(command: &TopicCommand) -> Result<Exit, Failure> {
+pub(crate) fn run(command: &TopicCommand) -> Result<(), Failure> {
     match command {
         TopicCommand::Create(args) => create(args),
         TopicCommand::List(args) => list(args),
@@ -173,10 +173,9 @@ pub(crate) fn run(command: &TopicCommand) -> Result<Exit, Failure> {
         TopicCommand::Deleted(args) => undo::list(args),
         TopicCommand::Restore(args) => undo::restore(args),
         TopicCommand::Purge(args) => undo::purge(args),
-        TopicCommand::Produce(args) => return produce::run(args),
-        TopicCommand::Consume(args) => return consume::run(args),
-    }?;
-    Ok(Exit::Done)
+        TopicCommand::Produce(args) => produce::run(args),
+        TopicCommand::Consume(args) => consume::run(args),
+    }
 }
 
 fn create(args: &CreateArgs) -> Result<(), Failure> {

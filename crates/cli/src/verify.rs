@@ -5,12 +5,11 @@
 mod running;
 
 use std::fmt::Display;
-use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::sync::Arc;
 
 use clap::Args;
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 use thetis::SystemClock;
 use thetis_journal::OsDisk;
@@ -230,14 +229,9 @@ pub(crate) fn verify_objects(
 
 /// A bar on stderr; hidden when nobody looks.
 pub(crate) fn bar() -> ProgressBar {
-    let target = if io::stderr().is_terminal() {
-        ProgressDrawTarget::stderr()
-    } else {
-        ProgressDrawTarget::hidden()
-    };
     let style = ProgressStyle::with_template("verifying {bar:32} {pos}/{len}  {msg}")
         .expect("the template is a constant that the tests draw");
-    ProgressBar::with_draw_target(Some(0), target).with_style(style)
+    ProgressBar::new(0).with_style(style)
 }
 
 fn advance(bar: &ProgressBar, progress: Progress) {

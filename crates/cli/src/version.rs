@@ -3,7 +3,7 @@
 use clap::Args;
 use serde::Serialize;
 
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::output;
 
 /// Arguments of `thetis version`.
@@ -25,7 +25,7 @@ struct Version {
 }
 
 /// Prints the version.
-pub(crate) fn run(args: &VersionArgs) -> Result<Exit, Failure> {
+pub(crate) fn run(args: &VersionArgs) -> Result<(), Failure> {
     let version = Version {
         version: env!("CARGO_PKG_VERSION"),
         os: std::env::consts::OS,
@@ -42,5 +42,5 @@ pub(crate) fn run(args: &VersionArgs) -> Result<Exit, Failure> {
     };
     let text = format!("thetis {number} ({os}, {arch}), {build} build{purpose}");
     output::result_line(args.json, &version, &text)?;
-    Ok(Exit::Done)
+    Ok(())
 }
