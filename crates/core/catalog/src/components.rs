@@ -9,6 +9,8 @@ use crate::{
     Handovers, Hooks, Leadership, LinkHolds, Losses, Moves, Registry, SettingSupport,
     TableProgress, Trimmer, Undo,
 };
+#[cfg(feature = "tokio")]
+use crate::{Confirmations, IncomingPartitions};
 
 /// The [`Registry`] of topics, to which it dereferences, and all that works on them.
 #[expect(missing_docs, reason = "each type says what it is for")]
@@ -32,6 +34,10 @@ pub struct Components {
     pub deletions: Arc<Deletions>,
     pub trimmer: Arc<Trimmer>,
     pub undo: Arc<Undo>,
+    #[cfg(feature = "tokio")]
+    pub confirmations: Arc<Confirmations>,
+    #[cfg(feature = "tokio")]
+    pub incoming: Arc<IncomingPartitions>,
 }
 
 impl Components {
@@ -72,6 +78,10 @@ impl Components {
             &trimmer,
         );
         Components {
+            #[cfg(feature = "tokio")]
+            confirmations: Confirmations::new(&leadership),
+            #[cfg(feature = "tokio")]
+            incoming: IncomingPartitions::new(&registry, &moves),
             registry,
             hooks,
             announcements,

@@ -5,6 +5,9 @@
 //! 1. [`PartitionHandle::check`] applies the topic's settings, once.
 //! 2. [`PartitionHandle::admit`] applies the partition's state, and yields the [`AdmittedAppend`] that the stream takes.
 
+#[cfg(feature = "tokio")]
+mod waits;
+
 use thetis_stream::{Append, AppendBackoff, AppendError, Appending, Stream};
 use thetis_types::Offset;
 
@@ -12,8 +15,6 @@ use crate::{
     AppendRefusal, AppendSource, CatalogError, Components, Cut, MinInSync, Node, ReplicaError,
     Topic, TrimCause,
 };
-
-type Confirmed = Result<(), ReplicaError>;
 
 /// A partition that this node serves, or served a moment ago. It only borrows, so it costs nothing to make.
 #[derive(Clone, Copy)]
@@ -88,18 +89,21 @@ impl<'a> PartitionHandle<'a> {
         MinInSync::check(self.catalog, topic, self.stream.id())
     }
 
-    /// Proves that this node still leads, before a response from memory (invariant CONFIRM). If that takes a round trip, `block`
-    /// runs it: an async caller leaves its runtime there.
+    /// Proves that this node still leads, before a response from memory (invariant CONFIRM). If that takes a round trip, it
+    /// blocks, and a task leaves its runtime meanwhile.
     ///
     /// # Errors
     /// [`ReplicaError::NotLeader`].
-    pub fn confirm(self, block: fn(&dyn Fn() -> Confirmed) -> Confirmed) -> Confirmed {
-        if !self.catalog.leadership.can_change() {
+    pub fn confirm(self) -> Result<(), ReplicaError> {
+        if !self.catalog.is_clustered() {
             return Ok(());
         }
         // Other readers do not wait for the round trip.
         thetis_types::turn::end_if(|| true);
-        block(&|| self.catalog.leadership.confirm_served(self.stream))
+        let round_trip = || self.catalog.leadership.confirm_served(self.stream);
+        #[cfg(feature = "tokio")]
+        let round_trip = || tokio::task::block_in_place(round_trip);
+        round_trip()
     }
 
     /// The stream for reading, unless the partition has moved. The records that it left here may be deleted at any time.

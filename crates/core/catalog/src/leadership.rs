@@ -75,10 +75,10 @@ component! {
 }
 
 impl Leadership {
-    /// Whether a partition can have had another leader, or get one.
+    /// Whether a producer may have sent earlier batches to another leader, which Kafka's sequence numbers must allow for.
     #[must_use]
     #[inline]
-    pub fn can_change(&self) -> bool {
+    pub fn may_have_other_leaders(&self) -> bool {
         self.registry.is_clustered()
     }
 
@@ -86,13 +86,13 @@ impl Leadership {
     #[must_use]
     #[inline]
     pub fn unelected_epoch(&self, stream: &Stream) -> Option<Epoch> {
-        (!self.can_change()).then(|| stream.epoch())
+        (!self.registry.is_clustered()).then(|| stream.epoch())
     }
 
     /// The highest replication factor that a partition can get.
     #[must_use]
     pub fn replicas_max(&self) -> usize {
-        if self.can_change() { REPLICAS_MAX } else { 1 }
+        if self.registry.is_clustered() { REPLICAS_MAX } else { 1 }
     }
 
     /// These are the replicas of a shard from before it is served until it has left.

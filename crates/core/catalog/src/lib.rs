@@ -26,6 +26,8 @@ mod collision;
 mod components;
 pub mod config;
 mod configure;
+#[cfg(feature = "tokio")]
+mod confirmations;
 mod copies;
 mod create;
 mod defaults;
@@ -78,6 +80,8 @@ pub use change::Change;
 pub use closing::{Closings, FOLLOWED_WITHIN};
 pub use components::Components;
 pub use config::{ConfigKey, Configs, Defaults, TopicConfig};
+#[cfg(feature = "tokio")]
+pub use confirmations::{Confirmations, Moment, NotLeader};
 pub use copies::{FOLLOWED_SETTINGS, Origin};
 pub use delete::Deletions;
 pub use deletion::Deletion;
@@ -91,6 +95,8 @@ pub use locate::Location;
 pub use losses::{Cut, Loss, Losses, Unread};
 pub use maintenance::Maintenance;
 pub use min_in_sync::MinInSync;
+#[cfg(feature = "tokio")]
+pub use moves::incoming::IncomingPartitions;
 pub use moves::waiting::{hold_unless_moved, is_moving, until_move_ends};
 pub use moves::{
     DRAIN_BYTES_PER_SECOND, Drains, EarlierParts, Handovers, MoveRequest, Moves, Place, Places,

@@ -8,6 +8,7 @@
 //! | `mover` | the moves that this node has begun, and following those of other nodes |
 //! | `settling` | letting consumers finish their records before a partition leaves |
 //! | `arrive` | beginning a part that has come here, and removing the places of deleted topics |
+//! | `waiting`, `incoming` | how requests wait for a partition that leaves, or that comes |
 //! | `handover` | the state that protocols pass on |
 //! | `earlier` | the parts that a partition has left: reading, draining and deleting them |
 //! | `withheld` | the parts that wait for a lost journal |
@@ -16,6 +17,8 @@ mod arrive;
 mod depart;
 mod earlier;
 mod handover;
+#[cfg(feature = "tokio")]
+pub(crate) mod incoming;
 mod mover;
 mod places;
 mod record;

@@ -41,6 +41,8 @@ pub struct Registry {
     /// Copies topic records to the object store, once all are loaded.
     pub(crate) bucket: OnceLock<Bucket>,
     listeners: RwLock<Vec<Listener>>,
+    /// Raised after the listeners were told of a [`Change`].
+    pub changed: Arc<thetis_stream::Signal>,
     /// Topics whose streams could not take their profile.
     profiles_due: Mutex<BTreeSet<String>>,
     /// Partitions of all topics beyond which no more are made, if that is limited.
@@ -62,6 +64,7 @@ impl Registry {
             acts: Mutex::default(),
             bucket: OnceLock::new(),
             listeners: RwLock::default(),
+            changed: Arc::default(),
             profiles_due: Mutex::default(),
             partitions_total_max: OnceLock::new(),
         };
@@ -255,6 +258,7 @@ impl Registry {
 
     pub(crate) fn notify(&self, change: &Change) {
         self.listeners.read().iter().for_each(|listener| listener(change));
+        self.changed.raise();
     }
 
     /// The names of the topics that have come, changed or gone since [`Registry::changes`] returned `changes`. `None` if

@@ -20,7 +20,6 @@ use self::metrics::RequestTimes;
 use crate::cluster::absent::Absent;
 use crate::cluster::all_topics::AllTopics;
 use crate::cluster::epochs::Terms;
-use crate::cluster::leadership::Leadership;
 use crate::cluster::{Cluster, cluster_id};
 use crate::configs::GroupConfigs;
 use crate::coordinator::memory::CoordinatorMemory;
@@ -101,7 +100,7 @@ impl Broker {
             peers: peers.clone(),
         });
         let transactions = Transactions::open(
-            &cluster.leadership,
+            &cluster.catalog,
             settings.transactions.clone(),
             settings.offsets_partitions,
             peers.clone(),
@@ -154,13 +153,9 @@ impl Broker {
     /// Has this node's state follow the streams that it serves, and the topics that are deleted.
     fn follow_catalog(self: &Arc<Self>) {
         let (tell, mut changes) = unbounded_channel();
-        // Streams may have moved before the listener was there.
-        if self.catalog.leadership.can_change() {
-            let _ = tell.send(Change::Moved);
-        }
-        let (moved, routed) = (self.cluster.moved.clone(), self.cluster.routed.clone());
+        let moved = self.cluster.moved.clone();
         let partitions = Arc::downgrade(&self.partitions);
-        self.catalog.listen(move |change| {
+        self.catalog.listen_from_start(move |change| {
             // The task below may be waiting for metadata, and fetch sessions must not read a stream that has left.
             if let Some(partitions) = partitions.upgrade() {
                 partitions.invalidate_lookups();
@@ -169,7 +164,6 @@ impl Broker {
             if !matches!(change, Change::PartitionsMoved(_)) {
                 moved.raise();
             }
-            routed.raise();
             let _ = tell.send(change.clone());
         });
         let broker = Arc::downgrade(self);
@@ -231,11 +225,7 @@ impl Broker {
     async fn follow_deletions(&self, topics: &[Arc<Topic>]) {
         let partitions = topics.iter().flat_map(|topic| &topic.partitions);
         self.partitions.remove(partitions.map(thetis_catalog::Partition::id));
-        if self.catalog.leadership.can_change() {
-            self.groups
-                .forget_if_deleted(set_of(topics.iter().map(|topic| topic.name.clone())))
-                .await;
-        }
+        self.groups.forget_if_deleted(set_of(topics.iter().map(|topic| topic.name.clone()))).await;
     }
 
     /// Has `compactor` save the state of producers before it removes their batches.
@@ -328,9 +318,6 @@ fn cluster(catalog: &Arc<Catalog>, settings: &Settings) -> Arc<Cluster> {
         advertised: settings.advertised.clone(),
         rack: settings.rack.clone(),
         moved: Arc::default(),
-        routed: Arc::default(),
-        lookups: Default::default(),
-        leadership: Arc::new(Leadership::new(catalog.clone())),
         absent: Absent::of(catalog),
         all_topics: AllTopics::new(catalog.clone()),
         terms: Terms::new(catalog.clone(), settings.node_id),
@@ -344,7 +331,7 @@ fn groups(
     memory: Arc<CoordinatorMemory>,
 ) -> Result<Arc<Groups>, CatalogError> {
     let count = settings.offsets_partitions;
-    Groups::open(&cluster.leadership, settings.groups.clone(), configs, count, memory).map(Arc::new)
+    Groups::open(&cluster.catalog, settings.groups.clone(), configs, count, memory).map(Arc::new)
 }
 
 fn progress_store(
@@ -356,8 +343,8 @@ fn progress_store(
 }
 
 fn peers(cluster: &Cluster, settings: &Settings) -> Arc<Peers> {
-    let Cluster { catalog, node_id, routed, .. } = cluster;
-    Arc::new(Peers::new(catalog.clone(), *node_id, settings.peers.clone(), routed.clone()))
+    let Cluster { catalog, node_id, .. } = cluster;
+    Arc::new(Peers::new(catalog.clone(), *node_id, settings.peers.clone(), catalog.changed.clone()))
 }
 
 /// What removes the state of deleted topics, from all that markers are written to.

@@ -3,22 +3,18 @@
 
 pub(crate) mod absent;
 pub(crate) mod all_topics;
-pub(crate) mod arrivals;
 pub(crate) mod epochs;
 mod id;
-pub(crate) mod leadership;
 pub(crate) mod nodes;
 
 use std::sync::Arc;
 
-use thetis_catalog::{Catalog, Topic, TopicId};
+use thetis_catalog::{Catalog, Moment, NotLeader, Topic, TopicId};
 use thetis_stream::{Signal, Stream};
 
 use self::absent::Absent;
 use self::all_topics::AllTopics;
-use self::arrivals::Lookups;
 use self::epochs::{NO_EPOCH, Terms};
-use self::leadership::{Leadership, Moment};
 use crate::error_codes::stream_of;
 pub(crate) use crate::wire::wire_epoch;
 use crate::wire::{ErrorCode, Uuid};
@@ -37,14 +33,15 @@ pub(crate) struct Cluster {
     pub(crate) rack: Option<String>,
     /// Raised when shards have come or gone, or are about to, and while the node stops.
     pub(crate) moved: Arc<Signal>,
-    /// Raised then, and also when single partitions have moved.
-    pub(crate) routed: Arc<Signal>,
-    pub(crate) lookups: Lookups,
-    pub(crate) leadership: Arc<Leadership>,
     pub(crate) terms: Terms,
 }
 
 impl Cluster {
+    /// This node's id, as the catalog has it.
+    pub(crate) fn node(&self) -> u32 {
+        self.node_id.cast_unsigned()
+    }
+
     /// The topic of this name, also if it is not known here yet.
     pub(crate) fn topic(&self, name: &str) -> Option<Arc<Topic>> {
         let known = self.catalog.get(name);
@@ -75,7 +72,7 @@ impl Cluster {
     ) -> Result<&'a Stream, ErrorCode> {
         let stream = stream_of(topic, index)?;
         self.check_epoch(stream, known_epoch)?;
-        self.leadership.confirm_blocking(stream, since)?;
+        self.catalog.partition(stream).confirm_since_blocking(since)?;
         Ok(stream)
     }
 
@@ -90,6 +87,12 @@ impl Cluster {
             known if known > current => Err(ErrorCode::UnknownLeaderEpoch),
             _ => Ok(()),
         }
+    }
+}
+
+impl From<NotLeader> for ErrorCode {
+    fn from(NotLeader: NotLeader) -> ErrorCode {
+        ErrorCode::NotLeaderOrFollower
     }
 }
 

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use thetis_catalog::{Catalog, CatalogError, Format, Topic, TopicSpec};
+use thetis_catalog::{Catalog, CatalogError, Format, Moment, NotLeader, Topic, TopicSpec};
 use thetis_stream::Stream;
 use thetis_types::{StreamId, map_of, thread};
 use tokio::runtime::Handle;
@@ -26,7 +26,6 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use self::machine::{Effect, Event, Now, Record};
 use self::memory::{CoordinatorMemory, Room};
-use crate::cluster::leadership::{Leadership, Moment, NotLeader};
 use crate::wire::ErrorCode;
 
 pub(crate) use running::{Running, Task};
@@ -82,7 +81,6 @@ pub(crate) trait Machine: Sized + Send + 'static {
 /// The machines of this node: those whose partitions it serves.
 pub(crate) struct Coordinators<M: Machine> {
     catalog: Arc<Catalog>,
-    leadership: Arc<Leadership>,
     settings: M::Settings,
     /// Partitions of the topic, when it is created.
     partition_count: u32,
@@ -129,16 +127,14 @@ impl From<NotLeader> for Unreachable {
 impl<M: Machine> Coordinators<M> {
     /// Loads the partitions that are here. What the machines want done goes to `tasks`.
     pub(crate) fn open(
-        leadership: &Arc<Leadership>,
+        catalog: &Arc<Catalog>,
         settings: M::Settings,
         partition_count: u32,
         tasks: UnboundedSender<Task<M>>,
         memory: Arc<CoordinatorMemory>,
     ) -> Result<Coordinators<M>, CatalogError> {
-        let catalog = leadership.catalog();
         let coordinators = Coordinators {
             catalog: catalog.clone(),
-            leadership: leadership.clone(),
             settings,
             partition_count,
             slots: Mutex::default(),
@@ -200,7 +196,7 @@ impl<M: Machine> Coordinators<M> {
         };
         let index = partition_of(key, topic.partitions.len());
         let stream = topic.partitions[index].here().ok_or(Unreachable::Elsewhere)?;
-        self.ask_current(index, stream, request, self.leadership.now()).await
+        self.ask_current(index, stream, request, self.catalog.confirmations.now()).await
     }
 
     /// Asks the machine of one partition.
@@ -212,7 +208,7 @@ impl<M: Machine> Coordinators<M> {
         let topic = self.catalog.get(M::TOPIC).ok_or(Unreachable::NotAvailable)?;
         let partition = topic.partitions.get(index).ok_or(Unreachable::NotAvailable)?;
         let stream = partition.here().ok_or(Unreachable::Elsewhere)?;
-        self.ask_current(index, stream, request, self.leadership.now()).await
+        self.ask_current(index, stream, request, self.catalog.confirmations.now()).await
     }
 
     /// Asks all machines of this node the same; none if there is no topic yet.
@@ -220,7 +216,7 @@ impl<M: Machine> Coordinators<M> {
         &self,
         request: &M::Request,
     ) -> Result<Vec<M::Response>, Unreachable> {
-        let since = self.leadership.now();
+        let since = self.catalog.confirmations.now();
         let mut responses = Vec::new();
         for (index, stream) in here::<M>(&self.catalog) {
             match self.ask_current(index, &stream, request.clone(), since).await {
@@ -243,13 +239,13 @@ impl<M: Machine> Coordinators<M> {
         let running = self.running(index, stream).await?;
         let appended = running.appended();
         let response = async { running.ask(request).await.await };
-        let response = self.leadership.while_leading(stream, response).await?;
+        let response = self.catalog.partition(stream).while_leading(response).await?;
         let response = response.map_err(|_dropped| match stream.has_left() {
             true => Unreachable::Elsewhere,
             false => Unreachable::NotAvailable,
         })?;
         if !running.has_committed_beyond(appended) {
-            self.leadership.confirm(stream, since).await?;
+            self.catalog.partition(stream).confirm_since(since).await?;
         }
         Ok(response)
     }

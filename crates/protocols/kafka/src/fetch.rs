@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use thetis_catalog::Topic;
+use thetis_catalog::{Moment, Topic};
 use thetis_isolation::Committed;
 use thetis_net::Clients;
 use thetis_net::memory::{Held, Pace};
@@ -38,9 +38,8 @@ use self::sessions::{FINAL_EPOCH, NO_SESSION, OPENING_EPOCH, Sessions};
 use self::upstream::Upstream;
 use self::wanted::{Route, TopicKey, WantedPartition};
 use crate::charge::Current;
-use crate::cluster::leadership::Moment;
+use crate::cluster::Cluster;
 use crate::cluster::nodes::Leaders;
-use crate::cluster::{Cluster, arrivals};
 use crate::error_codes;
 use crate::partition::Registry;
 use crate::peers::Peers;
@@ -168,7 +167,7 @@ impl Fetcher {
         reader: Reader<'_>,
     ) -> (FetchResponse, Option<Held>) {
         let by_topic_id = version >= 13;
-        let since = self.cluster.leadership.now();
+        let since = self.cluster.catalog.confirmations.now();
         self.wait_for_arrivals(&request, by_topic_id, reader.zone()).await;
         let mut session = match Session::of(self, &request, by_topic_id) {
             Ok(session) => session,
@@ -238,20 +237,23 @@ impl Fetcher {
         let rack = rack_of(request);
         let routes = rack.or(zone).and_then(|_| self.zones.routes());
         let routes = routes.as_ref();
-        arrivals::wait(&self.cluster, || {
-            request.topics.iter().map(move |asked| {
-                let topic = TopicKey::of(&asked.topic, asked.topic_id, by_topic_id).topic(self);
-                let mut indexes: Vec<i32> =
-                    asked.partitions.iter().map(|it| it.partition).collect();
-                if let (Some(routes), Some(topic)) = (routes, &topic) {
-                    let leader =
-                        |it| routes.leader_for_consumer(topic, topic.place(it)?, rack, zone);
-                    indexes.retain(|index| leader(*index).is_none());
-                }
-                (topic, indexes.into_iter())
+        self.cluster
+            .catalog
+            .incoming
+            .wait(self.cluster.node(), || {
+                request.topics.iter().map(move |asked| {
+                    let topic = TopicKey::of(&asked.topic, asked.topic_id, by_topic_id).topic(self);
+                    let mut indexes: Vec<i32> =
+                        asked.partitions.iter().map(|it| it.partition).collect();
+                    if let (Some(routes), Some(topic)) = (routes, &topic) {
+                        let leader =
+                            |it| routes.leader_for_consumer(topic, topic.place(it)?, rack, zone);
+                        indexes.retain(|index| leader(*index).is_none());
+                    }
+                    (topic, indexes.into_iter())
+                })
             })
-        })
-        .await;
+            .await;
     }
 
     /// Waits for something to tell, and returns the partitions to look at for the response.
@@ -409,7 +411,8 @@ impl Wanted {
             };
             if resets
                 && let Ok(found) = &partition.found
-                && let Err(error) = cluster.leadership.confirm(found.stream(), since).await
+                && let Err(error) =
+                    cluster.catalog.partition(found.stream()).confirm_since(since).await
             {
                 *response = Err(error.into());
             }

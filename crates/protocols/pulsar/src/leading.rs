@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_catalog::Change;
-use tokio::sync::mpsc::unbounded_channel;
+use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::block_in_place;
 
 use crate::front::Front;
@@ -14,12 +14,7 @@ use crate::runtime::{sleep, spawn, spawn_blocking};
 const CONFIRM_EVERY: Duration = Duration::from_secs(2);
 
 /// Has clients look again for partitions that other nodes serve from now on.
-pub(crate) fn follow_catalog(front: &Arc<Front>) {
-    let (tell, mut changes) = unbounded_channel();
-    front.catalog.listen(move |change| {
-        // Nobody is left to be told when the node stops.
-        let _ = tell.send(change.clone());
-    });
+pub(crate) fn follow_catalog(front: &Arc<Front>, mut changes: UnboundedReceiver<Change>) {
     let front = Arc::downgrade(front);
     spawn(async move {
         while let Some(change) = changes.recv().await {

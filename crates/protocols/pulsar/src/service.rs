@@ -45,8 +45,8 @@ impl Front {
         front.catalog.hooks.set_site_state(front.this.clone());
         reload::follow_policies(&front);
         reload::follow_announcements(&front);
-        if front.catalog.leadership.can_change() {
-            leading::follow_catalog(&front);
+        if let Some(changes) = front.catalog.changes_by_other_nodes() {
+            leading::follow_catalog(&front, changes);
             leading::confirm_at_intervals(&front);
         }
         front

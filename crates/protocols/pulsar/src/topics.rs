@@ -175,7 +175,7 @@ impl Topics {
     /// Refuses a request unless this node still leads `stream`, so that a response from memory is not stale. Takes a round
     /// trip in a cluster.
     pub(crate) fn confirm(&self, stream: &Stream) -> Result<(), Refused> {
-        Ok(self.catalog.partition(stream).confirm(|round_trip| block_in_place(round_trip))?)
+        Ok(self.catalog.partition(stream).confirm()?)
     }
 
     /// Whether a node of 0.2.0 may lead a partition. Such a node trims by the topic's settings without regard to

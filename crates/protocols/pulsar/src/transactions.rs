@@ -404,7 +404,7 @@ impl Transactions {
             (None, None) => None,
             (Some(Partition::Here(stream)), None) => {
                 // A later leader may have messages of the transaction behind the end that this node knows.
-                if part.end.is_none() && self.catalog.leadership.confirm_served(&stream).is_err() {
+                if part.end.is_none() && self.catalog.partition(&stream).confirm().is_err() {
                     return Ok(Some(part.clone()));
                 }
                 let end = part.end.unwrap_or(stream.committed_end().0);

@@ -18,7 +18,7 @@ use thetis_net::peer::Peers;
 use thetis_net::tls::Tls;
 use thetis_stream::{Session, Stream};
 use thetis_types::{Offset, StreamId};
-use tokio::sync::mpsc::unbounded_channel;
+use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::AbortHandle;
 
 use crate::batches::Batches;
@@ -174,16 +174,14 @@ impl Front {
             loaded: Mutex::default(),
         });
         front.catalog.hooks.register(Arc::<Front>::downgrade(&front));
-        if front.cursors.load_by_stream() {
-            front.follow_catalog();
+        if let Some(changes) = front.catalog.changes_by_other_nodes() {
+            front.follow_catalog(changes);
         }
         Ok(front)
     }
 
     /// Lets go of what is kept beside streams when another node serves them or deletes their topic.
-    fn follow_catalog(self: &Arc<Self>) {
-        let (tell, mut changes) = unbounded_channel();
-        self.catalog.listen(move |change| drop(tell.send(change.clone())));
+    fn follow_catalog(self: &Arc<Self>, mut changes: UnboundedReceiver<Change>) {
         let front = Arc::downgrade(self);
         tokio::spawn(async move {
             while let Some(change) = changes.recv().await {
@@ -302,7 +300,7 @@ impl Front {
     /// The same, if no other node has taken it over: for a reply from memory. Takes a round trip in a cluster.
     pub(crate) fn confirmed(&self, name: &str) -> Result<Stream, Error> {
         let stream = self.stream(name)?;
-        confirm(&self.catalog, &stream)?;
+        self.catalog.partition(&stream).confirm()?;
         Ok(stream)
     }
 
@@ -378,7 +376,7 @@ impl Front {
         let now = self.catalog.environment().clock.monotonic();
         if queue.confirmed_at.lock().is_none_or(|at| now.saturating_sub(at) >= QUEUE_CONFIRMED_FOR)
         {
-            confirm(&self.catalog, stream)?;
+            self.catalog.partition(stream).confirm()?;
             *queue.confirmed_at.lock() = Some(now);
         }
         Ok(())
@@ -398,9 +396,4 @@ impl Front {
             false => "unauthenticated say AUTH <token> first",
         }
     }
-}
-
-/// Refuses a command unless this node still leads `stream`. Takes a round trip in a cluster.
-pub(crate) fn confirm(catalog: &Catalog, stream: &Stream) -> Result<(), Error> {
-    Ok(catalog.partition(stream).confirm(|round_trip| tokio::task::block_in_place(round_trip))?)
 }

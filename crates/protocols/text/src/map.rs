@@ -26,7 +26,7 @@ use crate::command::{self, Append, Command};
 use crate::cursor::{CURSORS_MAX, save_soon};
 use crate::error::Error;
 use crate::forward::{self, Peer};
-use crate::front::{Front, confirm};
+use crate::front::Front;
 use crate::names::{self, check_staying};
 use crate::reply::Reply;
 use crate::wire::{REQUEST_BYTES_MAX, REQUEST_BYTES_MAX_FIRST};
@@ -169,7 +169,7 @@ pub(crate) fn act(front: &Front, command: Command) -> Result<Reply, Error> {
             let (stream, cursor) = front.cursor(&topic, &name)?;
             // Any other that is not relaxed is written, which fails if another node has taken over.
             if !is_relaxed && offset <= cursor.saved() {
-                confirm(&front.catalog, &stream)?;
+                front.catalog.partition(&stream).confirm()?;
             }
             check_within(front, &topic, &stream, offset)?;
             let reply = acknowledge(&cursor, offset, is_relaxed)?;

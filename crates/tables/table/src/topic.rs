@@ -161,7 +161,7 @@ impl Source for TopicSource<'_> {
             return Ok(None);
         }
         // SUBTLE: after the table was read. A deposed leader also lacks records that the table has.
-        self.topics.catalog.leadership.confirm_served(stream).map_err(Error::unavailable)?;
+        self.topics.catalog.partition(stream).confirm().map_err(Error::unavailable)?;
         let unknown =
             || Error::Unavailable(format!("the end of partition {partition} is not known now"));
         if !stream.is_end_known() {

@@ -4,16 +4,14 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use thetis_catalog::Topic;
+use thetis_catalog::{Moment, Topic};
 use thetis_records::limits::{EXPANDED_BYTES_MAX, USUAL_BYTES_MAX};
 use thetis_stream::{Medium, Read, Stream};
 use thetis_types::{EntryFormat, Epoch, Offset, StoredEntry};
 
 use super::blocking;
 use crate::broker::Broker;
-use crate::cluster::arrivals;
 use crate::cluster::epochs::{epoch_end, term_of};
-use crate::cluster::leadership::Moment;
 use crate::cluster::{leader_epoch, wire_epoch};
 use crate::error_codes::stream_of;
 use crate::fetch::{READ_COMMITTED, damaged};
@@ -40,14 +38,17 @@ pub(super) async fn list(
     request: ListOffsetsRequest,
     version: i16,
 ) -> ListOffsetsResponse {
-    arrivals::wait(&broker.cluster, || {
-        request.topics.iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|it| it.partition_index);
-            (broker.catalog.get(&topic.name), partitions)
+    broker
+        .catalog
+        .incoming
+        .wait(broker.cluster.node(), || {
+            request.topics.iter().map(|topic| {
+                let partitions = topic.partitions.iter().map(|it| it.partition_index);
+                (broker.catalog.get(&topic.name), partitions)
+            })
         })
-    })
-    .await;
-    let since = broker.cluster.leadership.now();
+        .await;
+    let since = broker.catalog.confirmations.now();
     let is_committed = request.isolation_level == READ_COMMITTED;
     let lookup = Lookup { broker, version, is_committed, since };
     let mut topics = blocking(|| lookup.respond_to_all(&request.topics));
@@ -318,13 +319,16 @@ pub(super) async fn for_leader_epoch(
     broker: &Broker,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
-    arrivals::wait(&broker.cluster, || {
-        request.topics.iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|it| it.partition);
-            (broker.catalog.get(&topic.topic), partitions)
+    broker
+        .catalog
+        .incoming
+        .wait(broker.cluster.node(), || {
+            request.topics.iter().map(|topic| {
+                let partitions = topic.partitions.iter().map(|it| it.partition);
+                (broker.catalog.get(&topic.topic), partitions)
+            })
         })
-    })
-    .await;
+        .await;
     blocking(|| ends_of_epochs(broker, request))
 }
 
@@ -332,7 +336,7 @@ fn ends_of_epochs(
     broker: &Broker,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
-    let since = broker.cluster.leadership.now();
+    let since = broker.catalog.confirmations.now();
     let topics = request.topics.into_iter().map(|asked| {
         let topic = broker.cluster.topic(&asked.topic);
         let partitions = asked.partitions.into_iter().map(|asked| {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use thetis_access::Resource;
-use thetis_catalog::{CatalogError, Topic, is_internal};
+use thetis_catalog::{CatalogError, Moment, Topic, is_internal};
 use thetis_types::set_of;
 
 use super::authorize::row_of;
@@ -13,7 +13,6 @@ use super::topics::is_legal_name;
 use super::{Client, quorum};
 use crate::broker::Broker;
 use crate::cluster::all_topics::KEPT_FROM_PARTITIONS;
-use crate::cluster::leadership::Moment;
 use crate::cluster::nodes::{NOBODY, Nodes};
 use crate::cluster::wire_id;
 use crate::coordinator::partition_of;
@@ -332,7 +331,7 @@ pub(super) fn find_coordinator(
     version: i16,
 ) -> FindCoordinatorResponse {
     let nodes = Nodes::of(&broker.cluster);
-    let since = broker.cluster.leadership.now();
+    let since = broker.catalog.confirmations.now();
     let find = |key: String| match coordinator(broker, &nodes, request.key_type, &key, since) {
         Ok(node) => {
             let MetadataBroker { node_id, host, port, .. } = node;
@@ -364,7 +363,7 @@ fn coordinator(
     let topic = topic.map_err(|error| (ErrorCode::CoordinatorNotAvailable, error.to_string()))?;
     let partition = &topic.partitions[partition_of(key, topic.partitions.len())];
     // A node that is cut off would send the client to itself again and again.
-    let leads = |stream| broker.cluster.leadership.confirm_blocking(stream, since).is_ok();
+    let leads = |stream| broker.catalog.partition(stream).confirm_since_blocking(since).is_ok();
     let is_current = |node: &MetadataBroker| {
         node.node_id != broker.cluster.node_id || partition.here().is_none_or(leads)
     };

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_catalog::{
-    AdmittedAppend, AppendRefusal, AppendSource, CheckedAppend, MinInSync, REPLICAS_MAX,
+    AdmittedAppend, AppendRefusal, AppendSource, CheckedAppend, MinInSync, NotLeader, REPLICAS_MAX,
     ReplicaError, Topic,
 };
 use thetis_stream::{Append, AppendBackoff, Appending, Stream};
@@ -23,8 +23,6 @@ pub(crate) use self::behind::Behind;
 pub use self::direct::Unacknowledged;
 use super::{Reply, SilentFailure, blocking};
 use crate::broker::Broker;
-use crate::cluster::arrivals;
-use crate::cluster::leadership::NotLeader;
 use crate::cluster::nodes::Leaders;
 use crate::error_codes::{self, abortable, stream_of};
 use crate::partition::producers::Refusal;
@@ -169,13 +167,16 @@ pub(crate) async fn place(
     version: i16,
     behind: &Behind,
 ) -> PlacedProduce {
-    arrivals::wait(&broker.cluster, || {
-        request.topic_data.iter().map(|topic| {
-            let partitions = topic.partition_data.iter().map(|it| it.index);
-            (known_topic(broker, topic, version), partitions)
+    broker
+        .catalog
+        .incoming
+        .wait(broker.cluster.node(), || {
+            request.topic_data.iter().map(|topic| {
+                let partitions = topic.partition_data.iter().map(|it| it.index);
+                (known_topic(broker, topic, version), partitions)
+            })
         })
-    })
-    .await;
+        .await;
     let acks = request.acks;
     let transactional_id = request.transactional_id;
     if let Some(id) = transactional_id.as_ref().filter(|_| version >= IMPLICIT_VERSION_MIN) {
@@ -221,7 +222,7 @@ pub(crate) async fn place(
         }
     }
     // A transactional producer aborts instead of sending anything under a new epoch.
-    if transactional_id.is_none() && broker.catalog.leadership.can_change() {
+    if transactional_id.is_none() && broker.catalog.leadership.may_have_other_leaders() {
         behind.make_retriable(&mut placed);
     }
     placed
@@ -275,11 +276,13 @@ async fn place_one(
                 before.start();
                 let placed = kept.append_later(&header, append, verified, now_ms, (tried, backoff));
                 // Boxed: it is large, and few batches wait.
-                Box::pin(broker.cluster.leadership.while_leading(kept.stream(), placed)).await
+                Box::pin(broker.catalog.partition(kept.stream()).while_leading(placed)).await
             }
         };
         if !matches!(placed, Ok(Ok(_))) && kept.stream().has_left() {
-            let next = Box::pin(arrivals::successor(&broker.cluster, kept.stream())).await;
+            let next =
+                Box::pin(broker.catalog.partition(kept.stream()).successor(broker.cluster.node()))
+                    .await;
             kept = broker.partitions.of(&next.ok_or(ErrorCode::NotLeaderOrFollower)?);
             verified = None;
             continue;
@@ -486,9 +489,8 @@ impl PlacedBatch {
         let is_published = match self.appending.take() {
             Some(appending) => {
                 let settled = if self.is_idempotent || self.replicas_min > 1 {
-                    let leadership = &broker.cluster.leadership;
-                    let settled =
-                        leadership.while_leading(stream, pin!(appending.committed())).await;
+                    let handle = broker.catalog.partition(stream);
+                    let settled = handle.while_leading(pin!(appending.committed())).await;
                     settled.map_err(|error| {
                         let enough =
                             broker.catalog.leadership.check_replicas(id, self.replicas_min);

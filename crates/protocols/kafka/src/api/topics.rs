@@ -3,17 +3,16 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-pub(super) use thetis_catalog::is_kafka_name as is_legal_name;
 use thetis_catalog::{
     CatalogError, Format, Partition, Topic, TopicSpec, config, is_internal, is_moving,
 };
+pub(super) use thetis_catalog::{Moment, is_kafka_name as is_legal_name};
 use thetis_types::Offset;
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 
 use super::configs::Layers;
 use super::reassignments::assign_new;
 use crate::broker::Broker;
-use crate::cluster::leadership::Moment;
 use crate::cluster::nodes::Nodes;
 use crate::cluster::wire_id;
 use crate::error_codes::{self, Fault, catalog_fault, invalid_request, outcome};
@@ -337,7 +336,7 @@ pub(super) fn delete_records(
     broker: &Broker,
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
-    let since = broker.cluster.leadership.now();
+    let since = broker.catalog.confirmations.now();
     let topics = request.topics.into_iter().map(|topic| {
         // Another node may have changed its cleanup policy a moment ago.
         let found = broker.catalog.look(&topic.name).map_err(|it| error_codes::of_catalog(&it));
@@ -370,7 +369,7 @@ fn cut(
         return Err(ErrorCode::PolicyViolation);
     }
     // Metadata fences a trim, but not the response that there is nothing to trim.
-    broker.cluster.leadership.confirm_blocking(stream, since)?;
+    broker.catalog.partition(stream).confirm_since_blocking(since)?;
     let before = match partition.offset {
         -1 => stream.visible_end(),
         offset => Offset(u64::try_from(offset).map_err(|_| ErrorCode::OffsetOutOfRange)?),

@@ -281,7 +281,7 @@ pub(super) async fn describe_producers(
 }
 
 fn producers_here(broker: &Broker, request: DescribeProducersRequest) -> DescribeProducersResponse {
-    let since = broker.cluster.leadership.now();
+    let since = broker.catalog.confirmations.now();
     let topics = request.topics.into_iter().map(|asked| {
         let topic = broker.cluster.topic(&asked.name);
         let partitions = asked.partition_indexes.into_iter().map(|partition_index| {

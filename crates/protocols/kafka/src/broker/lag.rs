@@ -6,14 +6,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_catalog::{Partition, View};
+use thetis_catalog::{Moment, Partition, View};
 use thetis_stream::Stream;
 use thetis_types::{ColdSort, ShardId, StreamId};
 use tokio::task::{JoinSet, block_in_place};
 use tokio::time::{Instant, timeout_at};
 
 use super::Broker;
-use crate::cluster::leadership::Moment;
 use crate::peers::{CallError, Peers};
 use crate::wire::{
     ErrorCode, LATEST_TIMESTAMP, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
@@ -60,7 +59,7 @@ impl Broker {
     /// partitions, and how many are omitted. Those include the ones whose lag is not known now. Blocks.
     #[must_use]
     pub fn group_lags(&self, max: usize) -> (Vec<GroupLag>, usize) {
-        let since = self.cluster.leadership.now();
+        let since = self.cluster.catalog.confirmations.now();
         let mut commits = Vec::new();
         self.groups.each_committed(|log, group, topic, index, offset| {
             let found = self.catalog.get(topic);
@@ -114,7 +113,7 @@ impl Broker {
         let logs: HashMap<_, _> = commits.iter().map(|it| (it.log.id(), &it.log)).collect();
         let mut led = HashSet::new();
         for (id, log) in logs {
-            let confirmed = self.cluster.leadership.confirm(log, since);
+            let confirmed = self.cluster.catalog.partition(log).confirm_since(since);
             if let Ok(Ok(())) = timeout_at(deadline, confirmed).await {
                 led.insert(id);
             }

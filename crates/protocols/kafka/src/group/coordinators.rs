@@ -15,7 +15,6 @@ use super::record::{Key, decode_key};
 use super::{
     Coordinator, Effect, Event, Loading, Now, Record, Request, Response, Settings, Topics,
 };
-use crate::cluster::leadership::Leadership;
 use crate::configs::GroupConfigs;
 use crate::coordinator::backup::Waits;
 use crate::coordinator::memory::{CoordinatorMemory, Room};
@@ -121,7 +120,7 @@ pub(crate) struct Groups {
 impl Groups {
     /// Loads the partitions of the offsets topic that are here.
     pub(crate) fn open(
-        leadership: &Arc<Leadership>,
+        catalog: &Arc<Catalog>,
         settings: Settings,
         configs: Arc<GroupConfigs>,
         partition_count: u32,
@@ -129,8 +128,8 @@ impl Groups {
     ) -> Result<Groups, CatalogError> {
         let (tasks, _) = unbounded_channel();
         let coordinators =
-            Coordinators::open(leadership, (settings, configs), partition_count, tasks, memory)?;
-        Ok(Groups { catalog: leadership.catalog().clone(), coordinators })
+            Coordinators::open(catalog, (settings, configs), partition_count, tasks, memory)?;
+        Ok(Groups { catalog: catalog.clone(), coordinators })
     }
 
     /// Asks the coordinator of the request's group.
@@ -184,7 +183,7 @@ impl Groups {
         self.forget_if_deleted(unknown).await;
     }
 
-    /// Removes what the groups of this node of a cluster committed for these topics, unless a topic of that name exists.
+    /// Removes what the groups of this node committed for these topics, unless a topic of that name exists.
     pub(crate) async fn forget_if_deleted(&self, mut topics: BTreeSet<String>) {
         if topics.is_empty() || self.refresh(topics.iter()).is_err() {
             return;

@@ -81,7 +81,7 @@ impl Registry {
         }
         let mut made =
             Partition::new(stream.without_hidden(), self.meta_of(stream), self.producer_expiration);
-        made.leader_can_change = self.catalog.leadership.can_change();
+        made.leader_can_change = self.catalog.leadership.may_have_other_leaders();
         made.account = self.account.clone();
         let made = Arc::new(made);
         // A request that a deletion or a move has overtaken must leave nothing behind. Above all it must not displace the

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use thetis_catalog::Consumers;
+use thetis_catalog::{Consumers, Moment};
 use thetis_isolation::is_transactional;
 use thetis_stream::{Changes, Read, Stream};
 use thetis_types::account::{Account, Charge, Purpose};
@@ -16,7 +16,6 @@ use tokio::task::block_in_place;
 use super::Shares;
 use super::deliveries::{Deliveries, RECORD_BYTES, Taker};
 use super::progress::{Stored, new_revision};
-use crate::cluster::leadership::{Moment, stays};
 use crate::configs::GroupConfig;
 use crate::fetch::{self, Batches, Source};
 use crate::records::BatchHeader;
@@ -49,7 +48,7 @@ impl<'a> Member<'a> {
             config: block_in_place(|| shares.configs.get(group)),
             group,
             id: id.into(),
-            arrived: shares.cluster.leadership.now(),
+            arrived: shares.cluster.catalog.confirmations.now(),
         }
     }
 
@@ -154,7 +153,7 @@ impl Queue {
         let acknowledged = progress.deliveries.acknowledge(&taker, batches);
         self.store(member, &mut progress).await?;
         // After a move, the next leader may have loaded the progress before this was stored.
-        stays(&self.stream).await?;
+        member.shares.cluster.catalog.partition(&self.stream).confirm_not_moved().await?;
         acknowledged
     }
 
@@ -276,7 +275,7 @@ impl Queue {
         member: &Member<'_>,
     ) -> Result<(MutexGuard<'_, Progress>, Taker), ErrorCode> {
         // A deposed leader would give out records that members hold, or have finished, at its successor.
-        member.shares.cluster.leadership.confirm(&self.stream, member.arrived).await?;
+        member.shares.cluster.catalog.partition(&self.stream).confirm_since(member.arrived).await?;
         let mut progress = self.progress.lock().await;
         if self.is_doubted.load(Ordering::Acquire) {
             self.load(member, &mut progress).await.ok_or(UNAVAILABLE)?;
@@ -295,8 +294,8 @@ impl Queue {
         let shares = member.shares;
         let stored = shares.progress.load(member.group, &self.topic, self.index).await?;
         // After the load: with the revision of its successor, a deposed leader could overwrite that one's progress.
-        let leadership = &shares.cluster.leadership;
-        leadership.confirm(&self.stream, leadership.now()).await.ok()?;
+        let catalog = &shares.cluster.catalog;
+        catalog.partition(&self.stream).confirm_since(catalog.confirmations.now()).await.ok()?;
         let revision = stored.revision.max(0);
         let end = self.stream.committed_end();
         let deliveries = match u64::try_from(stored.start) {

@@ -13,7 +13,6 @@ use super::record::decode_value;
 use super::{
     Coordinator, Loading, MarkerWriter, Markers, Partitions, Producer, Request, Response, Settings,
 };
-use crate::cluster::leadership::Leadership;
 use crate::coordinator::backup::Waits;
 use crate::coordinator::machine::{Effect, Event, Now, Record};
 use crate::coordinator::memory::{CoordinatorMemory, Room};
@@ -79,7 +78,7 @@ pub(crate) struct Transactions {
 impl Transactions {
     /// Loads the partitions of the topic that are here. Their markers are written by `writer`, as long as that exists.
     pub(crate) fn open(
-        leadership: &Arc<Leadership>,
+        catalog: &Arc<Catalog>,
         settings: Settings,
         partition_count: u32,
         peers: Arc<Peers>,
@@ -87,8 +86,7 @@ impl Transactions {
         memory: Arc<CoordinatorMemory>,
     ) -> Result<Transactions, CatalogError> {
         let (tasks, decided) = unbounded_channel();
-        let coordinators =
-            Coordinators::open(leadership, settings, partition_count, tasks, memory)?;
+        let coordinators = Coordinators::open(catalog, settings, partition_count, tasks, memory)?;
         tokio::spawn(boxed(MarkerWriter::run(Arc::downgrade(writer), decided)));
         Ok(Transactions { coordinators, peers })
     }

@@ -149,7 +149,9 @@ impl MarkerWriter {
         let partition = found.ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let stream = partition.here().ok_or(ErrorCode::NotLeaderOrFollower)?;
         // A deposed leader may not know of the transaction.
-        block_in_place(|| self.catalog.leadership.confirm_served(stream))
+        self.catalog
+            .partition(stream)
+            .confirm()
             .map_err(|_deposed| ErrorCode::NotLeaderOrFollower)?;
         match self.partitions.of(stream).has_open(end.producer.id) {
             Ok(true) => self.append(stream, ("(deleted)", index), end).await,

@@ -76,8 +76,9 @@ async fn ask_here(
             };
             (!is_void).then_some(answered)
         }
+        // The routes may soon name another node.
         Err(Refused { error: ServerError::ServiceNotReady, .. })
-            if front.catalog.leadership.can_change() =>
+            if front.catalog.routes().is_some() =>
         {
             None
         }

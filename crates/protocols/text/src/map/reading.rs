@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::command::{From, Read};
 use crate::error::Error;
-use crate::front::{Front, confirm};
+use crate::front::Front;
 use crate::names::{self, check_staying};
 use crate::queue::Handed;
 use crate::reply::Reply;
@@ -120,7 +120,7 @@ impl Reader {
             let reply = reply?;
             // A later leader may have more.
             if reply.is_empty_answer() && ahead.not_before.is_none() {
-                confirm(&self.catalog, &self.stream)?;
+                self.catalog.partition(&self.stream).confirm()?;
             }
             let bytes = 2 * reply.body().len();
             if bytes <= 2 * room {
@@ -182,7 +182,8 @@ pub(super) fn fetch(front: &Front, topic: &str, offset: Offset) -> Result<Reply,
 
 /// The reply that there is no record, unless a later leader may have one.
 fn empty(front: &Front, stream: &Stream) -> Result<Reply, Error> {
-    confirm(&front.catalog, stream).map(|()| Reply::empty())
+    front.catalog.partition(stream).confirm()?;
+    Ok(Reply::empty())
 }
 
 /// What GET answers; with a record, the record to be told of once the reply is written.
@@ -219,7 +220,10 @@ pub(super) fn check_within(
     // Not for a segment: the node that asks has checked the offset, and the topic may go on in other segments.
     match at > end && names::split(topic).is_none() {
         // A later leader may have more.
-        true => confirm(&front.catalog, stream).and(Err(Error::PastEnd { at, end })),
+        true => {
+            front.catalog.partition(stream).confirm()?;
+            Err(Error::PastEnd { at, end })
+        }
         false => Ok(()),
     }
 }

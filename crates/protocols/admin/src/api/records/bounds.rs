@@ -113,7 +113,7 @@ fn bounds(backend: &Backend, Starts { topic, starts }: Starts) -> Result<Bounds,
         let stream = topic.stream(backend, partition)?;
         // A later leader may have more (invariant CONFIRM). One round trip serves all partitions of a shard.
         if confirmed.insert(stream.part().shard()) || stream.try_hold().is_err() {
-            backend.catalog.leadership.confirm_served(&stream).map_err(Error::unavailable)?;
+            backend.catalog.partition(&stream).confirm().map_err(Error::unavailable)?;
         }
         let end = match format {
             Format::Kafka => backend.committed.stable_end(&stream),

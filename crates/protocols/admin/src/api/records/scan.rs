@@ -141,7 +141,7 @@ pub(super) fn read_committed(
     }
     // A later leader may have more.
     if let Read::End(_) = read {
-        backend.catalog.partition(stream).confirm(|wait| wait()).map_err(Error::unavailable)?;
+        backend.catalog.partition(stream).confirm().map_err(Error::unavailable)?;
     }
     Ok(read)
 }

@@ -349,7 +349,7 @@ fn change_here(backend: &Backend, wanted: Wanted) -> Result<(Deleted, bool), Err
         wanted.partitions.iter().map(|it| stream_of(&topic, *it)).collect::<Result<Vec<_>, _>>()?;
     streams
         .iter()
-        .try_for_each(|it| catalog.leadership.confirm_served(it))
+        .try_for_each(|it| catalog.partition(it).confirm())
         .map_err(Error::unavailable)?;
     let from = wanted.restored_from.map(Offset);
     let views = views_with_more(backend, streams.iter().copied())?;

@@ -130,7 +130,7 @@ fn plan_here(backend: &Backend, wanted: Wanted) -> Result<Plan, Error> {
     for partition in wanted.partitions {
         let stream = stream_of(&topic, partition)?;
         // Metadata fences a trim, but not the response that there is nothing to trim (invariant CONFIRM).
-        backend.catalog.leadership.confirm(stream.id()).map_err(|_| no_leader(partition))?;
+        backend.catalog.partition(stream).confirm().map_err(|_| no_leader(partition))?;
         let (start, end) = (stream.trim_offset().0, stream.committed_end().0);
         let before = match wanted.before {
             Before::End => stream.visible_end().0,

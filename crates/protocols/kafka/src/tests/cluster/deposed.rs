@@ -193,14 +193,14 @@ async fn requests_share_a_confirmation_that_began_after_they_arrived() {
     let followers = Followers::of(node, 0);
     let topic = node.catalog.get(TOPIC).unwrap();
     let stream = topic.partition(index).unwrap();
-    let leadership = &node.cluster.leadership;
-    let arrived = leadership.now();
+    let handle = node.catalog.partition(stream);
+    let arrived = node.catalog.confirmations.now();
     for _ in 0..3 {
-        leadership.confirm(stream, arrived).await.unwrap();
+        handle.confirm_since(arrived).await.unwrap();
     }
     assert_eq!(followers.confirmations.load(Ordering::SeqCst), 1);
     followers.depose(node);
-    leadership.confirm(stream, leadership.now()).await.unwrap_err();
+    handle.confirm_since(node.catalog.confirmations.now()).await.unwrap_err();
 }
 
 /// The deleting node stalls, another one finishes the deletion, and the name is used again.

@@ -143,7 +143,7 @@ async fn clients_follow_a_planned_move_without_an_error() {
     let broker = Arc::clone(&cluster.nodes[1]);
     let early = tokio::spawn(async move { produce(&broker, index, 2).await });
     let deadline = Deadline::new("the request waits");
-    while cluster.nodes[1].cluster.routed.listener_count() == 0 {
+    while cluster.nodes[1].catalog.changed.listener_count() == 0 {
         tokio::time::sleep(deadline.pause()).await;
     }
     cluster.shards.serve(0, 1);

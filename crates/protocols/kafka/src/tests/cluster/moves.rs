@@ -10,7 +10,6 @@ use tokio::task::{block_in_place, yield_now};
 use super::epochs::{end_of, latest};
 use super::{Cluster, GROUP, TOPIC, join, produce};
 use crate::Broker;
-use crate::cluster::arrivals;
 use crate::coordinator::partition_of;
 use crate::group::OFFSETS_TOPIC;
 use crate::tests::shares::{ACCEPT, Worker, append, beat};
@@ -134,7 +133,7 @@ async fn a_request_that_a_move_has_overtaken_goes_on_with_the_partition_that_is_
     let node = cluster.move_over(TOPIC, index);
     let served = node.partitions.of(&stream());
     node.partitions.of(&left);
-    let next = arrivals::successor(&node.cluster, &left).await.unwrap();
+    let next = node.catalog.partition(&left).successor(node.cluster.node()).await.unwrap();
     assert!(Arc::ptr_eq(&served, &node.partitions.of(&next)));
 }
 
