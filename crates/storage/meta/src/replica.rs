@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use thetis_os::Directory;
 
 use self::checked::open_checked;
-use crate::embedded::medium::{PRIVATE, sync_directory};
+use crate::embedded::medium::{PRIVATE, check_not_empty, sync_directory};
 pub use crate::embedded::tables::Rows;
 use crate::embedded::tables::{Changes, Fault, Owner, Tables, position_in};
 use crate::embedded::{create_if_missing, refuse_io};
@@ -427,6 +427,7 @@ fn clear_incoming(directory: &Path) -> io::Result<()> {
 }
 
 fn open(path: &Path, owner: Owner, access: Access) -> Result<Opened, MetaError> {
+    fs::metadata(path).and_then(|it| check_not_empty(path, it.len())).map_err(refuse_io)?;
     open_tables(CheckedFile::open(path, access)?, path, Some(owner))
 }
 

@@ -15,7 +15,7 @@ use thetis_os::{Directory, FileId};
 use thetis_types::{Fault, FaultCode};
 
 use super::EMBEDDED_FILE;
-use super::medium::{Medium, settle};
+use super::medium::{Medium, check_not_empty, settle};
 use crate::forward::forward_file_locks;
 
 /// redb's header is written on its own, and is shorter than this page.
@@ -102,6 +102,7 @@ impl Medium for HeldFile {
     fn attach(&self) -> io::Result<Arc<dyn StorageBackend>> {
         self.0.check_name()?;
         let file = self.0.directory.open(EMBEDDED_FILE, OFlags::RDWR, 0)?;
+        check_not_empty(&self.0.path, file.metadata()?.len())?;
         let id = FileId::of(&file)?;
         self.0.id.get_or_init(|| id);
         let file = FileBackend::new(file).map_err(io::Error::other)?;

@@ -47,6 +47,16 @@ pub(crate) trait Medium: Send + Sync {
 /// The mode of files with metadata, which has the hashes of passwords.
 pub(crate) const PRIVATE: u32 = 0o600;
 
+/// Refuses a file of no bytes, in which the engine would begin a new store. A file gets its name only when it is whole.
+pub(crate) fn check_not_empty(path: &Path, bytes: u64) -> io::Result<()> {
+    match bytes {
+        0 => {
+            Err(io::Error::new(io::ErrorKind::InvalidData, format!("{} is empty", path.display())))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// [`Medium::settle`] for a file of the operating system.
 pub(crate) fn settle(file: File) -> io::Result<()> {
     // Earlier releases left it open to others. Only its owner can change that, and others may still use it.
@@ -86,6 +96,7 @@ impl Medium for LookedAt {
 
     fn attach(&self) -> io::Result<Arc<dyn StorageBackend>> {
         let file = OpenOptions::new().read(true).write(true).open(&self.0)?;
+        check_not_empty(&self.0, file.metadata()?.len())?;
         Ok(Arc::new(Overlay::over(Arc::new(FileBackend::new(file).map_err(io::Error::other)?))?))
     }
 

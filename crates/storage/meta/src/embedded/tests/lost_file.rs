@@ -49,3 +49,22 @@ fn a_renamed_directory_is_reported_and_is_still_the_one_that_is_opened_again() {
     assert_eq!(get(&EmbeddedStore::open(&moved, clock()).unwrap(), 2), Some(20));
     assert_eq!(get(&EmbeddedStore::open(&data, clock()).unwrap(), 2), None);
 }
+
+#[test]
+fn a_file_of_no_bytes_is_damage_and_stays_as_it_is() {
+    let directory = tempfile::tempdir().unwrap();
+    let (directory, path) = (directory.path(), directory.path().join(EMBEDDED_FILE));
+    fs::write(&path, []).unwrap();
+    let refusals = [
+        EmbeddedStore::open(directory, clock()).err(),
+        EmbeddedStore::look(directory, clock()).err(),
+        crate::replica::Replica::open(directory).err(),
+        crate::replica::Replica::claim(directory, crate::replica::Founding::Empty, b"").err(),
+    ];
+    for refusal in refusals {
+        let refusal = refusal.unwrap();
+        assert!(matches!(refusal, MetaError::Refused(Refusal::Corrupt { .. })), "{refusal}");
+        assert!(refusal.to_string().contains("meta.redb is empty"), "{refusal}");
+    }
+    assert_eq!(fs::metadata(&path).unwrap().len(), 0);
+}
