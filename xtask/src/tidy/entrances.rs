@@ -6,7 +6,7 @@ use super::source::blank;
 
 const ABOVE_CORE: [&str; 3] = ["crates/protocols/", "crates/tables/", "crates/thetis/"];
 
-const DIRECT_CALLS: [&str; 8] = [
+const DIRECT_CALLS: [&str; 10] = [
     "stream.append(&",
     "stream().append(",
     "stream.try_append(",
@@ -15,6 +15,8 @@ const DIRECT_CALLS: [&str; 8] = [
     "stream().trim(",
     ".trim_until(",
     ".is_clustered()",
+    "leadership.confirm(",
+    "leadership.confirm_served(",
 ];
 
 /// They write the coordinators' logs and the markers of transactions, which no rule may refuse.

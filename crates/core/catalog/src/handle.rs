@@ -4,6 +4,8 @@
 //!
 //! 1. [`PartitionHandle::check`] applies the topic's settings, once.
 //! 2. [`PartitionHandle::admit`] applies the partition's state, and yields the [`AdmittedAppend`] that the stream takes.
+//!
+//! A reader gets its stream from [`PartitionHandle::readable`], and calls [`PartitionHandle::confirm`] before it reports the end.
 
 #[cfg(feature = "tokio")]
 mod waits;
