@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use thetis_meta::{Condition, MetaStore, Write};
+use thetis_meta::{Condition, MetaStore, UPDATE_ATTEMPTS_MAX, Write, contended};
 use thetis_types::{ShardId, set_of};
 
 use crate::identity::fence_node;
@@ -100,15 +100,9 @@ pub(crate) fn found_further(
     const EPOCH: u64 = 1;
     let meta = local.meta();
     let known = state.shards.keys().chain(state.terms.keys()).chain(state.retired.keys());
-    let mut shard = known.map(|it| ShardId(it.0 + 1)).fold(FURTHER_SHARDS, ShardId::max);
+    let first = known.map(|it| ShardId(it.0 + 1)).fold(FURTHER_SHARDS, ShardId::max);
     // CRASH: the record takes the number. Without a term it is no shard.
-    loop {
-        let write = SHARDS.put(records::shard_record_key(shard), record);
-        if meta.write(write.only_if(Condition::Absent))?.done().is_some() {
-            break;
-        }
-        shard.0 += 1;
-    }
+    let shard = take_number(meta, first, record)?;
     let nodes = placement::first_nodes(record.home, &record.replicas, state);
     let replicas = new_replicas(local, shard, EPOCH, &nodes, state).inspect_err(|_| {
         // Otherwise each try would leave one. Should this fail, it is only a number that nothing uses.
@@ -122,6 +116,22 @@ pub(crate) fn found_further(
     let _ = meta.batch(writes.map(|write| write.only_if(Condition::Absent)).into())?;
     tracing::info!(%shard, home = record.home, purpose = ?record.purpose, "created a shard");
     Ok(shard)
+}
+
+/// Stores `record` under the first free number from `first` on. A caller that is refused reads the state again, and so
+/// begins after the numbers that were taken.
+fn take_number(
+    meta: &dyn MetaStore,
+    first: ShardId,
+    record: &ShardRecord,
+) -> Result<ShardId, Error> {
+    for shard in (first.0..).map(ShardId).take(UPDATE_ATTEMPTS_MAX) {
+        let write = SHARDS.put(records::shard_record_key(shard), record);
+        if meta.write(write.only_if(Condition::Absent))?.done().is_some() {
+            return Ok(shard);
+        }
+    }
+    Err(contended(&records::shard_record_key(first)).into())
 }
 
 /// Has `nodes` make replicas that obey `epoch`. Only the first must respond; the leader makes up for others.

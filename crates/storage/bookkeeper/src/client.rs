@@ -39,6 +39,9 @@ pub use write::Writer;
 /// How often the list of bookies is read while they are full.
 const LOOK_WHILE_FULL: Duration = Duration::from_secs(1);
 
+/// How often a change of metadata is tried while other clients come first.
+const CONFLICTS_MAX: usize = 100;
+
 /// Why BookKeeper did not do something.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
@@ -59,6 +62,13 @@ pub enum Error {
     /// Trying again does not help.
     #[error("{0}")]
     Invalid(String),
+}
+
+impl Error {
+    /// The retryable error of a client that has lost [`CONFLICTS_MAX`] times.
+    fn contended(what: &str) -> Error {
+        Error::Away(format!("other clients keep changing {what}"))
+    }
 }
 
 impl From<Error> for io::Error {
@@ -249,15 +259,18 @@ impl Client {
         name: &str,
         value: &str,
     ) -> Result<Vec<u8>, Error> {
-        loop {
+        for _ in 0..CONFLICTS_MAX {
             if let Some(found) = ledger.label(name) {
                 return Ok(found.to_vec());
             }
             let mut labelled = ledger.clone();
             labelled.add_label(name, value);
-            ledger =
-                if self.registry.save(&mut labelled)? { labelled } else { self.reread(&ledger)? };
+            if self.registry.save(&mut labelled)? {
+                return Ok(value.into());
+            }
+            ledger = self.reread(&ledger)?;
         }
+        Err(Error::contended(&format!("ledger {}", ledger.id)))
     }
 
     /// The cluster's address, without options.

@@ -221,7 +221,8 @@ impl Owned {
         self.prove()
     }
 
-    /// Whether a change that failed for this reason is to be tried again.
+    /// Whether a change that failed for this reason is to be tried again. The wait is reported as a fault, and ends at the
+    /// deadline that opening, closing and dropping set (invariant BOUNDED).
     pub(crate) fn insists(&self, why: &dyn ToString) -> bool {
         *self.awaited.lock() = Some(why.to_string());
         self.deadline.lock().is_none_or(|deadline| self.client.clock.monotonic() < deadline)

@@ -3,12 +3,9 @@
 use bytes::Bytes;
 use thetis_meta_external::{ExternalError, PlainStore};
 
-use super::Error;
 use super::outage::Outage;
 use super::registry::Tree;
-
-/// How often a number is tried for while other clients take theirs.
-const COUNT_TRIES_MAX: usize = 100;
+use super::{CONFLICTS_MAX, Error};
 
 impl From<ExternalError> for Error {
     fn from(error: ExternalError) -> Error {
@@ -60,7 +57,7 @@ impl Tree for Flat {
 
     /// A number belongs to the client that has replaced the counter's value for that time.
     fn count(&self, path: &str) -> Result<i64, Error> {
-        for _ in 0..COUNT_TRIES_MAX {
+        for _ in 0..CONFLICTS_MAX {
             let before = self.ask(|it| it.get(path))?;
             let version = before.as_ref().map(|it| it.version);
             let done = self.ask(|it| it.put(path, Bytes::new(), version))?;
@@ -68,6 +65,6 @@ impl Tree for Flat {
                 return Ok(before.changes.saturating_add(1));
             }
         }
-        Err(Error::Away(format!("other clients keep changing {path}")))
+        Err(Error::contended(path))
     }
 }

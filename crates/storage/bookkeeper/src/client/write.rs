@@ -9,7 +9,7 @@ use super::bookie::TaggedResponse;
 use super::ledger::Entry;
 use super::watch::Watch;
 use super::wire::{self, Request};
-use super::{Client, Error, Ledger, Purpose};
+use super::{CONFLICTS_MAX, Client, Error, Ledger, Purpose};
 
 /// Entries that are on their way at once.
 const IN_FLIGHT_MAX: usize = 64;
@@ -214,7 +214,7 @@ impl Writer {
     /// earlier ensembles at any time.
     fn change(&mut self, change: impl Fn(&mut Ledger)) -> Result<(), Error> {
         let mut ledger = self.ledger.clone();
-        loop {
+        for _ in 0..CONFLICTS_MAX {
             change(&mut ledger);
             if self.client.registry.save(&mut ledger)? {
                 self.ledger = ledger;
@@ -225,6 +225,7 @@ impl Writer {
                 return Err(Error::Fenced(ledger.id));
             }
         }
+        Err(Error::contended(&format!("ledger {}", ledger.id)))
     }
 
     /// Ends the ledger after what was acknowledged.
