@@ -66,7 +66,7 @@ pub(crate) fn open(
     if authenticates.contains(&true) && !access.has_users() {
         tracing::warn!("no client can log in, since there is no user: set access.admin_file");
     }
-    if catalog.is_clustered() {
+    if storage.clustered().is_some() {
         access.follow();
         let (here, follower) = (Arc::downgrade(catalog), Arc::downgrade(&access));
         let prefix = access.announce_with(move |keys| {

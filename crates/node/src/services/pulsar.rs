@@ -113,7 +113,7 @@ impl Sockets {
         let settings = context.settings;
         let clock = context.storage.catalog().environment().clock.clone();
         // Such a node cannot know under which address and port its clients reach it.
-        let keeps_service_url = !context.storage.catalog().is_clustered()
+        let keeps_service_url = context.storage.clustered().is_none()
             && settings.pulsar_advertised_host.is_empty()
             && self.all.iter().any(|(.., bound)| bound.ip().is_unspecified());
         let server = Front::new(

@@ -46,7 +46,8 @@ impl TableService {
             ..Settings::with_memory(usize::try_from(settings.table_memory.0).unwrap_or(usize::MAX))
         };
         let node = context.storage.clustered().map_or(1, |it| it.cluster().node());
-        let tables = Tables::new(topics, place::open(settings, catalog)?, sizes, node);
+        let place = place::open(settings, catalog, context.storage.clustered().is_some())?;
+        let tables = Tables::new(topics, place, sizes, node);
         Ok(TableService { tables, has_own_catalog: settings.table_catalog.0.is_none() })
     }
 

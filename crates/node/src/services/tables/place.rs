@@ -33,15 +33,19 @@ pub(crate) fn check(settings: &Settings) -> Result<(), Error> {
 }
 
 /// The place for tables. If there is one, topics may ask for tables from now on.
-pub(super) fn open(settings: &Settings, catalog: &Catalog) -> Result<Place, Error> {
-    let location = TableLocation::of(settings, catalog.is_clustered());
+pub(super) fn open(
+    settings: &Settings,
+    catalog: &Catalog,
+    is_clustered: bool,
+) -> Result<Place, Error> {
+    let location = TableLocation::of(settings, is_clustered);
     let foreign = table_catalog::options(settings)?;
     // Such a catalog has its tables in buckets, which all nodes reach.
     let has_buckets = foreign.as_ref().is_some_and(|it| it.signing.is_some() || it.prefers_vended);
     let has_place = location.is_some() || has_buckets;
     catalog.setting_support.refuse(TABLE, (!has_place).then(|| NO_PLACE.to_owned()));
     let directory = match &location {
-        Some(TableLocation::Directory(path)) => catalog.is_clustered().then(|| path.clone()),
+        Some(TableLocation::Directory(path)) => is_clustered.then(|| path.clone()),
         Some(TableLocation::Bucket(_)) | None => None,
     };
     let environment = catalog.environment().clone();
