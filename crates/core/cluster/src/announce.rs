@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use thetis_catalog::{Catalog, Level};
-use thetis_replication::CallKind;
 use thetis_types::thread;
 
+use crate::calls;
 use crate::local::LocalNode;
 
 pub(crate) fn share_announcements(local: &Arc<LocalNode>, catalog: &Arc<Catalog>) {
@@ -14,9 +14,8 @@ pub(crate) fn share_announcements(local: &Arc<LocalNode>, catalog: &Arc<Catalog>
         .announcements
         .send_with(move |it| node.upgrade().iter().for_each(|node| node.call_all(it)));
     let catalog = Arc::downgrade(catalog);
-    local.replica_service.answer_calls(CallKind::CatchUp, move |announcement| {
-        catalog.upgrade().iter().for_each(|catalog| catalog.announcements.receive(announcement));
-        Vec::new()
+    calls::CATCH_UP.serve(&local.replica_service, move |announcement| {
+        catalog.upgrade().map(|catalog| catalog.announcements.receive(&announcement))
     });
 }
 
@@ -32,8 +31,8 @@ impl LocalNode {
             for record in state.live_others(self.me) {
                 let node = record.node.id;
                 scope.spawn(move || {
-                    if let Err(error) =
-                        self.replica_service.call(&record.peer(), CallKind::CatchUp, announcement)
+                    let (service, peer) = (&self.replica_service, record.peer());
+                    if let Err(error) = calls::CATCH_UP.send(service, &peer, announcement.to_vec())
                     {
                         tracing::debug!(node, %error, "a node will learn of a change later");
                     }

@@ -21,6 +21,7 @@
 //! |---|---|
 //! | `records` | what metadata says of nodes and shards |
 //! | `local` | this node, and what it last read of the others |
+//! | `calls` | the calls between nodes, with their requests and responses |
 //! | `presence` | the lease by which others see that a node is there |
 //! | `level` | which records and messages the nodes may use, and raising that |
 //! | `registration` | the number and the record of a starting node |
@@ -56,6 +57,7 @@ mod announce;
 mod assign;
 mod balance;
 mod balancer;
+mod calls;
 mod caught_up;
 mod confirmed;
 mod copies;

@@ -6,13 +6,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use thetis_catalog::Catalog;
-use thetis_replication::CallKind;
 use thetis_stream::Stream;
 use thetis_types::sync::Mutex;
 use thetis_types::{ColdSort, Home, StreamId, map_of};
 
+use crate::calls::{self, LoadReport, LoadRequest, PartitionReport};
 use crate::local::LocalNode;
 use crate::planner::{DiskUse, EARLIER_PARTS_MAX};
 use crate::records::State;
@@ -26,27 +25,6 @@ const LARGEST_MAX: usize = 100;
 
 /// How long a node may take for its report.
 const REPORT_WAIT_MAX: Duration = Duration::from_secs(3);
-
-/// The request for a report with the largest partitions. Any other gets one without.
-const WITH_LARGEST: &[u8] = b"largest";
-
-/// What a node says of itself. A load is bytes written and read in a second, and [`APPEND_BYTES`] for each append.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Report {
-    pub(crate) load: u64,
-    pub(crate) disk: Option<DiskUse>,
-    /// By stream.
-    pub(crate) partitions: BTreeMap<u64, PartitionReport>,
-}
-
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct PartitionReport {
-    pub(crate) load: u64,
-    /// Bytes of its records; 0 if they were not asked for.
-    pub(crate) bytes: u64,
-    /// The shards of its earlier parts.
-    pub(crate) earlier: Vec<u32>,
-}
 
 /// Turns the counters of streams into rates.
 #[derive(Default)]
@@ -67,11 +45,11 @@ fn earlier_shards(stream: &Stream) -> Vec<u32> {
 
 impl Meter {
     /// The load since the last call. A partition that was not here then has none yet.
-    pub(crate) fn measure(&mut self, catalog: &Catalog, disk: Option<DiskUse>) -> Report {
+    pub(crate) fn measure(&mut self, catalog: &Catalog, disk: Option<DiskUse>) -> LoadReport {
         let now = catalog.environment().clock.monotonic();
         let passed = now.saturating_sub(std::mem::replace(&mut self.measured_at, now));
         let before = std::mem::take(&mut self.counted);
-        let mut report = Report { disk, ..Report::default() };
+        let mut report = LoadReport { disk, ..LoadReport::default() };
         let mut notable = Vec::new();
         for stream in partitions_here(catalog) {
             let head = stream.head();
@@ -101,7 +79,7 @@ pub(crate) struct LoadReports {
     local: Arc<LocalNode>,
     catalog: Arc<Catalog>,
     /// The last measurement of this node.
-    pub(crate) own: Mutex<Report>,
+    pub(crate) own: Mutex<LoadReport>,
 }
 
 impl LoadReports {
@@ -112,13 +90,12 @@ impl LoadReports {
     /// From now on other nodes get this one's report.
     pub(crate) fn share_load(self: &Arc<Self>) {
         let node = Arc::downgrade(self);
-        self.local.replica_service.answer_calls(CallKind::Load, move |request| {
-            let report = node.upgrade().map(|node| node.report(request == WITH_LARGEST));
-            report.and_then(|report| serde_json::to_vec(&report).ok()).unwrap_or_default()
+        calls::LOAD.serve(&self.local.replica_service, move |LoadRequest { with_largest }| {
+            Some(node.upgrade()?.report(with_largest))
         });
     }
 
-    fn report(&self, with_largest: bool) -> Report {
+    fn report(&self, with_largest: bool) -> LoadReport {
         let mut report = self.own.lock().clone();
         if !with_largest {
             return report;
@@ -138,11 +115,10 @@ impl LoadReports {
     }
 
     /// The reports of the live nodes that respond in time.
-    pub(crate) fn reports(&self, with_largest: bool, state: &State) -> BTreeMap<u32, Report> {
-        let request = if with_largest { WITH_LARGEST } else { b"" };
+    pub(crate) fn reports(&self, with_largest: bool, state: &State) -> BTreeMap<u32, LoadReport> {
         let others = state.live_others(self.local.me);
         let responses = self.local.ask_each("cluster-load", others, move |service, peer| {
-            Ok(serde_json::from_slice(&service.call(peer, CallKind::Load, request)?)?)
+            calls::LOAD.send(service, peer, LoadRequest { with_largest })
         });
         let mut reports = map_of([(self.local.me, self.report(with_largest))]);
         while let Ok((node, report)) = responses.recv_timeout(REPORT_WAIT_MAX) {

@@ -4,10 +4,10 @@ use std::io;
 use std::sync::{Arc, Weak};
 
 use thetis_catalog::Catalog;
-use thetis_replication::CallKind;
 use thetis_stream::ShardCalls;
 use thetis_types::ShardId;
 
+use crate::calls;
 use crate::local::LocalNode;
 
 /// Weak, because the catalog has this.
@@ -24,7 +24,7 @@ impl ShardCalls for Leaders {
         let state = local.state();
         let leader = leader.and_then(|leader| state.nodes.get(&leader));
         let leader = leader.ok_or_else(|| io::Error::other("it has no leader at the moment"))?;
-        local.replica_service.call(&leader.peer(), CallKind::EarlierPart, request)
+        calls::EARLIER_PART.send(&local.replica_service, &leader.peer(), request.to_vec())
     }
 }
 
@@ -33,7 +33,7 @@ pub(crate) fn share_parts(local: &Arc<LocalNode>, catalog: &Arc<Catalog>) {
     let leaders = Leaders(Arc::downgrade(local), Arc::downgrade(catalog));
     catalog.earlier_parts.set_calls(Arc::new(leaders));
     let catalog = Arc::downgrade(catalog);
-    local.replica_service.answer_calls(CallKind::EarlierPart, move |request| {
-        catalog.upgrade().map(|catalog| catalog.earlier_parts.respond(request)).unwrap_or_default()
+    calls::EARLIER_PART.serve(&local.replica_service, move |request| {
+        Some(catalog.upgrade()?.earlier_parts.respond(&request))
     });
 }

@@ -11,16 +11,15 @@ use std::io::{self, IoSlice};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use thetis_journal::Disk;
 use thetis_journal::disk::Promise;
 use thetis_meta::LeaseId;
-use thetis_replication::CallKind;
 use thetis_types::sync::Mutex;
 use thetis_types::{planted, set_of, thread};
 
 pub use self::rules::DiskState;
 use self::rules::{Rules, SLOW_MIN};
+use crate::calls::{self, DiskReport};
 use crate::local::{LOOK_EVERY, LocalNode};
 use crate::presence::Control;
 
@@ -31,15 +30,6 @@ const PROBE_BYTES: usize = 4096;
 const REPORT_AGE_MAX: Duration = Duration::from_secs(2);
 /// How long metadata may be silent before the disk is probed. An idle node writes nothing else.
 const METADATA_SILENCE_MAX: Duration = Duration::from_secs(1);
-
-/// The request and the response of [`CallKind::DiskDelay`].
-#[derive(Clone, Copy, Serialize, Deserialize)]
-struct Report {
-    node: u32,
-    delay_ms: u64,
-    /// The lease that the node has given up because its disk hangs.
-    withdrawn: Option<LeaseId>,
-}
 
 type Listener = Box<dyn Fn(DiskState, Duration) + Send + Sync>;
 
@@ -60,7 +50,7 @@ struct DiskReadings {
     /// When the running probe began with its present directory.
     probing: Option<Duration>,
     /// The last report of each node, and when it arrived.
-    reports: BTreeMap<u32, (Report, Duration)>,
+    reports: BTreeMap<u32, (DiskReport, Duration)>,
     /// The threads that are running.
     jobs: BTreeSet<Job>,
 }
@@ -96,14 +86,12 @@ impl DiskWatch {
     /// Watches the disk until the node leaves.
     pub(crate) fn run(self: &Arc<DiskWatch>) {
         let watch = Arc::downgrade(self);
-        self.local.replica_service.answer_calls(CallKind::DiskDelay, move |request| {
-            let Some(watch) = watch.upgrade().filter(|it| !it.local.is_over()) else {
-                return Vec::new();
-            };
+        calls::DISK_DELAY.serve(&self.local.replica_service, move |request| {
+            let watch = watch.upgrade().filter(|it| !it.local.is_over())?;
             watch.note_report(request);
             // For the caller's next request.
             watch.start_job(Job::Probe, DiskWatch::probe_disks);
-            watch.report()
+            Some(watch.report())
         });
         let mut rules = Rules::default();
         let mut changed_at = Duration::ZERO;
@@ -211,15 +199,14 @@ impl DiskWatch {
         rules::delay(readings.probed.max(running), stall)
     }
 
-    fn report(&self) -> Vec<u8> {
+    fn report(&self) -> DiskReport {
         let delay_ms = u64::try_from(self.delay().as_millis()).unwrap_or(u64::MAX);
         let withdrawn = self.readings.lock().withdrawn;
-        let report = Report { node: self.local.me, delay_ms, withdrawn };
-        serde_json::to_vec(&report).expect("numbers are always JSON")
+        DiskReport { node: self.local.me, delay_ms, withdrawn }
     }
 
     /// The recent reports of other nodes.
-    fn reports(&self) -> Vec<Report> {
+    fn reports(&self) -> Vec<DiskReport> {
         let now = self.local.now();
         let reports = &mut self.readings.lock().reports;
         reports.retain(|_, (_, at)| now.saturating_sub(*at) <= REPORT_AGE_MAX);
@@ -236,16 +223,16 @@ impl DiskWatch {
                 continue;
             };
             self.start_job(Job::Ask(other), move |watch| {
-                let response =
-                    watch.local.replica_service.call(&peer, CallKind::DiskDelay, &watch.report());
-                watch.note_report(&response.unwrap_or_default());
+                let service = &watch.local.replica_service;
+                watch
+                    .note_report(calls::DISK_DELAY.send(service, &peer, Some(watch.report())).ok());
             });
         }
     }
 
     /// Also ends the lease of a node that has withdrawn. That node may be unable to, and the lapse takes seconds.
-    fn note_report(self: &Arc<DiskWatch>, report: &[u8]) {
-        let Ok(report) = serde_json::from_slice::<Report>(report) else { return };
+    fn note_report(self: &Arc<DiskWatch>, report: Option<DiskReport>) {
+        let Some(report) = report else { return };
         let now = self.local.now();
         self.readings.lock().reports.insert(report.node, (report, now));
         let is_alive = self.local.seen.lock().0.alive.contains(&report.node);

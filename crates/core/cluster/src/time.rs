@@ -6,13 +6,10 @@ mod clock;
 mod vote;
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use thetis_catalog::Level;
-use thetis_replication::CallKind;
 use thetis_types::clock::{Agreement, Clock as _};
 use thetis_types::measure::Samples;
 use thetis_types::sync::mpsc;
@@ -20,6 +17,7 @@ use thetis_types::{map_of, thread};
 
 pub(crate) use self::clock::ClusterClock;
 use self::vote::{Reading, Readings, SKEW_MS_MAX};
+use crate::calls::{self, TimeResponse};
 use crate::local::{LOOK_EVERY, LocalNode};
 use crate::records::State;
 
@@ -28,13 +26,6 @@ const COMPARE_EVERY: Duration = Duration::from_secs(5);
 
 /// How long a comparison waits for responses. This also limits the error of a reading.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(3);
-
-/// A node's response, in milliseconds since 1970.
-#[derive(Serialize, Deserialize)]
-struct TimeResponse {
-    system_ms: i64,
-    agreed_ms: Option<i64>,
-}
 
 /// Keeps this node's [`ClusterClock`] at the time of the majority.
 pub(crate) struct TimeKeeper {
@@ -50,11 +41,10 @@ impl TimeKeeper {
     /// From now on other nodes can read this node's clock.
     pub(crate) fn share_time(&self) {
         let clock = Arc::clone(&self.clock);
-        self.local.replica_service.answer_calls(CallKind::Time, move |_| {
+        calls::TIME.serve(&self.local.replica_service, move |()| {
             let Reading { system, agreed } = clock.own_reading();
             let agreed_ms = agreed.map(|it| clock.time_of(it));
-            let response = TimeResponse { system_ms: clock.time_of(system), agreed_ms };
-            serde_json::to_vec(&response).unwrap_or_default()
+            Some(TimeResponse { system_ms: clock.time_of(system), agreed_ms })
         });
     }
 
@@ -116,7 +106,10 @@ impl TimeKeeper {
         let others = state.live_others(self.local.me).filter(|it| it.level >= Level::ONE_PORT);
         let clock = Arc::clone(&self.clock);
         self.local.ask_each("cluster-time", others, move |service, peer| {
-            read_clock(&clock, || service.call(peer, CallKind::Time, b""))
+            let sent_ms = clock.monotonic_ms();
+            let TimeResponse { system_ms, agreed_ms } = calls::TIME.send(service, peer, ())?;
+            let origin = |ms| clock.origin_of(ms, sent_ms);
+            Ok(Reading { system: origin(system_ms), agreed: agreed_ms.map(origin) })
         })
     }
 
@@ -150,13 +143,6 @@ impl TimeKeeper {
         let help = "1 if this node has a time that a majority of the nodes agreed on";
         into.gauge("cluster_clock_agreed", help, u64::from(!self.clock.lacks_agreement()));
     }
-}
-
-fn read_clock(clock: &ClusterClock, call: impl Fn() -> io::Result<Vec<u8>>) -> io::Result<Reading> {
-    let sent_ms = clock.monotonic_ms();
-    let TimeResponse { system_ms, agreed_ms } = serde_json::from_slice(&call()?)?;
-    let origin = |ms| clock.origin_of(ms, sent_ms);
-    Ok(Reading { system: origin(system_ms), agreed: agreed_ms.map(origin) })
 }
 
 /// The size of a skew, to the nearest second.

@@ -23,24 +23,7 @@ const IDLE_MAX: usize = 4;
 /// Bytes of one response.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;
 
-/// The kind of a call. The numbers are sent on the wire, so they are never reused; zero is reserved. A call may arrive
-/// twice, so it must change nothing.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(u8)]
-pub enum CallKind {
-    /// Records that a stream wrote in one of the node's shards before it moved.
-    EarlierPart = 1,
-    /// The load of the node and of its partitions.
-    Load = 2,
-    /// Asks the node to read some metadata keys again.
-    CatchUp = 3,
-    /// The time on the node.
-    Time = 4,
-    /// How long the disks of the two nodes take for a flush.
-    DiskDelay = 5,
-}
-
-type CallHandler = Arc<dyn Fn(&[u8]) -> Vec<u8> + Send + Sync>;
+type CallHandler = Arc<dyn Fn(Vec<u8>) -> Vec<u8> + Send + Sync>;
 
 #[derive(Default)]
 pub(crate) struct Calls {
@@ -53,17 +36,18 @@ impl ReplicaService {
     /// Registers `answer` as the handler for calls of this kind. It runs on the thread of each call's connection.
     pub fn answer_calls(
         &self,
-        kind: CallKind,
-        answer: impl Fn(&[u8]) -> Vec<u8> + Send + Sync + 'static,
+        kind: u8,
+        answer: impl Fn(Vec<u8>) -> Vec<u8> + Send + Sync + 'static,
     ) {
-        self.calls.handlers.write().insert(kind as u8, Arc::new(answer));
+        self.calls.handlers.write().insert(kind, Arc::new(answer));
     }
 
     /// The response of `peer` to a `request` of at most 4 MiB. Blocks.
     ///
     /// # Errors
     /// The node cannot be reached, refuses, or takes too long.
-    pub fn call(&self, peer: &Peer, kind: CallKind, request: &[u8]) -> io::Result<Vec<u8>> {
+    pub fn call(&self, peer: &Peer, kind: u8, request: Vec<u8>) -> io::Result<Vec<u8>> {
+        let request = &Data::new(request);
         let idle = self.calls.idle.lock().get_mut(peer).and_then(Vec::pop);
         let (socket, response) = match idle.map(|it| (exchange(&*it, kind, request), it)) {
             Some((Ok(response), socket)) => (socket, response),
@@ -101,7 +85,7 @@ impl ReplicaService {
                 let refusal = Refusal::failed("the node does not accept such calls yet");
                 return wire::send(&mut socket, &Response::Refused(refusal), &Data::default());
             };
-            let mut response = answer(&request);
+            let mut response = answer(request);
             loop {
                 let rest = response.split_off(response.len().min(DATA_BYTES_MAX));
                 let called = Response::Called { is_last: rest.is_empty() };
@@ -123,8 +107,8 @@ fn is_timeout(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock)
 }
 
-fn exchange(mut socket: &dyn Socket, kind: CallKind, request: &[u8]) -> io::Result<Vec<u8>> {
-    wire::send(&mut socket, &Request::Call { kind: kind as u8 }, &Data::new(request.to_vec()))?;
+fn exchange(mut socket: &dyn Socket, kind: u8, request: &Data) -> io::Result<Vec<u8>> {
+    wire::send(&mut socket, &Request::Call { kind }, request)?;
     let mut receiver = Receiver::new(socket);
     let mut response = Vec::new();
     while response.len() <= RESPONSE_BYTES_MAX {

@@ -63,7 +63,6 @@ mod verify;
 mod watch;
 mod wire;
 
-pub use calls::CallKind;
 pub use disk::{FollowerState, FollowerStatus, ReplicatedDisk};
 pub use floor::{Floor, Floors};
 pub use ids::{Member, Reach, ReplicaId, Usage, fences_needed, quorum};

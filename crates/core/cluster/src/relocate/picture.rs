@@ -9,7 +9,7 @@ use thetis_types::{ShardId, StreamId, map_of};
 
 use super::MovePlanner;
 use crate::Error;
-use crate::load::Report;
+use crate::calls::LoadReport;
 use crate::planner::replicas::{self, ReplicaMove, Replicated};
 use crate::planner::{NodePicture, PartitionPicture, Picture, PlannedMove, ShardPicture};
 use crate::records::{Purpose, State};
@@ -127,9 +127,9 @@ impl MovePlanner {
     }
 
     /// The nodes and shards of a picture.
-    fn frame(&self, reports: &BTreeMap<u32, Report>, state: &State) -> Picture {
-        let node = |(&node, report): (&u32, &Report)| {
-            let Report { load, disk, .. } = *report;
+    fn frame(&self, reports: &BTreeMap<u32, LoadReport>, state: &State) -> Picture {
+        let node = |(&node, report): (&u32, &LoadReport)| {
+            let LoadReport { load, disk, .. } = *report;
             (node, NodePicture { load, disk, partitions: 0, target: state.target(node) })
         };
         let shard = |&shard: &ShardId| {
