@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use thetis_catalog::{Defaults, Environment, Node};
-use thetis_cluster::{Balancing, Cluster, Host, Objects, Options, ReplicaService};
+use thetis_cluster::{BalancerHost, BalancerSettings, Cluster, Objects, Options, ReplicaService};
 use thetis_journal::Disk;
 use thetis_journal::sim::SimDisk;
 use thetis_meta::faults::{FaultRates, FaultyStore};
@@ -46,7 +46,7 @@ pub(super) struct Shared {
     /// In histories in which partitions move.
     pub(super) operators: Option<Arc<Operators>>,
     /// In histories in which nodes balance their load, and close and retire shards.
-    pub(super) balancing: Option<Balancing>,
+    pub(super) balancing: Option<BalancerSettings>,
     /// Whether the journals regroup their files.
     pub(super) regroups: bool,
     pub(super) rack_of: fn(u32) -> Option<String>,
@@ -138,7 +138,7 @@ fn keep_regrouping(cluster: &Arc<Cluster>, line: Arc<Line>, tally: Arc<Tally>) {
 /// refuses to do once it is removed.
 struct KeepsMembers;
 
-impl Host for KeepsMembers {
+impl BalancerHost for KeepsMembers {
     fn remove_member(&self, _name: u64) -> Result<(), MetaError> {
         Err(Refusal::Fenced.into())
     }

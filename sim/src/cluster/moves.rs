@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_catalog::{Catalog, StoredPlace, View, places_key};
-use thetis_cluster::Balancing;
+use thetis_cluster::BalancerSettings;
 use thetis_meta::{KeyRange, MetaStore as _, PAGE_ITEMS_MAX};
 use thetis_types::StreamId;
 
@@ -30,11 +30,11 @@ impl Site {
 
     /// Each node that is added from now on balances, far more eagerly than by default. Some have shards that are soon full.
     pub(super) fn balance_eagerly(&mut self) {
-        self.shared.balancing = Some(Balancing {
+        self.shared.balancing = Some(BalancerSettings {
             interval: Duration::from_secs(1),
             load_min: 1,
             shard_bytes_max: one_of(&[500_000, u64::MAX]),
-            ..Balancing::default()
+            ..BalancerSettings::default()
         });
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use thetis_cluster::Balancing;
+use thetis_cluster::BalancerSettings;
 use thetis_types::{schedule, thread};
 
 use super::clients::served;
@@ -19,7 +19,8 @@ const TAKEOVERS_MAX: Duration = Duration::from_secs(30);
 
 pub(super) fn play(site: &mut Site, nodes: u32) {
     let interval = 4 * SECOND;
-    site.shared.balancing = Some(Balancing { interval, load_min: 1, ..Balancing::default() });
+    site.shared.balancing =
+        Some(BalancerSettings { interval, load_min: 1, ..BalancerSettings::default() });
     site.shared.rack_of = |node| Some(format!("rack-{}", node % RACKS));
     (0..RACKS).for_each(|_| site.add());
     let partitions = nodes as usize * PARTITIONS_MEAN;

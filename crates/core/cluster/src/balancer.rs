@@ -24,7 +24,7 @@ use thetis_types::{ShardId, jobs};
 
 use crate::Error;
 use crate::assign::Assigning;
-use crate::host::{Balancing, Host};
+use crate::host::{BalancerHost, BalancerSettings};
 use crate::load::Meter;
 use crate::local::LOOK_EVERY;
 use crate::records::{Purpose, State};
@@ -50,8 +50,8 @@ struct Balancer {
     round_failures: [Option<String>; 2],
     server: Arc<ShardServer>,
     moves: Arc<MovePlanner>,
-    host: Arc<dyn Host>,
-    settings: Balancing,
+    host: Arc<dyn BalancerHost>,
+    settings: BalancerSettings,
     meter: Meter,
     retiring: Retiring,
     upkeep: Upkeep,
@@ -66,8 +66,8 @@ pub(crate) fn start(
     jobs: &Jobs,
     server: Arc<ShardServer>,
     moves: Arc<MovePlanner>,
-    settings: Balancing,
-    host: Arc<dyn Host>,
+    settings: BalancerSettings,
+    host: Arc<dyn BalancerHost>,
 ) -> Result<(), Error> {
     moves.history.lock().settings = settings;
     server.catalog.earlier_parts.set_drain_rate(settings.drain_bytes_per_second);

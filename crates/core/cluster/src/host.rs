@@ -13,7 +13,7 @@ use crate::planner::DiskUse;
 
 /// How a cluster is balanced. It should be the same on all nodes.
 #[derive(Clone, Copy, Debug)]
-pub struct Balancing {
+pub struct BalancerSettings {
     /// Whether load and full disks move partitions and replicas without an operator.
     pub is_automatic: bool,
     /// The time between two measurements.
@@ -26,9 +26,9 @@ pub struct Balancing {
     pub drain_bytes_per_second: u64,
 }
 
-impl Default for Balancing {
-    fn default() -> Balancing {
-        Balancing {
+impl Default for BalancerSettings {
+    fn default() -> BalancerSettings {
+        BalancerSettings {
             is_automatic: true,
             interval: Duration::from_secs(10),
             load_min: 1 << 20,
@@ -39,7 +39,7 @@ impl Default for Balancing {
 }
 
 /// What balancing needs of the node around the cluster. The defaults suit one without real disks, BookKeeper or votes.
-pub trait Host: Send + Sync {
+pub trait BalancerHost: Send + Sync {
     /// How full the data directory's file system is.
     fn disk_use(&self) -> Option<DiskUse> {
         None
@@ -88,4 +88,4 @@ pub trait Host: Send + Sync {
     }
 }
 
-impl Host for () {}
+impl BalancerHost for () {}

@@ -112,7 +112,7 @@ pub use directories::Directories;
 pub use error::Error;
 pub use forced::{Election, Loss, Survival, keep_only, survival};
 pub use health::ClusterHealth;
-pub use host::{Balancing, Host};
+pub use host::{BalancerHost, BalancerSettings};
 pub use objects::Objects;
 pub use operator::OperatorActions;
 pub use overview::{ClusterOverview, NodeOverview, ShardOverview};
@@ -122,7 +122,7 @@ pub use planner::{DiskUse, PlannedMove, Reason};
 pub use reboot::Boot;
 pub use records::Purpose;
 pub use relocate::{MovePlanner, NodeLoad, Rebalancing};
-pub use replaced::Absences;
+pub use replaced::AbsenceTracker;
 pub use server::ShardServer;
 pub use slow_disk::{DiskState, DiskWatch};
 pub use storage::ShardStorage;
@@ -180,7 +180,7 @@ pub struct Options {
 pub struct Cluster {
     local: Arc<LocalNode>,
     pub storage: Arc<ShardStorage>,
-    pub absences: Arc<Absences>,
+    pub absences: Arc<AbsenceTracker>,
     pub server: Arc<ShardServer>,
     pub disk_watch: Arc<DiskWatch>,
     pub twin_watch: Arc<TwinWatch>,
@@ -270,14 +270,15 @@ impl Cluster {
     ) -> Cluster {
         let ShardStorage { local, catalog, .. } = &*storage;
         let has_shared_storage = storage.objects.is_some() || storage.bookkeeper.is_some();
-        let absences = Absences::new(local, storage.has_external_metadata && has_shared_storage);
+        let absences =
+            AbsenceTracker::new(local, storage.has_external_metadata && has_shared_storage);
         let server = ShardServer::new(local, catalog, &storage, &absences);
         let disk_watch = Arc::new(DiskWatch::new(local.clone(), presence.control.clone()));
         let twin_watch = TwinWatch::new(local, &server, &presence.control, record);
         let reconciler = Arc::new(ShardReconciler {
             local: local.clone(),
             server: server.clone(),
-            takeovers: takeover::Takeovers::new(local, &absences),
+            takeovers: takeover::TakeoverRunner::new(local, &absences),
             twin_watch: twin_watch.clone(),
             fitness: fitness::FitnessWatch::new(local, &server, &disk_watch, reboot_wait),
             time_keeper: time_keeper.clone(),
@@ -347,7 +348,11 @@ impl Cluster {
     ///
     /// # Errors
     /// No thread can be started.
-    pub fn start_balancing(&self, settings: Balancing, host: Arc<dyn Host>) -> Result<(), Error> {
+    pub fn start_balancing(
+        &self,
+        settings: BalancerSettings,
+        host: Arc<dyn BalancerHost>,
+    ) -> Result<(), Error> {
         balancer::start(&self.jobs, self.server.clone(), self.moves.clone(), settings, host)
     }
 

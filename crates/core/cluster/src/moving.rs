@@ -11,9 +11,9 @@ use crate::calls;
 use crate::local::LocalNode;
 
 /// Weak, because the catalog has this.
-struct Leaders(Weak<LocalNode>, Weak<Catalog>);
+struct ShardLeaders(Weak<LocalNode>, Weak<Catalog>);
 
-impl ShardCalls for Leaders {
+impl ShardCalls for ShardLeaders {
     fn call(&self, shard: ShardId, request: &[u8]) -> io::Result<Vec<u8>> {
         let node = self.0.upgrade().zip(self.1.upgrade());
         let (local, catalog) = node.ok_or_else(|| io::Error::other("this node stops"))?;
@@ -30,7 +30,7 @@ impl ShardCalls for Leaders {
 
 /// From now on this node reads earlier parts on other nodes, and they read those here.
 pub(crate) fn share_parts(local: &Arc<LocalNode>, catalog: &Arc<Catalog>) {
-    let leaders = Leaders(Arc::downgrade(local), Arc::downgrade(catalog));
+    let leaders = ShardLeaders(Arc::downgrade(local), Arc::downgrade(catalog));
     catalog.earlier_parts.set_calls(Arc::new(leaders));
     let catalog = Arc::downgrade(catalog);
     calls::EARLIER_PART.serve(&local.replica_service, move |request| {

@@ -10,7 +10,7 @@ use thetis_types::{ShardId, planted};
 
 use crate::local::LocalNode;
 use crate::records::{self, Purpose, State};
-use crate::replaced::Absences;
+use crate::replaced::AbsenceTracker;
 use crate::shards::{change_shard, close_shard};
 use crate::{Error, level};
 
@@ -38,11 +38,11 @@ pub(crate) fn forget_node(meta: &dyn MetaStore, node: u32) -> Result<(), Error> 
 /// The changes of nodes and leaders that an operator can ask for.
 pub struct OperatorActions {
     pub(crate) local: Arc<LocalNode>,
-    absences: Arc<Absences>,
+    absences: Arc<AbsenceTracker>,
 }
 
 impl OperatorActions {
-    pub(crate) fn new(local: &Arc<LocalNode>, absences: &Arc<Absences>) -> Arc<Self> {
+    pub(crate) fn new(local: &Arc<LocalNode>, absences: &Arc<AbsenceTracker>) -> Arc<Self> {
         Arc::new(Self { local: local.clone(), absences: absences.clone() })
     }
 

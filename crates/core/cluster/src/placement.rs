@@ -13,7 +13,7 @@ use thetis_types::{ColdSort, ShardId, set_of};
 use crate::identity::distinct;
 use crate::local::LocalNode;
 use crate::records::{ReplicaRecord, State};
-use crate::replaced::Absences;
+use crate::replaced::AbsenceTracker;
 use crate::served::has_quorum;
 
 /// The replicas of a shard as its leader wants them.
@@ -48,7 +48,7 @@ impl Plan {
         &mut self,
         shard: ShardId,
         local: &LocalNode,
-        absences: &Absences,
+        absences: &AbsenceTracker,
         state: &State,
     ) -> Vec<u32> {
         let now = local.now();

@@ -17,7 +17,7 @@ use crate::presence::miss_others;
 use crate::records::State;
 use crate::served::Served;
 use crate::server::ShardServer;
-use crate::takeover::Takeovers;
+use crate::takeover::TakeoverRunner;
 use crate::time::TimeKeeper;
 use crate::twin::TwinWatch;
 
@@ -25,7 +25,7 @@ use crate::twin::TwinWatch;
 pub(crate) struct ShardReconciler {
     pub(crate) local: Arc<LocalNode>,
     pub(crate) server: Arc<ShardServer>,
-    pub(crate) takeovers: Arc<Takeovers>,
+    pub(crate) takeovers: Arc<TakeoverRunner>,
     pub(crate) twin_watch: Arc<TwinWatch>,
     pub(crate) fitness: Arc<FitnessWatch>,
     pub(crate) time_keeper: Arc<TimeKeeper>,

@@ -20,7 +20,7 @@ pub(crate) use thetis_replication::Floor;
 const NODES: Table<NodeRecord, Error> = Table::json(&keyspace::NODES);
 pub(crate) const TERMS: Table<Term, Error> = Table::json(&keyspace::TERMS);
 pub(crate) const REPLICAS: Table<Vec<ReplicaRecord>, Error> = Table::json(&keyspace::REPLICAS);
-pub(crate) const HEIRS: Table<Heir, Error> = Table::json(&keyspace::HEIRS);
+pub(crate) const NEXT_LEADERS: Table<NextLeader, Error> = Table::json(&keyspace::HEIRS);
 pub(crate) const STATUSES: Table<Status, Error> = Table::json(&keyspace::SHARD_STATUSES);
 pub(crate) const SHARDS: Table<ShardRecord, Error> = Table::json(&keyspace::SHARDS);
 const LEVEL: Table<LevelRecord, Error> = Table::json(&keyspace::CLUSTER_LEVEL);
@@ -48,8 +48,8 @@ pub(crate) fn replicas_key(shard: ShardId) -> Key {
 }
 
 /// The node to which the owner of a shard is about to hand it over.
-pub(crate) fn heir_key(shard: ShardId) -> Key {
-    HEIRS.key().number(shard.0.into())
+pub(crate) fn next_leader_key(shard: ShardId) -> Key {
+    NEXT_LEADERS.key().number(shard.0.into())
 }
 
 /// What the leader of a shard last reported of its replicas.
@@ -175,7 +175,7 @@ impl Term {
 
 /// A planned move. It says nothing of terms after the next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Heir {
+pub(crate) struct NextLeader {
     /// That of the owner who hands over.
     pub(crate) epoch: u64,
     pub(crate) node: u32,
@@ -283,7 +283,7 @@ pub(crate) struct State {
     pub(crate) replicas: BTreeMap<ShardId, Vec<ReplicaRecord>>,
     pub(crate) statuses: BTreeMap<ShardId, Status>,
     pub(crate) status_versions: BTreeMap<ShardId, Version>,
-    pub(crate) heirs: BTreeMap<ShardId, Heir>,
+    pub(crate) next_leaders: BTreeMap<ShardId, NextLeader>,
     /// Changes whenever an operator asks for shards to be spread.
     pub(crate) balance: Version,
     pub(crate) level: Level,
@@ -396,7 +396,9 @@ impl State {
                 "copies" => {
                     state.replicas.insert(shard, REPLICAS.decode_at(key, &stored.value)?);
                 }
-                "heir" => drop(state.heirs.insert(shard, HEIRS.decode_at(key, &stored.value)?)),
+                "heir" => drop(
+                    state.next_leaders.insert(shard, NEXT_LEADERS.decode_at(key, &stored.value)?),
+                ),
                 "status" => {
                     state.statuses.insert(shard, STATUSES.decode_at(key, &stored.value)?);
                     state.status_versions.insert(shard, stored.version);
@@ -417,9 +419,9 @@ impl State {
     pub(crate) fn view(&self) -> View {
         let shard = |(shard, (term, _)): (&ShardId, &(Term, Version))| {
             let replicas = self.replicas.get(shard).map(Vec::as_slice).unwrap_or_default();
-            let is_meant = |heir: &&Heir| match term.owner {
-                Some(owner) if owner == heir.node => heir.epoch + 1 == term.epoch,
-                Some(_) => heir.epoch == term.epoch,
+            let is_meant = |next: &&NextLeader| match term.owner {
+                Some(owner) if owner == next.node => next.epoch + 1 == term.epoch,
+                Some(_) => next.epoch == term.epoch,
                 None => false,
             };
             let mut awaited = self.record(*shard).replicas;
@@ -429,7 +431,7 @@ impl State {
             });
             let shard_now = Shard {
                 owner: term.owner,
-                heir: self.heirs.get(shard).filter(is_meant).map(|heir| heir.node),
+                heir: self.next_leaders.get(shard).filter(is_meant).map(|next| next.node),
                 epoch: u32::try_from(term.epoch).unwrap_or(u32::MAX),
                 replicas: replicas.iter().map(|replica| replica.node).collect(),
                 in_sync: self.in_sync(*shard),
@@ -463,7 +465,7 @@ mod tests {
     #[test]
     fn clients_are_sent_to_the_next_owner_from_when_it_is_planned() {
         let shard = ShardId(0);
-        let leader = |epoch, owner, heir| {
+        let leader = |epoch, owner, next| {
             let mut state = State::default();
             for id in 1..=2 {
                 let kafka = ("localhost".to_owned(), 9092);
@@ -481,18 +483,18 @@ mod tests {
                 state.alive.insert(id);
             }
             state.terms.insert(shard, (Term::new(epoch, owner), Version(1)));
-            state.heirs.insert(shard, heir);
+            state.next_leaders.insert(shard, next);
             let view = state.view();
             let (leader, epoch) = view.leader(shard);
             (leader.map(|node| node.id), epoch, view.shards[&shard].heir)
         };
         // Planned, done, and what it says of later terms.
-        let heir = Heir { epoch: 3, node: 2 };
-        assert_eq!(leader(3, Some(1), heir), (Some(2), 4, Some(2)));
-        assert_eq!(leader(4, Some(2), heir), (Some(2), 4, Some(2)));
-        assert_eq!(leader(4, None, heir), (None, 4, None));
-        assert_eq!(leader(4, Some(1), heir), (Some(1), 4, None));
-        assert_eq!(leader(5, Some(2), heir), (Some(2), 5, None));
+        let next = NextLeader { epoch: 3, node: 2 };
+        assert_eq!(leader(3, Some(1), next), (Some(2), 4, Some(2)));
+        assert_eq!(leader(4, Some(2), next), (Some(2), 4, Some(2)));
+        assert_eq!(leader(4, None, next), (None, 4, None));
+        assert_eq!(leader(4, Some(1), next), (Some(1), 4, None));
+        assert_eq!(leader(5, Some(2), next), (Some(2), 5, None));
     }
 
     /// What the next release adds is no reason for this one to lose sight of a node.

@@ -12,9 +12,9 @@ use thetis_types::retry::DoublingBackoff;
 use thetis_types::sync::Mutex;
 use thetis_types::{ShardId, StreamId, map_of, thread};
 
-use self::picture::Detail;
+use self::picture::SurveyDetail;
 use crate::Error;
-use crate::host::Balancing;
+use crate::host::BalancerSettings;
 use crate::load::LoadReports;
 use crate::local::LocalNode;
 use crate::overview::ShardOverview;
@@ -66,7 +66,7 @@ fn target(node: u32, state: &State) -> Result<ShardId, Error> {
 /// What the balancing job shares with operators.
 #[derive(Default)]
 pub(crate) struct MoveHistory {
-    pub(crate) settings: Balancing,
+    pub(crate) settings: BalancerSettings,
     /// The moves that were requested and not made, at the last look.
     pub(crate) requested: Vec<(StreamId, MoveRequest)>,
     /// When partitions have last moved, by the monotonic clock.
@@ -188,7 +188,7 @@ impl MovePlanner {
         state.check_level()?;
         self.catalog.refresh()?;
         self.catalog.moves.refresh_places()?;
-        let survey = self.survey(Detail::All, &state)?;
+        let survey = self.survey(SurveyDetail::All, &state)?;
         let moves = planner::plan(&survey.picture, Steps { disks: true, load: true, counts: true });
         let replicas = survey.replica_moves(true, &state);
         if !is_dry_run {

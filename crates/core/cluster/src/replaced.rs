@@ -14,11 +14,11 @@ use crate::records::{NodeRecord, ReplicaRecord, State};
 /// How long a stopped node may take to restart before a node at another address counts as its replacement.
 const RESTART_MAX: Duration = Duration::from_secs(15);
 
-/// How long a node may be away before its replicas are made elsewhere, unless [`Absences::set_replace_after`] says otherwise.
+/// How long a node may be away before its replicas are made elsewhere, unless [`AbsenceTracker::set_replace_after`] says otherwise.
 const REPLACED_AFTER: Duration = Duration::from_secs(600);
 
 /// How long nodes have been away, and when they count as lost.
-pub struct Absences {
+pub struct AbsenceTracker {
     local: Arc<LocalNode>,
     /// Whether the metadata is outside the nodes, and records can be.
     pub(crate) is_disposable: bool,
@@ -27,7 +27,7 @@ pub struct Absences {
     since: Mutex<BTreeMap<u32, Duration>>,
 }
 
-impl Absences {
+impl AbsenceTracker {
     pub(crate) fn new(local: &Arc<LocalNode>, is_disposable: bool) -> Arc<Self> {
         Arc::new(Self {
             local: local.clone(),

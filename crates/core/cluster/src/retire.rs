@@ -21,7 +21,7 @@ use thetis_replication::Usage;
 use thetis_types::sync::Mutex;
 use thetis_types::{ShardId, jobs, planted, set_of, thread};
 
-use crate::host::Host;
+use crate::host::BalancerHost;
 use crate::local::LocalNode;
 use crate::records::{self, Purpose, REPLICAS, Retirement, State, Term};
 use crate::served::Served;
@@ -109,7 +109,7 @@ impl Retiring {
     pub(crate) fn look_after_retired(
         &self,
         server: &Arc<ShardServer>,
-        host: &Arc<dyn Host>,
+        host: &Arc<dyn BalancerHost>,
         named: &BTreeSet<ShardId>,
         state: &Arc<State>,
     ) {
@@ -137,7 +137,12 @@ impl Retiring {
     }
 
     /// Deletes this node's replicas of retired shards, and those that their shards have given up.
-    pub(crate) fn erase_replicas(&mut self, local: &LocalNode, host: &dyn Host, state: &State) {
+    pub(crate) fn erase_replicas(
+        &mut self,
+        local: &LocalNode,
+        host: &dyn BalancerHost,
+        state: &State,
+    ) {
         let now = local.now();
         let known = std::mem::take(&mut self.unused);
         let here = host.directories().into_iter().filter(|shard| !self.kept.contains(shard));
@@ -198,7 +203,7 @@ fn retire(server: &ShardServer, served: &Served) -> Result<(), Error> {
 /// Deletes what a retired shard has outside its replicas. Any number of nodes may do this at once.
 fn erase(
     server: &ShardServer,
-    host: &dyn Host,
+    host: &dyn BalancerHost,
     shard: ShardId,
     term: &Term,
     version: Version,
@@ -217,7 +222,7 @@ fn erase(
     }
     host.erase_ledgers(&meta, &identity)?;
     thetis_stream::erase_streams(&*meta)?;
-    let keys = [records::replicas_key, records::status_key, records::heir_key];
+    let keys = [records::replicas_key, records::status_key, records::next_leader_key];
     let deletions = keys.map(|key| Write::delete(key(shard)).guarded_by(guard.clone()));
     write_all(whole, deletions.into())?;
     write_term(

@@ -18,8 +18,10 @@ use crate::Error;
 use crate::local::LocalNode;
 use crate::placement::Plan;
 use crate::reached::Reached;
-use crate::records::{HEIRS, Heir, ReplicaRecord, State, Term, heir_key, read_replicas, term_key};
-use crate::replaced::Absences;
+use crate::records::{
+    NEXT_LEADERS, NextLeader, ReplicaRecord, State, Term, next_leader_key, read_replicas, term_key,
+};
+use crate::replaced::AbsenceTracker;
 use crate::served::{JournalUse, Served, has_quorum, members};
 use crate::storage::{ShardStorage, accept_older_journal};
 use crate::takeover::write_term;
@@ -34,7 +36,7 @@ pub struct ShardServer {
     pub(crate) local: Arc<LocalNode>,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) storage: Arc<ShardStorage>,
-    pub(crate) absences: Arc<Absences>,
+    pub(crate) absences: Arc<AbsenceTracker>,
     /// The last term of each shard that this node has begun, perhaps in an earlier process. Whatever ended it, the node
     /// does not begin it again: it takes the shard over, as from a lost node.
     past: Mutex<BTreeMap<ShardId, u64>>,
@@ -48,7 +50,7 @@ impl ShardServer {
         local: &Arc<LocalNode>,
         catalog: &Arc<Catalog>,
         storage: &Arc<ShardStorage>,
-        absences: &Arc<Absences>,
+        absences: &Arc<AbsenceTracker>,
     ) -> Arc<Self> {
         Arc::new(Self {
             local: local.clone(),
@@ -261,8 +263,9 @@ impl ShardServer {
 
     /// Announces the next leader to all nodes, and through them to clients, while this node still serves the shard.
     fn announce(&self, served: &Served, next_leader: u32) {
-        let record = HEIRS.encode(&Heir { epoch: served.epoch, node: next_leader });
-        let write = Write::put(heir_key(served.shard), record).guarded_by(served.guard.clone());
+        let record = NEXT_LEADERS.encode(&NextLeader { epoch: served.epoch, node: next_leader });
+        let write =
+            Write::put(next_leader_key(served.shard), record).guarded_by(served.guard.clone());
         match self.local.meta().write(write) {
             Ok(_) => thread::sleep(NOTICE),
             // Clients find the new node by asking.

@@ -23,7 +23,7 @@ use crate::Error;
 use crate::identity::{Responses, elsewhere};
 use crate::local::LocalNode;
 use crate::records::{ReplicaRecord, State, TERMS, Term, read_replicas, term_key};
-use crate::replaced::Absences;
+use crate::replaced::AbsenceTracker;
 
 /// How long a takeover waits for a replica that it needs.
 const FENCE_MAX: Duration = Duration::from_secs(60);
@@ -105,17 +105,17 @@ impl Fenced {
 }
 
 /// Decides when this node looks for a new leader of a shard, and does so.
-pub(crate) struct Takeovers {
+pub(crate) struct TakeoverRunner {
     local: Arc<LocalNode>,
-    absences: Arc<Absences>,
+    absences: Arc<AbsenceTracker>,
     /// The last term of each shard that this node has given to a leader, and when by the monotonic clock.
     given: Mutex<BTreeMap<ShardId, (u64, Duration)>>,
     /// The epoch in which each shard was found without a leader, and when by the monotonic clock.
     lost: Mutex<BTreeMap<ShardId, (u64, Duration)>>,
 }
 
-impl Takeovers {
-    pub(crate) fn new(local: &Arc<LocalNode>, absences: &Arc<Absences>) -> Arc<Self> {
+impl TakeoverRunner {
+    pub(crate) fn new(local: &Arc<LocalNode>, absences: &Arc<AbsenceTracker>) -> Arc<Self> {
         Arc::new(Self {
             local: local.clone(),
             absences: absences.clone(),

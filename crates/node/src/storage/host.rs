@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use thetis_bookkeeper::client::Client;
-use thetis_cluster::{Balancing, DiskUse, Host};
+use thetis_cluster::{BalancerHost, BalancerSettings, DiskUse};
 use thetis_meta::{MetaError, MetaStore};
 use thetis_types::ShardId;
 use thetis_wal::ownership::Identity;
@@ -15,8 +15,8 @@ use super::metadata::Metadata;
 use super::{journal_of, journals_in};
 use crate::config::settings::Settings;
 
-pub(super) fn balancing(settings: &Settings) -> Balancing {
-    Balancing {
+pub(super) fn balancing(settings: &Settings) -> BalancerSettings {
+    BalancerSettings {
         is_automatic: settings.cluster_balance,
         interval: settings.cluster_balance_interval,
         load_min: settings.cluster_balance_above.0,
@@ -31,7 +31,7 @@ pub(super) struct NodeHost {
     pub(super) bookies: Option<Arc<Client>>,
 }
 
-impl Host for NodeHost {
+impl BalancerHost for NodeHost {
     /// As `df` counts: blocks that only root may use are left out.
     fn disk_use(&self) -> Option<DiskUse> {
         let stat = rustix::fs::statvfs(&self.data).ok()?;

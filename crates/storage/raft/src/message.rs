@@ -30,13 +30,13 @@ pub(crate) enum Request {
     Call(Call),
     /// Part of version 1, but no release sends it.
     Follow,
-    /// [`Whereabouts`]. A member before 0.6.0 closes the connection.
+    /// [`MemberLocation`]. A member before 0.6.0 closes the connection.
     Locate(MemberId),
 }
 
 /// What a member knows of addresses.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Whereabouts {
+pub(crate) struct MemberLocation {
     /// Where it has last seen the member that was asked for.
     pub(crate) seen_at: Option<String>,
     /// The address that its own process advertises.

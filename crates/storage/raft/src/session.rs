@@ -16,7 +16,9 @@ use tokio::task::block_in_place;
 use crate::elections;
 use crate::frame::{self, Hello, MESSAGE_BYTES_MAX, Verdict, Welcome};
 use crate::machine::SnapshotRows;
-use crate::message::{Appended, Broken, Call, Failure, MembersChange, Reply, Request, Whereabouts};
+use crate::message::{
+    Appended, Broken, Call, Failure, MemberLocation, MembersChange, Reply, Request,
+};
 use crate::peers::probe_request;
 use crate::run::Run;
 use crate::types::{ClusterId, MemberId, Types, decode, encode};
@@ -115,7 +117,7 @@ impl Host {
                 let what = format!("the response has {} bytes; send smaller batches", answer.len());
                 encode(&Err::<Reply, _>(Failure::Unknown(what)))
             }
-            Request::Locate(member) => encode(&Whereabouts {
+            Request::Locate(member) => encode(&MemberLocation {
                 seen_at: run.links.addresses.of(member),
                 own: self.address.to_string(),
             }),

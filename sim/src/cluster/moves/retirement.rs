@@ -1,7 +1,7 @@
 //! The steps for the rules about a shard that retires: that of a fourth node, which is decommissioned.
 
 use thetis_catalog::{MoveRequest, move_requests_key};
-use thetis_cluster::Balancing;
+use thetis_cluster::BalancerSettings;
 use thetis_meta::Key;
 use thetis_types::{ShardId, thread};
 
@@ -15,7 +15,8 @@ const D: u32 = 4;
 const SHARD_OF_D: ShardId = ShardId(D - 1);
 
 fn set_up(site: &mut Site) {
-    site.shared.balancing = Some(Balancing { is_automatic: false, ..Balancing::default() });
+    site.shared.balancing =
+        Some(BalancerSettings { is_automatic: false, ..BalancerSettings::default() });
     site.found(D);
 }
 

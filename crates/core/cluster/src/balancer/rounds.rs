@@ -7,11 +7,11 @@ use std::time::Duration;
 use thetis_types::{StreamId, map_of, set_of};
 
 use crate::Error;
-use crate::host::Balancing;
+use crate::host::BalancerSettings;
 use crate::planner::{self, PlannedMove, Reason, Steps};
 use crate::records::{Purpose, State};
 use crate::relocate::MovePlanner;
-use crate::relocate::picture::{Detail, Survey};
+use crate::relocate::picture::{LoadSurvey, SurveyDetail};
 
 /// Rounds in a row in which something must be seen. After a move, the third has measurements that all began after it.
 const ROUNDS_MIN: u32 = 3;
@@ -51,7 +51,7 @@ impl Rounds {
     pub(super) fn round(
         &mut self,
         mover: &MovePlanner,
-        settings: &Balancing,
+        settings: &BalancerSettings,
         state: &State,
     ) -> Result<(), Error> {
         let is_ready = self.are_nodes_ready(mover, state);
@@ -63,7 +63,7 @@ impl Rounds {
         if std::mem::replace(&mut self.takers, takers) != self.takers {
             self.rest_from = mover.local.now();
         }
-        let survey = mover.survey(Detail::Reported(&self.resting(mover)), state)?;
+        let survey = mover.survey(SurveyDetail::Reported(&self.resting(mover)), state)?;
         let mut steps = Steps::default();
         if settings.is_automatic {
             let is_draining = state.statuses.values().any(|status| status.draining > 0);
@@ -79,7 +79,7 @@ impl Rounds {
         if !self.are_nodes_ready(mover, state) {
             return Ok(());
         }
-        let survey = mover.survey(Detail::Reported(&BTreeSet::new()), state)?;
+        let survey = mover.survey(SurveyDetail::Reported(&BTreeSet::new()), state)?;
         self.request(mover, &planner::plan(&survey.picture, Steps::default()))
     }
 
@@ -115,7 +115,7 @@ impl Rounds {
     fn even_replicas(
         &mut self,
         mover: &MovePlanner,
-        survey: &Survey,
+        survey: &LoadSurvey,
         state: &State,
     ) -> Result<(), Error> {
         let is_busy = self.busy.note(set_of(survey.picture.is_busy().then_some(mover.local.me)));

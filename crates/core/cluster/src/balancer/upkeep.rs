@@ -8,13 +8,13 @@ use thetis_meta::MetaStore;
 use thetis_types::ShardId;
 
 use crate::Error;
-use crate::host::Host;
+use crate::host::BalancerHost;
 use crate::local::LocalNode;
 use crate::operator::forget_node;
 use crate::planner::votes::{self, Member};
 use crate::records::{Purpose, ShardRecord, State};
 use crate::recovered::Recovered;
-use crate::replaced::Absences;
+use crate::replaced::AbsenceTracker;
 use crate::shards::{change_shard, close_shard, first_shard, found_further};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -69,7 +69,7 @@ impl Upkeep {
     pub(super) fn shards(
         &mut self,
         local: &LocalNode,
-        absences: &Absences,
+        absences: &AbsenceTracker,
         seen: &State,
     ) -> Result<(), Error> {
         let now = local.now();
@@ -112,7 +112,11 @@ impl Upkeep {
 }
 
 /// Removes the decommissioned nodes that have nothing left and have stopped, and changes one vote.
-pub(super) fn nodes(meta: &dyn MetaStore, host: &dyn Host, state: &State) -> Result<(), Error> {
+pub(super) fn nodes(
+    meta: &dyn MetaStore,
+    host: &dyn BalancerHost,
+    state: &State,
+) -> Result<(), Error> {
     let has_replica = |id: u32| state.replicas.values().flatten().any(|replica| replica.node == id);
     for &gone in state.leaving.iter().filter(|it| !state.alive.contains(it) && !has_replica(**it)) {
         // Its membership first: without its record, another try would not find its name.

@@ -11,7 +11,7 @@ use crate::Error;
 use crate::identity::fence_node;
 use crate::local::LocalNode;
 use crate::records::{REPLICAS, ReplicaRecord, State, replicas_key};
-use crate::replaced::Absences;
+use crate::replaced::AbsenceTracker;
 use crate::served::{Served, members};
 
 /// How long a replica on a live node may be unreachable before the leader checks whether its disk was replaced.
@@ -32,7 +32,12 @@ impl Served {
 
     /// Maintains the replicas for as long as the shard is served. Runs in its own thread, because a step may wait long
     /// for a node that hangs.
-    pub(crate) fn keep_replicas(&self, local: &LocalNode, absences: &Absences, mut plan: Plan) {
+    pub(crate) fn keep_replicas(
+        &self,
+        local: &LocalNode,
+        absences: &AbsenceTracker,
+        mut plan: Plan,
+    ) {
         loop {
             thread::sleep(STEP_EVERY);
             if self.disk.is_stopped() || local.is_over() {
@@ -62,7 +67,7 @@ impl Served {
     fn next_step(
         &self,
         local: &LocalNode,
-        absences: &Absences,
+        absences: &AbsenceTracker,
         state: &State,
         plan: &mut Plan,
     ) -> Result<(), Error> {

@@ -17,14 +17,14 @@ use crate::shards::change_shard;
 
 /// Which partitions a picture shows besides those that have to leave their shards.
 #[derive(Clone, Copy)]
-pub(crate) enum Detail<'a> {
+pub(crate) enum SurveyDetail<'a> {
     /// Those that their nodes report; these ones rest.
     Reported(&'a BTreeSet<StreamId>),
     All,
 }
 
 /// A picture, and the shards with pinned partitions.
-pub(crate) struct Survey {
+pub(crate) struct LoadSurvey {
     pub(crate) picture: Picture,
     pinned: BTreeSet<ShardId>,
 }
@@ -53,7 +53,7 @@ impl State {
     }
 }
 
-impl Survey {
+impl LoadSurvey {
     /// The replicas that should move.
     pub(crate) fn replica_moves(&self, evens_out: bool, state: &State) -> Vec<ReplicaMove> {
         let replicated = |shard: ShardId| {
@@ -77,7 +77,11 @@ impl Survey {
 
 impl MovePlanner {
     /// Asks the nodes, and looks at all partitions. Those that are about to move count for their next leader.
-    pub(crate) fn survey(&self, detail: Detail<'_>, state: &State) -> Result<Survey, Error> {
+    pub(crate) fn survey(
+        &self,
+        detail: SurveyDetail<'_>,
+        state: &State,
+    ) -> Result<LoadSurvey, Error> {
         let requested = map_of(self.read_requested()?);
         let mut reports = self.load.reports(false, state);
         if reports.values().any(|report| report.disk.is_some_and(|disk| disk.is_full())) {
@@ -104,9 +108,9 @@ impl MovePlanner {
                 }
                 picture.nodes.entry(node).and_modify(|it| it.partitions += 1);
                 let is_resting = match detail {
-                    Detail::All => false,
+                    SurveyDetail::All => false,
                     _ if report.is_none() && state.purpose(shard) == Purpose::Open => continue,
-                    Detail::Reported(resting) => resting.contains(&stream),
+                    SurveyDetail::Reported(resting) => resting.contains(&stream),
                 };
                 let earlier = report.into_iter().flat_map(|report| &report.earlier);
                 picture.partitions.push(PartitionPicture {
@@ -123,7 +127,7 @@ impl MovePlanner {
                 });
             }
         }
-        Ok(Survey { picture, pinned })
+        Ok(LoadSurvey { picture, pinned })
     }
 
     /// The nodes and shards of a picture.

@@ -13,13 +13,17 @@ use thetis_types::{ShardId, StreamId};
 use crate::records::{Retirement, State, level_key};
 use crate::shards::FURTHER_SHARDS;
 use crate::tests::nodes::{Place, Started, append, contents, make_topic, stream, whole};
-use crate::{Balancing, Error, Purpose};
+use crate::{BalancerSettings, Error, Purpose};
 
 fn start(place: &Place, name: u64, shard_bytes_max: u64) -> Started {
     let node = place.start(name);
     let interval = Duration::from_millis(100);
-    let settings =
-        Balancing { is_automatic: false, interval, shard_bytes_max, ..Balancing::default() };
+    let settings = BalancerSettings {
+        is_automatic: false,
+        interval,
+        shard_bytes_max,
+        ..BalancerSettings::default()
+    };
     node.start_balancing(settings, Arc::new(())).unwrap();
     node
 }

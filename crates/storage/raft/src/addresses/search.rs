@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use thetis_types::set_of;
 use tokio::time::{sleep, timeout};
 
-use crate::message::{Call, Failure, MembersChange, Reply, Request, Whereabouts};
+use crate::message::{Call, Failure, MemberLocation, MembersChange, Reply, Request};
 use crate::router::Router;
 use crate::run::Run;
 use crate::types::MemberId;
@@ -46,13 +46,15 @@ pub(crate) async fn search(run: &Run, router: &Router) {
 pub(crate) async fn find_twin(run: &Run, address: &str) -> Option<String> {
     let (members, request) = (run.members(), Request::Locate(run.member));
     let others = members.nodes().map(|(id, _)| MemberId(*id)).filter(|id| *id != run.member);
-    let known = join_all(others.map(|id| run.links.ask::<Whereabouts>(id, &request, REPORT_MAX)));
+    let known =
+        join_all(others.map(|id| run.links.ask::<MemberLocation>(id, &request, REPORT_MAX)));
     let seen = set_of(known.await.into_iter().filter_map(|it| it.ok()?.seen_at));
     for seen_at in seen.iter().filter(|it| *it != address) {
         let Ok(mut link) = run.links.open(seen_at, None).await else { continue };
         // SUBTLE: the address may be another name of this process, so the member there is asked for its own.
         if link.peer.member == run.member
-            && let Ok(Ok(Whereabouts { own, .. })) = timeout(REPORT_MAX, link.ask(&request)).await
+            && let Ok(Ok(MemberLocation { own, .. })) =
+                timeout(REPORT_MAX, link.ask(&request)).await
             && own != address
         {
             return Some(format!(
