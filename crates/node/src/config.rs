@@ -24,7 +24,7 @@ use crate::encoding;
 pub use layers::Chosen;
 use layers::Layers;
 use settings::Settings;
-use value::{Advertised, OptionalFile, Value, ValueError};
+use value::{Advertised, OptionalFile, Value};
 
 /// Names the configuration file when no `--config` does.
 pub const CONFIG_VARIABLE: &str = "THETIS_CONFIG";
@@ -85,165 +85,35 @@ pub struct Preset {
     pub origin: Origin,
 }
 
-/// One thing wrong with the configuration.
+/// One thing wrong with the configuration: where it stands, the cause and the remedy.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum Problem {
-    /// A name that is none of ours.
-    #[error("{origin}: unknown setting {name}{}", Suggestion(nearest.as_deref()))]
-    Unknown {
-        /// Where it stands.
-        origin: Origin,
-        /// The name as written.
-        name: String,
-        /// What was probably meant.
-        nearest: Option<String>,
-    },
-    /// A value its setting does not take.
-    #[error("{origin}: {key}: {error}")]
-    Value {
-        /// Where it stands.
-        origin: Origin,
-        /// The setting.
-        key: &'static str,
-        /// What is wrong with it.
-        error: ValueError,
-    },
-    /// A setting has different values under its name and its alias, in one layer.
-    #[error(
-        "{origin}: {key} has another value under its other name ({other}); remove one of the two"
-    )]
-    Contradiction {
-        /// Where the second value stands.
-        origin: Origin,
-        /// The setting.
-        key: &'static str,
-        /// Where the first one stands.
-        other: Origin,
-    },
-    /// A value of a shape that its setting does not have, such as a list or a date.
-    #[error("{origin}: {name} cannot be {found}; write one value ({unit})")]
-    Shape {
-        /// Where it stands.
-        origin: Origin,
-        /// The name as written.
-        name: String,
-        /// The TOML type that was found.
-        found: &'static str,
-        /// What the setting takes.
-        unit: &'static str,
-    },
-    /// The file is not TOML.
-    #[error("{}:{line}: {message}", path.display())]
-    Syntax {
-        /// The file as it was named.
-        path: PathBuf,
-        /// Line, from one.
-        line: usize,
-        /// The cause and the remedy.
-        message: String,
-    },
-    /// The file is too large, or no text in an encoding that is read.
-    #[error("{}: {error}", path.display())]
-    Undecodable {
-        /// The file as it was named.
-        path: PathBuf,
-        /// The cause and the remedy.
-        error: String,
-    },
-    /// The file cannot be read.
-    #[error("could not read {}: {error}; name another with --config", path.display())]
-    Unreadable {
-        /// The file as it was named.
-        path: PathBuf,
-        /// What the system says.
-        error: String,
-    },
-    /// An environment variable of ours whose value is not text.
-    #[error("env {name}: the value is not valid UTF-8")]
-    NotText {
-        /// The variable.
-        name: String,
-    },
-    /// Listening everywhere without saying where clients come back to.
-    #[error(
-        "{origin}: kafka.listen {listen} accepts on every interface, which is not an address that clients \
-         can connect to; set kafka.advertised to the address clients use, such as broker.example.com:9092"
-    )]
-    AdvertisedMissing {
-        /// Where kafka.listen stands.
-        origin: Origin,
-        /// Its value.
-        listen: String,
-    },
-    /// Advertising an address that leads nowhere.
-    #[error(
-        "{origin}: kafka.advertised {advertised} is not an address that clients can connect to; name a host and a port \
-         that clients can reach"
-    )]
-    AdvertisedUseless {
-        /// Where kafka.advertised stands.
-        origin: Origin,
-        /// Its value.
-        advertised: String,
-    },
-    /// Keys without saying whose tokens are meant for this node.
-    #[error(
-        "{origin}: access.token_keys_file is set and {missing} is not; any token of the provider would be accepted"
-    )]
-    HalfOfTokens {
-        /// Where the file is named.
-        origin: Origin,
-        /// What is not set.
-        missing: &'static str,
-    },
-    /// Two ways to find a cluster.
-    #[error(
-        "{origin}: cluster.join and metadata.url are both set; nodes find each other in the store, so leave cluster.join out"
-    )]
-    JoinWithStore {
-        /// Where cluster.join stands.
-        origin: Origin,
-    },
-    /// A restore that cannot happen.
-    #[error("{origin}: cluster.restore: {why}")]
-    Restore {
-        /// Where it stands.
-        origin: Origin,
-        /// The reason and the remedy.
-        why: String,
-    },
-    /// Two times in the wrong order.
-    #[error("{origin}: {low} is too long for {high}; lower the first, or raise the second")]
-    Order {
-        /// Where one of them stands.
-        origin: Origin,
-        /// The setting that has to be the shorter one, with its value.
-        low: String,
-        /// The other one.
-        high: String,
-    },
+#[error("{0}")]
+pub struct Problem(String);
+
+impl Problem {
+    fn at(origin: &Origin, what: &str) -> Problem {
+        Problem(format!("{origin}: {what}"))
+    }
+
+    /// Two times in the wrong order. `low` is the setting that has to be the shorter one; both come with their values.
+    fn order(origin: &Origin, low: &str, high: &str) -> Problem {
+        Problem::at(
+            origin,
+            &format!("{low} is too long for {high}; lower the first, or raise the second"),
+        )
+    }
+
     /// A certificate without its key, or the other way round.
-    #[error("{origin}: {set} is set and {missing} is not; TLS needs both files")]
-    HalfOfTls {
-        /// Where the one that is set stands.
-        origin: Origin,
-        /// It.
-        set: &'static str,
-        /// The other.
-        missing: &'static str,
-    },
+    fn half_of_tls(origin: &Origin, set: &str, missing: &str) -> Problem {
+        Problem::at(origin, &format!("{set} is set and {missing} is not; TLS needs both files"))
+    }
 }
 
 /// Shows a suggestion, or where to find all names.
-struct Suggestion<'a>(Option<&'a str>);
-
-impl fmt::Display for Suggestion<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Some(name) => write!(f, "; did you mean {name}?"),
-            None => f.write_str("; `thetis config explain` lists all"),
-        }
+fn suggestion(nearest: Option<&str>) -> String {
+    match nearest {
+        Some(name) => format!("; did you mean {name}?"),
+        None => "; `thetis config explain` lists all".to_owned(),
     }
 }
 
@@ -283,7 +153,7 @@ pub struct UnknownVariable {
 impl fmt::Display for UnknownVariable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let UnknownVariable { name, nearest } = self;
-        write!(f, "env {name} is ignored: it is no setting{}", Suggestion(nearest.as_deref()))
+        write!(f, "env {name} is ignored: it is no setting{}", suggestion(nearest.as_deref()))
     }
 }
 
@@ -356,16 +226,16 @@ pub(crate) fn find_chosen<'a>(chosen: &'a [Chosen], key: &str) -> Option<&'a Cho
     chosen.iter().find(|it| it.setting.name.key == key)
 }
 
-fn read_file(path: &Path) -> Result<String, ConfigError> {
-    encoding::read(path).map_err(|cause| {
-        let (path, error) = (path.to_owned(), cause.to_string());
-        match cause.kind() {
-            ErrorKind::InvalidData | ErrorKind::FileTooLarge => {
-                Problem::Undecodable { path, error }
-            }
-            _ => Problem::Unreadable { path, error },
+fn read_file(path: &Path) -> Result<String, Problem> {
+    encoding::read(path).map_err(|error| match error.kind() {
+        // The file is too large, or no text in an encoding that is read.
+        ErrorKind::InvalidData | ErrorKind::FileTooLarge => {
+            Problem(format!("{}: {error}", path.display()))
         }
-        .into()
+        _ => Problem(format!(
+            "could not read {}: {error}; name another with --config",
+            path.display()
+        )),
     })
 }
 
@@ -376,11 +246,7 @@ fn check_group_times(settings: &Settings, chosen: &[Chosen], problems: &mut Vec<
         if let (false, Some(low), Some(high)) = (is_in_order, find(low), find(high)) {
             let set = if low.origin == Origin::Default { high } else { low };
             let show = |it: &Chosen| format!("{} {}", it.setting.name.key, it.text);
-            problems.push(Problem::Order {
-                origin: set.origin.clone(),
-                low: show(low),
-                high: show(high),
-            });
+            problems.push(Problem::order(&set.origin, &show(low), &show(high)));
         }
     };
     check(
@@ -407,47 +273,54 @@ fn check_relations(settings: &Settings, chosen: &[Chosen], problems: &mut Vec<Pr
     let origin = origin_of(chosen, "objects.erase_within");
     // Erasing takes several rounds of maintenance.
     if *origin != Origin::Default && erase_within / 8 < interval {
-        problems.push(Problem::Order {
-            origin: origin.clone(),
-            low: format!("eight times maintenance.interval {interval:?}"),
-            high: format!("objects.erase_within {erase_within:?}"),
-        });
+        let low = format!("eight times maintenance.interval {interval:?}");
+        problems.push(Problem::order(
+            origin,
+            &low,
+            &format!("objects.erase_within {erase_within:?}"),
+        ));
     }
+    let mut refuse = |key, what: &str| problems.push(Problem::at(origin_of(chosen, key), what));
+    let listen = &settings.kafka_listen;
     match &settings.kafka_advertised {
-        Advertised::Listen if settings.kafka_listen.is_unspecified() => {
-            problems.push(Problem::AdvertisedMissing {
-                origin: origin_of(chosen, "kafka.listen").clone(),
-                listen: settings.kafka_listen.to_string(),
-            });
+        Advertised::Listen if listen.is_unspecified() => {
+            let what = format!(
+                "kafka.listen {listen} accepts on every interface, which is not an address that clients can connect \
+                 to; set kafka.advertised to the address clients use, such as broker.example.com:9092"
+            );
+            refuse("kafka.listen", &what);
         }
         Advertised::At(address) if address.is_unspecified() || address.port == 0 => {
-            problems.push(Problem::AdvertisedUseless {
-                origin: origin_of(chosen, "kafka.advertised").clone(),
-                advertised: address.to_string(),
-            });
+            let what = format!(
+                "kafka.advertised {address} is not an address that clients can connect to; name a host and a port \
+                 that clients can reach"
+            );
+            refuse("kafka.advertised", &what);
         }
         Advertised::Listen | Advertised::At(_) => {}
     }
     if settings.metadata_url.is_some() && !settings.cluster_join.0.is_empty() {
-        problems.push(Problem::JoinWithStore { origin: origin_of(chosen, "cluster.join").clone() });
+        let what = "cluster.join and metadata.url are both set; nodes find each other in the store, so leave cluster.join out";
+        refuse("cluster.join", what);
     }
     if let Some(why) = crate::storage::restore::refusal(settings) {
-        problems
-            .push(Problem::Restore { origin: origin_of(chosen, "cluster.restore").clone(), why });
+        refuse("cluster.restore", &format!("cluster.restore: {why}"));
     }
-    let client_ca = ("kafka.tls_client_ca_file", &settings.kafka_tls_client_ca_file);
-    let certificate = ("kafka.tls_certificate_file", &settings.kafka_tls_certificate_file);
-    if client_ca.1.0.is_some() && certificate.1.0.is_none() {
-        let origin = origin_of(chosen, client_ca.0).clone();
-        problems.push(Problem::HalfOfTls { origin, set: client_ca.0, missing: certificate.0 });
+    let (client_ca, certificate) = ("kafka.tls_client_ca_file", "kafka.tls_certificate_file");
+    if settings.kafka_tls_client_ca_file.0.is_some()
+        && settings.kafka_tls_certificate_file.0.is_none()
+    {
+        problems.push(Problem::half_of_tls(origin_of(chosen, client_ca), client_ca, certificate));
     }
     let issuer = ("access.token_issuer", &settings.access_token_issuer);
     let audience = ("access.token_audience", &settings.access_token_audience);
-    let keys = ("access.token_keys_file", &settings.access_token_keys_file);
+    let keys = "access.token_keys_file";
     for (missing, text) in [issuer, audience] {
-        if keys.1.0.is_some() && text.is_empty() {
-            let origin = origin_of(chosen, keys.0).clone();
-            problems.push(Problem::HalfOfTokens { origin, missing });
+        if settings.access_token_keys_file.0.is_some() && text.is_empty() {
+            let what = format!(
+                "{keys} is set and {missing} is not; any token of the provider would be accepted"
+            );
+            problems.push(Problem::at(origin_of(chosen, keys), &what));
         }
     }
     check_tls_files(chosen, problems);
@@ -462,11 +335,8 @@ fn check_tls_files(chosen: &[Chosen], problems: &mut Vec<Problem>) {
         if let Some(set) = files().find(|it| !it.text.is_empty())
             && let Some(missing) = files().find(|it| it.text.is_empty())
         {
-            problems.push(Problem::HalfOfTls {
-                origin: set.origin.clone(),
-                set: set.setting.name.key,
-                missing: missing.setting.name.key,
-            });
+            let missing = missing.setting.name.key;
+            problems.push(Problem::half_of_tls(&set.origin, set.setting.name.key, missing));
         }
     }
 }

@@ -11,7 +11,7 @@ use super::settings::{Name, Setting, Settings, TABLE};
 use super::{
     ADMIN_VARIABLE, CONFIG_VARIABLE, Config, ConfigError, LOGIN_VARIABLE, Origin, PROFILE_VARIABLE,
     Preset, Problem, SERVER_VARIABLE, UnknownVariable, check_relations, find_chosen, origin_of,
-    syntax,
+    suggestion, syntax,
 };
 use thetis_types::spelling::nearest;
 
@@ -56,7 +56,7 @@ impl Layers {
         for Preset { key, text, origin } in presets {
             match Setting::by_key(key) {
                 Some((setting, _)) => self.set(setting, text, origin),
-                None => self.unknown(key.to_owned(), origin),
+                None => self.unknown(key, &origin),
             }
         }
     }
@@ -72,7 +72,7 @@ impl Layers {
                 let written = text.lines().nth(line - 1).unwrap_or_default();
                 let message =
                     syntax::cause(written, &error.message().replace('\n', ", "), syntax::FORM);
-                self.problems.push(Problem::Syntax { path: path.to_owned(), line, message });
+                self.refuse(&Origin::File { path: path.to_owned(), line }, &message);
             }
         }
     }
@@ -84,7 +84,7 @@ impl Layers {
                 continue;
             };
             let Ok(text) = value.into_string() else {
-                self.problems.push(Problem::NotText { name });
+                self.refuse(&Origin::Env { name }, "the value is not valid UTF-8");
                 continue;
             };
             self.set(setting, text, Origin::Env { name });
@@ -95,7 +95,7 @@ impl Layers {
     pub(super) fn flags(&mut self, flags: &[(&str, String)]) {
         for (key, text) in flags {
             let Some((setting, name)) = Setting::by_key(key) else {
-                self.unknown((*key).to_owned(), Origin::Flag { name: (*key).to_owned() });
+                self.unknown(key, &Origin::Flag { name: (*key).to_owned() });
                 continue;
             };
             let origin = Origin::Flag { name: format!("--{}", name.flag) };
@@ -108,11 +108,8 @@ impl Layers {
         let text_of = |key| find_chosen(&self.chosen, key).map_or("", |it| &it.text);
         // A text that was refused is not in `chosen`, so what is there reads; a problem found here
         // would be a relation between a row's two readings and is reported as such.
-        let mut settings = Settings::read(text_of).map_err(|error| Problem::Value {
-            origin: Origin::Default,
-            key: "settings",
-            error,
-        })?;
+        let mut settings = Settings::read(text_of)
+            .map_err(|error| Problem::at(&Origin::Default, &format!("settings: {error}")))?;
         if *origin_of(&self.chosen, "clients.memory") == Origin::Default {
             settings.clients_memory =
                 settings.clients_memory.min(settings.node_memory.for_requests());
@@ -131,7 +128,7 @@ impl Layers {
         let key = setting.name.key;
         let text = match (setting.check)(&text) {
             Ok(text) => text,
-            Err(error) => return self.problems.push(Problem::Value { origin, key, error }),
+            Err(error) => return self.refuse(&origin, &format!("{key}: {error}")),
         };
         let Some(chosen) = self.chosen.iter_mut().find(|c| c.setting.name.key == key) else {
             return;
@@ -141,8 +138,11 @@ impl Layers {
         // A file can also have one name twice: in a table, and in quotes with its dot.
         let has_two_names = setting.alias.is_some() || matches!(origin, Origin::File { .. });
         if has_two_names && is_same_layer && chosen.text != text {
-            let other = chosen.origin.clone();
-            return self.problems.push(Problem::Contradiction { origin, key, other });
+            let other = &chosen.origin;
+            let what = format!(
+                "{key} has another value under its other name ({other}); remove one of the two"
+            );
+            return self.refuse(&origin, &what);
         }
         *chosen = Chosen { setting, text, origin };
     }
@@ -159,12 +159,12 @@ impl Layers {
                 }
                 // An empty table sets nothing and is a remainder of commented lines.
                 DeValue::Table(_) => {}
-                other => self.file_value(name, other, origin),
+                other => self.file_value(&name, other, origin),
             }
         }
     }
 
-    fn unknown(&mut self, name: String, origin: Origin) {
+    fn unknown(&mut self, name: &str, origin: &Origin) {
         // The meaning of a setting has its name in Apache Kafka, in brackets.
         let has_name = |it: &&Setting| {
             [format!("(`{name}`"), format!("`{name}`)")]
@@ -181,13 +181,17 @@ impl Layers {
             names().find(is_meant).map(|it| it.key)
         };
         let by_spelling = || nearest(&name.to_ascii_lowercase(), names().map(|it| it.key));
-        let nearest = of_kafka.or_else(by_other_name).or_else(by_spelling).map(str::to_owned);
-        self.problems.push(Problem::Unknown { origin, name, nearest });
+        let nearest = of_kafka.or_else(by_other_name).or_else(by_spelling);
+        self.refuse(origin, &format!("unknown setting {name}{}", suggestion(nearest)));
     }
 
-    fn file_value(&mut self, name: String, value: &DeValue<'_>, origin: Origin) {
-        let Some((setting, _)) = Setting::by_key(&name) else {
-            return self.unknown(name, origin);
+    fn refuse(&mut self, origin: &Origin, what: &str) {
+        self.problems.push(Problem::at(origin, what));
+    }
+
+    fn file_value(&mut self, name: &str, value: &DeValue<'_>, origin: Origin) {
+        let Some((setting, _)) = Setting::by_key(name) else {
+            return self.unknown(name, &origin);
         };
         let text = match (value, setting.separator) {
             (DeValue::Array(items), Some(separator)) => {
@@ -199,7 +203,11 @@ impl Layers {
         match text {
             Ok(text) => self.set(setting, text, origin),
             Err(found) => {
-                self.problems.push(Problem::Shape { origin, name, found, unit: setting.unit });
+                let unit = setting.unit;
+                self.refuse(
+                    &origin,
+                    &format!("{name} cannot be {found}; write one value ({unit})"),
+                );
             }
         }
     }
