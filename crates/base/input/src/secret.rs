@@ -4,7 +4,7 @@
 //! it; what looks like an accident goes to the caller's `warn`. No message quotes the file.
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use crate::{encoding, escape};
 
@@ -36,42 +36,14 @@ const CLIENT_KEYS: [&str; 15] = [
 
 /// Why a file cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum SecretError {
-    /// It cannot be read, or is no text.
-    #[error("could not read {}: {error}", path.display())]
-    Unreadable {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong.
-        error: std::io::Error,
-    },
-    /// It has only blank lines and comments.
-    #[error("{} has no {wanted}: it is empty, or has only comments", path.display())]
-    Empty {
-        /// The file.
-        path: PathBuf,
-        /// What it should have.
-        wanted: &'static str,
-    },
-    /// It has settings in place of a login.
-    #[error(
-        "{} has settings, as a client.properties does; here, name a file with only the line NAME:PASSWORD",
-        path.display()
-    )]
-    Settings {
-        /// The file.
-        path: PathBuf,
-    },
-    /// Its line has another form.
-    #[error("line {line} of {} is not {wanted}", path.display())]
-    Form {
-        /// The file.
-        path: PathBuf,
-        /// The line, from one.
-        line: usize,
-        /// The form that it should have.
-        wanted: &'static str,
-    },
+#[error("{0}")]
+pub struct SecretError(String);
+
+impl SecretError {
+    /// A line, counted from one, does not have the `wanted` form.
+    fn form(path: &Path, line: usize, wanted: &str) -> SecretError {
+        SecretError(format!("line {line} of {} is not {wanted}", path.display()))
+    }
 }
 
 /// A user's name and password.
@@ -126,7 +98,10 @@ pub fn login_of(
 ) -> Result<Login, SecretError> {
     const WANTED: &str = "NAME:PASSWORD";
     if has_settings(text) {
-        return Err(SecretError::Settings { path: path.to_owned() });
+        return Err(SecretError(format!(
+            "{} has settings, as a client.properties does; here, name a file with only the line NAME:PASSWORD",
+            path.display()
+        )));
     }
     // No name begins like a comment, so a login that was commented out stays out.
     let lines = lines(text).filter(|(_, line)| after_comment_mark(line).is_none());
@@ -136,7 +111,7 @@ pub fn login_of(
     let parts = whole.unwrap_or(line).split_once(':').map(|(user, rest)| (trim(user), rest));
     let Some((user, password)) = parts.filter(|(user, rest)| !user.is_empty() && !rest.is_empty())
     else {
-        return Err(SecretError::Form { path: path.to_owned(), line: number, wanted: WANTED });
+        return Err(SecretError::form(path, number, WANTED));
     };
     warn_of_accidents(path, "password", password, &mut warn);
     Ok(Login { user: unquoted(user).unwrap_or(user).to_owned(), password: password.to_owned() })
@@ -162,8 +137,7 @@ pub fn token(path: &Path, mut warn: impl FnMut(String)) -> Result<String, Secret
     let (number, line) = first(path, values(&text).into_iter(), "token", &mut warn)?;
     let token = line.trim();
     if token.contains(char::is_whitespace) {
-        let wanted = "a token: one word without spaces";
-        return Err(SecretError::Form { path: path.to_owned(), line: number, wanted });
+        return Err(SecretError::form(path, number, "a token: one word without spaces"));
     }
     warn_of_accidents(path, "token", token, &mut warn);
     Ok(token.to_owned())
@@ -190,7 +164,8 @@ pub fn shared_in(text: &str) -> String {
 /// # Errors
 /// It cannot be read.
 pub fn read(path: &Path) -> Result<String, SecretError> {
-    encoding::read(path).map_err(|error| SecretError::Unreadable { path: path.to_owned(), error })
+    encoding::read(path)
+        .map_err(|error| SecretError(format!("could not read {}: {error}", path.display())))
 }
 
 /// The lines that are not blank, with their numbers.
@@ -223,7 +198,12 @@ fn first<'a>(
     wanted: &'static str,
     warn: &mut impl FnMut(String),
 ) -> Result<(usize, &'a str), SecretError> {
-    let first = lines.next().ok_or_else(|| SecretError::Empty { path: path.to_owned(), wanted })?;
+    let first = lines.next().ok_or_else(|| {
+        SecretError(format!(
+            "{} has no {wanted}: it is empty, or has only comments",
+            path.display()
+        ))
+    })?;
     if let Some((ignored, _)) = lines.next() {
         warn(format!(
             "only line {} of {} is used as the {wanted}, and line {ignored} is ignored; remove it, or begin \
