@@ -32,7 +32,7 @@ use crate::services::{
     compaction, expiry, kafka, peers, pulsar, registry, sampling, sharing, tables, text,
 };
 use crate::startup::Startup;
-use crate::storage::clustered::{Clustered, Endpoints, is_clustered};
+use crate::storage::clustered::{Clustered, describe, is_clustered};
 use crate::storage::stopping::Watchdog;
 use crate::storage::{Storage, local};
 use crate::supervisor::{Tasks, blocking};
@@ -111,15 +111,15 @@ impl Node {
         let port = NodePort::open(settings, &reloads, is_clustered(settings)).await?;
 
         let advertised = kafka.advertised.clone();
-        let mut endpoints = Endpoints::new(advertised.clone());
+        let mut published = describe(settings, &advertised);
         if let Some(port) = &port {
-            kafka.publish(&mut endpoints);
-            pulsar.publish(settings, &mut endpoints);
-            admin.iter().for_each(|admin| admin.publish(&mut endpoints));
-            endpoints.add_port(port, text.as_ref().map(|it| it.bound), pulsar.has_listeners());
+            kafka.publish(&mut published);
+            pulsar.publish(settings, &mut published);
+            admin.iter().for_each(|admin| admin.publish(&mut published));
+            port.publish(&mut published, text.as_ref().map(|it| it.bound), pulsar.has_listeners());
         }
         let (storage, port) =
-            open_storage(settings.clone(), endpoints, port, startup.clone()).await?;
+            open_storage(settings.clone(), published, port, startup.clone()).await?;
         if is_clustered_by_settings {
             // Other nodes may join now, so a start without these settings has to be refused. Mostly there is no such file.
             let _ = std::fs::remove_file(settings.data_dir.join(RECOVERED_CLUSTER_FILE));
@@ -354,14 +354,14 @@ async fn resolve(settings: &Settings, startup: &Startup, listeners: &[Listen]) {
 /// Opens the data directory, and joins the cluster if there is a port for one.
 async fn open_storage(
     settings: Settings,
-    endpoints: Endpoints,
+    published: thetis_catalog::Node,
     port: Option<NodePort>,
     startup: Startup,
 ) -> Result<(Storage, Option<NodePort>), Error> {
     startup.phase.wait_for("its data directory to open");
     blocking(move || {
         let opened = match &port {
-            Some(port) => Clustered::start(&settings, endpoints, port, &startup)
+            Some(port) => Clustered::start(&settings, published, port, &startup)
                 .map(|joined| Storage::Clustered(Arc::new(joined))),
             None => local::open(&settings, thetis::Opener::Owner(&settings.data_restored))
                 .map(Storage::Alone),

@@ -3,11 +3,11 @@
 
 pub(crate) mod secrets;
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
-use thetis_catalog::{Catalog, Level};
+use thetis_catalog::{Catalog, Level, Node};
 use thetis_net::peer::{Credentials, Directory, Endpoint, Keyring, Peers, Port, Service};
 use thetis_net::tls::NodeTls;
 
@@ -77,6 +77,21 @@ impl NodePort {
                 self.address
             )
         })
+    }
+
+    /// Adds the port to what `node` publishes, also in the places where nodes of 0.2.0 look for a port of each service.
+    pub(crate) fn publish(&self, node: &mut Node, text: Option<SocketAddr>, has_pulsar: bool) {
+        let address = (self.address.host.clone(), self.address.port);
+        node.listeners.insert(PUBLISHED_AS.to_owned(), address.clone());
+        node.kafka_nodes = Some(address.clone());
+        // Without TLS between nodes, they forward to the listener for clients.
+        node.text = text.map(|bound| match self.peers.credentials().tls {
+            Some(_) => address.clone(),
+            None => (node.kafka.0.clone(), bound.port()),
+        });
+        if has_pulsar {
+            node.listeners.insert(PULSAR_ADMIN.to_owned(), address);
+        }
     }
 
     /// From now on other nodes are found by their numbers.

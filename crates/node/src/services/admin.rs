@@ -9,6 +9,7 @@ use thetis_admin::{
     Backend, ClusterMember, DEFAULT_ADDRESS, LAG_SERIES_MAX, Lag, Lags, Options, PUBLISHED_AS,
     PUBLISHED_WITH_TLS_AS, Phase, Prices, Reclaimed, Traffic,
 };
+use thetis_catalog::Node;
 use thetis_kafka::{Broker, GroupLag};
 use thetis_net::Clients;
 use thetis_types::Fault;
@@ -20,12 +21,12 @@ use super::disk::DiskHealth;
 use super::producer::BrokerProducer;
 use crate::config::settings::Settings;
 use crate::config::sites::sites;
-use crate::config::value::{Address, Listen};
+use crate::config::value::Listen;
 use crate::reload::Reloads;
 use crate::service::{Context, Listening, Protocol, Service};
 use crate::socket::{ClientCertificates, bind, tls};
 use crate::storage::Storage;
-use crate::storage::clustered::{Endpoints, is_clustered};
+use crate::storage::clustered::is_clustered;
 use crate::supervisor::Tasks;
 use crate::{Error, Process};
 
@@ -85,15 +86,15 @@ impl Admin {
         Ok(Some(Admin { bound, host, has_tls }))
     }
 
-    pub(crate) fn publish(&self, endpoints: &mut Endpoints) {
+    pub(crate) fn publish(&self, node: &mut Node) {
         let host = match self.bound.ip() {
-            ip if ip.to_canonical().is_unspecified() => endpoints.kafka.host.clone(),
+            ip if ip.to_canonical().is_unspecified() => node.kafka.0.clone(),
             // The certificate may name the host and not its address.
             _ if self.has_tls => self.host.clone(),
             ip => ip.to_string(),
         };
         let name = if self.has_tls { PUBLISHED_WITH_TLS_AS } else { PUBLISHED_AS };
-        endpoints.add(name, Address { host, port: self.bound.port() });
+        node.listeners.insert(name.to_owned(), (host, self.bound.port()));
     }
 
     /// What the operations work on. `/metrics` reports on `services`.

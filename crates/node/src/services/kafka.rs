@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_catalog::CatalogError;
+use thetis_catalog::{CatalogError, Node};
 use thetis_kafka::{Broker, ConsumerTimes, Listener, Other, group, transaction};
 use thetis_types::measure::Samples;
 use tokio::net::TcpListener;
@@ -15,8 +15,7 @@ use crate::config::value::{Address, Advertised, ByteSize, OptionalFile};
 use crate::reload::Reloads;
 use crate::service::{Context, Listening, Protocol, Service};
 use crate::socket::{ClientCertificates, advertisable, bind, host_of, tls};
-use crate::storage::clustered::{self, Endpoints};
-use crate::storage::{Storage, quorum};
+use crate::storage::{Storage, clustered, quorum};
 use crate::supervisor::Tasks;
 use crate::{Error, Process};
 
@@ -53,9 +52,9 @@ impl Sockets {
         Ok(Sockets { advertised, all })
     }
 
-    pub(crate) fn publish(&self, endpoints: &mut Endpoints) {
+    pub(crate) fn publish(&self, node: &mut Node) {
         let further = self.all.iter().filter_map(|(listener, ..)| listener.other.clone());
-        endpoints.listeners.extend(further.map(|it| (it.name, it.advertised)));
+        node.listeners.extend(further.map(|it| (it.name, it.advertised)));
     }
 
     pub(crate) fn open(self, context: &Context<'_>, process: &Process) -> Result<Kafka, Error> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_access::TokenSecret;
+use thetis_catalog::Node;
 use thetis_net::http::Sites;
 use thetis_net::tls::Tls;
 use thetis_pulsar::Front;
@@ -20,7 +21,6 @@ use crate::config::value::{Address, Listen};
 use crate::reload::Reloads;
 use crate::service::{Context, Listening, Protocol, Service};
 use crate::socket::{ClientCertificates, advertisable, bind_if, host_of, tls};
-use crate::storage::clustered::Endpoints;
 use crate::supervisor::Tasks;
 
 /// How long a client may send nothing before it is pinged.
@@ -90,10 +90,10 @@ impl Sockets {
         !self.all.is_empty()
     }
 
-    pub(crate) fn publish(&self, settings: &Settings, endpoints: &mut Endpoints) {
+    pub(crate) fn publish(&self, settings: &Settings, node: &mut Node) {
         for scheme in [Scheme::Plain, Scheme::Tls] {
-            if let Some((host, port)) = self.advertised(settings, scheme) {
-                endpoints.add(scheme.prefix(), Address { host, port });
+            if let Some(address) = self.advertised(settings, scheme) {
+                node.listeners.insert(scheme.prefix().to_owned(), address);
             }
         }
     }

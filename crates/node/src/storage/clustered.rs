@@ -1,9 +1,7 @@
 //! A node of a cluster: its part of the cluster's metadata, and the shards that it serves. Owns the order in which
 //! they start and stop, and what the settings mean to them.
 
-use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +31,7 @@ use super::racks::{self, Racks};
 use crate::Error;
 use crate::config::settings::Settings;
 use crate::config::value::{Address, Listen, OptionalUrl};
-use crate::port::{NodePort, PUBLISHED_AS, PULSAR_ADMIN};
+use crate::port::NodePort;
 use crate::startup::Startup;
 use crate::supervisor::blocking;
 
@@ -50,56 +48,10 @@ const TENURE_CHECK_EVERY: Duration = Duration::from_millis(500);
 /// How often it looks whether its data directory has moved.
 const MOVE_CHECK_EVERY: Duration = Duration::from_millis(500);
 
-/// The addresses that a node publishes to its cluster.
-pub(crate) struct Endpoints {
-    /// Where clients of the first Kafka listener connect.
-    pub(crate) kafka: Address,
-    /// The same for all other listeners, by name or scheme.
-    pub(crate) listeners: BTreeMap<String, (String, u16)>,
-    /// Where nodes of 0.2.0 send Kafka requests.
-    pub(crate) kafka_nodes: Option<Address>,
-    /// Where they forward text requests to.
-    pub(crate) text: Option<Address>,
-}
-
-impl Endpoints {
-    /// Only the first Kafka listener.
-    pub(crate) fn new(kafka: Address) -> Endpoints {
-        Endpoints { kafka, listeners: BTreeMap::new(), kafka_nodes: None, text: None }
-    }
-
-    /// Adds the port for other nodes, also in the places where nodes of 0.2.0 look for a port of each service.
-    pub(crate) fn add_port(&mut self, port: &NodePort, text: Option<SocketAddr>, has_pulsar: bool) {
-        self.add(PUBLISHED_AS, port.address.clone());
-        self.kafka_nodes = Some(port.address.clone());
-        // Without TLS between nodes, they forward to the listener for clients.
-        self.text = text.map(|bound| match port.peers.credentials().tls {
-            Some(_) => port.address.clone(),
-            None => Address { port: bound.port(), ..self.kafka.clone() },
-        });
-        if has_pulsar {
-            self.add(PULSAR_ADMIN, port.address.clone());
-        }
-    }
-
-    /// What the cluster is to know of the node.
-    fn into_node(self, settings: &Settings) -> Node {
-        let Endpoints { kafka, listeners, kafka_nodes, text } = self;
-        Node {
-            id: settings.cluster_node_id,
-            kafka: (kafka.host, kafka.port),
-            kafka_nodes: kafka_nodes.map(|at| (at.host, at.port)),
-            text: text.map(|text| (text.host, text.port)),
-            rack: rack(settings),
-            listeners,
-            is_draining: false,
-        }
-    }
-
-    /// Adds a listener under its name or scheme.
-    pub(crate) fn add(&mut self, name: &str, address: Address) {
-        self.listeners.insert(name.to_owned(), (address.host, address.port));
-    }
+/// What the cluster is to know of a node whose first Kafka listener is at `kafka`. The other listeners add themselves.
+pub(crate) fn describe(settings: &Settings, kafka: &Address) -> Node {
+    let kafka = (kafka.host.clone(), kafka.port);
+    Node { id: settings.cluster_node_id, kafka, rack: rack(settings), ..Node::default() }
 }
 
 /// A node that is part of a cluster.
@@ -118,7 +70,7 @@ impl Clustered {
     /// Founds a cluster, joins one, or comes back, as the settings and the data directory say. Blocks.
     pub(crate) fn start(
         settings: &Settings,
-        endpoints: Endpoints,
+        node: Node,
         port: &NodePort,
         startup: &Startup,
     ) -> Result<Clustered, Error> {
@@ -131,8 +83,8 @@ impl Clustered {
         };
         thetis::check_own_parts(&settings.data_dir).map_err(failed)?;
         make_room(&settings.data_dir);
-        let metadata =
-            Metadata::start(settings, &endpoints.kafka, port, &clock, startup, &check_founding)?;
+        let kafka = Address { host: node.kafka.0.clone(), port: node.kafka.1 };
+        let metadata = Metadata::start(settings, &kafka, port, &clock, startup, &check_founding)?;
         let data = Arc::new(Directory::hold(&settings.data_dir).map_err(failed)?);
         thetis::note_directory(data.path());
         let is_founder = settings.cluster_join.0.is_empty()
@@ -143,7 +95,6 @@ impl Clustered {
         }
         let replica_service = replica_service(settings, port, Arc::clone(&data));
         let defaults = Defaults::new(topic_defaults(settings));
-        let node = endpoints.into_node(settings);
         let bookies = super::local::bookies(settings)?;
         let options = Options {
             environment: Environment {
