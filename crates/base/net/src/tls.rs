@@ -30,7 +30,7 @@ pub(crate) use nodes::READY;
 pub use nodes::{Flaw, NodeFault, NodeTls};
 use renewed::Renewed;
 pub(crate) use subject::subject;
-use trust::Trust;
+use trust::{NameCheck, Trust};
 
 /// How every handshake of TLS begins: the type of the record and the first half of its version.
 pub(crate) const HANDSHAKE_START: [u8; 2] = [22, 3];
@@ -265,7 +265,7 @@ impl std::fmt::Debug for Tls {
 /// # Errors
 /// The file cannot be read or does not serve; the message names it.
 pub fn client(authorities: &Path) -> Result<Arc<ClientConfig>, TlsError> {
-    trusting(authorities, &files::authorities(authorities)?, false)
+    trusting(authorities, &files::authorities(authorities)?, NameCheck::AlternativeNames)
 }
 
 /// [`client`] from the contents of files, each with the name that errors call it. `own` is a certificate and its key. Like
@@ -278,7 +278,8 @@ pub fn client_of_texts(
     own: Option<[(&str, &str); 2]>,
 ) -> Result<Arc<ClientConfig>, TlsError> {
     let trusted = files::authorities_in(&file_of(authorities)?)?;
-    showing(Arc::unwrap_or_clone(trusting(Path::new(authorities.0), &trusted, true)?), own)
+    let config = trusting(Path::new(authorities.0), &trusted, NameCheck::AlsoCommonName)?;
+    showing(Arc::unwrap_or_clone(config), own)
 }
 
 /// A client that trusts the authorities of the system, and so no server if the system has none. Blocks.
@@ -312,10 +313,10 @@ fn showing(
 fn trusting(
     path: &Path,
     trusted: &[CertificateDer<'static>],
-    reads_common_name: bool,
+    name_check: NameCheck,
 ) -> Result<Arc<ClientConfig>, TlsError> {
     let useless = |error| TlsError::Useless { path: path.to_owned(), error };
-    let trust = Trust { reads_common_name, ..trust(trusted).map_err(useless)? };
+    let trust = Trust { name_check, ..trust(trusted).map_err(useless)? };
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(useless)?;
@@ -345,7 +346,7 @@ fn trust(trusted: &[CertificateDer<'static>]) -> Result<Trust, Error> {
         VerifierBuilderError::NoRootAnchors => Error::NoCertificatesPresented,
         error => Error::General(error.to_string()),
     })?;
-    Ok(Trust { usual, trusted: trusted.to_vec(), reads_common_name: false })
+    Ok(Trust { usual, trusted: trusted.to_vec(), name_check: NameCheck::AlternativeNames })
 }
 
 fn provider() -> Arc<CryptoProvider> {

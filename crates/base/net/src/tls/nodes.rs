@@ -11,20 +11,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{
-    Resumption, WebPkiServerVerifier, verify_server_cert_signed_by_trust_anchor as verify_signer,
-};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::client::{Resumption, WebPkiServerVerifier};
+use rustls::pki_types::ServerName;
+use rustls::server::WebPkiClientVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
 use rustls::{
-    AlertDescription, CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct,
-    Error, RootCertStore, ServerConfig, ServerConnection, SignatureScheme,
+    AlertDescription, CertificateError, ClientConfig, ClientConnection, Error, RootCertStore,
+    ServerConfig, ServerConnection,
 };
 
 use super::fault::{span, words};
+use super::trust::{NameCheck, Trust};
 use super::{Tls, TlsError, files, provider};
 
 /// Authorities of a cluster: one, and another one while certificates are replaced. A file with more is one of those
@@ -164,7 +162,9 @@ impl NodeTls {
         let general =
             |error: rustls::client::VerifierBuilderError| Error::General(error.to_string());
         let usual = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider());
-        let servers = AnyName { usual: usual.build().map_err(general)?, roots: roots.clone() };
+        let name_check = NameCheck::AnyName(roots.clone());
+        let servers =
+            Trust { usual: usual.build().map_err(general)?, trusted: Vec::new(), name_check };
         let clients = WebPkiClientVerifier::builder_with_provider(roots, provider()).build();
         let mut client = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])?
@@ -243,50 +243,5 @@ impl fmt::Debug for NodeTls {
     /// Nothing of the key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("NodeTls(..)")
-    }
-}
-
-/// Believes a server whose certificate an authority has signed, whatever its name.
-#[derive(Debug)]
-struct AnyName {
-    usual: Arc<WebPkiServerVerifier>,
-    roots: Arc<RootCertStore>,
-}
-
-impl ServerCertVerifier for AnyName {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let algorithms = provider().signature_verification_algorithms.all;
-        let certificate = ParsedCertificate::try_from(end_entity)?;
-        verify_signer(&certificate, &self.roots, intermediates, now, algorithms)?;
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual.verify_tls12_signature(message, certificate, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual.verify_tls13_signature(message, certificate, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.usual.supported_verify_schemes()
     }
 }

@@ -1,17 +1,20 @@
 //! Whom a client believes: servers whose certificates the trusted ones signed, and those that show a
-//! trusted one itself.
+//! trusted one itself. Between nodes, only the signature counts.
 
 use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_name;
+use rustls::client::{
+    verify_server_cert_signed_by_trust_anchor as verify_signer, verify_server_name,
+};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use thetis_input::x509::Certificate;
 
 use super::files::contains;
+use super::provider;
 
 const COMMON_NAME: &str = "2.5.4.3";
 /// The identifier of the extension by which an authority is limited to some names, in DER.
@@ -23,8 +26,17 @@ const NAME_CONSTRAINTS: &[u8] = b"\x06\x03\x55\x1D\x1E";
 pub(super) struct Trust {
     pub(super) usual: Arc<WebPkiServerVerifier>,
     pub(super) trusted: Vec<CertificateDer<'static>>,
-    /// Whether a certificate without alternative names is for the host in its common name (RFC 6125, section 6.4.4).
-    pub(super) reads_common_name: bool,
+    pub(super) name_check: NameCheck,
+}
+
+/// How a certificate says which server it is for.
+#[derive(Debug)]
+pub(super) enum NameCheck {
+    AlternativeNames,
+    /// A certificate without alternative names is for the host in its common name (RFC 6125, section 6.4.4).
+    AlsoCommonName,
+    /// Believes a server whose certificate one of these authorities has signed, whatever its name, and no other.
+    AnyName(Arc<RootCertStore>),
 }
 
 fn is_subject_for(certificate: &[u8], server: &ServerName<'_>) -> bool {
@@ -49,6 +61,12 @@ impl ServerCertVerifier for Trust {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        if let NameCheck::AnyName(roots) = &self.name_check {
+            let algorithms = provider().signature_verification_algorithms.all;
+            let certificate = ParsedCertificate::try_from(end_entity)?;
+            verify_signer(&certificate, roots, intermediates, now, algorithms)?;
+            return Ok(ServerCertVerified::assertion());
+        }
         let checked = self.usual.verify_server_cert(
             end_entity,
             intermediates,
@@ -73,7 +91,7 @@ impl ServerCertVerifier for Trust {
             Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext {
                 presented,
                 ..
-            })) if self.reads_common_name
+            })) if matches!(self.name_check, NameCheck::AlsoCommonName)
                 && presented.is_empty()
                 && is_subject_for(end_entity, server_name)
                 && !authorities.any(|it| contains(it, NAME_CONSTRAINTS)) =>
