@@ -8,6 +8,7 @@ mod flat;
 pub mod ledger;
 mod outage;
 mod read;
+mod records;
 mod recover;
 mod registry;
 mod replay;

@@ -1,9 +1,10 @@
 //! BookKeeper's own formats: the metadata of a ledger (version 3), and the envelope of an entry. No I/O.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use prost::Message;
+use prost::Message as _;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
+use super::records::{Fragment, Label, Metadata};
 use super::url::ENSEMBLE_MAX;
 use super::{Error, Url};
 
@@ -16,51 +17,6 @@ const CLOSED: i32 = 3;
 const CRC32C: i32 = 3;
 /// Ledger, entry, last confirmed entry and length; the checksum follows.
 const ENTRY_HEADER_BYTES: usize = 32;
-
-#[derive(Clone, Message)]
-struct Metadata {
-    #[prost(uint64, required, tag = 1)]
-    write_quorum: u64,
-    #[prost(uint64, required, tag = 2)]
-    ensemble_size: u64,
-    #[prost(uint64, required, tag = 3)]
-    length: u64,
-    #[prost(int64, required, tag = 4)]
-    last_entry: i64,
-    #[prost(int32, required, tag = 5)]
-    state: i32,
-    #[prost(message, repeated, tag = 6)]
-    fragments: Vec<Fragment>,
-    #[prost(int32, required, tag = 7)]
-    digest: i32,
-    #[prost(bytes = "vec", required, tag = 8)]
-    password: Vec<u8>,
-    #[prost(uint64, required, tag = 9)]
-    ack_quorum: u64,
-    #[prost(int64, optional, tag = 10)]
-    created_ms: Option<i64>,
-    #[prost(message, repeated, tag = 11)]
-    labels: Vec<Label>,
-    #[prost(int64, optional, tag = 12)]
-    creator_token: Option<i64>,
-}
-
-/// The ensemble that has the entries from `first` on.
-#[derive(Clone, Message)]
-struct Fragment {
-    #[prost(string, repeated, tag = 1)]
-    bookies: Vec<String>,
-    #[prost(int64, required, tag = 2)]
-    first: i64,
-}
-
-#[derive(Clone, Message)]
-struct Label {
-    #[prost(string, required, tag = 1)]
-    name: String,
-    #[prost(bytes = "vec", required, tag = 2)]
-    value: Vec<u8>,
-}
 
 /// What metadata said of a ledger at one time.
 #[derive(Clone, Debug)]
@@ -105,7 +61,7 @@ impl Ledger {
             created_ms: Some(now_ms),
             labels: labels
                 .iter()
-                .map(|&(name, value)| Label { name: name.into(), value: value.into() })
+                .map(|&(name, value)| Label { name: name.into(), value: value.to_owned().into() })
                 .collect(),
             ..Metadata::default()
         };
@@ -151,7 +107,7 @@ impl Ledger {
     }
 
     pub(super) fn add_label(&mut self, name: &str, value: &str) {
-        self.metadata.labels.push(Label { name: name.into(), value: value.into() });
+        self.metadata.labels.push(Label { name: name.into(), value: value.to_owned().into() });
     }
 
     /// How many entries it has, once it is closed.
@@ -169,7 +125,7 @@ impl Ledger {
 
     /// Whether both describe one ledger. A cluster that was set up again gives out the same ids.
     pub(super) fn is_same(&self, other: &Ledger) -> bool {
-        let has_label = |it: &Label| other.label(&it.name) == Some(&it.value);
+        let has_label = |it: &Label| other.label(&it.name) == Some(&*it.value);
         self.metadata.labels.iter().all(has_label)
     }
 

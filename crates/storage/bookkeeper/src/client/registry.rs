@@ -1,8 +1,9 @@
 //! The metadata of a BookKeeper cluster: under which paths it has bookies, ledgers and their ids.
 
-use prost::Message;
+use prost::Message as _;
 
 use super::ledger::RECORD_BYTES_MAX;
+use super::records::Registration;
 use super::url::host_and_port;
 use super::{Error, Ledger};
 
@@ -19,23 +20,6 @@ pub(super) trait Tree: Send + Sync {
     fn delete(&self, path: &str) -> Result<(), Error>;
     /// The next number of the counter at `path`.
     fn count(&self, path: &str) -> Result<i64, Error>;
-}
-
-/// What a bookie says of itself.
-#[derive(Message)]
-struct Registration {
-    #[prost(message, repeated, tag = 6)]
-    endpoints: Vec<Endpoint>,
-}
-
-#[derive(Message)]
-struct Endpoint {
-    #[prost(int32, tag = 2)]
-    port: i32,
-    #[prost(string, tag = 3)]
-    host: String,
-    #[prost(string, tag = 4)]
-    protocol: String,
 }
 
 /// Ids below this have short paths, and come from the first counter.

@@ -2,7 +2,8 @@
 //! message.
 
 use bytes::Bytes;
-use prost::Message;
+use prost::Message as _;
+use thetis_types::protobuf_messages;
 
 use super::Ledger;
 
@@ -29,60 +30,51 @@ pub(super) fn complaint(status: i32) -> Option<String> {
     })
 }
 
-#[derive(Clone, Message)]
-pub(super) struct Header {
-    #[prost(int32, required, tag = 1)]
-    version: i32,
-    #[prost(int32, required, tag = 2)]
-    operation: i32,
-    #[prost(uint64, required, tag = 3)]
-    pub(super) number: u64,
-    /// Above zero, a read-only bookie takes the request for as long as it has its reserve of space.
-    #[prost(uint32, optional, tag = 4)]
-    priority: Option<u32>,
-}
+protobuf_messages! {
+    Header {
+        required int32 version = 1;
+        required int32 operation = 2;
+        required uint64 number = 3;
+        /// Above zero, a read-only bookie takes the request for as long as it has its reserve of space.
+        optional uint32 priority = 4;
+    }
 
-/// Both what is read and what is added.
-#[derive(Clone, Message)]
-struct Entry {
-    #[prost(int64, required, tag = 1)]
-    ledger: i64,
-    #[prost(int64, required, tag = 2)]
-    entry: i64,
-    #[prost(bytes = "bytes", optional, tag = 3)]
-    key: Option<Bytes>,
-    #[prost(bytes = "bytes", optional, tag = 4)]
-    body: Option<Bytes>,
-    /// 1 during a recovery: a read fences, and an add passes the fence.
-    #[prost(int32, optional, tag = 100)]
-    flag: Option<i32>,
-}
+    /// Both what is read and what is added.
+    Entry {
+        required int64 ledger = 1;
+        required int64 entry = 2;
+        optional bytes key = 3;
+        optional bytes body = 4;
+        /// 1 during a recovery: a read fences, and an add passes the fence.
+        optional int32 flag = 100;
+    }
 
-#[derive(Clone, Message)]
-pub(super) struct Token {
-    #[prost(string, required, tag = 1)]
-    pub(super) plugin: String,
-    #[prost(bytes = "vec", required, tag = 2)]
-    pub(super) bytes: Vec<u8>,
-}
+    Token {
+        required string plugin = 1;
+        required bytes bytes = 2;
+    }
 
-#[derive(Clone, Message)]
-struct Empty {}
+    Empty {}
 
-#[derive(Clone, Message)]
-pub(super) struct Request {
-    #[prost(message, required, tag = 1)]
-    header: Header,
-    #[prost(message, optional, tag = 100)]
-    read: Option<Entry>,
-    #[prost(message, optional, tag = 101)]
-    add: Option<Entry>,
-    #[prost(message, optional, tag = 102)]
-    token: Option<Token>,
-    #[prost(message, optional, tag = 105)]
-    info: Option<Empty>,
-    #[prost(message, optional, tag = 106)]
-    start_tls: Option<Empty>,
+    Request {
+        required message Header header = 1;
+        optional message Entry read = 100;
+        optional message Entry add = 101;
+        optional message Token token = 102;
+        optional message Empty info = 105;
+        optional message Empty start_tls = 106;
+    }
+
+    Found {
+        implicit bytes body = 4;
+    }
+
+    Response {
+        required message Header header = 1;
+        required int32 status = 2;
+        required message Found found = 100;
+        required message Token token = 102;
+    }
 }
 
 impl Request {
@@ -102,7 +94,10 @@ impl Request {
     }
 
     pub(super) fn sasl(bytes: Vec<u8>) -> Request {
-        Request { token: Some(Token { plugin: "sasl".into(), bytes }), ..Request::of(5) }
+        Request {
+            token: Some(Token { plugin: "sasl".into(), bytes: bytes.into() }),
+            ..Request::of(5)
+        }
     }
 
     pub(super) fn info() -> Request {
@@ -134,22 +129,4 @@ impl Entry {
         let flag = ledger.is_in_recovery().then_some(1);
         Entry { ledger: ledger.id, entry, key: Some(ledger.key()), body, flag }
     }
-}
-
-#[derive(Clone, Message)]
-pub(super) struct Found {
-    #[prost(bytes = "bytes", tag = 4)]
-    pub(super) body: Bytes,
-}
-
-#[derive(Clone, Message)]
-pub(super) struct Response {
-    #[prost(message, required, tag = 1)]
-    pub(super) header: Header,
-    #[prost(int32, required, tag = 2)]
-    pub(super) status: i32,
-    #[prost(message, required, tag = 100)]
-    pub(super) found: Found,
-    #[prost(message, required, tag = 102)]
-    pub(super) token: Token,
 }
