@@ -2,9 +2,9 @@
 
 use std::ops::RangeInclusive;
 
-use thetis_journal::disk::ReadBuffer;
+use thetis_journal::disk::{Promise, ReadBuffer};
 
-use crate::wire::{Change, Level, Request};
+use crate::wire::{Change, Request};
 
 /// Writes that were received and are not applied yet.
 #[derive(Default)]
@@ -29,7 +29,7 @@ impl MergedWrites {
     /// Adds `request` if it is a durable write that continues the earlier ones. It may overlap their last block.
     pub(crate) fn add(&mut self, request: &Request, data: &[u8]) -> bool {
         let Request::Change { number, ref change } = *request else { return false };
-        let Change::Write { file, at, zeros: 0, level: Level::Durable } = *change else {
+        let Change::Write { file, at, zeros: 0, level: Promise::Durable } = *change else {
             return false;
         };
         let (first, start) = match &self.span {
@@ -58,7 +58,7 @@ impl MergedWrites {
     /// Takes the merged write, with the numbers of the changes that it replaces.
     pub(crate) fn take(&mut self) -> Option<(RangeInclusive<u64>, Change, &[u8])> {
         let Span { numbers, file, at, bytes } = self.span.take()?;
-        let change = Change::Write { file, at, zeros: 0, level: Level::Durable };
+        let change = Change::Write { file, at, zeros: 0, level: Promise::Durable };
         Some((numbers, change, &self.buffer.as_ref()?[..bytes]))
     }
 }

@@ -42,7 +42,7 @@ fn pieces<P: Deref<Target = [u8]>>(
     if promise == Promise::Durable && is_cut {
         for (change, _) in &mut cut.pieces {
             if let Change::Write { level, .. } = change {
-                *level = Promise::Nothing.into();
+                *level = Promise::Nothing;
             }
         }
         cut.pieces.push((Change::Sync { file }, Data::default()));
@@ -85,7 +85,7 @@ impl Cut {
     fn end_piece(&mut self) {
         let data = Data::of_parts(std::mem::take(&mut self.parts));
         let zeros = std::mem::take(&mut self.zeros);
-        let (file, at, level) = (self.file, self.at, self.promise.into());
+        let (file, at, level) = (self.file, self.at, self.promise);
         let bytes = std::mem::take(&mut self.bytes) as u64 + zeros;
         if bytes > 0 || self.pieces.is_empty() {
             self.at += bytes;

@@ -100,7 +100,8 @@ pub(crate) enum Change {
         file: u64,
         at: u64,
         zeros: u64,
-        level: Level,
+        #[serde(with = "WirePromise")]
+        level: Promise,
     },
     Sync {
         file: u64,
@@ -126,8 +127,9 @@ pub(crate) enum Change {
 }
 
 /// [`Promise`] on the wire.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum Level {
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Promise")]
+enum WirePromise {
     Nothing,
     Handed,
     Durable,
@@ -212,26 +214,6 @@ pub(crate) struct Data {
 impl From<Seal> for Sealed {
     fn from(Seal { file, bytes, crc }: Seal) -> Sealed {
         Sealed { file, bytes, crc }
-    }
-}
-
-impl From<Promise> for Level {
-    fn from(promise: Promise) -> Level {
-        match promise {
-            Promise::Nothing => Level::Nothing,
-            Promise::Handed => Level::Handed,
-            Promise::Durable => Level::Durable,
-        }
-    }
-}
-
-impl From<Level> for Promise {
-    fn from(level: Level) -> Promise {
-        match level {
-            Level::Nothing => Promise::Nothing,
-            Level::Handed => Promise::Handed,
-            Level::Durable => Promise::Durable,
-        }
     }
 }
 
@@ -406,7 +388,7 @@ mod tests {
 
     #[test]
     fn messages_arrive_whole_or_not_at_all() {
-        let change = Change::Write { file: 3, at: 4096, zeros: 9, level: Level::Durable };
+        let change = Change::Write { file: 3, at: 4096, zeros: 9, level: Promise::Durable };
         let sent = Request::Change { number: 7, change };
         let mut bytes = Vec::new();
         send(&mut bytes, &sent, &Data::new(vec![5; 5000])).unwrap();

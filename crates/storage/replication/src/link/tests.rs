@@ -4,6 +4,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::ops::RangeInclusive;
 use std::sync::atomic::AtomicU16;
 
+use thetis_journal::disk::Promise;
 use thetis_journal::{Disk, OsDisk};
 use thetis_net::peer::{Peers, Port, Service};
 use thetis_types::ShardId;
@@ -14,7 +15,7 @@ use crate::peer::Peer;
 use crate::request::fence;
 use crate::service::ReplicaService;
 use crate::tcp::Tcp;
-use crate::wire::{Change, Fetch, Level, Placed, Sealed, VERSIONS};
+use crate::wire::{Change, Fetch, Placed, Sealed, VERSIONS};
 
 const SHARD: ShardId = ShardId(7);
 
@@ -30,9 +31,9 @@ fn version_1_has_these_bytes() {
         Request::Stage { file: 1, len: 2, at: 3, zeros: 4 },
         Request::Switch { number: 300, files: vec![file(1, "a", true), file(2, "b", false)] },
         change(Change::Create { file: 1, name: name(), bytes: 2 }),
-        change(Change::Write { file: 1, at: 2, zeros: 3, level: Level::Nothing }),
-        change(Change::Write { file: 1, at: 2, zeros: 3, level: Level::Handed }),
-        change(Change::Write { file: 1, at: 2, zeros: 3, level: Level::Durable }),
+        change(Change::Write { file: 1, at: 2, zeros: 3, level: Promise::Nothing }),
+        change(Change::Write { file: 1, at: 2, zeros: 3, level: Promise::Handed }),
+        change(Change::Write { file: 1, at: 2, zeros: 3, level: Promise::Durable }),
         change(Change::Sync { file: 1 }),
         change(Change::Truncate { file: 1, bytes: 2 }),
         change(Change::Rename { file: 1, name: name() }),

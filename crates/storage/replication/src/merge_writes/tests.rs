@@ -61,7 +61,7 @@ fn follow(writes: &[(u8, usize, usize)]) -> (Vec<u64>, Vec<u8>) {
     }
     for &(number, first, count) in writes {
         let at = (first * BLOCK) as u64;
-        let change = Change::Write { file: 1, at, zeros: 0, level: Level::Durable };
+        let change = Change::Write { file: 1, at, zeros: 0, level: Promise::Durable };
         let request = Request::Change { number: number.into(), change };
         wire::send(&mut requests, &request, &Data::new(vec![number; count * BLOCK])).unwrap();
     }

@@ -105,7 +105,7 @@ impl Session {
             Change::SyncDir => inventory.open_list.sync_dir(),
             Change::Write { file, at, zeros, level } => {
                 let Some(io) = self.io(disk, file)? else { return Ok(()) };
-                write(&*io, at, data, zeros, level.into())?;
+                write(&*io, at, data, zeros, level)?;
                 inventory.watch.wrote(file, &[IoSlice::new(data)], at);
                 Ok(())
             }

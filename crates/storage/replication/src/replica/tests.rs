@@ -4,12 +4,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use thetis_journal::disk::Promise;
 use thetis_journal::sim::{Call, Fault, SimDisk, append_next};
 use thetis_journal::{Disk, Journal, Options};
 use thetis_types::schedule::{Setting, run};
 
 use crate::replica::{Connection, Replica};
-use crate::wire::{Change, Level, Placed, Refusal};
+use crate::wire::{Change, Placed, Refusal};
 use thetis_types::{Durability, ShardId, StreamId};
 
 const SHARD: ShardId = ShardId(1);
@@ -231,7 +232,7 @@ fn switch_cut_after(cut: Option<(u64, u64, bool)>) -> ([Option<u8>; 3], u64) {
     let mut changes = Vec::new();
     for (file, name) in [(1, "a"), (2, "b")] {
         changes.push(Change::Create { file, name: name.to_owned(), bytes: 4096 });
-        changes.push(Change::Write { file, at: 0, zeros: 0, level: Level::Durable });
+        changes.push(Change::Write { file, at: 0, zeros: 0, level: Promise::Durable });
     }
     changes.push(Change::SyncDir);
     for (number, change) in (2..).zip(changes) {
