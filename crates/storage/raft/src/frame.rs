@@ -69,21 +69,15 @@ impl Hello {
     }
 
     pub(crate) async fn write(self, stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
-        let mut bytes = [0; HELLO_BYTES];
-        bytes[..4].copy_from_slice(&MAGIC);
-        bytes[4..6].copy_from_slice(&VERSION_MIN.to_le_bytes());
-        bytes[6..8].copy_from_slice(&VERSION_MAX.to_le_bytes());
+        let mut bytes = greeting::<HELLO_BYTES>(VERSION_MIN, VERSION_MAX);
         bytes[8..24].copy_from_slice(&self.cluster.map_or(0, |cluster| cluster.0).to_le_bytes());
         bytes[24..32].copy_from_slice(&self.to.map_or(0, |to| to.0).to_le_bytes());
-        stream.write_all(&bytes).await?;
-        stream.flush().await
+        write_greeting(stream, &bytes).await
     }
 
     /// `None` for a node of an unknown version.
     pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Hello>> {
-        let mut bytes = [0; HELLO_BYTES];
-        stream.read_exact(&mut bytes).await?;
-        check_magic(&bytes)?;
+        let bytes: [u8; HELLO_BYTES] = read_greeting(stream).await?;
         let [min, max] = [number(&bytes, 4, 2), number(&bytes, 6, 2)];
         if min > u128::from(VERSION_MAX) || max < u128::from(VERSION_MIN) {
             return Ok(None);
@@ -99,20 +93,14 @@ impl Hello {
 
 impl Welcome {
     pub(crate) async fn write(self, stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
-        let mut bytes = [0; WELCOME_BYTES];
-        bytes[..4].copy_from_slice(&MAGIC);
-        bytes[4..6].copy_from_slice(&VERSION_MAX.to_le_bytes());
-        bytes[6..8].copy_from_slice(&(self.verdict as u16).to_le_bytes());
+        let mut bytes = greeting::<WELCOME_BYTES>(VERSION_MAX, self.verdict as u16);
         bytes[8..24].copy_from_slice(&self.cluster.0.to_le_bytes());
         bytes[24..32].copy_from_slice(&self.member.0.to_le_bytes());
-        stream.write_all(&bytes).await?;
-        stream.flush().await
+        write_greeting(stream, &bytes).await
     }
 
     pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Welcome> {
-        let mut bytes = [0; WELCOME_BYTES];
-        stream.read_exact(&mut bytes).await?;
-        check_magic(&bytes)?;
+        let bytes: [u8; WELCOME_BYTES] = read_greeting(stream).await?;
         let verdict = match number(&bytes, 6, 2) {
             0 => Verdict::Agreed,
             2 => Verdict::OtherCluster,
@@ -125,9 +113,27 @@ impl Welcome {
     }
 }
 
-fn check_magic(bytes: &[u8]) -> io::Result<()> {
+/// How every greeting begins: the magic, then a version, then another version or a verdict.
+fn greeting<const BYTES: usize>(first: u16, second: u16) -> [u8; BYTES] {
+    let mut bytes = [0; BYTES];
+    bytes[..4].copy_from_slice(&MAGIC);
+    bytes[4..6].copy_from_slice(&first.to_le_bytes());
+    bytes[6..8].copy_from_slice(&second.to_le_bytes());
+    bytes
+}
+
+async fn write_greeting(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+    stream.write_all(bytes).await?;
+    stream.flush().await
+}
+
+async fn read_greeting<const BYTES: usize>(
+    stream: &mut (impl AsyncRead + Unpin),
+) -> io::Result<[u8; BYTES]> {
+    let mut bytes = [0; BYTES];
+    stream.read_exact(&mut bytes).await?;
     if bytes.starts_with(&MAGIC) {
-        return Ok(());
+        return Ok(bytes);
     }
     let what = "no node of a cluster is there: it does not speak the protocol between nodes";
     Err(io::Error::new(io::ErrorKind::InvalidData, what))

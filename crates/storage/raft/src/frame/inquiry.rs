@@ -3,11 +3,11 @@
 
 use std::io;
 
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::{
-    HELLO_BYTES, MAGIC, VERSION_MAX, VERSION_MIN, Verdict, WELCOME_BYTES, Welcome, check_magic,
-    number,
+    HELLO_BYTES, VERSION_MAX, VERSION_MIN, Verdict, WELCOME_BYTES, Welcome, greeting, number,
+    read_greeting, write_greeting,
 };
 use crate::types::ClusterId;
 
@@ -59,9 +59,7 @@ pub(crate) enum Caller {
 
 impl Caller {
     pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Caller> {
-        let mut bytes = [0; HELLO_BYTES];
-        stream.read_exact(&mut bytes).await?;
-        check_magic(&bytes)?;
+        let bytes: [u8; HELLO_BYTES] = read_greeting(stream).await?;
         Ok(match (number(&bytes, 8, 16), bytes[INQUIRY_AT]) {
             (0, 1) => Caller::Inquirer,
             (0, _) => Caller::Other,
@@ -72,15 +70,11 @@ impl Caller {
 
 impl Unformed {
     pub(crate) async fn write(self, stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
-        let mut bytes = [0; WELCOME_BYTES];
-        bytes[..4].copy_from_slice(&MAGIC);
-        bytes[4..6].copy_from_slice(&VERSION_MAX.to_le_bytes());
-        bytes[6] = NO_CLUSTER;
+        let mut bytes = greeting::<WELCOME_BYTES>(VERSION_MAX, NO_CLUSTER.into());
         bytes[8] = self.standing as u8;
         bytes[16..24].copy_from_slice(&self.choice.to_le_bytes());
         bytes[24..].copy_from_slice(&self.token.to_le_bytes());
-        stream.write_all(&bytes).await?;
-        stream.flush().await
+        write_greeting(stream, &bytes).await
     }
 }
 
@@ -88,16 +82,11 @@ impl Unformed {
 pub(crate) async fn inquire(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
 ) -> io::Result<Seed> {
-    let mut hello = [0; HELLO_BYTES];
-    hello[..4].copy_from_slice(&MAGIC);
-    hello[4..6].copy_from_slice(&VERSION_MIN.to_le_bytes());
-    hello[6..8].copy_from_slice(&VERSION_MAX.to_le_bytes());
+    let mut hello = greeting::<HELLO_BYTES>(VERSION_MIN, VERSION_MAX);
     hello[INQUIRY_AT] = 1;
-    stream.write_all(&hello).await?;
-    stream.flush().await?;
+    write_greeting(stream, &hello).await?;
 
-    let mut bytes = [0; WELCOME_BYTES];
-    stream.read_exact(&mut bytes).await?;
+    let bytes: [u8; WELCOME_BYTES] = read_greeting(stream).await?;
     let welcome = Welcome::read(&mut &bytes[..]).await?;
     if bytes[6] != NO_CLUSTER {
         return match welcome.verdict {
