@@ -3,16 +3,14 @@
 //! The bytes are parts, each with a kind and a length of one byte. An answer begins with a part of headers and ends
 //! with one of trailers. Both have the status code, a colon and the message.
 
-use std::collections::VecDeque;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use http_body_util::BodyExt as _;
-use hyper::body::{Body, Frame};
+use futures_util::stream;
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::Frame;
 use hyper::header::HeaderValue;
 use hyper::{HeaderMap, Request, Response};
 use parking_lot::Mutex;
@@ -119,28 +117,15 @@ impl Connection for Recording {
 
     async fn send(&self, _: Request<RequestBody>) -> hyper::Result<Response<ResponseBody>> {
         let headers = self.next_part().and_then(|part| part.into_trailers().ok());
-        let mut frames = VecDeque::new();
-        while frames.back().is_none_or(Frame::is_data)
+        let mut frames = Vec::new();
+        while frames.last().is_none_or(Frame::is_data)
             && let Some(frame) = self.next_part()
         {
-            frames.push_back(frame);
+            frames.push(frame);
         }
-        let mut response = Response::new(Frames(frames).boxed());
+        let body = StreamBody::new(stream::iter(frames.into_iter().map(Ok)));
+        let mut response = Response::new(body.boxed());
         *response.headers_mut() = headers.unwrap_or_default();
         Ok(response)
-    }
-}
-
-struct Frames(VecDeque<Frame<Bytes>>);
-
-impl Body for Frames {
-    type Data = Bytes;
-    type Error = hyper::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        _: &mut Context<'_>,
-    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
-        Poll::Ready(self.0.pop_front().map(Ok))
     }
 }
