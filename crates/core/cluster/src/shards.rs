@@ -163,3 +163,25 @@ pub(crate) fn given_numbers(state: &State, is_free: impl Fn(ShardId) -> bool) ->
     let brought = shards.filter(|shard| *shard < FURTHER_SHARDS && !is_free(*shard));
     set_of(state.nodes.keys().copied().chain(brought.map(bringer)))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use thetis_meta::MemoryStore;
+    use thetis_types::clock::ManualClock;
+
+    use super::*;
+
+    #[test]
+    fn the_search_for_a_free_number_ends() {
+        let meta = MemoryStore::new(Arc::new(ManualClock::default()));
+        let record = ShardRecord::default();
+        let last = ShardId(FURTHER_SHARDS.0 + u32::try_from(UPDATE_ATTEMPTS_MAX).unwrap() - 1);
+        for number in FURTHER_SHARDS.0..last.0 {
+            take_number(&meta, ShardId(number), &record).unwrap();
+        }
+        assert_eq!(take_number(&meta, FURTHER_SHARDS, &record).unwrap(), last);
+        assert!(take_number(&meta, FURTHER_SHARDS, &record).unwrap_err().is_retryable());
+    }
+}
