@@ -89,29 +89,24 @@ impl OperatorActions {
     /// The state once new leaders have had time to open their shards. An election ends their term, so asking for its plan
     /// again and again would otherwise keep a sound shard from opening.
     fn await_openings(&self) -> Result<State, Error> {
-        let clock = &self.local.environment.clock;
-        let until = clock.monotonic() + OPENING_MAX;
-        loop {
-            let state = self.local.read_state()?;
-            let is_opening = state.terms.keys().any(|shard| may_never_open(*shard, &state));
-            if !is_opening || clock.monotonic() >= until {
-                return Ok(state);
-            }
-            thread::sleep(LOOK_EVERY);
-        }
+        self.wait_while(&|state| state.terms.keys().any(|shard| may_never_open(*shard, state)))
     }
 
     /// Whether the shard soon stops being stuck without an election.
     fn await_recovery(&self, shard: ShardId) -> Result<bool, Error> {
-        let clock = &self.local.environment.clock;
-        let until = clock.monotonic() + OPENING_MAX;
-        while is_stuck(shard, &self.local.read_state()?) {
-            if clock.monotonic() >= until {
-                return Ok(false);
+        Ok(!is_stuck(shard, &self.wait_while(&|state| is_stuck(shard, state))?))
+    }
+
+    /// The first state that is not `pending`, or the one after [`OPENING_MAX`].
+    fn wait_while(&self, pending: &dyn Fn(&State) -> bool) -> Result<State, Error> {
+        let until = self.local.now() + OPENING_MAX;
+        loop {
+            let state = self.local.read_state()?;
+            if !pending(&state) || self.local.now() >= until {
+                return Ok(state);
             }
             thread::sleep(LOOK_EVERY);
         }
-        Ok(true)
     }
 
     fn elect_shard(
