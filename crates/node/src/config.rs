@@ -97,10 +97,8 @@ impl Problem {
 
     /// Two times in the wrong order. `low` is the setting that has to be the shorter one; both come with their values.
     fn order(origin: &Origin, low: &str, high: &str) -> Problem {
-        Problem::at(
-            origin,
-            &format!("{low} is too long for {high}; lower the first, or raise the second"),
-        )
+        let what = format!("{low} is too long for {high}; lower the first, or raise the second");
+        Problem::at(origin, &what)
     }
 
     /// A certificate without its key, or the other way round.
@@ -274,11 +272,8 @@ fn check_relations(settings: &Settings, chosen: &[Chosen], problems: &mut Vec<Pr
     // Erasing takes several rounds of maintenance.
     if *origin != Origin::Default && erase_within / 8 < interval {
         let low = format!("eight times maintenance.interval {interval:?}");
-        problems.push(Problem::order(
-            origin,
-            &low,
-            &format!("objects.erase_within {erase_within:?}"),
-        ));
+        let high = format!("objects.erase_within {erase_within:?}");
+        problems.push(Problem::order(origin, &low, &high));
     }
     let mut refuse = |key, what: &str| problems.push(Problem::at(origin_of(chosen, key), what));
     let listen = &settings.kafka_listen;
@@ -300,7 +295,8 @@ fn check_relations(settings: &Settings, chosen: &[Chosen], problems: &mut Vec<Pr
         Advertised::Listen | Advertised::At(_) => {}
     }
     if settings.metadata_url.is_some() && !settings.cluster_join.0.is_empty() {
-        let what = "cluster.join and metadata.url are both set; nodes find each other in the store, so leave cluster.join out";
+        let what = "cluster.join and metadata.url are both set; nodes find each other in the store, so leave \
+                    cluster.join out";
         refuse("cluster.join", what);
     }
     if let Some(why) = crate::storage::restore::refusal(settings) {

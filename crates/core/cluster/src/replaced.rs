@@ -14,7 +14,8 @@ use crate::records::{NodeRecord, ReplicaRecord, State};
 /// How long a stopped node may take to restart before a node at another address counts as its replacement.
 const RESTART_MAX: Duration = Duration::from_secs(15);
 
-/// How long a node may be away before its replicas are made elsewhere, unless [`AbsenceTracker::set_replace_after`] says otherwise.
+/// How long a node may be away before its replicas are made elsewhere, unless
+/// [`AbsenceTracker::set_replace_after`] says otherwise.
 const REPLACED_AFTER: Duration = Duration::from_secs(600);
 
 /// How long nodes have been away, and when they count as lost.

@@ -203,11 +203,8 @@ impl Layers {
         match text {
             Ok(text) => self.set(setting, text, origin),
             Err(found) => {
-                let unit = setting.unit;
-                self.refuse(
-                    &origin,
-                    &format!("{name} cannot be {found}; write one value ({unit})"),
-                );
+                let what = format!("{name} cannot be {found}; write one value ({})", setting.unit);
+                self.refuse(&origin, &what);
             }
         }
     }
