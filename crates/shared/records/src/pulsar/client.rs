@@ -90,28 +90,20 @@ fn lone(metadata: &Metadata) -> SingleMetadata {
     }
 }
 
-/// The part of a message's metadata that its reader needs to decrypt it.
-#[derive(Clone, PartialEq, prost::Message)]
-#[expect(missing_docs, reason = "names of the protocol")]
-pub struct Encryption {
-    #[prost(message, repeated, tag = "13")]
-    pub keys: Vec<EncryptionKey>,
-    #[prost(string, optional, tag = "14")]
-    pub algorithm: Option<String>,
-    #[prost(bytes = "bytes", optional, tag = "15")]
-    pub param: Option<Bytes>,
-}
+thetis_types::protobuf_messages! {
+    /// The part of a message's metadata that its reader needs to decrypt it.
+    Encryption {
+        repeated message EncryptionKey keys = 13;
+        optional string algorithm = 14;
+        optional bytes param = 15;
+    }
 
-/// The key of a message, encrypted for one reader.
-#[derive(Clone, PartialEq, prost::Message)]
-#[expect(missing_docs, reason = "names of the protocol")]
-pub struct EncryptionKey {
-    #[prost(string, required, tag = "1")]
-    pub name: String,
-    #[prost(bytes = "bytes", required, tag = "2")]
-    pub value: Bytes,
-    #[prost(message, repeated, tag = "3")]
-    pub metadata: Vec<KeyValue>,
+    /// The key of a message, encrypted for one reader.
+    EncryptionKey {
+        required string name = 1;
+        required bytes value = 2;
+        repeated message KeyValue metadata = 3;
+    }
 }
 
 impl Encryption {

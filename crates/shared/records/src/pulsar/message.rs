@@ -18,83 +18,50 @@ pub(super) const SINGLE_REPEATED: [u32; 1] = [1];
 /// The number of [`Metadata::txnid_least_bits`].
 const TRANSACTION_FIELD: u32 = 22;
 
-/// A property.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct KeyValue {
-    /// Its name.
-    #[prost(string, required, tag = "1")]
-    pub key: String,
-    /// Its value.
-    #[prost(string, required, tag = "2")]
-    pub value: String,
-}
+thetis_types::protobuf_messages! {
+    /// A property.
+    KeyValue {
+        /// Its name.
+        required string key = 1;
+        /// Its value.
+        required string value = 2;
+    }
 
-/// What is said of a message or a batch. Only what this server looks at.
-#[derive(Clone, PartialEq, prost::Message)]
-#[expect(missing_docs, reason = "names of the protocol")]
-pub struct Metadata {
-    #[prost(string, required, tag = "1")]
-    pub producer_name: String,
-    #[prost(uint64, required, tag = "2")]
-    pub sequence_id: u64,
-    #[prost(uint64, required, tag = "3")]
-    pub publish_time: u64,
-    #[prost(message, repeated, tag = "4")]
-    pub properties: Vec<KeyValue>,
-    #[prost(string, optional, tag = "6")]
-    pub partition_key: Option<String>,
-    #[prost(int32, optional, tag = "8")]
-    pub compression: Option<i32>,
-    #[prost(uint32, optional, tag = "9")]
-    pub uncompressed_size: Option<u32>,
-    #[prost(int32, optional, tag = "11")]
-    pub num_messages_in_batch: Option<i32>,
-    #[prost(uint64, optional, tag = "12")]
-    pub event_time: Option<u64>,
-    #[prost(bytes = "bytes", repeated, tag = "13")]
-    pub encryption_keys: Vec<Bytes>,
-    #[prost(bool, optional, tag = "17")]
-    pub partition_key_b64_encoded: Option<bool>,
-    #[prost(bytes = "bytes", optional, tag = "18")]
-    pub ordering_key: Option<Bytes>,
-    #[prost(int64, optional, tag = "19")]
-    pub deliver_at_time: Option<i64>,
-    #[prost(uint64, optional, tag = "22")]
-    pub txnid_least_bits: Option<u64>,
-    #[prost(uint64, optional, tag = "24")]
-    pub highest_sequence_id: Option<u64>,
-    #[prost(bool, optional, tag = "25")]
-    pub null_value: Option<bool>,
-    #[prost(int32, optional, tag = "27")]
-    pub num_chunks_from_msg: Option<i32>,
-    #[prost(int32, optional, tag = "29")]
-    pub chunk_id: Option<i32>,
-}
+    /// What is said of a message or a batch. Only what this server looks at.
+    Metadata {
+        required string producer_name = 1;
+        required uint64 sequence_id = 2;
+        required uint64 publish_time = 3;
+        repeated message KeyValue properties = 4;
+        optional string partition_key = 6;
+        optional int32 compression = 8;
+        optional uint32 uncompressed_size = 9;
+        optional int32 num_messages_in_batch = 11;
+        optional uint64 event_time = 12;
+        repeated bytes encryption_keys = 13;
+        optional bool partition_key_b64_encoded = 17;
+        optional bytes ordering_key = 18;
+        optional int64 deliver_at_time = 19;
+        optional uint64 txnid_least_bits = 22;
+        optional uint64 highest_sequence_id = 24;
+        optional bool null_value = 25;
+        optional int32 num_chunks_from_msg = 27;
+        optional int32 chunk_id = 29;
+    }
 
-/// What is said of one message within a batch.
-#[derive(Clone, PartialEq, prost::Message)]
-#[expect(missing_docs, reason = "names of the protocol")]
-pub struct SingleMetadata {
-    #[prost(message, repeated, tag = "1")]
-    pub properties: Vec<KeyValue>,
-    #[prost(string, optional, tag = "2")]
-    pub partition_key: Option<String>,
-    #[prost(int32, required, tag = "3")]
-    pub payload_size: i32,
-    #[prost(bool, optional, tag = "4")]
-    pub compacted_out: Option<bool>,
-    #[prost(uint64, optional, tag = "5")]
-    pub event_time: Option<u64>,
-    #[prost(bool, optional, tag = "6")]
-    pub partition_key_b64_encoded: Option<bool>,
-    #[prost(bytes = "bytes", optional, tag = "7")]
-    pub ordering_key: Option<Bytes>,
-    #[prost(uint64, optional, tag = "8")]
-    pub sequence_id: Option<u64>,
-    #[prost(bool, optional, tag = "9")]
-    pub null_value: Option<bool>,
-    #[prost(bool, optional, tag = "10")]
-    pub null_partition_key: Option<bool>,
+    /// What is said of one message within a batch.
+    SingleMetadata {
+        repeated message KeyValue properties = 1;
+        optional string partition_key = 2;
+        required int32 payload_size = 3;
+        optional bool compacted_out = 4;
+        optional uint64 event_time = 5;
+        optional bool partition_key_b64_encoded = 6;
+        optional bytes ordering_key = 7;
+        optional uint64 sequence_id = 8;
+        optional bool null_value = 9;
+        optional bool null_partition_key = 10;
+    }
 }
 
 /// A message taken apart.
