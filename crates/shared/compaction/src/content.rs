@@ -163,9 +163,7 @@ fn read_pulsar(entry: &StoredEntry) -> Option<(Vec<Item>, Form)> {
 }
 
 pub(crate) fn batch_of(entry: &StoredEntry) -> Option<Batch> {
-    let header =
-        (entry.format == EntryFormat::KafkaBatch).then(|| BatchHeader::read(&entry.payload));
-    Some(Batch { header: header?.ok()?, bytes: entry.payload.clone() })
+    Some(Batch { header: BatchHeader::of_entry(entry)?, bytes: entry.payload.clone() })
 }
 
 /// When the tombstones of an entry go, or the entry itself if it is a marker, in milliseconds since 1970. The first round

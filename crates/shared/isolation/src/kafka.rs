@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use thetis_meta::MetaStore;
 use thetis_records::kafka::{Batch, BatchHeader};
 use thetis_stream::{Read, ReadError, Stream};
-use thetis_types::{EntryFormat, Offset, OffsetRange, StoredEntry, StreamId};
+use thetis_types::{Offset, OffsetRange, StoredEntry, StreamId};
 
 use crate::isolation::{Aborted, Isolation, Saved};
 use crate::{CommittedError, SCAN_BYTES, State};
@@ -43,9 +43,9 @@ pub trait Transactions: Send + Sync {
 
 /// The producer of a batch that belongs to a transaction.
 pub(crate) fn producer_of(entry: &StoredEntry) -> Option<i64> {
-    let header =
-        (entry.format == EntryFormat::KafkaBatch).then(|| BatchHeader::read(&entry.payload));
-    header?.ok().filter(|it| it.attributes.is_transactional()).map(|it| it.producer_id)
+    BatchHeader::of_entry(entry)
+        .filter(|it| it.attributes.is_transactional())
+        .map(|it| it.producer_id)
 }
 
 /// What became of the transactions in the entries of one read.
@@ -156,9 +156,7 @@ pub fn walk(
             Ok(Read::Entries(entries)) => {
                 for entry in entries {
                     at = entry.range().end;
-                    if entry.format == EntryFormat::KafkaBatch
-                        && let Ok(header) = BatchHeader::read(&entry.payload)
-                    {
+                    if let Some(header) = BatchHeader::of_entry(&entry) {
                         show(&Batch { header, bytes: entry.payload.clone() }, &entry);
                     }
                 }

@@ -94,9 +94,7 @@ pub fn work_bytes(entry: &StoredEntry) -> usize {
 /// whose codec could make a large one of it.
 #[must_use]
 pub fn may_expand_far(entry: &StoredEntry) -> bool {
-    let header =
-        (entry.format == EntryFormat::KafkaBatch).then(|| BatchHeader::read(&entry.payload));
-    let codec = header.and_then(|header| header.ok()?.attributes.codec().ok());
+    let codec = BatchHeader::of_entry(entry).and_then(|header| header.attributes.codec().ok());
     let factor = match codec {
         None | Some(Codec::None) => 0,
         Some(Codec::Snappy) => 22,
@@ -179,13 +177,7 @@ fn batch_of(
             break;
         }
         let (mut key, mut headers) = match &content {
-            Content::Pulsar(single, _) => (
-                pulsar::key_bytes(
-                    single.partition_key.as_deref(),
-                    single.partition_key_b64_encoded,
-                ),
-                headers_of(&single.properties),
-            ),
+            Content::Pulsar(single, _) => (single.key_bytes(), headers_of(&single.properties)),
             Content::Kafka(_) | Content::Plain(_) => (None, Vec::new()),
         };
         let prefixed = prefixes.map(|prefixes| {

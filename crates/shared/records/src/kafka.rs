@@ -30,6 +30,7 @@ mod varint;
 use std::cmp::Ordering;
 
 use bytes::Bytes;
+use thetis_types::{EntryFormat, StoredEntry};
 
 use crate::limits::{EXPANDED_BYTES_MAX, HEADERS_MAX, Large, USUAL_BYTES_MAX};
 
@@ -57,38 +58,25 @@ const CRC_AT: usize = 17;
 pub const ATTRIBUTES_AT: usize = 21;
 const MAX_TIMESTAMP_AT: usize = 35;
 
-/// How the records of a batch are compressed. Numbers are those of the attributes.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-#[repr(u8)]
-pub enum Codec {
-    /// Not at all.
-    #[default]
-    None = 0,
-    /// gzip.
-    Gzip = 1,
-    /// Snappy in the framing of the Java library (xerial); read without framing too.
-    Snappy = 2,
-    /// LZ4 frames.
-    Lz4 = 3,
-    /// Zstandard.
-    Zstd = 4,
-}
-
-impl Codec {
-    /// All codecs, by number.
-    pub const ALL: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
-
-    /// The name in configurations.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Codec::None => "none",
-            Codec::Gzip => "gzip",
-            Codec::Snappy => "snappy",
-            Codec::Lz4 => "lz4",
-            Codec::Zstd => "zstd",
-        }
+thetis_types::named_enum! {
+    /// How the records of a batch are compressed. The order is that of their numbers in the attributes.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+    #[repr(u8)]
+    pub enum Codec {
+        /// Not at all.
+        #[default]
+        None = "none",
+        /// gzip.
+        Gzip = "gzip",
+        /// Snappy in the framing of the Java library (xerial); read without framing too.
+        Snappy = "snappy",
+        /// LZ4 frames.
+        Lz4 = "lz4",
+        /// Zstandard.
+        Zstd = "zstd",
     }
+    /// The name in configurations.
+    pub fn name;
 }
 
 impl std::str::FromStr for Codec {
@@ -315,6 +303,13 @@ impl BatchHeader {
             Ok(length) if length + LENGTH_END >= BATCH_HEADER_BYTES => Ok(header),
             _ => Err(BatchError::Length(header.length)),
         }
+    }
+
+    /// The header of a stored entry; none if the entry is malformed or of another protocol.
+    #[must_use]
+    #[inline]
+    pub fn of_entry(entry: &StoredEntry) -> Option<BatchHeader> {
+        (entry.format == EntryFormat::KafkaBatch).then(|| BatchHeader::read(&entry.payload))?.ok()
     }
 
     /// Bytes of the whole batch.

@@ -132,7 +132,7 @@ impl Source<'_> {
         let stream = self.stream;
         let (Some((catalog, topic)), EntryFormat::PulsarMessage) = (&self.schemas, entry.format)
         else {
-            return shared::for_kafka(stream, entry, from)
+            return shared::for_kafka(stream, entry, from, None)
                 .map_err(|it| self.unreadable(entry, &it));
         };
         let batch = catalog

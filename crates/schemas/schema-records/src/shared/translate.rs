@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use thetis_catalog::Topic;
 use thetis_records::convert::schemas::{KeyPlace, Prefixes, Versioned, Versions};
-use thetis_records::convert::shared::prefixed_for_kafka;
+use thetis_records::convert::shared;
 use thetis_records::kafka::empty;
 use thetis_records::pulsar::schema_version;
 use thetis_schema::topic::{self, SchemaError, Strategy};
@@ -74,7 +74,7 @@ impl Resolver {
     ) -> Result<Bytes, Unavailable> {
         let prefixes = self.stored_prefixes(topic, stream, entry)?;
         let convert = |whole: &StoredEntry| {
-            prefixed_for_kafka(stream, whole, from, prefixes.as_ref()).map_err(Unavailable::of)
+            shared::for_kafka(stream, whole, from, prefixes.as_ref()).map_err(Unavailable::of)
         };
         let nothing = || empty(entry.record_count).map_err(Unavailable::of);
         match chunk_of(entry) {

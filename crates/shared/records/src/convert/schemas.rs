@@ -153,10 +153,7 @@ impl Versions {
     ) -> (SingleMetadata, Bytes) {
         let Some(how) = self.at(offset) else { return (single, value) };
         let bare = |bytes: Bytes, prefix: usize| bytes.slice(prefix.min(bytes.len())..);
-        let key = || {
-            pulsar::key_bytes(single.partition_key.as_deref(), single.partition_key_b64_encoded)
-                .map(|key| bare(key, how.key_prefix_bytes))
-        };
+        let key = || single.key_bytes().map(|key| bare(key, how.key_prefix_bytes));
         let mut value = bare(value, how.value_prefix_bytes);
         match how.key_place {
             KeyPlace::Untyped => {}

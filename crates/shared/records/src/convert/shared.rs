@@ -45,23 +45,11 @@ impl Key {
     }
 }
 
-/// [`super::to_kafka_from`] for an entry of `stream`.
+/// [`super::to_kafka_from`] for an entry of `stream`. A topic that shares its schemas has `prefixes`.
 ///
 /// # Errors
 /// The entry cannot be read.
 pub fn for_kafka(
-    stream: StreamId,
-    entry: &StoredEntry,
-    from: Offset,
-) -> Result<Bytes, ConvertError> {
-    prefixed_for_kafka(stream, entry, from, None)
-}
-
-/// [`for_kafka`] in a topic that shares its schemas.
-///
-/// # Errors
-/// The entry cannot be read.
-pub fn prefixed_for_kafka(
     stream: StreamId,
     entry: &StoredEntry,
     from: Offset,
@@ -117,7 +105,8 @@ mod tests {
 
     #[test]
     fn readers_share_the_conversion_of_the_same_bytes_in_the_same_stream() {
-        let batch = |stream, byte| for_kafka(StreamId(stream), &entry(byte), Offset(0)).unwrap();
+        let batch =
+            |stream, byte| for_kafka(StreamId(stream), &entry(byte), Offset(0), None).unwrap();
         let first = batch(1, 1);
         assert_eq!(batch(1, 1).as_ptr(), first.as_ptr());
         assert_ne!(batch(2, 1).as_ptr(), first.as_ptr());

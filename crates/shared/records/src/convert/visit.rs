@@ -10,7 +10,6 @@ use super::headers::headers_of;
 use super::unpacked::{Content, Unpacked};
 use crate::kafka::Header;
 use crate::limits::HEADERS_MAX;
-use crate::pulsar;
 
 /// A record as a Kafka consumer would get it. Its slices keep the whole expanded entry in memory: copy what is to be kept.
 #[derive(Debug)]
@@ -68,7 +67,7 @@ fn next(records: &mut Unpacked) -> Result<Option<Visited>, ConvertError> {
     let (key, value, headers) = match content {
         Content::Kafka(it) => (it.key, it.value, it.headers.take(HEADERS_MAX).collect()),
         Content::Pulsar(single, value) => (
-            pulsar::key_bytes(single.partition_key.as_deref(), single.partition_key_b64_encoded),
+            single.key_bytes(),
             (!single.null_value()).then_some(value),
             headers_of(&single.properties),
         ),

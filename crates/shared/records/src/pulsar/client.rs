@@ -74,20 +74,8 @@ pub fn messages(
     let is_encrypted = !metadata.encryption_keys.is_empty();
     let payload = if is_encrypted { parsed.payload.clone() } else { payload(parsed)? };
     let count = metadata.num_messages_in_batch.filter(|_| !is_encrypted);
-    let lone = count.is_none().then(|| Ok((lone(metadata), payload.clone())));
+    let lone = count.is_none().then(|| Ok((metadata.as_single(), payload.clone())));
     Ok(lone.into_iter().chain(unbatched(payload, count.unwrap_or(0))))
-}
-
-fn lone(metadata: &Metadata) -> SingleMetadata {
-    SingleMetadata {
-        properties: metadata.properties.clone(),
-        partition_key: metadata.partition_key.clone(),
-        partition_key_b64_encoded: metadata.partition_key_b64_encoded,
-        ordering_key: metadata.ordering_key.clone(),
-        event_time: metadata.event_time,
-        null_value: metadata.null_value,
-        ..SingleMetadata::default()
-    }
 }
 
 thetis_types::protobuf_messages! {

@@ -7,8 +7,8 @@ use bytes::{Bytes, BytesMut};
 use prost::encoding;
 
 use super::{
-    ContentError, MessageError, Parsed, join, key_bytes, next_field, next_single, parse,
-    placeholder, put_single, split, stored_payload, unbatched,
+    ContentError, MessageError, Parsed, join, next_field, next_single, parse, placeholder,
+    put_single, split, stored_payload, unbatched,
 };
 use crate::limits::RECORDS_MAX;
 
@@ -65,7 +65,7 @@ pub fn keyed(parsed: &Parsed) -> Option<Vec<Keyed>> {
     for (index, single) in (0..).zip(unbatched(payload, count)) {
         let (single, value) = single.ok()?;
         if !single.compacted_out() {
-            let key = key_bytes(single.partition_key.as_deref(), single.partition_key_b64_encoded);
+            let key = single.key_bytes();
             keyed.push(Keyed { index, key, is_empty: single.null_value() || value.is_empty() });
         }
     }

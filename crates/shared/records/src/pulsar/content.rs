@@ -5,7 +5,7 @@ use std::io::Read as _;
 use bytes::{Buf, Bytes};
 use prost::Message as _;
 
-use super::message::{SINGLE_REPEATED, decode_bounded, key_bytes};
+use super::message::{SINGLE_REPEATED, decode_bounded};
 use super::{KeyValue, Parsed, SingleMetadata, split};
 use crate::limits::{EXPANDED_BYTES_MAX, HEADERS_MAX, Large, NEW_EXPANDED_BYTES_MAX, RECORDS_MAX};
 
@@ -56,21 +56,16 @@ pub enum ContentError {
 pub fn singles(parsed: &Parsed) -> Result<Vec<Single>, ContentError> {
     let metadata = &parsed.metadata;
     let payload = payload(parsed)?;
-    let Some(count) = metadata.num_messages_in_batch else {
-        return Ok(vec![Single {
-            key: metadata.key_bytes(),
-            value: (!metadata.null_value.unwrap_or(false)).then_some(payload),
-            properties: metadata.properties.clone(),
-            event_time: metadata.event_time.filter(|ms| *ms > 0),
-        }]);
-    };
     let single = |(single, value): (SingleMetadata, Bytes)| Single {
-        key: key_bytes(single.partition_key.as_deref(), single.partition_key_b64_encoded),
+        key: single.key_bytes(),
         value: (!single.null_value.unwrap_or(false)).then_some(value),
         properties: single.properties,
         event_time: single.event_time.filter(|ms| *ms > 0),
     };
-    unbatched(payload, count).map(|it| it.map(single)).collect()
+    match metadata.num_messages_in_batch {
+        Some(count) => unbatched(payload, count).map(|it| it.map(single)).collect(),
+        None => Ok(vec![single((metadata.as_single(), payload))]),
+    }
 }
 
 /// The metadata and the value of each message in the decompressed payload of a batch. The caller stops at an error.

@@ -225,19 +225,29 @@ impl Metadata {
         u32::try_from(count).unwrap_or(1).max(1)
     }
 
-    /// By what a consumer of a subscription by keys is chosen.
-    #[must_use]
-    pub fn key(&self) -> &[u8] {
-        match (&self.ordering_key, &self.partition_key) {
-            (Some(key), _) => key,
-            (None, Some(key)) => key.as_bytes(),
-            (None, None) => &[],
-        }
-    }
-
     /// The key itself.
     #[must_use]
     pub fn key_bytes(&self) -> Option<Bytes> {
+        key_bytes(self.partition_key.as_deref(), self.partition_key_b64_encoded)
+    }
+
+    /// The metadata of a message that is not a batch, in the form that it would have within one.
+    pub(super) fn as_single(&self) -> SingleMetadata {
+        SingleMetadata {
+            properties: self.properties.clone(),
+            partition_key: self.partition_key.clone(),
+            partition_key_b64_encoded: self.partition_key_b64_encoded,
+            ordering_key: self.ordering_key.clone(),
+            event_time: self.event_time,
+            null_value: self.null_value,
+            ..SingleMetadata::default()
+        }
+    }
+}
+
+impl SingleMetadata {
+    /// The key itself.
+    pub(crate) fn key_bytes(&self) -> Option<Bytes> {
         key_bytes(self.partition_key.as_deref(), self.partition_key_b64_encoded)
     }
 }

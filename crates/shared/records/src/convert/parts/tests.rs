@@ -33,7 +33,8 @@ fn parts_end_at_removed_records_and_at_the_size_limit() {
     let parts = kafka(7, &[(1, "a", 1), (3, "b", 1_500), (4, "c", 1_500), (5, "d", 1_500)]);
     assert_eq!(parts.ranges(), [range(8, 1), range(10, 2), range(12, 1)]);
     let lone = &parsed(&parts, range(8, 1))[0].metadata;
-    assert_eq!((lone.num_messages_in_batch, lone.key(), lone.event_time()), (None, &b"a"[..], 5));
+    assert_eq!((lone.num_messages_in_batch, lone.event_time()), (None, 5));
+    assert_eq!(lone.key_bytes().unwrap(), "a");
     let singles = pulsar::singles(&parsed(&parts, range(10, 2))[0]).unwrap();
     assert_eq!(Vec::from_iter(singles.into_iter().map(|it| it.key.unwrap())), ["b", "c"]);
     assert_eq!(parsed(&parts, range(11, 1))[0].metadata.num_messages_in_batch, Some(1));
