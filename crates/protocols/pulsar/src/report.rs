@@ -81,7 +81,7 @@ impl Source for Front {
     }
 
     fn unfinished(&self, stream: &Stream, name: &str, offsets: OffsetRange) -> u64 {
-        let count = |cursor: &Cursor| cursor.unfinished(offsets).map(OffsetRange::count).sum();
+        let count = |cursor: &Cursor| cursor.unfinished_count(offsets);
         let durable = || self.cursors.if_any(stream).ok()??.get(stream.part(), name);
         let open = self.partitions.get(stream.id()).and_then(|it| it.with_cursor(name, count));
         open.or_else(|| Some(durable()?.with_cursor(count))).unwrap_or(offsets.count())
@@ -228,7 +228,7 @@ pub(crate) fn backlogs(front: &Front) -> BTreeMap<(String, String), u64> {
             let Some(cursor) = cursors.get(stream.part(), &name) else { continue };
             let stored = OffsetRange::new(stream.trim_offset(), stream.committed_end());
             *backlogs.entry((topic.name.clone(), name)).or_default() +=
-                cursor.with_cursor(|it| it.unfinished(stored).map(OffsetRange::count).sum::<u64>());
+                cursor.with_cursor(|it| it.unfinished_count(stored));
         }
     }
     backlogs

@@ -116,6 +116,12 @@ impl Cursor {
         })
     }
 
+    /// How many offsets of `range` are not finished.
+    #[must_use]
+    pub fn unfinished_count(&self, range: OffsetRange) -> u64 {
+        self.unfinished(range).map(OffsetRange::count).sum()
+    }
+
     /// The first offset from `from` on that is not finished.
     #[must_use]
     pub fn first_unfinished(&self, from: Offset) -> Offset {

@@ -172,6 +172,12 @@ impl Kept {
 
 type All = BTreeMap<(StreamId, String), Arc<Mutex<Kept>>>;
 
+/// The cursors of one stream, with their names.
+fn of_stream(all: &All, stream: StreamId) -> impl Iterator<Item = (&String, &Arc<Mutex<Kept>>)> {
+    let its = all.range((stream, String::new())..).take_while(move |((of, _), _)| *of == stream);
+    its.map(|((_, name), kept)| (name, kept))
+}
+
 /// All cursors of a store.
 pub struct Cursors {
     log: Stream,
@@ -354,43 +360,36 @@ impl Cursors {
     #[must_use]
     pub fn has_at_least(&self, stream: StreamId, count: usize) -> bool {
         let all = self.all.read();
-        let its = all.range((stream, String::new())..).take_while(|((of, _), _)| *of == stream);
-        all.len() >= count && its.take(count).count() == count
+        all.len() >= count && of_stream(&all, stream).take(count).count() == count
     }
 
     /// The names of a stream's cursors.
     #[must_use]
     pub fn names(&self, stream: StreamId) -> Vec<String> {
-        let all = self.all.read();
-        let from = (stream, String::new());
-        let its = all.range(from..).take_while(|((of, _), _)| *of == stream);
-        its.map(|((_, name), _)| name.clone()).collect()
+        of_stream(&self.all.read(), stream).map(|(name, _)| name.clone()).collect()
     }
 
     /// Whether [`Cursors::names`] would give these.
     #[must_use]
     pub fn has_names(&self, stream: StreamId, names: &[String]) -> bool {
-        let all = self.all.read();
-        let its = all.range((stream, String::new())..).take_while(|((of, _), _)| *of == stream);
-        its.map(|((_, name), _)| name).eq(names)
+        of_stream(&self.all.read(), stream).map(|(name, _)| name).eq(names)
     }
 
     /// The smallest mark of a stream's cursors: nobody with a cursor needs what lies below.
     #[must_use]
     pub fn needed_from(&self, stream: StreamId) -> Option<Offset> {
-        let all = self.all.read();
-        let its = all.range((stream, String::new())..).take_while(|((of, _), _)| *of == stream);
-        its.map(|(_, kept)| kept.lock().cursor.mark()).min()
+        of_stream(&self.all.read(), stream).map(|(_, kept)| kept.lock().cursor.mark()).min()
     }
 
     /// The first record that `stream` still has and one of its cursors has not finished; none if it has no cursors. A mark
     /// may lie far before that: a trim does not move it.
     #[must_use]
     pub fn backlog_from(&self, stream: &Stream) -> Option<Offset> {
-        let (id, start) = (stream.part(), stream.trim_offset());
+        let start = stream.trim_offset();
         let all = self.all.read();
-        let its = all.range((id, String::new())..).take_while(|((of, _), _)| *of == id);
-        its.map(|(_, kept)| kept.lock().cursor.first_unfinished(start)).min()
+        of_stream(&all, stream.part())
+            .map(|(_, kept)| kept.lock().cursor.first_unfinished(start))
+            .min()
     }
 
     /// The most ranges that one cursor has.

@@ -74,7 +74,7 @@ pub(super) fn of_partition(
 /// The messages that a cursor has not finished, without those that retention has removed.
 fn backlog_of(partition: &Partition, cursor: &Cursor) -> u64 {
     let stored = OffsetRange::new(partition.stream.trim_offset(), partition.stream.committed_end());
-    cursor.unfinished(stored).map(OffsetRange::count).sum()
+    cursor.unfinished_count(stored)
 }
 
 fn of_subscription(

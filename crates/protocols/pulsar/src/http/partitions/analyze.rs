@@ -82,7 +82,7 @@ fn scan(partition: &Partition, cursor: &Cursor, mut at: Offset) -> Result<Found,
             if entry.format != EntryFormat::PulsarMessage {
                 work += work_bytes(entry);
             }
-            let left: u64 = cursor.unfinished(entry.range()).map(OffsetRange::count).sum();
+            let left = cursor.unfinished_count(entry.range());
             if left > 0 && matches!(to_pulsar(entry), Ok(Some(_))) {
                 found.entries += 1;
                 found.messages += left;

@@ -124,9 +124,8 @@ impl Subscription {
         entries.sort_unstable_by_key(|it| it.start);
         entries.dedup();
         self.with_cursor(|cursor| {
-            let unfinished = entries.iter().flat_map(|it| cursor.unfinished(*it));
             (cursor.ranges().len() < ACKNOWLEDGED_RANGES_MAX)
-                .then(|| unfinished.map(OffsetRange::count).sum())
+                .then(|| entries.iter().map(|it| cursor.unfinished_count(*it)).sum())
         })
     }
 

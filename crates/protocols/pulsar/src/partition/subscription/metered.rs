@@ -94,7 +94,7 @@ impl Subscription {
     }
 
     fn unfinished_in(&self, range: OffsetRange) -> u64 {
-        self.with_cursor(|cursor| cursor.unfinished(range).map(|it| it.count()).sum())
+        self.with_cursor(|cursor| cursor.unfinished_count(range))
     }
 
     /// Counts acknowledged messages, and returns the time.
