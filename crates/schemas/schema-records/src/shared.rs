@@ -29,7 +29,7 @@ use thetis_schema::registry::{Draft, Error, Subject, Version, View, Which};
 use thetis_schema::topic::{self, Listed, Registered, SchemaError, SchemaType, Strategy};
 use thetis_schema_formats::{Format, Parsed};
 
-use self::forms::{Export, import, message_of, path_like};
+use self::forms::{draft_of, export, import, message_of, path_like};
 use self::translate::Translated;
 use crate::codecs::Halves;
 use crate::framing::prefix;
@@ -224,14 +224,14 @@ impl Sides<'_> {
         is_deleted: bool,
         origins: &mut Origins,
     ) -> Result<Option<Target>, Unavailable> {
-        let Ok(export) = Export::of(half) else { return Ok(None) };
+        let Ok(parsed) = export(half) else { return Ok(None) };
         let key = (side, message_of(half));
         if !origins.contains_key(&key) {
             origins.insert(key.clone(), self.origins(side, half)?);
         }
         let origin = origins[&key].get(&content(half)).cloned();
         let is_origin = origin.is_some();
-        let version = match origin.map_or_else(|| self.register(side, &export, is_deleted), Ok) {
+        let version = match origin.map_or_else(|| self.register(side, &parsed, is_deleted), Ok) {
             Err(Error::Invalid(_) | Error::InvalidSubject(_)) => return Ok(None),
             version => version?,
         };
@@ -257,17 +257,16 @@ impl Sides<'_> {
         Ok(origins)
     }
 
-    fn register(&self, side: Side, export: &Export, is_deleted: bool) -> Result<Version, Error> {
+    fn register(&self, side: Side, parsed: &Parsed, is_deleted: bool) -> Result<Version, Error> {
         let subject = self.subject(side);
-        let draft = export.draft(self.view, &subject)?;
+        let draft = draft_of(parsed, self.view, &subject)?;
         match self.view.look_up(&subject, &draft, true) {
             Err(error) if error.is_not_found() => {
                 let level = self.view.config(&subject).level();
-                let is_weaker = export.parsed.format() == Format::Json
-                    && exact_json(self.view, &subject)?.is_some();
-                let is_deleted = is_deleted
-                    || is_weaker
-                    || self.objection(side, &export.parsed, level)?.is_some();
+                let is_weaker =
+                    parsed.format() == Format::Json && exact_json(self.view, &subject)?.is_some();
+                let is_deleted =
+                    is_deleted || is_weaker || self.objection(side, parsed, level)?.is_some();
                 self.view.register(&subject, &Draft { is_deleted, ..draft })
             }
             found => found,

@@ -44,60 +44,50 @@ pub(super) fn path_like(parsed: &Parsed, like: &Schema) -> Option<Vec<u32>> {
     named.or_else(|| file.message_name(&[1]).is_none().then(|| vec![0]))
 }
 
-/// A Pulsar schema in the registry's form.
-pub(super) struct Export {
-    pub(super) parsed: Parsed,
+/// A Pulsar schema in the registry's form. Fails with the reason why there is no such form.
+pub(super) fn export(schema: &Schema) -> Result<Parsed, String> {
+    let parse = |format, text: &str| Parsed::parse(format, text, &[]).map_err(|it| it.to_string());
+    let parsed = match schema.r#type {
+        SchemaType::AVRO => {
+            let text = avro_of(schema)?.canonical();
+            parse(Format::Avro, &text).or_else(|_| parse(Format::Avro, &made_strict(&text)))?
+        }
+        SchemaType::JSON => parse(Format::Json, &json::json_schema(&avro_of(schema)?))?,
+        SchemaType::PROTOBUF_NATIVE => {
+            let file = schema.native().and_then(|it| it.parse()).map_err(|it| it.to_string())?;
+            Parsed::Protobuf(Arc::new(file))
+        }
+        other => return Err(format!("the registry has nothing like {}", other.name())),
+    };
+    match is_raw_bytes(&parsed) {
+        true => Err("the registry's serializers write Avro's bytes in another way".to_owned()),
+        false => Ok(parsed),
+    }
 }
 
-impl Export {
-    /// Fails with the reason why there is no such form.
-    pub(super) fn of(schema: &Schema) -> Result<Export, String> {
-        let parse =
-            |format, text: &str| Parsed::parse(format, text, &[]).map_err(|it| it.to_string());
-        let parsed = match schema.r#type {
-            SchemaType::AVRO => {
-                let text = avro_of(schema)?.canonical();
-                parse(Format::Avro, &text).or_else(|_| parse(Format::Avro, &made_strict(&text)))?
+/// The draft of an [`export`]. Registers the files that it imports, each under `SUBJECT/PATH`: subjects named by the path alone
+/// may be other people's.
+pub(super) fn draft_of(parsed: &Parsed, view: View<'_>, subject: &Subject) -> Result<Draft, Error> {
+    let mut references = BTreeMap::<String, Reference>::new();
+    let draft = |text, references| Draft {
+        references,
+        is_unchecked: true,
+        ..Draft::new(parsed.format(), text)
+    };
+    if let Parsed::Protobuf(root) = parsed {
+        for file in root.files() {
+            let imports = file.imports.iter().filter_map(|it| references.get(it).cloned());
+            let draft = draft(file.text, imports.collect());
+            if file.name == root.file_name() {
+                return Ok(draft);
             }
-            SchemaType::JSON => parse(Format::Json, &json::json_schema(&avro_of(schema)?))?,
-            SchemaType::PROTOBUF_NATIVE => {
-                let file =
-                    schema.native().and_then(|it| it.parse()).map_err(|it| it.to_string())?;
-                Parsed::Protobuf(Arc::new(file))
-            }
-            other => return Err(format!("the registry has nothing like {}", other.name())),
-        };
-        match is_raw_bytes(&parsed) {
-            true => Err("the registry's serializers write Avro's bytes in another way".to_owned()),
-            false => Ok(Export { parsed }),
+            // With another ending, the ACLs of another topic could guard it.
+            let subject = format!("{subject}/{}.proto", file.name.trim_end_matches(".proto"));
+            let version = view.register(&Subject::parse(&subject)?, &draft)?.number.cast_signed();
+            references.insert(file.name.clone(), Reference { name: file.name, subject, version });
         }
     }
-
-    /// Registers the files that it imports, each under `SUBJECT/PATH`: subjects named by the path alone may be other people's.
-    pub(super) fn draft(&self, view: View<'_>, subject: &Subject) -> Result<Draft, Error> {
-        let mut references = BTreeMap::<String, Reference>::new();
-        let draft = |text, references| Draft {
-            references,
-            is_unchecked: true,
-            ..Draft::new(self.parsed.format(), text)
-        };
-        if let Parsed::Protobuf(root) = &self.parsed {
-            for file in root.files() {
-                let imports = file.imports.iter().filter_map(|it| references.get(it).cloned());
-                let draft = draft(file.text, imports.collect());
-                if file.name == root.file_name() {
-                    return Ok(draft);
-                }
-                // With another ending, the ACLs of another topic could guard it.
-                let subject = format!("{subject}/{}.proto", file.name.trim_end_matches(".proto"));
-                let version =
-                    view.register(&Subject::parse(&subject)?, &draft)?.number.cast_signed();
-                references
-                    .insert(file.name.clone(), Reference { name: file.name, subject, version });
-            }
-        }
-        Ok(draft(self.parsed.canonical(), Vec::new()))
-    }
+    Ok(draft(parsed.canonical(), Vec::new()))
 }
 
 /// Removes what only Pulsar allows: `$` in names, and defaults that do not fit their fields.
@@ -130,7 +120,7 @@ mod tests {
             {"name":"n","type":"int","default":null},{"name":"s","type":["null","string"],"default":null}]}"#;
         let schema =
             Schema { r#type: SchemaType::AVRO, definition: text.into(), ..Schema::default() };
-        let strict = Export::of(&schema).unwrap().parsed;
+        let strict = export(&schema).unwrap();
         assert_eq!(strict.canonical().matches("default").count(), 1);
         assert_eq!(
             strict.codec(&[]).unwrap().to_json(&[2, 0], &mut Default::default()).unwrap(),

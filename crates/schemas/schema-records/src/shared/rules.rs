@@ -7,7 +7,7 @@ use thetis_schema::registry::{Error, Guard, Mode, Subject};
 use thetis_schema::topic::{Schema, SchemaError, SchemaType, Strategy};
 use thetis_schema_formats::{Format, Parsed, Policy};
 
-use super::forms::Export;
+use super::forms::export;
 use super::{Sides, import_like, is_primitive, json};
 use crate::codecs::Halves;
 use crate::{Resolver, Side, Unavailable};
@@ -145,8 +145,8 @@ impl Sides<'_> {
     fn refusal(&self, side: Side, half: &Schema) -> Result<Option<String>, Error> {
         let (subject, versions) = (self.subject(side), self.versions(side, false));
         let level = self.view.config(&subject).level();
-        let new = match Export::of(half) {
-            Ok(export) => export.parsed,
+        let new = match export(half) {
+            Ok(parsed) => parsed,
             // Kafka's clients write such values without a registry.
             Err(_) if is_primitive(half) && (versions.is_empty() || level == Level::None) => {
                 return Ok(None);
