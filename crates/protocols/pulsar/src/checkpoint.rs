@@ -44,7 +44,7 @@ fn save(front: &Front, partition: &Partition) -> Result<(), Refused> {
     let until = stream.uploads().materialized().unwrap_or(Offset(u64::MAX));
     Sequences::catch_up_to(&*partition.meta, stream, until)?;
     if let Some(saved) = &mut *partition.sequences_saved.lock() {
-        *saved = (partition.clock.wall_ms(), head);
+        *saved = (partition.context.clock.wall_ms(), head);
     }
     // The deletion of its topic may have removed the snapshot before that write.
     if stream.lifecycle() == Lifecycle::Deleting

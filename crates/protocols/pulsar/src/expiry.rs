@@ -12,6 +12,7 @@ use crate::configuration::{Configuration, DELETES_INACTIVE};
 use crate::error::Refused;
 use crate::front::Front;
 use crate::names::TopicName;
+use crate::notes;
 use crate::partition::Partition;
 use crate::policies::table::{CAUGHT_UP, INACTIVE_TOPICS, SUBSCRIPTION_EXPIRY};
 use crate::policies::{Policies, number};
@@ -58,23 +59,22 @@ fn is_empty(stream: &Stream) -> bool {
 
 /// Deletes the subscriptions of a partition that have had no consumer for too long. Blocks, outside any task.
 pub(crate) fn expire_subscriptions(
-    front: &Front,
     partition: &Arc<Partition>,
     policies: &Policies,
 ) -> Result<(), Refused> {
     // A leader of 0.2.0 would not note that a consumer came.
-    let after_ms = subscription_ms(policies).filter(|_| !front.topics.may_have_released_leaders());
+    let after_ms =
+        subscription_ms(policies).filter(|_| !partition.context.topics.may_have_released_leaders());
     // The subscriptions of a copy are used at its source.
     let after_ms = after_ms.filter(|_| partition.check_not_copy("expired").is_ok());
     let Some(after_ms) = after_ms else { return Ok(()) };
     for name in partition.durable_names() {
-        Handle::current().block_on(expire_subscription(front, partition, &name, after_ms))?;
+        Handle::current().block_on(expire_subscription(partition, &name, after_ms))?;
     }
     Ok(())
 }
 
 async fn expire_subscription(
-    front: &Front,
     partition: &Arc<Partition>,
     name: &str,
     after_ms: i64,
@@ -86,21 +86,21 @@ async fn expire_subscription(
     let now_ms = partition.stream.believed_ms();
     let stamp_ms = partition.stream.stamp_ms();
     // A time that was noted while the clock was ahead is replaced.
-    let since_ms = front.notes.of(partition, name)?.idle_since_ms;
+    let since_ms = notes::of(partition, name)?.idle_since_ms;
     let Some(since_ms) = since_ms.filter(|ms| *ms <= stamp_ms.saturating_add(MINUTE_MS)) else {
-        let noted = front.notes.change(partition, name, &turn, |notes| {
+        let noted = notes::change(partition, name, &turn, |notes| {
             notes.idle_since_ms = Some(stamp_ms);
         });
         return noted.await;
     };
     // SUBTLE: the policy may have been old by any time. It counts only if it still holds.
     if now_ms.saturating_sub(since_ms) < after_ms
-        || subscription_ms(&front.policies.applied(&partition.name)?) != Some(after_ms)
+        || subscription_ms(&partition.context.policies.applied(&partition.name)?) != Some(after_ms)
         || !partition.stream.allows_expiry()
     {
         return Ok(());
     }
-    front.topics.confirm(&partition.stream)?;
+    partition.context.topics.confirm(&partition.stream)?;
     // Loaded, so that what open transactions have acknowledged goes with it.
     partition.subscribe(name, true, || Err(Refused::subscription(name))).await?;
     partition.unsubscribe(name).await?;

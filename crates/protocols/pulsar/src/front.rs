@@ -7,14 +7,12 @@ use thetis_catalog::Catalog;
 use thetis_compaction::Compactor;
 use thetis_isolation::Committed;
 
-use crate::admission::Admitter;
 use crate::allowance::Allowances;
 use crate::configuration::Configurations;
 use crate::creation::Creator;
 use crate::cursors::CursorLogs;
 use crate::inflow::Inflow;
-use crate::notes::SubscriptionNotes;
-use crate::partition::Context;
+use crate::partition::PartitionContext;
 use crate::partitions::Partitions;
 use crate::permissions::Permissions;
 use crate::policies::PolicyStore;
@@ -38,8 +36,6 @@ pub struct Front {
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) transactions: Arc<Transactions>,
     pub(crate) schemas: Arc<TopicSchemas>,
-    pub(crate) admitter: Admitter,
-    pub(crate) notes: SubscriptionNotes,
     pub(crate) allowances: Allowances,
     pub(crate) inflow: Arc<Inflow>,
     pub(crate) compactor: Arc<Compactor>,
@@ -74,17 +70,20 @@ impl Front {
         let bytes_max = allowances.subscription_bytes_max;
         let cursors = Arc::new(CursorLogs::new(topics.clone(), clients.account.clone(), bytes_max));
         let shared = Arc::new(SharedSchemas { topics: topics.clone(), resolver: OnceLock::new() });
-        let context = Context {
+        let context = PartitionContext {
             topics: topics.clone(),
             policies: policies.clone(),
+            configurations: configurations.clone(),
+            cursors: cursors.clone(),
             shared_schemas: shared.clone(),
             transactions: transactions.clone(),
+            clock: catalog.environment().clock.clone(),
             usage: Arc::default(),
             clients: clients.clone(),
             sending: allowances.sending.clone(),
-            message_bytes_max,
+            message_bytes_max: message_bytes_max.try_into().unwrap_or(usize::MAX),
         };
-        let partitions = Arc::new(Partitions::new(context, creator.clone(), cursors.clone()));
+        let partitions = Arc::new(Partitions::new(context, creator.clone()));
         Arc::new_cyclic(|this| Front {
             permissions: Permissions { policies: policies.clone(), access },
             schemas: Arc::new(TopicSchemas {
@@ -94,17 +93,6 @@ impl Front {
                 shared,
                 clients,
             }),
-            admitter: Admitter {
-                topics: topics.clone(),
-                policies: policies.clone(),
-                configurations: configurations.clone(),
-                cursors: cursors.clone(),
-            },
-            notes: SubscriptionNotes {
-                topics: topics.clone(),
-                cursors: cursors.clone(),
-                message_bytes_max,
-            },
             inflow: Arc::new(Inflow::new(topics.clone(), partitions.clone())),
             catalog,
             settings,

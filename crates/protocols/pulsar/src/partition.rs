@@ -6,8 +6,8 @@ pub(crate) mod message_ids;
 pub(crate) mod subscription;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
 
 use thetis_catalog::{Format, Topic};
 use thetis_cursor::{Cursor, Cursors, Position};
@@ -16,15 +16,18 @@ use thetis_net::Clients;
 use thetis_records::pulsar::KeyValue;
 use thetis_stream::Stream;
 use thetis_types::Head;
-use thetis_types::account::{Account, Charge, Purpose};
+use thetis_types::account::{Charge, Purpose};
 use thetis_types::clock::Clock;
 use thetis_types::sync::Mutex;
 use thetis_types::{Offset, OffsetRange, StoredEntry};
+use tokio::task::block_in_place;
 
 use self::subscription::Subscription;
 use self::subscription::leaving::send_away;
 use crate::allowance::Allowance;
+use crate::configuration::Configurations;
 use crate::cursor_log;
+use crate::cursors::CursorLogs;
 use crate::dedup::{self, Sequences};
 use crate::error::Refused;
 use crate::ledgers::Ledgers;
@@ -93,15 +96,21 @@ impl Producers {
 const PARTITION_BYTES: usize = 2 << 10;
 
 /// What all partitions of the node use.
-pub(crate) struct Context {
+pub(crate) struct PartitionContext {
     pub(crate) topics: Topics,
     pub(crate) policies: Arc<PolicyStore>,
+    pub(crate) configurations: Configurations,
+    pub(crate) cursors: Arc<CursorLogs>,
     pub(crate) shared_schemas: Arc<SharedSchemas>,
     pub(crate) transactions: Arc<Transactions>,
+    pub(crate) clock: Arc<dyn Clock>,
     pub(crate) usage: Arc<NodeUsage>,
+    /// The account of memory, and the budget for what subscriptions read ahead.
     pub(crate) clients: Clients,
+    /// The allowance for what they have read and not sent.
     pub(crate) sending: Allowance,
-    pub(crate) message_bytes_max: u64,
+    /// The size that consumers are told no message exceeds.
+    pub(crate) message_bytes_max: usize,
 }
 
 /// One stream as this protocol sees it.
@@ -117,8 +126,6 @@ pub(crate) struct Partition {
     cursors: Option<Arc<Cursors>>,
     /// Refuses writes once another node may lead the partition.
     pub(crate) meta: Arc<dyn MetaStore>,
-    pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) transactions: Arc<Transactions>,
     /// Whether the library or the text protocol reads it, so that it takes plain records only.
     pub(crate) is_plain: bool,
     pub(crate) admission: Admission,
@@ -127,16 +134,9 @@ pub(crate) struct Partition {
     /// The offset and the publish time that statistics have read last, so that a backlog that stands still costs no reads.
     pub(crate) oldest_in_backlog: parking_lot::Mutex<Option<(Offset, i64)>>,
     pub(crate) throttle: Throttle,
-    /// The size that its consumers are told no message exceeds.
-    pub(crate) message_bytes_max: usize,
     pub(crate) has_runs: HasRuns,
     producers: Mutex<Producers>,
-    /// The budget for what its subscriptions read ahead.
-    pub(crate) clients: Clients,
-    pub(crate) account: Account,
     _charge: Charge,
-    /// The allowance for what they have read and not sent.
-    pub(crate) sending: Allowance,
     subscriptions: Mutex<BTreeMap<String, Arc<Subscription>>>,
     /// What producers have sent, if messages that come twice are dropped.
     pub(crate) sequences: Mutex<Option<Sequences>>,
@@ -146,7 +146,7 @@ pub(crate) struct Partition {
     pub(crate) sequences_saved: parking_lot::Mutex<Option<(i64, Head)>>,
     /// Whether its backlog was over a quota that stops producers when that was last checked.
     was_over_quota: AtomicBool,
-    context: Weak<Context>,
+    pub(crate) context: Arc<PartitionContext>,
 }
 
 impl Partition {
@@ -157,7 +157,7 @@ impl Partition {
         index: Option<u32>,
         ledgers: Ledgers,
         cursors: Option<Arc<Cursors>>,
-        context: &Arc<Context>,
+        context: &Arc<PartitionContext>,
     ) -> Result<Arc<Partition>, Refused> {
         Ok(Arc::new(Partition {
             meta: context.topics.catalog.leadership.fenced_meta(&stream)?,
@@ -167,26 +167,20 @@ impl Partition {
             name,
             index,
             cursors,
-            clock: context.topics.catalog.environment().clock.clone(),
-            transactions: context.transactions.clone(),
             is_plain: topic.format == Format::Plain,
             admission: Admission::default(),
             traffic: Traffic::default(),
             oldest_in_backlog: parking_lot::Mutex::default(),
             throttle: Throttle::new(context.usage.clone()),
-            message_bytes_max: context.message_bytes_max.try_into().unwrap_or(usize::MAX),
             has_runs: Mutex::default(),
             producers: Mutex::default(),
-            clients: context.clients.clone(),
-            account: context.clients.account.clone(),
             _charge: context.clients.account.count(Purpose::Topics, PARTITION_BYTES),
-            sending: context.sending.clone(),
             subscriptions: Mutex::default(),
             sequences: Mutex::default(),
             deduplicated_bytes: AtomicU64::new(0),
             sequences_saved: parking_lot::Mutex::default(),
             was_over_quota: AtomicBool::new(false),
-            context: Arc::downgrade(context),
+            context: context.clone(),
         }))
     }
 
@@ -195,7 +189,7 @@ impl Partition {
         if entry.format == thetis_types::EntryFormat::PulsarMessage {
             return None;
         }
-        self.context.upgrade()?.shared_schemas.sharing(&self.topic, &self.has_runs)
+        self.context.shared_schemas.sharing(&self.topic, &self.has_runs)
     }
 
     /// What consumers may see of entries that were read; none while the first belongs to an open transaction.
@@ -211,21 +205,20 @@ impl Partition {
         if !entries.iter().any(thetis_isolation::is_transactional) {
             return Ok((entries, None));
         }
-        let keep = || self.transactions.committed.keep(&self.stream, &mut entries);
-        let undecided = tokio::task::block_in_place(keep)?;
+        let keep = || self.context.transactions.committed.keep(&self.stream, &mut entries);
+        let undecided = block_in_place(keep)?;
         Ok((entries, undecided.and_then(|it| it.pulsar)))
     }
 
     /// Where the oldest open transaction of either protocol begins; without one, the end. Blocks.
     pub(crate) fn stable_end(&self) -> Result<Offset, Refused> {
-        Ok(tokio::task::block_in_place(|| self.transactions.committed.stable_end(&self.stream))?)
+        Ok(block_in_place(|| self.context.transactions.committed.stable_end(&self.stream))?)
     }
 
     /// The same, as far as that is known without reading a long partition.
     pub(crate) fn known_stable_end(&self) -> Result<Offset, Refused> {
-        Ok(tokio::task::block_in_place(|| {
-            self.transactions.committed.known_stable_end(&self.stream)
-        })?)
+        let committed = &self.context.transactions.committed;
+        Ok(block_in_place(|| committed.known_stable_end(&self.stream))?)
     }
 
     /// A number among its policies that only rises. Blocks.
@@ -246,7 +239,7 @@ impl Partition {
         let mut sequences = self.sequences.lock();
         if sequences.is_none() {
             let mut found = self.save_sequences()?;
-            found.count_in(&self.account);
+            found.count_in(&self.context.clients.account);
             *sequences = Some(found);
         }
         Ok(())
@@ -256,7 +249,7 @@ impl Partition {
     pub(crate) fn save_sequences(&self) -> Result<Sequences, Refused> {
         let head = self.stream.head();
         let found = Sequences::catch_up(&*self.meta, &self.stream)?;
-        *self.sequences_saved.lock() = Some((self.clock.wall_ms(), head));
+        *self.sequences_saved.lock() = Some((self.context.clock.wall_ms(), head));
         Ok(found)
     }
 
@@ -345,6 +338,11 @@ impl Partition {
         Some(producer.receipts.clone())
     }
 
+    /// Its topic as the catalog has it now.
+    pub(crate) fn current_topic(&self) -> Result<Arc<Topic>, Refused> {
+        self.context.topics.catalog.get(&self.topic).ok_or_else(Refused::elsewhere)
+    }
+
     /// The subscription of this name, if it is there.
     pub(crate) fn subscription(&self, name: &str) -> Option<Arc<Subscription>> {
         self.subscriptions.lock().get(name).cloned()
@@ -384,7 +382,9 @@ impl Partition {
         }
         let position = match (cursors, known) {
             (_, Some(known)) => known,
-            (None, None) => Position::passing(self.stream.id(), start()?, &self.account),
+            (None, None) => {
+                Position::passing(self.stream.id(), start()?, &self.context.clients.account)
+            }
             (Some(cursors), None) => {
                 let start = start()?;
                 let _held = moves::hold(&self.stream).await?;
@@ -403,8 +403,7 @@ impl Partition {
 
     /// [`thetis_catalog::Trimmer::await_trims`].
     pub(crate) fn await_trims(&self) {
-        let Some(context) = self.context.upgrade() else { return };
-        tokio::task::block_in_place(|| context.topics.catalog.trimmer.await_trims());
+        block_in_place(|| self.context.topics.catalog.trimmer.await_trims());
     }
 
     /// The subscriptions that are in memory.
@@ -518,15 +517,14 @@ impl Partition {
         for producer in waiting {
             producer.outbox.refuse(producer.success.request_id, Refused::elsewhere());
         }
-        let Some(context) = self.context.upgrade() else { return self.disconnect() };
-        let urls = context.topics.next_urls(&self.stream);
+        let urls = self.context.topics.next_urls(&self.stream);
         match &urls {
             Some(urls) => std::mem::take(&mut self.producers.lock().active)
                 .into_values()
                 .for_each(|it| it.receipts.then_close(moves::close_for(it.id, urls.clone()))),
             None => self.disconnect_producers(),
         }
-        let meta = context.topics.catalog.environment().meta.clone();
+        let meta = self.context.topics.catalog.environment().meta.clone();
         send_away(self.open_subscriptions(), urls.unwrap_or_default(), meta);
     }
 

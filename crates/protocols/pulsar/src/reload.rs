@@ -8,6 +8,7 @@ use thetis_meta::{Component, Key, Wake, keyspace};
 use thetis_types::set_of;
 use tokio::task::block_in_place;
 
+use crate::admission;
 use crate::error::Refused;
 use crate::front::Front;
 use crate::limits::policy::Limits;
@@ -88,7 +89,7 @@ fn reload(front: &Front, keys: Option<&BTreeSet<Key>>) -> Result<(), Refused> {
     load_limits(front, &partitions)?;
     for partition in &partitions {
         let turn = front.runtime.block_on(partition.admission.turn());
-        front.admitter.load_rules(partition, &turn)?;
+        admission::load_rules(partition, &turn)?;
     }
     Ok(())
 }

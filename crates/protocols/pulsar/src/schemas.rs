@@ -267,10 +267,8 @@ impl SchemaPolicies for TopicSchemas {
 }
 
 fn has_settled_clients(partition: &Partition) -> bool {
-    let names = partition.subscription_names();
-    let mut subscriptions = names.iter().filter_map(|it| partition.subscription(it));
     !partition.show_producers(|_| ()).is_empty()
-        || subscriptions.any(|it| it.has_settled_consumer())
+        || partition.open_subscriptions().iter().any(|it| it.has_settled_consumer())
 }
 
 fn incompatible(why: impl Into<String>) -> Refused {

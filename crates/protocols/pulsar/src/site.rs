@@ -21,9 +21,9 @@ use crate::names::TopicName;
 use crate::partition::Partition;
 use crate::policies::table::{INACTIVE_TOPICS, PERSISTENCE, SUBSCRIPTION_EXPIRY};
 use crate::policies::{CONFIRMED, Kind, Policies, merged, put};
-use crate::reload;
 use crate::retention::{IN_SETTINGS, RETENTION};
 use crate::topics::{is_visible, partition_count};
+use crate::{notes, reload};
 
 /// The policies besides the retention by which a topic loses or keeps something, each with the value that turns it off.
 fn expiries() -> [(&'static str, Value); 6] {
@@ -170,7 +170,7 @@ impl SiteState for Front {
         let of = of.of_stream(partition_count(topic) > 0, index);
         let partition = self.partitions.open(&of, false)?;
         let to = to.map(SiteSubscription::deserialize).transpose()?;
-        Ok(self.runtime.block_on(set_subscription(self, &partition, name, to.as_ref()))?)
+        Ok(self.runtime.block_on(set_subscription(&partition, name, to.as_ref()))?)
     }
 }
 
@@ -211,7 +211,6 @@ fn subscriptions(front: &Front, topic: &Topic) -> Result<SiteSubscriptions, Refu
 }
 
 async fn set_subscription(
-    front: &Front,
     partition: &Arc<Partition>,
     name: &str,
     to: Option<&SiteSubscription>,
@@ -219,7 +218,7 @@ async fn set_subscription(
     // No consumer joins meanwhile.
     let turn = partition.admission.turn().await;
     let cursor = to.map(|it| it.cursor_until(partition.stream.committed_end())).unwrap_or_default();
-    let start = || front.cursors.check_room(name.len()).map(|()| cursor.mark());
+    let start = || partition.context.cursors.check_room(name.len()).map(|()| cursor.mark());
     let subscription = partition.subscribe(name, true, start).await?;
     if !subscription.is_idle() || !subscription.is_durable() {
         return Ok(false);
@@ -232,5 +231,5 @@ async fn set_subscription(
         notes.properties.clone_from(&to.properties);
         notes.cutting = to.cutting;
     };
-    front.notes.change(partition, name, &turn, change).await.map(|()| true)
+    notes::change(partition, name, &turn, change).await.map(|()| true)
 }

@@ -95,7 +95,7 @@ fn apply(
         let partition = front.partitions.open(&name, false)?;
         // Otherwise a topic hides the partition, and has policies of its own.
         if partition.topic == topic.name {
-            let expired = expiry::expire_subscriptions(front, &partition, policies);
+            let expired = expiry::expire_subscriptions(&partition, policies);
             outcome = outcome.and(expired).and(enforce_backlog(front, &partition, policies));
         }
     }
@@ -140,7 +140,7 @@ fn expire_unread(
     cause: &str,
 ) -> Result<(), Refused> {
     let stream = &partition.stream;
-    let topic = front.catalog.get(&partition.topic).ok_or_else(Refused::elsewhere)?;
+    let topic = partition.current_topic()?;
     let mut losses = Vec::new();
     let expired = partition.durable_names().into_iter().try_for_each(|name| {
         let first = partition.with_cursor(&name, |it| it.first_unfinished(stream.trim_offset()));
@@ -150,7 +150,7 @@ fn expire_unread(
         let records = front.unfinished(stream, &name, OffsetRange::new(first.min(end), end));
         Handle::current().block_on(partition.expire_in(&name, end))?;
         let (kind, last_ms) =
-            (ReaderKind::Subscription.name().to_owned(), partition.clock.wall_ms());
+            (ReaderKind::Subscription.name().to_owned(), partition.context.clock.wall_ms());
         let loss = Loss { kind, name, records, cause: cause.to_owned(), last_ms };
         losses.extend((records > 0).then_some((Cut { topic: &topic, stream, before: end }, loss)));
         Ok(())

@@ -17,16 +17,16 @@ use tokio::task::block_in_place;
 use super::message::{AdminRequest, AdminResponse, AdminResult, Failure, number};
 use super::stats;
 use super::unload::{DESTINATION, unload};
-use crate::acks;
 use crate::compaction;
 use crate::error::Refused;
 use crate::front::Front;
-use crate::notes::{Properties, check_properties};
+use crate::notes::{self, Properties, check_properties};
 use crate::partition::Partition;
 use crate::partition::subscription::Subscription;
 use crate::parts::Cuts;
 use crate::rates::time_text;
 use crate::wire::{MessageId, ServerError};
+use crate::{acks, admission};
 
 /// How far a request can count entries to find the one to show.
 const POSITION_MAX: u64 = 100_000;
@@ -36,7 +36,7 @@ pub(super) async fn act(
     partition: &Arc<Partition>,
     asked: &AdminRequest<'_>,
 ) -> AdminResult {
-    let (stream, end) = (&partition.stream, partition.stream.visible_end());
+    let end = partition.stream.visible_end();
     match (&asked.method, asked.path) {
         (&Method::GET, _) => return show(front, partition, asked),
         (&Method::PUT, ["backlogSize"]) => {
@@ -49,20 +49,7 @@ pub(super) async fn act(
             partition.terminate()?;
             return Ok(AdminResponse::Is(id_json(&partition.last_id(None)?)));
         }
-        (&Method::DELETE, ["truncate"]) => {
-            let topic = front.catalog.get(&partition.topic).ok_or_else(Refused::elsewhere)?;
-            front
-                .catalog
-                .admission
-                .check_trim(&topic, TrimCause::Request)
-                .map_err(Refused::from)?;
-            // Subscriptions skip trimmed messages when they reach them. Until then, a restore gives them their backlog again.
-            if front.catalog.grace_periods.period_ms(&topic) == 0 {
-                partition.expire(end).await?;
-            }
-            block_in_place(|| front.catalog.partition(stream).delete_records(&topic, end))
-                .map_err(Refused::from)?;
-        }
+        (&Method::DELETE, ["truncate"]) => truncate(front, partition, end).await?,
         (&Method::POST, ["trim"]) => trim(front, partition)?,
         (&Method::POST, ["all_subscription", "skip_all"]) => partition.expire(end).await?,
         (&Method::POST, ["all_subscription", "expireMessages", seconds]) => {
@@ -73,15 +60,15 @@ pub(super) async fn act(
                 let reason = format!("there is a subscription {of} already");
                 return Err(Failure::new(StatusCode::CONFLICT, reason));
             }
-            front.admitter.check_new_subscription(partition, true)?;
+            admission::check_new_subscription(partition, true)?;
             let said = if asked.body.is_empty() { Value::from("latest") } else { asked.read()? };
             let properties = properties_in(&said["properties"])?;
-            subscribe(front, partition, of, offset_of(partition, &said)?, &properties).await?;
+            subscribe(partition, of, offset_of(partition, &said)?, &properties).await?;
         }
         (&Method::PUT, ["subscription", of, "properties"]) => {
             let properties = properties_in(&asked.read()?)?;
             let turn = partition.admission.turn().await;
-            front.notes.change(partition, of, &turn, |notes| notes.properties = properties).await?;
+            notes::change(partition, of, &turn, |notes| notes.properties = properties).await?;
         }
         (&Method::POST, ["subscription", of, "analyzeBacklog"]) => {
             let cursor =
@@ -106,7 +93,7 @@ fn show(front: &Front, partition: &Partition, asked: &AdminRequest<'_>) -> Admin
         ["stats"] => stats::of_partition(front, partition, asked)?,
         ["internalStats" | "internal-info"] => stats::internal(partition)?,
         ["backlog"] => stats::of_backlogs(partition),
-        ["subscription", of, "properties"] => json!(front.notes.of(partition, of)?.properties),
+        ["subscription", of, "properties"] => json!(notes::of(partition, of)?.properties),
         ["used"] => partition.is_used().into(),
         ["subscriptions"] => partition.subscription_names().into(),
         ["lastMessageId"] => id_json(&partition.last_id(None)?),
@@ -121,7 +108,7 @@ fn show(front: &Front, partition: &Partition, asked: &AdminRequest<'_>) -> Admin
         }
         ["ledger", _, "entry", _] => return Err(no_message()),
         ["subscription", of, "position", position] => {
-            front.admitter.check_subscription(partition, of)?;
+            admission::check_subscription(partition, of)?;
             let cursor = partition.with_cursor(of, Clone::clone).unwrap_or_else(all);
             return message_at(partition, from_start(partition, &cursor, position)?);
         }
@@ -137,9 +124,21 @@ fn show(front: &Front, partition: &Partition, asked: &AdminRequest<'_>) -> Admin
     }))
 }
 
+/// Deletes the messages before `end`. A refusal leaves the backlog of the subscriptions, too.
+async fn truncate(front: &Front, partition: &Arc<Partition>, end: Offset) -> Result<(), Refused> {
+    let topic = partition.current_topic()?;
+    front.catalog.admission.check_trim(&topic, TrimCause::Request)?;
+    // Subscriptions skip trimmed messages when they reach them. Until then, a restore gives them their backlog again.
+    if front.catalog.grace_periods.period_ms(&topic) == 0 {
+        partition.expire(end).await?;
+    }
+    block_in_place(|| front.catalog.partition(&partition.stream).delete_records(&topic, end))?;
+    Ok(())
+}
+
 /// Applies the topic's retention without waiting for maintenance.
 fn trim(front: &Front, partition: &Partition) -> Result<(), Refused> {
-    let topic = front.catalog.get(&partition.topic).ok_or_else(Refused::elsewhere)?;
+    let topic = partition.current_topic()?;
     let (trimmed, skipped) =
         block_in_place(|| jobs::failures_of(|| front.catalog.trimmer.retain_topic(&topic)));
     let failure = trimmed.err().map(|it| it.to_string()).or(skipped.into_iter().next());
@@ -156,7 +155,6 @@ fn properties_in(said: &Value) -> Result<Properties, Failure> {
 
 /// Creates a durable subscription unless it exists, and gives it properties unless it has some.
 pub(super) async fn subscribe(
-    front: &Front,
     partition: &Arc<Partition>,
     of: &str,
     start: Offset,
@@ -164,7 +162,7 @@ pub(super) async fn subscribe(
 ) -> Result<(), Refused> {
     let turn = partition.admission.turn().await;
     partition.subscribe(of, true, || Ok(start)).await?;
-    front.notes.note_use(partition, of, properties.clone(), &turn).await
+    notes::note_use(partition, of, properties.clone(), &turn).await
 }
 
 async fn existing(partition: &Arc<Partition>, of: &str) -> Result<Arc<Subscription>, Refused> {

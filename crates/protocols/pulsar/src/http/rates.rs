@@ -21,7 +21,10 @@ pub(super) fn of_partition(front: &Front, partition: &Partition, mut stats: Valu
     let inflow = tokio::task::block_in_place(|| front.inflow.of(&partition.stream));
     add_incoming(&mut stats, inflow);
     stats["bytesInCounter"] = inflow.total.bytes.into();
-    add_outgoing(&mut stats, partition.traffic.read(Counted::Sent, partition.clock.monotonic()));
+    add_outgoing(
+        &mut stats,
+        partition.traffic.read(Counted::Sent, partition.context.clock.monotonic()),
+    );
     stats
 }
 
@@ -31,7 +34,10 @@ pub(super) fn of_publisher(
     publisher: &ConnectedProducer,
     mut stats: Value,
 ) -> Value {
-    add_incoming(&mut stats, publisher.traffic.read(Counted::Sent, partition.clock.monotonic()));
+    add_incoming(
+        &mut stats,
+        publisher.traffic.read(Counted::Sent, partition.context.clock.monotonic()),
+    );
     stats
 }
 
@@ -43,7 +49,7 @@ pub(super) fn of_subscription(partition: &Partition, name: &str, stats: Value) -
 
 /// Of a consumer.
 pub(super) fn of_consumer(partition: &Partition, meters: &Meters, mut stats: Value) -> Value {
-    let read = |what| meters.read(what, partition.clock.monotonic());
+    let read = |what| meters.read(what, partition.context.clock.monotonic());
     add_outgoing(&mut stats, read(Counted::Sent));
     stats["messageAckRate"] = read(Counted::Acknowledged).messages_per_second.into();
     stats["msgRateRedeliver"] = read(Counted::Redelivered).messages_per_second.into();

@@ -14,6 +14,7 @@ use super::times::{self, OLDEST_AGE, OLDEST_HOLDER};
 use crate::error::Refused;
 use crate::front::Front;
 use crate::names::TopicName;
+use crate::notes;
 use crate::partition::{Partition, Peer};
 use crate::rates::time_text;
 use crate::transactions::TransactionId;
@@ -53,7 +54,7 @@ pub(super) fn of_partition(
     publishers.retain(|_| !asked.says("excludePublishers"));
     let names = partition.subscription_names();
     let subscriptions: Value =
-        names.iter().map(|name| (name, of_subscription(front, partition, name, asked))).collect();
+        names.iter().map(|name| (name, of_subscription(partition, name, asked))).collect();
     let last = block_in_place(|| partition.stream.times().max_time()).unwrap_or_default();
     let deduplicates = partition.sequences.lock().is_some();
     let mut figures = json!({
@@ -77,19 +78,14 @@ fn backlog_of(partition: &Partition, cursor: &Cursor) -> u64 {
     cursor.unfinished_count(stored)
 }
 
-fn of_subscription(
-    front: &Front,
-    partition: &Partition,
-    name: &str,
-    asked: &AdminRequest<'_>,
-) -> Value {
+fn of_subscription(partition: &Partition, name: &str, asked: &AdminRequest<'_>) -> Value {
     let start = partition.stream.trim_offset();
     let cursor = partition.with_cursor(name, |it| {
         (it.first_unfinished(start), backlog_of(partition, it), it.ranges().len())
     });
     let (first, backlog, holes) = cursor.unwrap_or_default();
     let delayed = partition.subscription(name).map_or(0, |it| it.delayed_count()).min(backlog);
-    let properties = front.notes.of(partition, name).unwrap_or_default().properties;
+    let properties = notes::of(partition, name).unwrap_or_default().properties;
     let mut figures = json!({
         "msgBacklog": backlog,
         "msgDelayed": delayed,
@@ -114,7 +110,7 @@ fn of_subscription(
             unacked += unfinished;
             figures["type"] = kind.name().into();
             // While a cluster is upgraded, only consumers have them.
-            if !link.properties.is_empty() && front.topics.may_have_released_leaders() {
+            if !link.properties.is_empty() && partition.context.topics.may_have_released_leaders() {
                 figures["subscriptionProperties"] = object(&link.properties);
             }
             if active == Some(id) {

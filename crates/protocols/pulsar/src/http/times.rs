@@ -39,7 +39,8 @@ pub(super) fn of_partition(partition: &Partition, asked: &AdminRequest<'_>, stat
         Some((ms, name))
     });
     let (ms, holder) = oldest.unzip();
-    stats[OLDEST_AGE] = ms.map_or(-1, |ms| (partition.clock.wall_ms() - ms).max(0) / 1_000).into();
+    stats[OLDEST_AGE] =
+        ms.map_or(-1, |ms| (partition.context.clock.wall_ms() - ms).max(0) / 1_000).into();
     stats[OLDEST_HOLDER] = holder.into();
     stats["earliestMsgPublishTimeInBacklogs"] =
         ms.filter(|_| asked.says(ASKS_FOR_EARLIEST)).unwrap_or(0).into();

@@ -44,7 +44,7 @@ pub(super) fn unload(
             format!("node {node} cannot accept partitions now; name another {DESTINATION}");
         Failure::new(StatusCode::PRECONDITION_FAILED, reason)
     })?;
-    let topic = front.catalog.get(&partition.topic).ok_or_else(Refused::elsewhere)?;
+    let topic = partition.current_topic()?;
     let request = MoveRequest { to, drains: false, replicas: Vec::new() };
     let moved =
         block_in_place(|| front.catalog.moves.move_now(&topic, &partition.stream, &request));

@@ -26,7 +26,7 @@ impl Gate for Partition {
             return None;
         }
         // Consumers may have caught up, or the quota may be gone.
-        let policies = self.context.upgrade()?.policies.applied(&self.name);
+        let policies = self.context.policies.applied(&self.name);
         if let Ok(None) = policies.and_then(|policies| self.over_quota(&policies)) {
             self.was_over_quota.store(false, Ordering::Relaxed);
             return None;
@@ -38,18 +38,13 @@ impl Gate for Partition {
 impl Partition {
     /// Has the writers of other protocols ask this partition from now on.
     pub(super) fn set_gate(self: &Arc<Self>) {
-        if let Some(context) = self.context.upgrade() {
-            context
-                .topics
-                .catalog
-                .admission
-                .set_gate(self.stream.id(), Arc::<Partition>::downgrade(self));
-        }
+        let admission = &self.context.topics.catalog.admission;
+        admission.set_gate(self.stream.id(), Arc::<Partition>::downgrade(self));
     }
 
     /// Refuses `act` if a link writes its topic.
     pub(crate) fn check_not_copy(&self, act: &str) -> Result<(), Refused> {
-        let topic = self.context.upgrade().and_then(|it| it.topics.catalog.get(&self.topic));
+        let topic = self.context.topics.catalog.get(&self.topic);
         Ok(topic.map_or(Ok(()), |topic| topic.check_not_copy(act))?)
     }
 
@@ -104,8 +99,8 @@ impl Partition {
     /// Its marker could never be written to a terminated partition, and readers would wait for it.
     fn check_no_kafka_transaction(&self) -> Result<(), Refused> {
         let end = self.stream.committed_end();
-        let stable =
-            block_in_place(|| self.transactions.committed.kafka().stable_end(&self.stream))?;
+        let kafka = self.context.transactions.committed.kafka();
+        let stable = block_in_place(|| kafka.stable_end(&self.stream))?;
         if stable >= end {
             return Ok(());
         }

@@ -60,7 +60,8 @@ impl Partition {
 
     /// The same in `stream`, which may be the compacted view.
     pub(crate) fn open_in(&self, stream: &Stream, at: Offset) -> Result<Option<Opened>, Refused> {
-        read_at(stream, at)?.map_or(Ok(None), |it| self.open_entry(it, self.message_bytes_max))
+        let Some(entry) = read_at(stream, at)? else { return Ok(None) };
+        self.open_entry(entry, self.context.message_bytes_max)
     }
 
     /// None if it is malformed. May block for an entry of another protocol.
@@ -166,7 +167,7 @@ impl Partition {
             let at = Offset(end.0 - 1);
             let view = source.and_then(|it| it.view_at(at));
             let Some(entry) = read_at(view.unwrap_or(&self.stream), at)? else { break };
-            let open = |entry| self.open_entry(entry, self.message_bytes_max);
+            let open = |entry| self.open_entry(entry, self.context.message_bytes_max);
             if passed == PASSED_ENTRIES_MAX {
                 return Ok(open(entry)?.map(|it| (it, at)));
             }

@@ -154,7 +154,7 @@ impl Subscription {
         let next = position.with_cursor(Cursor::mark);
         let inner = Inner {
             delivery: Delivery::new(Mode::Any, next),
-            charge: partition.account.count(Purpose::Deliveries, 0),
+            charge: partition.context.clients.account.count(Purpose::Deliveries, 0),
             is_caught_up: false,
             kind: SubscriptionType::Shared,
             links: BTreeMap::new(),
@@ -180,17 +180,18 @@ impl Subscription {
             position,
             inner: runtime::PatientMutex::new(inner),
             wake: Arc::default(),
-            clock: partition.clock.clone(),
+            clock: partition.context.clock.clone(),
             noted_until: AtomicU64::new(0),
             acknowledged_ms: AtomicI64::new(0),
-            transactions: partition.transactions.clone(),
+            transactions: partition.context.transactions.clone(),
             meta: partition.meta.clone(),
             pending_turn: tokio::sync::Mutex::default(),
             is_held_back: AtomicBool::new(false),
             is_leaving: AtomicBool::new(false),
         });
         subscription.restore(pending);
-        let reader = ahead::Reader::new(partition.stream.clone(), partition.clients.clone());
+        let reader =
+            ahead::Reader::new(partition.stream.clone(), partition.context.clients.clone());
         runtime::spawn(task::run(Arc::downgrade(&subscription), subscription.wake.clone(), reader));
         subscription
     }

@@ -11,7 +11,6 @@ use thetis_types::Offset;
 use super::Session;
 use super::requests::name_of;
 use super::rights::subscribe_for;
-use crate::acks;
 use crate::allowance::{CONSUMER_BYTES, Charge, READER_BYTES, RING_BYTES};
 use crate::bounds;
 use crate::compaction;
@@ -26,6 +25,7 @@ use crate::wire::{
     Ack, AckResponse, Command, ConsumerStatsResponse, LastMessageIdResponse, Seek, ServerError,
     Subscribe, SubscriptionType,
 };
+use crate::{acks, admission, notes};
 
 /// Where a new subscription begins, unless it says so: at the end, or here.
 const EARLIEST_POSITION: i32 = 1;
@@ -59,7 +59,7 @@ impl Session {
             self.admit_with_schema(caller, &partition, &subscribe).await?;
         let is_durable = subscribe.durable.unwrap_or(true) && name.is_persistent;
         if is_durable {
-            self.front.admitter.check_subscription(&partition, &subscribe.subscription)?;
+            admission::check_subscription(&partition, &subscribe.subscription)?;
         }
         let is_new = partition.with_cursor(&subscribe.subscription, |_| ()).is_none();
         let (now_ms, resumption) = (self.now_ms(), self.resumption(&partition, &subscribe)?);
@@ -74,8 +74,7 @@ impl Session {
         };
         let subscription =
             subscribe_for(attempt, &partition, &subscribe.subscription, is_durable, start).await?;
-        let notes = &self.front.notes;
-        notes.note_consumer(&partition, &subscription, is_new, &subscribe, &turn).await?;
+        notes::note_consumer(&partition, &subscription, is_new, &subscribe, &turn).await?;
         let id = ConsumerId(self.front.number());
         let (consumer, kind) = (consumer_of(&subscribe, id), subscribe.sub_type());
         let link = Link {

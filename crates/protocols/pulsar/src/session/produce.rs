@@ -19,7 +19,6 @@ use super::{Session, SessionError, validate};
 use crate::allowance::{Charge, PRODUCER_BYTES};
 use crate::append::{place_admitted, until_safe};
 use crate::bounds::{self, MESSAGE_PROPERTIES_MAX};
-use crate::checkpoint;
 use crate::dedup;
 use crate::error::Refused;
 use crate::front::Front;
@@ -33,6 +32,7 @@ use crate::wire::{
     AccessMode, Command, MessageId, Producer, ProducerSuccess, Send, SendError, SendReceipt,
     ServerError, count_metadata_parts,
 };
+use crate::{admission, checkpoint};
 
 /// A producer of the connection.
 pub(super) struct Writer {
@@ -57,7 +57,7 @@ impl Session {
         let attempt = caller.attempt(pulsar::PRODUCER);
         let partition = self.front.partitions.open_for(attempt, &name, true)?;
         check_may_write(&self.front, &partition, &producer)?;
-        let turn = self.front.admitter.admit_producer(&partition, &producer, &self.outbox).await?;
+        let turn = admission::admit_producer(&partition, &producer, &self.outbox).await?;
         if partition.index.is_none() && name.partition().is_some() {
             self.front.topics.check_hides_nothing(&partition.topic)?;
         }
@@ -67,7 +67,7 @@ impl Session {
         if let Some(first) =
             producer.initial_subscription_name.as_deref().filter(|it| !it.is_empty())
         {
-            self.front.admitter.check_subscription(&partition, first)?;
+            admission::check_subscription(&partition, first)?;
             let start = partition.stream.trim_offset();
             subscribe_for(attempt, &partition, first, true, || Ok(start)).await?.saved().await?;
         }

@@ -8,7 +8,6 @@ use thetis_schema::topic::{Registered, Schema};
 
 use super::Session;
 use super::requests::name_of;
-use crate::bounds;
 use crate::error::{Refused, response_fields};
 use crate::front::Front;
 use crate::partition::Partition;
@@ -18,6 +17,7 @@ use crate::wire::{
     Command, GetOrCreateSchema, GetOrCreateSchemaResponse, GetSchema, GetSchemaResponse, Producer,
     Subscribe,
 };
+use crate::{admission, bounds};
 
 impl Session {
     /// The schema version of an admitted producer. One with a new schema is admitted again afterwards.
@@ -34,7 +34,7 @@ impl Session {
         drop(turn);
         let schema = schema.map(from_wire).unwrap_or_default();
         let version = self.front.schemas.register(&partition.name, &schema).await?;
-        Ok((self.front.admitter.admit_producer(partition, producer, &self.outbox).await?, version))
+        Ok((admission::admit_producer(partition, producer, &self.outbox).await?, version))
     }
 
     /// Admits a consumer, and says whether its schema is [settled](ConsumerSchema::Settled).
@@ -51,14 +51,14 @@ impl Session {
             match self.front.schemas.check_consumer(partition, subscribe.schema.as_ref()).await? {
                 ConsumerSchema::First(schema) if may_add() => {
                     // A consumer that a policy forbids adds nothing.
-                    drop(self.front.admitter.admit_consumer(partition, subscribe).await?);
+                    drop(admission::admit_consumer(partition, subscribe).await?);
                     self.front.schemas.register(&partition.name, &schema).await?;
                     true
                 }
                 ConsumerSchema::Settled => true,
                 ConsumerSchema::First(_) | ConsumerSchema::Open => false,
             };
-        Ok((self.front.admitter.admit_consumer(partition, subscribe).await?, is_settled))
+        Ok((admission::admit_consumer(partition, subscribe).await?, is_settled))
     }
 
     pub(super) async fn take_schema(&self, of: &GetOrCreateSchema, caller: &Caller) {

@@ -84,7 +84,7 @@ async fn subscriptions_go_along_and_the_old_ones_do_not_come_back() {
         let properties: Properties = [("team".into(), "red".into())].into();
         let partition = cluster.partition(0);
         let turn = partition.admission.turn().await;
-        cluster.fronts[0].notes.note_use(&partition, "a", properties.clone(), &turn).await.unwrap();
+        crate::notes::note_use(&partition, "a", properties.clone(), &turn).await.unwrap();
 
         cluster.move_to(1);
         assert_eq!(cluster.subscriptions(other), "a=0+2 b=1");
@@ -99,7 +99,7 @@ async fn subscriptions_go_along_and_the_old_ones_do_not_come_back() {
         cluster.shards.serve(0, 1);
         assert_eq!(cluster.subscriptions(1), "a=1+2");
         let (front, partition) = (&cluster.fronts[1], cluster.partition(1));
-        assert_eq!(front.notes.of(&partition, "a").unwrap().properties, properties);
+        assert_eq!(crate::notes::of(&partition, "a").unwrap().properties, properties);
         block_in_place(|| front.cursors.forget_former_parts());
         assert_eq!(front.cursors.of(&partition.stream).unwrap().parts(), [partition.stream.part()]);
     }

@@ -15,7 +15,7 @@ use crate::http::message::{AdminRequest, AdminResponse, Failure};
 use crate::http::partitions;
 use crate::http::unload::{DESTINATION, unload};
 use crate::names::TopicName;
-use crate::notes::Properties;
+use crate::notes::{self, Properties};
 use crate::partition::Partition;
 use crate::topics::partition_count;
 use crate::wire::ServerError;
@@ -71,7 +71,7 @@ async fn apply_here(
         Action::ClearBacklog(of) => partitions::clear_backlog(partition, of).await?,
         Action::Subscribe(of, properties) => {
             let start = partition.stream.trim_offset();
-            partitions::subscribe(front, partition, of, start, properties).await?;
+            partitions::subscribe(partition, of, start, properties).await?;
         }
         Action::Unsubscribe(of) => partitions::unsubscribe(partition, of, false).await?,
     }
@@ -120,7 +120,7 @@ async fn durable_subscriptions(
 ) -> Result<Vec<(String, Properties)>, Failure> {
     if let Some(partition) = local(front, name)? {
         let with_properties = |name: String| {
-            let notes = front.notes.of(&partition, &name).ok()?;
+            let notes = notes::of(&partition, &name).ok()?;
             Some((name, notes.properties))
         };
         let all = partition.durable_names().into_iter().filter_map(with_properties).collect();

@@ -111,7 +111,7 @@ impl Inner {
         self.unsent.work_bytes[read] = work;
         let charge = &mut self.unsent.charges[read];
         *charge = None;
-        *charge = partition.sending.spare(bytes);
+        *charge = partition.context.sending.spare(bytes);
         self.unsent.is_uncharged |= charge.is_none();
         *self.entries_for(at) = entries.into();
         self.unsent.versions.clear();
@@ -185,8 +185,8 @@ impl Subscription {
             };
             held = match is_uncharged {
                 // The entries must not stay in memory during a wait.
-                true => partition.clients.memory.try_work(work),
-                false => Some(partition.clients.memory.work(work).await),
+                true => partition.context.clients.memory.try_work(work),
+                false => Some(partition.context.clients.memory.work(work).await),
             };
             if held.is_none() {
                 break self.inner.lock().end_pass(Stop::Blocked(Some(RETRY_DELAY)));
@@ -207,7 +207,10 @@ impl Subscription {
             return Stop::Blocked(Some(MOVING_DELAY));
         }
         records.extend(self.follow_trim(inner));
-        inner.unsent.awaited_bytes.take_if(|bytes| partition.sending.reserve(*bytes).is_some());
+        inner
+            .unsent
+            .awaited_bytes
+            .take_if(|bytes| partition.context.sending.reserve(*bytes).is_some());
         if inner.unsent.awaited_bytes.is_some() {
             return Stop::Blocked(Some(RETRY_DELAY));
         }
@@ -301,12 +304,8 @@ impl Subscription {
     ) -> Option<Opened> {
         let (topic, end) = (&partition.name, entry.range().end);
         let versions = inner.unsent.versions.remove(&entry.base_offset).unwrap_or_default();
-        let opened = match Opened::new(
-            partition.stream.id(),
-            entry,
-            partition.message_bytes_max,
-            versions,
-        ) {
+        let bytes_max = partition.context.message_bytes_max;
+        let opened = match Opened::new(partition.stream.id(), entry, bytes_max, versions) {
             Ok(opened) => opened,
             Err(error) => {
                 tracing::warn!(%topic, offset = %at, %error, "a message is skipped");
@@ -369,7 +368,7 @@ impl Subscription {
         if inner.holders(&[part]).next().is_none() {
             // Until the outbox counts them.
             let bytes = opened.message_bytes(part);
-            let reserved = (bytes > SMALL_BYTES).then(|| partition.sending.reserve(bytes));
+            let reserved = (bytes > SMALL_BYTES).then(|| partition.context.sending.reserve(bytes));
             if let Some(None) = reserved {
                 inner.unsent.awaited_bytes = Some(bytes);
                 return false;
