@@ -14,6 +14,7 @@
 //!
 //! Every request passes `rights` first, and is served only if it has a row in the table of rights.
 
+mod activity;
 mod body;
 mod brokers;
 mod forward;
@@ -21,13 +22,11 @@ mod message;
 mod partitions;
 mod permissions;
 mod policies;
-mod rates;
 pub(crate) mod rights;
 mod schemas;
 mod spaces;
 mod state;
 mod stats;
-mod times;
 mod topics;
 mod unload;
 

@@ -36,7 +36,7 @@ use crate::moves::{self, Receipts};
 use crate::names::TopicName;
 use crate::outbox::Outbox;
 use crate::policies::{PolicyStore, store};
-use crate::rates::Traffic;
+use crate::rates::Meter;
 use crate::rules::Admission;
 use crate::runtime;
 use crate::shared_schemas::{HasRuns, SharedSchemas, Sharing};
@@ -61,7 +61,7 @@ pub(crate) struct ConnectedProducer {
     pub(crate) name: String,
     pub(crate) mode: AccessMode,
     pub(crate) peer: Peer,
-    pub(crate) traffic: Arc<Traffic>,
+    pub(crate) traffic: Arc<parking_lot::Mutex<Meter>>,
     /// The epoch in which it had the topic for itself, if it comes back.
     pub(crate) epoch: Option<u64>,
     /// The response to its request, which is sent once it may write.
@@ -130,7 +130,7 @@ pub(crate) struct Partition {
     pub(crate) is_plain: bool,
     pub(crate) admission: Admission,
     /// What its subscriptions have sent.
-    pub(crate) traffic: Traffic,
+    pub(crate) traffic: parking_lot::Mutex<Meter>,
     /// The offset and the publish time that statistics have read last, so that a backlog that stands still costs no reads.
     pub(crate) oldest_in_backlog: parking_lot::Mutex<Option<(Offset, i64)>>,
     pub(crate) throttle: Throttle,
@@ -169,7 +169,7 @@ impl Partition {
             cursors,
             is_plain: topic.format == Format::Plain,
             admission: Admission::default(),
-            traffic: Traffic::default(),
+            traffic: parking_lot::Mutex::default(),
             oldest_in_backlog: parking_lot::Mutex::default(),
             throttle: Throttle::new(context.usage.clone()),
             has_runs: Mutex::default(),

@@ -1,10 +1,8 @@
-//! Counts messages and bytes, and tells their rates and times for statistics. `http/rates.rs` shows them, and `limits` restricts them.
+//! Counts messages and bytes, and tells their rates and times for statistics. `http/activity.rs` shows them, and `limits` restricts them.
 //!
 //! A meter has no timer: it moves on when it is used. `inflow` measures what enters a topic.
 
 use std::time::{Duration, UNIX_EPOCH};
-
-use parking_lot::Mutex;
 
 /// A rate is the average over the current period and the one before.
 const PERIOD: Duration = Duration::from_secs(30);
@@ -101,30 +99,6 @@ impl Meter {
     }
 }
 
-/// What is counted of a producer, consumer, subscription or partition.
-#[derive(Clone, Copy)]
-pub(crate) enum Counted {
-    /// A producer has sent them, or a consumer was sent them.
-    Sent,
-    Acknowledged,
-    /// A consumer has asked to get them again.
-    Redelivered,
-}
-
-/// A meter for each [`Counted`].
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Meters([Meter; 3]);
-
-impl Meters {
-    pub(crate) fn add(&mut self, what: Counted, amount: Amount, now: Duration) {
-        self.0[what as usize].add(amount, now);
-    }
-
-    pub(crate) fn read(&self, what: Counted, now: Duration) -> Reading {
-        self.0[what as usize].read(now)
-    }
-}
-
 /// When something first and last happened.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Span {
@@ -141,12 +115,16 @@ impl Span {
     }
 }
 
-/// When a consumer or subscription was active on this node, in milliseconds since 1970; 0 for never.
+/// What a consumer or subscription has done on this node. Times are in milliseconds since 1970; 0 for never.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Times {
-    /// A consumer asked for messages.
-    pub(crate) asked: Span,
-    pub(crate) sent: Span,
+pub(crate) struct ConsumerActivity {
+    pub(crate) sent: Meter,
+    pub(crate) acknowledged: Meter,
+    /// The messages that a consumer has asked to get again.
+    pub(crate) redelivered: Meter,
+    /// When a consumer asked for messages.
+    pub(crate) asked_at: Span,
+    pub(crate) sent_at: Span,
     pub(crate) acknowledged_ms: i64,
     /// The subscription's mark moved on.
     pub(crate) advanced_ms: i64,
@@ -160,20 +138,6 @@ pub(crate) fn time_text(ms: u64) -> String {
     const TIME_MS_MAX: u64 = 253_402_300_799_999;
     let time = UNIX_EPOCH + Duration::from_millis(ms.min(TIME_MS_MAX));
     humantime::format_rfc3339_millis(time).to_string()
-}
-
-/// [`Meters`] that no other lock guards.
-#[derive(Default)]
-pub(crate) struct Traffic(Mutex<Meters>);
-
-impl Traffic {
-    pub(crate) fn add(&self, what: Counted, amount: Amount, now: Duration) {
-        self.0.lock().add(what, amount, now);
-    }
-
-    pub(crate) fn read(&self, what: Counted, now: Duration) -> Reading {
-        self.0.lock().read(what, now)
-    }
 }
 
 #[cfg(test)]

@@ -160,6 +160,16 @@ pub(super) fn of_properties(front: &Front, said: &Value) -> Result<Vec<(String, 
     }
 }
 
+/// The path of the topic's policy that keeps the dispatch rate of one subscription, if `path` is about that.
+pub(super) fn subscription_limit<'a>(path: &[&'a str]) -> Option<[&'a str; 2]> {
+    match *path {
+        // These are about a subscription or a role that is called `dispatchRate`.
+        ["subscription" | "permissions", _] => None,
+        [subscription, "dispatchRate"] => Some(["subscriptionDispatchRate", subscription]),
+        _ => None,
+    }
+}
+
 /// The name of the policy that a request is about.
 fn name_of(asked: &AdminRequest<'_>) -> String {
     match (asked.path, asked.parameter("key")) {

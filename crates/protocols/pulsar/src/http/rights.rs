@@ -11,8 +11,8 @@ use thetis_access::rights::{Effect, Instead, Protocol, Right, Row};
 use thetis_access::{Attempt, CLUSTER, Operation, Resource};
 
 use super::message::{AdminRequest, Failure, query_of, topic_name};
+use super::policies;
 use super::unload::DESTINATION;
-use super::{policies, rates};
 use crate::creation::allow_creation;
 use crate::error::Refused;
 use crate::front::Front;
@@ -95,7 +95,7 @@ impl Route {
 }
 
 fn is_policy(method: &Method, path: &[&str], is_of_topic: bool) -> bool {
-    let renamed = rates::subscription_limit(path).filter(|_| is_of_topic);
+    let renamed = policies::subscription_limit(path).filter(|_| is_of_topic);
     let path = renamed.as_ref().map_or(path, |it| &it[..]);
     // Only a namespace reserves subscriptions. On a topic this path grants permissions, which needs another right.
     !(is_of_topic && matches!(path, ["permissions", ..]))

@@ -8,9 +8,8 @@ use thetis_records::pulsar::KeyValue;
 use thetis_types::{Offset, OffsetRange};
 use tokio::task::block_in_place;
 
+use super::activity::{self, OLDEST_AGE, OLDEST_HOLDER};
 use super::message::{AdminRequest, Failure};
-use super::rates;
-use super::times::{self, OLDEST_AGE, OLDEST_HOLDER};
 use crate::error::Refused;
 use crate::front::Front;
 use crate::names::TopicName;
@@ -47,9 +46,11 @@ pub(super) fn of_partition(
 ) -> Result<Value, Failure> {
     let mut publishers = partition.show_producers(|producer| {
         let mode = format!("{:?}", producer.mode);
-        let own =
+        let mut own =
             json!({ "producerId": producer.id, "producerName": producer.name, "accessMode": mode });
-        with_peer(&producer.peer, rates::of_publisher(partition, producer, own))
+        let sent = producer.traffic.lock().read(partition.context.clock.monotonic());
+        activity::add_incoming(&mut own, sent);
+        with_peer(&producer.peer, own)
     });
     publishers.retain(|_| !asked.says("excludePublishers"));
     let names = partition.subscription_names();
@@ -68,8 +69,8 @@ pub(super) fn of_partition(
         "lastPublishTimeStamp": last.map_or(0, |(_, ms)| ms),
         CREATED: front.policies.applied(&partition.name)?.remove(CREATED).unwrap_or(0.into()),
     });
-    times::of_partition(partition, asked, &mut figures);
-    Ok(rates::of_partition(front, partition, figures))
+    activity::of_partition(front, partition, asked, &mut figures);
+    Ok(figures)
 }
 
 /// The messages that a cursor has not finished, without those that retention has removed.
@@ -97,8 +98,7 @@ fn of_subscription(partition: &Partition, name: &str, asked: &AdminRequest<'_>) 
         "subscriptionProperties": properties,
         "isDurable": true,
     });
-    figures = rates::of_subscription(partition, name, figures);
-    times::of_subscription(partition, name, first, asked, &mut figures);
+    activity::of_subscription(partition, name, first, asked, &mut figures);
     let Some(subscription) = partition.subscription(name) else { return figures };
     let active = subscription.active();
     let (mut consumers, mut unacked) = (Vec::new(), 0);
@@ -116,14 +116,13 @@ fn of_subscription(partition: &Partition, name: &str, asked: &AdminRequest<'_>) 
             if active == Some(id) {
                 figures["activeConsumerName"] = link.name.clone().into();
             }
-            let own = json!({
+            let mut own = json!({
                 "consumerName": link.name,
                 "availablePermits": permits,
                 "unackedMessages": unfinished,
                 "blockedConsumerOnUnackedMsgs": unfinished >= link.unacked_max,
             });
-            let mut own = rates::of_consumer(partition, &link.meters, own);
-            times::of_consumer(&link.times, &mut own);
+            activity::of_consumer(partition, &link.activity, &mut own);
             consumers.push(with_peer(&link.peer, own));
         });
     }
@@ -143,7 +142,7 @@ pub(super) fn of_topic(partitions: Vec<(String, Value)>) -> Value {
     partitions.iter().for_each(|(_, figures)| add(&mut sums, figures, ""));
     let oldest = partitions.iter().map(|(_, it)| it).max_by_key(|it| it[OLDEST_AGE].as_i64());
     sums[OLDEST_HOLDER] = oldest.map(|it| it[OLDEST_HOLDER].clone()).into();
-    rates::set_average(&mut sums);
+    activity::set_average(&mut sums);
     sums["partitions"] = partitions.into_iter().collect();
     sums
 }
@@ -159,8 +158,8 @@ fn add(sum: &mut Value, more: &Value, name: &str) {
         (Value::Array(sum), Value::Array(more)) => sum.extend_from_slice(more),
         (Value::Number(sum), Value::Number(more)) => {
             let [a, b] = [&*sum, more].map(|it| it.as_i64().unwrap_or(0));
-            let whole = times::joined(name, a, b).unwrap_or(a.saturating_add(b));
-            *sum = rates::sum(sum, more).unwrap_or(whole.into());
+            let whole = activity::joined(name, a, b).unwrap_or(a.saturating_add(b));
+            *sum = activity::sum(sum, more).unwrap_or(whole.into());
         }
         (sum, more) => more.clone_into(sum),
     }

@@ -39,7 +39,7 @@ pub(super) async fn act(
         return list(front, caller, &asked);
     }
     let (name, rest) = asked.path.split_at(NAME_PARTS);
-    let renamed = super::rates::subscription_limit(rest);
+    let renamed = policies::subscription_limit(rest);
     let rest = renamed.as_ref().map_or(rest, |it| &it[..]);
     let (name, asked) = (topic_name(name)?, asked.at(rest));
     if let (&Method::GET, ["partitions"]) = (&asked.method, rest) {

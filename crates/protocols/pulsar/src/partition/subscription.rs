@@ -36,7 +36,7 @@ use crate::moves;
 use crate::outbox::Outbox;
 use crate::partition::{Partition, Peer};
 use crate::parts::Cuts;
-use crate::rates::{Meters, Times};
+use crate::rates::ConsumerActivity;
 use crate::runtime;
 use crate::settings::Urls;
 use crate::transactions::{PendingAcks, TransactionId, Transactions};
@@ -57,10 +57,9 @@ pub(crate) struct Link {
     /// The lowest number that no other consumer had when it joined.
     pub(crate) number: usize,
     pub(crate) peer: Peer,
-    pub(crate) meters: Meters,
+    pub(crate) activity: ConsumerActivity,
     /// What it says of the subscription.
     pub(crate) properties: Vec<KeyValue>,
-    pub(crate) times: Times,
     /// With so many unacknowledged entries it gets no more.
     pub(crate) unacked_max: usize,
     pub(crate) has_reached_end: bool,
@@ -103,8 +102,7 @@ struct Inner {
     chunks: HashMap<String, ConsumerId>,
     pending: BTreeMap<TransactionId, pending::Pending>,
     attempts: report::Attempts,
-    meters: Meters,
-    times: Times,
+    activity: ConsumerActivity,
     /// The mark of the cursor when it last moved.
     mark: Offset,
 }
@@ -167,8 +165,7 @@ impl Subscription {
             chunks: HashMap::new(),
             pending: BTreeMap::new(),
             attempts: report::Attempts::default(),
-            meters: Meters::default(),
-            times: Times::default(),
+            activity: ConsumerActivity::default(),
             mark: next,
         };
         let subscription = Arc::new(Subscription {
@@ -305,7 +302,7 @@ impl Subscription {
         let mut inner = self.inner.lock();
         inner.delivery.permit(id, messages);
         let now_ms = self.clock.wall_ms();
-        inner.record(id, |_, times| times.asked.extend(now_ms));
+        inner.record(id, |it| it.asked_at.extend(now_ms));
         self.wake_unless_caught_up(&inner);
     }
 

@@ -83,9 +83,8 @@ impl Session {
             name: consumer.name.clone(),
             epoch: subscribe.consumer_epoch,
             peer: self.peer(subscribe.metadata),
-            meters: Default::default(),
+            activity: Default::default(),
             properties: subscribe.subscription_properties,
-            times: Default::default(),
             number: 0,
             unacked_max: unacked_max.filter(|max| is_shared && *max > 0).unwrap_or(usize::MAX),
             has_reached_end: false,
@@ -245,6 +244,7 @@ impl Session {
         let end = self.confirmed(&subscription)?.stream.committed_end();
         let backlog = subscription.with_cursor(|cursor| cursor.backlog(end));
         let shown = subscription.show(consumer, |link, kind, (permits, unfinished)| {
+            let sent = link.activity.sent.read(self.now());
             ConsumerStatsResponse {
                 request_id,
                 consumer_name: Some(link.name.clone()),
@@ -256,7 +256,12 @@ impl Session {
                 r#type: Some(kind.name().to_owned()),
                 backlog: Some(backlog),
                 rate_expired: Some(0.0),
-                ..self.rates_of(&link.meters)
+                rate_out: Some(sent.messages_per_second),
+                throughput_out: Some(sent.bytes_per_second),
+                rate_redeliver: Some(
+                    link.activity.redelivered.read(self.now()).messages_per_second,
+                ),
+                ..ConsumerStatsResponse::default()
             }
         });
         let gone = || Refused::new(ServerError::ConsumerNotFound, "the consumer was disconnected");

@@ -11,9 +11,9 @@ use super::Session;
 use crate::error::Refused;
 use crate::limits::Subscriber;
 use crate::partition::Partition;
-use crate::rates::{Amount, Counted, Meters};
+use crate::rates::Amount;
 use crate::reload;
-use crate::wire::{Command, ConsumerStatsResponse, Nothing, Subscribe};
+use crate::wire::{Command, Nothing, Subscribe};
 
 /// How often a client hears of the server while it has to wait. Its own pings are not read then.
 const PING_EVERY: Duration = Duration::from_secs(5);
@@ -54,7 +54,7 @@ impl Session {
         let Some(writer) = self.producers.get(&producer_id) else { return };
         let (amount, now) =
             (Amount::new(entry.record_count.into(), entry.payload.len()), self.now());
-        writer.traffic.add(Counted::Sent, amount, now);
+        writer.traffic.lock().add(amount, now);
         writer.partition.throttle.count_published(amount, now);
     }
 
@@ -68,17 +68,5 @@ impl Session {
         let name = subscribe.consumer_name().to_owned();
         let who = Subscriber { host: self.host.clone(), name, id: subscribe.consumer_id };
         partition.throttle.count_subscribe(who, self.now())
-    }
-
-    /// Statistics that have only the rates of a consumer.
-    pub(super) fn rates_of(&self, meters: &Meters) -> ConsumerStatsResponse {
-        let sent = meters.read(Counted::Sent, self.now());
-        let redelivered = meters.read(Counted::Redelivered, self.now());
-        ConsumerStatsResponse {
-            rate_out: Some(sent.messages_per_second),
-            throughput_out: Some(sent.bytes_per_second),
-            rate_redeliver: Some(redelivered.messages_per_second),
-            ..ConsumerStatsResponse::default()
-        }
     }
 }

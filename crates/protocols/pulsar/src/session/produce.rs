@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use thetis_access::Caller;
 use thetis_access::rights::pulsar;
 use thetis_catalog::{AppendSource, CheckedAppend, MinInSync, Named, Topic};
@@ -26,6 +27,7 @@ use crate::moves::Receipts;
 use crate::names::TopicName;
 use crate::partition::{ConnectedProducer, Partition};
 use crate::policies::Policies;
+use crate::rates::Meter;
 use crate::reload;
 use crate::topics::partition_count;
 use crate::wire::{
@@ -38,7 +40,7 @@ use crate::{admission, checkpoint};
 pub(super) struct Writer {
     pub(super) partition: Arc<Partition>,
     pub(super) name: String,
-    pub(super) traffic: Arc<crate::rates::Traffic>,
+    pub(super) traffic: Arc<Mutex<Meter>>,
     _charge: Charge,
 }
 
@@ -87,7 +89,7 @@ impl Session {
         self.close_producer(id);
         let (peer, epoch) = (self.peer(producer.metadata), producer.topic_epoch);
         // Before it is told that it may write.
-        let traffic = Arc::<crate::rates::Traffic>::default();
+        let traffic = Arc::<Mutex<Meter>>::default();
         let writer = Writer {
             partition: partition.clone(),
             name: producer_name.clone(),

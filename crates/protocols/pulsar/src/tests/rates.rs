@@ -8,7 +8,6 @@ use thetis_types::testing::eventually;
 use super::*;
 use crate::configuration::RECORD;
 use crate::policies::Kind;
-use crate::rates::Counted;
 
 const TOPIC: &str = "persistent://public/default/t";
 
@@ -84,7 +83,7 @@ async fn subscriptions_have_their_own_dispatch_rates_and_share_that_of_the_topic
     set(&cluster, Kind::Topic, TOPIC, "subscriptionDispatchRate/b", rate(5));
     set(&cluster, Kind::Topic, TOPIC, "dispatchRate", rate(10));
     let partition = cluster.partition(0);
-    let sent = || partition.traffic.read(Counted::Sent, Duration::ZERO).total.messages;
+    let sent = || partition.traffic.lock().read(Duration::ZERO).total.messages;
     let mut consumers = Vec::new();
     for (name, total) in [("a", 3), ("b", 8), ("c", 10)] {
         consumers.push(consumer(&cluster, name).await);

@@ -197,7 +197,7 @@ impl Subscription {
     ) {
         let mark = self.position.finish_into(ranges, unwritten);
         if std::mem::replace(&mut inner.mark, mark) < mark {
-            inner.times.advanced_ms = now_ms;
+            inner.activity.advanced_ms = now_ms;
         }
         let is_finished =
             |entry: &OffsetRange| self.with_cursor(|cursor| cursor.is_finished(*entry));

@@ -10,20 +10,16 @@ use super::{Inner, Subscription};
 use crate::acks;
 use crate::limits::Dispatcher;
 use crate::partition::Partition;
-use crate::rates::{Amount, Counted, Meters, Times};
+use crate::rates::{Amount, ConsumerActivity};
 use crate::wire::{Ack, Redeliver};
 
 impl Subscription {
-    pub(crate) fn meters(&self) -> Meters {
-        self.inner.lock().meters
-    }
-
-    pub(crate) fn times(&self) -> Times {
-        self.inner.lock().times
+    pub(crate) fn activity(&self) -> ConsumerActivity {
+        self.inner.lock().activity
     }
 
     pub(crate) fn note_expiry(&self) {
-        self.inner.lock().times.expired_ms = self.clock.wall_ms();
+        self.inner.lock().activity.expired_ms = self.clock.wall_ms();
     }
 
     fn dispatcher(&self, at: Offset) -> Dispatcher<'_> {
@@ -51,10 +47,10 @@ impl Subscription {
     ) {
         let amount = Amount::new(left.iter().map(|it| it.count()).sum(), bytes);
         let (now, now_ms) = (self.clock.monotonic(), self.clock.wall_ms());
-        partition.traffic.add(Counted::Sent, amount, now);
-        inner.record(consumer, |meters, times| {
-            meters.add(Counted::Sent, amount, now);
-            times.sent.extend(now_ms);
+        partition.traffic.lock().add(amount, now);
+        inner.record(consumer, |activity| {
+            activity.sent.add(amount, now);
+            activity.sent_at.extend(now_ms);
         });
         if let Some(first) = left.first().filter(|_| partition.throttle.is_limited()) {
             partition.throttle.count_dispatched(&self.dispatcher(first.start), amount, now);
@@ -90,7 +86,7 @@ impl Subscription {
             false => named.sum(),
         };
         let (amount, now) = (Amount::new(messages, 0), self.clock.monotonic());
-        inner.record(id, |meters, _| meters.add(Counted::Redelivered, amount, now));
+        inner.record(id, |activity| activity.redelivered.add(amount, now));
     }
 
     fn unfinished_in(&self, range: OffsetRange) -> u64 {
@@ -100,9 +96,9 @@ impl Subscription {
     /// Counts acknowledged messages, and returns the time.
     pub(super) fn count_finished(&self, inner: &mut Inner, id: ConsumerId, messages: u64) -> i64 {
         let (now, now_ms) = (self.clock.monotonic(), self.clock.wall_ms());
-        inner.record(id, |meters, times| {
-            meters.add(Counted::Acknowledged, Amount::new(messages, 0), now);
-            times.acknowledged_ms = now_ms;
+        inner.record(id, |activity| {
+            activity.acknowledged.add(Amount::new(messages, 0), now);
+            activity.acknowledged_ms = now_ms;
         });
         now_ms
     }
@@ -110,10 +106,10 @@ impl Subscription {
 
 impl Inner {
     /// Changes the statistics of the subscription and of one consumer.
-    pub(super) fn record(&mut self, id: ConsumerId, change: impl Fn(&mut Meters, &mut Times)) {
-        change(&mut self.meters, &mut self.times);
+    pub(super) fn record(&mut self, id: ConsumerId, change: impl Fn(&mut ConsumerActivity)) {
+        change(&mut self.activity);
         if let Some(link) = self.links.get_mut(&id) {
-            change(&mut link.meters, &mut link.times);
+            change(&mut link.activity);
         }
     }
 }

@@ -56,7 +56,7 @@ impl Subscription {
             )),
         };
         let asked_ms =
-            inner.links.values().map(|it| it.times.asked.last_ms).fold(active_ms, i64::max);
+            inner.links.values().map(|it| it.activity.asked_at.last_ms).fold(active_ms, i64::max);
         let age_ms = u64::try_from(self.clock.wall_ms() - asked_ms).unwrap_or(0);
         reader.obstacle = limit.map(|(reason, message)| Obstacle { reason, message, age_ms });
     }
