@@ -36,7 +36,6 @@ use axum::body::Bytes;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderName, HeaderValue, Request, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
-use percent_encoding::percent_decode_str;
 use serde_json::json;
 use thetis_access::Caller;
 use thetis_access::rights::Protocol;
@@ -49,6 +48,7 @@ use tokio::sync::watch;
 use crate::front::Front;
 use crate::login::Offer;
 use crate::lookup;
+use crate::names::path_segments;
 use crate::websocket::{self, Client};
 pub use forward::serve_nodes;
 use message::{
@@ -169,9 +169,7 @@ async fn administer(client: Client, request: Request<Bytes>) -> Response {
 async fn act(front: &Arc<Front>, caller: Caller, request: Request<Bytes>) -> AdminResult {
     let (head, body) = request.into_parts();
     body::check(&body)?;
-    let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-    let parts: Vec<String> =
-        head.uri.path().split('/').filter(|part| !part.is_empty()).map(decode).collect();
+    let parts = path_segments(head.uri.path());
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
     let query = query_of(&head.uri);
     let asked = |path| AdminRequest { method: head.method.clone(), path, query, body };
@@ -193,7 +191,8 @@ async fn act(front: &Arc<Front>, caller: Caller, request: Request<Bytes>) -> Adm
 /// Where clients of a topic connect.
 fn look_up(front: &Front, caller: &Caller, topic: &[&str]) -> AdminResult {
     let name = topic_name(topic)?;
-    let (plain, encrypted) = lookup::service_urls_of(front, caller, &name)?;
+    let place = lookup::place_for(front, caller, &name)?;
+    let (plain, encrypted) = lookup::urls_at(front, &name, place.as_ref())?;
     Ok(AdminResponse::Is(json!({
         "brokerUrl": plain, "brokerUrlTls": encrypted, "nativeUrl": plain, "httpUrl": null, "httpUrlTls": null,
     })))

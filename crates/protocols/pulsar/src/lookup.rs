@@ -43,15 +43,6 @@ pub(crate) fn partitions_of(
     Ok(partition_count(&made))
 }
 
-/// Where clients of a topic or partition connect: to the node that serves it.
-pub(crate) fn service_urls_of(
-    front: &Front,
-    caller: &Caller,
-    name: &TopicName,
-) -> Result<Urls, Refused> {
-    urls_at(front, name, place_for(front, caller, name)?.as_ref())
-}
-
 /// The partition of this name, if there is one and `caller` may look it up.
 pub(crate) fn place_for(
     front: &Front,
@@ -66,7 +57,7 @@ pub(crate) fn place_for(
     front.topics.place_of(name)
 }
 
-/// Where clients connect for what [`place_for`] has found.
+/// Where clients connect for what [`place_for`] has found: to the node that serves it.
 pub(crate) fn urls_at(
     front: &Front,
     name: &TopicName,

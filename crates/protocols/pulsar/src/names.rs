@@ -8,6 +8,7 @@
 
 use std::fmt;
 
+use percent_encoding::percent_decode_str;
 use thetis_catalog::{partition_name, split_partition_name};
 
 use crate::bounds::NAME_BYTES_MAX;
@@ -17,6 +18,12 @@ pub(crate) const DEFAULT_NAMESPACE: &str = "public/default";
 
 /// What begins the name of a topic that nothing outlives.
 const PASSING: &str = "non-persistent://";
+
+/// The names in the path of a URL, decoded.
+pub(crate) fn path_segments(path: &str) -> Vec<String> {
+    let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
+    path.split('/').filter(|it| !it.is_empty()).map(decode).collect()
+}
 
 /// The name of a topic, or of one of its partitions.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

@@ -95,7 +95,7 @@ impl SiteState for Front {
         space: &str,
         changes: &[(&str, Option<&Value>)],
     ) -> Result<(), HookError> {
-        let kind = if space.contains('/') { Kind::Namespace } else { Kind::Tenant };
+        let kind = Kind::of_space(space);
         self.policies.change(kind, space, |all| {
             for &(name, value) in changes {
                 all.remove(name);

@@ -25,7 +25,6 @@ use axum::http::{HeaderName, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use percent_encoding::percent_decode_str;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use thetis_net::http::{Upgraded, upgrade};
 use thetis_net::memory::SMALL_BYTES;
@@ -34,7 +33,7 @@ use tokio::task::block_in_place;
 use tokio::time::timeout;
 
 use crate::error::Refused;
-use crate::names::TopicName;
+use crate::names::{TopicName, path_segments};
 use crate::wire::ServerError;
 pub(crate) use client::Client;
 use consumer::Consumer;
@@ -87,9 +86,7 @@ pub(crate) fn token_in(uri: &Uri) -> Option<String> {
 
 /// Opens the producer, consumer or reader that a request asks for, and accepts its socket.
 pub(crate) async fn respond(client: Client, head: &Parts) -> Result<Response, Rejection> {
-    let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-    let path: Vec<String> =
-        head.uri.path().split('/').filter(|it| !it.is_empty()).map(decode).collect();
+    let path = path_segments(head.uri.path());
     let path: Vec<&str> = path.iter().map(String::as_str).collect();
     let ["ws", "v2", role, domain, tenant, namespace, topic, rest @ ..] = &path[..] else {
         return Err(no_such_path());

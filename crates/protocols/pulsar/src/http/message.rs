@@ -52,6 +52,12 @@ impl<'a> AdminRequest<'a> {
     }
 }
 
+/// A field of a request, which may be missing.
+pub(super) fn field<T: DeserializeOwned + Default>(value: &Value) -> Result<T, Failure> {
+    let read: Result<Option<T>, _> = serde_json::from_value(value.clone());
+    Ok(read.map_err(|error| Failure::unreadable(&error))?.unwrap_or_default())
+}
+
 pub(super) fn query_of(uri: &axum::http::Uri) -> Vec<(String, String)> {
     let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let pairs = uri.query().unwrap_or_default().split('&').filter_map(|pair| pair.split_once('='));

@@ -14,7 +14,7 @@ use thetis_stream::Read;
 use thetis_types::{Offset, OffsetRange, jobs};
 use tokio::task::block_in_place;
 
-use super::message::{AdminRequest, AdminResponse, AdminResult, Failure, number};
+use super::message::{AdminRequest, AdminResponse, AdminResult, Failure, field, number};
 use super::stats;
 use super::unload::{DESTINATION, unload};
 use crate::compaction;
@@ -147,8 +147,7 @@ fn trim(front: &Front, partition: &Partition) -> Result<(), Refused> {
 
 /// The properties of a subscription in a request, which may have none.
 fn properties_in(said: &Value) -> Result<Properties, Failure> {
-    let read: Result<Option<Properties>, _> = serde_json::from_value(said.clone());
-    let properties = read.map_err(|error| Failure::unreadable(&error))?.unwrap_or_default();
+    let properties = field(said)?;
     check_properties(&properties)?;
     Ok(properties)
 }
@@ -322,8 +321,8 @@ fn id_json(id: &MessageId) -> Value {
 /// The offset that an id of the interface means, or one of its two words for places.
 fn offset_of(partition: &Partition, id: &Value) -> Result<Offset, Refused> {
     let stream = &partition.stream;
-    let field = |name: &str| id[name].as_i64().map(i64::cast_unsigned);
-    let (Some(ledger), Some(entry)) = (field("ledgerId"), field("entryId")) else {
+    let part = |name: &str| id[name].as_i64().map(i64::cast_unsigned);
+    let (Some(ledger), Some(entry)) = (part("ledgerId"), part("entryId")) else {
         return Ok(if id == "latest" { stream.visible_end() } else { stream.trim_offset() });
     };
     let batch_index = id["batchIndex"].as_u64().map(|_| 0);

@@ -5,7 +5,6 @@ use std::sync::LazyLock;
 
 use axum::body::Bytes;
 use axum::http::{Method, Request};
-use percent_encoding::percent_decode_str;
 use thetis_access::audit::{Entry, setting};
 use thetis_access::rights::{Effect, Instead, Protocol, Right, Row};
 use thetis_access::{Attempt, CLUSTER, Operation, Resource};
@@ -16,7 +15,7 @@ use super::unload::DESTINATION;
 use crate::creation::allow_creation;
 use crate::error::Refused;
 use crate::front::Front;
-use crate::names::TopicName;
+use crate::names::{TopicName, path_segments};
 use crate::websocket::{self, Client};
 
 /// The header in which a proxy names its client.
@@ -114,8 +113,7 @@ pub(super) fn admit(
         client.identity.acting_for(original.as_deref(), access, Protocol::PulsarHttp)?;
 
     let path = request.uri().path();
-    let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
-    let parts: Vec<String> = path.split('/').filter(|it| !it.is_empty()).map(decode).collect();
+    let parts = path_segments(path);
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
     let found = ROUTES.iter().find_map(|it| Some((it, it.matches(request.method(), &parts)?)));
     let Some((route, names)) = found else {

@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::http::{Method, StatusCode};
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use thetis_access::{Caller, Operation, Resource};
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 use thetis_types::{map_of, set_of};
 
-use super::message::{AdminRequest, AdminResponse, AdminResult, Failure};
+use super::message::{AdminRequest, AdminResponse, AdminResult, Failure, field};
 use super::permissions;
 use super::policies::{self, Owner, built_in, existing, renamed};
 use super::topics;
@@ -71,12 +70,6 @@ pub(super) fn names(front: &Front, kind: Kind, prefix: &str) -> Result<BTreeSet<
 fn body(asked: &AdminRequest<'_>) -> Result<Policies, Failure> {
     let said: Option<Policies> = if asked.body.is_empty() { None } else { asked.read()? };
     Ok(said.unwrap_or_default())
-}
-
-/// A field of a request, which may be missing.
-fn field<T: DeserializeOwned + Default>(value: &Value) -> Result<T, Failure> {
-    let read: Result<Option<T>, _> = serde_json::from_value(value.clone());
-    Ok(read.map_err(|error| Failure::unreadable(&error))?.unwrap_or_default())
 }
 
 /// Creates a record with PUT, or changes it with POST.

@@ -27,10 +27,6 @@ fn unreadable(refused: Refused) -> Failure {
     Failure::Unavailable(refused.message)
 }
 
-fn kind_of(space: &str) -> Kind {
-    if space.contains('/') { Kind::Namespace } else { Kind::Tenant }
-}
-
 /// The stored policies of a namespace that are in effect, and that this release would accept.
 fn settable(stored: &Policies) -> SpacePolicies {
     let idle = unconfirmed(stored);
@@ -105,7 +101,7 @@ impl Spaces for Front {
     }
 
     fn change(&self, space: &str, changes: &[(String, Option<Value>)]) -> Result<(), Failure> {
-        let kind = kind_of(space);
+        let kind = Kind::of_space(space);
         let (limit, prefix) = match space.split_once('/') {
             Some((tenant, _)) => ("maxNamespacesPerTenant", format!("{tenant}/")),
             None => ("maxTenants", String::new()),
@@ -125,6 +121,6 @@ impl Spaces for Front {
         if !inner.is_empty() || !self.topics.counts(|it| it.namespace == space).is_empty() {
             return Err(Failure::Conflict(format!("{space} is no longer empty")));
         }
-        self.policies.forget(kind_of(space), space).map_err(failure)
+        self.policies.forget(Kind::of_space(space), space).map_err(failure)
     }
 }
