@@ -20,17 +20,16 @@ use thetis_net::memory::{Held, PACE_INTERVAL, Pace, SMALL_BYTES, TooSlow};
 use thetis_net::peer::Incoming;
 use thetis_net::window::{Slot, Window};
 use thetis_net::{Connection, LOGIN_TIME_MAX, Newcomer, Serving, told_to_stop};
-use thetis_types::Offset;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
+use self::following::FollowSource;
 use crate::allowed::{self, LastRequest};
 use crate::command::{self, Command};
 use crate::error::Error;
-use crate::forward::Relay;
 use crate::front::{CommandTarget, Front, Settings};
-use crate::map::{self, Placed, Reader};
+use crate::map::{self, Placed};
 use crate::moves::Request;
 use crate::queue::Handed;
 use crate::reply::Reply;
@@ -136,8 +135,6 @@ async fn run(
         host,
         unanswered: Vec::new(),
         following: None,
-        relayed: None,
-        following_segments: None,
         followed: None,
         asked: LastRequest::default(),
         is_peer: false,
@@ -168,12 +165,8 @@ struct Session {
     slots: Vec<Slot>,
     /// Of the last request.
     request_bytes: usize,
-    following: Option<Reader>,
-    /// The same on another node.
-    relayed: Option<Relay>,
-    /// The same for a topic of several segments, and where it goes on.
-    following_segments: Option<(command::Read, Offset)>,
-    /// The request for any of these.
+    following: Option<FollowSource>,
+    /// The request for that.
     followed: Option<Request>,
     /// What the last request has left to check or to record.
     asked: LastRequest,
@@ -293,40 +286,28 @@ impl Session {
 
     /// Waits for something to do, for as long as `timeout`, or without end while a topic is followed.
     async fn wait(&mut self, buffer: &mut BytesMut, timeout: Duration) -> Woken {
-        let Session { connection, stop, following, relayed, caller, asked, .. } = self;
-        let following_segments = self.following_segments.as_ref();
-        let following_segments = following_segments
-            .map(|(read, at)| (Segments::new(&self.front, &self.pace, stop), read, *at));
+        let Session { front, pace, connection, stop, following, caller, asked, .. } = self;
         // Of a request that came whole the answer is the acknowledgement.
         if !buffer.is_empty() {
             connection.acknowledge_at_once();
         }
-        let is_following = following.is_some() || relayed.is_some() || following_segments.is_some();
-        let sent = async {
-            match relayed {
-                Some(relay) => relay.next().await,
-                None => std::future::pending().await,
-            }
-        };
-        let ready = async {
-            match following {
-                Some(reader) => reader.ready().await,
-                None => std::future::pending().await,
-            }
-        };
-        let read = async {
-            match &following_segments {
-                Some((segments, read, at)) => segments.read_next(read, *at).await,
-                None => std::future::pending().await,
+        let is_following = following.is_some();
+        let following = following.as_mut().map(|source| (source, Segments::new(front, pace, stop)));
+        let followed = async {
+            let Some((source, segments)) = following else { return std::future::pending().await };
+            match source {
+                FollowSource::Local(reader) => Woken::Ready(reader.ready().await),
+                FollowSource::Relayed(relay) => Woken::Relayed(relay.next().await),
+                FollowSource::Segments(read, at) => {
+                    Woken::Read(segments.read_next(read, *at).await)
+                }
             }
         };
         let next = async {
             tokio::select! {
                 () = told_to_stop(stop) => Woken::Stopped,
                 arrived = connection.read_buf(buffer) => Woken::Arrived(arrived),
-                is_more = ready => Woken::Ready(is_more),
-                sent = sent => Woken::Relayed(sent),
-                answer = read => Woken::Read(answer),
+                woken = followed => woken,
                 () = tokio::time::sleep(timeout), if !is_following => Woken::Idle,
             }
         };

@@ -15,6 +15,16 @@ use crate::moves::Request;
 use crate::reply::{Reply, records};
 use crate::segments::{HeldReply, Segments};
 
+/// Where the records of a FOLLOW come from.
+pub(super) enum FollowSource {
+    /// A topic on this node.
+    Local(Reader),
+    /// A topic on another node.
+    Relayed(Relay),
+    /// A topic of several segments, and where it goes on.
+    Segments(Read, Offset),
+}
+
 impl Session {
     /// Begins to follow a topic, wherever it is. Returns from which offset on, or the refusal. Writes nothing.
     pub(super) async fn follow(&mut self, mut request: Request) -> Result<Offset, Reply> {
@@ -42,18 +52,19 @@ impl Session {
                     peer.keep(&self.front.settings.peers);
                     return Err(reply);
                 };
-                self.relayed = Some(Relay::new(peer, reply.body()));
+                self.following = Some(FollowSource::Relayed(Relay::new(peer, reply.body())));
                 Ok(at)
             }
             CommandTarget::Segments => {
                 let segments = Segments::new(&self.front, &self.pace, &self.stop);
                 let at = segments.place(&read.topic, &read.from).await?;
-                self.following_segments = Some((read.clone(), at));
+                self.following = Some(FollowSource::Segments(read.clone(), at));
                 Ok(at)
             }
             CommandTarget::Segment => Err(Error::UnknownTopic { name: read.topic.clone() }.reply()),
             CommandTarget::Here | CommandTarget::Node(_) => {
-                Ok(self.following.insert(Reader::new(&self.front, read)?).at())
+                self.following = Some(FollowSource::Local(Reader::new(&self.front, read)?));
+                Ok(self.next_followed())
             }
         }
     }
@@ -73,14 +84,17 @@ impl Session {
     /// Ends following, because another request has come. False if nothing was followed.
     pub(super) async fn stop_following(&mut self) -> Result<bool, SessionError> {
         self.followed = None;
-        let here = self.following.take().map(|reader| reader.at());
-        if let Some(at) = here.or(self.following_segments.take().map(|(_, at)| at)) {
-            return self.write(&Reply::end_at(at)).await.map(|()| true);
+        match &mut self.following {
+            None => return Ok(false),
+            // The other node says where it ends. A connection that fails here is found broken by the next read.
+            Some(FollowSource::Relayed(relay)) => drop(relay.stop().await),
+            Some(_) => {
+                let end = Reply::end_at(self.next_followed());
+                self.following = None;
+                self.write(&end).await?;
+            }
         }
-        let Some(relay) = &mut self.relayed else { return Ok(false) };
-        // The other node says where it ends. A connection that fails here is found broken by the next read.
-        let _ = relay.stop().await;
-        while let Some(relay) = &mut self.relayed {
+        while let Some(FollowSource::Relayed(relay)) = &mut self.following {
             let sent = relay.next().await;
             self.relay(sent).await?;
         }
@@ -89,9 +103,12 @@ impl Session {
 
     /// The first offset that the client has not got.
     pub(super) fn next_followed(&self) -> Offset {
-        let here = self.following.as_ref().map(Reader::at);
-        let relayed = self.relayed.as_ref().map(|relay| Offset(relay.at()));
-        here.or(relayed).or(self.following_segments.as_ref().map(|(_, at)| *at)).unwrap_or_default()
+        match &self.following {
+            Some(FollowSource::Local(reader)) => reader.at(),
+            Some(FollowSource::Relayed(relay)) => Offset(relay.at()),
+            Some(FollowSource::Segments(_, at)) => *at,
+            None => Offset(0),
+        }
     }
 
     /// Ends following with an error.
@@ -100,7 +117,7 @@ impl Session {
         refusal: Reply,
         at: Offset,
     ) -> Result<(), SessionError> {
-        (self.following, self.relayed, self.following_segments) = (None, None, None);
+        self.following = None;
         self.write_all(&[refusal, Reply::end_at(at)]).await
     }
 
@@ -115,13 +132,12 @@ impl Session {
 
     /// Passes on what the node of a followed topic has sent; ends following when that is over.
     pub(super) async fn relay(&mut self, sent: io::Result<Bytes>) -> Result<(), SessionError> {
-        let Some(relay) = &self.relayed else { return Ok(()) };
-        let at = Offset(relay.at());
+        let at = self.next_followed();
         let lost =
             |error| Reply::error(format_args!("unavailable the topic's node is gone: {error}"));
         let reply = sent.map_or_else(lost, Reply::of);
         if forward::is_end(reply.body()) || reply.is_unavailable() {
-            self.relayed = None;
+            self.following = None;
         }
         match (reply.is_unavailable(), &self.followed) {
             (false, _) => self.write(&reply).await,
@@ -133,7 +149,7 @@ impl Session {
 
     /// Sends what the followed topic has; ends following when it will have no more.
     pub(super) async fn push(&mut self, is_more: bool) -> Result<(), SessionError> {
-        let Some(mut reader) = self.following.take() else { return Ok(()) };
+        let Some(FollowSource::Local(mut reader)) = self.following.take() else { return Ok(()) };
         if !is_more {
             return self.write(&Reply::end_at(reader.at())).await;
         }
@@ -144,7 +160,7 @@ impl Session {
                 if !reply.is_empty_answer() {
                     self.write(&reply).await?;
                 }
-                self.following = Some(reader);
+                self.following = Some(FollowSource::Local(reader));
                 Ok(())
             }
             Err(error) => self.follow_on(reader.at(), error.reply()).await,
@@ -156,7 +172,7 @@ impl Session {
         &mut self,
         (reply, _held): HeldReply,
     ) -> Result<(), SessionError> {
-        let Some((_, at)) = &mut self.following_segments else { return Ok(()) };
+        let Some(FollowSource::Segments(_, at)) = &mut self.following else { return Ok(()) };
         if let Some(records) = records(reply.body()) {
             *at = records.end();
             return self.write(&reply).await;
@@ -164,8 +180,7 @@ impl Session {
         if reply.is_empty_answer() {
             return Ok(());
         }
-        let end = Reply::end_at(*at);
-        self.following_segments = None;
-        self.write_all(&[reply, end]).await
+        let at = *at;
+        self.end_following(reply, at).await
     }
 }
