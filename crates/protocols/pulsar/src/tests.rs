@@ -22,6 +22,7 @@ use crate::{Front, PLAIN, Settings};
 
 mod bounds;
 mod compaction;
+mod copies;
 mod deduplication;
 mod dispatch;
 mod expiry;

@@ -11,7 +11,7 @@ use crate::login::{Identity, NEVER};
 
 impl Cluster {
     /// Status and body of the response to an authenticated user.
-    pub(super) async fn request(
+    pub(crate) async fn request(
         &self,
         user: &str,
         original: Option<&str>,
