@@ -1,9 +1,11 @@
 //! Dates and times as in RFC 3339, for all days and microseconds that a value can hold, also before 1970.
 
-pub(crate) const SECOND_MICROS: i64 = 1_000_000;
+/// Microseconds in a second.
+pub const SECOND_MICROS: i64 = 1_000_000;
 const MINUTE_MICROS: i64 = 60 * SECOND_MICROS;
 const HOUR_MICROS: i64 = 60 * MINUTE_MICROS;
-pub(crate) const DAY_MICROS: i64 = 24 * HOUR_MICROS;
+/// Microseconds in a day.
+pub const DAY_MICROS: i64 = 24 * HOUR_MICROS;
 
 /// Digits of a second's fraction in microseconds.
 pub(crate) const MICROS_SCALE: u8 = 6;

@@ -58,7 +58,7 @@ impl Schema {
         let json = Json::of_schema(text)?;
         let mut schema = Schema { shape: Shape::default(), places: HashMap::new() };
         schema.shape.root = schema.add(&json)?;
-        schema.shape.name = json.get("name").and_then(Json::as_str).unwrap_or_default().to_owned();
+        schema.shape.name = json.get_str("name").unwrap_or_default().to_owned();
         Ok(schema)
     }
 
@@ -96,7 +96,7 @@ impl Schema {
     }
 
     fn field(&mut self, json: &Json<'_>) -> Result<Field, ParseError> {
-        let text = |key| json.get(key).and_then(Json::as_str).map(str::to_owned);
+        let text = |key| json.get_str(key).map(str::to_owned);
         let name =
             text("field").ok_or_else(|| ParseError::Invalid("a field has no name".into()))?;
         limits::check_name(&name)?;
@@ -212,11 +212,5 @@ impl Codec for Schema {
         budget: &mut Budget,
     ) -> Result<Value<'a>, ValueError> {
         Input::read_all(payload, budget, |input| self.value(self.shape.root, input))
-    }
-
-    fn encode(&self, json: &serde_json::Value, budget: &mut Budget) -> Result<Vec<u8>, ValueError> {
-        let payload = budget.print(json)?.into_bytes();
-        self.validate(&payload, budget)?;
-        Ok(payload)
     }
 }

@@ -63,7 +63,7 @@ impl Schema {
         let documents = dependencies.iter().map(|it| Ok((it.name, Json::of_schema(it.text)?)));
         let documents = documents.collect::<Result<Vec<_>, ParseError>>()?;
         let graph = link::graph(&json, &documents)?;
-        let title = json.get("title").and_then(Json::as_str).map(str::to_owned);
+        let title = json.get_str("title").map(str::to_owned);
         let mut layout = layout::Layout::new(&graph)?;
         layout.shape.name = title.clone().unwrap_or_default();
         let canonical = json.to_string();
@@ -152,12 +152,6 @@ impl Codec for Schema {
         let shaped = budget.discarding(|budget| self.decode(payload, budget));
         shaped.or_else(|_| self.validate(payload, budget))?;
         Input::read_all(payload, budget, Input::text)
-    }
-
-    fn encode(&self, json: &serde_json::Value, budget: &mut Budget) -> Result<Vec<u8>, ValueError> {
-        let payload = budget.print(json)?.into_bytes();
-        self.validate(&payload, budget)?;
-        Ok(payload)
     }
 
     fn encode_text(&self, text: &[u8], budget: &mut Budget) -> Result<Vec<u8>, ValueError> {

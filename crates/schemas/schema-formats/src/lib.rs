@@ -177,11 +177,15 @@ pub trait Codec: Send + Sync {
         value?.to_json(shape, shape.root, budget)
     }
 
-    /// The payload for a value that is written as [`Codec::to_json`] does.
+    /// The payload for a value that is written as [`Codec::to_json`] does. The default is for payloads that are JSON.
     ///
     /// # Errors
     /// It does not fit the schema.
-    fn encode(&self, json: &serde_json::Value, budget: &mut Budget) -> Result<Vec<u8>, ValueError>;
+    fn encode(&self, json: &serde_json::Value, budget: &mut Budget) -> Result<Vec<u8>, ValueError> {
+        let payload = budget.print(json)?.into_bytes();
+        self.validate(&payload, budget)?;
+        Ok(payload)
+    }
 
     /// [`Codec::encode`] for JSON as text. The registry's three languages keep all digits of its numbers, which a
     /// `serde_json::Value` rounds to 64 bits.

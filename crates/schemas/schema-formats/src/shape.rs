@@ -7,6 +7,9 @@ use crate::tree::Json;
 /// The place of a type in its [`Shape`].
 pub type TypeId = usize;
 
+/// Digits of the largest [`Type::Decimal`], which is also Iceberg's largest.
+pub const PRECISION_MAX: u8 = 38;
+
 /// The types of a schema, as a graph. It may have cycles, and may be exponentially larger when it is walked as a tree.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Shape {
@@ -46,7 +49,7 @@ impl Label {
     /// None for other names: Connect also names structs after their tables.
     pub(crate) fn of_connect(name: &str, parameters: Option<&Json<'_>>) -> Option<Label> {
         let prefixes = ["org.apache.kafka.connect.data.", "io.debezium.time.", "io.debezium.data."];
-        let parameter = |key| parameters?.get(key)?.as_str();
+        let parameter = |key| parameters?.get_str(key);
         prefixes.iter().any(|it| name.starts_with(it)).then(|| Label {
             name: name.to_owned(),
             precision: parameter("connect.decimal.precision").and_then(|it| it.parse().ok()),

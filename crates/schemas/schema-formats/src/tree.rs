@@ -37,6 +37,11 @@ impl<'a> Json<'a> {
         self.members().iter().find(|(name, _)| name == key).map(|(_, value)| value)
     }
 
+    /// The member of an object, if it is a string.
+    pub(crate) fn get_str(&self, key: &str) -> Option<&str> {
+        self.get(key)?.as_str()
+    }
+
     /// Empty unless it is an object.
     pub(crate) fn members(&self) -> &[(Cow<'a, str>, Json<'a>)] {
         if let Json::Object(members) = self { members } else { &[] }

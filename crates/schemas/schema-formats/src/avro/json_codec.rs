@@ -68,10 +68,4 @@ impl Codec for JsonCodec {
         self.validate(payload, budget)?;
         Input::read_all(payload, budget, Input::text)
     }
-
-    fn encode(&self, json: &serde_json::Value, budget: &mut Budget) -> Result<Vec<u8>, ValueError> {
-        let payload = budget.print(json)?.into_bytes();
-        self.validate(&payload, budget)?;
-        Ok(payload)
-    }
 }

@@ -8,12 +8,9 @@ use crate::Budget;
 use crate::calendar::DAY_MICROS;
 use crate::mismatch::Mismatch;
 use crate::scalar;
-use crate::shape::{Field, Label, Shape, Type, TypeId};
+use crate::shape::{Field, Label, PRECISION_MAX, Shape, Type, TypeId};
 use crate::tree::Json;
 use crate::value::Value;
-
-/// Digits of the largest decimal in a shape.
-const PRECISION_MAX: u8 = 38;
 
 /// The shape of `nodes`. Sets their units of time.
 pub(super) fn shape(nodes: &mut [Node], root: TypeId) -> Shape {

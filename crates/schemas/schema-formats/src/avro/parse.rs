@@ -219,7 +219,7 @@ impl Parser {
     }
 
     fn definition(&mut self, json: &Json<'_>, space: &str) -> Result<TypeId> {
-        let keyword = text(json, "type").ok_or_else(|| self.missing("type", "a type's name"))?;
+        let keyword = json.get_str("type").ok_or_else(|| self.missing("type", "a type's name"))?;
         let kind = match (keyword, Kind::primitive(keyword)) {
             (_, Some(kind)) => kind,
             ("record" | "error" | "enum" | "fixed", _) => return self.named(keyword, json, space),
@@ -242,14 +242,14 @@ impl Parser {
     }
 
     fn named(&mut self, keyword: &str, json: &Json<'_>, space: &str) -> Result<TypeId> {
-        let name = text(json, "name").ok_or_else(|| self.missing("name", "the type's name"))?;
-        let full = self.declared_name(name, text(json, "namespace").unwrap_or(space))?;
+        let name = json.get_str("name").ok_or_else(|| self.missing("name", "the type's name"))?;
+        let full = self.declared_name(name, json.get_str("namespace").unwrap_or(space))?;
         full.split('.').try_for_each(|word| self.check_word(word))?;
         if Kind::primitive(&full).is_some() {
             return Err(self.invalid(&format!("{full} is a primitive type: choose another name")));
         }
         let mut node = Node {
-            doc: text(json, "doc").map(str::to_owned),
+            doc: json.get_str("doc").map(str::to_owned),
             properties: properties(json, TYPE_KEYS),
             is_error: keyword == "error",
             ..Node::default()
@@ -304,7 +304,7 @@ impl Parser {
         let symbols = self.strings(json, "symbols")?;
         symbols.iter().try_for_each(|symbol| self.check_word(symbol))?;
         self.check_unique("symbol", symbols.iter().map(String::as_str))?;
-        let default = text(json, "default").map(str::to_owned);
+        let default = json.get_str("default").map(str::to_owned);
         if let Some(default) = default.as_ref().filter(|it| !symbols.contains(it)) {
             let default = excerpt(default);
             return Err(self.invalid(&format!("the default {default:?} is not a symbol: add it")));
@@ -318,7 +318,7 @@ impl Parser {
         let mut fields = Vec::new();
         for item in items {
             let name =
-                text(item, "name").ok_or_else(|| self.missing("name", "the field's name"))?;
+                item.get_str("name").ok_or_else(|| self.missing("name", "the field's name"))?;
             self.check_word(name)?;
             self.path.push(name.to_owned());
             let r#type = self.inner(item, "type", space)?;
@@ -349,7 +349,7 @@ impl Parser {
             name: name.to_owned(),
             aliases: distinct(self.aliases(json)?),
             r#type,
-            doc: text(json, "doc").map(str::to_owned),
+            doc: json.get_str("doc").map(str::to_owned),
             default,
             order,
             properties: properties(json, FIELD_KEYS),
@@ -362,10 +362,6 @@ fn too_complex() -> ParseError {
         "the schema's names and defaults need more than {STEPS_MAX} steps, or a default contains \
          itself: simplify them"
     ))
-}
-
-fn text<'j>(json: &'j Json<'_>, key: &str) -> Option<&'j str> {
-    json.get(key)?.as_str()
 }
 
 fn properties(json: &Json<'_>, reserved: &[&str]) -> Members<'static> {

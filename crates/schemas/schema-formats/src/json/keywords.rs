@@ -30,7 +30,7 @@ const SINGLES: [(&str, Draft, Types); 9] = [
 
 pub(super) fn read<'j>(linker: &mut Linker<'j>, place: &Place<'j>) -> Result<Node> {
     let node = Node {
-        description: place.json.get("description").and_then(Json::as_str).map(str::to_owned),
+        description: place.json.get_str("description").map(str::to_owned),
         label: label(place.json),
         has_default: place.json.get("default").is_some(),
         ..Node::default()
@@ -55,7 +55,7 @@ pub(super) fn read<'j>(linker: &mut Linker<'j>, place: &Place<'j>) -> Result<Nod
 }
 
 fn label(json: &Json<'_>) -> Option<Label> {
-    let text = |keyword| json.get(keyword).and_then(Json::as_str);
+    let text = |keyword| json.get_str(keyword);
     let named = text("title").and_then(|it| Label::of_connect(it, json.get("connect.parameters")));
     let is_bytes = text("connect.type") == Some("bytes") && text("type") == Some("string");
     let is_decimal = named.as_ref().is_some_and(|it| it.name == Label::CONNECT_DECIMAL);

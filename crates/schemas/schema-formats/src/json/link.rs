@@ -57,10 +57,6 @@ impl<'j> Place<'j> {
     pub(super) fn is_only_reference(&self) -> bool {
         self.draft <= Draft::V7 && self.json.get("$ref").is_some()
     }
-
-    fn text(&self, keyword: &str) -> Option<&'j str> {
-        self.json.get(keyword)?.as_str()
-    }
 }
 
 pub(super) struct Linker<'j> {
@@ -153,9 +149,8 @@ impl<'j> Linker<'j> {
     fn read(&mut self, id: Id, place: &Place<'j>) -> Result<(), ParseError> {
         self.named.entry(place.base.to_string()).or_insert_with(|| place.clone());
         let in_id = declared_id(place).map(|it| split(it).1);
-        for anchor in
-            [in_id, place.text("$anchor"), place.text("$dynamicAnchor")].into_iter().flatten()
-        {
+        let anchors = [in_id, place.json.get_str("$anchor"), place.json.get_str("$dynamicAnchor")];
+        for anchor in anchors.into_iter().flatten() {
             self.named.entry(format!("{}#{anchor}", place.base)).or_insert_with(|| place.clone());
         }
         let references =
@@ -224,14 +219,13 @@ fn declared_draft(json: &Json<'_>) -> Option<Draft> {
         ("2019-09", Draft::V2019),
         ("2020-12", Draft::V2020),
     ];
-    let address = json.get("$schema")?.as_str()?;
+    let address = json.get_str("$schema")?;
     drafts.into_iter().find(|(name, _)| address.contains(name)).map(|(_, draft)| draft)
 }
 
 fn declared_id<'j>(place: &Place<'j>) -> Option<&'j str> {
-    place
-        .text(if place.draft == Draft::V4 { "id" } else { "$id" })
-        .filter(|_| !place.is_only_reference())
+    let keyword = if place.draft == Draft::V4 { "id" } else { "$id" };
+    place.json.get_str(keyword).filter(|_| !place.is_only_reference())
 }
 
 /// Applies `$schema` and `$id`.

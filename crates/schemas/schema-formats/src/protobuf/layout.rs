@@ -223,11 +223,10 @@ impl Builder<'_> {
         let doc = well_known::meta(&field.descriptor, "doc");
         shape::Field {
             name: field.descriptor.name().to_owned(),
-            aliases: Vec::new(),
-            has_default: false,
             number: Some(field.descriptor.number()),
             doc: doc.and_then(|doc| doc.as_str().map(str::to_owned)),
             r#type,
+            ..shape::Field::default()
         }
     }
 }

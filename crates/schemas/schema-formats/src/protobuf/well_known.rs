@@ -8,19 +8,16 @@ use prost_reflect::{FieldDescriptor, Kind, MapKey, MessageDescriptor};
 use serde_json::{Value as Json, json};
 
 use super::layout::{Misfit, scalar_type};
-use crate::calendar::{self, ParsedTime, SECOND_NANOS};
+use crate::calendar::{self, ParsedTime, SECOND_MICROS, SECOND_NANOS};
 use crate::number::{self, with_point};
-use crate::shape::{Label, Type};
+use crate::shape::{Label, PRECISION_MAX, Type};
 use crate::tree::{quote, sequence};
 use crate::value::Value;
 use crate::{Budget, scalar};
 
-const MICROS_PER_SECOND: i64 = 1_000_000;
 const NANOS_PER_MICRO: i64 = 1000;
 /// The years 1 to 9999, which a Timestamp allows, in seconds since 1970.
 const SECONDS: std::ops::Range<i64> = -62_135_596_800..253_402_300_800;
-/// Digits of a [`Type::Decimal`].
-const PRECISION_MAX: u8 = 38;
 /// Bytes of a decimal's digits. Converting them takes quadratic time.
 const DECIMAL_BYTES_MAX: usize = 64;
 
@@ -85,9 +82,9 @@ impl WellKnown {
                 let nanos = i64::from(*nanos);
                 let has_nanos = nanos % NANOS_PER_MICRO > 0 && i128::from(nanos) < SECOND_NANOS;
                 if !(has_nanos && budget.shows) {
-                    return Ok(Value::Long(seconds * MICROS_PER_SECOND + nanos / NANOS_PER_MICRO));
+                    return Ok(Value::Long(seconds * SECOND_MICROS + nanos / NANOS_PER_MICRO));
                 }
-                let second = calendar::local(seconds * MICROS_PER_SECOND);
+                let second = calendar::local(seconds * SECOND_MICROS);
                 budget.print(&format_args!("{second}.{nanos:09}Z"))?
             }
             (
