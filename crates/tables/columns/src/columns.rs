@@ -150,22 +150,10 @@ impl Columns {
         &self.schema
     }
 
-    /// The highest id that a column has ever had.
-    #[must_use]
-    pub fn last_column_id(&self) -> i32 {
-        self.last_id
-    }
-
     /// The value of [`PROPERTY`], to be committed together with the schema.
     #[must_use]
     pub fn property(&self) -> String {
         serde_json::to_string(&self.mapping).expect("its keys are strings and numbers")
-    }
-
-    /// The id of `_thetis.timestamp`.
-    #[must_use]
-    pub fn timestamp_id(&self) -> i32 {
-        envelope::TIMESTAMP_ID
     }
 
     /// Makes room for values of `shape`, or for raw ones. Returns whether the schema or the property has changed.

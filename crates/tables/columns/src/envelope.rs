@@ -7,7 +7,6 @@ use thetis_iceberg::{Field, Schema, Type};
 use thetis_schema_formats::value::Value;
 
 use crate::input::{Cursor, Reader};
-use crate::layout::children;
 use crate::shred::Source;
 use crate::{Error, Input, Row};
 
@@ -15,7 +14,8 @@ use crate::{Error, Input, Row};
 pub(crate) const ID: i32 = 1;
 const PARTITION_ID: i32 = 2;
 const OFFSET_ID: i32 = 3;
-pub(crate) const TIMESTAMP_ID: i32 = 4;
+/// The id of `_thetis.timestamp`.
+pub const TIMESTAMP_ID: i32 = 4;
 const KEY_ID: i32 = 5;
 /// The id of `_thetis.error`.
 pub const ERROR_ID: i32 = 7;
@@ -62,7 +62,7 @@ impl Extra {
     pub(crate) fn id(self, schema: &Schema) -> Option<i32> {
         let column = schema.fields.iter().find(|it| it.id == ID)?;
         let is_it = |it: &&Field| it.name == self.name() && it.r#type == Type::String;
-        children(&column.r#type).into_iter().find(is_it).map(|it| it.id)
+        column.r#type.children().into_iter().find(is_it).map(|it| it.id)
     }
 
     pub(crate) fn add(self, schema: &mut Schema, last_id: &mut i32) -> bool {
@@ -121,9 +121,9 @@ pub(crate) fn source(schema: &Schema) -> Result<Source, Error> {
     let original = field().r#type;
     let with_extras = |column: &Field| {
         let Source::Nested(mut sources) = by_ids(&column.r#type, &original)? else { return None };
-        for (index, extra) in (children(&original).len()..).zip(Extra::ALL) {
+        for (index, extra) in (original.children().len()..).zip(Extra::ALL) {
             let id = extra.id(schema);
-            if let Some(place) = children(&column.r#type).iter().position(|it| Some(it.id) == id) {
+            if let Some(place) = column.r#type.children().iter().position(|it| Some(it.id) == id) {
                 sources[place] = Source::Field(index, Box::new(Source::Scalar));
             }
         }

@@ -12,7 +12,6 @@ use thetis_schema_formats::shape::{Field as Member, Shape, Type as Kind, TypeId}
 
 use crate::columns::{Columns, Mapping};
 use crate::envelope;
-use crate::layout::children;
 use crate::meaning::Meaning;
 use crate::shred::Source;
 use matching::{Likeness, Matcher, aliases, signature};
@@ -52,15 +51,14 @@ pub(crate) fn bind(
     let Columns { schema, last_id, mapping, is_copy } = columns;
     let fields = &mut schema.fields;
     let columns = fields.iter().map(count).sum();
-    let (path, is_copy) = (Vec::new(), *is_copy);
     let mut binder = Binder {
         shape,
         mapping,
         last_id,
         columns,
-        path,
+        path: Vec::new(),
         overflows: false,
-        is_copy,
+        is_copy: *is_copy,
         adopts,
         doubt: None,
     };
@@ -90,7 +88,7 @@ pub(crate) fn bind(
 }
 
 fn count(column: &Field) -> usize {
-    1 + children(&column.r#type).into_iter().map(count).sum::<usize>()
+    1 + column.r#type.children().into_iter().map(count).sum::<usize>()
 }
 
 impl Binder<'_> {

@@ -7,21 +7,11 @@ use parquet::errors::Result;
 use parquet::schema::types::{Type as Node, TypePtr};
 use thetis_iceberg::{Field, Type};
 
-/// The fields directly within a type.
-pub(crate) fn children(r#type: &Type) -> Vec<&Field> {
-    match r#type {
-        Type::Struct(fields) => fields.iter().collect(),
-        Type::List(element) => vec![element],
-        Type::Map(key, value) => vec![key, value],
-        _ => Vec::new(),
-    }
-}
-
 /// The fields without parts in a column, in the order of Parquet's columns.
 pub(crate) fn leaves(field: &Field) -> Vec<&Field> {
     match field.r#type {
         Type::Struct(_) | Type::List(_) | Type::Map(..) => {
-            children(&field.r#type).into_iter().flat_map(leaves).collect()
+            field.r#type.children().into_iter().flat_map(leaves).collect()
         }
         _ => vec![field],
     }
@@ -44,7 +34,7 @@ fn node(field: &Field) -> Result<Node> {
     };
     let repeated = |logical, name| {
         let entry = Node::group_type_builder(name).with_repetition(Repetition::REPEATED);
-        let entry = entry.with_fields(nodes(children(&field.r#type))?).build()?;
+        let entry = entry.with_fields(nodes(field.r#type.children())?).build()?;
         group().with_logical_type(Some(logical)).with_fields(vec![Arc::new(entry)]).build()
     };
     let plain = |physical| Node::primitive_type_builder(&field.name, physical);

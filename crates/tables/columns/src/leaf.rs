@@ -8,13 +8,13 @@ use parquet::column::writer::{ColumnWriter, ColumnWriterImpl};
 use parquet::data_type::{ByteArray, DataType};
 use parquet::errors::Result;
 use thetis_iceberg::Type;
+use thetis_schema_formats::calendar::DAY_MICROS;
 use thetis_schema_formats::value::Value;
 
 use crate::layout::decimal_bytes;
 
 /// Levels that are handed to the encoder at once, unless a row has more.
 const BATCH_LEVELS: usize = 1024;
-const DAY_MICROS: i64 = 86_400_000_000;
 
 /// Where a value or a null stands in its row, in Parquet's terms.
 #[derive(Clone, Copy, PartialEq, Default)]

@@ -34,7 +34,7 @@ mod writer;
 
 pub use columns::{Columns, PROPERTY, Plan};
 pub use deletes::{read_deletes, write_deletes};
-pub use envelope::{ERROR_ID, Extra, Keyed, read_keys};
+pub use envelope::{ERROR_ID, Extra, Keyed, TIMESTAMP_ID, read_keys};
 pub use input::{Input, Ranged, read_texts};
 pub use key::{DECODED_KEY_BYTES_MAX, json_key_text, key_text};
 pub use output::File;

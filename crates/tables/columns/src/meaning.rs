@@ -2,12 +2,11 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use thetis_schema_formats::calendar::SECOND_MICROS;
 use thetis_schema_formats::number;
-use thetis_schema_formats::shape::{Label, Shape, Type as Kind, TypeId};
+use thetis_schema_formats::shape::{Label, PRECISION_MAX, Shape, Type as Kind, TypeId};
 use thetis_schema_formats::value::Value;
 
-/// Digits of Iceberg's largest decimal.
-const PRECISION_MAX: u8 = 38;
 /// Bytes of a decimal, enough for the 1 000 digits that PostgreSQL lets a column declare. Converting them takes quadratic time.
 const DECIMAL_BYTES_MAX: usize = 512;
 
@@ -15,7 +14,6 @@ const DECIMAL_BYTES_MAX: usize = 512;
 const MILLIS: i64 = 1_000_000;
 const MICROS: i64 = 1_000;
 const NANOS: i64 = 1;
-const SECOND_MICROS: i64 = 1_000_000;
 
 /// What the values of a type stand for, if the type alone does not say it.
 pub(crate) struct Meaning {

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use thetis_iceberg::{Field, Type};
 use thetis_schema_formats::Budget;
+use thetis_schema_formats::calendar::DAY_MICROS;
 use thetis_schema_formats::shape::{Shape, TypeId};
 use thetis_schema_formats::value::Value;
 
@@ -19,7 +20,6 @@ const CELL_BYTES: usize = 8;
 const COPIES: usize = 4;
 /// The years 1 to 9999, in days since 1970. One date outside them makes some readers fail on the whole table.
 const DAYS: Range<i64> = -719_162..2_932_897;
-const DAY_MICROS: i64 = 86_400_000_000;
 /// Characters of a value that an error repeats.
 const SHOWN_CHARS_MAX: usize = 60;
 
@@ -55,7 +55,7 @@ impl Node {
     /// `next_leaf` counts Parquet's columns.
     pub(crate) fn new(field: &Field, next_leaf: &mut usize) -> Node {
         let leaves = *next_leaf..*next_leaf + layout::leaves(field).len();
-        let children = layout::children(&field.r#type).into_iter();
+        let children = field.r#type.children().into_iter();
         let children = children.map(|it| Node::new(it, next_leaf)).collect();
         *next_leaf = leaves.end;
         let name = field.name.clone();

@@ -37,8 +37,7 @@ fn avro(fields: &[(&str, Json)]) -> Arc<dyn Codec> {
 fn evolved<'a>(versions: impl IntoIterator<Item = &'a Arc<dyn Codec>>) -> Columns {
     versions.into_iter().fold(Columns::new(), |mut columns, version| {
         columns.evolve(Some(version.shape()));
-        Columns::load(columns.schema(), columns.last_column_id(), Some(&columns.property()))
-            .unwrap()
+        Columns::load(columns.schema(), columns.last_id, Some(&columns.property())).unwrap()
     })
 }
 

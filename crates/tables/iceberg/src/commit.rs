@@ -5,7 +5,6 @@
 //! catalog takes no condition on them.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use serde_json::json;
 use thetis_types::{planted, set_of};
@@ -56,17 +55,12 @@ pub enum Outcome {
 }
 
 /// A commit whose response was lost. It displays why.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("a commit may have happened: {why}")]
 pub struct Attempt {
     snapshot_id: i64,
     sequence: i64,
     why: String,
-}
-
-impl fmt::Display for Attempt {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a commit may have happened: {}", self.why)
-    }
 }
 
 /// The files that a change removes.

@@ -60,6 +60,10 @@ impl From<UnreadableRecord> for Error {
 }
 
 impl Error {
+    pub(crate) fn invalid(why: impl ToString) -> Error {
+        Error::Invalid(why.to_string())
+    }
+
     pub(crate) fn malformed(what: &str, why: impl ToString) -> Error {
         Error::Malformed { what: what.to_owned(), why: why.to_string() }
     }

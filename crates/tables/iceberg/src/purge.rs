@@ -89,7 +89,7 @@ impl Warehouse {
     ) -> Result<Option<usize>, Error> {
         if table.is_some_and(Table::shares_files) {
             let why = "the table has gc.enabled=false, so nothing was dropped; unset that, or drop it without a purge";
-            return Err(Error::Invalid(why.to_owned()));
+            return Err(Error::invalid(why));
         }
         let is_noted = |it: &&Table| it.state.version.is_some() && !is_dry_run;
         let mut all =

@@ -16,12 +16,12 @@ impl Schema {
     /// The highest field id at any depth.
     #[must_use]
     pub fn highest_id(&self) -> i32 {
-        highest_id(&self.fields)
+        highest_id(self.fields.iter().collect())
     }
 }
 
-fn highest_id(fields: &[Field]) -> i32 {
-    fields.iter().map(|field| field.id.max(field.r#type.highest_id())).max().unwrap_or(0)
+fn highest_id(fields: Vec<&Field>) -> i32 {
+    fields.iter().map(|field| field.id.max(highest_id(field.r#type.children()))).max().unwrap_or(0)
 }
 
 /// A column, a member of a struct, the `element` of a list, or the `key` or `value` of a map.
@@ -115,13 +115,14 @@ const PLAIN: [(&str, Type); 12] = [
 ];
 
 impl Type {
-    fn highest_id(&self) -> i32 {
-        let of = |field: &Field| highest_id(std::slice::from_ref(field));
+    /// The fields directly within it.
+    #[must_use]
+    pub fn children(&self) -> Vec<&Field> {
         match self {
-            Type::Struct(fields) => highest_id(fields),
-            Type::List(element) => of(element),
-            Type::Map(key, value) => of(key).max(of(value)),
-            _ => 0,
+            Type::Struct(fields) => fields.iter().collect(),
+            Type::List(element) => vec![element],
+            Type::Map(key, value) => vec![key, value],
+            _ => Vec::new(),
         }
     }
 

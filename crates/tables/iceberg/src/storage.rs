@@ -37,8 +37,7 @@ impl Storage {
         let file = url.as_ref().filter(|url| url.scheme() == "file" && url.query().is_none());
         let store = match file.and_then(|url| url.to_file_path().ok()) {
             Some(path) => open_directory(&path, clock)?,
-            None => thetis_object::open(address, settings, clock)
-                .map_err(|error| Error::Invalid(error.to_string()))?,
+            None => thetis_object::open(address, settings, clock).map_err(Error::invalid)?,
         };
         Storage::at_its_url(store)
     }
@@ -60,7 +59,7 @@ impl Storage {
     fn at_its_url(store: Arc<dyn ObjectStore>) -> Result<Storage, Error> {
         let url = store.url().ok_or_else(|| {
             let why = "other programs cannot read this store; keep tables in a bucket or directory";
-            Error::Invalid(why.to_owned())
+            Error::invalid(why)
         })?;
         Ok(Storage::over(store, &url))
     }
@@ -155,8 +154,7 @@ impl Folder {
                 self.url
             ))
         })?;
-        ObjectKey::foreign(&format!("{}{name}", self.prefix))
-            .map_err(|error| Error::Invalid(error.to_string()))
+        ObjectKey::foreign(&format!("{}{name}", self.prefix)).map_err(Error::invalid)
     }
 
     /// The name must have a random part.

@@ -1,6 +1,6 @@
 //! Creating a table, beginning it again, and committing its columns.
 
-use thetis_columns::{Columns, PROPERTY};
+use thetis_columns::{Columns, PROPERTY, TIMESTAMP_ID};
 use thetis_iceberg::{Change, NewTable, PartitionField, Table, Transform};
 
 use crate::draft::Draft;
@@ -9,7 +9,7 @@ use crate::{Context, Error, Position, Source};
 
 pub(crate) fn partition_fields() -> Vec<PartitionField> {
     vec![PartitionField {
-        source_id: Columns::new().timestamp_id(),
+        source_id: TIMESTAMP_ID,
         field_id: 1_000,
         name: "_thetis_day".to_owned(),
         transform: Transform::Day,

@@ -168,7 +168,7 @@ fn another_program_may_rename_drop_and_add_columns() {
     let mut columns = Columns::load(&schema, 30, Some(&before.property())).unwrap();
     let codec = avro(&fields);
     assert!(columns.plan(Some(codec.shape())).is_none() && columns.evolve(Some(codec.shape())));
-    assert_eq!(columns.last_column_id(), 31);
+    assert_eq!(columns.last_id, 31);
     let value = json!({ "renamed": 1, "dropped": 2, "added": 3 });
     check_in(&columns, &[(codec, value, "theirs=1 added=3 dropped=2")]);
 

@@ -196,9 +196,8 @@ impl Client {
     }
 
     fn token(&self) -> Result<Option<String>, Error> {
-        let unreadable = |error: secret::SecretError| Error::Invalid(error.to_string());
         if let Some(file) = &self.options.token_file {
-            return secret::token(file, drop).map(Some).map_err(unreadable);
+            return secret::token(file, drop).map(Some).map_err(Error::invalid);
         }
         let Some(file) = &self.options.credentials_file else { return Ok(None) };
         let now = self.clock.monotonic();
@@ -223,7 +222,7 @@ impl Client {
     }
 
     fn log_in(&self, file: &Path) -> Result<Grant, Error> {
-        let login = secret::login(file, drop).map_err(|error| Error::Invalid(error.to_string()))?;
+        let login = secret::login(file, drop).map_err(Error::invalid)?;
         let form = format!(
             "grant_type=client_credentials&client_id={}&client_secret={}&scope={}",
             escape(&login.user),

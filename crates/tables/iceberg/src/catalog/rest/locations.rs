@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use reqwest::Url;
-use thetis_object::{ObjectStore, OpenError, Settings, TableBuckets};
+use thetis_object::{ObjectStore, Settings, TableBuckets};
 
 use super::client::Client;
 use super::vended::{Place, VendedObjects};
@@ -54,7 +54,7 @@ impl Locations {
         let own = || self.cached(&url, || self.buckets.open(&address, &settings, None));
         let store = match (!options.prefers_vended).then(own) {
             Some(Ok(store)) => store,
-            Some(Err(error)) if !error.lacks_credentials() => return Err(invalid(&error)),
+            Some(Err(error)) if !error.lacks_credentials() => return Err(Error::invalid(error)),
             _ => self.cached(&format!("{location} {}", table.table_uuid), || {
                 let (path, uuid, location) = (path.to_owned(), table.table_uuid, location.clone());
                 let place = Place { path, uuid, location, address, settings };
@@ -83,14 +83,10 @@ impl Locations {
     }
 }
 
-fn invalid(error: &OpenError) -> Error {
-    Error::Invalid(error.to_string())
-}
-
 pub(super) fn check(address: &str) -> Result<(), Error> {
     let buckets = TableBuckets::new().map_err(Error::Unavailable)?;
     match buckets.open(address, &Settings::default(), None) {
-        Err(error) if !error.lacks_credentials() => Err(invalid(&error)),
+        Err(error) if !error.lacks_credentials() => Err(Error::invalid(error)),
         _ => Ok(()),
     }
 }
