@@ -170,6 +170,6 @@ impl ReadError {
 }
 
 /// The error of an append whose store failed.
-pub(crate) fn refused(error: &dyn std::fmt::Display) -> AppendError {
+pub(crate) fn refused(error: impl std::fmt::Display) -> AppendError {
     AppendError::Io { detail: error.to_string() }
 }

@@ -9,6 +9,7 @@ use thetis_types::measure::{Figure, Samples};
 use thetis_types::sync::Mutex;
 use thetis_types::{Durability, Epoch, Fault, FaultCode, Offset, StoredEntry, StreamId};
 
+use crate::error::refused;
 use crate::ownership::{
     Expected, Identity, Lineage, NameBinding, Note, OwnershipError, STAMP_LOG, StampLog, Stamps,
 };
@@ -153,10 +154,7 @@ impl Wal for JournalWal {
 
     fn reclaim(&self) -> Result<Reclaimed, AppendError> {
         let stamps = self.stamps.get().inspect(|it| it.try_advance(&self.stamp_log, false));
-        let report = self
-            .journal
-            .reclaim()
-            .map_err(|error| AppendError::Io { detail: error.to_string() })?;
+        let report = self.journal.reclaim().map_err(refused)?;
         stamps.filter(|_| report.removed_files > 0).inspect(|it| it.note_change());
         Ok(Reclaimed { files: report.removed_files as u64, bytes: report.freed_bytes })
     }

@@ -341,12 +341,8 @@ impl Log for ObjectLog {
             if let Some(found) = tail {
                 return Ok(found);
             }
-            let (found, end) = self.ask(at, |fetcher, _, piece| {
-                if piece.max_time.0 < timestamp {
-                    return Ok(None);
-                }
-                fetcher.first_at_time(piece, at, until.min(piece.range.end), timestamp)
-            })?;
+            let (found, end) = self
+                .ask(at, |fetcher, _, piece| fetcher.first_at_time(piece, at, until, timestamp))?;
             if found.is_some() {
                 return Ok(found);
             }
@@ -366,12 +362,7 @@ impl Log for ObjectLog {
             });
             let (found, end) = match tail {
                 Some(found) => (found, until),
-                None => self.ask(at, |fetcher, _, piece| {
-                    if at <= piece.range.start && piece.range.end <= until {
-                        return Ok(Some((piece.max_time.1, piece.max_time.0)));
-                    }
-                    fetcher.max_time(piece, at, until.min(piece.range.end))
-                })?,
+                None => self.ask(at, |fetcher, _, piece| fetcher.max_time(piece, at, until))?,
             };
             best = best.into_iter().chain(found).reduce(earliest_largest);
             at = end;
@@ -399,12 +390,8 @@ impl Log for ObjectLog {
                 return Ok(bytes + found);
             }
             let stop = self.tail_start(at, until);
-            let (found, end) = self.ask(at, |fetcher, _, piece| {
-                if at <= piece.range.start && piece.range.end <= stop {
-                    return Ok(piece.payload_bytes);
-                }
-                fetcher.bytes_between(piece, at, stop.min(piece.range.end))
-            })?;
+            let (found, end) =
+                self.ask(at, |fetcher, _, piece| fetcher.bytes_between(piece, at, stop))?;
             bytes += found;
             at = end.min(stop);
         }

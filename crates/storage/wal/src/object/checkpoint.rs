@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use thetis_meta::{Condition, Key, MetaStore, Write, items, keyspace};
+use thetis_meta::{Key, MetaStore, Write, items, keyspace};
 use thetis_types::{ColdSort, Head, jobs};
 
 use super::commit::{taken_over, untouched};
@@ -149,7 +149,7 @@ impl Shared {
             jobs::advance();
             // Load the indexes first, so that commits do not wait for these reads.
             for log in logs {
-                log.index(&*self.meta).map_err(|error| refused(&error))?;
+                log.index(&*self.meta).map_err(refused)?;
             }
             let mut pending = logs.to_vec();
             while !pending.is_empty() {
@@ -177,7 +177,7 @@ impl Shared {
         let mut writes = Vec::new();
         let mut steps = Vec::new();
         for log in logs {
-            let before = log.index(&*self.meta).map_err(|error| refused(&error))?;
+            let before = log.index(&*self.meta).map_err(refused)?;
             let mut after = (*before).clone();
             // A log without entries gets no head: its stream may have dropped it without a discard.
             if !merged.is_empty() && before.head.head != Head::default() {
@@ -192,9 +192,7 @@ impl Shared {
             }
             while let Some(count) = to_file(&after.head.pieces) {
                 let (next, filed) = after.with_filed(count, self.entropy.next_u64(), now);
-                let key = record::record_key(log.id, filed.number);
-                let put = Write::put(key, filed.record.encode()).only_if(Condition::Absent);
-                writes.push(self.with_token(put));
+                writes.push(self.index_record_write(log.id, &filed));
                 self.figures.filed.fetch_add(1, Ordering::Relaxed);
                 self.wants_collecting(log);
                 after = next;

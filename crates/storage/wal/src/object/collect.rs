@@ -176,7 +176,7 @@ impl Shared {
             jobs::advance();
             match log.index(&*self.meta) {
                 Ok(_) => sound.push(log),
-                Err(error @ LoadError::Meta { .. }) => return Err(refused(&error)),
+                Err(error @ LoadError::Meta { .. }) => return Err(refused(error)),
                 Err(error @ LoadError::Record { .. }) => {
                     jobs::failed(log.stream, error);
                     self.wants_collecting(&log);
@@ -249,7 +249,7 @@ impl Collector {
         let (mut unneeded, mut named) = (Vec::new(), NamedLogs::new());
         for log in logs {
             jobs::advance();
-            let index = log.index(&*shared.meta).map_err(|error| refused(&error))?;
+            let index = log.index(&*shared.meta).map_err(refused)?;
             let its = shared.unneeded(log.id, &index, &mut named)?;
             if its.iter().flat_map(|it| &it.record.pieces).any(|it| index.is_shunned(it.object)) {
                 // A merged slice is damaged, so its sources must be found and merged again.
@@ -268,14 +268,13 @@ impl Collector {
         for (log, unneeded) in logs.iter().zip(unneeded) {
             steps.extend(self.leave(shared, log, unneeded, &mut writes)?);
         }
-        let mut fates: Vec<Option<ResolvedWrite>> =
-            shared.write(writes).ok_or(AppendError::Closed)?.into_iter().map(Some).collect();
+        let fates = shared.write(writes).ok_or(AppendError::Closed)?;
         for Leaving { before, mut after, place, retired } in steps {
             let log = &retired.log;
-            match place.and_then(|place| fates[place].take()) {
+            match place.map(|place| &fates[place]) {
                 None => {}
                 Some(ResolvedWrite::Done(version)) => {
-                    after = after.stored(version);
+                    after = after.stored(*version);
                     log.lock().unsaved = Vec::new();
                 }
                 Some(ResolvedWrite::Lost { current, .. }) => {
@@ -317,7 +316,7 @@ impl Collector {
         unneeded: Vec<Arc<Filed>>,
         writes: &mut Vec<Write>,
     ) -> Result<Option<Leaving>, AppendError> {
-        let index = log.index(&*shared.meta).map_err(|error| refused(&error))?;
+        let index = log.index(&*shared.meta).map_err(refused)?;
         let (trim, is_discarded, is_ours) = {
             let inner = log.lock();
             (inner.trim, inner.discarded, inner.committed == index.head.head)
@@ -403,7 +402,7 @@ impl Collector {
     ) -> Result<BTreeSet<ObjectId>, AppendError> {
         let mut leaving: BTreeMap<ObjectId, BTreeSet<LogId>> = BTreeMap::new();
         for retired in free {
-            let index = retired.log.index(&*shared.meta).map_err(|error| refused(&error))?;
+            let index = retired.log.index(&*shared.meta).map_err(refused)?;
             // SUBTLE: a reader may have reloaded the index, and the retired records are still in
             // metadata.
             let index = index.unfiled(&retired.records);

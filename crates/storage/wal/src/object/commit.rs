@@ -18,7 +18,7 @@ use thetis_types::Head;
 
 use super::Shared;
 use super::backlog::Source;
-use super::index::Index;
+use super::index::{Filed, Index};
 use super::log::LogState;
 use super::piece::{ObjectId, Piece};
 use super::record::{self, IndexHead, ObjectRecord, ObjectState, Share};
@@ -31,7 +31,7 @@ pub(crate) struct Made {
     /// The version of its object record.
     pub(crate) version: Version,
     pub(crate) record: ObjectRecord,
-    pub(crate) pieces: Vec<(LogId, Arc<Piece>)>,
+    pub(crate) pieces: Vec<Arc<Piece>>,
 }
 
 /// One log's part of a commit.
@@ -52,7 +52,7 @@ impl Shared {
         let _publishing = self.publishing.lock();
         let mut recorded = Vec::new();
         if may_record {
-            made.pieces.retain(|(log, piece)| match self.known(*log).filter(|it| goes_on(it)) {
+            made.pieces.retain(|piece| match self.known(piece.log).filter(|it| goes_on(it)) {
                 Some(log) => {
                     recorded.push((log, Arc::clone(piece)));
                     false
@@ -118,17 +118,16 @@ impl Shared {
             attempts += 1;
             let mut writes = Vec::new();
             let mut steps: Vec<Step> = Vec::new();
-            for (log, piece) in pending.drain(..) {
-                if let Some(step) = self.step(log, piece, made.version, &mut writes)? {
+            for piece in pending.drain(..) {
+                if let Some(step) = self.step(piece, made.version, &mut writes)? {
                     steps.push(step);
                 }
             }
-            let mut fates: Vec<Option<ResolvedWrite>> =
-                self.write(writes)?.into_iter().map(Some).collect();
+            let fates = self.write(writes)?;
             let new = steps.iter().filter(|step| step.before.version.is_none());
             let gone = self.gone_among(new.map(|step| step.log.id))?;
             for step in steps {
-                match fates[step.place].take().expect("one fate for each write") {
+                match fates[step.place] {
                     ResolvedWrite::Done(version) if gone.contains(&step.log.id) => {
                         self.undo_beginning(&step.log, version)?;
                     }
@@ -136,7 +135,7 @@ impl Shared {
                         named.push(step.piece.share());
                         step.log.committed(step.after.stored(version), last);
                     }
-                    ResolvedWrite::Lost { current, in_doubt: doubt } => {
+                    ResolvedWrite::Lost { ref current, in_doubt: doubt } => {
                         // SUBTLE: a collector that removes an abandoned object rewrites heads
                         // unchanged. That is not a takeover, but the removed object may be this
                         // one. Check the object's record, which the collector changes first.
@@ -146,7 +145,7 @@ impl Shared {
                             && self.is_prepared(made.object)?
                         {
                             step.log.lock().install(same);
-                            pending.push((step.log.id, step.piece));
+                            pending.push(step.piece);
                             self.figures.repeated.fetch_add(1, Ordering::Relaxed);
                             continue;
                         }
@@ -164,20 +163,12 @@ impl Shared {
     /// version of the object's metadata record.
     fn step(
         &self,
-        log: LogId,
         piece: Arc<Piece>,
         announced: Version,
         writes: &mut Vec<Write>,
     ) -> Option<Option<Step>> {
-        let Some(log) = self.known(log) else { return Some(None) };
-        let mut tries = 0;
-        let before = loop {
-            match log.index(&*self.meta) {
-                Ok(before) => break before,
-                Err(error) if !self.pause(&mut tries, &error) => return None,
-                Err(_) => {}
-            }
-        };
+        let Some(log) = self.known(piece.log) else { return Some(None) };
+        let before = self.until_read(|| log.index(&*self.meta))?;
         // A discarded log needs no commit, because it will never be read.
         if log.is_fenced() || log.lock().discarded {
             return Some(None);
@@ -201,9 +192,7 @@ impl Shared {
             before.appended(Arc::clone(&piece), self.options.head_pieces_max, number, now);
         if let Some(filed) = filed {
             self.figures.filed.fetch_add(1, Ordering::Relaxed);
-            let key = record::record_key(log.id, filed.number);
-            let put = Write::put(key, filed.record.encode()).only_if(Condition::Absent);
-            writes.push(self.with_token(put));
+            writes.push(self.index_record_write(log.id, &filed));
             self.wants_collecting(&log);
         }
         let place = writes.len();
@@ -217,19 +206,17 @@ impl Shared {
         self.with_token(Write::put(record::head_key(log), after.encode()).only_if(condition))
     }
 
+    /// The write that creates an index record of `log`.
+    pub(crate) fn index_record_write(&self, log: LogId, filed: &Filed) -> Write {
+        let put = Write::put(record::record_key(log, filed.number), filed.record.encode());
+        self.with_token(put.only_if(Condition::Absent))
+    }
+
     /// Whether an object is still `Prepared`, so that its uploader may commit it.
     fn is_prepared(&self, object: ObjectId) -> Option<bool> {
-        let mut tries = 0;
-        loop {
-            match self.meta.get(&record::object_key(object)) {
-                Ok(stored) => {
-                    let record = stored.and_then(|stored| ObjectRecord::decode(&stored.value).ok());
-                    return Some(record.is_some_and(|it| it.state == ObjectState::Prepared));
-                }
-                Err(error) if !self.pause(&mut tries, &error) => return None,
-                Err(_) => {}
-            }
-        }
+        let stored = self.until_read(|| self.meta.get(&record::object_key(object)))?;
+        let record = stored.and_then(|stored| ObjectRecord::decode(&stored.value).ok());
+        Some(record.is_some_and(|it| it.state == ObjectState::Prepared))
     }
 }
 

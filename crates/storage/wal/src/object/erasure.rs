@@ -83,7 +83,7 @@ impl Erasure {
         if log.is_fenced() {
             return Ok(());
         }
-        let index = log.index(&*shared.meta).map_err(|error| refused(&error))?;
+        let index = log.index(&*shared.meta).map_err(refused)?;
         let mut trimmed =
             index.pieces().filter(|it| it.range.start < start && cut != Some((it.object, start)));
         trimmed.try_for_each(|piece| self.note_dead(shared, piece.object))

@@ -84,7 +84,7 @@ impl Collector {
         log: &LogState,
         objects: &mut Objects,
     ) -> Result<(), AppendError> {
-        let index = log.index(&*shared.meta).map_err(|error| refused(&error))?;
+        let index = log.index(&*shared.meta).map_err(refused)?;
         let (pieces, records) = index.dead(log.dead_before());
         let filed = records.iter().flat_map(|filed| &filed.record.pieces);
         for piece in pieces.iter().chain(filed) {

@@ -5,13 +5,14 @@ use std::collections::{BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
 use thetis_meta::Version;
-use thetis_types::{ColdSort, Epoch, Head, Offset, StreamId, set_of};
+use thetis_types::{ColdSort, Epoch, Offset, set_of};
 
 use super::backlog::{generation_after, level_of};
 use super::piece::{ObjectId, Piece};
 use super::record::{IndexHead, IndexRecord};
 
 /// Consecutive pieces of a log that become one slice.
+#[derive(Default)]
 pub(crate) struct Run {
     /// Entries that end at or before this offset are left out.
     pub(crate) from: Offset,
@@ -57,19 +58,6 @@ pub(crate) struct Index {
 }
 
 impl Index {
-    /// The index of a log that has no metadata yet.
-    pub(crate) fn absent(stream: StreamId) -> Index {
-        let head = IndexHead {
-            stream,
-            start: Offset(0),
-            head: Head::default(),
-            discarded_ms: 0,
-            left: Vec::new(),
-            pieces: Vec::new(),
-        };
-        Index::new(None, head, Vec::new())
-    }
-
     pub(crate) fn new(version: Option<Version>, head: IndexHead, records: Vec<Filed>) -> Index {
         let records = records.into_iter().map(Arc::new).collect();
         let index = Index {
@@ -239,14 +227,7 @@ impl Index {
                 .last()
                 .is_none_or(|run| run.end != from || run.bytes + piece.bytes() > bytes_max)
             {
-                runs.push(Run {
-                    from,
-                    end: from,
-                    pieces: Vec::new(),
-                    bytes: 0,
-                    generation: 0,
-                    level: 0,
-                });
+                runs.push(Run { from, end: from, ..Run::default() });
             }
             let run = runs.last_mut().expect("one was begun");
             run.end = piece.range.end;

@@ -59,7 +59,7 @@ pub fn describe(object: &Bytes) -> Result<ObjectReport, Flaw> {
     Ok(ObjectReport { run: id.run, sequence: id.sequence, slices })
 }
 
-fn describe_slice(object: &Bytes, Listed { log, stream, piece }: Listed) -> SliceReport {
+fn describe_slice(object: &Bytes, Listed { stream, piece }: Listed) -> SliceReport {
     let (mut entries, mut flaws) = (Vec::new(), Vec::new());
     let within = |at: u64| usize::try_from(at).expect("the directory fits the bytes");
     let frames = object.slice(within(piece.at)..within(piece.at + piece.frames_bytes));
@@ -80,13 +80,13 @@ fn describe_slice(object: &Bytes, Listed { log, stream, piece }: Listed) -> Slic
         }
     }
     SliceReport {
-        log,
+        log: piece.log,
         stream,
         range: piece.range,
         head: piece.head,
-        epochs: piece.epochs,
         at: piece.at,
-        bytes: piece.frames_bytes + u64::from(piece.index_bytes),
+        bytes: piece.bytes(),
+        epochs: piece.epochs,
         payload_bytes: piece.payload_bytes,
         entries,
         flaws,

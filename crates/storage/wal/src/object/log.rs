@@ -191,12 +191,6 @@ impl LogState {
         }
         is_new
     }
-
-    /// Drops the cached entries that end at or below `before`.
-    pub(crate) fn forget_tail(&self, before: Offset) {
-        let mut inner = self.lock();
-        inner.forget_tail(before);
-    }
 }
 
 impl Inner {
@@ -222,6 +216,7 @@ impl Inner {
         }
     }
 
+    /// Drops the cached entries that end at or below `before`.
     pub(crate) fn forget_tail(&mut self, before: Offset) {
         while self.tail.front().is_some_and(|entry| entry.range().end <= before) {
             self.tail.pop_front();
@@ -255,7 +250,7 @@ pub(crate) fn load(meta: &dyn MetaStore, log: LogId, stream: StreamId) -> Result
             let stream = if head.stream == StreamId(0) { stream } else { head.stream };
             (Some(stored.version), IndexHead { stream, ..head })
         }
-        None => (None, Index::absent(stream).head),
+        None => (None, IndexHead::empty(stream)),
     };
     let mut records = Vec::new();
     for page in pages(meta, KeyRange::under(record::records_of(log))) {

@@ -13,7 +13,6 @@ use thetis_types::{ErrorKind, Offset};
 
 use super::checkpoint::Recorded;
 use super::fetch::Fetcher;
-use super::index::Index;
 use super::log::LogState;
 use super::owned::OwnedBucket;
 use super::record::{self, IndexHead};
@@ -213,7 +212,7 @@ pub(super) fn found(meta: &dyn MetaStore) -> Result<Found, OpenError> {
             if head.discarded_ms != 0 || !head.left.is_empty() || head.start > Offset(0) {
                 wanted.insert(log);
             }
-            if head != Index::absent(head.stream).head {
+            if head != IndexHead::empty(head.stream) {
                 let unsaved = recorded.take_unsaved(log, &head)?;
                 head.catch_up(&unsaved);
                 let state = LogState::new(log, head.stream, Some(&head));

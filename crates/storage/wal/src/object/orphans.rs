@@ -57,9 +57,9 @@ impl Shared {
     }
 
     fn run_record(&self, run: u64) -> Result<Option<RunRecord>, AppendError> {
-        let stored = self.meta.get(&record::run_key(run)).map_err(|error| refused(&error))?;
+        let stored = self.meta.get(&record::run_key(run)).map_err(refused)?;
         let decoded = stored.map(|stored| RunRecord::decode(&stored.value)).transpose();
-        decoded.map_err(|error| refused(&error))
+        decoded.map_err(refused)
     }
 }
 
@@ -79,10 +79,10 @@ impl Listing {
         let objects = shared.metered.for_purpose(Purpose::Collect);
         for _ in 0..PAGES_AT_ONCE {
             let page = objects.list(&ObjectId::prefix(), self.after.as_ref(), PAGE_KEYS_MAX);
-            let page = page.map_err(|error| refused(&error))?;
+            let page = page.map_err(refused)?;
             for info in &page.objects {
                 if self.is_late(shared, info, shared.clock.expiry_ms())? {
-                    objects.delete(&info.key).map_err(|error| refused(&error))?;
+                    objects.delete(&info.key).map_err(refused)?;
                     tracing::info!(key = %info.key, "an object that came too late was deleted");
                     reclaimed.files += 1;
                     reclaimed.bytes += info.size;
@@ -129,15 +129,15 @@ impl Listing {
         let mut over = Vec::new();
         let mut runs = BTreeSet::new();
         for item in items(&*shared.meta, keyspace::OBJECT_RUNS.key()) {
-            let item = item.map_err(|error| refused(&error))?;
-            let (_, run) = record::numbers_in(&item.key).map_err(|error| refused(&error))?;
-            let known = RunRecord::decode(&item.stored.value).map_err(|e| refused(&e))?;
+            let item = item.map_err(refused)?;
+            let (_, run) = record::numbers_in(&item.key).map_err(refused)?;
+            let known = RunRecord::decode(&item.stored.value).map_err(refused)?;
             if run != shared.run && !self.runs.contains(&run) && known.since_ms < old {
                 over.push(item.removal());
                 runs.insert(run);
             }
         }
-        shared.delete_notes(&runs).map_err(|error| refused(&error))?;
+        shared.delete_notes(&runs).map_err(refused)?;
         shared.write(over).ok_or(AppendError::Closed)?;
         let (objects, bytes) = self.strangers;
         shared.figures.strangers.store(objects, Ordering::Relaxed);

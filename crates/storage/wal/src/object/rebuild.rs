@@ -117,11 +117,8 @@ pub fn survey(
     mut progress: impl FnMut(usize, u64),
 ) -> Result<Survey, SurveyError> {
     let mut survey = Survey::default();
-    let (starts, flawed) = trims::load(objects, Of::Streams)?;
+    let starts = trims::load(objects, Of::Streams, &mut survey.damaged)?;
     survey.starts = map_of(starts.into_values().map(|trim| (trim.stream, trim.head)));
-    for (key, flaw) in flawed {
-        survey.damaged.push(Finding::whole(key.to_string(), 0, flaw.to_string()));
-    }
     survey_logs(survey, objects, &mut progress)
 }
 
@@ -133,18 +130,15 @@ fn survey_logs(
 ) -> Result<Survey, SurveyError> {
     let mut present = Present::new(uploads::notes(objects)?);
     let mut slices: BTreeMap<LogId, (StreamId, Vec<Piece>)> = BTreeMap::new();
-    let (trims, flawed) = trims::load(objects, Of::Logs)?;
-    let (deleted, flawed_deleted) = trims::load(objects, Of::Deleted)?;
-    survey.deleted = deleted;
-    for (key, flaw) in flawed.into_iter().chain(flawed_deleted) {
-        survey.damaged.push(Finding::whole(key.to_string(), 0, flaw.to_string()));
-    }
+    let trims = trims::load(objects, Of::Logs, &mut survey.damaged)?;
+    survey.deleted = trims::load(objects, Of::Deleted, &mut survey.damaged)?;
     let prefix = ObjectId::prefix();
     for page in pages(objects, &prefix) {
         let page = page?;
         let infos = page.iter().filter_map(|info| Some((ObjectId::of(&info.key)?, info)));
         let infos: Vec<(ObjectId, &ObjectInfo)> = infos.collect();
-        for ((object, info), directory) in infos.iter().zip(read_ends(objects, &infos)) {
+        let ends = each(&infos, READS_AT_ONCE, |(object, info)| read_end(objects, *object, info));
+        for ((object, info), directory) in infos.iter().zip(ends) {
             present.add(*object);
             let last = survey.last_objects.entry(object.run).or_default();
             *last = object.sequence.max(*last);
@@ -161,8 +155,8 @@ fn survey_logs(
                     let listed = directory.slices.iter();
                     let listed = listed.map(|it| it.piece.share()).collect();
                     survey.found.push(Found { object: *object, bytes: info.size, slices: listed });
-                    for Listed { log, stream, piece } in directory.slices {
-                        slices.entry(log).or_insert((stream, Vec::new())).1.push(piece);
+                    for Listed { stream, piece } in directory.slices {
+                        slices.entry(piece.log).or_insert((stream, Vec::new())).1.push(piece);
                     }
                 }
             }
@@ -188,14 +182,7 @@ enum End {
     Gone,
 }
 
-/// Reads the directories at the ends of the objects `infos`, and returns them in the same order.
-fn read_ends(
-    objects: &dyn ObjectStore,
-    infos: &[(ObjectId, &ObjectInfo)],
-) -> Vec<Result<End, SurveyError>> {
-    each(infos, READS_AT_ONCE, |(object, info)| read_end(objects, *object, info))
-}
-
+/// Reads the directory at the end of an object.
 fn read_end(
     objects: &dyn ObjectStore,
     object: ObjectId,
@@ -358,14 +345,8 @@ impl Surveyed {
             let record = IndexRecord { generation, since_ms: now, pieces };
             writes.push(Write::put(record::record_key(log, entropy.next_u64()), record.encode()));
         }
-        let head = IndexHead {
-            stream: self.stream,
-            start: self.start,
-            head: self.head,
-            discarded_ms: 0,
-            left: Vec::new(),
-            pieces: Vec::new(),
-        };
+        let head =
+            IndexHead { start: self.start, head: self.head, ..IndexHead::empty(self.stream) };
         writes.push(Write::put(record::head_key(log), head.encode()));
     }
 }

@@ -122,6 +122,12 @@ pub(crate) enum RecordError {
     },
 }
 
+impl From<bytes::TryGetError> for RecordError {
+    fn from(_: bytes::TryGetError) -> RecordError {
+        damaged("ends too early")
+    }
+}
+
 pub(crate) fn commit_key(run: u64, number: u64) -> Key {
     keyspace::OBJECT_COMMITS.key().number(run).number(number)
 }
@@ -169,6 +175,18 @@ fn damaged(what: &'static str) -> RecordError {
 }
 
 impl IndexHead {
+    /// The head of a log that has no metadata yet.
+    pub(crate) fn empty(stream: StreamId) -> IndexHead {
+        IndexHead {
+            stream,
+            start: Offset(0),
+            head: Head::default(),
+            discarded_ms: 0,
+            left: Vec::new(),
+            pieces: Vec::new(),
+        }
+    }
+
     /// Whether the committed `piece` is newer than this head.
     pub(crate) fn lacks(&self, piece: &Piece) -> bool {
         self.discarded_ms == 0 && piece.range.end > self.head.end
@@ -210,16 +228,14 @@ impl IndexHead {
     pub(crate) fn decode(value: &Bytes, log: LogId) -> Result<IndexHead, RecordError> {
         let (_, payload) = keyspace::INDEX_HEADS.envelope.open(value)?;
         let mut bytes = &payload[..];
-        let stream = StreamId(take_u64(&mut bytes)?);
-        let start = Offset(take_u64(&mut bytes)?);
+        let stream = StreamId(bytes.try_get_u64_le()?);
+        let start = Offset(bytes.try_get_u64_le()?);
         let head = take_head(&mut bytes)?;
-        let discarded_ms = bytes.try_get_i64_le().map_err(short)?;
+        let discarded_ms = bytes.try_get_i64_le()?;
         let left = (0..take_count(&mut bytes, 16)?).map(|_| take_object(&mut bytes));
         let left = left.collect::<Result<Vec<_>, _>>()?;
         let pieces = take_pieces(&mut bytes, log)?;
-        if !bytes.is_empty() {
-            return Err(damaged("has bytes after its end"));
-        }
+        check_end(bytes)?;
         if pieces.last().is_some_and(|last| last.range.end > head.end) {
             return Err(damaged("names pieces beyond its head"));
         }
@@ -239,8 +255,8 @@ impl IndexRecord {
     pub(crate) fn decode(value: &Bytes, log: LogId) -> Result<IndexRecord, RecordError> {
         let (_, payload) = keyspace::INDEX_RECORDS.envelope.open(value)?;
         let mut bytes = &payload[..];
-        let generation = bytes.try_get_u32_le().map_err(short)?;
-        let since_ms = bytes.try_get_i64_le().map_err(short)?;
+        let generation = bytes.try_get_u32_le()?;
+        let since_ms = bytes.try_get_i64_le()?;
         let pieces = take_pieces(&mut bytes, log)?;
         if pieces.is_empty() || !bytes.is_empty() {
             return Err(damaged("has no pieces, or has bytes after its end"));
@@ -256,19 +272,18 @@ impl IndexRecord {
     }
 }
 
-impl ObjectState {
-    fn from_ordinal(ordinal: u8) -> Option<ObjectState> {
-        match ordinal {
-            1 => Some(ObjectState::Prepared),
-            2 => Some(ObjectState::Named),
-            3 => Some(ObjectState::Going),
-            4 => Some(ObjectState::Abandoned),
-            _ => None,
+impl ObjectRecord {
+    /// The record of an object that is about to be created from `parts`.
+    pub(crate) fn prepared(parts: &[Bytes], pieces: &[Piece], now_ms: i64) -> ObjectRecord {
+        ObjectRecord {
+            state: ObjectState::Prepared,
+            may_come_late: false,
+            since_ms: now_ms,
+            bytes: parts.iter().map(|part| part.len() as u64).sum(),
+            logs: pieces.iter().map(Piece::share).collect(),
         }
     }
-}
 
-impl ObjectRecord {
     /// The size of the object without the slices that logs have released.
     pub(crate) fn live_bytes(&self) -> u64 {
         let listed = self.logs.len() * (directory::FIXED + directory::EPOCH);
@@ -305,26 +320,29 @@ impl ObjectRecord {
     pub(crate) fn decode(value: &Bytes) -> Result<ObjectRecord, RecordError> {
         let (schema, payload) = keyspace::OBJECTS.envelope.open(value)?;
         let mut bytes = &payload[..];
-        let state = ObjectState::from_ordinal(bytes.try_get_u8().map_err(short)?);
-        let state = state.ok_or(damaged("unknown state of an object"))?;
-        let may_come_late = match bytes.try_get_u8().map_err(short)? {
+        let state = match bytes.try_get_u8()? {
+            1 => ObjectState::Prepared,
+            2 => ObjectState::Named,
+            3 => ObjectState::Going,
+            4 => ObjectState::Abandoned,
+            _ => return Err(damaged("unknown state of an object")),
+        };
+        let may_come_late = match bytes.try_get_u8()? {
             0 => false,
             1 => true,
             _ => return Err(damaged("has an invalid value in its late flag")),
         };
-        let since_ms = bytes.try_get_i64_le().map_err(short)?;
-        let size = take_u64(&mut bytes)?;
+        let since_ms = bytes.try_get_i64_le()?;
+        let size = bytes.try_get_u64_le()?;
         let has_bytes = schema > 1;
         let mut logs = Vec::new();
         for _ in 0..take_count(&mut bytes, if has_bytes { 24 } else { 16 })? {
-            let (log, from) = (LogId(take_u64(&mut bytes)?), Offset(take_u64(&mut bytes)?));
+            let (log, from) = (LogId(bytes.try_get_u64_le()?), Offset(bytes.try_get_u64_le()?));
             // Schema 1 has no slice sizes, so attribute the whole object to each log.
-            let bytes = if has_bytes { take_u64(&mut bytes)? } else { size };
+            let bytes = if has_bytes { bytes.try_get_u64_le()? } else { size };
             logs.push(Share { log, from, bytes });
         }
-        if !bytes.is_empty() {
-            return Err(damaged("has bytes after its end"));
-        }
+        check_end(bytes)?;
         Ok(ObjectRecord { state, may_come_late, since_ms, bytes: size, logs })
     }
 }
@@ -340,12 +358,10 @@ impl RunRecord {
     pub(crate) fn decode(value: &Bytes) -> Result<RunRecord, RecordError> {
         let (_, payload) = keyspace::OBJECT_RUNS.envelope.open(value)?;
         let mut bytes = &payload[..];
-        let sequence = take_u64(&mut bytes)?;
-        let since_ms = bytes.try_get_i64_le().map_err(short)?;
-        match bytes.is_empty() {
-            true => Ok(RunRecord { sequence, since_ms }),
-            false => Err(damaged("has bytes after its end")),
-        }
+        let sequence = bytes.try_get_u64_le()?;
+        let since_ms = bytes.try_get_i64_le()?;
+        check_end(bytes)?;
+        Ok(RunRecord { sequence, since_ms })
     }
 }
 
@@ -420,18 +436,14 @@ pub(crate) fn put_pieces(out: &mut BytesMut, pieces: &[Arc<Piece>]) {
     }
 }
 
-fn short(_: bytes::TryGetError) -> RecordError {
-    damaged("ends too early")
-}
-
-fn take_u64(bytes: &mut &[u8]) -> Result<u64, RecordError> {
-    bytes.try_get_u64_le().map_err(short)
+fn check_end(rest: &[u8]) -> Result<(), RecordError> {
+    if rest.is_empty() { Ok(()) } else { Err(damaged("has bytes after its end")) }
 }
 
 /// Reads a count of items that have at least `each` bytes, and checks that so many fit in the
 /// remaining input.
 fn take_count(bytes: &mut &[u8], each: usize) -> Result<usize, RecordError> {
-    let count = usize::try_from(bytes.try_get_u32_le().map_err(short)?).unwrap_or(usize::MAX);
+    let count = usize::try_from(bytes.try_get_u32_le()?).unwrap_or(usize::MAX);
     if count > bytes.len() / each {
         return Err(damaged("counts more than it holds"));
     }
@@ -439,15 +451,15 @@ fn take_count(bytes: &mut &[u8], each: usize) -> Result<usize, RecordError> {
 }
 
 fn take_object(bytes: &mut &[u8]) -> Result<ObjectId, RecordError> {
-    Ok(ObjectId { run: take_u64(bytes)?, sequence: take_u64(bytes)? })
+    Ok(ObjectId { run: bytes.try_get_u64_le()?, sequence: bytes.try_get_u64_le()? })
 }
 
 pub(crate) fn take_head(bytes: &mut &[u8]) -> Result<Head, RecordError> {
     let head = Head {
-        version: HeadVersion(take_u64(bytes)?),
-        epoch: Epoch(bytes.try_get_u32_le().map_err(short)?),
-        end: Offset(take_u64(bytes)?),
-        bytes: take_u64(bytes)?,
+        version: HeadVersion(bytes.try_get_u64_le()?),
+        epoch: Epoch(bytes.try_get_u32_le()?),
+        end: Offset(bytes.try_get_u64_le()?),
+        bytes: bytes.try_get_u64_le()?,
     };
     // Commits only increment these counters, so no real log reaches the limit.
     if [head.version.0, head.end.0, head.bytes].iter().any(|count| *count > OFFSET_MAX) {
@@ -470,18 +482,18 @@ pub(crate) fn take_pieces(bytes: &mut &[u8], log: LogId) -> Result<Vec<Arc<Piece
 
 fn take_piece(bytes: &mut &[u8], log: LogId) -> Result<Piece, RecordError> {
     let object = take_object(bytes)?;
-    let start = Offset(take_u64(bytes)?);
-    let at = take_u64(bytes)?;
-    let frames_bytes = take_u64(bytes)?;
-    let index_bytes = bytes.try_get_u32_le().map_err(short)?;
-    let index_crc = bytes.try_get_u32_le().map_err(short)?;
-    let payload_bytes = take_u64(bytes)?;
+    let start = Offset(bytes.try_get_u64_le()?);
+    let at = bytes.try_get_u64_le()?;
+    let frames_bytes = bytes.try_get_u64_le()?;
+    let index_bytes = bytes.try_get_u32_le()?;
+    let index_crc = bytes.try_get_u32_le()?;
+    let payload_bytes = bytes.try_get_u64_le()?;
     let head = take_head(bytes)?;
-    let max_time = (bytes.try_get_i64_le().map_err(short)?, Offset(take_u64(bytes)?));
+    let max_time = (bytes.try_get_i64_le()?, Offset(bytes.try_get_u64_le()?));
     let mut epochs = Vec::new();
     for _ in 0..take_count(bytes, 12)? {
-        let epoch = Epoch(bytes.try_get_u32_le().map_err(short)?);
-        epochs.push((epoch, Offset(take_u64(bytes)?)));
+        let epoch = Epoch(bytes.try_get_u32_le()?);
+        epochs.push((epoch, Offset(bytes.try_get_u64_le()?)));
     }
     if start >= head.end || epochs.is_empty() {
         return Err(damaged("has an empty piece"));

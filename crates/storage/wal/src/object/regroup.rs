@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use thetis_meta::{Condition, Write};
 use thetis_object::ObjectStore;
 use thetis_object::metered::Purpose;
 use thetis_types::{Offset, jobs, map_of};
@@ -22,7 +21,7 @@ use super::index::{Filed, Index, Run};
 use super::log::{LoadError, LogState};
 use super::merge;
 use super::piece::{ObjectId, Piece};
-use super::record::{self, IndexRecord, ObjectRecord, ObjectState};
+use super::record::{IndexRecord, ObjectRecord};
 use super::resend::ResolvedWrite;
 use crate::error::refused;
 use crate::{AppendError, LogId};
@@ -83,7 +82,7 @@ impl Shared {
         let mut step = Step::default();
         for (id, from) in &pass.logs {
             if let Some(log) = self.open_log(*id) {
-                let index = log.index(&*self.meta).map_err(|error| refused(&error))?;
+                let index = log.index(&*self.meta).map_err(refused)?;
                 let mut runs = index.runs(&pass.objects, *from, bytes_max).into_iter().peekable();
                 while let Some(run) = runs.next() {
                     if step.bytes > 0 && step.bytes + run.bytes > bytes_max {
@@ -112,11 +111,11 @@ impl Shared {
             Vec::from_iter(pieces.filter(|(_, it)| first.visit(it, &mut |_| {}).is_err()));
         // The bytes may have been corrupted in transit.
         let again = Download::new(objects, suspect.iter().map(|(_, piece)| piece.as_ref()));
-        let again = again.map_err(|error| refused(&error))?;
+        let again = again.map_err(refused)?;
         for (log, piece) in suspect {
             match again.visit(piece, &mut |_| {}) {
                 Ok(()) => {}
-                Err(error @ FetchError::Unavailable { .. }) => return Err(refused(&error)),
+                Err(error @ FetchError::Unavailable { .. }) => return Err(refused(error)),
                 Err(error) => {
                     jobs::failed("merging", error);
                     self.quarantine(log, piece.object);
@@ -208,7 +207,7 @@ impl Collector {
         if pass.is_erasure {
             let mut records = Vec::new();
             for log in logs {
-                let index = log.index(&*shared.meta).map_err(|error| refused(&error))?;
+                let index = log.index(&*shared.meta).map_err(refused)?;
                 let neighbours = index.neighbours(&pass.objects, shared.clock.wall_ms());
                 records.extend(neighbours.into_iter().map(|record| (log.id, record)));
                 shared.wants_collecting(&log);
@@ -227,7 +226,7 @@ impl Collector {
     ) -> Result<(), AppendError> {
         // Only the collector deletes objects, so the sources stay.
         let pieces = step.runs().flat_map(|(_, run)| &run.pieces).map(Arc::as_ref);
-        let download = Download::new(objects, pieces).map_err(|error| refused(&error))?;
+        let download = Download::new(objects, pieces).map_err(refused)?;
         for planned in &step.objects {
             jobs::advance();
             let object = shared.next_object();
@@ -237,20 +236,15 @@ impl Collector {
                 // The next step plans around the damage.
                 return shared.quarantine_damaged(step, &download, objects);
             };
-            let mut record = ObjectRecord {
-                state: ObjectState::Prepared,
-                // `merge` does not report lost responses, so assume that there was one.
-                may_come_late: true,
-                since_ms: shared.clock.wall_ms(),
-                bytes: parts.iter().map(|part| part.len() as u64).sum(),
-                logs: pieces.iter().map(Piece::share).collect(),
-            };
+            let mut record = ObjectRecord::prepared(&parts, &pieces, shared.clock.wall_ms());
+            // `merge` does not report lost responses, so assume that there was one.
+            record.may_come_late = true;
             let Some(version) = shared.prepare(object, &record).ok_or(AppendError::Closed)? else {
                 return Ok(());
             };
             if let Err(error) = merge::store(objects, &parts, &pieces) {
                 shared.settle(object, version, ObjectRecord { logs: Vec::new(), ..record });
-                return Err(refused(&error));
+                return Err(refused(error));
             }
             // If this fails, the collector finds out which logs refer to the object.
             let in_doubt = |_: &AppendError| _ = shared.unfinished.lock().insert(object, 0);
@@ -313,16 +307,15 @@ impl Collector {
             for (log, record) in records {
                 let Some(log) = shared.open_log(*log) else { continue };
                 // Loaded now, or it would have the new record twice.
-                log.index(&*shared.meta).map_err(|error| refused(&error))?;
-                let number = shared.entropy.next_u64();
-                let put = Write::put(record::record_key(log.id, number), record.encode());
-                writes.push(shared.with_token(put.only_if(Condition::Absent)));
-                filed.push((log, Arc::new(Filed { number, record: record.clone() })));
+                log.index(&*shared.meta).map_err(refused)?;
+                let new = Filed { number: shared.entropy.next_u64(), record: record.clone() };
+                writes.push(shared.index_record_write(log.id, &new));
+                filed.push((log, Arc::new(new)));
             }
             let fates = shared.write(writes).ok_or(AppendError::Closed)?;
             for ((log, filed), fate) in filed.into_iter().zip(fates) {
                 if matches!(fate, ResolvedWrite::Done(_)) {
-                    let index = log.index(&*shared.meta).map_err(|error| refused(&error))?;
+                    let index = log.index(&*shared.meta).map_err(refused)?;
                     log.lock().install(index.filed(filed));
                     shared.figures.filed.fetch_add(1, Ordering::Relaxed);
                     self.merged.push((kept_until, log.id));

@@ -35,13 +35,9 @@ impl Shared {
         let mut known: Option<(u64, GoneLogs)> = None;
         for log in logs {
             let part = log.0 / GONE_LOGS;
-            let mut tries = 0;
-            while known.as_ref().is_none_or(|(its, _)| *its != part) {
-                match self.gone_logs(part) {
-                    Ok((logs, _)) => known = Some((part, logs)),
-                    Err(error) if !self.pause(&mut tries, &error) => return None,
-                    Err(_) => {}
-                }
+            if known.as_ref().is_none_or(|(its, _)| *its != part) {
+                let (logs, _) = self.until_read(|| self.gone_logs(part))?;
+                known = Some((part, logs));
             }
             if known.as_ref().is_some_and(|(_, logs)| logs.has(log)) {
                 gone.insert(log);
@@ -65,7 +61,7 @@ impl Shared {
         logs.for_each(|log| parts.entry(log.0 / GONE_LOGS).or_default().push(log));
         let mut writes = Vec::new();
         for (part, logs) in &parts {
-            let (mut gone, version) = self.gone_logs(*part).map_err(|error| refused(&error))?;
+            let (mut gone, version) = self.gone_logs(*part).map_err(refused)?;
             logs.iter().for_each(|log| gone.add(*log));
             let condition = version.map_or(Condition::Absent, Condition::Version);
             let put = Write::put(record::gone_key(*part), gone.encode()).only_if(condition);
@@ -78,9 +74,9 @@ impl Shared {
     }
 
     fn gone_logs(&self, part: u64) -> Result<(GoneLogs, Option<Version>), AppendError> {
-        let stored = self.meta.get(&record::gone_key(part)).map_err(|error| refused(&error))?;
+        let stored = self.meta.get(&record::gone_key(part)).map_err(refused)?;
         let Some(stored) = stored else { return Ok((GoneLogs::default(), None)) };
-        let gone = GoneLogs::decode(&stored.value).map_err(|error| refused(&error))?;
+        let gone = GoneLogs::decode(&stored.value).map_err(refused)?;
         Ok((gone, Some(stored.version)))
     }
 }

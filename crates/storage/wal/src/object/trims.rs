@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use thetis_journal::verify::Finding;
 use thetis_meta::Write;
 use thetis_object::envelope::{Envelope, EnvelopeError};
 use thetis_object::metered::Purpose;
@@ -107,18 +108,18 @@ fn decode(object: &Bytes) -> Result<Trims, EnvelopeError> {
     trims.ok_or(EnvelopeError::Damaged { what: "a log of it ends before it begins" })
 }
 
-/// All trims stored in the bucket, and the objects that cannot be decoded.
+/// All trims stored in the bucket. Adds the objects that cannot be decoded to `damaged`.
 pub(super) fn load(
     objects: &dyn ObjectStore,
     of: Of,
-) -> Result<(Trims, Vec<(ObjectKey, EnvelopeError)>), ObjectError> {
+    damaged: &mut Vec<Finding>,
+) -> Result<Trims, ObjectError> {
     let mut trims = Trims::new();
-    let mut flawed = Vec::new();
     for key in listed(objects, of)? {
         // If it was deleted after the listing, a newer object has replaced it.
         let Some(info) = objects.head(&key)? else { continue };
         match decode(&objects.read(&key, 0..info.size)?) {
-            Err(flaw) => flawed.push((key, flaw)),
+            Err(flaw) => damaged.push(Finding::whole(key.to_string(), 0, flaw.to_string())),
             Ok(found) => {
                 for (log, trim) in found {
                     let known = trims.entry(log).or_insert(trim);
@@ -128,7 +129,7 @@ pub(super) fn load(
             }
         }
     }
-    Ok((trims, flawed))
+    Ok(trims)
 }
 
 fn listed(objects: &dyn ObjectStore, of: Of) -> Result<Vec<ObjectKey>, ObjectError> {
@@ -190,7 +191,7 @@ impl Shared {
         let old = match &mut told.old {
             Some(old) => old,
             unknown => {
-                let old = listed(objects, of).map_err(|error| refused(&error))?;
+                let old = listed(objects, of).map_err(refused)?;
                 // SUBTLE: another node may have taken over and written newer trims, which we must
                 // not delete. So make a no-op metadata write after the listing. If the listing
                 // includes that node's object, this write is fenced.
@@ -207,7 +208,7 @@ impl Shared {
         // old ones.
         if let Err(error) = created {
             old.extend(outdated);
-            return Err(refused(&error));
+            return Err(refused(error));
         }
         told.digest = digest;
         for (place, key) in outdated.iter().enumerate() {
@@ -269,7 +270,7 @@ mod tests {
             let key = ObjectKey::new(format!("trims/{log:016x}.tht")).unwrap();
             objects.create(&key, &[encode(&[(LogId(log), trim(258))].into())]).unwrap();
         }
-        assert_eq!(load(&objects, Of::Logs).unwrap().0.len() as u64, count);
+        assert_eq!(load(&objects, Of::Logs, &mut Vec::new()).unwrap().len() as u64, count);
     }
 
     #[test]

@@ -38,9 +38,9 @@ impl Shared {
         let mut range = Some(KeyRange::under(prefix));
         while let Some(part) = range {
             jobs::advance();
-            let page = self.meta.range(&part, PAGE_ITEMS_MAX).map_err(|error| refused(&error))?;
+            let page = self.meta.range(&part, PAGE_ITEMS_MAX).map_err(refused)?;
             for item in page.items {
-                visit(record::numbers_in(&item.key).map_err(|error| refused(&error))?, item)?;
+                visit(record::numbers_in(&item.key).map_err(refused)?, item)?;
             }
             range = page.next;
         }
@@ -81,7 +81,7 @@ impl Shared {
         if record.state == ObjectState::Named {
             return Ok(None);
         }
-        objects.delete(&object.key()).map_err(|error| refused(&error))?;
+        objects.delete(&object.key()).map_err(refused)?;
         let is_last = record.state == ObjectState::Going
             || self.clock.expiry_ms() >= record.since_ms.saturating_add(wait);
         if !is_last {
@@ -110,7 +110,7 @@ impl Shared {
             let _publishing = self.publishing.lock();
             for attempt in 1..=UPDATE_ATTEMPTS_MAX {
                 let stream = thetis_types::StreamId(0);
-                let index = log::load(&*self.meta, *id, stream).map_err(|error| refused(&error))?;
+                let index = log::load(&*self.meta, *id, stream).map_err(refused)?;
                 if index.names(object) {
                     naming.push(*share);
                     break;
@@ -127,7 +127,7 @@ impl Shared {
                     None => return Err(AppendError::Closed),
                     Some(ResolvedWrite::Done(_)) => break,
                     Some(ResolvedWrite::Lost { .. }) if attempt == UPDATE_ATTEMPTS_MAX => {
-                        return Err(refused(&contended(&record::head_key(*id))));
+                        return Err(refused(contended(&record::head_key(*id))));
                     }
                     Some(ResolvedWrite::Lost { .. }) => {}
                 }
@@ -141,9 +141,9 @@ impl Shared {
         object: ObjectId,
     ) -> Result<Option<(ObjectRecord, Version)>, AppendError> {
         jobs::advance();
-        let stored = self.meta.get(&record::object_key(object)).map_err(|error| refused(&error))?;
+        let stored = self.meta.get(&record::object_key(object)).map_err(refused)?;
         let Some(stored) = stored else { return Ok(None) };
-        let record = ObjectRecord::decode(&stored.value).map_err(|error| refused(&error))?;
+        let record = ObjectRecord::decode(&stored.value).map_err(refused)?;
         Ok(Some((record, stored.version)))
     }
 
@@ -182,8 +182,7 @@ impl Erasure {
         })?;
         let mut sources = BTreeMap::new();
         shared.scan(keyspace::OBJECTS.key(), |(run, sequence), item| {
-            let record =
-                ObjectRecord::decode(&item.stored.value).map_err(|error| refused(&error))?;
+            let record = ObjectRecord::decode(&item.stored.value).map_err(refused)?;
             let object = ObjectId { run, sequence };
             if record.state != ObjectState::Named {
                 if run == shared.run {

@@ -241,7 +241,7 @@ fn verify_piece(
     });
     report.slices += 1;
     report.entries += entries;
-    let bytes = piece.frames_bytes + u64::from(piece.index_bytes);
+    let bytes = piece.bytes();
     let mut find = |kind, why: String| {
         report.findings.push(Finding {
             kind,
@@ -279,15 +279,9 @@ fn verify_piece(
 fn verify_head(index: &Index, report: &mut Report) {
     let head = index.head.head;
     let mut find = |kind, range, why: &str| {
-        report.findings.push(Finding {
-            kind,
-            file: String::new(),
-            at: 0,
-            len: 0,
-            stream: Some(index.head.stream),
-            range: Some(range),
-            why: why.to_owned(),
-        });
+        let whole = Finding::whole(String::new(), 0, why.to_owned());
+        let stream = Some(index.head.stream);
+        report.findings.push(Finding { kind, stream, range: Some(range), ..whole });
     };
     let (mut at, mut last) = (index.head.start, None);
     while at < head.end {

@@ -26,7 +26,7 @@ use thetis_types::{Durability, Fault, FaultCode};
 use super::commit::Made;
 use super::format::{self, Slice};
 use super::gather::{Gather, Gathered, Next, held_bytes};
-use super::piece::{ObjectId, Piece};
+use super::piece::ObjectId;
 use super::record::{self, ObjectRecord, ObjectState, RunRecord};
 use super::resend::{self, ResolvedWrite};
 use super::{Cached, Queue, Shared};
@@ -130,16 +130,7 @@ impl Shared {
                 })
                 .collect();
             let (parts, pieces) = format::encode(object, &slices);
-            let logs = gather.slices.keys().copied();
-            let pieces: Vec<(LogId, Arc<Piece>)> =
-                logs.zip(pieces.into_iter().map(Arc::new)).collect();
-            let mut record = ObjectRecord {
-                state: ObjectState::Prepared,
-                may_come_late: false,
-                since_ms: self.clock.wall_ms(),
-                bytes: parts.iter().map(|part| part.len() as u64).sum(),
-                logs: pieces.iter().map(|(_, piece)| piece.share()).collect(),
-            };
+            let mut record = ObjectRecord::prepared(&parts, &pieces, self.clock.wall_ms());
             let Some(version) = self.prepare(object, &record)? else { continue };
             let act = self.metered.for_act(Purpose::Wal);
             let is_ours =
@@ -148,6 +139,7 @@ impl Shared {
             let bytes = record.logs.iter().map(|share| (share.log, share.bytes));
             self.ledger.share(Purpose::Wal, &act.asked(), &bytes.collect::<Vec<_>>());
             if is_ours {
+                let pieces = pieces.into_iter().map(Arc::new).collect();
                 return Some(Made { object, version, record, pieces });
             }
             tracing::error!(key = %object.key(), "an object of this name holds other bytes");
@@ -274,7 +266,7 @@ impl Shared {
         self.tell(queue);
         for Cached { log, end, .. } in forgotten {
             if let Some(log) = self.known(log) {
-                log.forget_tail(end);
+                log.lock().forget_tail(end);
             }
         }
     }
@@ -379,6 +371,21 @@ impl Shared {
     /// or is closing and has used up its tries.
     pub(crate) fn pause(&self, tries: &mut u32, error: &dyn std::fmt::Display) -> bool {
         self.pause_until(tries, error, true)
+    }
+
+    /// Repeats `read` with backoff until it succeeds; `None` when the engine stops.
+    pub(crate) fn until_read<T, E: std::fmt::Display>(
+        &self,
+        read: impl Fn() -> Result<T, E>,
+    ) -> Option<T> {
+        let mut tries = 0;
+        loop {
+            match read() {
+                Ok(found) => return Some(found),
+                Err(error) if !self.pause(&mut tries, &error) => return None,
+                Err(_) => {}
+            }
+        }
     }
 
     /// Like `pause`. `is_transient` says whether the error can end without an operator.

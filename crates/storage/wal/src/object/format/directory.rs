@@ -20,7 +20,6 @@ pub(crate) const EPOCH: usize = 12;
 /// A slice as listed in the object's directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Listed {
-    pub(crate) log: LogId,
     pub(crate) stream: StreamId,
     pub(crate) piece: Piece,
 }
@@ -51,8 +50,8 @@ pub(crate) fn encode(object: ObjectId, at: u64, slices: &[Listed], out: &mut Vec
     out.put_u32_le(crc32c::crc32c(&out[trailer..]));
 }
 
-fn encode_slice(Listed { log, stream, piece }: &Listed, out: &mut Vec<u8>) {
-    out.put_u64_le(log.0);
+fn encode_slice(Listed { stream, piece }: &Listed, out: &mut Vec<u8>) {
+    out.put_u64_le(piece.log.0);
     out.put_u64_le(stream.0);
     out.put_u64_le(piece.at);
     out.put_u64_le(piece.frames_bytes);
@@ -178,5 +177,5 @@ fn take_slice(bytes: &mut &[u8], object: ObjectId, from: u64, until: u64) -> Opt
         && index_bytes as usize >= index::HEAD + index::ROW
         && from <= at
         && end_of(&piece)? <= until;
-    fits.then_some(Listed { log, stream, piece })
+    fits.then_some(Listed { stream, piece })
 }

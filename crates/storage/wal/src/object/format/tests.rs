@@ -74,7 +74,7 @@ fn an_object_tells_what_went_in() {
     assert_eq!(directory.object, OBJECT);
     let listed: Vec<&Piece> = directory.slices.iter().map(|slice| &slice.piece).collect();
     assert_eq!(listed, pieces.iter().collect::<Vec<_>>());
-    assert_eq!(directory.slices[1].log, LogId(2));
+    assert_eq!(directory.slices[1].piece.log, LogId(2));
     let piece = &pieces[0];
     assert_eq!((piece.range.start, piece.range.end), (Offset(40), Offset(1048)));
     assert_eq!((piece.head.version, piece.head.epoch), (HeadVersion(49), Epoch(9)));

@@ -67,7 +67,7 @@ impl ObjectWriter {
             max_time: (i64::MIN, start),
             epochs: Vec::new(),
         };
-        self.slices.push(Listed { log, stream, piece });
+        self.slices.push(Listed { stream, piece });
     }
 
     /// Adds `entry`, which follows on the one before.

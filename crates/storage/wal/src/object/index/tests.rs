@@ -1,6 +1,6 @@
 //! Which piece serves an offset, and which pieces are merged.
 
-use thetis_types::{HeadVersion, OffsetRange};
+use thetis_types::{Head, HeadVersion, OffsetRange, StreamId};
 
 use super::*;
 use crate::LogId;
@@ -27,6 +27,10 @@ fn filed(number: u64, generation: u32, pieces: Vec<Arc<Piece>>) -> Arc<Filed> {
     Arc::new(Filed { number, record: IndexRecord { generation, since_ms, pieces } })
 }
 
+fn empty_index() -> Index {
+    Index::new(None, IndexHead::empty(StreamId(1)), Vec::new())
+}
+
 fn object_at(index: &Index, offset: u64) -> Option<u64> {
     index.at(Offset(offset)).map(|piece| piece.object.sequence)
 }
@@ -34,7 +38,7 @@ fn object_at(index: &Index, offset: u64) -> Option<u64> {
 #[test]
 fn the_newest_generation_answers_and_the_next_when_it_fails() {
     let parts = vec![piece(1, 0, 10, 1), piece(2, 10, 20, 1)];
-    let index = Index::absent(StreamId(1))
+    let index = empty_index()
         .filed(filed(1, 0, parts))
         .filed(filed(2, 1, vec![piece(3, 0, 20, 2)]))
         .filed(filed(3, 0, vec![piece(4, 20, 30, 1)]));
@@ -50,7 +54,7 @@ fn sources_go_when_what_took_their_place_is_old_enough_and_whole() {
     let sources = filed(1, 0, vec![piece(1, 0, 10, 1), piece(2, 10, 20, 1)]);
     let half = filed(2, 1, vec![piece(3, 0, 15, 2)]);
     let rest = filed(3, 1, vec![piece(4, 15, 20, 2)]);
-    let index = Index::absent(StreamId(1)).filed(sources).filed(half);
+    let index = empty_index().filed(sources).filed(half);
     assert_eq!(index.superseded(1_000), []);
     let index = index.filed(rest);
     assert_eq!(index.superseded(99), []);
@@ -64,7 +68,7 @@ fn sources_go_when_what_took_their_place_is_old_enough_and_whole() {
 #[test]
 fn runs_begin_at_the_trim_offset_and_end_at_gaps_and_at_the_limit() {
     let pieces = (0..7).map(|at| piece(at, at * 10, at * 10 + 10, 1)).collect();
-    let mut index = Index::absent(StreamId(1)).filed(filed(1, 0, pieces));
+    let mut index = empty_index().filed(filed(1, 0, pieces));
     index.head.start = Offset(15);
     let objects = [0, 1, 2, 3, 5].map(|sequence| ObjectId { run: 1, sequence }).into();
     let runs = index.runs(&objects, Offset(0), 2).into_iter().map(|run| (run.from.0, run.end.0));

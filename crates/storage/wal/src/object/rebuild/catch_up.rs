@@ -11,7 +11,7 @@ use thetis_types::clock::{Clock, Entropy};
 use thetis_types::{Head, Offset, StreamId, map_of, set_of};
 
 use super::chain::Chain;
-use super::{Survey, Surveyed, survey_logs};
+use super::{Survey, SurveyError, Surveyed, survey_logs};
 use crate::LogId;
 use crate::object::piece::{ObjectId, Piece};
 use crate::object::record::{self, GONE_LOGS, GoneLogs, IndexHead, IndexRecord};
@@ -27,7 +27,7 @@ pub(crate) fn catch_up(
     clock: &dyn Clock,
     entropy: &dyn Entropy,
 ) -> Result<Vec<(StreamId, Head)>, OpenError> {
-    let starts = trims::load(objects, Of::Streams).map_err(super::SurveyError::from)?.0;
+    let starts = trims::load(objects, Of::Streams, &mut Vec::new()).map_err(SurveyError::from)?;
     let starts = map_of(starts.into_values().map(|it| (it.stream, it.head)));
     let start_of = |stream| starts.get(&stream).map_or(Offset(0), |it| it.end);
     // The starts include trims that can be undone, so the records below them stay, as far as they have no gap.

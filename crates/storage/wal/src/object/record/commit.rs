@@ -6,7 +6,7 @@ use thetis_meta::{VALUE_BYTES_MAX, keyspace};
 use thetis_types::limits::OFFSET_MAX;
 use thetis_types::{Epoch, Head, HeadVersion, Offset, OffsetRange};
 
-use super::{RecordError, damaged, put_count, put_object, short, take_count, take_object};
+use super::{RecordError, check_end, damaged, put_count, put_object, take_count, take_object};
 use crate::LogId;
 use crate::object::format::varint;
 use crate::object::piece::{ObjectId, Piece};
@@ -60,10 +60,8 @@ pub(crate) fn decode(value: &Bytes) -> Result<Vec<Piece>, RecordError> {
     for _ in 0..take_count(&mut bytes, PIECE_BYTES_MIN)? {
         pieces.push(take_piece(&mut bytes, object, &mut previous)?);
     }
-    match bytes.is_empty() {
-        true => Ok(pieces),
-        false => Err(damaged("has bytes after its end")),
-    }
+    check_end(bytes)?;
+    Ok(pieces)
 }
 
 fn put_piece(out: &mut BytesMut, piece: &Piece, previous: &mut Previous) {
@@ -99,7 +97,7 @@ fn take_piece(
     object: ObjectId,
     previous: &mut Previous,
 ) -> Result<Piece, RecordError> {
-    let index_crc = bytes.try_get_u32_le().map_err(short)?;
+    let index_crc = bytes.try_get_u32_le()?;
     let log = previous.log.wrapping_add(take(bytes)?);
     let start = take_offset(bytes, Offset(0))?;
     let end = take_offset(bytes, start)?;

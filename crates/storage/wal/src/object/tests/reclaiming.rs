@@ -140,7 +140,7 @@ fn who_shares_an_object_shares_its_cost() {
     assert_eq!((much.0 + little.0, much.1 + little.1), (1_000_000, size));
     assert!(little.0 > 0 && much.0 > 4 * little.0);
 
-    wal.shared.known(LogId(2)).unwrap().forget_tail(Offset(1));
+    wal.shared.known(LogId(2)).unwrap().lock().forget_tail(Offset(1));
     two.check(0);
     one.log.trim(Offset(40));
     two.log.trim(Offset(1));
