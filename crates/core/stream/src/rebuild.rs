@@ -9,7 +9,7 @@ use thetis_types::{ColdSort, Epoch, Head, Home, Offset, OffsetRange, Profile, St
 use thetis_wal::LogId;
 use thetis_wal::object::rebuild::SurveyedLog;
 
-use crate::record::{Earlier, Lifecycle, Origin, SEGMENTS_MAX, Segment, StreamRecord};
+use crate::record::{Earlier, Origin, SEGMENTS_MAX, Segment, StreamRecord};
 use crate::store::StreamSpec;
 use crate::tables::{NEXT_ID, OPENINGS, OWN, stream_key, view_key};
 
@@ -238,17 +238,12 @@ impl LostStream {
         let home = self.spec.profile.home();
         segments.push(Segment { log, home, start: left.end, bytes: head.bytes });
         StreamRecord {
-            lifecycle: Lifecycle::Active,
-            profile: self.spec.profile,
-            durability: self.spec.durability,
-            takeovers: 0,
             trim: left.start,
-            hidden: Vec::new(),
             checkpoint: head,
             in_objects: true,
             segments,
             origin: self.origin.clone(),
-            label: self.spec.label.clone(),
+            ..self.spec.first_record(self.id)
         }
     }
 }

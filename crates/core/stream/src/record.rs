@@ -255,7 +255,6 @@ impl StreamRecord {
     pub fn decode(value: &Bytes) -> Result<StreamRecord, RecordError> {
         let (schema, payload) = STREAM.open(value)?;
         let mut bytes = &payload[..];
-        let short = |_| damaged("ends too early");
         let lifecycle = match bytes.try_get_u8().map_err(short)? {
             1 => Lifecycle::Active,
             2 => Lifecycle::Sealed,
@@ -344,8 +343,11 @@ fn damaged(what: &'static str) -> RecordError {
     RecordError::Damaged { what }
 }
 
+fn short(_: bytes::TryGetError) -> RecordError {
+    damaged("ends too early")
+}
+
 fn decode_segments(bytes: &mut &[u8]) -> Result<(bool, Vec<Segment>), RecordError> {
-    let short = |_| damaged("ends too early");
     let in_objects = match bytes.try_get_u8().map_err(short)? {
         0 => false,
         1 => true,
@@ -369,7 +371,6 @@ fn decode_segments(bytes: &mut &[u8]) -> Result<(bool, Vec<Segment>), RecordErro
 
 /// With whether an origin follows.
 fn decode_hidden(bytes: &mut &[u8]) -> Result<(Vec<Hidden>, bool), RecordError> {
-    let short = |_| damaged("ends too early");
     let mut all = Vec::new();
     for _ in 0..bytes.try_get_u8().map_err(short)? {
         let before = Offset(bytes.try_get_u64_le().map_err(short)?);
@@ -383,7 +384,6 @@ fn decode_hidden(bytes: &mut &[u8]) -> Result<(Vec<Hidden>, bool), RecordError> 
 }
 
 fn decode_origin(bytes: &mut &[u8]) -> Result<Origin, RecordError> {
-    let short = |_| damaged("ends too early");
     let stream = StreamId(bytes.try_get_u64_le().map_err(short)?);
     let count = usize::from(bytes.try_get_u16_le().map_err(short)?);
     if count > EARLIER_MAX {

@@ -3,9 +3,7 @@
 use std::ops::Range;
 
 use thetis_meta::keyspace::STREAMS;
-use thetis_meta::{
-    Condition, KeyRange, MetaError, MetaStore, Refusal, UPDATE_ATTEMPTS_MAX, contended, pages,
-};
+use thetis_meta::{KeyRange, MetaError, MetaStore, Refusal, UPDATE_ATTEMPTS_MAX, contended, pages};
 use thetis_types::StreamId;
 use thetis_types::clock::Entropy;
 
@@ -34,11 +32,8 @@ pub(crate) fn reserve(
 ) -> Result<Range<u64>, MetaError> {
     let key = NEXT_ID.key();
     for _ in 0..UPDATE_ATTEMPTS_MAX {
-        let (next, condition) = match NEXT_ID.get_versioned(meta, &key)? {
-            None => (1, Condition::Absent),
-            Some((next, version)) => (next, Condition::Version(version)),
-        };
-        let next = match next {
+        let (next, version) = NEXT_ID.get_versioned(meta, &key)?.unzip();
+        let next = match next.unwrap_or(1) {
             0 => 0,
             next => above_streams(meta, next.max(above))?,
         };
@@ -48,7 +43,7 @@ pub(crate) fn reserve(
             return Err(Refusal::Corrupt { what }.into());
         }
         let token = entropy.next_u64() | 1;
-        let write = NEXT_ID.put(key.clone(), &after).only_if(condition).with_token(token);
+        let write = NEXT_ID.put(key.clone(), &after).if_unchanged(version).with_token(token);
         if is_done(meta, None, write)? {
             return Ok(next..after);
         }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use thetis_meta::{Condition, KeyRange, MetaError, Write, pages, write_all};
+use thetis_meta::{KeyRange, MetaError, pages, write_all};
 use thetis_types::{StreamId, set_of};
 use thetis_wal::LogId;
 
@@ -75,8 +75,7 @@ impl StoreContext {
                     dead.iter().for_each(|log| engine.log(*log, stream).discard());
                 }
                 if dead.is_empty() && is_gone(stream) {
-                    let its = Condition::Version(item.stored.version);
-                    gone.push(Write::delete(item.key).only_if(its));
+                    gone.push(item.removal());
                 }
             }
             write_all(&*self.meta, gone)?;

@@ -75,14 +75,10 @@ impl View {
         while at < until {
             let held = self.copies().map(|stored| stored.held);
             let Some(piece) = plan(at, until, held, &failed) else {
-                let starts =
-                    self.copies().map(|stored| stored.held.range.start).filter(|it| *it > at);
-                let next = starts.min().unwrap_or(until);
-                return Err(failure.unwrap_or(ReadError::Missing {
-                    stream: self.stream,
-                    offset: at,
-                    next,
-                }));
+                let starts = self.copies().map(|stored| stored.held.range.start);
+                let next = starts.filter(|it| *it > at).min().unwrap_or(until);
+                let missing = ReadError::Missing { stream: self.stream, offset: at, next };
+                return Err(failure.unwrap_or(missing));
             };
             let stored = self.copies().nth(piece.index).expect("the plan names one of them");
             match ask(&*stored.log, at, piece.until) {
@@ -183,11 +179,10 @@ impl Stream {
     /// # Errors
     /// As [`Stream::read`].
     pub fn scan(&self, from: Offset, bytes_max: usize) -> Result<Read, ReadError> {
-        let read = self
-            .part_reader()
-            .read_uncounted(from, bytes_max)
-            .inspect_err(|it| self.part_reader().note_failure(from, it));
-        let read = self.part_reader().unless_moved(from, read)?;
+        let reader = self.part_reader();
+        let read = reader.read_uncounted(from, bytes_max);
+        let read = read.inspect_err(|error| reader.note_failure(from, error));
+        let read = reader.unless_moved(from, read)?;
         if let Read::Entries(entries) = &read {
             self.lane.bytes_read.fetch_add(payload_bytes(entries), Ordering::Relaxed);
         }
@@ -258,16 +253,14 @@ impl Stream {
         from: Offset,
         entries_max: usize,
     ) -> Result<Vec<EntrySummary>, ReadError> {
-        let found = self.part_reader().with_view(|view| {
+        let reader = self.part_reader();
+        let found = reader.with_view(|view| {
             let found = view.ask(from.max(view.trim), view.end, |log, at, until| {
                 view.some(log.summaries(at, until, entries_max)?, at)
             });
             Ok(found?.unwrap_or_default())
         });
-        self.part_reader().unless_moved(
-            from,
-            found.inspect_err(|error| self.part_reader().note_failure(from, error)),
-        )
+        reader.unless_moved(from, found.inspect_err(|error| reader.note_failure(from, error)))
     }
 
     /// The end and the largest timestamp of the entries that are stored together with the one at `at`, if that is known
@@ -478,12 +471,8 @@ impl PartReader<'_> {
             let read = |log: &dyn Log, at, until| view.some(log.read(at, until, bytes_max)?, at);
             let stored = view.copies().find(|stored| stored.held.range.contains(from));
             let read = || view.ask(from, end.max(Offset(from.0.saturating_add(1))), read);
-            let entries = self
-                .stream
-                .lane
-                .shared
-                .waits
-                .during_read(stored.unwrap_or(&view.open).medium(), read)?;
+            let medium = stored.unwrap_or(&view.open).medium();
+            let entries = self.stream.lane.shared.waits.during_read(medium, read)?;
             Ok(Read::Entries(entries.unwrap_or_default()))
         })
     }

@@ -47,23 +47,22 @@ fn answer(part: &Stream, request: Request) -> Result<Response, ReadError> {
         return Err(ReadError::Missing { stream, offset: from, next: until });
     }
     let until = until.min(end);
+    let (reader, times) = (part.part_reader(), part.times());
     Ok(match question {
-        Question::Entries { bytes_max } => Response::Entries(part.part_reader().entries_in(
-            from,
-            until,
-            bytes_max.min(READ_BYTES_MAX),
-        )?),
+        Question::Entries { bytes_max } => {
+            Response::Entries(reader.entries_in(from, until, bytes_max.min(READ_BYTES_MAX))?)
+        }
         Question::Headers { entries_max } => {
-            let mut headers = part.part_reader().headers_in(from, entries_max.min(HEADERS_MAX))?;
+            let mut headers = reader.headers_in(from, entries_max.min(HEADERS_MAX))?;
             headers.retain(|header| header.base_offset < until);
             Response::Headers(headers)
         }
-        Question::FirstAtTime { timestamp } => Response::Found(
-            part.times().first_at_time_in(from, until, timestamp)?.map(|at| (at, 0)),
-        ),
-        Question::MaxTime => Response::Found(part.times().max_time_in(from, until)?),
+        Question::FirstAtTime { timestamp } => {
+            Response::Found(times.first_at_time_in(from, until, timestamp)?.map(|at| (at, 0)))
+        }
+        Question::MaxTime => Response::Found(times.max_time_in(from, until)?),
         Question::EpochEnd { epoch } => {
-            let found = part.part_reader().epoch_end_in(epoch, from, until)?;
+            let found = reader.epoch_end_in(epoch, from, until)?;
             Response::Found(found.map(|(epoch, end)| (end, epoch.0.into())))
         }
         Question::Bytes => Response::Bytes(part.bytes_between(from, until)?),

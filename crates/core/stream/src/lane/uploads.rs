@@ -132,11 +132,9 @@ impl Uploads<'_> {
 
     /// How far objects have the committed records, which end at `end`.
     fn uploaded_end(self, end: Offset) -> Offset {
-        let published = self
-            .stream
-            .lane
-            .unpublished(&self.stream.lane.open.lock(), end)
-            .map(|it| it.published.offset.max(it.acknowledged));
+        let lane = &self.stream.lane;
+        let visible = |copy: &Copying| copy.published.offset.max(copy.acknowledged);
+        let published = lane.unpublished(&lane.open.lock(), end).map(visible);
         published.map_or(end, |it| it.max(self.stream.trim_offset()))
     }
 

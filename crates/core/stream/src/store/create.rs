@@ -29,6 +29,28 @@ pub struct StreamSpec {
     pub after: Head,
 }
 
+impl StreamSpec {
+    /// The record with which the stream `id` begins.
+    pub(crate) fn first_record(&self, id: StreamId) -> StreamRecord {
+        assert!(self.label.len() <= LABEL_BYTES_MAX, "label too long");
+        let Head { end: start, bytes, .. } = self.after;
+        let segment = Segment { log: LogId(id.0), home: self.profile.home(), start, bytes };
+        StreamRecord {
+            lifecycle: Lifecycle::Active,
+            profile: self.profile,
+            durability: self.durability,
+            takeovers: 0,
+            trim: start,
+            hidden: Vec::new(),
+            checkpoint: self.after,
+            in_objects: self.profile.needs_objects(),
+            segments: if start > Offset(0) { vec![segment] } else { Vec::new() },
+            origin: None,
+            label: self.label.clone(),
+        }
+    }
+}
+
 /// A stream that has its number and does not exist yet.
 #[derive(Debug)]
 pub struct NewStream {
@@ -40,7 +62,7 @@ impl NewStream {
     /// A stream whose number was assigned in metadata that is lost.
     #[must_use]
     pub fn of(id: StreamId, spec: &StreamSpec) -> NewStream {
-        new_streams(id.0, std::slice::from_ref(spec)).remove(0)
+        NewStream { id, record: spec.first_record(id) }
     }
 
     /// Its number, which no other stream ever has.
@@ -137,24 +159,6 @@ pub fn plan_elsewhere(
 }
 
 fn new_streams(first: u64, specs: &[StreamSpec]) -> Vec<NewStream> {
-    let record = |id: StreamId, spec: &StreamSpec| {
-        assert!(spec.label.len() <= LABEL_BYTES_MAX, "label too long");
-        let Head { end: start, bytes, .. } = spec.after;
-        let segment = Segment { log: LogId(id.0), home: spec.profile.home(), start, bytes };
-        StreamRecord {
-            lifecycle: Lifecycle::Active,
-            profile: spec.profile,
-            durability: spec.durability,
-            takeovers: 0,
-            trim: start,
-            hidden: Vec::new(),
-            checkpoint: spec.after,
-            in_objects: spec.profile.needs_objects(),
-            segments: if start > Offset(0) { vec![segment] } else { Vec::new() },
-            origin: None,
-            label: spec.label.clone(),
-        }
-    };
     let ids = (first..).map(StreamId);
-    ids.zip(specs).map(|(id, spec)| NewStream { id, record: record(id, spec) }).collect()
+    ids.zip(specs).map(|(id, spec)| NewStream::of(id, spec)).collect()
 }

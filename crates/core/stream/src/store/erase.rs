@@ -3,7 +3,7 @@
 //! journal.
 
 use thetis_meta::keyspace::{BACKED_UP_PARTS, STREAMS};
-use thetis_meta::{Component, Item, KeyRange, MetaError, MetaStore, delete_under, pages};
+use thetis_meta::{Component, Item, MetaError, MetaStore, delete_under, items};
 
 use crate::context::log_list::{REWRITTEN, UNCOPIED};
 use crate::record::{Lifecycle, StreamRecord};
@@ -23,8 +23,8 @@ fn is_dispensable(item: &Item) -> bool {
 /// # Errors
 /// Metadata failed.
 pub fn has_streams(meta: &dyn MetaStore) -> Result<bool, MetaError> {
-    for page in pages(meta, KeyRange::under(STREAMS.key())) {
-        if !page?.iter().all(is_dispensable) {
+    for item in items(meta, STREAMS.key()) {
+        if !is_dispensable(&item?) {
             return Ok(true);
         }
     }

@@ -116,13 +116,8 @@ impl Store {
     /// How long the oldest upload to the bucket has been due.
     #[must_use]
     pub fn upload_delay(&self) -> Duration {
-        let oldest = self
-            .parts()
-            .into_iter()
-            .filter_map(|it| it.uploads().lag())
-            .map(|lag| lag.age)
-            .max()
-            .unwrap_or_default();
+        let lags = self.parts().into_iter().filter_map(|it| it.uploads().lag());
+        let oldest = lags.map(|lag| lag.age).max().unwrap_or_default();
         oldest.saturating_sub(self.shared.limits.materializing.step_age)
     }
 

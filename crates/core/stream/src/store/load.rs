@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use thetis_meta::keyspace::STREAMS;
-use thetis_meta::{Condition, Item, KeyRange, PAGE_ITEMS_MAX, Write, delete_under, write_all};
+use thetis_meta::{Item, KeyRange, PAGE_ITEMS_MAX, Write, delete_under, write_all};
 use thetis_types::clock::EverySecond;
 use thetis_types::{StreamId, set_of};
 
@@ -76,10 +76,8 @@ impl Store {
             return Err(StreamError::Refused { stream: id, why: Refusal::Withheld });
         }
         if self.shared.engines.lacks_bookkeeper(record.profile) {
-            return Err(StreamError::Refused {
-                stream: id,
-                why: Refusal::NoBookKeeper { profile: record.profile },
-            });
+            let why = Refusal::NoBookKeeper { profile: record.profile };
+            return Err(StreamError::Refused { stream: id, why });
         }
         let mut unloaded = self.unloaded.lock();
         // A stream that another node created has no logs here.
@@ -143,10 +141,8 @@ impl Store {
             if record.lifecycle != Lifecycle::Deleting {
                 if self.shared.engines.lacks_bookkeeper(record.profile) {
                     let detail = "it is in BookKeeper; set bookkeeper.url again".to_owned();
-                    return Err(OpenError::Record {
-                        what: format!("{id} ({})", record.label),
-                        detail,
-                    });
+                    let what = format!("{id} ({})", record.label);
+                    return Err(OpenError::Record { what, detail });
                 }
                 if self.shared.waits_for_journal(id) {
                     let stream = recover(&self.shared, id, &record, &mut unloaded.logs);
@@ -155,8 +151,7 @@ impl Store {
                     self.load_one(id, &record, unloaded);
                 }
             } else if is_forgotten(&self.shared, id, &record, &mut unloaded.logs) {
-                let its = Condition::Version(item.stored.version);
-                gone.push(Write::delete(item.key).only_if(its));
+                gone.push(item.removal());
             } else {
                 self.deletions.tombstones.note(&self.shared, id, &record);
                 report.deleting += 1;

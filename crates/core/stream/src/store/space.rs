@@ -66,11 +66,8 @@ impl Store {
         let Some(space) = self.shared.engines.get(Home::Journal).map(|it| it.space()) else {
             return 0;
         };
-        space
-            .reserve_bytes
-            .saturating_mul(reserves)
-            .saturating_add(more)
-            .saturating_sub(space.free_bytes)
+        let wanted = space.reserve_bytes.saturating_mul(reserves).saturating_add(more);
+        wanted.saturating_sub(space.free_bytes)
     }
 
     /// The free bytes of that disk.

@@ -41,10 +41,7 @@ impl Store {
             if end <= stream.trim_offset() {
                 continue;
             }
-            let last = stream
-                .summaries(Offset(end.0 - 1), 1)
-                .ok()
-                .and_then(|headers| headers.last().copied());
+            let last = stream.summaries(Offset(end.0 - 1), 1).unwrap_or_default().pop();
             let date =
                 last.map(|header| header.max_timestamp).filter(|date| (0..=now).contains(date));
             newest = newest.max(date);
