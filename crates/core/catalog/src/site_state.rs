@@ -7,17 +7,21 @@ use serde_json::{Map, Value};
 
 use crate::{HookError, Topic, TopicId};
 
-/// A part of what a protocol keeps for a topic beside its records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SitePart {
-    /// What is kept under the topic's name. It is imported before the topic or a new partition exists.
-    Policies,
-    /// What the topic's records need to be decoded.
-    Schemas,
-    /// An object with a field for each partition that the node leads, named by its index.
-    Subscriptions,
-    /// Sentences about what those partitions have that no link copies.
-    Remarks,
+thetis_types::named_enum! {
+    /// A part of what a protocol keeps for a topic beside its records.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum SitePart {
+        /// What is kept under the topic's name. It is imported before the topic or a new partition exists.
+        Policies = "thetis.site.policies",
+        /// What the topic's records need to be decoded.
+        Schemas = "thetis.site.schemas",
+        /// An object with a field for each partition that the node leads, named by its index.
+        Subscriptions = "thetis.site.subscriptions",
+        /// Sentences about what those partitions have that no link copies.
+        Remarks = "thetis.site.remarks",
+    }
+    /// The name by which another site asks for it.
+    pub fn key;
 }
 
 /// [`SitePart::Policies`].
@@ -29,23 +33,6 @@ pub struct SitePolicies {
     pub namespace: Option<Map<String, Value>>,
     /// Its own, with the ledgers of its message ids.
     pub topic: Map<String, Value>,
-}
-
-impl SitePart {
-    /// All of them.
-    pub const ALL: [SitePart; 4] =
-        [SitePart::Policies, SitePart::Schemas, SitePart::Subscriptions, SitePart::Remarks];
-
-    /// The name by which another site asks for it.
-    #[must_use]
-    pub fn key(self) -> &'static str {
-        match self {
-            SitePart::Policies => "thetis.site.policies",
-            SitePart::Schemas => "thetis.site.schemas",
-            SitePart::Subscriptions => "thetis.site.subscriptions",
-            SitePart::Remarks => "thetis.site.remarks",
-        }
-    }
 }
 
 /// A protocol whose state a second site needs (docs/formats/links.md). It reads and writes; the link decides. A *space* is a
