@@ -41,11 +41,8 @@ struct Request {
 
 impl Request {
     fn key(&self) -> Key {
-        keyspace::CLOSING_TOPICS
-            .key()
-            .text(&self.name)
-            .bytes(self.topic.0.as_bytes())
-            .number(self.stream.0)
+        let by_name = keyspace::CLOSING_TOPICS.key().text(&self.name);
+        by_name.bytes(self.topic.0.as_bytes()).number(self.stream.0)
     }
 
     fn at(key: &Key) -> Result<Request, CatalogError> {

@@ -163,10 +163,8 @@ impl Deletions {
         }
         let mut written = self.registry.environment().write_all(writes).into_iter();
         // Another node may have deleted them first, with another default.
-        let known = self
-            .registry
-            .read_kept_of(&named)
-            .map_err(|error| MetaError::Unknown { cause: Arc::new(error) });
+        let known = self.registry.read_kept_of(&named);
+        let known = known.map_err(|error| MetaError::Unknown { cause: Arc::new(error) });
         let mut next = || written.next().expect("one outcome for each write");
         let mut unfinished = Vec::new();
         let outcomes = topics.into_iter().map(|topic| {
@@ -307,12 +305,8 @@ impl Deletions {
         let mut claim = Claim::new(self);
         let mut claimed = Vec::new();
         let now_ms = self.registry.environment().clock.wall_ms();
-        let deleted = set_of(
-            found
-                .iter()
-                .filter(|it| it.record.after.is_none())
-                .map(|it| it.record.topic.name.clone()),
-        );
+        let plain = found.iter().filter(|it| it.record.after.is_none());
+        let deleted = set_of(plain.map(|it| it.record.topic.name.clone()));
         // What is under the name belongs to a topic that the restore has replaced, until that has saved it.
         let waits = |it: &DeletionRecord| {
             it.after == Some(After::Restore)

@@ -239,12 +239,8 @@ impl Losses {
     /// Metadata failed.
     pub fn recent(&self, topic: Option<&str>) -> Result<Vec<(String, Loss)>, MetaError> {
         let mut all = Vec::new();
-        self.each_loss_record(
-            topic.map_or(LOSSES.key(), |it| LOSSES.key().text(it)),
-            |_, recent| {
-                all.extend(recent);
-            },
-        )?;
+        let under = topic.map_or(LOSSES.key(), |it| LOSSES.key().text(it));
+        self.each_loss_record(under, |_, recent| all.extend(recent))?;
         Ok(all)
     }
 

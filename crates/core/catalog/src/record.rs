@@ -146,6 +146,11 @@ impl TopicRecord {
             .collect())
     }
 
+    /// Its streams by partition.
+    pub(crate) fn stream_ids(&self) -> impl Iterator<Item = StreamId> {
+        self.partitions.iter().copied().map(StreamId)
+    }
+
     /// Writes the records of `topics` into `meta`, which has none yet.
     ///
     /// # Errors

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use thetis_meta::{BATCH_WRITES_MAX, Key, KeyRange, MetaError, keyspace};
-use thetis_stream::{Medium, Read, Stream};
+use thetis_stream::{Medium, Read, Store, Stream};
 use thetis_types::sync::Mutex;
 use thetis_types::{Offset, jobs};
 
@@ -153,11 +153,8 @@ impl Trimmer {
             self.policies(&hooks)?.rule(topic).map_or(Retention::FOREVER, |it| it.retention);
         for stream in streams {
             // Retention leaves a compacted view alone.
-            if self
-                .registry
-                .compacted_view(stream)?
-                .is_some_and(|it| !it.hidden_trims().list().is_empty())
-            {
+            let view = self.registry.compacted_view(stream)?;
+            if view.is_some_and(|it| !it.hidden_trims().list().is_empty()) {
                 return Ok(false);
             }
             if stream.hidden_trims().list().is_empty() {
@@ -326,11 +323,8 @@ impl Trimmer {
 
     /// Whether the disks of `stream` can take so many more bytes without being short of space.
     pub(crate) fn has_room(&self, stream: &Stream, bytes: u64) -> bool {
-        !is_on_disk(stream)
-            || self
-                .registry
-                .store_of(stream.id())
-                .is_none_or(|it| it.lacking_bytes(SHORT_RESERVES, bytes) == 0)
+        let has_room = |store: Arc<Store>| store.lacking_bytes(SHORT_RESERVES, bytes) == 0;
+        !is_on_disk(stream) || self.registry.store_of(stream.id()).is_none_or(has_room)
     }
 }
 
@@ -468,12 +462,8 @@ impl Policies<'_> {
                 && slack::can_wait(topic, it, rule.retention).unwrap_or(false)
                 && !trimmer.is_short_of_space(it)
         };
-        let trims = Vec::from_iter(
-            topic
-                .here()
-                .filter(|it| is_chosen(it) && jobs::advance() && !waits(it))
-                .filter_map(trim),
-        );
+        let chosen = topic.here().filter(|it| is_chosen(it) && jobs::advance() && !waits(it));
+        let trims = Vec::from_iter(chosen.filter_map(trim));
         (!trims.is_empty()).then_some(Plan { topic, rule, trims })
     }
 

@@ -118,11 +118,8 @@ impl Arrivals {
             return Ok(topic.record().partitions);
         }
         self.registry.read_kept_of(&[(&known.name, known.topic)])?;
-        Ok(self
-            .registry
-            .kept_topic(&known.name, known.topic)
-            .map(|it| it.topic.partitions.clone())
-            .unwrap_or_default())
+        let kept = self.registry.kept_topic(&known.name, known.topic);
+        Ok(kept.map(|it| it.topic.partitions.clone()).unwrap_or_default())
     }
 
     /// [`Arrivals::apply_places`], if there is anything to do.
@@ -176,11 +173,8 @@ impl Arrivals {
             if planted("move: any node removes a place")
                 && self.registry.get_by_id(known.topic).is_none()
             {
-                let _ = self
-                    .registry
-                    .environment()
-                    .meta
-                    .write(Write::delete(place_key(known.topic, *stream)));
+                let removal = Write::delete(place_key(known.topic, *stream));
+                let _ = self.registry.environment().meta.write(removal);
             }
             let part = known.place.part;
             let store = store.filter(|store| store.get(part).is_none() && !store.is_withheld(part));
@@ -189,11 +183,10 @@ impl Arrivals {
         let Some((_, first, _)) = arrivals.first() else { return Ok(()) };
         // SUBTLE: read after the places. A deletion that this misses finds them, and waits for this shard.
         let bound = match planted("move: the target does not reread the topic") {
-            true => self
-                .registry
-                .get_by_id(first.topic)
-                .map(|it| it.record().partitions)
-                .unwrap_or_default(),
+            true => {
+                let known = self.registry.get_by_id(first.topic);
+                known.map(|it| it.record().partitions).unwrap_or_default()
+            }
             false => self.streams_now(first)?,
         };
         let mut outcome = Ok(());

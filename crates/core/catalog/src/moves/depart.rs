@@ -87,10 +87,8 @@ impl Moves {
         let hooks = self.hooks.all();
         let is_here = |name: &&String| hooks.iter().any(|hooks| hooks.name() == *name);
         if let Some(name) = self.hooks.protocols()?.iter().find(|name| !is_here(name)) {
-            return Err(CatalogError::not_moved(
-                true,
-                format!("{name} has not started on its leader"),
-            ));
+            let why = format!("{name} has not started on its leader");
+            return Err(CatalogError::not_moved(true, why));
         }
         let entropy = &*self.registry.environment().entropy;
         let parts =
@@ -119,11 +117,8 @@ impl Moves {
         };
         invariants::check_continued(&self.registry.shards, stream, stored.place.first_offset)?;
         for (departure, next) in departures.iter().zip(&stored.next) {
-            invariants::check_continued(
-                &self.registry.shards,
-                departure.stream(),
-                next.record.checkpoint.end,
-            )?;
+            let start = next.record.checkpoint.end;
+            invariants::check_continued(&self.registry.shards, departure.stream(), start)?;
         }
         let write = Write::put(stored.key(), stored.encode());
         Ok(Commit { stored, write, departures, may_have_happened: false })
@@ -240,8 +235,7 @@ impl Moves {
     ) -> Result<(), CatalogError> {
         let (meta, key) = (&self.registry.environment().meta, place_key(topic.id, stream.id()));
         let found = meta.get(&key)?;
-        let condition =
-            found.as_ref().map_or(Condition::Absent, |it| Condition::Version(it.version));
+        let version = found.as_ref().map(|it| it.version);
         let found = found.map(|it| StoredPlace::decode(&key, &it.value)).transpose()?;
         let mut stored = found.unwrap_or_else(|| StoredPlace {
             stream: stream.id(),
@@ -259,7 +253,7 @@ impl Moves {
         stored.place.replicas.clone_from(&request.replicas);
         stored.place.drains = request.drains && stored.place.moves > 0;
         if stored.place != before {
-            let write = Write { guard, ..Write::put(key, stored.encode()).only_if(condition) };
+            let write = Write { guard, ..Write::put(key, stored.encode()).if_unchanged(version) };
             self.arrivals.learn(&stored, meta.write(write)?.done().ok_or_else(contended)?);
         }
         self.arrivals.apply_due_places()

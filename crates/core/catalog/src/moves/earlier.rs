@@ -86,11 +86,8 @@ impl EarlierParts {
     }
 
     fn needed_by(&self, known: &Known) -> Result<Option<Vec<Earlier>>, CatalogError> {
-        Ok(earlier_parts(
-            &self.registry.environment().meta_of(known.place.shard()),
-            known.place.part,
-            known.view.is_some(),
-        )?)
+        let meta = self.registry.environment().meta_of(known.place.shard());
+        Ok(earlier_parts(&meta, known.place.part, known.view.is_some())?)
     }
 
     /// The offset up to which `stream` reads a `part` that it has left: 0 if it needs neither the part nor its view. `None`
@@ -274,12 +271,8 @@ impl EarlierParts {
         {
             return None;
         }
-        let limit = self
-            .hooks
-            .all()
-            .iter()
-            .filter_map(|it| it.drain_rate_max(topic.as_ref()?, stream))
-            .min();
+        let hooks = self.hooks.all();
+        let limit = hooks.iter().filter_map(|it| it.drain_rate_max(topic.as_ref()?, stream)).min();
         let own = self.drain_bytes_per_second.load(Ordering::Relaxed);
         match (queue, limit) {
             (Drains::Unthrottled, None) => Some(own),

@@ -113,10 +113,8 @@ impl Handovers {
             let key = part_key(stream.id(), next).text(protocol).number(count as u64);
             let mut pieces = bytes.chunks(PIECE_BYTES);
             writes.extend((0..count as u64).map(|index| {
-                Write::put(
-                    key.clone().number(index),
-                    keyspace::HANDOVERS.envelope.seal(pieces.next().unwrap_or_default()),
-                )
+                let piece = keyspace::HANDOVERS.envelope.seal(pieces.next().unwrap_or_default());
+                Write::put(key.clone().number(index), piece)
             }));
         }
         if planted("move: the write of a handover is repeated") {

@@ -155,12 +155,8 @@ impl Moves {
     /// of the first shard does this.
     fn forward_stranded(&self) -> Result<(), CatalogError> {
         let view = self.registry.view();
-        if view
-            .shards
-            .keys()
-            .next()
-            .is_none_or(|first| self.registry.shards.store(*first).is_none())
-        {
+        let first = view.shards.keys().next();
+        if first.is_none_or(|first| self.registry.shards.store(*first).is_none()) {
             return Ok(());
         }
         let mut from = ShardId(0);
@@ -204,11 +200,8 @@ impl Moves {
             let put = Write::put(key, found.item.stored.value.clone()).only_if(Condition::Absent);
             let is_done = (place.shard(), &place.replicas) == (request.to, &request.replicas)
                 && (place.drains || !request.drains);
-            return Ok((!is_done)
-                .then_some(put)
-                .into_iter()
-                .chain([found.item.removal()])
-                .collect());
+            let put = (!is_done).then_some(put);
+            return Ok(put.into_iter().chain([found.item.removal()]).collect());
         }
         let Err(error) = self.move_requested(*stream, request) else {
             return Ok(vec![found.item.removal()]);

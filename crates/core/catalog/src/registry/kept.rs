@@ -53,12 +53,7 @@ impl Registry {
     }
 
     pub(crate) fn kept_streams(&self) -> Vec<StreamId> {
-        self.kept_topics()
-            .iter()
-            .flat_map(|it| &it.topic.partitions)
-            .copied()
-            .map(StreamId)
-            .collect()
+        self.kept_topics().iter().flat_map(|it| it.topic.stream_ids()).collect()
     }
 
     /// Whether a stream is that of a topic which is kept, or was and is restored.
@@ -119,8 +114,7 @@ impl Registry {
             if let Err(error) = self.delete_views(&purged.topic.partitions) {
                 tracing::debug!(%error, "views are left for compaction to delete");
             }
-            self.shards
-                .abandon(&Vec::from_iter(purged.topic.partitions.iter().copied().map(StreamId)));
+            self.shards.abandon(&Vec::from_iter(purged.topic.stream_ids()));
             // Compaction then looks for views that have lost their partition.
             self.topics.write().note_change(&purged.topic.name);
             topic.into_iter().for_each(|it| self.notify(&Change::Deleted(Arc::new(it))));
@@ -135,11 +129,9 @@ impl Registry {
         for store in
             self.stores().iter().filter(|store| parts.iter().any(|it| store.get(*it).is_some()))
         {
-            store
-                .viewed()?
-                .into_iter()
-                .filter(|it| parts.contains(it))
-                .try_for_each(|it| store.delete_view(it))?;
+            for part in store.viewed()?.into_iter().filter(|it| parts.contains(it)) {
+                store.delete_view(part)?;
+            }
         }
         Ok(())
     }

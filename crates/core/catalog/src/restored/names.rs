@@ -51,12 +51,8 @@ impl Differences {
     pub(super) fn of(registry: &Registry, store: &Store) -> Differences {
         let Engines { journal, bookkeeper, .. } = store.engines();
         // The local journal may be unused.
-        let noted = journal
-            .iter()
-            .chain(bookkeeper)
-            .map(|it| it.names())
-            .max_by_key(Vec::len)
-            .unwrap_or_default();
+        let noted = journal.iter().chain(bookkeeper).map(|it| it.names());
+        let noted = noted.max_by_key(Vec::len).unwrap_or_default();
         let mut ids = map_of(noted.iter().map(|it| (it.name, None)));
         for topic in registry.topics.read().iter() {
             ids.entry(hash(topic.name.as_bytes())).and_modify(|id| *id = Some(topic.id));
@@ -90,10 +86,8 @@ impl Differences {
         let others = (self.is_incomplete && has_unknown_records).then_some(&EVERY_NAME);
         let no_growth = has_unknown_records.then(|| Write::put(unknown_logs_key(), ""));
         let reserve = |name: &u64| Write::put(reserved_prefix().number(*name), "");
-        write_all(
-            &*registry.environment().meta,
-            self.missing.iter().chain(others).map(reserve).chain(no_growth).collect(),
-        )?;
+        let writes = self.missing.iter().chain(others).map(reserve).chain(no_growth);
+        write_all(&*registry.environment().meta, writes.collect())?;
         let replaced = self.replaced.iter().filter(|_| has_unknown_records);
         for topic in replaced.filter_map(|it| registry.get_by_id(*it)) {
             for stream in

@@ -107,10 +107,8 @@ impl GracePeriods {
 
     /// Writes the record again if it is unchanged, so that a restore or a purge that has begun earlier fails.
     pub(crate) fn take_over(&self, kept: &KeptTopic) -> Result<Guard, CatalogError> {
-        let version = self
-            .registry
-            .environment()
-            .write_one(kept.put().only_if(Condition::Version(kept.version)), &kept.topic.name)?;
+        let put = kept.put().only_if(Condition::Version(kept.version));
+        let version = self.registry.environment().write_one(put, &kept.topic.name)?;
         Ok(Guard { key: kept.key(), version })
     }
 

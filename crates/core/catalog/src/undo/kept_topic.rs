@@ -99,10 +99,8 @@ impl KeptTopic {
     ) -> Result<(), MetaError> {
         for keys in keys.chunks(PAGE_ITEMS_MAX) {
             let put = |(key, stored): (&Key, Option<Versioned>)| {
-                Some(
-                    Write::put(self.state_key("keys").bytes(key.as_bytes()), stored?.value)
-                        .guarded_by(guard.clone()),
-                )
+                let put = Write::put(self.state_key("keys").bytes(key.as_bytes()), stored?.value);
+                Some(put.guarded_by(guard.clone()))
             };
             write_all(meta, keys.iter().zip(meta.get_all(keys)?).filter_map(put).collect())?;
         }

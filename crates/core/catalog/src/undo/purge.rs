@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use thetis_meta::{Condition, Write, delete_under, write_all};
 use thetis_stream::{Store, Stream};
-use thetis_types::{ColdSort, Offset, ShardId, StreamId, jobs};
+use thetis_types::{ColdSort, Offset, ShardId, jobs};
 
 use crate::deletion::{After, DeletionRecord};
-use crate::record::TOPICS;
+use crate::record::{TOPICS, topic_key};
 use crate::retain::{SHORT_RESERVES, is_on_disk};
 use crate::topics::bytes_of;
 use crate::undo::kept_topic::states_key;
@@ -43,13 +43,12 @@ impl Undo {
     /// It was restored or changed since `kept` was read, or metadata failed.
     pub fn purge(&self, kept: &KeptTopic) -> Result<(), CatalogError> {
         let (name, meta) = (&kept.topic.name, &*self.registry.environment().meta);
-        let check_deleted =
-            || match self.registry.environment().meta.get(&crate::record::topic_key(name))? {
-                Some(it) if TOPICS.decode(&it.value)?.id == kept.topic.id => {
-                    Err(CatalogError::Exists { name: name.clone() })
-                }
-                _ => Ok(()),
-            };
+        let check_deleted = || match meta.get(&topic_key(name))? {
+            Some(it) if TOPICS.decode(&it.value)?.id == kept.topic.id => {
+                Err(CatalogError::Exists { name: name.clone() })
+            }
+            _ => Ok(()),
+        };
         check_deleted()?;
         let guard = self.grace_periods.take_over(&KeptTopic { until_ms: 0, ..kept.clone() })?;
         // SUBTLE: again. A restore may have finished just before, and none can from now on.
@@ -67,12 +66,8 @@ impl Undo {
             after,
         };
         let put = (!record.pending.is_empty()).then(|| record.put().guarded_by(guard.clone()));
-        write_all(
-            meta,
-            put.into_iter()
-                .chain([Write::delete(guard.key).only_if(Condition::Version(guard.version))])
-                .collect(),
-        )?;
+        let removal = Write::delete(guard.key).only_if(Condition::Version(guard.version));
+        write_all(meta, put.into_iter().chain([removal]).collect())?;
         let _act = self.registry.acts.lock();
         self.registry.read_kept_of(&[(name, kept.topic.id)])
     }
@@ -98,39 +93,30 @@ impl Undo {
         let (mut partitions, mut bytes) = (0, 0);
         for kept in self.registry.kept_topics().iter().rev().take_while(|_| jobs::advance()) {
             let topic = &kept.topic;
-            let (count, size) = (
-                topic.partitions.len(),
-                bytes_of(&topic.name, topic.partitions.len(), &topic.configs),
-            );
+            let count = topic.partitions.len();
+            let size = bytes_of(&topic.name, count, &topic.configs);
             let fits =
                 self.registry.check_total(&topic.name, partitions + count, bytes + size).is_ok();
             if fits {
                 (partitions, bytes) = (partitions + count, bytes + size);
             }
-            let Some(store) =
-                topic.partitions.first().and_then(|it| self.registry.store_of(StreamId(*it)))
-            else {
-                continue;
-            };
+            let store = topic.stream_ids().next().and_then(|it| self.registry.store_of(it));
+            let Some(store) = store else { continue };
             let is_early = kept.until_ms > store.believed_ms();
             if (!is_early || !fits) && store.restore_hold().allows_deletion() {
-                self.purge_unasked(
-                    kept,
-                    is_early.then_some("there is no room for more partitions"),
-                );
+                let why = is_early.then_some("there is no room for more partitions");
+                self.purge_unasked(kept, why);
             }
         }
         for store in self.registry.stores() {
             let now_ms = store.believed_ms();
-            let expired = |it: Stream| {
-                Some((
-                    it.hidden_trims().list().iter().rfind(|step| step.until_ms <= now_ms)?.before,
-                    it,
-                ))
+            let expired = |stream: Stream| {
+                let step =
+                    stream.hidden_trims().list().into_iter().rfind(|it| it.until_ms <= now_ms);
+                Some((step?.before, stream))
             };
-            for (before, stream) in
-                store.parts().into_iter().filter_map(expired).take_while(|_| jobs::advance())
-            {
+            let expired = store.parts().into_iter().filter_map(expired);
+            for (before, stream) in expired.take_while(|_| jobs::advance()) {
                 purge_or_report(&stream, before);
             }
         }
@@ -176,21 +162,15 @@ impl Undo {
         let mut freed = 0;
         for kept in self.registry.kept_topics() {
             let all = &kept.topic.partitions;
-            let here =
-                Vec::from_iter(all.iter().filter_map(|it| {
-                    store.get(self.registry.shards.places.part_of(StreamId(*it)))
-                }));
+            let parts = kept.topic.stream_ids().map(|it| self.registry.shards.places.part_of(it));
+            let here = Vec::from_iter(parts.filter_map(|it| store.get(it)));
             if freed >= wanted_bytes || (here.is_empty() && !is_urgent) {
                 break;
             }
             let views =
                 Vec::from_iter(here.iter().filter_map(|it| self.registry.compacted_view(it).ok()?));
-            let bytes: u64 = here
-                .iter()
-                .chain(&views)
-                .filter(|it| is_on_disk(it))
-                .filter_map(|it| it.readable_bytes().ok())
-                .sum();
+            let on_disk = here.iter().chain(&views).filter(|it| is_on_disk(it));
+            let bytes: u64 = on_disk.filter_map(|it| it.readable_bytes().ok()).sum();
             if bytes > 0 {
                 self.purge_unasked(&kept, Some("a disk is short of space"));
                 freed += bytes * (all.len() / here.len()).min(crate::REPLICAS_MAX) as u64;
@@ -203,11 +183,10 @@ impl Undo {
 /// Returns their bytes.
 fn purge_oldest_records(store: &Store, wanted_bytes: u64) -> u64 {
     let parts = store.parts();
-    let mut steps = Vec::from_iter(
-        parts
-            .iter()
-            .flat_map(|it| it.hidden_trims().list().into_iter().map(move |step| (step, it))),
-    );
+    let mut steps = Vec::new();
+    for part in &parts {
+        steps.extend(part.hidden_trims().list().into_iter().map(|step| (step, part)));
+    }
     steps.cold_sort_by_key(|(step, _)| step.until_ms);
     let mut freed = 0;
     for (step, stream) in steps.into_iter().filter(|it| is_on_disk(it.1)) {

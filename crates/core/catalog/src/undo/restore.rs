@@ -13,7 +13,7 @@ use std::time::Duration;
 use thetis_meta::{
     Component, Condition, Guard, Item, Key, Write, delete_under, keyspace, write_all,
 };
-use thetis_types::thread;
+use thetis_types::retry::retry_while;
 
 use crate::config::LINK;
 use crate::delete::Claim;
@@ -48,13 +48,10 @@ impl KeptTopic {
 }
 
 fn with_retries(step: impl Fn() -> Result<(), CatalogError>) -> Result<(), CatalogError> {
-    for _ in 1..TRIES_MAX {
-        match step() {
-            Err(CatalogError::NotRestored { .. }) => thread::sleep(TRY_PAUSE),
-            done => return done,
-        }
-    }
-    step()
+    let mut retries = 1..TRIES_MAX;
+    retry_while(TRY_PAUSE, step, |error| {
+        matches!(error, CatalogError::NotRestored { .. }) && retries.next().is_some()
+    })
 }
 
 impl Undo {
@@ -69,23 +66,17 @@ impl Undo {
             _ if kept.until_ms == 0 => return Err(kept.refusal("it is being purged")),
             Some(successor) if how.replaces => successor.check_unprotected("replaced")?,
             Some(_) => return Err(kept.refusal(NAME_TAKEN)),
-            None => self.registry.check_total(
-                &name,
-                partitions.len(),
-                bytes_of(&name, partitions.len(), &configs),
-            )?,
+            None => {
+                let bytes = bytes_of(&name, partitions.len(), &configs);
+                self.registry.check_total(&name, partitions.len(), bytes)?;
+            }
         }
         let now = self.grace_periods.acls(&name);
-        let added = now
-            .iter()
-            .filter(|(acl, allows)| **allows && !kept.acls.contains_key(*acl))
-            .map(|it| (it.0, "added"));
-        let removed = kept
-            .acls
-            .iter()
-            .filter(|(acl, allows)| !**allows && !now.contains_key(*acl))
-            .map(|it| (it.0, "removed"));
-        if let Some((acl, change)) = added.chain(removed).next().filter(|_| !how.accepts_acls) {
+        let added = now.iter().filter(|(acl, allows)| **allows && !kept.acls.contains_key(*acl));
+        let removed = kept.acls.iter().filter(|(acl, allows)| !**allows && !now.contains_key(*acl));
+        let mut changes =
+            added.map(|it| (it.0, "added")).chain(removed.map(|it| (it.0, "removed")));
+        if let Some((acl, change)) = changes.next().filter(|_| !how.accepts_acls) {
             return Err(kept.refusal(format_args!("the ACL ({acl}) was {change} since the deletion, and that would open the old records; undo it, or add --accept-acls")));
         }
         let hooks = self.hooks.all();
@@ -96,11 +87,8 @@ impl Undo {
                 "this node has no Kafka server to restore its groups' offsets; ask one that has",
             ));
         }
-        let count = if segments.is_empty() {
-            u32::try_from(partitions.len()).unwrap_or(u32::MAX)
-        } else {
-            1
-        };
+        let count = if segments.is_empty() { partitions.len() } else { 1 };
+        let count = u32::try_from(count).unwrap_or(u32::MAX);
         let spec = TopicSpec { name, partitions: count, format, configs };
         self.registry.check_no_clash(&spec)?;
         let colliding =
@@ -181,16 +169,10 @@ impl Undo {
         }
         let _act = self.registry.acts.lock();
         // A record that names a missing stream would keep the node from starting.
-        Topic::new(
-            kept.topic.clone(),
-            kept.version,
-            &self.registry.shards,
-            &self.registry.defaults(),
-        )?;
-        let written = self.registry.environment().write_one(
-            self.registry.put(&record, Condition::Absent).guarded_by(guard.clone()),
-            name,
-        );
+        let defaults = self.registry.defaults();
+        Topic::new(kept.topic.clone(), kept.version, &self.registry.shards, &defaults)?;
+        let put = self.registry.put(&record, Condition::Absent).guarded_by(guard.clone());
+        let written = self.registry.environment().write_one(put, name);
         match self.registry.reread(name)? {
             Some(topic) if topic.id == kept.topic.id => {
                 self.registry.publish([(topic.id, Some(topic.record()))]);
@@ -216,12 +198,8 @@ impl Undo {
             let odd = || CatalogError::Record { detail: format!("{} names no key", item.key) };
             Ok((key.ok_or_else(odd)?, item.stored.value))
         };
-        self.registry
-            .environment()
-            .read_under(kept.state_key("keys"))?
-            .into_iter()
-            .map(original)
-            .collect()
+        let saved = self.registry.environment().read_under(kept.state_key("keys"))?;
+        saved.into_iter().map(original).collect()
     }
 
     /// Waits until the deleted topics of this name are closed, and have saved their state.

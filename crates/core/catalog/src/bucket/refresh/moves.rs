@@ -3,7 +3,7 @@
 
 use thetis_meta::{Condition, MetaStore, Write, keyspace};
 use thetis_stream::rebuild::view_record;
-use thetis_types::{StreamId, set_of};
+use thetis_types::set_of;
 
 use super::{Failure, in_shard_of};
 use crate::bucket::kept::{self, Records};
@@ -30,7 +30,7 @@ pub(super) fn check_shards(
     places: &[StoredPlace],
     meta: &dyn MetaStore,
 ) -> Result<(), Failure> {
-    let first_parts = topics.iter().flat_map(|it| &it.partitions).copied().map(StreamId);
+    let first_parts = topics.iter().flat_map(TopicRecord::stream_ids);
     let later_parts = places
         .iter()
         .flat_map(|it| &it.next)
