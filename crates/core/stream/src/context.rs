@@ -22,10 +22,10 @@ use crate::error::{Refusal, StreamError};
 use crate::materialize::{Agenda, Materializing};
 use crate::record::StreamRecord;
 use crate::tables::{is_done, read_record, stream_key};
-use arrivals::Arrivals;
+use arrivals::ArrivalMarks;
 use calendar::TrustedTime;
 use ids::reserve;
-use outcomes::Outcomes;
+use outcomes::AppendOutcomes;
 use restore_hold::RestoreHold;
 
 pub(crate) mod arrivals;
@@ -88,14 +88,14 @@ pub(crate) struct StoreContext {
     pub(crate) limits: Limits,
     /// When the materializer copies each lagging stream to objects.
     pub(crate) agenda: Arc<Agenda>,
-    pub(crate) outcomes: Outcomes,
-    pub(crate) waits: waits::Waits,
+    pub(crate) outcomes: AppendOutcomes,
+    pub(crate) waits: waits::ClientWaits,
     pub(crate) backed_up: backed_up::BackedUp,
     pub(crate) restore_hold: RestoreHold,
     /// How earlier parts of streams are reached.
     pub(crate) calls: SharedCalls,
     pub(crate) time: TrustedTime,
-    pub(crate) arrivals: Arrivals,
+    pub(crate) arrivals: ArrivalMarks,
     /// Set if the journal is out of reach: the parts that needed it when the store opened.
     pub(crate) waiting: OnceLock<BTreeSet<StreamId>>,
     /// See [`crate::Store::watch_replicas`].

@@ -12,7 +12,7 @@ use thetis_wal::{
     Then,
 };
 
-use wire::{Question, Request, Response};
+use wire::{RangeQuery, Request, Response};
 
 /// The transport to the leaders of other shards.
 pub trait ShardCalls: Send + Sync {
@@ -66,17 +66,17 @@ impl EarlierLog {
         ReadError::Io { stream: self.stream, offset, detail }
     }
 
-    /// Sends `question` and converts the response with `take`.
+    /// Sends `query` and converts the response with `take`.
     fn ask<T>(
         &self,
         from: Offset,
         until: Offset,
-        question: Question,
+        query: RangeQuery,
         take: impl FnOnce(Response) -> Option<T>,
     ) -> Result<T, ReadError> {
         let calls = self.calls.get();
         let calls = calls.ok_or_else(|| self.unavailable(from, "read them through the cluster"))?;
-        let request = Request { part: self.part, from, until, question };
+        let request = Request { part: self.part, from, until, query };
         let response = calls.call(self.part.shard(), &request.encode());
         let response = response.map_err(|error| self.unavailable(from, &error.to_string()))?;
         let odd = || self.unavailable(from, "the response cannot be understood");
@@ -91,9 +91,9 @@ impl EarlierLog {
         &self,
         from: Offset,
         until: Offset,
-        question: Question,
+        query: RangeQuery,
     ) -> Result<Option<(Offset, i64)>, ReadError> {
-        self.ask(from, until, question, |answer| match answer {
+        self.ask(from, until, query, |answer| match answer {
             Response::Found(found) => Some(found),
             _ => None,
         })
@@ -123,7 +123,7 @@ impl Log for EarlierLog {
         until: Offset,
         bytes_max: usize,
     ) -> Result<Vec<StoredEntry>, ReadError> {
-        self.ask(from, until, Question::Entries { bytes_max }, |answer| match answer {
+        self.ask(from, until, RangeQuery::Entries { bytes_max }, |answer| match answer {
             Response::Entries(entries) => Some(entries),
             _ => None,
         })
@@ -135,7 +135,7 @@ impl Log for EarlierLog {
         until: Offset,
         entries_max: usize,
     ) -> Result<Vec<EntryHeader>, ReadError> {
-        self.ask(from, until, Question::Headers { entries_max }, |answer| match answer {
+        self.ask(from, until, RangeQuery::Headers { entries_max }, |answer| match answer {
             Response::Headers(headers) => Some(headers),
             _ => None,
         })
@@ -147,17 +147,17 @@ impl Log for EarlierLog {
         until: Offset,
         timestamp: i64,
     ) -> Result<Option<Offset>, ReadError> {
-        Ok(self.find(from, until, Question::FirstAtTime { timestamp })?.map(|(at, _)| at))
+        Ok(self.find(from, until, RangeQuery::FirstAtTime { timestamp })?.map(|(at, _)| at))
     }
 
     fn max_time(&self, from: Offset, until: Offset) -> Result<Option<(Offset, i64)>, ReadError> {
-        self.find(from, until, Question::MaxTime)
+        self.find(from, until, RangeQuery::MaxTime)
     }
 
     /// If the request fails, returns the latest possible end. A consumer would take an earlier end
     /// for a truncation.
     fn epoch_end(&self, epoch: Epoch, from: Offset, until: Offset) -> Option<(Epoch, Offset)> {
-        match self.find(from, until, Question::EpochEnd { epoch }) {
+        match self.find(from, until, RangeQuery::EpochEnd { epoch }) {
             Ok(found) => found.map(|(end, at)| (u32::try_from(at).map_or(epoch, Epoch), end)),
             Err(_) => Some((epoch, until)),
         }
@@ -168,7 +168,7 @@ impl Log for EarlierLog {
         if let Some((.., bytes)) = known.filter(|it| (it.0, it.1) == (from, until)) {
             return Ok(bytes);
         }
-        let bytes = self.ask(from, until, Question::Bytes, |answer| match answer {
+        let bytes = self.ask(from, until, RangeQuery::Bytes, |answer| match answer {
             Response::Bytes(bytes) => Some(bytes),
             _ => None,
         })?;

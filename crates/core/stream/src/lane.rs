@@ -23,7 +23,7 @@ use crate::materialize::is_copied;
 use crate::record::Lifecycle;
 use crate::signal::Listener;
 use crate::state::{Presence, StreamState};
-use calls::{Calls, Mark};
+use calls::{Calls, FlushTarget};
 
 mod append;
 mod appending;
@@ -118,7 +118,7 @@ pub(crate) struct Lane {
     /// A write of the stream's metadata record had an unknown outcome, and may still happen.
     is_unsure: AtomicBool,
     bytes_read: AtomicU64,
-    traffic: traffic::Counters,
+    traffic: traffic::TrafficCounters,
     /// See [`Stream::rewrites`].
     rewrites: AtomicU64,
     /// The cached result of [`Stream::oldest`], with the trim offset and the rewrite count for
@@ -152,7 +152,7 @@ impl Lane {
             holds: AtomicU32::new(0),
             is_unsure: AtomicBool::new(false),
             bytes_read: AtomicU64::new(0),
-            traffic: traffic::Counters::default(),
+            traffic: traffic::TrafficCounters::default(),
             rewrites: AtomicU64::new(0),
             oldest: Mutex::default(),
             timestamps_checked: AtomicU64::new(0),
@@ -195,25 +195,29 @@ impl Lane {
         advances
     }
 
-    /// Applies the WAL's result for `mark`: advances the head and wakes the waiters, or stops the
+    /// Applies the WAL's result for `target`: advances the head and wakes the waiters, or stops the
     /// stream on an error.
-    fn settle(&self, mark: &Mark, result: Result<&(), &FlushError>) {
-        let (_, advances) = self.settle_quietly(mark, result);
+    fn settle(&self, target: &FlushTarget, result: Result<&(), &FlushError>) {
+        let (_, advances) = self.settle_quietly(target, result);
         if advances {
             self.changes.raise();
         }
     }
 
     /// [`Lane::settle`] without waking the waiters. Returns the head, and whether they must be woken.
-    fn settle_quietly(&self, mark: &Mark, result: Result<&(), &FlushError>) -> (Head, bool) {
+    fn settle_quietly(
+        &self,
+        target: &FlushTarget,
+        result: Result<&(), &FlushError>,
+    ) -> (Head, bool) {
         let mut open = self.open.lock();
-        let is_open = Arc::ptr_eq(&open.log, &mark.log);
+        let is_open = Arc::ptr_eq(&open.log, &target.log);
         let mut advances = false;
         match result {
-            // The mark belongs to a sealed segment. Its appends ended before it was sealed, and its
+            // The target is in a sealed segment. Its appends ended before it was sealed, and its
             // positions are meaningless in the current log.
             _ if !is_open => {}
-            Ok(&()) => advances = self.advance(&mut open, mark.at, mark.level),
+            Ok(&()) => advances = self.advance(&mut open, target.at, target.level),
             Err(error) => {
                 if !open.state.is_broken() {
                     self.shared.outcomes.lose(open.state.in_flight().count());
@@ -283,17 +287,17 @@ impl Lane {
 
     /// Waits until all appends that were passed to the WAL before this call have finished.
     fn await_in_flight(&self) -> Result<(), StreamError> {
-        let mark = {
+        let target = {
             let open = self.open.lock();
             if open.state.is_broken() {
                 return Err(StreamError::Refused { stream: self.id, why: Refusal::Broken });
             }
             let last = open.state.last_in_flight();
-            last.map(|(at, level)| Mark { log: open.log.clone(), at, level })
+            last.map(|(at, level)| FlushTarget { log: open.log.clone(), at, level })
         };
-        let Some(mark) = mark else { return Ok(()) };
-        let result = mark.wait();
-        self.settle(&mark, result.as_ref());
+        let Some(target) = target else { return Ok(()) };
+        let result = target.wait();
+        self.settle(&target, result.as_ref());
         result.map_err(|source| StreamError::Flush { stream: self.id, source })
     }
 
@@ -543,12 +547,12 @@ impl Stream {
     /// # Errors
     /// The WAL failed.
     pub fn flush(&self) -> Result<(), StreamError> {
-        let mark = {
+        let target = {
             let open = self.lane.open.lock();
             let at = open.state.last_settled();
-            Mark { log: open.log.clone(), at, level: Durability::Disk }
+            FlushTarget { log: open.log.clone(), at, level: Durability::Disk }
         };
-        mark.wait().map_err(|source| StreamError::Flush { stream: self.lane.id, source })
+        target.wait().map_err(|source| StreamError::Flush { stream: self.lane.id, source })
     }
 
     /// The time to stamp on anything that expires by age, in milliseconds since 1970. While the

@@ -11,7 +11,7 @@ use thetis_meta::{Item, MetaError, MetaStore, Table, Write, items, keyspace};
 use thetis_types::sync::Mutex;
 use thetis_types::{Epoch, Offset, StreamId};
 
-const ARRIVALS: Table<Vec<Arrival>> = Table::new(
+const ARRIVALS: Table<Vec<ArrivalMark>> = Table::new(
     &keyspace::ARRIVALS,
     |marks| encode(marks),
     |bytes| decode(&bytes).ok_or_else(|| "it is cut off".to_owned()),
@@ -22,7 +22,7 @@ const MARKS_MAX: usize = 64;
 
 /// All records below `until` had arrived at `at_ms`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Arrival {
+pub(crate) struct ArrivalMark {
     pub(crate) until: Offset,
     /// The stream's epoch at that time. A later epoch reuses the offsets of records that were not durable.
     pub(crate) epoch: Epoch,
@@ -31,11 +31,11 @@ pub(crate) struct Arrival {
 
 /// The marks by part, oldest first; `None` until they are loaded.
 #[derive(Default)]
-pub(crate) struct Arrivals(Mutex<Option<MarksByPart>>);
+pub(crate) struct ArrivalMarks(Mutex<Option<MarksByPart>>);
 
-type MarksByPart = BTreeMap<StreamId, Vec<Arrival>>;
+type MarksByPart = BTreeMap<StreamId, Vec<ArrivalMark>>;
 
-fn encode(marks: &[Arrival]) -> Vec<u8> {
+fn encode(marks: &[ArrivalMark]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for mark in marks {
         bytes.put_u64_le(mark.until.0);
@@ -45,10 +45,10 @@ fn encode(marks: &[Arrival]) -> Vec<u8> {
     bytes
 }
 
-fn decode(mut bytes: &[u8]) -> Option<Vec<Arrival>> {
+fn decode(mut bytes: &[u8]) -> Option<Vec<ArrivalMark>> {
     let mut marks = Vec::new();
     while !bytes.is_empty() {
-        marks.push(Arrival {
+        marks.push(ArrivalMark {
             until: Offset(bytes.try_get_u64_le().ok()?),
             epoch: Epoch(bytes.try_get_u32_le().ok()?),
             at_ms: bytes.try_get_i64_le().ok()?,
@@ -59,7 +59,7 @@ fn decode(mut bytes: &[u8]) -> Option<Vec<Arrival>> {
 
 /// Adds a mark. At the limit, drops the one whose neighbours are closest for their age, so that the marks serve a short
 /// TTL and a long retention alike.
-fn push(marks: &mut Vec<Arrival>, new: Arrival) {
+fn push(marks: &mut Vec<ArrivalMark>, new: ArrivalMark) {
     marks.push(new);
     let closeness = |index: &usize| {
         let older_ms = marks[index - 1].at_ms;
@@ -72,7 +72,7 @@ fn push(marks: &mut Vec<Arrival>, new: Arrival) {
     }
 }
 
-impl Arrivals {
+impl ArrivalMarks {
     fn load(&self, meta: &dyn MetaStore) -> Result<(), MetaError> {
         if self.0.lock().is_some() {
             return Ok(());
@@ -97,7 +97,7 @@ impl Arrivals {
         &self,
         meta: &dyn MetaStore,
         part: StreamId,
-    ) -> Result<Vec<Arrival>, MetaError> {
+    ) -> Result<Vec<ArrivalMark>, MetaError> {
         self.load(meta)?;
         Ok(self.0.lock().as_ref().and_then(|all| all.get(&part)).cloned().unwrap_or_default())
     }
@@ -107,8 +107,8 @@ impl Arrivals {
         &self,
         meta: &dyn MetaStore,
         part: StreamId,
-        mut marks: Vec<Arrival>,
-        new: Arrival,
+        mut marks: Vec<ArrivalMark>,
+        new: ArrivalMark,
     ) {
         push(&mut marks, new);
         let write = ARRIVALS.put(ARRIVALS.key().number(part.0), &marks);
@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn golden_bytes_read_back() {
-        let marks = vec![Arrival { until: Offset(9), epoch: Epoch(2), at_ms: 0x0103 }];
+        let marks = vec![ArrivalMark { until: Offset(9), epoch: Epoch(2), at_ms: 0x0103 }];
         let bytes = ARRIVALS.encode(&marks);
         assert_eq!(
             bytes[..],
@@ -146,7 +146,7 @@ mod tests {
         const ROUNDS: i64 = 20_000;
         let mut marks = Vec::new();
         for at_ms in 0..ROUNDS {
-            push(&mut marks, Arrival { until: Offset(1), epoch: Epoch(0), at_ms });
+            push(&mut marks, ArrivalMark { until: Offset(1), epoch: Epoch(0), at_ms });
         }
         assert_eq!((marks.len(), marks[0].at_ms), (MARKS_MAX, 0));
         for pair in marks.windows(2) {

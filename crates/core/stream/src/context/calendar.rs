@@ -22,7 +22,7 @@ use thetis_types::clock::{Agreement, Clock};
 use thetis_types::planted;
 use thetis_types::sync::Mutex;
 
-const CALENDAR: Table<Known> = Table::binary(&keyspace::CALENDAR);
+const CALENDAR: Table<SavedTime> = Table::binary(&keyspace::CALENDAR);
 
 /// The longest that the clock must run after a jump before it is trusted. After a downtime shorter
 /// than this, the clock is trusted at once.
@@ -44,7 +44,7 @@ static TRUSTS_JUMPS: LazyLock<bool> =
 
 /// What the store's metadata says about time, in milliseconds since 1970.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Known {
+struct SavedTime {
     /// The trusted time when this was written.
     believed_ms: i64,
     /// The system clock's time; the same value if the clock was trusted.
@@ -64,14 +64,14 @@ struct Calendar {
     is_provisional: bool,
     /// The saved time and the monotonic clock, if the store was opened without a majority.
     /// The first majority tells the downtime.
-    unconfirmed: Option<(Known, i64)>,
-    doubt: Option<Doubt>,
-    /// When [`Known`] was written last, by the monotonic clock, and whether the clock was in doubt.
+    unconfirmed: Option<(SavedTime, i64)>,
+    doubt: Option<DoubtPeriod>,
+    /// When [`SavedTime`] was written last, by the monotonic clock, and whether the clock was in doubt.
     written: Option<(i64, bool)>,
 }
 
 /// A period in which the system clock differs from the trusted time.
-struct Doubt {
+struct DoubtPeriod {
     /// Its start, by the monotonic clock; negative if it began in an earlier process.
     since: i64,
     /// The reading closest to the trusted one in this period.
@@ -91,7 +91,7 @@ fn lacks_agreement(clock: &dyn Clock) -> bool {
 
 impl Calendar {
     /// Resumes from the time that an earlier process saved.
-    fn resume(&mut self, known: Known, clock: &dyn Clock) {
+    fn resume(&mut self, known: SavedTime, clock: &dyn Clock) {
         // Before the reading, which is this machine's own until there is an agreement.
         let is_trusted = !lacks_agreement(clock);
         let (passed, ahead) = read(clock);
@@ -119,7 +119,7 @@ impl Calendar {
             || (differed.saturating_abs() > JUMP_MS_MAX && gap.saturating_abs() <= DOUBTED_MAX_MS);
         if continues && differed.signum() == gap.signum() && since <= now {
             let since = passed.saturating_sub(now.saturating_sub(since));
-            self.doubt = Some(Doubt { since, nearest: ahead, is_told: false });
+            self.doubt = Some(DoubtPeriod { since, nearest: ahead, is_told: false });
         }
     }
 
@@ -144,7 +144,8 @@ impl Calendar {
         }
         let gap = ahead.saturating_sub(believed);
         let doubt = self.doubt.take().filter(|doubt| (doubt.nearest > believed) == (gap > 0));
-        let mut doubt = doubt.unwrap_or(Doubt { since: passed, nearest: ahead, is_told: false });
+        let mut doubt =
+            doubt.unwrap_or(DoubtPeriod { since: passed, nearest: ahead, is_told: false });
         doubt.nearest = match gap > 0 {
             true => doubt.nearest.min(ahead),
             false => doubt.nearest.max(ahead),
@@ -181,8 +182,8 @@ impl Calendar {
     fn due_write(&mut self, clock: &dyn Clock) -> Option<Write> {
         let (passed, _) = read(clock);
         let believed = self.believed?;
-        let width = |doubt: &Doubt| doubt.nearest.saturating_sub(believed).saturating_abs();
-        let is_far = |doubt: &Doubt| width(doubt) > JUMP_MS_MAX;
+        let width = |doubt: &DoubtPeriod| doubt.nearest.saturating_sub(believed).saturating_abs();
+        let is_far = |doubt: &DoubtPeriod| width(doubt) > JUMP_MS_MAX;
         let doubts = self.doubt.as_ref().is_some_and(is_far);
         if let Some((at, doubted)) = self.written
             && doubted == doubts
@@ -195,7 +196,7 @@ impl Calendar {
             Some(doubt) => (doubt.nearest, doubt.since),
             None => (believed, passed),
         };
-        let known = Known {
+        let known = SavedTime {
             believed_ms: believed.saturating_add(passed),
             clock_ms: reading.saturating_add(passed),
             differs_since_ms: reading.saturating_add(since),
@@ -204,15 +205,15 @@ impl Calendar {
     }
 }
 
-impl BinaryRecord for Known {
+impl BinaryRecord for SavedTime {
     fn encode(&self) -> Vec<u8> {
         [self.believed_ms, self.clock_ms, self.differs_since_ms].map(i64::to_le_bytes).concat()
     }
 
-    fn decode(bytes: Bytes) -> Option<Known> {
+    fn decode(bytes: Bytes) -> Option<SavedTime> {
         let (fields, rest) = bytes.as_chunks::<8>();
         let [believed_ms, clock_ms, differs_since_ms] = fields else { return None };
-        rest.is_empty().then(|| Known {
+        rest.is_empty().then(|| SavedTime {
             believed_ms: i64::from_le_bytes(*believed_ms),
             clock_ms: i64::from_le_bytes(*clock_ms),
             differs_since_ms: i64::from_le_bytes(*differs_since_ms),
@@ -303,7 +304,8 @@ impl TrustedTime {
         if !lacks_agreement(clock) && self.calendar.lock().believed.is_none() {
             let now = clock.wall_ms();
             let believed_ms = newest_record_ms(now).unwrap_or(now);
-            let known = Known { believed_ms, clock_ms: believed_ms, differs_since_ms: believed_ms };
+            let known =
+                SavedTime { believed_ms, clock_ms: believed_ms, differs_since_ms: believed_ms };
             self.calendar.lock().resume(known, clock);
         }
         let (now, write) = {
@@ -332,7 +334,7 @@ mod tests {
     struct Node {
         clock: ManualClock,
         calendar: Calendar,
-        known: Option<Known>,
+        known: Option<SavedTime>,
     }
 
     impl Node {
@@ -485,11 +487,11 @@ mod tests {
 
     #[test]
     fn golden_bytes_read_back() {
-        let known = Known { believed_ms: 1, clock_ms: 0x0203, differs_since_ms: -1 };
+        let known = SavedTime { believed_ms: 1, clock_ms: 0x0203, differs_since_ms: -1 };
         let bytes = Bytes::from(known.encode());
         assert_eq!(bytes[..10], [1, 0, 0, 0, 0, 0, 0, 0, 3, 2]);
         assert_eq!(bytes[16..], [0xff; 8]);
-        assert_eq!(Known::decode(bytes.clone()), Some(known));
-        assert_eq!(Known::decode(bytes.slice(1..)), None);
+        assert_eq!(SavedTime::decode(bytes.clone()), Some(known));
+        assert_eq!(SavedTime::decode(bytes.slice(1..)), None);
     }
 }

@@ -22,7 +22,7 @@ pub(crate) const UNCOPIED: LogList = LogList(&keyspace::UNCOPIED_LOGS);
 
 /// The first `logs` of a list were in it on `day`, counted from 1970.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub(crate) struct Date {
+pub(crate) struct ListDate {
     pub(crate) day: u32,
     pub(crate) logs: usize,
 }
@@ -50,7 +50,7 @@ impl LogList {
         &self,
         meta: &dyn MetaStore,
         stream: StreamId,
-    ) -> Result<(Vec<LogId>, Option<Date>), MetaError> {
+    ) -> Result<(Vec<LogId>, Option<ListDate>), MetaError> {
         let value = meta.get(&self.all().number(stream.0))?.map(|it| it.value).unwrap_or_default();
         Ok((self.decode(&value), self.date_in(&value)))
     }
@@ -75,13 +75,13 @@ impl LogList {
         meta: &dyn MetaStore,
         stream: StreamId,
         logs: &[LogId],
-        date: Option<Date>,
+        date: Option<ListDate>,
     ) -> Result<(), MetaError> {
         let put = Write::put(self.all().number(stream.0), self.encode(logs, date));
         write_all(meta, vec![put])
     }
 
-    fn encode(&self, logs: &[LogId], date: Option<Date>) -> Bytes {
+    fn encode(&self, logs: &[LogId], date: Option<ListDate>) -> Bytes {
         let mut bytes = BytesMut::new();
         logs.iter().for_each(|log| bytes.put_u64_le(log.0));
         if let Some(date) = date {
@@ -97,10 +97,13 @@ impl LogList {
         payload.chunks_exact(8).map(|mut log| LogId(log.get_u64_le())).collect()
     }
 
-    fn date_in(&self, value: &Bytes) -> Option<Date> {
+    fn date_in(&self, value: &Bytes) -> Option<ListDate> {
         let (_, payload) = self.0.envelope.open(value).ok()?;
         let mut rest = payload.chunks_exact(8).remainder();
-        Some(Date { day: rest.try_get_u32_le().ok()?, logs: rest.try_get_u16_le().ok()?.into() })
+        Some(ListDate {
+            day: rest.try_get_u32_le().ok()?,
+            logs: rest.try_get_u16_le().ok()?.into(),
+        })
     }
 }
 
@@ -132,7 +135,7 @@ mod tests {
     #[test]
     fn a_date_follows_the_logs() {
         let bytes = Bytes::from_static(&[5, 1, 1, 0, 9, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 1, 0]);
-        let date = Some(Date { day: 7, logs: 1 });
+        let date = Some(ListDate { day: 7, logs: 1 });
         assert_eq!((REWRITTEN.decode(&bytes), REWRITTEN.date_in(&bytes)), (vec![LogId(9)], date));
         assert_eq!(REWRITTEN.encode(&[LogId(9)], date), bytes);
     }

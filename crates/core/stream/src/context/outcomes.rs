@@ -8,14 +8,14 @@ use thetis_types::measure::{Figure, Samples};
 
 /// Counts of failed appends, and of the commits of deleted streams.
 #[derive(Default)]
-pub(crate) struct Outcomes {
+pub(crate) struct AppendOutcomes {
     refused: [AtomicU64; ErrorKind::ALL.len()],
     unknown: AtomicU64,
     /// Entries that were committed to streams deleted since.
     deleted: AtomicU64,
 }
 
-impl Outcomes {
+impl AppendOutcomes {
     /// An append was refused: certainly not committed.
     #[cold]
     pub(crate) fn refuse(&self, kind: ErrorKind) {
@@ -57,7 +57,7 @@ mod tests {
 
     #[test]
     fn each_kind_is_counted_under_its_own_word() {
-        let outcomes = Outcomes::default();
+        let outcomes = AppendOutcomes::default();
         for kind in ErrorKind::ALL {
             (0..=kind as u64).for_each(|_| outcomes.refuse(kind));
         }

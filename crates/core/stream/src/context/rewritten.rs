@@ -9,7 +9,7 @@ use thetis_types::{StreamId, set_of};
 use thetis_wal::LogId;
 
 use crate::context::StoreContext;
-use crate::context::log_list::{Date, REWRITTEN};
+use crate::context::log_list::{ListDate, REWRITTEN};
 use crate::error::OpenError;
 
 /// How long a dead log stays listed. A forced election may choose a replica that still needs it.
@@ -42,7 +42,8 @@ impl StoreContext {
             logs.extend(newer);
         }
         logs.dedup();
-        let mut date = date.unwrap_or(Date { day: day_of(self.time.stamp_ms()), logs: logs.len() });
+        let mut date =
+            date.unwrap_or(ListDate { day: day_of(self.time.stamp_ms()), logs: logs.len() });
         logs.extend(new);
         // Repeated failures of one step must not push other logs off the list.
         logs.dedup();

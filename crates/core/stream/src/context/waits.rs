@@ -70,28 +70,28 @@ impl fmt::Display for Medium {
 }
 
 #[derive(Default)]
-pub(crate) struct Waits {
-    reads: [Reads; Medium::ALL.len()],
-    appends: Mutex<Appends>,
+pub(crate) struct ClientWaits {
+    reads: [PendingReads; Medium::ALL.len()],
+    appends: Mutex<PendingAppends>,
     /// The last append that an engine has held back for long: when it was tried, its medium, and its wait.
     held_back: Mutex<Option<(Duration, Medium, Duration)>>,
     /// The parts that refuse appends for now.
     refusals: Mutex<BTreeMap<StreamId, RepeatedRefusal>>,
     pub(crate) unresumed: Mutex<Option<String>>,
     /// By part.
-    pub(crate) unreadable: Mutex<BTreeMap<StreamId, Unreadable>>,
+    pub(crate) unreadable: Mutex<BTreeMap<StreamId, FailedRead>>,
 }
 
 /// The reads under way, in two generations. A new one begins only when the older has ended.
 #[derive(Default)]
-struct Reads {
+struct PendingReads {
     counts: [AtomicU32; 2],
     current: AtomicBool,
     current_since: Mutex<Duration>,
 }
 
 #[derive(Default)]
-struct Appends {
+struct PendingAppends {
     next_visit: Duration,
     /// Since when each part has had appends that wait at this offset, for this medium.
     since: BTreeMap<(StreamId, Offset, Medium), Duration>,
@@ -99,14 +99,14 @@ struct Appends {
 }
 
 #[derive(Clone)]
-pub(crate) struct Unreadable {
+pub(crate) struct FailedRead {
     pub(crate) at: Offset,
     pub(crate) error: ReadError,
     pub(crate) first_at: Duration,
     pub(crate) last_at: Duration,
 }
 
-impl Waits {
+impl ClientWaits {
     /// Counts `read` as waiting for `medium`.
     pub(crate) fn during_read<T>(&self, medium: Medium, read: impl FnOnce() -> T) -> T {
         let reads = &self.reads[medium as usize];
@@ -145,12 +145,12 @@ impl Waits {
         now: Duration,
     ) {
         let at = error.offset().max(at);
-        let new = Unreadable { at, error: error.clone(), first_at: now, last_at: now };
+        let new = FailedRead { at, error: error.clone(), first_at: now, last_at: now };
         let mut all = self.unreadable.lock();
         let has_room = all.len() < UNREADABLE_MAX;
         match all.get_mut(&part) {
             Some(known) if known.at == at => {
-                *known = Unreadable { first_at: known.first_at, ..new }
+                *known = FailedRead { first_at: known.first_at, ..new }
             }
             None if has_room => drop(all.insert(part, new)),
             _ => {}
@@ -192,7 +192,7 @@ impl Waits {
     }
 }
 
-impl Reads {
+impl PendingReads {
     /// How long the oldest read has lasted at least.
     fn longest(&self, now: Duration) -> Duration {
         let mut since = self.current_since.lock();
@@ -211,7 +211,7 @@ mod tests {
 
     #[test]
     fn one_read_that_hangs_shows_among_many_that_end() {
-        let waits = Waits::default();
+        let waits = ClientWaits::default();
         let look = |second| waits.reads[0].longest(Duration::from_secs(second)).as_secs();
         let busy_look = |second| waits.during_read(Medium::Disk, || look(second));
         assert_eq!([5, 10, 15].map(busy_look), [0; 3]);

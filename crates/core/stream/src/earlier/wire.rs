@@ -6,7 +6,7 @@ use thetis_wal::{EntryHeader, ReadError};
 
 /// What is asked about a range of offsets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Question {
+pub(crate) enum RangeQuery {
     Entries { bytes_max: usize },
     Headers { entries_max: usize },
     FirstAtTime { timestamp: i64 },
@@ -20,7 +20,7 @@ pub(crate) struct Request {
     pub(crate) part: StreamId,
     pub(crate) from: Offset,
     pub(crate) until: Offset,
-    pub(crate) question: Question,
+    pub(crate) query: RangeQuery,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,13 +45,13 @@ const MISSING: u8 = 8;
 impl Request {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let count = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
-        let (kind, argument) = match self.question {
-            Question::Entries { bytes_max } => (1, count(bytes_max)),
-            Question::Headers { entries_max } => (2, count(entries_max)),
-            Question::FirstAtTime { timestamp } => (3, timestamp),
-            Question::MaxTime => (4, 0),
-            Question::EpochEnd { epoch } => (5, epoch.0.into()),
-            Question::Bytes => (6, 0),
+        let (kind, argument) = match self.query {
+            RangeQuery::Entries { bytes_max } => (1, count(bytes_max)),
+            RangeQuery::Headers { entries_max } => (2, count(entries_max)),
+            RangeQuery::FirstAtTime { timestamp } => (3, timestamp),
+            RangeQuery::MaxTime => (4, 0),
+            RangeQuery::EpochEnd { epoch } => (5, epoch.0.into()),
+            RangeQuery::Bytes => (6, 0),
         };
         let mut out = vec![kind];
         [self.part.0, self.from.0, self.until.0].into_iter().for_each(|it| out.put_u64_le(it));
@@ -65,16 +65,16 @@ impl Request {
         let from = Offset(bytes.try_get_u64_le().ok()?);
         let until = Offset(bytes.try_get_u64_le().ok()?);
         let argument = bytes.try_get_i64_le().ok()?;
-        let question = match kind {
-            1 => Question::Entries { bytes_max: argument.try_into().ok()? },
-            2 => Question::Headers { entries_max: argument.try_into().ok()? },
-            3 => Question::FirstAtTime { timestamp: argument },
-            4 => Question::MaxTime,
-            5 => Question::EpochEnd { epoch: Epoch(argument.try_into().ok()?) },
-            6 => Question::Bytes,
+        let query = match kind {
+            1 => RangeQuery::Entries { bytes_max: argument.try_into().ok()? },
+            2 => RangeQuery::Headers { entries_max: argument.try_into().ok()? },
+            3 => RangeQuery::FirstAtTime { timestamp: argument },
+            4 => RangeQuery::MaxTime,
+            5 => RangeQuery::EpochEnd { epoch: Epoch(argument.try_into().ok()?) },
+            6 => RangeQuery::Bytes,
             _ => return None,
         };
-        (bytes.is_empty() && from < until).then_some(Request { part, from, until, question })
+        (bytes.is_empty() && from < until).then_some(Request { part, from, until, query })
     }
 }
 
@@ -200,8 +200,8 @@ mod tests {
 
     #[test]
     fn a_request_has_the_bytes_of_the_protocol_page() {
-        let question = Question::Entries { bytes_max: 256 };
-        let request = Request { part: StreamId(7), from: Offset(1), until: Offset(2), question };
+        let query = RangeQuery::Entries { bytes_max: 256 };
+        let request = Request { part: StreamId(7), from: Offset(1), until: Offset(2), query };
         let words = [7u64, 1, 2, 256].map(u64::to_le_bytes).concat();
         assert_eq!(request.encode(), [&[1], &words[..]].concat());
         assert_eq!(Request::decode(&request.encode()), Some(request));

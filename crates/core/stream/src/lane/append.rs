@@ -5,7 +5,7 @@ use std::time::Duration;
 use thetis_types::{AttemptId, Entry, Offset, planted};
 use thetis_wal::{Append as WalAppend, Priority};
 
-use super::calls::Mark;
+use super::calls::FlushTarget;
 use super::{AppendBackoff, Appending, Lane, Open, PAUSE_WAIT_MAX, Stream};
 use crate::error::{AppendError, Refusal};
 use crate::state::{Presence, Refused, Session};
@@ -116,7 +116,7 @@ impl Stream {
                     backoff.has_met_move |= state.presence != Presence::Here;
                     return backoff.refused(why, after.map(|_| state.accepted.end)).map_err(refuse);
                 }
-                let after = after.map(|(at, level)| Mark { log: log.clone(), at, level });
+                let after = after.map(|(at, level)| FlushTarget { log: log.clone(), at, level });
                 drop(guard);
                 return Err(refuse(self.lane.refused(why, after)));
             }
@@ -148,9 +148,9 @@ impl Stream {
         };
         let level = state.placed(placement, at, asked);
         if !log.reached(at, level) {
-            let mark = Mark { log: log.clone(), at, level };
+            let target = FlushTarget { log: log.clone(), at, level };
             drop(guard);
-            return Ok(Some(Appending::placed(lane.clone(), placement, mark, asked)));
+            return Ok(Some(Appending::placed(lane.clone(), placement, target, asked)));
         }
         // The entry is already safe, so commit it while we still hold the lock.
         let advances = lane.advance(&mut guard, at, level);
@@ -225,13 +225,13 @@ impl Stream {
 impl Lane {
     /// Delays a refusal until the state that it reports is safe (invariant REFUSE-DURABLE).
     #[cold]
-    fn refused(&self, why: Refusal, after: Option<Mark>) -> Refusal {
-        if let Some(mark) = after.filter(|_| !planted("a refusal does not wait")) {
+    fn refused(&self, why: Refusal, after: Option<FlushTarget>) -> Refusal {
+        if let Some(target) = after.filter(|_| !planted("a refusal does not wait")) {
             // If the flush fails, the reported state may be lost. The stream is then broken, and
             // that refusal needs no wait.
-            let safe = mark.wait();
+            let safe = target.wait();
             // Advance the head first: a caller that learns an end offset may read up to it.
-            self.settle(&mark, safe.as_ref());
+            self.settle(&target, safe.as_ref());
             if safe.is_err() {
                 return Refusal::Broken;
             }

@@ -11,7 +11,7 @@ use thetis_types::{Durability, Offset, OffsetRange, Receipt, invariant};
 use thetis_wal::FlushError;
 
 use super::Lane;
-use super::calls::{Ask, Calls, Mark};
+use super::calls::{Ask, Calls, FlushTarget};
 use crate::error::AppendError;
 use crate::invariants;
 use crate::signal::Unpark;
@@ -31,11 +31,11 @@ pub struct Appending {
 
 enum Step {
     /// No wait or callback has been started yet.
-    Placed(Mark),
+    Placed(FlushTarget),
     /// The append was safe as soon as the WAL accepted it.
     Safe,
     /// A WAL callback for this append, or for a later one, will complete it.
-    Called(Mark),
+    Called(FlushTarget),
     /// The result was taken.
     Done,
 }
@@ -47,17 +47,17 @@ const GROUP_CAPACITY: usize = 16;
 struct Group {
     /// See [`thetis_wal::Log::journal_identity`].
     journal: usize,
-    last: Mark,
+    last: FlushTarget,
     asks: Vec<(Arc<Lane>, Ask)>,
 }
 
 impl Group {
     fn start(self) {
-        let Group { last: Mark { log, at, level }, asks, .. } = self;
+        let Group { last: FlushTarget { log, at, level }, asks, .. } = self;
         let complete = move |result: Result<(), FlushError>| {
             for (lane, ask) in asks {
                 // The failure may have been that of a later flush.
-                let is_safe = result.is_ok() || ask.mark.log.reached(ask.mark.at, level);
+                let is_safe = result.is_ok() || ask.target.log.reached(ask.target.at, level);
                 Lane::called(lane, ask, if is_safe { Ok(()) } else { result.clone() });
             }
         };
@@ -73,13 +73,13 @@ impl Lane {
     /// Registers a callback with the WAL.
     fn call(self: &Arc<Self>, ask: Ask) {
         let lane = self.clone();
-        let Mark { log, at, level } = ask.mark.clone();
+        let FlushTarget { log, at, level } = ask.target.clone();
         log.when(at, level, Box::new(move |result| Lane::called(lane, ask, result)));
     }
 
     fn called(lane: Arc<Lane>, ask: Ask, result: Result<(), FlushError>) {
-        let Ask { mark, mut end } = ask;
-        let (mut head, mut advances) = lane.settle_quietly(&mark, result.as_ref());
+        let Ask { target, mut end } = ask;
+        let (mut head, mut advances) = lane.settle_quietly(&target, result.as_ref());
         let calls = lane.calls().clone();
         // Register the next callback even if its position is already safe. The WAL runs callbacks
         // in order, so each append is completed by the last callback that holds the lane for it.
@@ -99,7 +99,7 @@ impl Lane {
         }
         // Drop these before waking any waiter or listener. A woken task may drop the last handle of
         // the store and reopen its directory, which these references would keep locked.
-        drop((lane, mark));
+        drop((lane, target));
         calls.answer(head.end.min(end), result.err());
         if advances {
             calls.changes.raise();
@@ -107,12 +107,12 @@ impl Lane {
     }
 
     /// Walks the appends in flight that end before `end`, oldest first, and stops at the first that
-    /// is not safe. Returns the mark of the last safe one.
-    fn last_safe_before(&self, end: Offset) -> Option<Mark> {
+    /// is not safe. Returns the target of the last safe one.
+    fn last_safe_before(&self, end: Offset) -> Option<FlushTarget> {
         let open = self.open.lock();
         let before = open.state.in_flight().take_while(|it| it.head.end < end);
         let last = before.take_while(|it| open.log.reached(it.at, it.level)).last()?;
-        Some(Mark { log: open.log.clone(), at: last.at, level: last.level })
+        Some(FlushTarget { log: open.log.clone(), at: last.at, level: last.level })
     }
 }
 
@@ -120,10 +120,10 @@ impl Appending {
     pub(super) fn placed(
         lane: Arc<Lane>,
         placement: Placement,
-        mark: Mark,
+        target: FlushTarget,
         asked: Durability,
     ) -> Appending {
-        Appending { lane, placement, level: mark.level, asked, step: Step::Placed(mark) }
+        Appending { lane, placement, level: target.level, asked, step: Step::Placed(target) }
     }
 
     pub(super) fn safe(
@@ -156,17 +156,17 @@ impl Appending {
     pub fn wait(mut self) -> Result<Receipt, AppendError> {
         let receipt = match std::mem::replace(&mut self.step, Step::Done) {
             Step::Safe => self.receipt()?,
-            Step::Called(mark) => loop {
+            Step::Called(target) => loop {
                 let waker = || Waker::from(Arc::new(Unpark(thread::current())));
                 match self.lane.calls().poll(self.placement.head.end, waker) {
-                    Some(result) => break self.answer(&mark, result)?,
+                    Some(result) => break self.answer(&target, result)?,
                     None => thread::park(),
                 }
             },
-            Step::Placed(mark) => {
-                let result = mark.wait();
-                self.lane.settle(&mark, result.as_ref());
-                self.answer(&mark, result)?
+            Step::Placed(target) => {
+                let result = target.wait();
+                self.lane.settle(&target, result.as_ref());
+                self.answer(&target, result)?
             }
             Step::Done => unreachable!("the answer is taken by value"),
         };
@@ -175,18 +175,18 @@ impl Appending {
 
     fn answer(
         &mut self,
-        mark: &Mark,
+        target: &FlushTarget,
         result: Result<(), FlushError>,
     ) -> Result<Receipt, AppendError> {
         // This append waited for an earlier append's stronger level. It may complete as soon as the
         // earlier one reaches that level, so report only the requested level.
-        if self.level > self.asked && !mark.log.reached(mark.at, self.level) {
+        if self.level > self.asked && !target.log.reached(target.at, self.level) {
             self.level = self.asked;
         }
         match result {
             // The failure may have been a later append's.
-            Err(_) if mark.log.reached(mark.at, mark.level) => {
-                self.lane.settle(mark, Ok(&()));
+            Err(_) if target.log.reached(target.at, target.level) => {
+                self.lane.settle(target, Ok(&()));
                 self.receipt()
             }
             Err(source) => Err(AppendError::Unknown { stream: self.lane.id, source }),
@@ -242,15 +242,15 @@ impl Appending {
 
     fn join(&mut self, groups: &mut Vec<Group>) {
         let Some(ask) = self.want_callback() else { return };
-        let Some(journal) = ask.mark.log.journal_identity() else { return self.lane.call(ask) };
-        let (at, level) = (ask.mark.at, ask.mark.level);
+        let Some(journal) = ask.target.log.journal_identity() else { return self.lane.call(ask) };
+        let (at, level) = (ask.target.at, ask.target.level);
         match groups.iter_mut().find(|it| it.journal == journal && it.last.level == level) {
             Some(group) => {
                 group.last.at = group.last.at.max(at);
                 group.asks.push((self.lane.clone(), ask));
             }
             None => {
-                let (last, mut asks) = (ask.mark.clone(), Vec::with_capacity(GROUP_CAPACITY));
+                let (last, mut asks) = (ask.target.clone(), Vec::with_capacity(GROUP_CAPACITY));
                 asks.push((self.lane.clone(), ask));
                 groups.push(Group { journal, last, asks });
             }
@@ -259,10 +259,10 @@ impl Appending {
 
     /// Returns the callback that the caller must register, if the append needs one of its own.
     fn want_callback(&mut self) -> Option<Ask> {
-        let Step::Placed(mark) = &self.step else { return None };
-        let called = Step::Called(mark.clone());
-        let Step::Placed(mark) = std::mem::replace(&mut self.step, called) else { return None };
-        self.lane.calls().want(Ask { mark, end: self.placement.head.end })
+        let Step::Placed(target) = &self.step else { return None };
+        let called = Step::Called(target.clone());
+        let Step::Placed(target) = std::mem::replace(&mut self.step, called) else { return None };
+        self.lane.calls().want(Ask { target, end: self.placement.head.end })
     }
 
     /// [`Appending::wait`] for tasks.
@@ -275,13 +275,13 @@ impl Appending {
         self.start();
         let receipt = match std::mem::replace(&mut self.step, Step::Done) {
             Step::Safe => self.receipt()?,
-            Step::Placed(mark) | Step::Called(mark) => {
+            Step::Placed(target) | Step::Called(target) => {
                 let (calls, end) = (self.lane.calls(), self.placement.head.end);
                 let result = poll_fn(|context| {
                     calls.poll(end, || context.waker().clone()).map_or(Poll::Pending, Poll::Ready)
                 });
                 let result = result.await;
-                self.answer(&mark, result)?
+                self.answer(&target, result)?
             }
             Step::Done => unreachable!("the answer is taken by value"),
         };

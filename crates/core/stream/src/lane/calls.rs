@@ -31,13 +31,13 @@ pub(super) struct Calls {
 
 /// A position to wait for, together with its log. Positions of different logs cannot be compared.
 #[derive(Clone)]
-pub(super) struct Mark {
+pub(super) struct FlushTarget {
     pub(super) log: Arc<dyn Log>,
     pub(super) at: Position,
     pub(super) level: Durability,
 }
 
-impl Mark {
+impl FlushTarget {
     pub(super) fn wait(&self) -> Result<(), FlushError> {
         self.log.wait(self.at, self.level)
     }
@@ -46,8 +46,8 @@ impl Mark {
 /// A request for a WAL callback.
 #[derive(Clone)]
 pub(super) struct Ask {
-    pub(super) mark: Mark,
-    /// The end offset of the append at the mark. Unlike positions, offsets can be compared across
+    pub(super) target: FlushTarget,
+    /// The end offset of the append at the target. Unlike positions, offsets can be compared across
     /// logs.
     pub(super) end: Offset,
 }
@@ -176,8 +176,9 @@ mod tests {
         let calls = Calls::new(Arc::default());
         let log = MemoryWal::default().log(LogId(1), StreamId(1));
         let want = |at| {
-            let mark = Mark { log: log.clone(), at: Position(at), level: Durability::Disk };
-            calls.want(Ask { mark, end: Offset(at) }).map(|ask| ask.end.0)
+            let target =
+                FlushTarget { log: log.clone(), at: Position(at), level: Durability::Disk };
+            calls.want(Ask { target, end: Offset(at) }).map(|ask| ask.end.0)
         };
         let called = |at| calls.called(Offset(at)).0.map(|ask| ask.end.0);
         let asked: Vec<_> = (1..=10).filter_map(want).collect();

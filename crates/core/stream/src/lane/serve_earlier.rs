@@ -3,7 +3,7 @@
 use thetis_types::{ShardId, StreamId};
 
 use super::Stream;
-use crate::earlier::wire::{self, Question, Request, Response};
+use crate::earlier::wire::{self, RangeQuery, Request, Response};
 use crate::error::ReadError;
 
 /// Maximum payload bytes of one response. A response with a single entry may be larger.
@@ -35,7 +35,7 @@ pub fn answer_earlier(
 }
 
 fn answer(part: &Stream, request: Request) -> Result<Response, ReadError> {
-    let Request { from, until, question, .. } = request;
+    let Request { from, until, query, .. } = request;
     let part = part.with_hidden();
     let (stream, end) = (part.id(), part.committed_end());
     if from < part.kept_from() || !part.is_end_known() {
@@ -48,23 +48,23 @@ fn answer(part: &Stream, request: Request) -> Result<Response, ReadError> {
     }
     let until = until.min(end);
     let (reader, times) = (part.part_reader(), part.times());
-    Ok(match question {
-        Question::Entries { bytes_max } => {
+    Ok(match query {
+        RangeQuery::Entries { bytes_max } => {
             Response::Entries(reader.entries_in(from, until, bytes_max.min(READ_BYTES_MAX))?)
         }
-        Question::Headers { entries_max } => {
+        RangeQuery::Headers { entries_max } => {
             let mut headers = reader.headers_in(from, entries_max.min(HEADERS_MAX))?;
             headers.retain(|header| header.base_offset < until);
             Response::Headers(headers)
         }
-        Question::FirstAtTime { timestamp } => {
+        RangeQuery::FirstAtTime { timestamp } => {
             Response::Found(times.first_at_time_in(from, until, timestamp)?.map(|at| (at, 0)))
         }
-        Question::MaxTime => Response::Found(times.max_time_in(from, until)?),
-        Question::EpochEnd { epoch } => {
+        RangeQuery::MaxTime => Response::Found(times.max_time_in(from, until)?),
+        RangeQuery::EpochEnd { epoch } => {
             let found = reader.epoch_end_in(epoch, from, until)?;
             Response::Found(found.map(|(epoch, end)| (end, epoch.0.into())))
         }
-        Question::Bytes => Response::Bytes(part.bytes_between(from, until)?),
+        RangeQuery::Bytes => Response::Bytes(part.bytes_between(from, until)?),
     })
 }

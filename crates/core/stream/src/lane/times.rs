@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use thetis_types::{Home, Offset, planted};
 
 use super::{StoredCopy, Stream};
-use crate::context::arrivals::Arrival;
+use crate::context::arrivals::ArrivalMark;
 use crate::error::ReadError;
 
 /// A timestamp that is at least this far ahead is in the future.
@@ -162,12 +162,12 @@ impl RecordTimes<'_> {
     }
 
     /// Where the records end that the stream had when the mark was made.
-    fn end_of(self, mark: &Arrival) -> Offset {
+    fn end_of(self, mark: &ArrivalMark) -> Offset {
         self.stream.epoch_end(mark.epoch).map_or(Offset(0), |(_, end)| end.min(mark.until))
     }
 
     /// Adds a mark if a record that was not checked yet has a future timestamp.
-    fn check_timestamps(self, marks: Vec<Arrival>, age_ms: u64) -> Result<(), ReadError> {
+    fn check_timestamps(self, marks: Vec<ArrivalMark>, age_ms: u64) -> Result<(), ReadError> {
         let shared = &self.stream.lane.shared;
         let checked = Offset(self.stream.lane.timestamps_checked.load(Ordering::Relaxed));
         // Before the time is read, so that these records have arrived by then.
@@ -178,14 +178,15 @@ impl RecordTimes<'_> {
         let at_ms = self.stream.stamp_ms();
         // To a clock that is behind, every timestamp is in the future.
         let may_be_behind = shared.clock.expiry_ms() < at_ms;
-        let is_recent = |mark: &Arrival| at_ms.abs_diff(mark.at_ms) < age_ms / MARKS_PER_AGE_MAX;
+        let is_recent =
+            |mark: &ArrivalMark| at_ms.abs_diff(mark.at_ms) < age_ms / MARKS_PER_AGE_MAX;
         if may_be_behind || shared.time.has_jumped_ahead() || marks.last().is_some_and(is_recent) {
             return Ok(());
         }
         let from = marks.last().map_or(checked, |mark| self.end_of(mark).max(checked));
         let future = self.first_maybe_since(from, until, at_ms.saturating_add(FUTURE_MS_MIN))?;
         if future.is_some() {
-            let new = Arrival { until, epoch: self.stream.epoch(), at_ms };
+            let new = ArrivalMark { until, epoch: self.stream.epoch(), at_ms };
             shared.arrivals.add(&*shared.meta, self.stream.part(), marks, new);
         }
         self.stream.lane.timestamps_checked.store(until.0, Ordering::Relaxed);

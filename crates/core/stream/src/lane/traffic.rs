@@ -22,7 +22,7 @@ pub struct Traffic {
 
 /// The [`Traffic`] that has not been taken yet.
 #[derive(Default)]
-pub(super) struct Counters {
+pub(super) struct TrafficCounters {
     pub(super) records_in: AtomicU64,
     pub(super) bytes_in: AtomicU64,
     pub(super) records_out: AtomicU64,
@@ -35,7 +35,7 @@ fn add(sum: &AtomicU64, more: u64) {
     sum.store(sum.load(Relaxed).wrapping_add(more), Relaxed);
 }
 
-impl Counters {
+impl TrafficCounters {
     /// The caller holds the lane's lock.
     #[inline]
     pub(super) fn committed(&self, before: Head, after: Head) {

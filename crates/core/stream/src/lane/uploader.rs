@@ -14,7 +14,7 @@ use crate::materialize::{Copying, Point, is_copied};
 const READ_BACK_PAUSE: Duration = Duration::from_millis(500);
 
 /// One range to copy from the journal to objects.
-struct Step {
+struct UploadStep {
     id: LogId,
     from: Point,
     until: Offset,
@@ -42,7 +42,7 @@ impl Uploader<'_> {
         }
     }
 
-    fn take_step(&self, step: &Step) {
+    fn take_step(&self, step: &UploadStep) {
         let lane = self.lane;
         let handed = self.hand_over(step);
         let mut open = lane.open.lock();
@@ -98,7 +98,7 @@ impl Uploader<'_> {
 
     /// Starts up to two copy steps, where they are due: one for the oldest sealed segment that is
     /// not fully copied, and one for the open segment.
-    fn next_steps(&self) -> Vec<Step> {
+    fn next_steps(&self) -> Vec<UploadStep> {
         let lane = self.lane;
         let rules = &lane.shared.limits.materializing;
         let mut open = lane.open.lock();
@@ -106,7 +106,7 @@ impl Uploader<'_> {
         copies.due = None;
         let now = lane.shared.clock.monotonic();
         let begin = |copy: &mut Copying, source: &Arc<dyn Log>, head: Head| {
-            copy.begin(head, now, rules).map(|from| Step {
+            copy.begin(head, now, rules).map(|from| UploadStep {
                 id: copy.id,
                 from,
                 until: head.end,
@@ -136,7 +136,7 @@ impl Uploader<'_> {
     }
 
     /// Appends one step to the object engine. Returns its position, its offset range and its bytes.
-    fn hand_over(&self, step: &Step) -> Result<(Position, Offset, Offset, u64), String> {
+    fn hand_over(&self, step: &UploadStep) -> Result<(Position, Offset, Offset, u64), String> {
         let bytes_max = self.lane.shared.limits.materializing.step_bytes;
         let stored = step.source.read(step.from.offset, step.until, bytes_max);
         let stored = stored.map_err(|error| error.to_string())?;

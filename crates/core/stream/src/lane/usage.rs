@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use thetis_types::{ColdSort, Home, OffsetRange};
 use thetis_wal::{Bill, Log, Purpose};
 
-use super::traffic::Counters;
+use super::traffic::TrafficCounters;
 use super::{Stream, Traffic};
 use crate::error::{ReadError, StreamError};
 
@@ -49,7 +49,8 @@ impl StreamUsage<'_> {
     /// lock an idle stream.
     #[must_use]
     pub fn take_traffic(self) -> Option<Traffic> {
-        let Counters { records_in, bytes_in, records_out, bytes_out } = &self.stream.lane.traffic;
+        let TrafficCounters { records_in, bytes_in, records_out, bytes_out } =
+            &self.stream.lane.traffic;
         if [records_in, records_out, bytes_out].iter().all(|it| it.load(Relaxed) == 0) {
             return None;
         }

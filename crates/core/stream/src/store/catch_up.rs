@@ -10,7 +10,7 @@ use thetis_wal::ownership::{Behind, Note};
 use thetis_wal::{LogId, RecoveredLog};
 
 use super::Store;
-use super::cover::{Cover, cover, held};
+use super::cover::{SegmentCover, cover, held};
 use crate::context::StoreContext;
 use crate::context::log_list::UNCOPIED;
 use crate::error::{OpenError, StreamError};
@@ -21,7 +21,7 @@ use crate::tables::{id_in, stream_key};
 
 /// What all engines know without the stream records.
 #[derive(Default)]
-struct Evidence {
+struct EngineEvidence {
     logs: BTreeMap<StreamId, BTreeSet<LogId>>,
     ended: BTreeSet<StreamId>,
     sealed: BTreeSet<StreamId>,
@@ -59,7 +59,7 @@ impl StoreContext {
 
     /// Rewrites the outdated stream records. Call it before any stream is loaded. Idempotent.
     pub(super) fn catch_up(&self, found: &FoundLogs) -> Result<(), OpenError> {
-        let mut evidence = Evidence::default();
+        let mut evidence = EngineEvidence::default();
         for lineage in self.engines.all().map(|(_, engine)| engine.lineage()) {
             for (log, stream) in lineage.streams {
                 evidence.logs.entry(stream).or_default().insert(log);
@@ -120,7 +120,7 @@ impl StoreContext {
         &self,
         id: StreamId,
         old: &StreamRecord,
-        evidence: &Evidence,
+        evidence: &EngineEvidence,
         found: &FoundLogs,
     ) -> Result<StreamRecord, MetaError> {
         let chain = old.chain(id);
@@ -131,7 +131,7 @@ impl StoreContext {
         );
         let told = evidence.starts.get(&id).copied().unwrap_or_default();
         let from = first_offset(old, &chain[0], &logs, told.end);
-        let Cover { mut segments, end, .. } = cover(&logs, id, chain[0].bytes, from);
+        let SegmentCover { mut segments, end, .. } = cover(&logs, id, chain[0].bytes, from);
         let mut record = old.clone();
         let mut head = head_of(id, old, found);
         for later in logs.iter().map(|(_, it)| it.head).chain([told]) {

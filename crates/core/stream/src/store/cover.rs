@@ -19,7 +19,7 @@ pub(super) fn held(log: LogId, found: &FoundLogs) -> Option<RecoveredLog> {
     })
 }
 
-pub(super) struct Cover {
+pub(super) struct SegmentCover {
     pub(super) segments: Vec<Segment>,
     pub(super) end: Offset,
     /// How many offsets the segments have. There is a gap where a rewrite took records from another
@@ -34,8 +34,8 @@ pub(super) fn cover(
     id: StreamId,
     mut bytes: u64,
     from: Offset,
-) -> Cover {
-    let mut cover = Cover { segments: Vec::new(), end: from, offsets: 0 };
+) -> SegmentCover {
+    let mut cover = SegmentCover { segments: Vec::new(), end: from, offsets: 0 };
     loop {
         let start = cover.end;
         let later = logs.iter().filter(|(_, it)| it.head.end > it.start.max(start));

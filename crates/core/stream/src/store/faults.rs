@@ -9,7 +9,7 @@ use thetis_types::{
 use thetis_wal::LogId;
 
 use super::Store;
-use crate::context::waits::{Medium, UNREADABLE_MAX, Unreadable, WAIT_MAX};
+use crate::context::waits::{FailedRead, Medium, UNREADABLE_MAX, WAIT_MAX};
 
 impl Store {
     /// The faults that clients notice. Call it every few seconds: a wait counts from the first call that finds it. `name`
@@ -35,7 +35,7 @@ impl Store {
             check(FaultCode::ReadsWaiting, "reads from", medium, waits.longest_read(medium, now));
         }
         let unreadable = waits.unreadable.lock().clone();
-        for (part, Unreadable { at, error, first_at, last_at }) in unreadable {
+        for (part, FailedRead { at, error, first_at, last_at }) in unreadable {
             let Some(stream) = self.get(part) else { continue };
             let code = match error.behind() {
                 Some(_) => FaultCode::RecordsUnreadable,

@@ -9,7 +9,7 @@ use thetis_types::{Head, Home, Offset, Profile, StreamId};
 use thetis_wal::RecoveredLog;
 
 use super::Store;
-use super::cover::{Cover, cover, held};
+use super::cover::{SegmentCover, cover, held};
 use crate::context::StoreContext;
 use crate::context::log_list::REWRITTEN;
 use crate::error::{OpenError, StreamError};
@@ -99,7 +99,7 @@ impl JournalRollback<'_> {
             let next = sealed.iter().find(|it| is_replaced && it.start > start);
             logs.push((Home::Journal, ending_by(next.unwrap_or(open).start, log)));
         }
-        let Cover { segments, end, offsets } = cover(&logs, id, first.bytes, from);
+        let SegmentCover { segments, end, offsets } = cover(&logs, id, first.bytes, from);
         // Loading deletes the logs of the trimmed ones.
         let mut segments = [trimmed_whole(id, record), segments].concat();
         let is_shorter = end < open.start

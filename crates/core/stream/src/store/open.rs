@@ -13,12 +13,12 @@ use thetis_types::thread::{self, JoinHandle};
 
 use super::delete::Deletions;
 use super::{OpenReport, Store, Streams, Unloaded, catch_up, was_opened};
-use crate::context::arrivals::Arrivals;
+use crate::context::arrivals::ArrivalMarks;
 use crate::context::backed_up::BackedUp;
 use crate::context::calendar::TrustedTime;
-use crate::context::outcomes::Outcomes;
+use crate::context::outcomes::AppendOutcomes;
 use crate::context::restore_hold::RestoreHold;
-use crate::context::waits::Waits;
+use crate::context::waits::ClientWaits;
 use crate::context::{Limits, StoreContext};
 use crate::earlier::SharedCalls;
 use crate::engines::Engines;
@@ -68,11 +68,11 @@ impl Store {
             entropy,
             limits,
             agenda: Arc::default(),
-            outcomes: Outcomes::default(),
-            waits: Waits::default(),
+            outcomes: AppendOutcomes::default(),
+            waits: ClientWaits::default(),
             backed_up: BackedUp::default(),
             calls: SharedCalls::default(),
-            arrivals: Arrivals::default(),
+            arrivals: ArrivalMarks::default(),
             waiting: OnceLock::new(),
             has_stale_replica: OnceLock::new(),
             incarnation: 0,
