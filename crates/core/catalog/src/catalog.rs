@@ -8,18 +8,19 @@ use thetis_object::ObjectStore;
 use thetis_types::ShardId;
 
 use crate::error::CHANGE_TRIES_MAX;
-use crate::restored::findings::Restores;
-use crate::undo::grace::Deleting;
+use crate::restored::findings::RestoreFindings;
+use crate::undo::grace::DeleteMode;
 use crate::{CatalogError, Components, Partition, Topic};
 
-type Warned = (Arc<Topic>, Option<String>);
+/// With a warning if its table may lack its last records.
+type DeletedTopic = (Arc<Topic>, Option<String>);
 
 /// Creates, configures, grows and deletes topics. It dereferences to its [`Components`], and they to the [`crate::Registry`].
 pub struct Catalog {
     pub(crate) components: Components,
     /// Where a node that runs alone keeps copies of its topic records.
     pub(crate) objects: Option<Arc<dyn ObjectStore>>,
-    pub(crate) restores: Restores,
+    pub(crate) restores: RestoreFindings,
 }
 
 impl Deref for Catalog {
@@ -67,7 +68,7 @@ impl Catalog {
     /// # Errors
     /// As [`Catalog::delete`], and [`CatalogError::Contended`].
     pub fn delete_unchanged(&self, topic: &Topic) -> Result<Arc<Topic>, CatalogError> {
-        self.deletions.delete_one(&topic.name, Deleting::Unchanged(topic.version))
+        self.deletions.delete_one(&topic.name, DeleteMode::Unchanged(topic.version))
     }
 
     /// Deletes many topics with few flushes and one wait, each with its own outcome, in order.
@@ -76,18 +77,18 @@ impl Catalog {
     }
 
     /// [`Catalog::delete_all`], with a warning for each topic whose table may lack its last records.
-    pub fn delete_with_warnings(&self, names: &[&str]) -> Vec<Result<Warned, CatalogError>> {
+    pub fn delete_with_warnings(&self, names: &[&str]) -> Vec<Result<DeletedTopic, CatalogError>> {
         let id_of = |name: &str| self.get(name).map(|topic| topic.id);
         let ids: Vec<_> = names.iter().map(|name| id_of(name)).collect();
         let mut warnings = self.tables.flush(names);
-        let mut outcomes = self.deletions.delete_at(names, Deleting::AsSet);
+        let mut outcomes = self.deletions.delete_at(names, DeleteMode::AsSet);
         for ((name, id), outcome) in names.iter().zip(ids).zip(&mut outcomes) {
             // Another node has changed the topic. If that has created a new one instead, the caller cannot have meant it.
             for _ in 1..CHANGE_TRIES_MAX {
                 if !matches!(outcome, Err(CatalogError::Contended { .. })) || id_of(name) != id {
                     break;
                 }
-                *outcome = self.deletions.delete_one(name, Deleting::AsSet);
+                *outcome = self.deletions.delete_one(name, DeleteMode::AsSet);
             }
         }
         let mut warned = |topic: Arc<Topic>| {

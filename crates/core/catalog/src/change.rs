@@ -21,7 +21,7 @@ pub enum Change {
 }
 
 /// Is told of changes. It must not wait for anything.
-pub(crate) type Listener = Box<dyn Fn(&Change) + Send + Sync>;
+pub(crate) type ChangeListener = Box<dyn Fn(&Change) + Send + Sync>;
 
 impl Components {
     /// [`Registry::listen`](crate::Registry::listen), beginning with a [`Change::Moved`] if streams may have moved before.

@@ -18,7 +18,7 @@ use thetis_types::{jobs, map_of, planted, set_of, thread};
 use crate::closing::Unconfirmed;
 use crate::deletion::{After, DELETIONS, DeletionRecord, Unfinished};
 use crate::record::{record_at, topic_key};
-use crate::undo::grace::Deleting;
+use crate::undo::grace::DeleteMode;
 use crate::{
     CatalogError, Closings, Deletion, FOLLOWED_WITHIN, GracePeriods, Hooks, Registry, Topic,
     TopicHooks, TopicId,
@@ -83,11 +83,11 @@ component! {
 }
 
 impl Deletions {
-    pub(crate) fn delete_one(&self, name: &str, how: Deleting) -> Deleted {
+    pub(crate) fn delete_one(&self, name: &str, how: DeleteMode) -> Deleted {
         self.delete_at(&[name], how).pop().expect("one outcome for each name")
     }
 
-    pub(crate) fn delete_at(&self, names: &[&str], how: Deleting) -> Vec<Deleted> {
+    pub(crate) fn delete_at(&self, names: &[&str], how: DeleteMode) -> Vec<Deleted> {
         let mut claim = Claim::new(self);
         let has_confirmations = self.registry.is_clustered()
             && self.registry.view().level >= keyspace::CLOSING_TOPICS.level
@@ -123,7 +123,7 @@ impl Deletions {
     fn unbind(
         &self,
         names: &[&str],
-        how: Deleting,
+        how: DeleteMode,
         has_confirmations: bool,
         claim: &mut Claim<'_>,
     ) -> Result<(Vec<Deleted>, Vec<Unfinished>), CatalogError> {
@@ -190,7 +190,7 @@ impl Deletions {
     }
 
     /// The topic of this name, if it may be deleted and is not among those `seen` before.
-    fn deletable(&self, name: &str, how: Deleting, seen: &mut HashSet<TopicId>) -> Deleted {
+    fn deletable(&self, name: &str, how: DeleteMode, seen: &mut HashSet<TopicId>) -> Deleted {
         let found = match self.registry.get(name) {
             None => self.registry.reread(name)?,
             known => known,
@@ -199,7 +199,7 @@ impl Deletions {
         let topic = topic.ok_or_else(|| CatalogError::NotFound { name: name.into() })?;
         topic.check_not_internal("deleted")?;
         topic.check_unprotected("deleted")?;
-        if matches!(how, Deleting::Unchanged(it) if it != topic.version) {
+        if matches!(how, DeleteMode::Unchanged(it) if it != topic.version) {
             return Err(CatalogError::Contended { name: name.into() });
         }
         Ok(topic)

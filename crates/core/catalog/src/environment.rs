@@ -35,7 +35,7 @@ pub fn shard_key(shard: ShardId) -> Key {
 }
 
 /// What became of a write: the version it got, or none where its condition did not hold.
-pub(crate) type Written = Result<Option<Version>, MetaError>;
+pub(crate) type WriteResult = Result<Option<Version>, MetaError>;
 
 impl Environment {
     /// By which a write is recognised.
@@ -53,7 +53,7 @@ impl Environment {
     }
 
     /// What became of each write. None is done behind a batch that failed.
-    pub(crate) fn write_all(&self, writes: Vec<Write>) -> Vec<Written> {
+    pub(crate) fn write_all(&self, writes: Vec<Write>) -> Vec<WriteResult> {
         let mut written = Vec::with_capacity(writes.len());
         let mut failure = None;
         for batch in batches(writes) {
@@ -72,7 +72,7 @@ impl Environment {
     }
 
     /// What became of each write of a batch. A lost response is resolved by reading back.
-    fn write_batch(&self, batch: &[Write]) -> Vec<Written> {
+    fn write_batch(&self, batch: &[Write]) -> Vec<WriteResult> {
         let meta = &self.meta;
         let cause = match meta.batch(batch.to_vec()) {
             Ok(outcomes) => return outcomes.iter().map(|outcome| Ok(outcome.done())).collect(),

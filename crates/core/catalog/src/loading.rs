@@ -12,13 +12,13 @@ enum LoadPhase {
 
 /// Whether all topics are loaded.
 #[derive(Default)]
-pub(crate) struct Loading {
+pub(crate) struct LoadProgress {
     state: Mutex<LoadPhase>,
     /// There are more, or all.
     pub(crate) changed: Condvar,
 }
 
-impl Loading {
+impl LoadProgress {
     pub(crate) fn is_done(&self) -> bool {
         *self.state.lock() == LoadPhase::Loaded
     }

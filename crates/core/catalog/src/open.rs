@@ -8,7 +8,7 @@ use thetis_stream::{OpenReport, Store};
 use thetis_types::{ShardId, planted};
 
 use crate::bucket::Bucket;
-use crate::restored::findings::Restores;
+use crate::restored::findings::RestoreFindings;
 use crate::shards::Shards;
 use crate::topics::ByName;
 use crate::{
@@ -43,7 +43,7 @@ impl Catalog {
     }
 
     fn new(mut shards: Shards, defaults: Defaults) -> Result<Catalog, CatalogError> {
-        let restores = Restores::over(&mut shards.environment.meta);
+        let restores = RestoreFindings::over(&mut shards.environment.meta);
         let components = Components::new(Arc::new(Registry::new(shards, defaults)?));
         Ok(Catalog { components, objects: None, restores })
     }

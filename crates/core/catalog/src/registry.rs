@@ -16,9 +16,9 @@ use thetis_types::account::{Account, Purpose};
 use thetis_types::sync::{Mutex, RwLock};
 
 use crate::bucket::Bucket;
-use crate::change::Listener;
+use crate::change::ChangeListener;
 use crate::defaults::{Layers, Values};
-use crate::loading::Loading;
+use crate::loading::LoadProgress;
 use crate::record::topic_key;
 use crate::shards::Shards;
 use crate::streams::admit;
@@ -33,14 +33,14 @@ pub struct Registry {
     pub(crate) topics: RwLock<Topics>,
     /// What other nodes change about them.
     feed: Feed,
-    pub(crate) loading: Loading,
+    pub(crate) loading: LoadProgress,
     /// Serialises the acts that change topics.
     pub(crate) acts: Mutex<()>,
     defaults: Layers,
-    kept: kept::Kept,
+    kept: kept::KeptTopics,
     /// Copies topic records to the object store, once all are loaded.
     pub(crate) bucket: OnceLock<Bucket>,
-    listeners: RwLock<Vec<Listener>>,
+    listeners: RwLock<Vec<ChangeListener>>,
     /// Raised after the listeners were told of a [`Change`].
     pub changed: Arc<thetis_stream::Signal>,
     /// Topics whose streams could not take their profile.
@@ -56,11 +56,11 @@ impl Registry {
         let meta = &shards.environment.meta;
         let registry = Registry {
             defaults: Layers::new(defaults, meta.clone()),
-            kept: kept::Kept::new(meta.clone()),
+            kept: kept::KeptTopics::new(meta.clone()),
             feed: Feed::new(meta.clone(), keyspace::TOPICS.key()),
             shards,
             topics: RwLock::default(),
-            loading: Loading::default(),
+            loading: LoadProgress::default(),
             acts: Mutex::default(),
             bucket: OnceLock::new(),
             listeners: RwLock::default(),

@@ -32,7 +32,7 @@ pub(crate) fn damaged_backup_key() -> Key {
 
 /// Finds out what the metadata of a loaded store lacks. The caller has loaded all topics, and holds the lock of acts.
 pub(crate) fn examine(catalog: &Catalog, store: &Store) -> Result<(), CatalogError> {
-    let (hold, differences) = (store.restore_hold(), names::Differences::of(catalog, store));
+    let (hold, differences) = (store.restore_hold(), names::NameDifferences::of(catalog, store));
     // The metadata was copied after the last stamp. A shard of a cluster may simply have missed a deletion.
     if !catalog.is_clustered() && hold.unknown_logs() > 0 && !differences.missing.is_empty() {
         hold.begin()?;
@@ -84,7 +84,7 @@ fn clause(
     (!topics.is_empty()).then(|| format!("{} topics {what} ({names})", topics.len()))
 }
 
-fn findings(catalog: &Catalog, store: &Store, differences: &names::Differences) -> Vec<String> {
+fn findings(catalog: &Catalog, store: &Store, differences: &names::NameDifferences) -> Vec<String> {
     let (missing, unknown) = (differences.missing.len(), store.restore_hold().unknown_logs());
     let topics = Vec::from_iter(catalog.topics.read().iter().cloned());
     let trimmed = topics.iter().filter(|topic| {
@@ -138,7 +138,7 @@ pub(crate) fn follow_confirmation(catalog: &Catalog) -> Result<(), CatalogError>
     for store in catalog.stores().iter().filter(|_| catalog.loading.is_done()) {
         if store.restore_hold().end_if_confirmed()? {
             let act = catalog.acts.lock();
-            names::Differences::of(catalog, store).accept(store);
+            names::NameDifferences::of(catalog, store).accept(store);
             drop(act);
             store.parts().iter().try_for_each(|it| trims::follow_earlier_parts(catalog, it))?;
         }

@@ -18,7 +18,7 @@ use super::kept::{Kept, Records};
 use super::missed;
 use super::name::{BackupName, FULL_EVERY};
 use super::series::{self, Contents, Scope};
-use super::tail::Tail;
+use super::tail::SeriesTail;
 use super::{CALLS_AT_ONCE, TOLD_WAIT_MAX};
 use crate::Catalog;
 use crate::record::topic_key;
@@ -89,7 +89,7 @@ struct State {
 /// What the writing thread knows of the series.
 #[derive(Default)]
 struct Seen {
-    tail: Tail,
+    tail: SeriesTail,
     /// The newest object that this node has listed or written.
     newest: Option<BackupName>,
 }

@@ -13,7 +13,7 @@ use thetis_types::clock::Clock;
 use thetis_types::sync::Mutex;
 
 use super::name::BackupName;
-use super::tail::Tail;
+use super::tail::SeriesTail;
 use super::{heartbeat, series};
 
 /// How long a node relies on having found no fence.
@@ -67,7 +67,8 @@ pub fn raise(
 /// # Errors
 /// The store did not respond.
 pub fn is_overtaken(objects: &dyn ObjectStore, newest: BackupName) -> Result<bool, ObjectError> {
-    Ok(Tail::default().list(objects)?.last().is_some_and(|it| it.generation > newest.generation))
+    let names = SeriesTail::default().list(objects)?;
+    Ok(names.last().is_some_and(|it| it.generation > newest.generation))
 }
 
 /// Says why this cluster may not take the bucket from another.

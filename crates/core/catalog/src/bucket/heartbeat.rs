@@ -11,7 +11,7 @@ use thetis_object::{Cause, ObjectError, ObjectKey, ObjectStore};
 use thetis_types::thread;
 
 use super::name::BackupName;
-use super::tail::Tail;
+use super::tail::SeriesTail;
 
 /// How often a node of a cluster that changes objects looks at the series, and adds to it if no other node has.
 pub(super) const HEARTBEAT_EVERY: Duration = Duration::from_secs(4);
@@ -116,7 +116,7 @@ fn grows(
     newest: Option<BackupName>,
     within: Duration,
 ) -> Result<bool, ObjectError> {
-    let mut tail = Tail::default();
+    let mut tail = SeriesTail::default();
     for _ in 0..WATCH_LISTINGS {
         thread::sleep(within / WATCH_LISTINGS);
         if tail.list(objects)?.last() != newest.as_ref() {

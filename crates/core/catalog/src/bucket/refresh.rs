@@ -19,7 +19,7 @@ use crate::record::{TOPICS, TopicId, TopicRecord, topic_key};
 use crate::restored::damaged_backup_key;
 use crate::{ChecksumGeneration, KeptTopic, end_sessions, shard_key};
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+type RefreshError = Box<dyn std::error::Error + Send + Sync>;
 
 /// What [`refresh`] needs to know of the process.
 pub struct RefreshOptions<'a> {
@@ -42,7 +42,7 @@ pub fn refresh(
     objects: &dyn ObjectStore,
     meta: &dyn MetaStore,
     options: &RefreshOptions<'_>,
-) -> Result<(), Failure> {
+) -> Result<(), RefreshError> {
     let RefreshOptions { defaults, guard, now_ms, gives_up_shards } = *options;
     end_sessions(meta)?;
     let mut saved = Saved::read(objects)?;
@@ -75,7 +75,7 @@ pub fn refresh(
     Ok(write_all(meta, writes.into_iter().map(guarded).collect())?)
 }
 
-fn read(meta: &dyn MetaStore, prefix: Key) -> Result<Records, Failure> {
+fn read(meta: &dyn MetaStore, prefix: Key) -> Result<Records, RefreshError> {
     Ok(map_of(read_under(meta, prefix)?.into_iter().map(|it| (it.key, it.stored.value))))
 }
 
@@ -93,7 +93,7 @@ fn topic_writes(
     meta: &dyn MetaStore,
     defaults: &Defaults,
     now_ms: i64,
-) -> Result<Vec<Write>, Failure> {
+) -> Result<Vec<Write>, RefreshError> {
     let mut known: BTreeMap<TopicId, TopicRecord> = BTreeMap::new();
     for value in read(meta, TOPICS.key())?.values() {
         let topic = TOPICS.decode(value)?;
@@ -138,7 +138,7 @@ fn own_writes(
     topics: &[TopicRecord],
     meta: &dyn MetaStore,
     defaults: &Defaults,
-) -> Result<Vec<Write>, Failure> {
+) -> Result<Vec<Write>, RefreshError> {
     let partitions = set_of(topics.iter().flat_map(|it| &it.partitions));
     let mut writes = Vec::new();
     for (key, value) in saved {
@@ -181,7 +181,7 @@ fn is_ahead(old: &TopicRecord, saved: &TopicRecord) -> bool {
 }
 
 /// Whether the metadata has deleted any of the streams that `writes` would create.
-fn is_deleted(writes: &[Write], meta: &dyn MetaStore) -> Result<bool, Failure> {
+fn is_deleted(writes: &[Write], meta: &dyn MetaStore) -> Result<bool, RefreshError> {
     for write in writes {
         let record = meta.get(&write.key)?.map(|it| StreamRecord::decode(&it.value));
         if record.transpose()?.is_some_and(|it| it.lifecycle == Lifecycle::Deleting) {

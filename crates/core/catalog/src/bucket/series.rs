@@ -9,7 +9,7 @@ use thetis_object::{Cause, ObjectError, ObjectKey, ObjectStore, Request};
 use super::Flawed;
 use super::kept::Records;
 use super::name::BackupName;
-use super::tail::Tail;
+use super::tail::SeriesTail;
 use crate::record::{TOPICS, TopicRecord};
 
 const BACKUP: Envelope = Envelope { magic: *b"THTSMETA", version: 1 };
@@ -95,7 +95,7 @@ impl Saved {
     /// # Errors
     /// The store did not respond, or a newer release wrote to it.
     pub fn read(objects: &dyn ObjectStore) -> Result<Saved, ObjectError> {
-        let names = Tail::default().list(objects)?;
+        let names = SeriesTail::default().list(objects)?;
         let mut saved = Saved { newest: names.last().copied(), ..Saved::default() };
         let mut newest_first = Vec::new();
         for (place, name) in names.iter().enumerate().rev() {

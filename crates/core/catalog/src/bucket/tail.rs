@@ -19,12 +19,12 @@ const GENERATIONS_MAX: u32 = 16;
 
 /// Lists the series, and remembers where its deleted objects end.
 #[derive(Default)]
-pub(super) struct Tail {
+pub(super) struct SeriesTail {
     /// `None` while the whole series fits one page. Then a listing also finds old objects that were left behind.
     after: Option<BackupName>,
 }
 
-impl Tail {
+impl SeriesTail {
     /// The objects of the series, oldest first. Objects among a page or more of deleted ones may be left out.
     pub(super) fn list(
         &mut self,

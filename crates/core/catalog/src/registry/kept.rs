@@ -10,15 +10,15 @@ use thetis_types::{ColdSort, StreamId};
 use crate::undo::kept_topic::{KEPT, key};
 use crate::{CatalogError, Change, KeptTopic, Partition, Registry, Topic, TopicId};
 
-pub(crate) struct Kept {
+pub(crate) struct KeptTopics {
     /// Also those of topics that are restored. Changed under the lock of acts.
     all: RwLock<BTreeMap<Key, Arc<KeptTopic>>>,
     feed: Feed,
 }
 
-impl Kept {
-    pub(crate) fn new(meta: Arc<dyn MetaStore>) -> Kept {
-        Kept { all: RwLock::default(), feed: Feed::new(meta, KEPT.key()) }
+impl KeptTopics {
+    pub(crate) fn new(meta: Arc<dyn MetaStore>) -> KeptTopics {
+        KeptTopics { all: RwLock::default(), feed: Feed::new(meta, KEPT.key()) }
     }
 
     fn keys(&self) -> Vec<Key> {

@@ -6,7 +6,7 @@ use thetis_meta::{Condition, MetaError, Version, Write};
 use thetis_stream::{NameBinding, Note, hash};
 use thetis_types::map_of;
 
-use crate::environment::Written;
+use crate::environment::WriteResult;
 use crate::record::{TOPICS, hash_of, topic_key};
 use crate::shards::Planned;
 use crate::{CatalogError, Registry, Topic, TopicId, TopicRecord, bucket, is_internal};
@@ -69,14 +69,14 @@ impl Registry {
         &self,
         streams: Vec<Planned>,
         records: Vec<(Write, usize)>,
-    ) -> Vec<Written> {
+    ) -> Vec<WriteResult> {
         let (records, counts): (Vec<_>, Vec<_>) = records.into_iter().unzip();
         let puts =
             streams.iter().map(|stream| stream.write().with_token(self.environment().token()));
         let mut written = self.environment().write_all(puts.chain(records).collect());
         let records = written.split_off(streams.len());
         // After an unknown outcome a record may name its streams, so they stay.
-        let has_failed = |it: &Written| matches!(it, Ok(None) | Err(MetaError::Refused(_)));
+        let has_failed = |it: &WriteResult| matches!(it, Ok(None) | Err(MetaError::Refused(_)));
         let are_unnamed = records
             .iter()
             .zip(counts)

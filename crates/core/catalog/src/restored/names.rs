@@ -34,7 +34,7 @@ pub(crate) fn check_growth(meta: &dyn MetaStore, name: &str) -> Result<(), Catal
 
 /// Where the topics differ from what the journals of one store say.
 #[derive(Default)]
-pub(super) struct Differences {
+pub(super) struct NameDifferences {
     /// The hashes of names that should have a topic.
     pub(super) missing: Vec<u64>,
     /// Topics whose names should have none.
@@ -47,8 +47,8 @@ pub(super) struct Differences {
     is_incomplete: bool,
 }
 
-impl Differences {
-    pub(super) fn of(registry: &Registry, store: &Store) -> Differences {
+impl NameDifferences {
+    pub(super) fn of(registry: &Registry, store: &Store) -> NameDifferences {
         let Engines { journal, bookkeeper, .. } = store.engines();
         // The local journal may be unused.
         let noted = journal.iter().chain(bookkeeper).map(|it| it.names());
@@ -57,7 +57,7 @@ impl Differences {
         for topic in registry.topics.read().iter() {
             ids.entry(hash(topic.name.as_bytes())).and_modify(|id| *id = Some(topic.id));
         }
-        let mut found = Differences::default();
+        let mut found = NameDifferences::default();
         let mut reaches_backup = noted.len() < NAMES_MAX;
         for NameBinding { name, topic } in noted {
             let id = ids[&name];
@@ -72,7 +72,7 @@ impl Differences {
                 Some(id) => drop(found.replaced.insert(id)),
             }
         }
-        Differences { is_incomplete: !reaches_backup, ..found }
+        NameDifferences { is_incomplete: !reaches_backup, ..found }
     }
 
     /// Makes the journals agree with the metadata.

@@ -8,16 +8,16 @@ use thetis_meta::{Key, MetaError, MetaStore, Write, WriteOutcome};
 use super::checksums::{KindSet, kinds};
 
 /// Called with the kinds that have changed. It may block.
-pub(crate) type Observer = Arc<OnceLock<Box<dyn Fn(KindSet) + Send + Sync>>>;
+pub(crate) type KindObserver = Arc<OnceLock<Box<dyn Fn(KindSet) + Send + Sync>>>;
 
 pub(super) struct ObservedStore {
     meta: Arc<dyn MetaStore>,
     prefixes: Vec<Key>,
-    observer: Observer,
+    observer: KindObserver,
 }
 
 impl ObservedStore {
-    pub(super) fn new(meta: Arc<dyn MetaStore>, observer: Observer) -> ObservedStore {
+    pub(super) fn new(meta: Arc<dyn MetaStore>, observer: KindObserver) -> ObservedStore {
         ObservedStore { meta, prefixes: kinds().map(|(key, _)| key).into(), observer }
     }
 }

@@ -19,7 +19,7 @@ const STEPS: i64 = 16;
 
 /// Which topics a call deletes, and how long they can be restored.
 #[derive(Clone, Copy)]
-pub(crate) enum Deleting {
+pub(crate) enum DeleteMode {
     AsSet,
     /// Only one whose record has this version, and for good.
     Unchanged(Version),
@@ -52,11 +52,11 @@ impl GracePeriods {
     }
 
     /// The write that keeps a topic which is about to be deleted. One that was kept before can only go by a purge.
-    pub(crate) fn keep_write(&self, topic: &Topic, how: Deleting) -> Option<Write> {
+    pub(crate) fn keep_write(&self, topic: &Topic, how: DeleteMode) -> Option<Write> {
         let undo_ms = match how {
-            Deleting::AsSet => self.period_ms(topic),
-            Deleting::Unchanged(_) => 0,
-            Deleting::KeptFor(ms) => self.period_ms(topic).max(ms),
+            DeleteMode::AsSet => self.period_ms(topic),
+            DeleteMode::Unchanged(_) => 0,
+            DeleteMode::KeptFor(ms) => self.period_ms(topic).max(ms),
         };
         if undo_ms == 0 && self.registry.kept_topic(&topic.name, topic.id).is_none() {
             return None;

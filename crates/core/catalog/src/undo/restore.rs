@@ -20,7 +20,7 @@ use crate::delete::Claim;
 use crate::deletion::{After, DELETIONS, DeletionRecord};
 use crate::record::topic_key;
 use crate::topics::bytes_of;
-use crate::undo::grace::Deleting;
+use crate::undo::grace::DeleteMode;
 use crate::undo::kept_topic::states_key;
 use crate::{CatalogError, KeptTopic, Topic, TopicRecord, TopicSpec, Undo, collision};
 
@@ -144,7 +144,7 @@ impl Undo {
         self.check_restore(kept, how)?;
         if how.replaces && self.registry.get(name).is_some() {
             self.tables.flush(&[name]);
-            let kept_for = Deleting::KeptFor(kept.until_ms - kept.deleted_ms);
+            let kept_for = DeleteMode::KeptFor(kept.until_ms - kept.deleted_ms);
             self.deletions.delete_one(name, kept_for)?;
         }
         self.finish_deletions_as(kept)?;

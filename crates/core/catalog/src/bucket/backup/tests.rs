@@ -103,7 +103,7 @@ fn a_paused_writer_brings_no_revoked_user_back() {
         });
         assert!(paused.shared.await_written().is_ok());
         assert_eq!(saved(&bucket), [(user("alice"), changes.to_string().into())]);
-        assert!(Tail::default().list(&*bucket).unwrap().len() as u64 <= 2 * FULL_EVERY + 1);
+        assert!(SeriesTail::default().list(&*bucket).unwrap().len() as u64 <= 2 * FULL_EVERY + 1);
     }
 }
 
@@ -117,7 +117,7 @@ fn a_full_object_that_lost_its_number_reads_only_what_others_wrote() {
     let read_early = node.shared.read_all().ok().unwrap();
     change(&node, Write::delete(user("alice")));
     meta.write(Write::put(user("bob"), "not read")).unwrap().done().unwrap();
-    let names = Tail::default().list(&*bucket).unwrap();
+    let names = SeriesTail::default().list(&*bucket).unwrap();
     let all = node.shared.catch_up((names[2], read_early), &names).ok().unwrap();
     assert_eq!(all, [(user("bob"), Some("old".into()))]);
 }
@@ -178,7 +178,7 @@ fn an_idle_node_writes_only_when_it_is_probed() {
     let objects_after_tick = || {
         node.shared.request(Pending { duty: Duty::ReadProbe, ..Pending::default() });
         assert!(node.shared.await_written().is_ok());
-        Tail::default().list(&*bucket).unwrap().len()
+        SeriesTail::default().list(&*bucket).unwrap().len()
     };
     assert_eq!(objects_after_tick(), 0);
     bucket.create(&heartbeat::probe_key(), &[]).unwrap();

@@ -5,7 +5,7 @@ use thetis_meta::{Condition, MetaStore, Write, keyspace};
 use thetis_stream::rebuild::view_record;
 use thetis_types::set_of;
 
-use super::{Failure, in_shard_of};
+use super::{RefreshError, in_shard_of};
 use crate::bucket::kept::{self, Records};
 use crate::{StoredPlace, TopicRecord, places_key, shard_key};
 
@@ -13,7 +13,7 @@ use crate::{StoredPlace, TopicRecord, places_key, shard_key};
 pub(super) fn later_places(
     saved: &Records,
     meta: &dyn MetaStore,
-) -> Result<Vec<StoredPlace>, Failure> {
+) -> Result<Vec<StoredPlace>, RefreshError> {
     let known = super::read(meta, places_key())?;
     let mut later = Vec::new();
     for (key, value) in kept::under(saved, &places_key()) {
@@ -29,7 +29,7 @@ pub(super) fn check_shards(
     topics: &[TopicRecord],
     places: &[StoredPlace],
     meta: &dyn MetaStore,
-) -> Result<(), Failure> {
+) -> Result<(), RefreshError> {
     let first_parts = topics.iter().flat_map(TopicRecord::stream_ids);
     let later_parts = places
         .iter()

@@ -104,10 +104,10 @@ impl ObjectStore for Versioned {
 #[test]
 fn the_end_is_searched_once_and_then_costs_one_request() {
     let bucket = Versioned::default();
-    let mut running = Tail::default();
+    let mut running = SeriesTail::default();
     for (generation, newest) in [(0, 70), (0, 1_000), (0, 1_100), (0, DELETED), (1, 5_000)] {
         let kept = bucket.grow(generation, newest);
-        for tail in [&mut running, &mut Tail::default()] {
+        for tail in [&mut running, &mut SeriesTail::default()] {
             assert_eq!(tail.list(&bucket).unwrap(), kept);
             assert!(bucket.take_listings() <= SEARCH_LISTINGS_MAX, "{generation}, {newest}");
             assert_eq!(tail.list(&bucket).unwrap(), kept);
@@ -120,7 +120,7 @@ fn the_end_is_searched_once_and_then_costs_one_request() {
 #[test]
 fn a_late_object_is_not_the_newest() {
     let bucket = Versioned::default();
-    let mut paused = Tail::default();
+    let mut paused = SeriesTail::default();
     bucket.grow(0, 2_000);
     paused.list(&bucket).unwrap();
     let kept = bucket.grow(0, 9_000);
@@ -131,7 +131,7 @@ fn a_late_object_is_not_the_newest() {
 #[test]
 fn the_generation_before_a_deleted_one_is_found_again() {
     let bucket = Versioned::default();
-    let mut tail = Tail::default();
+    let mut tail = SeriesTail::default();
     let kept = bucket.grow(0, 2_000);
     bucket.grow(1, 2_000);
     for name in tail.list(&bucket).unwrap() {
@@ -145,7 +145,7 @@ fn objects_that_could_not_be_deleted_are_all_listed() {
     let bucket = Versioned::default();
     let names = Vec::from_iter((0..2_500).map(|number| BackupName { generation: 0, number }));
     names.iter().for_each(|name| bucket.create(&name.key(), &[]).unwrap());
-    assert_eq!(Tail::default().list(&bucket).unwrap(), names);
+    assert_eq!(SeriesTail::default().list(&bucket).unwrap(), names);
 }
 
 #[test]
@@ -173,6 +173,6 @@ fn neither_a_writer_nor_a_restore_pages_through_an_old_series() {
     assert_eq!((saved.records.len() as u64, saved.flawed), (changes, Vec::new()));
     assert!(fence::raise(&*bucket, saved.newest.unwrap(), "a").unwrap());
     assert!(bucket.take_listings() <= SEARCH_LISTINGS_MAX);
-    Tail::default().list(&*guarded).unwrap();
+    SeriesTail::default().list(&*guarded).unwrap();
     assert!(fence.is_raised());
 }
