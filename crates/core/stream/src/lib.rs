@@ -34,6 +34,7 @@
 //! | [`state`] | the state of a stream and all decisions about it |
 //! | [`invariants`] | the invariants as predicates |
 //! | [`record`] | the stream's record in the metadata store |
+//! | `replay` | reading a stream in order, past what is trimmed or lost |
 //! | `follower` | telling a reader which of its streams have changed |
 //! | `signal` | waking the tasks and threads that wait for one change |
 //! | [`error`] | errors, each with its outcome |
@@ -52,6 +53,7 @@ pub mod rebuild;
 pub mod record;
 mod recover;
 mod released;
+mod replay;
 mod signal;
 pub mod state;
 mod store;
@@ -72,6 +74,7 @@ pub use lane::{
 };
 pub use materialize::{Lag, Materializing};
 pub use record::{Earlier, Lifecycle, Segment, StreamRecord};
+pub use replay::replay_entries;
 pub use signal::{Listener, Signal};
 pub use state::Session;
 pub use store::{

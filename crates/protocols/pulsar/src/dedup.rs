@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use thetis_catalog::producers::{Admission, IDLE_AFTER_MS, PRODUCERS_MAX};
 use thetis_meta::{MetaStore, Table, keyspace, parts, write_all};
 use thetis_records::pulsar::{Metadata, parse};
-use thetis_stream::{Read, Stream};
+use thetis_stream::{Stream, replay_entries};
 use thetis_types::account::{Account, Charge, Purpose};
 use thetis_types::{EntryFormat, Offset, planted, within_reach};
 use tokio::task::block_in_place;
@@ -182,28 +182,14 @@ impl Sequences {
         }
     }
 
-    fn replay(&mut self, stream: &Stream, mut at: Offset, end: Offset) -> Result<(), Refused> {
+    fn replay(&mut self, stream: &Stream, at: Offset, end: Offset) -> Result<(), Refused> {
         let now_ms = stream.stamp_ms();
-        while at < end {
-            let entries = match stream.scan(at, READ_BYTES) {
-                Ok(Read::Entries(entries)) => entries,
-                Ok(Read::End(_)) => break,
-                Ok(Read::Trimmed(start)) => {
-                    at = start;
-                    continue;
-                }
-                Err(error) => {
-                    at = error.behind().ok_or_else(|| error.clone())?;
-                    continue;
-                }
-            };
-            for entry in entries.iter().take_while(|entry| entry.base_offset < end) {
-                at = entry.range().end;
-                if entry.format == EntryFormat::PulsarMessage
-                    && let Ok(parsed) = parse(&entry.payload)
-                {
-                    self.note(&parsed.metadata, entry.base_offset, now_ms);
-                }
+        for entry in replay_entries(stream, at, Some(end), READ_BYTES, &|_| ()) {
+            let entry = entry?;
+            if entry.format == EntryFormat::PulsarMessage
+                && let Ok(parsed) = parse(&entry.payload)
+            {
+                self.note(&parsed.metadata, entry.base_offset, now_ms);
             }
         }
         Ok(())

@@ -20,7 +20,8 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use serde::{Deserialize, Serialize};
 use thetis_meta::record::RecordKind;
 use thetis_stream::{
-    Append, AppendBackoff, AppendError, Appending, Read, ReadError, Store, Stream, StreamError,
+    Append, AppendBackoff, AppendError, Appending, ReadError, Store, Stream, StreamError,
+    replay_entries,
 };
 use thetis_types::account::{Account, Charge, Purpose};
 use thetis_types::sync::quiet::{Mutex, RwLock};
@@ -514,33 +515,20 @@ fn entry_of(change: &Change<'_>) -> Append {
 /// Reads the log from its start; returns the number of changes. A record that is damaged for good is passed over: its cursor is
 /// as it was before, so that some records are given out again.
 fn replay(log: &Stream, all: &mut All) -> Result<u64, CursorsError> {
-    let mut at = log.trim_offset();
+    let warn =
+        |error: &ReadError| tracing::warn!(%error, "cursors are loaded without a lost record");
     let mut count = 0;
-    loop {
-        let entries = match log.scan(at, LOAD_READ_BYTES) {
-            Ok(Read::Entries(entries)) => entries,
-            Ok(Read::End(_)) => return Ok(count),
-            Ok(Read::Trimmed(to)) => {
-                at = to;
-                continue;
-            }
-            Err(error) => {
-                at = error.behind().ok_or_else(|| error.clone())?;
-                tracing::warn!(%error, "cursors are loaded without a lost record");
-                continue;
-            }
-        };
-        for entry in entries {
-            let record = |why: String| CursorsError::Record { at: entry.base_offset, why };
-            let (_, payload) =
-                CHANGE.open(&entry.payload).map_err(|error| record(error.to_string()))?;
-            let change: Change<'_> =
-                postcard::from_bytes(&payload).map_err(|error| record(error.to_string()))?;
-            count += change.count();
-            apply(all, change);
-            at = entry.range().end;
-        }
+    for entry in replay_entries(log, log.trim_offset(), None, LOAD_READ_BYTES, &warn) {
+        let entry = entry?;
+        let record = |why: String| CursorsError::Record { at: entry.base_offset, why };
+        let (_, payload) =
+            CHANGE.open(&entry.payload).map_err(|error| record(error.to_string()))?;
+        let change: Change<'_> =
+            postcard::from_bytes(&payload).map_err(|error| record(error.to_string()))?;
+        count += change.count();
+        apply(all, change);
     }
+    Ok(count)
 }
 
 fn apply(all: &mut All, change: Change<'_>) {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use thetis_meta::MetaStore;
 use thetis_records::kafka::{Batch, BatchHeader};
-use thetis_stream::{Read, ReadError, Stream};
+use thetis_stream::{ReadError, Stream, replay_entries};
 use thetis_types::{Offset, OffsetRange, StoredEntry, StreamId};
 
 use crate::isolation::{Aborted, Isolation, Saved};
@@ -142,25 +142,17 @@ impl Transactions for AtRest {
 /// The stream cannot be read now.
 pub fn walk(
     stream: &Stream,
-    mut at: Offset,
+    at: Offset,
     mut show: impl FnMut(&Batch, &StoredEntry),
 ) -> Result<(), ReadError> {
-    loop {
-        match stream.scan(at, SCAN_BYTES) {
-            Err(error) => {
-                at = error.behind().ok_or_else(|| error.clone())?;
-                tracing::warn!(stream = %stream.id(), %error, "producers were loaded without a lost batch");
-            }
-            Ok(Read::End(_)) => return Ok(()),
-            Ok(Read::Trimmed(start)) => at = start,
-            Ok(Read::Entries(entries)) => {
-                for entry in entries {
-                    at = entry.range().end;
-                    if let Some(header) = BatchHeader::of_entry(&entry) {
-                        show(&Batch { header, bytes: entry.payload.clone() }, &entry);
-                    }
-                }
-            }
+    let warn = |error: &ReadError| {
+        tracing::warn!(stream = %stream.id(), %error, "producers were loaded without a lost batch");
+    };
+    for entry in replay_entries(stream, at, None, SCAN_BYTES, &warn) {
+        let entry = entry?;
+        if let Some(header) = BatchHeader::of_entry(&entry) {
+            show(&Batch { header, bytes: entry.payload.clone() }, &entry);
         }
     }
+    Ok(())
 }

@@ -9,7 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use thetis_catalog::{Catalog, CatalogError};
-use thetis_stream::{Append, AppendBackoff, AppendError, Appending, Read, Stream, StreamError};
+use thetis_stream::{
+    Append, AppendBackoff, AppendError, Appending, ReadError, Stream, StreamError, replay_entries,
+};
 use thetis_types::clock::Clock;
 use thetis_types::{Durability, Entry, EntryFormat, Offset, Outcome, boxed};
 use tokio::sync::mpsc::UnboundedSender;
@@ -423,32 +425,21 @@ fn replay<M: Machine>(
     stream: &Stream,
     mut take: impl FnMut(&Record, Offset) -> Result<(), String>,
 ) -> Result<(), CatalogError> {
-    let mut at = stream.trim_offset();
-    loop {
-        let entries = match stream.scan(at, LOAD_READ_BYTES) {
-            Ok(Read::Entries(entries)) => entries,
-            Ok(Read::End(_)) => return Ok(()),
-            Ok(Read::Trimmed(to)) => {
-                at = to;
-                continue;
-            }
-            Err(error) => {
-                at = error.behind().ok_or_else(|| StreamError::from(error.clone()))?;
-                tracing::warn!(topic = M::TOPIC, stream = %stream.id(), %error, "loaded without a lost record");
-                continue;
-            }
-        };
-        for entry in entries {
-            at = entry.range().end;
-            for record in records_of(entry.payload) {
-                let replayed =
-                    record.map_err(|error| error.to_string()).and_then(|record| take(&record, at));
-                if let Err(error) = replayed {
-                    tracing::warn!(topic = M::TOPIC, stream = %stream.id(), before = %at, error, "a record was skipped");
-                }
+    let warn = |error: &ReadError| {
+        tracing::warn!(topic = M::TOPIC, stream = %stream.id(), %error, "loaded without a lost record");
+    };
+    for entry in replay_entries(stream, stream.trim_offset(), None, LOAD_READ_BYTES, &warn) {
+        let entry = entry.map_err(StreamError::from)?;
+        let at = entry.range().end;
+        for record in records_of(entry.payload) {
+            let replayed =
+                record.map_err(|error| error.to_string()).and_then(|record| take(&record, at));
+            if let Err(error) = replayed {
+                tracing::warn!(topic = M::TOPIC, stream = %stream.id(), before = %at, error, "a record was skipped");
             }
         }
     }
+    Ok(())
 }
 
 fn records_of(payload: Bytes) -> Vec<Result<Record, BatchError>> {
