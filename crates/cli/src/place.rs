@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use thetis::SystemClock;
 use thetis_admin::api::readers::changes::AHEAD_MS_MAX;
+use thetis_schema_formats::calendar;
 use thetis_types::clock::Clock as _;
 use thetis_types::quantity::{self, bare, other_time_unit};
 
@@ -183,19 +184,9 @@ fn rfc3339_ms(text: &str) -> Option<i64> {
         _ => 0,
     };
     let minutes = i64::from(hour) * 60 + i64::from(minute) - offset_minutes;
-    let days = days_since_1970(i64::from(date.year), i64::from(date.month), i64::from(date.day));
-    let seconds = days * 86_400 + minutes * 60 + i64::from(second);
+    let days = calendar::days_of(date.year.into(), date.month.into(), date.day.into())?;
+    let seconds = i64::from(days) * 86_400 + minutes * 60 + i64::from(second);
     Some(seconds * 1_000 + i64::from(nano) / 1_000_000)
-}
-
-/// Days from 1970-01-01 to a date of the Gregorian calendar. Years are counted from March, so that
-/// the leap day is a year's last.
-fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    let leap_days = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
-    // 719 468 days lie between 0000-03-01 and 1970-01-01.
-    year * 365 + leap_days + day_of_year - 719_468
 }
 
 #[cfg(test)]

@@ -72,7 +72,8 @@ pub(crate) fn local(micros: i64) -> String {
 }
 
 /// Days since 1970, if there is such a date.
-pub(crate) fn days_of(year: i32, month: usize, day: i64) -> Option<i32> {
+#[must_use]
+pub fn days_of(year: i32, month: usize, day: i64) -> Option<i32> {
     let lengths = month_lengths(year.into());
     let (length, earlier) = lengths.get(..month)?.split_last()?;
     if !(1..=*length).contains(&day) {
