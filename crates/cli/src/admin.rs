@@ -3,7 +3,6 @@
 
 mod operations;
 
-use std::error::Error as _;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
@@ -439,13 +438,10 @@ impl Listener {
         {
             return failure;
         }
-        let why = match std::iter::successors(error.source(), |cause| (*cause).source()).last() {
-            _ if error.is_timeout() && error.is_connect() => {
-                format!("no connection within {CONNECT_WAIT_MAX:?}")
-            }
-            _ if error.is_timeout() => format!("none came within {:?}", self.response_wait),
-            Some(cause) => cause.to_string(),
-            None => error.to_string(),
+        let why = match error.is_timeout() {
+            true if error.is_connect() => format!("no connection within {CONNECT_WAIT_MAX:?}"),
+            true => format!("none came within {:?}", self.response_wait),
+            false => thetis_types::causes::innermost(error),
         };
         let why = format!("no response from {address}: {why}");
         if is_change(request) && !error.is_connect() {

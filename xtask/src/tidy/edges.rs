@@ -53,7 +53,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("thetis-kafka", &["thetis-pattern", "thetis-readahead"]),
     ("thetis-link", PROTOCOL),
     ("thetis-link", &["thetis-input", "thetis-kafka"]),
-    // Only for the signatures of AWS.
+    // Only for the signatures of AWS, and what HTTP clients share.
     ("thetis-link", &["thetis-object"]),
     ("thetis-pulsar", PROTOCOL),
     ("thetis-pulsar", &["thetis-pattern", "thetis-readahead"]),

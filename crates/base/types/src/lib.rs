@@ -12,6 +12,7 @@
 //! ```
 
 pub mod account;
+pub mod causes;
 pub mod clock;
 pub mod crc;
 mod durability;

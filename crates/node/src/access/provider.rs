@@ -1,12 +1,12 @@
 //! The identity provider of the settings. Owns where its keys come from, and how its URLs are called.
 
-use std::error::Error as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use reqwest::{Client, StatusCode, Url, header, redirect};
 use thetis_access::{Issuer, KeySet};
+use thetis_object::http::{ClientRuntime, client_builder, explain, read_body};
 use thetis_types::clock::Clock;
 use thetis_types::jobs::{self, Job, Waker};
 
@@ -159,12 +159,8 @@ impl Endpoint {
 
     /// A GET, or a POST of a form. Blocks. It has a runtime of its own, because the node's may end meanwhile.
     pub(super) fn call(&self, form: Option<&str>) -> Result<(StatusCode, Vec<u8>), String> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| error.to_string())?;
-        let fetched = runtime.block_on(self.send(form));
-        // The lookup of the name may still hang.
-        runtime.shutdown_background();
-        fetched
+        let runtime = ClientRuntime::without_threads().map_err(|error| error.to_string())?;
+        runtime.block_on(self.send(form))
     }
 
     async fn send(&self, form: Option<&str>) -> Result<(StatusCode, Vec<u8>), String> {
@@ -177,27 +173,19 @@ impl Endpoint {
                 .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
                 .body(form.to_owned()),
         };
-        let mut response = request.send().await.map_err(causes)?;
-        let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(causes)? {
-            body.extend_from_slice(&chunk);
-            if body.len() > RESPONSE_BYTES_MAX {
-                return Err(format!("the response has more than {RESPONSE_BYTES_MAX} bytes"));
-            }
+        let response = request.send().await.map_err(explain)?;
+        let status = response.status();
+        match read_body(response, RESPONSE_BYTES_MAX).await.map_err(explain)? {
+            Some(body) => Ok((status, body)),
+            None => Err(format!("the response has more than {RESPONSE_BYTES_MAX} bytes")),
         }
-        Ok((response.status(), body))
     }
 
     /// A new one for each fetch, which so reads the authorities again.
     fn client(&self, redirects: redirect::Policy) -> Result<Client, String> {
-        // Fails where a provider is installed already, which is as good.
-        let _installed = rustls::crypto::ring::default_provider().install_default();
         let is_https = self.url.scheme() == "https";
-        let client = Client::builder()
-            .user_agent("thetis")
-            .timeout(FETCH_WAIT_MAX)
-            .https_only(is_https)
-            .redirect(redirects);
+        let client =
+            client_builder().timeout(FETCH_WAIT_MAX).https_only(is_https).redirect(redirects);
         let client = if self.is_local() { client.no_proxy() } else { client };
         let client = match &self.authorities {
             Some(path) => {
@@ -208,15 +196,8 @@ impl Endpoint {
             // The system may have no authorities.
             None => client.tls_certs_only([]),
         };
-        client.build().map_err(causes)
+        client.build().map_err(explain)
     }
-}
-
-/// The error with its causes, which alone say what happened.
-fn causes(error: reqwest::Error) -> String {
-    let error = error.without_url();
-    let causes = std::iter::successors(error.source(), |cause| (*cause).source());
-    causes.fold(error.to_string(), |words, cause| format!("{words}: {cause}"))
 }
 
 #[cfg(test)]

@@ -10,7 +10,6 @@
 //! | `fingerprint` | checksums of records, by which two logs are compared |
 //! | `follow` | one partition: what to fetch, what to append, when to stop |
 //! | `legacy` | converting the message formats 0 and 1 |
-//! | `blocking` | waiting for HTTP requests |
 //! | `oauth` | the login with OAUTHBEARER |
 //! | `msk` | the login to Amazon MSK with IAM |
 //! | `choice` | which topics a list of names chooses |
@@ -41,7 +40,6 @@
 //! | `service` | all links of a node |
 
 mod baseline;
-mod blocking;
 mod calls;
 mod choice;
 pub mod client;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde_json::json;
+use thetis_object::http::ClientRuntime;
 use thetis_object::{AwsSigner, SetupError};
 use thetis_types::clock::Clock;
 
-use crate::blocking::Blocking;
 use crate::client::{SaslToken, TokenSource};
 
 const CREDENTIALS_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -19,14 +19,19 @@ const CREDENTIALS_WAIT_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct MskIam {
     has_tls: bool,
     clock: Arc<dyn Clock>,
-    blocking: Blocking,
+    runtime: ClientRuntime,
     /// With its region. Made at the first login, so that a node without credentials still runs its other links.
     signer: Mutex<Option<(String, AwsSigner)>>,
 }
 
 impl MskIam {
     pub(crate) fn new(has_tls: bool, clock: Arc<dyn Clock>) -> std::io::Result<MskIam> {
-        Ok(MskIam { has_tls, clock, blocking: Blocking::new()?, signer: Mutex::default() })
+        Ok(MskIam {
+            has_tls,
+            clock,
+            runtime: ClientRuntime::without_threads()?,
+            signer: Mutex::default(),
+        })
     }
 
     fn signer(&self, region: String) -> Result<AwsSigner, String> {
@@ -59,7 +64,7 @@ impl TokenSource for MskIam {
         let now_ms = self.clock.wall_ms();
         let signing = signer.presign(host, "kafka-cluster:Connect", now_ms, CREDENTIALS_WAIT_MAX);
         let mut message = json!({"version": "2020_10_22", "host": host, "user-agent": "thetis"});
-        for (name, value) in self.blocking.wait(signing)? {
+        for (name, value) in self.runtime.block_on(signing)? {
             message[name.to_ascii_lowercase()] = value.into();
         }
         let secret = message["x-amz-security-token"].as_str().unwrap_or_default().to_owned();

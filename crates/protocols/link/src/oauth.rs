@@ -13,10 +13,10 @@ use reqwest::{Client, StatusCode, Url, redirect};
 use serde_json::Value;
 use thetis_input::secret::Login;
 use thetis_net::tls;
+use thetis_object::http::{ClientRuntime, client_builder, explain, read_body};
 use thetis_report::links::LinkOauth;
 use thetis_types::clock::Clock;
 
-use crate::blocking::{Blocking, causes};
 use crate::client::{SaslToken, TokenSource};
 use crate::fault::Fault;
 
@@ -52,7 +52,7 @@ pub(crate) struct Oauth {
     client: Login,
     settings: LinkOauth,
     http: Client,
-    blocking: Blocking,
+    runtime: ClientRuntime,
     clock: Arc<dyn Clock>,
     cached: Mutex<Option<Cached>>,
 }
@@ -81,21 +81,20 @@ impl Oauth {
             "" => tls::client_of_system(None),
             text => tls::client_of_texts(("oauth.tls_authorities", text), None),
         };
-        let blocking = Blocking::new()?;
-        let http = Client::builder()
-            .user_agent("thetis")
+        let runtime = ClientRuntime::without_threads()?;
+        let http = client_builder()
             .timeout(RESPONSE_WAIT_MAX)
             .redirect(redirect::Policy::none())
             .no_proxy()
             .pool_max_idle_per_host(0)
             .tls_backend_preconfigured(Arc::unwrap_or_clone(trust?));
-        let http = http.build().map_err(causes)?;
+        let http = http.build().map_err(explain)?;
         Ok(Oauth {
             url,
             client,
             settings: settings.clone(),
             http,
-            blocking,
+            runtime,
             clock,
             cached: Mutex::default(),
         })
@@ -113,26 +112,23 @@ impl Oauth {
             .header(ACCEPT, "application/json")
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
             .body(format!("grant_type=client_credentials{scope}"));
-        let mut response = request.send().await.map_err(causes)?;
-        let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(causes)? {
-            body.extend(chunk);
-            if body.len() > RESPONSE_BYTES_MAX {
-                return Err(format!("its response has more than {RESPONSE_BYTES_MAX} bytes"));
-            }
+        let response = request.send().await.map_err(explain)?;
+        let status = response.status();
+        match read_body(response, RESPONSE_BYTES_MAX).await.map_err(explain)? {
+            Some(body) => Ok((status, serde_json::from_slice(&body).unwrap_or_default())),
+            None => Err(format!("its response has more than {RESPONSE_BYTES_MAX} bytes")),
         }
-        Ok((response.status(), serde_json::from_slice(&body).unwrap_or_default()))
     }
 
     /// A new token, and its lifetime.
     fn fetch(&self) -> Result<(String, Duration), String> {
-        let (mut status, mut body) = self.blocking.wait(self.post(&self.client))?;
+        let (mut status, mut body) = self.runtime.block_on(self.post(&self.client))?;
         // The standard has the id and the secret URL-encoded. Kafka's clients do not by default, and providers differ.
         let standard =
             Login { user: encoded(&self.client.user), password: encoded(&self.client.password) };
         let is_refused = matches!(status, StatusCode::BAD_REQUEST | StatusCode::UNAUTHORIZED);
         if is_refused && standard != self.client && body["error"] != "invalid_scope" {
-            (status, body) = self.blocking.wait(self.post(&standard))?;
+            (status, body) = self.runtime.block_on(self.post(&standard))?;
         }
         if !status.is_success() {
             let code = ERROR_CODES.iter().find(|it| body["error"] == **it);

@@ -1,7 +1,6 @@
 //! As much of gRPC as the engines need: one message out, one or many back, over one connection to one of several
 //! endpoints. Never sends a request twice, and tells a request that was not sent from one that was not answered.
 
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use http_body_util::BodyExt as _;
 use hyper::{HeaderMap, Request};
 use parking_lot::Mutex;
 use percent_encoding::percent_decode;
+use thetis_types::causes::explain;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -306,10 +306,4 @@ impl ResponseStream {
             }
         }
     }
-}
-
-/// An error with its causes.
-fn explain(error: &(dyn Error + 'static)) -> String {
-    let chain = std::iter::successors(Some(error), |error| (*error).source());
-    chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }

@@ -35,11 +35,11 @@ use bytes::Bytes;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt as _};
 use thetis_types::{boxed, response_channel};
-use tokio::runtime::Runtime;
 
 use self::client::{Client, WHOLE_BYTES_MAX};
 use self::service::Bucket;
 use self::wire::Failure;
+use crate::http::ClientRuntime;
 use crate::{
     Cause, OBJECT_BYTES_MAX, ObjectError, ObjectInfo, ObjectKey, ObjectStore, Page, Place, Request,
     Settings, beyond, billing, size_of,
@@ -50,28 +50,10 @@ const THREADS: usize = 2;
 /// The object that is written over where a store allows it.
 const OVERWRITE_TEST: &str = "overwrite-test";
 
-/// The threads of one or more stores. The runtime is there until they are dropped.
-pub(crate) struct Threads(Option<Runtime>);
-
-impl Threads {
-    pub(crate) fn start() -> Result<Arc<Threads>, String> {
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(THREADS)
-            .thread_name("thetis-bucket")
-            .enable_all()
-            .build()
-            .map_err(|error| format!("its threads could not be started: {error}"))?;
-        Ok(Arc::new(Threads(Some(runtime))))
-    }
-}
-
-impl Drop for Threads {
-    fn drop(&mut self) {
-        // Waiting for its threads would panic on a thread of another runtime.
-        if let Some(runtime) = self.0.take() {
-            runtime.shutdown_background();
-        }
-    }
+/// Starts the threads of one or more stores.
+pub(crate) fn start_threads() -> Result<Arc<ClientRuntime>, String> {
+    let runtime = ClientRuntime::with_threads("thetis-bucket", THREADS);
+    runtime.map(Arc::new).map_err(|error| format!("its threads could not be started: {error}"))
 }
 
 /// A store in a bucket.
@@ -79,7 +61,7 @@ pub(crate) struct BucketObjects {
     client: Client,
     /// Before each key: empty, or with a slash at its end.
     prefix: String,
-    threads: Arc<Threads>,
+    threads: Arc<ClientRuntime>,
     /// Whether no name is given twice, so that nothing depends on the condition.
     has_unique_names: bool,
     /// Set when the store is known to refuse to write over an object.
@@ -97,7 +79,7 @@ impl BucketObjects {
         prefix: Option<&ObjectKey>,
         settings: &Settings,
     ) -> Result<BucketObjects, String> {
-        let store = BucketObjects::with_unique_names(bucket, prefix, settings, Threads::start()?);
+        let store = BucketObjects::with_unique_names(bucket, prefix, settings, start_threads()?);
         Ok(BucketObjects { has_unique_names: false, ..store })
     }
 
@@ -106,7 +88,7 @@ impl BucketObjects {
         bucket: Bucket,
         prefix: Option<&ObjectKey>,
         settings: &Settings,
-        threads: Arc<Threads>,
+        threads: Arc<ClientRuntime>,
     ) -> BucketObjects {
         BucketObjects {
             client: Client::new(bucket, settings),
@@ -129,11 +111,10 @@ impl BucketObjects {
         T: Send + 'static,
         F: Future<Output = Result<T, Failure>> + Send + 'static,
     {
-        let runtime = self.threads.0.as_ref().expect("only dropping takes it");
         // Boxed, because it has room for several requests.
         let call = boxed(call);
         let (respond, receiver) = response_channel();
-        runtime.spawn(boxed(async move { respond(wire::counted(call).await) }));
+        self.threads.spawn(boxed(async move { respond(wire::counted(call).await) }));
         let (result, sent) = receiver.recv().map_err(|_| Failure::Lost {
             detail: "the request failed unexpectedly inside the client".to_owned(),
         })?;

@@ -23,6 +23,8 @@ pub mod envelope;
 mod error;
 pub mod faults;
 mod guarded;
+#[cfg(feature = "bucket")]
+pub mod http;
 mod key;
 pub mod local;
 pub mod memory;

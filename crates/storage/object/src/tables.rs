@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use crate::bucket::service::{self, Address, Variables, checked_endpoint, is_token};
-use crate::bucket::{BucketObjects, Threads};
+use crate::bucket::{BucketObjects, start_threads};
+use crate::http::ClientRuntime;
 use crate::open::{locate, parse};
 use crate::{ObjectStore, OpenError, Settings};
 
@@ -62,7 +63,7 @@ impl Vended {
 /// Opens stores for the files of tables, whose names are never given twice. The stores share their threads, and touch no
 /// object that they are not asked for.
 pub struct TableBuckets {
-    threads: Arc<Threads>,
+    threads: Arc<ClientRuntime>,
 }
 
 impl TableBuckets {
@@ -71,7 +72,7 @@ impl TableBuckets {
     /// # Errors
     /// They cannot be started.
     pub fn new() -> Result<TableBuckets, String> {
-        Ok(TableBuckets { threads: Threads::start()? })
+        Ok(TableBuckets { threads: start_threads()? })
     }
 
     /// The bucket at an address of [`open`](crate::open()), with `vended` or else with the credentials of this process. Sends nothing.

@@ -7,9 +7,9 @@ use parking_lot::Mutex;
 use reqwest::header::RETRY_AFTER;
 use reqwest::{Client, Response, StatusCode, Url, redirect};
 use serde::de::DeserializeOwned;
+use thetis_object::http::{ClientRuntime, client_builder, explain, read_body};
 use thetis_types::jobs;
 
-use crate::blocking::{Blocking, causes};
 use crate::fault::Fault;
 use crate::records::{Definition, Secrets};
 
@@ -28,7 +28,7 @@ pub(super) struct Http {
     pub(super) url: Url,
     login: Option<(String, String)>,
     client: Client,
-    blocking: Blocking,
+    runtime: ClientRuntime,
     /// Locked during a pause, so that all threads share the rate.
     has_limit: Mutex<bool>,
 }
@@ -47,11 +47,8 @@ impl Http {
                     .into(),
             );
         }
-        let blocking = Blocking::new()?;
-        let http = Client::builder()
-            .user_agent("thetis")
-            .pool_idle_timeout(IDLE_MAX)
-            .timeout(RESPONSE_WAIT_MAX);
+        let runtime = ClientRuntime::without_threads()?;
+        let http = client_builder().pool_idle_timeout(IDLE_MAX).timeout(RESPONSE_WAIT_MAX);
         let http = http.redirect(redirect::Policy::none()).no_proxy();
         let http = match &link.registry_tls_authorities[..] {
             "" if url.scheme() == "https" => http,
@@ -68,8 +65,8 @@ impl Http {
             has_limit: Mutex::new(url.domain().is_some_and(|it| it.ends_with(".confluent.cloud"))),
             url,
             login: user.map(|user| (user, secrets.registry_password.clone())),
-            client: http.build().map_err(causes)?,
-            blocking,
+            client: http.build().map_err(explain)?,
+            runtime,
         })
     }
 
@@ -99,17 +96,24 @@ impl Http {
             if let Some((user, password)) = &self.login {
                 request = request.basic_auth(user, Some(password));
             }
-            let response = self.blocking.wait(async { request.send().await }).map_err(causes)?;
+            let response =
+                self.runtime.block_on(async { request.send().await }).map_err(explain)?;
             match response.status() {
                 StatusCode::NOT_FOUND => return Ok(None),
                 StatusCode::TOO_MANY_REQUESTS => self.back_off(&response),
                 status if status.is_success() => {
-                    return self.blocking.wait(body(response)).map(Some);
+                    return self.body(response).map(Some);
                 }
                 status => return Err(format!("the response is {status}")),
             }
         }
         Err(format!("the response is {}", StatusCode::TOO_MANY_REQUESTS))
+    }
+
+    fn body(&self, response: Response) -> Result<Vec<u8>, String> {
+        let body =
+            self.runtime.block_on(read_body(response, RESPONSE_BYTES_MAX)).map_err(explain)?;
+        body.ok_or_else(|| format!("the response has more than {RESPONSE_BYTES_MAX} bytes"))
     }
 
     fn pace(&self) {
@@ -126,15 +130,4 @@ impl Http {
         *has_limit = true;
         std::thread::sleep(Duration::from_secs(seconds.unwrap_or(1).clamp(1, RETRY_SECONDS_MAX)));
     }
-}
-
-async fn body(mut response: Response) -> Result<Vec<u8>, String> {
-    let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(causes)? {
-        body.extend_from_slice(&chunk);
-        if body.len() > RESPONSE_BYTES_MAX {
-            return Err(format!("the response has more than {RESPONSE_BYTES_MAX} bytes"));
-        }
-    }
-    Ok(body)
 }

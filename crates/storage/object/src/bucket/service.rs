@@ -105,8 +105,7 @@ pub(crate) fn environment() -> Variables {
 
 /// `options` with our waits, for requests to `endpoint`. Who names an endpoint without TLS wants it so.
 pub(super) fn http_options(mut options: ClientOptions, endpoint: Option<&str>) -> ClientOptions {
-    // Fails where a provider is installed already, which is as good.
-    let _installed = rustls::crypto::ring::default_provider().install_default();
+    crate::http::install_cryptography();
     if endpoint.is_some_and(|endpoint| endpoint.starts_with("http:")) {
         options = options.with_allow_http(true);
     }

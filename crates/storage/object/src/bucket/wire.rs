@@ -4,7 +4,7 @@
 //! arrives. Every request passes through here too, and is counted.
 
 use std::cell::Cell;
-use std::error::Error;
+use std::error::Error as _;
 
 use async_trait::async_trait;
 use futures_util::StreamExt as _;
@@ -13,6 +13,7 @@ use object_store::client::{
     ReqwestConnector,
 };
 use object_store::{ClientOptions, HeaderValue};
+use thetis_types::causes;
 
 use self::RefusalCode::{BlobExists, ExpiredToken, Incomplete, NoBucket, Race};
 use super::service::Origin;
@@ -84,7 +85,7 @@ impl Failure {
 
     /// The failure that `error` brings along.
     pub(super) fn of(error: &object_store::Error) -> Failure {
-        let known = causes(error).find_map(|it| it.downcast_ref::<Failure>());
+        let known = causes::chain(error).find_map(|it| it.downcast_ref::<Failure>());
         known.cloned().unwrap_or_else(|| Failure::Lost { detail: error.to_string() })
     }
 
@@ -284,9 +285,9 @@ impl HttpService for Wire {
             ),
             Err(error) if is_unsent(&error) => {
                 count(kind, -1);
-                Failure::Unsent { cause: Cause::Unreachable, detail: innermost(&error) }
+                Failure::Unsent { cause: Cause::Unreachable, detail: causes::innermost(&error) }
             }
-            Err(error) => Failure::Lost { detail: innermost(&error) },
+            Err(error) => Failure::Lost { detail: causes::innermost(&error) },
         };
         Err(HttpError::new(HttpErrorKind::Unknown, failure))
     }
@@ -302,15 +303,6 @@ fn is_empty_range(response: &HttpResponse) -> bool {
 fn is_unsent(error: &HttpError) -> bool {
     let inner = error.source().and_then(|inner| inner.downcast_ref::<reqwest::Error>());
     inner.is_some_and(reqwest::Error::is_connect)
-}
-
-/// The last of a chain of errors says what happened; those before it, that something did.
-fn innermost(error: &HttpError) -> String {
-    causes(error).last().unwrap_or(error).to_string()
-}
-
-fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
-    std::iter::successors(Some(error), |error| (*error).source())
 }
 
 /// Code and message of a refusal, or what there is instead.

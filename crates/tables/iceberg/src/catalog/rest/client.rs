@@ -1,7 +1,6 @@
 //! Blocking requests to a REST catalog: its prefix, the login or signature, TLS and timeouts. A request is sent again only if its token
 //! was refused.
 
-use std::error::Error as _;
 use std::path::Path;
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::Duration;
@@ -15,8 +14,8 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use thetis_input::{encoding, escape, pem, secret};
 use thetis_object::AwsSigner;
+use thetis_object::http::{ClientRuntime, client_builder, explain, read_body};
 use thetis_types::clock::Clock;
-use tokio::runtime::Runtime;
 
 use super::{RestOptions, aws};
 use crate::Error;
@@ -115,8 +114,7 @@ pub(super) struct Client {
     pub(super) clock: Arc<dyn Clock>,
     http: reqwest::Client,
     signer: Option<AwsSigner>,
-    /// There until the client is dropped.
-    runtime: Option<Runtime>,
+    runtime: ClientRuntime,
     /// The URL with the prefix that the catalog asks for, and its response to `/v1/config`.
     base: OnceLock<(String, Value)>,
     /// The OAuth token, and when to get the next one.
@@ -129,14 +127,10 @@ impl Client {
             Error::Invalid(format!("cannot make a client for the catalog {}: {why}", options.url))
         })?;
         let signer = aws::signer(&options)?;
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(1)
-            .thread_name("thetis-catalog")
-            .enable_all()
-            .build()
+        let runtime = ClientRuntime::with_threads("thetis-catalog", 1)
             .map_err(|error| Error::Unavailable(format!("cannot start a thread: {error}")))?;
         let (base, token) = Default::default();
-        Ok(Client { options, clock, http, signer, runtime: Some(runtime), base, token })
+        Ok(Client { options, clock, http, signer, runtime, base, token })
     }
 
     /// A request for `path` beneath the catalog's prefix.
@@ -235,24 +229,15 @@ impl Client {
     }
 
     fn send(&self, request: RequestBuilder) -> Result<Reply, Failure> {
-        let request = request.build().map_err(|it| Failure::Unsent(Error::Invalid(causes(it))))?;
+        let request = request.build().map_err(|it| Failure::Unsent(Error::Invalid(explain(it))))?;
         let (sender, receiver) = mpsc::sync_channel(1);
         let (http, signer, wait) = (self.http.clone(), self.signer.clone(), self.options.timeout);
-        self.runtime.as_ref().expect("only dropping takes it").spawn(async move {
+        self.runtime.spawn(async move {
             let _received = sender.send(exchange(http, signer, wait, request).await);
         });
         let died =
             |_| Failure::Lost(Error::Unavailable("a request failed unexpectedly".to_owned()));
         receiver.recv().map_err(died)?
-    }
-}
-
-impl Drop for Client {
-    fn drop(&mut self) {
-        // Waiting for its thread would panic on a thread of another runtime.
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
-        }
     }
 }
 
@@ -272,26 +257,19 @@ async fn exchange(
         let failure = if error.is_connect() { Failure::Unsent } else { Failure::Lost };
         failure(Error::Unavailable(format!(
             "the catalog did not respond to {name}: {}; check the catalog and table.catalog",
-            causes(error)
+            explain(error)
         )))
     };
-    let mut response = http.execute(request).await.map_err(failed)?;
-    let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(failed)? {
-        body.extend_from_slice(&chunk);
-        if body.len() as u64 > METADATA_BYTES_MAX {
-            return Err(Failure::Lost(Error::Invalid(format!(
-                "the response to {name} has over {METADATA_BYTES_MAX} bytes; expire snapshots"
-            ))));
-        }
-    }
-    Ok(Reply {
-        request: name,
-        status: response.status().as_u16(),
-        body,
-        is_signed: signer.is_some(),
-        is_throttled: is_throttled(response.headers()),
-    })
+    let response = http.execute(request).await.map_err(failed)?;
+    let status = response.status().as_u16();
+    let is_throttled = is_throttled(response.headers());
+    let bytes_max = usize::try_from(METADATA_BYTES_MAX).unwrap_or(usize::MAX);
+    let Some(body) = read_body(response, bytes_max).await.map_err(failed)? else {
+        return Err(Failure::Lost(Error::Invalid(format!(
+            "the response to {name} has over {METADATA_BYTES_MAX} bytes; expire snapshots"
+        ))));
+    };
+    Ok(Reply { request: name, status, body, is_signed: signer.is_some(), is_throttled })
 }
 
 /// Glue throttles with the status 400.
@@ -300,12 +278,9 @@ fn is_throttled(headers: &reqwest::header::HeaderMap) -> bool {
 }
 
 fn http(options: &RestOptions) -> Result<reqwest::Client, Box<dyn std::error::Error>> {
-    // It fails if there is one already.
-    let _installed = rustls::crypto::ring::default_provider().install_default();
     let urls = std::iter::once(&options.url).chain(&options.oauth_url);
     let urls = urls.map(|url| Url::parse(url)).collect::<Result<Vec<Url>, _>>()?;
-    let mut client = reqwest::Client::builder()
-        .user_agent("thetis")
+    let mut client = client_builder()
         .timeout(options.timeout)
         // A redirect could take the secret elsewhere.
         .redirect(redirect::Policy::none());
@@ -321,14 +296,7 @@ fn http(options: &RestOptions) -> Result<reqwest::Client, Box<dyn std::error::Er
         // The system may have no authorities.
         client = client.tls_certs_only([]);
     }
-    Ok(client.build().map_err(causes)?)
-}
-
-/// The error with its causes, which alone say what happened.
-fn causes(error: reqwest::Error) -> String {
-    let error = error.without_url();
-    let causes = std::iter::successors(error.source(), |cause| (*cause).source());
-    causes.fold(error.to_string(), |words, cause| format!("{words}: {cause}"))
+    Ok(client.build().map_err(explain)?)
 }
 
 #[cfg(test)]
