@@ -7,7 +7,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use openraft::entry::RaftEntry as _;
-use openraft::{EntryPayload, StoredMembership};
 use thetis_meta::replica::{Access, Command, CommandOutcome, Replica};
 use thetis_meta::{
     EMBEDDED_FILE, Key, KeyRange, LeaseId, MetaError, MetaStore, Page, Renewal, Versioned, Watch,
@@ -163,17 +162,7 @@ fn apply_all(
         if entries.first().is_none_or(|first| Some(first.log_id()) < position.applied) {
             break;
         }
-        let mut commands = Vec::new();
-        for entry in entries {
-            position.applied = Some(entry.log_id());
-            match entry.payload {
-                EntryPayload::Blank => {}
-                EntryPayload::Normal(command) => commands.push(command),
-                EntryPayload::Membership(members) => {
-                    position.members = StoredMembership::new(position.applied, members);
-                }
-            }
-        }
+        let commands = Vec::from_iter(entries.into_iter().filter_map(|it| position.advance(it)));
         replica.apply(&commands, &encode(&position))?;
     }
     let leases = replica.leases()?.into_iter().map(|(lease, _)| lease).collect();

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, TryStreamExt as _};
-use openraft::entry::RaftEntry as _;
 use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot, SnapshotMeta};
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
-use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, StoredMembership};
+use openraft::{OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use thetis_meta::replica::{Command, CommandOutcome, Incoming, Replica, View};
 use thetis_meta::{LeaseId, Leases};
@@ -167,17 +166,9 @@ impl RaftStateMachine<Types> for Machine {
     {
         let (mut commands, mut waiting) = (Vec::new(), Vec::new());
         while let Some((entry, responder)) = entries.try_next().await? {
-            let id = entry.log_id();
-            self.position.applied = Some(id);
-            let is_command = matches!(entry.payload, EntryPayload::Normal(_));
-            match entry.payload {
-                EntryPayload::Blank => {}
-                EntryPayload::Normal(command) => commands.push(command),
-                EntryPayload::Membership(members) => {
-                    self.position.members = StoredMembership::new(Some(id), members);
-                }
-            }
-            waiting.push((is_command, responder));
+            let command = self.position.advance(entry);
+            waiting.push((command.is_some(), responder));
+            commands.extend(command);
         }
         let position = encode(&self.position);
         self.unflushed += waiting.len() as u64;

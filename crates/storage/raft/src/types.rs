@@ -4,9 +4,10 @@ use std::fmt;
 use std::io;
 use std::sync::Arc;
 
+use openraft::entry::RaftEntry as _;
 use openraft::impls::{BasicNode, LogId, leader_id_adv};
-use openraft::type_config::alias::{LogIdOf, StoredMembershipOf};
-use openraft::{Membership, Raft, StoredMembership};
+use openraft::type_config::alias::{EntryOf, LogIdOf, StoredMembershipOf};
+use openraft::{EntryPayload, Membership, Raft, StoredMembership};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thetis_meta::replica::{Command, CommandOutcome};
@@ -77,6 +78,19 @@ impl Position {
         let members = Membership::new(vec![set_of([member.0])], nodes);
         let members = members.expect("the voter has a node");
         Position { applied: Some(first), members: StoredMembership::new(Some(first), members) }
+    }
+
+    /// Moves past `entry`. Returns its command, which the caller has to apply.
+    pub(crate) fn advance(&mut self, entry: EntryOf<Types>) -> Option<Command> {
+        self.applied = Some(entry.log_id());
+        match entry.payload {
+            EntryPayload::Blank => None,
+            EntryPayload::Normal(command) => Some(command),
+            EntryPayload::Membership(members) => {
+                self.members = StoredMembership::new(self.applied, members);
+                None
+            }
+        }
     }
 
     pub(crate) fn of(bytes: &[u8]) -> io::Result<Position> {
