@@ -237,23 +237,20 @@ impl Fetcher {
         let rack = rack_of(request);
         let routes = rack.or(zone).and_then(|_| self.zones.routes());
         let routes = routes.as_ref();
-        self.cluster
-            .catalog
-            .incoming
-            .wait(self.cluster.node(), || {
-                request.topics.iter().map(move |asked| {
-                    let topic = TopicKey::of(&asked.topic, asked.topic_id, by_topic_id).topic(self);
-                    let mut indexes: Vec<i32> =
-                        asked.partitions.iter().map(|it| it.partition).collect();
-                    if let (Some(routes), Some(topic)) = (routes, &topic) {
-                        let leader =
-                            |it| routes.leader_for_consumer(topic, topic.place(it)?, rack, zone);
-                        indexes.retain(|index| leader(*index).is_none());
-                    }
-                    (topic, indexes.into_iter())
-                })
+        let asked = || {
+            request.topics.iter().map(move |asked| {
+                let topic = TopicKey::of(&asked.topic, asked.topic_id, by_topic_id).topic(self);
+                let mut indexes: Vec<i32> =
+                    asked.partitions.iter().map(|it| it.partition).collect();
+                if let (Some(routes), Some(topic)) = (routes, &topic) {
+                    let leader =
+                        |it| routes.leader_for_consumer(topic, topic.place(it)?, rack, zone);
+                    indexes.retain(|index| leader(*index).is_none());
+                }
+                (topic, indexes.into_iter())
             })
-            .await;
+        };
+        self.cluster.catalog.incoming.wait(self.cluster.node(), asked).await;
     }
 
     /// Waits for something to tell, and returns the partitions to look at for the response.

@@ -38,16 +38,13 @@ pub(super) async fn list(
     request: ListOffsetsRequest,
     version: i16,
 ) -> ListOffsetsResponse {
-    broker
-        .catalog
-        .incoming
-        .wait(broker.cluster.node(), || {
-            request.topics.iter().map(|topic| {
-                let partitions = topic.partitions.iter().map(|it| it.partition_index);
-                (broker.catalog.get(&topic.name), partitions)
-            })
+    let asked = || {
+        request.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|it| it.partition_index);
+            (broker.catalog.get(&topic.name), partitions)
         })
-        .await;
+    };
+    broker.catalog.incoming.wait(broker.cluster.node(), asked).await;
     let since = broker.catalog.confirmations.now();
     let is_committed = request.isolation_level == READ_COMMITTED;
     let lookup = Lookup { broker, version, is_committed, since };
@@ -319,16 +316,13 @@ pub(super) async fn for_leader_epoch(
     broker: &Broker,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
-    broker
-        .catalog
-        .incoming
-        .wait(broker.cluster.node(), || {
-            request.topics.iter().map(|topic| {
-                let partitions = topic.partitions.iter().map(|it| it.partition);
-                (broker.catalog.get(&topic.topic), partitions)
-            })
+    let asked = || {
+        request.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|it| it.partition);
+            (broker.catalog.get(&topic.topic), partitions)
         })
-        .await;
+    };
+    broker.catalog.incoming.wait(broker.cluster.node(), asked).await;
     blocking(|| ends_of_epochs(broker, request))
 }
 

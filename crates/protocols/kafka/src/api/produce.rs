@@ -167,16 +167,13 @@ pub(crate) async fn place(
     version: i16,
     behind: &Behind,
 ) -> PlacedProduce {
-    broker
-        .catalog
-        .incoming
-        .wait(broker.cluster.node(), || {
-            request.topic_data.iter().map(|topic| {
-                let partitions = topic.partition_data.iter().map(|it| it.index);
-                (known_topic(broker, topic, version), partitions)
-            })
+    let asked = || {
+        request.topic_data.iter().map(|topic| {
+            let partitions = topic.partition_data.iter().map(|it| it.index);
+            (known_topic(broker, topic, version), partitions)
         })
-        .await;
+    };
+    broker.catalog.incoming.wait(broker.cluster.node(), asked).await;
     let acks = request.acks;
     let transactional_id = request.transactional_id;
     if let Some(id) = transactional_id.as_ref().filter(|_| version >= IMPLICIT_VERSION_MIN) {
@@ -280,9 +277,8 @@ async fn place_one(
             }
         };
         if !matches!(placed, Ok(Ok(_))) && kept.stream().has_left() {
-            let next =
-                Box::pin(broker.catalog.partition(kept.stream()).successor(broker.cluster.node()))
-                    .await;
+            let left = broker.catalog.partition(kept.stream());
+            let next = Box::pin(left.successor(broker.cluster.node())).await;
             kept = broker.partitions.of(&next.ok_or(ErrorCode::NotLeaderOrFollower)?);
             verified = None;
             continue;
