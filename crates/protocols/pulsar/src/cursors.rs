@@ -88,7 +88,10 @@ impl CursorLogs {
             None => self.topics.store_of(stream)?.has_own("cursors")?,
         };
         shards.insert(shard, has_log);
-        let has_any = has_log || self.topics.catalog.handovers.get(stream, PROTOCOL)?.is_some();
+        // The log once more: it may have been created meanwhile, and have taken the handover.
+        let has_any = has_log
+            || self.topics.catalog.handovers.get(stream, PROTOCOL)?.is_some()
+            || self.by_shard.lock().contains_key(&shard);
         has_any.then(|| self.of(stream)).transpose()
     }
 
