@@ -13,64 +13,37 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 /// The reserve of each purpose is this fraction of the limit.
 const RESERVE_DIVISOR: usize = 32;
 
-/// What memory is kept for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Purpose {
-    /// The buffers of connections.
-    #[default]
-    Connections,
-    /// Pulsar's producers, consumers and watchers.
-    Endpoints,
-    /// What partitions remember of producers to recognise repeats.
-    Producers,
-    /// Unacknowledged and delayed messages, and acknowledged ranges.
-    Deliveries,
-    /// Kafka's groups, offsets and transactional ids.
-    Groups,
-    /// Topics, their partitions and their settings.
-    Topics,
-    /// Durable subscriptions, text cursors, and the partitions of share groups.
-    Subscriptions,
-    /// Pulsar's tenants, namespaces and policies.
-    Policies,
-    /// Records and schemas while they are decoded. That work can be repeated, so it needs no reserve.
-    Decoding,
-    /// Indexes and records that were read, for later reads. They take what the others leave, and give way to them.
-    Caches,
+crate::named_enum! {
+    /// What memory is kept for.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+    pub enum Purpose {
+        /// The buffers of connections.
+        #[default]
+        Connections = "connections",
+        /// Pulsar's producers, consumers and watchers.
+        Endpoints = "endpoints",
+        /// What partitions remember of producers to recognise repeats.
+        Producers = "producers",
+        /// Unacknowledged and delayed messages, and acknowledged ranges.
+        Deliveries = "deliveries",
+        /// Kafka's groups, offsets and transactional ids.
+        Groups = "groups",
+        /// Topics, their partitions and their settings.
+        Topics = "topics",
+        /// Durable subscriptions, text cursors, and the partitions of share groups.
+        Subscriptions = "subscriptions",
+        /// Pulsar's tenants, namespaces and policies.
+        Policies = "policies",
+        /// Records and schemas while they are decoded. That work can be repeated, so it needs no reserve.
+        Decoding = "decoding",
+        /// Indexes and records that were read, for later reads. They take what the others leave, and give way to them.
+        Caches = "caches",
+    }
+    /// Its name in metrics and messages.
+    pub fn name;
 }
 
 impl Purpose {
-    /// All of them.
-    pub const ALL: [Purpose; 10] = [
-        Purpose::Connections,
-        Purpose::Endpoints,
-        Purpose::Producers,
-        Purpose::Deliveries,
-        Purpose::Groups,
-        Purpose::Topics,
-        Purpose::Subscriptions,
-        Purpose::Policies,
-        Purpose::Decoding,
-        Purpose::Caches,
-    ];
-
-    /// Its name in metrics and messages.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Purpose::Connections => "connections",
-            Purpose::Endpoints => "endpoints",
-            Purpose::Producers => "producers",
-            Purpose::Deliveries => "deliveries",
-            Purpose::Groups => "groups",
-            Purpose::Topics => "topics",
-            Purpose::Subscriptions => "subscriptions",
-            Purpose::Policies => "policies",
-            Purpose::Decoding => "decoding",
-            Purpose::Caches => "caches",
-        }
-    }
-
     fn remedy(self) -> &'static str {
         match self {
             Purpose::Connections => "close connections",

@@ -3,31 +3,20 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// What an acknowledged record survives.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
-pub enum Durability {
-    /// Nothing: the record is in this process's memory.
-    Memory,
-    /// The end of the process: the record was handed to the operating system.
-    Os,
-    /// Loss of power: the record was flushed to the device.
-    #[default]
-    Disk,
-}
-
-impl Durability {
-    /// All levels, weakest first.
-    pub const ALL: [Durability; 3] = [Durability::Memory, Durability::Os, Durability::Disk];
-
-    /// The name in configurations and receipts.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Durability::Memory => "memory",
-            Durability::Os => "os",
-            Durability::Disk => "disk",
-        }
+crate::named_enum! {
+    /// What an acknowledged record survives.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+    pub enum Durability {
+        /// Nothing: the record is in this process's memory.
+        Memory = "memory",
+        /// The end of the process: the record was handed to the operating system.
+        Os = "os",
+        /// Loss of power: the record was flushed to the device.
+        #[default]
+        Disk = "disk",
     }
+    /// The name in configurations and receipts.
+    pub fn name;
 }
 
 impl fmt::Display for Durability {

@@ -13,67 +13,36 @@ pub enum Outcome {
     Committed,
 }
 
-/// What a caller should do about an error: coarse, and a promise. Messages and variants of the
-/// errors themselves may change.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum ErrorKind {
-    /// The request can never succeed as it is; change it.
-    Invalid,
-    /// What was named does not exist.
-    NotFound,
-    /// What was to be created exists.
-    Exists,
-    /// Lost a compare-and-set; read again and decide.
-    Conflict,
-    /// A higher epoch has taken over; stop.
-    Fenced,
-    /// The offset is below the trim offset; continue at the trim offset.
-    Trimmed,
-    /// The stream is sealed or deleted; it takes no more.
-    Sealed,
-    /// A limit was met; wait and retry.
-    Throttled,
-    /// A part is out of order for now, such as a full disk; retry later.
-    Unavailable,
-    /// Stored bytes are damaged. Never retried blindly, never served.
-    Corrupt,
-    /// A fault of ours.
-    Internal,
-}
-
-impl ErrorKind {
-    /// All of them.
-    pub const ALL: [ErrorKind; 11] = [
-        ErrorKind::Invalid,
-        ErrorKind::NotFound,
-        ErrorKind::Exists,
-        ErrorKind::Conflict,
-        ErrorKind::Fenced,
-        ErrorKind::Trimmed,
-        ErrorKind::Sealed,
-        ErrorKind::Throttled,
-        ErrorKind::Unavailable,
-        ErrorKind::Corrupt,
-        ErrorKind::Internal,
-    ];
-
-    /// The kind in one word, for figures.
-    #[must_use]
-    pub const fn word(self) -> &'static str {
-        match self {
-            ErrorKind::Invalid => "invalid",
-            ErrorKind::NotFound => "not_found",
-            ErrorKind::Exists => "exists",
-            ErrorKind::Conflict => "conflict",
-            ErrorKind::Fenced => "fenced",
-            ErrorKind::Trimmed => "trimmed",
-            ErrorKind::Sealed => "sealed",
-            ErrorKind::Throttled => "throttled",
-            ErrorKind::Unavailable => "unavailable",
-            ErrorKind::Corrupt => "corrupt",
-            ErrorKind::Internal => "internal",
-        }
+crate::named_enum! {
+    /// What a caller should do about an error: coarse, and a promise. Messages and variants of the
+    /// errors themselves may change.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+    pub enum ErrorKind {
+        /// The request can never succeed as it is; change it.
+        Invalid = "invalid",
+        /// What was named does not exist.
+        NotFound = "not_found",
+        /// What was to be created exists.
+        Exists = "exists",
+        /// Lost a compare-and-set; read again and decide.
+        Conflict = "conflict",
+        /// A higher epoch has taken over; stop.
+        Fenced = "fenced",
+        /// The offset is below the trim offset; continue at the trim offset.
+        Trimmed = "trimmed",
+        /// The stream is sealed or deleted; it takes no more.
+        Sealed = "sealed",
+        /// A limit was met; wait and retry.
+        Throttled = "throttled",
+        /// A part is out of order for now, such as a full disk; retry later.
+        Unavailable = "unavailable",
+        /// Stored bytes are damaged. Never retried blindly, never served.
+        Corrupt = "corrupt",
+        /// A fault of ours.
+        Internal = "internal",
     }
+    /// The kind in one word, for figures.
+    pub fn word;
 }
 
 impl fmt::Display for Outcome {

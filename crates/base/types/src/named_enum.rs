@@ -1,23 +1,24 @@
 //! Enums whose variants have fixed names. Each variant is listed once, so its name and its place in `ALL` cannot be forgotten.
 
-/// Declares an enum without fields, the constant `ALL`, and a method that returns the name of a variant.
+/// Declares an enum without fields, the constant `ALL`, and a method that returns the name of a variant. A variant is
+/// written `Variant = "name"`, or `Variant = "name" as 1` if it has an explicit ordinal.
 #[macro_export]
 macro_rules! named_enum {
     (
         $(#[$attribute:meta])*
         pub enum $type:ident {
-            $($(#[$variant_attribute:meta])* $variant:ident = $name:literal,)*
+            $($(#[$variant_attribute:meta])* $variant:ident = $name:literal $(as $ordinal:literal)?,)*
         }
         $(#[$method_attribute:meta])*
         pub fn $method:ident;
     ) => {
         $(#[$attribute])*
         pub enum $type {
-            $($(#[$variant_attribute])* $variant,)*
+            $($(#[$variant_attribute])* $variant $(= $ordinal)?,)*
         }
 
         impl $type {
-            /// Every variant, at the index `variant as usize`.
+            /// Every variant, in order. Without explicit ordinals, each is at the index `variant as usize`.
             pub const ALL: [$type; [$($name),*].len()] = [$($type::$variant),*];
 
             $(#[$method_attribute])*

@@ -3,29 +3,33 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// Storage profile of a stream. Ordinals are on disk: explicit, never reused, zero reserved.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
-#[repr(u8)]
-pub enum Profile {
-    /// Acknowledged when committed; nothing leaves the WAL.
-    #[default]
-    WalOnly = 1,
-    /// Acknowledged when committed; copied to objects in the background, and then given back by the
-    /// WAL.
-    WalAsyncObject = 2,
-    /// Acknowledged when committed and readable from a published object.
-    WalSyncObject = 3,
-    /// The WAL is made of objects. Acknowledged when committed and the index of its object visible.
-    ObjectWalSyncObject = 4,
-    /// The WAL is made of objects. Acknowledged when committed; rewritten into objects made for
-    /// reading in the background.
-    ObjectWalAsyncObject = 5,
-    /// As [`Profile::WalOnly`], with the WAL in BookKeeper.
-    BookKeeperWalOnly = 6,
-    /// As [`Profile::WalAsyncObject`], with the WAL in BookKeeper.
-    BookKeeperWalAsyncObject = 7,
-    /// As [`Profile::WalSyncObject`], with the WAL in BookKeeper. The object is read back before the acknowledgement.
-    BookKeeperWalSyncObject = 8,
+crate::named_enum! {
+    /// Storage profile of a stream. Ordinals are on disk: explicit, never reused, zero reserved.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+    #[repr(u8)]
+    pub enum Profile {
+        /// Acknowledged when committed; nothing leaves the WAL.
+        #[default]
+        WalOnly = "WAL_ONLY" as 1,
+        /// Acknowledged when committed; copied to objects in the background, and then given back by the
+        /// WAL.
+        WalAsyncObject = "WAL_ASYNC_OBJECT" as 2,
+        /// Acknowledged when committed and readable from a published object.
+        WalSyncObject = "WAL_SYNC_OBJECT" as 3,
+        /// The WAL is made of objects. Acknowledged when committed and the index of its object visible.
+        ObjectWalSyncObject = "OBJECT_WAL_SYNC_OBJECT" as 4,
+        /// The WAL is made of objects. Acknowledged when committed; rewritten into objects made for
+        /// reading in the background.
+        ObjectWalAsyncObject = "OBJECT_WAL_ASYNC_OBJECT" as 5,
+        /// As [`Profile::WalOnly`], with the WAL in BookKeeper.
+        BookKeeperWalOnly = "BOOKKEEPER_WAL_ONLY" as 6,
+        /// As [`Profile::WalAsyncObject`], with the WAL in BookKeeper.
+        BookKeeperWalAsyncObject = "BOOKKEEPER_WAL_ASYNC_OBJECT" as 7,
+        /// As [`Profile::WalSyncObject`], with the WAL in BookKeeper. The object is read back before the acknowledgement.
+        BookKeeperWalSyncObject = "BOOKKEEPER_WAL_SYNC_OBJECT" as 8,
+    }
+    /// The name in configurations.
+    pub fn name;
 }
 
 /// Where the open segment of a stream is written first.
@@ -60,18 +64,6 @@ impl Home {
 }
 
 impl Profile {
-    /// All of them, in the order of their ordinals.
-    pub const ALL: [Profile; 8] = [
-        Profile::WalOnly,
-        Profile::WalAsyncObject,
-        Profile::WalSyncObject,
-        Profile::ObjectWalSyncObject,
-        Profile::ObjectWalAsyncObject,
-        Profile::BookKeeperWalOnly,
-        Profile::BookKeeperWalAsyncObject,
-        Profile::BookKeeperWalSyncObject,
-    ];
-
     /// Those that need no BookKeeper.
     pub const BUILT_IN: [Profile; 5] = [
         Profile::WalOnly,
@@ -85,21 +77,6 @@ impl Profile {
     #[must_use]
     pub fn from_ordinal(ordinal: u8) -> Option<Profile> {
         Profile::ALL.into_iter().find(|profile| *profile as u8 == ordinal)
-    }
-
-    /// The name in configurations.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Profile::WalOnly => "WAL_ONLY",
-            Profile::WalAsyncObject => "WAL_ASYNC_OBJECT",
-            Profile::WalSyncObject => "WAL_SYNC_OBJECT",
-            Profile::ObjectWalSyncObject => "OBJECT_WAL_SYNC_OBJECT",
-            Profile::ObjectWalAsyncObject => "OBJECT_WAL_ASYNC_OBJECT",
-            Profile::BookKeeperWalOnly => "BOOKKEEPER_WAL_ONLY",
-            Profile::BookKeeperWalAsyncObject => "BOOKKEEPER_WAL_ASYNC_OBJECT",
-            Profile::BookKeeperWalSyncObject => "BOOKKEEPER_WAL_SYNC_OBJECT",
-        }
     }
 
     /// Where an append is written first.

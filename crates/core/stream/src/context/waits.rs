@@ -29,23 +29,21 @@ const VISIT_EVERY: Duration = Duration::from_secs(1);
 /// Streams whose failed reads are remembered.
 pub(crate) const UNREADABLE_MAX: usize = 16;
 
-/// What an access to records waits for.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Medium {
-    /// This node's journal and its replicas.
-    Disk,
-    /// The leader of the shard from which a partition has moved.
-    OtherShard,
-    /// The bookies.
-    BookKeeper,
-    /// The object store.
-    Bucket,
-}
-
-impl Medium {
-    /// All, in order.
-    pub const ALL: [Medium; 4] =
-        [Medium::Disk, Medium::OtherShard, Medium::BookKeeper, Medium::Bucket];
+thetis_types::named_enum! {
+    /// What an access to records waits for.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+    pub enum Medium {
+        /// This node's journal and its replicas.
+        Disk = "the disk",
+        /// The leader of the shard from which a partition has moved.
+        OtherShard = "the leader of another shard",
+        /// The bookies.
+        BookKeeper = "BookKeeper",
+        /// The object store.
+        Bucket = "the bucket",
+    }
+    /// What messages call it.
+    pub fn name;
 }
 
 impl From<Home> for Medium {
@@ -60,12 +58,7 @@ impl From<Home> for Medium {
 
 impl fmt::Display for Medium {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Medium::Disk => "the disk",
-            Medium::OtherShard => "the leader of another shard",
-            Medium::BookKeeper => "BookKeeper",
-            Medium::Bucket => "the bucket",
-        })
+        f.write_str(self.name())
     }
 }
 
