@@ -123,7 +123,7 @@ pub struct SeededEntropy {
 impl SeededEntropy {
     /// Numbers of `seed`.
     #[must_use]
-    pub fn new(seed: u64) -> SeededEntropy {
+    pub const fn new(seed: u64) -> SeededEntropy {
         SeededEntropy { state: AtomicU64::new(seed) }
     }
 }

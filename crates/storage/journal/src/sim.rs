@@ -26,6 +26,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use thetis_types::clock::{Entropy, SeededEntropy};
 use thetis_types::resize_zeroed;
 use thetis_types::sync::Mutex;
 
@@ -46,7 +47,7 @@ struct Sim {
 }
 
 struct State {
-    random: u64,
+    random: SeededEntropy,
     /// Names to inode numbers: as the running system sees them, and as they are on the medium.
     names: BTreeMap<String, u64>,
     durable_names: BTreeMap<String, u64>,
@@ -84,44 +85,53 @@ struct SimFile {
 }
 
 impl State {
-    fn next(&mut self) -> u64 {
-        // SplitMix64.
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.random;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+    fn new(seed: u64) -> State {
+        State {
+            random: SeededEntropy::new(seed),
+            names: BTreeMap::new(),
+            durable_names: BTreeMap::new(),
+            inodes: BTreeMap::new(),
+            next_inode: 1,
+            capacity: u64::MAX,
+            size: None,
+            fault: None,
+            failures: 0,
+            reads: Reads::default(),
+            mapped: Vec::new(),
+            may_map: true,
+            calls_left: None,
+            calls: 0,
+            dead: false,
+            gone: false,
+            shaken: false,
+        }
+    }
+
+    fn next(&self) -> u64 {
+        self.random.next_u64()
     }
 
     /// The state after a process crash or a power failure, with all faults cleared.
     fn successor(
-        &mut self,
+        &self,
         names: BTreeMap<String, u64>,
         durable_names: BTreeMap<String, u64>,
         inodes: BTreeMap<u64, Inode>,
     ) -> State {
         State {
-            random: self.next(),
             names,
             durable_names,
             inodes,
             next_inode: self.next_inode,
             capacity: self.capacity,
             size: self.size,
-            fault: None,
-            failures: 0,
-            reads: Reads::default(),
-            mapped: Vec::new(),
             may_map: self.may_map,
-            calls_left: None,
-            calls: 0,
-            dead: false,
-            gone: false,
             shaken: self.shaken,
+            ..State::new(self.next())
         }
     }
 
-    fn coin(&mut self) -> bool {
+    fn coin(&self) -> bool {
         self.next() & 1 == 1
     }
 
@@ -143,6 +153,11 @@ impl State {
             }
             None => Ok(false),
         }
+    }
+
+    /// Counts a mutating call that has no effect if the power fails during it.
+    fn tick_before_effect(&mut self) -> io::Result<()> {
+        if self.tick()? { Err(power_failure()) } else { Ok(()) }
     }
 
     fn there(&self) -> io::Result<()> {
@@ -237,25 +252,7 @@ impl SimDisk {
     /// An empty disk.
     #[must_use]
     pub fn new(seed: u64) -> SimDisk {
-        SimDisk::from(State {
-            random: seed,
-            names: BTreeMap::new(),
-            durable_names: BTreeMap::new(),
-            inodes: BTreeMap::new(),
-            next_inode: 1,
-            capacity: u64::MAX,
-            size: None,
-            fault: None,
-            failures: 0,
-            reads: Reads::default(),
-            mapped: Vec::new(),
-            may_map: true,
-            calls_left: None,
-            calls: 0,
-            dead: false,
-            gone: false,
-            shaken: false,
-        })
+        SimDisk::from(State::new(seed))
     }
 
     fn from(state: State) -> SimDisk {
@@ -392,9 +389,7 @@ impl Disk for SimDisk {
 
     fn create(&self, name: &str, bytes: u64) -> io::Result<Arc<dyn File>> {
         let mut state = self.0.call();
-        if state.tick()? {
-            return Err(power_failure());
-        }
+        state.tick_before_effect()?;
         state.there()?;
         state.strike(Call::Create)?;
         if bytes > state.capacity.saturating_sub(state.used()) {
@@ -437,9 +432,7 @@ impl Disk for SimDisk {
 
     fn sync_dir(&self) -> io::Result<()> {
         let mut state = self.0.call();
-        if state.tick()? {
-            return Err(power_failure());
-        }
+        state.tick_before_effect()?;
         state.there()?;
         state.strike(Call::SyncDir)?;
         state.durable_names = state.names.clone();
@@ -517,9 +510,7 @@ impl File for SimFile {
         self.sim.stall.pass();
         let mut state = self.sim.call();
         state.absorb();
-        if state.tick()? {
-            return Err(power_failure());
-        }
+        state.tick_before_effect()?;
         if let Err(error) = state.strike(Call::Sync) {
             // As in real kernels, the pages are marked clean although they never reached the medium.
             let inode = state.inode(self.inode)?;
@@ -546,9 +537,7 @@ impl File for SimFile {
         self.sim.stall.pass();
         let mut state = self.sim.call();
         state.absorb();
-        if state.tick()? {
-            return Err(power_failure());
-        }
+        state.tick_before_effect()?;
         let failed = state.strike(Call::Sync);
         let inode = state.inode(self.inode)?;
         for sector in mem(range.start) / SECTOR..mem(range.end).div_ceil(SECTOR) {

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+pub use thetis_types::clock::SeededEntropy as Seeded;
 use thetis_types::clock::{Clock, Entropy};
 use thetis_types::sync::Mutex;
 
@@ -37,29 +37,6 @@ impl Clock for ManualClock {
 
     fn monotonic(&self) -> Duration {
         *self.now.lock()
-    }
-}
-
-/// Numbers from a seed (SplitMix64): the same seed gives the same numbers.
-pub struct Seeded {
-    state: AtomicU64,
-}
-
-impl Seeded {
-    /// Numbers from this seed.
-    #[must_use]
-    pub const fn new(seed: u64) -> Seeded {
-        Seeded { state: AtomicU64::new(seed) }
-    }
-}
-
-impl Entropy for Seeded {
-    fn next_u64(&self) -> u64 {
-        const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
-        let mut mixed = self.state.fetch_add(STEP, Ordering::Relaxed).wrapping_add(STEP);
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Turn;
+use crate::clock::{Entropy, SeededEntropy};
 
 /// What a step takes.
 const STEP: Duration = Duration::from_nanos(500);
@@ -54,7 +55,7 @@ pub(super) struct Task {
 }
 
 pub(super) struct State {
-    random: u64,
+    random: SeededEntropy,
     pub(super) now: Duration,
     pub(super) tasks: Vec<Task>,
     /// Indexes of the tasks, so that a step among thousands of threads costs no more than one among few.
@@ -79,7 +80,7 @@ pub(super) struct State {
 impl State {
     pub(super) fn new(seed: u64, is_recorded: bool) -> State {
         let mut state = State {
-            random: seed,
+            random: SeededEntropy::new(seed),
             now: Duration::ZERO,
             tasks: Vec::new(),
             ready: BTreeSet::new(),
@@ -100,16 +101,11 @@ impl State {
         state
     }
 
-    /// SplitMix64.
-    pub(super) fn draw(&mut self) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.random;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+    pub(super) fn draw(&self) -> u64 {
+        self.random.next_u64()
     }
 
-    fn below(&mut self, bound: usize) -> usize {
+    fn below(&self, bound: usize) -> usize {
         usize::try_from(self.draw() % bound as u64).expect("below a usize")
     }
 

@@ -13,7 +13,7 @@ impl Sim {
     /// Locks the state for one call. The thread may be delayed before and after the call.
     pub(super) fn call(&self) -> Turn<'_> {
         let turns = {
-            let mut state = self.state.lock();
+            let state = self.state.lock();
             if state.shaken { (state.next(), state.next()) } else { (0, 0) }
         };
         hold_up(turns.0);
