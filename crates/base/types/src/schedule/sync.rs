@@ -24,6 +24,22 @@ fn point(at: &'static Location<'static>) {
     }
 }
 
+/// Takes a lock: by `block` outside a simulation, and otherwise by `attempt` whenever the lock may be free.
+fn acquire<G>(
+    on: On,
+    block: impl FnOnce() -> G,
+    attempt: impl Fn() -> Option<G>,
+    at: &'static Location<'static>,
+) -> G {
+    let Some(here) = here() else { return block() };
+    loop {
+        match attempt() {
+            Some(guard) => return guard,
+            None => here.wait(on, None, at),
+        };
+    }
+}
+
 /// As [`parking_lot::Mutex`].
 #[derive(Debug, Default)]
 pub struct Mutex<T: ?Sized>(parking_lot::Mutex<T>);
@@ -54,13 +70,7 @@ impl<T: ?Sized> Mutex<T> {
 
     /// The lock, without a turn for others before it.
     fn again(&self, at: &'static Location<'static>) -> MutexGuard<'_, T> {
-        let Some(here) = here() else { return self.guard(self.0.lock()) };
-        loop {
-            match self.0.try_lock() {
-                Some(guard) => return self.guard(guard),
-                None => here.wait(self.on(), None, at),
-            };
-        }
+        self.guard(acquire(self.on(), || self.0.lock(), || self.0.try_lock(), at))
     }
 
     /// The lock, if it is free.
@@ -254,7 +264,7 @@ impl<T: ?Sized> RwLock<T> {
     }
 
     fn read_now(&self, at: &'static Location<'static>) -> RwLockReadGuard<'_, T> {
-        let real = self.take(|| self.0.read(), || self.0.try_read(), at);
+        let real = acquire(self.on(), || self.0.read(), || self.0.try_read(), at);
         RwLockReadGuard { on: self.on(), real: Some(real) }
     }
 
@@ -266,68 +276,37 @@ impl<T: ?Sized> RwLock<T> {
     }
 
     fn write_now(&self, at: &'static Location<'static>) -> RwLockWriteGuard<'_, T> {
-        let real = self.take(|| self.0.write(), || self.0.try_write(), at);
+        let real = acquire(self.on(), || self.0.write(), || self.0.try_write(), at);
         RwLockWriteGuard { on: self.on(), real: Some(real) }
-    }
-
-    fn take<G>(
-        &self,
-        wait: impl FnOnce() -> G,
-        attempt: impl Fn() -> Option<G>,
-        at: &'static Location<'static>,
-    ) -> G {
-        let Some(here) = here() else { return wait() };
-        loop {
-            match attempt() {
-                Some(guard) => return guard,
-                None => here.wait(self.on(), None, at),
-            };
-        }
     }
 }
 
 /// As [`parking_lot::RwLockReadGuard`].
-pub struct RwLockReadGuard<'a, T: ?Sized> {
-    on: On,
-    real: Option<parking_lot::RwLockReadGuard<'a, T>>,
-}
+pub type RwLockReadGuard<'a, T> = RwLockGuard<parking_lot::RwLockReadGuard<'a, T>>;
 
 /// As [`parking_lot::RwLockWriteGuard`].
-pub struct RwLockWriteGuard<'a, T: ?Sized> {
+pub type RwLockWriteGuard<'a, T> = RwLockGuard<parking_lot::RwLockWriteGuard<'a, T>>;
+
+/// A real guard of either kind, which tells the scheduler when it is dropped.
+pub struct RwLockGuard<G> {
     on: On,
-    real: Option<parking_lot::RwLockWriteGuard<'a, T>>,
+    real: Option<G>,
 }
 
-impl<T: ?Sized> Deref for RwLockReadGuard<'_, T> {
-    type Target = T;
-    fn deref(&self) -> &T {
-        self.real.as_ref().expect(HELD)
+impl<G: Deref> Deref for RwLockGuard<G> {
+    type Target = G::Target;
+    fn deref(&self) -> &G::Target {
+        self.real.as_deref().expect(HELD)
     }
 }
 
-impl<T: ?Sized> Deref for RwLockWriteGuard<'_, T> {
-    type Target = T;
-    fn deref(&self) -> &T {
-        self.real.as_ref().expect(HELD)
+impl<G: DerefMut> DerefMut for RwLockGuard<G> {
+    fn deref_mut(&mut self) -> &mut G::Target {
+        self.real.as_deref_mut().expect(HELD)
     }
 }
 
-impl<T: ?Sized> DerefMut for RwLockWriteGuard<'_, T> {
-    fn deref_mut(&mut self) -> &mut T {
-        self.real.as_mut().expect(HELD)
-    }
-}
-
-impl<T: ?Sized> Drop for RwLockReadGuard<'_, T> {
-    fn drop(&mut self) {
-        drop(self.real.take());
-        if let Some(here) = here() {
-            here.tell(self.on, true);
-        }
-    }
-}
-
-impl<T: ?Sized> Drop for RwLockWriteGuard<'_, T> {
+impl<G> Drop for RwLockGuard<G> {
     fn drop(&mut self) {
         drop(self.real.take());
         if let Some(here) = here() {
