@@ -49,6 +49,7 @@ pub mod sync;
 pub mod testing;
 pub mod thread;
 pub mod turn;
+pub mod varint;
 
 pub use durability::Durability;
 pub use entry::{Entry, EntryFormat, StoredEntry};

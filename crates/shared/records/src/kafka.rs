@@ -39,7 +39,8 @@ pub use compression::decompress;
 pub use control::{empty, end_marker, gap};
 pub use partitioner::partition_of;
 pub use read::{Header, RawHeaders, RawRecord, Record, RecordReader};
-pub use varint::{read_varint, write_varint};
+pub use thetis_types::varint::write_varint;
+pub use varint::read_varint;
 
 /// Bytes of a batch before its records.
 pub const BATCH_HEADER_BYTES: usize = 61;

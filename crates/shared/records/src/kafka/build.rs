@@ -2,8 +2,8 @@
 //! for tests.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use thetis_types::varint::{write_varint, zigzag};
 
-use super::varint::write_varint;
 use super::{
     ATTRIBUTES_AT, Attributes, BATCH_HEADER_BYTES, Batch, BatchError, Codec, Header, LENGTH_AT,
     LENGTH_END, MAGIC, RawHeaders, compression, set_crc,
@@ -219,10 +219,6 @@ pub fn recompress(
     made[ATTRIBUTES_AT..ATTRIBUTES_AT + 2].copy_from_slice(&attributes.to_be_bytes());
     set_crc(&mut made);
     Ok(made.freeze())
-}
-
-fn zigzag(value: i64) -> u64 {
-    ((value << 1) ^ (value >> 63)).cast_unsigned()
 }
 
 fn signed(length: usize) -> i64 {

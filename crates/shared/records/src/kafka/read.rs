@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use bytes::{Buf as _, Bytes};
+use thetis_types::varint::unzigzag;
 
 use super::varint::read_varint;
 use super::{BatchError, BatchHeader};
@@ -192,7 +193,7 @@ impl Fields<'_> {
         let (raw, taken) = read_varint(&self.bytes[self.at..], 10)
             .ok_or("a variable-length integer does not end")?;
         self.at += taken;
-        Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
+        Ok(unzigzag(raw))
     }
 
     fn varint(&mut self) -> Field<i32> {

@@ -1,6 +1,4 @@
-//! Numbers of variable length, as records and the messages of the protocol have them.
-
-use bytes::{BufMut, BytesMut};
+//! Reads numbers of variable length, as records and the messages of the protocol have them.
 
 /// Reads an unsigned variable-length integer of at most `bytes_max` bytes: value and bytes taken.
 /// `None` when it does not end in time, or does not fit 64 bits.
@@ -21,17 +19,4 @@ pub fn read_varint(bytes: &[u8], bytes_max: usize) -> Option<(u64, usize)> {
         }
     }
     None
-}
-
-/// Writes an unsigned variable-length integer.
-pub fn write_varint(buffer: &mut BytesMut, mut value: u64) {
-    loop {
-        let low = u8::try_from(value & 0x7f).expect("seven bits fit a byte");
-        value >>= 7;
-        if value == 0 {
-            buffer.put_u8(low);
-            return;
-        }
-        buffer.put_u8(low | 0x80);
-    }
 }

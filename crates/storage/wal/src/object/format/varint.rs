@@ -1,19 +1,11 @@
 //! Variable-length integers: seven bits in each byte, lowest first.
 
-use bytes::BufMut;
+pub(crate) use thetis_types::varint::{unzigzag, write_varint as put, zigzag};
 
 use super::{Flaw, corrupt};
 
 /// The maximum length of a varint.
 pub(crate) const VARINT_MAX: usize = 10;
-
-pub(crate) fn put(out: &mut impl BufMut, mut value: u64) {
-    while value >= 0x80 {
-        out.put_u8(value.to_le_bytes()[0] | 0x80);
-        value >>= 7;
-    }
-    out.put_u8(value.to_le_bytes()[0]);
-}
 
 /// Decodes a varint and removes it from the front of `bytes`.
 ///
@@ -37,15 +29,6 @@ pub(crate) fn take(bytes: &mut &[u8]) -> Result<u64, Flaw> {
         VARINT_MAX.. => corrupt(0, "a number does not end"),
         _ => Err(Flaw::Incomplete { missing: 1 }),
     }
-}
-
-/// Zigzag encoding: maps signed values of small magnitude to small unsigned values.
-pub(crate) fn zigzag(value: i64) -> u64 {
-    (value.cast_unsigned() << 1) ^ (value >> 63).cast_unsigned()
-}
-
-pub(crate) fn unzigzag(value: u64) -> i64 {
-    (value >> 1).cast_signed() ^ -(value & 1).cast_signed()
 }
 
 #[cfg(test)]
