@@ -4,7 +4,8 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thetis_meta::keyspace;
-use thetis_meta::record::{RecordError as EnvelopeError, RecordKind};
+pub use thetis_meta::record::DecodeError as RecordError;
+use thetis_meta::record::{RecordKind, damaged};
 use thetis_types::limits::OFFSET_MAX;
 use thetis_types::{
     Durability, Epoch, Head, HeadVersion, Home, Offset, OffsetRange, Profile, StreamId,
@@ -129,20 +130,6 @@ pub struct StreamRecord {
     pub label: String,
 }
 
-/// A record that cannot be understood.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum RecordError {
-    /// The bytes are not a stream record, or have a newer schema.
-    #[error(transparent)]
-    Envelope(#[from] EnvelopeError),
-    /// Its payload is invalid.
-    #[error("{what}")]
-    Damaged {
-        /// What is wrong.
-        what: &'static str,
-    },
-}
-
 impl StreamRecord {
     /// The segments of the stream `id`, oldest first; at least the open one, which is the last.
     #[must_use]
@@ -255,28 +242,28 @@ impl StreamRecord {
     pub fn decode(value: &Bytes) -> Result<StreamRecord, RecordError> {
         let (schema, payload) = STREAM.open(value)?;
         let mut bytes = &payload[..];
-        let lifecycle = match bytes.try_get_u8().map_err(short)? {
+        let lifecycle = match bytes.try_get_u8()? {
             1 => Lifecycle::Active,
             2 => Lifecycle::Sealed,
             3 => Lifecycle::Deleting,
             _ => return Err(damaged("unknown lifecycle")),
         };
-        let profile = Profile::from_ordinal(bytes.try_get_u8().map_err(short)?);
+        let profile = Profile::from_ordinal(bytes.try_get_u8()?);
         let profile = profile.ok_or_else(|| damaged("unknown profile"))?;
-        let durability = match bytes.try_get_u8().map_err(short)? {
+        let durability = match bytes.try_get_u8()? {
             0 => None,
             1 => Some(Durability::Memory),
             2 => Some(Durability::Os),
             3 => Some(Durability::Disk),
             _ => return Err(damaged("unknown durability")),
         };
-        let takeovers = bytes.try_get_u32_le().map_err(short)?;
-        let trim = Offset(bytes.try_get_u64_le().map_err(short)?);
+        let takeovers = bytes.try_get_u32_le()?;
+        let trim = Offset(bytes.try_get_u64_le()?);
         let checkpoint = Head {
-            version: HeadVersion(bytes.try_get_u64_le().map_err(short)?),
-            end: Offset(bytes.try_get_u64_le().map_err(short)?),
-            bytes: bytes.try_get_u64_le().map_err(short)?,
-            epoch: Epoch(bytes.try_get_u32_le().map_err(short)?),
+            version: HeadVersion(bytes.try_get_u64_le()?),
+            end: Offset(bytes.try_get_u64_le()?),
+            bytes: bytes.try_get_u64_le()?,
+            epoch: Epoch(bytes.try_get_u32_le()?),
         };
         let (in_objects, segments) = match schema {
             1 => (false, Vec::new()),
@@ -285,7 +272,7 @@ impl StreamRecord {
         let (hidden, has_origin) =
             if schema < 5 { (Vec::new(), schema == 4) } else { decode_hidden(&mut bytes)? };
         let origin = has_origin.then(|| decode_origin(&mut bytes)).transpose()?;
-        let label_len = usize::from(bytes.try_get_u16_le().map_err(short)?);
+        let label_len = usize::from(bytes.try_get_u16_le()?);
         if bytes.len() != label_len || label_len > LABEL_BYTES_MAX {
             return Err(damaged("label length does not match the bytes"));
         }
@@ -339,31 +326,23 @@ impl StreamRecord {
     }
 }
 
-fn damaged(what: &'static str) -> RecordError {
-    RecordError::Damaged { what }
-}
-
-fn short(_: bytes::TryGetError) -> RecordError {
-    damaged("ends too early")
-}
-
 fn decode_segments(bytes: &mut &[u8]) -> Result<(bool, Vec<Segment>), RecordError> {
-    let in_objects = match bytes.try_get_u8().map_err(short)? {
+    let in_objects = match bytes.try_get_u8()? {
         0 => false,
         1 => true,
         _ => return Err(damaged("an invalid value in the flag for objects")),
     };
-    let count = usize::from(bytes.try_get_u16_le().map_err(short)?);
+    let count = usize::from(bytes.try_get_u16_le()?);
     if count > SEGMENTS_MAX {
         return Err(damaged("too many segments"));
     }
     let mut segments = Vec::with_capacity(count);
     for _ in 0..count {
-        let log = LogId(bytes.try_get_u64_le().map_err(short)?);
-        let home = Home::from_ordinal(bytes.try_get_u8().map_err(short)?);
+        let log = LogId(bytes.try_get_u64_le()?);
+        let home = Home::from_ordinal(bytes.try_get_u8()?);
         let home = home.ok_or_else(|| damaged("unknown home of a segment"))?;
-        let start = Offset(bytes.try_get_u64_le().map_err(short)?);
-        let bytes = bytes.try_get_u64_le().map_err(short)?;
+        let start = Offset(bytes.try_get_u64_le()?);
+        let bytes = bytes.try_get_u64_le()?;
         segments.push(Segment { log, home, start, bytes });
     }
     Ok((in_objects, segments))
@@ -372,11 +351,11 @@ fn decode_segments(bytes: &mut &[u8]) -> Result<(bool, Vec<Segment>), RecordErro
 /// With whether an origin follows.
 fn decode_hidden(bytes: &mut &[u8]) -> Result<(Vec<Hidden>, bool), RecordError> {
     let mut all = Vec::new();
-    for _ in 0..bytes.try_get_u8().map_err(short)? {
-        let before = Offset(bytes.try_get_u64_le().map_err(short)?);
-        all.push(Hidden { before, until_ms: bytes.try_get_i64_le().map_err(short)? });
+    for _ in 0..bytes.try_get_u8()? {
+        let before = Offset(bytes.try_get_u64_le()?);
+        all.push(Hidden { before, until_ms: bytes.try_get_i64_le()? });
     }
-    let has_origin = bytes.try_get_u8().map_err(short)?;
+    let has_origin = bytes.try_get_u8()?;
     let is_valid = (1..=HIDDEN_MAX).contains(&all.len())
         && all.is_sorted_by_key(|it| it.before)
         && has_origin <= 1;
@@ -384,16 +363,16 @@ fn decode_hidden(bytes: &mut &[u8]) -> Result<(Vec<Hidden>, bool), RecordError> 
 }
 
 fn decode_origin(bytes: &mut &[u8]) -> Result<Origin, RecordError> {
-    let stream = StreamId(bytes.try_get_u64_le().map_err(short)?);
-    let count = usize::from(bytes.try_get_u16_le().map_err(short)?);
+    let stream = StreamId(bytes.try_get_u64_le()?);
+    let count = usize::from(bytes.try_get_u16_le()?);
     if count > EARLIER_MAX {
         return Err(damaged("too many earlier parts"));
     }
     let mut earlier: Vec<Earlier> = Vec::with_capacity(count);
     for _ in 0..count {
-        let part = StreamId(bytes.try_get_u64_le().map_err(short)?);
-        let start = Offset(bytes.try_get_u64_le().map_err(short)?);
-        let end = Offset(bytes.try_get_u64_le().map_err(short)?);
+        let part = StreamId(bytes.try_get_u64_le()?);
+        let start = Offset(bytes.try_get_u64_le()?);
+        let end = Offset(bytes.try_get_u64_le()?);
         if start >= end || earlier.last().is_some_and(|before| before.range.end > start) {
             return Err(damaged("earlier parts out of order"));
         }
@@ -559,7 +538,8 @@ mod tests {
         let mut newer = bytes.to_vec();
         newer[2] = 6;
         let decoded = StreamRecord::decode(&newer.into());
-        let expected = EnvelopeError::Unsupported { kind: 0x0101, found: 6, supported: 5 };
+        let expected =
+            thetis_meta::record::RecordError::Unsupported { kind: 0x0101, found: 6, supported: 5 };
         assert_eq!(decoded, Err(RecordError::Envelope(expected)));
     }
 }

@@ -67,6 +67,32 @@ impl RecordError {
     }
 }
 
+/// A record that cannot be understood.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum DecodeError {
+    /// The bytes are not a record of the expected kind, or have a newer schema.
+    #[error(transparent)]
+    Envelope(#[from] RecordError),
+    /// Its payload is invalid.
+    #[error("{what}")]
+    Damaged {
+        /// What is wrong.
+        what: &'static str,
+    },
+}
+
+impl From<bytes::TryGetError> for DecodeError {
+    fn from(_: bytes::TryGetError) -> DecodeError {
+        damaged("ends too early")
+    }
+}
+
+/// The error for a payload that is invalid.
+#[must_use]
+pub fn damaged(what: &'static str) -> DecodeError {
+    DecodeError::Damaged { what }
+}
+
 impl RecordKind {
     /// Puts a payload into its envelope.
     #[must_use]

@@ -7,7 +7,8 @@ pub(crate) mod commit;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use thetis_meta::record::RecordError as EnvelopeError;
+pub(crate) use thetis_meta::record::DecodeError as RecordError;
+use thetis_meta::record::damaged;
 use thetis_meta::{Key, keyspace};
 use thetis_types::limits::OFFSET_MAX;
 use thetis_types::{Epoch, Head, HeadVersion, Offset, OffsetRange, StreamId};
@@ -108,26 +109,6 @@ pub(crate) struct RunRecord {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GoneLogs([u8; GONE_BYTES]);
 
-/// A record that cannot be understood.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum RecordError {
-    /// The bytes are not a record of the expected kind, or have a newer schema.
-    #[error(transparent)]
-    Envelope(#[from] EnvelopeError),
-    /// Its payload is invalid.
-    #[error("{what}")]
-    Damaged {
-        /// What is wrong.
-        what: &'static str,
-    },
-}
-
-impl From<bytes::TryGetError> for RecordError {
-    fn from(_: bytes::TryGetError) -> RecordError {
-        damaged("ends too early")
-    }
-}
-
 pub(crate) fn commit_key(run: u64, number: u64) -> Key {
     keyspace::OBJECT_COMMITS.key().number(run).number(number)
 }
@@ -168,10 +149,6 @@ pub(crate) fn numbers_in(key: &Key) -> Result<(u64, u64), RecordError> {
     };
     let last = number(0).ok_or(damaged("a key without a number"))?;
     Ok((number(1).unwrap_or_default(), last))
-}
-
-fn damaged(what: &'static str) -> RecordError {
-    RecordError::Damaged { what }
 }
 
 impl IndexHead {
