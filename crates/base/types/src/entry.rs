@@ -48,6 +48,24 @@ pub struct Entry {
     pub payload: Bytes,
 }
 
+impl Entry {
+    /// This entry at an offset, for code that reads stored ones. Its epoch, version and attempt are zero.
+    #[inline]
+    #[must_use]
+    pub fn stored_at(self, base_offset: Offset) -> StoredEntry {
+        StoredEntry {
+            base_offset,
+            record_count: self.record_count,
+            epoch: Epoch(0),
+            version: HeadVersion(0),
+            max_timestamp: self.max_timestamp,
+            attempt: AttemptId::NONE,
+            format: self.format,
+            payload: self.payload,
+        }
+    }
+}
+
 /// A committed entry as read back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredEntry {

@@ -49,19 +49,7 @@ pub(crate) fn entry_in(stored: &StoredEntry) -> Entry {
 
 /// An entry of the source, for code that reads stored ones.
 pub(crate) fn stored(base_offset: i64, entry: Entry) -> StoredEntry {
-    let Entry { record_count, max_timestamp, format, payload } = entry;
-    let (base_offset, (epoch, version, attempt)) =
-        (Offset(base_offset.cast_unsigned()), Default::default());
-    StoredEntry {
-        base_offset,
-        record_count,
-        epoch,
-        version,
-        max_timestamp,
-        attempt,
-        format,
-        payload,
-    }
+    entry.stored_at(Offset(base_offset.cast_unsigned()))
 }
 
 fn of_record(record: RawRecord) -> Fingerprint {

@@ -20,7 +20,6 @@ use thetis_types::share::{self, Share};
 use thetis_wal::memory::MemoryWal;
 
 use super::*;
-use crate::validate::stored_at;
 
 const DOWN: FaultRates = FaultRates { refuse: 1_000, lose_answer: 0, lose_request: 0, delay: 0 };
 
@@ -124,7 +123,7 @@ fn a_reader_asks_once_and_no_verdict_rests_on_a_stale_or_failed_read() {
     assert!(refusal().contains("not in the registry"));
     assert_eq!(node.register("other-value", named), id + 1);
     assert!(refusal().contains("the ACLs of other topics guard"));
-    let records = [stored_at(Offset(0), &Entry::of_record(framed(id + 1, &[2]), 0))];
+    let records = [Entry::of_record(framed(id + 1, &[2]), 0).stored_at(Offset(0))];
     let is_shared =
         || node.resolver.versions(&node.topic, &records).unwrap()[0].at(Offset(0)).is_some();
     assert!(!is_shared());
@@ -170,9 +169,8 @@ fn failing_metadata_delays_conversions_and_never_changes_them() {
             Metadata { num_messages_in_batch: Some(1), ..Default::default() },
             &[single],
         );
-        let entry = |format, payload| {
-            stored_at(Offset(0), &Entry { format, ..Entry::of_record(payload, 0) })
-        };
+        let entry =
+            |format, payload| Entry { format, ..Entry::of_record(payload, 0) }.stored_at(Offset(0));
         let message =
             entry(EntryFormat::PulsarMessage, pulsar::with_schema_version(&batch, 0).unwrap());
         let batch =

@@ -10,7 +10,7 @@ use thetis_records::pulsar::{schema_version, with_schema_version};
 use thetis_schema::registry::{Subject, Version, View};
 use thetis_schema_formats::{Budget, Codec as _, Parsed};
 use thetis_stream::Stream;
-use thetis_types::{AttemptId, Entry, Epoch, HeadVersion, Offset, StoredEntry, share};
+use thetis_types::{Entry, Offset, StoredEntry, share};
 
 use crate::entries::{chunk_of, joined, unreadable, visit_whole, within_share};
 use crate::shared::exact_json;
@@ -46,7 +46,7 @@ impl Resolver {
         stream: &Stream,
         entry: &Entry,
     ) -> Result<Option<Bytes>, ValidationError> {
-        let entry = stored_at(stream.committed_end(), entry);
+        let entry = entry.clone().stored_at(stream.committed_end());
         let check = |whole: &StoredEntry| self.check_message(topic, whole);
         let version = match chunk_of(&entry) {
             None => check(&entry)?,
@@ -87,7 +87,7 @@ impl Resolver {
         topic: &Topic,
         entry: &Entry,
     ) -> Result<(), ValidationError> {
-        let entry = stored_at(Offset(0), entry);
+        let entry = entry.clone().stored_at(Offset(0));
         self.with_check(topic, |check| check.entry(&entry, None))
     }
 
@@ -124,21 +124,6 @@ impl Resolver {
             self.logged.lock().put(topic.id, ((), self.now()), 0);
             tracing::warn!(topic = topic.name, why = error.to_string(), "a batch is refused");
         }
-    }
-}
-
-pub(crate) fn stored_at(base_offset: Offset, entry: &Entry) -> StoredEntry {
-    let Entry { record_count, max_timestamp, format, payload } = entry.clone();
-    let (epoch, version, attempt) = (Epoch(0), HeadVersion(0), AttemptId::NONE);
-    StoredEntry {
-        base_offset,
-        record_count,
-        epoch,
-        version,
-        max_timestamp,
-        attempt,
-        format,
-        payload,
     }
 }
 

@@ -21,8 +21,11 @@ pub mod staging;
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use thetis_types::measure::Samples;
-use thetis_types::{Durability, Epoch, Fault, Head, Offset, OffsetRange, StoredEntry, StreamId};
+use thetis_types::{
+    Durability, Entry, Epoch, Fault, Head, Offset, OffsetRange, StoredEntry, StreamId,
+};
 
 pub use error::{AppendError, FlushError, ReadError};
 use ownership::{Identity, Lineage, Note, OwnershipError};
@@ -455,4 +458,11 @@ pub trait Log: Send + Sync {
 
     /// Releases the whole log, because its segment was deleted.
     fn discard(&self);
+}
+
+/// The entry of `append` as it is read back. Its payload is copied: a slice would keep its whole source buffer alive.
+fn stored_copy(append: &Append<'_>) -> StoredEntry {
+    let Append { epoch, version, base_offset, attempt, entry } = *append;
+    let copy = Entry { payload: Bytes::copy_from_slice(&entry.payload), ..*entry };
+    StoredEntry { epoch, version, attempt, ..copy.stored_at(base_offset) }
 }

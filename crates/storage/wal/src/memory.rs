@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use thetis_types::measure::Samples;
 use thetis_types::sync::{Condvar, Mutex};
 use thetis_types::{Durability, Epoch, Fault, FaultCode, Head, Offset, StoredEntry, StreamId};
@@ -253,19 +252,7 @@ impl Log for MemoryLog {
         }
         for append in entries {
             inner.end += 1;
-            let stored = Stored {
-                at: inner.end,
-                entry: StoredEntry {
-                    base_offset: append.base_offset,
-                    record_count: append.entry.record_count,
-                    epoch: append.epoch,
-                    version: append.version,
-                    max_timestamp: append.entry.max_timestamp,
-                    attempt: append.attempt,
-                    format: append.entry.format,
-                    payload: Bytes::copy_from_slice(&append.entry.payload),
-                },
-            };
+            let stored = Stored { at: inner.end, entry: crate::stored_copy(append) };
             let log = inner.logs.entry(self.log).or_default();
             // No engine accepts a gap or a duplicate. A fully trimmed log may restart at any
             // offset.

@@ -46,17 +46,7 @@ impl ObjectLog {
             if count == 0 || end.is_none_or(|end| end > limits::OFFSET_MAX) {
                 return Err(invalid("an entry covers no offset, or one beyond the last"));
             }
-            Ok(StoredEntry {
-                base_offset: append.base_offset,
-                record_count: count,
-                epoch: append.epoch,
-                version: append.version,
-                max_timestamp: append.entry.max_timestamp,
-                attempt: append.attempt,
-                format: append.entry.format,
-                // Copy the payload: a slice would keep its whole source buffer alive.
-                payload: bytes::Bytes::copy_from_slice(&append.entry.payload),
-            })
+            Ok(crate::stored_copy(append))
         });
         stored.collect()
     }
