@@ -1,6 +1,6 @@
 //! Reads and writes the single fields of records in the offsets log, and of the bytes that classic consumers embed.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 
 /// Why bytes are not a record of the offsets log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -31,6 +31,15 @@ pub enum RecordError {
         /// What is wrong.
         why: &'static str,
     },
+}
+
+/// A key that consists of its version and some names.
+pub(super) fn key_of_names(version: i16, names: &[&str]) -> Bytes {
+    let names_bytes: usize = names.iter().map(|name| 2 + name.len()).sum();
+    let mut out = BytesMut::with_capacity(2 + names_bytes);
+    out.put_i16(version);
+    names.iter().for_each(|name| put_string(&mut out, name));
+    out.freeze()
 }
 
 pub(super) fn put_string(out: &mut BytesMut, text: &str) {
@@ -81,18 +90,15 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) fn i16(&mut self) -> Result<i16, RecordError> {
-        self.need(2)?;
-        Ok(self.rest.get_i16())
+        self.array().map(i16::from_be_bytes)
     }
 
     pub(super) fn i32(&mut self) -> Result<i32, RecordError> {
-        self.need(4)?;
-        Ok(self.rest.get_i32())
+        self.array().map(i32::from_be_bytes)
     }
 
     pub(super) fn i64(&mut self) -> Result<i64, RecordError> {
-        self.need(8)?;
-        Ok(self.rest.get_i64())
+        self.array().map(i64::from_be_bytes)
     }
 
     pub(super) fn version(&mut self, what: &'static str, max: i16) -> Result<i16, RecordError> {
@@ -104,9 +110,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], RecordError> {
-        let at = self.at();
-        let bytes = self.slice(N)?.try_into();
-        bytes.map_err(|_| RecordError::Incomplete { at, missing: N })
+        Ok(self.slice(N)?.try_into().expect("a slice of N bytes"))
     }
 
     pub(super) fn slice(&mut self, length: usize) -> Result<&'a [u8], RecordError> {

@@ -9,7 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::embedded::{Assignment, Subscription};
 pub use super::fields::RecordError;
-use super::fields::{Reader, put_bytes, put_count, put_nullable_string, put_string};
+use super::fields::{Reader, key_of_names, put_bytes, put_count, put_nullable_string, put_string};
 use crate::coordinator::machine::Record;
 use crate::partition::fence::Fence;
 
@@ -201,10 +201,7 @@ pub(super) fn decode_fence(bytes: &Bytes) -> Result<Fence, RecordError> {
 /// As [`offset_key`].
 #[must_use]
 pub fn group_key(group_id: &str) -> Bytes {
-    let mut out = BytesMut::with_capacity(4 + group_id.len());
-    out.put_i16(GROUP_KEY_VERSION);
-    put_string(&mut out, group_id);
-    out.freeze()
+    key_of_names(GROUP_KEY_VERSION, &[group_id])
 }
 
 /// Encodes a committed offset.

@@ -9,7 +9,7 @@ use thetis_catalog::TopicId;
 
 use super::{Classic, Consumer, Consumers, Share};
 use crate::group::fields::{
-    Reader, RecordError, put_bytes, put_count, put_nullable_string, put_string,
+    Reader, RecordError, key_of_names, put_bytes, put_count, put_nullable_string, put_string,
 };
 use crate::group::message::Record;
 use crate::group::record::{CONSUMER_KEY_VERSION, CONSUMERS_KEY_VERSION, tombstone};
@@ -28,18 +28,11 @@ const TOPIC_BYTES_MIN: usize = 16 + 4;
 
 /// Encodes the key of a group of the consumer protocol.
 fn group_key(group_id: &str) -> Bytes {
-    let mut out = BytesMut::with_capacity(4 + group_id.len());
-    out.put_i16(CONSUMERS_KEY_VERSION);
-    put_string(&mut out, group_id);
-    out.freeze()
+    key_of_names(CONSUMERS_KEY_VERSION, &[group_id])
 }
 
 fn member_key(group_id: &str, member_id: &str) -> Bytes {
-    let mut out = BytesMut::with_capacity(6 + group_id.len() + member_id.len());
-    out.put_i16(CONSUMER_KEY_VERSION);
-    put_string(&mut out, group_id);
-    put_string(&mut out, member_id);
-    out.freeze()
+    key_of_names(CONSUMER_KEY_VERSION, &[group_id, member_id])
 }
 
 fn group_value(group: &Consumers) -> Bytes {
