@@ -5,7 +5,8 @@ use std::fmt;
 use std::panic::Location;
 
 /// An invariant of ARCHITECTURE.md does not hold. The operation that it guards MUST NOT be performed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}; report this bug")]
 pub struct BrokenInvariant(Box<str>);
 
 impl BrokenInvariant {
@@ -23,14 +24,6 @@ impl BrokenInvariant {
         BrokenInvariant(what.into())
     }
 }
-
-impl fmt::Display for BrokenInvariant {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}; report this bug", self.0)
-    }
-}
-
-impl std::error::Error for BrokenInvariant {}
 
 impl From<BrokenInvariant> for std::io::Error {
     fn from(broken: BrokenInvariant) -> std::io::Error {

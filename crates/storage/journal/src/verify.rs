@@ -135,27 +135,15 @@ impl Finding {
     }
 
     fn damage(damage: &Damage) -> Finding {
-        Finding {
-            kind: FindingKind::Damage,
-            file: damage.file.clone(),
-            at: damage.at,
-            len: damage.len,
-            stream: damage.lost.map(|(stream, _)| stream),
-            range: damage.lost.map(|(_, range)| range),
-            why: damage.why.clone(),
-        }
+        let (stream, range) = damage.lost.unzip();
+        let whole = Finding::whole(damage.file.clone(), damage.len, damage.why.clone());
+        Finding { at: damage.at, stream, range, ..whole }
     }
 
     fn torn(cut: &TornTail) -> Finding {
-        Finding {
-            kind: FindingKind::Torn,
-            file: cut.file.clone(),
-            at: cut.at,
-            len: cut.bytes,
-            stream: None,
-            range: None,
-            why: "torn tail; the next open cuts it".to_owned(),
-        }
+        let why = "torn tail; the next open cuts it".to_owned();
+        let whole = Finding::whole(cut.file.clone(), cut.bytes, why);
+        Finding { kind: FindingKind::Torn, at: cut.at, ..whole }
     }
 }
 
