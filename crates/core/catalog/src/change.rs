@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use thetis_types::StreamId;
 
-use crate::{Components, Topic};
+use crate::Topic;
 
 /// What protocol servers may have to follow in memory.
 #[derive(Clone, Debug)]
@@ -22,27 +22,3 @@ pub enum Change {
 
 /// Is told of changes. It must not wait for anything.
 pub(crate) type ChangeListener = Box<dyn Fn(&Change) + Send + Sync>;
-
-impl Components {
-    /// [`Registry::listen`](crate::Registry::listen), beginning with a [`Change::Moved`] if streams may have moved before.
-    pub fn listen_from_start(&self, listener: impl Fn(&Change) + Send + Sync + 'static) {
-        let listener = Arc::new(listener);
-        let registered = listener.clone();
-        self.listen(move |change| registered(change));
-        if self.is_clustered() {
-            listener(&Change::Moved);
-        }
-    }
-
-    /// The changes from now on, for a task that lets go of what other nodes take over or delete. `None` if there never are any.
-    #[cfg(feature = "tokio")]
-    #[must_use]
-    pub fn changes_by_other_nodes(&self) -> Option<tokio::sync::mpsc::UnboundedReceiver<Change>> {
-        self.is_clustered().then(|| {
-            let (tell, changes) = tokio::sync::mpsc::unbounded_channel();
-            // The task has ended when the node stops.
-            self.listen(move |change| drop(tell.send(change.clone())));
-            changes
-        })
-    }
-}

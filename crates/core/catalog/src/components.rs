@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::moves::Arrivals;
 use crate::{
-    Admission, Announcements, Assignments, Closings, Deletions, EarlierParts, GracePeriods,
+    Admission, Announcements, Assignments, Change, Closings, Deletions, EarlierParts, GracePeriods,
     Handovers, Hooks, Leadership, LinkHolds, Losses, Moves, Registry, SettingSupport,
     TableProgress, Trimmer, Undo,
 };
@@ -102,6 +102,28 @@ impl Components {
             trimmer,
             undo,
         }
+    }
+
+    /// [`Registry::listen`], beginning with a [`Change::Moved`] if streams may have moved before.
+    pub fn listen_from_start(&self, listener: impl Fn(&Change) + Send + Sync + 'static) {
+        let listener = Arc::new(listener);
+        let registered = listener.clone();
+        self.listen(move |change| registered(change));
+        if self.is_clustered() {
+            listener(&Change::Moved);
+        }
+    }
+
+    /// The changes from now on, for a task that lets go of what other nodes take over or delete. `None` if there never are any.
+    #[cfg(feature = "tokio")]
+    #[must_use]
+    pub fn changes_by_other_nodes(&self) -> Option<tokio::sync::mpsc::UnboundedReceiver<Change>> {
+        self.is_clustered().then(|| {
+            let (tell, changes) = tokio::sync::mpsc::unbounded_channel();
+            // The task has ended when the node stops.
+            self.listen(move |change| drop(tell.send(change.clone())));
+            changes
+        })
     }
 }
 

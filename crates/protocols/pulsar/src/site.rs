@@ -18,12 +18,13 @@ use crate::error::Refused;
 use crate::front::Front;
 use crate::ledgers::{COPIED_LEDGERS, Numbering};
 use crate::names::TopicName;
+use crate::notes;
 use crate::partition::Partition;
 use crate::policies::table::{INACTIVE_TOPICS, PERSISTENCE, SUBSCRIPTION_EXPIRY};
 use crate::policies::{CONFIRMED, Kind, Policies, merged, put};
+use crate::reload;
 use crate::retention::{IN_SETTINGS, RETENTION};
 use crate::topics::{is_visible, partition_count};
-use crate::{notes, reload};
 
 /// The policies besides the retention by which a topic loses or keeps something, each with the value that turns it off.
 fn expiries() -> [(&'static str, Value); 6] {

@@ -17,6 +17,8 @@ use tokio::task::block_in_place;
 use super::message::{AdminRequest, AdminResponse, AdminResult, Failure, field, number};
 use super::stats;
 use super::unload::{DESTINATION, unload};
+use crate::acks;
+use crate::admission;
 use crate::compaction;
 use crate::error::Refused;
 use crate::front::Front;
@@ -26,7 +28,6 @@ use crate::partition::subscription::Subscription;
 use crate::parts::Cuts;
 use crate::rates::time_text;
 use crate::wire::{MessageId, ServerError};
-use crate::{acks, admission};
 
 /// How far a request can count entries to find the one to show.
 const POSITION_MAX: u64 = 100_000;

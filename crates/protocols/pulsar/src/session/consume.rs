@@ -11,12 +11,15 @@ use thetis_types::Offset;
 use super::Session;
 use super::requests::name_of;
 use super::rights::subscribe_for;
+use crate::acks;
+use crate::admission;
 use crate::allowance::{CONSUMER_BYTES, Charge, READER_BYTES, RING_BYTES};
 use crate::bounds;
 use crate::compaction;
 use crate::error::{Refused, response_fields};
 use crate::front::Front;
 use crate::names::TopicName;
+use crate::notes;
 use crate::partition::Partition;
 use crate::partition::subscription::{Link, Subscription};
 use crate::parts::Cuts;
@@ -25,7 +28,6 @@ use crate::wire::{
     Ack, AckResponse, Command, ConsumerStatsResponse, LastMessageIdResponse, Seek, ServerError,
     Subscribe, SubscriptionType,
 };
-use crate::{acks, admission, notes};
 
 /// Where a new subscription begins, unless it says so: at the end, or here.
 const EARLIEST_POSITION: i32 = 1;

@@ -17,9 +17,11 @@ use thetis_types::{Entry, EntryFormat, Offset};
 use super::requests::name_of;
 use super::rights::subscribe_for;
 use super::{Session, SessionError, validate};
+use crate::admission;
 use crate::allowance::{Charge, PRODUCER_BYTES};
 use crate::append::{place_admitted, until_safe};
 use crate::bounds::{self, MESSAGE_PROPERTIES_MAX};
+use crate::checkpoint;
 use crate::dedup;
 use crate::error::Refused;
 use crate::front::Front;
@@ -34,7 +36,6 @@ use crate::wire::{
     AccessMode, Command, MessageId, Producer, ProducerSuccess, Send, SendError, SendReceipt,
     ServerError, count_metadata_parts,
 };
-use crate::{admission, checkpoint};
 
 /// A producer of the connection.
 pub(super) struct Writer {

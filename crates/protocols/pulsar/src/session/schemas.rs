@@ -8,6 +8,8 @@ use thetis_schema::topic::{Registered, Schema};
 
 use super::Session;
 use super::requests::name_of;
+use crate::admission;
+use crate::bounds;
 use crate::error::{Refused, response_fields};
 use crate::front::Front;
 use crate::partition::Partition;
@@ -17,7 +19,6 @@ use crate::wire::{
     Command, GetOrCreateSchema, GetOrCreateSchemaResponse, GetSchema, GetSchemaResponse, Producer,
     Subscribe,
 };
-use crate::{admission, bounds};
 
 impl Session {
     /// The schema version of an admitted producer. One with a new schema is admitted again afterwards.
