@@ -243,7 +243,7 @@ impl FrameHeader {
             (false, _) => return corrupt(7, "a frame without an entry has a format"),
             (true, ordinal) => match EntryFormat::from_ordinal(ordinal) {
                 Some(format) => Some(format),
-                None => return Err(Flaw::Unsupported { found: ordinal.into(), max: 3 }),
+                None => return Err(Flaw::Unsupported { found: ordinal.into(), max: 4 }),
             },
         };
         let header = FrameHeader {
