@@ -7,4 +7,4 @@ mod process;
 
 pub use directory::{Directory, FileId, LostName};
 pub use memory::memory_limit;
-pub use process::{Forked, Process, ProcessLocal};
+pub use process::{Forked, PerProcess, Process, ProcessLocal};

@@ -3,11 +3,11 @@
 //! A child inherits the memory, descriptors and file locks of a store, but none of its threads. It would overwrite what
 //! the parent writes, and wait for ever for a mutex that another thread held at the fork.
 
-#![expect(unsafe_code, reason = "`pthread_atfork` has no safe wrapper")]
+#![expect(unsafe_code, reason = "`pthread_atfork` has no safe wrapper, and a lock may be held at a fork")]
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Once;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 
 /// The number of forks between the first process and this one.
 ///
@@ -108,6 +108,40 @@ impl<T> Drop for ProcessLocal<T> {
     fn drop(&mut self) {
         if self.process.check().is_err() {
             std::mem::forget(self.value.take());
+        }
+    }
+}
+
+/// A value that all of a process shares, for a `static`. A forked child gets a new one, because it may have inherited the
+/// parent's while that was locked. No value is ever dropped.
+pub struct PerProcess<T: 'static> {
+    newest: AtomicPtr<(Process, T)>,
+    make: fn() -> T,
+}
+
+impl<T: Send + Sync> PerProcess<T> {
+    /// `make` is called at the first use in each process. If threads race there, the values of all but one are dropped unused.
+    pub const fn new(make: fn() -> T) -> PerProcess<T> {
+        PerProcess { newest: AtomicPtr::new(std::ptr::null_mut()), make }
+    }
+
+    /// The value of the calling process.
+    pub fn get(&self) -> &'static T {
+        loop {
+            let newest = self.newest.load(Ordering::Acquire);
+            // SAFETY: it is null, or from a box that was published below and is never freed.
+            if let Some((process, value)) = unsafe { newest.as_ref() }
+                && process.check().is_ok()
+            {
+                return value;
+            }
+            let made = Box::into_raw(Box::new((Process::current(), (self.make)())));
+            let published =
+                self.newest.compare_exchange(newest, made, Ordering::AcqRel, Ordering::Acquire);
+            if published.is_err() {
+                // SAFETY: no other thread has seen this box.
+                drop(unsafe { Box::from_raw(made) });
+            }
         }
     }
 }
