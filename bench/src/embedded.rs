@@ -177,6 +177,7 @@ fn cell(case: &Case, view: &View) -> Cell {
         Kind::Tail => "tail",
         Kind::Topics => "topics",
         Kind::Cold => "cold",
+        Kind::ShortLived => "short-lived",
     };
     Cell {
         what: view.what,

@@ -5,6 +5,7 @@
 mod cold;
 mod cost;
 pub mod engine;
+mod short_lived;
 mod tail;
 mod topics;
 mod writing;
@@ -65,6 +66,8 @@ pub enum Kind {
     Topics,
     /// The same, then one reader when only the device has the records.
     Cold,
+    /// Open, one append, close.
+    ShortLived,
 }
 
 /// What was measured; 0 where the work has no such figure.
@@ -90,6 +93,8 @@ pub struct Measured {
     pub cpu_s_per_gb: f64,
     /// Making a stream and its first append.
     pub create_us: f64,
+    /// Opening a new store, one append and closing.
+    pub lifetime_us: f64,
     /// Each whole second of a sustained work.
     pub seconds: Vec<Second>,
 }
@@ -122,6 +127,7 @@ pub fn run(
     let open = || open(&work, dir);
     let measured = match work.kind {
         Kind::Tail => tail::run(&work, open)?,
+        Kind::ShortLived => short_lived::run(&work, open)?,
         Kind::Topics => topics::run(&work, open)?,
         Kind::Cold => cold::run(&work, dir, open)?,
         Kind::Write | Kind::Window { .. } | Kind::Sustained { .. } => writing::run(&work, open)?,

@@ -134,6 +134,7 @@ pub(super) fn cases(sizes: &Sizes) -> Vec<Case> {
     cases.push(window_case(sizes));
     cases.push(topics_case(sizes));
     cases.push(cold_case(sizes));
+    cases.push(short_lived_case(sizes));
     cases.push(sustained_case(Level::Os, sizes));
     cases.push(sustained_case(Level::Disk, sizes));
     cases
@@ -332,6 +333,13 @@ fn cold_case(sizes: &Sizes) -> Case {
     }
 }
 
+/// What a command pays that embeds a log.
+fn short_lived_case(sizes: &Sizes) -> Case {
+    let work = work(Level::Disk, Kind::ShortLived, sizes);
+    let views = vec![latency("open, one append, close", |measured| measured.lifetime_us)];
+    Case { name: "a short-lived process".to_owned(), rivals: rivals(&work, &LOGS), views, work }
+}
+
 /// Minutes of writing beside the plainest sequential program.
 fn sustained_case(level: Level, sizes: &Sizes) -> Case {
     let records = KEPT_BYTES / KIB as u64;
@@ -385,7 +393,7 @@ mod tests {
         assert_eq!(names.len(), count);
         // 2 sizes of batches and 3 of records, by 1, 2, 4, 8 and, at disk, 64 writers on one or on
         // streams of their own, of which one writer is the same.
-        assert_eq!(count, 6 * (7 + 7 + 9) + 3 + 6);
+        assert_eq!(count, 6 * (7 + 7 + 9) + 3 + 7);
     }
 
     #[test]
