@@ -1,5 +1,5 @@
 //! Runs background work (`docs/design/jobs.md`). A job is a function that does one bounded step. The runner gives each
-//! job a thread, and owns timing, backoff, stopping and reporting.
+//! job a thread, or a task in a pool, and owns timing, backoff, stopping and reporting.
 //!
 //! Code at any depth of a step reports through the free functions of this module, which find the job by the thread.
 
@@ -8,8 +8,8 @@ mod step;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 // Never held across a wait, so a simulation need not schedule it.
@@ -19,6 +19,7 @@ pub use self::progress::JobReport;
 use self::progress::{MAIN_PART, Progress};
 pub use self::step::{advance, behind, delayed, each, failed, failures_of, spawn, work_on};
 use crate::clock::Clock;
+use crate::pool::{PooledTask, ThreadPool};
 use crate::retry::DoublingBackoff;
 use crate::{Fault, thread};
 
@@ -94,6 +95,7 @@ type Context = Arc<dyn Fn(Box<dyn FnOnce() + '_>) + Send + Sync>;
 pub struct Jobs {
     clock: Arc<dyn Clock>,
     context: Context,
+    pool: Option<ThreadPool>,
     all: Arc<Mutex<Vec<Arc<Running>>>>,
 }
 
@@ -107,12 +109,21 @@ struct Running {
     context: Context,
     progress: Mutex<Progress>,
     thread: Mutex<Option<thread::JoinHandle<()>>>,
+    task: OnceLock<PooledTask>,
     parked: Mutex<Option<thread::Thread>>,
     obstacle: Mutex<Option<Obstacle>>,
     is_woken: AtomicBool,
     /// A part has ended that a woken step had to leave out.
     is_repeated: AtomicBool,
     is_stopped: AtomicBool,
+}
+
+/// When a job's next step is due: `pause` after `since`, or `rest` after it if the job is woken.
+struct StepTiming {
+    since: Duration,
+    rest: Duration,
+    pause: Duration,
+    backoff: DoublingBackoff,
 }
 
 impl Jobs {
@@ -127,7 +138,13 @@ impl Jobs {
         clock: Arc<dyn Clock>,
         context: impl Fn(Box<dyn FnOnce() + '_>) + Send + Sync + 'static,
     ) -> Jobs {
-        Jobs { clock, context: Arc::new(context), all: Arc::default() }
+        Jobs { clock, context: Arc::new(context), pool: None, all: Arc::default() }
+    }
+
+    /// The same for jobs that take a thread of `pool` only during a step.
+    #[must_use]
+    pub fn in_pool(clock: Arc<dyn Clock>, pool: ThreadPool) -> Jobs {
+        Jobs { pool: Some(pool), ..Jobs::new(clock) }
     }
 
     /// Calls `step` whenever it is due, until [`Jobs::stop`].
@@ -153,6 +170,7 @@ impl Jobs {
             context: Arc::clone(&self.context),
             progress: Mutex::default(),
             thread: Mutex::default(),
+            task: OnceLock::new(),
             parked: Mutex::default(),
             obstacle: Mutex::default(),
             is_woken: AtomicBool::new(false),
@@ -160,8 +178,24 @@ impl Jobs {
             is_stopped: AtomicBool::new(false),
         });
         let own = Arc::clone(&running);
-        let thread = running.start_thread(Box::new(move || own.run(&mut *step)))?;
-        *running.thread.lock() = Some(thread);
+        let mut timing = None;
+        let mut run = move || {
+            let left = own.run_while_due(&mut timing, &mut *step);
+            // A stop may not have waited for the step, and the task holds all that the job uses.
+            own.task.get().filter(|_| left.is_none()).inspect(|task| task.stop());
+            left
+        };
+        match &self.pool {
+            Some(pool) => {
+                let task = pool.task(Box::new(run))?;
+                running.task.get_or_init(|| task).wake();
+            }
+            None => {
+                let body = move || std::iter::from_fn(&mut run).for_each(thread::park_timeout);
+                let thread = running.start_thread(Box::new(body))?;
+                *running.thread.lock() = Some(thread);
+            }
+        }
         self.all.lock().push(Arc::clone(&running));
         Ok(Waker(running))
     }
@@ -194,11 +228,14 @@ impl Jobs {
         for running in self.all() {
             let Job { name, stop_wait, .. } = running.job;
             let mut thread = running.thread.lock().take();
-            if thread.is_none() {
+            if thread.is_none() && running.task.get().is_none() {
                 continue;
             }
-            // A panic was reported when it happened.
-            let mut join = || drop(thread.take().map(thread::JoinHandle::join));
+            let mut join = || {
+                // A panic was reported when it happened.
+                drop(thread.take().map(thread::JoinHandle::join));
+                running.task.get().inspect(|task| task.stop());
+            };
             if stop_wait == Duration::MAX {
                 join();
             }
@@ -247,47 +284,53 @@ impl Running {
         thread::Builder::new().name(self.job.name.into()).spawn(move || context(body))
     }
 
-    fn run(self: &Arc<Running>, step: &mut dyn FnMut() -> Next) {
+    /// Does the steps that are due. Returns the time until the next one, or `None` if the job is stopped.
+    fn run_while_due(
+        self: &Arc<Running>,
+        timing: &mut Option<StepTiming>,
+        step: &mut dyn FnMut() -> Next,
+    ) -> Option<Duration> {
         *self.parked.lock() = Some(thread::current());
-        let (mut rest, mut pause) = (Duration::ZERO, self.job.interval);
-        let mut backoff = BACKOFF;
-        while self.wait(rest, pause) {
-            let began = self.clock.monotonic();
-            self.progress.lock().begin(MAIN_PART, began);
-            // SUBTLE: checked again, because a stop that found the job idle waits for its thread without a limit.
-            let is_wanted = || !self.is_stopped() && !self.is_obstructed();
-            let next = step::run(self, MAIN_PART, || is_wanted().then(&mut *step));
-            let earned = self.clock.monotonic().saturating_sub(began).saturating_mul(REST_SHARE);
-            let is_failing = self.progress.lock().is_failing();
-            rest = earned.min(REST_MAX).max(self.job.rest_min);
-            let retry_after = backoff.next_pause();
-            pause = match next {
-                Some(Next::After(time)) => time,
-                _ if is_failing => retry_after.max(earned).min(self.job.interval),
-                _ => self.job.interval,
-            };
-            if !is_failing {
-                backoff = BACKOFF;
-            }
-        }
-    }
-
-    /// Waits for `pause`, or only for `rest` if the job is woken. Returns false if it is stopped.
-    fn wait(&self, rest: Duration, pause: Duration) -> bool {
-        let began = self.clock.monotonic();
+        let timing = timing.get_or_insert_with(|| StepTiming {
+            since: self.clock.monotonic(),
+            rest: Duration::ZERO,
+            pause: self.job.interval,
+            backoff: BACKOFF,
+        });
         while !self.is_stopped() {
             let is_early =
                 self.is_woken.load(Ordering::Acquire) || self.is_repeated.load(Ordering::Acquire);
-            let time = if is_early { rest.min(pause) } else { pause };
-            let left = time.saturating_sub(self.clock.monotonic().saturating_sub(began));
-            if left.is_zero() {
-                self.is_repeated.store(false, Ordering::Release);
-                self.progress.lock().is_woken = self.is_woken.swap(false, Ordering::AcqRel);
-                return true;
+            let time = if is_early { timing.rest.min(timing.pause) } else { timing.pause };
+            let left = time.saturating_sub(self.clock.monotonic().saturating_sub(timing.since));
+            if !left.is_zero() {
+                return Some(left);
             }
-            thread::park_timeout(left);
+            self.is_repeated.store(false, Ordering::Release);
+            self.progress.lock().is_woken = self.is_woken.swap(false, Ordering::AcqRel);
+            self.run_step(timing, step);
         }
-        false
+        None
+    }
+
+    fn run_step(self: &Arc<Running>, timing: &mut StepTiming, step: &mut dyn FnMut() -> Next) {
+        let began = self.clock.monotonic();
+        self.progress.lock().begin(MAIN_PART, began);
+        // SUBTLE: checked again, because a stop that found the job idle waits for its thread without a limit.
+        let is_wanted = || !self.is_stopped() && !self.is_obstructed();
+        let next = step::run(self, MAIN_PART, || is_wanted().then(step));
+        let earned = self.clock.monotonic().saturating_sub(began).saturating_mul(REST_SHARE);
+        let is_failing = self.progress.lock().is_failing();
+        timing.rest = earned.min(REST_MAX).max(self.job.rest_min);
+        let retry_after = timing.backoff.next_pause();
+        timing.pause = match next {
+            Some(Next::After(time)) => time,
+            _ if is_failing => retry_after.max(earned).min(self.job.interval),
+            _ => self.job.interval,
+        };
+        if !is_failing {
+            timing.backoff = BACKOFF;
+        }
+        timing.since = self.clock.monotonic();
     }
 
     fn is_obstructed(&self) -> bool {
@@ -313,5 +356,6 @@ impl Running {
         if let Some(thread) = parked {
             thread.unpark();
         }
+        self.task.get().inspect(|task| _ = task.wake());
     }
 }

@@ -1,5 +1,5 @@
 //! The basic types of Thetis: ids, offsets, entries, heads, errors, limits, and the traits for time and
-//! randomness; and the runner of background jobs. No I/O, no async, no serialisation framework.
+//! randomness; the runner of background jobs, and a pool of threads. No I/O, no async, no serialisation framework.
 //!
 //! The offsets of a stream (each mark is an exclusive upper bound):
 //!
@@ -30,6 +30,7 @@ pub mod limits;
 pub mod measure;
 mod named_enum;
 mod planted;
+pub mod pool;
 mod profile;
 mod protobuf;
 pub mod quantity;

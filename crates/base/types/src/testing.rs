@@ -93,3 +93,22 @@ impl<'a> Deadline<'a> {
         (waited / 10).clamp(PAUSE_MIN, PAUSE_MAX)
     }
 }
+
+/// A clock whose monotonic time is the real one, for threads that really park.
+pub struct RunningClock(Instant);
+
+impl Default for RunningClock {
+    fn default() -> RunningClock {
+        RunningClock(Instant::now())
+    }
+}
+
+impl crate::clock::Clock for RunningClock {
+    fn wall_ms(&self) -> i64 {
+        0
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.0.elapsed()
+    }
+}

@@ -224,11 +224,11 @@ impl Condvar {
     }
 
     /// Wakes one of those who wait.
-    pub fn notify_one(&self) {
-        match here() {
-            Some(here) => here.tell(self.on(), false),
-            None => drop(self.0.notify_one()),
-        }
+    pub fn notify_one(&self) -> bool {
+        let Some(here) = here() else { return self.0.notify_one() };
+        here.tell(self.on(), false);
+        // A simulation does not tell whether a thread was waiting.
+        true
     }
 
     /// Wakes all who wait.
