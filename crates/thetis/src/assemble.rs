@@ -16,7 +16,7 @@ use thetis_catalog::bucket::backup::Backup;
 use thetis_catalog::bucket::refresh::{RefreshOptions, refresh};
 use thetis_catalog::bucket::series::Scope;
 use thetis_catalog::{Catalog, Defaults};
-use thetis_journal::{OpenError, OsDisk, Recovery};
+use thetis_journal::{OpenError, OsDisk, ProcessResources, Recovery};
 use thetis_meta::{EMBEDDED_FILE, EmbeddedStore, MetaError, MetaStore, Refusal};
 use thetis_object::ObjectStore;
 use thetis_stream::{Engines, Limits, Store};
@@ -81,6 +81,7 @@ pub(crate) fn assemble(
     options: Options,
     bookkeeper: Option<OpenWal>,
     opener: Opener<'_>,
+    resources: Option<&'static ProcessResources>,
 ) -> Result<Assembled, Error> {
     let defaults = Defaults::new(options.topic_defaults.clone())?;
     let directory = |source| Error::Directory { path: dir.display().to_string(), source };
@@ -88,7 +89,7 @@ pub(crate) fn assemble(
     check_directory(dir, &options, opener)?;
     std::fs::create_dir_all(dir).map_err(directory)?;
     let disk = Arc::new(OsDisk::new(dir.join(JOURNAL)).map_err(directory)?.with_shared_reserve());
-    let open = || JournalWal::open(disk.clone(), options.journal.clone());
+    let open = || JournalWal::open_sharing(disk.clone(), options.journal.clone(), resources);
     let (opened, meta) = beside_meta(dir, &clock, || when_free(open, is_journal_held));
     let (wal, recovery) = opened?;
     let wal = Arc::new(wal);

@@ -1,4 +1,4 @@
-//! Runs what may wait for a disk outside the caller's executor. It needs no async runtime, and has a thread only while it has work.
+//! Runs what may wait for a disk outside the caller's executor. It needs no async runtime, and takes a thread of the pool only while it has work.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -52,8 +52,9 @@ impl BlockingQueue {
         let mut waiting = self.0.waiting.lock();
         if waiting.is_none() {
             let queue = self.0.clone();
-            let builder = thread::Builder::new().name("thetis-blocking".to_owned());
-            builder.spawn(move || queue.run()).map_err(|source| Error::Thread { source })?;
+            let pool = crate::process::resources().pool();
+            pool.run_once(Box::new(move || queue.run()))
+                .map_err(|source| Error::Thread { source })?;
         }
         let shared =
             Arc::new((Mutex::new(ResultSlot { result: None, waker: None }), Condvar::new()));
@@ -95,6 +96,8 @@ impl QueuedCalls {
         loop {
             let mut waiting = self.waiting.lock();
             let Some(call) = waiting.as_mut().and_then(VecDeque::pop_front) else {
+                // The thread goes back to the pool, and may next wait for this queue like any other.
+                *self.thread.lock() = None;
                 *waiting = None;
                 return;
             };

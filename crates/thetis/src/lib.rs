@@ -83,6 +83,7 @@ mod error;
 mod keyed;
 mod open;
 mod open_store;
+mod process;
 mod readers;
 mod reading;
 mod reclaimer;
@@ -103,6 +104,7 @@ pub use directory_id::{check_own_parts, note_directory};
 pub use error::Error;
 pub use keyed::keyed_dir;
 pub use open::{Flush, Objects, Opened, Options, Thetis};
+pub use process::{memory_budget, set_memory_budget};
 pub use readers::{
     READER_BATCH_RECORDS_MAX, READER_NAME_BYTES_MAX, READERS_MAX, Reader, ReaderInfo, Saves,
 };

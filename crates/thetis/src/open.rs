@@ -21,6 +21,7 @@ use crate::assemble::{Assembled, Opener, assemble, has_no_store};
 use crate::error::Error;
 use crate::keyed::keyed_dir;
 use crate::open_store::OpenStore;
+use crate::process;
 use crate::stream::Stream;
 
 /// How long bytes wait for a flush that nobody asks for: [`Flush::Never`]. A full file is sealed,
@@ -56,8 +57,6 @@ pub struct Objects {
     pub materializing: Materializing,
 }
 
-const TAIL_CACHE_BYTES_MIN: u64 = 1 << 20;
-
 /// How a directory is opened.
 #[derive(Clone, Default)]
 pub struct Options {
@@ -65,7 +64,8 @@ pub struct Options {
     pub durability: Durability,
     /// Defaults of topic settings, with keys as in `thetis_catalog::config`.
     pub topic_defaults: BTreeMap<String, String>,
-    /// Settings of the journal. The default of `tail_cache_bytes` is lowered to an eighth of the container's memory.
+    /// Settings of the journal. Sizes that are left at their defaults start small, and stay within the
+    /// [`memory_budget`](crate::memory_budget).
     pub journal: thetis_journal::Options,
     /// The object store, if there is one. A directory that was opened with one needs it again, because
     /// some of its records may be only there.
@@ -73,15 +73,6 @@ pub struct Options {
 }
 
 impl Options {
-    /// Lowers the defaults for a process with little memory.
-    fn within(mut self, memory_bytes: u64) -> Options {
-        let cache_bytes = &mut self.journal.tail_cache_bytes;
-        if *cache_bytes == thetis_journal::Options::default().tail_cache_bytes {
-            *cache_bytes = (memory_bytes / 8).clamp(TAIL_CACHE_BYTES_MIN, *cache_bytes);
-        }
-        self
-    }
-
     /// Sets durability and flush interval according to `flush`.
     #[must_use]
     pub fn flush(mut self, flush: Flush) -> Options {
@@ -181,9 +172,9 @@ impl Thetis {
         options: Options,
         name: &str,
     ) -> Result<(Thetis, Opened), Error> {
-        let options = options.within(thetis_os::memory_limit().unwrap_or(u64::MAX));
-        let (thetis, recovery) =
-            Thetis::open_for_server(dir.as_ref(), options, None, Opener::Owner(name))?;
+        let resources = Some(process::resources());
+        let assembled = assemble(dir.as_ref(), options, None, Opener::Owner(name), resources)?;
+        let (thetis, recovery) = Thetis::of(assembled)?;
         let streams = thetis.catalog.load()?;
         thetis.store.closes_on_drop.store(true, Ordering::Relaxed);
         Ok((thetis, Opened { recovery, streams }))
@@ -197,8 +188,11 @@ impl Thetis {
         bookkeeper: Option<OpenWal>,
         opener: Opener<'_>,
     ) -> Result<(Thetis, Recovery), Error> {
-        let queued_bytes_max = options.journal.tail_cache_bytes.saturating_mul(2);
-        let Assembled { catalog, wal, recovery } = assemble(dir, options, bookkeeper, opener)?;
+        Thetis::of(assemble(dir, options, bookkeeper, opener, None)?)
+    }
+
+    fn of(Assembled { catalog, wal, recovery }: Assembled) -> Result<(Thetis, Recovery), Error> {
+        let queued_bytes_max = wal.journal().backlog_bytes_max().saturating_mul(2);
         let store = Arc::new(OpenStore::new(catalog.clone(), queued_bytes_max)?);
         Ok((Thetis { catalog, wal, store }, recovery))
     }
@@ -390,19 +384,4 @@ fn check_served(topic: &Topic) -> Result<(), Error> {
         });
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_small_container_lowers_the_cache_unless_the_program_sets_it() {
-        let cache_mib =
-            |options: Options, mib: u64| options.within(mib << 20).journal.tail_cache_bytes >> 20;
-        assert_eq!([4, 64, 4_096].map(|mib| cache_mib(Options::default(), mib)), [1, 8, 64]);
-        let mut chosen = Options::default();
-        chosen.journal.tail_cache_bytes = 20 << 20;
-        assert_eq!(cache_mib(chosen, 64), 20);
-    }
 }

@@ -11,6 +11,7 @@ use thetis_types::jobs::Jobs;
 use crate::SystemClock;
 use crate::blocking::BlockingQueue;
 use crate::error::Error;
+use crate::process;
 use crate::readers::{IntervalSaver, Registry};
 use crate::reclaimer::Reclaimer;
 
@@ -38,7 +39,10 @@ impl OpenStore {
             reclaimer: ProcessLocal::new(Arc::new(Reclaimer::new(&catalog, &readers))),
             readers: ProcessLocal::new(readers),
             catalog: ProcessLocal::new(catalog),
-            jobs: ProcessLocal::new(Jobs::new(Arc::new(SystemClock::default()))),
+            jobs: ProcessLocal::new(Jobs::in_pool(
+                Arc::new(SystemClock::default()),
+                process::resources().pool().clone(),
+            )),
             saver: IntervalSaver::default(),
             appends: BlockingQueue::default(),
             queued_bytes_max,

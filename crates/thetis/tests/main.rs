@@ -6,6 +6,7 @@ mod background;
 mod converted;
 mod deleted_topic;
 mod directory;
+mod footprint;
 mod given_up;
 mod idle_cost;
 mod library;

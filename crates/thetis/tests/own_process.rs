@@ -17,3 +17,14 @@ pub(crate) fn again(test: &str, dir: &Path) -> Command {
     command.args(["--exact", test, "--nocapture", "--include-ignored"]).env(AGAIN, dir);
     command
 }
+
+/// Runs `body` in a process of its own, in a new directory.
+pub(crate) fn alone(test: &str, body: impl FnOnce(&Path)) {
+    if let Some(dir) = given() {
+        return body(&dir);
+    }
+    let dir = tempfile::tempdir().expect("there is a temporary directory");
+    let output = again(test, dir.path()).output().expect("a test can start itself");
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && report.contains(" 1 passed"), "{output:?}");
+}

@@ -14,18 +14,7 @@ use thetis_object::{ObjectKey, ObjectStore as _};
 use thetis_types::clock::Clock;
 use thetis_types::testing::eventually;
 
-use crate::own_process;
-
-/// Runs `body` in a process of its own, in a new directory.
-fn alone(test: &str, body: impl FnOnce(&Path)) {
-    if let Some(dir) = own_process::given() {
-        return body(&dir);
-    }
-    let dir = tempfile::tempdir().unwrap();
-    let output = own_process::again(test, dir.path()).output().unwrap();
-    let report = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && report.contains(" 1 passed"), "{output:?}");
-}
+use crate::own_process::alone;
 
 fn open(dir: impl AsRef<Path>, flush: Flush) -> Thetis {
     let mut options = Options::default().flush(flush);

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use thetis_types::sync::{Mutex, RwLock};
+use thetis_types::sync::{Mutex, RwLock, quiet};
 use thetis_types::{Offset, StreamId};
 
 use crate::disk::{Disk, File, Mapping};
@@ -16,7 +16,7 @@ use crate::format::file::{self, FileHeader};
 use crate::format::footer::{Fence, ROW, Row, RunRecord, SealedRows};
 use crate::format::frame::{FrameHeader, Kind};
 use crate::format::mem;
-use crate::memory::buffers::Buffers;
+use crate::memory::buffers::{BUFFERS_MAX, Buffers};
 use crate::memory::chunk::{CHUNK, Chunk};
 use crate::read::sections::Demand;
 use crate::recovery::scan::scan;
@@ -232,9 +232,28 @@ impl Trust {
     }
 }
 
+/// How much [`Handles`] keeps.
+#[derive(Clone, Copy)]
+pub(crate) struct CacheLimits {
+    pub(crate) open_files: usize,
+    pub(crate) row_bytes: usize,
+    pub(crate) buffers: usize,
+}
+
+impl Default for CacheLimits {
+    fn default() -> CacheLimits {
+        CacheLimits {
+            open_files: OPEN_FILES_MAX,
+            row_bytes: ROW_CACHE_BYTES_MAX,
+            buffers: BUFFERS_MAX,
+        }
+    }
+}
+
 /// The caches and open descriptors of sealed files, each within a limit.
 #[derive(Default)]
 pub(crate) struct Handles {
+    limits: quiet::Mutex<CacheLimits>,
     /// Buffers for large reads.
     pub(crate) buffers: Buffers,
     /// Which sections of files are worth reading whole into `buffers`.
@@ -252,7 +271,29 @@ struct RowCache {
     bytes: usize,
 }
 
+impl RowCache {
+    /// Keeps the newest rows in any case.
+    fn shrink_to(&mut self, bytes: usize) {
+        while self.bytes > bytes && self.order.len() > 1 {
+            let Some(oldest) = self.order.pop_front() else { break };
+            if let Some(rows) = self.rows.remove(&oldest) {
+                self.bytes -= rows.bytes();
+            }
+        }
+    }
+}
+
 impl Handles {
+    /// Applies `limits`, also to what is kept now.
+    pub(crate) fn set_limits(&self, limits: CacheLimits) {
+        *self.limits.lock() = limits;
+        self.buffers.set_count_max(limits.buffers);
+        self.rows.lock().shrink_to(limits.row_bytes);
+        if self.open.lock().len() > limits.open_files {
+            self.close();
+        }
+    }
+
     /// The open handle of `file`. Opens the file if necessary.
     pub(crate) fn io(&self, disk: &dyn Disk, file: &Arc<JournalFile>) -> io::Result<Arc<dyn File>> {
         if disk.lacks_descriptors() && file.io.lock().is_none() {
@@ -274,7 +315,7 @@ impl Handles {
     pub(crate) fn opened(&self, file: &Arc<JournalFile>) {
         let mut open = self.open.lock();
         open.push_back(Arc::downgrade(file));
-        let surplus = match open.len() > OPEN_FILES_MAX {
+        let surplus = match open.len() > self.limits.lock().open_files {
             true => open.pop_front(),
             false => None,
         };
@@ -389,12 +430,7 @@ impl Handles {
             cache.order.push_back(key);
             cache.bytes += rows.bytes();
         }
-        while cache.bytes > ROW_CACHE_BYTES_MAX && cache.order.len() > 1 {
-            let Some(oldest) = cache.order.pop_front() else { break };
-            if let Some(rows) = cache.rows.remove(&oldest) {
-                cache.bytes -= rows.bytes();
-            }
-        }
+        cache.shrink_to(self.limits.lock().row_bytes);
         rows
     }
 }

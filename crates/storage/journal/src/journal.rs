@@ -8,7 +8,6 @@ use std::{fmt, io};
 use thetis_os::{Process, ProcessLocal};
 use thetis_types::measure::{Latency, LatencySnapshot};
 use thetis_types::sync::{Condvar, Mutex, RwLock};
-use thetis_types::thread::{self, JoinHandle};
 use thetis_types::{AttemptId, Durability, Entry, Epoch, HeadVersion, Offset, StreamId};
 
 use crate::disk::{Disk, IoPath, is_full};
@@ -21,15 +20,16 @@ use crate::index::Stream;
 use crate::options::Options;
 use crate::recovery::examine::Recovery;
 use crate::recovery::recover;
+use crate::resources::{self, ProcessResources};
 use crate::shared::Shared;
 use crate::space::free_space::{Measured, Room};
 use crate::space::reclaim_policy::Garbage;
 use crate::space::reserve::FILE_BYTES_MIN;
-use crate::write::flush::Leader;
-use crate::write::prepare::{Pace, Preparer, prepare};
-use crate::write::seal::Sealer;
+use crate::workers::Workers;
+use crate::write::prepare::{Pace, prepare};
 use crate::write::waiters::Then;
 use crate::write::watermarks::{Marks, Use};
+use crate::write::worker::Worker;
 use crate::write::writer::Writer;
 
 /// A position in the journal, after everything appended before it. It grows with each append, also across reopens, and
@@ -100,12 +100,6 @@ pub enum Refusal {
     },
 }
 
-/// Stops the threads when the last handle is dropped.
-struct Threads {
-    shared: Arc<Shared>,
-    handles: Mutex<Vec<JoinHandle<()>>>,
-}
-
 /// One durable log for all streams of a machine. Clones are handles on the same journal.
 ///
 /// Dropping the last handle without [`Journal::close`] has the effect of a crash: all appends that were waited for are
@@ -115,7 +109,7 @@ struct Threads {
 #[derive(Clone)]
 pub struct Journal {
     pub(crate) shared: Arc<Shared>,
-    threads: Arc<ProcessLocal<Threads>>,
+    workers: Arc<ProcessLocal<Workers>>,
 }
 
 /// One stream's view of the journal.
@@ -134,7 +128,22 @@ impl Journal {
     /// # Errors
     /// [`OpenError`]; the directory stays as it was, or as a crash could have left it.
     pub fn open(disk: Arc<dyn Disk>, options: Options) -> Result<(Journal, Recovery), OpenError> {
+        Journal::open_sharing(disk, options, None)
+    }
+
+    /// [`Journal::open`], with `resources` for a journal inside another program. It then has no thread of its own, starts with a
+    /// small file, and lowers the sizes that `options` leave at their defaults to its part of the memory.
+    ///
+    /// # Errors
+    /// As [`Journal::open`].
+    pub fn open_sharing(
+        disk: Arc<dyn Disk>,
+        options: Options,
+        resources: Option<&'static ProcessResources>,
+    ) -> Result<(Journal, Recovery), OpenError> {
         let options = Options {
+            first_file_bytes: resources
+                .map_or(options.first_file_bytes, |_| resources::first_file_bytes(&options)),
             file_bytes: block_ceil(options.file_bytes.max(FILE_BYTES_MIN)),
             flushes_in_flight_max: options.flushes_in_flight_max.max(1),
             ..options
@@ -152,6 +161,7 @@ impl Journal {
         let mut writer =
             Writer::new(found.next_sequence, found.next_base, &options, Arc::clone(&marks));
         writer.unsealed = found.unsealed.into();
+        writer.supply.grows_with_load = resources.is_some();
         let random = disk.random();
         let headers = Vec::from_iter(found.files.values().map(|it| it.header));
         let family = FileFamily::of(&headers, random);
@@ -160,6 +170,7 @@ impl Journal {
         if let Some(first) = first_file(&*disk, &options, id, &mut writer, &marks)? {
             files.write().insert(first.header.sequence, first);
         }
+        let opened_at = writer.taken;
         let shared = Arc::new(Shared {
             measured: Measured::new(disk.space(options.file_bytes)),
             disk,
@@ -172,20 +183,21 @@ impl Journal {
             handles,
             writer: Mutex::new(writer),
             marks,
-            lead: Condvar::new(),
-            tick: Condvar::new(),
-            prepare: Condvar::new(),
+            lead: Worker::default(),
+            tick: Worker::default(),
+            prepare: Worker::default(),
             prepared: Condvar::new(),
             pace: Condvar::new(),
-            seal: Condvar::new(),
+            seal: Worker::default(),
             flush_times: Latency::default(),
             garbage,
             regrouping: Default::default(),
             room,
             lock: Mutex::new(Some(lock)),
         });
-        let threads = Arc::new(ProcessLocal::new(Threads::start(&shared)?));
-        Ok((Journal { shared, threads }, found.recovery))
+        let workers = Workers::start(&shared, opened_at, resources)
+            .map_err(OpenError::io("starting threads"))?;
+        Ok((Journal { shared, workers: Arc::new(ProcessLocal::new(workers)) }, found.recovery))
     }
 
     /// The handle of one stream. Cheap; a stream unknown so far begins with its first append.
@@ -336,6 +348,12 @@ impl Journal {
         self.shared.handles.cache_bytes()
     }
 
+    /// The appended bytes that may wait for the operating system: [`Options::tail_cache_bytes`], or less in a shared budget.
+    #[must_use]
+    pub fn backlog_bytes_max(&self) -> u64 {
+        self.shared.writer.lock().tail.bytes_max()
+    }
+
     /// Frees the read caches, except for memory that a reader still holds.
     pub fn drop_caches(&self) {
         self.shared.handles.drop_caches();
@@ -363,7 +381,7 @@ impl Journal {
         let shared = &self.shared;
         shared.marks.close();
         let mut writer = shared.writer.lock();
-        writer.supply.ahead = 0;
+        writer.supply.stop_preparing();
         writer.supply.discard_prepared();
         shared.prepare.notify_one();
         while !(writer.closed
@@ -392,7 +410,7 @@ impl Journal {
         let end = writer.end;
         drop(writer);
         let outcome = shared.wait(end, Durability::Disk);
-        self.threads.stop();
+        self.workers.stop();
         shared.check_at_close();
         let mut writer = shared.writer.lock();
         if outcome.is_ok() && writer.halted.is_none() {
@@ -444,7 +462,7 @@ fn first_file(
             writer.supply.next_sequence += 1;
             writer.supply.next_base += header.bytes;
             writer.install(Arc::clone(&file));
-            writer.supply.ahead = 1;
+            writer.supply.plan_second(&header);
             Ok(Some(file))
         }
         Err(error) if is_full(&error) => {
@@ -454,62 +472,5 @@ fn first_file(
             Ok(None)
         }
         Err(error) => Err(OpenError::io("preparing the first file")(error)),
-    }
-}
-
-impl Threads {
-    fn start(shared: &Arc<Shared>) -> Result<Threads, OpenError> {
-        let threads = Threads { shared: Arc::clone(shared), handles: Mutex::new(Vec::new()) };
-        let spawn = |name: &str, run: fn(&Shared)| {
-            let shared = Arc::clone(shared);
-            thread::Builder::new().name(name.to_owned()).spawn(move || run(&shared))
-        };
-        let start = || {
-            let mut handles = threads.handles.lock();
-            handles.push(spawn("journal-prepare", |shared| Preparer { shared }.run())?);
-            handles.push(spawn("journal-seal", Sealer::run)?);
-            handles.push(spawn("journal-tick", Shared::tick)?);
-            for _ in 0..shared.options.flushes_in_flight_max {
-                handles.push(spawn("journal-flush", Shared::lead)?);
-            }
-            Ok(())
-        };
-        start().map_err(OpenError::io("starting threads"))?;
-        Ok(threads)
-    }
-
-    fn stop(&self) {
-        let mut writer = self.shared.writer.lock();
-        writer.stop = true;
-        writer.closed = true;
-        for condvar in [&self.shared.lead, &self.shared.tick, &self.shared.prepare] {
-            condvar.notify_all();
-        }
-        for condvar in [&self.shared.prepared, &self.shared.seal] {
-            condvar.notify_all();
-        }
-        // No more flushes will start, so complete the waiting callbacks now.
-        self.shared.tell(writer, Leader::Serves, 0);
-        drop(self.shared.run_callbacks(self.shared.writer.lock()));
-        let me = thread::current().id();
-        for handle in std::mem::take(&mut *self.handles.lock()) {
-            // A callback may drop the last handle on one of these threads.
-            if handle.thread().id() != me {
-                let _ = handle.join();
-            }
-        }
-        // A flush that a caller is still running may complete callbacks, which that caller must not run.
-        let mut writer = self.shared.writer.lock();
-        while writer.is_flushing() {
-            self.shared.lead.wait(&mut writer);
-        }
-        drop(self.shared.run_callbacks(writer));
-    }
-}
-
-impl Drop for Threads {
-    fn drop(&mut self) {
-        self.stop();
-        self.shared.lock.lock().take();
     }
 }

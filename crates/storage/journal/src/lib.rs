@@ -54,6 +54,7 @@
 //! | `write::file_supply` | the files that are prepared ahead |
 //! | `write::tail_cache` | the newest chunks, which stay in memory |
 //! | `write::waiters` | the threads and callbacks that wait for a flush |
+//! | `write::worker` | where background work waits |
 //! | `write::writer` | the write buffer |
 //! | `write::invariants` | what must hold of the write buffer |
 //! | `shared` | the state that all threads share |
@@ -66,6 +67,8 @@
 //! | `write::seal` | the footers of full files |
 //! | `recovery::progress` | logging the progress of recovery |
 //! | `recovery::recover` | recovery: truncates torn tails, keeps damaged ranges |
+//! | `resources` | the threads and memory that the journals of a process share |
+//! | `workers` | starting and stopping the background work |
 //! | `journal` | the journal as its callers see it |
 //! | `recovery::extent` | where a journal ends, found without opening it |
 //! | `space::unused` | freeing the unwritten space of a journal that is not open |
@@ -98,12 +101,14 @@ mod options;
 mod primitive;
 mod read;
 mod recovery;
+mod resources;
 mod shared;
 pub mod sim;
 mod space;
 #[cfg(test)]
 mod tests;
 pub mod verify;
+mod workers;
 mod write;
 
 pub use disk::{Disk, File, IoChoice, IoPath, OsDisk};
@@ -122,6 +127,7 @@ pub use recovery::extent::{Extent, Seal, durable_extent, extent, is_blank, seal_
 pub use recovery::integrity::{Depth, Integrity, SealedFile, is_damage};
 pub use recovery::repair::{Repaired, repair_open};
 pub use recovery::sources::LocalSource;
+pub use resources::ProcessResources;
 pub use space::file_list::{foreign_files, missing_files};
 pub use space::file_usage::FileUse;
 pub use space::pace::Pace;

@@ -23,6 +23,7 @@ use crate::space::regroup_policy;
 use crate::space::reserve::Space;
 use crate::write::file_supply::FileRequest;
 use crate::write::watermarks::Marks;
+use crate::write::worker::Worker;
 use crate::write::writer::Writer;
 
 /// What every handle shares.
@@ -38,18 +39,18 @@ pub(crate) struct Shared {
     pub(crate) handles: Handles,
     pub(crate) writer: Mutex<Writer>,
     pub(crate) marks: Arc<Marks>,
-    /// Wakes a thread that leads flushes for callbacks.
-    pub(crate) lead: Condvar,
-    /// Wakes the ticker, the thread that runs background flushes.
-    pub(crate) tick: Condvar,
-    /// Wakes the preparer, the thread that creates the next files.
-    pub(crate) prepare: Condvar,
+    /// Leads flushes for callbacks.
+    pub(crate) lead: Worker,
+    /// The ticker, which runs background flushes.
+    pub(crate) tick: Worker,
+    /// The preparer, which creates the next files.
+    pub(crate) prepare: Worker,
     /// Wakes threads that wait for a prepared file.
     pub(crate) prepared: Condvar,
     /// Wakes appends that wait for the device.
     pub(crate) pace: Condvar,
-    /// Wakes the sealer, the thread that writes the footers of full files.
-    pub(crate) seal: Condvar,
+    /// The sealer, which writes the footers of full files.
+    pub(crate) seal: Worker,
     /// Durations of the flushes that made data durable.
     pub(crate) flush_times: Latency,
     /// Tracks the work for reclaims, and when a reclaim is worthwhile.

@@ -166,7 +166,7 @@ fn verify_file(
         Content::Scanned(scan) => scan,
         Content::Sealed(footer) => {
             let id = candidate.file.header.id;
-            own = match scan(&*candidate.io, id, Some(footer.data_end)) {
+            own = match scan(candidate.io(), id, Some(footer.data_end)) {
                 Ok(scan) => scan,
                 Err(ScanError::Io(error)) => return Err(OpenError::io("scanning a file")(error)),
                 Err(ScanError::Unsupported(flaw)) => {
@@ -264,10 +264,10 @@ fn verify_footer(
         find(end, bytes.saturating_sub(end), None, "no room for a footer at its expected position");
         return Ok(());
     }
-    if !all_zero(&read_vec(&*candidate.io, end, footer_at - end)?) {
+    if !all_zero(&read_vec(candidate.io(), end, footer_at - end)?) {
         find(end, footer_at - end, None, "bytes before the footer are not zero");
     }
-    let head = read_vec(&*candidate.io, footer_at, footer::HEAD as u64)?;
+    let head = read_vec(candidate.io(), footer_at, footer::HEAD as u64)?;
     if footer::decode_head(&head, candidate.file.header.id) != Some(bytes - footer_at) {
         find(footer_at, footer::HEAD as u64, None, "the footer's head is damaged");
     }
@@ -276,7 +276,7 @@ fn verify_footer(
     entries.extend(frames.map(|(at, header)| (*at, header)));
     for run in &footer.runs {
         let len = u64::from(run.rows) * footer::ROW as u64;
-        let rows = match SealedRows::check(read_vec(&*candidate.io, run.rows_at, len)?, run) {
+        let rows = match SealedRows::check(read_vec(candidate.io(), run.rows_at, len)?, run) {
             Ok(rows) => rows,
             Err(flaw) => {
                 find(run.rows_at, len, Some(run), &flaw.to_string());

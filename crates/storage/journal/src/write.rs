@@ -17,4 +17,5 @@ pub(crate) mod tail_cache;
 pub(crate) mod try_append;
 pub(crate) mod waiters;
 pub(crate) mod watermarks;
+pub(crate) mod worker;
 pub(crate) mod writer;

@@ -50,7 +50,19 @@ impl JournalWal {
         disk: Arc<dyn Disk>,
         options: Options,
     ) -> Result<(JournalWal, Recovery), OpenError> {
-        let (journal, mut recovery) = Journal::open(disk, options)?;
+        JournalWal::open_sharing(disk, options, None)
+    }
+
+    /// [`JournalWal::open`] with [`Journal::open_sharing`].
+    ///
+    /// # Errors
+    /// As [`JournalWal::open`].
+    pub fn open_sharing(
+        disk: Arc<dyn Disk>,
+        options: Options,
+        resources: Option<&'static thetis_journal::ProcessResources>,
+    ) -> Result<(JournalWal, Recovery), OpenError> {
+        let (journal, mut recovery) = Journal::open_sharing(disk, options, resources)?;
         recovery.streams.retain(|found| found.stream != STAMP_LOG);
         let recovered = recovery.streams.iter().map(|found| RecoveredLog {
             log: LogId(found.stream.0),

@@ -4,6 +4,7 @@
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use thetis_types::sync::Mutex;
@@ -20,17 +21,23 @@ const LARGE_READ_BYTES_MIN: u64 = 512 << 10;
 /// Reads below this size go through the page cache, because they benefit from the kernel's readahead.
 const MEDIUM_READ_BYTES_MIN: u64 = 32 << 10;
 /// Maximum number of pooled buffers: enough for a response of 16 partitions that is being sent, and for the next one.
-const BUFFERS_MAX: usize = 32;
+pub(crate) const BUFFERS_MAX: usize = 32;
 /// Buffers kept when the pool is shrunk.
 const SPARE_BUFFERS_MAX: usize = 4;
 
 /// The buffers.
-#[derive(Default)]
 pub(crate) struct Buffers {
+    count_max: AtomicUsize,
     /// Ordered from least to most recently used.
     all: Mutex<Vec<Buffer>>,
     /// Held during a read whose result will be cached, so that the data is read only once.
     keeping: Mutex<()>,
+}
+
+impl Default for Buffers {
+    fn default() -> Buffers {
+        Buffers { count_max: BUFFERS_MAX.into(), all: Mutex::default(), keeping: Mutex::default() }
+    }
 }
 
 struct Buffer {
@@ -119,6 +126,12 @@ impl Buffers {
     /// Frees the unused buffers, except for the most recently used ones.
     pub(crate) fn shrink(&self) {
         self.shrink_to(SPARE_BUFFERS_MAX);
+    }
+
+    /// Keeps at most `count` buffers from now on.
+    pub(crate) fn set_count_max(&self, count: usize) {
+        self.count_max.store(count, Ordering::Relaxed);
+        self.shrink_to(count);
     }
 
     /// The memory of all buffers.
@@ -211,8 +224,9 @@ impl Buffers {
     /// Takes an unused buffer; `None` when all are in use. Cached data may occupy up to half of the buffers.
     fn take(&self) -> Option<Arc<ReadBuffer>> {
         let mut all = self.all.lock();
-        let is_full = all.len() >= BUFFERS_MAX;
-        let keeps_much = all.iter().filter(|it| it.kept.is_some()).count() >= BUFFERS_MAX / 2;
+        let count_max = self.count_max.load(Ordering::Relaxed);
+        let is_full = all.len() >= count_max;
+        let keeps_much = all.iter().filter(|it| it.kept.is_some()).count() >= count_max / 2;
         let mut free = |may_keep: bool| {
             all.iter_mut().position(|buffer| {
                 (may_keep || buffer.kept.is_none()) && Arc::get_mut(&mut buffer.memory).is_some()
@@ -228,7 +242,7 @@ impl Buffers {
     fn give_back(&self, memory: &Arc<ReadBuffer>, kept: Option<(u64, Range<usize>)>) {
         let mut all = self.all.lock();
         // Several reads may have made a new buffer at the same time.
-        if all.len() < BUFFERS_MAX {
+        if all.len() < self.count_max.load(Ordering::Relaxed) {
             all.push(Buffer { memory: Arc::clone(memory), kept });
         }
     }

@@ -100,7 +100,15 @@ impl Chunk {
 impl Pen {
     /// A pen on a fresh chunk.
     pub(crate) fn new() -> Pen {
-        let own = HugePage::new();
+        Pen::owning(HugePage::new())
+    }
+
+    /// [`Pen::new`] for a file of `bytes`. For a small one, only the pages that are written take memory.
+    pub(crate) fn for_file(bytes: u64) -> Pen {
+        if bytes < CHUNK as u64 { Pen::owning(HugePage::of_small_pages()) } else { Pen::new() }
+    }
+
+    fn owning(own: HugePage) -> Pen {
         let published = AtomicUsize::new(0);
         let memory = own.start();
         let chunk = Chunk { memory, bytes: CHUNK, published, mapping: None, _own: Some(own) };

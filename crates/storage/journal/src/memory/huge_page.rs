@@ -27,16 +27,21 @@ fn layout() -> Layout {
 }
 
 impl HugePage {
-    pub(crate) fn new() -> HugePage {
+    /// The same memory, without asking the system for a huge page.
+    pub(crate) fn of_small_pages() -> HugePage {
         // SAFETY: the layout has a size above zero.
         let memory = unsafe { alloc(layout()) };
-        let Some(memory) = NonNull::new(memory) else { handle_alloc_error(layout()) };
+        HugePage(NonNull::new(memory).unwrap_or_else(|| handle_alloc_error(layout())))
+    }
+
+    pub(crate) fn new() -> HugePage {
+        let page = HugePage::of_small_pages();
         if !cfg!(miri) {
-            let start = memory.as_ptr().cast();
+            let start = page.0.as_ptr().cast();
             // SAFETY: the pages are whole and ours, and the advice changes no bytes. A failure only costs speed.
             let _ = unsafe { madvise(start, HUGE_PAGE, Advice::LinuxHugepage) };
         }
-        HugePage(memory)
+        page
     }
 
     /// Where the memory begins.

@@ -105,16 +105,38 @@ pub(crate) fn damage(file: &str, at: u64, len: u64, why: String) -> Damage {
     Damage { file: file.to_owned(), at, len, lost: None, why }
 }
 
+/// Sealed files that stay open during a recovery.
+const OPEN_CANDIDATES_MAX: usize = 64;
+
 /// One file as found.
 pub(crate) struct Candidate {
     pub(crate) file: Arc<JournalFile>,
-    pub(crate) io: Arc<dyn File>,
+    /// `None` after [`close_last_if_many`].
+    pub(crate) io: Option<Arc<dyn File>>,
     pub(crate) content: Content,
     /// The footer from its spare, if the file was sealed but has lost its own footer.
     pub(crate) spare: Option<Footer>,
 }
 
+/// Closes the last file if there are many, and recovery will not read it again. A store may have more files than the process has
+/// descriptors.
+pub(crate) fn close_last_if_many(candidates: &mut [Candidate]) {
+    let is_sealed = |it: &Candidate| matches!(it.content, Content::Sealed(_));
+    if candidates.len() > OPEN_CANDIDATES_MAX
+        && let [.., before, last] = candidates
+        && is_sealed(before)
+        && is_sealed(last)
+    {
+        last.io = None;
+        last.file.close_if_sealed();
+    }
+}
+
 impl Candidate {
+    pub(crate) fn io(&self) -> &dyn File {
+        self.io.as_deref().expect("only files that are not read again are closed")
+    }
+
     /// The journal position below which this file proves everything durable.
     pub(crate) fn proves(&self) -> u64 {
         match (&self.content, &self.spare) {
@@ -138,7 +160,7 @@ impl Candidate {
             return Ok(scan.frames.first().and_then(|(_, first)| first.file_before()));
         }
         let salt = Salt { file: self.file.header.id, at: FRAMES_AT };
-        let first = self.io.read_vec(FRAMES_AT, HEADER)?;
+        let first = self.io().read_vec(FRAMES_AT, HEADER)?;
         Ok(FrameHeader::decode(&first, salt).ok().and_then(|first| first.file_before()))
     }
 }
@@ -221,7 +243,7 @@ pub(crate) fn examine(
         file.set_data_end(footer.data_end);
         file.sealed.store(true, Ordering::Release);
     }
-    Ok(Some(Candidate { file, io, content, spare }))
+    Ok(Some(Candidate { file, io: Some(io), content, spare }))
 }
 
 /// Reads the header of the file `sequence`, which is `bytes` long. The header is stored twice; if one copy is bad, also

@@ -65,7 +65,7 @@ pub fn durable_extent(disk: &dyn Disk) -> Result<Extent, OpenError> {
     for (candidate, end) in candidates.iter().zip(ends) {
         if let (Content::Scanned(_), Some(end)) = (&candidate.content, end) {
             write_again(candidate, extent.proven.0, end)
-                .and_then(|()| candidate.io.sync())
+                .and_then(|()| candidate.io().sync())
                 .map_err(OpenError::io("writing the end of a file again"))?;
         }
     }
@@ -166,7 +166,7 @@ fn survey(
         let mut found = candidates.iter().zip(verdicts);
         if let Some((it, verdict)) = found.find(|(it, _)| it.file.header.sequence == sequence) {
             let Content::Scanned(scan) = &it.content else { continue };
-            is_doubtful |= is_tail_doubtful(&*it.io, it.file.header.bytes, scan, verdict)?;
+            is_doubtful |= is_tail_doubtful(it.io(), it.file.header.bytes, scan, verdict)?;
             if !scan.frames.is_empty() {
                 extent.farthest = Position(it.file.header.base + scan.end);
             }

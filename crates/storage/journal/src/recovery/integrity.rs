@@ -130,7 +130,7 @@ impl SealedFile {
     /// The disk failed.
     pub fn spare_bytes(&self, disk: &dyn Disk) -> io::Result<Option<Vec<u8>>> {
         let Ok(found) = self.identify(disk.open(&self.name())?)? else { return Ok(None) };
-        spare::encode(&found.file.header, &*found.io).map(Some)
+        spare::encode(&found.file.header, found.io()).map(Some)
     }
 
     /// The name of the file.
@@ -199,7 +199,7 @@ impl SealedFile {
         }
         let file = Arc::new(JournalFile::new(header, Some(Arc::clone(&io))));
         file.size.store(bytes, Ordering::Release);
-        Ok(Ok(Candidate { file, io, content: Content::Sealed(footer), spare: None }))
+        Ok(Ok(Candidate { file, io: Some(io), content: Content::Sealed(footer), spare: None }))
     }
 }
 

@@ -20,7 +20,8 @@ use crate::format::footer::Fence;
 use crate::index::Streams;
 use crate::recovery::classify::{Verdict, classify, data_end, scanned_entries};
 use crate::recovery::examine::{
-    Candidate, Content, CrashRow, Damage, Expected, RecoveredStream, Recovery, TornTail, examine,
+    Candidate, Content, CrashRow, Damage, Expected, RecoveredStream, Recovery, TornTail,
+    close_last_if_many, examine,
 };
 use crate::recovery::progress::{self, Progress};
 use crate::recovery::scan::WINDOW;
@@ -68,6 +69,7 @@ fn recover_telling(
         });
         let next = if before { Expected::Unused } else { Expected::Frames };
         candidates.extend(examine(disk, sequence, next, &mut recovery)?);
+        close_last_if_many(&mut candidates);
         progress.files.fetch_add(1, Ordering::Relaxed);
         progress.scanned_bytes.store(recovery.scanned_bytes, Ordering::Relaxed);
     }
@@ -93,7 +95,8 @@ fn recover_telling(
         let is_new = matches!(candidate.content, Content::Scanned(_));
         let has_spare = !is_new && spares.contains(&file.header.sequence);
         if !has_spare && file.sealed.load(Ordering::Acquire) {
-            spare::write_or_tell(disk, file, &*candidate.io);
+            let io = file.io_if_open().map_or_else(|| disk.open(&file.name()), Ok);
+            spare::write_or_tell(disk, file, &*io.map_err(OpenError::io("opening a file"))?);
         }
         handles.opened(file);
     }
@@ -140,8 +143,8 @@ fn list(disk: &dyn Disk, recovery: &mut Recovery) -> Result<(Vec<u64>, BTreeSet<
 pub(crate) fn write_again(candidate: &Candidate, proven: u64, end: u64) -> io::Result<()> {
     let mut at = proven.saturating_sub(candidate.file.header.base).max(FRAMES_AT);
     while at < end {
-        let bytes = read_vec(&*candidate.io, at, (end - at).min(WINDOW))?;
-        candidate.io.write_at(&[IoSlice::new(&bytes)], at, Promise::Handed)?;
+        let bytes = read_vec(candidate.io(), at, (end - at).min(WINDOW))?;
+        candidate.io().write_at(&[IoSlice::new(&bytes)], at, Promise::Handed)?;
         at += bytes.len() as u64;
     }
     Ok(())
@@ -284,18 +287,18 @@ fn seal(
     // A footer says that the files before it had theirs, so it waits for one that was put off.
     let must_wait = unsealed.iter().any(|it| it.touched.lock().len() > SEALED_AT_ONCE_MAX);
     if touched.len() <= SEALED_AT_ONCE_MAX && !must_wait {
-        match seal::seal(streams, &*candidate.io, file, touched) {
+        match seal::seal(streams, candidate.io(), file, touched) {
             Ok(()) => return Ok(()),
             Err(error) if is_full(&error) => {}
             Err(error) => return Err(OpenError::io("sealing a recovered file")(error)),
         }
     }
     // Without a footer, truncating is enough: the next scan ends there.
-    let cut = || candidate.io.truncate(end).and_then(|()| candidate.io.sync());
+    let cut = || candidate.io().truncate(end).and_then(|()| candidate.io().sync());
     cut().map_err(OpenError::io("cutting a torn tail"))?;
     // A replica would take a file that ends with its last frame for one that has lost its tail.
-    let padded = candidate.io.truncate(end.next_multiple_of(BLOCK) + BLOCK);
-    match padded.and_then(|()| candidate.io.sync()) {
+    let padded = candidate.io().truncate(end.next_multiple_of(BLOCK) + BLOCK);
+    match padded.and_then(|()| candidate.io().sync()) {
         Err(error) if is_full(&error) => {}
         padded => padded.map_err(OpenError::io("padding a recovered file"))?,
     }

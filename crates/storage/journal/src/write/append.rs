@@ -84,7 +84,7 @@ impl Shared {
         }
         self.files.write().insert(file.header.sequence, Arc::clone(&file));
         let filled = writer.active.as_ref().map_or(0, |active| active.end);
-        writer.supply.plan_ahead(filled, self.options.file_bytes, self.disk.elapsed());
+        writer.supply.plan_ahead(filled, &file.header, self.disk.elapsed());
         writer.install(file);
         writer.rolled_over = true;
     }
@@ -191,6 +191,7 @@ impl Shared {
         writer.publish();
         let at = Position(writer.end);
         let rolled_over = std::mem::take(&mut writer.rolled_over);
+        let prepare = writer.supply.note_end(at.0) || rolled_over;
         let seal = rolled_over || writer.tail.evicted.len() >= EVICTED_WAKE;
         let is_much = !writer.closing.is_empty() || writer.lag.has_steps();
         // SUBTLE: only one append wakes the background flush thread. A second wakeup could cut its next interval short.
@@ -198,7 +199,7 @@ impl Shared {
         let tick = wakes_ticker || is_much && !writer.syncing;
         let follow = !writer.unfollowed.is_empty();
         drop(writer);
-        if rolled_over {
+        if prepare {
             self.prepare.notify_one();
         }
         if seal {
@@ -341,7 +342,7 @@ impl Log {
             };
             let jump = self.check_order(&index, entries)?;
             let mut writer = shared.writer.lock();
-            if writer.backlog() > shared.options.tail_cache_bytes {
+            if writer.backlog() > writer.tail.bytes_max() {
                 let (end, refusal) = (Position(writer.end), writer.refusal());
                 drop((writer, index));
                 if let Some(backoff) = backoff {

@@ -7,15 +7,19 @@
 //! throttles appends to the speed of the device, and at the limit it blocks them until the next step completes.
 
 use std::io;
+use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_types::Durability;
+use thetis_types::sync::MutexGuard;
 
 use crate::error::AppendError;
 use crate::primitive::park;
 use crate::shared::Shared;
 use crate::write::flush::Leader;
 use crate::write::try_append::Backoff;
+use crate::write::worker::WorkerExit;
 use crate::write::writer::{Region, Writer};
 
 /// Maximum time that a full file waits for a background flush.
@@ -137,76 +141,100 @@ impl Shared {
         }
     }
 
-    /// Runs background flushes: every `os_flush_interval` while there is unflushed data, and immediately while there is
-    /// more than one step of it.
-    pub(crate) fn tick(&self) {
-        let mut writer = self.writer.lock();
+    /// One background flush, after an interval that began when the records ended at `end_before`.
+    fn flush_in_background<'a>(
+        &'a self,
+        mut writer: MutexGuard<'a, Writer>,
+        end_before: u64,
+    ) -> MutexGuard<'a, Writer> {
+        // Ignore data appended just now: its writer may be about to wait for `disk`.
+        let nobody_waits =
+            writer.durable < end_before && writer.waiters.queue.is_empty() && !writer.is_flushing();
+        if nobody_waits
+            && self.marks.used().is_none()
+            && self.marks.ask(Durability::Memory)
+            && writer.supply.is_preparing()
+        {
+            self.prepare.notify_one();
+        }
+        if writer.syncing {
+            return writer;
+        }
+        // This flush may cover an append whose thread is about to block for it.
+        writer.checks.check_name_soon();
+        if writer.handed > writer.durable {
+            // Sync the bytes handed to the operating system so far, without blocking further appends.
+            let end = writer.step_towards(writer.handed);
+            let regions = writer.unsynced(end);
+            let ahead = writer.begun_ahead(end);
+            let bytes = end - writer.durable;
+            writer.flushes += 1;
+            writer.syncing = true;
+            let (began, durable) = (self.disk.elapsed(), writer.durable);
+            let checks = writer.checks.due(began, durable);
+            drop(writer);
+            ahead.iter().for_each(|region| self.begin_sync(region));
+            let sync = || regions.iter().try_for_each(|region| self.sync(region));
+            let outcome = self.checked(checks, regions.iter().map(|(file, ..)| file), sync);
+            let took = self.disk.elapsed().saturating_sub(began);
+            writer = self.writer.lock();
+            writer.lag.synced(bytes, took);
+            writer.finish_sync(end, outcome);
+            self.tell(writer, Leader::Serves, 0);
+            writer = self.run_callbacks(self.writer.lock());
+        } else if writer.may_start(writer.end, Durability::Disk, 1) {
+            writer = self.flush(writer, Durability::Disk, Leader::Serves);
+        }
+        writer
+    }
+}
+
+/// Runs background flushes: every `os_flush_interval` while there is unflushed data, and immediately while there is more than
+/// one step of it.
+pub(crate) struct Ticker {
+    shared: Arc<Shared>,
+    /// During an interval: where the records ended when it began.
+    end_before: Option<u64>,
+}
+
+impl Ticker {
+    pub(crate) fn new(shared: Arc<Shared>) -> Ticker {
+        Ticker { shared, end_before: None }
+    }
+
+    pub(crate) fn run(&mut self) -> WorkerExit {
+        let shared = &*self.shared;
+        let mut writer = shared.writer.lock();
         while !writer.stop {
-            if writer.durable >= writer.end || writer.poisoned.is_some() {
-                writer.ticker_idle = true;
-                self.tick.wait(&mut writer);
-                writer.ticker_idle = false;
+            if let Some(end_before) = self.end_before.take().filter(|_| writer.poisoned.is_none()) {
+                writer = shared.flush_in_background(writer, end_before);
                 continue;
             }
-            if writer.lag.forget_disk_first(self.disk.elapsed()) {
+            writer.ticker_idle = writer.durable >= writer.end || writer.poisoned.is_some();
+            if writer.ticker_idle {
+                shared.tick.pause(&mut writer, None)?;
+                continue;
+            }
+            if writer.lag.forget_disk_first(shared.disk.elapsed()) {
                 writer.publish();
             }
             // Full files are flushed soon, however long the interval. Until then they cannot be sealed, their rows stay
             // in memory, and their space cannot be reclaimed.
             let interval = match writer.closing.is_empty() {
-                true => self.options.os_flush_interval,
-                false => self.options.os_flush_interval.min(FULL_FILE_WAIT),
+                true => shared.options.os_flush_interval,
+                false => shared.options.os_flush_interval.min(FULL_FILE_WAIT),
             };
-            let end_before = writer.records_end;
+            self.end_before = Some(writer.records_end);
             if !writer.is_due() {
-                let _ = self.tick.wait_for(&mut writer, interval);
-            }
-            if writer.stop || writer.poisoned.is_some() {
-                continue;
-            }
-            // Ignore data appended just now: its writer may be about to wait for `disk`.
-            let nobody_waits = writer.durable < end_before
-                && writer.waiters.queue.is_empty()
-                && !writer.is_flushing();
-            if nobody_waits && self.marks.used().is_none() && self.marks.ask(Durability::Memory) {
-                self.prepare.notify_one();
-            }
-            if writer.syncing {
-                continue;
-            }
-            // This flush may cover an append whose thread is about to block for it.
-            writer.checks.check_name_soon();
-            if writer.handed > writer.durable {
-                // Sync the bytes handed to the operating system so far, without blocking further appends.
-                let end = writer.step_towards(writer.handed);
-                let regions = writer.unsynced(end);
-                let ahead = writer.begun_ahead(end);
-                let bytes = end - writer.durable;
-                writer.flushes += 1;
-                writer.syncing = true;
-                let (began, durable) = (self.disk.elapsed(), writer.durable);
-                let checks = writer.checks.due(began, durable);
-                drop(writer);
-                ahead.iter().for_each(|region| self.begin_sync(region));
-                let sync = || regions.iter().try_for_each(|region| self.sync(region));
-                let outcome = self.checked(checks, regions.iter().map(|(file, ..)| file), sync);
-                let took = self.disk.elapsed().saturating_sub(began);
-                writer = self.writer.lock();
-                writer.lag.synced(bytes, took);
-                writer.finish_sync(end, outcome);
-                self.tell(writer, Leader::Serves, 0);
-                writer = self.run_callbacks(self.writer.lock());
-            } else if writer.may_start(writer.end, Durability::Disk, 1) {
-                writer = self.flush(writer, Durability::Disk, Leader::Serves);
+                shared.tick.pause(&mut writer, Some(interval))?;
             }
         }
+        ControlFlow::Continue(())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use bytes::Bytes;
     use thetis_types::StreamId;
 

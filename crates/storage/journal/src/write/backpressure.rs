@@ -38,7 +38,7 @@ pub(crate) struct Undurable {
 
 /// Tracks the sync steps that are outstanding, and the speed of the device.
 pub(crate) struct Lag {
-    unflushed_bytes_max: u64,
+    pub(crate) unflushed_bytes_max: u64,
     /// The end position of each outstanding step. Each is the end of a frame that is not yet durable.
     steps: VecDeque<u64>,
     /// The first frame that ends at or after this position completes the next step.

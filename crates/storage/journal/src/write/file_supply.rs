@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::files::JournalFile;
 use crate::format::BLOCK;
-use crate::format::file::FRAMES_AT;
+use crate::format::file::{FRAMES_AT, FileHeader};
 use crate::format::frame::HEADER;
 
 /// If a file fills in less than this time, [`BUSY_AHEAD`] files are prepared ahead. One is normally enough, but the
@@ -17,6 +17,12 @@ const BUSY_FILE_TIME: Duration = Duration::from_secs(2);
 
 /// Number of files prepared ahead in a busy journal. If files fill faster than one is made, they are made in parallel.
 const BUSY_AHEAD: usize = 3;
+
+/// A file for direct writes, or of a journal that grows with its load, is at most this many times as large as the active file...
+const GROWTH_MAX: u64 = 4;
+/// ...but a small file that fills fast is followed by one this many times as large.
+const BUSY_GROWTH_MAX: u64 = 16;
+const SMALL_FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The state of the request for a new file, shared by appends and the preparer.
 #[derive(Default)]
@@ -40,6 +46,12 @@ pub(crate) struct FileSupply {
     /// Files prepared ahead, and how many there should be.
     pub(crate) prepared: VecDeque<Arc<JournalFile>>,
     pub(crate) ahead: usize,
+    /// The size that files reach.
+    pub(crate) file_bytes: u64,
+    /// Whether the files stay small, and none is prepared ahead, while little is written.
+    pub(crate) grows_with_load: bool,
+    /// The position from which a file is prepared ahead, if none is yet.
+    ahead_from: Option<u64>,
     /// When the active file became active.
     since: Duration,
     pub(crate) request: FileRequest,
@@ -50,16 +62,73 @@ pub(crate) struct FileSupply {
 }
 
 impl FileSupply {
-    pub(crate) fn new(next_sequence: u64, next_base: u64) -> FileSupply {
-        FileSupply { next_sequence, next_base, ..FileSupply::default() }
+    pub(crate) fn new(next_sequence: u64, next_base: u64, file_bytes: u64) -> FileSupply {
+        FileSupply { next_sequence, next_base, file_bytes, ..FileSupply::default() }
     }
 
-    /// Decides how many files to keep prepared. Called at time `now`, when the active file is left with `filled` bytes.
-    pub(crate) fn plan_ahead(&mut self, filled: u64, file_bytes: u64, now: Duration) {
+    /// Decides when the file after the `first` one is prepared.
+    pub(crate) fn plan_second(&mut self, first: &FileHeader) {
+        match self.grows_with_load {
+            true => self.defer(first),
+            false => self.ahead = 1,
+        }
+    }
+
+    /// Decides how many files to keep prepared. Called at time `now`, when the active file is left with `filled` bytes for `next`.
+    pub(crate) fn plan_ahead(&mut self, filled: u64, next: &FileHeader, now: Duration) {
         let took = now.saturating_sub(std::mem::replace(&mut self.since, now));
         // A file that was small, or was left early, is no sign of a busy journal.
-        let is_busy = filled >= file_bytes / 2 && took < BUSY_FILE_TIME;
+        let is_busy = filled >= self.file_bytes / 2 && took < BUSY_FILE_TIME;
         self.ahead = if is_busy { BUSY_AHEAD } else { 1 };
+        self.ahead_from = None;
+        if self.grows_with_load
+            && !is_busy
+            && (took >= BUSY_FILE_TIME || filled < SMALL_FILE_BYTES_MAX)
+        {
+            self.defer(next);
+        }
+    }
+
+    /// Prepares no file until `active` is half full.
+    fn defer(&mut self, active: &FileHeader) {
+        self.ahead = 0;
+        self.ahead_from = Some(active.base + active.bytes / 2);
+    }
+
+    /// Notes that the journal ends at `end`. Returns true if the next file is to be prepared from now on.
+    #[inline]
+    pub(crate) fn note_end(&mut self, end: u64) -> bool {
+        let is_due = self.ahead_from.is_some_and(|from| end >= from);
+        if is_due {
+            (self.ahead, self.ahead_from) = (1, None);
+        }
+        is_due
+    }
+
+    pub(crate) fn stop_preparing(&mut self) {
+        (self.ahead, self.ahead_from) = (0, None);
+    }
+
+    /// Whether the preparer may have a file to prepare.
+    pub(crate) fn is_preparing(&self) -> bool {
+        self.ahead > 0 || self.wanted().is_some()
+    }
+
+    /// The usual size of the file after one of `active_bytes`, at time `now`.
+    ///
+    /// PERF: the zeros of a file for direct writes are written while the active file fills, and they delay its flushes. The
+    /// first file is small, so sizes grow gradually.
+    pub(crate) fn next_bytes(&self, active_bytes: u64, is_direct: bool, now: Duration) -> u64 {
+        let is_fast = self.grows_with_load && now.saturating_sub(self.since) < BUSY_FILE_TIME;
+        let growth = match (is_fast, is_direct) {
+            // The active file is left before it is half full.
+            _ if self.ahead_from.is_some() => 1,
+            (true, _) if active_bytes <= SMALL_FILE_BYTES_MAX => BUSY_GROWTH_MAX,
+            (true, false) => BUSY_GROWTH_MAX,
+            (false, false) if !self.grows_with_load => u64::MAX,
+            _ => GROWTH_MAX,
+        };
+        self.file_bytes.min(active_bytes.saturating_mul(growth))
     }
 
     /// Bytes of frames that the next file to prepare must have room for, if there is to be one.

@@ -9,6 +9,7 @@ mod callbacks;
 mod in_loop;
 
 use std::io;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,7 @@ use crate::shared::Shared;
 use crate::write::invariants::check_region;
 use crate::write::parked::{Parked, WakeReason};
 use crate::write::waiters::{Waiter, WakeTarget};
+use crate::write::worker::WorkerExit;
 use crate::write::writer::{Flight, Region, Writer};
 
 /// The kind of thread that runs a flush.
@@ -258,8 +260,10 @@ impl Shared {
     fn ask(&self, level: Durability) {
         if self.marks.ask(level) {
             // Take the lock so that the wakeup is not lost: the preparer checks and goes to sleep while holding it.
-            let _writer = self.writer.lock();
-            self.prepare.notify_one();
+            let writer = self.writer.lock();
+            if writer.supply.is_preparing() {
+                self.prepare.notify_one();
+            }
         }
     }
 
@@ -497,7 +501,7 @@ impl Shared {
 
     /// Until the journal stops: leads flushes for callbacks, and calls `Mapping::follow` for mapped files with new
     /// appends.
-    pub(crate) fn lead(&self) {
+    pub(crate) fn lead(&self) -> WorkerExit {
         let mut writer = self.writer.lock();
         while !writer.stop {
             if !writer.waiters.ready.is_empty() && !writer.waiters.draining {
@@ -523,15 +527,16 @@ impl Shared {
             match (level, level.and_then(|level| self.held(&writer, level))) {
                 (Some(level), None) => writer = self.flush(writer, level, Leader::Serves),
                 (Some(_), Some(left)) if !writer.gather.watched => self.watch(&mut writer, left),
-                _ => self.lead.wait(&mut writer),
+                _ => self.lead.pause(&mut writer, None)?,
             }
         }
+        ControlFlow::Continue(())
     }
 
     /// Sleeps until the expected appends have arrived or the commit delay expires.
     fn watch(&self, writer: &mut MutexGuard<'_, Writer>, left: Duration) {
         writer.gather.watched = true;
-        let is_over = self.lead.wait_for(writer, left).timed_out();
+        let is_over = self.lead.notified.wait_for(writer, left).timed_out();
         writer.gather.watched = false;
         if is_over {
             writer.gather.give_up();

@@ -1,9 +1,10 @@
 //! Making the next file before the one in use is full, so that no append waits for it.
 //!
-//! The preparer and the sealer (`seal`) have separate threads. An append may wait for a file while it holds its
-//! stream's lock, and the sealer takes those locks, so a single thread could deadlock.
+//! The preparer and the sealer (`seal`) are separate workers. An append may wait for a file while it holds its
+//! stream's lock, and the sealer takes those locks, so a single one could deadlock.
 
 use std::io::{self, IoSlice};
+use std::ops::ControlFlow;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,22 +15,24 @@ use thetis_types::thread;
 use crate::disk::{Disk, File, Promise, is_full};
 use crate::files::{Handles, JournalFile};
 use crate::format::file::{self, FRAMES_AT, FileHeader};
-use crate::format::{block_ceil, mem};
-use crate::memory::chunk::{CHUNK, Pen};
+use crate::format::frame::ZEROS;
+use crate::format::{BLOCK, block_ceil, mem};
+use crate::memory::chunk::Pen;
 use crate::shared::Shared;
 use crate::space::reserve::Space;
 use crate::write::file_supply::{FileRequest, file_bytes_for};
 use crate::write::watermarks::{Marks, Use};
+use crate::write::worker::WorkerExit;
 use crate::write::writer::Writer;
 
 /// Average flush size from which new files are no longer filled with zeros.
 const LARGE_FLUSH: u64 = 64 << 10;
 
+/// The most zeros in one write.
+const STEP_BYTES_MAX: u64 = 1 << 20;
+
 /// How long to observe the first flushes before choosing how to prepare a file.
 const LOOK: Duration = Duration::from_millis(2);
-
-/// A file for direct writes is at most this many times as large as the active file.
-const GROWTH_MAX: u64 = 4;
 
 /// Creates an empty file, durably and under its final name.
 ///
@@ -96,17 +99,16 @@ impl Pace<'_> {
     /// writes reach only 300 MB/s and large ones 1 GB/s.
     fn step(&self, done: u64, all: u64) -> u64 {
         const SMALL: u64 = 128 << 10;
-        const LARGE: u64 = 1 << 20;
         let filled = self.marks.durable().saturating_sub(self.durable);
         let is_late =
             u128::from(filled) * u128::from(all) >= u128::from(done) * u128::from(self.room);
-        if is_late { LARGE } else { SMALL }
+        if is_late { STEP_BYTES_MAX } else { SMALL }
     }
 }
 
 fn write_zeros(io: &dyn File, until: u64, promise: Promise, pace: &Pace<'_>) -> io::Result<()> {
-    let mut zeros = Pen::new();
-    zeros.write(&vec![0; CHUNK]);
+    let mut zeros = Pen::for_file(until);
+    (0..until.min(STEP_BYTES_MAX).div_ceil(BLOCK)).for_each(|_| zeros.write(&ZEROS));
     let mut at = FRAMES_AT;
     // Stop early if the journal is closing: the close waits for this loop, and is unlikely to need the file.
     while at < until && !pace.marks.is_closing() {
@@ -117,12 +119,20 @@ fn write_zeros(io: &dyn File, until: u64, promise: Promise, pace: &Pace<'_>) -> 
     Ok(())
 }
 
-/// The thread that creates the files that the writer's `FileSupply` lacks.
-pub(crate) struct Preparer<'a> {
-    pub(crate) shared: &'a Shared,
+/// Creates the files that the writer's `FileSupply` lacks.
+pub(crate) struct Preparer {
+    shared: Arc<Shared>,
+    /// How many flushes had begun when a file was last prepared, and where the last of them ended.
+    before: Option<(u64, u64)>,
+    has_looked: bool,
 }
 
-impl Preparer<'_> {
+impl Preparer {
+    /// `opened_at` is for a preparer that first runs long after the open, and so need not wait to see some flushes.
+    pub(crate) fn new(shared: Arc<Shared>, opened_at: Option<u64>) -> Preparer {
+        Preparer { shared, before: opened_at.map(|at| (0, at)), has_looked: opened_at.is_some() }
+    }
+
     /// Closes files if descriptors are scarce. Many files may be waiting for the sealer, and each holds two
     /// descriptors.
     fn free_descriptors(&self, unsealed: Vec<Arc<JournalFile>>) {
@@ -133,13 +143,12 @@ impl Preparer<'_> {
     }
 
     /// Prepares files as they are wanted until the journal stops.
-    pub(crate) fn run(&self) {
+    pub(crate) fn run(&mut self) -> WorkerExit {
         let mut writer = self.shared.writer.lock();
-        // How many flushes had begun when a file was last prepared, and where the last of them ended.
-        let mut before = (0, writer.taken);
-        let mut has_looked = false;
         let mut measured = None;
         loop {
+            let before = *self.before.get_or_insert((0, writer.taken));
+            writer.supply.is_preparer_idle = false;
             let space = measured.take();
             if writer.halted.is_some() {
                 // Their names may belong to other files by now. The next open removes those that are unused.
@@ -154,7 +163,7 @@ impl Preparer<'_> {
                 continue;
             }
             if writer.stop {
-                return;
+                return ControlFlow::Continue(());
             }
             // Wait until a durability level was requested, because that determines how to prepare the file.
             let (Some(bytes), Some(made_for), false) = (
@@ -164,20 +173,22 @@ impl Preparer<'_> {
             ) else {
                 writer.supply.is_preparer_idle = true;
                 self.shared.prepared.notify_all();
-                self.shared.prepare.wait(&mut writer);
-                writer.supply.is_preparer_idle = false;
+                self.shared.prepare.pause(&mut writer, None)?;
                 continue;
             };
-            if made_for == Use::Disk && !std::mem::replace(&mut has_looked, true) {
-                let _ = self.shared.prepare.wait_for(&mut writer, LOOK);
+            if made_for == Use::Disk && !std::mem::replace(&mut self.has_looked, true) {
+                let _ = self.shared.prepare.notified.wait_for(&mut writer, LOOK);
                 continue;
             }
             let Some(bytes_max) = space.map(Space::file_bytes_max) else {
                 measured = Some(MutexGuard::unlocked(&mut writer, || self.shared.measure()));
                 continue;
             };
-            writer.supply.ahead =
-                writer.supply.ahead.min(mem(bytes_max / self.shared.options.file_bytes).max(1));
+            // With a small budget, the zeros of several files would take too much of the page cache.
+            let (supply, unflushed_max) = (&writer.supply, writer.lag.unflushed_bytes_max);
+            let room =
+                if supply.grows_with_load { bytes_max.min(unflushed_max / 2) } else { bytes_max };
+            writer.supply.ahead = supply.ahead.min(mem(room / supply.file_bytes).max(1));
             if writer.supply.wanted().is_none() {
                 continue;
             }
@@ -195,7 +206,7 @@ impl Preparer<'_> {
                 .collect::<Vec<_>>();
             let is_asked = matches!(writer.supply.request, FileRequest::Wanted(_));
             self.shared.marks.forget_use();
-            before = (writer.flushes, writer.taken);
+            self.before = Some((writer.flushes, writer.taken));
             let pace = Pace {
                 marks: &self.shared.marks,
                 durable: writer.durable,
@@ -287,16 +298,10 @@ impl Preparer<'_> {
         bytes_max: u64,
         made_for: Use,
     ) -> FileHeader {
-        let usual = match &writer.active {
-            // PERF: the zeros are written while the active file fills, and they delay its flushes. The first file is
-            // small, so sizes grow gradually.
-            Some(active) if made_for.is_direct() => self
-                .shared
-                .options
-                .file_bytes
-                .min(active.file.header.bytes.saturating_mul(GROWTH_MAX)),
-            _ => self.shared.options.file_bytes,
-        };
+        let usual = writer.active.as_ref().map_or(writer.supply.file_bytes, |active| {
+            let now = self.shared.disk.elapsed();
+            writer.supply.next_bytes(active.file.header.bytes, made_for.is_direct(), now)
+        });
         let bytes = block_ceil(file_bytes_for(bytes));
         let header = FileHeader {
             id: self.shared.family.new_id(self.shared.disk.random()),

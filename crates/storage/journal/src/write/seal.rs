@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
+use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -17,6 +18,7 @@ use crate::index::{Rows, Streams};
 use crate::memory::chunk::{CHUNK, Chunk};
 use crate::recovery::spare;
 use crate::shared::Shared;
+use crate::write::worker::WorkerExit;
 
 /// Pause between attempts to seal a file that could not be sealed.
 const SEAL_RETRY: Duration = Duration::from_secs(1);
@@ -25,14 +27,18 @@ const SEAL_RETRY: Duration = Duration::from_secs(1);
 /// dropped, so that the next file can reuse the memory. The kernel may evict pages sooner.
 const PAGE_CACHE_BYTES_MAX: u64 = 2 << 30;
 
-/// The thread that writes the footers of full files, and releases their memory.
-pub(crate) struct Sealer<'a> {
-    shared: &'a Shared,
+/// Writes the footers of full files, and releases their memory.
+pub(crate) struct Sealer {
+    shared: Arc<Shared>,
     /// Released windows whose bytes are still in the page cache, as file and offset.
     kept: VecDeque<(Weak<JournalFile>, u64)>,
 }
 
-impl Sealer<'_> {
+impl Sealer {
+    pub(crate) fn new(shared: Arc<Shared>) -> Sealer {
+        Sealer { shared, kept: VecDeque::new() }
+    }
+
     /// Releases windows of mapped files. Once `kept` exceeds its limit, also drops the oldest from the page cache.
     ///
     /// PERF: the next file reuses the dropped pages. That memory is warm and, on a virtual machine, already backed by
@@ -53,22 +59,22 @@ impl Sealer<'_> {
     }
 
     /// Seals files as they fill until the journal stops.
-    pub(crate) fn run(shared: &Shared) {
-        let mut sealer = Sealer { shared, kept: VecDeque::new() };
+    pub(crate) fn run(&mut self) -> WorkerExit {
+        let shared = &Arc::clone(&self.shared);
         let mut writer = shared.writer.lock();
         loop {
             if !writer.tail.evicted.is_empty() {
                 let evicted = std::mem::take(&mut writer.tail.evicted);
-                MutexGuard::unlocked(&mut writer, || sealer.release_windows(evicted));
+                MutexGuard::unlocked(&mut writer, || self.release_windows(evicted));
                 continue;
             }
             if writer.stop {
-                return;
+                return ControlFlow::Continue(());
             }
             let Some(file) = writer.unsealed.front().filter(|_| writer.halted.is_none()).cloned()
             else {
                 *shared.garbage.seal_failure.lock() = None;
-                shared.seal.wait(&mut writer);
+                shared.seal.pause(&mut writer, None)?;
                 continue;
             };
             drop(writer);
@@ -87,11 +93,11 @@ impl Sealer<'_> {
                 tracing::warn!(%error, file = file.name(), "could not seal a journal file");
                 file.lacks_room.store(is_full(&error), Ordering::Release);
                 if writer.stop {
-                    return;
+                    return ControlFlow::Continue(());
                 }
-                let _ = shared
+                shared
                     .seal
-                    .wait_for(&mut writer, shared.options.os_flush_interval.max(SEAL_RETRY));
+                    .pause(&mut writer, Some(shared.options.os_flush_interval.max(SEAL_RETRY)))?;
                 continue;
             }
             writer.unsealed.pop_front();

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::files::JournalFile;
+use crate::format::mem;
 use crate::memory::chunk::{CHUNK, Chunk, Pen};
 
 /// Chunks kept for reuse; the rest goes back to the allocator.
@@ -23,6 +24,20 @@ pub(crate) struct TailCache {
 impl TailCache {
     pub(crate) fn new(cached_bytes_max: u64) -> TailCache {
         TailCache { cached_bytes_max, ..TailCache::default() }
+    }
+
+    pub(crate) fn bytes_max(&self) -> u64 {
+        self.cached_bytes_max
+    }
+
+    /// Takes effect at the next [`TailCache::evict`].
+    pub(crate) fn set_bytes_max(&mut self, bytes: u64) {
+        self.cached_bytes_max = bytes;
+        self.pool.truncate(self.pool_chunks_max());
+    }
+
+    fn pool_chunks_max(&self) -> usize {
+        POOL_CHUNKS_MAX.min(mem(self.cached_bytes_max) / CHUNK / 4).max(1)
     }
 
     /// Keeps the chunk that `pen` writes, as chunk `number` of `file`.
@@ -48,7 +63,9 @@ impl TailCache {
                     let at = *number as u64 * CHUNK as u64;
                     self.evicted.push((Arc::clone(file), at, chunk));
                 }
-                Some(chunk) if self.pool.len() < POOL_CHUNKS_MAX => self.pool.push(chunk),
+                // The chunk of a small file is no huge page.
+                Some(_) if file.header.bytes < CHUNK as u64 => {}
+                Some(chunk) if self.pool.len() < self.pool_chunks_max() => self.pool.push(chunk),
                 _ => {}
             }
             self.cached.pop_front();

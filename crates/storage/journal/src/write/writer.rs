@@ -24,7 +24,7 @@ use crate::files::JournalFile;
 use crate::format::file::FRAMES_AT;
 use crate::format::frame::{self, FrameHeader, HEADER, Salt, ZEROS, frame_at};
 use crate::format::{BLOCK, block_ceil, mem};
-use crate::memory::chunk::Pen;
+use crate::memory::chunk::{CHUNK, Pen};
 use crate::options::Options;
 use crate::write::backpressure::{Lag, Undurable};
 use crate::write::check_schedule::CheckSchedule;
@@ -119,7 +119,7 @@ impl Writer {
             active: None,
             closing: VecDeque::new(),
             unsealed: VecDeque::new(),
-            supply: FileSupply::new(next_sequence, next_base),
+            supply: FileSupply::new(next_sequence, next_base, options.file_bytes),
             rolled_over: false,
             end: next_base,
             taken: next_base,
@@ -186,7 +186,10 @@ impl Writer {
             Some(pen) => pen,
             None => {
                 self.evict();
-                let mut pen = self.tail.fresh_pen();
+                let mut pen = match file.header.bytes < CHUNK as u64 {
+                    true => Pen::for_file(file.header.bytes),
+                    false => self.tail.fresh_pen(),
+                };
                 pen.write(&ZEROS); // stands for the header block, not written from here
                 pen
             }
@@ -384,7 +387,7 @@ impl Writer {
         }
     }
 
-    fn evict(&mut self) {
+    pub(crate) fn evict(&mut self) {
         let active = self.active.as_ref().map(|active| &active.file);
         self.tail.evict(active, self.handed.max(self.durable));
     }

@@ -6,7 +6,7 @@
 //! those that only damage causes are in `damage.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,7 +14,10 @@ use thetis_journal::sim::SimDisk;
 use thetis_journal::verify::verify;
 use thetis_journal::{
     Append, AppendError, CrashRow, IoChoice, Journal, Log, OpenError, Options, Position,
+    ProcessResources,
 };
+use thetis_types::pool::ThreadPool;
+use thetis_types::testing::RunningClock;
 use thetis_types::{
     AttemptId, Durability, Entry, EntryFormat, Epoch, HeadVersion, Offset, StreamId,
 };
@@ -56,6 +59,14 @@ fn payload(seed: u64, bytes: usize) -> Bytes {
     // Nonzero throughout, so that a lost sector cannot look like the right bytes.
     let mut dice = Dice(seed);
     (0..bytes).map(|_| u8::try_from(dice.below(255)).unwrap() + 1).collect()
+}
+
+/// Every other history has its journals in a pool, with a small budget.
+fn resources(seed: u64) -> Option<&'static ProcessResources> {
+    static SHARED: LazyLock<ProcessResources> = LazyLock::new(|| {
+        ProcessResources::new(ThreadPool::new(Arc::new(RunningClock::default())), 1 << 20)
+    });
+    (seed % 2 == 1).then(|| &*SHARED)
 }
 
 fn options(dice: &mut Dice) -> Options {
@@ -166,7 +177,8 @@ fn history(seed: u64, rows: &mut BTreeSet<CrashRow>) {
             disk.crash_after(dice.below(12));
         }
         let options = options(&mut dice);
-        let opened = Journal::open(Arc::new(disk.clone()), options.clone());
+        let opened =
+            Journal::open_sharing(Arc::new(disk.clone()), options.clone(), resources(seed));
         let (journal, found) = match opened {
             Ok(opened) => opened,
             Err(OpenError::Io { .. }) if disk.crashed() => {

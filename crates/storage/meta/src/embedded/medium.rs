@@ -44,6 +44,9 @@ pub(crate) trait Medium: Send + Sync {
     }
 }
 
+/// A smaller file is not worth a thread that reads ahead.
+const READ_AHEAD_BYTES_MIN: u64 = 4 << 20;
+
 /// The mode of files with metadata, which has the hashes of passwords.
 pub(crate) const PRIVATE: u32 = 0o600;
 
@@ -63,6 +66,9 @@ pub(crate) fn settle(file: File) -> io::Result<()> {
     let _ = file.set_permissions(Permissions::from_mode(PRIVATE));
     file.sync_data()?;
     rustix::fs::fadvise(&file, 0, None, Advice::DontNeed)?;
+    if file.metadata()?.len() < READ_AHEAD_BYTES_MIN {
+        return Ok(());
+    }
     // Without a thread, or where it fails, each page is read when it is needed.
     let ahead = thread::Builder::new().name("thetis-ahead".into());
     let _ = ahead.spawn(move || read_ahead(&file));

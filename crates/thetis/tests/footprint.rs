@@ -1,0 +1,145 @@
+//! What stores take of their process: threads, descriptors, disk and memory. Each test has a process of its own.
+#![cfg(target_os = "linux")]
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::time::Duration;
+
+use thetis::{Flush, Offset, Options, Saves, Thetis};
+use thetis_types::testing::eventually;
+
+use crate::allocated::allocated;
+use crate::own_process::alone;
+
+const MIB: u64 = 1 << 20;
+const LEVELS: [Flush; 3] = [Flush::Each, Flush::Every(Duration::from_millis(5)), Flush::Never];
+
+fn threads() -> usize {
+    fs::read_dir("/proc/self/task").unwrap().count()
+}
+
+fn descriptors() -> usize {
+    fs::read_dir("/proc/self/fd").unwrap().count()
+}
+
+fn disk_bytes(path: &Path) -> u64 {
+    let below = fs::read_dir(path).into_iter().flatten().flatten();
+    // A file may be renamed meanwhile.
+    let own = path.metadata().map_or(0, |it| it.blocks() * 512);
+    own + below.map(|it| disk_bytes(&it.path())).sum::<u64>()
+}
+
+fn open(dir: &Path, flush: Flush) -> Thetis {
+    Thetis::open_with(dir, Options::default().flush(flush)).unwrap().0
+}
+
+fn limit_descriptors(count: u64) {
+    let limit = libc::rlimit { rlim_cur: count, rlim_max: count };
+    #[expect(unsafe_code, reason = "a system call")]
+    // SAFETY: the call reads the limit and keeps no pointer.
+    let code = unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) };
+    assert_eq!(code, 0);
+}
+
+#[test]
+fn a_store_with_one_record_is_small() {
+    alone("footprint::a_store_with_one_record_is_small", |dir| {
+        let before = (threads(), descriptors());
+        for (index, flush) in LEVELS.into_iter().enumerate() {
+            let dir = dir.join(index.to_string());
+            let thetis = open(&dir, flush);
+            thetis.stream("s").unwrap().append("one").unwrap();
+            thetis.flush().unwrap();
+            // A joined thread is still listed for a moment.
+            eventually("two threads are enough", || threads() <= before.0 + 2);
+            assert!(descriptors() <= before.1 + 6, "{} more", descriptors() - before.1);
+            assert!(disk_bytes(&dir) <= MIB, "{} bytes", disk_bytes(&dir));
+            drop(thetis);
+            eventually("all is released", || (threads(), descriptors()) == before);
+        }
+    });
+}
+
+#[test]
+fn a_hundred_stores_share_their_threads() {
+    alone("footprint::a_hundred_stores_share_their_threads", |dir| {
+        limit_descriptors(1_024);
+        let before = threads();
+        let used = |index: usize| {
+            let stream = open(&dir.join(index.to_string()), LEVELS[index % 3]).stream("s").unwrap();
+            stream.trim_when_read(true).unwrap();
+            let saves = Saves::Every { records: 100, interval: Some(Duration::from_secs(60)) };
+            let reader = stream.reader_with("r", saves).unwrap();
+            stream.append("one").unwrap();
+            assert!(reader.read_next().unwrap().is_some());
+            reader
+        };
+        let all = Vec::from_iter((0..100).map(used));
+        eventually("16 threads are enough", || threads() <= before + 16);
+        drop(all);
+    });
+}
+
+#[test]
+fn files_grow_with_the_load() {
+    let dir = tempfile::tempdir().unwrap();
+    let thetis = open(dir.path(), Flush::Each);
+    let stream = thetis.stream("s").unwrap();
+    for written in 1..=160 {
+        stream.append(vec![7; 64 << 10]).unwrap();
+        assert!(disk_bytes(dir.path()) <= MIB + 40 * written * (64 << 10), "after {written}");
+    }
+    assert!(thetis.journal().stats().files <= 5, "{:?}", thetis.journal().stats());
+}
+
+#[test]
+fn stores_divide_the_budget_also_while_they_are_open() {
+    alone("footprint::stores_divide_the_budget_also_while_they_are_open", |dir| {
+        let fill = |name: &str| {
+            let stream = open(&dir.join(name), Flush::Each).stream("s").unwrap();
+            (0..48).for_each(|_| _ = stream.append(vec![7; 512 << 10]).unwrap());
+            assert_eq!(stream.read(Offset(0)).unwrap().map(Result::unwrap).count(), 48);
+            stream
+        };
+        let before = allocated();
+        let first = fill("a");
+        assert!(allocated() - before > 24 * MIB, "all records are cached");
+        thetis::set_memory_budget(16 * MIB);
+        assert_eq!(thetis::memory_budget(), 16 * MIB);
+        assert!(allocated() - before < 16 * MIB, "{} bytes", allocated() - before);
+        let second = fill("b");
+        eventually("both fit", || allocated() - before < 16 * MIB);
+        drop((first, second));
+    });
+}
+
+#[test]
+fn a_size_that_the_program_has_set_is_not_lowered() {
+    alone("footprint::a_size_that_the_program_has_set_is_not_lowered", |dir| {
+        thetis::set_memory_budget(4 * MIB);
+        let mut options = Options::default();
+        assert_eq!(open(dir, Flush::Each).journal().backlog_bytes_max(), 2 * MIB);
+        options.journal.tail_cache_bytes = 20 * MIB;
+        let thetis = Thetis::open_with(dir, options).unwrap().0;
+        assert_eq!(thetis.journal().backlog_bytes_max(), 20 * MIB);
+    });
+}
+
+/// Each run of a short-lived program leaves a file.
+#[test]
+fn a_store_opens_with_more_files_than_the_process_has_descriptors() {
+    alone("footprint::a_store_opens_with_more_files_than_the_process_has_descriptors", |dir| {
+        let mut options = Options::default();
+        options.journal.file_bytes = 16 << 10;
+        let stream = Thetis::open_with(dir, options).unwrap().0.stream("s").unwrap();
+        (0..200).for_each(|_| _ = stream.append([7; 7_000]).unwrap());
+        drop(stream);
+        limit_descriptors(128);
+        let thetis = open(dir, Flush::Each);
+        assert!(thetis.journal().stats().files > 128);
+        let records = thetis.stream("s").unwrap().read(Offset(0)).unwrap();
+        assert_eq!(records.map(Result::unwrap).count(), 200);
+    });
+}
