@@ -9,9 +9,14 @@ use std::io;
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rustix::fs::{AtFlags, CWD, Dir, FlockOperation, Mode, OFlags, RenameFlags, Stat};
 use rustix::io::{Errno, retry_on_intr};
+
+/// The file system or the kernel lacks a flag, or seccomp forbids the call. The last two differ on macOS.
+const NO_SUCH_FLAG: [Errno; 5] =
+    [Errno::INVAL, Errno::NOSYS, Errno::PERM, Errno::OPNOTSUPP, Errno::NOTSUP];
 
 /// Identifies a file or a directory for as long as it is open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,8 +36,9 @@ impl FileId {
         Ok(FileId { device: metadata.dev(), inode: metadata.ino() })
     }
 
+    #[allow(clippy::unnecessary_cast, reason = "the number is narrower on macOS")]
     fn in_stat(stat: &Stat) -> FileId {
-        FileId { device: stat.st_dev, inode: stat.st_ino }
+        FileId { device: stat.st_dev as u64, inode: stat.st_ino }
     }
 }
 
@@ -47,13 +53,13 @@ pub enum LostName {
     Replaced,
 }
 
-/// A directory. All names are relative to it.
-#[derive(Debug)]
+/// A directory. All names are relative to it. Clones share its descriptor, and so its lock.
+#[derive(Clone, Debug)]
 pub struct Directory {
     /// Absolute, and as it was at the open.
     path: PathBuf,
     /// `None` if the path is looked up for each call.
-    held: Option<OwnedFd>,
+    held: Option<Arc<OwnedFd>>,
 }
 
 impl Directory {
@@ -83,13 +89,12 @@ impl Directory {
             (Some(parent), Some(name)) => (parent, name),
             _ => (self.path.as_path(), ".".as_ref()),
         };
-        // This needs no permission to read the parent.
-        Ok((Directory::at_path(parent)?.held(OFlags::PATH)?, name.into()))
+        Ok((Directory::at_path(parent)?.held(crate::system::LOOK_UP)?, name.into()))
     }
 
     fn held(self, access: OFlags) -> io::Result<Directory> {
         let held = self.open(".", access | OFlags::DIRECTORY, 0)?;
-        Ok(Directory { held: Some(held.into()), ..self })
+        Ok(Directory { held: Some(Arc::new(held.into())), ..self })
     }
 
     /// The absolute path at which it was opened, for messages.
@@ -135,9 +140,11 @@ impl Directory {
     ///
     /// # Errors
     /// As `openat`.
+    #[allow(clippy::useless_conversion, reason = "a mode is narrower on macOS")]
     pub fn open(&self, name: &str, flags: OFlags, mode: u32) -> io::Result<File> {
         let (directory, name) = self.at(name);
-        let (flags, mode) = (flags | OFlags::CLOEXEC, Mode::from_raw_mode(mode));
+        let flags = flags | OFlags::CLOEXEC;
+        let mode = Mode::from_raw_mode(mode.try_into().map_err(io::Error::other)?);
         Ok(retry_on_intr(|| rustix::fs::openat(directory, &name, flags, mode))?.into())
     }
 
@@ -182,8 +189,7 @@ impl Directory {
     pub fn rename_new(&self, from: &str, to: &str) -> io::Result<()> {
         let ((directory, old), (_, new)) = (self.at(from), self.at(to));
         match rustix::fs::renameat_with(directory, old, directory, new, RenameFlags::NOREPLACE) {
-            // The file system or the kernel lacks the flag, or seccomp forbids the call.
-            Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::PERM) => {
+            Err(error) if NO_SUCH_FLAG.contains(&error) => {
                 if self.has(to)? {
                     Err(Errno::EXIST.into())
                 } else {

@@ -3,13 +3,16 @@
 //! A child inherits the memory, descriptors and file locks of a store, but none of its threads. It would overwrite what
 //! the parent writes, and wait for ever for a mutex that another thread held at the fork.
 
-#![expect(unsafe_code, reason = "`pthread_atfork` has no safe wrapper, and a lock may be held at a fork")]
+#![expect(
+    unsafe_code,
+    reason = "`pthread_atfork` has no safe wrapper, and a lock may be held at a fork"
+)]
 
 use std::ops::{Deref, DerefMut};
-use std::sync::Once;
-use std::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-/// The number of forks between the first process and this one.
+/// Grows with each fork between the first process and this one.
 ///
 /// PERF: a check is one load. `getpid` would be a system call for each record.
 static FORKS: AtomicU64 = AtomicU64::new(0);
@@ -37,12 +40,14 @@ impl Process {
     /// The C library has no memory left.
     #[must_use]
     pub fn current() -> Process {
-        static COUNTS_FORKS: Once = Once::new();
-        COUNTS_FORKS.call_once(|| {
+        // Not a `Once`, which a child may inherit while it runs. Threads that race here only make a fork count twice.
+        static COUNTS_FORKS: AtomicBool = AtomicBool::new(false);
+        if !COUNTS_FORKS.load(Ordering::Acquire) {
             // SAFETY: the handler only changes an atomic, which the child of a process with threads may do.
             let code = unsafe { libc::pthread_atfork(None, None, Some(count_fork)) };
             assert_eq!(code, 0, "no memory for a fork handler");
-        });
+            COUNTS_FORKS.store(true, Ordering::Release);
+        }
         Process(FORKS.load(Ordering::Relaxed))
     }
 
@@ -143,5 +148,52 @@ impl<T: Send + Sync> PerProcess<T> {
                 drop(unsafe { Box::from_raw(made) });
             }
         }
+    }
+}
+
+/// A value that its users in one process share, for a `static`. It lasts as long as any of them.
+pub struct ProcessShared<T: 'static>(PerProcess<Mutex<Weak<T>>>);
+
+impl<T: Default + Send + Sync> ProcessShared<T> {
+    /// One that has no value yet.
+    #[must_use]
+    pub const fn unused() -> ProcessShared<T> {
+        ProcessShared(PerProcess::new(Mutex::default))
+    }
+
+    /// The value that is in use in the calling process, or else a new one.
+    pub fn get(&self) -> Arc<T> {
+        let mut in_use = self.0.get().lock().unwrap_or_else(PoisonError::into_inner);
+        let value = in_use.upgrade().unwrap_or_default();
+        *in_use = Arc::downgrade(&value);
+        value
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_is_shared_while_it_is_used_but_not_with_a_child() {
+        static SHARED: ProcessShared<AtomicU64> = ProcessShared::unused();
+        let number = || SHARED.get().load(Ordering::Relaxed);
+        let user = SHARED.get();
+        user.store(7, Ordering::Relaxed);
+        let locked = SHARED.0.get().lock();
+        // SAFETY: the C library keeps its allocator usable in the child, which never returns from here. The alarm ends one
+        // that hangs.
+        unsafe {
+            let (pid, mut status) = (libc::fork(), -1);
+            if pid == 0 {
+                libc::alarm(120);
+                libc::_exit((number() != 0).into());
+            }
+            assert_eq!((libc::waitpid(pid, &raw mut status, 0), status), (pid, 0));
+        }
+        drop(locked);
+        assert_eq!(number(), 7);
+        drop(user);
+        assert_eq!(number(), 0);
     }
 }

@@ -2,6 +2,7 @@
 //! records, so new entries have limits, and large stored ones are expanded one at a time and converted in pieces.
 
 use parking_lot::{ReentrantMutex, ReentrantMutexGuard};
+use thetis_os::PerProcess;
 use thetis_types::turn;
 
 /// Bytes that the records of a stored entry may expand to.
@@ -20,7 +21,7 @@ pub const RECORDS_MAX: u32 = 1 << 20;
 pub const HEADERS_MAX: usize = 1 << 16;
 
 /// Reentrant, because compaction reads an entry again while it has it expanded.
-static LARGE: ReentrantMutex<()> = ReentrantMutex::new(());
+static LARGE: PerProcess<ReentrantMutex<()>> = PerProcess::new(ReentrantMutex::default);
 
 /// The right to have more than [`USUAL_BYTES_MAX`] of stored records expanded or decoded. One thread of the process has it at
 /// a time, whichever protocol, library call or compaction it serves.
@@ -36,7 +37,7 @@ impl Large {
         (bytes > USUAL_BYTES_MAX).then(|| {
             // Usual readers do not wait for this one.
             turn::end_if(|| true);
-            Large { _guard: LARGE.lock() }
+            Large { _guard: LARGE.get().lock() }
         })
     }
 }

@@ -6,9 +6,11 @@
 mod cold;
 mod device;
 mod exchange;
+mod lock;
 mod os;
 mod place;
 mod reserve;
+#[cfg_attr(any(not(target_os = "linux"), feature = "portable"), path = "disk/no_ring.rs")]
 mod ring;
 mod timer;
 
@@ -35,7 +37,7 @@ pub enum IoChoice {
     /// Direct writes if the file system supports them, otherwise buffered writes.
     #[default]
     Auto,
-    /// Direct writes, or an error at open.
+    /// Direct writes, or an error at open. They need Linux.
     Direct,
     /// Buffered writes and `fdatasync`; no mapped files and no io_uring.
     Buffered,

@@ -119,9 +119,19 @@ impl EmbeddedStore {
     /// when a newer release wrote it (nothing is changed then), [`Refusal::Corrupt`],
     /// [`Refusal::Full`], [`Refusal::Unavailable`].
     pub fn open(directory: &Path, clock: Arc<dyn Clock>) -> Result<EmbeddedStore, MetaError> {
-        let directory = Directory::hold(directory).map_err(refuse_io)?;
-        create_if_missing(&directory)?;
-        EmbeddedStore::attach(Box::new(HeldFile::new(directory)), clock)
+        EmbeddedStore::open_in(&Directory::hold(directory).map_err(refuse_io)?, clock)
+    }
+
+    /// [`EmbeddedStore::open`] in a directory that is held already, and whose descriptor it shares.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn open_in(
+        directory: &Directory,
+        clock: Arc<dyn Clock>,
+    ) -> Result<EmbeddedStore, MetaError> {
+        create_if_missing(directory)?;
+        EmbeddedStore::attach(Box::new(HeldFile::new(directory.clone())), clock)
     }
 
     /// Opens the store in `directory` to look at it: the file stays as it is, also after a crash. What

@@ -7,6 +7,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use thetis_os::PerProcess;
 use thetis_types::StreamId;
 
 use crate::Request;
@@ -20,7 +21,7 @@ const MILLION: u64 = 1_000_000;
 type Counters = BTreeMap<(Option<StreamId>, Purpose, Request), (u64, u64)>;
 
 /// Not a lock of the simulation: several simulations of one process share it.
-static COUNTERS: Mutex<Counters> = Mutex::new(BTreeMap::new());
+static COUNTERS: PerProcess<Mutex<Counters>> = PerProcess::new(Mutex::default);
 
 thread_local! {
     static PAYER: RefCell<Payer> = RefCell::new(Payer::new(Purpose::Other, []));
@@ -64,7 +65,7 @@ impl Drop for Restore {
 }
 
 fn counters() -> MutexGuard<'static, Counters> {
-    COUNTERS.lock().unwrap_or_else(PoisonError::into_inner)
+    COUNTERS.get().lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Counts requests and bytes for the payer of this thread.

@@ -43,11 +43,13 @@ const UNFINISHED_AGE_MIN: Duration = Duration::from_secs(24 * 60 * 60);
 const NAMING_TRIES_MAX: usize = 16;
 
 /// What the system says where it does not know a call, or the file system does not.
-const UNSUPPORTED: [Option<i32>; 4] = [
+const UNSUPPORTED: [Option<i32>; 5] = [
     Some(Errno::PERM.raw_os_error()),
     Some(Errno::INVAL.raw_os_error()),
     Some(Errno::NOSYS.raw_os_error()),
     Some(Errno::OPNOTSUPP.raw_os_error()),
+    // Another number on macOS.
+    Some(Errno::NOTSUP.raw_os_error()),
 ];
 
 /// A store in a directory. Several processes may share it.
@@ -82,11 +84,9 @@ impl LocalObjects {
                 let _gone = fs::remove_file(file.path());
             }
         }
-        if let Some(directory) = found(File::open(&root))? {
-            // A process that was killed between the steps 2 and 3 left names that the power could take
-            // back after somebody has relied on them.
-            rustix::fs::syncfs(directory)?;
-        }
+        // A process that was killed between the steps 2 and 3 left names that the power could take
+        // back after somebody has relied on them.
+        found(thetis_os::system::sync_names_below(&root))?;
         Ok(LocalObjects { root, identity, mode: 0o600 })
     }
 

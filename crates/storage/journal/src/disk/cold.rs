@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::fs::OFlags;
-use thetis_os::Directory;
+use thetis_os::{Directory, system};
 use thetis_types::turn;
 
 use super::ReadBuffer;
 use super::device::Device;
-use super::ring::{READS_MAX, Rings, is_cached, open_direct};
+use super::ring::{READS_MAX, Rings};
 use crate::format::{BLOCK, block_ceil, block_floor, mem};
 
 /// Once cold reads have read this multiple of a file's size, further reads use the page cache. That many cold reads
@@ -58,7 +58,7 @@ impl Cold {
         if self.bytes.fetch_add(bytes, Ordering::Relaxed) > size.saturating_mul(PASSES_MAX) {
             return None;
         }
-        let file = open_direct(file).ok()?;
+        let file = system::reopen_direct(file).ok()?;
         let turn = self.device.turn_beside_flushes();
         let (bytes_max, reads_max) = match turn {
             Some(_) => (BESIDE_FLUSHES_BYTES_MAX, BESIDE_FLUSHES_READS_MAX),
@@ -79,6 +79,14 @@ impl Cold {
             }
         }
     }
+}
+
+/// Whether the page cache holds all blocks of `range`.
+///
+/// # Errors
+/// The system cannot tell.
+pub(super) fn is_cached(file: &fs::File, range: &Range<u64>) -> io::Result<bool> {
+    system::is_cached(file, block_floor(range.start)..block_ceil(range.end))
 }
 
 /// Creates the rings for the files in `directory`, after a trial read of a file there.

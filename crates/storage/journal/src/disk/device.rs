@@ -6,13 +6,17 @@
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use thetis_os::PerProcess;
 use thetis_types::sync::{Mutex, MutexGuard};
 
 /// How long after a flush another one is expected.
 const FLUSHING: Duration = Duration::from_millis(50);
 
-/// All devices in use, by device number.
-static DEVICES: Mutex<Vec<(u64, Weak<Device>)>> = Mutex::new(Vec::new());
+/// Devices with their numbers.
+type DeviceList = Vec<(u64, Weak<Device>)>;
+
+/// All devices in use.
+pub(super) static DEVICES: PerProcess<Mutex<DeviceList>> = PerProcess::new(Mutex::default);
 
 /// One device.
 #[derive(Default)]
@@ -25,7 +29,7 @@ pub(super) struct Device {
 impl Device {
     /// The device with this number.
     pub(super) fn numbered(number: u64) -> Arc<Device> {
-        let mut all = DEVICES.lock();
+        let mut all = DEVICES.get().lock();
         all.retain(|(_, device)| device.strong_count() > 0);
         let known = all.iter().filter(|it| it.0 == number).find_map(|it| it.1.upgrade());
         known.unwrap_or_else(|| {

@@ -7,53 +7,40 @@
 
 use std::any::Any;
 use std::fs;
-use std::io::{self, IoSlice, IoSliceMut, Read as _};
+use std::io::{self, IoSlice, Read as _};
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rustix::buffer::spare_capacity;
-use rustix::fs::{Advice, FallocateFlags, FlockOperation, FsWord, IFlags, OFlags};
-use rustix::io::ReadWriteFlags;
-use thetis_os::{Directory, FileId, Process, ProcessLocal};
+use rustix::fs::OFlags;
+use thetis_os::{Directory, FileId, ProcessShared, system};
 use thetis_types::sync::Mutex;
 use thetis_types::turn;
 
-use super::cold::{Cold, try_rings};
+use super::cold::{Cold, is_cached, try_rings};
 use super::device::Device;
 use super::exchange::Accepted;
+use super::lock::Lock;
 use super::place::{Parent, Place};
 use super::reserve::Reserve;
-use super::ring::{Rings, is_cached};
+use super::ring::Rings;
 use super::{CallTimer, Disk, File, IoChoice, IoPath, Mapping, Promise, ReadBuffer};
-use crate::format::{BLOCK, mem};
+use crate::format::{BLOCK, file, mem};
 
-/// Name of the file the lock is taken on.
-const LOCK: &str = "lock";
 /// The permissions of new files, before the umask.
 const MODE: u32 = 0o666;
-/// Copy-on-write file systems, by their `statfs` magic number. When such a disk is full, even overwriting allocated
-/// blocks fails, and doing so through a mapping kills the process (SIGBUS).
-const COPY_ON_WRITE: [(FsWord, &str); 5] = [
-    (0x9123_683e, "btrfs"),
-    (0x2fc1_2fc1, "ZFS"),
-    (0xca45_1a4e, "bcachefs"),
-    (0xf2f5_2010, "F2FS"),
-    (0x3434, "NILFS"),
-];
 /// Maximum number of journal files that are allocated but not yet filled: the active one and three prepared ones. With
 /// copy-on-write the disk must have room for all of them a second time.
 const UNFILLED_FILES_MAX: u64 = 4;
 /// Free bytes that a copy-on-write file system needs for writes: more than is written between two checks of the free
 /// space.
 const ROOM_TO_COPY: u64 = 16 << 20;
-/// Parts in one system call; the kernel's own limit (`IOV_MAX`).
-const PARTS_MAX: usize = 1024;
 
 /// A directory of the operating system.
 pub struct OsDisk {
@@ -64,12 +51,17 @@ pub struct OsDisk {
     accepted: Option<Accepted>,
     direct: AtomicBool,
     mapped: AtomicBool,
-    /// Whether the file system is copy-on-write.
+    /// Whether the file system is copy-on-write. When such a disk is full, even overwriting allocated blocks fails, and doing
+    /// so through a mapping kills the process (SIGBUS).
     copies_on_write: AtomicBool,
     /// For cold reads, where the kernel allows them.
     rings: Mutex<Option<Arc<Rings>>>,
     device: Arc<Device>,
     reserve: Arc<Reserve>,
+    /// See [`OsDisk::with_few_descriptors`].
+    saves_descriptors: bool,
+    /// Journal files created so far; counted only to save descriptors.
+    files_created: AtomicU64,
     opened: Instant,
     timer: Arc<CallTimer>,
 }
@@ -95,6 +87,16 @@ impl OsDisk {
     pub fn new(path: impl AsRef<Path>) -> io::Result<OsDisk> {
         fs::create_dir_all(path.as_ref())?;
         OsDisk::existing(path)
+    }
+
+    /// Like [`OsDisk::new`] for the directory `name` in `parent`. Shares the descriptor of `parent`.
+    ///
+    /// # Errors
+    /// As [`OsDisk::new`].
+    pub fn inside(parent: &Directory, name: &str) -> io::Result<OsDisk> {
+        let path = parent.path().join(name);
+        fs::create_dir_all(&path)?;
+        OsDisk::over(Some(Parent::new(parent.clone(), name.into())), Directory::hold(&path)?)
     }
 
     /// A disk over an existing directory, for reading it offline.
@@ -131,6 +133,8 @@ impl OsDisk {
             copies_on_write: AtomicBool::new(false),
             rings: Mutex::new(None),
             reserve: Arc::default(),
+            saves_descriptors: false,
+            files_created: AtomicU64::new(0),
             opened,
             timer: Arc::new(CallTimer::new(move || opened.elapsed())),
         })
@@ -140,6 +144,23 @@ impl OsDisk {
     #[must_use]
     pub fn with_shared_reserve(self) -> OsDisk {
         OsDisk { reserve: Reserve::of_process(), ..self }
+    }
+
+    /// Like [`OsDisk::with_shared_reserve`], for a store that may stay small. The reserve is filled only once the journal
+    /// creates its second file, and the rings for cold reads are shared too.
+    #[must_use]
+    pub fn with_few_descriptors(self) -> OsDisk {
+        OsDisk { saves_descriptors: true, ..self.with_shared_reserve() }
+    }
+
+    /// Fills the reserve if the new file `name` shows that a small store grows.
+    fn reserve_for_growth(&self, name: &str) {
+        if self.saves_descriptors
+            && name.strip_suffix(file::TEMPORARY).and_then(file::sequence).is_some()
+            && self.files_created.fetch_add(1, Ordering::Relaxed) == 1
+        {
+            self.reserve.fill();
+        }
     }
 
     /// The directory, unless it is another store's.
@@ -153,15 +174,13 @@ impl OsDisk {
     }
 
     fn open_direct(&self, name: &str) -> io::Result<fs::File> {
-        self.open_with(name, OFlags::WRONLY | OFlags::DIRECT)
+        self.open_with(name, OFlags::WRONLY | system::direct_flag()?)
     }
 
     /// Disables copy-on-write for a new file where possible. Also checks that there is room to copy its blocks, because
     /// a snapshot forces one copy in any case.
     fn prepare_for_copies(&self, file: &fs::File, bytes: u64) -> io::Result<()> {
-        // Only btrfs supports the flag, and only on empty files.
-        let flags = rustix::fs::ioctl_getflags(file);
-        let _ = flags.and_then(|flags| rustix::fs::ioctl_setflags(file, flags | IFlags::NOCOW));
+        system::disable_copy_on_write(file);
         let needed = bytes.saturating_mul(1 + UNFILLED_FILES_MAX);
         if self.free_bytes()? < needed { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
@@ -192,33 +211,10 @@ impl OsDisk {
                 .set_len(BLOCK)?;
             let file = self.open_direct(NAME)?;
             let block = crate::memory::chunk::Block([0; 4096]);
-            write_all(&file, &[IoSlice::new(&block.0)], 0, ReadWriteFlags::DSYNC)
+            write_all(&file, &[IoSlice::new(&block.0)], 0, true)
         })();
         let _ = self.directory.remove(NAME);
         outcome
-    }
-}
-
-/// The directories that this process has locked. When locking fails, the system does not say which process holds the
-/// lock. A forked child inherits its parent's entries.
-static HELD: Mutex<Vec<(Process, FileId)>> = Mutex::new(Vec::new());
-
-/// The lock on a directory. Every release locks the file. The directory is locked too, because an operator may take the
-/// file for a leftover and delete it.
-struct Lock {
-    file: fs::File,
-    directory: Arc<Directory>,
-    id: (Process, FileId),
-}
-
-impl Drop for Lock {
-    fn drop(&mut self) {
-        let mut held = HELD.lock();
-        // Closing is not enough: a child process that another thread is spawning holds a copy of the descriptor, and so
-        // the lock, until it calls `exec`.
-        let _ = rustix::fs::flock(&self.file, FlockOperation::Unlock);
-        let _ = self.directory.flock(FlockOperation::Unlock);
-        held.retain(|id| *id != self.id);
     }
 }
 
@@ -229,17 +225,14 @@ impl Disk for OsDisk {
 
     fn create(&self, name: &str, bytes: u64) -> io::Result<Arc<dyn File>> {
         let _call = self.timer.begin();
+        self.reserve_for_growth(name);
         let outcome = (|| {
             let buffered = self.open_with(name, OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC)?;
             if self.copies_on_write.load(Ordering::Relaxed) {
                 self.prepare_for_copies(&buffered, bytes)?;
             }
-            match rustix::fs::fallocate(&buffered, FallocateFlags::empty(), 0, bytes) {
-                // This file system cannot preallocate, so allocate the space by writing zeros.
-                Err(rustix::io::Errno::OPNOTSUPP) => {
-                    io::copy(&mut io::repeat(0).take(bytes), &mut &buffered)?;
-                }
-                other => other?,
+            if !system::allocate(&buffered, bytes)? {
+                io::copy(&mut io::repeat(0).take(bytes), &mut &buffered)?;
             }
             let direct = match self.direct.load(Ordering::Relaxed) {
                 true => Some(self.open_direct(name)?),
@@ -298,17 +291,7 @@ impl Disk for OsDisk {
     }
 
     fn lock(&self) -> io::Result<Box<dyn Any + Send + Sync>> {
-        let file = self.directory.open(LOCK, OFlags::WRONLY | OFlags::CREATE, MODE)?;
-        let id = (Process::current(), self.directory.id()?);
-        let mut held = HELD.lock();
-        if held.contains(&id) {
-            return Err(io::ErrorKind::ResourceBusy.into());
-        }
-        rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)?;
-        self.directory.flock(FlockOperation::NonBlockingLockExclusive)?;
-        held.push(id);
-        // An unlock in a forked child would release the parent's lock.
-        Ok(Box::new(ProcessLocal::new(Lock { file, directory: Arc::clone(&self.directory), id })))
+        Ok(Box::new(Lock::take(&self.directory, MODE)?))
     }
 
     fn lacks_descriptors(&self) -> bool {
@@ -336,8 +319,8 @@ impl Disk for OsDisk {
     }
 
     fn choose_io(&self, choice: IoChoice) -> io::Result<IoPath> {
-        let kind = rustix::fs::fstatfs(self.open_with(".", OFlags::RDONLY)?)?.f_type;
-        let copying = COPY_ON_WRITE.iter().find(|(number, _)| *number == kind);
+        static SHARED_RINGS: ProcessShared<Rings> = ProcessShared::unused();
+        let copying = system::copy_on_write_name(&self.open_with(".", OFlags::RDONLY)?)?;
         self.copies_on_write.store(copying.is_some(), Ordering::Relaxed);
         let mut path = match choice {
             IoChoice::Buffered => IoPath { direct: false, why: "asked for".to_owned() },
@@ -350,9 +333,9 @@ impl Disk for OsDisk {
             },
         };
         self.direct.store(path.direct, Ordering::Relaxed);
-        let may_map = choice != IoChoice::Buffered && copying.is_none();
+        let may_map = choice != IoChoice::Buffered && copying.is_none() && !system::IS_PORTABLE;
         self.mapped.store(may_map, Ordering::Relaxed);
-        if let Some((_, name)) = copying {
+        if let Some(name) = copying {
             path.why = format!("{}; {name} copies on write, so no file is mapped", path.why);
         }
         let rings = match choice {
@@ -364,23 +347,18 @@ impl Disk for OsDisk {
             Some(Ok(_)) => "; io_uring for cold reads".to_owned(),
             Some(Err(error)) => format!("; no io_uring: {error}"),
         };
-        *self.rings.lock() = rings.and_then(Result::ok).map(Arc::new);
-        self.reserve.fill();
+        let rings = rings.and_then(Result::ok);
+        if self.saves_descriptors {
+            *self.rings.lock() = rings.map(|_| SHARED_RINGS.get());
+        } else {
+            *self.rings.lock() = rings.map(Arc::new);
+            self.reserve.fill();
+        }
         Ok(path)
     }
 
     fn random(&self) -> u64 {
-        let mut bytes = [0; 8];
-        let mut filled = 0;
-        while filled < bytes.len() {
-            let flags = rustix::rand::GetRandomFlags::empty();
-            match rustix::rand::getrandom(&mut bytes[filled..], flags) {
-                Ok(count) => filled += count,
-                Err(rustix::io::Errno::INTR) => {}
-                Err(error) => panic!("the kernel gives no random bytes: {error}"),
-            }
-        }
-        u64::from_le_bytes(bytes)
+        system::random()
     }
 
     fn elapsed(&self) -> Duration {
@@ -393,13 +371,6 @@ impl Disk for OsDisk {
 }
 
 impl OsFile {
-    fn advise(&self, range: Range<u64>, advice: Advice) {
-        if let Some(bytes) = NonZeroU64::new(range.end.saturating_sub(range.start)) {
-            // This is only a hint, so a failure costs speed but changes no result.
-            let _ = rustix::fs::fadvise(&self.buffered, range.start, Some(bytes), advice);
-        }
-    }
-
     /// Yields this thread's turn to other threads if the read may have to wait for the device.
     fn end_turn(&self, at: u64, bytes: usize) {
         let range = at..at + bytes as u64;
@@ -410,18 +381,17 @@ impl OsFile {
 impl File for OsFile {
     fn write_at(&self, parts: &[IoSlice<'_>], at: u64, promise: Promise) -> io::Result<()> {
         let _call = self.timer.begin();
-        let none = ReadWriteFlags::empty();
         if promise == Promise::Durable {
             self.cold.device.flushes();
         }
         match (promise, &self.direct) {
             (Promise::Handed, _) | (Promise::Nothing, None) => {
-                write_all(&self.buffered, parts, at, none)
+                write_all(&self.buffered, parts, at, false)
             }
-            (Promise::Nothing, Some(direct)) => write_all(direct, parts, at, none),
-            (Promise::Durable, Some(direct)) => write_all(direct, parts, at, ReadWriteFlags::DSYNC),
+            (Promise::Nothing, Some(direct)) => write_all(direct, parts, at, false),
+            (Promise::Durable, Some(direct)) => write_all(direct, parts, at, true),
             (Promise::Durable, None) => {
-                write_all(&self.buffered, parts, at, none)?;
+                write_all(&self.buffered, parts, at, false)?;
                 self.sync()
             }
         }
@@ -433,7 +403,7 @@ impl File for OsFile {
         if *has_failed {
             return Err(io::Error::other("an earlier sync of the file failed"));
         }
-        // fdatasync also makes the file's length durable; it skips only the timestamps.
+        // fdatasync also makes the file's length durable; it skips only the timestamps. On macOS this is `F_FULLFSYNC`.
         self.buffered.sync_data().inspect_err(|_| *has_failed = true)
     }
 
@@ -460,11 +430,11 @@ impl File for OsFile {
     }
 
     fn will_read(&self, range: Range<u64>) {
-        self.advise(range, Advice::WillNeed);
+        advise(&self.buffered, range, system::will_read);
     }
 
     fn forget(&self, range: Range<u64>) {
-        self.advise(range, Advice::DontNeed);
+        advise(&self.buffered, range, system::forget);
     }
 
     fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<()> {
@@ -491,9 +461,7 @@ impl File for OsFile {
     }
 
     fn read_cached(&self, into: &mut [u8], at: u64) -> bool {
-        let bytes = into.len();
-        let mut parts = [IoSliceMut::new(into)];
-        rustix::io::preadv2(&self.buffered, &mut parts, at, ReadWriteFlags::NOWAIT) == Ok(bytes)
+        system::read_cached(&self.buffered, into, at)
     }
 
     fn read_cold(&self, ranges: &[Range<u64>], into: &mut ReadBuffer) -> Option<Vec<usize>> {
@@ -501,8 +469,7 @@ impl File for OsFile {
     }
 
     fn punch(&self, range: Range<u64>) -> io::Result<()> {
-        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-        Ok(rustix::fs::fallocate(&self.buffered, flags, range.start, range.end - range.start)?)
+        system::punch(&self.buffered, range)
     }
 
     fn place(&self) -> Option<&Place> {
@@ -516,6 +483,17 @@ impl File for OsFile {
     fn truncate(&self, bytes: u64) -> io::Result<()> {
         let _call = self.timer.begin();
         self.buffered.set_len(bytes)
+    }
+}
+
+fn advise(
+    file: &fs::File,
+    range: Range<u64>,
+    hint: fn(&fs::File, u64, Option<NonZeroU64>) -> io::Result<()>,
+) {
+    if let Some(bytes) = NonZeroU64::new(range.end.saturating_sub(range.start)) {
+        // This is only a hint, so a failure costs speed but changes no result.
+        let _ = hint(file, range.start, Some(bytes));
     }
 }
 
@@ -539,23 +517,42 @@ fn write_all(
     file: &fs::File,
     parts: &[IoSlice<'_>],
     mut at: u64,
-    flags: ReadWriteFlags,
+    is_durable: bool,
 ) -> io::Result<()> {
     let mut parts: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
     let mut rest = parts.as_mut_slice();
     // Skip leading empty parts: a write of zero bytes would look like a full disk.
     IoSlice::advance_slices(&mut rest, 0);
     while !rest.is_empty() {
-        let batch = &rest[..rest.len().min(PARTS_MAX)];
-        match rustix::io::pwritev2(file, batch, at, flags) {
+        match system::write_at(file, rest, at, is_durable) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
             Ok(wrote) => {
                 at += wrote as u64;
                 IoSlice::advance_slices(&mut rest, wrote);
             }
-            Err(rustix::io::Errno::INTR) => {}
-            Err(error) => return Err(error.into()),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_disks_with_few_descriptors_share_their_rings() {
+        let home = tempfile::tempdir().unwrap();
+        let new = || OsDisk::new(home.path()).unwrap();
+        let rings = |disk: OsDisk| {
+            disk.choose_io(IoChoice::Auto).unwrap();
+            disk.rings.lock().clone()
+        };
+        let all = [new().with_few_descriptors(), new().with_few_descriptors(), new()].map(rings);
+        // There are none where the system forbids them.
+        if let [Some(one), Some(same), Some(other)] = all {
+            assert!(Arc::ptr_eq(&one, &same) && !Arc::ptr_eq(&one, &other));
+        }
+    }
 }

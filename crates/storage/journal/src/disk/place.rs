@@ -16,7 +16,11 @@ pub(super) struct Parent {
 impl Parent {
     pub(super) fn of(journal: &Directory) -> io::Result<Arc<Parent>> {
         let (directory, name) = journal.hold_parent()?;
-        Ok(Arc::new(Parent { directory, name }))
+        Ok(Parent::new(directory, name))
+    }
+
+    pub(super) fn new(directory: Directory, name: PathBuf) -> Arc<Parent> {
+        Arc::new(Parent { directory, name })
     }
 }
 

@@ -3,11 +3,11 @@
 
 use std::fs::File;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
 
 use rustix::io::Errno;
-use thetis_os::Process;
+use thetis_os::ProcessShared;
 use thetis_types::sync::Mutex;
 
 /// Number of reserved descriptors. A new file needs two. Its spare footer and a sync of the directory briefly need one
@@ -25,14 +25,8 @@ pub(super) struct Reserve {
 impl Reserve {
     /// The one that all stores of this process share. It lasts as long as any of them.
     pub(super) fn of_process() -> Arc<Reserve> {
-        static SHARED: std::sync::Mutex<Option<(Process, Weak<Reserve>)>> =
-            std::sync::Mutex::new(None);
-        // A forked child may have inherited either lock while it was held.
-        let Ok(mut shared) = SHARED.try_lock() else { return Arc::default() };
-        let own = shared.as_ref().filter(|(process, _)| process.check().is_ok());
-        let reserve = own.and_then(|(_, reserve)| reserve.upgrade()).unwrap_or_default();
-        *shared = Some((Process::current(), Arc::downgrade(&reserve)));
-        reserve
+        static SHARED: ProcessShared<Reserve> = ProcessShared::unused();
+        SHARED.get()
     }
 
     /// Opens a file, releasing reserved descriptors if the process has no others.

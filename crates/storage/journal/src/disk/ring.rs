@@ -4,15 +4,14 @@
 //! and fills a huge page in a quarter of the time. Measurements: `docs/design/journal-io.md#cold-reads`.
 #![expect(unsafe_code, reason = "the kernel writes to memory that it is given the address of")]
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 
 use io_uring::{IoUring, opcode, types};
-use rustix::fs::OFlags;
-use rustix::param::page_size;
+use rustix::io::Errno;
+use thetis_os::system::reopen_direct;
 use thetis_types::sync::Mutex;
 
 use super::ReadBuffer;
@@ -23,7 +22,7 @@ const RINGS_MAX: usize = 4;
 /// Maximum number of reads in flight on one ring.
 pub(super) const READS_MAX: usize = 64;
 
-/// The rings of a disk, made when they are needed.
+/// The rings of one or several disks, made when they are needed.
 #[derive(Default)]
 pub(super) struct Rings(Mutex<Idle>);
 
@@ -49,7 +48,7 @@ impl Rings {
     pub(super) fn tried_on(file: &File) -> io::Result<Rings> {
         let (reads, _) = plan(std::slice::from_ref(&(0..1)));
         let into = &mut ReadBuffer::default();
-        match read_all(&mut new_ring()?, &open_direct(file)?, &reads, 1, into)? {
+        match read_all(&mut new_ring()?, &reopen_direct(file)?, &reads, 1, into)? {
             true => Ok(Rings::default()),
             false => Err(io::Error::other("a read through a ring failed")),
         }
@@ -171,38 +170,9 @@ fn wait_for_all(
     Ok(is_whole)
 }
 
-/// Whether the page cache holds all of `range`. Unlike a trial read, this query triggers no I/O.
-///
-/// # Errors
-/// The kernel does not support the query (before Linux 6.5).
-pub(super) fn is_cached(file: &File, range: &Range<u64>) -> io::Result<bool> {
-    /// The number of the `cachestat` system call, which is the same on all 64-bit processors.
-    const CACHESTAT: libc::c_long = 451;
-    let (from, end) = (block_floor(range.start), block_ceil(range.end));
-    let asked = [from, end - from];
-    // Pages that are cached, dirty, being written, evicted, and evicted lately.
-    let mut pages = [0_u64; 5];
-    // SAFETY: `asked` and `pages` have the layout that the kernel expects, and outlive the call.
-    let outcome = unsafe {
-        libc::syscall(CACHESTAT, file.as_raw_fd(), asked.as_ptr(), pages.as_mut_ptr(), 0)
-    };
-    if outcome < 0 {
-        Err(io::Error::last_os_error())
-    } else {
-        Ok(pages[0] * page_size() as u64 >= end - from)
-    }
-}
-
 /// Whether the error is transient, so that the call should be retried.
 fn is_passing(error: &io::Error) -> bool {
-    matches!(error.raw_os_error(), Some(libc::EINTR | libc::EAGAIN | libc::EBUSY))
-}
-
-/// Reopens a file for direct reads. Uses its descriptor, not its name, because the file may have been renamed or removed.
-pub(super) fn open_direct(file: &File) -> io::Result<File> {
-    let flags = i32::try_from(OFlags::DIRECT.bits()).map_err(io::Error::other)?;
-    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-    OpenOptions::new().read(true).custom_flags(flags).open(path)
+    matches!(Errno::from_io_error(error), Some(Errno::INTR | Errno::AGAIN | Errno::BUSY))
 }
 
 #[cfg(test)]
@@ -234,7 +204,7 @@ mod tests {
         let ranges: Vec<_> =
             wanted.iter().map(|range| range.start as u64..range.end as u64).collect();
         let mut buffer = ReadBuffer::default();
-        let file = open_direct(file).unwrap();
+        let file = reopen_direct(file).unwrap();
         for at_once in [1, READS_MAX] {
             buffer.fill(0);
             let Some(places) = rings.read(&file, &ranges, at_once, &mut buffer) else {

@@ -9,7 +9,8 @@ use std::ffi::c_void;
 use std::ops::{Deref, DerefMut};
 use std::ptr::{NonNull, null_mut};
 
-use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap_anonymous, munmap};
+use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
+use thetis_os::system::{PageAdvice, advise_pages};
 
 /// Bytes of the memory, and its alignment.
 pub(crate) const HUGE_PAGE: usize = 2 << 20;
@@ -39,7 +40,7 @@ impl HugePage {
         if !cfg!(miri) {
             let start = page.0.as_ptr().cast();
             // SAFETY: the pages are whole and ours, and the advice changes no bytes. A failure only costs speed.
-            let _ = unsafe { madvise(start, HUGE_PAGE, Advice::LinuxHugepage) };
+            let _ = unsafe { advise_pages(start, HUGE_PAGE, PageAdvice::Huge) };
         }
         page
     }
@@ -84,7 +85,7 @@ impl Default for ReadBuffer {
         };
         let buffer = ReadBuffer { mapping };
         // SAFETY: the pages are whole and ours, and the advice changes no bytes. A failure only costs speed.
-        let _ = unsafe { madvise(buffer.start().cast(), HUGE_PAGE, Advice::LinuxHugepage) };
+        let _ = unsafe { advise_pages(buffer.start().cast(), HUGE_PAGE, PageAdvice::Huge) };
         buffer
     }
 }

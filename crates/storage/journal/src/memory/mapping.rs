@@ -13,12 +13,12 @@ use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::fs;
 use std::io;
 use std::ops::Range;
-use std::os::fd::AsRawFd as _;
 use std::ptr::NonNull;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use rustix::mm::{Advice, MapFlags, MsyncFlags, ProtFlags};
+use rustix::mm::{MapFlags, ProtFlags};
+use thetis_os::system::{self, PageAdvice, advise_pages};
 
 /// Alignment of a heap-backed mapping, the same as that of a page.
 const ALIGN: usize = 4096;
@@ -95,7 +95,7 @@ impl Mapping {
         while at < until && self.kind == Kind::File {
             let now = (until - at).min(POPULATE_STEP);
             // SAFETY: the range lies in the mapping; the advice changes no bytes.
-            unsafe { rustix::mm::madvise(self.place(at), now, Advice::LinuxPopulateWrite) }?;
+            unsafe { advise_pages(self.place(at), now, PageAdvice::Populate) }?;
             at += now;
         }
         Ok(())
@@ -107,9 +107,7 @@ impl Mapping {
         let from = self.gone.fetch_max(until, Ordering::Relaxed);
         if from < until && self.kind == Kind::File {
             // SAFETY: whole pages of a file, inside the mapping, as in `sync`.
-            let _ = unsafe {
-                rustix::mm::madvise(self.place(from), until - from, Advice::LinuxDontNeed)
-            };
+            let _ = unsafe { advise_pages(self.place(from), until - from, PageAdvice::Release) };
         }
     }
 
@@ -166,11 +164,8 @@ impl Mapping {
             return;
         }
         // SAFETY: as in `sync`: pages of a file, inside the mapping.
-        let _ =
-            unsafe { rustix::mm::madvise(self.place(from), until - from, Advice::LinuxDontNeed) };
-        let (at, bytes) = (from as i64, (until - from) as i64);
-        // SAFETY: a descriptor that is open while `file` is borrowed; touches no memory.
-        unsafe { libc::sync_file_range(file.as_raw_fd(), at, bytes, libc::SYNC_FILE_RANGE_WRITE) };
+        let _ = unsafe { advise_pages(self.place(from), until - from, PageAdvice::Release) };
+        system::begin_writeback(file, from as u64..until as u64);
     }
 
     /// Makes the pages that hold `range` durable.
@@ -192,12 +187,12 @@ impl Mapping {
         if from < whole {
             // SAFETY: inside the mapping of a file, whose pages keep their bytes in the page cache
             // and come back when they are touched.
-            unsafe { rustix::mm::madvise(self.place(from), whole - from, Advice::LinuxDontNeed) }?;
+            unsafe { advise_pages(self.place(from), whole - from, PageAdvice::Release) }?;
         }
         for at in (from..until).step_by(SYNC_STEP) {
             let now = (until - at).min(SYNC_STEP);
             // SAFETY: inside the mapping; syncing changes no bytes.
-            unsafe { rustix::mm::msync(self.place(at), now, MsyncFlags::SYNC) }?;
+            unsafe { advise_pages(self.place(at), now, PageAdvice::Sync) }?;
         }
         Ok(())
     }

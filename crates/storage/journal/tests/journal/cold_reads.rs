@@ -107,6 +107,7 @@ fn scattered_entries_are_read_from_a_device() {
 
 /// The kernel refuses as it does in most containers. It says so to this thread and those that it starts.
 #[test]
+#[cfg_attr(feature = "portable", ignore = "there is no io_uring to forbid")]
 fn where_io_uring_is_forbidden_reads_take_the_other_way() {
     let dir = tempfile::tempdir().unwrap();
     let journal = open(dir.path(), IoChoice::Auto);

@@ -15,7 +15,8 @@ use std::thread;
 use parking_lot::Mutex;
 use redb::StorageBackend;
 use redb::backends::FileBackend;
-use rustix::fs::{Advice, SeekFrom};
+use rustix::fs::SeekFrom;
+use thetis_os::system;
 use thetis_types::Fault;
 
 use super::tables::Owner;
@@ -65,7 +66,7 @@ pub(crate) fn settle(file: File) -> io::Result<()> {
     // Earlier releases left it open to others. Only its owner can change that, and others may still use it.
     let _ = file.set_permissions(Permissions::from_mode(PRIVATE));
     file.sync_data()?;
-    rustix::fs::fadvise(&file, 0, None, Advice::DontNeed)?;
+    system::forget(&file, 0, None)?;
     if file.metadata()?.len() < READ_AHEAD_BYTES_MIN {
         return Ok(());
     }
@@ -86,7 +87,7 @@ fn read_ahead(file: &File) -> io::Result<()> {
         at = rustix::fs::seek(file, SeekFrom::Hole(data))?;
         for piece in (data..at).step_by(PIECE_BYTES) {
             let bytes = NonZeroU64::new((PIECE_BYTES as u64).min(at - piece));
-            rustix::fs::fadvise(file, piece, bytes, Advice::WillNeed)?;
+            system::will_read(file, piece, bytes)?;
         }
     }
     Ok(())

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 use redb::backends::FileBackend;
 use redb::{Database, StorageBackend};
-use rustix::fs::Advice;
+use thetis_os::system;
 
 use crate::embedded::medium::{Overlay, Watched, settle};
 use crate::embedded::refuse_io;
@@ -141,8 +141,8 @@ impl CheckedFile {
         let offset = (index * BLOCK_BYTES) as u64;
         if index.is_multiple_of(PIECE_BLOCKS) {
             let piece = NonZeroU64::new((PIECE_BLOCKS * BLOCK_BYTES) as u64);
-            let _ = rustix::fs::fadvise(&self.file, offset, piece, Advice::DontNeed);
-            let _ = rustix::fs::fadvise(&self.file, offset, piece, Advice::WillNeed);
+            let _ = system::forget(&self.file, offset, piece);
+            let _ = system::will_read(&self.file, offset, piece);
         }
         if !self.state.lock().has_checksum(index) {
             return;

@@ -8,20 +8,21 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use thetis_meta::MetaStore;
+use thetis_os::{PerProcess, system};
 use thetis_types::sync::quiet::Mutex;
 
 use super::claim::ClaimRecord;
 use super::{Claim, OwnershipError, hash};
 
 /// The openings that exist in this process.
-static OPEN: Mutex<Vec<u64>> = Mutex::new(Vec::new());
+static OPEN: PerProcess<Mutex<Vec<u64>>> = PerProcess::new(|| Mutex::new(Vec::new()));
 
 pub(super) fn note_open(opening: u64) {
-    OPEN.lock().push(opening);
+    OPEN.get().lock().push(opening);
 }
 
 pub(super) fn note_closed(opening: u64) {
-    OPEN.lock().retain(|it| *it != opening);
+    OPEN.get().lock().retain(|it| *it != opening);
 }
 
 /// The process that uses a part.
@@ -64,7 +65,7 @@ impl Claimant {
         let holder = Holder {
             node: 0,
             directory: dir.metadata().map_or(0, |it| file_identity(&it)),
-            machine: machine().unwrap_or(0),
+            machine: system::process_namespace().map_or(0, |it| hash(it.as_bytes())),
             process: std::process::id(),
             path: dir
                 .canonicalize()
@@ -157,8 +158,8 @@ impl Claimant {
         let holder = claim.holder;
         let is_visible = holder.machine != 0 && holder.machine == self.holder.machine;
         let runs = || match holder.process == self.holder.process {
-            true => OPEN.lock().contains(&claim.stamp.opening),
-            false => is_running(holder.process),
+            true => OPEN.get().lock().contains(&claim.stamp.opening),
+            false => system::may_run(holder.process),
         };
         claim.is_held && holder.directory != self.holder.directory && (!is_visible || runs())
     }
@@ -169,17 +170,4 @@ impl Claimant {
 pub fn file_identity(found: &std::fs::Metadata) -> u64 {
     let born = found.created().ok().and_then(|it| it.duration_since(UNIX_EPOCH).ok());
     hash(format!("{} {}", found.ino(), born.unwrap_or_default().as_nanos()).as_bytes())
-}
-
-/// Equal for processes that can see each other's ids.
-fn machine() -> Option<u64> {
-    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    let namespace = std::fs::metadata("/proc/self/ns/pid").ok()?.ino();
-    Some(hash(format!("{} {namespace}", boot.trim()).as_bytes()))
-}
-
-/// A process that has ended has no program, even before its parent has waited for it.
-fn is_running(process: u32) -> bool {
-    let program = std::fs::read_link(format!("/proc/{process}/exe"));
-    !program.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
 }

@@ -1,4 +1,4 @@
-//! How much memory this process may use.
+//! How much memory this process may use on Linux.
 
 use std::path::Path;
 
