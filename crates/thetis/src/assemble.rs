@@ -19,6 +19,7 @@ use thetis_catalog::{Catalog, Defaults};
 use thetis_journal::{OpenError, OsDisk, ProcessResources, Recovery};
 use thetis_meta::{EMBEDDED_FILE, EmbeddedStore, MetaError, MetaStore, Refusal};
 use thetis_object::ObjectStore;
+use thetis_os::Directory;
 use thetis_stream::{Engines, Limits, Store};
 use thetis_types::clock::{Clock, Entropy};
 use thetis_wal::journal::JournalWal;
@@ -75,7 +76,7 @@ impl Opener<'_> {
     }
 }
 
-/// Loads no stream.
+/// Loads no stream. A server has no `resources`: its journal has threads and sizes of its own.
 pub(crate) fn assemble(
     dir: &Path,
     options: Options,
@@ -88,16 +89,19 @@ pub(crate) fn assemble(
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
     check_directory(dir, &options, opener)?;
     std::fs::create_dir_all(dir).map_err(directory)?;
-    let disk = Arc::new(OsDisk::new(dir.join(JOURNAL)).map_err(directory)?.with_shared_reserve());
+    let data = Directory::hold(dir).map_err(directory)?;
+    let disk = OsDisk::inside(&data, JOURNAL).map_err(directory)?;
+    let disk =
+        Arc::new(if resources.is_none() { disk.with_shared_reserve() } else { disk.with_few_descriptors() });
     let open = || JournalWal::open_sharing(disk.clone(), options.journal.clone(), resources);
-    let (opened, meta) = beside_meta(dir, &clock, || when_free(open, is_journal_held));
+    let (opened, meta) = beside_meta(&data, &clock, || when_free(open, is_journal_held));
     let (wal, recovery) = opened?;
     let wal = Arc::new(wal);
     wal.journal().keep_file_list();
     let meta = match meta {
         Some(Ok(meta)) => meta,
         // The store that had the journal has let go of it, and does so of the rest.
-        _ => when_free(|| EmbeddedStore::open(dir, clock.clone()), is_meta_in_use)?,
+        _ => when_free(|| EmbeddedStore::open_in(&data, clock.clone()), is_meta_in_use)?,
     };
     let mut meta: Arc<dyn MetaStore> = Arc::new(meta);
     let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
@@ -256,16 +260,16 @@ fn check_unused(objects: &dyn ObjectStore, dir: &Path) -> Result<(), Error> {
 /// What `open` gives, and metadata that was opened meanwhile: of very many streams, either takes long. A directory
 /// without metadata gets none before the journal is there.
 fn beside_meta<T>(
-    dir: &Path,
+    data: &Directory,
     clock: &Arc<dyn Clock>,
     open: impl FnOnce() -> T,
 ) -> (T, Option<Result<EmbeddedStore, MetaError>>) {
-    if !dir.join(EMBEDDED_FILE).exists() {
+    if !data.path().join(EMBEDDED_FILE).exists() {
         return (open(), None);
     }
     thread::scope(|scope| {
         let meta = thread::Builder::new().name("thetis-open".into());
-        let meta = meta.spawn_scoped(scope, || EmbeddedStore::open(dir, clock.clone()));
+        let meta = meta.spawn_scoped(scope, || EmbeddedStore::open_in(data, clock.clone()));
         let opened = open();
         // Without a thread, or where it failed, it is opened afterwards.
         (opened, meta.ok().and_then(|meta| meta.join().ok()))

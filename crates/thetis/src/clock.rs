@@ -3,6 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use thetis_os::{PerProcess, system};
 use thetis_types::clock::{Clock, Entropy};
 
 /// The system's clocks.
@@ -36,7 +37,9 @@ pub struct SystemEntropy;
 
 impl Entropy for SystemEntropy {
     fn next_u64(&self) -> u64 {
+        // A forked child inherits the keys of `RandomState`, and would repeat the numbers of its parent and its siblings.
+        static SALT: PerProcess<u64> = PerProcess::new(system::random);
         // Every RandomState differs from the last, and all derive from keys of the system.
-        RandomState::new().hash_one(0_u64)
+        RandomState::new().hash_one(SALT.get())
     }
 }

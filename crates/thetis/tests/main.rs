@@ -9,6 +9,7 @@ mod directory;
 mod footprint;
 mod given_up;
 mod idle_cost;
+mod killed;
 mod library;
 mod materialize;
 mod own_process;

@@ -8,10 +8,12 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis::{Error, FaultCode, Flush, Offset, Options, Saves, Stream, SystemClock, Thetis};
+use thetis::{
+    Error, FaultCode, Flush, Offset, Options, Saves, Stream, SystemClock, SystemEntropy, Thetis,
+};
 use thetis_object::local::LocalObjects;
 use thetis_object::{ObjectKey, ObjectStore as _};
-use thetis_types::clock::Clock;
+use thetis_types::clock::{Clock, Entropy as _};
 use thetis_types::testing::eventually;
 
 use crate::own_process::alone;
@@ -123,6 +125,63 @@ fn a_forked_child_is_refused_and_changes_nothing() {
             thetis.close().unwrap();
             assert_eq!(stored(&dir), b"ab");
         }
+    });
+}
+
+#[test]
+fn a_forked_child_opens_a_directory_of_its_own() {
+    alone("ownership::a_forked_child_opens_a_directory_of_its_own", |home| {
+        let write = |name: &str| fill(&open(home.join(name), Flush::Each).stream("s").unwrap(), 1);
+        write("parent");
+        // As if another thread were reading a large record of Kafka.
+        let large = || thetis_records::limits::Large::for_bytes(usize::MAX);
+        std::thread::scope(|scope| _ = scope.spawn(|| std::mem::forget(large())));
+        for name in ["a", "b"] {
+            in_child((), |()| {
+                drop(large());
+                write(name);
+            });
+            assert_eq!(stored(home.join(name)), [1; 30]);
+        }
+    });
+}
+
+/// They become the ids of stores and appends.
+#[test]
+fn forked_children_draw_different_numbers() {
+    alone("ownership::forked_children_draw_different_numbers", |home| {
+        // Any map gives its thread the keys that the children inherit.
+        let _map = std::collections::HashSet::<u8>::new();
+        let numbers = ["a", "b"].map(|name| {
+            let draw = || SystemEntropy.next_u64().to_le_bytes();
+            in_child((), |()| fs::write(home.join(name), draw()).unwrap());
+            fs::read(home.join(name)).unwrap()
+        });
+        assert_ne!(numbers[0], numbers[1]);
+    });
+}
+
+/// How many descriptors of this process lead to `target`.
+fn descriptors_of(target: &Path) -> usize {
+    let open = fs::read_dir("/proc/self/fd").unwrap().flatten();
+    open.filter(|it| fs::read_link(it.path()).is_ok_and(|it| it == target)).count()
+}
+
+#[test]
+fn a_data_directory_takes_one_descriptor_and_only_a_server_reserves_at_once() {
+    let test =
+        "ownership::a_data_directory_takes_one_descriptor_and_only_a_server_reserves_at_once";
+    alone(test, |home| {
+        let reserved = || descriptors_of("/dev/null".as_ref());
+        let before = reserved();
+        let thetis = open(home, Flush::Each);
+        assert_eq!((descriptors_of(&home.canonicalize().unwrap()), reserved()), (1, before));
+        fill(&thetis.stream("s").unwrap(), 1);
+        assert_eq!(reserved(), before + 16);
+        drop(thetis);
+        eventually("the reserve is released", || reserved() == before);
+        let _server = Thetis::open_unloaded(home, Options::default(), None).unwrap();
+        assert_eq!(reserved(), before + 16);
     });
 }
 
