@@ -92,6 +92,20 @@ jobs:
             cargo clippy --no-default-features --features "$features" -- -D warnings
           done
 
+  macos:
+    name: the library compiles for macOS
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    env:
+      RUSTFLAGS: -D warnings
+    steps:
+      - uses: actions/checkout@v4
+      - uses: ./.github/actions/setup
+        with:
+          cache: macos
+      - run: rustup target add aarch64-apple-darwin
+      - run: cargo check -p thetis --no-default-features --target aarch64-apple-darwin
+
   fuzz:
     runs-on: ubuntu-24.04
     timeout-minutes: 180

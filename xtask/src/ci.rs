@@ -135,6 +135,18 @@ impl Run<'_> {
                 });
             }
         });
+        // Last, because its build replaces the library's examples, which other tests run.
+        if self.has(Stage::Nightly) {
+            self.report.step("portable", || self.portable());
+        }
+    }
+
+    /// Runs the tests of the library and its storage without the calls that only Linux has.
+    fn portable(&self) -> Result<()> {
+        let binaries = compile::test_binaries(self.repository, compile::portable(self.repository))?;
+        let tests = runner::list(&binaries)?;
+        let unmarked: Vec<&Test<'_>> = tests.iter().filter(|test| test.needs.is_empty()).collect();
+        runner::run(&unmarked, None, &self.report)
     }
 
     /// Builds the tests, if a stage has any.

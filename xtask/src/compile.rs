@@ -51,6 +51,17 @@ pub(crate) fn cargo_test(repository: &Path, excluded: &[&str]) -> Command {
     cargo
 }
 
+/// `cargo test` of the library and its storage, with the portable system calls. The server is not built that way, because it
+/// would take the place of the real one.
+pub(crate) fn portable(repository: &Path) -> Command {
+    let mut cargo = wrapped_cargo(repository);
+    cargo.args(["test", "--features=thetis-journal/portable"]);
+    for package in ["thetis", "thetis-journal", "thetis-meta", "thetis-os"] {
+        cargo.args(["--package", package]);
+    }
+    cargo
+}
+
 /// `cargo test` of some packages alone; `None` if a name is not that of a library in the workspace.
 pub(crate) fn cargo_test_of(repository: &Path, names: &[&str]) -> Result<Option<Command>> {
     let metadata = tidy::metadata(repository)?;
