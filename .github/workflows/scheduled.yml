@@ -105,6 +105,11 @@ jobs:
           cache: macos
       - run: rustup target add aarch64-apple-darwin
       - run: cargo check -p thetis --no-default-features --target aarch64-apple-darwin
+      # The C code of zstd and ring needs a compiler for macOS. These settings replace their build scripts, by their key `links`.
+      - run: >-
+          cargo check -p thetis --target aarch64-apple-darwin
+          --config 'target.aarch64-apple-darwin.zstd.rustc-link-lib=[]'
+          --config 'target.aarch64-apple-darwin.ring_core_0_17_14_.rustc-link-lib=[]'
 
   fuzz:
     runs-on: ubuntu-24.04
