@@ -364,11 +364,12 @@ fn state(front: &Front, topic: &str) -> Result<Reply, Error> {
     Ok(Reply::bare(state.to_string()))
 }
 
-/// The nodes as the members of a Raft group, all in step. The index is the number of commits of this node's topics.
+/// The nodes as the members of a Raft group, all in step. The index is one more than the commits of this node's topics: Walrus's
+/// scripts wait for an index above 0.
 fn metrics(front: &Front) -> Reply {
     let topics = front.catalog.list();
     let streams = || topics.iter().flat_map(|topic| topic.here());
-    let commits: u64 = streams().map(|stream| stream.head().version.0).sum();
+    let index = 1 + streams().map(|stream| stream.head().version.0).sum::<u64>();
     let term = streams().map(|stream| stream.epoch().0).max().unwrap_or(0);
     let me = front.settings.node_id;
     let view = front.catalog.view();
@@ -380,7 +381,7 @@ fn metrics(front: &Front) -> Reply {
     nodes.entry(me).or_insert_with(|| front.settings.address.clone());
     let first = nodes.keys().next().copied().unwrap_or(me);
     let leader = json!({ "term": term, "node_id": first });
-    let applied = json!({ "leader_id": leader, "index": commits });
+    let applied = json!({ "leader_id": leader, "index": index });
     let of_each = |value: &Value| -> Value {
         nodes.keys().map(|id| (id.to_string(), value.clone())).collect::<Map<_, _>>().into()
     };
@@ -390,7 +391,7 @@ fn metrics(front: &Front) -> Reply {
         "id": me,
         "current_term": term,
         "vote": { "leader_id": leader, "committed": true },
-        "last_log_index": commits,
+        "last_log_index": index,
         "last_applied": applied,
         "snapshot": null,
         "purged": null,
