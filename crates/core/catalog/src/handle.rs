@@ -181,6 +181,15 @@ impl<'a> AdmittedAppend<'a> {
         self.stream.append(self.append)
     }
 
+    /// The same for a thread that shares the stream with async tasks: it waits outside the stream's lock.
+    ///
+    /// # Errors
+    /// As [`Stream::append`].
+    #[inline]
+    pub fn place_beside_tasks(self) -> Result<Appending, AppendError> {
+        self.append.place_beside_tasks(self.stream)
+    }
+
     /// The same for async tasks; `None` means to try again after the pause of `backoff`.
     ///
     /// # Errors

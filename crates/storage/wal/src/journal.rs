@@ -292,6 +292,14 @@ impl Log for JournalLog {
         self.log.try_append(entries, level, backoff).map_err(append_error)
     }
 
+    fn await_room(&self, bytes: u64) -> Result<(), AppendError> {
+        self.log.await_room(bytes).map_err(append_error)
+    }
+
+    fn durable_end(&self) -> Option<Offset> {
+        self.log.durable_end()
+    }
+
     fn wait(&self, at: Position, level: Durability) -> Result<(), FlushError> {
         self.log.journal().wait(at, level.max(self.medium.level_min)).map_err(flush_error)
     }

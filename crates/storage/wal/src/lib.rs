@@ -302,6 +302,20 @@ pub trait Log: Send + Sync {
         self.append(entries).map(Some)
     }
 
+    /// Blocks until an entry of `bytes` may fit. An engine whose [`Log::try_append`] can return `None` MUST implement it.
+    ///
+    /// # Errors
+    /// As [`Log::append`].
+    fn await_room(&self, bytes: u64) -> Result<(), AppendError> {
+        let _ = bytes;
+        Ok(())
+    }
+
+    /// The offset below which the log's entries are safe at `disk`, if the engine knows it. MUST NOT flush.
+    fn durable_end(&self) -> Option<Offset> {
+        None
+    }
+
     /// Blocks until everything up to `at` is safe at `level`. The calling thread may perform the
     /// flush itself, also on behalf of other waiters.
     ///

@@ -45,6 +45,27 @@ impl Append {
     }
 }
 
+impl Append {
+    /// [`Stream::append`] for a thread that shares `stream` with async tasks. While it waits for room, it does not hold the
+    /// stream's lock, so another append may overtake it.
+    ///
+    /// # Errors
+    /// As [`Stream::append`].
+    pub fn place_beside_tasks(&self, stream: &Stream) -> Result<Appending, AppendError> {
+        let place = || loop {
+            if let Some(placed) =
+                stream.append_uncounted(self, Some(&mut AppendBackoff::of_thread()))?
+            {
+                return Ok(placed);
+            }
+            let log = stream.lane.open.lock().log.clone();
+            let room = log.await_room(self.entry.payload.len() as u64);
+            room.map_err(|source| AppendError::Wal { stream: stream.lane.id, source })?;
+        };
+        place().inspect_err(|error| stream.note_refusal(error))
+    }
+}
+
 impl Stream {
     /// Appends an entry. On return the entry has its offsets, but the caller must wait for the
     /// [`Appending`] to know that it is committed. Appends to one stream commit in the order of
@@ -54,8 +75,10 @@ impl Stream {
     /// # Errors
     /// Refused by the stream or by the WAL: certainly not committed.
     pub fn append(&self, append: &Append) -> Result<Appending, AppendError> {
-        let appending = self.append_uncounted(append);
-        appending.inspect_err(|error| self.note_refusal(error))
+        let placed = self.append_uncounted(append, None);
+        Ok(placed
+            .inspect_err(|error| self.note_refusal(error))?
+            .expect("it has waited for its place"))
     }
 
     /// Checks that the stream's disks have room for records.
@@ -75,19 +98,21 @@ impl Stream {
         log.check_space(Priority::Records, bytes).is_ok()
     }
 
-    fn append_uncounted(&self, append: &Append) -> Result<Appending, AppendError> {
+    fn append_uncounted(
+        &self,
+        append: &Append,
+        mut backoff: Option<&mut AppendBackoff>,
+    ) -> Result<Option<Appending>, AppendError> {
         let lane = &self.lane;
         // Throttle before taking the lock, so that a slow engine does not block readers.
         let pace = lane.shared.engines.keep_pace(self.profile().home(), self.durability());
         pace.map_err(|source| AppendError::Wal { stream: lane.id, source })?;
-        let placed = self.place(append, None);
-        let placed = match placed {
+        match self.place(append, backoff.as_deref_mut()) {
             Err(AppendError::Refused { why: Refusal::Paused, .. }) if self.pause_ends() => {
-                self.place(append, None)
+                self.place(append, backoff)
             }
             placed => placed,
-        };
-        Ok(placed?.expect("it has waited for its place"))
+        }
     }
 
     /// Assigns offsets to an entry and passes it to the WAL. If `backoff` is given, returns `None`
@@ -112,7 +137,7 @@ impl Stream {
         let placement = match state.place(&append.entry, append.expected, append.session, now) {
             Ok(placement) => placement,
             Err(Refused { why, after }) => {
-                if let Some(backoff) = backoff {
+                if let Some(backoff) = backoff.filter(|it| !it.is_blocking) {
                     backoff.has_met_move |= state.presence != Presence::Here;
                     return backoff.refused(why, after.map(|_| state.accepted.end)).map_err(refuse);
                 }

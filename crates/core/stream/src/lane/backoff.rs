@@ -19,9 +19,17 @@ pub struct AppendBackoff {
     pub(super) paused_since: Option<Duration>,
     /// The append is waiting for a move, which takes longer than other operations.
     pub(super) has_met_move: bool,
+    /// The caller is a thread, which waits for a refusal itself.
+    pub(super) is_blocking: bool,
 }
 
 impl AppendBackoff {
+    /// For one try of a thread that has kept pace with the device.
+    pub(super) fn of_thread() -> AppendBackoff {
+        let medium = thetis_wal::Backoff::paced();
+        AppendBackoff { medium, is_blocking: true, ..AppendBackoff::default() }
+    }
+
     /// How long to wait before the next try.
     #[must_use]
     pub fn pause(&self) -> Duration {

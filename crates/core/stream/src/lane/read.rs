@@ -4,7 +4,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use thetis_types::{AttemptId, Epoch, Home, Offset, OffsetRange, ShardId, StoredEntry, StreamId};
+use thetis_types::{
+    AttemptId, Durability, Epoch, Home, Offset, OffsetRange, ShardId, StoredEntry, StreamId,
+};
 use thetis_wal::reference::Reference;
 use thetis_wal::{EntryHeader, EntrySummary, Log};
 
@@ -196,6 +198,18 @@ impl Stream {
         let View { end, open, is_end_unknown, .. } = self.view();
         !is_end_unknown
             && (from >= end || (open.held.range.contains(from) && open.log.is_in_memory(from)))
+    }
+
+    /// An offset below which all records are safe at `disk`. Flushes nothing.
+    #[must_use]
+    pub fn durable_end(&self) -> Offset {
+        let open = self.lane.open.lock();
+        let (log, at, end) = (open.log.clone(), open.state.last_settled(), open.state.head.end);
+        drop(open);
+        if log.reached(at, Durability::Disk) {
+            return end;
+        }
+        log.durable_end().unwrap_or_default().max(self.trim_offset()).min(end)
     }
 
     /// Whether [`Stream::read`] at `from` may wait for the object store, also through another shard.

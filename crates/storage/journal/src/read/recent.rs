@@ -28,6 +28,25 @@ impl Log {
         file.chunk(mem(row.at / CHUNK as u64)).is_some_and(|chunk| !chunk.is_mapped())
     }
 
+    /// The offset below which the stream's entries survive a loss of power. `None` if the journal has none. Flushes nothing.
+    #[must_use]
+    pub fn durable_end(&self) -> Option<Offset> {
+        let durable = self.journal.shared.marks.durable();
+        let index = self.stream.index.lock();
+        let mut end = index.head()?.end;
+        // A file gets its footer only when it is durable.
+        for Run { file, rows, .. } in index.runs.iter().rev() {
+            let Rows::Memory(rows) = rows else { break };
+            let count =
+                rows.partition_point(|it| file.header.base + Part::Whole.end(it) <= durable);
+            end = rows.get(count).map_or(end, |first| first.base);
+            if count > 0 {
+                break;
+            }
+        }
+        Some(end)
+    }
+
     /// The result of [`Log::read`], if that is a few entries which the write buffer can share without a copy. Never
     /// waits for the index or a device. After `None`, call `read`, which also reports errors.
     #[must_use]

@@ -305,6 +305,32 @@ impl Log {
         self.copy(entries, bytes, Some(backoff), level == Durability::Disk)
     }
 
+    /// Blocks until an entry of `bytes` may fit, after [`Log::try_append`] has found no room. Reserves nothing.
+    ///
+    /// # Errors
+    /// As [`Log::append`].
+    pub fn await_room(&self, bytes: u64) -> Result<(), AppendError> {
+        let shared = &*self.journal.shared;
+        drop(self.stream.index.lock());
+        let mut writer = shared.writer.lock();
+        if writer.backlog() > shared.options.tail_cache_bytes {
+            let end = Position(writer.end);
+            drop(writer);
+            return self.await_backlog(end);
+        }
+        let marks = writer.room_for_marks().max(TRIM_BYTES_MAX);
+        shared.reserve(&mut writer, frames_bytes_max([bytes].into_iter()) + marks)?;
+        shared.appended(writer, false);
+        Ok(())
+    }
+
+    fn await_backlog(&self, end: Position) -> Result<(), AppendError> {
+        self.journal.wait(end, Durability::Os).map_err(|error| match error {
+            FlushError::Poisoned { reason } => AppendError::Poisoned { reason },
+            FlushError::Closed => AppendError::Closed,
+        })
+    }
+
     /// Copies the entries into the write buffer. With `backoff` it does not wait for room there, and returns `None`
     /// instead.
     fn copy(
@@ -353,10 +379,7 @@ impl Log {
                     backoff.wait_longer();
                     return Ok(None);
                 }
-                self.journal.wait(end, Durability::Os).map_err(|error| match error {
-                    FlushError::Poisoned { reason } => AppendError::Poisoned { reason },
-                    FlushError::Closed => AppendError::Closed,
-                })?;
+                self.await_backlog(end)?;
                 continue;
             }
             let marks =

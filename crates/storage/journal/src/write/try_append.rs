@@ -19,6 +19,12 @@ pub struct Backoff {
 }
 
 impl Backoff {
+    /// For an append that has just called [`crate::Journal::keep_pace`], and is not throttled again.
+    #[must_use]
+    pub fn paced() -> Backoff {
+        Backoff { had_turn: true, ..Backoff::default() }
+    }
+
     /// How long to wait before the next try.
     #[must_use]
     pub fn pause(&self) -> Duration {
