@@ -3,7 +3,7 @@
 //! Partition 3 of `orders` has the name `orders-partition-3`, by which Pulsar clients address it. So no topic may have that
 //! name while the partition exists, and the partition is not created while such a topic exists.
 //!
-//! Both exist if an earlier release created them, or two nodes at the same moment. Then the name means the topic.
+//! Both exist if an earlier release or the Walrus API created them, or two nodes at the same moment. Then the name means the topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -47,6 +47,8 @@ pub struct Registry {
     profiles_due: Mutex<BTreeSet<String>>,
     /// Partitions of all topics beyond which no more are made, if that is limited.
     partitions_total_max: OnceLock<usize>,
+    /// Set by [`Registry::allow_partition_names`].
+    allows_partition_names: OnceLock<()>,
 }
 
 impl Registry {
@@ -67,6 +69,7 @@ impl Registry {
             changed: Arc::default(),
             profiles_due: Mutex::default(),
             partitions_total_max: OnceLock::new(),
+            allows_partition_names: OnceLock::new(),
         };
         registry.refresh_defaults()?;
         registry.read_kept()?;

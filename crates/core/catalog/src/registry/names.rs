@@ -60,9 +60,17 @@ impl Registry {
         Ok(found.map(|topic| Named { topic, partition: Some(index) }))
     }
 
+    /// Lets new topics have the names of partitions, for a program that knows no partitions. Such a name means the topic.
+    pub fn allow_partition_names(&self) {
+        self.allows_partition_names.get_or_init(|| ());
+    }
+
     /// Refuses a new topic that has the name of a partition, or whose partitions have the name of a topic. It asks metadata:
     /// not all topics may be known here.
     pub(crate) fn check_no_clash(&self, spec: &TopicSpec) -> Result<(), CatalogError> {
+        if self.allows_partition_names.get().is_some() {
+            return Ok(());
+        }
         if let Some((topic, index)) = split_partition_name(&spec.name) {
             let key = topic_key(topic);
             if let Some(stored) = self.environment().meta.get(&key)? {
