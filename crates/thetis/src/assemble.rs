@@ -59,7 +59,7 @@ pub(crate) struct Assembled {
 }
 
 /// What opens a directory.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Opener<'a> {
     /// A program or a node, with the name of a restore, which may be empty.
     Owner(&'a str),

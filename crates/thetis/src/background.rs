@@ -1,5 +1,6 @@
 //! Retention and reclaiming in the background, by the same jobs as in a server.
 
+use std::fmt;
 use std::time::Duration;
 
 use thetis_os::ProcessLocal;
@@ -16,6 +17,12 @@ const INTERVAL_MIN: Duration = Duration::from_millis(100);
 pub struct Maintenance {
     thetis: Thetis,
     jobs: ProcessLocal<Jobs>,
+}
+
+impl fmt::Debug for Maintenance {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Maintenance").finish_non_exhaustive()
+    }
 }
 
 impl Thetis {
@@ -39,11 +46,31 @@ impl Thetis {
     #[must_use]
     pub fn faults(&self) -> Vec<Fault> {
         match self.store.jobs.owned() {
-            Ok(jobs) => [self.catalog().faults(), jobs.faults()].concat(),
+            Ok(jobs) => {
+                let own = self.store.reclaimer.fault(jobs).into_iter().chain(self.copy_fault());
+                [self.catalog().faults(), jobs.faults(), own.collect()].concat()
+            }
             Err(forked) => {
                 vec![Fault::new(FaultCode::StorageStopped, "journal", forked.to_string())]
             }
         }
+    }
+
+    /// Reports what should have reached the object store by now. A server has jobs for this.
+    fn copy_fault(&self) -> Option<Fault> {
+        let store = self.catalog().store();
+        store.engines().objects.as_ref()?;
+        let delay = store.upload_delay();
+        let late = (delay > store.limits().materializing.publish_timeout).then(|| {
+            format!(
+                "records have waited {} s for their copy; the log has the cause",
+                delay.as_secs()
+            )
+        });
+        let backup =
+            || Some(format!("the metadata is not backed up: {}", store.meta().backup_failure()?));
+        let what = late.or_else(|| store.unresumed_uploads()).or_else(backup)?;
+        Some(Fault::new(FaultCode::BucketUnavailable, "copies to objects", what).aged(delay))
     }
 
     /// For the server, which also applies the default retention. Returns the jobs that free local space.

@@ -23,9 +23,10 @@
 //! |---|---|
 //! | continue where you stopped, across restarts | a named [`Reader`]: `orders.reader("billing")?.read_next()?` |
 //! | save a position only when your work is done | [`Stream::manual_reader`], [`Reader::commit`] |
-//! | make records durable that were acknowledged at `os` or `memory` | [`Stream::flush`] |
+//! | make records durable that were acknowledged at `os` or `memory` | [`Stream::flush`]; [`Stream::durable_end`] only asks |
 //! | wait for new records | [`Stream::follow`] |
-//! | write from async code | [`Stream::append_async`], [`Stream::follow_async`]; any runtime will do |
+//! | write and read from async code | [`Stream::append_async`], [`Stream::follow_async`], [`Stream::reader_async`]; any runtime will do |
+//! | keep records in a bucket | [`Objects::open`] |
 //! | keep many appends in progress | [`Stream::start_append`] |
 //! | replace the Walrus engine | [`walrus`], which has its API |
 //!
@@ -59,6 +60,7 @@
 //!
 //! - `s3`, `gcs` and `azure` open addresses such as `s3://bucket/prefix`, `gs://bucket/prefix` and
 //!   `az://container/prefix` as object stores.
+//! - `futures` makes [`FollowAsync`] and [`ReaderAsync`] a `futures::Stream`.
 //! - `convert` reads what Kafka and Pulsar clients have written, with all their codecs. Without it, their topics are
 //!   [`Error::NotPlain`], and a batch that a Kafka producer has added to a stream of the library is [`Error::Foreign`].
 //!
@@ -73,15 +75,19 @@
 //!
 //! This crate has the library's interface and assembles the storage crates, which contain all rules of
 //! storage.
+#![warn(missing_debug_implementations)]
 
 mod append;
 mod assemble;
 mod background;
 mod blocking;
 mod clock;
+pub mod details;
 mod directory_id;
 mod error;
+mod flush_async;
 mod keyed;
+pub mod objects;
 mod open;
 mod open_store;
 mod process;
@@ -99,6 +105,8 @@ pub use append::Appending;
 #[doc(hidden)]
 pub use assemble::{Opener, check_complete};
 pub use background::Maintenance;
+pub use bytes::Bytes;
+#[doc(hidden)]
 pub use clock::{SystemClock, SystemEntropy};
 #[doc(hidden)]
 pub use directory_id::{check_own_parts, note_directory};
@@ -107,21 +115,23 @@ pub use keyed::keyed_dir;
 pub use open::{Flush, Objects, Opened, Options, Thetis};
 pub use process::{memory_budget, set_memory_budget};
 pub use readers::{
-    READER_BATCH_RECORDS_MAX, READER_NAME_BYTES_MAX, READERS_MAX, Reader, ReaderInfo, Saves,
+    READER_BATCH_RECORDS_MAX, READER_NAME_BYTES_MAX, READERS_MAX, Reader, ReaderAsync, ReaderInfo,
+    Saves,
 };
 pub use reading::{Follow, FollowAsync, Records};
 pub use records::Record;
 pub use recover::{
-    PerhapsLost, RECOVERED_CLUSTER_FILE, RecoverError, Recovered, RecoveredPartition,
-    RecoveredTopic, RecoveryPlan, check_vacant, recover,
+    PerhapsLost, RecoverError, Recovered, RecoveredPartition, RecoveredTopic, RecoveryPlan, recover,
 };
+#[doc(hidden)]
+pub use recover::{RECOVERED_CLUSTER_FILE, check_vacant};
 pub use stream::{Retention, Stream};
 pub use thetis_journal::{IoChoice, Options as JournalOptions, Recovery};
 pub use thetis_stream::{Fate, Materializing, OpenReport, Session};
 pub use thetis_types::jobs::JobReport;
 pub use thetis_types::{
     AttemptId, Durability, Epoch, ErrorKind, Fault, FaultCode, HeadVersion, Offset, OffsetRange,
-    Outcome, Receipt, Severity,
+    Outcome, Receipt, Severity, StreamId,
 };
 pub use thetis_wal::Reclaimed;
 

@@ -49,7 +49,7 @@ pub enum Flush {
 /// An object store for the profiles that need one.
 #[derive(Clone)]
 pub struct Objects {
-    /// The store, for example from [`thetis_object::open`]. Nothing else may write under its prefix.
+    /// The store, for example from [`Objects::open`]. Nothing else may write under its prefix.
     pub store: Arc<dyn ObjectStore>,
     /// How objects are written and read.
     pub options: thetis_wal::object::Options,
@@ -58,11 +58,11 @@ pub struct Objects {
 }
 
 /// How a directory is opened.
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Options {
     /// Durability of streams that do not set their own; `disk` by default.
     pub durability: Durability,
-    /// Defaults of topic settings, with keys as in `thetis_catalog::config`.
+    /// Defaults of topic settings, by their names in the manual, such as `thetis.profile`.
     pub topic_defaults: BTreeMap<String, String>,
     /// Settings of the journal. Sizes that are left at their defaults start small, and stay within the
     /// [`memory_budget`](crate::memory_budget).
@@ -153,6 +153,7 @@ impl Thetis {
     ///
     /// # Errors
     /// As [`Thetis::open`].
+    #[doc(hidden)]
     pub fn open_unloaded(
         dir: impl AsRef<Path>,
         options: Options,
@@ -176,6 +177,7 @@ impl Thetis {
         let assembled = assemble(dir.as_ref(), options, None, Opener::Owner(name), resources)?;
         let (thetis, recovery) = Thetis::of(assembled)?;
         let streams = thetis.catalog.load()?;
+        thetis.store.has_leftovers.store(recovery.files > 0, Ordering::Relaxed);
         thetis.store.closes_on_drop.store(true, Ordering::Relaxed);
         Ok((thetis, Opened { recovery, streams }))
     }
@@ -360,12 +362,14 @@ impl Thetis {
     }
 
     /// The topics, for protocol servers.
+    #[doc(hidden)]
     #[must_use]
     pub fn catalog(&self) -> &Arc<Catalog> {
         &self.catalog
     }
 
     /// The journal, for its statistics.
+    #[doc(hidden)]
     #[must_use]
     pub fn journal(&self) -> &Journal {
         self.wal.journal()

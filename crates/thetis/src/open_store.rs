@@ -1,7 +1,7 @@
 //! What all handles of a directory share, and how the directory is closed: by a call, or when the last handle is dropped.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use thetis_catalog::Catalog;
 use thetis_os::{Forked, ProcessLocal};
@@ -26,8 +26,8 @@ pub(crate) struct OpenStore {
     pub(crate) appends: BlockingQueue,
     /// The memory of that queue from which async appends are refused. Their callers may have given up long ago.
     pub(crate) queued_bytes_max: u64,
-    /// Whether the program has made an async call.
-    pub(crate) is_async: AtomicBool,
+    /// An earlier process may have been killed before it freed what it had deleted. The first append sees to that.
+    pub(crate) has_leftovers: AtomicBool,
     /// False in a server, which decides itself how it ends.
     pub(crate) closes_on_drop: AtomicBool,
 }
@@ -46,7 +46,7 @@ impl OpenStore {
             saver: IntervalSaver::default(),
             appends: BlockingQueue::default(),
             queued_bytes_max,
-            is_async: AtomicBool::new(false),
+            has_leftovers: AtomicBool::new(false),
             closes_on_drop: AtomicBool::new(false),
         })
     }
@@ -63,6 +63,13 @@ impl OpenStore {
         if self.reclaimer.start(&self.jobs) {
             self.reclaimer.free_files();
         }
+    }
+
+    /// Does not block.
+    #[cold]
+    pub(crate) fn free_leftovers(&self) {
+        self.has_leftovers.store(false, Ordering::Relaxed);
+        self.reclaimer.wake(&self.jobs);
     }
 
     pub(crate) fn flush(&self) -> Result<(), Error> {

@@ -4,27 +4,35 @@
 //! records, `set` knows what all readers of a stream have read. A reader prevents trimming only with
 //! [`Stream::trim_when_read`].
 
+mod asynchronous;
 mod cursor;
+mod in_hand;
 pub(crate) mod record;
 mod saver;
 mod set;
 
 use std::fmt;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Wake, Waker};
+use std::thread::{self, Thread};
 use std::time::Duration;
 
 use thetis_cursor::bookmark::Bookmarks;
-use thetis_stream::{Lifecycle, Store};
+use thetis_stream::{Listener, Store};
 use thetis_types::Offset;
 
+pub use asynchronous::ReaderAsync;
 pub use cursor::READER_BATCH_RECORDS_MAX;
 pub(crate) use cursor::TRIM_AFTER_BYTES;
-use cursor::{Cursor, ReaderHandleId, Taken, Want};
+use cursor::{Cursor, Taken, Want};
+use in_hand::ReaderHandleId;
 pub(crate) use saver::IntervalSaver;
 pub use set::{READER_NAME_BYTES_MAX, READERS_MAX};
 pub(crate) use set::{ReaderSet, Registry};
 
 use crate::error::Error;
+use crate::reading::final_end;
 use crate::records::Record;
 use crate::stream::Stream;
 
@@ -36,8 +44,13 @@ pub enum Saves {
     #[default]
     Each,
     /// From time to time, and only for records of earlier reads: at least once. After a crash some records are
-    /// returned again, none is skipped. Records count as finished when the [`Reader`] that returned them reads again, even
-    /// at the end of the stream, or is dropped without a panic. So give each worker a clone of its own.
+    /// returned again, none is skipped. Records count as finished when the thread that got them reads again, even at the end
+    /// of the stream: through the same [`Reader`], or through another one of that name after the first was dropped without a panic.
+    ///
+    /// - A thread that reads no more holds the saved position back until [`Reader::commit`], [`Reader::save`] or
+    ///   [`Thetis::close`](crate::Thetis::close). If the thread has ended, its records also count as finished once 100 000 further
+    ///   records were read, or 64 further threads have ended with records in hand.
+    /// - If records are processed by other threads or tasks than the one that reads them, use [`Stream::manual_reader`].
     Every {
         /// The most records that are returned again, or all from the oldest unfinished batch on if those are more. Zero
         /// counts as one.
@@ -132,15 +145,13 @@ impl Reader {
         let (stream, store) = (&self.stream.inner, self.stream.store.catalog.store());
         let deadline = store.clock().monotonic().saturating_add(timeout);
         loop {
-            // Both before the read, so that no record falls between them.
-            let has_ended = stream.lifecycle() != Lifecycle::Active || store.is_closed();
-            let end = stream.visible_end();
+            // All before the read, so that no change falls between it and the wait.
+            let changes = [stream.listen(), self.cursor.moved.listen()];
+            let has_ended = final_end(stream).is_some() || store.is_closed();
             let left = deadline.saturating_sub(store.clock().monotonic());
             match self.read_next()? {
-                None if has_ended && (end >= stream.committed_end() || store.is_closed()) => {
-                    return Err(Error::Ended);
-                }
-                None if !left.is_zero() => _ = stream.block_beyond(end, Some(left)),
+                None if has_ended => return Err(Error::Ended),
+                None if !left.is_zero() => await_any(changes, left),
                 next => return Ok(next),
             }
         }
@@ -244,6 +255,23 @@ impl Reader {
             let _ = self.set.trim_passed(&self.stream.store.catalog, &self.stream.topic);
         }
         Ok(records)
+    }
+}
+
+struct UnparkThread(Thread);
+
+impl Wake for UnparkThread {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}
+
+/// Blocks until one of `listeners` fires, at most for `timeout`. May return earlier.
+fn await_any(mut listeners: [Listener; 2], timeout: Duration) {
+    let waker = Waker::from(Arc::new(UnparkThread(thread::current())));
+    let mut context = Context::from_waker(&waker);
+    if listeners.iter_mut().all(|it| Pin::new(it).poll(&mut context).is_pending()) {
+        thread::park_timeout(timeout);
     }
 }
 

@@ -1,11 +1,13 @@
 //! Reads a stream from an offset: to its end, or following its tail. Named readers are in `readers`.
 
 use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use thetis_catalog::Format;
-use thetis_stream::Read;
-use thetis_types::Offset;
+use thetis_stream::{Lifecycle, Listener, Read};
+use thetis_types::{EntryFormat, Offset, StoredEntry};
 
 use crate::blocking::{BlockingQueue, PendingCall};
 use crate::error::Error;
@@ -28,6 +30,13 @@ fn bytes_to_fetch(bytes: u64, count: u64) -> usize {
     mean.saturating_mul(READ_ENTRIES).clamp(READ_BYTES_MIN, READ_BYTES_MAX)
 }
 
+/// The offset at which reading ends for good, once `stream` takes no more appends. Never waits for an append.
+pub(crate) fn final_end(stream: &thetis_stream::Stream) -> Option<Offset> {
+    let (is_gone, is_active) = (stream.is_gone(), stream.lifecycle() == Lifecycle::Active);
+    let end = stream.visible_end();
+    (is_gone || !is_active && end >= stream.committed_end()).then_some(end)
+}
+
 /// An iterator over records; see [`Stream::read`]. It ends after an error.
 pub struct Records {
     stream: Stream,
@@ -36,6 +45,7 @@ pub struct Records {
     bytes: usize,
     fetched: Fetched,
     has_failed: bool,
+    until: Offset,
 }
 
 impl fmt::Debug for Records {
@@ -55,12 +65,22 @@ impl Records {
             bytes,
             fetched: Fetched::default(),
             has_failed: false,
+            until: Offset(u64::MAX),
         }
     }
 
-    /// Whether a fetch needs no disk. The transactions of other protocols may need metadata.
-    fn is_in_memory(&self) -> bool {
-        self.stream.topic.format == Format::Plain && self.stream.inner.is_in_memory(self.at)
+    /// Ends the iteration before the offset `end`. With [`Stream::end`], it leaves out what is appended from now on.
+    #[must_use]
+    pub fn until(self, end: Offset) -> Records {
+        Records { until: end, ..self }
+    }
+
+    /// What a fetch would get, if that needs neither a disk nor a contended lock. Entries of other protocols may need metadata.
+    fn read_recent(&self) -> Option<Read> {
+        let is_plain =
+            |it: &StoredEntry| matches!(it.format, EntryFormat::Record | EntryFormat::Records);
+        let read = self.stream.inner.read_recent(self.at, self.bytes);
+        read.filter(|read| !matches!(read, Read::Entries(all) if !all.iter().all(is_plain)))
     }
 
     /// Fetches more, if there is more. Records that were trimmed meanwhile are an error, not
@@ -98,11 +118,12 @@ impl Records {
             return None;
         }
         let next = match self.fetched.next() {
+            None if self.at >= self.until => None,
             None => self.fetch().map_or_else(|error| Some(Err(error)), |()| self.fetched.next()),
             next => next,
         };
         self.has_failed = matches!(next, Some(Err(_)));
-        next
+        next.filter(|it| !it.as_ref().is_ok_and(|record| record.offset >= self.until))
     }
 }
 
@@ -119,12 +140,21 @@ impl Iterator for Records {
 #[derive(Debug)]
 pub struct Follow {
     pub(crate) records: Records,
+    pub(crate) has_ended: bool,
 }
 
 impl Follow {
-    /// Returns the next record, or `None` if there is none within `timeout`.
+    /// Returns the next record, or `None` if there is none within `timeout`. Once it [has ended](Follow::has_ended), it
+    /// returns `None` without waiting.
     pub fn next_within(&mut self, timeout: Duration) -> Option<Result<Record, Error>> {
         self.next_before(Some(timeout))
+    }
+
+    /// Whether a read has found that no more records will come: the stream is sealed or deleted, the directory is closed, or
+    /// a read has failed. It tells the end from a timeout.
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        self.has_ended || self.records.has_failed
     }
 
     fn next_before(&mut self, timeout: Option<Duration>) -> Option<Result<Record, Error>> {
@@ -144,6 +174,7 @@ impl Follow {
             let is_over = seen > self.records.at && left == Some(Duration::ZERO);
             seen = inner.block_beyond(at, left);
             if seen <= at || is_over {
+                self.has_ended = final_end(inner).is_some_and(|end| end <= at);
                 return None;
             }
         }
@@ -158,11 +189,16 @@ impl Iterator for Follow {
     }
 }
 
-/// Records one after the other, for async code; see [`Stream::follow_async`].
+/// Records one after the other, for async code; see [`Stream::follow_async`]. With the feature `futures`, it is a `futures::Stream`.
 pub struct FollowAsync {
     records: Records,
-    /// It outlasts a future that is dropped.
+    /// These outlast a future that is dropped.
     reading: Option<PendingCall<Result<Read, Error>>>,
+    change: Option<Listener>,
+    /// The stream's end before the last fetch. It is past `records.at` at an open transaction.
+    seen: Offset,
+    /// The last fetch found nothing.
+    is_drained: bool,
 }
 
 impl fmt::Debug for FollowAsync {
@@ -172,57 +208,91 @@ impl fmt::Debug for FollowAsync {
 }
 
 impl FollowAsync {
-    pub(crate) fn new(records: Records) -> Result<FollowAsync, Error> {
-        let (at, start) = (records.at, records.stream.start());
-        if at < start {
-            return Err(Error::Trimmed { at, start });
-        }
-        Ok(FollowAsync { records, reading: None })
-    }
-
-    /// [`Records::fetch`], on another thread if it may wait for a disk.
-    async fn fetch(&mut self) -> Result<(), Error> {
-        let records = &mut self.records;
-        records.stream.store.check_process()?;
-        let reading = match &mut self.reading {
-            Some(reading) => reading,
-            None if records.is_in_memory() => return records.fetch(),
-            None => {
-                let source = records.stream.store.readers.source.clone();
-                let (stream, at, bytes) = (records.stream.inner.clone(), records.at, records.bytes);
-                self.reading.insert(
-                    BlockingQueue::default().push(0, move || source.read(&stream, at, bytes))?,
-                )
-            }
-        };
-        let read = reading.await;
-        self.reading = None;
-        records.accept(read?)
+    pub(crate) fn new(stream: &Stream, from: Offset) -> FollowAsync {
+        let records = Records::new(stream, from);
+        FollowAsync { records, reading: None, change: None, seen: from, is_drained: false }
     }
 
     /// Waits for the next record. Returns `None` when everything was read and the stream is sealed or deleted or the
-    /// directory closed.
+    /// directory closed, and after an error.
     ///
     /// Cancel safety: no record is lost if the future is dropped.
     pub async fn next(&mut self) -> Option<Result<Record, Error>> {
-        let mut seen = Offset(0);
-        loop {
-            if self.records.has_failed {
-                return None;
-            }
-            let mut next = self.records.fetched.next();
-            if next.is_none() {
-                next = self.fetch().await.err().map(Err).or_else(|| self.records.fetched.next());
-            }
-            if let Some(next) = next {
-                self.records.has_failed = next.is_err();
-                return Some(next);
-            }
-            let at = self.records.at.max(seen);
-            seen = self.records.stream.inner.wait_beyond(at).await;
-            if seen <= at {
-                return None;
-            }
+        poll_fn(|context| self.poll_record(context)).await
+    }
+
+    pub(crate) fn poll_record(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Record, Error>>> {
+        if self.records.has_failed {
+            return Poll::Ready(None);
         }
+        let next = ready!(self.poll_fetched(context)).transpose();
+        self.records.has_failed = matches!(next, Some(Err(_)));
+        Poll::Ready(next)
+    }
+
+    fn poll_fetched(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Record>, Error>> {
+        loop {
+            if let Some(next) = self.records.fetched.next() {
+                return Poll::Ready(next.map(Some));
+            }
+            self.records.stream.store.check_process()?;
+            if self.is_drained && !ready!(self.poll_growth(context)) {
+                return Poll::Ready(Ok(None));
+            }
+            self.is_drained = false;
+            let read = ready!(self.poll_read(context))?;
+            self.is_drained = matches!(read, Read::End(_));
+            self.records.accept(read)?;
+        }
+    }
+
+    /// Waits until the stream has grown since the last fetch. False if it never will.
+    fn poll_growth(&mut self, context: &mut Context<'_>) -> Poll<bool> {
+        let (stream, at) = (&self.records.stream.inner, self.records.at.max(self.seen));
+        loop {
+            // Before the checks, so that no change falls between them and the wait.
+            let change = self.change.get_or_insert_with(|| stream.listen());
+            let has_ended = final_end(stream).is_some();
+            let has_grown = stream.visible_end() > at;
+            if has_grown || has_ended {
+                self.change = None;
+                return Poll::Ready(has_grown);
+            }
+            ready!(Pin::new(change).poll(context));
+            self.change = None;
+        }
+    }
+
+    /// Reads on another thread, unless the records are in memory.
+    fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<Result<Read, Error>> {
+        let Records { stream, at, bytes, .. } = &self.records;
+        let reading = match &mut self.reading {
+            Some(reading) => reading,
+            None => {
+                self.seen = stream.inner.visible_end();
+                if let Some(read) = self.records.read_recent() {
+                    return Poll::Ready(Ok(read));
+                }
+                let source = stream.store.readers.source.clone();
+                let (stream, at, bytes) = (stream.inner.clone(), *at, *bytes);
+                let read = move || source.read(&stream, at, bytes);
+                self.reading.insert(BlockingQueue::default().push(0, read)?)
+            }
+        };
+        let read = ready!(Pin::new(reading).poll(context));
+        self.reading = None;
+        Poll::Ready(read)
+    }
+}
+
+#[cfg(feature = "futures")]
+impl futures_core::Stream for FollowAsync {
+    type Item = Result<Record, Error>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.get_mut().poll_record(context)
     }
 }

@@ -1,25 +1,28 @@
-//! Frees local space without a call from the program. Its job starts with the first call that deletes records, so a program
-//! that only reads deletes nothing. Buckets are left to `Thetis::reclaim` and `Thetis::maintain`.
+//! Frees local space without a call from the program. Its job starts with the first call that deletes records, or that
+//! appends to a directory that was used before. So a program that only reads deletes nothing.
+//! Buckets are left to `Thetis::reclaim` and `Thetis::maintain`.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use thetis_catalog::{Catalog, TopicId};
-use thetis_types::Home;
-use thetis_types::jobs::{self, Job, Jobs};
+use thetis_types::jobs::{self, Job, Jobs, Waker};
+use thetis_types::{Fault, FaultCode, Home};
 use thetis_wal::Reclaimed;
 
 use crate::readers::{Registry, TRIM_AFTER_BYTES};
 
-const INTERVAL: Duration = Duration::from_secs(5);
+const JOB: Job =
+    Job { stop_wait: Duration::MAX, ..Job::every("library-space", Duration::from_secs(5)) };
 
 pub(crate) struct Reclaimer {
     catalog: Weak<Catalog>,
     readers: Arc<Registry>,
-    is_started: AtomicBool,
+    /// The outcome of the last try to start the job.
+    job: Mutex<Option<io::Result<Waker>>>,
     /// Locked during a round.
     is_finished: Mutex<bool>,
     /// The topics whose retention is applied: this process has set it, or appends to them.
@@ -33,25 +36,39 @@ impl Reclaimer {
         Reclaimer {
             catalog: Arc::downgrade(catalog),
             readers: readers.clone(),
-            is_started: AtomicBool::new(false),
+            job: Mutex::default(),
             is_finished: Mutex::new(false),
             retained: Mutex::default(),
             unreported: Mutex::default(),
         }
     }
 
-    /// Returns whether this call has started the job. Does not block.
+    /// Returns whether this call has tried to start the job. Does not block.
     pub(crate) fn start(self: &Arc<Self>, jobs: &Jobs) -> bool {
-        if self.is_started.swap(true, Ordering::Relaxed) {
+        let mut job = self.job.lock();
+        if let Some(Ok(_)) = &*job {
             return false;
         }
         let reclaimer = self.clone();
-        let job = Job { stop_wait: Duration::MAX, ..Job::every("library-space", INTERVAL) };
-        if let Err(error) = jobs.start(job, move || reclaimer.round(false)) {
-            tracing::warn!(%error, "no thread can be started to free space");
-            self.is_started.store(false, Ordering::Relaxed);
-        }
+        *job = Some(jobs.start(JOB, move || reclaimer.round(false)));
         true
+    }
+
+    /// Tries again to start a job that could not be started, and reports it if that fails.
+    pub(crate) fn fault(self: &Arc<Self>, jobs: &Jobs) -> Option<Fault> {
+        self.job.lock().as_ref()?.as_ref().err()?;
+        self.start(jobs);
+        let what = format!(
+            "no space is freed before the close, because no thread can be started: {}; raise the process's limits",
+            self.job.lock().as_ref()?.as_ref().err()?
+        );
+        Some(Fault::new(FaultCode::JobOverdue, JOB.name, what))
+    }
+
+    /// Has a round begin now. Does not block.
+    pub(crate) fn wake(self: &Arc<Self>, jobs: &Jobs) {
+        self.start(jobs);
+        self.job.lock().iter().flatten().for_each(Waker::wake);
     }
 
     pub(crate) fn apply_retention_of(self: &Arc<Self>, topic: TopicId, jobs: &Jobs) {
@@ -66,7 +83,7 @@ impl Reclaimer {
 
     fn round(&self, is_last: bool) {
         let mut is_finished = self.is_finished.lock();
-        let is_due = !*is_finished && self.is_started.load(Ordering::Relaxed);
+        let is_due = !*is_finished && self.job.lock().is_some();
         *is_finished |= is_last;
         let Some(catalog) = self.catalog.upgrade().filter(|_| is_due) else { return };
         if let Err(error) = self.readers.trim_all(&catalog, TRIM_AFTER_BYTES) {
@@ -102,5 +119,20 @@ impl Reclaimer {
             }
             Err(error) => jobs::failed("the journal's files", error),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_job_that_could_not_be_started_is_tried_again_when_faults_are_asked_for() {
+        let dir = tempfile::tempdir().unwrap();
+        let thetis = crate::Thetis::open(&dir).unwrap();
+        let job = &thetis.store.reclaimer.job;
+        *job.lock() = Some(Err(io::ErrorKind::WouldBlock.into()));
+        assert_eq!(thetis.faults(), []);
+        assert!(matches!(*job.lock(), Some(Ok(_))));
     }
 }

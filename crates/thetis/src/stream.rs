@@ -1,7 +1,6 @@
 //! A stream as an application sees it: append, read forward, follow the tail, trim.
 
 use std::fmt;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
@@ -170,6 +169,15 @@ impl Stream {
         Ok(end)
     }
 
+    /// The offset below which all records survive a loss of power now. Unlike [`Stream::flush`], it flushes nothing.
+    ///
+    /// It is exact for records in the journal. If a stream's profile writes straight to objects and acknowledges earlier,
+    /// it is [`Stream::start`] while an upload is outstanding.
+    #[must_use]
+    pub fn durable_end(&self) -> Offset {
+        self.inner.durable_end()
+    }
+
     /// Returns an id for one call of [`Stream::append_with`], whose outcome [`Stream::recover_append`] then
     /// tells.
     #[must_use]
@@ -187,7 +195,8 @@ impl Stream {
         Ok(self.inner.recover_append(attempt)?)
     }
 
-    /// Returns the records from `from` to the end of the stream.
+    /// Returns the records from `from` to the end of the stream, including those that are appended meanwhile. So a loop
+    /// that appends to the same stream needs [`Records::until`].
     ///
     /// # Errors
     /// [`Error::Trimmed`] if `from` is below [`Stream::start`]. Damaged records are errors among the items.
@@ -204,7 +213,7 @@ impl Stream {
     /// # Errors
     /// As [`Stream::read`].
     pub fn follow(&self, from: Offset) -> Result<Follow, Error> {
-        Ok(Follow { records: self.read(from)? })
+        Ok(Follow { records: self.read(from)?, has_ended: false })
     }
 
     /// [`Stream::follow`] for async code.
@@ -213,8 +222,10 @@ impl Stream {
     /// As [`Stream::read`].
     pub fn follow_async(&self, from: Offset) -> Result<FollowAsync, Error> {
         self.store.check_process()?;
-        self.store.is_async.store(true, Ordering::Relaxed);
-        FollowAsync::new(Records::new(self, from))
+        match self.start() {
+            start if from < start => Err(Error::Trimmed { at: from, start }),
+            _ => Ok(FollowAsync::new(self, from)),
+        }
     }
 
     /// The first offset that can be read.
@@ -241,8 +252,12 @@ impl Stream {
 
     /// Deletes all records below `before` and returns the new start. Durable when it returns.
     ///
+    /// No call deletes the newest records instead: offsets never change, so the tail cannot be truncated, as the log of
+    /// Raft requires.
+    ///
     /// # Errors
     /// `before` is past the end, or the metadata store failed: call again.
+    #[doc(alias = "truncate")]
     pub fn trim(&self, before: Offset) -> Result<Offset, Error> {
         self.store.check_process()?;
         self.store.expect_deletions();

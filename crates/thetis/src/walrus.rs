@@ -35,6 +35,7 @@ mod settings;
 mod topic;
 
 use std::collections::HashMap;
+use std::fmt;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -70,6 +71,12 @@ pub struct Walrus {
     consistency: ReadConsistency,
     topics: RwLock<HashMap<String, Arc<Topic>>>,
     consumed_bytes: AtomicU64,
+}
+
+impl fmt::Debug for Walrus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Walrus").field("consistency", &self.consistency).finish_non_exhaustive()
+    }
 }
 
 impl Walrus {

@@ -23,10 +23,20 @@ struct Bucket {
     /// Reads of records hang while a test holds it.
     gate: RwLock<()>,
     was_read: AtomicBool,
+    refuses_records: AtomicBool,
 }
 
 impl ObjectStore for Bucket {
     fn create(&self, key: &ObjectKey, parts: &[Bytes]) -> Result<(), ObjectError> {
+        if key.as_str().starts_with("log/") && self.refuses_records.load(Ordering::Relaxed) {
+            let (what, cause) = ("create", thetis::objects::ObjectCause::Busy);
+            return Err(ObjectError::Refused {
+                what,
+                key: key.clone(),
+                cause,
+                detail: "a test".into(),
+            });
+        }
         self.objects.create(key, parts)
     }
 
@@ -59,10 +69,13 @@ impl ObjectStore for Bucket {
 /// The streams `bucket` and `disk` have three records each, and none is cached. `damage` strikes while it is closed.
 fn reopened(dir: &Path, damage: impl FnOnce(&Bucket)) -> (Thetis, Arc<Bucket>) {
     let objects = MemoryObjects::new(Arc::new(SystemClock::default()));
-    let bucket = Arc::new(Bucket { objects, gate: RwLock::new(()), was_read: false.into() });
-    let (options, materializing) = Default::default();
-    let objects = Some(Objects { store: bucket.clone(), options, materializing });
-    let mut options = Options { objects, ..Options::default() };
+    let bucket = Arc::new(Bucket {
+        objects,
+        gate: RwLock::new(()),
+        was_read: false.into(),
+        refuses_records: false.into(),
+    });
+    let mut options = Options { objects: Some(Objects::new(bucket.clone())), ..Options::default() };
     options.journal.file_bytes = 1 << 20;
     let thetis = Thetis::open_with(dir, options.clone()).unwrap().0;
     for (name, profile) in [("bucket", "OBJECT_WAL_SYNC_OBJECT"), ("disk", "WAL_ONLY")] {
@@ -96,6 +109,25 @@ fn local_retention_goes_on_while_the_bucket_hangs() {
         bucket.was_read.load(Ordering::Relaxed).then_some(())
     });
     expires(&thetis, "disk", BY_SIZE);
+}
+
+#[test]
+fn a_copy_that_keeps_failing_is_a_fault_until_it_succeeds() {
+    let dir = tempfile::tempdir().unwrap();
+    let (thetis, bucket) = reopened(dir.path(), |_| {});
+    drop(thetis);
+    let mut objects = Objects::new(bucket.clone());
+    objects.materializing.step_age = Duration::from_millis(1);
+    objects.materializing.publish_timeout = Duration::from_millis(1);
+    let topic_defaults = [("thetis.profile".into(), "WAL_ASYNC_OBJECT".into())].into();
+    let options = Options { objects: Some(objects), topic_defaults, ..Options::default() };
+    let thetis = Thetis::open_with(&dir, options).unwrap().0;
+    bucket.refuses_records.store(true, Ordering::Relaxed);
+    thetis.stream("copied").unwrap().append("x").unwrap();
+    let is_reported = || thetis.faults().iter().any(|it| it.subject == "copies to objects");
+    eventually("the copy is reported", is_reported);
+    bucket.refuses_records.store(false, Ordering::Relaxed);
+    eventually("the fault ends", || !is_reported());
 }
 
 #[test]

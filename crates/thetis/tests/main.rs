@@ -1,11 +1,13 @@
 //! The library as programs use it, in one binary.
 
 mod allocated;
+mod asynchronous;
 mod background;
 #[cfg(feature = "convert")]
 mod converted;
 mod deleted_topic;
 mod directory;
+mod exports;
 mod footprint;
 mod given_up;
 mod idle_cost;

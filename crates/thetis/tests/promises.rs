@@ -25,7 +25,7 @@ fn filled(thetis: &Thetis, count: usize, bytes: usize) -> Stream {
     stream
 }
 
-fn poll_once<F: Future>(future: F) -> Poll<F::Output> {
+pub(crate) fn poll_once<F: Future>(future: F) -> Poll<F::Output> {
     pin!(future).poll(&mut Context::from_waker(Waker::noop()))
 }
 
@@ -92,6 +92,109 @@ fn a_worker_saves_nothing_past_the_record_of_another() {
     std::thread::spawn(move || panic!("at {:?}", failing.read_next())).join().unwrap_err();
     while quick.read_next().unwrap().is_some() {}
     assert_eq!(quick.saved(), Offset(7));
+}
+
+const EVERY_RECORD: Saves = Saves::Every { records: 1, interval: None };
+
+#[test]
+fn threads_that_share_a_handle_do_not_finish_each_others_records() {
+    let dir = tempdir().unwrap();
+    let reader = filled(&open(&dir), 10, 1).reader_with("r", EVERY_RECORD).unwrap();
+    let read = |count| (0..count).for_each(|_| _ = reader.read_next().unwrap());
+    read(2);
+    std::thread::scope(|scope| _ = scope.spawn(|| read(4)));
+    assert_eq!(reader.saved(), Offset(1));
+    read(1);
+    assert_eq!(reader.saved(), Offset(5));
+}
+
+#[test]
+fn a_worker_that_fails_leaves_its_record_unfinished_until_a_commit() {
+    let dir = tempdir().unwrap();
+    let reader = filled(&open(&dir), 10, 1).reader_with("r", EVERY_RECORD).unwrap();
+    let failing = reader.clone();
+    std::thread::spawn(move || failing.read_next().map(drop)).join().unwrap().unwrap();
+    (0..4).for_each(|_| _ = reader.read_next().unwrap());
+    assert_eq!(reader.saved(), Offset(0));
+    reader.commit(Offset(1)).unwrap();
+    reader.read_next().unwrap();
+    assert_eq!(reader.saved(), Offset(5));
+}
+
+#[test]
+fn a_handle_or_a_thread_for_each_read_still_saves() {
+    let dir = tempdir().unwrap();
+    let thetis = open(&dir);
+    let stream = filled(&thetis, 75, 1);
+    let read = || _ = stream.reader_with("r", EVERY_RECORD).unwrap().read_next().unwrap();
+    (0..70).for_each(|_| std::thread::scope(|scope| scope.spawn(read).join().unwrap()));
+    assert_eq!(stream.readers()[0].saved, Offset(5));
+    stream.reader("r").unwrap().save().unwrap();
+    (0..5).for_each(|_| read());
+    assert_eq!(stream.readers()[0].saved, Offset(74));
+    thetis.close().unwrap();
+    assert_eq!(stream.readers()[0].saved, Offset(75));
+}
+
+#[test]
+fn a_seek_wakes_a_reader_that_waits() {
+    let dir = tempdir().unwrap();
+    let stream = filled(&open(&dir), 1, 1);
+    let reader = stream.reader("r").unwrap();
+    let waiting = reader.clone();
+    let worker = std::thread::spawn(move || {
+        (0..20).for_each(|_| _ = waiting.next_within(Duration::MAX).unwrap().unwrap());
+    });
+    for _ in 0..20 {
+        eventually("the record is read", || reader.unread() == 0);
+        reader.seek(Offset(0)).unwrap();
+    }
+    worker.join().unwrap();
+}
+
+#[test]
+fn a_follower_tells_its_end_from_a_timeout() {
+    let dir = tempdir().unwrap();
+    let thetis = open(&dir);
+    let stream = filled(&thetis, 0, 0);
+    let mut follow = stream.follow(Offset(0)).unwrap();
+    assert!(follow.next_within(Duration::ZERO).is_none() && !follow.has_ended());
+    stream.append("x").unwrap();
+    thetis.close().unwrap();
+    assert!(follow.next_within(Duration::MAX).is_some() && !follow.has_ended());
+    assert!(follow.next_within(Duration::MAX).is_none() && follow.has_ended());
+}
+
+#[test]
+fn a_loop_that_appends_reads_until_the_offset_that_it_names() {
+    let dir = tempdir().unwrap();
+    let stream = filled(&open(&dir), 3, 1);
+    for record in stream.read(Offset(0)).unwrap().until(stream.end()).take(9) {
+        stream.append(record.unwrap().value).unwrap();
+    }
+    assert_eq!(stream.end(), Offset(6));
+    assert_eq!(stream.read(Offset(1)).unwrap().until(Offset(3)).count(), 2);
+}
+
+#[test]
+fn a_run_that_only_appends_frees_what_a_killed_one_has_deleted() {
+    if let Some(dir) = crate::own_process::given() {
+        let mut options = Options::default().flush(Flush::Never);
+        options.journal.file_bytes = 1 << 20;
+        let thetis = Thetis::open_with(dir, options).unwrap().0;
+        filled(&thetis, 80, 100_000).flush().unwrap();
+        thetis.delete("orders").unwrap();
+        std::process::exit(7);
+    }
+    let dir = tempdir().unwrap();
+    let test = "promises::a_run_that_only_appends_frees_what_a_killed_one_has_deleted";
+    assert_eq!(
+        crate::own_process::again(test, dir.path()).output().unwrap().status.code(),
+        Some(7)
+    );
+    let thetis = open(&dir);
+    filled(&thetis, 1, 1);
+    eventually("the files are freed", || journal_files(&dir) <= 4);
 }
 
 #[test]

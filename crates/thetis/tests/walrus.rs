@@ -276,3 +276,18 @@ fn constructors_honour_the_environment() {
         assert!(dir.path().join(key).join("meta.redb").exists(), "{key}");
     }
 }
+
+#[test]
+fn a_topic_may_be_named_like_a_partition_of_another() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = || Walrus::builder().data_dir(dir.path().into()).build().unwrap();
+    let names = ["orders", "orders-partition-0", "pay-partition-0", "pay"];
+    let wal = open();
+    names.iter().for_each(|name| wal.append_for_topic(name, name.as_bytes()).unwrap());
+    drop(wal);
+    let wal = open();
+    for name in names {
+        assert_eq!(wal.read_next(name, true).unwrap().unwrap().data, name.as_bytes());
+        assert_eq!(wal.read_next(name, true).unwrap(), None);
+    }
+}

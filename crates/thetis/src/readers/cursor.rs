@@ -16,10 +16,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use thetis_cursor::bookmark::Bookmark;
-use thetis_stream::{Read, Stream};
-use thetis_types::{Offset, jobs};
+use thetis_stream::{Read, Signal, Stream};
+use thetis_types::{Offset, OffsetRange, jobs};
 
 use super::Saves;
+use super::in_hand::{ReaderHandleId, RecordsInHand};
 use crate::error::Error;
 use crate::records::{Fetched, Record};
 use crate::source::Source;
@@ -53,34 +54,16 @@ pub(crate) struct Cursor {
     source: Arc<Source>,
     /// Its position is `next`, and moves only under the lock.
     pub(crate) bookmark: Bookmark,
+    /// Raised when it has moved other than by a read, or was deleted.
+    pub(crate) moved: Signal,
     state: Mutex<State>,
-}
-
-/// Tells the handles of one reader apart. A clone is another handle.
-#[derive(Default)]
-pub(crate) struct ReaderHandleId(Arc<()>);
-
-impl Clone for ReaderHandleId {
-    fn clone(&self) -> ReaderHandleId {
-        ReaderHandleId::default()
-    }
-}
-
-impl Drop for ReaderHandleId {
-    fn drop(&mut self) {
-        // The records of a worker that panics stay in its hand.
-        if std::thread::panicking() {
-            std::mem::forget(self.0.clone());
-        }
-    }
 }
 
 /// What the lock guards.
 pub(crate) struct State {
     /// Records from `next` on.
     ahead: VecDeque<Record>,
-    /// Where the last batch of each relaxed handle begins. The program may still work on it.
-    in_hand: Vec<(Weak<()>, Offset)>,
+    in_hand: RecordsInHand,
     /// Where the records end that manual handles have returned. Only a commit passes them.
     manual_end: Offset,
     /// Lives as long as any manual handle.
@@ -109,7 +92,7 @@ impl Cursor {
     ) -> Cursor {
         let state = State {
             ahead: VecDeque::new(),
-            in_hand: Vec::new(),
+            in_hand: RecordsInHand::default(),
             manual_end: Offset(0),
             manual_handles: Weak::new(),
             unsaved_since: None,
@@ -117,7 +100,14 @@ impl Cursor {
             passed_bytes: 0,
             is_dropped: false,
         };
-        Cursor { name, stream, source, bookmark, state: Mutex::new(state) }
+        Cursor {
+            name,
+            stream,
+            source,
+            bookmark,
+            moved: Signal::default(),
+            state: Mutex::new(state),
+        }
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -158,9 +148,7 @@ impl Cursor {
         handle: &ReaderHandleId,
     ) -> Result<Taken, Error> {
         let mut state = self.live()?;
-        state
-            .in_hand
-            .retain(|(it, _)| it.strong_count() > 0 && it.as_ptr() != Arc::as_ptr(&handle.0));
+        state.in_hand.finish(handle, self.bookmark.position());
         if state.unsaved_since.is_none() && self.finished(&state) > self.saved() {
             state.unsaved_since = Some(self.source.store.clock().monotonic());
         }
@@ -176,7 +164,7 @@ impl Cursor {
                 if first.since(self.saved()) + count as u64 > u64::from(records.max(1)) {
                     self.save_finished(&mut state)?;
                 }
-                state.in_hand.push((Arc::downgrade(&handle.0), first));
+                state.in_hand.hold(OffsetRange::new(first, after), handle);
             }
             None => state.manual_end = after,
         }
@@ -247,6 +235,7 @@ impl Cursor {
         self.save_at(state, to)?;
         state.manual_end = Offset(0);
         state.ahead.clear();
+        self.moved.raise();
         Ok(())
     }
 
@@ -279,10 +268,19 @@ impl Cursor {
     }
 
     pub(crate) fn commit(&self, next: Offset) -> Result<(), Error> {
-        let _state = self.live()?;
+        let mut state = self.live()?;
         match self.bookmark.position() {
             end if next > end => Err(Error::PastEnd { at: next, end }),
-            _ => self.save_behind(next),
+            _ => self.save_behind(next).map(|()| state.in_hand.finish_before(next)),
+        }
+    }
+
+    /// [`Cursor::commit`] for a handle that reads by itself, and may be ahead of the position.
+    pub(crate) fn commit_ahead(&self, next: Offset) -> Result<(), Error> {
+        let mut state = self.live()?;
+        match next > self.bookmark.position() {
+            true => self.move_to(&mut state, next),
+            false => self.save_behind(next),
         }
     }
 
@@ -291,7 +289,7 @@ impl Cursor {
         if state.manual_end > self.saved() {
             return self.saved();
         }
-        state.in_hand.iter().map(|(_, first)| *first).fold(self.bookmark.position(), Offset::min)
+        state.in_hand.first().unwrap_or(self.bookmark.position())
     }
 
     fn save_finished(&self, state: &mut State) -> Result<(), Error> {
@@ -330,7 +328,7 @@ impl Cursor {
 
     fn save_at(&self, state: &mut State, at: Offset) -> Result<(), Error> {
         self.bookmark.save_at(at)?;
-        state.in_hand.clear();
+        state.in_hand = RecordsInHand::default();
         state.unsaved_since = None;
         Ok(())
     }

@@ -87,6 +87,7 @@ impl ReaderSet {
         let mut members = self.members.lock();
         cursor.bookmark.delete()?;
         state.is_dropped = true;
+        cursor.moved.raise();
         members.by_name.remove(name);
         Ok(())
     }

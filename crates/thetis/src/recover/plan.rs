@@ -2,6 +2,7 @@
 //! operator can see what comes back before anything is written.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -32,6 +33,12 @@ pub struct RecoveryPlan<'a> {
     topics: Vec<TopicRecord>,
     shards: BTreeMap<ShardId, Shard>,
     found: Recovered,
+}
+
+impl fmt::Debug for RecoveryPlan<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RecoveryPlan").field("found", &self.found).finish_non_exhaustive()
+    }
 }
 
 /// What is left of a shard.

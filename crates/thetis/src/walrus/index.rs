@@ -2,6 +2,7 @@
 //! records (docs/formats/positions.md); nothing of the log reads them.
 
 use std::collections::HashMap;
+use std::fmt;
 use std::io;
 use std::sync::Arc;
 
@@ -32,6 +33,12 @@ pub struct BlockPos {
 pub struct WalIndex {
     store: EmbeddedStore,
     positions: HashMap<String, BlockPos>,
+}
+
+impl fmt::Debug for WalIndex {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WalIndex").field("positions", &self.positions).finish_non_exhaustive()
+    }
 }
 
 impl WalIndex {

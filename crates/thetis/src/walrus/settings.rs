@@ -20,10 +20,11 @@ const DATA_DIR: &str = "wal_files";
 pub enum ReadConsistency {
     /// Before each consuming read returns: no entry is consumed twice, also after a crash.
     StrictlyAtOnce,
-    /// From time to time: after a crash some entries may be consumed again, none is skipped.
+    /// From time to time: after a crash some entries may be consumed again, none is skipped. An entry counts as finished
+    /// when its thread reads the topic again; see [`Saves::Every`].
     AtLeastOnce {
-        /// The most entries that are consumed again, or the last batch if that is larger; 0 counts as 1. Unlike
-        /// in the engine, batch reads count.
+        /// The most entries that are consumed again, or all from the oldest unfinished one on if those are more; 0 counts
+        /// as 1. Unlike in the engine, batch reads count.
         persist_every: u32,
     },
 }
@@ -126,6 +127,7 @@ impl WalrusBuilder {
         let dir = self.directory(|name| std::env::var_os(name)).map_err(to_io)?;
         let options = Options::default().flush(self.fsync_schedule.flush());
         let (thetis, _) = Thetis::open_with(dir, options).map_err(to_io)?;
+        thetis.catalog().allow_partition_names();
         Ok(Walrus {
             thetis,
             consistency: self.consistency,
