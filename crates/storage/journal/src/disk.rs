@@ -122,6 +122,10 @@ pub trait Disk: Send + Sync {
     /// # Errors
     /// `ResourceBusy` when this process already holds the lock, `WouldBlock` when another process does.
     fn lock(&self) -> io::Result<Box<dyn Any + Send + Sync>>;
+    /// Whether this is a [snapshot](crate::JournalSnapshot). A journal on it writes nothing, and is closed from the start.
+    fn is_read_only(&self) -> bool {
+        false
+    }
     /// Whether the process has hardly any file descriptors left, so that files not in use are better closed.
     fn lacks_descriptors(&self) -> bool {
         false

@@ -167,7 +167,9 @@ impl Journal {
         let family = FileFamily::of(&headers, random);
         let files = RwLock::new(found.files);
         let id = family.new_id(random);
-        if let Some(first) = first_file(&*disk, &options, id, &mut writer, &marks)? {
+        if disk.is_read_only() {
+            writer.closed = true;
+        } else if let Some(first) = first_file(&*disk, &options, id, &mut writer, &marks)? {
             files.write().insert(first.header.sequence, first);
         }
         let opened_at = writer.taken;

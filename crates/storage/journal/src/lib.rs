@@ -64,6 +64,7 @@
 //! | `write::background_flush` | background flushes, and the throttling of appends until they are done |
 //! | `write::prepare` | the next file, made ahead |
 //! | `space::file_list` | which sealed files must exist, and which files are foreign |
+//! | `recovery::snapshot` | a view of a journal that another process writes |
 //! | `write::seal` | the footers of full files |
 //! | `recovery::progress` | logging the progress of recovery |
 //! | `recovery::recover` | recovery: truncates torn tails, keeps damaged ranges |
@@ -126,6 +127,7 @@ pub use recovery::examine::{CrashRow, Damage, RecoveredStream, Recovery, TornTai
 pub use recovery::extent::{Extent, Seal, durable_extent, extent, is_blank, seal_of};
 pub use recovery::integrity::{Depth, Integrity, SealedFile, is_damage};
 pub use recovery::repair::{Repaired, repair_open};
+pub use recovery::snapshot::JournalSnapshot;
 pub use recovery::sources::LocalSource;
 pub use resources::ProcessResources;
 pub use space::file_list::{foreign_files, missing_files};

@@ -10,5 +10,6 @@ pub(crate) mod progress;
 pub(crate) mod recover;
 pub(crate) mod repair;
 pub(crate) mod scan;
+pub(crate) mod snapshot;
 pub(crate) mod sources;
 pub(crate) mod spare;

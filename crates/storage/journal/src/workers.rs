@@ -47,6 +47,7 @@ impl Workers {
             ("journal-flush", &shared.lead, leaders),
         ];
         match resources {
+            _ if shared.disk.is_read_only() => resources.into_iter().for_each(|it| it.add(shared)),
             Some(resources) => workers.join_pool(all, resources)?,
             None => workers.start_threads(all)?,
         }

@@ -88,20 +88,29 @@ fn recover_telling(
         files.insert(file.header.sequence, Arc::clone(file));
         if let Content::Scanned(scan) = &candidate.content {
             let end = verdict.cut.unwrap_or_else(|| data_end(scan, verdict));
+            if disk.is_read_only() {
+                file.set_data_end(end);
+                candidate.io.truncate(end).map_err(OpenError::io("hiding a torn tail"))?;
+                continue;
+            }
             write_again(candidate, proven, end)
                 .map_err(OpenError::io("writing the end of a file again"))?;
             seal(&streams, candidate, end, &touched, &mut unsealed)?;
         }
         let is_new = matches!(candidate.content, Content::Scanned(_));
         let has_spare = !is_new && spares.contains(&file.header.sequence);
-        if !has_spare && file.sealed.load(Ordering::Acquire) {
+        if !has_spare && !disk.is_read_only() && file.sealed.load(Ordering::Acquire) {
             let io = file.io_if_open().map_or_else(|| disk.open(&file.name()), Ok);
             spare::write_or_tell(disk, file, &*io.map_err(OpenError::io("opening a file"))?);
         }
         handles.opened(file);
     }
     settle(&streams, &mut recovery);
-    log(&recovery);
+    match disk.is_read_only() {
+        // A write in progress looks torn, and nothing was cut.
+        true => recovery.cut = None,
+        false => log(&recovery),
+    }
     Ok(Found { recovery, streams, files, unsealed, next_sequence, next_base })
 }
 

@@ -51,6 +51,12 @@ pub fn foreign_files(disk: &dyn Disk) -> io::Result<Vec<String>> {
     Ok(foreign.inspect(|file| tracing::error!(file, "a file is another journal's")).collect())
 }
 
+/// The list of a journal that consists of these files, in order.
+pub(crate) fn encode_list(headers: &[FileHeader]) -> Vec<u8> {
+    let ids = map_of(headers.iter().map(|it| (it.sequence, it.id)));
+    FileList { family: FileFamily::of(headers, 0), ids }.encode()
+}
+
 #[derive(Debug, PartialEq, Eq)]
 struct FileList {
     family: FileFamily,
