@@ -34,11 +34,13 @@ use thetis_types::clock::Clock;
 mod group;
 mod held;
 pub(crate) mod medium;
+mod snapshot;
 pub(crate) mod tables;
 
 use group::{Groups, Load};
 use held::HeldFile;
 use medium::{LookedAt, Medium, Overlay};
+pub use snapshot::MetaSnapshot;
 pub use tables::FORMAT_VERSION;
 use tables::{Changes, Fault, Owner, Tables, Written};
 

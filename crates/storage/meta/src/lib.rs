@@ -55,7 +55,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub use declaration::{Backup, BackupScope, Declaration};
-pub use embedded::{EMBEDDED_FILE, EmbeddedStore, FORMAT_VERSION};
+pub use embedded::{EMBEDDED_FILE, EmbeddedStore, FORMAT_VERSION, MetaSnapshot};
 pub use error::{Cause, MetaError, Refusal};
 pub use feed::Feed;
 pub use key::{Component, Key, KeyError, KeyRange};
