@@ -45,6 +45,7 @@ impl Stream {
     fn begin_append(&self) -> Result<(), Error> {
         self.store.check_process()?;
         if let Some(first_append) = &self.starts_retention {
+            self.store.check_writable()?;
             first_append.call_once(|| {
                 self.store.reclaimer.apply_retention_of(self.topic.id, &self.store.jobs)
             });

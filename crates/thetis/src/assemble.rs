@@ -16,7 +16,7 @@ use thetis_catalog::bucket::backup::Backup;
 use thetis_catalog::bucket::refresh::{RefreshOptions, refresh};
 use thetis_catalog::bucket::series::Scope;
 use thetis_catalog::{Catalog, Defaults};
-use thetis_journal::{OpenError, OsDisk, ProcessResources, Recovery};
+use thetis_journal::{Disk, OpenError, OsDisk, ProcessResources, Recovery};
 use thetis_meta::{EMBEDDED_FILE, EmbeddedStore, MetaError, MetaStore, Refusal};
 use thetis_object::ObjectStore;
 use thetis_os::Directory;
@@ -31,12 +31,12 @@ use thetis_wal::ownership::{
 use thetis_wal::{OpenWal, Wal};
 
 use crate::clock::{SystemClock, SystemEntropy};
-use crate::directory_id::{check_own_parts, note_directory};
+use crate::directory_id::{check_finished, check_own_parts, note_directory};
 use crate::error::Error;
 use crate::open::{Objects, Options};
 use crate::recover::RECOVERED_CLUSTER_FILE;
 
-const JOURNAL: &str = "journal";
+pub(crate) const JOURNAL: &str = "journal";
 
 /// Whether `dir` certainly has no part of a store. Opening it reports a single missing part, or a refused access.
 pub(crate) fn has_no_store(dir: &Path) -> bool {
@@ -168,8 +168,8 @@ fn open_objects(
     Ok((Arc::new(wal.with_commit_records(|| true)), store))
 }
 
-/// Refuses a directory that is a cluster's, or lacks a half. Changes nothing, so that the half can be put back.
-fn check_directory(dir: &Path, options: &Options, opener: Opener<'_>) -> Result<(), Error> {
+/// Refuses a directory that is a cluster's.
+pub(crate) fn check_alone(dir: &Path) -> Result<(), Error> {
     if dir.join(RECOVERED_CLUSTER_FILE).exists() {
         return Err(Error::RecoveredCluster { path: dir.display().to_string() });
     }
@@ -177,6 +177,12 @@ fn check_directory(dir: &Path, options: &Options, opener: Opener<'_>) -> Result<
     if dir.join("member.id").exists() {
         return Err(MetaError::from(Refusal::OfMember).into());
     }
+    Ok(())
+}
+
+/// Refuses a directory that is a cluster's, or lacks a half. Changes nothing, so that the half can be put back.
+fn check_directory(dir: &Path, options: &Options, opener: Opener<'_>) -> Result<(), Error> {
+    check_alone(dir)?;
     check_complete(dir, opener)?;
     if !dir.join(EMBEDDED_FILE).exists() {
         return options.objects.iter().try_for_each(|objects| check_unused(&*objects.store, dir));
@@ -190,9 +196,11 @@ fn check_directory(dir: &Path, options: &Options, opener: Opener<'_>) -> Result<
 /// It has not, or its metadata cannot be read.
 pub fn check_complete(dir: &Path, opener: Opener<'_>) -> Result<(), Error> {
     let (journal, meta) = (dir.join(JOURNAL), dir.join(EMBEDDED_FILE));
-    let is_used = || {
-        OsDisk::existing(&journal).is_ok_and(|it| thetis_journal::is_blank(&it).is_ok_and(|it| !it))
-    };
+    check_finished(dir)?;
+    // Opening the journal reports a directory that cannot be read.
+    let disk = OsDisk::existing(&journal).ok();
+    let disk = disk.as_ref().map(|it| it as &dyn Disk);
+    let is_used = || disk.is_some_and(|it| thetis_journal::is_blank(it).is_ok_and(|it| !it));
     if !meta.exists() && is_used() {
         return Err(OwnershipError::Mismatch(format!(
             "the metadata {} is missing, but the journal has been used. Put it back, from a backup if need be, or run \
@@ -202,8 +210,8 @@ pub fn check_complete(dir: &Path, opener: Opener<'_>) -> Result<(), Error> {
         .into());
     }
     check_own_parts(dir)?;
-    check_own_files(&journal)?;
-    let Some(loss) = loss_of(&journal).filter(|_| meta.exists()) else { return Ok(()) };
+    check_own_files(&journal, disk)?;
+    let Some(loss) = loss_of(&journal, disk).filter(|_| meta.exists()) else { return Ok(()) };
     let clock = Arc::new(SystemClock::default());
     let meta = when_free(|| EmbeddedStore::look(dir, clock.clone()), is_meta_in_use)?;
     if !thetis_stream::was_opened(&meta)? || accepts_journal_loss(&opener.claimant(dir), &meta)? {
@@ -217,11 +225,16 @@ pub fn check_complete(dir: &Path, opener: Opener<'_>) -> Result<(), Error> {
     .into())
 }
 
+/// [`check_complete`] for the journal of a store that is only read, and so accepts no loss.
+pub(crate) fn check_journal(journal: &Path, disk: Option<&dyn Disk>) -> Result<(), Error> {
+    check_own_files(journal, disk)?;
+    let Some(loss) = loss_of(journal, disk) else { return Ok(()) };
+    Err(OwnershipError::Mismatch(format!("the journal {} {loss}", journal.display())).into())
+}
+
 /// No `data.restored` accepts a foreign file, because its records would be served as this store's.
-fn check_own_files(journal: &Path) -> Result<(), Error> {
-    let foreign = OsDisk::existing(journal).and_then(|it| thetis_journal::foreign_files(&it));
-    // Opening the journal reports a directory that cannot be read.
-    let foreign = foreign.unwrap_or_default();
+fn check_own_files(journal: &Path, disk: Option<&dyn Disk>) -> Result<(), Error> {
+    let foreign = disk.and_then(|it| thetis_journal::foreign_files(it).ok()).unwrap_or_default();
     let Some(first) = foreign.first() else { return Ok(()) };
     Err(OwnershipError::Mismatch(format!(
         "the journal {} has {} of the files of another store, such as {first}. Restore it from one backup, into \
@@ -233,13 +246,11 @@ fn check_own_files(journal: &Path) -> Result<(), Error> {
 }
 
 /// Which files the journal lacks and the remedy, in words.
-fn loss_of(journal: &Path) -> Option<String> {
+fn loss_of(journal: &Path, disk: Option<&dyn Disk>) -> Option<String> {
     if journal.read_dir().map_or_else(|it| it.kind() == NotFound, |mut it| it.next().is_none()) {
         return Some("is missing or empty. Put it back".to_owned());
     }
-    // Opening the journal reports a directory that cannot be read.
-    let missing =
-        OsDisk::existing(journal).and_then(|it| thetis_journal::missing_files(&it)).ok()?;
+    let missing = thetis_journal::missing_files(disk?).ok()?;
     Some(format!(
         "lacks {} of its files, such as {}. Put them back",
         missing.len(),

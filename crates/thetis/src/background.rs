@@ -32,7 +32,7 @@ impl Thetis {
     /// # Errors
     /// No thread can be started.
     pub fn maintain(&self, interval: Duration) -> Result<Maintenance, Error> {
-        self.store.check_process()?;
+        self.store.check_writable()?;
         let clock = self.catalog().environment().clock.clone();
         let jobs =
             ProcessLocal::new(Jobs::in_pool(clock, crate::process::resources().pool().clone()));

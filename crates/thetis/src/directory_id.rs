@@ -13,11 +13,32 @@ use crate::error::Error;
 
 const VERSION: u64 = 1;
 
+/// Is in a backup from before its first other file until all are durable.
+pub(crate) const UNFINISHED_FILE: &str = "backup.unfinished";
+
+/// Refuses a backup that is still being made, or was interrupted.
+pub(crate) fn check_finished(dir: &Path) -> Result<(), Error> {
+    if !dir.join(UNFINISHED_FILE).exists() {
+        return Ok(());
+    }
+    Err(OwnershipError::Mismatch(format!(
+        "{} is a backup that was not finished. If it is not still being made, delete it, and use another",
+        dir.display()
+    ))
+    .into())
+}
+
+/// [`check_own_parts`] for a store that is only read, and so may share its parts.
+pub(crate) fn check_not_overlaid(dir: &Path) -> Result<(), Error> {
+    if id_files(dir).len() > 1 { check_own_parts(dir) } else { check_finished(dir) }
+}
+
 /// Checks that `dir` is the directory that [`note_directory`] last ran in, or a whole copy of one. Changes nothing.
 ///
 /// # Errors
-/// It has the files of two directories, or may share its journal or metadata with its original.
+/// It is an unfinished backup, has the files of two directories, or may share its journal or metadata with its original.
 pub fn check_own_parts(dir: &Path) -> Result<(), Error> {
+    check_finished(dir)?;
     let Ok(own) = fs::metadata(dir) else { return Ok(()) };
     let refusal = match &id_files(dir)[..] {
         [] => None,

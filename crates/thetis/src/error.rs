@@ -1,7 +1,7 @@
 //! The library's error type.
 
 use thetis_catalog::{AppendRefusal, CatalogError};
-use thetis_meta::MetaError;
+use thetis_meta::{MetaError, MetaSnapshot};
 use thetis_object::ObjectError;
 use thetis_os::Forked;
 use thetis_stream::{AppendError, OpenError, ReadError, StreamError};
@@ -26,9 +26,48 @@ pub enum Error {
         /// The directory.
         path: String,
     },
+    /// The handle is from [`Thetis::open_read_only`](crate::Thetis::open_read_only). The call did nothing.
+    #[error("nothing was changed: the store is opened read-only; use Thetis::open")]
+    ReadOnly,
+    /// The store has a bucket or BookKeeper, so it can be neither opened read-only nor backed up by the library.
+    #[error(
+        "{path} uses a bucket or BookKeeper, so it cannot be opened read-only or backed up while in use; close it and copy \
+         the directory, or use `thetis recover`"
+    )]
+    RemoteRecords {
+        /// The directory.
+        path: String,
+    },
+    /// The writer changed the store during every attempt to read one state of it.
+    #[error(
+        "the writer of {path} changed it during each of {attempts} attempts to read it; try again"
+    )]
+    KeptChanging {
+        /// The directory.
+        path: String,
+        /// The limit.
+        attempts: usize,
+    },
+    /// The directory cannot take a backup, and was not changed.
+    #[error("no backup was made: {path} {fault}; name a new or empty directory outside the store")]
+    BackupTarget {
+        /// The directory.
+        path: String,
+        /// Why not.
+        fault: &'static str,
+    },
+    /// A backup could not be written.
+    #[error("no backup was made in {path}: {source}; delete what it has left there, and try again")]
+    Backup {
+        /// The target.
+        path: String,
+        /// What the system said.
+        #[source]
+        source: std::io::Error,
+    },
     /// A reader would wait for ever.
     #[error(
-        "no more records will come: the stream is sealed or deleted, or its directory is closed"
+        "no more records will come: the stream is sealed or deleted, or its directory is closed or read-only"
     )]
     Ended,
     /// Space was not reclaimed; a later call tries again.
@@ -86,7 +125,7 @@ pub enum Error {
     Journal(#[from] thetis_journal::OpenError),
     /// The metadata store does not open or has failed.
     #[error(transparent)]
-    Meta(#[from] MetaError),
+    Meta(MetaError),
     /// The object store is another than the one with this directory's objects, or unsuitable.
     #[error(transparent)]
     Store(#[from] thetis_wal::object::marker::StoreError),
@@ -102,7 +141,7 @@ pub enum Error {
     Open(#[from] OpenError),
     /// A change to a topic was not made.
     #[error(transparent)]
-    Catalog(#[from] CatalogError),
+    Catalog(CatalogError),
     /// An append failed; see [`Error::outcome`].
     #[error(transparent)]
     Append(#[from] AppendError),
@@ -111,7 +150,7 @@ pub enum Error {
     Read(#[from] ReadError),
     /// Another operation on a stream failed.
     #[error(transparent)]
-    Stream(#[from] StreamError),
+    Stream(StreamError),
     /// A batch has at least one record.
     #[error("a batch of no records; append at least one")]
     EmptyBatch,
@@ -243,6 +282,36 @@ impl From<Forked> for Error {
     }
 }
 
+impl From<MetaError> for Error {
+    fn from(error: MetaError) -> Error {
+        if MetaSnapshot::has_refused(&error) { Error::ReadOnly } else { Error::Meta(error) }
+    }
+}
+
+impl From<StreamError> for Error {
+    fn from(error: StreamError) -> Error {
+        match &error {
+            StreamError::Meta { source, .. } if MetaSnapshot::has_refused(source) => {
+                Error::ReadOnly
+            }
+            _ => Error::Stream(error),
+        }
+    }
+}
+
+impl From<CatalogError> for Error {
+    fn from(error: CatalogError) -> Error {
+        match &error {
+            CatalogError::Meta(source) | CatalogError::Stream(StreamError::Meta { source, .. })
+                if MetaSnapshot::has_refused(source) =>
+            {
+                Error::ReadOnly
+            }
+            _ => Error::Catalog(error),
+        }
+    }
+}
+
 impl From<AppendRefusal> for Error {
     fn from(refusal: AppendRefusal) -> Error {
         match refusal {
@@ -279,6 +348,8 @@ impl Error {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Error::Directory { .. }
+            | Error::Backup { .. }
+            | Error::KeptChanging { .. }
             | Error::Space { .. }
             | Error::Flush { .. }
             | Error::Thread { .. } => ErrorKind::Unavailable,
@@ -301,6 +372,9 @@ impl Error {
             Error::Stream(error) => error.kind(),
             Error::Convert { kind, .. } => *kind,
             Error::EmptyBatch
+            | Error::ReadOnly
+            | Error::RemoteRecords { .. }
+            | Error::BackupTarget { .. }
             | Error::Forked
             | Error::NeedsKeys
             | Error::NeedsValidation

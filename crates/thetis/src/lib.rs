@@ -28,6 +28,8 @@
 //! | write and read from async code | [`Stream::append_async`], [`Stream::follow_async`], [`Stream::reader_async`]; any runtime will do |
 //! | keep records in a bucket | [`Objects::open`] |
 //! | keep many appends in progress | [`Stream::start_append`] |
+//! | read a store that another process writes | [`Thetis::open_read_only`] |
+//! | copy a store while it is written | [`Thetis::backup`] |
 //! | replace the Walrus engine | [`walrus`], which has its API |
 //!
 //! A server can open the same directory later. Offsets never change, so the tail of a stream cannot be truncated, as a Raft log requires.
@@ -71,7 +73,7 @@
 //! | record or batch | 1 GiB |
 //! | records in a batch | 2^31 - 1 |
 //! | name of a stream | 1 to 249 bytes |
-//! | processes that use a directory | one at a time |
+//! | processes that write to a directory | one at a time |
 //!
 //! This crate has the library's interface and assembles the storage crates, which contain all rules of
 //! storage.
@@ -80,6 +82,7 @@
 mod append;
 mod assemble;
 mod background;
+mod backup;
 mod blocking;
 mod clock;
 pub mod details;
@@ -91,6 +94,7 @@ pub mod objects;
 mod open;
 mod open_store;
 mod process;
+mod read_only;
 mod readers;
 mod reading;
 mod reclaimer;

@@ -103,8 +103,8 @@ pub struct Opened {
 /// [`Thetis::close`], a failure is only logged, and readers start from their last saved position.
 #[derive(Clone)]
 pub struct Thetis {
-    catalog: Arc<Catalog>,
-    wal: Arc<JournalWal>,
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) wal: Arc<JournalWal>,
     /// Dropped last: it closes only a catalog that has no other user.
     pub(crate) store: Arc<OpenStore>,
 }
@@ -175,7 +175,7 @@ impl Thetis {
     ) -> Result<(Thetis, Opened), Error> {
         let resources = Some(process::resources());
         let assembled = assemble(dir.as_ref(), options, None, Opener::Owner(name), resources)?;
-        let (thetis, recovery) = Thetis::of(assembled)?;
+        let (thetis, recovery) = Thetis::of(dir.as_ref(), assembled)?;
         let streams = thetis.catalog.load()?;
         thetis.store.has_leftovers.store(recovery.files > 0, Ordering::Relaxed);
         thetis.store.closes_on_drop.store(true, Ordering::Relaxed);
@@ -190,12 +190,15 @@ impl Thetis {
         bookkeeper: Option<OpenWal>,
         opener: Opener<'_>,
     ) -> Result<(Thetis, Recovery), Error> {
-        Thetis::of(assemble(dir, options, bookkeeper, opener, None)?)
+        Thetis::of(dir, assemble(dir, options, bookkeeper, opener, None)?)
     }
 
-    fn of(Assembled { catalog, wal, recovery }: Assembled) -> Result<(Thetis, Recovery), Error> {
+    fn of(
+        dir: &Path,
+        Assembled { catalog, wal, recovery }: Assembled,
+    ) -> Result<(Thetis, Recovery), Error> {
         let queued_bytes_max = wal.journal().backlog_bytes_max().saturating_mul(2);
-        let store = Arc::new(OpenStore::new(catalog.clone(), queued_bytes_max)?);
+        let store = Arc::new(OpenStore::new(catalog.clone(), queued_bytes_max, dir)?);
         Ok((Thetis { catalog, wal, store }, recovery))
     }
 
@@ -287,7 +290,7 @@ impl Thetis {
     /// # Errors
     /// There is no such stream, or the metadata store failed: call again.
     pub fn delete(&self, name: &str) -> Result<(), Error> {
-        self.store.check_process()?;
+        self.store.check_writable()?;
         self.store.expect_deletions();
         let topic = self.catalog.delete(name)?;
         for stream in topic.here().filter(|_| self.catalog.kept_topic(name, topic.id).is_none()) {
@@ -305,7 +308,7 @@ impl Thetis {
     /// The disk or the metadata store failed. No other record is affected; a later call continues. Or records
     /// are due, but wait for [`Thetis::confirm_restore`].
     pub fn reclaim(&self) -> Result<Reclaimed, Error> {
-        self.store.check_process()?;
+        self.store.check_writable()?;
         self.store.readers.trim_all(&self.catalog, 0)?;
         self.catalog.retain_chosen();
         let mut unreported = self.store.reclaimer.unreported.lock();
@@ -335,7 +338,7 @@ impl Thetis {
     /// # Errors
     /// The metadata store failed: call again.
     pub fn confirm_restore(&self) -> Result<bool, Error> {
-        self.store.check_process()?;
+        self.store.check_writable()?;
         Ok(!thetis_catalog::confirm_restore(&self.catalog)?.is_empty())
     }
 
@@ -344,7 +347,7 @@ impl Thetis {
     /// # Errors
     /// As there.
     pub fn flush(&self) -> Result<(), Error> {
-        self.store.check_process()?;
+        self.store.check_writable()?;
         self.store.flush()
     }
 
@@ -357,7 +360,7 @@ impl Thetis {
     /// deleted or replaced while it was open.
     pub fn close(self) -> Result<(), Error> {
         self.store.check_process()?;
-        let saved = self.store.readers.save_all();
+        let saved = if self.is_read_only() { Ok(()) } else { self.store.readers.save_all() };
         self.store.close().and(saved)
     }
 

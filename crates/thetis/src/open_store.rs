@@ -1,5 +1,6 @@
 //! What all handles of a directory share, and how the directory is closed: by a call, or when the last handle is dropped.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -30,10 +31,17 @@ pub(crate) struct OpenStore {
     pub(crate) has_leftovers: AtomicBool,
     /// False in a server, which decides itself how it ends.
     pub(crate) closes_on_drop: AtomicBool,
+    /// Absolute, and as it was at the open.
+    pub(crate) path: PathBuf,
+    pub(crate) is_read_only: bool,
 }
 
 impl OpenStore {
-    pub(crate) fn new(catalog: Arc<Catalog>, queued_bytes_max: u64) -> Result<OpenStore, Error> {
+    pub(crate) fn new(
+        catalog: Arc<Catalog>,
+        queued_bytes_max: u64,
+        dir: &Path,
+    ) -> Result<OpenStore, Error> {
         let readers = Arc::new(Registry::open(catalog.store().clone())?);
         Ok(OpenStore {
             reclaimer: ProcessLocal::new(Arc::new(Reclaimer::new(&catalog, &readers))),
@@ -48,6 +56,8 @@ impl OpenStore {
             queued_bytes_max,
             has_leftovers: AtomicBool::new(false),
             closes_on_drop: AtomicBool::new(false),
+            path: std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned()),
+            is_read_only: false,
         })
     }
 
@@ -57,10 +67,17 @@ impl OpenStore {
         self.catalog.owned().map(drop)
     }
 
+    /// [`OpenStore::check_process`] for a change. A read-only store refuses changes anyway, in its metadata and its journal;
+    /// this makes the refusal early, and independent of the arguments.
+    pub(crate) fn check_writable(&self) -> Result<(), Error> {
+        self.check_process()?;
+        if self.is_read_only { Err(Error::ReadOnly) } else { Ok(()) }
+    }
+
     /// Call it before anything that deletes records, now or later. Blocks.
     pub(crate) fn expect_deletions(&self) {
         // An earlier process may have ended before its reclaimer ran.
-        if self.reclaimer.start(&self.jobs) {
+        if !self.is_read_only && self.reclaimer.start(&self.jobs) {
             self.reclaimer.free_files();
         }
     }

@@ -32,7 +32,8 @@ pub struct Stream {
     pub(crate) inner: thetis_stream::Stream,
     /// As it was when this handle was made.
     pub(crate) topic: Arc<Topic>,
-    /// Only for a plain topic that has a retention. A server applies that of other topics.
+    /// Only for a plain topic that has a retention. A server applies that of other topics. Also set in a read-only
+    /// store, so that refusing its appends costs other appends nothing.
     pub(crate) starts_retention: Option<Arc<Once>>,
     pub(crate) store: Arc<OpenStore>,
 }
@@ -52,7 +53,7 @@ impl Stream {
         let has_retention = topic.format == Format::Plain && topic.sets_retention();
         Stream {
             inner,
-            starts_retention: has_retention.then(|| Arc::new(Once::new())),
+            starts_retention: (has_retention || store.is_read_only).then(|| Arc::new(Once::new())),
             store: store.clone(),
             topic: topic.clone(),
         }
@@ -163,7 +164,7 @@ impl Stream {
     /// # Errors
     /// The disk failed: records that were acknowledged at `os` or `memory` may be lost.
     pub fn flush(&self) -> Result<Offset, Error> {
-        self.store.check_process()?;
+        self.store.check_writable()?;
         let end = self.end();
         self.inner.flush()?;
         Ok(end)
@@ -191,7 +192,7 @@ impl Stream {
     /// # Errors
     /// Stored records cannot be read, or the journal has failed: open the directory again, then ask.
     pub fn recover_append(&self, attempt: AttemptId) -> Result<Fate, Error> {
-        self.store.check_process()?;
+        self.store.check_writable()?;
         Ok(self.inner.recover_append(attempt)?)
     }
 
@@ -259,7 +260,7 @@ impl Stream {
     /// `before` is past the end, or the metadata store failed: call again.
     #[doc(alias = "truncate")]
     pub fn trim(&self, before: Offset) -> Result<Offset, Error> {
-        self.store.check_process()?;
+        self.store.check_writable()?;
         self.store.expect_deletions();
         trim(&self.store.catalog, &self.topic, &self.inner, before, TrimCause::Request)
     }
@@ -269,7 +270,7 @@ impl Stream {
     /// # Errors
     /// The metadata store or the journal failed: call again.
     pub fn seal(&self) -> Result<Offset, Error> {
-        self.store.check_process()?;
+        self.store.check_writable()?;
         self.topic.check_not_copy("sealed")?;
         Ok(self.inner.seal()?)
     }
@@ -280,7 +281,7 @@ impl Stream {
     /// # Errors
     /// The stream is sealed or deleted, or the metadata store or the journal failed: call again.
     pub fn acquire(&self, lease: Duration) -> Result<Session, Error> {
-        self.store.check_process()?;
+        self.store.check_writable()?;
         Ok(self.inner.sessions().acquire(lease)?)
     }
 
@@ -289,7 +290,7 @@ impl Stream {
     /// # Errors
     /// The session was taken over, released, or has expired.
     pub fn renew(&self, session: Session, lease: Duration) -> Result<(), Error> {
-        self.store.check_process()?;
+        self.store.check_writable()?;
         Ok(self.inner.sessions().renew(session, lease)?)
     }
 
@@ -298,7 +299,7 @@ impl Stream {
     /// # Errors
     /// The session was taken over, released, or has expired.
     pub fn release(&self, session: Session) -> Result<(), Error> {
-        self.store.check_process()?;
+        self.store.check_writable()?;
         Ok(self.inner.sessions().release(session)?)
     }
 
@@ -341,7 +342,7 @@ impl Stream {
     /// # Errors
     /// [`Error::NoReader`], or the metadata store failed: call again.
     pub fn drop_reader(&self, name: &str) -> Result<(), Error> {
-        self.store.check_process()?;
+        self.store.check_writable()?;
         if self.is_trimmed_when_read() {
             self.store.expect_deletions();
         }
@@ -357,7 +358,7 @@ impl Stream {
     /// # Errors
     /// The metadata store failed: call again.
     pub fn trim_when_read(&self, trims: bool) -> Result<(), Error> {
-        self.store.check_process()?;
+        self.store.check_writable()?;
         if trims {
             self.store.expect_deletions();
         }
@@ -375,7 +376,7 @@ impl Stream {
     /// # Errors
     /// The metadata store failed: call again.
     pub fn trim_read(&self) -> Result<Offset, Error> {
-        self.store.check_process()?;
+        self.store.check_writable()?;
         self.store.expect_deletions();
         self.store.readers.of(&self.inner).trim_passed(&self.store.catalog, &self.topic)
     }
@@ -401,7 +402,7 @@ impl Stream {
     /// # Errors
     /// The stream was deleted, or the metadata store failed: call again.
     pub fn set_durability(&self, durability: Option<Durability>) -> Result<(), Error> {
-        self.store.check_process()?;
+        self.store.check_writable()?;
         let value = durability.map(Durability::name);
         self.store.catalog.change_configs(self.topic.id, &[(config::DURABILITY, value)])?;
         Ok(())
@@ -418,7 +419,7 @@ impl Stream {
     /// # Errors
     /// The stream was deleted, or the metadata store failed: call again.
     pub fn set_retention(&self, retention: Retention) -> Result<(), Error> {
-        self.store.check_process()?;
+        self.store.check_writable()?;
         let number = |limit: Option<i64>| limit.unwrap_or(-1).to_string();
         let age_ms = number(retention.age.map(|age| i64::try_from(age.as_millis()).unwrap_or(-1)));
         let bytes = number(retention.bytes.map(|bytes| i64::try_from(bytes).unwrap_or(-1)));

@@ -17,6 +17,7 @@ mod materialize;
 mod own_process;
 mod ownership;
 mod promises;
+mod read_only;
 mod readers;
 mod recover;
 mod released_api;

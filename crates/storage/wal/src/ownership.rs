@@ -31,7 +31,7 @@ pub use owner::{ClaimPlace, Owner, Standing};
 pub use stamp_log::{Lineage, NAMES_MAX, NameBinding, Note};
 pub(crate) use stamp_log::{STAMP_LOG, StampLog};
 pub(crate) use stamps::Stamps;
-pub use stamps::{Expected, accepts_journal_loss, forget_stamps};
+pub use stamps::{Expected, accepts_journal_loss, forget_stamps, unconfirm_stamps};
 
 const ID: Table<u128, OwnershipError> = Table::binary(&keyspace::STORE_ID);
 

@@ -83,6 +83,20 @@ pub fn accepts_journal_loss(
     Ok(claimant.is_restore(stored.map_or(0, |record| record.restored)))
 }
 
+/// Fits `later`, a copy of the metadata, to a copy of the journal that was made between `earlier` and it: the stamps of that
+/// time are announced, but not confirmed.
+///
+/// # Errors
+/// Metadata failed.
+pub fn unconfirm_stamps(
+    earlier: &dyn MetaStore,
+    later: &dyn MetaStore,
+) -> Result<(), OwnershipError> {
+    let Some(record) = STAMPS.get(later, &key(LOCAL))? else { return Ok(()) };
+    let StampRecord { confirmed, end, .. } = STAMPS.get(earlier, &key(LOCAL))?.unwrap_or_default();
+    StampRecord { confirmed, end, ..record }.write(later, LOCAL)
+}
+
 impl Stamps {
     /// Checks that `log` belongs to the store of `identity`, and stamps it.
     pub(crate) fn open(
