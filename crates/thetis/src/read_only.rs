@@ -53,7 +53,7 @@ impl Thetis {
     ///
     /// Calls that would change something fail with [`Error::ReadOnly`], and [`Thetis::close`] saves no reader.
     /// A read of records that the writer has since deleted, or moved to another file, returns them or fails with the kind
-    /// `Unavailable`. The handle keeps up to 128 of the journal's files open, and their space is not freed until it is dropped.
+    /// `Unavailable`. The handle keeps up to 64 of the journal's files open, and their space is not freed until it is dropped.
     ///
     /// # Errors
     /// [`Error::NoStore`], [`Error::RemoteRecords`], [`Error::KeptChanging`], or as [`Thetis::open`].

@@ -191,7 +191,7 @@ fn records_that_the_writer_deletes_are_returned_or_an_error() {
     let writer = Thetis::open_with(dir.path(), small_files(Durability::Os)).unwrap().0;
     let orders = writer.stream("orders").unwrap();
     // More files than a handle keeps open.
-    while writer.journal().stats().files < 140 {
+    while writer.journal().stats().files < 80 {
         append(&orders, 8);
     }
     let (shown, end) = (read_only(dir.path()).stream("orders").unwrap(), orders.end());

@@ -22,7 +22,7 @@ use crate::space::file_list::encode_list;
 
 /// Files that stay open at each end of the journal, and so can be read after the writer has removed them. The others are
 /// opened for each read.
-const HELD_FILES_MAX: usize = 64;
+const HELD_FILES_MAX: usize = 32;
 
 /// Reads of one file that may end early. Sealing shortens a file twice.
 const SHORT_READS_MAX: usize = 4;
