@@ -427,7 +427,8 @@ fn clear_incoming(directory: &Path) -> io::Result<()> {
 }
 
 fn open(path: &Path, owner: Owner, access: Access) -> Result<Opened, MetaError> {
-    fs::metadata(path).and_then(|it| check_not_empty(path, it.len())).map_err(refuse_io)?;
+    // A missing file is reported next.
+    fs::metadata(path).map_or(Ok(()), |it| check_not_empty(path, it.len())).map_err(refuse_io)?;
     open_tables(CheckedFile::open(path, access)?, path, Some(owner))
 }
 
