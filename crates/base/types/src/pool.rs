@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, Thread, ThreadId};
+use std::thread::{self, JoinHandle, Thread, ThreadId};
 use std::time::Duration;
 use std::{io, mem};
 
@@ -36,7 +36,8 @@ pub struct ThreadPool(Arc<PoolCore>);
 struct PoolCore {
     clock: Arc<dyn Clock>,
     schedule: Mutex<Schedule>,
-    step_ended: Condvar,
+    /// A task or a thread has ended, or a task was added.
+    changed: Condvar,
 }
 
 #[derive(Default)]
@@ -52,6 +53,8 @@ struct Schedule {
     looking: usize,
     busy: usize,
     last_begun: Duration,
+    /// Also of threads that have ended since the last one was started.
+    handles: Vec<JoinHandle<()>>,
 }
 
 struct TaskSlot {
@@ -84,7 +87,7 @@ impl ThreadPool {
         ThreadPool(Arc::new(PoolCore {
             clock,
             schedule: Mutex::default(),
-            step_ended: Condvar::new(),
+            changed: Condvar::new(),
         }))
     }
 
@@ -105,6 +108,7 @@ impl ThreadPool {
         let slot =
             TaskSlot { step: Some(step), phase, is_woken: is_woken.clone(), is_stopped: false };
         schedule.tasks.insert(id, slot);
+        self.0.changed.notify_all();
         Ok(PooledTask { pool: self.0.clone(), id, is_woken })
     }
 
@@ -147,12 +151,13 @@ impl PooledTask {
             slot.is_stopped = true;
             match slot.phase {
                 TaskPhase::Running(id) if id == thread::current().id() => return,
-                TaskPhase::Running(_) => self.pool.step_ended.wait(&mut schedule),
+                TaskPhase::Running(_) => self.pool.changed.wait(&mut schedule),
                 TaskPhase::Waiting { .. } | TaskPhase::Ready => {
                     schedule = self.pool.remove(schedule, self.id)
                 }
             }
         }
+        self.pool.join_if_unused(schedule);
     }
 }
 
@@ -162,7 +167,7 @@ impl Drop for PooledTask {
         let mut schedule = self.pool.schedule.lock();
         match schedule.tasks.get_mut(&self.id) {
             Some(TaskSlot { phase: TaskPhase::Waiting { .. }, .. }) => {
-                drop(self.pool.remove(schedule, self.id))
+                self.pool.join_if_unused(self.pool.remove(schedule, self.id))
             }
             Some(slot) => slot.is_stopped = true,
             None => {}
@@ -218,7 +223,10 @@ impl Schedule {
 impl PoolCore {
     fn start_thread(self: &Arc<Self>, schedule: &mut Schedule) -> io::Result<()> {
         let pool = self.clone();
-        thread::Builder::new().name("thetis-shared".into()).spawn(move || pool.work())?;
+        let handle =
+            thread::Builder::new().name("thetis-shared".into()).spawn(move || pool.work())?;
+        schedule.handles.retain(|it| !it.is_finished());
+        schedule.handles.push(handle);
         schedule.looking += 1;
         Ok(())
     }
@@ -274,9 +282,9 @@ impl PoolCore {
             let ends_at = *idle_since.get_or_insert(now) + IDLE_MAX;
             let until = match schedule.unwatched_due() {
                 Some(due) => due,
-                None if schedule.tasks.is_empty() => return,
+                None if schedule.tasks.is_empty() => break,
                 None if schedule.threads() == 0 => Duration::MAX,
-                None if now >= ends_at => return,
+                None if now >= ends_at => break,
                 None => ends_at,
             };
             let me = thread::current();
@@ -287,6 +295,20 @@ impl PoolCore {
                 schedule.parked.remove(index);
                 schedule.looking += 1;
             }
+        }
+        self.changed.notify_all();
+    }
+
+    /// Waits for the threads to end if no task is left, so that none outlasts the last owner. A thread of the pool never waits
+    /// here, because it calls out only for a task.
+    fn join_if_unused(&self, mut schedule: MutexGuard<'_, Schedule>) {
+        while schedule.tasks.is_empty() && schedule.threads() > 0 {
+            self.changed.wait(&mut schedule);
+        }
+        if schedule.tasks.is_empty() {
+            let handles = mem::take(&mut schedule.handles);
+            drop(schedule);
+            handles.into_iter().for_each(|it| _ = it.join());
         }
     }
 
@@ -316,7 +338,7 @@ impl PoolCore {
                 // While the task still counts as running: a stop returns only when its step has let go of everything.
                 MutexGuard::unlocked(&mut schedule, || drop(step));
                 schedule = self.remove(schedule, id);
-                self.step_ended.notify_all();
+                self.changed.notify_all();
             }
         }
         schedule.busy -= 1;

@@ -28,7 +28,7 @@ fn waiting_tasks_take_no_thread_and_the_last_one_ends_with_them() {
     eventually("each task has had two steps", || steps.load(Ordering::SeqCst) == 400);
     eventually("one thread watches the time", || threads(&pool) == 1);
     drop(tasks);
-    eventually("no thread is left", || threads(&pool) == 0);
+    assert_eq!(threads(&pool), 0);
 }
 
 #[test]
