@@ -296,6 +296,14 @@ impl Handles {
 
     /// The open handle of `file`. Opens the file if necessary.
     pub(crate) fn io(&self, disk: &dyn Disk, file: &Arc<JournalFile>) -> io::Result<Arc<dyn File>> {
+        match self.try_io(disk, file) {
+            // This attempt may have been the first to find descriptors scarce.
+            Err(_) if disk.lacks_descriptors() => self.try_io(disk, file),
+            opened => opened,
+        }
+    }
+
+    fn try_io(&self, disk: &dyn Disk, file: &Arc<JournalFile>) -> io::Result<Arc<dyn File>> {
         if disk.lacks_descriptors() && file.io.lock().is_none() {
             // Close sealed files, or reads would use up the reserved descriptors, one for each file.
             self.close();

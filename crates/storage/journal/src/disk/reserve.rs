@@ -40,6 +40,8 @@ impl Reserve {
         }
         // Hold the lock to the end, so that `fill` does not take back the descriptors released here.
         let mut spare = self.spare.lock();
+        // Also if it was never filled: the journal then closes the files that it can.
+        self.used.fetch_or(spare.is_empty(), Ordering::Relaxed);
         loop {
             let outcome = open();
             // Another thread may take the released descriptor first. In that case, release the next one.

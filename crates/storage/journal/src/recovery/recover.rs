@@ -90,7 +90,7 @@ fn recover_telling(
             let end = verdict.cut.unwrap_or_else(|| data_end(scan, verdict));
             if disk.is_read_only() {
                 file.set_data_end(end);
-                candidate.io.truncate(end).map_err(OpenError::io("hiding a torn tail"))?;
+                candidate.io().truncate(end).map_err(OpenError::io("hiding a torn tail"))?;
                 continue;
             }
             write_again(candidate, proven, end)
