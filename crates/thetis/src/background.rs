@@ -33,9 +33,7 @@ impl Thetis {
     /// No thread can be started.
     pub fn maintain(&self, interval: Duration) -> Result<Maintenance, Error> {
         self.store.check_writable()?;
-        let clock = self.catalog().environment().clock.clone();
-        let jobs =
-            ProcessLocal::new(Jobs::in_pool(clock, crate::process::resources().pool().clone()));
+        let jobs = ProcessLocal::new(crate::process::jobs());
         let maintenance = Maintenance { thetis: self.clone(), jobs };
         let started = self.start_jobs(&maintenance.jobs, interval.max(INTERVAL_MIN), false);
         started.map(|_| maintenance).map_err(|source| Error::Thread { source })

@@ -11,7 +11,7 @@ impl Stream {
     /// # Errors
     /// As there.
     pub async fn flush_async(&self) -> Result<Offset, Error> {
-        self.store.check_process()?;
+        self.store.check_writable()?;
         let (stream, end) = (self.inner.clone(), self.end());
         BlockingQueue::default().push(0, move || stream.flush())?.await?;
         Ok(end)

@@ -44,7 +44,7 @@
 //!   does nothing. Do not call the others there, such as [`Stream::end`]: they may wait for a thread that the child lacks.
 //! - A child inherits the directory's locks. If the parent dies without closing, they last until the child exits or calls `exec`.
 //!   So a daemon opens the directory after its fork.
-//! - A child can open directories of its own if the parent had none open at the fork. Otherwise they are likely to hang.
+//! - A child can open directories of its own, unless another thread of the parent was waiting inside this library at the fork.
 //!
 //! # Topics of Kafka and Pulsar
 //!

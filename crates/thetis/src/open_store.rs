@@ -9,7 +9,6 @@ use thetis_os::{Forked, ProcessLocal};
 use thetis_types::Fault;
 use thetis_types::jobs::Jobs;
 
-use crate::SystemClock;
 use crate::blocking::BlockingQueue;
 use crate::error::Error;
 use crate::process;
@@ -47,10 +46,7 @@ impl OpenStore {
             reclaimer: ProcessLocal::new(Arc::new(Reclaimer::new(&catalog, &readers))),
             readers: ProcessLocal::new(readers),
             catalog: ProcessLocal::new(catalog),
-            jobs: ProcessLocal::new(Jobs::in_pool(
-                Arc::new(SystemClock::default()),
-                process::resources().pool().clone(),
-            )),
+            jobs: ProcessLocal::new(process::jobs()),
             saver: IntervalSaver::default(),
             appends: BlockingQueue::default(),
             queued_bytes_max,

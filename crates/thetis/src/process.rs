@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use thetis_journal::ProcessResources;
 use thetis_os::PerProcess;
+use thetis_types::jobs::Jobs;
 use thetis_types::pool::ThreadPool;
 
 use crate::clock::SystemClock;
@@ -21,6 +22,11 @@ static RESOURCES: PerProcess<ProcessResources> = PerProcess::new(|| {
 
 pub(crate) fn resources() -> &'static ProcessResources {
     RESOURCES.get()
+}
+
+/// No jobs yet; they will run on the shared threads.
+pub(crate) fn jobs() -> Jobs {
+    Jobs::in_pool(Arc::new(SystemClock::default()), resources().pool().clone())
 }
 
 /// The bytes that all stores of this process may use together for their caches and buffers. By default that is a quarter of

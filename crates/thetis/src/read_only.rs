@@ -131,7 +131,9 @@ impl StoreSnapshot {
         let Some(meta) = MetaSnapshot::take(dir, clock.clone())? else { return Ok(None) };
         check_local(dir, &meta)?;
         check_journal(&path, Some(&*journal))?;
-        let (wal, recovery) = match JournalWal::open(journal.clone(), options.journal.clone()) {
+        let resources = Some(crate::process::resources());
+        let opened = JournalWal::open_sharing(journal.clone(), options.journal.clone(), resources);
+        let (wal, recovery) = match opened {
             Err(OpenError::Io { source, .. }) if JournalSnapshot::is_outdated(&source) => {
                 return Ok(None);
             }

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use thetis::{Flush, Offset, Options, Saves, Thetis};
+use thetis::{Flush, IoChoice, Offset, Options, Saves, Thetis};
 use thetis_types::testing::eventually;
 
 use crate::allocated::allocated;
@@ -98,7 +98,10 @@ fn files_grow_with_the_load() {
 fn stores_divide_the_budget_also_while_they_are_open() {
     alone("footprint::stores_divide_the_budget_also_while_they_are_open", |dir| {
         let fill = |name: &str| {
-            let stream = open(&dir.join(name), Flush::Each).stream("s").unwrap();
+            let mut options = Options::default();
+            // Mapped files are not counted.
+            options.journal.io = IoChoice::Buffered;
+            let stream = Thetis::open_with(dir.join(name), options).unwrap().0.stream("s").unwrap();
             (0..48).for_each(|_| _ = stream.append(vec![7; 512 << 10]).unwrap());
             assert_eq!(stream.read(Offset(0)).unwrap().map(Result::unwrap).count(), 48);
             stream

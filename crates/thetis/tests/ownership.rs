@@ -132,7 +132,8 @@ fn a_forked_child_is_refused_and_changes_nothing() {
 fn a_forked_child_opens_a_directory_of_its_own() {
     alone("ownership::a_forked_child_opens_a_directory_of_its_own", |home| {
         let write = |name: &str| fill(&open(home.join(name), Flush::Each).stream("s").unwrap(), 1);
-        write("parent");
+        let parent = open(home.join("parent"), Flush::Each);
+        parent.stream("s").unwrap().append("open during the forks").unwrap();
         // As if another thread were reading a large record of Kafka.
         let large = || thetis_records::limits::Large::for_bytes(usize::MAX);
         std::thread::scope(|scope| _ = scope.spawn(|| std::mem::forget(large())));
