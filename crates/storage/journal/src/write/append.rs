@@ -313,7 +313,7 @@ impl Log {
         let shared = &*self.journal.shared;
         drop(self.stream.index.lock());
         let mut writer = shared.writer.lock();
-        if writer.backlog() > shared.options.tail_cache_bytes {
+        if writer.backlog() > writer.tail.bytes_max() {
             let end = Position(writer.end);
             drop(writer);
             return self.await_backlog(end);
