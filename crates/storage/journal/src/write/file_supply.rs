@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::files::JournalFile;
-use crate::format::BLOCK;
 use crate::format::file::{FRAMES_AT, FileHeader};
 use crate::format::frame::HEADER;
+use crate::format::{BLOCK, mem};
 
 /// If a file fills in less than this time, [`BUSY_AHEAD`] files are prepared ahead. One is normally enough, but the
 /// device or the processor is sometimes busy, and the extra files cover those delays. An idle journal uses the space of
@@ -103,6 +103,15 @@ impl FileSupply {
             (self.ahead, self.ahead_from) = (1, None);
         }
         is_due
+    }
+
+    /// Prepares ahead no more than `bytes_max`, but at least one file.
+    pub(crate) fn limit_ahead(&mut self, mut bytes_max: u64, unflushed_bytes_max: u64) {
+        if self.grows_with_load {
+            // With a small budget, the zeros of several files would take too much of the page cache.
+            bytes_max = bytes_max.min(unflushed_bytes_max / 2);
+        }
+        self.ahead = self.ahead.min(mem(bytes_max / self.file_bytes).max(1));
     }
 
     pub(crate) fn stop_preparing(&mut self) {

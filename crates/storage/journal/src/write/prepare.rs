@@ -184,11 +184,8 @@ impl Preparer {
                 measured = Some(MutexGuard::unlocked(&mut writer, || self.shared.measure()));
                 continue;
             };
-            // With a small budget, the zeros of several files would take too much of the page cache.
-            let (supply, unflushed_max) = (&writer.supply, writer.lag.unflushed_bytes_max);
-            let room =
-                if supply.grows_with_load { bytes_max.min(unflushed_max / 2) } else { bytes_max };
-            writer.supply.ahead = supply.ahead.min(mem(room / supply.file_bytes).max(1));
+            let unflushed_bytes_max = writer.lag.unflushed_bytes_max;
+            writer.supply.limit_ahead(bytes_max, unflushed_bytes_max);
             if writer.supply.wanted().is_none() {
                 continue;
             }
