@@ -47,6 +47,11 @@ pub(crate) fn run(repository: &Path, report: &Report) {
             "warnings",
         ]))
     });
+    // In the workspace, other crates turn the features on.
+    report.check("lint: the library without its features", || {
+        let mut check = command::cargo(repository);
+        command::run(check.args(["check", "-p", "thetis", "--no-default-features"]))
+    });
     report.check("lint: rustdoc", || rustdoc(repository));
     report.check("lint: Java", || java(repository));
 }

@@ -91,8 +91,11 @@ pub(crate) fn assemble(
     std::fs::create_dir_all(dir).map_err(directory)?;
     let data = Directory::hold(dir).map_err(directory)?;
     let disk = OsDisk::inside(&data, JOURNAL).map_err(directory)?;
-    let disk =
-        Arc::new(if resources.is_none() { disk.with_shared_reserve() } else { disk.with_few_descriptors() });
+    let disk = Arc::new(if resources.is_none() {
+        disk.with_shared_reserve()
+    } else {
+        disk.with_few_descriptors()
+    });
     let open = || JournalWal::open_sharing(disk.clone(), options.journal.clone(), resources);
     let (opened, meta) = beside_meta(&data, &clock, || when_free(open, is_journal_held));
     let (wal, recovery) = opened?;

@@ -5,6 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use thetis_object::local::LocalObjects;
+#[cfg(any(feature = "s3", feature = "gcs", feature = "azure"))]
+use thetis_object::open as open_address;
 pub use thetis_object::{
     Cause as ObjectCause, KeyError as ObjectKeyError, ObjectError, ObjectInfo, ObjectKey,
     ObjectStore, OpenError as OpenObjectsError, Page as ObjectPage, Place as ObjectPlace,
@@ -51,7 +53,7 @@ impl Objects {
     ) -> Result<Objects, OpenObjectsError> {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
         if address.contains(':') || address.is_empty() {
-            return thetis_object::open(address, settings, &clock).map(Objects::new);
+            return open_address(address, settings, &clock).map(Objects::new);
         }
         // Absolute, so that a change of the working directory has no effect.
         let store =
@@ -70,6 +72,20 @@ impl Objects {
             materializing: Materializing::default(),
         }
     }
+}
+
+/// Without a cloud there is no parser of addresses. The error shows only the scheme, since the rest may hold a secret.
+#[cfg(not(any(feature = "s3", feature = "gcs", feature = "azure")))]
+fn open_address(
+    address: &str,
+    _: &BucketSettings,
+    _: &Arc<dyn Clock>,
+) -> Result<Arc<dyn ObjectStore>, OpenObjectsError> {
+    Err(OpenObjectsError::Address {
+        address: address.split_inclusive(':').next().unwrap_or_default().to_owned(),
+        what: "this program takes only the path of a directory; turn on the feature `s3`, `gcs` or `azure`"
+            .to_owned(),
+    })
 }
 
 impl fmt::Debug for Objects {

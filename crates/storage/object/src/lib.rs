@@ -31,6 +31,7 @@ pub mod memory;
 pub mod metered;
 #[cfg(feature = "bucket")]
 mod open;
+mod settings;
 pub mod shard;
 #[cfg(feature = "bucket")]
 mod tables;
@@ -47,7 +48,8 @@ pub use error::{Cause, ObjectError};
 pub use guarded::GuardedStore;
 pub use key::{KEY_BYTES_MAX, KeyError, ObjectKey};
 #[cfg(feature = "bucket")]
-pub use open::{OpenError, Settings, SetupError, open};
+pub use open::open;
+pub use settings::{OpenError, Settings, SetupError};
 #[cfg(feature = "bucket")]
 pub use tables::{TableBuckets, Vended};
 
