@@ -237,7 +237,11 @@ pub(super) fn place_of(
 ) -> Result<Offset, Error> {
     match from {
         From::Start => Ok(stream.trim_offset()),
-        From::End => Ok(stream.visible_end()),
+        From::End => {
+            // A later leader may have more.
+            front.catalog.partition(stream).confirm()?;
+            Ok(stream.visible_end())
+        }
         From::At(at) => check_within(front, topic, stream, *at).map(|()| *at),
         From::Cursor(name) => {
             let (_, cursor) = front.cursor(topic, name)?;

@@ -476,3 +476,16 @@ async fn an_append_outlasts_a_long_pause() {
     drop(departure);
     assert_eq!(client.receive().await, "OK");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deposed_leader_does_not_name_its_end() {
+    let mut cluster = Cluster::new().await;
+    assert_eq!(cluster.client(0).await.ask("REGISTER t").await, "OK");
+    let shard = cluster.shard_of("t");
+    let mut client = cluster.client(shard).await;
+    assert_eq!(client.ask("PUT t a").await, "OK");
+    cluster.shards.depose(shard);
+    assert_eq!(cluster.client(1 - shard).await.ask("PUT t b").await, "OK");
+    let reply = client.ask("FOLLOW t end").await;
+    assert!(reply.starts_with("ERR unavailable"), "{reply}");
+}
