@@ -20,7 +20,7 @@ pub(super) enum FollowSource {
     /// A topic on this node.
     Local(Reader),
     /// A topic on another node.
-    Relayed(Relay),
+    Relayed(Box<Relay>),
     /// A topic of several segments, and where it goes on.
     Segments(Read, Offset),
 }
@@ -52,7 +52,8 @@ impl Session {
                     peer.keep(&self.front.settings.peers);
                     return Err(reply);
                 };
-                self.following = Some(FollowSource::Relayed(Relay::new(peer, reply.body())));
+                self.following =
+                    Some(FollowSource::Relayed(Box::new(Relay::new(peer, reply.body()))));
                 Ok(at)
             }
             CommandTarget::Segments => {
