@@ -83,6 +83,38 @@ fn a_hundred_stores_share_their_threads() {
 }
 
 #[test]
+fn busy_stores_with_a_small_budget_take_little() {
+    alone("footprint::busy_stores_with_a_small_budget_take_little", |dir| {
+        const STORES: usize = 8;
+        thetis::set_memory_budget(STORES as u64 * MIB);
+        let before = (descriptors(), allocated());
+        let stream = |index: usize| open(&dir.join(index.to_string()), Flush::Each).stream("s");
+        let streams = Vec::from_iter((0..STORES).map(|index| stream(index).unwrap()));
+        for stream in &streams {
+            (0..36).for_each(|_| _ = stream.append(vec![7; 256 << 10]).unwrap());
+        }
+        eventually("full files are closed", || descriptors() <= before.0 + 8 * STORES + 16);
+        // The portable implementation maps no file.
+        if !thetis_os::system::IS_PORTABLE {
+            eventually("no store has a chunk", || allocated() - before.1 < STORES as u64 * MIB);
+        }
+    });
+}
+
+#[test]
+fn files_that_were_prepared_for_a_burst_are_removed_after_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut options = Options::default().flush(Flush::Never);
+    options.journal.file_bytes = 4 * MIB;
+    let thetis = Thetis::open_with(&dir, options).unwrap().0;
+    let stream = thetis.stream("s").unwrap();
+    (0..160).for_each(|_| _ = stream.append(vec![7; 128 << 10]).unwrap());
+    thetis.flush().unwrap();
+    // Beyond the records: the rest of the active file, and the next file if that rest is under half.
+    eventually("the space is free", || disk_bytes(dir.path()) <= (20 + 6 + 1) * MIB);
+}
+
+#[test]
 fn files_grow_with_the_load() {
     let dir = tempfile::tempdir().unwrap();
     let thetis = open(dir.path(), Flush::Each);

@@ -21,8 +21,11 @@ use crate::clock::Clock;
 
 /// Steps that run at once, unless they are stuck.
 const BUSY_THREADS_MAX: usize = 10;
-/// If no step has begun for this long although some are due, one more may.
+/// If no step has begun for this long although some are due, one more may run at once.
 const STUCK_AFTER: Duration = Duration::from_millis(250);
+/// If steps stay stuck for this long, a disk has stalled, and more will follow. The pool then grows at a shorter interval.
+const STALLED_AFTER: Duration = Duration::from_millis(750);
+const STALLED_GROWTH_INTERVAL: Duration = Duration::from_millis(25);
 /// A thread without work ends after this time, unless it is the last one.
 const IDLE_MAX: Duration = Duration::from_secs(1);
 
@@ -53,6 +56,10 @@ struct Schedule {
     looking: usize,
     busy: usize,
     last_begun: Duration,
+    /// Steps that may run beyond [`BUSY_THREADS_MAX`], in place of stuck ones.
+    extra: usize,
+    /// When `extra` first rose, unless a long step has ended since.
+    stuck_since: Option<Duration>,
     /// Also of threads that have ended since the last one was started.
     handles: Vec<JoinHandle<()>>,
 }
@@ -194,8 +201,25 @@ impl Schedule {
             true => self.timers.first()?.0,
             false => Duration::ZERO,
         };
-        let is_crowded = self.busy >= BUSY_THREADS_MAX;
-        Some(if is_crowded { due.max(self.last_begun + STUCK_AFTER) } else { due })
+        let is_stalled = self.stuck_since.is_some_and(|it| self.last_begun >= it + STALLED_AFTER);
+        let interval = if is_stalled { STALLED_GROWTH_INTERVAL } else { STUCK_AFTER };
+        Some(if self.is_crowded() { due.max(self.last_begun + interval) } else { due })
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.busy >= BUSY_THREADS_MAX + self.extra
+    }
+
+    /// Counts the end of a step that `took` so long.
+    fn end_step(&mut self, took: Duration) {
+        self.extra = self.extra.min(self.busy.saturating_sub(BUSY_THREADS_MAX));
+        self.busy -= 1;
+        if took >= STUCK_AFTER {
+            self.extra = self.extra.saturating_sub(1);
+        }
+        if took >= STUCK_AFTER || self.extra == 0 {
+            self.stuck_since = None;
+        }
     }
 
     /// [`Schedule::next_due`], if no parked thread wakes by then.
@@ -215,8 +239,13 @@ impl Schedule {
         let slot = self.tasks.get_mut(&id)?;
         slot.phase = TaskPhase::Running(thread::current().id());
         slot.is_woken.store(false, Ordering::SeqCst);
+        let step = slot.step.take()?;
         self.last_begun = now;
-        Some((id, slot.step.take()?))
+        if self.is_crowded() {
+            self.extra = self.busy + 1 - BUSY_THREADS_MAX;
+            self.stuck_since.get_or_insert(now);
+        }
+        Some((id, step))
     }
 }
 
@@ -320,8 +349,10 @@ impl PoolCore {
     ) -> MutexGuard<'a, Schedule> {
         schedule.looking -= 1;
         schedule.busy += 1;
+        let begun = schedule.last_begun;
         self.find_thread(schedule);
         let outcome = catch_unwind(AssertUnwindSafe(&mut step));
+        let now = self.clock.monotonic();
         let mut schedule = self.schedule.lock();
         let slot = schedule.tasks.get_mut(&id).expect("a running task is not removed");
         match outcome {
@@ -330,7 +361,7 @@ impl PoolCore {
                 schedule.make_ready(id, None);
             }
             Ok(pause) if !slot.is_stopped => {
-                let until = pause.map(|pause| self.clock.monotonic().saturating_add(pause));
+                let until = pause.map(|pause| now.saturating_add(pause));
                 (slot.step, slot.phase) = (Some(step), TaskPhase::Waiting { until });
                 schedule.timers.extend(until.map(|due| (due, id)));
             }
@@ -341,7 +372,7 @@ impl PoolCore {
                 self.changed.notify_all();
             }
         }
-        schedule.busy -= 1;
+        schedule.end_step(now.saturating_sub(begun));
         schedule.looking += 1;
         schedule
     }

@@ -319,6 +319,12 @@ impl Handles {
         Ok(io)
     }
 
+    /// Takes over the handle with which `file` was written. It has two descriptors, so a journal that shares them closes it.
+    pub(crate) fn sealed(&self, file: &Arc<JournalFile>) {
+        let is_sharing = self.limits.lock().open_files < OPEN_FILES_MAX;
+        if is_sharing { Handles::close_file(file) } else { self.opened(file) }
+    }
+
     /// Counts a file among the open ones that may be closed when there are too many.
     pub(crate) fn opened(&self, file: &Arc<JournalFile>) {
         let mut open = self.open.lock();

@@ -4,4 +4,5 @@ pub(crate) mod buffers;
 pub(crate) mod chunk;
 pub(crate) mod huge_page;
 pub(crate) mod mapping;
+pub(crate) mod pages;
 pub(crate) mod prefetch;

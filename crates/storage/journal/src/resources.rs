@@ -10,6 +10,7 @@ use crate::format::{block_ceil, mem};
 use crate::memory::huge_page::HUGE_PAGE;
 use crate::options::Options;
 use crate::shared::Shared;
+use crate::write::backpressure::UNSEALED_FILES_MAX;
 
 /// The first file of a journal that shares its process. Later ones grow with the load.
 const FIRST_FILE_BYTES: u64 = 256 << 10;
@@ -18,7 +19,8 @@ const FILE_BYTES_MIN: u64 = 4 << 20;
 /// The least that may wait for the operating system, and for the device.
 const BACKLOG_BYTES_MIN: u64 = 256 << 10;
 const UNFLUSHED_BYTES_MIN: u64 = 1 << 20;
-const OPEN_FILES_MIN: usize = 2;
+/// Sealed files that all journals together keep open, but at least one each.
+const OPEN_FILES_MAX: usize = 128;
 
 /// What [`Journal::open_sharing`](crate::Journal::open_sharing) draws on. Each open journal gets an equal part of the memory.
 pub struct ProcessResources {
@@ -96,7 +98,7 @@ fn unless_chosen(options: &Options, setting: fn(&Options) -> u64, allowed: u64) 
 fn limit(journal: &Shared, bytes: u64, count: usize) {
     let (options, most) = (&journal.options, CacheLimits::default());
     journal.handles.set_limits(CacheLimits {
-        open_files: (most.open_files / count).max(OPEN_FILES_MIN),
+        open_files: (OPEN_FILES_MAX / count).max(1),
         row_bytes: most.row_bytes.min(mem(bytes / 8)),
         buffers: most.buffers.min(mem(bytes / 4) / HUGE_PAGE),
     });
@@ -108,6 +110,8 @@ fn limit(journal: &Shared, bytes: u64, count: usize) {
     writer.tail.set_bytes_max(unless_chosen(options, |it| it.tail_cache_bytes, tail_bytes));
     writer.lag.unflushed_bytes_max =
         unless_chosen(options, |it| it.unflushed_bytes_max, unflushed_bytes);
+    // Their index is in memory.
+    writer.lag.unsealed_files_max = mem(bytes / FILE_BYTES_MIN).clamp(2, UNSEALED_FILES_MAX);
     writer.evict();
     writer.publish();
     let has_evicted = !writer.tail.evicted.is_empty();

@@ -130,6 +130,7 @@ fn shown(url: &Url) -> String {
 #[cfg(all(test, feature = "s3"))]
 mod tests {
     use bytes::Bytes;
+    use thetis_types::ErrorKind;
     use thetis_types::clock::ManualClock;
 
     use super::*;

@@ -125,7 +125,7 @@ fn after_a_kill_a_batch_is_whole_or_absent() {
 fn a_second_process_is_refused() {
     const TEST: &str = "walrus_losses::process::a_second_process_is_refused";
     if let Some(dir) = given() {
-        let error = builder(&dir).build().err().expect("two processes held one directory");
+        let error = builder(&dir).build().expect_err("two processes held one directory");
         assert!(error.to_string().contains("use"), "{error}");
         return;
     }

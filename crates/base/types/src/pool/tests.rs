@@ -68,3 +68,24 @@ fn a_panic_ends_only_its_task() {
     pool.run_once(Box::new(move || done.send(()).unwrap())).unwrap();
     is_done.recv().unwrap();
 }
+
+#[test]
+fn stuck_steps_do_not_ration_the_others() {
+    let mut schedule = Schedule { busy: BUSY_THREADS_MAX, ..Schedule::default() };
+    let mut begins = |id: u64, now: Duration| {
+        let (step, phase) = (Some(Box::new(|| None) as TaskStep), TaskPhase::Ready);
+        let slot = TaskSlot { step, phase, is_woken: Arc::default(), is_stopped: false };
+        schedule.tasks.insert(id, slot);
+        schedule.ready = [id].into();
+        let has_begun = schedule.begin_step(now).is_some();
+        if has_begun {
+            schedule.busy += 1;
+            schedule.end_step(Duration::ZERO);
+        }
+        has_begun
+    };
+    assert!(!begins(0, STUCK_AFTER / 2));
+    assert!((1..100).all(|id| begins(id, STUCK_AFTER)));
+    schedule.end_step(STUCK_AFTER);
+    assert_eq!((schedule.extra, schedule.stuck_since), (0, None));
+}

@@ -35,11 +35,17 @@ impl Row {
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.base.0.to_le_bytes());
-        out.extend_from_slice(&self.at.to_le_bytes());
-        out.extend_from_slice(&self.payload_bytes.to_le_bytes());
-        out.extend_from_slice(&self.record_count.to_le_bytes());
-        out.extend_from_slice(&self.max_timestamp.to_le_bytes());
+        out.extend_from_slice(&self.encoded());
+    }
+
+    pub(crate) fn encoded(&self) -> [u8; ROW] {
+        let mut out = [0; ROW];
+        put(&mut out, 0, &self.base.0.to_le_bytes());
+        put(&mut out, 8, &self.at.to_le_bytes());
+        put(&mut out, 16, &self.payload_bytes.to_le_bytes());
+        put(&mut out, 20, &self.record_count.to_le_bytes());
+        put(&mut out, 24, &self.max_timestamp.to_le_bytes());
+        out
     }
 
     fn decode(bytes: &[u8; ROW]) -> Row {
@@ -218,20 +224,28 @@ pub(crate) struct Trailer {
 /// Encodes the footer of a file whose frames end at `footer.data_end`. `rows` holds the rows of all `footer.runs`, run
 /// after run. Fills in `rows_at` and `rows_crc` of each run. Returns the block-aligned offset at which the footer
 /// begins, and the footer's bytes, which end the file.
-pub(crate) fn encode(file: u64, footer: &mut Footer, mut rows: &[Row]) -> (u64, Vec<u8>) {
+pub(crate) fn encode(file: u64, footer: &mut Footer, rows: &[Row]) -> (u64, Vec<u8>) {
+    let rows = Vec::from_iter(rows.iter().map(Row::encoded));
+    let (footer_at, head, tail) = encode_around(file, footer, rows.as_flattened());
+    (footer_at, [&head, rows.as_flattened(), &tail].concat())
+}
+
+/// Like [`encode`], for `rows` that are encoded already. Returns the bytes before them and after them.
+pub(crate) fn encode_around(
+    file: u64,
+    footer: &mut Footer,
+    rows: &[u8],
+) -> (u64, [u8; HEAD], Vec<u8>) {
     let footer_at = super::block_ceil(footer.data_end);
-    let mut out = vec![0_u8; HEAD];
+    let mut from = 0;
     for run in &mut footer.runs {
-        let from = out.len();
-        let (own, rest) = rows.split_at(mem(u64::from(run.rows)));
-        for row in own {
-            row.encode(&mut out);
-        }
-        rows = rest;
-        run.rows_at = footer_at + from as u64;
-        run.rows_crc = crc32c::crc32c(&out[from..]);
+        let own = &rows[from..][..mem(u64::from(run.rows)) * ROW];
+        run.rows_at = footer_at + (HEAD + from) as u64;
+        run.rows_crc = crc32c::crc32c(own);
+        from += own.len();
     }
-    let tables = out.len();
+    let tables = HEAD + rows.len();
+    let mut out = Vec::new();
     for run in &footer.runs {
         run.encode(&mut out);
     }
@@ -254,17 +268,18 @@ pub(crate) fn encode(file: u64, footer: &mut Footer, mut rows: &[Row]) -> (u64, 
     put(&mut trailer, 48, &count(footer.runs.len()).to_le_bytes());
     put(&mut trailer, 52, &count(footer.trims.len()).to_le_bytes());
     put(&mut trailer, 56, &count(footer.fences.len()).to_le_bytes());
-    put(&mut trailer, 60, &crc32c::crc32c(&out[tables..]).to_le_bytes());
+    put(&mut trailer, 60, &crc32c::crc32c(&out).to_le_bytes());
     let crc = crc32c::crc32c(&trailer[..TRAILER - 4]);
     put(&mut trailer, TRAILER - 4, &crc.to_le_bytes());
     out.extend_from_slice(&trailer);
-    let bytes = out.len() as u64;
-    put(&mut out, 0, &HEAD_MAGIC);
-    put(&mut out, 8, &file.to_le_bytes());
-    put(&mut out, 16, &bytes.to_le_bytes());
-    let crc = crc32c::crc32c(&out[..HEAD - 4]);
-    put(&mut out, HEAD - 4, &crc.to_le_bytes());
-    (footer_at, out)
+    let bytes = (tables + out.len()) as u64;
+    let mut head = [0; HEAD];
+    put(&mut head, 0, &HEAD_MAGIC);
+    put(&mut head, 8, &file.to_le_bytes());
+    put(&mut head, 16, &bytes.to_le_bytes());
+    let crc = crc32c::crc32c(&head[..HEAD - 4]);
+    put(&mut head, HEAD - 4, &crc.to_le_bytes());
+    (footer_at, head, out)
 }
 
 /// Decodes the last part of a footer (its tables and trailer), from the file itself or from a copy such as a spare.

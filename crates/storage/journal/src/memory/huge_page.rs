@@ -5,12 +5,12 @@
 #![expect(unsafe_code, reason = "memory with an alignment that no collection gives")]
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
-use std::ffi::c_void;
 use std::ops::{Deref, DerefMut};
-use std::ptr::{NonNull, null_mut};
+use std::ptr::NonNull;
 
-use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
 use thetis_os::system::{PageAdvice, advise_pages};
+
+use crate::memory::pages::Pages;
 
 /// Bytes of the memory, and its alignment.
 pub(crate) const HUGE_PAGE: usize = 2 << 20;
@@ -51,42 +51,26 @@ impl HugePage {
     }
 }
 
-/// The target buffer of a device read or a copy. Initially zeroed.
-///
-/// The buffer is mapped from the system and unmapped on drop. It bypasses the allocator, which would retain this much
-/// memory for every thread that has ever read.
+/// The target buffer of a device read or a copy. Initially zeroed. It bypasses the allocator.
 pub struct ReadBuffer {
     /// Twice the buffer's length, so that it contains an aligned huge page.
-    mapping: NonNull<c_void>,
+    pages: Pages,
+    start: usize,
 }
-
-// SAFETY: the memory has no other owner, and is reached only through borrows of this.
-unsafe impl Send for ReadBuffer {}
-// SAFETY: as above.
-unsafe impl Sync for ReadBuffer {}
 
 impl ReadBuffer {
     /// Its length.
     pub const BYTES: usize = HUGE_PAGE;
-
-    fn start(&self) -> *mut u8 {
-        self.mapping.as_ptr().cast::<u8>().map_addr(|start| start.next_multiple_of(HUGE_PAGE))
-    }
 }
 
 impl Default for ReadBuffer {
     fn default() -> ReadBuffer {
-        let access = ProtFlags::READ | ProtFlags::WRITE;
-        // SAFETY: the kernel chooses the address, so the mapping overlaps no existing memory.
-        let mapping =
-            unsafe { mmap_anonymous(null_mut(), 2 * HUGE_PAGE, access, MapFlags::PRIVATE) };
-        let Some(mapping) = mapping.ok().and_then(NonNull::new) else {
-            handle_alloc_error(layout())
-        };
-        let buffer = ReadBuffer { mapping };
+        let mut pages = Pages::new(2 * HUGE_PAGE);
+        let start = pages.as_ptr().addr().wrapping_neg() % HUGE_PAGE;
+        let page = pages[start..].as_mut_ptr().cast();
         // SAFETY: the pages are whole and ours, and the advice changes no bytes. A failure only costs speed.
-        let _ = unsafe { advise_pages(buffer.start().cast(), HUGE_PAGE, PageAdvice::Huge) };
-        buffer
+        let _ = unsafe { advise_pages(page, HUGE_PAGE, PageAdvice::Huge) };
+        ReadBuffer { pages, start }
     }
 }
 
@@ -94,22 +78,13 @@ impl Deref for ReadBuffer {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        // SAFETY: within the mapping, which the system has initialised. It changes only through a mutable borrow.
-        unsafe { std::slice::from_raw_parts(self.start(), HUGE_PAGE) }
+        &self.pages[self.start..][..HUGE_PAGE]
     }
 }
 
 impl DerefMut for ReadBuffer {
     fn deref_mut(&mut self) -> &mut [u8] {
-        // SAFETY: as in `deref`; borrowed mutably, it has one user.
-        unsafe { std::slice::from_raw_parts_mut(self.start(), HUGE_PAGE) }
-    }
-}
-
-impl Drop for ReadBuffer {
-    fn drop(&mut self) {
-        // SAFETY: mapped in `default` with this length, and no longer borrowed. If this fails, the memory is leaked.
-        let _ = unsafe { munmap(self.mapping.as_ptr(), 2 * HUGE_PAGE) };
+        &mut self.pages[self.start..][..HUGE_PAGE]
     }
 }
 

@@ -18,7 +18,7 @@ const STEP_BYTES: u64 = 4 << 20;
 const STEPS_AT_ONCE_MAX: usize = 8;
 /// Maximum number of full files without a footer. Their space cannot be reclaimed, their rows are in memory, and
 /// recovery after a crash reads them whole.
-const UNSEALED_FILES_MAX: usize = 32;
+pub(crate) const UNSEALED_FILES_MAX: usize = 32;
 
 /// Unflushed bytes above which `os` and `memory` appends are throttled while a caller waits for `disk`. That caller has
 /// to wait for all of these bytes.
@@ -39,6 +39,7 @@ pub(crate) struct Undurable {
 /// Tracks the sync steps that are outstanding, and the speed of the device.
 pub(crate) struct Lag {
     pub(crate) unflushed_bytes_max: u64,
+    pub(crate) unsealed_files_max: usize,
     /// The end position of each outstanding step. Each is the end of a frame that is not yet durable.
     steps: VecDeque<u64>,
     /// The first frame that ends at or after this position completes the next step.
@@ -52,6 +53,7 @@ impl Lag {
     pub(crate) fn new(unflushed_bytes_max: u64, end: u64) -> Lag {
         Lag {
             unflushed_bytes_max,
+            unsealed_files_max: UNSEALED_FILES_MAX,
             steps: VecDeque::new(),
             next_step: end,
             disk_first: Duration::ZERO,
@@ -61,12 +63,12 @@ impl Lag {
 
     /// Whether appends are to wait for the device.
     pub(crate) fn is_behind(&self, undurable: Undurable) -> bool {
-        undurable.bytes > self.unflushed_bytes_max || undurable.files > UNSEALED_FILES_MAX
+        undurable.bytes > self.unflushed_bytes_max || undurable.files > self.unsealed_files_max
     }
 
     /// Whether appends must be throttled. Checked on every append.
     pub(crate) fn is_nearly_behind(&self, undurable: Undurable) -> bool {
-        undurable.bytes > self.paced_from() || undurable.files > UNSEALED_FILES_MAX
+        undurable.bytes > self.paced_from() || undurable.files > self.unsealed_files_max
     }
 
     /// Whether weaker appends must be throttled in favour of waiters for `disk`.
@@ -111,7 +113,7 @@ impl Lag {
             unflushed_bytes: undurable.bytes,
             unflushed_bytes_max: self.unflushed_bytes_max,
             unsealed_files: undurable.files,
-            unsealed_files_max: UNSEALED_FILES_MAX,
+            unsealed_files_max: self.unsealed_files_max,
             waited,
         }
     }

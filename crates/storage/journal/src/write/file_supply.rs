@@ -89,6 +89,28 @@ impl FileSupply {
         }
     }
 
+    /// Plans as for a slow journal, if `active` has not filled in time; the journal ends at `end`. Otherwise returns the time
+    /// after which to ask again.
+    pub(crate) fn end_burst(
+        &mut self,
+        active: &FileHeader,
+        end: u64,
+        now: Duration,
+    ) -> Option<Duration> {
+        if !self.grows_with_load || self.ahead == 0 {
+            return None;
+        }
+        let left = (self.since + BUSY_FILE_TIME).saturating_sub(now);
+        if !left.is_zero() {
+            return Some(left);
+        }
+        self.defer(active);
+        self.note_end(end);
+        let kept = self.ahead.min(self.prepared.len());
+        self.unwanted.extend(self.prepared.drain(kept..));
+        None
+    }
+
     /// Prepares no file until `active` is half full.
     fn defer(&mut self, active: &FileHeader) {
         self.ahead = 0;

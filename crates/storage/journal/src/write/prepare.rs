@@ -15,9 +15,9 @@ use thetis_types::thread;
 use crate::disk::{Disk, File, Promise, is_full};
 use crate::files::{Handles, JournalFile};
 use crate::format::file::{self, FRAMES_AT, FileHeader};
-use crate::format::frame::ZEROS;
-use crate::format::{BLOCK, block_ceil, mem};
-use crate::memory::chunk::Pen;
+use crate::format::{block_ceil, mem};
+use crate::memory::chunk::CHUNK;
+use crate::memory::huge_page::ReadBuffer;
 use crate::shared::Shared;
 use crate::space::reserve::Space;
 use crate::write::file_supply::{FileRequest, file_bytes_for};
@@ -107,13 +107,13 @@ impl Pace<'_> {
 }
 
 fn write_zeros(io: &dyn File, until: u64, promise: Promise, pace: &Pace<'_>) -> io::Result<()> {
-    let mut zeros = Pen::for_file(until);
-    (0..until.min(STEP_BYTES_MAX).div_ceil(BLOCK)).for_each(|_| zeros.write(&ZEROS));
+    // Not from the allocator, which would keep this much for each thread of a pool.
+    let zeros = ReadBuffer::default();
     let mut at = FRAMES_AT;
     // Stop early if the journal is closing: the close waits for this loop, and is unlikely to need the file.
     while at < until && !pace.marks.is_closing() {
         let now = (until - at).min(pace.step(at - FRAMES_AT, until - FRAMES_AT));
-        io.write_at(&[IoSlice::new(zeros.chunk().bytes(0..mem(now)))], at, promise)?;
+        io.write_at(&[IoSlice::new(&zeros[..mem(now)])], at, promise)?;
         at += now;
     }
     Ok(())
@@ -171,9 +171,7 @@ impl Preparer {
                 self.shared.marks.used(),
                 writer.closed || writer.halted.is_some(),
             ) else {
-                writer.supply.is_preparer_idle = true;
-                self.shared.prepared.notify_all();
-                self.shared.prepare.pause(&mut writer, None)?;
+                self.rest(&mut writer)?;
                 continue;
             };
             if made_for == Use::Disk && !std::mem::replace(&mut self.has_looked, true) {
@@ -189,13 +187,7 @@ impl Preparer {
             if writer.supply.wanted().is_none() {
                 continue;
             }
-            let made_for = match made_for {
-                // PERF: if files fill as fast as the device can write, syncing the zeros would halve the throughput.
-                // The few waiters for `disk` have to wait for the other writers' bytes anyway.
-                Use::Both if writer.supply.ahead > 1 => Use::Weaker,
-                Use::Disk if is_in_bulk(&writer, before) => Use::Bulk,
-                asked => asked,
-            };
+            let made_for = fitting_use(&writer, made_for, before);
             let first = self.next_header(&mut writer, bytes, bytes_max, made_for);
             let others = 1..writer.supply.missing();
             let others = others
@@ -215,6 +207,19 @@ impl Preparer {
             self.prepare_all(first, others, made_for, &pace, is_asked);
             writer = self.shared.writer.lock();
         }
+    }
+
+    /// Waits for work. Once a burst is over, gives up the files that were prepared for it.
+    fn rest(&self, writer: &mut MutexGuard<'_, Writer>) -> WorkerExit {
+        let (end, now) = (writer.end, self.shared.disk.elapsed());
+        let active = writer.active.as_ref().map(|it| it.file.header);
+        let left = active.and_then(|active| writer.supply.end_burst(&active, end, now));
+        if !writer.supply.unwanted.is_empty() {
+            return ControlFlow::Continue(());
+        }
+        writer.supply.is_preparer_idle = true;
+        self.shared.prepared.notify_all();
+        self.shared.prepare.pause(writer, left)
     }
 
     /// Prepares the files and hands them over. `is_asked` says whether an append waits for the first.
@@ -309,6 +314,21 @@ impl Preparer {
         writer.supply.next_sequence += 1;
         writer.supply.next_base += header.bytes;
         header
+    }
+}
+
+/// What to prepare the next file for, if appends have `asked` for this. `before` is as for [`is_in_bulk`].
+fn fitting_use(writer: &Writer, asked: Use, before: (u64, u64)) -> Use {
+    match asked {
+        // PERF: if files fill as fast as the device can write, syncing the zeros would halve the throughput.
+        // The few waiters for `disk` have to wait for the other writers' bytes anyway.
+        Use::Both if writer.supply.ahead > 1 => Use::Weaker,
+        // Direct writes need whole chunks of our own memory. The system can take back the pages of a mapped file.
+        Use::Disk if writer.supply.grows_with_load && writer.tail.bytes_max() < CHUNK as u64 => {
+            Use::Both
+        }
+        Use::Disk if is_in_bulk(writer, before) => Use::Bulk,
+        asked => asked,
     }
 }
 

@@ -12,10 +12,11 @@ use thetis_types::{StreamId, invariant};
 
 use crate::disk::{File, Promise, is_full};
 use crate::files::JournalFile;
-use crate::format::footer::{self, Footer, Row};
+use crate::format::footer::{self, Footer, ROW, Row};
 use crate::format::{BLOCK, mem};
 use crate::index::{Rows, Streams};
 use crate::memory::chunk::{CHUNK, Chunk};
+use crate::memory::pages::Pages;
 use crate::recovery::spare;
 use crate::shared::Shared;
 use crate::write::worker::WorkerExit;
@@ -138,7 +139,7 @@ impl Shared {
         match &outcome {
             Ok(()) => {
                 file.unmap();
-                self.handles.opened(file);
+                self.handles.sealed(file);
             }
             Err(error) => {
                 *file.touched.lock() = touched;
@@ -149,30 +150,58 @@ impl Shared {
     }
 }
 
+/// The rows of a file, encoded for its footer.
+struct FooterRows {
+    pages: Pages,
+    bytes: usize,
+    /// Where the last payload ends.
+    frames_end: u64,
+}
+
+impl FooterRows {
+    fn new() -> FooterRows {
+        FooterRows { pages: Pages::new(64 << 10), bytes: 0, frames_end: 0 }
+    }
+
+    fn extend(&mut self, rows: &[Row]) {
+        let end = self.bytes + rows.len() * ROW;
+        self.pages.grow(end, self.bytes);
+        for (row, out) in rows.iter().zip(self.pages[self.bytes..end].as_chunks_mut().0) {
+            *out = row.encoded();
+            self.frames_end = self.frames_end.max(row.at + u64::from(row.payload_bytes));
+        }
+        self.bytes = end;
+    }
+}
+
 /// Writes the footer of a file whose frames end at `footer.data_end` and are durable, and truncates the file after the
 /// footer. Returns the file's new size.
 ///
 /// CRASH(@F): until the sync returns, the footer may be partly there and the file still long. The
 /// frames say the same as before, so the next open scans them and writes the footer again.
-fn write_footer(io: &dyn File, id: u64, footer: &mut Footer, rows: &[Row]) -> io::Result<u64> {
+fn write_footer(io: &dyn File, id: u64, footer: &mut Footer, rows: &FooterRows) -> io::Result<u64> {
     // INVARIANT(COLLECT-SAFE): the footer overwrites and cuts off all that lies behind the frames. In a damaged file,
     // rows may stand for frames that are gone.
-    let end = footer.data_end;
-    let needed = rows.iter().map(|row| row.at + u64::from(row.payload_bytes)).max().unwrap_or(0);
+    let (end, needed) = (footer.data_end, rows.frames_end);
     invariant!(
         "COLLECT-SAFE",
         needed <= end || !footer.fences.is_empty(),
         "a footer at byte {end} would cut frames that reach byte {needed}"
     )?;
-    let (at, bytes) = footer::encode(id, footer, rows);
-    let size = at + bytes.len() as u64;
+    let rows = &rows.pages[..rows.bytes];
+    let (at, head, tail) = footer::encode_around(id, footer, rows);
+    let size = at + (head.len() + rows.len() + tail.len()) as u64;
     // Keep the file longer than its final size, so that it never ends with a partial footer. Keep it only one block
     // longer, so that unused prewritten zeros need not reach the device.
     if io.len()? != size + BLOCK {
         io.truncate(size + BLOCK)?;
     }
     let gap = vec![0; mem(at - footer.data_end)];
-    io.write_at(&[IoSlice::new(&gap), IoSlice::new(&bytes)], footer.data_end, Promise::Handed)?;
+    io.write_at(
+        &[&gap, &head[..], rows, &tail].map(IoSlice::new),
+        footer.data_end,
+        Promise::Handed,
+    )?;
     io.sync()?;
     // The file gets its final length only after the footer is durable, so that a whole file with a
     // bad footer is damage and never an interrupted sealing.
@@ -195,7 +224,7 @@ pub(crate) fn seal(
         fences: file.fences.lock().clone(),
     };
     let mut owners = Vec::with_capacity(touched.len());
-    let mut all_rows = Vec::new();
+    let mut all_rows = FooterRows::new();
     for id in touched {
         let Some(stream) = streams.get(*id) else { continue };
         let mut index = stream.index.lock();
@@ -205,7 +234,7 @@ pub(crate) fn seal(
             {
                 footer.runs.push(run.record);
                 owners.push(Arc::clone(&stream));
-                all_rows.extend_from_slice(rows);
+                all_rows.extend(rows);
             }
         }
     }
