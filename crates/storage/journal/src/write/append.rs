@@ -71,8 +71,10 @@ impl Shared {
                 self.roll_over(writer, file);
                 continue;
             }
-            // If no writer has asked for a durability yet, any kind of file will do.
-            self.ask_for_file(writer, bytes, Durability::Memory, asked)?;
+            // If no writer has asked for a durability since the last file, the next is of the same kind.
+            let level =
+                if writer.supply.was_direct { Durability::Disk } else { Durability::Memory };
+            self.ask_for_file(writer, bytes, level, asked)?;
             return Ok(false);
         }
     }

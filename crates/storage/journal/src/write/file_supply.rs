@@ -50,6 +50,8 @@ pub(crate) struct FileSupply {
     pub(crate) file_bytes: u64,
     /// Whether the files stay small, and none is prepared ahead, while little is written.
     pub(crate) grows_with_load: bool,
+    /// Whether the last file was prepared for direct writes.
+    pub(crate) was_direct: bool,
     /// The position from which a file is prepared ahead, if none is yet.
     ahead_from: Option<u64>,
     /// When the active file became active.

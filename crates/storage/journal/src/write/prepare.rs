@@ -195,6 +195,7 @@ impl Preparer {
                 .collect::<Vec<_>>();
             let is_asked = matches!(writer.supply.request, FileRequest::Wanted(_));
             self.shared.marks.forget_use();
+            writer.supply.was_direct = made_for.is_direct();
             self.before = Some((writer.flushes, writer.taken));
             let pace = Pace {
                 marks: &self.shared.marks,
