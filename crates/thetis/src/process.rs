@@ -37,7 +37,7 @@ pub fn memory_budget() -> u64 {
 }
 
 /// Sets the [`memory_budget`], also for the stores that are open. Each gets an equal part, and takes it only as its load
-/// requires. Whatever the budget, a store that is written to needs up to 6 MiB. A size that a program has set in
+/// requires. Whatever the budget, a store that is written to may need up to 6 MiB. A size that a program has set in
 /// [`Options::journal`](crate::Options::journal) is not lowered.
 pub fn set_memory_budget(bytes: u64) {
     resources().set_memory_bytes(bytes);

@@ -307,7 +307,8 @@ async fn dropped_futures_lose_no_record_and_keep_the_order() {
 #[test]
 fn stores_share_their_reserve_of_descriptors() {
     let dirs = [(); 20].map(|()| tempdir().unwrap());
-    let _stores = dirs.each_ref().map(open);
+    // A store fills the reserve only once it grows.
+    let _stores = dirs.each_ref().map(|dir| filled(&open(dir), 3, 100 << 10));
     let descriptors = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
     let reserved = descriptors
         .filter(|it| it.path().read_link().is_ok_and(|it| it.ends_with("dev/null")))

@@ -21,6 +21,7 @@
 //! | `format` | the bytes on disk, encoded and decoded |
 //! | `space::reserve` | the reserve of a disk |
 //! | `error` | what can go wrong |
+//! | `memory::pages` | memory that bypasses the allocator |
 //! | `memory::huge_page` | memory as large as a huge page |
 //! | `memory::mapping` | a file as memory |
 //! | `memory::chunk` | memory that one thread fills while others read |

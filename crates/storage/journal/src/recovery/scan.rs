@@ -3,15 +3,16 @@
 //! This module reports what it finds. `recover` and `verify` decide what a flaw means.
 
 use std::io;
+use std::ops::Range;
 
 use thetis_types::crc::crc32c;
-use thetis_types::resize_zeroed;
 
 use crate::disk::File;
 use crate::format::file::FRAMES_AT;
 use crate::format::footer;
 use crate::format::frame::{self, FrameHeader, HEADER, Salt, frame_at};
 use crate::format::{BLOCK, Flaw, all_zero, block_ceil, mem, u32_at};
+use crate::memory::pages::Pages;
 
 /// Bytes read at once.
 pub(crate) const WINDOW: u64 = 1 << 20;
@@ -64,8 +65,9 @@ impl From<io::Error> for ScanError {
 struct Window<'a> {
     file: &'a dyn File,
     len: u64,
-    start: u64,
-    bytes: Vec<u8>,
+    /// The part of the file that `bytes` begins with.
+    held: Range<u64>,
+    bytes: Pages,
 }
 
 impl Window<'_> {
@@ -75,14 +77,13 @@ impl Window<'_> {
         let Some(end) = at.checked_add(bytes).filter(|end| *end <= self.len) else {
             return Ok(None);
         };
-        let held = self.start..self.start + self.bytes.len() as u64;
-        if at < held.start || end > held.end {
+        if at < self.held.start || end > self.held.end {
             let want = bytes.max(WINDOW).min(self.len - at);
-            resize_zeroed(&mut self.bytes, mem(want));
-            self.start = at;
-            self.file.read_at(&mut self.bytes, at)?;
+            self.bytes.grow(mem(want), 0);
+            self.held = at..at + want;
+            self.file.read_at(&mut self.bytes[..mem(want)], at)?;
         }
-        let from = mem(at - self.start);
+        let from = mem(at - self.held.start);
         Ok(Some(&self.bytes[from..from + mem(bytes)]))
     }
 }
@@ -94,8 +95,8 @@ pub(crate) fn scan(file: &dyn File, id: u64, until: Option<u64>) -> Result<Scan,
         window: Window {
             file,
             len: until.map_or(bytes, |until| until.min(bytes)),
-            start: 0,
-            bytes: Vec::new(),
+            held: 0..0,
+            bytes: Pages::new(mem(WINDOW)),
         },
         id,
         scan: Scan::unused(bytes),
