@@ -57,7 +57,7 @@ impl<'a> Segments<'a> {
             }
             Command::Append(append) => self.append(append).await,
             Command::Read(read) => match self.place(&read.topic, &read.from).await {
-                Ok(at) => return self.read_at(read, at, false).await,
+                Ok(at) => return self.read_exactly_at(read, at).await,
                 Err(refused) => Err(refused),
             },
             Command::Fetch { topic, offset } => self.fetch(topic, *offset).await,
@@ -195,7 +195,19 @@ impl<'a> Segments<'a> {
 
     /// What a topic has from `at` on, as soon as there is something.
     pub(crate) async fn read_next(&self, read: &Read, at: Offset) -> HeldReply {
-        self.read_at(&Read { wait: READ_WAIT_MAX, ..read.clone() }, at, false).await
+        self.read_exactly_at(&Read { wait: READ_WAIT_MAX, ..read.clone() }, at).await
+    }
+
+    /// What a topic has from `at` on, or the error that this is trimmed.
+    async fn read_exactly_at(&self, read: &Read, at: Offset) -> HeldReply {
+        let answer = self.read_at(read, at, false).await;
+        // A segment knows only its own start, and the next ones may be trimmed too.
+        if answer.0.error_word() == Some("trimmed")
+            && let Ok(start) = self.first_from(&read.topic, at).await
+        {
+            return (Error::Trimmed { at, start }.reply(), None);
+        }
+        answer
     }
 
     /// What a topic has from `at` on; if `skips`, from the first record on that is not trimmed.
@@ -276,7 +288,7 @@ impl<'a> Segments<'a> {
     }
 
     async fn fetch(&self, name: &str, offset: Offset) -> Result<Reply, Reply> {
-        let (reply, _held) = self.read_at(&one(name), offset, false).await;
+        let (reply, _held) = self.read_exactly_at(&one(name), offset).await;
         match records(reply.body()) {
             Some(found) => Ok(Reply::ok_record(&format!("{} ", found.end().0), &found.values[0])),
             None if reply.is_empty_answer() => Ok(Reply::empty()),

@@ -270,6 +270,7 @@ async fn a_topic_goes_on_from_node_to_node() {
     assert_eq!(clients[0].ask("GET t").await, "OK 6");
     assert_eq!(clients[0].ask("READ t start records=1").await, "OK 6 7 1\n6");
     assert!(clients[0].ask("READ t 2").await.starts_with("ERR trimmed "));
+    assert!(clients[0].ask("READ t 0").await.ends_with("the topic begins at 6"));
     for catalog in &cluster.shards.catalogs {
         catalog.retain();
     }
