@@ -314,7 +314,7 @@ impl Journal {
         }
         let reason = reason.or_else(|| self.shared.lack_of_room())?;
         if self.shared.disk.free_bytes().is_ok_and(|free| free > 0) {
-            self.shared.made_room();
+            self.shared.retry_file();
         }
         Some(Refusal::Full { reason })
     }

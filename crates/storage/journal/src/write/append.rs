@@ -72,10 +72,20 @@ impl Shared {
                 continue;
             }
             // If no writer has asked for a durability since the last file, the next is of the same kind.
-            let level =
-                if writer.supply.was_direct { Durability::Disk } else { Durability::Memory };
+            let level = writer.supply.last_level();
             self.ask_for_file(writer, bytes, level, asked)?;
             return Ok(false);
+        }
+    }
+
+    /// Tries again to prepare a file if the disk was too full for the last one, also if no append needs it. Only a new
+    /// file ends that refusal.
+    pub(crate) fn retry_file(&self) {
+        let mut writer = self.writer.lock();
+        if writer.supply.full.is_some() {
+            let level = writer.supply.last_level();
+            // A first request is never refused.
+            let _ = self.ask_for_file(&mut writer, 0, level, &mut false);
         }
     }
 

@@ -5,6 +5,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use thetis_types::Durability;
+
 use crate::files::JournalFile;
 use crate::format::file::{FRAMES_AT, FileHeader};
 use crate::format::frame::HEADER;
@@ -136,6 +138,11 @@ impl FileSupply {
             bytes_max = bytes_max.min(unflushed_bytes_max / 2);
         }
         self.ahead = self.ahead.min(mem(bytes_max / self.file_bytes).max(1));
+    }
+
+    /// A level for which a file is prepared as the last one was.
+    pub(crate) fn last_level(&self) -> Durability {
+        if self.was_direct { Durability::Disk } else { Durability::Memory }
     }
 
     pub(crate) fn stop_preparing(&mut self) {

@@ -341,8 +341,28 @@ fn is_in_bulk(writer: &Writer, (flushes, taken): (u64, u64)) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use thetis_types::Durability;
+    use thetis_types::testing::eventually;
+
     use super::*;
+    use crate::journal::Journal;
     use crate::options::Options;
+    use crate::sim::SimDisk;
+
+    #[test]
+    fn a_full_disk_stops_being_reported_without_an_append() {
+        let disk = SimDisk::new(1);
+        let journal = Journal::open(Arc::new(disk.clone()), Options::default()).unwrap().0;
+        let shared = &journal.shared;
+        disk.set_capacity(disk.used());
+        let writer = shared.writer.lock();
+        shared.marks.ask(Durability::Disk);
+        shared.prepare.notify_one();
+        drop(writer);
+        eventually("no file fits", || shared.writer.lock().supply.full.is_some());
+        disk.set_capacity(u64::MAX);
+        eventually("the refusal has ended", || journal.refusal().is_none());
+    }
 
     /// Of a lone writer, one is nearly always under way. With only the bytes of those that ended, its flushes of 64 KiB
     /// looked smaller, and the zeros of the second file held them up.
