@@ -90,6 +90,22 @@ impl Shared {
         is_lacking.then(|| io::Error::from(io::ErrorKind::StorageFull).to_string().into())
     }
 
+    /// Tries again to prepare a file if the disk was too full for the last one, also if no append needs it. Only a new
+    /// file ends that refusal.
+    pub(crate) fn retry_file(&self) {
+        let mut writer = self.writer.lock();
+        if writer.supply.full.is_none() {
+            return;
+        }
+        if !matches!(writer.supply.request, FileRequest::Wanted(_)) {
+            writer.supply.request = FileRequest::Wanted(0);
+        }
+        if self.marks.used().is_none() {
+            self.marks.ask(writer.supply.last_level());
+        }
+        self.prepare.notify_one();
+    }
+
     /// Called after files were removed. Retries preparing a file if that had failed because the disk was full.
     pub(crate) fn made_room(&self) {
         let mut writer = self.writer.lock();

@@ -78,17 +78,6 @@ impl Shared {
         }
     }
 
-    /// Tries again to prepare a file if the disk was too full for the last one, also if no append needs it. Only a new
-    /// file ends that refusal.
-    pub(crate) fn retry_file(&self) {
-        let mut writer = self.writer.lock();
-        if writer.supply.full.is_some() {
-            let level = writer.supply.last_level();
-            // A first request is never refused.
-            let _ = self.ask_for_file(&mut writer, 0, level, &mut false);
-        }
-    }
-
     fn roll_over(&self, writer: &mut MutexGuard<'_, Writer>, file: Arc<JournalFile>) {
         if let Err(broken) = writer.check_next(&file) {
             // The caller's loop sees the refusal next.
