@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 struct Counting;
 
 static ALLOCATED: AtomicU64 = AtomicU64::new(0);
+static PEAK: AtomicU64 = AtomicU64::new(0);
 
 #[global_allocator]
 static COUNTING: Counting = Counting;
@@ -19,7 +20,8 @@ mod counting {
     // SAFETY: every call is the system's, with the same arguments.
     unsafe impl GlobalAlloc for Counting {
         unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-            ALLOCATED.fetch_add(layout.size() as u64, Ordering::Relaxed);
+            let before = ALLOCATED.fetch_add(layout.size() as u64, Ordering::Relaxed);
+            PEAK.fetch_max(before + layout.size() as u64, Ordering::Relaxed);
             // SAFETY: the caller keeps to the contract of `alloc`.
             unsafe { System.alloc(layout) }
         }
@@ -35,4 +37,12 @@ mod counting {
 /// Bytes allocated now.
 pub(crate) fn allocated() -> u64 {
     ALLOCATED.load(Ordering::Relaxed)
+}
+
+/// The most bytes that were allocated during `work`, beyond those before it.
+pub(crate) fn peak_of(work: impl FnOnce()) -> u64 {
+    let before = allocated();
+    PEAK.store(before, Ordering::Relaxed);
+    work();
+    PEAK.load(Ordering::Relaxed) - before
 }

@@ -5,12 +5,13 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use thetis::{Flush, IoChoice, Offset, Options, Saves, Thetis};
 use thetis_types::testing::eventually;
 
-use crate::allocated::allocated;
+use crate::allocated::{allocated, peak_of};
 use crate::own_process::alone;
 
 const MIB: u64 = 1 << 20;
@@ -98,6 +99,37 @@ fn busy_stores_with_a_small_budget_take_little() {
         if !thetis_os::system::IS_PORTABLE {
             eventually("no store has a chunk", || allocated() - before.1 < STORES as u64 * MIB);
         }
+    });
+}
+
+/// An allocator keeps what was once taken, for each thread.
+#[test]
+fn an_open_after_a_kill_allocates_no_record() {
+    alone("footprint::an_open_after_a_kill_allocates_no_record", |dir| {
+        thetis::set_memory_budget(8 * MIB);
+        let (running, killed) = (dir.join("running"), dir.join("killed"));
+        let stream = open(&running, Flush::Each).stream("s").unwrap();
+        stream.append(vec![7; 6 << 20]).unwrap();
+        // The next file may be renamed during the copy.
+        eventually("the directory is copied", || {
+            let _ = fs::remove_dir_all(&killed);
+            Command::new("cp").arg("-r").args([&running, &killed]).status().unwrap().success()
+        });
+        drop(stream);
+        let peak = peak_of(|| {
+            assert_eq!(open(&killed, Flush::Each).stream("s").unwrap().end(), Offset(1))
+        });
+        assert!(peak < 6 * MIB, "{peak} bytes");
+    });
+}
+
+#[test]
+fn small_records_stay_within_a_small_budget() {
+    alone("footprint::small_records_stay_within_a_small_budget", |dir| {
+        thetis::set_memory_budget(8 * MIB);
+        let stream = open(dir, Flush::Never).stream("s").unwrap();
+        let peak = peak_of(|| (0..150_000).for_each(|_| _ = stream.append([7; 100]).unwrap()));
+        assert!(peak < 8 * MIB, "{peak} bytes");
     });
 }
 

@@ -71,6 +71,7 @@ pub struct ProcessLocal<T> {
 
 impl<T> ProcessLocal<T> {
     /// Ties `value` to the calling process.
+    #[inline]
     pub fn new(value: T) -> ProcessLocal<T> {
         ProcessLocal { value: Some(value), process: Process::current() }
     }

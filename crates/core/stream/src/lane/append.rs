@@ -51,6 +51,7 @@ impl Append {
     ///
     /// # Errors
     /// As [`Stream::append`].
+    #[inline]
     pub fn place_beside_tasks(&self, stream: &Stream) -> Result<Appending, AppendError> {
         let place = || loop {
             if let Some(placed) =
