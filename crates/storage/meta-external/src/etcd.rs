@@ -276,7 +276,7 @@ impl Engine for Etcd {
         Ok(LeaseId(lease.id.cast_unsigned()))
     }
 
-    async fn renew(&self, lease: LeaseId) -> Result<Renewal, Trouble> {
+    async fn renew(self: Arc<Self>, lease: LeaseId) -> Result<Renewal, Trouble> {
         let request = wire::Lease { id: lease_number(lease) };
         let left: wire::LeaseResponse = self.call(wire::KEEP_ALIVE, request).await?;
         Ok(if left.seconds > 0 { Renewal::Renewed } else { Renewal::Lapsed })

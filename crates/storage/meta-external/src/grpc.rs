@@ -119,6 +119,11 @@ impl Channel {
         Ok(ResponseStream { link, body, request: open, buffer, timeout: call.timeout, is_complete })
     }
 
+    /// Connects, unless it is connected.
+    pub(crate) async fn connect(&self, at_most: Duration) -> Result<(), Trouble> {
+        self.link(at_most).await.map(drop)
+    }
+
     pub(crate) fn is_connected(&self) -> bool {
         self.current().is_some()
     }

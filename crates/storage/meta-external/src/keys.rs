@@ -36,6 +36,11 @@ impl Keys {
         format!("{}counter", self.prefix)
     }
 
+    /// In Oxia: has the number of the shard in which the keys with a lease were last bound to their sessions.
+    pub(crate) fn shard(&self) -> String {
+        format!("{}shard", self.prefix)
+    }
+
     pub(crate) fn text(&self, key: &Key) -> String {
         let mut text = self.prefix.clone();
         for component in key.components() {

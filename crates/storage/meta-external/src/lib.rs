@@ -75,6 +75,11 @@ trait Engine: Send + Sync {
     /// Writes the marker unless there is one; returns the one that is there now.
     async fn mark(&self, id: StoreId) -> Result<Bytes, Trouble>;
 
+    /// Fails with [`Trouble::Setup`] if the store is configured so that we cannot work with it. The marker must exist.
+    async fn check_setup(&self) -> Result<(), Trouble> {
+        Ok(())
+    }
+
     async fn get(&self, id: StoreId, key: &Key) -> Result<Option<Versioned>, Trouble>;
 
     /// The first items of `span`, and whether more may follow.
@@ -97,7 +102,7 @@ trait Engine: Send + Sync {
 
     async fn grant(&self, ttl: Duration) -> Result<LeaseId, Trouble>;
 
-    async fn renew(&self, lease: LeaseId) -> Result<Renewal, Trouble>;
+    async fn renew(self: Arc<Self>, lease: LeaseId) -> Result<Renewal, Trouble>;
 
     async fn revoke(&self, lease: LeaseId) -> Result<(), Trouble>;
 }

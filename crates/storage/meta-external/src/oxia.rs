@@ -1,8 +1,10 @@
 //! The engine for Oxia: reads, watches, and leases, which are its sessions. Writes are in `write`.
 
+mod namespace;
 mod plain;
 mod route;
 mod row;
+mod split;
 mod wire;
 mod write;
 
@@ -32,6 +34,8 @@ pub(crate) struct Oxia {
     timeout: Duration,
     /// Locks for writers, by a byte of the hash of their guard or key.
     turns: [Mutex<()>; 256],
+    /// The shard in which the keys with a lease are known to be bound. Held while they are being bound.
+    bound_in: Mutex<Option<i64>>,
 }
 
 impl Oxia {
@@ -43,6 +47,7 @@ impl Oxia {
             keys,
             timeout: url.timeout,
             turns,
+            bound_in: Mutex::default(),
         }
     }
 
@@ -106,6 +111,10 @@ impl Engine for Oxia {
         Ok(self.records(&[]).await?.1)
     }
 
+    async fn check_setup(&self) -> Result<(), Trouble> {
+        self.check_namespace().await
+    }
+
     async fn get(&self, id: StoreId, key: &Key) -> Result<Option<Versioned>, Trouble> {
         self.confirm().await?;
         Ok(self.read(id, vec![self.keys.text(key)]).await?.first().and_then(Slot::stored))
@@ -166,12 +175,17 @@ impl Engine for Oxia {
         Ok(LeaseId(answers.await?.only::<wire::Created>().await?.id.cast_unsigned()))
     }
 
-    async fn renew(&self, lease: LeaseId) -> Result<Renewal, Trouble> {
-        Ok(if self.session(wire::KEEP_ALIVE, lease).await? {
-            Renewal::Renewed
-        } else {
-            Renewal::Lapsed
-        })
+    async fn renew(self: Arc<Self>, lease: LeaseId) -> Result<Renewal, Trouble> {
+        let is_renewed = self.session(wire::KEEP_ALIVE, lease).await?;
+        // Apart, because it may take longer than a lease lasts. After a failure, the next renewal tries again.
+        tokio::spawn(async move {
+            if let (Some(shard), Ok(mut bound_in)) = (self.router.shard(), self.bound_in.try_lock())
+                && *bound_in != Some(shard)
+            {
+                *bound_in = self.bind_leases(shard).await.ok().map(|()| shard);
+            }
+        });
+        Ok(if is_renewed { Renewal::Renewed } else { Renewal::Lapsed })
     }
 
     async fn revoke(&self, lease: LeaseId) -> Result<(), Trouble> {

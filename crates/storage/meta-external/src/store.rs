@@ -67,7 +67,10 @@ impl ExternalStore {
     /// [`Trouble::Foreign`] if the store has none or other metadata; or it does not answer.
     pub fn open(url: &StoreUrl, id: StoreId) -> Result<ExternalStore, ExternalError> {
         let store = ExternalStore::new(url, id)?;
-        store.run(|engine, id| async move { engine.get(id, &unused_key()).await })?;
+        store.run(|engine, id| async move {
+            engine.get(id, &unused_key()).await?;
+            engine.check_setup().await
+        })?;
         Ok(store)
     }
 
@@ -79,7 +82,8 @@ impl ExternalStore {
         let mut store = ExternalStore::new(url, new)?;
         let unreadable = Trouble::Unreadable(store.keys.marker());
         store.id = store.run(|engine, id| async move {
-            StoreId::of_marker(&engine.mark(id).await?).ok_or(unreadable)
+            let found = StoreId::of_marker(&engine.mark(id).await?).ok_or(unreadable)?;
+            engine.check_setup().await.map(|()| found)
         })?;
         Ok(store)
     }

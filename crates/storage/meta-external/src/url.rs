@@ -155,7 +155,8 @@ pub(crate) fn read_login(path: &Path) -> Result<Login, Trouble> {
 }
 
 /// The token of a `token_file`.
-pub(crate) fn read_token(path: &Path) -> Result<String, Trouble> {
+pub(crate) fn read_token(path: &Path, warns: bool) -> Result<String, Trouble> {
+    let warn = if warns { warn } else { drop };
     secret::token(path, warn).map_err(|error| Trouble::Setup(error.to_string()))
 }
 

@@ -53,7 +53,7 @@ impl AllShards {
             }
         };
         let sent = shard.1.send(path, |shard| request(Some(shard))).await;
-        let all = sent.inspect_err(|_| self.known.lock().clear())?.all().await?;
+        let all = async { sent?.all().await }.await.inspect_err(|_| self.known.lock().clear())?;
         Ok((all, *shard.0.end()))
     }
 

@@ -6,19 +6,25 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use prost::Message;
+use tokio::time::Instant;
 
 use super::wire;
 use crate::error::code;
-use crate::grpc::{Call, Channel, ResponseStream};
+use crate::grpc::{Call, Channel, RECONNECT_PAUSE, ResponseStream};
 use crate::http2::Dialer;
 use crate::url::read_token;
 use crate::{RENEWAL_MAX, StoreUrl, Trouble};
+
+/// How Oxia marks the address of a server that wants TLS.
+const TLS_SCHEME: &str = "tls://";
 
 /// The endpoints of the address, which know the leaders.
 pub(super) struct Seeds {
     url: StoreUrl,
     dialer: Arc<dyn Dialer>,
     channel: Channel,
+    /// The one that was read last.
+    token: Mutex<Option<String>>,
 }
 
 pub(super) struct Router {
@@ -28,6 +34,8 @@ pub(super) struct Router {
     route: Mutex<Option<Arc<Route>>>,
     /// That of the route which was found last.
     leader: Mutex<Option<Arc<Channel>>>,
+    /// Since when no leader could be reached.
+    leaderless_since: Mutex<Option<Instant>>,
 }
 
 /// What holds until a call fails.
@@ -35,24 +43,48 @@ struct Route {
     shard: i64,
     hashes: RangeInclusive<u32>,
     leader: Arc<Channel>,
-    headers: Vec<(&'static str, String)>,
 }
 
 impl Seeds {
     pub(super) fn new(url: &StoreUrl, dialer: Arc<dyn Dialer>) -> Arc<Seeds> {
         let channel = Channel::new(url.endpoints.clone(), Arc::clone(&dialer), url.timeout);
-        Arc::new(Seeds { url: url.clone(), dialer, channel })
+        Arc::new(Seeds { url: url.clone(), dialer, channel, token: Mutex::default() })
+    }
+
+    /// A token is renewed before it expires, so its file is read for each call. While that fails, the last token is used.
+    fn headers(&self) -> Result<Vec<(&'static str, String)>, Trouble> {
+        let Some(file) = &self.url.secret else { return Ok(Vec::new()) };
+        let mut known = self.token.lock();
+        let token =
+            read_token(file, known.is_none()).or_else(|trouble| known.clone().ok_or(trouble))?;
+        Ok(vec![("authorization", format!("Bearer {}", known.insert(token)))])
+    }
+
+    /// `host:port` of a server as Oxia lists it.
+    fn endpoint(&self, listed: &str) -> Result<String, Trouble> {
+        match listed.strip_prefix(TLS_SCHEME) {
+            Some(_) if self.url.ca.is_none() => Err(Trouble::Setup(format!(
+                "it lists the server {listed}, which needs TLS; add the option ca=FILE"
+            ))),
+            endpoint => Ok(endpoint.unwrap_or(listed).to_owned()),
+        }
     }
 }
 
 impl Router {
     pub(super) fn new(seeds: Arc<Seeds>, hashes: RangeInclusive<u32>) -> Router {
-        Router { seeds, hashes, route: Mutex::default(), leader: Mutex::default() }
+        let (route, leader, leaderless_since) = Default::default();
+        Router { seeds, hashes, route, leader, leaderless_since }
+    }
+
+    /// The number of the shard, if the last call succeeded.
+    pub(super) fn shard(&self) -> Option<i64> {
+        self.route.lock().as_ref().map(|route| route.shard)
     }
 
     /// All hashes that the shard has now.
     pub(super) async fn shard_hashes(&self) -> Result<RangeInclusive<u32>, Trouble> {
-        Ok(self.find(self.seeds.url.timeout).await?.hashes)
+        Ok(self.reach(self.seeds.url.timeout).await?.hashes)
     }
 
     /// Sends what `request` makes of the number of the shard.
@@ -69,21 +101,47 @@ impl Router {
         let known = self.route.lock().clone().filter(|route| route.leader.is_connected());
         let route = match known {
             Some(route) => route,
-            None => Arc::new(self.find(timeout).await?),
+            None => Arc::new(self.reach(timeout).await?),
         };
-        let call = Call { path, headers: route.headers.clone(), timeout, is_stream: false };
+        let call = Call { path, headers: self.seeds.headers()?, timeout, is_stream: false };
         let answers = route.leader.send(call, &request(route.shard).encode_to_vec()).await;
         *self.route.lock() = answers.as_ref().err().is_none_or(is_session_gone).then_some(route);
-        answers
+        answers.map_err(|trouble| match trouble {
+            // The shard was split, and the next call goes to its successor.
+            Trouble::Status { code: code::NOT_FOUND, message }
+                if !message.contains(wire::NO_SESSION) =>
+            {
+                Trouble::Unreachable(message)
+            }
+            trouble => trouble,
+        })
     }
 
-    /// Also reads the token again, which may have been renewed.
-    async fn find(&self, timeout: Duration) -> Result<Route, Trouble> {
-        let token = self.seeds.url.secret.as_deref().map(read_token).transpose()?;
-        let headers =
-            Vec::from_iter(token.map(|token| ("authorization", format!("Bearer {token}"))));
-        let call =
-            Call { path: wire::ASSIGNMENTS, headers: headers.clone(), timeout, is_stream: false };
+    /// A route with a connection. Waits out an election, but fails at once in an outage that has lasted for `timeout`.
+    async fn reach(&self, timeout: Duration) -> Result<Route, Trouble> {
+        loop {
+            let trouble = match self.find(timeout).await? {
+                Some(route) => match route.leader.connect(timeout).await {
+                    Ok(()) => {
+                        *self.leaderless_since.lock() = None;
+                        return Ok(route);
+                    }
+                    Err(trouble) => trouble,
+                },
+                None => Trouble::Unreachable("its shard has no leader".to_owned()),
+            };
+            let since = *self.leaderless_since.lock().get_or_insert_with(Instant::now);
+            if since.elapsed() >= timeout {
+                return Err(trouble);
+            }
+            tokio::time::sleep(RECONNECT_PAUSE).await;
+        }
+    }
+
+    /// `None` while the shard has no leader.
+    async fn find(&self, timeout: Duration) -> Result<Option<Route>, Trouble> {
+        let headers = self.seeds.headers()?;
+        let call = Call { path: wire::ASSIGNMENTS, headers, timeout, is_stream: false };
         let request = wire::AssignmentsRequest { namespace: self.seeds.url.namespace.clone() };
         let mut answers = match self.seeds.channel.send(call, &request.encode_to_vec()).await {
             Err(Trouble::Status { code: code::UNIMPLEMENTED, message }) => {
@@ -99,17 +157,18 @@ impl Router {
             .and_then(|it| it.shards);
         let ours = ours
             .ok_or_else(|| Trouble::Setup(format!("it has no namespace {}", request.namespace)))?;
-        let has_keys =
-            |it: &wire::Hashes| it.min <= *self.hashes.start() && *self.hashes.end() <= it.max;
-        let shard = ours
-            .shards
-            .into_iter()
-            .find(|it| it.hashes.as_ref().is_some_and(has_keys) && !it.leader.is_empty());
-        let shard =
-            shard.ok_or_else(|| Trouble::Unreachable("its shard has no leader".to_owned()))?;
-        let leader = self.channel_to(shard.leader);
-        let wire::Hashes { min, max } = shard.hashes.unwrap_or_default();
-        Ok(Route { shard: shard.shard, hashes: min..=max, leader, headers })
+        let hashes = |it: &wire::Shard| it.hashes.as_ref().map(|it| it.min..=it.max);
+        let has_first =
+            |it: &&wire::Shard| hashes(it).is_some_and(|it| it.contains(self.hashes.start()));
+        let Some(shard) = ours.shards.iter().filter(has_first).find(|it| !it.leader.is_empty())
+        else {
+            return Ok(None);
+        };
+        let hashes = hashes(shard).filter(|it| it.contains(self.hashes.end()));
+        let hashes =
+            hashes.ok_or_else(|| Trouble::Unreachable("its shard was split".to_owned()))?;
+        let leader = self.channel_to(self.seeds.endpoint(&shard.leader)?);
+        Ok(Some(Route { shard: shard.shard, hashes, leader }))
     }
 
     /// All calls share one connection. A watch that had its own would not notice that a leader has fallen silent.

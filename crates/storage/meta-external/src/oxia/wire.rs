@@ -29,6 +29,8 @@ pub(crate) const SESSION_ENDED: i32 = 3;
 
 /// How a call about a session that has ended is refused.
 pub(crate) const NO_SESSION: &str = "session not found";
+/// How a watch is refused in a namespace without notifications.
+pub(crate) const NO_NOTIFICATIONS: &str = "notifications not enabled";
 
 thetis_types::protobuf_messages! {
     AssignmentsRequest {

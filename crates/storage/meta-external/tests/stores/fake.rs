@@ -4,7 +4,7 @@
 #[path = "../../src/oxia/wire.rs"]
 mod wire;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// The second of two shards has the keys of Thetis.
+/// The second of two shards has the keys of Thetis, until it is split.
 const SHARD: i64 = 1;
 
 type Out = UnboundedSender<Frame<Bytes>>;
@@ -45,6 +45,13 @@ pub(crate) struct State {
     pub(crate) successor: Option<String>,
     /// So many writes pass; the next one fails, and happens with [`State::release`].
     pub(crate) delay_after: Option<u32>,
+    /// What comes before the leader's address in the assignments.
+    pub(crate) scheme: &'static str,
+    pub(crate) has_no_notifications: bool,
+    pub(crate) sorts_naturally: bool,
+    splits: i64,
+    /// Keys that a split has parted from their sessions.
+    unbound: BTreeSet<String>,
     delayed: Option<wire::WriteRequest>,
     next: i64,
     sessions: BTreeMap<i64, (Duration, Instant)>,
@@ -136,7 +143,7 @@ impl State {
         match uri.path() {
             wire::ASSIGNMENTS => send(out, &self.assignments(uri)),
             // Every other request begins with its shard.
-            _ if wire::Follow::decode(message.clone()).unwrap().shard != SHARD => {
+            _ if wire::Follow::decode(message.clone()).unwrap().shard != SHARD + self.splits => {
                 return Err((5, "no shard"));
             }
             wire::READ => {
@@ -151,6 +158,9 @@ impl State {
             }
             wire::SCAN => {
                 let scan = wire::ScanRequest::decode(message).unwrap();
+                if self.sorts_naturally && scan.start > scan.end {
+                    return Ok(());
+                }
                 let found = self.records.range(sorted(&scan.start)..sorted(&scan.end));
                 for records in Vec::from_iter(found.map(|(_, it)| it.clone())).chunks(20) {
                     send(out, &wire::Records { records: records.to_vec() });
@@ -165,6 +175,9 @@ impl State {
                 }
                 self.delay_after = self.delay_after.map(|left| left - 1);
                 send(out, &self.write(request));
+            }
+            wire::NOTIFICATIONS if self.has_no_notifications => {
+                return Err((9, wire::NO_NOTIFICATIONS));
             }
             wire::NOTIFICATIONS => {
                 send(out, &());
@@ -196,15 +209,22 @@ impl State {
         let leader = self.successor.clone().unwrap_or(uri.authority().unwrap().to_string());
         let shard = |shard, min, max| wire::Shard {
             shard,
-            leader: leader.clone(),
+            leader: format!("{}{leader}", self.scheme),
             hashes: Some(wire::Hashes { min, max }),
         };
         let shards = Some(wire::Shards {
-            shards: vec![shard(0, 0, u32::MAX / 2), shard(SHARD, 1 << 31, u32::MAX)],
+            shards: vec![shard(0, 0, u32::MAX / 2), shard(SHARD + self.splits, 1 << 31, u32::MAX)],
         });
         wire::Assignments {
             namespaces: vec![wire::Namespace { name: "default".to_owned(), shards }],
         }
+    }
+
+    /// The keys go to a new shard, and lose the links from their sessions.
+    pub(crate) fn split(&mut self) {
+        self.splits += 1;
+        self.unbound = self.records.values().map(|it| it.key.clone()).collect();
+        self.followers.clear();
     }
 
     pub(crate) fn release(&mut self) {
@@ -231,6 +251,7 @@ impl State {
                     ..status(wire::OK)
                 };
                 self.next += 1;
+                self.unbound.remove(&key);
                 changed.insert(key.clone(), done.done());
                 self.records.insert(sorted(&key), wire::Record { key, value, ..done.clone() });
                 done
@@ -256,6 +277,7 @@ impl State {
         self.sessions.remove(&id).ok_or((5, wire::NO_SESSION))?;
         let bound =
             self.records.values().filter(|it| it.stamp.as_ref().unwrap().session == Some(id));
+        let bound = bound.filter(|it| !self.unbound.contains(&it.key));
         let deletes =
             bound.map(|it| wire::Delete { key: it.key.clone(), ..Default::default() }).collect();
         self.write(wire::WriteRequest { deletes, ..Default::default() });

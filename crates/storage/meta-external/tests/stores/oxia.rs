@@ -1,10 +1,11 @@
 //! The engine for Oxia, against the fake, or against the real server if `THETIS_E2E_OXIA` names it.
 
 use thetis_e2e::oxia::Oxia;
+use thetis_e2e::wait::eventually;
 use thetis_meta::{Key, KeyRange, MetaError, MetaStore, Wake, Write};
 
 use crate::checks::{self, done, insist, key, listed, take_over};
-use crate::fake::{Fake, sorted};
+use crate::fake::{Fake, State, sorted};
 use crate::{open, refusal};
 
 enum Server {
@@ -182,5 +183,40 @@ fn a_renewed_token_is_used() {
     assert!(refusal(&url(&fake)).contains("bad token"));
     let store = open(&format!("{}?token_file={}", url(&fake), file.path().display()));
     set("second");
-    assert_eq!(insist(|| store.get(&key(1))), None);
+    assert_eq!(store.get(&key(1)).unwrap(), None);
+    std::fs::remove_file(&file).unwrap();
+    assert_eq!(store.get(&key(1)).unwrap(), None);
+}
+
+#[test]
+fn a_namespace_or_address_that_cannot_work_is_refused() {
+    let refused = |change: fn(&mut State)| {
+        let fake = Fake::start();
+        change(&mut fake.state.lock());
+        refusal(&url(&fake))
+    };
+    assert!(refused(|it| it.has_no_notifications = true).contains("notificationsEnabled"));
+    assert!(refused(|it| it.sorts_naturally = true).contains("keySorting"));
+    assert!(refused(|it| it.scheme = "tls://").contains("add the option ca"));
+}
+
+/// One holder renews its lease through the split. That of the other has ended before anybody noticed the split.
+#[test]
+fn keys_end_with_their_leases_after_a_split() {
+    let fake = Fake::start();
+    let store = open(&url(&fake));
+    let leases = [1, 2].map(|number| {
+        let lease = store.grant_lease(checks::LONG).unwrap();
+        done(&store, Write::put(key(number), "").with_lease(lease));
+        lease
+    });
+    let version = store.get(&key(1)).unwrap().unwrap().version;
+    fake.state.lock().split();
+    insist(|| store.revoke_lease(leases[1]));
+    eventually("the key without a session is deleted", || {
+        store.renew_lease(leases[0]).is_ok() && store.get(&key(2)).unwrap().is_none()
+    });
+    assert_eq!(store.get(&key(1)).unwrap().unwrap().version, version);
+    store.revoke_lease(leases[0]).unwrap();
+    assert_eq!(store.get(&key(1)).unwrap(), None);
 }
