@@ -302,7 +302,7 @@ fn guarded(files: &Files, secure: &str) -> Bookies {
 fn certificates_and_passwords_are_shown_and_checked() {
     let (files, stranger, secure) =
         (Files::naming(&["127.0.0.1"]), Files::naming(&["127.0.0.1"]), free_address());
-    let bookies = guarded(&files, &secure);
+    let mut bookies = guarded(&files, &secure);
     let [certificate, key, right, wrong] =
         ["certificate.pem", "key.pem", "right", "wrong"].map(|it| files.path(it));
     let logins = format!("ensemble=1&timeout=60s&login_file={right}&zookeeper_login_file={right}");
@@ -331,4 +331,14 @@ fn certificates_and_passwords_are_shown_and_checked() {
             .to_string();
         assert!(error.contains(said) && !error.contains("secret"), "{options}: {error}");
     }
+
+    // The bookie gets a certificate that the client trusts only since it has connected.
+    let trusted = files.path("trusted.pem");
+    std::fs::copy(&certificate, &trusted).unwrap();
+    let options = format!("{logins}&tls=bookies&ca={trusted}&certificate={certificate}&key={key}");
+    let client = connect(&format!("{}?{options}", bookies.url()));
+    let [renewed, its_key] = ["certificate.pem", "key.pem"].map(|it| stranger.path(it));
+    std::fs::copy(&renewed, &trusted).unwrap();
+    bookies.restart_with(0, &format!("tlsKeyStore={its_key}\ntlsCertificatePath={renewed}"));
+    eventually("the new CA is used", || recover_and_read(&client, writer.ledger().id));
 }

@@ -160,7 +160,8 @@ fn a_bookie_is_repaired_and_returns_empty(bookies: &mut Bookies, url: &str) {
     bookies.replace_disk(bookies.names.iter().position(|it| *it == name).expect("it is ours"));
     // Otherwise the writer would replace the bookie, and so look at the metadata.
     eventually("the client has a new connection", || {
-        client.check().is_ok() && client.troubles().is_empty()
+        let mut other = create(&client, &[]);
+        other.add(&entries, &|_| true).is_ok() && other.ledger().ensemble().1.contains(&name)
     });
     assert!(matches!(writer.add(&entries, &|_| true), Err(Error::Fenced(_))));
     assert_eq!(recover_and_read(&client, writer.ledger().id).expect("it was copied"), entries);

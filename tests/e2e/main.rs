@@ -13,6 +13,7 @@ mod audit;
 mod bad_input;
 mod balancing;
 mod bookie_faults;
+mod bookie_operations;
 mod bookkeeper;
 mod broken_links;
 mod clouds;

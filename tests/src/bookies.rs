@@ -45,6 +45,9 @@ pub struct Bookies {
     /// The address of each bookie.
     pub names: Vec<String>,
     bookies: Vec<Option<Process>>,
+    /// Those that are never started again.
+    retired: Vec<usize>,
+    auto_recovery: Option<Process>,
     /// Each with its address for clients.
     zookeepers: Vec<(String, Option<Process>)>,
     setup: Setup,
@@ -80,7 +83,17 @@ impl Bookies {
         let (names, bookies) = (0..count).map(|_| (free_address(), None)).unzip();
         let zookeepers = (0..=setup.more_zookeepers).map(|_| (free_address(), None)).collect();
         let weight = slots::take((count + 1 + setup.more_zookeepers) * slots::JVM);
-        let mut new = Bookies { names, bookies, zookeepers, setup, home, _weight: weight };
+        let (retired, auto_recovery) = Default::default();
+        let mut new = Bookies {
+            names,
+            bookies,
+            retired,
+            auto_recovery,
+            zookeepers,
+            setup,
+            home,
+            _weight: weight,
+        };
         new.configure_zookeeper();
         (0..count).for_each(|bookie| new.configure(bookie, ""));
         new.start_zookeeper();
@@ -138,6 +151,67 @@ impl Bookies {
         self.bookies[bookie] = None;
     }
 
+    /// Sends a signal to a bookie.
+    ///
+    /// # Panics
+    /// When it does not run.
+    pub fn signal(&self, bookie: usize, signal: Signal) {
+        let process = self.bookies[bookie].as_ref().expect("it runs");
+        kill_process(Pid::from_child(&process.0), signal).expect("it is ours");
+    }
+
+    /// Sends a signal to the servers of ZooKeeper that run.
+    ///
+    /// # Panics
+    /// When one has exited.
+    pub fn signal_zookeeper(&self, signal: Signal) {
+        for process in self.zookeepers.iter().filter_map(|(_, process)| process.as_ref()) {
+            kill_process(Pid::from_child(&process.0), signal).expect("it is ours");
+        }
+    }
+
+    /// Starts one more bookie, and those that do not run.
+    pub fn add(&mut self) {
+        self.names.push(free_address());
+        self.bookies.push(None);
+        self.configure(self.names.len() - 1, "");
+        self.start_again();
+    }
+
+    /// Kills a bookie for ever.
+    pub fn retire(&mut self, bookie: usize) {
+        self.kill(bookie);
+        self.retired.push(bookie);
+        self.await_registry();
+    }
+
+    /// The bookies that are not retired, oldest first.
+    #[must_use]
+    pub fn members(&self) -> Vec<usize> {
+        (0..self.bookies.len()).filter(|it| !self.retired.contains(it)).collect()
+    }
+
+    /// Starts AutoRecovery, as a process of its own.
+    pub fn start_auto_recovery(&mut self) {
+        let main = "org.apache.bookkeeper.replication.AutoRecoveryMain";
+        self.auto_recovery = Some(self.spawn(&[main, "--conf", "0.conf"]));
+    }
+
+    /// Starts the processes again that have exited by themselves, as they do when their session with ZooKeeper ends.
+    pub fn supervise(&mut self) {
+        let has_exited = |it: &mut Option<Process>| {
+            it.as_mut().is_some_and(|it| !matches!(it.0.try_wait(), Ok(None)))
+        };
+        if has_exited(&mut self.auto_recovery) {
+            self.start_auto_recovery();
+        }
+        for at in 0..self.bookies.len() {
+            if has_exited(&mut self.bookies[at]) {
+                self.spawn_bookie(at);
+            }
+        }
+    }
+
     /// Stops a bookie, and starts it with these lines before those of its usual configuration.
     ///
     /// # Panics
@@ -169,33 +243,44 @@ impl Bookies {
         assert!(shell.0.wait().expect("it was started").success(), "{words:?} failed");
     }
 
-    /// A killed bookie would stay registered for seconds.
-    fn stop(&mut self, bookie: usize) {
+    /// Stops a bookie in order. A killed one would stay registered for seconds.
+    ///
+    /// # Panics
+    /// When it does not run.
+    pub fn stop(&mut self, bookie: usize) {
         let mut process = self.bookies[bookie].take().expect("it runs");
         kill_process(Pid::from_child(&process.0), Signal::TERM).expect("it is ours");
         process.0.wait().expect("it was started");
     }
 
     /// Waits until only the bookies that run are registered.
-    pub fn await_registry(&self) {
-        let running = self.bookies.iter().flatten().count();
-        let is_right = |dump: &str| dump.matches("/ledgers/available/").count() == running;
-        await_answer(self.zookeeper(), "dump", is_right);
+    pub fn await_registry(&mut self) {
+        eventually("BookKeeper is ready", || {
+            self.supervise();
+            let running = self.bookies.iter().flatten().count();
+            let is_right = |dump: &str| dump.matches("/ledgers/available/").count() == running;
+            such_that(ask(self.zookeeper(), "dump"), |it| it.as_deref().is_ok_and(is_right))
+                .map(drop)
+        });
     }
 
     /// Starts the bookies that do not run, and waits for them.
     pub fn start_again(&mut self) {
         self.await_registry();
-        for at in 0..self.bookies.len() {
+        for at in self.members() {
             if self.bookies[at].is_none() {
-                self.bookies[at] = Some(self.spawn(&[
-                    "org.apache.bookkeeper.server.Main",
-                    "--conf",
-                    &format!("{at}.conf"),
-                ]));
+                self.spawn_bookie(at);
             }
         }
         self.await_registry();
+    }
+
+    fn spawn_bookie(&mut self, at: usize) {
+        self.bookies[at] = Some(self.spawn(&[
+            "org.apache.bookkeeper.server.Main",
+            "--conf",
+            &format!("{at}.conf"),
+        ]));
     }
 
     /// Stops everything, and calls `change` with the directory of ZooKeeper's data, which say what ledgers exist. The bookies

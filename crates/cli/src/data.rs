@@ -32,7 +32,20 @@ impl DataArgs {
 
     /// The settings of the node that has the directory, where `objects` may name another store.
     pub(crate) fn settings(&self, objects: &Option<String>) -> Result<Settings, Failure> {
-        let flags = [("data.dir", self.data.clone()), ("objects.url", objects.clone())];
+        self.settings_with(objects, &None)
+    }
+
+    /// The same, where `bookkeeper` may name another cluster of bookies.
+    pub(crate) fn settings_with(
+        &self,
+        objects: &Option<String>,
+        bookkeeper: &Option<String>,
+    ) -> Result<Settings, Failure> {
+        let flags = [
+            ("data.dir", self.data.clone()),
+            ("objects.url", objects.clone()),
+            ("bookkeeper.url", bookkeeper.clone()),
+        ];
         let flags = Vec::from_iter(flags.into_iter().filter_map(|(key, text)| Some((key, text?))));
         Ok(Config::load(self.config.as_deref(), &flags)?.settings)
     }

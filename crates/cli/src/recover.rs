@@ -10,7 +10,9 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 use thetis::{PerhapsLost, Recovered, RecoveryPlan, SystemClock};
+use thetis_bookkeeper::client::Url;
 use thetis_catalog::shard_key;
+use thetis_journal::verify::FindingKind;
 use thetis_meta::{EmbeddedStore, MetaStore, ScopedStore};
 use thetis_node::storage::topic_defaults;
 use thetis_object::ObjectStore;
@@ -22,6 +24,7 @@ use thetis_wal::object::verify::{Report, verify};
 use crate::data::DataArgs;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Table};
+use crate::verify::ledgers::{ledgers_line, verify_ledgers};
 use crate::verify::{bar, findings};
 
 /// Arguments of `thetis recover`.
@@ -34,12 +37,16 @@ before it writes the directory. Changes no object. Then reads all recovered data
 From the bucket of a cluster it creates the directory of the first node, which the others join.
 Make sure that no lost node runs any more: both would write to the same objects. The bucket of a \
 cluster is watched for 12 s, and refused if a node writes to it. A temporary object asks idle nodes to do so; without the right to write it, the wait is 30 minutes.
+With BookKeeper it also reads the ledgers, after it has written the directory, and lists how far they go.
 Exits with 3 when something that was acknowledged is missing or damaged; the rest is served.
 PERHAPS LOST lists offsets that only the journal of the lost machine may have held.")]
 pub(crate) struct RecoverArgs {
     /// Object store of the lost node or cluster, with credentials as for `serve` [default: objects.url].
     #[arg(long, value_name = "URL")]
     from: Option<String>,
+    /// BookKeeper of the lost node or cluster [default: bookkeeper.url].
+    #[arg(long, value_name = "URL")]
+    bookkeeper: Option<String>,
     /// Only show what would be recovered and what may be lost; write nothing.
     #[arg(long)]
     dry_run: bool,
@@ -89,7 +96,7 @@ enum Line<'a> {
 
 /// Makes a data directory.
 pub(crate) fn run(args: &RecoverArgs) -> Result<Exit, Failure> {
-    let settings = args.data.settings(&args.from)?;
+    let settings = args.data.settings_with(&args.from, &args.bookkeeper)?;
     let Some(url) = &settings.objects_url.0 else {
         return Err(Failure::usage("no object store to recover from")
             .hint("name it with --from URL, as for `thetis serve --objects`"));
@@ -122,8 +129,14 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<Exit, Failure> {
     if !args.force {
         plan.check_stopped().map_err(Failure::failed)?;
     }
-    let found = plan.write(dir).map_err(Failure::failed)?;
+    let mut found = plan.write(dir).map_err(Failure::failed)?;
     let made = clock.monotonic();
+    if let Some(url) = settings.bookkeeper_url.as_ref().filter(|_| !args.quick) {
+        let text = add_ledgers(url, dir, &mut found, &clock)?;
+        if !args.json {
+            output::text(&text)?;
+        }
+    }
     let read = (!args.quick).then(|| read_all(dir, &store, &found, &clock)).transpose()?;
     let times = (made, clock.monotonic());
     if args.json {
@@ -178,6 +191,43 @@ fn read_all(
         }
     }
     Ok(all)
+}
+
+/// Reads the ledgers, and extends the partitions by their records. Returns what to print of that.
+fn add_ledgers(
+    url: &Url,
+    dir: &Path,
+    found: &mut Recovered,
+    clock: &Arc<dyn Clock>,
+) -> Result<String, Failure> {
+    let meta: Arc<dyn MetaStore> =
+        Arc::new(EmbeddedStore::look(dir, Arc::clone(clock)).map_err(Failure::failed)?);
+    let shards = if found.shards.is_empty() { &[ShardId(0)] } else { &found.shards[..] };
+    let hint = "the directory was recovered, and a node that reaches BookKeeper can start on it";
+    let report = verify_ledgers(url, &meta, shards).map_err(|failure| failure.hint(hint))?;
+    let mut table = Table::new(&["IN BOOKKEEPER", "PARTITION", "START", "END"]);
+    for log in &report.streams {
+        let Some((topic, index)) = found.names.get(&log.stream).and_then(|it| it.rsplit_once('/'))
+        else {
+            continue;
+        };
+        let Ok(index) = index.parse::<usize>() else { continue };
+        let partitions =
+            found.topics.iter_mut().find(|it| it.name == topic).map(|it| &mut it.partitions);
+        let Some(partition) = partitions.and_then(|it| it.get_mut(index)) else { continue };
+        partition.range.end = partition.range.end.max(log.head.end);
+        found
+            .perhaps_lost
+            .retain(|it| it.end.is_some() || (it.topic.as_str(), it.partition) != (topic, index));
+        table.row(cells![topic, index, log.start.0, log.head.end.0]);
+    }
+    let damaged =
+        Vec::from_iter(report.findings.iter().filter(|it| it.kind != FindingKind::Torn).cloned());
+    let text = format!("{}\n{}{}", table.text(), findings(&damaged), ledgers_line(&report));
+    found.damaged.extend(damaged);
+    Ok(
+        text + "start with the same bookkeeper.url and with data.restored, so that these records are served\n"
+    )
 }
 
 fn lines<'a>(found: &'a Recovered, read: Option<&Report>, took: Duration) -> Vec<Line<'a>> {

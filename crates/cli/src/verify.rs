@@ -1,7 +1,8 @@
-//! `thetis verify`: reads every byte of a journal, the metadata, and every slice of the objects that it names,
+//! `thetis verify`: reads every byte of a journal, the metadata, and the objects and ledgers that it names,
 //! and says what is wrong. Owns the progress bar and the words; what is right and wrong is decided in
 //! the crates beneath.
 
+pub(crate) mod ledgers;
 mod running;
 
 use std::fmt::Display;
@@ -14,7 +15,7 @@ use serde::Serialize;
 use thetis::SystemClock;
 use thetis_journal::OsDisk;
 use thetis_journal::verify::{Finding, FindingKind, Progress, Report};
-use thetis_meta::{EMBEDDED_FILE, EmbeddedStore, MetaError, Refusal};
+use thetis_meta::{EMBEDDED_FILE, EmbeddedStore, MetaError, MetaStore, Refusal};
 use thetis_node::config::settings::Settings;
 use thetis_node::storage::{JOURNAL, journal_of};
 use thetis_types::clock::Clock;
@@ -32,7 +33,7 @@ use crate::output;
 Changes nothing and takes no lock. While the node runs, the end of the newest file may look \
 torn. Exits with 3 when something is damaged or missing; a torn tail alone is what a crash \
 leaves, and no damage.
-If the node has an object store, its objects are read too; the node must be stopped for that.
+If the node has an object store or BookKeeper, its objects and ledgers are read too; the node must be stopped for that.
 With --admin, the running node reads its journal files, ledgers and objects itself. In a \
 cluster every node does, one after the other; it also reads its metadata and its Raft log, and \
 repairs what is damaged from the others. Exits with 3 when damage remains, and with 1 when a \
@@ -45,6 +46,9 @@ pub(crate) struct VerifyArgs {
     /// Object store of the node, with credentials as for `serve` [default: objects.url].
     #[arg(long, value_name = "URL", conflicts_with = "admin")]
     objects: Option<String>,
+    /// BookKeeper of the node [default: bookkeeper.url].
+    #[arg(long, value_name = "URL", conflicts_with = "admin")]
+    bookkeeper: Option<String>,
     #[command(flatten)]
     data: DataArgs,
     #[command(flatten)]
@@ -77,6 +81,9 @@ enum Line<'a> {
         /// None when no object was asked for.
         #[serde(skip_serializing_if = "Option::is_none")]
         objects: Option<Objects>,
+        /// Entries in ledgers. None when no ledger was read.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        ledger_entries: Option<u64>,
     },
 }
 
@@ -99,7 +106,7 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<Exit, Failure> {
         return running::run(&args.admin.node()?, args.json);
     }
     let mut report = verify_journals(&args.data.existing(&None)?.data_dir)?;
-    let settings = args.data.settings(&args.objects)?;
+    let settings = args.data.settings_with(&args.objects, &args.bookkeeper)?;
     let member = verify_member(&settings.data_dir)?;
     let is_metadata_damaged = member.iter().any(|finding| finding.file == EMBEDDED_FILE);
     report.findings.extend(member);
@@ -113,10 +120,19 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<Exit, Failure> {
     };
     let read = objects.as_ref().ok().and_then(Option::as_ref);
     report.findings.extend(read.iter().flat_map(|read| read.findings.iter().cloned()));
-    if args.json {
-        output::json(report.findings.iter().map(line).chain([summary(&report, read)]))?;
+    let ledgers = if is_metadata_damaged {
+        Ok(None)
     } else {
-        output::text(&text(&report, read))?;
+        verify_own_ledgers(&settings, args.bookkeeper.is_some())
+    };
+    let in_ledgers = ledgers.as_ref().ok().and_then(Option::as_ref);
+    report.findings.extend(in_ledgers.iter().flat_map(|it| it.findings.iter().cloned()));
+    if args.json {
+        output::json(report.findings.iter().map(line).chain([summary(&report, read, in_ledgers)]))?;
+    } else {
+        output::text(
+            &(text(&report, read) + &in_ledgers.map(ledgers::ledgers_line).unwrap_or_default()),
+        )?;
     }
     // No finding: a journal may have been copied alone, to be verified elsewhere.
     if !settings.data_dir.join("member.id").exists()
@@ -126,6 +142,7 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<Exit, Failure> {
     }
     // Told after what was found of the journal.
     objects?;
+    ledgers?;
     Ok(if report.is_sound() { Exit::Done } else { Exit::Damaged })
 }
 
@@ -154,19 +171,49 @@ fn verify_journals(data: &Path) -> Result<Report, Failure> {
         for (file, why) in replica.map_err(unopened)? {
             report.findings.push(whole_file(&path, &file, why));
         }
-        total.files += report.files;
-        total.bytes += report.bytes;
-        total.frames += report.frames;
-        total.entries += report.entries;
-        total.streams.extend(report.streams);
-        for mut finding in report.findings {
-            if name != JOURNAL && !finding.file.is_empty() {
-                finding.file = format!("{name}/{}", finding.file);
-            }
-            total.findings.push(finding);
-        }
+        add_report(&mut total, report, (name != JOURNAL).then_some(name.as_str()));
     }
     Ok(total)
+}
+
+/// The files of `report` are named as if they were in `directory`.
+fn add_report(total: &mut Report, report: Report, directory: Option<&str>) {
+    total.files += report.files;
+    total.bytes += report.bytes;
+    total.frames += report.frames;
+    total.entries += report.entries;
+    total.streams.extend(report.streams);
+    for mut finding in report.findings {
+        if let Some(directory) = directory.filter(|_| !finding.file.is_empty()) {
+            finding.file = format!("{directory}/{}", finding.file);
+        }
+        total.findings.push(finding);
+    }
+}
+
+/// Reads the ledgers of the directory's shards, if its metadata names any. `is_asked` says that the command names BookKeeper.
+fn verify_own_ledgers(settings: &Settings, is_asked: bool) -> Result<Option<Report>, Failure> {
+    let meta: Arc<dyn MetaStore> = match look_at_metadata(settings)
+        .filter(|_| settings.metadata_url.is_none())
+    {
+        Some(Ok(meta)) => Arc::new(meta),
+        _ if is_asked => {
+            let why = "ledgers were not verified: the directory's metadata is in use, or is kept elsewhere";
+            return Err(Failure::failed(why).hint("ask the running node with --admin HOST:PORT"));
+        }
+        _ => return Ok(None),
+    };
+    let mut shards = shards(&settings.data_dir)?;
+    shards.extend(shards.is_empty().then_some(ShardId(0)));
+    let shards = ledgers::shards_with_ledgers(&meta, &shards)?;
+    match &settings.bookkeeper_url {
+        _ if shards.is_empty() => Ok(None),
+        Some(url) => ledgers::verify_ledgers(url, &meta, &shards).map(Some),
+        None => {
+            output::warn("the directory's ledgers were not verified; name their cluster with --bookkeeper URL".to_owned());
+            Ok(None)
+        }
+    }
 }
 
 /// Checks the files of the cluster's metadata, if the directory has them and the node is stopped.
@@ -263,7 +310,11 @@ fn line(finding: &Finding) -> Line<'_> {
     }
 }
 
-fn summary(report: &Report, objects: Option<&objects::Report>) -> Line<'static> {
+fn summary(
+    report: &Report,
+    objects: Option<&objects::Report>,
+    ledgers: Option<&Report>,
+) -> Line<'static> {
     Line::Summary {
         sound: report.is_sound(),
         files: report.files,
@@ -278,6 +329,7 @@ fn summary(report: &Report, objects: Option<&objects::Report>) -> Line<'static> 
             bytes: read.bytes,
             entries: read.entries,
         }),
+        ledger_entries: ledgers.map(|it| it.entries),
     }
 }
 
@@ -361,7 +413,7 @@ mod tests {
             "{\"type\":\"finding\",\"kind\":\"gap\",\"file\":\"j\",\"at\":4096,\"bytes\":64,\
              \"stream\":7,\"start\":3,\"end\":5,\"why\":\"checksum\"}"
         );
-        let summary = serde_json::to_value(summary(&report, None)).unwrap();
+        let summary = serde_json::to_value(summary(&report, None, None)).unwrap();
         assert_eq!(summary["type"], "summary");
         assert_eq!(summary["sound"], false);
     }

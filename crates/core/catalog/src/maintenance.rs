@@ -20,6 +20,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const REREAD_EVERY: Duration = Duration::from_secs(5);
 /// How often the threads that write to the bucket are checked.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
+/// How often the ledgers are compared with the bookies.
+const LEDGER_REPLICAS_EVERY: Duration = Duration::from_secs(1);
 /// An upload that is due for less than this is merely under way.
 const UPLOAD_TIME_MAX: Duration = Duration::from_secs(50);
 
@@ -55,6 +57,7 @@ impl Catalog {
         let mut remote = Vec::new();
         if how.has_bookkeeper {
             remote.push(start(costly("ledgers"), |it| it.reclaim(Home::BookKeeper))?);
+            start(Job::every("ledger-replicas", LEDGER_REPLICAS_EVERY), Catalog::restore_ledgers)?;
         }
         if how.has_bucket {
             remote.push(start(costly("objects"), |it| it.reclaim(Home::Object))?);
@@ -138,6 +141,16 @@ impl Catalog {
             (shard.to_string(), reclaim)
         };
         jobs::each(self.stores().into_iter().map(part));
+    }
+
+    fn restore_ledgers(&self) {
+        for store in self.stores() {
+            if let Some(Err(error)) =
+                store.engines().bookkeeper.as_ref().map(|it| it.restore_replicas())
+            {
+                jobs::delayed(store.limits().shard, error);
+            }
+        }
     }
 
     /// Skips a shard while a replica is away. If that one came to lead, it would keep the files of deleted streams for ever.

@@ -76,7 +76,7 @@ pub fn erase(
 
 /// The store's node is named by its ledgers, and only otherwise by its id. A copy that was made before the store had an
 /// id gets another one, and must still meet the claim of the original.
-fn claim_node(
+pub(crate) fn claim_node(
     client: &Arc<Client>,
     meta: &Arc<dyn MetaStore>,
     identity: &Identity,

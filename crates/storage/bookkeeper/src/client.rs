@@ -1,16 +1,22 @@
 //! A client of Apache BookKeeper: creates, writes, recovers, reads and deletes ledgers. Every call blocks.
 //!
-//! This file owns the steps that concern metadata alone, and the choice of bookies.
+//! This file owns the steps that concern metadata alone.
 
 mod bookie;
+mod bookies;
 mod census;
+mod condition;
 mod flat;
 pub mod ledger;
 mod outage;
+mod placement;
+mod quorum;
+mod racks;
 mod read;
 mod records;
 mod recover;
 mod registry;
+mod repair;
 mod replay;
 mod sasl;
 mod session;
@@ -20,25 +26,22 @@ mod wire;
 mod write;
 mod zookeeper;
 
-use std::collections::BTreeMap;
 use std::io;
-use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use thetis_types::clock::{Clock, Entropy};
 
-use bookie::{Bookie, Dialer};
-pub(crate) use census::{BadReplica, Census};
+use bookie::Dialer;
+pub(crate) use bookies::BookieState;
+use bookies::Bookies;
+pub(crate) use census::Census;
 pub use ledger::Ledger;
 use registry::Registry;
+pub(crate) use repair::LedgerRepair;
 pub use replay::{replay_bookie, replay_zookeeper};
 pub use url::{Url, UrlError};
 pub use write::Writer;
-
-/// How often the list of bookies is read while they are full.
-const LOOK_WHILE_FULL: Duration = Duration::from_secs(1);
 
 /// How often a change of metadata is tried while other clients come first.
 const CONFLICTS_MAX: usize = 100;
@@ -55,6 +58,9 @@ pub enum Error {
     /// The ledger takes no more entries. Those that were not acknowledged may be in it.
     #[error("ledger {0} takes no more entries: another client has fenced or closed it")]
     Fenced(i64),
+    /// The ledger's bookies make no quorum, but those of a new ledger would. Entries that were not acknowledged may be in it.
+    #[error("too few bookies of ledger {0} respond")]
+    Stranded(i64),
     /// There is no such ledger.
     #[error(
         "BookKeeper has no ledger {0}: it was deleted, or bookkeeper.url names another cluster"
@@ -94,10 +100,7 @@ pub enum Purpose {
 pub struct Client {
     url: Url,
     pub(crate) registry: Arc<Registry>,
-    dialer: Arc<Dialer>,
-    bookies: Mutex<BTreeMap<String, Arc<Bookie>>>,
-    /// What [`Client::full`] says.
-    full: Mutex<Option<Error>>,
+    pub(crate) bookies: Arc<Bookies>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) entropy: Arc<dyn Entropy>,
 }
@@ -112,83 +115,36 @@ impl Client {
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
     ) -> Result<Arc<Client>, Error> {
-        let tls = url.tls()?;
+        // Each connection reads these files again. A mistake in them is reported now.
+        url.tls()?;
+        for file in [&url.login_file, &url.zookeeper_login_file] {
+            sasl::Login::read(file.as_deref(), &entropy)?;
+        }
         let tree: Box<dyn registry::Tree> = match &url.store {
             Some(store) => Box::new(flat::Flat {
                 store: thetis_meta_external::PlainStore::new(store)?,
                 outage: outage::Outage::new(url, &clock),
             }),
             None => {
-                let dial = session::network(url, tls.clone());
+                let dial = session::network(url);
                 Box::new(zookeeper::ZooKeeper::new(url, dial, &clock, &entropy)?)
             }
         };
         let registry = Arc::new(Registry::open(tree, &url.root)?);
-        let dialer = Arc::new(Dialer {
-            registry: Arc::clone(&registry),
-            tls: tls.filter(|_| url.bookie_tls),
-            login: sasl::Login::read(url.login_file.as_deref(), &entropy)?,
-            timeout: url.timeout,
-            clock: Arc::clone(&clock),
-            connections: AtomicU64::new(0),
-        });
-        let client = Client {
-            url: url.clone(),
-            registry,
-            dialer,
-            bookies: Mutex::default(),
-            full: Mutex::default(),
-            clock,
-            entropy,
-        };
-        client.check()?;
-        let client = Arc::new(client);
-        let watched = Arc::downgrade(&client);
-        let thread = std::thread::Builder::new().name("bookies".into());
-        thread.spawn(move || watch(&watched)).map_err(|error| Error::Away(error.to_string()))?;
-        Ok(client)
-    }
-
-    /// Why no ledger is begun, if the bookies were full when they were last listed. Asks nobody.
-    #[must_use]
-    pub fn full(&self) -> Option<Error> {
-        self.full.lock().clone()
-    }
-
-    /// Whether enough bookies are registered and answer, full ones included. Brings [`Client::troubles`] and
-    /// [`Client::full`] up to date.
-    ///
-    /// # Errors
-    /// Which part is away.
-    pub fn check(&self) -> Result<(), Error> {
-        let registered = self.bookies_in_order(Purpose::Finish)?;
-        let (reply, answers) = std::sync::mpsc::channel();
-        for name in &registered {
-            self.bookie(name).ask(wire::Request::info(), 0, &reply);
-        }
-        drop(reply);
-        let well = answers.iter().filter(|it| it.outcome.is_ok()).take(self.url.ack_quorum).count();
-        if well < self.url.ack_quorum { Err(self.too_few(well)) } else { Ok(()) }
-    }
-
-    fn new_ensemble(&self, purpose: Purpose) -> Result<Vec<String>, Error> {
-        let mut names = self.bookies_in_order(purpose)?;
-        names.truncate(self.url.ensemble);
-        if names.len() < self.url.ack_quorum { Err(self.too_few(names.len())) } else { Ok(names) }
-    }
-
-    fn too_few(&self, well: usize) -> Error {
-        let what = format!(
-            "too few writable bookies respond in BookKeeper: {well}, with ack_quorum {}",
-            self.url.ack_quorum
+        let dialer = Dialer::start(
+            Arc::clone(&registry),
+            url.clone(),
+            Arc::clone(&clock),
+            Arc::clone(&entropy),
         );
-        Error::Away([vec![what], self.troubles()].concat().join("; "))
+        let bookies = Bookies::watch(dialer.map_err(|error| Error::Away(error.to_string()))?)?;
+        Ok(Arc::new(Client { url: url.clone(), registry, bookies, clock, entropy }))
     }
 
-    /// A sentence for each bookie that has failed lately.
+    /// Whether an ack quorum of bookies and their metadata have responded in the last seconds. Does no I/O.
     #[must_use]
-    pub fn troubles(&self) -> Vec<String> {
-        self.bookies.lock().values().filter_map(|bookie| bookie.trouble()).collect()
+    pub fn is_reachable(&self) -> bool {
+        !self.bookies.is_cut_off()
     }
 
     /// An id that no ledger has had, larger than those before it.
@@ -210,7 +166,7 @@ impl Client {
         purpose: Purpose,
         labels: &[(&str, &str)],
     ) -> Result<Writer, Error> {
-        let ensemble = self.new_ensemble(purpose)?;
+        let ensemble = self.bookies.new_ensemble(purpose)?;
         if ensemble.len() < self.url.write_quorum {
             tracing::warn!(
                 ledger = id,
@@ -230,11 +186,11 @@ impl Client {
     /// that their garbage collection therefore deletes.
     pub(crate) fn has_reserve(self: &Arc<Client>) -> bool {
         let probe = || {
-            let ensemble = self.new_ensemble(Purpose::Finish)?;
+            let ensemble = self.bookies.new_ensemble(Purpose::Finish)?;
             let ledger = Ledger::new(self.new_id()?, ensemble, &self.url, &[], 0);
             let entry = ledger::Entry { id: 0, confirmed: -1, length: 1, data: "?".into() };
             let body = ledger.wrap(&entry);
-            Writer::new(self, ledger, 0).send(&[body])
+            Writer::new(self, ledger, 0).send(0, &[body], &|_| false)
         };
         probe().is_ok()
     }
@@ -279,6 +235,11 @@ impl Client {
         self.url.place()
     }
 
+    /// How long a bookie may be gone before its entries are copied to others.
+    pub(crate) fn replace_after(&self) -> Duration {
+        self.url.replace_after
+    }
+
     /// Whether the address has the option `accept_loss` with this value.
     pub(crate) fn accepts_loss(&self, mark: u64) -> bool {
         self.url.accepted_losses.contains(&mark)
@@ -290,53 +251,5 @@ impl Client {
     /// Metadata is away; call again.
     pub fn delete(&self, id: i64) -> Result<(), Error> {
         self.registry.delete(id)
-    }
-
-    /// The bookies for a new ledger in random order, but those that have failed lately at the end. Brings
-    /// [`Client::full`] up to date.
-    fn bookies_in_order(&self, purpose: Purpose) -> Result<Vec<String>, Error> {
-        let mut names = self.registry.bookies()?;
-        names.sort_by_cached_key(|name| (self.has_failed(name), self.entropy.next_u64()));
-        let (writable, ack_quorum) = (names.len(), self.url.ack_quorum);
-        let mut read_only =
-            if writable < ack_quorum { self.registry.read_only_bookies()? } else { Vec::new() };
-        // One that is just changing over is in both lists.
-        read_only.retain(|name| !names.contains(name));
-        read_only.sort();
-        let is_full = writable < ack_quorum && writable + read_only.len() >= ack_quorum;
-        let full = is_full.then(|| {
-            Error::Full(format!(
-                "too few bookies are writable: {writable}, with ack_quorum {ack_quorum}; read-only, as full ones are: {}",
-                read_only.join(", ")
-            ))
-        });
-        self.full.lock().clone_from(&full);
-        match full {
-            None => Ok(names),
-            Some(_) if purpose == Purpose::Finish => Ok([names, read_only].concat()),
-            Some(error) => Err(error),
-        }
-    }
-
-    fn has_failed(&self, name: &str) -> bool {
-        self.bookies.lock().get(name).is_some_and(|bookie| bookie.trouble().is_some())
-    }
-
-    fn bookie(&self, name: &str) -> Arc<Bookie> {
-        let mut bookies = self.bookies.lock();
-        let new = || Arc::new(Bookie::new(name, &self.dialer));
-        Arc::clone(bookies.entry(name.to_owned()).or_insert_with(new))
-    }
-}
-
-/// Notices that full bookies take entries again. No writer would: they are refused before they get here.
-fn watch(client: &Weak<Client>) {
-    loop {
-        std::thread::sleep(LOOK_WHILE_FULL);
-        let Some(client) = client.upgrade() else { return };
-        if client.full().is_some() && client.bookies_in_order(Purpose::Begin).is_ok() {
-            // Their refusals are forgotten when they answer.
-            let _ = client.check();
-        }
     }
 }

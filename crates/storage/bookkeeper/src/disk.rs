@@ -41,6 +41,16 @@ impl LedgerDisk {
         Ok(self.names.lock().get(name).cloned().ok_or(io::ErrorKind::NotFound)?)
     }
 
+    /// The files that are in memory, by their names.
+    pub(crate) fn open_files(&self) -> Vec<(String, Arc<LedgerFile>)> {
+        let open = |(name, named): (&String, &Arc<Named>)| {
+            // One that is being opened has no writer yet.
+            let file = named.open.try_lock()?.upgrade()?;
+            Some((name.clone(), file))
+        };
+        self.names.lock().iter().filter_map(open).collect()
+    }
+
     fn make_way(&self, name: &str) -> io::Result<()> {
         if self.named(name).is_ok() { self.remove(name) } else { Ok(()) }
     }
@@ -112,7 +122,7 @@ impl Disk for LedgerDisk {
 
     /// Bookies only tell whether they are full: then they turn read-only.
     fn free_bytes(&self) -> io::Result<u64> {
-        Ok(if self.owned.client.full().is_some() { 0 } else { u64::MAX / 2 })
+        Ok(if self.owned.client.bookies.full().is_some() { 0 } else { u64::MAX / 2 })
     }
 
     /// Bookies keep a reserve of their own.

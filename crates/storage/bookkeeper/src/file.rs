@@ -2,12 +2,15 @@
 //!
 //! A ledger that was closed takes no more entries, so the file goes on in another one: after a restart, and when
 //! BookKeeper's repair has fenced a ledger that was being written. If that ledger was deleted, or closed before its last
-//! acknowledged entry, the next one begins with a copy of the whole file.
+//! acknowledged entry, the next one begins with a copy of the whole file. The file also leaves a ledger that no longer fits
+//! the bookies.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -25,6 +28,10 @@ const CACHE_BYTES_MAX: usize = 16 << 20;
 const REPLAYED_AT_ONCE: usize = 64;
 /// Bytes in memory at once while a file is copied to a new ledger.
 const COPIED_AT_ONCE: usize = 4 << 20;
+/// How long there must have been better bookies before a ledger that still works is left. A restart may be over by then.
+const MISFIT_MAX: Duration = Duration::from_secs(4);
+/// How long others than the journal wait for a change to end.
+const CHANGE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The entries that were read last.
 #[derive(Default)]
@@ -62,10 +69,12 @@ pub(crate) struct LedgerFile {
 #[derive(Default)]
 struct End {
     writer: Option<Writer>,
-    /// The writer whose ledger another client has closed or deleted, until the file has its next ledger.
+    /// The writer whose ledger is closed, deleted or stranded, until the file has its next ledger.
     ousted: Option<Writer>,
     /// Whether the last entries are an index.
     is_indexed: bool,
+    /// Since when a new ledger would be better than that of `writer`, by the monotonic clock.
+    misfit_since: Option<Duration>,
 }
 
 impl LedgerFile {
@@ -100,6 +109,9 @@ impl LedgerFile {
         let mut ledgers = Vec::new();
         for (id, ledger) in owned.ledgers_of(id)? {
             match ledger {
+                Some(ledger) if owned.is_read_only => {
+                    ledgers.push(owned.client.as_if_recovered(ledger)?)
+                }
                 Some(ledger) => ledgers.push(owned.client.recover(ledger)?),
                 None if loss.ledgers.contains(&id) => {}
                 None => return Err(file.noted(Error::NoLedger(id)).into()),
@@ -130,6 +142,14 @@ impl LedgerFile {
         Ok(file)
     }
 
+    /// Keeps what is known of a ledger for reads. A reader may finish after the writer has changed the ensemble.
+    fn remember(&self, ledger: &Ledger) {
+        let mut ledgers = self.ledgers.lock();
+        if ledgers.get(&ledger.id).is_none_or(|known| ledger.is_newer_than(known)) {
+            ledgers.insert(ledger.id, ledger.clone());
+        }
+    }
+
     /// Keeps a missing ledger for the node's health.
     fn noted(&self, error: Error) -> Error {
         if let Error::NoLedger(id) = error {
@@ -154,7 +174,7 @@ impl LedgerFile {
                 self.cache.lock().keep((id, entry.id), &entry.data);
                 found.insert((id, entry.id), entry.data);
             }
-            self.ledgers.lock().insert(id, ledger);
+            self.remember(&ledger);
         }
         Ok(found)
     }
@@ -182,7 +202,7 @@ impl LedgerFile {
         let ledger = writer.ledger();
         *self.owned.awaited.lock() = None;
         self.owned.acknowledged.lock().insert(ledger.id, writer.acknowledged());
-        self.ledgers.lock().insert(ledger.id, ledger.clone());
+        self.remember(ledger);
         let mut layout = layout.lock();
         (first..)
             .zip(entries)
@@ -193,7 +213,8 @@ impl LedgerFile {
     /// The writer of the open ledger, or of a new one. The latter fails on a node that was taken over (invariant
     /// FENCE): its term ended in metadata before its ledgers were fenced.
     fn take_writer(&self, end: &mut End) -> io::Result<Writer> {
-        if let Some(writer) = end.writer.take() {
+        if let Some(mut writer) = end.writer.take() {
+            writer.may_leave = true;
             return Ok(writer);
         }
         let is_whole = end.ousted.as_ref().map_or(Ok(true), |it| self.has_kept_all(it))?;
@@ -210,7 +231,10 @@ impl LedgerFile {
             let ledgers = self.ledgers.lock();
             self.owned.missing.lock().retain(|id| !ledgers.contains_key(id));
         }
-        end.ousted = None;
+        if let Some(stranded) = end.ousted.take().filter(Writer::is_stranded) {
+            self.owned.leave(stranded);
+        }
+        writer.may_leave = true;
         Ok(writer)
     }
 
@@ -246,6 +270,52 @@ impl LedgerFile {
         Ok(copy.into_inner())
     }
 
+    /// Goes on in a new ledger if that would have better bookies. Changes wait only while the writers are swapped.
+    pub(crate) fn follow_bookies(&self) -> io::Result<()> {
+        let Some(old) = self.lasting_misfit() else { return Ok(()) };
+        // The next change deals with a ledger that was closed or deleted.
+        if !self.owned.client.reread(&old).is_ok_and(|it| it.entries().is_none()) {
+            return Ok(());
+        }
+        let mut writer = self.owned.create(Purpose::Begin, false, None)?;
+        let id = writer.ledger().id;
+        let assigned = self.owned.assign(id, Role::Continues(self.id));
+        self.owned.in_use.lock().remove(&id);
+        assigned?;
+        // It shows that the new bookies work, and gives `is_unfenced` something to send.
+        if writer.add(&[layout::nothing()], &|_| false).is_ok()
+            && let Some(mut end) = self.end.try_lock_for(CHANGE_WAIT_MAX)
+            && let Some(current) = end.writer.as_mut().filter(|it| it.ledger().id == old.id)
+        {
+            tracing::info!(
+                from = old.id,
+                to = id,
+                "the journal goes on in a ledger with other bookies"
+            );
+            std::mem::swap(current, &mut writer);
+            end.misfit_since = None;
+        }
+        // The old one, or the new one if the file has left the old one meanwhile.
+        self.owned.leave(writer);
+        Ok(())
+    }
+
+    /// The open ledger, if a new one has been the better choice for a while.
+    fn lasting_misfit(&self) -> Option<Ledger> {
+        let (mut end, client) = (self.end.try_lock_for(CHANGE_WAIT_MAX)?, &self.owned.client);
+        let since = end.misfit_since.take();
+        let ledger = end.writer.as_ref()?.ledger();
+        let ledger = client.bookies.has_better_than(ledger).then(|| ledger.clone())?;
+        let now = client.clock.monotonic();
+        (now >= *end.misfit_since.insert(since.unwrap_or(now)) + MISFIT_MAX).then_some(ledger)
+    }
+
+    /// Whether the file has an open ledger that no other node had fenced when this was called.
+    pub(crate) fn is_unfenced(&self) -> bool {
+        let end = self.end.try_lock_for(CHANGE_WAIT_MAX);
+        end.is_some_and(|mut end| end.writer.as_mut().is_some_and(Writer::is_unfenced))
+    }
+
     /// Ends the file with an index, and closes its ledger.
     pub(crate) fn close(&self) -> io::Result<()> {
         let mut end = self.end.lock();
@@ -269,7 +339,7 @@ fn keep_writer(end: &mut End, writer: Writer, outcome: Result<(), Error>) -> io:
             end.writer = Some(writer);
             Ok(true)
         }
-        Err(error @ (Error::Fenced(_) | Error::NoLedger(_))) => {
+        Err(error @ (Error::Fenced(_) | Error::NoLedger(_) | Error::Stranded(_))) => {
             tracing::warn!(%error, "the journal needs another ledger");
             end.ousted = Some(writer);
             Ok(false)
@@ -286,7 +356,10 @@ impl Drop for LedgerFile {
 
 impl File for LedgerFile {
     fn write_at(&self, parts: &[IoSlice<'_>], at: u64, _: Promise) -> io::Result<()> {
-        let data = parts.iter().map(|part| &**part).collect::<Vec<_>>().concat();
+        let data = match parts {
+            [only] => Cow::Borrowed(&**only),
+            _ => Cow::Owned(parts.iter().map(|part| &**part).collect::<Vec<_>>().concat()),
+        };
         let mut end = self.end.lock();
         let entries = self.layout.lock().write(at, &data);
         if entries.is_empty() { Ok(()) } else { self.add(&mut end, &entries) }

@@ -51,7 +51,8 @@ pub struct Layout {
 }
 
 fn entry(kind: u8, numbers: impl IntoIterator<Item = u64>, data: &[u8]) -> Bytes {
-    let mut entry = vec![VERSION, kind];
+    let mut entry = Vec::with_capacity(2 + 2 * size_of::<u64>() + data.len());
+    entry.extend([VERSION, kind]);
     numbers.into_iter().for_each(|number| entry.put_u64_le(number));
     entry.put_slice(data);
     entry.into()
@@ -60,6 +61,11 @@ fn entry(kind: u8, numbers: impl IntoIterator<Item = u64>, data: &[u8]) -> Bytes
 /// The entry that sets the length of a file.
 pub(crate) fn length(bytes: u64) -> Bytes {
     entry(LENGTH, [bytes], &[])
+}
+
+/// An entry that changes nothing.
+pub(crate) fn nothing() -> Bytes {
+    entry(END, [0], &[])
 }
 
 /// If `last` ends an index: how many entries before it that has. They say all about the file.

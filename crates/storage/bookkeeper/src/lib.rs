@@ -3,7 +3,9 @@
 //!
 //! | module | contains | uses |
 //! |---|---|---|
-//! | `wal` | the engine that the stream core sees | `admit`, `disk`, `loss`, `verify` |
+//! | `wal` | the engine that the stream core sees | `admit`, `disk`, `loss`, `replicas`, `verify` |
+//! | `inspect` | checking the ledgers of a store that is not open | `admit`, `disk`, `verify` |
+//! | `replicas` | finding and repairing ledgers with too few replicas | `owned` |
 //! | `admit` | taking the ledgers at the open; erasing them all | `claim`, `listing`, `loss`, `owned` |
 //! | `claim` | the node of the store's claim | `listing`, `owned` |
 //! | `verify` | checking every replica of every entry | `owned` |
@@ -20,12 +22,15 @@ mod claim;
 pub mod client;
 mod disk;
 mod file;
+mod inspect;
 pub mod layout;
 mod listing;
 mod loss;
 mod owned;
+mod replicas;
 mod verify;
 mod wal;
 
 pub use admit::erase;
+pub use inspect::{has_ledgers, inspect};
 pub use wal::open;

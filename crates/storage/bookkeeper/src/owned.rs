@@ -32,7 +32,7 @@ pub(crate) const WHOLE: (&str, &str) = ("thetis-whole", "true");
 /// How long the record of a ledger that does not exist is kept: a node that was stopped may still create it.
 const LATE_CREATION_MS: i64 = 3_600_000;
 /// Pause between two tries while something is away.
-const RETRY_AFTER: Duration = Duration::from_millis(250);
+const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// What a ledger is for.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -78,6 +78,8 @@ pub(crate) struct Owned {
     pub(crate) missing: Mutex<BTreeSet<i64>>,
     /// Set while the journal reclaims space. It may begin a file on full bookies then, for its copies and marks.
     pub(crate) is_reclaiming: AtomicBool,
+    /// The writers of ledgers that get no more entries, but could not be closed yet.
+    unclosed: Mutex<Vec<Writer>>,
     /// Held by the one thread that deletes.
     collecting: Mutex<()>,
     /// Until when, by the monotonic clock, a change waits for what is away; for ever if none.
@@ -86,6 +88,8 @@ pub(crate) struct Owned {
     pub(crate) awaited: Mutex<Option<String>>,
     /// Why `records` may differ from metadata. Nothing is changed then.
     pub(crate) failure: OnceLock<String>,
+    /// Whether the ledgers are only inspected, and so must not be fenced.
+    pub(crate) is_read_only: bool,
 }
 
 pub(crate) fn read_records(meta: &dyn MetaStore) -> io::Result<Records> {
@@ -128,10 +132,12 @@ impl Owned {
             acknowledged: Mutex::default(),
             missing: Mutex::default(),
             is_reclaiming: AtomicBool::new(false),
+            unclosed: Mutex::default(),
             collecting: Mutex::default(),
             deadline: Mutex::default(),
             awaited: Mutex::default(),
             failure: OnceLock::new(),
+            is_read_only: false,
         }
     }
 
@@ -276,9 +282,9 @@ impl Owned {
         // While bookies are away or full, each try would leave a record.
         let checked = || {
             if self.awaited.lock().is_some() {
-                self.client.check()?;
+                self.client.bookies.check()?;
             }
-            self.client.full().filter(|_| purpose == Purpose::Begin).map_or(Ok(()), Err)?;
+            self.client.bookies.full().filter(|_| purpose == Purpose::Begin).map_or(Ok(()), Err)?;
             create().inspect_err(|error| {
                 if !matches!(error, Error::Full(_)) {
                     *self.awaited.lock() = Some(error.to_string());
@@ -286,6 +292,18 @@ impl Owned {
             })
         };
         Ok(if waits { self.patiently(checked) } else { checked() }?)
+    }
+
+    /// Closes a ledger that gets no more entries, so that it can be repaired. While metadata is away, that is put off.
+    pub(crate) fn leave(&self, mut writer: Writer) {
+        if let Err(Error::Away(_)) = writer.close() {
+            self.unclosed.lock().push(writer);
+        }
+    }
+
+    pub(crate) fn close_left(&self) {
+        let unclosed = std::mem::take(&mut *self.unclosed.lock());
+        unclosed.into_iter().for_each(|writer| self.leave(writer));
     }
 
     /// Gives a ledger another role, durably.
@@ -323,7 +341,8 @@ impl Owned {
 
     fn save(&self, id: i64, record: Record, condition: Condition) -> io::Result<()> {
         let value = LEDGERS.encode(&record);
-        let write =
+        let known = self.records.lock().get(&id).map(|(known, _)| LEDGERS.encode(known));
+        let mut write =
             Write::put(LEDGERS.key().number(id.cast_unsigned()), value.clone()).only_if(condition);
         let version = loop {
             if let Some(why) = self.failure.get() {
@@ -334,6 +353,12 @@ impl Owned {
                 // An earlier try did it.
                 Ok(WriteOutcome::Lost { current: Some(it) }) if it.value == value => {
                     break it.version;
+                }
+                // Oxia may give a record another version when it splits a shard.
+                Ok(WriteOutcome::Lost { current: Some(it) })
+                    if known.as_ref().is_some_and(|known| it.value == *known) =>
+                {
+                    write = write.only_if(Condition::Version(it.version));
                 }
                 Err(error) if error.kind() == ErrorKind::Unavailable && self.insists(&error) => {
                     std::thread::sleep(RETRY_AFTER)

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use thetis_journal::{Checked, Options};
+use thetis_journal::{Checked, Options, SealedFile};
 use thetis_meta::MetaStore;
 use thetis_types::measure::{Figure, Samples};
 use thetis_types::{Durability, Fault, FaultCode, StreamId};
@@ -20,6 +20,7 @@ use crate::client::Client;
 use crate::disk::LedgerDisk;
 use crate::loss::{Loss, ReadOnlyLog, named};
 use crate::owned::Owned;
+use crate::replicas::ReplicaAudit;
 use crate::verify::bad_replicas;
 
 /// How long an opening and a closing wait for bookies or metadata that are away. In between, flushes wait for them
@@ -32,6 +33,8 @@ const MEDIUM: Medium = Medium { name: "bookkeeper", level_min: Durability::Disk 
 struct LedgerWal {
     journal: JournalWal,
     owned: Arc<Owned>,
+    disk: Arc<LedgerDisk>,
+    audit: ReplicaAudit,
     /// What was wrong at the last round of upkeep.
     checked: Mutex<Option<String>>,
     /// Why no log takes appends.
@@ -57,7 +60,7 @@ pub fn open(
     let loss = Loss::find(&owned).map_err(|error| failed(&error))?;
     let refusal = loss.refusal.clone();
     let disk = Arc::new(LedgerDisk::new(Arc::clone(&owned), loss));
-    let (journal, _) = JournalWal::open(disk, options).map_err(|error| failed(&error))?;
+    let (journal, _) = JournalWal::open(disk.clone(), options).map_err(|error| failed(&error))?;
     let journal = journal.on(&MEDIUM);
     // A store that has taken over the ledgers of another id would find that id in the stamps.
     if owned.listing.store == node_name(identity.id()?) {
@@ -65,7 +68,14 @@ pub fn open(
         journal.identify(identity, Expected::Older)?;
     }
     *owned.deadline.lock() = None;
-    Ok(Arc::new(LedgerWal { journal, owned, checked: Mutex::default(), refusal }))
+    Ok(Arc::new(LedgerWal {
+        journal,
+        owned,
+        disk,
+        audit: ReplicaAudit::default(),
+        checked: Mutex::default(),
+        refusal,
+    }))
 }
 
 impl LedgerWal {
@@ -153,9 +163,9 @@ impl Wal for LedgerWal {
 
     fn reclaim(&self) -> Result<Reclaimed, AppendError> {
         let failed = |error: &dyn ToString| AppendError::Io { detail: error.to_string() };
-        let away = self.owned.client.check().err().map(|error| error.to_string());
+        let away = self.owned.client.bookies.check().err().map(|error| error.to_string());
         self.checked.lock().clone_from(&away);
-        let is_full = self.owned.client.full().is_some();
+        let is_full = self.owned.client.bookies.full().is_some();
         let mut reclaimed = Reclaimed::default();
         if away.is_some() || is_full {
             // Deleting a ledger needs no bookie, and is what gives full ones their space back.
@@ -180,6 +190,28 @@ impl Wal for LedgerWal {
         Ok(Reclaimed { files: reclaimed.files + files, bytes: reclaimed.bytes + bytes })
     }
 
+    fn restore_replicas(&self) -> io::Result<()> {
+        let is_closing = self.owned.deadline.lock().is_some();
+        if is_closing || self.owned.failure.get().is_some() {
+            return Ok(());
+        }
+        // What upkeep found has ended, and its next round may be minutes away.
+        if self.checked.lock().is_some() && self.owned.client.bookies.check().is_ok() {
+            *self.checked.lock() = None;
+        }
+        self.owned.close_left();
+        let files = self.disk.open_files();
+        let followed = files.into_iter().try_for_each(|(_, file)| file.follow_bookies());
+        self.audit.step(&self.owned)?;
+        followed
+    }
+
+    /// A new leader fences the ledgers of all journal files before it serves anything.
+    fn confirm(&self) -> bool {
+        let mut files = self.disk.open_files().into_iter().rev();
+        files.any(|(name, file)| SealedFile::sequence_of(&name).is_some() && file.is_unfenced())
+    }
+
     fn candidates(&self, candidates_max: usize) -> Result<Vec<Candidate>, AppendError> {
         self.journal.candidates(candidates_max)
     }
@@ -194,16 +226,15 @@ impl Wal for LedgerWal {
 
     fn check_files(&self) -> io::Result<Option<Checked>> {
         let bad = bad_replicas(&self.owned)?;
+        bad.iter().filter(|it| it.is_lost).for_each(|it| self.audit.suspect(it.ledger));
         let lacks_ledgers = !self.owned.incomplete_files().is_empty();
         let mut checked = match self.journal.check_files() {
             // An entry may be lost on all its bookies. The replicas say more than the error.
-            Err(_) if lacks_ledgers || bad.iter().any(|(_, replica)| replica.is_lost()) => {
-                Checked::default()
-            }
+            Err(_) if lacks_ledgers || bad.iter().any(|it| it.is_lost) => Checked::default(),
             checked => checked?.unwrap_or_default(),
         };
         checked.damaged = self.with_missing(checked.damaged);
-        checked.damaged.extend(bad.into_iter().map(|(file, replica)| (file, replica.to_string())));
+        checked.damaged.extend(bad.into_iter().map(|it| (it.file, it.what)));
         Ok(Some(checked))
     }
 
@@ -222,6 +253,11 @@ impl Wal for LedgerWal {
             "bookkeeper_ledgers",
             "Ledgers, those that wait to be deleted included",
             self.owned.count() as u64,
+        );
+        into.gauge(
+            "bookkeeper_underreplicated_ledgers",
+            "Ledgers with entries on fewer available bookies than write_quorum",
+            self.audit.underreplicated() as u64,
         );
         into.gauge(
             "bookkeeper_file_bytes",
@@ -255,7 +291,7 @@ impl Wal for LedgerWal {
         if let Some(why) = self.refusal.as_ref().filter(|_| fault.is_none()) {
             return Some(degraded(why.to_string()));
         }
-        if let Some(why) = self.owned.client.full()
+        if let Some(why) = self.owned.client.bookies.full()
             && fault.as_ref().is_none_or(Fault::is_transient)
         {
             let what = format!("BookKeeper is full, and producers are refused: {why}");
@@ -266,7 +302,10 @@ impl Wal for LedgerWal {
             let awaited =
                 awaited.map(|why| format!("the journal in BookKeeper waits (ACK-DURABLE): {why}"));
             let what = awaited.or_else(|| self.checked.lock().clone());
-            let what = what.unwrap_or_else(|| self.owned.client.troubles().join("; "));
+            let what = what.unwrap_or_else(|| {
+                let troubles = self.owned.client.bookies.troubles().into_iter();
+                Vec::from_iter(troubles.chain(self.audit.fault())).join("; ")
+            });
             (!what.is_empty()).then(|| degraded(what))
         })
     }

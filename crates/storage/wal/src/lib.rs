@@ -148,6 +148,21 @@ pub trait Wal: Send + Sync {
     /// The device failed. No live data was touched, and a later call continues the work.
     fn reclaim(&self) -> Result<Reclaimed, AppendError>;
 
+    /// One step towards all the replicas that the engine's data should have, if it looks after them itself. Call it every
+    /// few seconds.
+    ///
+    /// # Errors
+    /// The medium did not respond. A later call goes on.
+    fn restore_replicas(&self) -> std::io::Result<()> {
+        Ok(())
+    }
+
+    /// Whether the medium proves that no other node had opened the engine when this was called (invariant CONFIRM). Needs no
+    /// metadata of the store. Blocks for a limited time.
+    fn confirm(&self) -> bool {
+        false
+    }
+
     /// Has the next [`Wal::reclaim`] begin to remove all released records, even where that means
     /// copying many live ones.
     fn hasten_erasure(&self) {}

@@ -1,4 +1,4 @@
-//! The connection to one bookie, on a thread of its own. Every request is answered once, in time, by the bookie or by an
+//! The connection to one bookie. All share one thread. Every request is answered once, in time, by the bookie or by an
 //! error. None is sent twice; the next one connects again.
 
 use std::collections::BTreeMap;
@@ -11,15 +11,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message as _;
-use thetis_net::tls::ClientConfig;
-use thetis_types::clock::Clock;
+use thetis_types::clock::{Clock, Entropy};
 use tokio::io::{
     AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, BufWriter,
 };
 use tokio::net::TcpStream;
-use tokio::sync::mpsc;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, oneshot};
 use tokio_rustls::TlsConnector;
 
+use super::Url;
+use super::condition::{BookieCondition, Standing};
 use super::registry::Registry;
 use super::sasl::Login;
 use super::wire::{self, Request, Response};
@@ -28,23 +30,46 @@ use super::wire::{self, Request, Response};
 const QUEUED_MAX: usize = 1024;
 /// How long requests fail at once after the connection did.
 const RECONNECT_AFTER: Duration = Duration::from_millis(250);
-/// How long a bookie that failed, and has not answered since, is avoided and reported.
-const AVOIDED_FOR: Duration = Duration::from_secs(60);
+/// An add that takes this long is slow.
+pub(super) const SLOW_ADD: Duration = Duration::from_secs(1);
+/// A bookie that has responded within this time needs no probe.
+const PROBE_AFTER: Duration = Duration::from_secs(1);
 
 /// What it takes to connect.
 pub(super) struct Dialer {
     pub(super) registry: Arc<Registry>,
-    pub(super) tls: Option<Arc<ClientConfig>>,
-    pub(super) login: Option<Login>,
-    pub(super) timeout: Duration,
+    pub(super) url: Url,
     pub(super) clock: Arc<dyn Clock>,
-    pub(super) connections: AtomicU64,
+    pub(super) entropy: Arc<dyn Entropy>,
+    connections: AtomicU64,
+    /// The last [`BookieCondition::incident`] of any bookie.
+    incidents: AtomicU64,
+    runtime: Handle,
+    /// The thread of `runtime` ends when this is dropped.
+    _running: oneshot::Sender<()>,
 }
 
 impl Dialer {
+    pub(super) fn start(
+        registry: Arc<Registry>,
+        url: Url,
+        clock: Arc<dyn Clock>,
+        entropy: Arc<dyn Entropy>,
+    ) -> io::Result<Dialer> {
+        let own = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let (runtime, (_running, ended)) = (own.handle().clone(), oneshot::channel());
+        std::thread::Builder::new().name("bookie-io".into()).spawn(move || own.block_on(ended))?;
+        let (connections, incidents) = Default::default();
+        Ok(Dialer { registry, url, clock, entropy, connections, incidents, runtime, _running })
+    }
+
     /// How many connections to bookies have been made. They are numbered from 1.
     pub(super) fn connections(&self) -> u64 {
         self.connections.load(Ordering::SeqCst)
+    }
+
+    fn next_incident(&self) -> u64 {
+        self.incidents.fetch_add(1, Ordering::Relaxed)
     }
 }
 
@@ -75,60 +100,128 @@ impl Caller {
 
 type Call = (Request, Caller);
 
-trait Socket: AsyncRead + AsyncWrite + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Unpin> Socket for T {}
+/// A request that waits for its response.
+struct SentRequest {
+    caller: Caller,
+    at: Duration,
+    is_add: bool,
+    is_read: bool,
+}
+
+trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
 pub(super) struct Bookie {
     calls: mpsc::Sender<Call>,
     line: Arc<Line>,
 }
 
-/// The side of the thread.
+/// The side of the connection's task.
 struct Line {
     name: String,
     dialer: Arc<Dialer>,
-    /// The last failure, and when it was.
-    trouble: Mutex<Option<(String, Duration)>>,
-    /// Requests that were sent, by number, and when.
-    sent: Mutex<BTreeMap<u64, (Caller, Duration)>>,
+    condition: Mutex<BookieCondition>,
+    /// By number.
+    sent: Mutex<BTreeMap<u64, SentRequest>>,
 }
 
 impl Bookie {
     pub(super) fn new(name: &str, dialer: &Arc<Dialer>) -> Bookie {
         let (calls, queue) = mpsc::channel(QUEUED_MAX);
         let (name, dialer) = (name.to_owned(), Arc::clone(dialer));
-        let line =
-            Arc::new(Line { name, dialer, trouble: Mutex::default(), sent: Mutex::default() });
+        let (incident, asked_at) = (dialer.next_incident(), dialer.clock.monotonic());
+        let condition = Mutex::new(BookieCondition::new(incident, asked_at));
+        let line = Arc::new(Line { name, dialer, condition, sent: Mutex::default() });
         let theirs = Arc::clone(&line);
-        let run = move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            runtime.map(|runtime| runtime.block_on(theirs.run(queue)))
-        };
-        if let Err(error) = std::thread::Builder::new().name("bookie".into()).spawn(run) {
-            line.fail(&error.to_string());
-        }
+        line.dialer.runtime.spawn(async move { theirs.run(queue).await });
         Bookie { calls, line }
     }
 
     /// Sends `request` without waiting.
     pub(super) fn ask(&self, request: Request, tag: usize, reply: &Sender<TaggedResponse>) {
+        self.line.condition.lock().asked_at = self.line.now();
         if let Err(refused) = self.calls.try_send((request, Caller { tag, reply: reply.clone() })) {
             refused.into_inner().1.fail(self.line.fail("too many requests wait for it"));
         }
     }
 
+    /// Finds out whether it responds, unless it has just done so.
+    pub(super) fn probe(&self) {
+        if !self.is_responding(PROBE_AFTER) {
+            self.ask(Request::info(), 0, &std::sync::mpsc::channel().0);
+        }
+    }
+
     /// How it has failed lately.
-    pub(super) fn trouble(&self) -> Option<String> {
-        let now = self.line.dialer.clock.monotonic();
-        let (what, at) = self.line.trouble.lock().clone()?;
-        (now < at + AVOIDED_FOR).then_some(what)
+    pub(super) fn trouble(&self) -> Option<(Standing, String)> {
+        let condition = self.line.condition.lock();
+        condition.trouble(self.line.now()).map(|(standing, what)| (standing, what.to_owned()))
+    }
+
+    /// `None` while it does not respond.
+    pub(super) fn incident(&self) -> Option<u64> {
+        let condition = self.line.condition.lock();
+        condition.failure.is_none().then_some(condition.incident)
+    }
+
+    pub(super) fn has_responded_within(&self, time: Duration) -> bool {
+        self.line.condition.lock().has_responded_within(time, self.line.now())
+    }
+
+    /// The same, and it has not failed since.
+    pub(super) fn is_responding(&self, time: Duration) -> bool {
+        self.incident().is_some() && self.has_responded_within(time)
+    }
+
+    pub(super) fn was_asked_within(&self, time: Duration) -> bool {
+        self.line.now() <= self.line.condition.lock().asked_at + time
+    }
+
+    pub(super) fn read_time(&self) -> Duration {
+        self.line.condition.lock().read_time(self.line.now())
+    }
+
+    /// A read has taken this long, and has not ended.
+    pub(super) fn note_late_read(&self, time: Duration) {
+        let (mut condition, now) = (self.line.condition.lock(), self.line.now());
+        condition.read = Some((condition.read_time(now).max(time), now));
+    }
+
+    pub(super) fn note_slow_add(&self) {
+        self.line.refuse(&format!("it has not stored an entry within {SLOW_ADD:?}"));
+    }
+
+    pub(super) fn forget_refusal(&self) {
+        self.line.condition.lock().refusal = None;
     }
 }
 
 impl Line {
+    fn now(&self) -> Duration {
+        self.dialer.clock.monotonic()
+    }
+
+    /// It serves no request.
     fn fail(&self, why: &str) -> String {
+        self.note(why, |condition, what, now| condition.failure.replace((what, now)).is_none())
+    }
+
+    /// It takes no entries.
+    fn refuse(&self, why: &str) -> String {
+        self.note(why, BookieCondition::note_refusal)
+    }
+
+    fn note(
+        &self,
+        why: &str,
+        record: fn(&mut BookieCondition, String, Duration) -> bool,
+    ) -> String {
         let what = format!("bookie {} is unavailable: {why}", self.name);
-        if self.trouble.lock().replace((what.clone(), self.dialer.clock.monotonic())).is_none() {
+        let mut condition = self.condition.lock();
+        condition.incident = self.dialer.next_incident();
+        let is_new = record(&mut condition, what.clone(), self.now());
+        drop(condition);
+        if is_new {
             tracing::warn!(bookie = self.name, why, "a bookie is unavailable");
         }
         what
@@ -140,7 +233,7 @@ impl Line {
             let Err(error) = self.serve(&mut first, &mut queue).await else { return };
             let what = self.fail(&error.to_string());
             let sent = std::mem::take(&mut *self.sent.lock());
-            for caller in sent.into_values().map(|it| it.0).chain(first.map(|it| it.1)) {
+            for caller in sent.into_values().map(|it| it.caller).chain(first.map(|it| it.1)) {
                 caller.fail(what.clone());
             }
             let refuse = async {
@@ -158,23 +251,26 @@ impl Line {
         first: &mut Option<Call>,
         queue: &mut mpsc::Receiver<Call>,
     ) -> io::Result<()> {
-        let Dialer { clock, timeout, .. } = &*self.dialer;
+        let Url { timeout, login_file, .. } = &self.dialer.url;
         let late = |hint| io::Error::other(format!("no response within {timeout:?}{hint}"));
-        let hint = self
-            .dialer
-            .login
+        let hint = login_file
             .as_ref()
             .map_or("", |_| "; it is also silent if the password of login_file is wrong");
         let socket =
             tokio::time::timeout(*timeout, self.connect()).await.map_err(|_| late(hint))??;
         let connection = self.dialer.connections.fetch_add(1, Ordering::SeqCst) + 1;
+        // It may have restarted.
+        self.condition.lock().refusal = None;
         let (from, to) = tokio::io::split(socket);
         let (mut from, mut to) = (BufReader::new(from), BufWriter::new(to));
         let send = async {
             for number in 1.. {
                 let call = if first.is_some() { first.take() } else { queue.recv().await };
                 let Some((request, caller)) = call else { break };
-                self.sent.lock().insert(number, (caller, clock.monotonic()));
+                let (is_add, is_read) = (request.add.is_some(), request.read.is_some());
+                self.sent
+                    .lock()
+                    .insert(number, SentRequest { caller, at: self.now(), is_add, is_read });
                 to.write_all(&request.frame(number)).await?;
                 if queue.is_empty() {
                     to.flush().await?;
@@ -187,13 +283,8 @@ impl Line {
                 self.deliver(receive(&mut from).await?, connection);
             }
         };
-        let is_late = || {
-            self.sent
-                .lock()
-                .values()
-                .next()
-                .is_some_and(|(_, at)| clock.monotonic() > *at + *timeout)
-        };
+        let is_late =
+            || self.sent.lock().values().next().is_some_and(|it| self.now() > it.at + *timeout);
         let watch = async {
             while !is_late() {
                 tokio::time::sleep(*timeout / 8).await;
@@ -207,20 +298,39 @@ impl Line {
     }
 
     fn deliver(&self, response: Response, connection: u64) {
-        let Some((caller, _)) = self.sent.lock().remove(&response.header.number) else { return };
-        if let Some(why) = wire::complaint(response.status) {
-            return caller.fail(self.fail(&why));
+        let Some(sent) = self.sent.lock().remove(&response.header.number) else { return };
+        let complaint = wire::complaint(response.status);
+        if let Some(why) = complaint.as_ref().filter(|_| !sent.is_add) {
+            return sent.caller.fail(self.fail(why));
         }
-        *self.trouble.lock() = None;
-        caller.tell(Ok(response), connection);
+        let (mut condition, now) = (self.condition.lock(), self.now());
+        let time = now.saturating_sub(sent.at);
+        (condition.failure, condition.responded_at) = (None, Some(now));
+        if sent.is_read {
+            condition.read = Some((time, now));
+        } else if sent.is_add && complaint.is_none() && time < SLOW_ADD {
+            condition.refusal = None;
+        }
+        drop(condition);
+        match complaint {
+            Some(why) => sent.caller.fail(self.refuse(&why)),
+            None => sent.caller.tell(Ok(response), connection),
+        }
     }
 
     async fn connect(&self) -> io::Result<Box<dyn Socket>> {
-        let (host, port) = self.dialer.registry.address(&self.name)?;
+        let (dialer, name) = (Arc::clone(&self.dialer), self.name.clone());
+        // Metadata and files may be slow, and the other bookies must not wait for them.
+        let prepare = move || -> io::Result<_> {
+            let Dialer { registry, url, entropy, .. } = &*dialer;
+            let tls = if url.bookie_tls { url.tls()? } else { None };
+            Ok((registry.address(&name)?, Login::read(url.login_file.as_deref(), entropy)?, tls))
+        };
+        let ((host, port), login, tls) = tokio::task::spawn_blocking(prepare).await??;
         let socket = TcpStream::connect((host.as_str(), port)).await?;
         socket.set_nodelay(true)?;
         let mut socket: Box<dyn Socket> = Box::new(socket);
-        if let Some(login) = &self.dialer.login {
+        if let Some(login) = login {
             let refusal = "it does not accept the user and password of login_file";
             let challenge = exchange(&mut socket, Request::sasl(Vec::new()), refusal).await?;
             // Under another name it says that it asks for no password.
@@ -233,10 +343,10 @@ impl Line {
             }
         }
         // A bookie that asks for a password agrees on TLS only after it has checked that.
-        if let Some(tls) = &self.dialer.tls {
+        if let Some(tls) = tls {
             exchange(&mut socket, Request::start_tls(), "it does not offer TLS").await?;
             let name = host.try_into().map_err(io::Error::other)?;
-            socket = Box::new(TlsConnector::from(Arc::clone(tls)).connect(name, socket).await?);
+            socket = Box::new(TlsConnector::from(tls).connect(name, socket).await?);
         }
         Ok(socket)
     }

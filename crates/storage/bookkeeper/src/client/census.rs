@@ -1,16 +1,14 @@
-//! Reads every replica of a ledger's entries, and says which bookies do not have theirs. Repairs nothing: BookKeeper's
-//! AutoRecovery does that.
+//! Reads every replica of a ledger's entries, and says which bookies do not have theirs. `repair` copies them.
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::ops::Range;
 use std::sync::mpsc;
 
 use super::wire::{self, Request, Response};
 use super::{Client, Ledger};
 
 /// Entries that are asked for at once, each from all its bookies.
-const IN_FLIGHT_MAX: u8 = 32;
+const IN_FLIGHT_MAX: usize = 32;
 
 /// What is wrong with a bookie's replica of an entry.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -25,10 +23,10 @@ enum Flaw {
 #[derive(Debug)]
 pub(crate) struct BadReplica {
     ledger: i64,
-    bookie: String,
+    pub(super) bookie: String,
     flaw: Flaw,
     /// In order, and at least one.
-    entries: Vec<i64>,
+    pub(super) entries: Vec<i64>,
 }
 
 /// One pass over some ledgers.
@@ -68,11 +66,25 @@ impl Census<'_> {
         Census { client, failed: BTreeMap::new() }
     }
 
-    /// Checks the first `count` entries of `ledger`, which are acknowledged, on every bookie of their write sets.
-    pub(crate) fn check(&mut self, ledger: &Ledger, count: i64) -> Vec<BadReplica> {
+    /// The same, but asks none of the ledger's bookies that are known to be away.
+    pub(super) fn without_absent<'a>(client: &'a Client, ledger: &Ledger) -> Census<'a> {
+        let absent = ledger.bookies().into_iter().filter(|it| !client.bookies.is_there(it));
+        Census {
+            client,
+            failed: absent.map(|name| (name, "it is unavailable".to_owned())).collect(),
+        }
+    }
+
+    /// Checks these entries of `ledger`, which are acknowledged, on every bookie of their write sets.
+    pub(crate) fn check(
+        &mut self,
+        ledger: &Ledger,
+        entries: impl IntoIterator<Item = i64>,
+    ) -> Vec<BadReplica> {
         let mut found = BTreeMap::<(&str, Flaw), Vec<i64>>::new();
-        for first in (0..count).step_by(IN_FLIGHT_MAX.into()) {
-            let part = first..count.min(first + i64::from(IN_FLIGHT_MAX));
+        let mut entries = entries.into_iter().peekable();
+        while entries.peek().is_some() {
+            let part = entries.by_ref().take(IN_FLIGHT_MAX);
             for (entry, bookie, flaw) in self.check_at_once(ledger, part) {
                 found.entry((bookie, flaw)).or_default().push(entry);
             }
@@ -87,7 +99,7 @@ impl Census<'_> {
     fn check_at_once<'l>(
         &mut self,
         ledger: &'l Ledger,
-        entries: Range<i64>,
+        entries: impl Iterator<Item = i64>,
     ) -> Vec<(i64, &'l str, Flaw)> {
         let replicas_of = |entry| ledger.write_set(entry).into_iter().map(move |it| (entry, it));
         let replicas: Vec<(i64, &str)> = entries.flat_map(replicas_of).collect();
@@ -96,7 +108,9 @@ impl Census<'_> {
         for (tag, &(entry, bookie)) in replicas.iter().enumerate() {
             match self.failed.get(bookie) {
                 Some(why) => flaws.push((entry, bookie, Flaw::Unread(why.clone()))),
-                None => self.client.bookie(bookie).ask(Request::read(ledger, entry), tag, &reply),
+                None => {
+                    self.client.bookies.get(bookie).ask(Request::read(ledger, entry), tag, &reply)
+                }
             }
         }
         drop(reply);

@@ -1,5 +1,7 @@
 //! BookKeeper's own formats: the metadata of a ledger (version 3), and the envelope of an entry. No I/O.
 
+use std::collections::BTreeSet;
+
 use bytes::{Buf as _, BufMut as _, Bytes};
 use prost::Message as _;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
@@ -11,6 +13,8 @@ use super::{Error, Url};
 const PREAMBLE: &[u8] = b"BookieMetadataFormatVersion\t3\n";
 /// Bytes of a ledger's metadata or a bookie's registration: more than ZooKeeper and etcd store by default.
 pub(super) const RECORD_BYTES_MAX: usize = 2 << 20;
+/// The custom metadata of a closed ledger whose bookies were all seen to have their entries.
+const REPLICATED: &str = "thetis-replicated";
 const OPEN: i32 = 1;
 const IN_RECOVERY: i32 = 2;
 const CLOSED: i32 = 3;
@@ -19,13 +23,15 @@ const CRC32C: i32 = 3;
 const ENTRY_HEADER_BYTES: usize = 32;
 
 /// What metadata said of a ledger at one time.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Ledger {
     /// Its id.
     pub id: i64,
     /// Of the record; none before it is stored.
     pub(super) version: Option<i64>,
     metadata: Metadata,
+    /// What bookies ask of a client that writes or fences.
+    pub(super) key: Bytes,
 }
 
 /// An entry whose checksum is right.
@@ -65,7 +71,17 @@ impl Ledger {
                 .collect(),
             ..Metadata::default()
         };
-        Ledger { id, version: None, metadata }
+        Ledger::of(id, None, metadata)
+    }
+
+    fn of(id: i64, version: Option<i64>, metadata: Metadata) -> Ledger {
+        let key = digest(&SHA1_FOR_LEGACY_USE_ONLY, &[b"ledger", &*metadata.password].concat());
+        Ledger { id, version, metadata, key: Bytes::copy_from_slice(key.as_ref()) }
+    }
+
+    /// Whether metadata has changed since `other`, which is the same ledger.
+    pub(crate) fn is_newer_than(&self, other: &Ledger) -> bool {
+        self.version > other.version
     }
 
     /// The ledger whose record has this value and version.
@@ -93,7 +109,7 @@ impl Ledger {
         if metadata.digest != CRC32C {
             return Err(bad("its digest is not CRC32C"));
         }
-        Ok(Ledger { id, version: Some(version), metadata })
+        Ok(Ledger::of(id, Some(version), metadata))
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
@@ -108,6 +124,76 @@ impl Ledger {
 
     pub(super) fn add_label(&mut self, name: &str, value: &str) {
         self.metadata.labels.push(Label { name: name.into(), value: value.to_owned().into() });
+    }
+
+    /// Whether all its bookies were seen to have their entries.
+    pub(super) fn is_replicated(&self) -> bool {
+        self.label(REPLICATED).is_some()
+    }
+
+    /// Whether it is closed, and each bookie is known to have had its entries.
+    pub(crate) fn was_complete(&self) -> bool {
+        self.is_replicated()
+            || (self.entries().is_some() && self.write_quorum() == self.ack_quorum())
+    }
+
+    pub(super) fn mark_replicated(&mut self) {
+        if !self.is_replicated() {
+            self.add_label(REPLICATED, "true");
+        }
+    }
+
+    /// The bookies of all its ensembles.
+    #[must_use]
+    pub fn bookies(&self) -> BTreeSet<String> {
+        self.metadata.fragments.iter().flat_map(|it| it.bookies.iter().cloned()).collect()
+    }
+
+    /// How many bookies each entry is sent to.
+    pub(crate) fn write_quorum(&self) -> usize {
+        usize::try_from(self.metadata.write_quorum).expect("it is at most ENSEMBLE_MAX")
+    }
+
+    /// The last entries of each ensemble of a closed ledger: so many that each of its bookies should have one.
+    pub(super) fn last_entries(&self) -> Vec<i64> {
+        let Metadata { fragments, ensemble_size, write_quorum, .. } = &self.metadata;
+        let (count, needed) =
+            (self.entries().unwrap_or(0), (ensemble_size - write_quorum).cast_signed() + 1);
+        let ends = fragments.iter().skip(1).map(|next| next.first.min(count)).chain([count]);
+        fragments
+            .iter()
+            .zip(ends)
+            .flat_map(|(it, end)| it.first.max(end.saturating_sub(needed))..end)
+            .collect()
+    }
+
+    /// Replaces each ensemble by what `mended` makes of it, and raises the write quorum up to `write_quorum`.
+    ///
+    /// An ensemble may grow only if every entry then goes to all its bookies. Otherwise entries would change their places.
+    pub(super) fn mend(&mut self, write_quorum: usize, mended: impl Fn(&[String]) -> Vec<String>) {
+        let fragments = &mut self.metadata.fragments;
+        fragments.iter_mut().for_each(|it| it.bookies = mended(&it.bookies));
+        let size =
+            fragments.iter().map(|it| it.bookies.len()).min().expect("a ledger has a fragment");
+        fragments.iter_mut().for_each(|it| it.bookies.truncate(size));
+        self.metadata.ensemble_size = size as u64;
+        self.metadata.write_quorum = self.write_quorum().max(write_quorum.min(size)) as u64;
+    }
+
+    /// Whether `mended` expects no other entries on `bookie` than this ledger does.
+    pub(super) fn has_same_entries_on(&self, mended: &Ledger, bookie: &String) -> bool {
+        let has_all = self.metadata.write_quorum == self.metadata.ensemble_size;
+        let mut fragments = self.metadata.fragments.iter().zip(&mended.metadata.fragments);
+        (has_all || self.write_quorum() == mended.write_quorum())
+            && fragments
+                .all(|(old, new)| old.bookies.contains(bookie) || !new.bookies.contains(bookie))
+    }
+
+    /// Whether each entry of the last ensemble has an ack quorum among the bookies that `counts`.
+    pub(super) fn has_quorum(&self, counts: impl Fn(&str) -> bool) -> bool {
+        let (first, ensemble) = self.ensemble();
+        let counted = |entry| self.write_set(entry).into_iter().filter(|it| counts(it)).count();
+        (first..).take(ensemble.len()).all(|entry| counted(entry) >= self.ack_quorum())
     }
 
     /// How many entries it has, once it is closed.
@@ -137,6 +223,11 @@ impl Ledger {
         self.metadata.state == IN_RECOVERY
     }
 
+    /// The same, but requests for it set no fence. For reading only.
+    pub(super) fn without_fencing(&self) -> Ledger {
+        Ledger { metadata: Metadata { state: OPEN, ..self.metadata.clone() }, ..self.clone() }
+    }
+
     pub(super) fn begin_recovery(&mut self) {
         self.metadata.state = IN_RECOVERY;
     }
@@ -164,13 +255,6 @@ impl Ledger {
         places
             .filter_map(|place| Some(fragment.bookies[usize::try_from(place).ok()?].as_str()))
             .collect()
-    }
-
-    /// What bookies ask of a client that writes or fences.
-    pub(super) fn key(&self) -> Bytes {
-        let key =
-            digest(&SHA1_FOR_LEGACY_USE_ONLY, &[b"ledger", &*self.metadata.password].concat());
-        Bytes::copy_from_slice(key.as_ref())
     }
 
     /// An entry as bookies store it.
@@ -213,6 +297,24 @@ mod tests {
             [0, 2, 3, 5].map(|entry| ledger.write_set(entry).concat()),
             ["ab", "ca", "db", "cd"]
         );
+    }
+
+    #[test]
+    fn more_replicas_leave_each_entry_where_it_is() {
+        for (write_quorum, more) in [(3, ""), (4, "d"), (5, "de")] {
+            let (old, mut new) = (ledger(), ledger());
+            new.mend(write_quorum, |it| {
+                it.iter().cloned().chain(more.chars().map(String::from)).collect()
+            });
+            let new = Ledger::decode(7, &new.encode(), 0).unwrap();
+            for entry in 0..12 {
+                let now = new.write_set(entry);
+                assert!(
+                    now.len() == write_quorum
+                        && old.write_set(entry).iter().all(|it| now.contains(it))
+                );
+            }
+        }
     }
 
     #[test]

@@ -39,6 +39,24 @@ impl Client {
         Err(Error::Away(format!("other clients keep changing ledger {}", ledger.id)))
     }
 
+    /// How many entries are known to be acknowledged. Fences nothing.
+    pub(crate) fn surely_acknowledged(&self, ledger: &Ledger) -> Result<i64, Error> {
+        ledger.entries().map_or_else(|| self.fence(&ledger.without_fencing()), Ok)
+    }
+
+    /// `ledger` as a recovery would close it now. Fences and changes nothing.
+    pub(crate) fn as_if_recovered(&self, ledger: Ledger) -> Result<Ledger, Error> {
+        if ledger.entries().is_some() {
+            return Ok(ledger);
+        }
+        let (mut next, mut ledger) = (self.surely_acknowledged(&ledger)?, ledger.without_fencing());
+        while self.find(&ledger, next)?.is_some() {
+            next += 1;
+        }
+        ledger.close(next, 0);
+        Ok(ledger)
+    }
+
     fn complete(self: &Arc<Client>, ledger: &Ledger) -> Result<Ledger, Error> {
         let mut next = self.fence(ledger)?;
         let mut writer = Writer::new(self, ledger.clone(), next);
@@ -69,11 +87,7 @@ impl Client {
                 return Ok(next);
             }
         }
-        Err(Error::Away(format!(
-            "too few bookies respond to fence ledger {}; {}",
-            ledger.id,
-            self.troubles().join("; ")
-        )))
+        Err(self.bookies.explain(format!("too few bookies respond to fence ledger {}", ledger.id)))
     }
 
     /// An entry; `None` if so many fenced bookies lack it that it cannot have been acknowledged.
@@ -98,7 +112,7 @@ impl Client {
     ) -> impl Iterator<Item = (&'a str, Option<Entry>)> {
         let (reply, answers) = mpsc::channel();
         for (tag, name) in names.iter().enumerate() {
-            self.bookie(name).ask(Request::read(ledger, id), tag, &reply);
+            self.bookies.get(name).ask(Request::read(ledger, id), tag, &reply);
         }
         answers.into_iter().filter_map(move |answer| {
             let response = answer.outcome.ok()?;

@@ -67,6 +67,12 @@ impl Registry {
         self.tree.children(&format!("{}/available/readonly", self.root))
     }
 
+    /// The node in which Apache Pulsar keeps the racks of bookies. It stands beside the root.
+    pub(super) fn racks_of_pulsar(&self) -> Result<Vec<u8>, Error> {
+        let (parent, _) = self.root.rsplit_once('/').unwrap_or_default();
+        Ok(self.tree.get(&format!("{parent}/bookies"))?.unwrap_or_default().0)
+    }
+
     /// Where a bookie listens. Most are named by that, but one that has moved keeps its name.
     pub(super) fn address(&self, name: &str) -> Result<(String, u16), Error> {
         let registered = ["available", "available/readonly"].into_iter().find_map(|list| {

@@ -1,12 +1,13 @@
 //! A session with one server of ZooKeeper: its frames, its login, and the choice of the server.
 
 use std::io::{self, Read, Write};
+use std::path::PathBuf;
 use std::sync::{Arc, Weak, mpsc};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use thetis_net::Socket;
-use thetis_net::tls::ClientConfig;
+use thetis_types::clock::Entropy;
 
 use super::Url;
 use super::outage::Outage;
@@ -35,9 +36,10 @@ impl<T: Read + Write + Send> Connection for T {}
 pub(super) type Dial = Box<dyn Fn(&str, u16) -> io::Result<Box<dyn Connection>> + Send + Sync>;
 
 /// The network, with TLS if the address asks for it.
-pub(super) fn network(url: &Url, tls: Option<Arc<ClientConfig>>) -> Dial {
-    let (tls, timeout) = (tls.filter(|_| url.zookeeper_tls), Some(url.timeout));
+pub(super) fn network(url: &Url) -> Dial {
+    let (url, timeout) = (url.clone(), Some(url.timeout));
     Box::new(move |host, port| {
+        let tls = if url.zookeeper_tls { url.tls()? } else { None };
         let socket = Socket::connect(host, port, tls.as_ref())?;
         socket.set_timeouts(timeout, timeout)?;
         Ok(Box::new(socket))
@@ -48,7 +50,9 @@ pub(super) fn network(url: &Url, tls: Option<Arc<ClientConfig>>) -> Dial {
 pub(super) struct Servers {
     pub(super) addresses: Vec<(String, u16)>,
     pub(super) dial: Dial,
-    pub(super) login: Option<Login>,
+    /// Read for each session.
+    pub(super) login_file: Option<PathBuf>,
+    pub(super) entropy: Arc<dyn Entropy>,
     pub(super) outage: Outage,
 }
 
@@ -117,7 +121,7 @@ impl Servers {
         ])?;
         session.idle_max =
             Duration::from_millis(number_at(&granted, 4)?.unsigned_abs().into()) * 2 / 3;
-        match &self.login {
+        match &Login::read(self.login_file.as_deref(), &self.entropy)? {
             Some(login) if !session.log_in(login)? => {
                 Err(denied("it does not accept the user and password of zookeeper_login_file"))
             }

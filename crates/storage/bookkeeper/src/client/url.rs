@@ -16,7 +16,7 @@ use super::Error;
 pub(super) const ENSEMBLE_MAX: usize = 64;
 
 const OPTIONS: &str = "ensemble, write_quorum, ack_quorum, timeout, tls, ca, certificate, key, \
-                       login_file, zookeeper_login_file or accept_loss";
+                       login_file, zookeeper_login_file, racks_file, replace_after or accept_loss";
 
 /// Where a cluster is, and how it is used.
 #[derive(Clone, Debug, Default, PartialEq, PartialOrd)]
@@ -37,6 +37,8 @@ pub struct Url {
     key: Option<PathBuf>,
     pub(super) login_file: Option<PathBuf>,
     pub(super) zookeeper_login_file: Option<PathBuf>,
+    pub(super) racks_file: Option<PathBuf>,
+    pub(super) replace_after: Duration,
     /// The marks of the lost files that the operator gives up.
     pub(super) accepted_losses: Vec<u64>,
 }
@@ -81,6 +83,7 @@ impl FromStr for Url {
             root: format!("/{root}"),
             ensemble: 3,
             timeout: Duration::from_secs(10),
+            replace_after: Duration::from_secs(600),
             ..Url::default()
         };
         let mut store = format!("{}?", place.replace(';', ","));
@@ -131,6 +134,14 @@ impl Url {
             "key" => self.key = Some(value.into()),
             "login_file" => self.login_file = Some(value.into()),
             "zookeeper_login_file" => self.zookeeper_login_file = Some(value.into()),
+            "racks_file" => self.racks_file = Some(value.into()),
+            "replace_after" => {
+                let allowed = Duration::from_secs(1)..=Duration::from_secs(365 * 86_400);
+                let time = thetis_types::quantity::duration(value).ok();
+                self.replace_after = time
+                    .filter(|it| allowed.contains(it))
+                    .ok_or_else(|| format!("replace_after is {value:?}; write 1s to 365d"))?;
+            }
             "accept_loss" => self.accepted_losses.push(value.parse().map_err(|_| {
                 format!("accept_loss is {value:?}; write the number that the fault names")
             })?),
@@ -171,7 +182,7 @@ impl Url {
         self.text.split_once('?').map_or(&self.text, |(place, _)| place)
     }
 
-    /// Reads the files of TLS.
+    /// Reads the files of TLS. That is done for each connection, because certificates are renewed while a node runs.
     pub(super) fn tls(&self) -> Result<Option<Arc<ClientConfig>>, Error> {
         let config = self.ca.as_ref().map(|ca| match (&self.certificate, &self.key) {
             (Some(certificate), Some(key)) => tls::client_with_certificate(ca, certificate, key),
@@ -213,6 +224,7 @@ mod tests {
             ("zk://a:1/l?password=secret", "no option \"password\""),
             ("zk://a:1/l?ensemble=0", "from 1 to 64"),
             ("zk://a:1/l?accept_loss=yes", "the number that the fault names"),
+            ("zk://a:1/l?replace_after=soon", "1s to 365d"),
             ("zk://a:1/l?ack_quorum=4", "ack_quorum 4"),
             ("zk://a:1/l?ca=ca.pem", "set both"),
             ("zk://a:1/l?key=k&certificate=c", "set all three"),

@@ -30,7 +30,7 @@ impl Watch {
     /// For a ledger that is about to be created.
     pub(super) fn new(client: &Client) -> Watch {
         Watch {
-            connections: client.dialer.connections(),
+            connections: client.bookies.dialer.connections(),
             read_at: client.clock.monotonic(),
             reading: None,
             is_prompt: true,
@@ -83,7 +83,7 @@ impl Watch {
 
 /// Returns how many connections had been made before metadata said that the ledger is open.
 fn check_open(client: &Client, ledger: &Ledger) -> Result<u64, Error> {
-    let connections = client.dialer.connections();
+    let connections = client.bookies.dialer.connections();
     match client.reread(ledger)?.is_open() {
         true => Ok(connections),
         false => Err(Error::Fenced(ledger.id)),

@@ -93,6 +93,12 @@ impl Request {
         Request { add: Some(Entry::of(ledger, entry, Some(body))), ..Request::of(2) }
     }
 
+    /// Adds an acknowledged entry to a bookie that lacks it. It passes a fence, and sets none.
+    pub(super) fn add_again(ledger: &Ledger, entry: i64, body: Bytes) -> Request {
+        let entry = Entry { flag: Some(1), ..Entry::of(ledger, entry, Some(body)) };
+        Request { add: Some(entry), ..Request::of(2) }
+    }
+
     pub(super) fn sasl(bytes: Vec<u8>) -> Request {
         Request {
             token: Some(Token { plugin: "sasl".into(), bytes: bytes.into() }),
@@ -127,6 +133,6 @@ impl Request {
 impl Entry {
     fn of(ledger: &Ledger, entry: i64, body: Option<Bytes>) -> Entry {
         let flag = ledger.is_in_recovery().then_some(1);
-        Entry { ledger: ledger.id, entry, key: Some(ledger.key()), body, flag }
+        Entry { ledger: ledger.id, entry, key: Some(ledger.key.clone()), body, flag }
     }
 }

@@ -1,22 +1,24 @@
-//! Adding entries to a ledger: the quorum, replacing bookies that fail, closing.
+//! Adding entries to a ledger: trying again, replacing bookies that fail, closing. `quorum` counts the responses.
 
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::bookie::TaggedResponse;
+use super::condition::Standing;
 use super::ledger::Entry;
+use super::quorum::{LateResponses, SentEntries};
 use super::watch::Watch;
-use super::wire::{self, Request};
-use super::{CONFLICTS_MAX, Client, Error, Ledger, Purpose};
+use super::{CONFLICTS_MAX, Client, Error, Ledger};
 
 /// Entries that are on their way at once.
 const IN_FLIGHT_MAX: usize = 64;
 /// How often a replacement is looked for while a bookie is away and the others make a quorum.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Pause between two tries without a quorum.
-const RETRY_AFTER: Duration = Duration::from_millis(250);
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// How long a close waits for a bookie outside the ack quorum. Without its response, the ledger is checked later.
+const LATE_RESPONSE_MAX: Duration = Duration::from_millis(100);
 
 /// The one client that adds to a ledger.
 pub struct Writer {
@@ -35,6 +37,11 @@ pub struct Writer {
     failure: Option<Error>,
     /// None in a recovery, which acknowledges nothing before it has closed the ledger.
     watch: Option<Watch>,
+    late: LateResponses,
+    /// The last acknowledged entry, as bookies store it.
+    last: Option<Bytes>,
+    /// Whether the caller can go on in a new ledger, and is to get [`Error::Stranded`] instead of waiting.
+    pub(crate) may_leave: bool,
 }
 
 impl Writer {
@@ -49,6 +56,9 @@ impl Writer {
             proposed: None,
             failure: None,
             watch: None,
+            late: LateResponses::default(),
+            last: None,
+            may_leave: false,
         }
     }
 
@@ -67,11 +77,15 @@ impl Writer {
         self.next
     }
 
+    pub(crate) fn is_stranded(&self) -> bool {
+        matches!(self.failure, Some(Error::Stranded(_)))
+    }
+
     /// Adds entries, and returns the id of the first when each is on an ack quorum. While bookies or metadata are away it
     /// tries again for as long as `insists`, which is told why, returns true.
     ///
     /// # Errors
-    /// The ledger is fenced or deleted, or the caller gave up. Some of the entries may be in the ledger; the writer
+    /// The ledger is fenced, deleted or stranded, or the caller gave up. Some of the entries may be in the ledger; the writer
     /// takes no more.
     pub fn add(
         &mut self,
@@ -104,100 +118,80 @@ impl Writer {
         bodies: &[Bytes],
         insists: &dyn Fn(&Error) -> bool,
     ) -> Result<(), Error> {
-        let mut tries = 0;
+        let client = Arc::clone(&self.client);
+        let gives_up = |error: &Error| !client.is_reachable() && !insists(error);
+        let mut is_first_try = true;
         loop {
-            match self.replace_failed().and_then(|()| self.send(bodies)) {
+            match self.replace_failed().and_then(|()| self.send(self.next, bodies, &gives_up)) {
+                Ok(()) => break,
                 // At once, with other bookies if there are any.
-                Err(Error::Away(_)) if tries == 0 => {}
+                Err(Error::Away(_)) if is_first_try => {}
                 Err(error @ Error::Away(_)) if insists(&error) => std::thread::sleep(RETRY_AFTER),
-                outcome => return outcome,
+                Err(error) => return Err(error),
             }
             // The next try lists the bookies again, and so also finds out whether they are full.
-            (tries, self.look_at) = (1, Duration::ZERO);
+            (is_first_try, self.look_at) = (false, Duration::ZERO);
         }
-    }
-
-    pub(super) fn send(&mut self, bodies: &[Bytes]) -> Result<(), Error> {
-        let (reply, answers) = mpsc::channel();
-        let mut end = self.next;
-        // What was begun is finished from the reserve of full bookies. Otherwise nothing could be deleted or recovered.
-        let is_urgent = self.ledger.is_in_recovery() || self.client.full().is_some();
-        for (tag, body) in bodies.iter().enumerate() {
-            for name in self.ledger.write_set(end) {
-                self.client.bookie(name).ask(
-                    Request::add(&self.ledger, end, body.clone()).urgent_if(is_urgent),
-                    tag,
-                    &reply,
-                );
-            }
-            end += 1;
-        }
-        drop(reply);
-        if let Some(watch) = &mut self.watch {
-            watch.begin_read(&self.client, &self.ledger);
-        }
-        self.await_quorum(bodies.len(), &answers)?;
-        self.next = end;
+        self.next += i64::try_from(bodies.len()).expect("they are at most IN_FLIGHT_MAX");
+        self.last = bodies.last().cloned();
         Ok(())
     }
 
-    /// Waits until each of `count` entries is on an ack quorum of bookies that would know a fence.
-    ///
-    /// INVARIANT(ACK-DURABLE): a recovery must fence one of these bookies, and finds the entry there. So a FENCED from
-    /// another bookie that arrives later takes nothing back.
-    fn await_quorum(
+    /// One try to get `bodies` to an ack quorum, as the entries from `first` on.
+    pub(super) fn send(
         &mut self,
-        count: usize,
-        answers: &mpsc::Receiver<TaggedResponse>,
+        first: i64,
+        bodies: &[Bytes],
+        gives_up: &dyn Fn(&Error) -> bool,
     ) -> Result<(), Error> {
-        let Writer { client, ledger, watch, .. } = self;
-        // For each entry, the connections on which it was confirmed.
-        let mut stored = vec![Vec::new(); count];
-        let mut unconfirmed = None;
-        loop {
-            let responded = fewest(&stored, |_| true);
-            if responded >= ledger.ack_quorum() {
-                let Some(watch) = watch else { return Ok(()) };
-                if fewest(&stored, |it| watch.trusts(it)) >= ledger.ack_quorum() {
-                    return watch.finish_read();
-                }
-                if unconfirmed.is_none() {
-                    match watch.confirm(client, ledger) {
-                        // The older connections may still make a quorum.
-                        Err(error @ Error::Away(_)) => unconfirmed = Some(error),
-                        outcome => return outcome,
-                    }
-                }
-            }
-            let Ok(answer) = answers.recv() else {
-                return Err(unconfirmed.unwrap_or_else(|| client.too_few(responded)));
-            };
-            match answer.outcome.map(|response| response.status) {
-                Ok(wire::OK) => stored[answer.tag].push(answer.connection),
-                Ok(wire::FENCED) => return Err(Error::Fenced(ledger.id)),
-                _ => {}
-            }
+        let mut sent = SentEntries::send(&self.client, &self.ledger, first, bodies);
+        if let Some(watch) = &mut self.watch {
+            watch.begin_read(&self.client, &self.ledger);
         }
+        sent.await_quorum(self.watch.as_mut(), gives_up)?;
+        self.late.follow(sent);
+        Ok(())
     }
 
-    /// Changes the ensemble if one of its bookies has failed and another one is free.
+    /// Whether no other client had recovered the ledger when this was called. Sends the last entry again, which changes nothing.
+    pub(crate) fn is_unfenced(&mut self) -> bool {
+        let Some(last) = self.last.clone().filter(|_| self.failure.is_none()) else { return false };
+        self.send(self.next - 1, &[last], &|_| true).is_ok()
+    }
+
+    /// Changes the ensemble if one of its bookies has failed and another one is free. If none is, and the others make no
+    /// quorum, the entries need another ledger.
     fn replace_failed(&mut self) -> Result<(), Error> {
-        let client = &self.client;
+        let client = Arc::clone(&self.client);
+        let (bookies, now) = (&client.bookies, client.clock.monotonic());
+        let is_sound = |name: &str| bookies.standing(name) == Standing::Sound;
         let (_, current) = self.ledger.ensemble();
-        if self.proposed.is_none()
-            && client.clock.monotonic() >= self.look_at
-            && current.iter().any(|name| client.has_failed(name))
-        {
-            // Without metadata the rest of the ensemble may still make a quorum.
-            let mut free = client.bookies_in_order(Purpose::Finish).unwrap_or_default();
-            free.retain(|name| !current.contains(name) && !client.has_failed(name));
-            let replace = |name: &String| {
-                free.pop_if(|_| client.has_failed(name)).unwrap_or_else(|| name.clone())
-            };
-            self.proposed =
-                Some(current.iter().map(replace).collect()).filter(|next| next != current);
-            self.look_at = client.clock.monotonic() + LOOK_EVERY;
+        if self.proposed.is_some() || now < self.look_at || current.iter().all(|it| is_sound(it)) {
+            return self.settle_ensemble();
         }
+        self.look_at = now + LOOK_EVERY;
+        let replaced =
+            || Some(bookies.mended(current, &|it| !is_sound(it), 0)).filter(|it| it != current);
+        let is_worth_a_look = !self.ledger.has_quorum(is_sound) || replaced().is_some();
+        // Without metadata the rest of the ensemble may still make a quorum.
+        if !is_worth_a_look || bookies.refresh().is_err() {
+            return Ok(());
+        }
+        self.proposed = replaced();
+        self.settle_ensemble()?;
+        if self.ledger.has_quorum(is_sound) {
+            return Ok(());
+        }
+        if self.ledger.is_in_recovery() {
+            // A recovery cannot leave. It sends the entries to the whole ensemble, where the quorum may be.
+            self.ledger.mend(usize::MAX, <[String]>::to_vec);
+        } else if self.may_leave && bookies.sound().len() >= self.ledger.ack_quorum() {
+            return Err(Error::Stranded(self.ledger.id));
+        }
+        Ok(())
+    }
+
+    fn settle_ensemble(&mut self) -> Result<(), Error> {
         let Some(bookies) = self.proposed.clone() else { return Ok(()) };
         let first = self.next;
         match self.ledger.is_in_recovery() {
@@ -234,13 +228,15 @@ impl Writer {
     /// Metadata is away, or another client closes or deletes the ledger. [`Client::recover`] tells where it ends.
     pub fn close(&mut self) -> Result<Ledger, Error> {
         let (entries, length) = (self.next, self.length);
-        self.change(|ledger| ledger.close(entries, length))?;
+        let is_replicated = self.ledger.is_open()
+            && !self.client.is_short(&self.ledger)
+            && self.late.are_all_stored(LATE_RESPONSE_MAX);
+        self.change(|ledger| {
+            ledger.close(entries, length);
+            if is_replicated {
+                ledger.mark_replicated();
+            }
+        })?;
         Ok(self.ledger.clone())
     }
-}
-
-/// The fewest connections that count for any one entry.
-fn fewest(stored: &[Vec<u64>], counts: impl Fn(u64) -> bool) -> usize {
-    let counted = |connections: &Vec<u64>| connections.iter().filter(|it| counts(**it)).count();
-    stored.iter().map(counted).min().unwrap_or(usize::MAX)
 }

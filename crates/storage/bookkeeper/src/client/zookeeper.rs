@@ -1,5 +1,5 @@
 //! The few calls to ZooKeeper that a client of BookKeeper needs, one at a time. There are no watches, and nothing lives in
-//! a session, so one that has been idle is replaced instead of kept alive.
+//! a session, so one that has ended is simply replaced.
 
 use std::io;
 use std::sync::Arc;
@@ -11,7 +11,6 @@ use thetis_types::clock::{Clock, Entropy};
 
 use super::outage::Outage;
 use super::registry::Tree;
-use super::sasl::Login;
 use super::session::{
     Dial, NO_NODE, Servers, Session, garbled, is_denied, number_at, sized, take_sized, take_text,
 };
@@ -63,7 +62,8 @@ impl ZooKeeper {
         let servers = Servers {
             addresses: url.servers.clone(),
             dial,
-            login: Login::read(url.zookeeper_login_file.as_deref(), entropy)?,
+            login_file: url.zookeeper_login_file.clone(),
+            entropy: Arc::clone(entropy),
             outage: Outage::new(url, clock),
         };
         let mut new = ZooKeeper {
