@@ -49,6 +49,7 @@ mod kafka_admin;
 mod kafka_failover;
 mod kafka_histories;
 mod kafka_moves;
+mod last_node;
 mod late_markers;
 mod ledger_owners;
 mod ledgers;

@@ -286,7 +286,11 @@ impl Connection {
         })
     }
 
-    fn list_offset_once(&mut self, topic: &str, partition: i32, timestamp: i64) -> Listed {
+    /// The same, also if the node does not lead the partition.
+    ///
+    /// # Panics
+    /// When there is no response.
+    pub fn list_offset_once(&mut self, topic: &str, partition: i32, timestamp: i64) -> Listed {
         let wanted = ListOffsetsPartition::default()
             .with_partition_index(partition)
             .with_timestamp(timestamp);

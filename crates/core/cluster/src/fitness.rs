@@ -1,5 +1,5 @@
 //! Whether this node is fit to lead. A node that has its lease can still be of no use to clients: its disk is full or
-//! fails, or the network works in one direction only. It then says so in its record, hands its shards over, and is
+//! fails, the network works in one direction only, or only other nodes reach BookKeeper. It then says so in its record, hands its shards over, and is
 //! chosen for none while another node will do.
 
 use std::collections::BTreeSet;
@@ -22,6 +22,9 @@ use crate::slow_disk::DiskWatch;
 /// How long a fault of the network must last. A node that has just started is away for a moment, too.
 const NETWORK_FAULT_MIN: Duration = Duration::from_secs(3);
 
+/// How long only other nodes must reach BookKeeper. When it fails for all, they notice that a few seconds apart.
+const CUT_OFF_MIN: Duration = Duration::from_secs(7);
+
 /// How often a leader tries to connect to the leaders that it has no connection to, and how long it waits for each.
 const PROBE_EVERY: Duration = Duration::from_secs(3);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,6 +42,7 @@ enum Hindrance {
     /// It cannot call these nodes, which others can.
     CannotCall(Vec<u32>),
     CannotBeCalled,
+    NoBookKeeper,
 }
 
 /// A term that ended on this node though metadata still named it.
@@ -59,6 +63,9 @@ impl Hindrance {
             Hindrance::CannotCall(_) => "it cannot call other nodes; check the network",
             Hindrance::CannotBeCalled => {
                 "its replicas are unavailable to all other nodes; check its disk and the network"
+            }
+            Hindrance::NoBookKeeper => {
+                "it cannot reach BookKeeper, although other nodes can; check its network and its bookkeeper.url"
             }
         }
     }
@@ -130,7 +137,7 @@ impl FitnessWatch {
     /// Keeps the node's record true until the node leaves.
     pub(crate) fn run(&self) {
         let mut hindrance: Option<Hindrance> = None;
-        let mut since = None;
+        let (mut since, mut cut_off_since) = (None, None);
         let mut next_probe = Duration::ZERO;
         while !self.local.is_over() {
             let state = self.local.state();
@@ -145,11 +152,14 @@ impl FitnessWatch {
             let network = network.filter(|_| self.disk_watch.delay() < LOOK_EVERY * 2);
             since = network.as_ref().and(since.or(Some(now)));
             let has_lasted = since.is_some_and(|it| now.saturating_sub(it) >= NETWORK_FAULT_MIN);
+            cut_off_since = self.is_cut_off_alone(&state).then(|| cut_off_since.unwrap_or(now));
+            let is_cut_off = cut_off_since.is_some_and(|it| now >= it + CUT_OFF_MIN);
             hindrance = hindrance
                 .filter(|hindrance| self.lasts(hindrance, &state))
                 .or_else(|| self.disk_hindrance())
                 .or_else(|| self.disk_watch.is_slow().then_some(Hindrance::SlowDisk))
-                .or(network.filter(|_| has_lasted));
+                .or(network.filter(|_| has_lasted))
+                .or(is_cut_off.then_some(Hindrance::NoBookKeeper));
             if !self.disk_watch.presence.is_displaced.load(Ordering::Relaxed) {
                 self.publish(hindrance.as_ref().map(Hindrance::text), &state);
                 settle_reboot(&self.server, self.reboot_wait_ends, &state);
@@ -162,17 +172,33 @@ impl FitnessWatch {
     }
 
     fn publish(&self, hindrance: Option<&str>, state: &State) {
-        if state.nodes.get(&self.local.me).is_none_or(|it| it.hindrance.as_deref() == hindrance) {
+        let Some(known) = state.nodes.get(&self.local.me) else { return };
+        let (reaches, is_same) =
+            (self.reaches_bookkeeper(), known.hindrance.as_deref() == hindrance);
+        if is_same && known.reaches_bookkeeper == reaches {
             return;
         }
-        let change = |record: &mut NodeRecord| record.hindrance = hindrance.map(str::to_owned);
+        let change = |record: &mut NodeRecord| {
+            (record.hindrance, record.reaches_bookkeeper) = (hindrance.map(str::to_owned), reaches);
+        };
         match (change_node(self.local.meta(), self.local.me, change), hindrance) {
+            (Ok(_), _) if is_same => {}
             (Ok(_), Some(why)) => tracing::warn!(why, "this node hands its shards over"),
             (Ok(_), None) => tracing::info!("this node can lead shards again"),
             (Err(error), _) => {
                 tracing::debug!(%error, "the record of this node is not changed yet")
             }
         }
+    }
+
+    fn reaches_bookkeeper(&self) -> Option<bool> {
+        self.server.storage.bookkeeper.as_ref().map(|it| (it.is_reachable)())
+    }
+
+    /// If BookKeeper is down for all, each node keeps its shards: none could be opened elsewhere, and they may have local topics.
+    fn is_cut_off_alone(&self, state: &State) -> bool {
+        self.reaches_bookkeeper() == Some(false)
+            && state.live_others(self.local.me).any(|it| it.reaches_bookkeeper == Some(true))
     }
 
     fn disk_hindrance(&self) -> Option<Hindrance> {
@@ -230,6 +256,7 @@ impl FitnessWatch {
             Hindrance::NoRoom(disk) => !disk.has_room_here(self.server.storage.journal.file_bytes),
             Hindrance::Failures => self.fails_repeatedly(),
             Hindrance::SlowDisk => self.disk_watch.is_slow(),
+            Hindrance::NoBookKeeper => self.is_cut_off_alone(state),
             Hindrance::CannotCall(nodes) => {
                 nodes.iter().any(|node| state.alive.contains(node) && !self.can_call(*node, state))
             }

@@ -108,8 +108,14 @@ impl Health {
         }
     }
 
-    /// Returns whether the shard lacks a quorum.
-    fn look_at_replicas(&mut self, shard: ShardId, status: Option<&Status>, state: &State) -> bool {
+    /// Returns whether the shard lacks a quorum that it needs.
+    fn look_at_replicas(
+        &mut self,
+        shard: ShardId,
+        status: Option<&Status>,
+        state: &State,
+        needs_quorum: impl Fn() -> bool,
+    ) -> bool {
         let named = state.replica_nodes(shard);
         let mut away = Vec::new();
         let mut lacks = Vec::new();
@@ -143,7 +149,7 @@ impl Health {
             ));
         }
         let needed = quorum(named.len());
-        let lacks_quorum = status.is_some() && named.len() < needed + away.len();
+        let lacks_quorum = status.is_some() && named.len() < needed + away.len() && needs_quorum();
         if lacks_quorum {
             let what = format!(
                 "{shard} acknowledges nothing (ACK-DURABLE): a record must be on {needed} of its {} replicas; bring back node {}",
@@ -297,6 +303,10 @@ impl ClusterHealth {
                 continue;
             }
             let leader = state.leader(shard);
+            if leader.is_some() && state.has_unused_journal(shard) {
+                health.unserved.extend(self.server.unused_journal_fault(shard, &state));
+                continue;
+            }
             if let Some(leader) = leader.filter(|_| state.is_without_journal(shard)) {
                 health.unserved.push(self.server.journal_fault(shard, leader, &state));
                 continue;
@@ -326,7 +336,11 @@ impl ClusterHealth {
             let served = self.server.served(shard);
             let is_new = served.is_some_and(|it| it.is_connecting());
             let status = self.overview.newest_status(shard, &state).filter(|_| !is_new);
-            if health.look_at_replicas(shard, status.as_ref(), &state)
+            let needs_quorum = || {
+                !self.server.storage.keeps_records_elsewhere()
+                    || self.server.has_local_stream(shard) != Some(false)
+            };
+            if health.look_at_replicas(shard, status.as_ref(), &state, needs_quorum)
                 && leader == Some(self.local.me)
             {
                 health.own_without_quorum += 1;

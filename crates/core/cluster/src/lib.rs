@@ -34,6 +34,7 @@
 //! | `reconciler` | the loop above |
 //! | `server`, `served`, `storage` | serving shards, from opening to letting go; one such shard; its engines |
 //! | `replaced`, `server/without_journal` | nodes that return empty, and a shard whose replicas were on them |
+//! | `server/unused_journal` | a shard without local records, on a node that lacks a quorum of its replicas |
 //! | `moving` | calls to the leaders of shards from which partitions have moved |
 //! | `jobs` | the background jobs: following topics, moving partitions |
 //! | `objects` | the place of a shard in the object store |
@@ -125,7 +126,7 @@ pub use relocate::{MovePlanner, NodeLoad, Rebalancing};
 pub use replaced::AbsenceTracker;
 pub use server::ShardServer;
 pub use slow_disk::{DiskState, DiskWatch};
-pub use storage::ShardStorage;
+pub use storage::{BookKeeper, ShardStorage};
 use thetis_catalog::{Catalog, Defaults, Environment, Node, View};
 use thetis_meta::MetaStore;
 pub use thetis_replication::{
@@ -171,8 +172,8 @@ pub struct Options {
     pub journal: thetis_journal::Options,
     /// Where shards keep records in objects, if they do. The same on all nodes.
     pub objects: Option<Objects>,
-    /// Opens the journal that a shard has in BookKeeper, if they have one. The same on all nodes.
-    pub bookkeeper: Option<thetis_wal::OpenWal>,
+    /// Where shards keep records in ledgers, if they do. The same on all nodes.
+    pub bookkeeper: Option<BookKeeper>,
 }
 
 /// A node of a cluster, and its components. Dropping it without [`Cluster::leave`] is what a crash is to the others.
@@ -278,7 +279,7 @@ impl Cluster {
         let reconciler = Arc::new(ShardReconciler {
             local: local.clone(),
             server: server.clone(),
-            takeovers: takeover::TakeoverRunner::new(local, &absences),
+            takeovers: takeover::TakeoverRunner::new(&storage, &absences, &presence.control),
             twin_watch: twin_watch.clone(),
             fitness: fitness::FitnessWatch::new(local, &server, &disk_watch, reboot_wait),
             time_keeper: time_keeper.clone(),

@@ -17,6 +17,9 @@ use crate::records::{self, NodeRecord, REPLICAS, ReplicaRecord, State, TERMS, Te
 /// The longest time between two looks at the state of the cluster; a change wakes earlier.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(500);
 
+/// How long after it began a read of the cluster's state shows that no shard was taken over without its replicas.
+pub(crate) const STATE_TRUSTED_FOR: Duration = Duration::from_secs(4);
+
 /// This node's number, its way to the other nodes, and what it last read about them.
 pub(crate) struct LocalNode {
     pub(crate) me: u32,
@@ -24,6 +27,8 @@ pub(crate) struct LocalNode {
     pub(crate) replica_service: Arc<ReplicaService>,
     /// What metadata said last, and when by the monotonic clock.
     pub(crate) seen: Mutex<(Arc<State>, Duration)>,
+    /// When the read of `seen` began. By both clocks, because the monotonic one stops while a machine is suspended.
+    asked_at: Mutex<Option<(Duration, i64)>>,
     is_over: AtomicBool,
 }
 
@@ -39,6 +44,7 @@ impl LocalNode {
             environment: environment.clone(),
             replica_service: Arc::clone(replica_service),
             seen: Mutex::new((Arc::new(state), environment.clock.monotonic())),
+            asked_at: Mutex::default(),
             is_over: AtomicBool::new(false),
         }
     }
@@ -60,6 +66,23 @@ impl LocalNode {
     /// The cluster as metadata last described it.
     pub(crate) fn state(&self) -> Arc<State> {
         Arc::clone(&self.seen.lock().0)
+    }
+
+    /// Reads the state, and makes it the one that was seen last. Returns the one before it, too.
+    pub(crate) fn renew_state(&self) -> Result<(Arc<State>, Arc<State>), Error> {
+        let asked_at = (self.now(), self.environment.clock.wall_ms());
+        let state = Arc::new(self.read_state()?);
+        let seen = (Arc::clone(&state), self.now());
+        let (before, _) = std::mem::replace(&mut *self.seen.lock(), seen);
+        *self.asked_at.lock() = Some(asked_at);
+        Ok((before, state))
+    }
+
+    /// [`LocalNode::state`], if that is at most [`STATE_TRUSTED_FOR`] old.
+    pub(crate) fn recent_state(&self) -> Option<Arc<State>> {
+        let (at, at_ms) = (*self.asked_at.lock())?;
+        let by_wall = Duration::from_millis(self.environment.clock.wall_ms().abs_diff(at_ms));
+        (self.now().saturating_sub(at).max(by_wall) < STATE_TRUSTED_FOR).then(|| self.state())
     }
 
     /// Tells the node's threads to end.

@@ -22,6 +22,7 @@ impl State {
             let there = replicas.iter().filter(|it| self.alive.contains(&it.node)).count();
             replicas.iter().any(|it| it.node == node)
                 && (self.leader(*shard).is_none() || self.is_without_journal(*shard))
+                && !(self.leader(*shard).is_some() && self.has_unused_journal(*shard))
                 && there < fences_needed(replicas.len())
         };
         self.terms.keys().copied().filter(needs).collect()

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
@@ -24,6 +24,8 @@ use crate::served::Served;
 /// slow takes a longer lease.
 const TTL: Duration = Duration::from_secs(3);
 const RENEW_EVERY: Duration = Duration::from_millis(500);
+/// After so many renewals in a row, nodes that lost their leases together with this one have had time to return.
+const STEADY_RENEWALS: u32 = 4;
 /// Pause after a try that failed.
 const RETRY: Duration = Duration::from_millis(100);
 
@@ -43,6 +45,8 @@ pub(crate) struct Control {
     /// Another process is in this node's record, and the key is left to it: see [`crate::twin`].
     pub(crate) is_displaced: AtomicBool,
     lease: Mutex<Option<LeaseId>>,
+    /// Renewals that must still succeed after one has failed, or found the lease lapsed.
+    unsteady_for: AtomicU32,
 }
 
 impl Control {
@@ -50,6 +54,11 @@ impl Control {
     pub(crate) fn withdraw(&self, is_withdrawn: bool) -> Option<LeaseId> {
         self.is_withdrawn.store(is_withdrawn, Ordering::Relaxed);
         self.lease().filter(|_| is_withdrawn)
+    }
+
+    /// Whether this node has lately had no trouble with its lease. Otherwise a missing node may have had the same.
+    pub(crate) fn is_steady(&self) -> bool {
+        self.unsteady_for.load(Ordering::Relaxed) == 0
     }
 
     fn lease(&self) -> Option<LeaseId> {
@@ -177,6 +186,10 @@ impl Renewer {
                     tracing::warn!(%error, "could not report to the cluster that this node is alive");
                 }
             }
+            let left = self.control.unsteady_for.load(Ordering::Relaxed).saturating_sub(1);
+            self.control
+                .unsteady_for
+                .store(if renewed.is_ok() { left } else { STEADY_RENEWALS }, Ordering::Relaxed);
             pause = if renewed.is_ok() { RENEW_EVERY } else { RETRY };
         }
         // Others need not wait for the lapse.
@@ -196,6 +209,7 @@ impl Renewer {
                 Renewal::Lapsed => {
                     tracing::warn!("the cluster considered this node lost; the node is rejoining");
                     *self.control.lease.lock() = None;
+                    self.control.unsteady_for.store(STEADY_RENEWALS, Ordering::Relaxed);
                 }
             }
         }

@@ -41,11 +41,8 @@ impl ShardReconciler {
         let mut missed = BTreeSet::new();
         while !self.local.is_over() {
             watch = watch.or_else(|| self.local.meta().watch(&keyspace::CLUSTER.key()).ok());
-            match self.local.read_state() {
-                Ok(state) => {
-                    let state = Arc::new(state);
-                    let seen = (Arc::clone(&state), self.local.now());
-                    let (before, _) = std::mem::replace(&mut *self.local.seen.lock(), seen);
+            match self.local.renew_state() {
+                Ok((before, state)) => {
                     self.twin_watch.note_twin(&state);
                     self.act(&state);
                     self.twin_watch.settle_twin(&state);
@@ -118,7 +115,9 @@ impl ShardReconciler {
                 leaderless.push(shard);
             }
             if let Some(served) = served {
-                let is_current = is_mine && served.epoch == term.epoch;
+                // Oxia may give a record another version when it splits a shard. The old one guards nothing then.
+                let is_current =
+                    is_mine && served.epoch == term.epoch && served.guard.version == *version;
                 if is_current && !served.has_stopped() && !served.is_to_reopen(state) {
                     served.readdress(state);
                     self.server.offer(served, state);

@@ -91,6 +91,9 @@ pub(crate) struct NodeRecord {
     /// Why it should lead no shard, as a phrase for operators.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) hindrance: Option<String>,
+    /// Whether BookKeeper responds to it. Absent without BookKeeper, and before 0.6.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) reaches_bookkeeper: Option<bool>,
     /// The id of its machine's boot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) boot: Option<String>,
@@ -123,6 +126,7 @@ impl NodeRecord {
             copies,
             level: Level::NEWEST,
             hindrance: None,
+            reaches_bookkeeper: None,
             boot: None,
             joined_ms: None,
             generation: None,
@@ -155,6 +159,9 @@ pub(crate) struct Term {
     /// Whether the leader leaves the journal closed: see `server/without_journal.rs`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) without_journal: bool,
+    /// Whether no stream has records in that journal. The end of such a term keeps this. See `server/unused_journal.rs`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_journal_unused: bool,
 }
 
 /// How far a retired shard is gone.
@@ -169,7 +176,14 @@ pub(crate) enum Retirement {
 
 impl Term {
     pub(crate) fn new(epoch: u64, owner: Option<u32>) -> Term {
-        Term { epoch, owner, equal: Vec::new(), retired: None, without_journal: false }
+        Term {
+            epoch,
+            owner,
+            equal: Vec::new(),
+            retired: None,
+            without_journal: false,
+            is_journal_unused: false,
+        }
     }
 }
 
@@ -438,7 +452,7 @@ impl State {
                 awaited,
                 home: self.home(*shard),
                 is_closed: self.purpose(*shard) == Purpose::Closed,
-                is_reserved: term.without_journal
+                is_reserved: (term.without_journal && !term.is_journal_unused)
                     || matches!(self.purpose(*shard), Purpose::Assigned | Purpose::Full),
                 is_unconfirmed: false,
             };

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use thetis_replication::quorum;
 use thetis_types::sync::Mutex;
 use thetis_types::{ShardId, map_of};
 
@@ -69,6 +70,13 @@ impl AbsenceTracker {
         (has_successor || has_spare)
             && (live().any(has_its_port)
                 || self.local.replica_service.network().is_refused(&old.peer()))
+    }
+
+    /// Whether that is true of a quorum of the shard's replicas.
+    pub(crate) fn has_replaced_quorum(&self, shard: ShardId, state: &State) -> bool {
+        let named = state.replica_nodes(shard);
+        named.iter().filter(|node| self.is_replaced(**node, shard, state)).count()
+            >= quorum(named.len())
     }
 
     pub(crate) fn follow(&self, state: &State, now: Duration) {

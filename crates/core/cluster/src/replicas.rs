@@ -1,13 +1,16 @@
 //! What protocols may ask about the replicas of a shard that this node serves, and how long they wait for the response.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use thetis_catalog::ShardReplicas;
 use thetis_meta::{Guard, MetaStore};
 use thetis_replication::ReplicatedDisk;
+use thetis_stream::Store;
 
+use crate::local::LocalNode;
 use crate::served::Served;
+use crate::storage::ShardStorage;
 
 /// How long a confirmation waits for followers. One that is silent for longer has lost its lease.
 const CONFIRM_MAX: Duration = Duration::from_secs(3);
@@ -17,9 +20,11 @@ const REPLICAS_WAIT_MAX: Duration = Duration::from_secs(5);
 
 struct OfShard {
     disk: Arc<ReplicatedDisk>,
-    /// Whether the shard is also served without a quorum of its replicas, from BookKeeper.
+    /// Whether the shard is also served without a quorum of its replicas, from shared storage.
     may_lack_quorum: bool,
     term: TermOnly,
+    /// Set if another node may take the shard over while its replicas are silent, and so not fenced.
+    unfenced_takeover: Option<(Arc<LocalNode>, Weak<Store>)>,
 }
 
 /// Stands for the replicas of a shard that uses none.
@@ -31,14 +36,32 @@ pub(crate) struct TermOnly {
 impl Served {
     pub(crate) fn replicas(
         &self,
-        meta: &Arc<dyn MetaStore>,
-        has_bookkeeper: bool,
+        storage: &ShardStorage,
+        store: &Arc<Store>,
     ) -> Arc<dyn ShardReplicas> {
+        let ShardStorage { local, has_external_metadata, .. } = storage;
+        let has_bookkeeper = storage.bookkeeper.is_some();
         Arc::new(OfShard {
             disk: Arc::clone(&self.disk),
-            may_lack_quorum: has_bookkeeper,
-            term: TermOnly { meta: Arc::clone(meta), term: self.guard.clone() },
+            may_lack_quorum: has_bookkeeper
+                || (*has_external_metadata && storage.objects.is_some()),
+            term: TermOnly { meta: Arc::clone(&local.environment.meta), term: self.guard.clone() },
+            unfenced_takeover: (has_bookkeeper && *has_external_metadata)
+                .then(|| (Arc::clone(local), Arc::downgrade(store))),
         })
+    }
+}
+
+impl OfShard {
+    /// Whether no node has taken the shard over without its replicas. Such a takeover ends the term, waits until no state
+    /// from before that is trusted, and fences the ledgers. It leaves a shard with a local stream alone.
+    fn rules_out_unfenced_takeover(&self) -> bool {
+        let Some((local, store)) = &self.unfenced_takeover else { return true };
+        let Some(store) = store.upgrade() else { return false };
+        let term = local.recent_state().and_then(|it| Some(it.terms.get(&store.limits().shard)?.1));
+        term == Some(self.term.term.version)
+            || store.has_local_stream()
+            || store.engines().bookkeeper.as_ref().is_some_and(|it| it.confirm())
     }
 }
 
@@ -55,7 +78,8 @@ impl ShardReplicas for OfShard {
     /// do not wait for an election.
     fn confirm(&self) -> bool {
         if self.disk.reaches_quorum() || !self.may_lack_quorum {
-            return self.disk.confirm(CONFIRM_MAX);
+            return self.disk.confirm(CONFIRM_MAX)
+                && (self.rules_out_unfenced_takeover() || self.term.confirm());
         }
         self.term.confirm() && !self.disk.is_stopped()
     }

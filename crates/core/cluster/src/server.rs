@@ -1,5 +1,6 @@
 //! The shards that this node serves: opening one, letting it go and handing it over. `reconciler` decides when.
 
+mod unused_journal;
 mod without_journal;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -134,6 +135,9 @@ impl ShardServer {
         version: Version,
         state: &State,
     ) -> Result<(), Error> {
+        if term.is_journal_unused {
+            return self.serve_with_unused_journal(shard, term.epoch, version);
+        }
         if term.without_journal {
             return self.serve_without_journal(shard, term.epoch, version);
         }
@@ -213,8 +217,7 @@ impl ShardServer {
         }
         let store = Arc::new(store);
         *served.store.lock() = Some(Arc::clone(&store));
-        let replicas =
-            served.replicas(&self.local.environment.meta, self.storage.bookkeeper.is_some());
+        let replicas = served.replicas(&self.storage, &store);
         self.catalog.leadership.set_replicas(shard, Some(replicas));
         self.catalog.serve(store)?;
         served.is_open.store(true, Ordering::Relaxed);

@@ -7,7 +7,7 @@ use thetis_catalog::{Catalog, Maintenance};
 use thetis_meta::keyspace::OLDER_JOURNAL;
 use thetis_meta::{Guard, MetaStore, Write};
 use thetis_stream::{Engines, Limits, OpenError, Store};
-use thetis_types::ShardId;
+use thetis_types::{Home, ShardId};
 use thetis_wal::Wal;
 use thetis_wal::journal::JournalWal;
 use thetis_wal::ownership::Expected;
@@ -21,13 +21,21 @@ use crate::served::Served;
 /// Bytes of a journal's first file. Clients wait while it is made, on a quorum of the replicas.
 const FIRST_FILE_BYTES: u64 = 256 << 10;
 
+/// A node's way to BookKeeper.
+pub struct BookKeeper {
+    /// Opens the journal that a shard has there.
+    pub open: thetis_wal::OpenWal,
+    /// Whether enough bookies have responded lately. Does no I/O.
+    pub is_reachable: Box<dyn Fn() -> bool + Send + Sync>,
+}
+
 /// Opens the engines of shards with this node's settings.
 pub struct ShardStorage {
     pub(crate) local: Arc<LocalNode>,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) journal: thetis_journal::Options,
     pub(crate) objects: Option<Bucket>,
-    pub(crate) bookkeeper: Option<thetis_wal::OpenWal>,
+    pub(crate) bookkeeper: Option<BookKeeper>,
     /// Whether this cluster or a copy of it owns the bucket and the ledgers.
     pub copies: Arc<CopyCheck>,
     pub(crate) has_external_metadata: bool,
@@ -46,6 +54,12 @@ impl ShardStorage {
     pub fn maintenance(&self, interval: Duration) -> Maintenance {
         let (has_bucket, has_bookkeeper) = (self.objects.is_some(), self.bookkeeper.is_some());
         Maintenance { interval, applies_defaults: true, has_bucket, has_bookkeeper }
+    }
+
+    /// Whether the metadata and the records of new topics are outside the nodes.
+    pub(crate) fn keeps_records_elsewhere(&self) -> bool {
+        self.has_external_metadata
+            && self.catalog.defaults().typed().profile.home() != Home::Journal
     }
 
     /// Whether a restored cluster has taken the bucket. The node then serves no shard, so local topics stop too.
@@ -96,8 +110,11 @@ impl ShardStorage {
             has_external_metadata: self.has_external_metadata,
             ..Limits::default()
         };
-        let bookkeeper =
-            self.bookkeeper.as_ref().map(|open| open(Arc::clone(&meta), &identity)).transpose()?;
+        let bookkeeper = self
+            .bookkeeper
+            .as_ref()
+            .map(|it| (it.open)(Arc::clone(&meta), &identity))
+            .transpose()?;
         let mut engines = Engines { journal, bookkeeper, objects: None };
         let (clock, entropy) = (environment.clock, environment.entropy);
         if let Some(bucket) = &self.objects {

@@ -5,7 +5,8 @@
 //! 3. Whatever was acknowledged is in the replica that goes farthest. Its node is the new leader.
 //!
 //! Step 3 trusts that no replica has lost what it once had. Against one that has, the takeover hears every replica on a
-//! live node, and all replicas unless those that respond meet the [`Floors`].
+//! live node, and all replicas unless those that respond meet the [`Floors`]. A shard that has no records in its replicas
+//! needs neither step 2 nor step 3.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,9 +22,12 @@ use thetis_types::{ShardId, planted, set_of, thread};
 
 use crate::Error;
 use crate::identity::{Responses, elsewhere};
-use crate::local::LocalNode;
+use crate::local::{LocalNode, STATE_TRUSTED_FOR};
+use crate::presence::Control;
 use crate::records::{ReplicaRecord, State, TERMS, Term, read_replicas, term_key};
 use crate::replaced::AbsenceTracker;
+use crate::served::has_quorum;
+use crate::storage::ShardStorage;
 
 /// How long a takeover waits for a replica that it needs.
 const FENCE_MAX: Duration = Duration::from_secs(60);
@@ -39,6 +43,10 @@ const RETURN_MAX: Duration = Duration::from_secs(3);
 /// How long the live node with the lowest number has a takeover to itself. It may not reach the replicas, so then all
 /// try.
 const LEFT_TO_FIRST: Duration = RETURN_MAX;
+
+/// How long after the end of its term a shard is served without its replicas. The old leader has learned of that end by then,
+/// or has stopped trusting its replicas.
+const UNFENCED_AFTER: Duration = STATE_TRUSTED_FOR.saturating_add(Duration::from_secs(1));
 
 type Response = Result<(ReplicaId, Reach), FenceError>;
 
@@ -107,7 +115,9 @@ impl Fenced {
 /// Decides when this node looks for a new leader of a shard, and does so.
 pub(crate) struct TakeoverRunner {
     local: Arc<LocalNode>,
+    storage: Arc<ShardStorage>,
     absences: Arc<AbsenceTracker>,
+    presence: Arc<Control>,
     /// The last term of each shard that this node has given to a leader, and when by the monotonic clock.
     given: Mutex<BTreeMap<ShardId, (u64, Duration)>>,
     /// The epoch in which each shard was found without a leader, and when by the monotonic clock.
@@ -115,10 +125,16 @@ pub(crate) struct TakeoverRunner {
 }
 
 impl TakeoverRunner {
-    pub(crate) fn new(local: &Arc<LocalNode>, absences: &Arc<AbsenceTracker>) -> Arc<Self> {
+    pub(crate) fn new(
+        storage: &Arc<ShardStorage>,
+        absences: &Arc<AbsenceTracker>,
+        presence: &Arc<Control>,
+    ) -> Arc<Self> {
         Arc::new(Self {
-            local: local.clone(),
+            local: storage.local.clone(),
+            storage: storage.clone(),
             absences: absences.clone(),
+            presence: presence.clone(),
             given: Mutex::default(),
             lost: Mutex::default(),
         })
@@ -138,7 +154,9 @@ impl TakeoverRunner {
         if planted("cluster: the copies are read before the term has ended") {
             replicas.clone_from(&state.replicas[&shard]);
         }
-        let fenced = fence_all(&self.local, shard, epoch, &replicas, state, FENCE_MAX);
+        let may_do_without = !has_quorum(shard, state) && self.storage.keeps_records_elsewhere();
+        let timeout = if may_do_without { LIVE_MAX } else { FENCE_MAX };
+        let fenced = fence_all(&self.local, shard, epoch, &replicas, state, timeout);
         if skip_epochs(&self.local, shard, &fenced, version)? {
             return Ok(());
         }
@@ -157,6 +175,13 @@ impl TakeoverRunner {
                 let term = Term { without_journal: true, ..Term::new(epoch, Some(leader)) };
                 return write_term(&self.local, shard, &term, version).map(drop);
             }
+            if may_do_without
+                && self.is_free_of_replicas(shard, epoch, &replicas, &fenced, state)?
+            {
+                let term = Term::new(epoch, Some(self.local.me));
+                let term = Term { without_journal: true, is_journal_unused: true, ..term };
+                return write_term(&self.local, shard, &term, version).map(drop);
+            }
             tracing::warn!(
                 %shard, replicas = replicas.len(), responded = fenced.replicas.len(),
                 "the replicas that respond may lack acknowledged records; the shard waits for more of them"
@@ -172,6 +197,47 @@ impl TakeoverRunner {
         Ok(())
     }
 
+    /// Whether this node can serve the shard in `epoch` although too few of its replicas are fenced.
+    fn is_free_of_replicas(
+        &self,
+        shard: ShardId,
+        epoch: u64,
+        replicas: &[ReplicaRecord],
+        fenced: &Fenced,
+        state: &State,
+    ) -> Result<bool, Error> {
+        let lost = self.lost.lock().get(&shard).copied();
+        let has_waited = lost
+            .is_some_and(|(it, since)| it == epoch && self.local.now() >= since + UNFENCED_AFTER);
+        // Nodes that are only cut off could go on confirming their leader (invariant CONFIRM), unless that asks the ledgers too.
+        let is_harmless = |replica: &ReplicaRecord| {
+            state.nodes.get(&replica.node).is_none_or(|it| {
+                it.reaches_bookkeeper.is_some()
+                    || self.local.replica_service.network().is_refused(&it.peer())
+            })
+        };
+        let is_best =
+            state.may_lead(self.local.me) || !state.alive.iter().any(|it| state.may_lead(*it));
+        if !has_waited
+            || !is_best
+            || !replicas.iter().filter(|it| !fenced.responses.has(it.node)).all(is_harmless)
+        {
+            return Ok(false);
+        }
+        // No term since then has opened the journal, so even a local topic has no records there.
+        if state.has_unused_journal(shard) {
+            return Ok(true);
+        }
+        let meta = self.local.shard_meta(shard, None);
+        let is_unused = thetis_stream::is_journal_unused(&*meta).map_err(std::io::Error::other)?;
+        if !is_unused {
+            tracing::warn!(%shard, "a partition has records on the nodes' disks, so the shard waits for its replicas");
+            // Each check reads the records of all its streams.
+            self.lost.lock().insert(shard, (epoch, self.local.now()));
+        }
+        Ok(is_unused)
+    }
+
     /// Whether the shard has no leader that is there, and this node is to find one.
     pub(crate) fn is_due_to_take_over(&self, shard: ShardId, term: &Term, state: &State) -> bool {
         let mut lost = self.lost.lock();
@@ -184,8 +250,12 @@ impl TakeoverRunner {
         let now = self.local.now();
         let since = known.map_or(now, |(_, since)| since);
         lost.insert(shard, (term.epoch, since));
-        state.alive.iter().find(|node| state.is_fit(**node)) == Some(&self.local.me)
-            || now.saturating_sub(since) >= LEFT_TO_FIRST
+        // In an election or a split, an external store may end all leases at once. Their nodes are back in a moment.
+        let may_be_back = self.storage.has_external_metadata
+            && term.owner.is_some()
+            && !self.presence.is_steady();
+        let is_first = state.alive.iter().find(|node| state.is_fit(**node)) == Some(&self.local.me);
+        (is_first && !may_be_back) || now.saturating_sub(since) >= LEFT_TO_FIRST
     }
 
     /// Whether this node gave the shard to its leader a moment ago.
@@ -208,7 +278,8 @@ pub(crate) fn end_term(
     if term.owner.is_none() {
         return Ok(Some((term.epoch, *version)));
     }
-    let ended = Term::new(term.epoch + 1, None);
+    let ended =
+        Term { is_journal_unused: term.is_journal_unused, ..Term::new(term.epoch + 1, None) };
     Ok(write_term(local, shard, &ended, *version)?.map(|version| (ended.epoch, version)))
 }
 

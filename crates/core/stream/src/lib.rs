@@ -79,7 +79,7 @@ pub use signal::{Listener, Signal};
 pub use state::Session;
 pub use store::{
     NewStream, NextPart, OpenReport, Store, StreamSpec, earlier_parts, erase_streams, has_streams,
-    measure_lag_records, part_record, plan_elsewhere, reserve_parts, was_opened,
+    is_journal_unused, measure_lag_records, part_record, plan_elsewhere, reserve_parts, was_opened,
 };
 pub use thetis_wal::ownership::{NAMES_MAX, NameBinding, Note, hash};
 pub use thetis_wal::reference::{Origin, Reference, Resolver};

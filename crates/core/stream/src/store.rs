@@ -43,6 +43,7 @@ pub use create::{NewStream, StreamSpec, plan_elsewhere};
 pub use erase::{erase_streams, has_streams};
 pub use metrics::measure_lag_records;
 pub use parts::{NextPart, earlier_parts, part_record, reserve_parts};
+pub use without_journal::is_journal_unused;
 
 /// What opening a store found.
 #[derive(Clone, Debug, Default)]

@@ -114,7 +114,10 @@ impl Clustered {
             replica_service: Arc::clone(&replica_service),
             journal: journal_options(settings),
             objects,
-            bookkeeper: bookies.clone().map(|client| super::local::ledgers(client, settings)),
+            bookkeeper: bookies.clone().map(|client| thetis_cluster::BookKeeper {
+                open: super::local::ledgers(Arc::clone(&client), settings),
+                is_reachable: Box::new(move || client.is_reachable()),
+            }),
         };
         let cluster = join(options, &metadata, &settings.data_dir, startup)?;
         let clock = &cluster.catalog().environment().clock;

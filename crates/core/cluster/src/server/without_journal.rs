@@ -29,7 +29,7 @@ use crate::shards::new_replicas;
 use crate::takeover::{fence_all, write_term};
 
 /// The time between two checks whether the wait is over, and how long each waits for a replica.
-const CHECK_EVERY: Duration = Duration::from_secs(3);
+pub(super) const CHECK_EVERY: Duration = Duration::from_secs(3);
 
 /// Topics that a fault names.
 const NAMED_MAX: usize = 10;
@@ -65,28 +65,36 @@ impl ShardServer {
             self.catalog.serve(Arc::clone(&store))?;
             let waiting = store.withheld().len();
             tracing::error!(%shard, epoch, waiting, "serving a shard without its journal; partitions that need it wait");
-            self.await_journal(&store, epoch);
+            self.await_journal(&store, epoch, version);
             Ok(())
         });
+        self.close_without_journal(&store);
+        outcome
+    }
+
+    pub(super) fn close_without_journal(&self, store: &Store) {
+        let shard = store.limits().shard;
         self.catalog.leave(shard);
         self.catalog.leadership.set_replicas(shard, None);
         // What was acknowledged is in shared storage; what was not fails now.
         let _ = store.close();
-        outcome
+    }
+
+    /// The state of the cluster, for as long as this node can serve `store` in the term with this `version`.
+    pub(super) fn while_term_lasts(&self, store: &Store, version: Version) -> Option<Arc<State>> {
+        let state = self.local.state();
+        let lasts = !self.local.is_over()
+            && !self.storage.is_fenced()
+            && !store.faults().iter().any(Fault::is_stopped)
+            && state.terms.get(&store.limits().shard).is_some_and(|(_, it)| *it == version);
+        lasts.then_some(state)
     }
 
     /// Returns when the term has ended, or should end.
-    fn await_journal(&self, store: &Store, epoch: u64) {
+    fn await_journal(&self, store: &Store, epoch: u64, version: Version) {
         let (shard, clock) = (store.limits().shard, &self.local.environment.clock);
         let mut next_check = Duration::ZERO;
-        while !self.local.is_over()
-            && !self.storage.is_fenced()
-            && !store.faults().iter().any(Fault::is_stopped)
-        {
-            let state = self.local.state();
-            if state.terms.get(&shard).is_none_or(|(term, _)| term.epoch != epoch) {
-                return;
-            }
+        while let Some(state) = self.while_term_lasts(store, version) {
             if clock.monotonic() >= next_check {
                 next_check = clock.monotonic() + CHECK_EVERY;
                 if self.catalog.earlier_parts.abandon_withheld(store).is_ok()
@@ -105,7 +113,7 @@ impl ShardServer {
         }
     }
 
-    fn are_replicas_back(&self, shard: ShardId, epoch: u64, state: &State) -> bool {
+    pub(super) fn are_replicas_back(&self, shard: ShardId, epoch: u64, state: &State) -> bool {
         let Some(named) = state.replicas.get(&shard) else { return false };
         let running = named.iter().filter(|it| state.alive.contains(&it.node)).count();
         running >= fences_needed(named.len())

@@ -122,11 +122,31 @@ impl Store {
         Ok(())
     }
 
+    /// Whether a stream writes to the journal. If one does, [`is_journal_unused`] is false.
+    #[must_use]
+    pub fn has_local_stream(&self) -> bool {
+        self.streams.read().values().any(|stream| stream.profile().home() == Home::Journal)
+    }
+
     /// Whether `part` is one of [`Store::withheld`].
     #[must_use]
     pub fn is_withheld(&self, part: StreamId) -> bool {
         self.shared.waits_for_journal(part) && self.withheld.lock().contains_key(&part)
     }
+}
+
+/// Whether no stream of the store with this metadata writes to its journal, or has records there. The answer holds only if
+/// no leader can change that metadata any more.
+///
+/// # Errors
+/// Metadata failed or cannot be understood.
+pub fn is_journal_unused(meta: &dyn MetaStore) -> Result<bool, OpenError> {
+    let nothing = &FoundLogs::default();
+    let uses = |(id, record): &(StreamId, StreamRecord)| {
+        record.profile.home() == Home::Journal
+            || is_uncopied(*id, record, Offset(u64::MAX), nothing)
+    };
+    Ok(!live_records(meta)?.iter().any(uses))
 }
 
 fn live_records(meta: &dyn MetaStore) -> Result<Vec<(StreamId, StreamRecord)>, OpenError> {
