@@ -54,6 +54,7 @@ jobs:
           - release nightly
           - release worst-clients seeds upgrade
           - release faults
+          - release bookies
           - release containers
           - release year
     env:

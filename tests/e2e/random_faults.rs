@@ -4,6 +4,7 @@
 //! This file draws the faults and decides what to wait for between them. `tests/README.md` describes the test.
 #![expect(clippy::disallowed_methods, reason = "faults last for a time, and pauses are measured")]
 
+mod bookies;
 mod brokers;
 mod clients;
 mod compacted;
@@ -39,7 +40,7 @@ use clients::{Clients, KAFKA_PROGRAMS, PROGRAMS};
 use damage::{Form, Target};
 use health::Oracle;
 use idle::Idle;
-use kinds::{Condition, Fault, KINDS, Kind, parse_faults};
+use kinds::{BOOKIE_KINDS, BookieFault, Condition, Fault, KINDS, Kind, parse_faults};
 use mover::Mover;
 use nodes::Supervisor;
 
@@ -48,6 +49,8 @@ const DURATION_IN_CI: Duration = Duration::from_secs(30);
 const DURATION_MAX: Duration = Duration::from_secs(4 * 3600);
 /// The kinds of faults that Apache Kafka gets too.
 const KINDS_BESIDE_KAFKA: &str = "kill,term,pause,cut-off,one-way";
+/// The faults of nodes in a run with bookies. The others are about records on the nodes' disks.
+const KINDS_BESIDE_BOOKIES: &str = "kill,term,pause,cut-off,one-way,wipe,restore,move";
 
 /// How long a node is away or a link is down. Some faults end before the other nodes take over, and some after.
 const FAULT_MS: std::ops::Range<u64> = 200..15_000;
@@ -77,6 +80,10 @@ fn a_cluster_outlasts_all_kinds_of_faults() {
     assert!((3..=9).contains(&nodes), "the number of nodes is from 3 to 9");
     let beside: Option<String> = option("beside");
     let (possible_faults, possible_clients) = match beside.as_deref() {
+        None if has_bookies() => {
+            let of_bookies = BOOKIE_KINDS.map(|(name, _)| name).join(",");
+            (format!("{KINDS_BESIDE_BOOKIES},{of_bookies}"), PROGRAMS)
+        }
         None => (KINDS.map(|(name, _)| name).join(","), PROGRAMS),
         Some("kafka") => (KINDS_BESIDE_KAFKA.to_owned(), KAFKA_PROGRAMS),
         Some(other) => panic!("--beside takes only kafka, not {other}"),
@@ -110,6 +117,10 @@ fn nothing_is_lost_or_doubled_by_many_moves() {
     let test = "random_faults::nothing_is_lost_or_doubled_by_many_moves";
     let setup = Setup { nodes: 3, clients: &clients, has_brokers: false };
     run(test, setup, &parse_faults(&faults), End::Moves(moves));
+}
+
+fn has_bookies() -> bool {
+    option::<String>("profile").is_some_and(|it| it.starts_with("BOOKKEEPER_"))
 }
 
 /// The list in the option `name`, or without it all that is `possible`. Both are separated by commas.
@@ -235,6 +246,7 @@ impl<'a> Run<'a> {
             }
         }
         self.mover.move_for(Duration::ZERO);
+        self.finish_bookies(faults.iter().any(|it| it.kind == Kind::Bookies(BookieFault::Replace)));
         self.await_whole();
         self.await_clients();
         self.oracle.take().inspect(|it| say(&format!("  /health reported {:?}", it.codes)));
@@ -330,6 +342,7 @@ impl<'a> Run<'a> {
                 // The next fault may meet the other half.
                 self.wait(time / 2);
             }
+            Kind::Bookies(fault) => self.strike_bookies(fault, node, time, &mut dice),
             Kind::Restore => self.restore(node, &mut dice),
             Kind::Damage(target) => self.damage(node, target, &mut dice),
             Kind::Condition(condition) => self.impose(condition, node, second, dice),
@@ -458,13 +471,19 @@ impl<'a> Run<'a> {
     }
 
     fn note_at(&mut self, at: Instant, node: usize, what: &str) {
+        self.note_subject(at, &format!("node {}", node + 1), what);
+    }
+
+    /// For a fault of something else than a node.
+    fn note_of(&mut self, subject: &str, what: &str) {
+        self.note_subject(Instant::now(), subject, what);
+    }
+
+    fn note_subject(&mut self, at: Instant, subject: &str, what: &str) {
         let seconds = at.duration_since(self.began).as_secs();
         let meanwhile = if self.is_second { " meanwhile" } else { "" };
-        let line = format!(
-            "#{} at {seconds} s,{meanwhile} node {}: {what}",
-            self.faults.len() + 1,
-            node + 1
-        );
+        let line =
+            format!("#{} at {seconds} s,{meanwhile} {subject}: {what}", self.faults.len() + 1);
         say(&format!("  {} {line}", time_of_day()));
         self.faults.push((at, line));
     }

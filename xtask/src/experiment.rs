@@ -85,7 +85,14 @@ const EXPERIMENTS: &[Experiment] = &[
     Experiment {
         words: &["random-faults"],
         tests: &["random_faults::a_cluster_outlasts_all_kinds_of_faults"],
-        needs: &[Need::Root, Need::Java, Need::Pulsar, Need::Faketime, Need::Seaweedfs],
+        needs: &[
+            Need::Root,
+            Need::Java,
+            Need::Pulsar,
+            Need::Faketime,
+            Need::Seaweedfs,
+            Need::Bookkeeper,
+        ],
         options: &["--times", "--nodes", "--clients", "--faults", "--beside", "--profile"],
     },
     Experiment {

@@ -37,6 +37,14 @@ const PARTS: &[(&str, &[&str])] = &[
             "experiment table-faults --times 10",
         ],
     ),
+    (
+        "bookies",
+        &[
+            "experiment random-faults --times 10 --profile BOOKKEEPER_WAL_ONLY",
+            "experiment random-faults --times 10 --profile BOOKKEEPER_WAL_ASYNC_OBJECT",
+            "experiment random-faults --times 10 --profile BOOKKEEPER_WAL_SYNC_OBJECT",
+        ],
+    ),
     ("upgrade", &["experiment upgrade"]),
     ("containers", &["experiment containers"]),
     ("year", &["experiment year"]),

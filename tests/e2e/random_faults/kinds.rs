@@ -14,6 +14,19 @@ pub(super) enum Kind {
     Move,
     Damage(Target),
     Condition(Condition),
+    Bookies(BookieFault),
+}
+
+/// Only in a run with a profile of BookKeeper.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum BookieFault {
+    Restart,
+    Kill,
+    Pause,
+    ReadOnly,
+    Replace,
+    Election,
+    CutOff,
 }
 
 /// A fault during which a second one can come.
@@ -59,9 +72,19 @@ pub(super) const KINDS: [(&str, Kind); 24] = [
     ("storm", Kind::Condition(Condition::Storm)),
 ];
 
+pub(super) const BOOKIE_KINDS: [(&str, Kind); 7] = [
+    ("bookies-restart", Kind::Bookies(BookieFault::Restart)),
+    ("bookie-kill", Kind::Bookies(BookieFault::Kill)),
+    ("bookie-pause", Kind::Bookies(BookieFault::Pause)),
+    ("bookie-read-only", Kind::Bookies(BookieFault::ReadOnly)),
+    ("bookie-replace", Kind::Bookies(BookieFault::Replace)),
+    ("zookeeper-election", Kind::Bookies(BookieFault::Election)),
+    ("bookies-cut-off", Kind::Bookies(BookieFault::CutOff)),
+];
+
 impl Kind {
     fn parse(name: &str) -> Kind {
-        let found = KINDS.iter().find(|(known, _)| *known == name);
+        let found = KINDS.iter().chain(&BOOKIE_KINDS).find(|(known, _)| *known == name);
         let names = KINDS.map(|(known, _)| known).join(",");
         found.unwrap_or_else(|| panic!("{name:?} is no kind of fault; choose from {names}")).1
     }

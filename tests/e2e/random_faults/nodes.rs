@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+use thetis_e2e::bookies::Bookies;
 use thetis_e2e::builder::Builder;
 use thetis_e2e::builder::Listener::{Admin, Peer, Pulsar, PulsarHttp, Text};
 use thetis_e2e::cluster::{Cluster, list};
@@ -45,6 +46,7 @@ pub(super) struct Supervisor {
     /// The last one that was printed; a node that cannot start repeats it.
     last_exit: String,
     _bucket: Option<S3Server>,
+    pub(super) bookies: Option<Bookies>,
 }
 
 /// The JSON at a path of the admin listener, whatever the status; `None` if the node does not respond.
@@ -149,6 +151,9 @@ impl Supervisor {
             node = node.clone().flags(flags).variables(&CREDENTIALS);
             bucket
         });
+        let bookies = super::has_bookies().then(super::bookies::start);
+        node = node
+            .flags(bookies.iter().map(|it| format!("--bookkeeper={}", super::bookies::url(it))));
         let names = has_conditions.then(|| NameServer::start(network));
         let mut cluster = Cluster::start(match &names {
             Some(names) => members_for_conditions(&node, &mut hosts, names),
@@ -166,6 +171,7 @@ impl Supervisor {
             exits: 0,
             last_exit: String::new(),
             _bucket: bucket,
+            bookies,
         };
         eventually("the cluster has formed", || supervisor.defect().map_or(Ok(()), Err));
         supervisor
@@ -209,6 +215,14 @@ impl Supervisor {
     /// What each node says of the cluster; null if it does not respond.
     pub(super) fn views(&self) -> Vec<Value> {
         self.cluster.iter().map(|node| get(node, "/cluster").unwrap_or_default()).collect()
+    }
+
+    /// A shard that the node leads, or that it does not respond.
+    pub(super) fn led_by(&self, node: usize) -> Option<String> {
+        let Some(view) = get(&self.cluster[node], "/cluster") else {
+            return Some("it does not respond".to_owned());
+        };
+        list(&view["shards"]).iter().find(|it| it["owner"] == view["node"]).map(Value::to_string)
     }
 
     /// A request to the HTTP API of any node.
@@ -262,6 +276,7 @@ impl Supervisor {
 
     /// Starts the nodes that have exited by themselves.
     pub(super) fn supervise(&mut self) {
+        self.bookies.iter_mut().for_each(Bookies::supervise);
         for index in 0..self.cluster.len() {
             let node = &mut self.cluster[index];
             let is_due = self.started[index].is_some_and(|at| at.elapsed() >= RESTART_BACKOFF);
