@@ -4,6 +4,7 @@
 mod clients;
 mod loads;
 pub(crate) mod minimal;
+mod on_bookies;
 mod production;
 mod relay;
 mod servers;
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
+use thetis_e2e::bookies::Bookies;
 
 use crate::figures::median;
 use crate::report::{Bar, Better, Line, Subject};
@@ -58,6 +60,9 @@ pub(crate) struct SteadyArgs {
     /// round trip between them. Needs root.
     #[arg(long, conflicts_with_all = ["nodes", "protocols", "only"])]
     production: bool,
+    /// Compare one node with one Apache Pulsar broker, both on the same three bookies.
+    #[arg(long, conflicts_with_all = ["nodes", "protocols", "production", "alone"])]
+    bookkeeper: bool,
     /// Measure this build of the server instead of a new one.
     #[arg(long, value_name = "BINARY")]
     server: Option<PathBuf>,
@@ -95,6 +100,9 @@ pub(crate) fn run(args: &SteadyArgs) -> Result<()> {
         }
         return compare(args, &program, &sides, production::NODES, &PRODUCTION);
     }
+    if args.bookkeeper {
+        return run_on_bookies(args, &program, &binary, &base);
+    }
     for &nodes in &args.nodes {
         for &protocol in &args.protocols {
             let sides = start_servers(args, &binary, &base, protocol, nodes)?;
@@ -109,6 +117,18 @@ pub(crate) fn run(args: &SteadyArgs) -> Result<()> {
     Ok(())
 }
 
+fn run_on_bookies(args: &SteadyArgs, program: &Program, binary: &Path, base: &Path) -> Result<()> {
+    let bookies = Bookies::start(on_bookies::BOOKIES);
+    let flags = ["--bookkeeper", &bookies.url(), "--topic-profile", "BOOKKEEPER_WAL_ONLY"];
+    let ours = |role, binary| Servers::ours(role, binary, base, Protocol::Pulsar, 1, &flags);
+    let mut sides = vec![ours(Role::Ours, binary)?];
+    sides.extend(args.before.as_deref().map(|it| ours(Role::Before, it)).transpose()?);
+    sides.push(Servers::pulsar_broker(base, &bookies)?);
+    let is_wanted =
+        |load: &&Load| args.only.iter().any(|it| load.name.ends_with(it)) && !load.is_idle;
+    LOADS.iter().filter(is_wanted).try_for_each(|load| compare(args, program, &sides, 1, load))
+}
+
 /// Runs one load on all sides that can carry it, and prints the results.
 fn compare(
     args: &SteadyArgs,
@@ -118,7 +138,8 @@ fn compare(
     load: &Load,
 ) -> Result<()> {
     let protocol = sides[0].protocol;
-    let work = format!("{protocol:?}, {nodes} nodes, {}", load.name);
+    let storage = if args.bookkeeper { " on bookies" } else { "" };
+    let work = format!("{protocol:?}, {nodes} nodes{storage}, {}", load.name);
     let start =
         |servers| Ok(Side { servers, clients: program.start(servers, load)?, reader: None });
     let sides = sides.iter().filter(|it| it.role != Role::Minimal || load.is_plain());
@@ -135,9 +156,9 @@ fn start_servers(
     protocol: Protocol,
     nodes: usize,
 ) -> Result<Vec<Servers>> {
-    let mut sides = vec![Servers::ours(Role::Ours, binary, base, protocol, nodes)?];
+    let mut sides = vec![Servers::ours(Role::Ours, binary, base, protocol, nodes, &[])?];
     if let Some(before) = &args.before {
-        sides.push(Servers::ours(Role::Before, before, base, protocol, nodes)?);
+        sides.push(Servers::ours(Role::Before, before, base, protocol, nodes, &[])?);
     }
     if !args.alone {
         sides.push(Servers::apache(base, protocol, nodes)?);
@@ -204,8 +225,13 @@ impl Comparison<'_> {
         let (write_back, forget) = (Servers::write_back, Servers::forget_files);
         self.take_turns(1, write_back, Act::Run(warm_up))?;
         let steady = self.take_turns(rounds, write_back, Act::Run(seconds))?;
+        let share_max = self
+            .args
+            .bookkeeper
+            .then_some(1.0 / 3.0)
+            .or(load.rival_share_max(self.protocol, self.nodes));
         let cpu = [
-            (Role::Rival, load.rival_share_max(self.protocol, self.nodes).map(Bar::at_most)),
+            (Role::Rival, share_max.map(Bar::at_most)),
             (Role::Minimal, load.minimal_times_max(self.protocol).map(Bar::at_most)),
         ];
         let memory = [(Role::Rival, Some(Bar::at_most(0.5)))];

@@ -70,32 +70,12 @@ pub fn command(home: &Path, address: &str, http: &str) -> Command {
 pub fn command_with_bookies(home: &Path, address: &str, http: &str, bookies: usize) -> Command {
     // Several would all be given the same port. With 0, each finds its own.
     let bookie = if bookies == 1 { free_address() } else { "0".to_owned() };
-    let [port, http, bookie] =
-        [address, http, &bookie].map(|it| it.trim_start_matches("127.0.0.1:"));
-    let settings = format!(
-        "{}managedLedgerDefaultEnsembleSize={bookies}\nmanagedLedgerDefaultWriteQuorum={bookies}\n\
-         managedLedgerDefaultAckQuorum={}\nallowEphemeralPorts={}\n",
-        include_str!("../clients/pulsar/broker.conf"),
-        bookies / 2 + 1,
-        bookies == 1
-    );
-    fs::write(
-        home.join("broker.conf"),
-        format!("{settings}brokerServicePort={port}\nwebServicePort={http}\n"),
-    )
-    .expect("the directory can be written to");
-    let mut java = Command::new("java");
-    // Its caches are sized by these limits.
-    java.args(["-Xmx2g", "-XX:MaxDirectMemorySize=4g", "-Djava.net.preferIPv4Stack=true"]);
-    java.args(OPENED.split(' ').map(|package| format!("--add-opens={package}=ALL-UNNAMED")));
-    java.arg("-cp").arg(repository().join(".tools/pulsar-broker/*"));
-    java.args([
-        "org.apache.pulsar.PulsarStandaloneStarter",
-        "--config",
-        "broker.conf",
-        "-nfw",
-        "-nss",
-    ]);
+    let bookie = bookie.trim_start_matches("127.0.0.1:");
+    let settings =
+        format!("{}allowEphemeralPorts={}\n", settings(address, http, bookies), bookies == 1);
+    fs::write(home.join("broker.conf"), settings).expect("the directory can be written to");
+    let mut java = java(home, "org.apache.pulsar.PulsarStandaloneStarter");
+    java.args(["--config", "broker.conf", "-nfw", "-nss"]);
     java.args([
         "--metadata-dir",
         "meta",
@@ -104,7 +84,30 @@ pub fn command_with_bookies(home: &Path, address: &str, http: &str, bookies: usi
         "--bookkeeper-port",
         bookie,
     ]);
-    java.args(["--num-bookies", &bookies.to_string()]).current_dir(home);
+    java.args(["--num-bookies", &bookies.to_string()]);
+    java
+}
+
+/// The lines of `broker.conf` for these two loopback addresses, and for so many bookies.
+#[must_use]
+pub fn settings(address: &str, http: &str, bookies: usize) -> String {
+    let [port, http] = [address, http].map(|it| it.trim_start_matches("127.0.0.1:"));
+    format!(
+        "{}managedLedgerDefaultEnsembleSize={bookies}\nmanagedLedgerDefaultWriteQuorum={bookies}\n\
+         managedLedgerDefaultAckQuorum={}\nbrokerServicePort={port}\nwebServicePort={http}\n",
+        include_str!("../clients/pulsar/broker.conf"),
+        bookies / 2 + 1,
+    )
+}
+
+/// The command that runs its class `main` in `home`.
+#[must_use]
+pub fn java(home: &Path, main: &str) -> Command {
+    let mut java = Command::new("java");
+    // Its caches are sized by these limits.
+    java.args(["-Xmx2g", "-XX:MaxDirectMemorySize=4g", "-Djava.net.preferIPv4Stack=true"]);
+    java.args(OPENED.split(' ').map(|package| format!("--add-opens={package}=ALL-UNNAMED")));
+    java.arg("-cp").arg(repository().join(".tools/pulsar-broker/*")).arg(main).current_dir(home);
     java
 }
 

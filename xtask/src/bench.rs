@@ -63,6 +63,9 @@ pub(crate) fn run(repository: &Path, arguments: &[&str]) -> Result<bool> {
             if !arguments.iter().any(|it| matches!(*it, "--alone" | "--production" | "--help")) {
                 tools::pulsar(repository, "broker")?;
             }
+            if arguments.contains(&"--bookkeeper") {
+                tools::bookkeeper(repository)?;
+            }
             if needs_server(arguments) {
                 build.args(SERVER);
             }

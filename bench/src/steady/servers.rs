@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use tempfile::TempDir;
+use thetis_e2e::bookies::Bookies;
 use thetis_e2e::disk::Disk;
 use thetis_e2e::pulsar;
 use thetis_e2e::server::free_address;
 
-use super::{Protocol, minimal, production};
+use super::{Protocol, minimal, on_bookies, production};
 use crate::brokers::{self, Broker};
 use crate::process::Process;
 use crate::tls::Tls;
@@ -50,13 +51,14 @@ pub(super) struct Servers {
 }
 
 impl Servers {
-    /// A build of Thetis with its defaults: it flushes before it responds.
+    /// A build of Thetis with its defaults and `more` flags: it flushes before it responds.
     pub(super) fn ours(
         role: Role,
         binary: &Path,
         base: &Path,
         protocol: Protocol,
         nodes: usize,
+        more: &[&str],
     ) -> Result<Servers> {
         let dir = tempfile::tempdir_in(base)?;
         let tls = Tls::create(dir.path(), nodes)?;
@@ -69,6 +71,7 @@ impl Servers {
         let flags = |node: usize| {
             let [address, http, of_kafka] = &listeners[node];
             let mut flags = vec!["--pulsar", address, "--pulsar-http", http];
+            flags.extend(more);
             match protocol {
                 Protocol::Kafka => flags.extend(["--kafka-listeners", of_kafka]),
                 Protocol::Pulsar => {
@@ -149,7 +152,25 @@ impl Servers {
     /// One process with one broker and a bookie for each node. That is lighter than a real cluster.
     fn apache_pulsar(dir: TempDir, nodes: usize, tls: Tls) -> Result<Servers> {
         let (address, http) = (free_address(), free_address());
-        let mut java = pulsar::command_with_bookies(dir.path(), &address, &http, nodes);
+        let java = pulsar::command_with_bookies(dir.path(), &address, &http, nodes);
+        Servers::start_pulsar(java, dir, tls, address, http)
+    }
+
+    /// A broker alone, so that the bookies' cost is on neither side.
+    pub(super) fn pulsar_broker(base: &Path, bookies: &Bookies) -> Result<Servers> {
+        let (dir, address, http) = (tempfile::tempdir_in(base)?, free_address(), free_address());
+        let tls = Tls::create(dir.path(), 1)?;
+        let java = on_bookies::broker(dir.path(), bookies, &address, &http)?;
+        Servers::start_pulsar(java, dir, tls, address, http)
+    }
+
+    fn start_pulsar(
+        mut java: Command,
+        dir: TempDir,
+        tls: Tls,
+        address: String,
+        http: String,
+    ) -> Result<Servers> {
         let Tls { addresses, certificate, key, .. } = &tls;
         let port = addresses[0].trim_start_matches("127.0.0.1:");
         writeln!(
