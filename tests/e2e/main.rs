@@ -93,6 +93,7 @@ mod security;
 mod sight;
 mod slow_device;
 mod soak;
+mod stateless_guide;
 mod tables;
 mod team_rights;
 mod text;
