@@ -101,8 +101,8 @@ async fn a_job_that_hangs_or_fails_is_named_and_holds_up_no_other() {
         block_in_place(|| obstruct_in_turn(&node, &mut covered));
         node.stop().await.unwrap();
     }
-    // It needs real bookies, and has the same step as `objects`.
-    covered.insert("ledgers");
+    // These run only beside real bookies, and are started like `objects` and `uploads`.
+    covered.extend(["ledgers", "ledger-replicas"]);
     let page = page("reference/jobs.md");
     let cells = page.lines().filter_map(|row| row.strip_prefix('|')?.split('|').next());
     assert_eq!(covered, cells.flat_map(|it| it.split('`').skip(1).step_by(2)).collect());
