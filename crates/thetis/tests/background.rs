@@ -24,11 +24,16 @@ struct Bucket {
     gate: RwLock<()>,
     was_read: AtomicBool,
     refuses_records: AtomicBool,
+    /// Refuses only the objects that have the record `gone`.
+    refuses_gone: AtomicBool,
 }
 
 impl ObjectStore for Bucket {
     fn create(&self, key: &ObjectKey, parts: &[Bytes]) -> Result<(), ObjectError> {
-        if key.as_str().starts_with("log/") && self.refuses_records.load(Ordering::Relaxed) {
+        let is_refused = self.refuses_records.load(Ordering::Relaxed)
+            || self.refuses_gone.load(Ordering::Relaxed)
+                && parts.concat().windows(4).any(|it| it == b"gone");
+        if key.as_str().starts_with("log/") && is_refused {
             let (what, cause) = ("create", thetis::objects::ObjectCause::Busy);
             return Err(ObjectError::Refused {
                 what,
@@ -74,6 +79,7 @@ fn reopened(dir: &Path, damage: impl FnOnce(&Bucket)) -> (Thetis, Arc<Bucket>) {
         gate: RwLock::new(()),
         was_read: false.into(),
         refuses_records: false.into(),
+        refuses_gone: false.into(),
     });
     let mut options = Options { objects: Some(Objects::new(bucket.clone())), ..Options::default() };
     options.journal.file_bytes = 1 << 20;
@@ -224,4 +230,49 @@ fn damage_that_a_check_has_found_is_reported_without_a_reader() {
     let maintenance = thetis.maintain(Duration::ZERO).unwrap();
     ["disk", "bucket"].into_iter().for_each(|name| expires(&thetis, name, BY_SIZE));
     eventually("the faults end", || maintenance.faults().is_empty().then_some(()));
+}
+
+#[test]
+fn the_journal_keeps_the_records_of_a_missing_object_until_they_are_uploaded_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let (thetis, bucket) = reopened(dir.path(), |_| {});
+    drop(thetis);
+    let topic_defaults = [("thetis.profile".into(), "WAL_SYNC_OBJECT".into())].into();
+    let objects = Some(Objects::new(bucket.clone()));
+    let options = Options { objects, topic_defaults, ..Options::default() };
+    let thetis = Thetis::open_with(&dir, options.clone()).unwrap().0;
+    let stream = thetis.stream("copied").unwrap();
+    let store = thetis.catalog().store();
+    let check = || store.engines().objects.as_ref().unwrap().check_files().unwrap().unwrap();
+    let lose = |value: &str| {
+        stream.append(value).unwrap();
+        let all = bucket.list(&ObjectKey::new("log").unwrap(), None, 100).unwrap().objects;
+        let has_it = |it: &&ObjectInfo| {
+            let bytes = bucket.read(&it.key, 0..it.size).unwrap();
+            bytes.windows(4).any(|it| it == value.as_bytes())
+        };
+        bucket.delete(&all.iter().find(has_it).unwrap().key).unwrap();
+        assert_eq!(check().damaged.len(), 1);
+    };
+    // Without a job, the next upload repairs it.
+    lose("lost");
+    stream.append("next").unwrap();
+    assert_eq!(check().damaged, []);
+
+    lose("gone");
+    bucket.refuses_gone.store(true, Ordering::Relaxed);
+    ["more", "most"].into_iter().for_each(|value| _ = stream.append(value).unwrap());
+    store.reread();
+    assert!(thetis.catalog().faults().iter().any(|it| it.code == FaultCode::FileDamaged));
+    bucket.refuses_gone.store(false, Ordering::Relaxed);
+    store.reread();
+    assert_eq!(check().damaged, []);
+    assert!(thetis.catalog().faults().iter().all(|it| it.code != FaultCode::FileDamaged));
+
+    // After a restart, the journal gives back all that was uploaded.
+    drop(stream);
+    thetis.close().unwrap();
+    let thetis = Thetis::open_with(&dir, options).unwrap().0;
+    let read = thetis.stream("copied").unwrap().read(Offset(0)).unwrap();
+    assert_eq!(read.map(Result::unwrap).count(), 5);
 }

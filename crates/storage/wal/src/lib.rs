@@ -480,6 +480,19 @@ pub trait Log: Send + Sync {
     /// are slow to find.
     fn copies(&self, offset: Offset) -> Vec<CopyInfo>;
 
+    /// The first offset, from `from` on, of entries that this engine has found damaged and that [`Log::repair`] may still
+    /// replace. The engine from which they were copied MUST keep them. Does no I/O.
+    fn awaits_repair(&self, from: Offset) -> Option<Offset> {
+        let _ = from;
+        None
+    }
+
+    /// Replaces the entries that are known to be damaged with those of `source`, which has the range `held`. Blocks. If that
+    /// fails for now, the log is among the next [`Wal::take_suspects`].
+    fn repair(&self, source: &dyn Log, held: OffsetRange) {
+        let _ = (source, held);
+    }
+
     /// Releases all offsets below `before`. The stream core calls this only after it has recorded
     /// the trim in metadata. If the log ends below `before`, the next append starts at `before`,
     /// with any head version above the log's last version.

@@ -25,6 +25,7 @@
 //! | `spending` | which log caused what requests |
 //! | `backlog` | which objects are merged |
 //! | `regroup`, `merge` | merging them in steps, and publishing the result |
+//! | `repair` | replacing a damaged slice from another engine |
 //! | `marker` | whether this is the store that has the objects |
 //! | `claims`, `owned` | whether this store may change the bucket |
 //! | `trims` | the trim offsets stored in the bucket |
@@ -60,6 +61,7 @@ mod piece;
 pub mod rebuild;
 mod record;
 mod regroup;
+mod repair;
 mod resend;
 mod spending;
 mod tombstones;
@@ -174,10 +176,10 @@ pub(crate) struct Shared {
     /// Objects that are not known to be in use and are not deleted yet, each with the time of its
     /// next check in milliseconds since 1970.
     unfinished: Mutex<BTreeMap<ObjectId, i64>>,
-    /// Where merging and checks have met damage.
+    /// Where damage was met.
     suspects: Mutex<BTreeMap<LogId, Offset>>,
-    /// What the last check has found.
-    findings: Mutex<Vec<(LogId, thetis_journal::verify::Finding)>>,
+    /// What the last check has found, in the order of each log's pieces.
+    findings: Mutex<Vec<verify::Damaged>>,
     figures: Figures,
 }
 

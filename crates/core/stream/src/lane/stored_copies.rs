@@ -110,6 +110,23 @@ impl StoredCopies {
         self.copy.as_ref().map(StoredCopy::of)
     }
 
+    /// The logs in objects that were copied from a journal which still has some of their entries, each with that journal's
+    /// log. `open` is the log of the open segment.
+    pub(super) fn with_sources(&self, open: StoredCopy) -> Vec<(Arc<dyn Log>, StoredCopy)> {
+        let own = || self.sealed.iter().filter(|it| it.part.is_none());
+        let with_source = |copy: &StoredCopy| {
+            // Segments do not overlap, so these two logs are of one segment.
+            let (of_copy, mut journals) =
+                (copy.held.range, own().filter(|it| it.held.home.is_journal()));
+            let source = journals.find(|it| {
+                it.held.range.start < of_copy.end && of_copy.start < it.held.range.end
+            })?;
+            Some((copy.log.clone(), source.clone()))
+        };
+        let sealed = own().filter(|it| it.held.home == Home::Object).filter_map(with_source);
+        sealed.chain(self.copy.as_ref().map(|copy| (copy.log.clone(), open))).collect()
+    }
+
     /// The copies in objects, oldest first, each with the head of its segment. `head` is the head
     /// of the open segment.
     pub(super) fn uploads(&mut self, head: Head) -> impl Iterator<Item = (&mut Copying, Head)> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use thetis_types::{Durability, Entry, Head, Offset, Profile, StoredEntry};
 use thetis_wal::{Append as WalAppend, FlushError, Log, LogId, Position};
 
+use super::stored_copies::StoredCopy;
 use super::{Lane, Open, Stream};
 use crate::materialize::{Copying, Point, is_copied};
 
@@ -44,6 +45,9 @@ impl Uploader<'_> {
 
     fn take_step(&self, step: &UploadStep) {
         let lane = self.lane;
+        if step.target.awaits_repair(Offset(0)).is_some() {
+            self.repair();
+        }
         let handed = self.hand_over(step);
         let mut open = lane.open.lock();
         let Open { state, copies: Some(copies), .. } = &mut *open else { return };
@@ -70,6 +74,23 @@ impl Uploader<'_> {
             }
         };
         step.target.when(at, Durability::Disk, Box::new(then));
+    }
+
+    /// Copies again what is known to be damaged in objects, as far as the journal still has it. Blocks.
+    pub(crate) fn repair(&self) {
+        let pairs = {
+            let Open { state, log, copies: Some(copies) } = &*self.lane.open.lock() else { return };
+            let home = self.lane.profile().home();
+            copies.with_sources(StoredCopy::new(
+                home,
+                copies.held_from,
+                state.head.end,
+                log.clone(),
+            ))
+        };
+        for (copy, source) in pairs {
+            copy.repair(&*source.log, source.held.range);
+        }
     }
 
     /// Reads back the uploaded entries, and publishes them if they are readable.
@@ -195,16 +216,20 @@ impl Uploader<'_> {
     fn heard_of(&self, id: LogId, point: Point, result: Result<(), FlushError>) {
         let mut open = self.lane.open.lock();
         let Open { state, log, copies: Some(copies) } = &mut *open else { return };
+        let held_from = copies.held_from;
         // The segment may have been trimmed or rewritten meanwhile.
         let Some((copy, head)) = copies.copy_of(id, state.head) else { return };
         match result {
             Ok(()) => {
                 // Trim the journal one step late, so that readers of the tail still find it there.
                 let given_back = copy.published.offset.min(point.offset);
+                // INVARIANT(COLLECT-SAFE): the journal has the only sound copy of what is damaged in objects.
+                let damaged = copy.log.awaits_repair(held_from);
+                let given_back = damaged.map_or(given_back, |it| it.min(given_back));
                 copy.publish(point, head.end);
                 // The test fails for a sealed segment, which lies before the open one.
                 if is_copied(self.lane.profile())
-                    && given_back > copies.held_from
+                    && given_back > held_from
                     && !self.lane.is_backed_up()
                 {
                     copies.held_from = given_back;

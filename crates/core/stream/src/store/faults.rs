@@ -10,6 +10,7 @@ use thetis_wal::LogId;
 
 use super::Store;
 use crate::context::waits::{FailedRead, Medium, UNREADABLE_MAX, WAIT_MAX};
+use crate::lane::Uploader;
 
 impl Store {
     /// The faults that clients notice. Call it every few seconds: a wait counts from the first call that finds it. `name`
@@ -80,7 +81,7 @@ impl Store {
     }
 
     /// Repeats the reads that have failed, and those that an engine suspects, so that their faults begin and end without
-    /// a client. Blocks.
+    /// a client. What is damaged in objects and intact in the journal is uploaded again. Blocks.
     pub fn reread(&self) {
         let unreadable = &self.shared.waits.unreadable;
         let known = Vec::from_iter(unreadable.lock().iter().map(|(part, it)| (*part, it.at)));
@@ -88,6 +89,7 @@ impl Store {
             known.into_iter().chain(self.take_suspects()).take_while(|_| jobs::advance())
         {
             let stream = self.get(part).filter(|it| !it.has_left());
+            stream.iter().for_each(|it| Uploader::of(it).repair());
             if stream.is_none_or(|it| it.scan(at, 1).is_ok()) {
                 unreadable.lock().retain(|other, it| (*other, it.at) != (part, at));
             }

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_types::{Durability, Epoch, Head, Offset, StoredEntry, limits};
+use thetis_types::{Durability, Epoch, Head, Offset, OffsetRange, StoredEntry, limits};
 
 use super::fetch::FetchError;
 use super::gather::Gathered;
@@ -127,7 +127,7 @@ impl ObjectLog {
                 FetchError::Damaged { .. } | FetchError::Missing { .. } => {}
             }
             if !matches!(error, FetchError::Unavailable { .. }) {
-                shared.quarantine(state, piece.object);
+                shared.quarantine(state, piece);
             }
             tried.push(piece.object);
             next = index.another(at, &tried).map(|(_, piece)| piece);
@@ -427,6 +427,15 @@ impl Log for ObjectLog {
                 }
             });
         forms.collect()
+    }
+
+    fn awaits_repair(&self, from: Offset) -> Option<Offset> {
+        let ranges = self.state.awaiting_repair().into_iter().map(|piece| piece.range);
+        ranges.filter(|range| range.end > from).map(|range| range.start.max(from)).min()
+    }
+
+    fn repair(&self, source: &dyn Log, held: OffsetRange) {
+        self.shared.repair(&self.state, source, held);
     }
 
     fn trim(&self, before: Offset) {

@@ -98,6 +98,16 @@ impl Index {
         })
     }
 
+    /// Whether pieces that are not known to be damaged have all of `[from, until)`.
+    pub(crate) fn covers(&self, from: Offset, until: Offset) -> bool {
+        let mut at = from;
+        while at < until {
+            let Some(piece) = self.at(at) else { return false };
+            at = piece.range.end;
+        }
+        true
+    }
+
     /// The next best piece for `offset`, after the objects in `tried` have failed. A piece that was
     /// found damaged earlier is still tried last, since the damage may have occurred in transit.
     pub(crate) fn another(&self, offset: Offset, tried: &[ObjectId]) -> Option<(u32, &Arc<Piece>)> {

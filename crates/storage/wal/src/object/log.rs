@@ -43,8 +43,19 @@ pub(crate) struct Inner {
     pub(crate) unsaved: Vec<Arc<Piece>>,
     /// The index was used since the collector's last round.
     is_index_used: bool,
-    /// Objects whose slice of this log was found damaged or missing.
-    quarantined: Vec<ObjectId>,
+    /// The pieces that were found damaged or missing.
+    quarantined: Vec<(Piece, Repair)>,
+}
+
+/// What became of a damaged piece.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Repair {
+    /// No other engine was asked for its entries yet.
+    Awaited,
+    /// A new piece has all its live entries.
+    Done,
+    /// Some of its entries were not replaced, and will not be.
+    Left,
 }
 
 /// There may be a hundred thousand idle logs and more.
@@ -178,25 +189,44 @@ impl LogState {
         Ok(index)
     }
 
-    /// Marks the log's slice of `object` as damaged or missing. Returns whether it was not marked
-    /// before.
-    pub(crate) fn quarantine(&self, object: ObjectId) -> bool {
+    /// Marks `piece` as damaged or missing. Returns whether it was not marked before.
+    pub(crate) fn quarantine(&self, piece: &Piece) -> bool {
         let mut inner = self.lock();
-        let is_new = !inner.quarantined.contains(&object);
+        let is_new = inner.quarantined.iter().all(|(known, _)| known.object != piece.object);
         if is_new {
-            inner.quarantined.push(object);
+            // A copy, because the collector takes every holder of the index's piece for a reader.
+            inner.quarantined.push((piece.clone(), Repair::Awaited));
             if let Some(index) = &inner.index {
-                inner.index = Some(Arc::new(index.without(object)));
+                inner.index = Some(Arc::new(index.without(piece.object)));
             }
         }
         is_new
+    }
+
+    /// The damaged pieces for which no other engine was asked yet.
+    pub(crate) fn awaiting_repair(&self) -> Vec<Piece> {
+        let inner = self.lock();
+        let awaiting = inner.quarantined.iter().filter(|(_, repair)| *repair == Repair::Awaited);
+        awaiting.map(|(piece, _)| piece.clone()).collect()
+    }
+
+    pub(crate) fn end_repair(&self, object: ObjectId, outcome: Repair) {
+        let mut inner = self.lock();
+        let known = inner.quarantined.iter_mut().filter(|(piece, _)| piece.object == object);
+        known.for_each(|(_, repair)| *repair = outcome);
+    }
+
+    /// Whether the log's slice of `object` was damaged, and another has replaced it.
+    pub(crate) fn is_repaired(&self, object: ObjectId) -> bool {
+        let inner = self.lock();
+        inner.quarantined.iter().any(|(it, repair)| it.object == object && *repair == Repair::Done)
     }
 }
 
 impl Inner {
     /// Replaces the cached index, keeping the quarantine marks.
     pub(crate) fn install(&mut self, index: Index) -> Arc<Index> {
-        let index = self.quarantined.iter().fold(index, |index, object| index.without(*object));
+        let index = self.quarantined.iter().fold(index, |index, (it, _)| index.without(it.object));
         let index = Arc::new(index);
         self.index = Some(Arc::clone(&index));
         index

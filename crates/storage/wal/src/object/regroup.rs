@@ -4,10 +4,12 @@
 //!
 //! Slices are sorted by log in every object, so a step needs one range of each source.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use thetis_object::ObjectStore;
 use thetis_object::metered::Purpose;
 use thetis_types::{Offset, jobs, map_of};
@@ -35,11 +37,11 @@ const RECORDS_AT_ONCE: usize = 256;
 pub(crate) type Passes = [Option<Pass>; LEVELS as usize + 1];
 
 /// A merged object that is planned.
-struct Planned {
-    level: u32,
+pub(super) struct Planned {
+    pub(super) level: u32,
     /// It will not be merged again. Such slices are kept apart, so that they are not copied with others.
-    is_final: bool,
-    runs: Vec<(Arc<LogState>, Run)>,
+    pub(super) is_final: bool,
+    pub(super) runs: Vec<(Arc<LogState>, Run)>,
 }
 
 /// What one step holds in memory.
@@ -118,9 +120,8 @@ impl Shared {
                 Err(error @ FetchError::Unavailable { .. }) => return Err(refused(error)),
                 Err(error) => {
                     jobs::failed("merging", error);
-                    self.quarantine(log, piece.object);
-                    let at = piece.range.start.max(log.lock().trim);
-                    self.suspects.lock().insert(log.id, at);
+                    self.quarantine(log, piece);
+                    self.suspect(log, piece);
                 }
             }
         }
@@ -139,10 +140,18 @@ impl Shared {
         })
     }
 
-    /// Marks the log's slice of `object` as damaged or missing, and counts that.
-    pub(crate) fn quarantine(&self, log: &LogState, object: ObjectId) {
-        let is_new = log.quarantine(object);
-        self.figures.quarantined.fetch_add(u64::from(is_new), Ordering::Relaxed);
+    /// Marks `piece` as damaged or missing, and counts that.
+    pub(crate) fn quarantine(&self, log: &LogState, piece: &Piece) {
+        if log.quarantine(piece) {
+            self.figures.quarantined.fetch_add(1, Ordering::Relaxed);
+            self.suspect(log, piece);
+        }
+    }
+
+    /// Has the log's owner look at `piece`.
+    pub(super) fn suspect(&self, log: &LogState, piece: &Piece) {
+        let at = piece.range.start.max(log.lock().trim);
+        self.suspects.lock().insert(log.id, at);
     }
 }
 
@@ -205,16 +214,26 @@ impl Collector {
         shared.save(&logs, &pass.objects)?;
         // After other passes, the next one takes the neighbours.
         if pass.is_erasure {
-            let mut records = Vec::new();
-            for log in logs {
-                let index = log.index(&*shared.meta).map_err(refused)?;
-                let neighbours = index.neighbours(&pass.objects, shared.clock.wall_ms());
-                records.extend(neighbours.into_iter().map(|record| (log.id, record)));
-                shared.wants_collecting(&log);
-            }
-            self.publish(shared, &records)?;
+            self.set_apart(shared, &logs, &pass.objects)?;
         }
         Ok(())
+    }
+
+    /// Gives new index records to the pieces that share theirs with a piece in `objects`.
+    pub(super) fn set_apart(
+        &mut self,
+        shared: &Shared,
+        logs: &[Arc<LogState>],
+        objects: &BTreeSet<ObjectId>,
+    ) -> Result<(), AppendError> {
+        let mut records = Vec::new();
+        for log in logs {
+            let index = log.index(&*shared.meta).map_err(refused)?;
+            let neighbours = index.neighbours(objects, shared.clock.wall_ms());
+            records.extend(neighbours.into_iter().map(|record| (log.id, record)));
+            shared.wants_collecting(log);
+        }
+        self.publish(shared, &records).map(drop)
     }
 
     fn copy(
@@ -231,34 +250,14 @@ impl Collector {
             jobs::advance();
             let object = shared.next_object();
             let runs = planned.runs.iter().map(|(log, run)| (log.stream, run));
-            let Ok((parts, pieces)) = merge::build(&download, object, runs) else {
+            let Ok(built) = merge::build(&download, object, runs) else {
                 shared.unprepared.lock().remove(&object.sequence);
                 // The next step plans around the damage.
                 return shared.quarantine_damaged(step, &download, objects);
             };
-            let mut record = ObjectRecord::prepared(&parts, &pieces, shared.clock.wall_ms());
-            // `merge` does not report lost responses, so assume that there was one.
-            record.may_come_late = true;
-            let Some(version) = shared.prepare(object, &record).ok_or(AppendError::Closed)? else {
+            if !self.store(shared, planned, built, objects)? {
                 return Ok(());
-            };
-            if let Err(error) = merge::store(objects, &parts, &pieces) {
-                shared.settle(object, version, ObjectRecord { logs: Vec::new(), ..record });
-                return Err(refused(error));
             }
-            // If this fails, the collector finds out which logs refer to the object.
-            let in_doubt = |_: &AppendError| _ = shared.unfinished.lock().insert(object, 0);
-            let published = self.publish_slices(shared, planned, pieces).inspect_err(in_doubt)?;
-            record.logs.retain(|share| published.binary_search(&share.log).is_ok());
-            if !planned.is_final {
-                shared.backlog.lock().add(
-                    planned.level,
-                    Source::new(object, &record),
-                    &shared.options,
-                );
-            }
-            shared.settle(object, version, record);
-            shared.write_settled()?;
         }
         for (log, run) in step.runs() {
             pass.logs.entry(log.id).and_modify(|done: &mut Offset| *done = run.end.max(*done));
@@ -267,6 +266,38 @@ impl Collector {
             pass.logs.remove(log);
         }
         Ok(())
+    }
+
+    /// Creates the object that was built for `planned`, and publishes its slices. Returns false if another writer has a record
+    /// for its name.
+    pub(super) fn store(
+        &mut self,
+        shared: &Shared,
+        planned: &Planned,
+        (parts, pieces): (Vec<Bytes>, Vec<Piece>),
+        objects: &dyn ObjectStore,
+    ) -> Result<bool, AppendError> {
+        let object = pieces[0].object;
+        let mut record = ObjectRecord::prepared(&parts, &pieces, shared.clock.wall_ms());
+        // `merge` does not report lost responses, so assume that there was one.
+        record.may_come_late = true;
+        let Some(version) = shared.prepare(object, &record).ok_or(AppendError::Closed)? else {
+            return Ok(false);
+        };
+        if let Err(error) = merge::store(objects, &parts, &pieces) {
+            shared.settle(object, version, ObjectRecord { logs: Vec::new(), ..record });
+            return Err(refused(error));
+        }
+        // If this fails, the collector finds out which logs refer to the object.
+        let in_doubt = |_: &AppendError| _ = shared.unfinished.lock().insert(object, 0);
+        let published = self.publish_slices(shared, planned, pieces).inspect_err(in_doubt)?;
+        record.logs.retain(|share| published.binary_search(&share.log).is_ok());
+        if !planned.is_final {
+            shared.backlog.lock().add(planned.level, Source::new(object, &record), &shared.options);
+        }
+        shared.settle(object, version, record);
+        shared.write_settled()?;
+        Ok(true)
     }
 
     /// Publishes the slices of a merged object, and returns the logs that now refer to it, in order.

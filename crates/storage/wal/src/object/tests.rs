@@ -29,6 +29,7 @@ mod orphans;
 mod owners;
 mod rebuilding;
 mod reclaiming;
+mod repairing;
 mod sharing;
 mod uploads;
 

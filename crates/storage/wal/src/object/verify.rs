@@ -1,7 +1,7 @@
 //! Verifies the object log: reads every slice that metadata references, and checks that it is
-//! intact and that the slices match each log's head. Read-only.
+//! intact and that the slices match each log's head. It changes no object and no metadata.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use thetis_journal::Checked;
@@ -86,6 +86,12 @@ pub fn verify(
     Ok(batch.report)
 }
 
+/// A piece that a check has found damaged or missing.
+pub(super) struct Damaged {
+    piece: Piece,
+    why: String,
+}
+
 impl Shared {
     /// Reads the live slices of a running engine from the store, past all caches.
     pub(super) fn check(&self) -> Result<Checked, VerifyError> {
@@ -97,29 +103,31 @@ impl Shared {
                 log.index(&*self.meta).map_err(|it| VerifyError::Unavailable(it.to_string()))?;
             let start = log.dead_before();
             let mut pieces = named_pieces(&*self.meta, log.id, &index)?;
-            pieces.retain(|piece| piece.range.end > start);
+            pieces.retain(|piece| piece.range.end > start && !log.is_repaired(piece.object));
             objects.extend(pieces.iter().map(|piece| piece.object));
             batch.add(&index, pieces)?;
         }
         batch.verify()?;
-        let Batch { report, last_findings, .. } = batch;
-        for (log, finding) in &last_findings {
-            let at = finding.range.map(|range| range.start.max(logs[log].dead_before()));
-            self.suspects.lock().extend(at.map(|at| (*log, at)));
+        let Batch { report, damaged, .. } = batch;
+        for Damaged { piece, .. } in &damaged {
+            self.quarantine(&logs[&piece.log], piece);
+            self.suspect(&logs[&piece.log], piece);
         }
-        *self.findings.lock() = Vec::from_iter(last_findings);
+        *self.findings.lock() = damaged;
         let damaged = map_of(report.findings.into_iter().map(|it| (it.file, it.why)));
         Ok(Checked { files: objects.len(), bytes: report.bytes, damaged: Vec::from_iter(damaged) })
     }
 
-    /// Of each log, the last damaged object that the last check has found, unless its records have expired. Caches and local copies
-    /// may still serve them.
+    /// Of each log, the last damaged object that the last check has found, unless its records have expired or were uploaded again.
+    /// Caches may still serve them.
     pub(super) fn damaged_objects(&self) -> Vec<(String, String)> {
         let mut findings = self.findings.lock();
-        findings.retain(|(log, it)| {
-            self.known(*log).zip(it.range).is_some_and(|(log, range)| log.dead_before() < range.end)
+        findings.retain(|Damaged { piece, .. }| {
+            let log = self.known(piece.log).filter(|log| !log.is_repaired(piece.object));
+            log.is_some_and(|log| log.dead_before() < piece.range.end)
         });
-        let objects = findings.iter().map(|(_, it)| (it.file.clone(), it.why.clone()));
+        let last = map_of(findings.iter().map(|it| (it.piece.log, it))).into_values();
+        let objects = last.map(|it| (it.piece.object.key().to_string(), it.why.clone()));
         map_of(objects).into_iter().collect()
     }
 }
@@ -164,13 +172,9 @@ fn is_gone(
         return Ok(true);
     }
     // A late merge by a former owner may appear to be the newest generation.
-    let others = index.without(piece.object);
-    let mut at = piece.range.start.max(index.head.start);
-    while at < piece.range.end {
-        match others.at(at) {
-            Some(other) => at = other.range.end,
-            None => return Ok(false),
-        }
+    let from = piece.range.start.max(index.head.start);
+    if !index.without(piece.object).covers(from, piece.range.end) {
+        return Ok(false);
     }
     let Some(stored) = meta.get(&record::object_key(piece.object))? else { return Ok(true) };
     let object = ObjectRecord::decode(&stored.value)
@@ -185,7 +189,7 @@ struct Batch {
     pieces: Vec<(Arc<Index>, Arc<Piece>)>,
     bytes: u64,
     report: Report,
-    last_findings: BTreeMap<LogId, Finding>,
+    damaged: Vec<Damaged>,
 }
 
 impl Batch {
@@ -195,7 +199,7 @@ impl Batch {
             pieces: Vec::new(),
             bytes: 0,
             report: Report::default(),
-            last_findings: BTreeMap::new(),
+            damaged: Vec::new(),
         }
     }
 
@@ -217,8 +221,9 @@ impl Batch {
         for (index, piece) in self.pieces.drain(..) {
             let known = self.report.findings.len();
             verify_piece(&download, &index, &piece, &mut self.report)?;
-            self.last_findings
-                .extend(self.report.findings.get(known).map(|it| (piece.log, it.clone())));
+            if let Some(Finding { why, .. }) = self.report.findings.get(known) {
+                self.damaged.push(Damaged { piece: Piece::clone(&piece), why: why.clone() });
+            }
         }
         Ok(())
     }

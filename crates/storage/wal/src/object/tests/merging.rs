@@ -28,6 +28,12 @@ fn merged_objects(wal: &ObjectWal, owner: &Owner) -> Vec<ObjectId> {
     found
 }
 
+fn first_merged(wal: &ObjectWal, owner: &Owner) -> piece::Piece {
+    let index = wal.shared.known(LogId(1)).unwrap().index(&*wal.shared.meta).unwrap();
+    let object = merged_objects(wal, owner)[0];
+    piece::Piece::clone(index.pieces().find(|it| it.object == object).unwrap())
+}
+
 #[test]
 fn sources_stay_for_a_while_and_then_go() {
     let world = World::new(1);
@@ -119,7 +125,7 @@ fn people_are_told_where_an_entry_lies() {
     let best = &owner.log.copies(Offset(0))[0];
     assert!(world.stored().iter().any(|info| info.key.as_str() == best.place));
     assert_eq!(best.range.start, Offset(0));
-    wal.shared.quarantine(&wal.shared.known(LogId(1)).unwrap(), merged_objects(&wal, &owner)[0]);
+    wal.shared.quarantine(&wal.shared.known(LogId(1)).unwrap(), &first_merged(&wal, &owner));
     assert_eq!(forms(&owner.log, 0), [(CopyState::Read, 0), (CopyState::Quarantined, 1)]);
     world.faulty_objects.set_away(true);
     let end = owner.head.end.0;
