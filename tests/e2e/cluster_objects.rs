@@ -170,3 +170,30 @@ fn a_cluster_is_restored_from_copies_of_its_directories() {
     written.check(&nodes[1]);
     Writer::start(&nodes.bootstrap(), "WAL_ONLY").finish().check(&nodes[2]);
 }
+
+#[test]
+#[ignore = "ci: slow"]
+fn a_node_with_another_bucket_uploads_nothing_and_leads_no_shard() {
+    let dir = tempfile::tempdir().unwrap();
+    let [right, wrong, link] = ["right", "wrong", "link"].map(|it| dir.path().join(it));
+    [&right, &wrong].into_iter().for_each(|it| std::fs::create_dir(it).unwrap());
+    std::os::unix::fs::symlink(&wrong, &link).unwrap();
+    let node = |it: &Path| Server::builder().flags([format!("--objects=file://{}", it.display())]);
+    let nodes = node(&right).cluster(3);
+    nodes.await_balance();
+    let mut fourth = node(&link).join(&nodes[0]).build();
+    fourth.start_again();
+    nodes[0].await_health("names another bucket");
+    let written = Writer::start(&nodes.bootstrap(), PROFILE).finish();
+    assert_eq!(files_under(&wrong), 0);
+
+    std::fs::remove_file(&link).unwrap();
+    std::os::unix::fs::symlink(&right, &link).unwrap();
+    nodes[0].await_health("\"ok\"");
+    written.check(&fourth);
+}
+
+fn files_under(path: &Path) -> usize {
+    let entries = std::fs::read_dir(path);
+    entries.map_or(1, |it| it.flatten().map(|entry| files_under(&entry.path())).sum())
+}

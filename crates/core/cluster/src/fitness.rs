@@ -1,6 +1,6 @@
 //! Whether this node is fit to lead. A node that has its lease can still be of no use to clients: its disk is full or
-//! fails, the network works in one direction only, or only other nodes reach BookKeeper. It then says so in its record, hands its shards over, and is
-//! chosen for none while another node will do.
+//! fails, the network works in one direction only, or only other nodes reach BookKeeper or the cluster's bucket. It then says so
+//! in its record, hands its shards over, and is chosen for none while another node will do.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use thetis_types::{ShardId, planted, set_of, thread};
 use crate::local::{LOOK_EVERY, LocalNode};
 use crate::reboot::settle_reboot;
 use crate::records::{Follower, NodeRecord, State, change_node};
+use crate::same_bucket::OTHER_BUCKET;
 use crate::served::Served;
 use crate::server::ShardServer;
 use crate::slow_disk::DiskWatch;
@@ -43,6 +44,7 @@ enum Hindrance {
     CannotCall(Vec<u32>),
     CannotBeCalled,
     NoBookKeeper,
+    OtherBucket,
 }
 
 /// A term that ended on this node though metadata still named it.
@@ -64,6 +66,7 @@ impl Hindrance {
             Hindrance::CannotBeCalled => {
                 "its replicas are unavailable to all other nodes; check its disk and the network"
             }
+            Hindrance::OtherBucket => OTHER_BUCKET,
             Hindrance::NoBookKeeper => {
                 "it cannot reach BookKeeper, although other nodes can; check its network and its bookkeeper.url"
             }
@@ -156,6 +159,7 @@ impl FitnessWatch {
             let is_cut_off = cut_off_since.is_some_and(|it| now >= it + CUT_OFF_MIN);
             hindrance = hindrance
                 .filter(|hindrance| self.lasts(hindrance, &state))
+                .or_else(|| self.has_other_bucket().then_some(Hindrance::OtherBucket))
                 .or_else(|| self.disk_hindrance())
                 .or_else(|| self.disk_watch.is_slow().then_some(Hindrance::SlowDisk))
                 .or(network.filter(|_| has_lasted))
@@ -189,6 +193,10 @@ impl FitnessWatch {
                 tracing::debug!(%error, "the record of this node is not changed yet")
             }
         }
+    }
+
+    fn has_other_bucket(&self) -> bool {
+        self.server.storage.objects.as_ref().is_some_and(|it| it.check.is_other())
     }
 
     fn reaches_bookkeeper(&self) -> Option<bool> {
@@ -256,6 +264,7 @@ impl FitnessWatch {
             Hindrance::NoRoom(disk) => !disk.has_room_here(self.server.storage.journal.file_bytes),
             Hindrance::Failures => self.fails_repeatedly(),
             Hindrance::SlowDisk => self.disk_watch.is_slow(),
+            Hindrance::OtherBucket => self.has_other_bucket(),
             Hindrance::NoBookKeeper => self.is_cut_off_alone(state),
             Hindrance::CannotCall(nodes) => {
                 nodes.iter().any(|node| state.alive.contains(node) && !self.can_call(*node, state))

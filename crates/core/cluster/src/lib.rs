@@ -92,6 +92,7 @@ mod relocate;
 mod replaced;
 mod replicas;
 mod retire;
+mod same_bucket;
 mod served;
 mod server;
 mod shards;
@@ -243,6 +244,7 @@ impl Cluster {
         let catalog = Arc::new(retry(keep_waiting, open)?);
         let local = Arc::new(LocalNode::new(me, &environment, &replica_service, state));
         let time_keeper = Arc::new(time::TimeKeeper::new(local.clone(), clock));
+        objects.iter().for_each(|it| it.check.watch(&local));
         let storage = Arc::new(ShardStorage {
             local,
             catalog,

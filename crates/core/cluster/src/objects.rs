@@ -20,6 +20,7 @@ use thetis_wal::object::{ObjectWal, erase, marker};
 use thetis_wal::ownership::{Behind, Identity};
 
 use crate::copies::CopyCheck;
+use crate::same_bucket::BucketCheck;
 
 /// Where shards keep records in objects, and how.
 pub struct Objects {
@@ -36,6 +37,7 @@ pub(crate) struct Bucket {
     pub(crate) objects: Arc<Objects>,
     backup: Arc<Backup>,
     pub(crate) fence: Arc<Fence>,
+    pub(crate) check: Arc<BucketCheck>,
 }
 
 impl Bucket {
@@ -58,7 +60,8 @@ impl Bucket {
         let first = copies.guard_backup(Arc::clone(&objects), first);
         let backup = Backup::start(Arc::clone(&environment.meta), first, Scope::Cluster)?;
         environment.meta = backup.clone();
-        Ok(Bucket { objects, backup, fence })
+        let check = BucketCheck::new(Arc::clone(&objects));
+        Ok(Bucket { objects, backup, fence, check })
     }
 
     /// The object log of a shard that this node leads, as `meta` knows it.
@@ -71,8 +74,13 @@ impl Bucket {
     ) -> io::Result<Arc<dyn Wal>> {
         let clock = Arc::clone(&catalog.environment().clock);
         // The fence is innermost, so that a fenced cluster does not take the claim back.
-        let store = self.fence.guard((self.objects.place)(shard)?);
-        let bucket = OwnedBucket::open(store, identity).map_err(io::Error::other)?;
+        let store = self.check.guard(self.fence.guard((self.objects.place)(shard)?));
+        let bucket = match OwnedBucket::open(Arc::clone(&store), identity) {
+            // A new shard has its only replica here, so it must open to be handed over.
+            Err(_) if self.check.is_other() => OwnedBucket::unverified(store, identity),
+            opened => opened,
+        };
+        let bucket = bucket.map_err(io::Error::other)?;
         if Behind::read(&**meta).map_err(io::Error::other)? == Some(Behind::OtherBucket) {
             self.backup.outdate_other_buckets();
         }

@@ -212,6 +212,25 @@ pub fn is_used_by_shard(objects: &dyn ObjectStore) -> Result<bool, ObjectError> 
     Ok(objects.head(&key())?.is_some() || !is_unused(objects)?)
 }
 
+/// Whether `objects` have the marker that `meta` records; `None` if it records none, or the operator has emptied the marker.
+///
+/// # Errors
+/// One of the two stores did not respond, or the marker cannot be decoded.
+pub fn is_there(
+    objects: &dyn ObjectStore,
+    meta: &dyn MetaStore,
+) -> Result<Option<bool>, StoreError> {
+    let Some(place) = objects.place() else { return Ok(None) };
+    let Some(known) = STORE.get(meta, &STORE.key())?.filter(|it| it.is_created) else {
+        return Ok(None);
+    };
+    Ok(match find(objects, &place)? {
+        Marker::Of(id) => Some(id == known.id),
+        Marker::None => Some(false),
+        Marker::Empty => None,
+    })
+}
+
 /// Wraps `objects` for a node that shares them with the node that maintains the marker. It
 /// writes no marker, and refuses requests until the marker matches the one in `meta`.
 #[must_use]

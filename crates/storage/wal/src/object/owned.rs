@@ -71,6 +71,18 @@ impl OwnedBucket {
         Ok(bucket)
     }
 
+    /// [`OwnedBucket::open`] as if `objects` did not respond: they are verified before the first request.
+    ///
+    /// # Errors
+    /// The store was closed.
+    pub fn unverified(
+        objects: Arc<dyn ObjectStore>,
+        identity: &Arc<Identity>,
+    ) -> Result<OwnedBucket, StoreError> {
+        let Some(place) = objects.place() else { return OwnedBucket::over(objects, identity) };
+        OwnedBucket::over(marker::maintain(objects, identity, place)?, identity)
+    }
+
     /// [`OwnedBucket::open`] without a look at the marker, and without a request before the first change.
     ///
     /// # Errors
