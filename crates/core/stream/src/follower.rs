@@ -1,10 +1,11 @@
 //! How a reader follows the ends of many streams: it subscribes to each once, and learns which of them have changed. A change
-//! costs two short locks, and no allocation.
+//! costs two short locks, and no allocation. A reader that stops looking is taken off the stream's list until it looks again.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
+use std::ops::DerefMut;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering, fence};
+use std::sync::{Arc, Weak};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -24,7 +25,16 @@ struct Marks {
     /// By slot.
     is_marked: Vec<bool>,
     waiter: Option<Waker>,
+    /// Subscriptions that were taken off their lists while their slots were marked.
+    unlisted: Vec<Weak<Subscriber>>,
 }
+
+/// Changes in a row that find a slot marked already, before its subscription is taken off the list.
+const NEEDLESS_VISITS_MAX: u8 = 3;
+
+/// In place of [`Subscriber::index`].
+const UNLISTED: usize = usize::MAX;
+const ENDED: usize = usize::MAX - 1;
 
 /// The subscription of a slot to a stream, until it is dropped. It does not keep the stream open.
 #[must_use = "dropping it ends the subscription"]
@@ -38,6 +48,9 @@ struct Subscriber {
     slot: usize,
     /// Its index in [`Changes::followers`], whose lock guards it.
     index: AtomicUsize,
+    /// Guarded by the same lock.
+    needless_visits: AtomicU8,
+    changes: Weak<Changes>,
 }
 
 /// Who is told when one stream changes, or other state that its readers wait for.
@@ -54,28 +67,22 @@ pub struct Changes {
 impl Follower {
     /// Has `slot` marked whenever `changes` is raised.
     pub fn follow_changes(&self, changes: &Arc<Changes>, slot: usize) -> Following {
-        let mut followers = changes.followers.lock();
-        let index = AtomicUsize::new(followers.len());
-        let subscriber = Arc::new(Subscriber { follower: self.clone(), slot, index });
-        followers.push(Arc::clone(&subscriber));
-        changes.has_followers.store(true, Ordering::Relaxed);
-        drop(followers);
-        fence(Ordering::SeqCst);
+        let subscriber = Arc::new(Subscriber {
+            follower: self.clone(),
+            slot,
+            index: UNLISTED.into(),
+            needless_visits: 0.into(),
+            changes: Arc::downgrade(changes),
+        });
+        changes.list(&subscriber);
         Following { changes: Arc::clone(changes), subscriber }
     }
 
     /// Marks `slot` as if its stream had changed.
     pub fn mark(&self, slot: usize) {
         let mut marks = self.0.lock();
-        if marks.is_marked.len() <= slot {
-            marks.is_marked.resize(slot + 1, false);
-        }
-        if !std::mem::replace(&mut marks.is_marked[slot], true) {
-            marks.queue.push_back(slot);
-        }
-        let waiter = marks.waiter.take();
-        drop(marks);
-        waiter.into_iter().for_each(Waker::wake);
+        marks.set(slot);
+        wake(marks);
     }
 
     /// Appends the marked slots to `slots`, and clears their marks.
@@ -83,6 +90,7 @@ impl Follower {
         let mut marks = self.0.lock();
         slots.reserve(marks.queue.len());
         slots.extend(std::iter::from_fn(|| marks.take()));
+        list_again(marks);
     }
 
     /// Waits until a slot is marked. Cancel safe.
@@ -99,6 +107,7 @@ impl Follower {
         poll_fn(move |context| {
             let mut marks = self.0.lock();
             if let Some(slot) = slot(&mut marks) {
+                list_again(marks);
                 return Poll::Ready(slot);
             }
             if !marks.waiter.as_ref().is_some_and(|it| it.will_wake(context.waker())) {
@@ -109,7 +118,52 @@ impl Follower {
     }
 }
 
+fn wake(mut marks: impl DerefMut<Target = Marks>) {
+    let waiter = marks.waiter.take();
+    drop(marks);
+    waiter.into_iter().for_each(Waker::wake);
+}
+
+/// SUBTLE: before the reader looks at its streams. It sees the changes until now, and is told of later ones.
+fn list_again(mut marks: impl DerefMut<Target = Marks>) {
+    let unlisted = std::mem::take(&mut marks.unlisted);
+    drop(marks);
+    for subscriber in unlisted.iter().filter_map(Weak::upgrade) {
+        subscriber.changes.upgrade().inspect(|changes| changes.list(&subscriber));
+    }
+}
+
+impl Subscriber {
+    /// Marks its slot. Returns whether it stays on the list.
+    fn visit(self: &Arc<Subscriber>) -> bool {
+        let mut marks = self.follower.0.lock();
+        let needless = match marks.set(self.slot) {
+            true => 0,
+            false => self.needless_visits.load(Ordering::Relaxed) + 1,
+        };
+        let stays = needless < NEEDLESS_VISITS_MAX;
+        self.needless_visits.store(if stays { needless } else { 0 }, Ordering::Relaxed);
+        if !stays {
+            marks.unlisted.push(Arc::downgrade(self));
+        }
+        wake(marks);
+        stays
+    }
+}
+
 impl Marks {
+    /// Returns whether the slot was not marked before.
+    fn set(&mut self, slot: usize) -> bool {
+        if self.is_marked.len() <= slot {
+            self.is_marked.resize(slot + 1, false);
+        }
+        let is_new = !std::mem::replace(&mut self.is_marked[slot], true);
+        if is_new {
+            self.queue.push_back(slot);
+        }
+        is_new
+    }
+
     fn take(&mut self) -> Option<usize> {
         self.queue.pop_front().inspect(|slot| self.is_marked[*slot] = false)
     }
@@ -119,18 +173,36 @@ impl Drop for Following {
     fn drop(&mut self) {
         let mut followers = self.changes.followers.lock();
         let index = self.subscriber.index.load(Ordering::Relaxed);
-        followers.swap_remove(index);
+        if index != UNLISTED {
+            self.changes.unlist(&mut followers, index);
+        }
+        self.subscriber.index.store(ENDED, Ordering::Relaxed);
+    }
+}
+
+impl Changes {
+    fn list(&self, subscriber: &Arc<Subscriber>) {
+        let mut followers = self.followers.lock();
+        if subscriber.index.load(Ordering::Relaxed) == UNLISTED {
+            subscriber.index.store(followers.len(), Ordering::Relaxed);
+            followers.push(Arc::clone(subscriber));
+            self.has_followers.store(true, Ordering::Relaxed);
+        }
+        drop(followers);
+        fence(Ordering::SeqCst);
+    }
+
+    fn unlist(&self, followers: &mut Vec<Arc<Subscriber>>, index: usize) {
+        followers.swap_remove(index).index.store(UNLISTED, Ordering::Relaxed);
         if let Some(moved) = followers.get(index) {
             moved.index.store(index, Ordering::Relaxed);
         }
         if followers.is_empty() {
             followers.shrink_to(1);
-            self.changes.has_followers.store(false, Ordering::Relaxed);
+            self.has_followers.store(false, Ordering::Relaxed);
         }
     }
-}
 
-impl Changes {
     pub(crate) fn listen(&self) -> Listener {
         self.had_listeners.store(true, Ordering::Relaxed);
         fence(Ordering::SeqCst);
@@ -144,7 +216,13 @@ impl Changes {
             self.signal.raise();
         }
         if self.has_followers.load(Ordering::Relaxed) {
-            self.followers.lock().iter().for_each(|it| it.follower.mark(it.slot));
+            let (mut followers, mut index) = (self.followers.lock(), 0);
+            while let Some(subscriber) = followers.get(index) {
+                match subscriber.visit() {
+                    true => index += 1,
+                    false => self.unlist(&mut followers, index),
+                }
+            }
         }
     }
 
@@ -177,5 +255,24 @@ impl Changes {
                 return None;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reader_that_stops_looking_costs_nothing_and_misses_nothing() {
+        let (changes, absent, mut slots) = (Arc::<Changes>::default(), Follower::default(), vec![]);
+        let ended = absent.follow_changes(&changes, 1);
+        let _following = absent.follow_changes(&changes, 0);
+        (0..=NEEDLESS_VISITS_MAX).for_each(|_| changes.raise());
+        assert!(changes.followers.lock().is_empty());
+        drop(ended);
+        absent.take_marked(&mut slots);
+        changes.raise();
+        absent.take_marked(&mut slots);
+        assert_eq!(slots, [1, 0, 0]);
     }
 }
