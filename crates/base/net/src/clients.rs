@@ -3,8 +3,8 @@
 //! [newcomer](crate::Newcomer) makes room at a limit.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use thetis_types::account::{Account, Charge, Full, Purpose};
@@ -13,6 +13,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use crate::memory::{Memory, SMALL_BYTES, USUAL_REQUEST_BYTES_MAX};
 use crate::newcomer::LOGINS_MAX;
+use crate::outcomes::Outcomes;
 use crate::presence::Presence;
 use crate::suspension::Suspension;
 use crate::turns::Turns;
@@ -48,6 +49,10 @@ pub struct Clients {
     pub usage: Arc<Usage>,
     /// For disconnecting all of them.
     pub suspension: Arc<Suspension>,
+    /// Which of their requests keep failing.
+    pub outcomes: Arc<Outcomes>,
+    /// The node's name in its cluster, for which other nodes [ask](crate::probe) at its listeners.
+    pub node_name: Arc<OnceLock<u64>>,
 }
 
 #[derive(Debug)]
@@ -119,6 +124,8 @@ impl Clients {
             turns: Turns::default(),
             usage: Arc::default(),
             suspension: Arc::default(),
+            outcomes: Arc::default(),
+            node_name: Arc::default(),
         }
     }
 

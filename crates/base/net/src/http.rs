@@ -305,6 +305,17 @@ where
     H: Fn(A::Caller, Request<Bytes>) -> F + Send + Sync + 'static,
     F: Future<Output = Response> + Send + 'static,
 {
+    /// Operators are left out: their probes fail because of a fault that is reported already.
+    fn note_outcome(&self, request: &'static str, status: StatusCode) {
+        let Options { protocol, clients, is_reserved, .. } = &self.options;
+        if status.is_success() {
+            clients.outcomes.succeeded((protocol, request));
+        } else if status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED && !is_reserved
+        {
+            clients.outcomes.failed((protocol, request), &status);
+        }
+    }
+
     async fn handle(
         self: Arc<Self>,
         credentials: Credentials,
@@ -327,7 +338,9 @@ where
         match tokio::time::timeout(self.options.timeouts.body, body).await {
             Ok(Ok((body, _held))) => {
                 place.newcomer.admit();
+                let request = if head.method.is_safe() { "read" } else { "change" };
                 let mut response = (self.handler)(caller, Request::from_parts(head, body)).await;
+                self.note_outcome(request, response.status());
                 let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
                 if !is_upgrade && !place.may_last(&self.lasting) {
                     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));

@@ -21,13 +21,17 @@ use crate::peer::Incoming;
 use crate::presence::Presence;
 use crate::repoll::repolled;
 use crate::tls::{HANDSHAKE_START, NodeFault, READY, Tls, TlsFault};
-use crate::{Clients, Connection, FIRST_BYTES, Newcomer, Protocol};
+use crate::usage::Listed;
+use crate::{Clients, Connection, FIRST_BYTES, Newcomer, Outcomes, Protocol, probe};
 
 /// Pause after an accept that failed, such as for want of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// At most one log line in this time says that clients are turned away, or why those of one address are.
 const REFUSALS_LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// What [`Outcomes`] calls a client's attempt to connect.
+const CONNECTION: &str = "connection";
 
 /// Addresses and reasons that are remembered for that; others are not logged.
 const SAID_MAX: usize = 1024;
@@ -167,6 +171,8 @@ enum HandshakeError {
     Foreign(Protocol),
     #[error("the client did not agree on TLS within {HANDSHAKE_MAX:?}")]
     Slow,
+    #[error("another node has asked who listens here")]
+    Probe,
 }
 
 /// Why a [`Newcomer`] was closed.
@@ -253,7 +259,9 @@ async fn accept(
     let kind = Kind { is_reserved: options.is_reserved, needs_login: login_time_max.is_some() };
     let gate = options.clients.gate(options.protocol, options.connections_max, kind);
     let said = Arc::new(Said::default());
-    let mut turned_away = TurnedAway { protocol: options.protocol, said: None, unsaid: 0 };
+    let outcomes = options.clients.outcomes.clone();
+    let mut turned_away =
+        TurnedAway { protocol: options.protocol, outcomes, said: None, unsaid: 0 };
     let mut sessions = JoinSet::new();
     let session_stop = stop.clone();
     loop {
@@ -271,6 +279,7 @@ async fn accept(
                             continue;
                         }
                     };
+                    options.clients.outcomes.succeeded((options.protocol, CONNECTION));
                     let meter = listed.as_ref().map(|it| it.meter.clone());
                     let newcomer = Newcomer { place: Some(entered.0.clone()), meter };
                     // A greeted node never makes room, not even before its task has run.
@@ -281,13 +290,13 @@ async fn accept(
                     let session = move |connection, peer, stop| session(newcomer.counted(connection), peer, stop, newcomer);
                     let stop = session_stop.clone();
                     sessions.spawn(async move {
-                        let served = std::pin::pin!(one(&options, &said, accepted, peer, stop, session));
+                        let served = std::pin::pin!(one(&options, &said, (accepted, listed), peer, stop, session));
                         if let Err(error) = unless_dismissed(served, &entered.0, login_time_max).await
                             && said.is_news(peer.ip(), error.to_string())
                         {
                             tracing::info!(protocol = options.protocol, %peer, %error, "connection closed");
                         }
-                        drop((entered, listed));
+                        drop(entered);
                     });
                 }
                 Err(error) => {
@@ -329,6 +338,7 @@ async fn unless_dismissed(
 /// Clients that got no session, for the log: they may come by the thousand.
 struct TurnedAway {
     protocol: &'static str,
+    outcomes: Arc<Outcomes>,
     said: Option<Instant>,
     /// How many since then.
     unsaid: usize,
@@ -336,6 +346,7 @@ struct TurnedAway {
 
 impl TurnedAway {
     fn one_more(&mut self, why: &str) {
+        self.outcomes.failed((self.protocol, CONNECTION), &why);
         self.unsaid += 1;
         if self.said.is_none_or(|said| said.elapsed() >= REFUSALS_LOG_INTERVAL) {
             let (protocol, clients) = (self.protocol, self.unsaid);
@@ -366,7 +377,7 @@ impl Said {
 async fn one(
     options: &Options,
     said: &Said,
-    accepted: Accepted,
+    (accepted, listed): (Accepted, Option<Listed>),
     peer: SocketAddr,
     mut stop: watch::Receiver<bool>,
     session: impl FnOnce(Connection, SocketAddr, watch::Receiver<bool>) -> Session,
@@ -384,6 +395,7 @@ async fn one(
     };
     let mut connection = match begun {
         Ok(connection) => connection,
+        Err(HandshakeError::Probe) => return listed.into_iter().for_each(Listed::forget),
         Err(error) => {
             if said.is_news(peer.ip(), error.to_string()) {
                 tracing::info!(protocol, %peer, %error, "connection closed");
@@ -435,6 +447,11 @@ async fn hear(options: &Options, socket: TcpStream) -> Result<Connection, Handsh
     let heard = tokio::time::timeout(HANDSHAKE_MAX, socket.peek(&mut first)).await;
     // A socket that fails fails the session, too.
     let seen = heard.map_or(0, Result::unwrap_or_default);
+    if first == probe::START {
+        let name = options.clients.node_name.get().copied();
+        let _ = tokio::time::timeout(REFUSAL_MAX, probe::respond(socket, name)).await;
+        return Err(HandshakeError::Probe);
+    }
     match Protocol::of(&first[..seen]) {
         Some(foreign) if !foreign.is_of(options.protocol) => {
             let answer = http_refusal(options, foreign).unwrap_or_default();
@@ -461,7 +478,7 @@ async fn shake_hands(
     }
     let start = seen.min(HANDSHAKE_START.len());
     if first[..start] != HANDSHAKE_START[..start] {
-        if tls.is_optional {
+        if tls.is_optional || first == probe::START {
             return hear(options, socket).await;
         }
         let spoken = Protocol::of(&first[..seen]);

@@ -298,6 +298,13 @@ pub(crate) struct Listed {
     pub(crate) meter: Arc<Meter>,
 }
 
+impl Listed {
+    /// Leaves no trace of a connection that was no client's.
+    pub(crate) fn forget(self) {
+        self.usage.0.lock().open.remove(&self.number);
+    }
+}
+
 impl Drop for Listed {
     fn drop(&mut self) {
         let mut state = self.usage.0.lock();

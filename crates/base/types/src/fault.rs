@@ -82,7 +82,7 @@ codes! {
     DiskHanging "disk_hanging" Transient
         "Check the device."
     DiskFull "disk_full" Transient
-        "Enlarge the disk, or free space on it."
+        "Enlarge the disk, or free space on it. If `df -i` shows no free inodes, delete files of other programs."
     DiskFilling "disk_filling" Warning
         "Enlarge the disk, or check that retention begins before it is full."
     BucketUnavailable "bucket_unavailable" Transient
@@ -129,6 +129,10 @@ codes! {
         "Restore a newer backup, or repeat the changes made since this one. Then see `thetis cluster confirm-restore --help`."
     RestoreUnconfirmed "restore_unconfirmed" Warning
         "Check the topics and their settings. Then see `thetis cluster confirm-restore --help`."
+    RequestsFailing "requests_failing" Transient
+        "Repair the cause that the message names. The node's log may have more."
+    LogStalled "log_stalled" Warning
+        "Check the program that reads the node's log, or the disk of log.file."
 }
 
 impl Fault {

@@ -124,6 +124,10 @@ pub(crate) fn redact(fault: &mut Fault) {
                 format!("the job {} has a fault; `thetis health` says which", fault.subject);
             return;
         }
+        FaultCode::RequestsFailing => {
+            fault.what = format!("this node serves no {}; `thetis health` says why", fault.subject);
+            return;
+        }
         FaultCode::ReadsWaiting | FaultCode::RecordsUnreadable => "partition",
         FaultCode::TableDegraded => "table",
         FaultCode::LinkDegraded => "link",

@@ -90,6 +90,8 @@ pub(crate) struct LastRequest {
     /// The topic of a READ or FOLLOW, which may outlast the right to it.
     reading: Option<(&'static Row, String)>,
     change: Option<Entry>,
+    /// Its word.
+    pub(crate) name: &'static str,
     /// An ACQUIRE or RENEW, whose session may outlast the right, too.
     pub(crate) leasing: Option<Command>,
 }
@@ -99,6 +101,7 @@ impl LastRequest {
     pub(crate) fn begin(&mut self, caller: &Caller, command: &Command) -> Result<(), String> {
         *self = LastRequest::default();
         let (row, topic) = row_of(command);
+        self.name = row.name;
         if row.needs.is_empty() || row.effect == Effect::Lists {
             return Ok(());
         }

@@ -43,7 +43,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// An append that has its place, or was refused one, and whose reply is not written yet.
 pub(crate) struct Placed {
     appending: Result<(Appending, Option<MinInSync>), Error>,
-    is_put: bool,
+    pub(crate) is_put: bool,
 }
 
 impl Placed {

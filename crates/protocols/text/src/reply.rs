@@ -115,6 +115,12 @@ impl Reply {
         self.is_unavailable() || self.is_error(b"throttled ")
     }
 
+    /// Whether it is an error that the node is to blame for, and not the client.
+    pub(crate) fn is_own_failure(&self) -> bool {
+        let words = ["unavailable ", "uncertain ", "corrupt ", "internal "];
+        words.iter().any(|it| self.is_error(it.as_bytes()))
+    }
+
     fn is_error(&self, word: &[u8]) -> bool {
         let Some(text) = self.0.strip_prefix(b"ERR ") else { return false };
         text.strip_prefix(b"forward append failed: ").unwrap_or(text).starts_with(word)

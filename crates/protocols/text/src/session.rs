@@ -15,6 +15,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use thetis_access::rights::text;
 use thetis_access::{ANONYMOUS, Caller};
 use thetis_net::memory::{Held, PACE_INTERVAL, Pace, SMALL_BYTES, TooSlow};
 use thetis_net::peer::Incoming;
@@ -424,7 +425,10 @@ impl Session {
         placed.iter_mut().for_each(Placed::start);
         let mut replies = Vec::with_capacity(placed.len());
         for placed in placed {
-            replies.push(placed.reply().await);
+            let name = if placed.is_put { text::PUT.name } else { text::APPEND.name };
+            let reply = placed.reply().await;
+            self.note_outcome(name, &reply);
+            replies.push(reply);
         }
         self.write_all(&replies).await
     }

@@ -38,11 +38,22 @@ impl Session {
         if let (Some(command), Some(caller)) = (self.asked.leasing.take(), &self.caller) {
             watch_lease(&self.front, caller, command, reply);
         }
+        self.note_outcome(self.asked.name, reply);
         let refusal = self.asked.end(self.caller.as_deref(), reply);
         if self.asked.is_reading() {
             self.check_expiry()?;
         }
         self.write(refusal.as_ref().unwrap_or(reply)).await
+    }
+
+    /// Tells `/health` what became of a request. That of another node is noted there.
+    pub(super) fn note_outcome(&self, name: &'static str, reply: &Reply) {
+        let outcomes = &self.front.settings.clients.outcomes;
+        if !reply.body().starts_with(b"ERR ") {
+            outcomes.succeeded(("text", name));
+        } else if reply.is_own_failure() && !self.is_peer {
+            outcomes.failed(("text", name), &String::from_utf8_lossy(reply.body()));
+        }
     }
 
     pub(super) async fn write(&mut self, reply: &Reply) -> Result<(), SessionError> {
