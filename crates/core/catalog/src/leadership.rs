@@ -27,6 +27,11 @@ pub trait ShardReplicas: Send + Sync {
     /// for some seconds.
     fn confirm(&self) -> bool;
 
+    /// Whether the replicas or the metadata have been silent for some seconds. Does not block.
+    fn may_be_cut_off(&self) -> bool {
+        false
+    }
+
     /// What holds in metadata for as long as the leader's term does.
     fn guard(&self) -> Option<Guard> {
         None
@@ -137,6 +142,13 @@ impl Leadership {
             Some(replicas) if !replicas.confirm() => Err(ReplicaError::NotLeader { shard }),
             _ => Ok(()),
         }
+    }
+
+    /// The shards that another node may have taken over unnoticed, because this one hears nothing of the others. Does not block.
+    #[must_use]
+    pub fn doubtful_shards(&self) -> Vec<ShardId> {
+        let replicas = self.replicas.read();
+        replicas.iter().filter(|(_, it)| it.may_be_cut_off()).map(|(shard, _)| *shard).collect()
     }
 
     /// The guard for a write about the stream outside its shard's part of metadata: it holds until the term ends in which

@@ -8,7 +8,7 @@ use std::marker::PhantomData;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thetis_meta::LeaseId;
-use thetis_replication::{Peer, ReplicaService};
+use thetis_replication::{Peer, ReplicaService, TrialCall};
 
 use crate::planner::DiskUse;
 
@@ -22,6 +22,8 @@ pub(crate) const CATCH_UP: PeerCall<Vec<u8>, ()> = PeerCall(3, PhantomData);
 pub(crate) const TIME: PeerCall<(), TimeResponse> = PeerCall(4, PhantomData);
 /// How long the disks of the two nodes take for a flush.
 pub(crate) const DISK_DELAY: PeerCall<Option<DiskReport>, DiskReport> = PeerCall(5, PhantomData);
+/// Returns the request, to test whether large messages pass.
+pub(crate) const ECHO: PeerCall<Vec<u8>, Vec<u8>> = PeerCall(6, PhantomData);
 
 /// A kind of call. The numbers are sent on the wire, so they are never reused; zero is reserved. A call may arrive
 /// twice, so it must change nothing.
@@ -36,6 +38,16 @@ impl<Request: CallMessage, Response: CallMessage> PeerCall<Request, Response> {
         request: Request,
     ) -> io::Result<Response> {
         Response::decode(service.call(peer, self.0, request.encode())?)
+    }
+
+    /// The call, to be sent as a test of the network.
+    pub(crate) fn prepare(
+        self,
+        service: &ReplicaService,
+        peer: Peer,
+        request: Request,
+    ) -> TrialCall {
+        service.trial_call(peer, self.0, request.encode())
     }
 
     /// From now on `handler` responds to other nodes. It gives `None`, an empty response, once this node stops.

@@ -82,13 +82,13 @@ struct Health {
 
 impl Health {
     fn look_at_nodes(&mut self, state: &State, hung: &[u32]) {
-        for (node, record) in &state.nodes {
+        for node in state.nodes.keys() {
             let fault = |code, what| Fault::new(code, format_args!("node {node}"), what);
             if state.alive.contains(node) {
                 let unfit =
                     |why| format!("node {node} leads no shard that another node can: {why}");
                 self.unfit.extend(
-                    record.hindrance.as_ref().map(|why| fault(FaultCode::NodeUnfit, unfit(why))),
+                    state.hindrance(*node).map(|why| fault(FaultCode::NodeUnfit, unfit(why))),
                 );
                 continue;
             }
@@ -151,10 +151,13 @@ impl Health {
         let needed = quorum(named.len());
         let lacks_quorum = status.is_some() && named.len() < needed + away.len() && needs_quorum();
         if lacks_quorum {
+            let remedy = match state.leader(shard).filter(|it| state.hindrance(*it).is_some()) {
+                Some(leader) => format!("its leader, node {leader}, is unfit"),
+                None => format!("bring back node {}", away.join(" or ")),
+            };
             let what = format!(
-                "{shard} acknowledges nothing (ACK-DURABLE): a record must be on {needed} of its {} replicas; bring back node {}",
+                "{shard} acknowledges nothing (ACK-DURABLE): a record must be on {needed} of its {} replicas; {remedy}",
                 named.len(),
-                away.join(" or "),
             );
             self.without_quorum.push(Fault::new(FaultCode::ShardWithoutQuorum, shard, what));
         }

@@ -82,6 +82,7 @@ mod overview;
 mod placement;
 mod planner;
 mod presence;
+mod probes;
 mod reached;
 mod reboot;
 mod reconciler;
@@ -121,6 +122,7 @@ pub use overview::{ClusterOverview, NodeOverview, ShardOverview};
 pub use planner::replicas::ReplicaMove;
 pub use planner::votes::VOTERS_MAX;
 pub use planner::{DiskUse, PlannedMove, Reason};
+pub use probes::AddressProbe;
 pub use reboot::Boot;
 pub use records::Purpose;
 pub use relocate::{MovePlanner, NodeLoad, Rebalancing};
@@ -357,6 +359,16 @@ impl Cluster {
         host: Arc<dyn BalancerHost>,
     ) -> Result<(), Error> {
         balancer::start(&self.jobs, self.server.clone(), self.moves.clone(), settings, host)
+    }
+
+    /// Begins to try other nodes as their clients would. Call it once.
+    ///
+    /// # Errors
+    /// No thread can be started.
+    pub fn start_probing(&self, probe: AddressProbe) -> Result<(), Error> {
+        let prober =
+            probes::Prober { local: self.local.clone(), server: self.server.clone(), probe };
+        self.spawn("cluster-probes", &Arc::new(prober), |it| it.run())
     }
 
     /// Its background jobs.

@@ -5,6 +5,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use thetis_catalog::bucket::backup::Backup;
 use thetis_catalog::bucket::fence::Fence;
@@ -21,6 +22,9 @@ use thetis_wal::ownership::{Behind, Identity};
 
 use crate::copies::CopyCheck;
 use crate::same_bucket::BucketCheck;
+
+/// How long each leader in a handover waits for the bucket, which the shard's local topics do not need.
+const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Where shards keep records in objects, and how.
 pub struct Objects {
@@ -75,7 +79,12 @@ impl Bucket {
         let clock = Arc::clone(&catalog.environment().clock);
         // The fence is innermost, so that a fenced cluster does not take the claim back.
         let store = self.check.guard(self.fence.guard((self.objects.place)(shard)?));
-        let bucket = match OwnedBucket::open(Arc::clone(&store), identity) {
+        // The first shard after a start waits longer: its metadata may be from a backup.
+        let opened = match catalog.stores().is_empty() {
+            true => OwnedBucket::open(Arc::clone(&store), identity),
+            false => OwnedBucket::open_within(Arc::clone(&store), identity, HANDOVER_WAIT_MAX),
+        };
+        let bucket = match opened {
             // A new shard has its only replica here, so it must open to be handed over.
             Err(_) if self.check.is_other() => OwnedBucket::unverified(store, identity),
             opened => opened,
@@ -95,7 +104,8 @@ impl Bucket {
         let is_understood = move || {
             catalog.upgrade().is_some_and(|it| it.view().level >= keyspace::OBJECT_COMMITS.level)
         };
-        Ok(Arc::new(wal.map_err(io::Error::other)?.with_commit_records(is_understood)))
+        let wal = wal.map_err(io::Error::other)?.with_closing_wait(HANDOVER_WAIT_MAX);
+        Ok(Arc::new(wal.with_commit_records(is_understood)))
     }
 
     /// Deletes the objects of a retired shard, and their records in `meta`.

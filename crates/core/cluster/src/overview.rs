@@ -71,7 +71,7 @@ impl ClusterOverview {
             node: record.node.clone(),
             name: record.name,
             is_away: !state.alive.contains(id),
-            hindrance: record.hindrance.clone(),
+            hindrance: state.hindrance(record.node.id).map(str::to_owned),
             is_leaving: state.leaving.contains(id),
         });
         overview.collect()

@@ -94,6 +94,9 @@ pub(crate) struct NodeRecord {
     /// Whether BookKeeper responds to it. Absent without BookKeeper, and before 0.6.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reaches_bookkeeper: Option<bool>,
+    /// What its probes have found wrong with other nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) complaints: Vec<crate::probes::Complaint>,
     /// The id of its machine's boot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) boot: Option<String>,
@@ -127,6 +130,7 @@ impl NodeRecord {
             level: Level::NEWEST,
             hindrance: None,
             reaches_bookkeeper: None,
+            complaints: Vec::new(),
             boot: None,
             joined_ms: None,
             generation: None,
@@ -372,7 +376,15 @@ impl State {
 
     /// Whether a node is there, and nothing is wrong with its disk or its network.
     pub(crate) fn is_fit(&self, node: u32) -> bool {
-        self.alive.contains(&node) && self.nodes.get(&node).is_some_and(|it| it.hindrance.is_none())
+        self.alive.contains(&node)
+            && self.nodes.contains_key(&node)
+            && self.hindrance(node).is_none()
+    }
+
+    /// Why a node should lead no shard, as other nodes or the node itself have found.
+    pub(crate) fn hindrance(&self, node: u32) -> Option<&str> {
+        let complaint = self.complaint_about(node).map(|it| &it.why);
+        complaint.or(self.nodes.get(&node)?.hindrance.as_ref()).map(String::as_str)
     }
 
     /// Whether it is fit, and not about to leave.

@@ -57,7 +57,9 @@ fn target(node: u32, state: &State) -> Result<ShardId, Error> {
         None if !state.alive.contains(&node) => "it is unavailable; start it",
         None if state.leaving.contains(&node) => "it is decommissioned; choose another node",
         None if record.node.is_draining => "it is drained; `thetis cluster resume` ends that",
-        None if record.hindrance.is_some() => "it is unfit; `thetis cluster status` says why",
+        None if state.hindrance(record.node.id).is_some() => {
+            "it is unfit; `thetis cluster status` says why"
+        }
         None => "it does not lead a shard of its own with enough replicas yet; try again",
     };
     Err(Error::NoTarget { node, why })

@@ -23,8 +23,9 @@ struct OfShard {
     /// Whether the shard is also served without a quorum of its replicas, from shared storage.
     may_lack_quorum: bool,
     term: TermOnly,
+    local: Arc<LocalNode>,
     /// Set if another node may take the shard over while its replicas are silent, and so not fenced.
-    unfenced_takeover: Option<(Arc<LocalNode>, Weak<Store>)>,
+    unfenced_takeover: Option<Weak<Store>>,
 }
 
 /// Stands for the replicas of a shard that uses none.
@@ -46,8 +47,9 @@ impl Served {
             may_lack_quorum: has_bookkeeper
                 || (*has_external_metadata && storage.objects.is_some()),
             term: TermOnly { meta: Arc::clone(&local.environment.meta), term: self.guard.clone() },
+            local: Arc::clone(local),
             unfenced_takeover: (has_bookkeeper && *has_external_metadata)
-                .then(|| (Arc::clone(local), Arc::downgrade(store))),
+                .then(|| Arc::downgrade(store)),
         })
     }
 }
@@ -56,9 +58,10 @@ impl OfShard {
     /// Whether no node has taken the shard over without its replicas. Such a takeover ends the term, waits until no state
     /// from before that is trusted, and fences the ledgers. It leaves a shard with a local stream alone.
     fn rules_out_unfenced_takeover(&self) -> bool {
-        let Some((local, store)) = &self.unfenced_takeover else { return true };
+        let Some(store) = &self.unfenced_takeover else { return true };
         let Some(store) = store.upgrade() else { return false };
-        let term = local.recent_state().and_then(|it| Some(it.terms.get(&store.limits().shard)?.1));
+        let term =
+            self.local.recent_state().and_then(|it| Some(it.terms.get(&store.limits().shard)?.1));
         term == Some(self.term.term.version)
             || store.has_local_stream()
             || store.engines().bookkeeper.as_ref().is_some_and(|it| it.confirm())
@@ -82,6 +85,10 @@ impl ShardReplicas for OfShard {
                 && (self.rules_out_unfenced_takeover() || self.term.confirm());
         }
         self.term.confirm() && !self.disk.is_stopped()
+    }
+
+    fn may_be_cut_off(&self) -> bool {
+        !self.disk.reaches_quorum() || self.local.recent_state().is_none()
     }
 
     fn guard(&self) -> Option<Guard> {

@@ -44,6 +44,9 @@ const RETURN_MAX: Duration = Duration::from_secs(3);
 /// try.
 const LEFT_TO_FIRST: Duration = RETURN_MAX;
 
+/// How long an unfit leader may take to hand its shard over before it is deposed.
+const HANDOVER_MAX: Duration = Duration::from_secs(5);
+
 /// How long after the end of its term a shard is served without its replicas. The old leader has learned of that end by then,
 /// or has stopped trusting its replicas.
 const UNFENCED_AFTER: Duration = STATE_TRUSTED_FOR.saturating_add(Duration::from_secs(1));
@@ -238,24 +241,36 @@ impl TakeoverRunner {
         Ok(is_unused)
     }
 
-    /// Whether the shard has no leader that is there, and this node is to find one.
+    /// Whether the shard has no leader that is there, or one that has to be deposed, and this node is to find one.
     pub(crate) fn is_due_to_take_over(&self, shard: ShardId, term: &Term, state: &State) -> bool {
         let mut lost = self.lost.lock();
         let known = lost.remove(&shard).filter(|(epoch, _)| *epoch == term.epoch);
-        if term.owner.is_some_and(|it| state.alive.contains(&it))
-            || self.has_just_given(shard, term)
-        {
+        let patience = match term.owner.filter(|it| state.alive.contains(it)) {
+            Some(leader) => self.patience_with(leader, shard, state),
+            None => Some(Duration::ZERO),
+        };
+        let Some(patience) = patience.filter(|_| !self.has_just_given(shard, term)) else {
             return false;
-        }
+        };
         let now = self.local.now();
         let since = known.map_or(now, |(_, since)| since);
         lost.insert(shard, (term.epoch, since));
+        let Some(waited) = now.checked_sub(since + patience) else { return false };
         // In an election or a split, an external store may end all leases at once. Their nodes are back in a moment.
         let may_be_back = self.storage.has_external_metadata
             && term.owner.is_some()
             && !self.presence.is_steady();
         let is_first = state.alive.iter().find(|node| state.is_fit(**node)) == Some(&self.local.me);
-        (is_first && !may_be_back) || now.saturating_sub(since) >= LEFT_TO_FIRST
+        (is_first && !may_be_back) || waited >= LEFT_TO_FIRST
+    }
+
+    /// How long a leader that other nodes have found unfit gets to hand over by itself. `None` if it keeps the shard.
+    fn patience_with(&self, leader: u32, shard: ShardId, state: &State) -> Option<Duration> {
+        let complaint = state.complaint_about(leader).filter(|_| leader != self.local.me)?;
+        let replicas = state.replica_nodes(shard);
+        let fit = replicas.iter().filter(|it| state.is_fit(**it)).count();
+        let patience = if complaint.is_cut_off { Duration::ZERO } else { HANDOVER_MAX };
+        (fit >= quorum(replicas.len())).then_some(patience)
     }
 
     /// Whether this node gave the shard to its leader a moment ago.

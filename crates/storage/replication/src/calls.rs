@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use thetis_types::sync::{Mutex, RwLock};
 
-use crate::network::{Socket, connect_within};
+use crate::network::{Network, Socket, connect_within};
 use crate::peer::Peer;
 use crate::service::ReplicaService;
 use crate::wire::{self, DATA_BYTES_MAX, Data, Receiver, Refusal, Request, Response};
@@ -32,7 +32,35 @@ pub(crate) struct Calls {
     idle: Mutex<BTreeMap<Peer, Vec<Arc<dyn Socket>>>>,
 }
 
+/// A call that tests the network, and so gets a connection of its own.
+pub struct TrialCall {
+    network: Arc<dyn Network>,
+    peer: Peer,
+    kind: u8,
+    request: Vec<u8>,
+}
+
+impl TrialCall {
+    /// Whether each step takes at most `timeout`. Blocks.
+    ///
+    /// # Errors
+    /// The node refuses the connection or the call.
+    pub fn send_within(self, timeout: Duration) -> io::Result<bool> {
+        let sent = connect_within(&self.network, &self.peer, timeout).and_then(|socket| {
+            socket.set_timeout(timeout)?;
+            exchange(&*socket, self.kind, &Data::new(self.request))
+        });
+        sent.map(|_| true).or_else(|error| if is_timeout(&error) { Ok(false) } else { Err(error) })
+    }
+}
+
 impl ReplicaService {
+    /// A call that another thread can send without keeping this service open.
+    #[must_use]
+    pub fn trial_call(&self, peer: Peer, kind: u8, request: Vec<u8>) -> TrialCall {
+        TrialCall { network: Arc::clone(&self.network), peer, kind, request }
+    }
+
     /// Registers `answer` as the handler for calls of this kind. It runs on the thread of each call's connection.
     pub fn answer_calls(
         &self,

@@ -63,6 +63,7 @@ mod verify;
 mod watch;
 mod wire;
 
+pub use calls::TrialCall;
 pub use disk::{FollowerState, FollowerStatus, ReplicatedDisk};
 pub use floor::{Floor, Floors};
 pub use ids::{Member, Reach, ReplicaId, Usage, fences_needed, quorum};

@@ -7,6 +7,7 @@
 //! | part | owns |
 //! |---|---|
 //! | `open` | opening the engine |
+//! | `close` | closing it |
 //! | `gather` | pending appends, and when an object is due |
 //! | `pace` | when an object need not linger |
 //! | `writer` | uploading and committing in order; retries while a store is unavailable |
@@ -39,6 +40,7 @@ mod backlog;
 mod by_reference;
 mod checkpoint;
 pub(crate) mod claims;
+mod close;
 mod collect;
 mod commit;
 pub mod erase;
@@ -81,7 +83,7 @@ use thetis_object::metered::MeteredObjects;
 use thetis_types::clock::{Clock, Entropy, FixedHasher};
 use thetis_types::measure::{Figure, Latency, Samples};
 use thetis_types::sync::{Condvar, Mutex, RwLock};
-use thetis_types::thread::{self, JoinHandle};
+use thetis_types::thread::JoinHandle;
 use thetis_types::{Fault, FaultCode, Head, Offset, StreamId, map_of};
 
 use crate::ownership::{Lineage, OwnershipError};
@@ -113,6 +115,8 @@ pub struct ObjectWal {
     bucket: Option<OwnedBucket>,
     /// See [`Lineage::starts`].
     starts: Vec<(StreamId, Head)>,
+    /// See [`ObjectWal::with_closing_wait`].
+    closing_wait: Option<Duration>,
 }
 
 /// What the parts of one engine share.
@@ -149,6 +153,8 @@ pub(crate) struct Shared {
     retry: Condvar,
     /// A copy of `Queue::past` that can be read without the lock.
     past: AtomicU64,
+    /// The last position that may have been acknowledged before its commit.
+    promised: AtomicU64,
     /// Bytes of payload that were appended and are not committed yet.
     held_bytes: AtomicU64,
     /// Held while changing a log's metadata.
@@ -402,52 +408,7 @@ impl Wal for ObjectWal {
     }
 
     fn close(&self) -> Result<(), FlushError> {
-        let shared = &self.shared;
-        let end = {
-            let mut queue = shared.queue.lock();
-            queue.is_closing = true;
-            shared.work.notify_all();
-            shared.retry.notify_all();
-            queue.waiting.end()
-        };
-        let flushed = shared.await_turn_of(end);
-        if flushed.is_ok() {
-            shared.tell_last_starts();
-            // Write the pending object records now, so that the next open need not check the last
-            // object.
-            if shared.write_settled().is_ok() && shared.fault().is_none() {
-                // If this fails, the next open reads the commit records.
-                let _ = shared.checkpoint();
-            }
-        }
-        self.stop("the engine was closed");
-        flushed
-    }
-}
-
-impl ObjectWal {
-    fn stop(&self, why: &str) {
-        let queue = self.shared.queue.lock();
-        self.shared.stop(queue, FlushError { detail: why.to_owned() });
-        // A callback may drop the last reference to the engine, so this thread may be a worker. A
-        // worker must not join the others: they may be waiting for a lock that it holds.
-        let is_this = |worker: &JoinHandle<()>| worker.thread().id() == thread::current().id();
-        if self.shared.workers.lock().iter().any(is_this) {
-            return;
-        }
-        // Pop one at a time: a running worker may still start another one.
-        for worker in std::iter::from_fn(|| self.shared.workers.lock().pop()) {
-            if worker.join().is_err() {
-                tracing::error!("a thread of the object log had panicked");
-            }
-        }
-    }
-}
-
-impl Drop for ObjectWal {
-    /// Uncommitted appends are lost, as in a crash. Close the engine first to keep them.
-    fn drop(&mut self) {
-        self.stop("the engine is gone");
+        self.flush_and_stop()
     }
 }
 

@@ -205,7 +205,7 @@ impl Log for ObjectLog {
     }
 
     fn wait(&self, at: Position, level: Durability) -> Result<(), FlushError> {
-        if self.shared.is_held(level) {
+        if self.shared.is_held(at, level) {
             return Ok(());
         }
         self.shared.await_turn_of(at)?;
@@ -213,13 +213,14 @@ impl Log for ObjectLog {
     }
 
     fn reached(&self, at: Position, level: Durability) -> bool {
-        self.shared.is_held(level) || (self.shared.is_past(at) && self.state.verdict(at).is_ok())
+        self.shared.is_held(at, level)
+            || (self.shared.is_past(at) && self.state.verdict(at).is_ok())
     }
 
     fn when(&self, at: Position, level: Durability, then: Then) {
         let state = Arc::clone(&self.state);
         let then: Then = Box::new(move |result| then(result.and_then(|()| state.verdict(at))));
-        match self.shared.is_held(level) {
+        match self.shared.is_held(at, level) {
             true => then(Ok(())),
             false => self.shared.call_after(at, then),
         }

@@ -147,6 +147,7 @@ impl ObjectWal {
             progress: Condvar::new(),
             retry: Condvar::new(),
             past: AtomicU64::new(0),
+            promised: AtomicU64::new(0),
             held_bytes: AtomicU64::new(0),
             publishing: Mutex::new(()),
             may_write_commit_records: OnceLock::new(),
@@ -167,7 +168,7 @@ impl ObjectWal {
         for number in 0..workers {
             shared.start_worker(number).expect("a thread can be started while opening");
         }
-        Ok(ObjectWal { shared, recovered, bucket: None, starts: Vec::new() })
+        Ok(ObjectWal { shared, recovered, bucket: None, starts: Vec::new(), closing_wait: None })
     }
 
     /// Commits each object by one write to metadata instead of one for each of its logs, whenever `is_understood`

@@ -39,6 +39,18 @@ impl OwnedBucket {
         objects: Arc<dyn ObjectStore>,
         identity: &Arc<Identity>,
     ) -> Result<OwnedBucket, StoreError> {
+        OwnedBucket::open_within(objects, identity, OPENING_WAIT_MAX)
+    }
+
+    /// [`OwnedBucket::open`] that waits at most `wait` for a response.
+    ///
+    /// # Errors
+    /// As that.
+    pub fn open_within(
+        objects: Arc<dyn ObjectStore>,
+        identity: &Arc<Identity>,
+        wait: Duration,
+    ) -> Result<OwnedBucket, StoreError> {
         let Some(place) = objects.place() else { return OwnedBucket::over(objects, identity) };
         let marked = marker::maintain(objects, identity, place.clone())?;
         let bucket = OwnedBucket::over(marked.clone(), identity)?;
@@ -59,7 +71,7 @@ impl OwnedBucket {
         thread.spawn(look).expect("a thread can be started while opening");
         // Only a bucket can be temporarily unavailable; a directory responds at once.
         let may_be_away = matches!(place, Place::Bucket(_));
-        match response.recv_timeout(OPENING_WAIT_MAX) {
+        match response.recv_timeout(wait) {
             Ok(Ok(Standing::Current)) => {}
             Ok(Ok(_)) => owner.admit()?,
             Ok(Err(error)) if may_be_away && error.is_undecided() => {

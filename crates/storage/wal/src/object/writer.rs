@@ -335,9 +335,13 @@ impl Shared {
     /// Whether an append that is only in memory already meets the durability `level`. False while
     /// too many bytes are uncommitted, so that the caller's limit on appends in flight also bounds
     /// this memory.
-    pub(crate) fn is_held(&self, level: Durability) -> bool {
-        level == Durability::Memory
-            && self.held_bytes.load(Ordering::Relaxed) <= self.options.tail_bytes_max
+    pub(crate) fn is_held(&self, at: Position, level: Durability) -> bool {
+        let is_held = level == Durability::Memory
+            && self.held_bytes.load(Ordering::Relaxed) <= self.options.tail_bytes_max;
+        if is_held {
+            self.promised.fetch_max(at.0, Ordering::Relaxed);
+        }
+        is_held
     }
 
     /// Writes metadata, retrying without limit. Returns `None` when the engine stops. The engine
