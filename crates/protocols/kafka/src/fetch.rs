@@ -4,6 +4,7 @@
 
 mod batches;
 mod deadline;
+mod gaps;
 mod partitions;
 mod racks;
 mod referred;
@@ -24,7 +25,7 @@ use thetis_net::Clients;
 use thetis_net::memory::{Held, Pace};
 use thetis_readahead::{ReadAhead, Reads};
 use thetis_stream::Stream;
-use thetis_types::StoredEntry;
+use thetis_types::{ShardId, StoredEntry};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
@@ -151,6 +152,10 @@ impl Fetcher {
         *self.sessions.lock() = Sessions::default();
     }
 
+    pub(crate) fn session_count(&self) -> usize {
+        self.sessions.lock().len()
+    }
+
     /// Ends one session, if there is one with this id.
     pub(crate) fn end_session(&self, id: i32) {
         self.sessions.lock().close(id);
@@ -190,6 +195,13 @@ impl Fetcher {
         let mut partitions = self
             .wait(&mut session.partitions, (&request, version), consumer, bytes_max, reader)
             .await;
+        let doubtful = match partitions.iter().any(WantedPartition::has_records) {
+            true => Vec::new(),
+            false => self.cluster.catalog.leadership.doubtful_shards(),
+        };
+        if !doubtful.is_empty() {
+            partitions.extend(session.partitions.queue_resting(self, &doubtful));
+        }
         if request.isolation_level == AS_STORED {
             partitions.iter_mut().for_each(WantedPartition::leave_unconverted);
         }
@@ -207,7 +219,7 @@ impl Fetcher {
         };
         let (mut responses, held) = wanted.read_in_memory(self, bytes_max, &consumer.pace).await;
         consumer.ahead.end(&wanted.reads, bytes_max, &self.clients, &consumer.pace);
-        wanted.confirm_resets(&self.cluster, since, &mut responses).await;
+        wanted.confirm_lead(&self.cluster, since, &doubtful, &mut responses).await;
         let is_held_up = responses.iter().any(|response| match response {
             Ok(it) => is_committed && it.last_stable_offset < it.high_watermark,
             Err(code) => *code == ErrorCode::KafkaStorageError,
@@ -395,10 +407,13 @@ impl Wanted {
     }
 
     /// Tells a consumer to give up its position only if this node still leads. It may have read further from a later leader.
-    async fn confirm_resets(
+    ///
+    /// The same holds for telling it that a `doubtful` shard has nothing new: it would wait here for ever.
+    async fn confirm_lead(
         &self,
         cluster: &Cluster,
         since: Moment,
+        doubtful: &[ShardId],
         responses: &mut [PartitionResult],
     ) {
         for (partition, response) in self.partitions.iter().zip(responses) {
@@ -406,8 +421,8 @@ impl Wanted {
                 Ok(response) => response.diverging_epoch != DivergingEpoch::default(),
                 Err(code) => *code == ErrorCode::OffsetOutOfRange,
             };
-            if resets
-                && let Ok(found) = &partition.found
+            if let Ok(found) = &partition.found
+                && (resets || doubtful.contains(&found.stream().part().shard()))
                 && let Err(error) =
                     cluster.catalog.partition(found.stream()).confirm_since(since).await
             {

@@ -69,8 +69,8 @@ pub use refused::*;
 pub use shares::*;
 pub use topics::*;
 pub use transactions::*;
-pub(crate) use writer::wire_epoch;
 pub use writer::{EncodeError, PAYLOAD_COPY_BYTES_MAX, Writer};
+pub(crate) use writer::{Outcome, wire_epoch};
 
 /// Bytes of one frame after its length, unless the listener sets less.
 pub const FRAME_BYTES_MAX: usize = 100 << 20;
@@ -231,17 +231,6 @@ pub fn encode_request<R: Call>(
         writer.set_flexible(true);
         writer.tagged_fields(Vec::new());
     }
-    body.encode(&mut writer, false);
-    writer.frame()
-}
-
-fn encode_response<T: Wire>(
-    api: ApiKey,
-    version: i16,
-    correlation_id: i32,
-    body: &T,
-) -> Result<Vec<Bytes>, EncodeError> {
-    let mut writer = response_writer(api, version, correlation_id)?;
     body.encode(&mut writer, false);
     writer.frame()
 }

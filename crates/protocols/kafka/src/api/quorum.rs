@@ -113,7 +113,7 @@ fn without_log(broker: &Broker) -> QuorumPartition {
         }
     };
     QuorumPartition {
-        leader_id: nodes.controller(),
+        leader_id: nodes.first(),
         current_voters: nodes.known().into_iter().map(voter).collect(),
         ..QuorumPartition::default()
     }

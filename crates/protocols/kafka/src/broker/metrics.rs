@@ -33,6 +33,8 @@ impl Broker {
     /// Adds how long requests took, the open transactions, and the bytes of clients by rack.
     pub fn measure(&self, samples: &mut Samples) {
         self.zones.measure(samples);
+        let help = "Fetch sessions of Kafka consumers, also those whose clients have left";
+        samples.gauge("kafka_fetch_sessions", help, self.fetcher.session_count() as u64);
         let now_ms = self.catalog.environment().clock.wall_ms();
         let mut open = OpenTransactions::default();
         self.transactions.each_open(|_, it| open.add(now_ms - it.started_ms));

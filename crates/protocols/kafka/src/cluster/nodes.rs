@@ -53,8 +53,15 @@ impl Nodes<'_> {
         all
     }
 
-    /// The node that clients ask to change topics: any could do it, and all name the same.
+    /// The node that clients ask to change topics. Any can do it, and this one is known to be alive.
     pub(crate) fn controller(&self) -> i32 {
+        let stays =
+            self.view.nodes.values().any(|it| wire_id(it.id) == self.me() && !it.is_draining);
+        if stays { self.me() } else { self.first() }
+    }
+
+    /// The node that all nodes name if a client expects them to agree.
+    pub(crate) fn first(&self) -> i32 {
         let nodes = || self.view.nodes.values();
         let first = nodes().find(|node| !node.is_draining).or_else(|| nodes().next());
         first.map_or(self.me(), |node| wire_id(node.id))

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_stream::{Follower, Following};
+use thetis_types::ShardId;
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 use tokio::time::{Instant, sleep_until};
 
@@ -155,13 +156,26 @@ impl Partitions {
 
     /// Those to read for a response.
     pub(super) fn queued(&self, fetcher: &Fetcher) -> Vec<WantedPartition> {
-        let checked = |(_, wanted): (&Key, &WantedPartition)| WantedPartition {
-            topic: wanted.topic.clone(),
-            found: wanted.in_epoch(&fetcher.cluster).cloned(),
-            asked: wanted.asked.clone(),
-            route: Route::Direct,
-        };
-        self.in_queue().map(checked).collect()
+        self.in_queue().map(|(_, wanted)| checked(wanted, fetcher)).collect()
+    }
+
+    /// Adds the other partitions of these shards to the end of the queue, and returns them.
+    pub(super) fn queue_resting(
+        &mut self,
+        fetcher: &Fetcher,
+        shards: &[ShardId],
+    ) -> Vec<WantedPartition> {
+        let is_of_shards = |it: &Arc<Partition>| shards.contains(&it.stream().part().shard());
+        let before = self.queue.len();
+        for number in 0..self.slots.len() {
+            if self.slots[number]
+                .as_ref()
+                .is_some_and(|it| it.wanted.found.iter().any(is_of_shards))
+            {
+                self.enqueue(number);
+            }
+        }
+        self.in_queue().skip(before).map(|(_, wanted)| checked(wanted, fetcher)).collect()
     }
 
     /// Which of the responses to [`Partitions::queued`] tell the client something. Decides what is read for the next one.
@@ -241,6 +255,15 @@ impl Partitions {
         for number in &self.queue {
             self.slots[*number].iter_mut().for_each(|slot| slot.refresh(fetcher));
         }
+    }
+}
+
+fn checked(wanted: &WantedPartition, fetcher: &Fetcher) -> WantedPartition {
+    WantedPartition {
+        topic: wanted.topic.clone(),
+        found: wanted.in_epoch(&fetcher.cluster).cloned(),
+        asked: wanted.asked.clone(),
+        route: Route::Direct,
     }
 }
 

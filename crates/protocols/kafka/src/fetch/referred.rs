@@ -11,10 +11,10 @@ use thetis_stream::{Origin, Payer, Purpose, Reference};
 use thetis_types::{EntryFormat, Offset, ShardId, StoredEntry, StreamId, turn};
 use tokio::runtime::Handle;
 
-use super::PartitionResult;
 use super::batches::{Budget, Fetched};
 use super::upstream::result_of;
 use super::wanted::WantedPartition;
+use super::{PartitionResult, gaps};
 use crate::peers::Peers;
 use crate::records::empty;
 use crate::relay::{Referred, Span, from_wire, to_wire};
@@ -196,6 +196,11 @@ impl Relayed {
         if self.joins_chunks && entries.iter().any(is_last_chunk) {
             return Err(io::Error::other("they complete a chunked message"));
         }
+        // Only the leader knows what follows them.
+        if entries.iter().all(gaps::is_empty) {
+            return Err(io::Error::other("they have no records"));
+        }
+        gaps::remove(&mut entries);
         let counted = match origin {
             Origin::Replica => Counted::ReadFromReplica,
             Origin::Objects => Counted::ReadFromObjects,

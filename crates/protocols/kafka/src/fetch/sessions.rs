@@ -29,6 +29,9 @@ pub(crate) const PARTITIONS_MAX: usize = 200_000;
 /// once, for which yet another would have to end.
 pub(crate) const IDLE_MIN: Duration = Duration::from_secs(120);
 
+/// A session that was not used for this long ends when another one is used.
+pub(crate) const IDLE_MAX: Duration = Duration::from_secs(600);
+
 /// The id that means no session.
 pub(crate) const NO_SESSION: i32 = 0;
 
@@ -64,6 +67,10 @@ impl<S> Default for Sessions<S> {
 }
 
 impl<S> Sessions<S> {
+    pub(crate) fn len(&self) -> usize {
+        self.sessions.len()
+    }
+
     /// Opens a session for a request, which must [`Sessions::finish`] it. False when there is no room, or the id is
     /// taken.
     pub(crate) fn open(&mut self, now: Duration, id: i32, by_id: bool, partitions: usize) -> bool {
@@ -122,6 +129,10 @@ impl<S> Sessions<S> {
 
     /// Ends sessions, the longest idle first, until there is room for more. False when there cannot be.
     fn make_room(&mut self, now: Duration, sessions: usize, partitions: usize) -> bool {
+        // One at a time, so that no request pays for thousands.
+        if let Some((_, id)) = self.idle.first().filter(|(since, _)| now >= *since + IDLE_MAX) {
+            self.close(*id);
+        }
         while self.sessions.len() + sessions > SESSIONS_MAX
             || self.partitions + partitions > PARTITIONS_MAX
         {

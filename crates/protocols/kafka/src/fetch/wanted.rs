@@ -13,7 +13,7 @@ use tokio::task::block_in_place;
 
 use super::batches::{Budget, Fetched};
 use super::referred::{self, Relayed};
-use super::{Fetcher, damaged};
+use super::{Fetcher, damaged, gaps};
 use crate::cluster::epochs::term_of;
 use crate::cluster::{Cluster, wire_epoch};
 use crate::error_codes::stream_of;
@@ -25,6 +25,9 @@ use crate::wire::{
     AbortedTransaction, DivergingEpoch, ErrorCode, FetchPartition, FetchPartitionResponse,
     FetchTopicResponse, Uuid,
 };
+
+/// Further reads of one partition for one response, while they bring only empty batches.
+const GAP_READS_MAX: usize = 256;
 
 /// What a request calls a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -284,6 +287,9 @@ impl WantedPartition {
         let mut entries = reading.allowed(found.stream().read_recent(from, bytes_max)?).ok()?;
         let mut response = FetchPartitionResponse::default();
         reading.filter(&mut entries, &mut response).ok()?;
+        if entries.iter().any(gaps::is_empty) {
+            return None;
+        }
         reading.finish(response, entries).ok()
     }
 
@@ -312,10 +318,7 @@ impl WantedPartition {
                 }
             }
             (None, Route::Unconverted) => entries = reading.wrapped(&mut response)?,
-            _ => {
-                entries = reading.stored()?;
-                reading.filter(&mut entries, &mut response)?;
-            }
+            _ => entries = reading.without_gaps(&mut response)?,
         }
         Ok(Fetched { referred_bytes, ..reading.finish(response, entries)? })
     }
@@ -397,6 +400,32 @@ impl<'a> Reading<'a> {
             Read::End(end) if self.from <= end => Ok(Vec::new()),
             Read::End(_) | Read::Trimmed(_) => Err(ErrorCode::OffsetOutOfRange),
         }
+    }
+
+    /// The entries for a consumer. Reads past empty batches, so that the batch that may exceed the limit (KIP-74) has records.
+    fn without_gaps(
+        &mut self,
+        response: &mut FetchPartitionResponse,
+    ) -> Result<Vec<StoredEntry>, ErrorCode> {
+        let mut entries = self.stored()?;
+        self.filter(&mut entries, response)?;
+        for _ in 0..GAP_READS_MAX {
+            let Some(last) = entries.last().filter(|_| entries.iter().all(gaps::is_empty)) else {
+                break;
+            };
+            self.from = last.range().end;
+            let read = || {
+                let mut next = self.stored()?;
+                self.filter(&mut next, response).map(|()| next)
+            };
+            // An error is met by the next fetch, which begins there.
+            match block_in_place(read) {
+                Ok(next) if !next.is_empty() => entries = next,
+                _ => break,
+            }
+        }
+        gaps::remove(&mut entries);
+        Ok(entries)
     }
 
     /// The entries for a link, all as batches. It gets the markers of Kafka's transactions, and so need not wait for them.

@@ -21,7 +21,7 @@ use crate::api::Reply;
 use crate::broker::Broker;
 use crate::charge::{Current, Load};
 use crate::listener::Listener;
-use crate::wire::{ApiKey, ErrorCode, Outgoing, Response, SaslAuthenticateResponse};
+use crate::wire::{ApiKey, ErrorCode, Outcome, Outgoing, Response, SaslAuthenticateResponse};
 
 /// The way back to the client.
 pub(super) struct Responses {
@@ -99,7 +99,11 @@ impl Responses {
             let outgoing = match response {
                 Response::SaslAuthenticate(body) if version == UNFRAMED => unframed(&body).into(),
                 Response::Fetch(body) => Outgoing::of_fetch(body, version, correlation_id)?,
-                response => response.encode(version, correlation_id)?.into(),
+                response => {
+                    let (frame, outcome) = response.encode_with_outcome(version, correlation_id)?;
+                    self.note(api, outcome);
+                    frame.into()
+                }
             };
             let held = match held {
                 None => self.room_for(outgoing.len_bytes()).await?,
@@ -111,6 +115,17 @@ impl Responses {
         }
         self.current.release();
         Ok(())
+    }
+
+    /// A request of another node is counted there, with its client's.
+    fn note(&self, api: ApiKey, outcome: Outcome) {
+        let (outcomes, kind) = (&self.broker.settings.clients.outcomes, ("kafka", api.name()));
+        match outcome {
+            _ if self.listener.is_for_nodes => {}
+            Outcome::Served => outcomes.succeeded(kind),
+            Outcome::Failed(code) => outcomes.failed(kind, &code),
+            Outcome::Refused => {}
+        }
     }
 
     /// Memory for an encoded response, for as long as the client takes to read it.

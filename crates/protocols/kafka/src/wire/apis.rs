@@ -191,11 +191,21 @@ macro_rules! apis {
                 version: i16,
                 correlation_id: i32,
             ) -> Result<Vec<Bytes>, EncodeError> {
+                Ok(self.encode_with_outcome(version, correlation_id)?.0)
+            }
+
+            /// The same, and what its error codes say.
+            pub(crate) fn encode_with_outcome(
+                &self,
+                version: i16,
+                correlation_id: i32,
+            ) -> Result<(Vec<Bytes>, Outcome), EncodeError> {
+                let mut writer = response_writer(self.api(), version, correlation_id)?;
                 match self {
-                    $( Response::$name(body) => {
-                        encode_response(ApiKey::$name, version, correlation_id, body)
-                    } )*
+                    $( Response::$name(body) => body.encode(&mut writer, false), )*
                 }
+                let outcome = writer.outcome;
+                Ok((writer.frame()?, outcome))
             }
         }
 

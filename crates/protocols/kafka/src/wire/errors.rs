@@ -1,5 +1,6 @@
 //! The error codes of the Kafka protocol: number, name, and whether a client may retry.
 
+use super::writer::Outcome;
 use super::{DecodeError, Reader, Wire, Writer};
 
 macro_rules! codes {
@@ -204,6 +205,20 @@ impl Wire for ErrorCode {
     }
     fn encode(&self, writer: &mut Writer, _nullable: bool) {
         self.code().encode(writer, false);
+        match self {
+            ErrorCode::None if writer.outcome == Outcome::Refused => {
+                writer.outcome = Outcome::Served
+            }
+            ErrorCode::UnknownServerError
+            | ErrorCode::KafkaStorageError
+            | ErrorCode::BrokerNotAvailable
+            | ErrorCode::RequestTimedOut
+            | ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::CoordinatorLoadInProgress
+            | ErrorCode::NotEnoughReplicas
+            | ErrorCode::NotEnoughReplicasAfterAppend => writer.outcome = Outcome::Failed(*self),
+            _ => {}
+        }
     }
     fn bytes_min(_version: i16, _flexible: bool) -> usize {
         size_of::<i16>()

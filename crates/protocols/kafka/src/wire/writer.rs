@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use thetis_types::{Epoch, StoredEntry};
 
-use super::{STRING_BYTES_MAX, Wire};
+use super::{ErrorCode, STRING_BYTES_MAX, Wire};
 use crate::records::{PATCHED_PREFIX_BYTES, write_varint};
 
 /// Payloads up to this many bytes are copied next to their neighbours, because one more segment
@@ -67,6 +67,17 @@ pub struct Writer {
     version: i16,
     flexible: bool,
     error: Option<EncodeError>,
+    pub(super) outcome: Outcome,
+}
+
+/// What the error codes of a response say about the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// It has only errors that the client has caused, or has to expect.
+    Refused,
+    Served,
+    /// It has an error that is the node's own.
+    Failed(ErrorCode),
 }
 
 impl Writer {
@@ -82,6 +93,7 @@ impl Writer {
             version,
             flexible,
             error: None,
+            outcome: Outcome::Refused,
         }
     }
 
