@@ -54,22 +54,6 @@ async fn backed_up(
     until_uploaded(cursors.log().uploads().backed_up(end.max(whole))).await
 }
 
-/// Whether a change waits for the object store. A client subscribes to many partitions at once, so its next command must not
-/// wait for that.
-pub(crate) fn is_slow(position: &Position, partition: &Stream) -> bool {
-    position
-        .log()
-        .is_some_and(|log| [log, partition].iter().any(|it| it.profile().awaits_objects()))
-}
-
-/// [`save`] that does not wait if the log [`is_slow`].
-pub(crate) async fn begin_to_save(position: &Position, partition: &Stream) -> Result<(), Refused> {
-    match is_slow(position, partition) {
-        true => place_cursor(position).await,
-        false => save(position, partition).await,
-    }
-}
-
 /// Deletes a cursor durably.
 pub(crate) async fn delete(cursors: &Cursors, stream: &Stream, name: &str) -> Result<(), Refused> {
     let held = moves::hold(stream).await?;

@@ -54,9 +54,18 @@ impl Refused {
 
     /// The client has to look for the topic again.
     pub(crate) fn elsewhere() -> Refused {
-        Refused::not_ready("another node serves the topic; look it up again")
+        Refused::not_ready(ELSEWHERE)
+    }
+
+    /// Whether the node is to blame, and not the client or a change of leader.
+    pub(crate) fn is_own_failure(&self) -> bool {
+        use ServerError::{PersistenceError, ServiceNotReady, UnknownError};
+        matches!(self.error, PersistenceError | ServiceNotReady | UnknownError)
+            && self.message != ELSEWHERE
     }
 }
+
+const ELSEWHERE: &str = "another node serves the topic; look it up again";
 
 /// Splits an outcome into the three optional fields of a response: the value, or else the error's code and its message.
 pub(crate) fn response_fields<T>(

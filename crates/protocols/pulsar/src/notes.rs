@@ -85,7 +85,7 @@ async fn write(
     let record = position.set_notes(notes);
     drop(held);
     let (Some(record), Some(log)) = (record, position.log()) else { return Ok(()) };
-    let written = match joined.filter(|_| cursor_log::is_slow(&position, &partition.stream)) {
+    let written = match joined {
         Some(subscription) => subscription.append(Some(record)).await.map(drop),
         None => match place(log, &record).await {
             Ok(it) => cursor_log::committed(&position, &partition.stream, Some(it)).await,

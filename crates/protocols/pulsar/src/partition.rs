@@ -392,7 +392,7 @@ impl Partition {
             }
         };
         // Also one that is known: the log may have refused it.
-        cursor_log::begin_to_save(&position, &self.stream).await?;
+        cursor_log::place_cursor(&position).await?;
         if position.is_durable() {
             self.await_trims();
         }

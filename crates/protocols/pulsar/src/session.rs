@@ -1,6 +1,6 @@
 //! One connection: commands in, answers and messages out. Owns who the client is, and its producers and consumers; what
 //! the commands mean is in `requests`, `lookups`, `produce`, `consume`, `transact` and `watchers`. `input` reads them,
-//! `deferred` batches their work, and `metered` counts them.
+//! `deferred` batches their work, `responses` orders what takes a while, and `metered` counts them.
 
 mod consume;
 mod deferred;
@@ -9,6 +9,7 @@ mod lookups;
 mod metered;
 mod produce;
 mod requests;
+mod responses;
 pub(crate) mod rights;
 mod schemas;
 mod transact;
@@ -16,9 +17,8 @@ mod validate;
 mod watchers;
 
 use std::collections::{BTreeMap, HashMap};
-use std::future::Future;
 use std::net::SocketAddr;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,12 +28,12 @@ use thetis_access::{Caller, Operation, Resource};
 use thetis_cursor::ConsumerId;
 use thetis_net::memory::{STALL_MAX, TooSlow};
 use thetis_net::tls::Tls;
-use thetis_net::window::{Slot, Window};
+use thetis_net::window::Window;
 use thetis_net::{Connection, LOGIN_TIME_MAX, Newcomer, Serving};
 use thetis_records::pulsar::KeyValue;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 use crate::allowance::Charge;
 use crate::error::Refused;
@@ -49,7 +49,7 @@ use crate::wire::{
 };
 use produce::Writer;
 
-/// Messages and acknowledgements of one connection that may be unanswered, whatever their size. See [`Window`].
+/// Messages of one queue, and other requests of one connection, that may be unanswered whatever their size. See [`Window`].
 const ASSURED_REQUESTS: usize = 1_000;
 
 /// Bytes that are kept of a client's version; each of its producers and consumers has a copy.
@@ -94,9 +94,6 @@ pub(crate) enum SessionError {
     #[error("a message for an unknown producer")]
     NoProducer,
 }
-
-/// An answer to come; none if there is nothing to say.
-type PendingResponse = Pin<Box<dyn Future<Output = Option<Command>> + Send>>;
 
 /// Serves `front` on a bound socket until `stop` becomes true or its sender is gone; with `tls`, to clients that speak TLS.
 pub fn serve(
@@ -167,13 +164,11 @@ async fn run(
     let Origin { host, subject, user, newcomer } = origin;
     let (reader, writer) = tokio::io::split(connection);
     let (outbox, mut packets) = Outbox::new(&front.allowances.sending);
-    let (answers, unanswered) = mpsc::unbounded_channel();
-    let answering = runtime::spawn(answer_all(unanswered, outbox.clone()));
     let mut session = Session {
         window: Window::new(ASSURED_REQUESTS, &front.settings.clients.account),
         front,
         outbox: outbox.clone(),
-        answers,
+        responses: responses::Responses::default(),
         deferred: deferred::Deferred::default(),
         host,
         caller: None,
@@ -205,8 +200,8 @@ async fn run(
     let read = match first {
         Either::Left(written) => {
             session.end();
-            answering.abort();
             session.submit().await;
+            session.responses.abort();
             return Ok(written?);
         }
         Either::Right(read) => read,
@@ -218,24 +213,11 @@ async fn run(
     session.end();
     // No more requests; what was sent before is still answered.
     drop(session);
-    let _ = answering.join().await;
     if matches!(read, Err(SessionError::Unread | SessionError::Stalled)) {
         return read;
     }
     runtime::timeout(STALL_MAX, writes).await.map_err(|_| SessionError::Unread)??;
     read
-}
-
-/// Sends answers in the order of their requests.
-async fn answer_all(
-    mut unanswered: mpsc::UnboundedReceiver<(PendingResponse, Option<Slot>)>,
-    outbox: Arc<Outbox>,
-) {
-    while let Some((answer, _slot)) = unanswered.recv().await {
-        if let Some(command) = answer.await {
-            outbox.send(&command);
-        }
-    }
 }
 
 /// How long a client counts as the user that it has proved to be.
@@ -253,9 +235,9 @@ struct Proof {
 struct Session {
     front: Arc<Front>,
     outbox: Arc<Outbox>,
-    /// Those that take a while. `window` limits them.
-    answers: mpsc::UnboundedSender<(PendingResponse, Option<Slot>)>,
+    responses: responses::Responses,
     deferred: deferred::Deferred,
+    /// Limits the responses to come, except receipts.
     window: Window,
     host: String,
     /// Who it is; none before it has said so.
@@ -440,39 +422,6 @@ impl Session {
             since_ms: self.now_ms(),
             metadata,
         }
-    }
-
-    /// Has an answer sent behind those to all messages before.
-    async fn answer_later(&self, answer: impl Future<Output = Option<Command>> + Send + 'static) {
-        self.queue_response(answer, Some(self.window.admit(0).await));
-    }
-
-    /// [`Session::answer_later`] that holds up no later answer. It waits for the object store, which those may not need.
-    async fn answer_aside(&self, answer: impl Future<Output = Option<Command>> + Send + 'static) {
-        let (slot, outbox) = (self.window.admit(0).await, self.outbox.clone());
-        let task = async move {
-            let _slot = slot;
-            answer.await.inspect(|command| outbox.send(command));
-        };
-        self.answer_later(async move {
-            runtime::spawn(task);
-            None
-        })
-        .await;
-    }
-
-    /// Without a `slot`, the response has to hold its own.
-    fn queue_response(
-        &self,
-        response: impl Future<Output = Option<Command>> + Send + 'static,
-        slot: Option<Slot>,
-    ) {
-        assert!(
-            !thetis_types::IS_DEV_BUILD || !self.deferred.has_sends(),
-            "a response would overtake receipts"
-        );
-        // The task that sends them ends with the session.
-        let _ = self.answers.send((Box::pin(response), slot));
     }
 
     fn end(&mut self) {

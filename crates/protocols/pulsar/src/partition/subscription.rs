@@ -346,7 +346,7 @@ impl Subscription {
         inner.delivery.delayed_count() as u64
     }
 
-    /// Appends a record of the cursor. [`Subscription::settled`] waits for it.
+    /// Appends a record of the cursor. [`Subscription::saved`] waits for it.
     pub(crate) async fn append(
         &self,
         record: Option<Append>,
@@ -371,23 +371,9 @@ impl Subscription {
         cursor_log::committed(&self.position, &self.stream, appending).await
     }
 
-    /// Waits until all acknowledgements so far are durable, or nothing ever will be.
-    pub(crate) async fn settled(&self) {
-        if let Some(log) = self.position.log()
-            && let Some(last) = self.noted_until.load(Ordering::Relaxed).checked_sub(1)
-        {
-            log.wait_committed(Offset(last)).await;
-        }
-    }
-
-    /// See [`cursor_log::is_slow`].
-    pub(crate) fn is_slow(&self) -> bool {
-        cursor_log::is_slow(&self.position, &self.stream)
-    }
-
-    /// If it [is slow](Self::is_slow), waits until the cursor and its records so far may be acknowledged.
+    /// Waits until the cursor and its records so far may be acknowledged.
     pub(crate) async fn saved(&self) -> Result<(), Refused> {
-        let Some(log) = self.position.log().filter(|_| self.is_slow()) else { return Ok(()) };
+        let Some(log) = self.position.log() else { return Ok(()) };
         if let Some(last) = self.noted_until.load(Ordering::Relaxed).checked_sub(1) {
             crate::append::until_safe(log, Offset(last)).await?;
         }
@@ -430,11 +416,12 @@ impl Subscription {
 
     /// Begins at another place, durably. Its consumers have to come back.
     pub(crate) async fn seek(&self, cursor: Cursor) -> Result<(), Refused> {
-        self.seek_to(cursor, None).await
+        self.rewind(cursor, None).await?;
+        self.save_rewound().await
     }
 
-    /// [`Subscription::seek`] to the cursor for an id. The next message has that id again, also if it is that of a part.
-    pub(crate) async fn seek_to(
+    /// The first half of [`Subscription::seek`], to the cursor for an id. The next message has that id again, also if it is that of a part.
+    pub(crate) async fn rewind(
         &self,
         cursor: Cursor,
         id: Option<&MessageId>,
@@ -457,6 +444,14 @@ impl Subscription {
             self.position.set(cursor);
         }
         self.partition.upgrade().iter().for_each(|partition| partition.await_trims());
+        if !self.is_durable() || planted("subscriptions: a seek is not written") {
+            return Ok(());
+        }
+        cursor_log::place_cursor(&self.position).await
+    }
+
+    /// Waits until what [`Subscription::rewind`] has done is durable.
+    pub(crate) async fn save_rewound(&self) -> Result<(), Refused> {
         if planted("subscriptions: a seek is not written") {
             return Ok(());
         }

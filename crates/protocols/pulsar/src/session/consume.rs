@@ -183,7 +183,7 @@ impl Session {
             subscription.acknowledge_in(id, &ack).await.map(|()| None)
         };
         let noted = noted.await;
-        self.answer_later(async move {
+        self.respond_to_consumer(consumer_id, async move {
             let durable = match (noted, txnid_least_bits) {
                 (Err(refused), _) => Err(refused),
                 (Ok(None), Some(id)) => subscription.save_pending(id).await,
@@ -203,8 +203,8 @@ impl Session {
         .await;
     }
 
-    /// Sets a subscription to another place.
-    pub(super) async fn seek(&mut self, seek: &Seek) -> Result<(), Refused> {
+    /// Sets a subscription to another place in memory, and returns it.
+    pub(super) async fn seek(&mut self, seek: &Seek) -> Result<Arc<Subscription>, Refused> {
         let (consumer, subscription) = self.consumer(seek.consumer_id)?;
         let partition = self.confirmed(&subscription)?;
         let source = subscription.show(consumer, |link, _, _| link.source.clone());
@@ -216,10 +216,10 @@ impl Session {
                 return Err(Refused::not_allowed("a seek needs the id of a message or a time"));
             }
         };
-        subscription.seek_to(cursor, seek.message_id.as_ref()).await?;
+        subscription.rewind(cursor, seek.message_id.as_ref()).await?;
         // Not before: after a failure it may still be in the subscription, and only this session takes it out.
         self.consumers.remove(&seek.consumer_id);
-        Ok(())
+        Ok(subscription)
     }
 
     /// The last message of a consumer's topic, and how far the subscription is.

@@ -79,22 +79,24 @@ impl Session {
         self.submit_acks().await;
     }
 
-    /// Starts the appends, and queues their receipts behind all earlier responses.
+    /// Starts the appends, and queues their receipts behind the earlier ones of their producers.
     pub(super) fn submit_sends(&mut self) {
         if !self.deferred.has_sends() {
             return;
         }
         let mut sends = std::mem::take(&mut self.deferred.sends);
         Appending::start_all(sends.iter_mut().filter_map(PendingReceipt::appending));
-        self.queue_response(
-            async move {
-                for receipt in sends {
+        while let Some(queue) = sends.first().map(|it| it.queue) {
+            let others = Vec::from_iter(sends.extract_if(.., |it| it.queue != queue));
+            let receipts = std::mem::replace(&mut sends, others);
+            let send_all = async move {
+                for receipt in receipts {
                     receipt.send_when_safe().await;
                 }
                 None
-            },
-            None,
-        );
+            };
+            self.responses.push(queue, send_all, None);
+        }
     }
 
     /// Cancel safe: acknowledgements stay until their record is appended. A broken connection cancels this, and calls it again.

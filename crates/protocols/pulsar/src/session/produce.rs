@@ -15,6 +15,7 @@ use thetis_stream::{Append, AppendBackoff, Appending, Lifecycle};
 use thetis_types::{Entry, EntryFormat, Offset};
 
 use super::requests::name_of;
+use super::responses::{QueueId, Storage};
 use super::rights::subscribe_for;
 use super::{Session, SessionError, validate};
 use crate::admission;
@@ -33,7 +34,7 @@ use crate::rates::Meter;
 use crate::reload;
 use crate::topics::partition_count;
 use crate::wire::{
-    AccessMode, Command, MessageId, Producer, ProducerSuccess, Send, SendError, SendReceipt,
+    AccessMode, Close, Command, MessageId, Producer, ProducerSuccess, Send, SendError, SendReceipt,
     ServerError, count_metadata_parts,
 };
 
@@ -42,6 +43,8 @@ pub(super) struct Writer {
     pub(super) partition: Arc<Partition>,
     pub(super) name: String,
     pub(super) traffic: Arc<Mutex<Meter>>,
+    /// That of its last message.
+    pub(super) queue: Option<QueueId>,
     _charge: Charge,
 }
 
@@ -95,6 +98,7 @@ impl Session {
             partition: partition.clone(),
             name: producer_name.clone(),
             traffic: traffic.clone(),
+            queue: None,
             _charge: charge,
         };
         self.producers.insert(id, writer);
@@ -133,7 +137,7 @@ impl Session {
     /// A message, or a batch, for a producer's topic.
     pub(super) async fn send(&mut self, send: Send, message: Bytes) -> Result<(), SessionError> {
         let writer = self.producers.get(&send.producer_id).ok_or(SessionError::NoProducer)?;
-        let partition = writer.partition.clone();
+        let (partition, queue) = (writer.partition.clone(), writer.queue);
         let Some(receipts) = partition.receipts_of(&self.outbox, &writer.name) else {
             // It was told to connect again. Then it sends this once more, or hears why it may not.
             return Ok(());
@@ -154,12 +158,13 @@ impl Session {
                 }
                 self.submit_sends();
                 let entry = &mut checked.append.entry;
-                *entry = Box::pin(self.validated(&topic, &partition, entry, &metadata)).await?;
+                *entry =
+                    Box::pin(self.validated(queue, &topic, &partition, entry, &metadata)).await?;
             }
             self.count_published(send.producer_id, &checked.append.entry);
             Ok::<_, Refused>((self.write(&partition, &checked, &metadata).await?, checked.replicas))
         };
-        let mut placed = placed.await.map_err(|refused| self.as_understood(refused));
+        let placed = placed.await.map_err(|refused| self.as_understood(refused));
         if let Err(Refused {
             error: ServerError::ServiceNotReady | ServerError::PersistenceError,
             ..
@@ -183,21 +188,36 @@ impl Session {
             receipts.close_soon(send.producer_id);
             // Behind the earlier receipts, and so behind the close.
             let error = placed.err().map(|refused| answer(&send, Err(refused), &partition));
-            self.answer_later(async move { error }).await;
+            self.respond_behind(queue, async move { error }).await;
             return Ok(());
         }
-        let slot = match self.window.try_admit(bytes) {
-            Some(slot) => slot,
-            None => {
-                self.submit_sends();
-                if let Ok((Placed::New(appending), _)) = &mut placed {
-                    appending.start();
-                }
-                self.window.admit(bytes).await
+        let queue = match (&placed, queue) {
+            (Err(_), Some(queue)) => queue,
+            _ => {
+                let replicas = placed.as_ref().ok().and_then(|(_, replicas)| replicas.as_ref());
+                self.queue_for(send.producer_id, Storage::of(&partition.stream, replicas))
             }
         };
-        self.defer_send(PendingReceipt { send, placed, partition, receipts, _slot: slot });
+        let slot = self.responses.try_admit(queue, bytes);
+        let mut receipt = PendingReceipt { send, placed, partition, receipts, queue, slot };
+        if receipt.slot.is_none() {
+            Box::pin(self.await_room(&mut receipt, bytes)).await;
+        }
+        self.defer_send(receipt);
         Ok(())
+    }
+
+    /// Waits until the queue of a receipt has room. If its storage has stalled, the producer's further messages are ignored
+    /// instead. It is closed behind its last receipt, and then sends them again.
+    async fn await_room(&mut self, receipt: &mut PendingReceipt, bytes: usize) {
+        self.submit_sends();
+        receipt.appending().into_iter().for_each(Appending::start);
+        receipt.slot = self.responses.admit(receipt.queue, bytes).await;
+        let id = receipt.send.producer_id;
+        if let (None, Some(writer)) = (&receipt.slot, self.producers.get(&id)) {
+            receipt.receipts.then_close(Close::unasked(id));
+            receipt.partition.leave(&self.outbox, id, &writer.name);
+        }
     }
 
     /// Hands a message to the stream, unless the producer has sent it before and that matters.
@@ -346,7 +366,8 @@ pub(super) struct PendingReceipt {
     placed: Result<(Placed, Option<MinInSync>), Refused>,
     partition: Arc<Partition>,
     receipts: Arc<Receipts>,
-    _slot: Slot,
+    pub(super) queue: QueueId,
+    slot: Option<Slot>,
 }
 
 impl PendingReceipt {

@@ -2,19 +2,22 @@
 
 use std::sync::Arc;
 
-use thetis_access::rights::pulsar;
+use thetis_access::audit::Entry;
+use thetis_access::rights::{Row, pulsar};
 use thetis_access::{Caller, Resource};
 use tokio::task::block_in_place;
 
+use super::rights::row_of;
 use super::{Session, schemas, transact};
 use crate::bounds;
 use crate::error::{Refused, response_fields};
 use crate::front::Front;
 use crate::lookup;
 use crate::names::TopicName;
+use crate::partition::subscription::Subscription;
 use crate::wire::{
-    Close, Command, GetTopics, GetTopicsResponse, Nothing, PartitionMetadataResponse, ServerError,
-    Subscribe, Success,
+    Close, Command, GetTopics, GetTopicsResponse, Nothing, PartitionMetadataResponse, Seek,
+    ServerError, Subscribe, Success,
 };
 
 /// The answer to a question about partitions that says why not.
@@ -27,7 +30,7 @@ const ALL: i32 = 2;
 impl Session {
     /// Does a command of a client that has said who it is.
     pub(super) async fn act(&mut self, command: Command, caller: &Arc<Caller>) {
-        let entry = self.begin_change(&command, caller);
+        let (entry, row) = (self.begin_change(&command, caller), row_of(&command));
         let (request_id, done) = match command {
             Command::Ping(_) => return self.outbox.send(&Command::Pong(Nothing {})),
             Command::Producer(producer) => {
@@ -49,19 +52,21 @@ impl Session {
                 return;
             }
             Command::CloseProducer(close) => {
+                let queue = self.producers.get(&close.id).and_then(|it| it.queue);
                 self.close_producer(close.id);
-                // Behind the receipts of its messages.
-                return self.answer_later(async move { Some(success(close.request_id)) }).await;
+                return self
+                    .respond_behind(queue, async move { Some(success(close.request_id)) })
+                    .await;
             }
             Command::CloseConsumer(close) => return self.close_after_acks(&close).await,
             Command::Unsubscribe(of) => {
                 let done = self.unsubscribe(of.consumer_id, of.force()).await;
                 (of.request_id, done.map(|()| Some(success(of.request_id))))
             }
-            Command::Seek(seek) => {
-                let done = self.seek(&seek).await;
-                (seek.request_id, done.map(|()| Some(success(seek.request_id))))
-            }
+            Command::Seek(seek) => match self.seek(&seek).await {
+                Ok(subscription) => return self.finish_seek(&seek, subscription, entry).await,
+                Err(refused) => (seek.request_id, Err(refused)),
+            },
             Command::GetLastMessageId(of) => {
                 (of.request_id, self.last_message_id(of.consumer_id, of.request_id).map(Some))
             }
@@ -85,11 +90,35 @@ impl Session {
         if let Some(entry) = entry {
             entry.end(done.as_ref().err());
         }
+        row.inspect(|row| note_outcome(&self.front, row, done.as_ref().err()));
         match done {
             Ok(Some(answer)) => self.outbox.send(&answer),
             Ok(None) => {}
             Err(refused) => self.outbox.refuse(request_id, refused),
         }
+    }
+
+    /// Responds once the seek is durable.
+    async fn finish_seek(
+        &mut self,
+        seek: &Seek,
+        subscription: Arc<Subscription>,
+        entry: Option<Entry>,
+    ) {
+        let (front, outbox, request_id) =
+            (self.front.clone(), self.outbox.clone(), seek.request_id);
+        let saved = async move {
+            let saved = subscription.save_rewound().await;
+            note_outcome(&front, pulsar::SEEK, saved.as_ref().err());
+            if let Some(entry) = entry {
+                entry.end(saved.as_ref().err());
+            }
+            saved
+                .map_err(|refused| outbox.refuse(request_id, refused))
+                .ok()
+                .map(|()| success(request_id))
+        };
+        self.respond_to_consumer(seek.consumer_id, saved).await;
     }
 
     async fn send_topics(&self, of: &GetTopics, caller: &Caller) -> Result<(), Refused> {
@@ -101,8 +130,9 @@ impl Session {
 
     async fn subscribe(&mut self, subscribe: Subscribe, caller: &Arc<Caller>) {
         let Subscribe { request_id, consumer_id, .. } = subscribe;
-        let outbox = self.outbox.clone();
+        let (front, outbox) = (self.front.clone(), self.outbox.clone());
         let respond = move |done: Result<(), Refused>| {
+            note_outcome(&front, pulsar::SUBSCRIBE, done.as_ref().err());
             let Err(refused) = done else { return outbox.send(&success(request_id)) };
             let is_retryable = refused.error == ServerError::ServiceNotReady;
             outbox.refuse(request_id, refused);
@@ -112,8 +142,12 @@ impl Session {
                 outbox.send(&Command::CloseConsumer(Close::unasked(consumer_id)));
             }
         };
-        match self.add_consumer(subscribe, caller).await.and_then(|()| self.consumer(consumer_id)) {
-            Ok((id, subscription)) if subscription.is_slow() => {
+        let added =
+            self.add_consumer(subscribe, caller).await.and_then(|()| self.consumer(consumer_id));
+        // A consumer comes back as soon as its seek has closed it, and has to hear of the seek first.
+        let is_awaited = self.responses.is_awaited_by(consumer_id);
+        match added {
+            Ok((id, subscription)) if is_awaited || subscription.is_durable() => {
                 let catalog = self.front.catalog.clone();
                 let saved = async move {
                     // A move may have closed the consumer meanwhile.
@@ -124,7 +158,7 @@ impl Session {
                     respond(saved.inspect_err(|_| subscription.leave(id)));
                     None
                 };
-                self.answer_aside(saved).await;
+                self.respond_to_consumer(consumer_id, saved).await;
             }
             added => respond(added.map(drop)),
         }
@@ -133,20 +167,16 @@ impl Session {
     /// Closes a consumer, and responds when its acknowledgements are durable.
     async fn close_after_acks(&mut self, close: &Close) {
         let subscription = self.consumer(close.id).ok().map(|(_, it)| it);
-        if let Some(subscription) = &subscription {
-            subscription.settled().await;
-        }
         self.close_consumer(close.id);
         let request_id = close.request_id;
-        let Some(slow) = subscription.filter(|it| it.is_slow()) else {
-            return self.answer_later(async move { Some(success(request_id)) }).await;
-        };
         let closed = async move {
-            // It is closed either way.
-            let _ = slow.saved().await;
+            if let Some(subscription) = subscription {
+                // It is closed either way.
+                let _ = subscription.saved().await;
+            }
             Some(success(request_id))
         };
-        self.answer_aside(closed).await;
+        self.respond_to_consumer(close.id, closed).await;
     }
 
     /// Answers a request whose refusal has a form of its own.
@@ -183,6 +213,15 @@ impl Session {
             // Answers, which are the server's to give.
             _ => Command::Ping(Nothing {}),
         }
+    }
+}
+
+fn note_outcome(front: &Front, row: &Row, refused: Option<&Refused>) {
+    let (outcomes, kind) = (&front.settings.clients.outcomes, ("pulsar", row.name));
+    match refused {
+        None => outcomes.succeeded(kind),
+        Some(refused) if refused.is_own_failure() => outcomes.failed(kind, &refused.message),
+        Some(_) => {}
     }
 }
 

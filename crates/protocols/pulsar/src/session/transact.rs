@@ -47,7 +47,7 @@ impl Session {
         let response = move |done| Command::EndTransactionResponse(answer(request_id, id, done));
         match transactions.end(id, caller.principal(), of.aborts()) {
             Ok(Ended::AwaitsBackup) => {
-                self.answer_aside(async move { Some(response(transactions.backed_up(id).await)) })
+                self.respond_aside(async move { Some(response(transactions.backed_up(id).await)) })
                     .await;
             }
             ended => self.outbox.send(&response(ended.map(drop))),

@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 
 use super::Session;
 use super::produce::plain_entry;
+use super::responses::QueueId;
 use crate::error::Refused;
 use crate::partition::Partition;
 
@@ -19,9 +20,10 @@ pub(super) fn is_needed(topic: &Topic, partition: &Partition) -> bool {
 }
 
 impl Session {
-    /// The entry to store for the message in `entry`.
+    /// The entry to store for the message in `entry`. The receipts of its producer are in `queue`.
     pub(super) async fn validated(
         &self,
+        queue: Option<QueueId>,
         topic: &Topic,
         partition: &Partition,
         entry: &Entry,
@@ -29,7 +31,7 @@ impl Session {
     ) -> Result<Entry, Refused> {
         let resolver = self.front.schemas.shared.resolver.get().ok_or_else(Refused::elsewhere)?;
         if Chunk::of(&entry.payload).is_some_and(|it| it.is_last()) {
-            self.await_earlier_messages().await;
+            self.await_earlier_messages(queue).await;
         }
         let bytes = entry.payload.len().max(metadata.uncompressed_size() as usize);
         let check = || {
@@ -44,9 +46,9 @@ impl Session {
     }
 
     /// Receipts are sent in order, each when its message is committed.
-    async fn await_earlier_messages(&self) {
+    async fn await_earlier_messages(&self, queue: Option<QueueId>) {
         let (reached, is_reached) = oneshot::channel::<()>();
-        self.answer_later(async move {
+        self.respond_behind(queue, async move {
             drop(reached);
             None
         })
