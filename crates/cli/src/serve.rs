@@ -92,7 +92,8 @@ fn run_with(load: Load, json: bool, warnings: &[String]) -> Result<Exit, Failure
     let config = &load()?;
     let events = Events::default();
     let log = logging::start(&config.settings, events.clone())?;
-    let reload = Reload::new(config, load, log, Process::of(config, events));
+    let process = Process::of(config, events).with_log_output(log.queue.clone());
+    let reload = Reload::new(config, load, log.clone(), process);
     for warning in warnings {
         tracing::warn!("{warning}");
     }
@@ -102,7 +103,7 @@ fn run_with(load: Load, json: bool, warnings: &[String]) -> Result<Exit, Failure
     let run = || {
         let runtime = thetis_net::runtime::start()
             .map_err(|error| Failure::failed(format!("could not start threads: {error}")))?;
-        let served = runtime.block_on(serve(config, json, reload));
+        let served = runtime.block_on(serve(config, json, reload, &log));
         match served {
             // A start may be in the middle of a long step. To leave it there is as safe as a crash.
             Ok(Ended::Starting) => runtime.shutdown_background(),
@@ -110,10 +111,12 @@ fn run_with(load: Load, json: bool, warnings: &[String]) -> Result<Exit, Failure
         }
         served.map(|_| Exit::Done)
     };
-    match config.settings.log_format {
+    let ended = match config.settings.log_format {
         LogFormat::Text => run(),
         LogFormat::Json => run().or_else(|failure| Ok(logging::report(&config.settings, failure))),
-    }
+    };
+    log.flush();
+    ended
 }
 
 /// In which phase a signal has ended the node.
@@ -122,7 +125,12 @@ enum Ended {
     Running,
 }
 
-async fn serve(config: &Config, json: bool, reload: Reload) -> Result<Ended, Failure> {
+async fn serve(
+    config: &Config,
+    json: bool,
+    reload: Reload,
+    log: &logging::Log,
+) -> Result<Ended, Failure> {
     let settings = &config.settings;
     // Before anything else: a stop that arrives while the node starts is not lost.
     let unwatched = |error| Failure::failed(format!("could not watch signals: {error}"));
@@ -158,9 +166,10 @@ async fn serve(config: &Config, json: bool, reload: Reload) -> Result<Ended, Fai
     }
     let facts = Facts::of(&node);
     match settings.log_format {
-        LogFormat::Text => eprint!("{}", banner::text(config, &facts)),
+        LogFormat::Text => log.print(&banner::text(config, &facts)),
         LogFormat::Json => banner::log(config, &facts),
     }
+    log.flush();
     announce(settings, &facts, json)?;
     let reloading = tokio::spawn(reload.at_each(hangups, node.reloads()));
 

@@ -30,6 +30,6 @@ mod table_catalog;
 pub use check::check;
 pub use error::{Error, ErrorKind, access_remedy};
 pub use node::Node;
-pub use process::Process;
+pub use process::{LogOutput, Process};
 pub use service::{Listening, Protocol};
 pub use thetis_input::encoding;

@@ -157,6 +157,9 @@ impl Node {
         let access = access::open(storage, settings, &reloads, startup, &mut self.tasks)?;
         access::guard_restores(storage.catalog(), &access);
         self.prepare_catalog(settings, &clients);
+        if let Some(node) = storage.clustered() {
+            clients.node_name.get_or_init(|| node.metadata.name());
+        }
         let committed = committed(storage);
         let peers = port.as_ref().map(|port| port.peers.clone()).unwrap_or_default();
         let compactor = Arc::new(Compactor::new(storage.catalog().clone(), committed.clone()));

@@ -5,11 +5,21 @@ use std::sync::{Arc, Mutex, PoisonError};
 use thetis_admin::api::events::Events;
 use thetis_admin::api::settings::NodeSetting;
 use thetis_kafka::{Loggers, ROOT_LOGGER};
+use thetis_types::Fault;
 
 use crate::config::{Chosen, Config, Origin, find_chosen};
 
 /// `THETIS_KAFKA_LISTEN` in the container image.
 const IMAGE_KAFKA_LISTEN: &str = "0.0.0.0:9092";
+
+/// Where the program's log lines go.
+pub trait LogOutput: Send + Sync {
+    /// The lines that were not written, since the start.
+    fn dropped_lines(&self) -> u64;
+
+    /// A warning if lines wait or are dropped.
+    fn fault(&self) -> Option<Fault>;
+}
 
 /// The program that a node runs in. Clones share it. The default has neither settings nor events to show.
 #[derive(Clone, Default)]
@@ -17,6 +27,7 @@ pub struct Process {
     settings: Arc<Mutex<Vec<NodeSetting>>>,
     pub(crate) events: Events,
     pub(crate) loggers: Option<Arc<dyn Loggers>>,
+    pub(crate) log_output: Option<Arc<dyn LogOutput>>,
     /// Whether the admin listener may take its default address.
     pub(crate) has_default_admin: bool,
     /// The same for the schema registry.
@@ -40,6 +51,7 @@ impl Process {
             settings: Arc::new(Mutex::new(config.chosen.iter().map(shown).collect())),
             events,
             loggers: None,
+            log_output: None,
             #[cfg(feature = "registry")]
             has_default_registry: ["kafka.listen", "admin.listen", "registry.listen"]
                 .into_iter()
@@ -54,6 +66,12 @@ impl Process {
     #[must_use]
     pub fn with_loggers(self, loggers: Arc<dyn Loggers>) -> Process {
         Process { loggers: Some(loggers), ..self }
+    }
+
+    /// The same, with an output of the log that the node reports on.
+    #[must_use]
+    pub fn with_log_output(self, output: Arc<dyn LogOutput>) -> Process {
+        Process { log_output: Some(output), ..self }
     }
 
     /// A setting has changed while the node runs.

@@ -183,9 +183,9 @@ impl Storage {
 
     /// What keeps it from its work.
     pub(crate) fn faults(&self) -> Vec<Fault> {
-        let mut faults = self.clustered().map(|node| node.faults()).unwrap_or_default();
-        faults.extend(self.catalog().faults());
-        faults
+        let own = self.catalog().faults();
+        let Some(node) = self.clustered() else { return own };
+        node.faults().into_iter().chain(own.into_iter().map(clustered::without_restart)).collect()
     }
 
     /// Adds the metrics of all that is stored, added up over shards.

@@ -227,7 +227,8 @@ impl thetis_admin::Node for WholeNode {
     fn faults(&self) -> Vec<Fault> {
         // The other faults follow from a disk that hangs, and looking for them may wait for it.
         let faults = self.disk.hang().map_or_else(|| self.storage.faults(), |hang| vec![hang]);
-        [self.reloads.certificate_faults(), faults].concat()
+        let log = Vec::from_iter(self.process.log_output.as_ref().and_then(|it| it.fault()));
+        [self.reloads.certificate_faults(), faults, self.clients.outcomes.faults(), log].concat()
     }
 
     fn jobs(&self) -> Vec<JobReport> {
@@ -239,6 +240,12 @@ impl thetis_admin::Node for WholeNode {
         let mut samples = Samples::default();
         self.services.iter().for_each(|service| service.metrics(&mut samples));
         measure_clients(&self.clients, &mut samples);
+        let dropped = self.process.log_output.as_ref().map_or(0, |it| it.dropped_lines());
+        samples.counter(
+            "log_lines_dropped",
+            "Log lines that could not be written in time",
+            dropped,
+        );
         let version = [("version", env!("CARGO_PKG_VERSION"))];
         samples.add("build_info", "The program that runs; always 1", &version, Figure::Gauge(1.0));
         samples

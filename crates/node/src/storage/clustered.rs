@@ -132,6 +132,7 @@ impl Clustered {
         let metadata = Arc::new(metadata);
         let host = NodeHost { data: data.path().into(), metadata: Arc::clone(&metadata), bookies };
         cluster.start_balancing(balancing(settings), Arc::new(host)).map_err(failed)?;
+        cluster.start_probing(thetis_net::probe).map_err(failed)?;
         port.follow(cluster.catalog());
         let peers = port.peers.clone();
         let warning = port.warning();
@@ -297,6 +298,15 @@ fn join(
         .map_err(|error| {
             metadata.check_running().err().unwrap_or_else(|| journals::refused(data, error))
         })
+}
+
+/// A shard whose storage has stopped is given up and opened again, here or elsewhere, so a restart is no remedy.
+pub(super) fn without_restart(fault: Fault) -> Fault {
+    if fault.code != FaultCode::StorageStopped || fault.subject == "metadata" {
+        return fault;
+    }
+    let what = format!("this node gives up a shard: {}", fault.what.trim_end_matches("; restart"));
+    Fault::new(FaultCode::ShardUnserved, fault.subject, what)
 }
 
 /// Whether the settings make the node part of a cluster.
