@@ -9,7 +9,10 @@ use thetis_e2e::builder::Listener::{Pulsar, PulsarHttp};
 use thetis_e2e::driver::Driver;
 use thetis_e2e::seed::{Dice, process_seed, unique};
 use thetis_e2e::server::{Server, Stop};
-use thetis_e2e::wait::eventually;
+use thetis_e2e::wait::{eventually, such_that};
+use thetis_e2e::wire::batch::{Codec, Producer, Record, encode, now_ms};
+use thetis_e2e::wire::code;
+use thetis_e2e::wire::requests::FetchLimits;
 
 const KEYS: u64 = 100;
 const UPDATES: u64 = 5_000;
@@ -84,4 +87,44 @@ fn compacted_topics_and_views_outlive_a_node() {
     nodes[1].stop(Stop::Kill);
     nodes.await_takeover(2, 0);
     names.iter().for_each(|name| run(&nodes[0], "check", name));
+}
+
+/// Some clients fail on two empty batches in a row, and others on a response that has nothing else.
+#[test]
+#[ignore = "ci: node"]
+fn consumers_get_no_batches_for_compacted_records() {
+    let server = Server::builder().flags(["--upkeep-interval=100ms"]).start();
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("min.cleanable.dirty.ratio", "0"),
+        ("segment.ms", "100"),
+        ("max.message.bytes", "2000000"),
+    ];
+    let mut connection = server.connect();
+    connection.create_topic("gaps", 1, &configs);
+    let (id, epoch) = connection.init_producer().unwrap();
+    // The producer's last batch stays, without its records, beside the gap of its first.
+    let [first, last] = [0, 1].map(|sequence| Producer { id, epoch, sequence });
+    let anybody = Producer::ANONYMOUS;
+    // The large one exceeds the default limit of kafkajs.
+    for (key, bytes, producer) in [
+        ("kept", 1, anybody),
+        ("hot", 2, first),
+        ("hot", 3, last),
+        ("large", 1_100_000, anybody),
+        ("hot", 4, anybody),
+    ] {
+        let record = Record { key: Some(key.into()), ..Record::new(now_ms(), &vec![7; bytes]) };
+        let batch = encode(&[record], Codec::None, producer);
+        assert_eq!(connection.produce("gaps", 0, &batch).unwrap().code, code::NONE);
+    }
+    eventually("only batches with records are left", || {
+        let batches = connection.fetch_now("gaps", 0, 0).batches;
+        such_that(Vec::from_iter(batches.iter().map(|it| it.base_offset)), |it| *it == [0, 3, 4])
+    });
+    let limits = FetchLimits { partition_bytes_max: 100, ..FetchLimits::NOW };
+    let batches = connection.fetch("gaps", &[(0, 1)], limits).unwrap().remove(0).batches;
+    assert_eq!(Vec::from_iter(batches.iter().map(|it| (it.base_offset, it.count))), [(3, 1)]);
+    let values = Driver::node("values.js", &[server.bootstrap(), "gaps", "3"]).finish();
+    assert_eq!(Vec::from_iter(values.iter().map(|it| it.len() / 2)), [1, 1_100_000, 4]);
 }

@@ -42,7 +42,7 @@ fn compare(kind: &str, histories: Histories, more: &[&str]) {
 }
 
 #[test]
-#[ignore = "ci: java"]
+#[ignore = "ci: java, node, go"]
 fn fixed_histories_agree_and_planted_faults_are_found() {
     compare("kafka", Histories { nodes: 1, seed: 1, times: 12 }, &["--planted"]);
 }

@@ -121,9 +121,18 @@ impl Etcd {
     /// # Panics
     /// When it does not run.
     pub fn freeze(&self) {
+        self.signal("STOP");
+    }
+
+    /// Lets a frozen process go on.
+    pub fn thaw(&self) {
+        self.signal("CONT");
+    }
+
+    fn signal(&self, name: &str) {
         let process = self.child.as_ref().expect("it runs").id().to_string();
-        let sent = Command::new("kill").args(["-s", "STOP", &process]).status();
-        assert!(sent.expect("kill can be run").success(), "SIGSTOP could not be sent");
+        let sent = Command::new("kill").args(["-s", name, &process]).status();
+        assert!(sent.expect("kill can be run").success(), "SIG{name} could not be sent");
     }
 
     /// Starts a stopped server, and waits until it answers.

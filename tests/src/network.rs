@@ -159,6 +159,26 @@ impl Network {
         ));
     }
 
+    /// From now on nobody can call the listener at `address`.
+    ///
+    /// # Panics
+    /// When the address has no port.
+    pub fn close(&self, address: &str) {
+        let (target, port) = address.split_once(':').expect("a listener has a port");
+        drop_packets(&format!("match ip dst {target} match ip dport {port} 0xffff"));
+    }
+
+    /// From now on packets of 2 KiB or more are lost between two hosts, as with a wrong MTU.
+    pub fn drop_large_packets(&self, one: &Host, other: &Host) {
+        for (from, to) in [(&one.address, &other.address), (&other.address, &one.address)] {
+            // A filter can test only bits of the packet's length.
+            for bit in (11..16).map(|it| 1 << it) {
+                let is_large = format!("match u16 {bit:#x} {bit:#x} at 2");
+                drop_packets(&format!("match ip src {from} match ip dst {to} {is_large}"));
+            }
+        }
+    }
+
     /// Ends all cuts and blocks.
     ///
     /// # Panics

@@ -137,6 +137,11 @@ impl Server {
         self.node.flags.extend(flags.into_iter().map(|flag| flag.as_ref().to_owned()));
     }
 
+    /// Takes a flag that was written as one word from a stopped server.
+    pub fn remove_flag(&mut self, flag: &str) {
+        self.node.flags.retain(|it| it != flag);
+    }
+
     /// Replaces all its flags for its next start, also those of its listeners.
     pub fn set_flags(&mut self, flags: impl IntoIterator<Item: AsRef<str>>) {
         self.node.flags.clear();

@@ -49,7 +49,7 @@ const EXPERIMENTS: &[Experiment] = &[
     Experiment {
         words: &["histories", "kafka"],
         tests: &["kafka_histories::fresh_histories_agree"],
-        needs: &[Need::Java],
+        needs: &[Need::Java, Need::Node, Need::Go],
         options: &["--times", "--nodes"],
     },
     Experiment {

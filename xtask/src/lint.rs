@@ -33,6 +33,7 @@ pub(crate) fn run(repository: &Path, report: &Report) {
     report.check("lint: Python", || python(repository));
     report.check("lint: Python types", || python_types(repository));
     report.check("lint: JavaScript", || javascript(repository));
+    report.check("lint: Go", || command::run(tools::go(repository)?.arg("vet")));
     report.check("lint: console", || console(repository));
     report.check("lint: site", || site::build(repository));
     report.check("lint: cargo-deny", || deny(repository, &["bans", "licenses", "sources"]));

@@ -23,6 +23,7 @@ pub(crate) enum Need {
     Kcat,
     Man,
     Node,
+    Go,
     Etcd,
     Java,
     Pulsar,
@@ -44,7 +45,7 @@ pub(crate) enum Need {
     Postgres,
 }
 
-const WORDS: [(&str, Need); 28] = [
+const WORDS: [(&str, Need); 29] = [
     ("slow", Need::Slow),
     ("nightly", Need::Nightly),
     ("alone", Need::Alone),
@@ -54,6 +55,7 @@ const WORDS: [(&str, Need); 28] = [
     ("kcat", Need::Kcat),
     ("man", Need::Man),
     ("node", Need::Node),
+    ("go", Need::Go),
     ("etcd", Need::Etcd),
     ("java", Need::Java),
     ("pulsar", Need::Pulsar),
@@ -98,6 +100,7 @@ pub(crate) fn install(repository: &Path, needs: &BTreeSet<Need>) -> Result<()> {
         Need::Kcat => tools::programs(&[("kcat", "kcat")]),
         Need::Man => tools::programs(&[("man", "man-db")]),
         Need::Node => tools::kafkajs(repository),
+        Need::Go => tools::kafka_go(repository),
         Need::Etcd => tools::etcd(repository),
         Need::Java => tools::kafka(repository),
         Need::Pulsar => tools::pulsar(repository, "client"),

@@ -461,6 +461,20 @@ pub(crate) fn kafkajs(repository: &Path) -> Result<()> {
     fs::write(&mark, wanted).with_context(|| format!("could not write {}", mark.display()))
 }
 
+/// Go, in the directory of the program that uses kafka-go.
+pub(crate) fn go(repository: &Path) -> Result<Command> {
+    programs(&[("go", "golang-go")])?;
+    let mut go = Command::new("go");
+    go.current_dir(repository.join("tests/clients/go")).env("CGO_ENABLED", "0");
+    Ok(go)
+}
+
+/// Builds that program.
+pub(crate) fn kafka_go(repository: &Path) -> Result<()> {
+    let program = repository.join(".tools/go/offsets");
+    command::run(go(repository)?.args(["build", "-buildvcs=false", "-o"]).arg(program))
+}
+
 /// Azurite, the emulator of Azure Blob Storage, unless what is there is what its lock file asks for.
 pub(crate) fn azurite(repository: &Path) -> Result<()> {
     npm_project(repository, "tests/clients/azurite", ".tools/azurite")

@@ -1,5 +1,5 @@
 //! The steps of the faults during which a second one can come: those of names, clocks, disks, processors and producers.
-//! Each counts its effects, so that a fault that does nothing cannot pass unnoticed.
+//! `incidents` has further ones. Each counts its effects, so that a fault that does nothing cannot pass unnoticed.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -29,15 +29,15 @@ const TEAR_ATTEMPTS_MAX: usize = 5;
 const TEAR_FLUSH_DELAY: Duration = Duration::from_millis(60);
 
 /// The random choices for one condition.
-struct Plan {
-    node: usize,
-    second: Option<Kind>,
-    time: Duration,
-    dice: Dice,
+pub(super) struct Plan {
+    pub(super) node: usize,
+    pub(super) second: Option<Kind>,
+    pub(super) time: Duration,
+    pub(super) dice: Dice,
 }
 
 impl Plan {
-    fn other_node(&mut self, count: usize) -> usize {
+    pub(super) fn other_node(&mut self, count: usize) -> usize {
         (self.node + 1 + self.dice.index(count - 1)) % count
     }
 
@@ -50,7 +50,7 @@ impl Plan {
         }
     }
 
-    fn signal(&mut self) -> &'static str {
+    pub(super) fn signal(&mut self) -> &'static str {
         if self.dice.once_in(2) { "KILL" } else { "TERM" }
     }
 }
@@ -81,13 +81,21 @@ impl Run<'_> {
             Condition::SlowDisk => (self.slow_disk(plan), "late flushes"),
             Condition::Starvation => (self.starve(plan), "stops"),
             Condition::Storm => (self.storm(plan), "new producers"),
+            Condition::LargePackets | Condition::ClosedPort | Condition::Isolation => {
+                (self.harm_network(condition, plan), "filters")
+            }
+            Condition::SameAddress => (self.same_address(plan), "wrong address"),
+            Condition::Unwritable => (self.unwritable_directory(plan), "wrong owner"),
+            Condition::BlockedLog => (self.blocked_log(plan), "full pipe"),
+            Condition::LeakedConnections => (self.leaked_connections(plan), "connections"),
+            Condition::MemoryLimit => (self.memory_limit(plan), "MiB in use"),
         };
         say(&format!("    {} is over: {count} {what}", Kind::Condition(condition).name()));
         *self.effects.entry(condition).or_default() += count;
     }
 
     /// Lets the condition last, with the second fault if there is one.
-    fn hold(&mut self, plan: &mut Plan) {
+    pub(super) fn hold(&mut self, plan: &mut Plan) {
         let began = Instant::now();
         if let Some(second) = plan.second {
             self.wait(plan.time / 4);
@@ -99,7 +107,7 @@ impl Run<'_> {
     }
 
     /// The same for a condition that takes one node out. If it is the only fault, the others must take over while it lasts.
-    fn hold_until_failover(&mut self, plan: &mut Plan) {
+    pub(super) fn hold_until_failover(&mut self, plan: &mut Plan) {
         self.hold(plan);
         if plan.second.is_none() && !self.is_second {
             let since = Instant::now();

@@ -6,6 +6,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use thetis_e2e::server::Server;
 
 use super::clients::Clients;
 use super::nodes::{Supervisor, request};
@@ -22,8 +23,31 @@ const OF_A_RESTART: [&str; 5] = [
     "shard_underreplicated",
 ];
 /// Further faults that can stop a producer.
-const OF_A_STALL: [&str; 5] =
-    ["appends_waiting", "disk_hanging", "disk_full", "storage_stopped", "node_unfit"];
+const OF_A_STALL: [&str; 6] = [
+    "appends_waiting",
+    "disk_hanging",
+    "disk_full",
+    "storage_stopped",
+    "node_unfit",
+    "requests_failing",
+];
+
+fn problems(node: &Server) -> Vec<Value> {
+    let (_, health) = request(node.admin(), "GET", "/health").unwrap_or_default();
+    health["problems"].as_array().cloned().unwrap_or_default()
+}
+
+pub(super) fn names(node: &Server, subject: &str) -> bool {
+    problems(node).iter().any(|it| it["subject"] == subject)
+}
+
+/// The nodes that `witness` reports as unfit or unavailable.
+pub(super) fn blamed(witness: &Server) -> Vec<String> {
+    let of_nodes = problems(witness)
+        .into_iter()
+        .filter(|it| it["code"] == "node_unfit" || it["code"] == "node_unavailable");
+    of_nodes.filter_map(|it| Some(it["subject"].as_str()?.to_owned())).collect()
+}
 
 pub(super) struct Oracle {
     /// Whether the run has only moves and orderly restarts.

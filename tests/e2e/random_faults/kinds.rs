@@ -43,9 +43,17 @@ pub(super) enum Condition {
     SlowDisk,
     Starvation,
     Storm,
+    LargePackets,
+    ClosedPort,
+    Isolation,
+    SameAddress,
+    Unwritable,
+    BlockedLog,
+    LeakedConnections,
+    MemoryLimit,
 }
 
-pub(super) const KINDS: [(&str, Kind); 24] = [
+pub(super) const KINDS: [(&str, Kind); 32] = [
     ("kill", Kind::Kill),
     ("term", Kind::Term),
     ("pause", Kind::Pause),
@@ -70,6 +78,14 @@ pub(super) const KINDS: [(&str, Kind); 24] = [
     ("slow-disk", Kind::Condition(Condition::SlowDisk)),
     ("starve", Kind::Condition(Condition::Starvation)),
     ("storm", Kind::Condition(Condition::Storm)),
+    ("large-packets", Kind::Condition(Condition::LargePackets)),
+    ("closed-port", Kind::Condition(Condition::ClosedPort)),
+    ("isolate", Kind::Condition(Condition::Isolation)),
+    ("same-address", Kind::Condition(Condition::SameAddress)),
+    ("chown", Kind::Condition(Condition::Unwritable)),
+    ("blocked-log", Kind::Condition(Condition::BlockedLog)),
+    ("leak", Kind::Condition(Condition::LeakedConnections)),
+    ("memory-limit", Kind::Condition(Condition::MemoryLimit)),
 ];
 
 pub(super) const BOOKIE_KINDS: [(&str, Kind); 7] = [
@@ -101,6 +117,14 @@ impl Kind {
         matches!(self, Kind::Condition(Condition::ClockAhead | Condition::ClockBehind))
     }
 
+    fn is_of_network(self) -> bool {
+        use Condition::{ClosedPort, Isolation, LargePackets};
+        matches!(
+            self,
+            Kind::CutOff | Kind::OneWay | Kind::Condition(LargePackets | ClosedPort | Isolation)
+        )
+    }
+
     /// Whether `second` may hit another node while this fault lasts.
     pub(super) fn admits(self, second: Kind) -> bool {
         use Condition::{FullUntilDeletion, FullUntilRetention, Starvation, Storm, TornWrite};
@@ -110,6 +134,8 @@ impl Kind {
             Kind::Wipe | Kind::Restore | Kind::Damage(_) => first == Storm,
             // These can begin only in a cluster that takes writes.
             Kind::Condition(TornWrite | FullUntilDeletion | FullUntilRetention | Storm) => false,
+            // The end of one would end the other.
+            _ if second.is_of_network() => !self.is_of_network(),
             // Both use SIGSTOP.
             Kind::Pause => first != Starvation,
             // A majority of the clocks must be right.

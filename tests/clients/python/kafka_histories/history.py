@@ -3,6 +3,7 @@
 import dataclasses
 import itertools
 import random
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
 
@@ -24,6 +25,7 @@ from .groups import (
     Rejoin,
     Sync,
 )
+from .libraries import ReadWithLibraries
 from .producers import IDEMPOTENT, Abandon, CommitInTransaction, End, Init, Resend, Write
 from .topics import AddPartition, Compact, Create, Delete, DeleteRecords, Expire
 
@@ -76,6 +78,7 @@ class Author:
 
     def __init__(self, seed: int) -> None:
         self.dice = random.Random(seed)
+        self.has_only_gzip = seed % 2 == 0
         self.numbers = itertools.count(1)
         self.topics = self.dice.choice([["a"], ["a"], ["a", "b"]])
         self.producers = self.dice.choice([["x"], ["x", "y"]])
@@ -107,7 +110,7 @@ class Author:
             for kind in self.dice.choices(list(self.kinds), list(self.kinds.values()), k=DRAWS_PER_PHASE):
                 steps += kind()
             phases.append(steps)
-        phases[-1] += [*self.removal(), ReadEverything()]
+        phases[-1] += [*self.removal(), ReadEverything(), ReadWithLibraries(self.has_only_gzip)]
         return tuple(map(tuple, phases))
 
     def chance(self, percent: int) -> bool:
@@ -122,6 +125,10 @@ class Author:
     def time(self) -> int:
         return self.dice.randrange(-20, 0) if self.chance(self.old_percent) else self.dice.randrange(20)
 
+    def codec(self, names: Sequence[str]) -> str:
+        name = self.dice.choice(names)
+        return "gzip" if self.has_only_gzip else name
+
     def create(self, topic: str) -> Create:
         return Create(
             topic,
@@ -129,12 +136,12 @@ class Author:
             policy=self.dice.choice(["delete", "delete", "compact", "compact,delete"]),
             keeps_tombstones=self.chance(30),
             stamps="LogAppendTime" if self.chance(10) else "CreateTime",
-            codec=self.dice.choice(["uncompressed", "gzip", "zstd"]) if self.chance(15) else "producer",
+            codec=self.codec(["uncompressed", "gzip", "zstd"]) if self.chance(15) else "producer",
         )
 
     def write(self, producer: str | None, *mistakes: str) -> Write:
         records = tuple(self.record() for _ in range(self.dice.choice([1, 1, 2, 3])))
-        codec = self.dice.choice(CODECS) if self.chance(40) else "none"
+        codec = self.codec(CODECS) if self.chance(40) else "none"
         claimed_time = self.time() if self.chance(self.mistakes_percent // 2) else None
         return Write(*self.place(), records, producer, codec, claimed_time, **self.mistakes(*mistakes))
 

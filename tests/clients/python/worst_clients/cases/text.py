@@ -60,6 +60,17 @@ def case_requests_that_never_end(node: Node) -> None:
     with_topic(node).accepted(b"PUT t " + b"x" * (LARGEST - KIB))
 
 
+def case_probes(node: Node) -> None:
+    unfinished = [node.connect("text") for _ in range(1000)]
+    for connection in unfinished:
+        connection.sendall(b"THPRB")
+    probe = node.connect("text")
+    probe.sendall(b"THPRB" + bytes(8))
+    expect(receive(probe, 1), b"N", "the response to a probe for another node")
+    with_topic(node).accepted(b"PUT t small")
+    expect(unfinished[0].recv(1), b"", "what an unfinished probe gets")
+
+
 def case_names_and_counts(node: Node) -> None:
     client = with_topic(node)
     for word in (b"PUT", b"READ", b"REGISTER", b"AUTH", b"CURSOR t", b"APPEND t", b"DROP"):

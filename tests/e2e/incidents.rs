@@ -1,0 +1,124 @@
+//! Work that is refused or never arrives: `/health` names it, and a node that cannot do its work loses it.
+
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::process::Command;
+
+use rustix::fs::OFlags;
+use serde_json::Value;
+use thetis_e2e::builder::Listener::{Admin, Peer};
+use thetis_e2e::cluster::list;
+use thetis_e2e::network::Network;
+use thetis_e2e::say;
+use thetis_e2e::server::{Server, Stop};
+use thetis_e2e::wait::{eventually, such_that};
+use thetis_e2e::wire::{Connection, code};
+
+use crate::cluster::Writer;
+
+#[test]
+fn a_log_that_nobody_reads_holds_up_no_request() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("pipe");
+    assert!(Command::new("mkfifo").arg(&path).status().unwrap().success());
+    let mut options = std::fs::OpenOptions::new();
+    options.read(true).write(true).custom_flags(OFlags::NONBLOCK.bits().cast_signed());
+    let mut pipe = options.open(&path).unwrap();
+    while pipe.write(&[b'\n'; 4096]).is_ok() {}
+
+    let flags = [format!("--log-file={}", path.display())];
+    let mut node = Server::builder().listen(&[Admin]).flags(flags).start();
+    node.connect().create_topic("logged", 1, &[]);
+    node.await_health("log_stalled");
+    node.stop(Stop::Term);
+}
+
+#[test]
+#[ignore = "ci: slow"]
+fn clients_that_are_locked_out_are_a_fault() {
+    let node = Server::builder().listen(&[Admin]).flags(["--kafka-connections-max=1"]).start();
+    let is_served = || {
+        let mut connection = Connection::open(node.bootstrap()).ok()?;
+        connection.api_versions(0).ok().map(|_| connection)
+    };
+    let leaked = eventually("a client connects", is_served);
+    eventually("the refusals are reported", || {
+        assert!(is_served().is_none());
+        such_that(problems(&node), |it| it.iter().any(|it| it["subject"] == "kafka connection"))
+    });
+    drop(leaked);
+    eventually("a client connects again", is_served);
+    assert!(problems(&node).iter().all(|it| it["code"] != "requests_failing"));
+}
+
+fn problems(node: &Server) -> Vec<Value> {
+    let (_, body) = node.api().try_outside("GET", "/health").expect("it responds");
+    let health: Value = serde_json::from_str(&body).expect("it is JSON");
+    health["problems"].as_array().cloned().unwrap_or_default()
+}
+
+/// Waits until `witness` names node 3, and only that one, and it leads no shard.
+fn await_verdict(witness: &Server, words: &str) {
+    witness.await_health(words);
+    let unfit = problems(witness).into_iter().filter(|it| it["code"] == "node_unfit");
+    unfit.for_each(|it| assert_eq!(it["subject"], "node 3"));
+    eventually("node 3 leads no shard", || {
+        such_that(witness.status(), |it| {
+            list(&it["shards"]).iter().all(|shard| shard["owner"] == 1 || shard["owner"] == 2)
+        })
+    });
+}
+
+#[test]
+#[ignore = "ci: slow"]
+fn a_node_that_advertises_the_address_of_another_is_named_and_leads_nothing() {
+    let mut nodes = Server::builder().cluster(3);
+    let address = nodes[0].bootstrap().to_owned();
+    nodes[2].stop(Stop::Term);
+    nodes[2].add_flags(["--kafka-advertised", &address]);
+    nodes[2].start_again();
+    await_verdict(&nodes[0], "another node responds");
+}
+
+#[test]
+#[ignore = "ci: root"]
+fn a_node_that_others_cannot_use_loses_its_work() {
+    Network::run_in(|network| {
+        let Ok(network) = network else { return say("SKIPPED: needs root, to make a network") };
+        let hosts = [0, 1, 2].map(|it| network.host(it));
+        let nodes = Server::builder().cluster_with(3, |index, node| node.host(&hosts[index]));
+        let sound = [&nodes[0], &nodes[1]];
+        let recover = || {
+            network.reconnect();
+            nodes.iter().for_each(|node| node.await_health("\"ok\""));
+            nodes.await_balance();
+        };
+        nodes.await_balance();
+        let writer = Writer::start_skewed(&nodes.bootstrap(), 3, 20_000);
+
+        hosts[..2].iter().for_each(|other| network.drop_large_packets(&hosts[2], other));
+        await_verdict(&nodes[0], "check the MTU");
+        writer.await_progress(&sound, 3);
+        recover();
+
+        network.close(nodes[2].bootstrap());
+        await_verdict(&nodes[0], "no longer responds");
+        writer.await_progress(&sound, 3);
+        recover();
+        writer.finish().check(&nodes[2]);
+
+        // Clients still reach it, and it hears of no later leader.
+        nodes[0].connect().request_topic("spread", 3, &[]);
+        let code_at = |partition| nodes[2].connect().fetch_now("spread", partition, 0).code;
+        let led =
+            eventually("node 3 leads a partition", || (0..3).find(|it| code_at(*it) == code::NONE));
+        for other in 0..2 {
+            network.block(&hosts[other], nodes[2].address(Peer));
+            network.block(&hosts[2], nodes[other].address(Peer));
+        }
+        eventually("it sends consumers away", || {
+            assert!(problems(&nodes[2]).iter().all(|it| it["severity"] != "failing"));
+            code_at(led) != code::NONE
+        });
+    });
+}

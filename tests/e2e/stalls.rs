@@ -1,0 +1,182 @@
+//! Each service that a node can depend on hangs in turn. Topics that do not need it go on: on a connection that they share
+//! with one that does, and through handovers, failovers and restarts.
+
+use std::net::TcpListener;
+use std::time::Duration;
+
+use rustix::process::Signal;
+use thetis_e2e::bookies::Bookies;
+use thetis_e2e::builder::Builder;
+use thetis_e2e::builder::Listener::{Admin, Pulsar};
+use thetis_e2e::driver::Driver;
+use thetis_e2e::etcd::Etcd;
+use thetis_e2e::s3::S3Server;
+use thetis_e2e::server::{Server, Stop};
+use thetis_e2e::wait::eventually;
+
+use crate::cluster::Writer;
+
+const FOR_EVER: Duration = Duration::from_secs(3_600);
+const IN_BUCKET: &str = "OBJECT_WAL_SYNC_OBJECT";
+const IN_LEDGERS: &str = "BOOKKEEPER_WAL_ONLY";
+
+/// One Pulsar client writes to a topic of `profile` and to a local one. `set_stalled` starts and ends the stall.
+fn share_a_connection(node: &Builder, profile: &str, set_stalled: impl Fn(bool)) {
+    let node = node.clone().listen(&[Pulsar]).start();
+    node.connect().create_topic("archive", 1, &[("thetis.profile", profile)]);
+    node.connect().create_topic("orders", 1, &[]);
+    let mut client = Driver::python("stalls.py", &[node.pulsar()]);
+    client.await_word("ready");
+    set_stalled(true);
+    client.send("stalled");
+    client.await_word("served");
+    set_stalled(false);
+    client.finish();
+}
+
+/// Stops and starts the last node in both ways, while a local topic is written.
+fn restart_in_both_ways(nodes: &mut [Server], local: &Writer) {
+    for stop in [Stop::Term, Stop::Kill] {
+        local.await_progress(&Vec::from_iter(nodes.iter()), 3);
+        let (node, others) = nodes.split_last_mut().expect("there is a node");
+        node.stop(stop);
+        if !others.is_empty() {
+            let log = node.latest_log();
+            let is_orderly = log.contains("handed a shard over") && !log.contains("not be on all");
+            assert!(stop == Stop::Kill || is_orderly, "{log}");
+            local.await_progress(&Vec::from_iter(others.iter()), 3);
+        }
+        node.start_again();
+    }
+    local.await_progress(&Vec::from_iter(nodes.iter()), 3);
+}
+
+/// A topic of `profile` is written beside the local one, and loses nothing either.
+fn restart_beside(nodes: &mut [Server], profile: &str, set_stalled: impl Fn(bool)) {
+    let [local, remote] = ["WAL_ONLY", profile].map(|it| Writer::start(nodes[0].bootstrap(), it));
+    remote.await_progress(&Vec::from_iter(nodes.iter()), 3);
+    set_stalled(true);
+    restart_in_both_ways(nodes, &local);
+    set_stalled(false);
+    [local, remote].into_iter().for_each(|it| it.finish().check(&nodes[0]));
+}
+
+fn stall_bucket(objects: &S3Server, is_stalled: bool) {
+    objects.way().set_latency(if is_stalled { FOR_EVER } else { Duration::ZERO });
+    if !is_stalled {
+        // Ends the requests that hang.
+        objects.way().set_away(true);
+        objects.way().set_away(false);
+    }
+}
+
+#[test]
+#[ignore = "ci: s3"]
+fn a_bucket_holds_up_no_other_topic_of_a_connection() {
+    let objects = S3Server::start();
+    let node = Server::builder().objects(&objects);
+    share_a_connection(&node, IN_BUCKET, |it| stall_bucket(&objects, it));
+}
+
+#[test]
+#[ignore = "ci: s3"]
+fn a_bucket_holds_up_no_handover() {
+    let objects = S3Server::start();
+    let mut nodes = Server::builder().objects(&objects).cluster(3);
+    nodes.await_balance();
+    restart_beside(&mut nodes, IN_BUCKET, |it| stall_bucket(&objects, it));
+}
+
+#[test]
+#[ignore = "ci: s3, nightly"]
+fn a_bucket_holds_up_no_start_of_a_lone_node() {
+    let objects = S3Server::start();
+    let node = Server::builder().objects(&objects).start();
+    restart_beside(&mut [node], IN_BUCKET, |it| stall_bucket(&objects, it));
+}
+
+/// Runs `test` with nodes that have BookKeeper, and a way to stall that.
+fn with_bookies(test: impl FnOnce(&Builder, &dyn Fn(bool))) {
+    let bookies = Bookies::start(3);
+    let node = Server::builder().flags([format!("--bookkeeper={}", bookies.url())]);
+    test(&node, &|is_stalled| {
+        let signal = if is_stalled { Signal::STOP } else { Signal::CONT };
+        (0..3).for_each(|bookie| bookies.signal(bookie, signal));
+    });
+}
+
+#[test]
+#[ignore = "ci: bookkeeper, nightly"]
+fn bookies_hold_up_no_other_topic_of_a_connection() {
+    with_bookies(|node, set_stalled| share_a_connection(node, IN_LEDGERS, set_stalled));
+}
+
+#[test]
+#[ignore = "ci: bookkeeper, nightly"]
+fn bookies_hold_up_no_handover() {
+    with_bookies(|node, set_stalled| {
+        let mut nodes = node.cluster(3);
+        nodes.await_balance();
+        restart_beside(&mut nodes, IN_LEDGERS, set_stalled);
+    });
+}
+
+#[test]
+#[ignore = "ci: bookkeeper, nightly"]
+fn bookies_hold_up_no_start_of_a_lone_node() {
+    with_bookies(|node, set_stalled| restart_beside(&mut [node.start()], IN_LEDGERS, set_stalled));
+}
+
+/// A failover needs the metadata, so no node restarts.
+#[test]
+#[ignore = "ci: etcd, nightly"]
+fn etcd_holds_up_no_producer() {
+    let etcd = Etcd::start();
+    let nodes = Server::builder().flags(["--metadata", &etcd.url()]).cluster(3);
+    nodes.await_balance();
+    let writer = Writer::start(&nodes.bootstrap(), "WAL_ONLY");
+    writer.await_progress(&Vec::from_iter(nodes.iter()), 3);
+    etcd.freeze();
+    nodes.iter().for_each(|node| node.await_health("metadata_unavailable"));
+    writer.await_progress(&Vec::from_iter(nodes.iter()), 3);
+    etcd.thaw();
+    writer.finish().check(&nodes[0]);
+}
+
+#[test]
+#[ignore = "ci: nightly"]
+fn a_catalog_of_tables_holds_up_no_topic() {
+    // The kernel accepts its connections, and nobody reads them.
+    let catalog = TcpListener::bind("127.0.0.1:0").unwrap();
+    let lake = tempfile::tempdir().unwrap();
+    let flags = [
+        format!("--table-catalog=http://{}", catalog.local_addr().unwrap()),
+        format!("--table-location={}", lake.path().display()),
+    ];
+    let mut nodes = Server::builder().flags(flags).cluster(3);
+    nodes.await_balance();
+    let writer = Writer::start(&nodes.bootstrap(), "WAL_ONLY");
+    let settings = "--set thetis.table=raw --set thetis.table.interval.ms=100";
+    nodes[0].await_command(&format!("topic alter {} {settings}", writer.topic));
+    catalog.set_nonblocking(true).unwrap();
+    let _call = eventually("a node calls the catalog", || catalog.accept());
+    restart_in_both_ways(&mut nodes, &writer);
+    writer.finish().check(&nodes[0]);
+}
+
+#[test]
+#[ignore = "ci: nightly"]
+fn the_source_of_a_link_holds_up_no_other_topic() {
+    let source = Server::builder().listen(&[Admin]).start();
+    source.connect().create_topic("copied", 3, &[]);
+    let mut nodes = Server::builder().cluster(3);
+    nodes.await_balance();
+    nodes[0].await_command(&format!("link create east --source {}", source.bootstrap()));
+    eventually("the topic is copied", || {
+        nodes[0].await_command("link status east").contains("copied")
+    });
+    let writer = Writer::start(&nodes.bootstrap(), "WAL_ONLY");
+    source.signal("STOP");
+    restart_in_both_ways(&mut nodes, &writer);
+    writer.finish().check(&nodes[0]);
+}
