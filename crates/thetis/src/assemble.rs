@@ -58,6 +58,9 @@ pub(crate) struct Assembled {
     pub(crate) recovery: Recovery,
 }
 
+/// How long a server that stops waits for uploads that nobody was promised.
+const SERVER_CLOSING_WAIT: Duration = Duration::from_secs(5);
+
 /// What opens a directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Opener<'a> {
@@ -123,6 +126,11 @@ pub(crate) fn assemble(
     let objects =
         options.objects.map(|it| open_objects(it, &mut meta, &identity, &defaults, &clock));
     let (objects, bucket) = objects.transpose()?.unzip();
+    // A server exits next, which ends its uploads. A program may open the store again.
+    let objects = objects.map(|it| match resources {
+        None => Arc::new(it.with_closing_wait(SERVER_CLOSING_WAIT)) as Arc<dyn Wal>,
+        Some(_) => Arc::new(it),
+    });
     let engines = Engines { journal: Some(wal.clone()), bookkeeper, objects };
     let store = Store::open_unloaded(engines, meta, clock, entropy, limits)?;
     if is_older {
@@ -133,7 +141,7 @@ pub(crate) fn assemble(
 }
 
 /// The object engine, and the store for topics.
-type OpenObjects = (Arc<dyn Wal>, Arc<dyn ObjectStore>);
+type OpenObjects = (ObjectWal, Arc<dyn ObjectStore>);
 
 /// From now on, `meta` is backed up to the bucket.
 fn open_objects(
@@ -168,7 +176,7 @@ fn open_objects(
     *meta = backup;
     let wal = ObjectWal::open_owned(records, bucket, meta.clone(), clock.clone(), objects.options)?;
     // This process has the directory, and its metadata, for itself.
-    Ok((Arc::new(wal.with_commit_records(|| true)), store))
+    Ok((wal.with_commit_records(|| true), store))
 }
 
 /// Refuses a directory that is a cluster's.

@@ -21,6 +21,7 @@
 //! | `unfinished` | deleting objects, and what earlier runs have left |
 //! | `erasure` | which objects are emptied so that they can be deleted |
 //! | `orphans` | unreferenced objects that a listing finds |
+//! | `missing` | referenced objects that a listing lacks |
 //! | `tombstones` | deleted logs that must never be recreated |
 //! | `holds` | reporting what prevents reclaiming |
 //! | `spending` | which log caused what requests |
@@ -54,6 +55,7 @@ pub mod inspect;
 mod log;
 pub mod marker;
 mod merge;
+mod missing;
 mod open;
 mod options;
 mod orphans;
@@ -153,6 +155,8 @@ pub(crate) struct Shared {
     retry: Condvar,
     /// A copy of `Queue::past` that can be read without the lock.
     past: AtomicU64,
+    /// Whether the opening has found logs.
+    has_earlier_logs: bool,
     /// The last position that may have been acknowledged before its commit.
     promised: AtomicU64,
     /// Bytes of payload that were appended and are not committed yet.

@@ -117,7 +117,7 @@ impl ObjectWal {
         run: u64,
     ) -> Result<ObjectWal, OpenError> {
         let Found { logs, wanted, commit_records } = found(&*meta)?;
-        let recovered = logs.values().filter_map(|log| log.recovered()).collect();
+        let recovered: Vec<_> = logs.values().filter_map(|log| log.recovered()).collect();
         let workers = options.creates_in_flight_max.clamp(1, uploads::CREATES_WITHOUT_NOTE);
         let metered = MeteredObjects::new(objects, Arc::clone(&clock));
         let ledger: Arc<Ledger> = Arc::default();
@@ -147,6 +147,7 @@ impl ObjectWal {
             progress: Condvar::new(),
             retry: Condvar::new(),
             past: AtomicU64::new(0),
+            has_earlier_logs: !recovered.is_empty(),
             promised: AtomicU64::new(0),
             held_bytes: AtomicU64::new(0),
             publishing: Mutex::new(()),

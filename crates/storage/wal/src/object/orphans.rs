@@ -73,13 +73,19 @@ impl Listing {
         let now = shared.clock.wall_ms();
         let every = shared.options.listed_every;
         let first = now.saturating_add(millis(every.min(FIRST_AFTER)));
+        let objects = shared.metered.for_purpose(Purpose::Collect);
+        // Much can have happened while no engine was open. One page is a sample that costs little.
+        if self.due_ms.is_none() && shared.has_earlier_logs {
+            let page = objects.list(&ObjectId::prefix(), None, PAGE_KEYS_MAX).map_err(refused)?;
+            shared.suspect_unlisted(None, &page.objects, page.is_cut)?;
+        }
         if now < *self.due_ms.get_or_insert(first) {
             return Ok(());
         }
-        let objects = shared.metered.for_purpose(Purpose::Collect);
         for _ in 0..PAGES_AT_ONCE {
             let page = objects.list(&ObjectId::prefix(), self.after.as_ref(), PAGE_KEYS_MAX);
             let page = page.map_err(refused)?;
+            shared.suspect_unlisted(self.after.as_ref(), &page.objects, page.is_cut)?;
             for info in &page.objects {
                 if self.is_late(shared, info, shared.clock.expiry_ms())? {
                     objects.delete(&info.key).map_err(refused)?;

@@ -53,3 +53,20 @@ fn what_proves_that_an_object_is_late_goes_when_nothing_can_be() {
     assert_eq!(world.records(keyspace::OBJECT_RUNS.key()), 1);
     assert_eq!(world.stored().len(), 1);
 }
+
+#[test]
+fn a_missing_object_is_suspected_after_an_opening_and_by_the_daily_listing() {
+    let world = World::new(1);
+    let wal = world.open();
+    let mut owner = Owner::new(&wal, 1, 0);
+    (0..3).for_each(|_| owner.put_safely(1));
+    wal.close().unwrap();
+    world.objects.delete(&world.stored()[1].key).unwrap();
+
+    let wal = world.open();
+    let suspects = || wal.reclaim().map(|_| wal.take_suspects()).unwrap();
+    assert_eq!(suspects(), [(LogId(1), Offset(1))]);
+    world.objects.delete(&world.stored()[0].key).unwrap();
+    world.clock.advance(DAY);
+    assert_eq!(suspects(), [(LogId(1), Offset(0))]);
+}
