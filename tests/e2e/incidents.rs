@@ -12,6 +12,7 @@ use thetis_e2e::network::Network;
 use thetis_e2e::say;
 use thetis_e2e::server::{Server, Stop};
 use thetis_e2e::wait::{eventually, such_that};
+use thetis_e2e::wire::requests::FetchLimits;
 use thetis_e2e::wire::{Connection, code};
 
 use crate::cluster::Writer;
@@ -109,7 +110,9 @@ fn a_node_that_others_cannot_use_loses_its_work() {
 
         // Clients still reach it, and it hears of no later leader.
         nodes[0].connect().request_topic("spread", 3, &[]);
-        let code_at = |partition| nodes[2].connect().fetch_now("spread", partition, 0).code;
+        let code_at = |partition| {
+            nodes[2].connect().fetch("spread", &[(partition, 0)], FetchLimits::NOW).unwrap()[0].code
+        };
         let led =
             eventually("node 3 leads a partition", || (0..3).find(|it| code_at(*it) == code::NONE));
         for other in 0..2 {

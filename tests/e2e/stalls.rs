@@ -5,9 +5,11 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use rustix::process::Signal;
+use serde_json::json;
 use thetis_e2e::bookies::Bookies;
 use thetis_e2e::builder::Builder;
 use thetis_e2e::builder::Listener::{Admin, Pulsar};
+use thetis_e2e::cluster::Cluster;
 use thetis_e2e::driver::Driver;
 use thetis_e2e::etcd::Etcd;
 use thetis_e2e::s3::S3Server;
@@ -121,18 +123,13 @@ fn bookies_hold_up_no_handover() {
     });
 }
 
-#[test]
-#[ignore = "ci: bookkeeper, nightly"]
-fn bookies_hold_up_no_start_of_a_lone_node() {
-    with_bookies(|node, set_stalled| restart_beside(&mut [node.start()], IN_LEDGERS, set_stalled));
-}
-
 /// A failover needs the metadata, so no node restarts.
 #[test]
 #[ignore = "ci: etcd, nightly"]
 fn etcd_holds_up_no_producer() {
     let etcd = Etcd::start();
-    let nodes = Server::builder().flags(["--metadata", &etcd.url()]).cluster(3);
+    let node = Server::builder().listen(&[Admin]).flags(["--metadata", &etcd.url()]);
+    let nodes = Cluster::start(vec![node.build(), node.build(), node.build()]);
     nodes.await_balance();
     let writer = Writer::start(&nodes.bootstrap(), "WAL_ONLY");
     writer.await_progress(&Vec::from_iter(nodes.iter()), 3);
@@ -156,8 +153,9 @@ fn a_catalog_of_tables_holds_up_no_topic() {
     let mut nodes = Server::builder().flags(flags).cluster(3);
     nodes.await_balance();
     let writer = Writer::start(&nodes.bootstrap(), "WAL_ONLY");
-    let settings = "--set thetis.table=raw --set thetis.table.interval.ms=100";
-    nodes[0].await_command(&format!("topic alter {} {settings}", writer.topic));
+    let change =
+        json!({ "settings": { "thetis.table": "raw", "thetis.table.interval.ms": "100" } });
+    nodes[0].api().ok("PATCH", &format!("/topics/{}", writer.topic), Some(&change));
     catalog.set_nonblocking(true).unwrap();
     let _call = eventually("a node calls the catalog", || catalog.accept());
     restart_in_both_ways(&mut nodes, &writer);

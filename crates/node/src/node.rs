@@ -156,10 +156,7 @@ impl Node {
         self.run(ChecksumService::open(storage, settings, startup, port.as_ref())?);
         let access = access::open(storage, settings, &reloads, startup, &mut self.tasks)?;
         access::guard_restores(storage.catalog(), &access);
-        self.prepare_catalog(settings, &clients);
-        if let Some(node) = storage.clustered() {
-            clients.node_name.get_or_init(|| node.metadata.name());
-        }
+        self.prepare_for_clients(settings, &clients);
         let committed = committed(storage);
         let peers = port.as_ref().map(|port| port.peers.clone()).unwrap_or_default();
         let compactor = Arc::new(Compactor::new(storage.catalog().clone(), committed.clone()));
@@ -218,11 +215,14 @@ impl Node {
         Ok(())
     }
 
-    fn prepare_catalog(&self, settings: &Settings, clients: &Clients) {
+    fn prepare_for_clients(&self, settings: &Settings, clients: &Clients) {
         let (catalog, phase) = (self.storage.catalog(), self.phase.clone());
         catalog.limit_partitions(settings.topic_partitions_total_max as usize);
         catalog.charge_to(&clients.account);
         catalog.losses.search_readers_with(move |cuts| find_unread(&phase, cuts));
+        if let Some(node) = self.storage.clustered() {
+            clients.node_name.get_or_init(|| node.metadata.name());
+        }
     }
 
     fn run(&mut self, mut service: impl Service) {

@@ -30,7 +30,7 @@ const COLUMNS: &str = "| name and labels | type | meaning |\n|---|---|---|\n";
 
 /// The page's headings, with the beginnings of the names under each.
 const SECTIONS: [(&str, &[&str]); 11] = [
-    ("Node", &["build", "disk", "kept", "process", "tls"]),
+    ("Node", &["build", "disk", "kept", "log", "process", "tls"]),
     ("Faults and jobs", &["faults", "job"]),
     ("Topics", &["append", "streams", "topic"]),
     ("Clients", &["client", "connections", "kafka"]),

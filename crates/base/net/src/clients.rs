@@ -51,7 +51,7 @@ pub struct Clients {
     pub suspension: Arc<Suspension>,
     /// Which of their requests keep failing.
     pub outcomes: Arc<Outcomes>,
-    /// The node's name in its cluster, for which other nodes [ask](crate::probe) at its listeners.
+    /// The node's name in its cluster, for which other nodes [ask](crate::probe()) at its listeners.
     pub node_name: Arc<OnceLock<u64>>,
 }
 

@@ -118,7 +118,9 @@ impl ShardReconciler {
                 // Oxia may give a record another version when it splits a shard. The old one guards nothing then.
                 let is_current =
                     is_mine && served.epoch == term.epoch && served.guard.version == *version;
-                if is_current && !served.has_stopped() && !served.is_to_reopen(state) {
+                let is_to_reopen = served.is_to_reopen(state)
+                    || served.store().is_some_and(|it| self.server.storage.is_bookkeeper_back(&it));
+                if is_current && !served.has_stopped() && !is_to_reopen {
                     served.readdress(state);
                     self.server.offer(served, state);
                 } else {

@@ -87,7 +87,7 @@ impl ShardStorage {
         Ok(Arc::new(journal))
     }
 
-    /// Opens the engines of a shard beside `journal`. Loads no stream.
+    /// Opens the engines of a shard beside `journal`. Loads no stream. If that journal has records, it does not wait for BookKeeper.
     pub(crate) fn open_store(
         &self,
         shard: ShardId,
@@ -103,6 +103,7 @@ impl ShardStorage {
                 let _ = meta.write(Write::put(OLDER_JOURNAL.key(), ""))?;
             }
         }
+        let has_local_records = matches!(journal, Some((_, Expected::Current)));
         let journal = journal.map(|(journal, _)| journal as Arc<dyn Wal>);
         let mut limits = Limits {
             shard,
@@ -110,11 +111,15 @@ impl ShardStorage {
             has_external_metadata: self.has_external_metadata,
             ..Limits::default()
         };
-        let bookkeeper = self
-            .bookkeeper
-            .as_ref()
-            .map(|it| (it.open)(Arc::clone(&meta), &identity))
-            .transpose()?;
+        let bookkeeper = match &self.bookkeeper {
+            Some(it) if has_local_records && !(it.is_reachable)() => None,
+            Some(it) => match (it.open)(Arc::clone(&meta), &identity) {
+                Err(_) if has_local_records && !(it.is_reachable)() => None,
+                opened => Some(opened?),
+            },
+            None => None,
+        };
+        let awaits_bookkeeper = self.bookkeeper.is_some() && bookkeeper.is_none();
         let mut engines = Engines { journal, bookkeeper, objects: None };
         let (clock, entropy) = (environment.clock, environment.entropy);
         if let Some(bucket) = &self.objects {
@@ -122,7 +127,17 @@ impl ShardStorage {
             engines.objects = Some(bucket.open_shard(shard, &meta, &identity, &self.catalog)?);
         }
         let store = Store::open_unloaded(engines, meta, clock, entropy, limits);
-        Ok(store.map_err(std::io::Error::other)?)
+        let store = store.map_err(std::io::Error::other)?;
+        if awaits_bookkeeper {
+            thetis_stream::withhold_bookkeeper_streams(&store).map_err(std::io::Error::other)?;
+        }
+        Ok(store)
+    }
+
+    /// Whether BookKeeper is back for a store that was opened without it.
+    pub(crate) fn is_bookkeeper_back(&self, store: &Store) -> bool {
+        thetis_stream::awaits_bookkeeper(store)
+            && self.bookkeeper.as_ref().is_some_and(|it| (it.is_reachable)())
     }
 }
 

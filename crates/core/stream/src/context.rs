@@ -96,8 +96,10 @@ pub(crate) struct StoreContext {
     pub(crate) calls: SharedCalls,
     pub(crate) time: TrustedTime,
     pub(crate) arrivals: ArrivalMarks,
-    /// Set if the journal is out of reach: the parts that needed it when the store opened.
+    /// Set if the journal or BookKeeper is out of reach: the parts that needed it when the store opened.
     pub(crate) waiting: OnceLock<BTreeSet<StreamId>>,
+    /// They wait for BookKeeper.
+    pub(crate) awaits_bookkeeper: AtomicBool,
     /// See [`crate::Store::watch_replicas`].
     pub(crate) has_stale_replica: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     pub(crate) incarnation: u32,
@@ -205,7 +207,7 @@ impl StoreContext {
     /// The profile that a stream gets here for `wanted`. Objects keep the promises of a journal that is copied to them.
     pub(crate) fn usable(&self, wanted: Profile) -> Profile {
         let is_copied = wanted.home() == Home::Journal && wanted.needs_objects();
-        if is_copied && self.waiting.get().is_some() {
+        if is_copied && self.waiting.get().is_some() && !self.engines.has(Home::Journal) {
             Profile::ObjectWalSyncObject
         } else {
             wanted

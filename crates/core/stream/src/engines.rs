@@ -125,7 +125,9 @@ impl Absent {
             Home::Object => {
                 "it is in objects, and this server has no object store; configure it again"
             }
-            Home::BookKeeper => "it is in BookKeeper; set bookkeeper.url again",
+            Home::BookKeeper => {
+                "it is in BookKeeper; start the bookies, or set bookkeeper.url again"
+            }
         }
     }
 

@@ -92,14 +92,16 @@ pub enum Refusal {
     },
     /// The profile needs BookKeeper, which is not configured.
     #[error(
-        "profile {profile} needs BookKeeper; set bookkeeper.url, or use the profile without BOOKKEEPER_ in its name"
+        "profile {profile} needs BookKeeper; set bookkeeper.url and start its bookies, or use the profile without BOOKKEEPER_ in its name"
     )]
     NoBookKeeper {
         /// The profile.
         profile: Profile,
     },
     /// The stream may have records in a journal that is out of reach.
-    #[error("the stream waits for disks that were lost; `thetis health` says how to continue")]
+    #[error(
+        "the stream waits for disks that were lost, or for BookKeeper; `thetis health` says how to continue"
+    )]
     Withheld,
     /// The copy in objects is too far behind.
     #[error(

@@ -36,6 +36,7 @@ mod space;
 mod time;
 mod tombstones;
 mod views;
+mod without_bookkeeper;
 mod without_journal;
 
 pub use catch_up::was_opened;
@@ -43,6 +44,7 @@ pub use create::{NewStream, StreamSpec, plan_elsewhere};
 pub use erase::{erase_streams, has_streams};
 pub use metrics::measure_lag_records;
 pub use parts::{NextPart, earlier_parts, part_record, reserve_parts};
+pub use without_bookkeeper::{awaits_bookkeeper, withhold_bookkeeper_streams};
 pub use without_journal::is_journal_unused;
 
 /// What opening a store found.

@@ -95,7 +95,8 @@ impl Clustered {
         }
         let replica_service = replica_service(settings, port, Arc::clone(&data));
         let defaults = Defaults::new(topic_defaults(settings));
-        let bookies = super::local::bookies(settings)?;
+        let rejoins = super::journals_in(data.path()).is_ok_and(|it| !it.is_empty());
+        let bookies = super::local::bookies(settings, rejoins)?;
         let options = Options {
             environment: Environment {
                 meta: metadata.store(),

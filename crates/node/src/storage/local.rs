@@ -31,7 +31,7 @@ pub(crate) fn open(settings: &Settings, opener: Opener<'_>) -> Result<Thetis, Er
         journal: journal_options(settings),
         objects: objects(settings, &clock)?,
     };
-    let bookkeeper = bookies(settings)?.map(|client| ledgers(client, settings));
+    let bookkeeper = bookies(settings, false)?.map(|client| ledgers(client, settings));
     let open = || Thetis::open_for_server(&settings.data_dir, options, bookkeeper, opener);
     let (thetis, recovery) = tokio::task::block_in_place(open).map_err(|error| {
         let failure = not_opened(settings, &error);
@@ -108,10 +108,11 @@ pub(crate) fn journal_options(settings: &Settings) -> thetis_journal::Options {
 }
 
 /// The client of BookKeeper, if there is one. Checked once here, because a shard that cannot be opened later only says
-/// so in the log.
-pub(crate) fn bookies(settings: &Settings) -> Result<Option<Arc<Client>>, Error> {
+/// so in the log. A node that `rejoins` its cluster may have other topics to serve, and starts without the bookies.
+pub(crate) fn bookies(settings: &Settings, rejoins: bool) -> Result<Option<Arc<Client>>, Error> {
     let Some(url) = &settings.bookkeeper_url else { return Ok(None) };
-    let client = Client::connect(url, Arc::new(SystemClock::default()), Arc::new(SystemEntropy))
+    let connect = if rejoins { Client::connect_to_metadata } else { Client::connect };
+    let client = connect(url, Arc::new(SystemClock::default()), Arc::new(SystemEntropy))
         .map_err(|error| Error::failed(format!("bookkeeper.url: {error}")))?;
     Ok(Some(client))
 }

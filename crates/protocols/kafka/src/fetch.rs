@@ -195,13 +195,7 @@ impl Fetcher {
         let mut partitions = self
             .wait(&mut session.partitions, (&request, version), consumer, bytes_max, reader)
             .await;
-        let doubtful = match partitions.iter().any(WantedPartition::has_records) {
-            true => Vec::new(),
-            false => self.cluster.catalog.leadership.doubtful_shards(),
-        };
-        if !doubtful.is_empty() {
-            partitions.extend(session.partitions.queue_resting(self, &doubtful));
-        }
+        let doubtful = self.add_doubtful(&mut session.partitions, &mut partitions);
         if request.isolation_level == AS_STORED {
             partitions.iter_mut().for_each(WantedPartition::leave_unconverted);
         }
@@ -237,6 +231,22 @@ impl Fetcher {
             .filter(|(place, _)| are_news.as_ref().is_none_or(|it| it[*place]))
             .map(|(_, it)| it);
         (respond(self, &request, reader, session.id, told), held)
+    }
+
+    /// If the response would be empty, adds the partitions of the shards that this node may have lost, and returns those shards.
+    fn add_doubtful(
+        &self,
+        all: &mut Partitions,
+        wanted: &mut Vec<WantedPartition>,
+    ) -> Vec<ShardId> {
+        if wanted.iter().any(WantedPartition::has_records) {
+            return Vec::new();
+        }
+        let doubtful = self.cluster.catalog.leadership.doubtful_shards();
+        if !doubtful.is_empty() {
+            wanted.extend(all.queue_resting(self, &doubtful));
+        }
+        doubtful
     }
 
     /// Waits for partitions that are on their way to this node. Those that it relays are not expected here.

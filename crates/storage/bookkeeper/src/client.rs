@@ -115,6 +115,27 @@ impl Client {
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
     ) -> Result<Arc<Client>, Error> {
+        Client::start(url, clock, entropy, true)
+    }
+
+    /// [`Client::connect`] that goes on if too few bookies answer.
+    ///
+    /// # Errors
+    /// A file that `url` names cannot be used, or there is no such cluster.
+    pub fn connect_to_metadata(
+        url: &Url,
+        clock: Arc<dyn Clock>,
+        entropy: Arc<dyn Entropy>,
+    ) -> Result<Arc<Client>, Error> {
+        Client::start(url, clock, entropy, false)
+    }
+
+    fn start(
+        url: &Url,
+        clock: Arc<dyn Clock>,
+        entropy: Arc<dyn Entropy>,
+        needs_bookies: bool,
+    ) -> Result<Arc<Client>, Error> {
         // Each connection reads these files again. A mistake in them is reported now.
         url.tls()?;
         for file in [&url.login_file, &url.zookeeper_login_file] {
@@ -137,7 +158,8 @@ impl Client {
             Arc::clone(&clock),
             Arc::clone(&entropy),
         );
-        let bookies = Bookies::watch(dialer.map_err(|error| Error::Away(error.to_string()))?)?;
+        let bookies =
+            Bookies::watch(dialer.map_err(|error| Error::Away(error.to_string()))?, needs_bookies)?;
         Ok(Arc::new(Client { url: url.clone(), registry, bookies, clock, entropy }))
     }
 

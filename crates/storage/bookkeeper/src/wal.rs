@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -27,11 +28,14 @@ use crate::verify::bad_replicas;
 /// without end: one that failed would stop the journal.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How often a closing looks whether the bookies still respond. The shard's other topics wait for it.
+const CLOSE_CHECK_EVERY: Duration = Duration::from_millis(250);
+
 /// No setting of a topic weakens the quorum.
 const MEDIUM: Medium = Medium { name: "bookkeeper", level_min: Durability::Disk };
 
 struct LedgerWal {
-    journal: JournalWal,
+    journal: Arc<JournalWal>,
     owned: Arc<Owned>,
     disk: Arc<LedgerDisk>,
     audit: ReplicaAudit,
@@ -69,7 +73,7 @@ pub fn open(
     }
     *owned.deadline.lock() = None;
     Ok(Arc::new(LedgerWal {
-        journal,
+        journal: Arc::new(journal),
         owned,
         disk,
         audit: ReplicaAudit::default(),
@@ -151,6 +155,9 @@ impl Wal for LedgerWal {
 
     fn release(&self) {
         self.limit_waits();
+        if !self.owned.client.is_reachable() {
+            return;
+        }
         self.journal.release();
         if let Err(error) = self.owned.owner.release() {
             tracing::debug!(%error, "the claim on BookKeeper is not released");
@@ -312,6 +319,18 @@ impl Wal for LedgerWal {
 
     fn close(&self) -> Result<(), FlushError> {
         self.limit_waits();
-        self.journal.close()
+        let (journal, (sender, closed)) = (Arc::clone(&self.journal), mpsc::channel());
+        let close = move || drop(sender.send(journal.close()));
+        if std::thread::Builder::new().name("ledgers-close".into()).spawn(close).is_err() {
+            return self.journal.close();
+        }
+        loop {
+            match closed.recv_timeout(CLOSE_CHECK_EVERY) {
+                Ok(outcome) => return outcome,
+                Err(RecvTimeoutError::Timeout) if self.owned.client.is_reachable() => {}
+                // Nothing is acknowledged before a quorum has it, and the next opening fences what is left.
+                Err(_) => return Ok(()),
+            }
+        }
     }
 }

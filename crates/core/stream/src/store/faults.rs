@@ -9,6 +9,7 @@ use thetis_types::{
 use thetis_wal::LogId;
 
 use super::Store;
+use super::without_bookkeeper::bookkeeper_fault;
 use crate::context::waits::{FailedRead, Medium, UNREADABLE_MAX, WAIT_MAX};
 use crate::lane::Uploader;
 
@@ -141,7 +142,7 @@ impl Store {
     #[must_use]
     pub fn faults(&self) -> Vec<Fault> {
         let engines = self.shared.engines.all().filter_map(|(_, engine)| engine.fault());
-        let others = engines.chain(self.shared.meta.fault());
+        let others = engines.chain(bookkeeper_fault(self)).chain(self.shared.meta.fault());
         let shard = self.limits().shard;
         let stopped = self.broken().map(|broken| {
             let what = format!("{shard} accepts and deletes no records: {broken}");

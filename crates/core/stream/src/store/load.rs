@@ -9,7 +9,7 @@ use thetis_meta::{Item, KeyRange, PAGE_ITEMS_MAX, Write, delete_under, write_all
 use thetis_types::clock::EverySecond;
 use thetis_types::{StreamId, set_of};
 
-use super::{OpenReport, Store, Unloaded};
+use super::{OpenReport, Store, Unloaded, awaits_bookkeeper};
 use crate::context::StoreContext;
 use crate::context::log_list::UNCOPIED;
 use crate::error::{OpenError, Refusal, StreamError};
@@ -75,7 +75,8 @@ impl Store {
         if self.shared.waits_for_journal(id) {
             return Err(StreamError::Refused { stream: id, why: Refusal::Withheld });
         }
-        if self.shared.engines.lacks_bookkeeper(record.profile) {
+        // One that is not withheld was created since the store opened, so it is empty.
+        if self.shared.engines.lacks_bookkeeper(record.profile) && !awaits_bookkeeper(self) {
             let why = Refusal::NoBookKeeper { profile: record.profile };
             return Err(StreamError::Refused { stream: id, why });
         }
@@ -139,7 +140,8 @@ impl Store {
                 OpenError::Record { what: id.to_string(), detail: error.to_string() }
             })?;
             if record.lifecycle != Lifecycle::Deleting {
-                if self.shared.engines.lacks_bookkeeper(record.profile) {
+                if self.shared.engines.lacks_bookkeeper(record.profile) && !awaits_bookkeeper(self)
+                {
                     let detail = "it is in BookKeeper; set bookkeeper.url again".to_owned();
                     let what = format!("{id} ({})", record.label);
                     return Err(OpenError::Record { what, detail });

@@ -74,6 +74,7 @@ impl Store {
             calls: SharedCalls::default(),
             arrivals: ArrivalMarks::default(),
             waiting: OnceLock::new(),
+            awaits_bookkeeper: AtomicBool::new(false),
             has_stale_replica: OnceLock::new(),
             incarnation: 0,
             free_ids: Mutex::default(),

@@ -93,7 +93,7 @@ impl Store {
         Ok(true)
     }
 
-    /// The parts that wait for the journal, with their streams and labels. They can only be [abandoned](Store::abandon).
+    /// The parts that wait for the journal or for BookKeeper, with their streams and labels. They can only be [abandoned](Store::abandon).
     #[must_use]
     pub fn withheld(&self) -> Vec<(StreamId, StreamId, String)> {
         self.withheld
@@ -149,7 +149,9 @@ pub fn is_journal_unused(meta: &dyn MetaStore) -> Result<bool, OpenError> {
     Ok(!live_records(meta)?.iter().any(uses))
 }
 
-fn live_records(meta: &dyn MetaStore) -> Result<Vec<(StreamId, StreamRecord)>, OpenError> {
+pub(super) fn live_records(
+    meta: &dyn MetaStore,
+) -> Result<Vec<(StreamId, StreamRecord)>, OpenError> {
     let mut records = Vec::new();
     for item in items(meta, STREAMS.key()) {
         let item = item?;

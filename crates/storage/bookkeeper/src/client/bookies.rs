@@ -56,10 +56,13 @@ pub(crate) struct Bookies {
 impl Bookies {
     /// # Errors
     /// The file with the racks cannot be used, or too few bookies respond.
-    pub(super) fn watch(dialer: Dialer) -> Result<Arc<Bookies>, Error> {
+    pub(super) fn watch(dialer: Dialer, needs_bookies: bool) -> Result<Arc<Bookies>, Error> {
         let (connected, list, racks, racks_error) = Default::default();
         let bookies = Bookies { dialer: Arc::new(dialer), connected, list, racks, racks_error };
-        bookies.check()?;
+        match bookies.check() {
+            Err(error) if !needs_bookies => tracing::warn!(%error, "starting without BookKeeper"),
+            checked => checked?,
+        }
         bookies.read_racks()?;
         let bookies = Arc::new(bookies);
         // Apart, so that silent metadata does not make the bookies look silent too.
