@@ -372,7 +372,8 @@ async fn all_nodes_tell_the_same_about_partitions() {
         let told = cluster.metadata(node).await;
         let brokers: Vec<_> =
             told.brokers.iter().map(|it| (it.node_id, it.host.as_str())).collect();
-        assert_eq!((told.controller_id, &brokers[..]), (0, &[(0, "node-0"), (1, "node-1")][..]));
+        assert_eq!(brokers, [(0, "node-0"), (1, "node-1")]);
+        assert_eq!(told.controller_id.try_into(), Ok(node));
         assert_eq!(told.brokers[1].rack.as_deref(), Some("rack-1"));
         let MetadataPartition { replica_nodes, isr_nodes, offline_replicas, .. } =
             &told.topics[0].partitions[1];

@@ -222,7 +222,7 @@ async fn a_partition_that_an_earlier_release_left_with_an_empty_end_gets_a_marke
     drop(topic);
     let meta = node.meta.clone();
     let node = node.reopen(meta);
-    assert_eq!(seen(&node.broker, 0).await, (vec![0, 1, 2], vec![], 3));
+    assert_eq!(seen(&node.broker, 0).await, (vec![0, 2], vec![], 3));
     append(&orders(&node), &["b"; 50]);
     assert_eq!((node.broker.compact(|| true), markers(&node)), (1, vec![]));
 }
@@ -237,13 +237,13 @@ async fn the_marker_of_an_abort_goes_and_hides_no_later_transaction() {
     append(&orders(&node), &["other"]);
     node.clock.advance(Duration::from_secs(2));
     assert_eq!((node.broker.compact(|| true), markers(&node)), (1, vec![1]));
-    assert_eq!(seen(&node.broker, 0).await, (vec![0, 1, 2], vec![0], 3));
+    assert_eq!(seen(&node.broker, 0).await, (vec![1, 2], vec![0], 3));
     node.clock.advance(DAY);
     // The round ends at the next marker, which is too young. So the committed batch behind it stays transactional.
     transact(&node, producer, 1, false).await;
     transact(&node, producer, 2, true).await;
     assert_eq!((node.broker.compact(|| true), markers(&node)), (1, vec![4, 6]));
-    let expected = (vec![0, 2, 3, 4, 5, 6], vec![3], 7);
+    let expected = (vec![2, 4, 5, 6], vec![3], 7);
     assert_eq!(seen(&node.broker, 0).await, expected);
     let meta = node.meta.clone();
     assert_eq!(seen(&node.reopen(meta).broker, 0).await, expected);

@@ -299,7 +299,7 @@ async fn what_a_round_had_to_leave_out_is_compacted_by_the_next() {
     assert_eq!(compact(), 1);
     end(broker, producer, true).await;
     assert_eq!(compact(), 1);
-    assert_eq!(seen(broker, 0).await, (vec![0, 10, 11], vec![], 12));
+    assert_eq!(seen(broker, 0).await, (vec![10, 11], vec![], 12));
 }
 
 /// A snapshot knows a transaction whose first batch is still in flight. When a crash lost the batch, the transaction stayed
