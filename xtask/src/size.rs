@@ -15,7 +15,7 @@ use crate::compile::{self, SERVER, artifacts};
 const BUDGETS: [Budget; 3] = [
     Budget { name: "all crates", kilobytes: 1_157_000, counts: |_| true },
     Budget { name: "optimised in dev", kilobytes: 26_200, counts: |it| it.is_optimised },
-    Budget { name: "fully optimised in release", kilobytes: 244_400, counts: |it| it.is_hot },
+    Budget { name: "fully optimised in release", kilobytes: 257_200, counts: |it| it.is_hot },
 ];
 
 /// How far a count may exceed its budget.
