@@ -107,7 +107,8 @@ fn run_with(load: Load, json: bool, warnings: &[String]) -> Result<Exit, Failure
         match served {
             // A start may be in the middle of a long step. To leave it there is as safe as a crash.
             Ok(Ended::Starting) => runtime.shutdown_background(),
-            _ => drop(runtime),
+            // What is left has lost its client, and may hang in a bucket.
+            _ => runtime.shutdown_timeout(std::time::Duration::from_secs(1)),
         }
         served.map(|_| Exit::Done)
     };

@@ -18,6 +18,9 @@ use crate::service::Listening;
 /// How often the jobs are checked for a panic.
 const PANIC_CHECK_EVERY: Duration = Duration::from_secs(2);
 
+/// How long a stop waits for jobs, which may hang in a bucket. No partition is served meanwhile.
+const JOBS_WAIT_MAX: Duration = Duration::from_secs(3);
+
 const BUG_HINT: &str = "this is a bug; the log has the details. Start the node again";
 
 /// Becomes true when the node stops.
@@ -125,7 +128,7 @@ impl Tasks {
     pub(crate) async fn end(mut self) {
         self.stop.send_replace(true);
         let jobs = self.jobs.clone();
-        blocking(move || jobs.stop()).await;
+        blocking(move || jobs.stop_within(JOBS_WAIT_MAX)).await;
         while let Some(ended) = self.running.join_next().await {
             if let Err(error) = ended.unwrap_or_else(|error| Err(self.panicked(&error))) {
                 tracing::error!(%error, "a task failed while the node stopped");

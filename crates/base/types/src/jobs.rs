@@ -223,6 +223,11 @@ impl Jobs {
 
     /// [`Jobs::signal_stop`], and waits for each job up to its [`Job::stop_wait`].
     pub fn stop(&self) {
+        self.stop_within(Duration::MAX);
+    }
+
+    /// [`Jobs::stop`] that waits at most `wait_max` for the jobs that may be left behind.
+    pub fn stop_within(&self, wait_max: Duration) {
         self.signal_stop();
         let mut waited = Duration::ZERO;
         for running in self.all() {
@@ -240,7 +245,7 @@ impl Jobs {
                 join();
             }
             let is_busy = || running.progress.lock().is_busy();
-            while is_busy() && waited < stop_wait {
+            while is_busy() && waited < stop_wait.min(wait_max) {
                 thread::sleep(STOP_POLL);
                 waited += STOP_POLL;
             }

@@ -24,6 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const LARGE_BYTES: usize = 10 << 10;
 /// How long a new process may take to accept clients at an address that its predecessor had.
 const START_MAX: Duration = Duration::from_secs(60);
+const LOCALHOST: [&str; 4] = ["localhost", "127.0.0.1", "::1", "[::1]"];
 /// Listeners that operators and other nodes use.
 const NOT_FOR_CLIENTS: [&str; 4] = ["peer://", "pulsar-nodes://", "admin://", "admin+tls://"];
 
@@ -145,7 +146,7 @@ fn ways(me: u32, state: &State) -> Vec<(Way, &NodeRecord)> {
         let peer_host = record.copies.rsplit_once(':').map_or("", |(host, _)| host);
         for (name, address) in all.chain(further) {
             // On another machine, such an address would lead to the prober itself.
-            let is_local = is_loopback(&address.0) && !is_loopback(peer_host);
+            let is_local = LOCALHOST.contains(&&address.0[..]) && !is_loopback(peer_host);
             if !is_local && !NOT_FOR_CLIENTS.contains(&name) {
                 let (listener, address) = (Some(name.to_owned()), address.clone());
                 ways.push((Way { listener, node: node.id, address }, record));
