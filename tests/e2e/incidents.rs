@@ -4,6 +4,7 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::process::Command;
 
+use kafka_protocol::messages::MetadataRequest;
 use rustix::fs::OFlags;
 use serde_json::Value;
 use thetis_e2e::builder::Listener::{Admin, Peer};
@@ -122,6 +123,11 @@ fn a_node_that_others_cannot_use_loses_its_work() {
         eventually("it sends consumers away", || {
             assert!(problems(&nodes[2]).iter().all(|it| it["severity"] != "failing"));
             code_at(led) != code::NONE
+        });
+        let mut stubborn = nodes[2].connect();
+        eventually("a client that only asks this node is disconnected", || {
+            stubborn.fetch("spread", &[(led, 0)], FetchLimits::NOW).unwrap();
+            stubborn.request(12, &MetadataRequest::default()).is_err()
         });
     });
 }

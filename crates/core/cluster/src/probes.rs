@@ -50,6 +50,13 @@ impl State {
         let is_about = |it: &&Complaint| (it.node, it.generation) == (node, generation);
         self.live_others(node).filter_map(|it| it.complaints.iter().find(is_about)).nth(PROBERS - 1)
     }
+
+    /// Whether a node complains about this address for clients.
+    fn is_reported(&self, way: &Way) -> bool {
+        let address = format!(" {}:{} ", way.address.0, way.address.1);
+        let mut all = self.live_others(way.node).flat_map(|it| &it.complaints);
+        all.any(|it| it.node == way.node && it.why.contains(&address))
+    }
 }
 
 /// One way to a node.
@@ -212,6 +219,10 @@ impl Prober {
                 let generation = record.generation.unwrap_or(0);
                 if std::mem::replace(&mut history.generation, generation) != generation {
                     (history.started_at, history.failures) = (now, 0);
+                }
+                // After its own restart, this node has reached nothing that was broken before.
+                if history.failures == 0 && history.reached.is_none() && state.is_reported(way) {
+                    (history.reached, history.failures) = (Some(generation), 1);
                 }
                 if history.is_due(way, silent.contains(&way.node), now) {
                     history.is_running = self.start(way.clone(), record, Arc::clone(&results));

@@ -13,6 +13,7 @@
 mod arrivals;
 mod decode;
 mod login;
+mod misdirected;
 mod oversized;
 mod responses;
 mod stuck_offsets;
@@ -100,6 +101,12 @@ pub(crate) enum SessionError {
         /// Highest version served.
         max: i16,
     },
+    /// The client had better ask another node who leads.
+    #[error(
+        "for {:?}, the client has asked only for partitions that this node does not lead",
+        misdirected::MISDIRECTED_MAX
+    )]
+    Misdirected,
     /// Nothing was heard for the idle limit.
     #[error("idle for {0:?}")]
     Idle(Duration),

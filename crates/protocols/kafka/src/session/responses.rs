@@ -15,6 +15,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt, WriteHalf};
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::login::UNFRAMED;
+use super::misdirected::Misdirected;
 use super::throttle::Mute;
 use super::{Outstanding, RequestContext, SessionError};
 use crate::api::Reply;
@@ -63,8 +64,9 @@ impl Responses {
         mut outstanding: mpsc::Receiver<(Outstanding, Slot)>,
         mut writer: WriteHalf<Connection>,
     ) -> Result<(), SessionError> {
+        let mut misdirected = Misdirected::default();
         while let Some((request, _slot)) = outstanding.recv().await {
-            self.write(request, &mut writer).await?;
+            self.write(request, &mut writer, &mut misdirected).await?;
             self.waiting.fetch_sub(1, Ordering::AcqRel);
         }
         Ok(())
@@ -75,6 +77,7 @@ impl Responses {
         &self,
         outstanding: Outstanding,
         writer: &mut WriteHalf<Connection>,
+        misdirected: &mut Misdirected,
     ) -> Result<(), SessionError> {
         let Outstanding { asked, reply, blocks } = outstanding;
         let RequestContext { api, arrived, version, correlation_id, mut metered, charge, .. } =
@@ -93,6 +96,9 @@ impl Responses {
         let wait = metered.finish(reply.as_mut().map(|reply| &mut reply.response), now);
         self.mute.extend(&self.broker, wait, now);
         if let Some(Reply { mut response, memory: held }) = reply {
+            if !self.listener.is_for_nodes && misdirected.note(&response, now) {
+                return Err(SessionError::Misdirected);
+            }
             if let Some(other) = &self.listener.other {
                 other.readdress(&self.broker.cluster, &mut response);
             }

@@ -1,0 +1,38 @@
+//! Finds a client that keeps coming to the wrong node, so that its connection is closed and it asks another one.
+//!
+//! Java's client and kafka-python ask for metadata over a connection that they have. A node that is cut off then names itself
+//! as the leader again and again. They also keep a connection to a node whose advertised address has since been corrected.
+
+use std::time::Duration;
+
+use crate::wire::{ErrorCode, Response};
+
+/// Longer than a usual failover.
+pub(super) const MISDIRECTED_MAX: Duration = Duration::from_secs(5);
+
+/// Since when all partitions that a connection has written or read were refused as another node's.
+#[derive(Default)]
+pub(super) struct Misdirected(Option<Duration>);
+
+impl Misdirected {
+    /// Notes a response. Returns whether the connection is to be closed instead.
+    pub(super) fn note(&mut self, response: &Response, now: Duration) -> bool {
+        let is_refused = match response {
+            Response::Produce(it) => are_all_elsewhere(
+                it.responses.iter().flat_map(|it| &it.partition_responses).map(|it| it.error_code),
+            ),
+            Response::Fetch(it) => are_all_elsewhere(
+                it.responses.iter().flat_map(|it| &it.partitions).map(|it| it.error_code),
+            ),
+            Response::Metadata(_) => return self.0.is_some_and(|it| now >= it + MISDIRECTED_MAX),
+            _ => return false,
+        };
+        self.0 = is_refused.then(|| self.0.unwrap_or(now));
+        false
+    }
+}
+
+fn are_all_elsewhere(codes: impl Iterator<Item = ErrorCode>) -> bool {
+    let mut codes = codes.peekable();
+    codes.peek().is_some() && codes.all(|it| it == ErrorCode::NotLeaderOrFollower)
+}
