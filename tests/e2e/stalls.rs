@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use serde_json::json;
 use thetis_e2e::bookies::Bookies;
 use thetis_e2e::builder::Builder;
-use thetis_e2e::builder::Listener::{Admin, Pulsar};
+use thetis_e2e::builder::Listener::{Admin, Pulsar, PulsarHttp};
 use thetis_e2e::cluster::Cluster;
 use thetis_e2e::driver::Driver;
 use thetis_e2e::etcd::Etcd;
@@ -95,6 +95,22 @@ fn a_bucket_holds_up_no_start_of_a_lone_node() {
     let objects = S3Server::start();
     let node = Server::builder().objects(&objects).start();
     restart_beside(&mut [node], IN_BUCKET, |it| stall_bucket(&objects, it));
+}
+
+#[test]
+#[ignore = "ci: s3, nightly"]
+fn sequence_numbers_in_a_bucket_hold_up_no_other_producer() {
+    let objects = S3Server::start();
+    let mut node = Server::builder().listen(&[Pulsar, PulsarHttp]).objects(&objects).start();
+    node.connect().create_topic("archive", 1, &[("thetis.profile", IN_BUCKET)]);
+    let mut client = Driver::python("stalled_sequences.py", &[node.pulsar(), node.pulsar_http()]);
+    client.await_word("ready");
+    stall_bucket(&objects, true);
+    node.restart(Stop::Kill);
+    client.send("restarted");
+    client.await_word("served");
+    stall_bucket(&objects, false);
+    client.finish();
 }
 
 /// Runs `test` with nodes that have BookKeeper, and a way to stall that.

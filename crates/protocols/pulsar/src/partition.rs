@@ -142,6 +142,8 @@ pub(crate) struct Partition {
     pub(crate) sequences: Mutex<Option<Sequences>>,
     /// Bytes of the entries that were noted there.
     pub(crate) deduplicated_bytes: AtomicU64,
+    /// A thread loads them for a new producer.
+    pub(crate) is_loading_sequences: std::sync::atomic::AtomicBool,
     /// When they were last saved, in milliseconds since 1970, and the head that the stream had then.
     pub(crate) sequences_saved: parking_lot::Mutex<Option<(i64, Head)>>,
     /// Whether its backlog was over a quota that stops producers when that was last checked.
@@ -177,6 +179,7 @@ impl Partition {
             _charge: context.clients.account.count(Purpose::Topics, PARTITION_BYTES),
             subscriptions: Mutex::default(),
             sequences: Mutex::default(),
+            is_loading_sequences: false.into(),
             deduplicated_bytes: AtomicU64::new(0),
             sequences_saved: parking_lot::Mutex::default(),
             was_over_quota: AtomicBool::new(false),

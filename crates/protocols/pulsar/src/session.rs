@@ -12,6 +12,7 @@ mod requests;
 mod responses;
 pub(crate) mod rights;
 mod schemas;
+mod sequences;
 mod transact;
 mod validate;
 mod watchers;
@@ -170,6 +171,7 @@ async fn run(
         outbox: outbox.clone(),
         responses: responses::Responses::default(),
         deferred: deferred::Deferred::default(),
+        is_bucket_slow: false,
         host,
         caller: None,
         rules_checked: 0,
@@ -237,6 +239,8 @@ struct Session {
     outbox: Arc<Outbox>,
     responses: responses::Responses,
     deferred: deferred::Deferred,
+    /// The last wait for the bucket to give a producer its sequence number was in vain.
+    is_bucket_slow: bool,
     /// Limits the responses to come, except receipts.
     window: Window,
     host: String,

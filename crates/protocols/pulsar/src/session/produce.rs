@@ -22,8 +22,6 @@ use crate::admission;
 use crate::allowance::{Charge, PRODUCER_BYTES};
 use crate::append::{place_admitted, until_safe};
 use crate::bounds::{self, MESSAGE_PROPERTIES_MAX};
-use crate::checkpoint;
-use crate::dedup;
 use crate::error::Refused;
 use crate::front::Front;
 use crate::moves::Receipts;
@@ -79,7 +77,7 @@ impl Session {
         }
         let given = producer.producer_name.filter(|name| !name.is_empty());
         let producer_name = given.unwrap_or_else(|| new_producer_name(&self.front));
-        let last = last_sequence(&self.front, &partition, &policies, &producer_name)?;
+        let last = self.last_sequence(&partition, &policies, &producer_name).await?;
         let success = ProducerSuccess {
             request_id: producer.request_id,
             producer_name: producer_name.clone(),
@@ -308,25 +306,6 @@ impl Session {
         };
         Ok((entry, parsed.metadata))
     }
-}
-
-/// Turns deduplication on or off as the policies say, and returns the highest number that it knows of a producer. Blocks.
-fn last_sequence(
-    front: &Arc<Front>,
-    partition: &Partition,
-    policies: &Policies,
-    producer: &str,
-) -> Result<Option<u64>, Refused> {
-    if dedup::is_enabled(policies) {
-        tokio::task::block_in_place(|| {
-            checkpoint::load_ahead(front, partition);
-            partition.deduplicate()
-        })?;
-    } else {
-        *partition.sequences.lock() = None;
-        *partition.sequences_saved.lock() = None;
-    }
-    Ok(partition.sequences.lock().as_ref().and_then(|it| it.last(producer)))
 }
 
 /// Refuses a message whose metadata would take much memory each time it is decoded.
