@@ -171,7 +171,17 @@ async fn serve(
         LogFormat::Json => banner::log(config, &facts),
     }
     log.flush();
-    announce(settings, &facts, json)?;
+    // Stdout may be a full pipe, which must not keep the node from stopping.
+    let announced = tokio::task::spawn_blocking({
+        let settings = settings.clone();
+        move || announce(&settings, &facts, json)
+    });
+    let unannounced = async {
+        match announced.await {
+            Ok(Err(failure)) => failure,
+            _ => std::future::pending().await,
+        }
+    };
     let reloading = tokio::spawn(reload.at_each(hangups, node.reloads()));
 
     let failed = tokio::select! {
@@ -179,7 +189,8 @@ async fn serve(
             tracing::info!(signal, "stopping; a second signal stops at once");
             None
         }
-        failure = node.failed() => Some(failure),
+        failure = node.failed() => Some(failure.into()),
+        failure = unannounced => Some(failure),
     };
     reloading.abort();
     tokio::select! {
@@ -190,7 +201,7 @@ async fn serve(
         }
     }
     match failed {
-        Some(failure) => Err(failure.into()),
+        Some(failure) => Err(failure),
         None => {
             tracing::info!("stopped");
             Ok(Ended::Running)
