@@ -171,17 +171,7 @@ async fn serve(
         LogFormat::Json => banner::log(config, &facts),
     }
     log.flush();
-    // Stdout may be a full pipe, which must not keep the node from stopping.
-    let announced = tokio::task::spawn_blocking({
-        let settings = settings.clone();
-        move || announce(&settings, &facts, json)
-    });
-    let unannounced = async {
-        match announced.await {
-            Ok(Err(failure)) => failure,
-            _ => std::future::pending().await,
-        }
-    };
+    let unannounced = announce_aside(settings.clone(), facts, json);
     let reloading = tokio::spawn(reload.at_each(hangups, node.reloads()));
 
     let failed = tokio::select! {
@@ -206,6 +196,14 @@ async fn serve(
             tracing::info!("stopped");
             Ok(Ended::Running)
         }
+    }
+}
+
+/// Ends only if [`announce`] fails. Stdout may be a full pipe, which must not keep the node from stopping.
+async fn announce_aside(settings: Settings, facts: Facts, json: bool) -> Failure {
+    match tokio::task::spawn_blocking(move || announce(&settings, &facts, json)).await {
+        Ok(Err(failure)) => failure,
+        _ => std::future::pending().await,
     }
 }
 

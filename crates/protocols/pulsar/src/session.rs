@@ -171,7 +171,7 @@ async fn run(
         outbox: outbox.clone(),
         responses: responses::Responses::default(),
         deferred: deferred::Deferred::default(),
-        is_bucket_slow: false,
+        sequences: sequences::SequenceLoader::default(),
         host,
         caller: None,
         rules_checked: 0,
@@ -239,8 +239,7 @@ struct Session {
     outbox: Arc<Outbox>,
     responses: responses::Responses,
     deferred: deferred::Deferred,
-    /// The last wait for the bucket to give a producer its sequence number was in vain.
-    is_bucket_slow: bool,
+    sequences: sequences::SequenceLoader,
     /// Limits the responses to come, except receipts.
     window: Window,
     host: String,

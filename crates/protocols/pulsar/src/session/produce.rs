@@ -77,7 +77,10 @@ impl Session {
         }
         let given = producer.producer_name.filter(|name| !name.is_empty());
         let producer_name = given.unwrap_or_else(|| new_producer_name(&self.front));
-        let last = self.last_sequence(&partition, &policies, &producer_name).await?;
+        let last = self
+            .sequences
+            .last_sequence(&self.front, &partition, &policies, &producer_name)
+            .await?;
         let success = ProducerSuccess {
             request_id: producer.request_id,
             producer_name: producer_name.clone(),

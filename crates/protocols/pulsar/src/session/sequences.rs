@@ -7,25 +7,35 @@ use std::time::Duration;
 
 use thetis_stream::Medium;
 
-use super::Session;
+use crate::checkpoint;
+use crate::dedup;
 use crate::error::Refused;
+use crate::front::Front;
 use crate::partition::Partition;
 use crate::policies::Policies;
-use crate::{checkpoint, dedup, runtime};
+use crate::runtime;
 
 /// How long a connection is not read because sequence numbers are loaded from the bucket.
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(2);
 
-impl Session {
+/// Loads sequence numbers for the producers of one connection.
+#[derive(Default)]
+pub(super) struct SequenceLoader {
+    /// The last wait for the bucket was in vain.
+    is_bucket_slow: bool,
+}
+
+impl SequenceLoader {
     /// Turns deduplication on or off as the policies say, and returns the highest number that it knows of a producer.
     pub(super) async fn last_sequence(
         &mut self,
+        front: &Arc<Front>,
         partition: &Arc<Partition>,
         policies: &Policies,
         producer: &str,
     ) -> Result<Option<u64>, Refused> {
         if dedup::is_enabled(policies) {
-            tokio::task::block_in_place(|| checkpoint::load_ahead(&self.front, partition));
+            tokio::task::block_in_place(|| checkpoint::load_ahead(front, partition));
             if partition.stream.medium() == Medium::Bucket {
                 self.load_from_bucket(partition).await?;
             }
