@@ -10,7 +10,7 @@ use crate::wire::{ErrorCode, Response};
 /// Longer than a usual failover.
 pub(super) const MISDIRECTED_MAX: Duration = Duration::from_secs(5);
 
-/// Since when all partitions that a connection has written or read were refused as another node's.
+/// Since when all partitions that a connection has asked for were refused as another node's.
 #[derive(Default)]
 pub(super) struct Misdirected(Option<Duration>);
 
@@ -23,6 +23,13 @@ impl Misdirected {
             ),
             Response::Fetch(it) => are_all_elsewhere(
                 it.responses.iter().flat_map(|it| &it.partitions).map(|it| it.error_code),
+            ),
+            // A consumer fetches nothing until it has found or validated its position.
+            Response::ListOffsets(it) => are_all_elsewhere(
+                it.topics.iter().flat_map(|it| &it.partitions).map(|it| it.error_code),
+            ),
+            Response::OffsetForLeaderEpoch(it) => are_all_elsewhere(
+                it.topics.iter().flat_map(|it| &it.partitions).map(|it| it.error_code),
             ),
             Response::Metadata(_) => return self.0.is_some_and(|it| now >= it + MISDIRECTED_MAX),
             _ => return false,
