@@ -13,12 +13,13 @@ use crate::names::TopicName;
 use crate::partition::Partition;
 use crate::transactions::{Ended, PARTS_MAX, Part, TransactionId};
 use crate::wire::{
-    AddPartitions, AddSubscriptions, Command, EndTransaction, NewTransaction, SubscriptionName,
-    TransactionResponse,
+    AddPartitions, AddSubscriptions, Command, EndTransaction, NewTransaction, ServerError,
+    SubscriptionName, TransactionResponse,
 };
 
-/// When a transaction was last found open, by the part of a stream and subscription. Saves a read of metadata for each message.
-pub(super) type Joined = HashMap<(TransactionId, u64, Option<String>), i64>;
+/// When a transaction was last found open, or that it is over, by the part of a stream and subscription. Saves a read of metadata
+/// for each message, during which the connection is not read.
+pub(super) type Joined = HashMap<(TransactionId, u64, Option<String>), Result<i64, Refused>>;
 
 /// How long such a finding counts, and how many are kept.
 const JOINED_MS_MAX: u64 = 1_000;
@@ -64,8 +65,10 @@ impl Session {
     ) -> Result<(), Refused> {
         let (stream, now_ms) = (partition.stream.id().0, self.now_ms());
         let key = (id, partition.stream.part().0, subscription.clone());
-        if self.joined.get(&key).is_some_and(|ms| ms.abs_diff(now_ms) < JOINED_MS_MAX) {
-            return Ok(());
+        match self.joined.get(&key) {
+            Some(Ok(ms)) if ms.abs_diff(now_ms) < JOINED_MS_MAX => return Ok(()),
+            Some(Err(over)) => return Err(over.clone()),
+            _ => {}
         }
         let part = Part {
             topic: partition.name.to_string(),
@@ -74,14 +77,19 @@ impl Session {
             start: None,
             end: None,
         };
-        tokio::task::block_in_place(|| {
+        let joined = tokio::task::block_in_place(|| {
             self.front.transactions.join(id, caller.principal(), &part)
-        })?;
-        if self.joined.len() >= JOINED_MAX {
-            self.joined.clear();
+        });
+        let is_over = |it: &Refused| {
+            matches!(it.error, ServerError::InvalidTxnStatus | ServerError::TransactionNotFound)
+        };
+        if joined.as_ref().err().is_none_or(is_over) {
+            if self.joined.len() >= JOINED_MAX {
+                self.joined.clear();
+            }
+            self.joined.insert(key, joined.clone().map(|()| now_ms));
         }
-        self.joined.insert(key, now_ms);
-        Ok(())
+        joined
     }
 }
 
