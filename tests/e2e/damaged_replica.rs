@@ -260,9 +260,10 @@ fn ledgers_are_verified() {
         Some(verify(node.admin())).filter(|(_, output)| !output.contains("is unavailable"))
     });
     assert!(code == Some(3) && output.contains(" of ledger "), "{output}");
-    for flaw in ["missing", "damaged"] {
-        assert!(output.contains(&format!("is {flaw} on bookie {}", bookies.names[0])), "{output}");
-    }
+    let names = |flaw| output.contains(&format!("is {flaw} on bookie {}", bookies.names[0]));
+    // If the bookie was away for some seconds, the ledger that it had missed an entry of is replaced.
+    let is_replaced = node.log().contains("goes on in a ledger with other bookies");
+    assert!(names("damaged") && (names("missing") || is_replaced), "{output}");
 
     // Then it has no entries in memory.
     node.restart(Stop::Term);
