@@ -58,7 +58,7 @@ pub(crate) struct Assembled {
     pub(crate) recovery: Recovery,
 }
 
-/// How long a server that stops waits for uploads that nobody was promised.
+/// How long a server that stops waits for the uploads of unacknowledged records.
 const SERVER_CLOSING_WAIT: Duration = Duration::from_secs(5);
 
 /// What opens a directory.

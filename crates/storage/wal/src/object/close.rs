@@ -26,7 +26,7 @@ impl Shared {
 }
 
 impl ObjectWal {
-    /// Has closing give up the appends that nobody was promised after `wait`. Their uploads may go on, so use it only if the
+    /// Makes a close give up the unacknowledged appends after `wait`. Their uploads may go on, so use it only if the
     /// process ends, or if the metadata refuses this engine's writes once another has opened.
     #[must_use]
     pub fn with_closing_wait(mut self, wait: Duration) -> ObjectWal {
