@@ -170,7 +170,7 @@ pub(crate) fn recover(
     let copied = copy.filter(|copy| copy.start <= start && gives_back);
     let dead_below = match copied {
         _ if is_behind => head.end,
-        Some(copy) => copy.head.end.max(record.trim),
+        Some(copy) => sound_end(shared, id, copy, own).max(record.trim),
         None => record.trim,
     };
     if dead_below > Offset(0) {
@@ -214,6 +214,19 @@ pub(crate) fn recover(
     state.hidden = record.hidden[..].into();
     let durability = record.durability.unwrap_or(shared.limits.durability);
     Lane::start(stream, id, shared.clone(), Open { state, log, copies }, durability, record.profile)
+}
+
+/// Up to where the journal, which has `own`, may give up the records that `copy` has in objects.
+fn sound_end(
+    shared: &StoreContext,
+    id: StreamId,
+    copy: RecoveredLog,
+    own: Option<RecoveredLog>,
+) -> Offset {
+    // INVARIANT(COLLECT-SAFE): the journal has the only sound copy of what is damaged in objects.
+    let in_objects = shared.engines.log(Home::Object, copy.log, id);
+    let damaged = own.and_then(|own| in_objects.awaits_repair(own.start));
+    damaged.map_or(copy.head.end, |it| it.min(copy.head.end))
 }
 
 /// The position of `offset` in a log that ends at `head`.
@@ -334,12 +347,12 @@ fn sealed_copies(
         let copy = found.take(segment.log, Home::Object);
         let copied =
             copy.filter(|it| it.start <= start && !shared.keeps_copied(id, record.profile));
-        let copied = copied.map_or(trim, |copy| copy.head.end);
         let journal = if segment.home.is_journal() { segment.home } else { Home::Journal };
         // A segment in objects has a log in the journal only if its record was rebuilt. Otherwise it
         // got its id from restored metadata while the journal was away, and the log is not its own.
         let is_foreign = journal != segment.home && shared.limits.has_external_metadata;
         let own = if is_foreign { None } else { found.take(segment.log, journal) };
+        let copied = copied.map_or(trim, |copy| sound_end(shared, id, copy, own));
         match own {
             Some(own) => add(journal, own.start, own.head.end, copied.max(trim)),
             None if journal == segment.home && !shared.engines.has(journal) => {

@@ -156,6 +156,7 @@ declare! {
     OBJECT_RUNS = table(&["object-log", "run"], 0x0704, Never);
     GONE_LOGS = table(&["object-log", "gone"], 0x0705, Never);
     BUCKET_MARKER = table(&["object-log", "store"], 0x0706, Never);
+    DAMAGED_SLICES = table(&["object-log", "damaged"], 0x0707, Never);
 }
 
 #[cfg(test)]

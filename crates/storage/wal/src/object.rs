@@ -28,6 +28,7 @@
 //! | `backlog` | which objects are merged |
 //! | `regroup`, `merge` | merging them in steps, and publishing the result |
 //! | `repair` | replacing a damaged slice from another engine |
+//! | `damage` | remembering such slices across restarts |
 //! | `marker` | whether this is the store that has the objects |
 //! | `claims`, `owned` | whether this store may change the bucket |
 //! | `trims` | the trim offsets stored in the bucket |
@@ -44,6 +45,7 @@ pub(crate) mod claims;
 mod close;
 mod collect;
 mod commit;
+mod damage;
 pub mod erase;
 mod erasure;
 mod fetch;
@@ -188,6 +190,7 @@ pub(crate) struct Shared {
     unfinished: Mutex<BTreeMap<ObjectId, i64>>,
     /// Where damage was met.
     suspects: Mutex<BTreeMap<LogId, Offset>>,
+    damage: damage::DamageList,
     /// What the last check has found, in the order of each log's pieces.
     findings: Mutex<Vec<verify::Damaged>>,
     figures: Figures,

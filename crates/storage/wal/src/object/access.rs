@@ -128,6 +128,7 @@ impl ObjectLog {
             }
             if !matches!(error, FetchError::Unavailable { .. }) {
                 shared.quarantine(state, piece);
+                shared.damage.save(&*shared.meta);
             }
             tried.push(piece.object);
             next = index.another(at, &tried).map(|(_, piece)| piece);
@@ -431,7 +432,7 @@ impl Log for ObjectLog {
     }
 
     fn awaits_repair(&self, from: Offset) -> Option<Offset> {
-        let ranges = self.state.awaiting_repair().into_iter().map(|piece| piece.range);
+        let ranges = self.shared.damage.of(self.state.id).into_iter().map(|(_, range)| range);
         ranges.filter(|range| range.end > from).map(|range| range.start.max(from)).min()
     }
 

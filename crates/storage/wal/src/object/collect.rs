@@ -117,6 +117,7 @@ impl Shared {
 
     /// Runs one round of collection. The next round retries any failures.
     pub(crate) fn collect(&self) -> Result<Reclaimed, AppendError> {
+        self.forget_dead_damage();
         if let Some(away) = self.fault() {
             return Err(AppendError::Io { detail: away.what });
         }

@@ -66,6 +66,7 @@ pub fn erase(
         keyspace::INDEX_RECORDS.key(),
         keyspace::OBJECTS.key(),
         keyspace::GONE_LOGS.key(),
+        keyspace::DAMAGED_SLICES.key(),
     ] {
         for page in pages(meta, KeyRange::under(prefix)) {
             let deletions =

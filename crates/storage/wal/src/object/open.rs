@@ -12,6 +12,7 @@ use thetis_types::sync::{Condvar, Mutex, RwLock};
 use thetis_types::{ErrorKind, Offset};
 
 use super::checkpoint::Recorded;
+use super::damage::DamageList;
 use super::fetch::Fetcher;
 use super::log::LogState;
 use super::owned::OwnedBucket;
@@ -117,6 +118,7 @@ impl ObjectWal {
         run: u64,
     ) -> Result<ObjectWal, OpenError> {
         let Found { logs, wanted, commit_records } = found(&*meta)?;
+        let damage = DamageList::read(&*meta)?;
         let recovered: Vec<_> = logs.values().filter_map(|log| log.recovered()).collect();
         let workers = options.creates_in_flight_max.clamp(1, uploads::CREATES_WITHOUT_NOTE);
         let metered = MeteredObjects::new(objects, Arc::clone(&clock));
@@ -162,7 +164,8 @@ impl ObjectWal {
             starts: Mutex::default(),
             wanted: Mutex::new(wanted),
             unfinished: Mutex::default(),
-            suspects: Mutex::default(),
+            suspects: Mutex::new(damage.starts()),
+            damage,
             findings: Mutex::default(),
             figures: Figures::default(),
         });

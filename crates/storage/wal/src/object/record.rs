@@ -109,6 +109,14 @@ pub(crate) struct RunRecord {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GoneLogs([u8; GONE_BYTES]);
 
+/// The slices of a log that await their repair, in the order of their offsets.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct DamagedSlices(pub(crate) Vec<(ObjectId, OffsetRange)>);
+
+pub(crate) fn damaged_key(log: LogId) -> Key {
+    keyspace::DAMAGED_SLICES.key().number(log.0)
+}
+
 pub(crate) fn commit_key(run: u64, number: u64) -> Key {
     keyspace::OBJECT_COMMITS.key().number(run).number(number)
 }
@@ -339,6 +347,33 @@ impl RunRecord {
         let since_ms = bytes.try_get_i64_le()?;
         check_end(bytes)?;
         Ok(RunRecord { sequence, since_ms })
+    }
+}
+
+impl DamagedSlices {
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut out = BytesMut::new();
+        for (object, range) in &self.0 {
+            put_object(&mut out, *object);
+            out.put_u64_le(range.start.0);
+            out.put_u64_le(range.end.0);
+        }
+        keyspace::DAMAGED_SLICES.envelope.seal(&out)
+    }
+
+    pub(crate) fn decode(value: &Bytes) -> Result<DamagedSlices, RecordError> {
+        let (_, payload) = keyspace::DAMAGED_SLICES.envelope.open(value)?;
+        let (mut bytes, mut slices) = (&payload[..], Vec::new());
+        while !bytes.is_empty() {
+            let object =
+                ObjectId { run: bytes.try_get_u64_le()?, sequence: bytes.try_get_u64_le()? };
+            let (start, end) = (bytes.try_get_u64_le()?, bytes.try_get_u64_le()?);
+            if start >= end {
+                return Err(damaged("has a slice without records"));
+            }
+            slices.push((object, OffsetRange::new(Offset(start), Offset(end))));
+        }
+        Ok(DamagedSlices(slices))
     }
 }
 

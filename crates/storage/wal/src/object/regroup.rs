@@ -122,6 +122,7 @@ impl Shared {
                     jobs::failed("merging", error);
                     self.quarantine(log, piece);
                     self.suspect(log, piece);
+                    self.damage.save(&*self.meta);
                 }
             }
         }
@@ -140,10 +141,11 @@ impl Shared {
         })
     }
 
-    /// Marks `piece` as damaged or missing, and counts that.
+    /// Marks `piece` as damaged or missing, and counts that. The caller saves the list of damage.
     pub(crate) fn quarantine(&self, log: &LogState, piece: &Piece) {
         if log.quarantine(piece) {
             self.figures.quarantined.fetch_add(1, Ordering::Relaxed);
+            self.damage.add(log.id, piece.object, piece.range);
             self.suspect(log, piece);
         }
     }

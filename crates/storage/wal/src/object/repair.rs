@@ -23,12 +23,35 @@ const READ_BYTES_MAX: usize = 8 << 20;
 impl Shared {
     /// See [`Log::repair`].
     pub(super) fn repair(&self, log: &Arc<LogState>, source: &dyn Log, held: OffsetRange) {
+        self.quarantine_recorded(log, held);
+        self.repair_quarantined(log, source, held);
+        self.damage.save(&*self.meta);
+    }
+
+    /// Takes up the damage that an earlier run has recorded, as far as another engine has the records in `held`.
+    fn quarantine_recorded(&self, log: &LogState, held: OffsetRange) {
+        for (object, range) in self.damage.of(log.id) {
+            let Ok(index) = log.index(&*self.meta) else {
+                self.suspects.lock().insert(log.id, range.start.max(log.lock().trim));
+                return;
+            };
+            match index.pieces().find(|it| it.object == object && range.end > held.start) {
+                Some(piece) => self.quarantine(log, piece),
+                None => self.damage.remove(log.id, object),
+            }
+        }
+    }
+
+    fn repair_quarantined(&self, log: &Arc<LogState>, source: &dyn Log, held: OffsetRange) {
         // A piece that is newer than `held` waits for the next call.
         for piece in log.awaiting_repair().into_iter().filter(|it| it.range.end <= held.end) {
             // A round of the collector can take minutes.
             let tried = self.collector.try_lock().filter(|_| jobs::advance());
             match tried.map(|mut collector| collector.repair(self, log, &piece, source, held)) {
-                Some(Ok(outcome)) => log.end_repair(piece.object, outcome),
+                Some(Ok(outcome)) => {
+                    log.end_repair(piece.object, outcome);
+                    self.damage.remove(log.id, piece.object);
+                }
                 failed => {
                     if let Some(Err(error)) = failed {
                         jobs::delayed("the repair of objects", error);

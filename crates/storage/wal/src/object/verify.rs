@@ -113,6 +113,7 @@ impl Shared {
             self.quarantine(&logs[&piece.log], piece);
             self.suspect(&logs[&piece.log], piece);
         }
+        self.damage.save(&*self.meta);
         *self.findings.lock() = damaged;
         let damaged = map_of(report.findings.into_iter().map(|it| (it.file, it.why)));
         Ok(Checked { files: objects.len(), bytes: report.bytes, damaged: Vec::from_iter(damaged) })

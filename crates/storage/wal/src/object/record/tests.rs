@@ -111,6 +111,15 @@ fn plain(start: u64, end: u64) -> Piece {
 }
 
 #[test]
+fn the_golden_list_of_damaged_slices_reads_back() {
+    let slice = (ObjectId { run: 0xfeed, sequence: 7 }, OffsetRange::new(Offset(20), Offset(25)));
+    let slices = DamagedSlices(vec![slice]);
+    let golden = include_str!("../../../golden/object-damage-v1.txt");
+    assert_eq!(hex("damaged slices", &slices.encode()), golden);
+    assert_eq!(DamagedSlices::decode(&slices.encode()), Ok(slices));
+}
+
+#[test]
 fn the_golden_commit_record_reads_back() {
     let [written] = &commit::encode(committed().iter())[..] else { panic!("one record") };
     let golden = include_str!("../../../golden/object-commit-v2.txt");
