@@ -39,6 +39,8 @@ pub struct Front {
     pub(crate) allowances: Allowances,
     pub(crate) inflow: Arc<Inflow>,
     pub(crate) compactor: Arc<Compactor>,
+    /// Limits the reads of remote storage that commands wait for.
+    pub(crate) prefetches: Arc<tokio::sync::Semaphore>,
     next_number: AtomicU64,
     /// Counts the changes to the policies of namespaces, which say who may use which subscription.
     pub(crate) namespace_changes: tokio::sync::watch::Sender<u64>,
@@ -94,6 +96,7 @@ impl Front {
                 clients,
             }),
             inflow: Arc::new(Inflow::new(topics.clone(), partitions.clone())),
+            prefetches: Arc::new(tokio::sync::Semaphore::new(crate::session::prefetch::READS_MAX)),
             catalog,
             settings,
             topics,

@@ -1,12 +1,14 @@
 //! One connection: commands in, answers and messages out. Owns who the client is, and its producers and consumers; what
 //! the commands mean is in `requests`, `lookups`, `produce`, `consume`, `transact` and `watchers`. `input` reads them,
-//! `deferred` batches their work, `responses` orders what takes a while, and `metered` counts them.
+//! `deferred` batches their work, `prefetch` holds back what needs remote storage, `responses` orders what takes a while,
+//! and `metered` counts them.
 
 mod consume;
 mod deferred;
 mod input;
 mod lookups;
 mod metered;
+pub(crate) mod prefetch;
 mod produce;
 mod requests;
 mod responses;
@@ -165,7 +167,9 @@ async fn run(
     let Origin { host, subject, user, newcomer } = origin;
     let (reader, writer) = tokio::io::split(connection);
     let (outbox, mut packets) = Outbox::new(&front.allowances.sending);
+    let (waiting, prefetched) = prefetch::WaitingCommands::new();
     let mut session = Session {
+        waiting,
         window: Window::new(ASSURED_REQUESTS, &front.settings.clients.account),
         front,
         outbox: outbox.clone(),
@@ -198,7 +202,9 @@ async fn run(
     drop(outbox);
     let writes = packets.write(&known, writer);
     tokio::pin!(writes);
-    let first = runtime::either(writes.as_mut(), pin!(session.serve(reader, stop.clone()))).await;
+    let first =
+        runtime::either(writes.as_mut(), pin!(session.serve(reader, prefetched, stop.clone())))
+            .await;
     let read = match first {
         Either::Left(written) => {
             session.end();
@@ -239,6 +245,7 @@ struct Session {
     outbox: Arc<Outbox>,
     responses: responses::Responses,
     deferred: deferred::Deferred,
+    waiting: prefetch::WaitingCommands,
     sequences: sequences::SequenceLoader,
     /// Limits the responses to come, except receipts.
     window: Window,

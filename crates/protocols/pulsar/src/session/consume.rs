@@ -25,8 +25,8 @@ use crate::partition::subscription::{Link, Subscription};
 use crate::parts::Cuts;
 use crate::resumption::Resumption;
 use crate::wire::{
-    Ack, AckResponse, Command, ConsumerStatsResponse, LastMessageIdResponse, Seek, ServerError,
-    Subscribe, SubscriptionType,
+    Ack, AckResponse, Command, ConsumerStatsResponse, LastMessageIdResponse, MessageId, Seek,
+    ServerError, Subscribe, SubscriptionType,
 };
 
 /// Where a new subscription begins, unless it says so: at the end, or here.
@@ -207,15 +207,7 @@ impl Session {
     pub(super) async fn seek(&mut self, seek: &Seek) -> Result<Arc<Subscription>, Refused> {
         let (consumer, subscription) = self.consumer(seek.consumer_id)?;
         let partition = self.confirmed(&subscription)?;
-        let source = subscription.show(consumer, |link, _, _| link.source.clone());
-        let source = source.unwrap_or_else(|| partition.whole());
-        let cursor = match (&seek.message_id, seek.message_publish_time) {
-            (Some(id), _) => partition.cursor_at(&source, id, &subscription.cuts())?,
-            (None, Some(ms)) => Cursor::at(partition.offset_at(&source, ms)?),
-            (None, None) => {
-                return Err(Refused::not_allowed("a seek needs the id of a message or a time"));
-            }
-        };
+        let cursor = seek_cursor(&partition, &subscription, consumer, seek)?;
         subscription.rewind(cursor, seek.message_id.as_ref()).await?;
         // Not before: after a failure it may still be in the subscription, and only this session takes it out.
         self.consumers.remove(&seek.consumer_id);
@@ -225,15 +217,7 @@ impl Session {
     /// The last message of a consumer's topic, and how far the subscription is.
     pub(super) fn last_message_id(&self, id: u64, request_id: u64) -> Result<Command, Refused> {
         let (consumer, subscription) = self.consumer(id)?;
-        let source = subscription.show(consumer, |link, _, _| link.source.clone());
-        let partition = self.confirmed(&subscription)?;
-        let mark = subscription.with_cursor(Cursor::mark);
-        // In the middle of an entry: it is not finished.
-        let begun = acks::entry_at(&partition.stream, mark)?.start.min(mark);
-        // Clients compare the two entries, so the end of the last batch must not seem to lie behind it.
-        let last = subscription.last_id(source.as_ref())?;
-        let entry = begun.0.checked_sub(1).map_or(u64::MAX, |it| it.min(last.entry));
-        let before = partition.id_of(Offset(entry));
+        let (last, before) = last_ids(&*self.confirmed(&subscription)?, &subscription, consumer)?;
         Ok(Command::LastMessageIdResponse(Box::new(LastMessageIdResponse {
             last_message_id: last,
             request_id,
@@ -301,8 +285,47 @@ fn keys(subscribe: &Subscribe) -> Vec<(u32, u32)> {
     }
 }
 
+/// Where `seek` sets the subscription of a consumer. Blocks.
+pub(super) fn seek_cursor(
+    partition: &Partition,
+    subscription: &Subscription,
+    consumer: ConsumerId,
+    seek: &Seek,
+) -> Result<Cursor, Refused> {
+    let source = subscription.show(consumer, |link, _, _| link.source.clone());
+    let source = source.unwrap_or_else(|| partition.whole());
+    match (&seek.message_id, seek.message_publish_time) {
+        (Some(id), _) => partition.cursor_at(&source, id, &subscription.cuts()),
+        (None, Some(ms)) => Ok(Cursor::at(partition.offset_at(&source, ms)?)),
+        (None, None) => Err(Refused::not_allowed("a seek needs the id of a message or a time")),
+    }
+}
+
+/// The last message of a consumer's topic, and the last entry that its subscription has finished. Blocks.
+pub(super) fn last_ids(
+    partition: &Partition,
+    subscription: &Subscription,
+    consumer: ConsumerId,
+) -> Result<(MessageId, MessageId), Refused> {
+    let source = subscription.show(consumer, |link, _, _| link.source.clone());
+    let mark = subscription.with_cursor(Cursor::mark);
+    // In the middle of an entry: it is not finished.
+    let begun = acks::entry_at(&partition.stream, mark)?.start.min(mark);
+    // Clients compare the two entries, so the end of the last batch must not seem to lie behind it.
+    let last = subscription.last_id(source.as_ref())?;
+    let entry = begun.0.checked_sub(1).map_or(u64::MAX, |it| it.min(last.entry));
+    Ok((last, partition.id_of(Offset(entry))))
+}
+
+/// Whether [`first_offset`] may have to read records.
+pub(super) fn is_position_stored(subscribe: &Subscribe) -> bool {
+    let names_entry = |id: &MessageId| id.entry < i64::MAX.cast_unsigned();
+    subscribe.start_message_rollback_duration_sec.is_some_and(|seconds| seconds > 0)
+        || subscribe.start_message_id.as_ref().is_some_and(names_entry)
+}
+
 /// Where a subscription begins that did not exist.
-fn first_offset(
+pub(super) fn first_offset(
     partition: &Partition,
     source: &Source,
     subscribe: &Subscribe,

@@ -7,9 +7,10 @@ use bytes::BytesMut;
 use thetis_net::memory::{Held, PACE_INTERVAL, SMALL_BYTES, STALL_MAX};
 use thetis_net::{LOGIN_BYTES_MAX, told_to_stop};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::block_in_place;
 
+use super::prefetch::{Prefetched, WaitingCommands};
 use super::{Session, SessionError};
 use crate::error::Refused;
 use crate::runtime;
@@ -38,9 +39,10 @@ impl Session {
     pub(super) async fn serve(
         &mut self,
         mut reader: impl AsyncRead + Unpin,
+        prefetched: mpsc::UnboundedReceiver<Prefetched>,
         stop: watch::Receiver<bool>,
     ) -> Result<(), SessionError> {
-        let served = self.take_all(&mut reader, stop).await;
+        let served = self.take_all(&mut reader, prefetched, stop).await;
         self.submit().await;
         if let Err(SessionError::Frame(FrameError::TooLarge { bytes, .. })) = served {
             // A socket that is closed with bytes unread takes back the refusal.
@@ -53,6 +55,7 @@ impl Session {
     async fn take_all(
         &mut self,
         mut reader: impl AsyncRead + Unpin,
+        mut prefetched: mpsc::UnboundedReceiver<Prefetched>,
         mut stop: watch::Receiver<bool>,
     ) -> Result<(), SessionError> {
         let mut buffer = BytesMut::new();
@@ -86,7 +89,11 @@ impl Session {
             let arrived = tokio::select! {
                 biased;
                 () = told_to_stop(&mut stop) => return Ok(()),
-                arrived = runtime::timeout(timeout, reader.read_buf(&mut buffer)) => arrived,
+                Some(ended) = prefetched.recv() => {
+                    Box::pin(WaitingCommands::resume(self, ended)).await?;
+                    continue;
+                }
+                arrived = runtime::timeout(timeout, reader.read_buf(&mut buffer)), if !self.waiting.is_full() => arrived,
                 never = self.watch_rights() => match never {},
             };
             match arrived {
@@ -159,7 +166,8 @@ impl Session {
             return self.take_heavy(frame, stop).await;
         }
         let is_long = frame.command_bytes() > SHORT_BYTES_MAX;
-        let goes_on = self.take_in_turn(frame.decode()?, stop).await;
+        let bytes = frame.bytes();
+        let goes_on = self.take_in_turn(frame.decode()?, bytes, stop).await;
         if is_long {
             tokio::task::yield_now().await;
         }
@@ -180,14 +188,16 @@ impl Session {
         // Other commands are small once they are checked, and may need memory for work themselves.
         let keeps_ids = matches!(frame.command, Some(Command::Ack(_) | Command::Redeliver(_)));
         let _held = keeps_ids.then_some(held);
-        runtime::off_thread(self.take_in_turn(frame, stop)).await
+        runtime::off_thread(self.take_in_turn(frame, bytes, stop)).await
     }
 
     async fn take_in_turn(
         &mut self,
         frame: Frame,
+        bytes: usize,
         stop: &mut watch::Receiver<bool>,
     ) -> Result<bool, SessionError> {
+        let Some(frame) = WaitingCommands::keep(self, frame, bytes) else { return Ok(true) };
         self.submit_before(frame.command.as_ref()).await;
         if let Some(Command::Send(send)) = &frame.command
             && !self.await_turn(send.producer_id, stop).await

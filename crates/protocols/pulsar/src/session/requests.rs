@@ -14,6 +14,7 @@ use crate::error::{Refused, response_fields};
 use crate::front::Front;
 use crate::lookup;
 use crate::names::TopicName;
+use crate::outbox::Outbox;
 use crate::partition::subscription::Subscription;
 use crate::wire::{
     Close, Command, GetTopics, GetTopicsResponse, Nothing, PartitionMetadataResponse, Seek,
@@ -133,13 +134,9 @@ impl Session {
         let (front, outbox) = (self.front.clone(), self.outbox.clone());
         let respond = move |done: Result<(), Refused>| {
             note_outcome(&front, pulsar::SUBSCRIBE, done.as_ref().err());
-            let Err(refused) = done else { return outbox.send(&success(request_id)) };
-            let is_retryable = refused.error == ServerError::ServiceNotReady;
-            outbox.refuse(request_id, refused);
-            // The C++ client, and with it Python's, takes its consumer as connected until it is closed, and so would
-            // not look the topic up again.
-            if is_retryable {
-                outbox.send(&Command::CloseConsumer(Close::unasked(consumer_id)));
+            match done {
+                Ok(()) => outbox.send(&success(request_id)),
+                Err(refused) => refuse_subscribe(&outbox, request_id, consumer_id, refused),
             }
         };
         let added =
@@ -216,7 +213,17 @@ impl Session {
     }
 }
 
-fn note_outcome(front: &Front, row: &Row, refused: Option<&Refused>) {
+pub(super) fn refuse_subscribe(outbox: &Outbox, request_id: u64, consumer: u64, refused: Refused) {
+    let is_retryable = refused.error == ServerError::ServiceNotReady;
+    outbox.refuse(request_id, refused);
+    // The C++ client, and with it Python's, takes its consumer as connected until it is closed, and so would
+    // not look the topic up again.
+    if is_retryable {
+        outbox.send(&Command::CloseConsumer(Close::unasked(consumer)));
+    }
+}
+
+pub(super) fn note_outcome(front: &Front, row: &Row, refused: Option<&Refused>) {
     let (outcomes, kind) = (&front.settings.clients.outcomes, ("pulsar", row.name));
     match refused {
         None => outcomes.succeeded(kind),

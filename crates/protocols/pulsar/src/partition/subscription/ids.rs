@@ -1,13 +1,13 @@
 //! Which offsets an id means in one subscription. That depends on the parts in which the subscription sends entries.
 
 use thetis_compaction::Source;
-use thetis_types::{Offset, OffsetRange};
+use thetis_types::{Offset, OffsetRange, Profile};
 
 use super::Subscription;
 use crate::acks;
 use crate::error::Refused;
 use crate::parts::{Cuts, Opened};
-use crate::wire::MessageId;
+use crate::wire::{Ack, MessageId};
 
 impl Subscription {
     pub(crate) fn cuts(&self) -> Cuts {
@@ -26,6 +26,26 @@ impl Subscription {
             return Ok(partition.id_in(part, is_batch, *at));
         }
         Ok(partition.id_of_last(last, &inner.cuts))
+    }
+
+    /// Whether [`Subscription::named_by`] would read remote storage for an id of `ack`.
+    pub(crate) fn needs_remote_read(&self, ack: &Ack) -> bool {
+        // PERF: the profile first, because it takes no lock.
+        self.stream.profile() != Profile::WalOnly && {
+            let inner = self.inner.lock();
+            ack.message_id.iter().any(|id| inner.delivery.end_of(Offset(id.entry)).is_none())
+        }
+    }
+
+    /// Reads the entries that `ack` names and no consumer has. Blocks.
+    pub(crate) fn read_named(&self, ack: &Ack) -> Result<(), Refused> {
+        let mut ids =
+            Vec::from_iter(ack.message_id.iter().filter(|it| self.ledgers.contains(it.ledger)));
+        ids.retain(|id| id.entry < self.stream.committed_end().0);
+        // So that each entry is read once at most.
+        ids.sort_by_key(|id| id.entry);
+        let mut opened = None;
+        ids.into_iter().try_for_each(|id| self.named_by(id, &mut opened).map(drop))
     }
 
     /// The messages that were sent under `id`, or some of them. `opened` keeps an entry for the next id.
