@@ -15,7 +15,7 @@ use crate::local::LocalNode;
 use crate::objects::Objects;
 
 /// What is wrong with such a node.
-pub(crate) const OTHER_BUCKET: &str = "its objects.url names another bucket than the one that the cluster has written to; give all nodes that one, or mount the directory";
+pub(crate) const OTHER_BUCKET: &str = "its objects.url names another bucket than the one that the cluster has written to; give all nodes that one, or mount the directory; if that one is the mistake, stop all nodes and copy its objects to the right one first";
 
 /// How often a node with another bucket looks again.
 const RECHECK_EVERY: Duration = Duration::from_secs(5);
