@@ -60,7 +60,7 @@ fn restart_beside(nodes: &mut [Server], profile: &str, set_stalled: impl Fn(bool
     set_stalled(true);
     restart_in_both_ways(nodes, &local);
     set_stalled(false);
-    [local, remote].into_iter().for_each(|it| it.finish().check(&nodes[0]));
+    [local, remote].map(Writer::finish).iter().for_each(|it| it.check(&nodes[0]));
 }
 
 fn stall_bucket(objects: &S3Server, is_stalled: bool) {
@@ -113,6 +113,25 @@ fn sequence_numbers_in_a_bucket_hold_up_no_other_producer() {
     client.finish();
 }
 
+#[test]
+#[ignore = "ci: s3"]
+fn a_seek_in_a_bucket_holds_up_no_other_topic() {
+    let objects = S3Server::start();
+    let mut node = Server::builder().listen(&[Pulsar]).objects(&objects).start();
+    node.connect().create_topic("archive", 1, &[("thetis.profile", IN_BUCKET)]);
+    let mut client = Driver::python("stalled_backlog.py", &[node.pulsar()]);
+    client.await_word("written");
+    // Empties the caches.
+    node.restart(Stop::Term);
+    client.send("restarted");
+    client.await_word("ready");
+    stall_bucket(&objects, true);
+    client.send("stalled");
+    client.await_word("served");
+    stall_bucket(&objects, false);
+    client.finish();
+}
+
 /// Runs `test` with nodes that have BookKeeper, and a way to stall that.
 fn with_bookies(test: impl FnOnce(&Builder, &dyn Fn(bool))) {
     let bookies = Bookies::start(3);
@@ -137,6 +156,38 @@ fn bookies_hold_up_no_handover() {
         nodes.await_balance();
         restart_beside(&mut nodes, IN_LEDGERS, set_stalled);
     });
+}
+
+#[test]
+#[ignore = "ci: bookkeeper, nightly"]
+fn bookies_hold_up_no_start_of_a_lone_node() {
+    with_bookies(|node, set_stalled| {
+        let mut node = node.start();
+        let [local, remote] =
+            ["WAL_ONLY", IN_LEDGERS].map(|it| Writer::start(node.bootstrap(), it));
+        remote.await_progress(&[&node], 3);
+        set_stalled(true);
+        // An orderly stop would report the appends that it could not flush.
+        node.restart(Stop::Kill);
+        local.await_progress(&[&node], 3);
+        set_stalled(false);
+        [local, remote].map(Writer::finish).iter().for_each(|it| it.check(&node));
+    });
+}
+
+#[test]
+#[ignore = "ci: bookkeeper, nightly"]
+fn the_metadata_of_bookkeeper_holds_up_no_start() {
+    for count in [1, 3] {
+        let bookies = Bookies::start(3);
+        let node = Server::builder().flags([format!("--bookkeeper={}", bookies.url())]);
+        let set_stalled =
+            |it| bookies.signal_zookeeper(if it { Signal::STOP } else { Signal::CONT });
+        match count {
+            1 => restart_beside(&mut [node.start()], IN_LEDGERS, set_stalled),
+            _ => restart_beside(&mut node.cluster(count), IN_LEDGERS, set_stalled),
+        }
+    }
 }
 
 /// A failover needs the metadata, so no node restarts.

@@ -22,6 +22,7 @@ use thetis_node::config::settings::Settings;
 use thetis_node::config::value::LogFormat;
 use thetis_node::config::{Config, unknown_variables};
 use thetis_types::map_of;
+use tokio::sync::watch;
 
 use crate::apply::{self, StateFile};
 use crate::exit::{Exit, Failure};
@@ -138,22 +139,8 @@ async fn serve(
     let mut signals = Signals::install().map_err(unwatched)?;
     let hangups = signals::hangups().map_err(unwatched)?;
     let state = StateFile::of_node(settings)?;
-    // A task of its own, because some steps of a start block.
-    let starting = tokio::spawn({
-        let settings = settings.clone();
-        let process = reload.process.clone();
-        async move { Node::start_in(&settings, process).await }
-    });
-    let mut node = tokio::select! {
-        biased;
-        started = starting => started.map_err(|error| {
-            Failure::failed(format!("the start ended: {error}"))
-                .hint("this is a bug; the log has the details")
-        })??,
-        signal = signals.next() => {
-            tracing::info!(signal, "stopped before the node was up");
-            return Ok(Ended::Starting);
-        }
+    let Some(mut node) = start(settings, &reload.process, &mut signals).await? else {
+        return Ok(Ended::Starting);
     };
     if let Some(state) = state {
         tokio::select! {
@@ -171,16 +158,27 @@ async fn serve(
         LogFormat::Json => banner::log(config, &facts),
     }
     log.flush();
-    let unannounced = announce_aside(settings.clone(), facts, json);
-    let reloading = tokio::spawn(reload.at_each(hangups, node.reloads()));
+    let mut unannounced = std::pin::pin!(announce_aside(settings.clone(), facts, json));
+    let (process, files) = (reload.process.clone(), watch::Sender::new(node.reloads()));
+    let reloading = tokio::spawn(reload.at_each(hangups, files.subscribe()));
 
-    let failed = tokio::select! {
-        signal = signals.next() => {
-            tracing::info!(signal, "stopping; a second signal stops at once");
-            None
+    let failed = loop {
+        let restart_due = node.restart_due();
+        tokio::select! {
+            signal = signals.next() => {
+                tracing::info!(signal, "stopping; a second signal stops at once");
+                break None;
+            }
+            failure = node.failed() => break Some(failure.into()),
+            failure = &mut unannounced => break Some(failure),
+            () = restart_due => tracing::info!("BookKeeper is back; opening the data directory again"),
         }
-        failure = node.failed() => Some(failure.into()),
-        failure = unannounced => Some(failure),
+        node.stop().await?;
+        let Some(again) = start(settings, &process, &mut signals).await? else {
+            return Ok(Ended::Starting);
+        };
+        node = again;
+        files.send_replace(node.reloads());
     };
     reloading.abort();
     tokio::select! {
@@ -195,6 +193,30 @@ async fn serve(
         None => {
             tracing::info!("stopped");
             Ok(Ended::Running)
+        }
+    }
+}
+
+/// `None` if a signal has come first.
+async fn start(
+    settings: &Settings,
+    process: &Process,
+    signals: &mut Signals,
+) -> Result<Option<Node>, Failure> {
+    // A task of its own, because some steps of a start block.
+    let starting = tokio::spawn({
+        let (settings, process) = (settings.clone(), process.clone());
+        async move { Node::start_in(&settings, process).await }
+    });
+    tokio::select! {
+        biased;
+        started = starting => Ok(Some(started.map_err(|error| {
+            Failure::failed(format!("the start ended: {error}"))
+                .hint("this is a bug; the log has the details")
+        })??)),
+        signal = signals.next() => {
+            tracing::info!(signal, "stopped before the node was up");
+            Ok(None)
         }
     }
 }

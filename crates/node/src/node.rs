@@ -32,6 +32,7 @@ use crate::services::{
     compaction, expiry, kafka, peers, pulsar, registry, sampling, sharing, tables, text,
 };
 use crate::startup::Startup;
+use crate::storage::bookies::Bookies;
 use crate::storage::clustered::{Clustered, describe, is_clustered};
 use crate::storage::stopping::Watchdog;
 use crate::storage::{Storage, local};
@@ -52,6 +53,8 @@ pub struct Node {
     storage: Storage,
     reloads: Reloads,
     advertised: Address,
+    /// Set if the node runs alone, and has started without BookKeeper.
+    awaited_bookies: Option<Arc<Bookies>>,
 }
 
 /// The bound listeners of the services.
@@ -118,7 +121,7 @@ impl Node {
             admin.iter().for_each(|admin| admin.publish(&mut published));
             port.publish(&mut published, text.as_ref().map(|it| it.bound), pulsar.has_listeners());
         }
-        let (storage, port) =
+        let (storage, port, awaited_bookies) =
             open_storage(settings.clone(), published, port, startup.clone()).await?;
         if is_clustered_by_settings {
             // Other nodes may join now, so a start without these settings has to be refused. Mostly there is no such file.
@@ -133,6 +136,7 @@ impl Node {
             storage,
             reloads,
             advertised,
+            awaited_bookies,
         };
 
         let (settings, sockets) =
@@ -294,6 +298,17 @@ impl Node {
         }
     }
 
+    /// Ready when the node has to be stopped and started again, because it has started without BookKeeper, which is back.
+    pub fn restart_due(&self) -> impl Future<Output = ()> + use<> {
+        let bookies = self.awaited_bookies.clone();
+        async move {
+            match bookies {
+                Some(bookies) => bookies.reached().await,
+                None => std::future::pending().await,
+            }
+        }
+    }
+
     /// Accepts no more clients, lets requests in flight finish, flushes and closes the storage. A node of a cluster hands
     /// its shards over.
     ///
@@ -360,24 +375,33 @@ async fn open_storage(
     published: thetis_catalog::Node,
     port: Option<NodePort>,
     startup: Startup,
-) -> Result<(Storage, Option<NodePort>), Error> {
+) -> Result<(Storage, Option<NodePort>, Option<Arc<Bookies>>), Error> {
     startup.phase.wait_for("its data directory to open");
     blocking(move || {
         let opened = match &port {
             Some(port) => Clustered::start(&settings, published, port, &startup)
-                .map(|joined| Storage::Clustered(Arc::new(joined))),
-            None => local::open(&settings, thetis::Opener::Owner(&settings.data_restored))
-                .map(Storage::Alone),
+                .map(|joined| (Storage::Clustered(Arc::new(joined)), None)),
+            None => open_alone(&settings),
         };
-        let storage = opened.map_err(|error| {
+        let (storage, awaited_bookies) = opened.map_err(|error| {
             match storage_access(&settings.data_dir, settings.objects_url.0.as_deref()) {
                 Err(cause) if error.remedy().is_none() => error.explain_access(&cause),
                 _ => error,
             }
         })?;
-        Ok((storage, port))
+        Ok((storage, port, awaited_bookies))
     })
     .await
+}
+
+/// Also returns BookKeeper, if the directory was opened without it.
+fn open_alone(settings: &Settings) -> Result<(Storage, Option<Arc<Bookies>>), Error> {
+    let has_run = settings.data_dir.join(thetis_meta::EMBEDDED_FILE).exists();
+    let bookies = Bookies::connect(settings, has_run && settings.data_restored.is_empty())?;
+    let opener = thetis::Opener::Owner(&settings.data_restored);
+    let thetis = local::open(settings, opener, bookies.as_ref())?;
+    let awaited = bookies.filter(|_| thetis_stream::awaits_bookkeeper(thetis.catalog().store()));
+    Ok((Storage::Alone(thetis), awaited))
 }
 
 /// The filter of transactions. It forgets what it knows of streams when they move between nodes.

@@ -1,5 +1,6 @@
 //! What a node stores, whether it runs alone or in a cluster: the services need not know which.
 
+pub(crate) mod bookies;
 pub(crate) mod clustered;
 mod external;
 mod forming;
@@ -72,7 +73,8 @@ impl Storage {
     /// # Errors
     /// The directory is in use, or cannot be read.
     pub fn open_directory(settings: &Settings) -> Result<Storage, Error> {
-        let thetis = local::open(settings, thetis::Opener::Command)?;
+        let bookies = bookies::Bookies::connect(settings, false)?;
+        let thetis = local::open(settings, thetis::Opener::Command, bookies.as_ref())?;
         local::load(settings, &thetis)?;
         Ok(Storage::Alone(thetis))
     }

@@ -122,7 +122,10 @@ pub(crate) fn assemble(
         ..Limits::default()
     };
     let bookkeeper = bookkeeper.map(|open| open(meta.clone(), &identity));
-    let bookkeeper = bookkeeper.transpose().map_err(directory)?;
+    let (bookkeeper, outage) = match bookkeeper.transpose() {
+        Err(error) if error.kind() == std::io::ErrorKind::NotConnected => (None, Some(error)),
+        opened => (opened.map_err(directory)?, None),
+    };
     let objects =
         options.objects.map(|it| open_objects(it, &mut meta, &identity, &defaults, &clock));
     let (objects, bucket) = objects.transpose()?.unzip();
@@ -132,7 +135,17 @@ pub(crate) fn assemble(
         Some(_) => Arc::new(it),
     });
     let engines = Engines { journal: Some(wal.clone()), bookkeeper, objects };
+    let awaits_bookkeeper = outage.is_some();
+    // Catching up needs all logs.
+    if let Some(error) = outage
+        && (is_older || matches!(opener, Opener::Command) || Behind::read(&*meta)?.is_some())
+    {
+        return Err(directory(error));
+    }
     let store = Store::open_unloaded(engines, meta, clock, entropy, limits)?;
+    if awaits_bookkeeper {
+        thetis_stream::withhold_bookkeeper_streams(&store)?;
+    }
     if is_older {
         store.accept_older_journal()?;
     }

@@ -7,6 +7,7 @@ use thetis_node::Process;
 use thetis_node::config::{Config, ConfigError};
 use thetis_node::reload::{Reloads, TARGET};
 use tokio::signal::unix::Signal;
+use tokio::sync::watch;
 
 use super::logging::Log;
 
@@ -32,10 +33,10 @@ impl Reload {
     }
 
     /// Reloads at each signal, one reload at a time. Never ends.
-    pub(super) async fn at_each(self, mut hangups: Signal, files: Reloads) {
+    pub(super) async fn at_each(self, mut hangups: Signal, files: watch::Receiver<Reloads>) {
         let reload = Arc::new(self);
         while hangups.recv().await.is_some() {
-            let (reload, files) = (reload.clone(), files.clone());
+            let (reload, files) = (reload.clone(), files.borrow().clone());
             // The log has the message of a panic, and the node goes on with what it has.
             let _ = tokio::task::spawn_blocking(move || reload.once(&files)).await;
         }

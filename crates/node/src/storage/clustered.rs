@@ -96,7 +96,7 @@ impl Clustered {
         let replica_service = replica_service(settings, port, Arc::clone(&data));
         let defaults = Defaults::new(topic_defaults(settings));
         let rejoins = super::journals_in(data.path()).is_ok_and(|it| !it.is_empty());
-        let bookies = super::local::bookies(settings, rejoins)?;
+        let bookies = super::bookies::Bookies::connect(settings, rejoins)?;
         let options = Options {
             environment: Environment {
                 meta: metadata.store(),
@@ -115,9 +115,9 @@ impl Clustered {
             replica_service: Arc::clone(&replica_service),
             journal: journal_options(settings),
             objects,
-            bookkeeper: bookies.clone().map(|client| thetis_cluster::BookKeeper {
-                open: super::local::ledgers(Arc::clone(&client), settings),
-                is_reachable: Box::new(move || client.is_reachable()),
+            bookkeeper: bookies.clone().map(|bookies| thetis_cluster::BookKeeper {
+                open: bookies.ledgers(settings),
+                is_reachable: Box::new(move || bookies.is_reachable()),
             }),
         };
         let cluster = join(options, &metadata, &settings.data_dir, startup)?;

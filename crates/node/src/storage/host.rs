@@ -4,12 +4,12 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use thetis_bookkeeper::client::Client;
 use thetis_cluster::{BalancerHost, BalancerSettings, DiskUse};
 use thetis_meta::{MetaError, MetaStore};
 use thetis_types::ShardId;
 use thetis_wal::ownership::Identity;
 
+use super::bookies::Bookies;
 use super::local::CACHE;
 use super::metadata::Metadata;
 use super::{journal_of, journals_in};
@@ -28,7 +28,7 @@ pub(super) fn balancing(settings: &Settings) -> BalancerSettings {
 pub(super) struct NodeHost {
     pub(super) data: PathBuf,
     pub(super) metadata: Arc<Metadata>,
-    pub(super) bookies: Option<Arc<Client>>,
+    pub(super) bookies: Option<Arc<Bookies>>,
 }
 
 impl BalancerHost for NodeHost {
@@ -53,7 +53,7 @@ impl BalancerHost for NodeHost {
     fn erase_ledgers(&self, meta: &Arc<dyn MetaStore>, identity: &Arc<Identity>) -> io::Result<()> {
         self.bookies
             .as_ref()
-            .map_or(Ok(()), |client| thetis_bookkeeper::erase(client, meta, identity))
+            .map_or(Ok(()), |it| thetis_bookkeeper::erase(it.client()?, meta, identity))
     }
 
     fn voters(&self) -> Vec<u64> {

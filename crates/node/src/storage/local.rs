@@ -6,15 +6,14 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis::{Objects, Opener, Options, SystemClock, SystemEntropy, Thetis};
-use thetis_bookkeeper::client::Client;
+use thetis::{Objects, Opener, Options, SystemClock, Thetis};
 use thetis_journal::IoChoice;
 use thetis_stream::{Lag, Materializing};
 use thetis_types::clock::Clock;
 use thetis_types::map_of;
-use thetis_wal::OpenWal;
 use thetis_wal::object::DiskCache;
 
+use super::bookies::Bookies;
 use crate::Error;
 use crate::config::settings::Settings;
 use crate::config::value::{OptionalUrl, Retention};
@@ -23,7 +22,11 @@ use crate::config::value::{OptionalUrl, Retention};
 const SLOW_START: Duration = Duration::from_secs(1);
 
 /// Opens the data directory and says what was found there. [`load`] is to follow.
-pub(crate) fn open(settings: &Settings, opener: Opener<'_>) -> Result<Thetis, Error> {
+pub(crate) fn open(
+    settings: &Settings,
+    opener: Opener<'_>,
+    bookies: Option<&Arc<Bookies>>,
+) -> Result<Thetis, Error> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
     let options = Options {
         durability: settings.durability,
@@ -31,7 +34,7 @@ pub(crate) fn open(settings: &Settings, opener: Opener<'_>) -> Result<Thetis, Er
         journal: journal_options(settings),
         objects: objects(settings, &clock)?,
     };
-    let bookkeeper = bookies(settings, false)?.map(|client| ledgers(client, settings));
+    let bookkeeper = bookies.map(|it| it.ledgers(settings));
     let open = || Thetis::open_for_server(&settings.data_dir, options, bookkeeper, opener);
     let (thetis, recovery) = tokio::task::block_in_place(open).map_err(|error| {
         let failure = not_opened(settings, &error);
@@ -105,24 +108,6 @@ pub(crate) fn journal_options(settings: &Settings) -> thetis_journal::Options {
         },
         ..thetis_journal::Options::default()
     }
-}
-
-/// The client of BookKeeper, if there is one. Checked once here, because a shard that cannot be opened later only says
-/// so in the log. A node that `rejoins` its cluster may have other topics to serve, and starts without the bookies.
-pub(crate) fn bookies(settings: &Settings, rejoins: bool) -> Result<Option<Arc<Client>>, Error> {
-    let Some(url) = &settings.bookkeeper_url else { return Ok(None) };
-    let connect = if rejoins { Client::connect_to_metadata } else { Client::connect };
-    let client = connect(url, Arc::new(SystemClock::default()), Arc::new(SystemEntropy))
-        .map_err(|error| Error::failed(format!("bookkeeper.url: {error}")))?;
-    Ok(Some(client))
-}
-
-/// Opens journals there.
-pub(crate) fn ledgers(client: Arc<Client>, settings: &Settings) -> OpenWal {
-    let options = journal_options(settings);
-    Arc::new(move |meta, identity| {
-        thetis_bookkeeper::open(&client, meta, identity, options.clone())
-    })
 }
 
 /// What topics take where they set nothing.

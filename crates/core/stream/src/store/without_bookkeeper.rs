@@ -30,7 +30,7 @@ pub fn awaits_bookkeeper(store: &Store) -> bool {
 pub(super) fn bookkeeper_fault(store: &Store) -> Option<Fault> {
     awaits_bookkeeper(store).then(|| {
         let what = format!(
-            "too few bookies respond, so {} serves only the topics that are not in BookKeeper",
+            "too few bookies respond, or their metadata does not, so {} serves only the topics that are not in BookKeeper",
             store.limits().shard
         );
         Fault::new(FaultCode::BookKeeperDegraded, "bookkeeper", what)
