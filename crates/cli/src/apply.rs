@@ -1,28 +1,22 @@
-//! `thetis apply` and `thetis export`, and the state file that a node applies at its start. Owns their output; the node
-//! compares and changes.
+//! `thetis apply` and `thetis export`. Owns their output; the node compares and changes.
 
+pub(crate) mod at_start;
 mod file;
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
 
 use clap::Args;
-use thetis_admin::Phase;
-use thetis_admin::api::state::{self, ApplyState, Pruned, StateApplied, StateChange, StateExport};
+use thetis_admin::api::state::{
+    self, ApplyState, Pruned, STATE_BYTES_MAX, StateApplied, StateChange, StateExport,
+};
 use thetis_admin::api::{NoParams, Outcome};
-use thetis_net::http::BODY_BYTES_MAX;
 
 use crate::exit::{Exit, Failure};
 use crate::output;
 use crate::request::{AdminRequest, json_help};
 use crate::values::variant;
 pub(crate) use file::StateFile;
-
-/// How often a node of a cluster tries its file. Other nodes may be making the same changes, or still be starting.
-const START_TRIES_MAX: u32 = 20;
-const START_PAUSE: Duration = Duration::from_secs(1);
 
 /// Arguments of `thetis apply`.
 #[derive(Args, Debug)]
@@ -89,9 +83,9 @@ fn print(changes: &[StateChange]) -> io::Result<()> {
 }
 
 fn too_large(body: &impl serde::Serialize) -> Option<String> {
-    let bytes = Some(serde_json::to_vec(body).ok()?.len()).filter(|it| *it > BODY_BYTES_MAX)?;
+    let bytes = Some(serde_json::to_vec(body).ok()?.len()).filter(|it| *it > STATE_BYTES_MAX)?;
     Some(format!(
-        "the state has {bytes} bytes as JSON, and `thetis apply` takes {BODY_BYTES_MAX}; split the file, or use apply.file"
+        "the state has {bytes} bytes as JSON, and `thetis apply` takes {STATE_BYTES_MAX}; split the file"
     ))
 }
 
@@ -110,38 +104,4 @@ pub(crate) fn export(request: &AdminRequest) -> Result<(), Failure> {
         io::stdout().write_all(text.as_bytes())?;
     }
     Ok(())
-}
-
-/// Applies a node's `apply.file`. If the cluster refuses it, the node still serves: a topic that somebody has grown by hand
-/// must not keep nodes from restarting.
-pub(crate) async fn at_start(file: StateFile, node: Phase, is_clustered: bool) {
-    let file = Arc::new(file);
-    let mut problems = Vec::new();
-    for tried in 0..if is_clustered { START_TRIES_MAX } else { 1 } {
-        if tried > 0 {
-            tokio::time::sleep(START_PAUSE).await;
-        }
-        let (file, node) = (file.clone(), node.clone());
-        let applied = tokio::task::spawn_blocking(move || apply_here(&file, &node)).await;
-        problems = applied.unwrap_or_else(|error| vec![error.to_string()]);
-        if problems.is_empty() {
-            return tracing::info!("apply.file is applied");
-        }
-    }
-    for problem in problems {
-        tracing::error!(problem, "apply.file is not applied; correct it, and run `thetis apply`");
-    }
-}
-
-/// Logs the changes, and returns the problems.
-fn apply_here(file: &StateFile, node: &Phase) -> Vec<String> {
-    let applied = match file.state.apply_on(node) {
-        Ok(applied) => applied,
-        Err(error) => return vec![error.to_string()],
-    };
-    for change in &applied.changes {
-        let StateChange { action, kind, name, .. } = change;
-        tracing::info!(action, kind, name, details = change.for_log(), "apply.file made a change");
-    }
-    applied.problems.iter().map(|it| file.locate(it)).collect()
 }

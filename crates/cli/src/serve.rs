@@ -11,6 +11,7 @@ pub(crate) mod walrus;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::Args;
 use rustix::process::{Signal, set_parent_process_death_signal};
@@ -24,7 +25,7 @@ use thetis_node::config::{Config, unknown_variables};
 use thetis_types::map_of;
 use tokio::sync::watch;
 
-use crate::apply::{self, StateFile};
+use crate::apply::{StateFile, at_start};
 use crate::exit::{Exit, Failure};
 use crate::flags::SettingFlags;
 use crate::output;
@@ -138,20 +139,11 @@ async fn serve(
     let unwatched = |error| Failure::failed(format!("could not watch signals: {error}"));
     let mut signals = Signals::install().map_err(unwatched)?;
     let hangups = signals::hangups().map_err(unwatched)?;
-    let state = StateFile::of_node(settings)?;
-    let Some(mut node) = start(settings, &reload.process, &mut signals).await? else {
+    let state = StateFile::of_node(settings)?.map(Arc::new);
+    let Some(mut node) = start(settings, &reload.process, state.as_ref(), &mut signals).await?
+    else {
         return Ok(Ended::Starting);
     };
-    if let Some(state) = state {
-        tokio::select! {
-            () = apply::at_start(state, node.phase(), node.is_clustered()) => {}
-            signal = signals.next() => {
-                tracing::info!(signal, "stopping before apply.file is applied");
-                node.stop().await?;
-                return Ok(Ended::Starting);
-            }
-        }
-    }
     let facts = Facts::of(&node);
     match settings.log_format {
         LogFormat::Text => log.print(&banner::text(config, &facts)),
@@ -174,7 +166,7 @@ async fn serve(
             () = restart_due => tracing::info!("BookKeeper is back; opening the data directory again"),
         }
         node.stop().await?;
-        let Some(again) = start(settings, &process, &mut signals).await? else {
+        let Some(again) = start(settings, &process, state.as_ref(), &mut signals).await? else {
             return Ok(Ended::Starting);
         };
         node = again;
@@ -201,6 +193,7 @@ async fn serve(
 async fn start(
     settings: &Settings,
     process: &Process,
+    state: Option<&Arc<StateFile>>,
     signals: &mut Signals,
 ) -> Result<Option<Node>, Failure> {
     // A task of its own, because some steps of a start block.
@@ -208,17 +201,28 @@ async fn start(
         let (settings, process) = (settings.clone(), process.clone());
         async move { Node::start_in(&settings, process).await }
     });
-    tokio::select! {
+    let node = tokio::select! {
         biased;
-        started = starting => Ok(Some(started.map_err(|error| {
+        started = starting => started.map_err(|error| {
             Failure::failed(format!("the start ended: {error}"))
                 .hint("this is a bug; the log has the details")
-        })??)),
+        })??,
         signal = signals.next() => {
             tracing::info!(signal, "stopped before the node was up");
-            Ok(None)
+            return Ok(None);
+        }
+    };
+    if let Some(state) = state {
+        tokio::select! {
+            () = at_start::apply(Arc::clone(state), node.phase(), node.is_clustered()) => {}
+            signal = signals.next() => {
+                tracing::info!(signal, "stopping before apply.file is applied");
+                node.stop().await?;
+                return Ok(None);
+            }
         }
     }
+    Ok(Some(node))
 }
 
 /// Ends only if [`announce`] fails. Stdout may be a full pipe, which must not keep the node from stopping.

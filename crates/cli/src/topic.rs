@@ -123,6 +123,9 @@ struct Changed<'a> {
     /// The records that a deleted topic had.
     #[serde(skip_serializing_if = "Option::is_none")]
     records: Option<i64>,
+    /// Until when it can be restored, if it can.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    restorable_until_ms: Option<i64>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     dry_run: bool,
 }

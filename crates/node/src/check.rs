@@ -29,6 +29,7 @@ pub fn check(config: &Config) -> Vec<Error> {
         settings.log_file.0.as_deref().map_or(Ok(()), log_file),
         distinct_ports(config),
         kafka::kafka_listener(settings, reloads).map(drop),
+        kafka::principal_mapping(settings).map(drop),
         tls(reloads, "the text listener", text_files, ClientCertificates::None).map(drop),
         tls(reloads, "the admin listener", admin_files, ClientCertificates::None).map(drop),
         text::token(settings, reloads).map(drop),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use thetis_admin::Phase;
 use thetis_admin::api::readers::find_unread;
-use thetis_catalog::{Change, Environment};
+use thetis_catalog::{Change, Environment, StateFileProgress};
 use thetis_compaction::Compactor;
 use thetis_isolation::Committed;
 use thetis_net::memory::Memory;
@@ -160,7 +160,7 @@ impl Node {
         self.run(ChecksumService::open(storage, settings, startup, port.as_ref())?);
         let access = access::open(storage, settings, &reloads, startup, &mut self.tasks)?;
         access::guard_restores(storage.catalog(), &access);
-        self.prepare_for_clients(settings, &clients);
+        self.prepare_for_clients(settings, &clients, &process);
         let committed = committed(storage);
         let peers = port.as_ref().map(|port| port.peers.clone()).unwrap_or_default();
         let compactor = Arc::new(Compactor::new(storage.catalog().clone(), committed.clone()));
@@ -219,8 +219,11 @@ impl Node {
         Ok(())
     }
 
-    fn prepare_for_clients(&self, settings: &Settings, clients: &Clients) {
+    fn prepare_for_clients(&self, settings: &Settings, clients: &Clients, process: &Process) {
         let (catalog, phase) = (self.storage.catalog(), self.phase.clone());
+        if process.applies_state_file {
+            catalog.creation_hold.set(StateFileProgress::Pending);
+        }
         catalog.limit_partitions(settings.topic_partitions_total_max as usize);
         catalog.charge_to(&clients.account);
         catalog.losses.search_readers_with(move |cuts| find_unread(&phase, cuts));

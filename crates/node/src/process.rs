@@ -28,6 +28,8 @@ pub struct Process {
     pub(crate) events: Events,
     pub(crate) loggers: Option<Arc<dyn Loggers>>,
     pub(crate) log_output: Option<Arc<dyn LogOutput>>,
+    /// Whether the program applies `apply.file`, for which clients and `/ready` have to wait.
+    pub(crate) applies_state_file: bool,
     /// Whether the admin listener may take its default address.
     pub(crate) has_default_admin: bool,
     /// The same for the schema registry.
@@ -52,6 +54,7 @@ impl Process {
             events,
             loggers: None,
             log_output: None,
+            applies_state_file: config.settings.apply_file.0.is_some(),
             #[cfg(feature = "registry")]
             has_default_registry: ["kafka.listen", "admin.listen", "registry.listen"]
                 .into_iter()

@@ -103,6 +103,12 @@ pub trait Authenticator: Send + Sync + 'static {
     /// that may block.
     fn authenticate(&self, path: &str, credentials: &Credentials) -> Option<Self::Caller>;
 
+    /// Bytes of the body of a request for `path`.
+    #[must_use]
+    fn body_bytes_max(_path: &str) -> usize {
+        BODY_BYTES_MAX
+    }
+
     /// Its name in the list of clients.
     fn user(_caller: &Self::Caller) -> Option<&str> {
         None
@@ -334,7 +340,8 @@ where
         if let Some(user) = A::user(&caller) {
             place.newcomer.name_user(user);
         }
-        let body = body::read(body, &self.options.clients.memory);
+        let body =
+            body::read(body, A::body_bytes_max(head.uri.path()), &self.options.clients.memory);
         match tokio::time::timeout(self.options.timeouts.body, body).await {
             Ok(Ok((body, _held))) => {
                 place.newcomer.admit();

@@ -131,6 +131,8 @@ codes! {
         "Check the topics and their settings. Then see `thetis cluster confirm-restore --help`."
     RequestsFailing "requests_failing" Transient
         "Repair the cause that the message names. The node's log may have more."
+    ApplyFileRefused "apply_file_refused" Transient
+        "Correct the line that the message names. The node applies the file once it has changed."
     LogStalled "log_stalled" Warning
         "Check the program that reads the node's log, or the disk of log.file."
 }

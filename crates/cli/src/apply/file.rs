@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use thetis_admin::api::state::{State, StateProblem};
+use thetis_admin::api::state::{OfflineSpaces, State, StateProblem};
 use thetis_input::{encoding, secret};
 use thetis_node::config::settings::Settings;
 use thetis_node::config::syntax;
@@ -38,8 +38,26 @@ impl StateFile {
 
     /// Reads `apply.file`, if it is set. Warnings go to the log.
     pub(crate) fn of_node(settings: &Settings) -> Result<Option<StateFile>, Failure> {
-        let read = |path| StateFile::read(path, |warning| tracing::warn!("{warning}"));
+        let read = |path| StateFile::for_start(path, |warning| tracing::warn!("{warning}"));
         settings.apply_file.0.as_deref().map(read).transpose()
+    }
+
+    /// A node may be the first of a new cluster, so it refuses all that such a cluster would.
+    fn for_start(path: &Path, warn: fn(String)) -> Result<StateFile, Failure> {
+        let file = StateFile::read(path, warn)?;
+        let pulsar = OfflineSpaces {
+            check_name: thetis_pulsar::check_name,
+            check_policy: thetis_pulsar::check_policy,
+        };
+        match file.state.problems_on_new_cluster(&pulsar).first() {
+            Some(problem) => Err(Failure::usage(file.locate(problem)).hint("nothing was changed")),
+            None => Ok(file),
+        }
+    }
+
+    /// The file as it is now, if it has another valid state.
+    pub(super) fn changed(&self) -> Option<StateFile> {
+        StateFile::for_start(&self.path, drop).ok().filter(|it| it.state != self.state)
     }
 
     fn parse(path: &Path, warn: fn(String)) -> Result<StateFile, String> {

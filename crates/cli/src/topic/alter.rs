@@ -80,6 +80,7 @@ pub(super) fn run(args: &AlterArgs) -> Result<(), Failure> {
             partitions: args.partitions,
             settings: map_of(changes.iter().map(|it| (&*it.name, it.value.as_deref()))),
             records: None,
+            restorable_until_ms: None,
             dry_run: args.dry_run,
         }])?;
         effects.iter().for_each(|effect| output::note(effect));

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use serde::Serialize;
+use thetis::SystemClock;
 use thetis_catalog::CatalogError;
-use thetis_catalog::config::PROTECTED;
+use thetis_catalog::config::{PROTECTED, UNDO_MS};
+use thetis_types::clock::Clock as _;
 use thetis_types::map_of;
 
 use super::{Changed, unchanged};
@@ -102,6 +104,7 @@ pub(super) fn trim(args: &TrimArgs) -> Result<(), Failure> {
         table.row(cells.map(|cell| cell.to_string()));
     }
     output::text(&table.text())?;
+    note_undo(&topic.name, undo_ms(&mut client, &topic.name));
     output::end_dry_run(args.dry_run);
     Ok(())
 }
@@ -142,6 +145,7 @@ fn delete_one(
     let positions = topic.is_led().then(|| client.positions(topic, &topic.indexes(), Start::End));
     let positions = positions.and_then(Result::ok);
     let records = positions.map(|all| all.values().map(|it| it.end - it.start).sum());
+    let undo_ms = undo_ms(client, name);
     if !args.dry_run
         && let Some(warning) = client.delete_topic(name)?
     {
@@ -152,6 +156,7 @@ fn delete_one(
             topic: name,
             change: "deleted",
             records,
+            restorable_until_ms: undo_ms.and_then(until_ms),
             dry_run: args.dry_run,
             ..Changed::default()
         }])?);
@@ -159,7 +164,31 @@ fn delete_one(
     let partitions = output::counted(topic.partitions.len(), "partition");
     let records = records.map_or("all records".to_owned(), |it| output::counted(it, "record"));
     output::deleted(args.dry_run, &format!("{name}: {records} in {partitions}"))?;
+    note_undo(name, undo_ms);
     Ok(())
+}
+
+/// The grace period of a topic; none if the server does not tell it.
+fn undo_ms(client: &mut Client, name: &str) -> Option<i64> {
+    let ms = client.topic_configs(name, true).ok()?.get(UNDO_MS)?.parse().ok()?;
+    Some(if name.starts_with("non-persistent://") { 0 } else { ms })
+}
+
+fn until_ms(undo_ms: i64) -> Option<i64> {
+    (undo_ms > 0).then(|| SystemClock::default().wall_ms().saturating_add(undo_ms))
+}
+
+fn note_undo(name: &str, undo_ms: Option<i64>) {
+    match undo_ms.map(until_ms) {
+        Some(Some(ms)) => output::note(&format!(
+            "until {}, `thetis topic restore {name}` undoes this",
+            output::time(ms)
+        )),
+        Some(None) => output::note(
+            "this cannot be undone; the setting topic.undo keeps what is deleted for a time",
+        ),
+        None => {}
+    }
 }
 
 /// The server refuses too, but not in a dry run, and not before the other topics of the command are deleted.

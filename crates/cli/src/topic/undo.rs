@@ -15,8 +15,9 @@ use crate::request::{AdminRequest, json_help};
 #[derive(Args, Debug)]
 #[command(mut_args(json_help("Print one line of JSON for each topic")))]
 pub(crate) struct NamedArgs {
-    /// The topic's name.
-    name: String,
+    /// Names of the topics.
+    #[arg(value_name = "NAME", required = true)]
+    names: Vec<String>,
     /// The topic's id, if `thetis topic deleted` lists its name more than once.
     #[arg(long)]
     id: Option<String>,
@@ -63,15 +64,31 @@ pub(super) fn list(request: &AdminRequest) -> Result<(), Failure> {
 pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     let RestoreArgs { replace, accept_acls, partition, from, ref named } = *args;
     let options = RestoreOptions { id: named.id.clone(), replace, accept_acls, partition, from };
-    let topic = ChangeTopic { topic: named.name.clone(), dry_run: named.dry_run };
     let node = named.request.node()?;
-    show("restore", named, node.call_with(deleted::RESTORE_DELETED, &topic, &options)?)
+    for_each("restore", named, &|topic, dry_run| {
+        node.call_with(deleted::RESTORE_DELETED, &ChangeTopic { topic, dry_run }, &options)
+    })
 }
 
 pub(super) fn purge(args: &NamedArgs) -> Result<(), Failure> {
-    let what =
-        PurgeDeleted { topic: args.name.clone(), id: args.id.clone(), dry_run: args.dry_run };
-    show("purge", args, args.request.node()?.call(deleted::PURGE_DELETED, &what)?)
+    let node = args.request.node()?;
+    for_each("purge", args, &|topic, dry_run| {
+        node.call(deleted::PURGE_DELETED, &PurgeDeleted { topic, id: args.id.clone(), dry_run })
+    })
+}
+
+fn for_each(
+    verb: &str,
+    args: &NamedArgs,
+    change: &dyn Fn(String, bool) -> Result<DeletedChanged, Failure>,
+) -> Result<(), Failure> {
+    // All are checked first, so that a mistyped name changes nothing.
+    if args.names.len() > 1 && !args.dry_run {
+        args.names.iter().try_for_each(|name| change(name.clone(), true).map(drop))?;
+    }
+    args.names.iter().try_for_each(|name| show(verb, args, change(name.clone(), args.dry_run)?))?;
+    output::end_dry_run(args.dry_run && !args.request.json);
+    Ok(())
 }
 
 fn show(
@@ -90,6 +107,5 @@ fn show(
             None => format!("{verb} {records} of {topic}"),
         })?;
     }
-    output::end_dry_run(dry_run);
     Ok(())
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use crate::moves::Arrivals;
 use crate::{
-    Admission, Announcements, Assignments, Change, Closings, Deletions, EarlierParts, GracePeriods,
-    Handovers, Hooks, Leadership, LinkHolds, Losses, Moves, Registry, SettingSupport,
+    Admission, Announcements, Assignments, Change, Closings, CreationHold, Deletions, EarlierParts,
+    GracePeriods, Handovers, Hooks, Leadership, LinkHolds, Losses, Moves, Registry, SettingSupport,
     TableProgress, Trimmer, Undo,
 };
 #[cfg(feature = "tokio")]
@@ -34,6 +34,7 @@ pub struct Components {
     pub deletions: Arc<Deletions>,
     pub trimmer: Arc<Trimmer>,
     pub undo: Arc<Undo>,
+    pub creation_hold: CreationHold,
     #[cfg(feature = "tokio")]
     pub confirmations: Arc<Confirmations>,
     #[cfg(feature = "tokio")]
@@ -101,6 +102,7 @@ impl Components {
             deletions,
             trimmer,
             undo,
+            creation_hold: CreationHold::default(),
         }
     }
 

@@ -9,7 +9,9 @@ use crate::config::{CLEANUP_POLICY, UNDO_MS};
 use crate::defaults::{self, DEFAULTS, Values};
 use crate::error::until_uncontended;
 use crate::record::topic_key;
-use crate::retention::{Retention, combine, mark_as_chosen};
+use crate::retain::protection::RemovalLimits;
+use crate::retention::{Retention, mark_as_chosen};
+use crate::safeguards;
 use crate::streams::{admit, set_profile, unless_left};
 use crate::topics::text_bytes;
 use crate::{Catalog, CatalogError, ConfigKey, Configs, Topic, TopicId};
@@ -34,7 +36,7 @@ fn changed(
 }
 
 impl Catalog {
-    /// Replaces the configuration of a topic by `configs`.
+    /// Replaces the configuration of a topic by `configs`. Here and in the other changes, a [safeguard](crate::safeguards) that is left out stays.
     ///
     /// # Errors
     /// No such topic, an unknown key or a value that is not allowed, or metadata failed.
@@ -126,23 +128,9 @@ impl Catalog {
         let hooks = self.hooks.all();
         let Ok(policies) = self.trimmer.policies(&hooks) else { return true };
         let policy = policies.of(topic).unwrap_or_default();
-        let limits = |configs: &Configs| {
-            let (Retention { age_ms, bytes }, it) =
-                (combine(topic.format, configs, &policy), configs.typed());
-            // The bits of positive numbers have the order of their values.
-            let dirty = it.min_cleanable_dirty_ratio.abs().to_bits().cast_signed();
-            let spared_ms = it.segment_ms.min(it.max_compaction_lag_ms);
-            let of_compaction = [
-                it.min_compaction_lag_ms,
-                spared_ms,
-                it.segment_bytes,
-                it.delete_retention_ms,
-                dirty,
-            ]
-            .map(|limit| it.cleanup.compacts.then_some(limit.unsigned_abs()));
-            [age_ms, bytes].into_iter().chain(of_compaction).map(|limit| limit.unwrap_or(u64::MAX))
-        };
-        limits(new).zip(limits(topic.configs())).any(|(new, old)| new < old)
+        let [old, new] = [topic.configs(), new]
+            .map(|it| RemovalLimits::of(topic.format, it, &policy, Retention::FOREVER));
+        new.or(old) != new
     }
 
     pub(crate) fn check_values(
@@ -171,6 +159,7 @@ impl Catalog {
         topic: &Arc<Topic>,
         mut configs: BTreeMap<String, String>,
     ) -> Result<Arc<Topic>, CatalogError> {
+        safeguards::keep(topic.configs().set(), &mut configs, &self.defaults());
         self.setting_support.drop_unreadable_defaults(&mut configs);
         if topic.origin().is_none() {
             mark_as_chosen(topic, &mut configs);
@@ -204,6 +193,9 @@ impl Catalog {
             set_profile(topic, profile)?;
         }
         let replaced = self.replace(topic, record, Vec::new())?;
+        if topic.config().is_protected || replaced.config().is_protected {
+            self.trimmer.record_limits(std::slice::from_ref(&replaced));
+        }
         for stream in topic.here() {
             if stream.durability() > level {
                 unless_left(stream, stream.set_durability(wanted))?;
@@ -270,7 +262,11 @@ impl Catalog {
         let changed = until_uncontended(|| {
             let (before, version) = DEFAULTS.get_versioned(&**meta, &defaults::key())?.unzip();
             let before = before.unwrap_or_default();
-            let values = match to(before.clone()) {
+            let wanted = to(before.clone()).map(|mut wanted| {
+                safeguards::keep(&before, &mut wanted, self.node_defaults());
+                wanted
+            });
+            let values = match wanted {
                 Ok(values) if values != before => values,
                 unchanged => return Ok(unchanged.map(drop)),
             };

@@ -77,12 +77,27 @@ impl Catalog {
     /// As [`Catalog::create`].
     pub fn create_here(&self, spec: TopicSpec) -> Result<Arc<Topic>, CatalogError> {
         check_no_link(&spec)?;
+        self.creation_hold.check(&spec.name)?;
         self.create_placed(vec![spec], Placement::Local).pop().expect("one outcome for each spec")
     }
 
     /// Creates many topics with few flushes, each with its own outcome, in order.
     pub fn create_all(&self, specs: Vec<TopicSpec>) -> Vec<Result<Arc<Topic>, CatalogError>> {
-        let checks = Vec::from_iter(specs.iter().map(check_no_link));
+        self.create_allowed(specs, &|spec| self.creation_hold.check(&spec.name))
+    }
+
+    /// [`Catalog::create_all`] for the topics of a state file, which no [`crate::CreationHold`] keeps back.
+    pub fn create_declared(&self, specs: Vec<TopicSpec>) -> Vec<Result<Arc<Topic>, CatalogError>> {
+        self.create_allowed(specs, &|_| Ok(()))
+    }
+
+    fn create_allowed(
+        &self,
+        specs: Vec<TopicSpec>,
+        check: &dyn Fn(&TopicSpec) -> Result<(), CatalogError>,
+    ) -> Vec<Created> {
+        let checks =
+            Vec::from_iter(specs.iter().map(|it| check_no_link(it).and_then(|()| check(it))));
         let allowed = specs.into_iter().zip(&checks).filter(|it| it.1.is_ok()).map(|it| it.0);
         let mut made = self.create_placed(allowed.collect(), Placement::Spread).into_iter();
         let outcome =
@@ -122,6 +137,11 @@ impl Catalog {
             }
             let repeated = self.create_claimed(&again, &deleting, placement);
             places.into_iter().zip(repeated).for_each(|(place, outcome)| *place = outcome);
+        }
+        let protected = outcomes.iter().flatten().filter(|it| it.config().is_protected);
+        let protected = Vec::from_iter(protected.cloned());
+        if !protected.is_empty() {
+            self.trimmer.record_limits(&protected);
         }
         outcomes
     }

@@ -88,6 +88,14 @@ pub enum CatalogError {
         /// What was asked for.
         act: String,
     },
+    /// The node's state file has to come first.
+    #[error(
+        "{name} was not created, because apply.file is not applied yet; try again, or see `thetis health`"
+    )]
+    AwaitsStateFile {
+        /// The name.
+        name: String,
+    },
     /// The topic is protected against this.
     #[error("{name} is protected: it cannot be {act}; first set thetis.protected=false on it")]
     Protected {
@@ -254,6 +262,7 @@ impl CatalogError {
             | CatalogError::NotMoved { is_retryable: false, .. }
             | CatalogError::ConfigValue { .. } => ErrorKind::Invalid,
             CatalogError::Deleting { .. }
+            | CatalogError::AwaitsStateFile { .. }
             | CatalogError::Unconfirmed { .. }
             | CatalogError::NotMoved { is_retryable: true, .. }
             | CatalogError::Unsaved { .. } => ErrorKind::Unavailable,

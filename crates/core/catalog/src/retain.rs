@@ -4,6 +4,7 @@
 mod copies;
 mod limits;
 mod outlook;
+pub(crate) mod protection;
 mod segments;
 mod slack;
 
@@ -11,7 +12,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use thetis_meta::{BATCH_WRITES_MAX, Key, KeyRange, MetaError, keyspace};
+use thetis_meta::{BATCH_WRITES_MAX, Key, KeyRange, MetaError, MetaStore, keyspace};
 use thetis_stream::{Medium, Read, Store, Stream};
 use thetis_types::sync::Mutex;
 use thetis_types::{Offset, jobs};
@@ -182,6 +183,11 @@ impl Trimmer {
     ) -> usize {
         let mut topics = self.registry.list();
         topics.retain(|topic| applies(topic));
+        if medium.is_none_or(|it| it == Medium::Disk)
+            && topics.iter().any(|it| it.config().is_protected)
+        {
+            self.record_limits(&topics);
+        }
         let trimmed = self.trim_all(&topics, medium).unwrap_or_else(|error| {
             jobs::failed("retention policies", error);
             0
@@ -213,7 +219,14 @@ impl Trimmer {
         for store in self.registry.stores().iter().filter(|_| known.is_none()) {
             has_unread_subscriptions |= store.has_own("cursors")?;
         }
-        Ok(Policies { known, are_unread, has_unread_subscriptions, link_holds: OnceCell::new() })
+        Ok(Policies {
+            known,
+            are_unread,
+            has_unread_subscriptions,
+            link_holds: OnceCell::new(),
+            meta: Arc::clone(&self.registry.environment().meta),
+            protected: OnceCell::new(),
+        })
     }
 
     fn trim_all(&self, topics: &[Arc<Topic>], medium: Option<Medium>) -> Result<usize, HookError> {
@@ -382,6 +395,9 @@ pub(crate) struct Policies<'a> {
     has_unread_subscriptions: bool,
     /// Read when the first record is due.
     link_holds: OnceCell<BTreeMap<Key, Holds>>,
+    meta: Arc<dyn MetaStore>,
+    /// Read for the first protected topic.
+    protected: OnceCell<Result<protection::Recorded, CatalogError>>,
 }
 
 impl Policies<'_> {
@@ -400,7 +416,7 @@ impl Policies<'_> {
     /// None if the topic keeps everything, or may.
     fn rule(&self, topic: &Topic) -> Option<Rule> {
         let policy = self.of(topic)?;
-        let retention = topic.retention(&policy);
+        let retention = self.retention_of(topic, &policy);
         let of_backlog = topic.backlog_retention(&policy);
         let hold_bytes = u64::try_from(topic.config().table_hold_bytes).unwrap_or(u64::MAX);
         let table_hold_bytes = topic.has_table().then_some(hold_bytes);

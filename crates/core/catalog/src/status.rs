@@ -68,17 +68,25 @@ impl Catalog {
     /// A protocol's policies cannot be read.
     pub fn status(&self, topic: &Topic) -> Result<Status, HookError> {
         let hooks = self.hooks.all();
-        let mut all = match self.trimmer.policies(&hooks)?.of(topic) {
+        let policies = self.trimmer.policies(&hooks)?;
+        let mut all = match policies.of(topic) {
             _ if topic.origin().is_some() => {
                 let why = "a copy keeps what its source keeps";
                 vec![applied(RETENTION_MS, -1, why), applied(RETENTION_BYTES, -1, why)]
             }
-            Some(policy) => retention(topic, &policy),
+            Some(policy) => retention(topic, &policy, policies.retention_of(topic, &policy)),
             None => {
                 let why = "Pulsar's policies may keep more, and a node without `pulsar.listen` cannot read them";
                 vec![applied(RETENTION_MS, -1, why), applied(RETENTION_BYTES, -1, why)]
             }
         };
+        if topic.config().cleanup.compacts && !self.trimmer.allows_compaction(topic) {
+            all.push(applied(
+                "compaction",
+                "held",
+                "it is protected, and would be compacted sooner than it was",
+            ));
+        }
         all.extend(settings(topic.configs()));
         let partitions = (0..).zip(&topic.partitions).filter(|_| topic.segments().is_none());
         let closed = partitions.filter_map(|(index, it)| {
@@ -88,14 +96,15 @@ impl Catalog {
     }
 }
 
-fn retention(topic: &Topic, policy: &RetentionPolicy) -> Vec<Applied> {
-    let holds = topic.retention(policy);
+fn retention(topic: &Topic, policy: &RetentionPolicy, holds: Retention) -> Vec<Applied> {
     let config = topic.config();
     let configured = Retention::of(config.retention_ms, config.retention_bytes);
     let limit = |key: &str, of: fn(Retention) -> Option<u64>| {
         let comes_from = |source: Option<Retention>| source.map(of) == Some(of(holds));
         let is_set = topic.sets_retention() && topic.configs().set().contains_key(key);
-        let why = if !config.cleanup.deletes {
+        let why = if !comes_from(Some(topic.retention(policy))) {
+            "it is protected, and has had this limit since"
+        } else if !config.cleanup.deletes {
             "cleanup.policy lacks delete"
         } else if is_set && comes_from(Some(configured)) {
             "the topic sets it"

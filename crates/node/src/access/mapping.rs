@@ -17,6 +17,7 @@ pub(super) fn of(settings: &Settings) -> Result<Mapping, Error> {
             .filter(|it| !it.is_empty()),
         user_prefix: settings.access_token_user_prefix.clone(),
         group_claims: items(&settings.access_token_groups_claim).map(str::to_owned).collect(),
+        omits_empty_groups: settings.access_token_omits_empty_groups,
         trusted: settings.access_token_trusted_users.0.clone(),
         ..Mapping::default()
     };
@@ -34,7 +35,8 @@ pub(super) fn of(settings: &Settings) -> Result<Mapping, Error> {
         &settings.pulsar_token_secret_file,
         &settings.pulsar_token_public_key_file,
     ];
-    mapping.has_other_roles = others.iter().any(|it| it.0.is_some());
+    mapping.has_other_roles = others.iter().any(|it| it.0.is_some())
+        || !settings.kafka_tls_principal_mapping_rules.is_empty();
     Ok(mapping)
 }
 
@@ -53,6 +55,7 @@ fn check(settings: &Settings) -> Result<(), Error> {
         ("token_trusted_users", !trusted.is_empty()),
         ("token_groups_claim", !matches!(groups.as_str(), "" | "groups")),
         ("token_required_claims", !settings.access_token_required_claims.is_empty()),
+        ("token_omits_empty_groups", settings.access_token_omits_empty_groups),
         ("links_share_groups", settings.access_links_share_groups),
     ];
     if settings.access_token_keys_file.0.is_none() && settings.access_token_keys_url.is_empty() {

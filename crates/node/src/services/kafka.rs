@@ -59,10 +59,15 @@ impl Sockets {
 
     pub(crate) fn open(self, context: &Context<'_>, process: &Process) -> Result<Kafka, Error> {
         let Context { storage, startup, .. } = context;
+        let principal_mapping = principal_mapping(context.settings)?;
+        let settings = || thetis_kafka::Settings {
+            principal_mapping: principal_mapping.clone(),
+            ..self.settings(context, process)
+        };
         let broker = startup.retry(
             "the Kafka service",
             |error: &CatalogError| storage.is_worth_waiting(error.kind()),
-            || Broker::open(storage.catalog().clone(), self.settings(context, process)),
+            || Broker::open(storage.catalog().clone(), settings()),
         )?;
         broker.join_compaction(&context.compactor);
         Ok(Kafka { broker, sockets: self.all })
@@ -100,6 +105,21 @@ impl Sockets {
             ..limits(settings)
         }
     }
+}
+
+pub(crate) fn principal_mapping(
+    settings: &Settings,
+) -> Result<thetis_kafka::PrincipalMapping, Error> {
+    let rules = &settings.kafka_tls_principal_mapping_rules;
+    let has_authority =
+        settings.kafka_tls_client_ca_file.0.is_some() || !settings.kafka_listeners.0.is_empty();
+    if !rules.is_empty() && !has_authority {
+        let why = "kafka.tls_principal_mapping_rules is set, but no listener asks for certificates";
+        return Err(Error::settings(why).hint("set kafka.tls_client_ca_file"));
+    }
+    rules
+        .parse()
+        .map_err(|why| Error::settings(format!("kafka.tls_principal_mapping_rules: {why}")))
 }
 
 /// The broker's limits and times.

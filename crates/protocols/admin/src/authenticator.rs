@@ -88,6 +88,14 @@ impl Authenticator for Passwords {
         Some(Admitted::Running(Caller::in_groups(&access, &user, groups, host.clone()), backend))
     }
 
+    fn body_bytes_max(path: &str) -> usize {
+        if path == "/api/v1/state" {
+            crate::api::state::STATE_BYTES_MAX
+        } else {
+            thetis_net::http::BODY_BYTES_MAX
+        }
+    }
+
     fn user(admitted: &Admitted) -> Option<&str> {
         match admitted {
             Admitted::Running(caller, _) | Admitted::Api(Sender { caller, .. }) => {

@@ -49,6 +49,7 @@ const FILES: &[(&str, &str)] = files![
     "pages/clients.js",
     "pages/cluster-actions.js",
     "pages/cluster.js",
+    "pages/deleted.js",
     "pages/events.js",
     "pages/link-actions.js",
     "pages/links.js",

@@ -40,6 +40,7 @@ impl Backend {
         let mut faults = self.node.faults();
         faults.extend(self.tables.iter().flat_map(|it| it.warnings()));
         faults.extend(self.links.warnings());
+        faults.extend(self.catalog.creation_hold.fault());
         faults.extend(self.node.jobs().into_iter().filter_map(|it| it.fault));
         faults.extend(self.traffic.filling.lock().fault());
         faults.extend(self.member.iter().flat_map(|it| it.warnings()));
@@ -126,6 +127,10 @@ pub(crate) fn redact(fault: &mut Fault) {
         }
         FaultCode::RequestsFailing => {
             fault.what = format!("this node serves no {}; `thetis health` says why", fault.subject);
+            return;
+        }
+        FaultCode::ApplyFileRefused => {
+            fault.what = "apply.file is not applied; `thetis health` says why".to_owned();
             return;
         }
         FaultCode::ReadsWaiting | FaultCode::RecordsUnreadable => "partition",

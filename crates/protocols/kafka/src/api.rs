@@ -73,11 +73,15 @@ impl Client {
         self.caller.as_ref().is_none_or(|caller| caller.may(operation, resource, name))
     }
 
+    /// Whether it calls itself a command of `thetis`. That gives it no right.
+    fn is_command(&self) -> bool {
+        self.id == "thetis-cli"
+    }
+
     /// Which topics it gets when it asks for all. Other protocols allow more names than Kafka, and some tools fail as a whole
     /// at the first such name.
     fn listing(&self, broker: &Broker) -> impl Fn(&Topic) -> bool + use<> {
-        let is_ours =
-            self.is_node || self.id == "thetis-cli" || self.id.starts_with("thetis-link-");
+        let is_ours = self.is_node || self.is_command() || self.id.starts_with("thetis-link-");
         let matches = |word: &String| word == "*" || self.id.contains(word);
         let gets_all = is_ours || !broker.settings.legal_names_for.iter().any(matches);
         move |topic| gets_all || topics::is_legal_name(&topic.name)
@@ -245,7 +249,9 @@ pub(crate) async fn respond(
         Request::DeleteRecords(it) => blocking(|| topics::delete_records(broker, it)).into(),
         Request::DescribeConfigs(it) => blocking(|| configs::describe(broker, it)).into(),
         Request::AlterConfigs(request) => blocking(|| configs::replace(broker, request)).into(),
-        Request::IncrementalAlterConfigs(it) => blocking(|| configs::alter(broker, it)).into(),
+        Request::IncrementalAlterConfigs(it) => {
+            blocking(|| configs::alter(broker, &client, it)).into()
+        }
         Request::InitProducerId(request) => {
             transactions::begin(broker, request, version).await.into()
         }
@@ -256,9 +262,7 @@ pub(crate) async fn respond(
             or_error(transactions::add_offsets(broker, request, version).await)
         }
         Request::EndTxn(request) => or_error(transactions::end(broker, request, version).await),
-        Request::WriteTxnMarkers(request) => {
-            transactions::write_markers(broker, request).await.into()
-        }
+        Request::WriteTxnMarkers(it) => transactions::write_markers(broker, it).await.into(),
         Request::TxnOffsetCommit(request) => {
             groups::commit_in_transaction(broker, request, version).await.into()
         }

@@ -28,6 +28,7 @@
 //! | `deletion` | removing what is kept for a deleted topic |
 //! | `listener` | what a listener asks of its clients |
 //! | `host` | what admin requests need of the node: its quorum and its log |
+//! | `principal_mapping` | which user the subject of a certificate is |
 //! | `settings` | the settings of a broker |
 //! | `broker` | the features of one node, put together |
 //! | `api` | authorization and a handler for each request |
@@ -51,6 +52,7 @@ mod host;
 mod listener;
 pub mod partition;
 mod peers;
+mod principal_mapping;
 mod reassignment;
 mod relay;
 mod report;
@@ -70,6 +72,7 @@ pub use configs::ConsumerTimes;
 pub use fetch::AS_STORED;
 pub use host::{Loggers, Quorum, ROOT_LOGGER};
 pub use listener::{Listener, Other};
+pub use principal_mapping::PrincipalMapping;
 pub use server::{serve, serve_nodes, serve_relays};
 pub use settings::Settings;
 pub use thetis_isolation::isolation;

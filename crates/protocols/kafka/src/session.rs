@@ -178,7 +178,8 @@ pub(crate) async fn run(
     newcomer: Newcomer,
 ) -> Result<(), SessionError> {
     let consumer = Consumer::default();
-    let login = Login::new(&broker, &listener, connection.subject(), peer.ip());
+    let login = Login::new(&broker, &listener, connection.subject(), peer.ip())
+        .map_err(SessionError::Denied)?;
     let (reader, writer) = tokio::io::split(connection);
     let responses = Responses {
         broker,

@@ -14,6 +14,7 @@ use crate::configs::ConsumerTimes;
 use crate::group;
 use crate::host::{Loggers, Quorum};
 use crate::listener::Listener;
+use crate::principal_mapping::PrincipalMapping;
 use crate::transaction;
 
 /// What clients of this node see and what it keeps to.
@@ -55,6 +56,8 @@ pub struct Settings {
     pub loggers: Option<Arc<dyn Loggers>>,
     /// Clients whose id contains one of these words get only legal Kafka names in lists of topics; `*` matches all.
     pub legal_names_for: Vec<String>,
+    /// Which user a client certificate is.
+    pub principal_mapping: PrincipalMapping,
     /// Reads the records of partitions that other nodes lead. Without it, clients use the leaders in any rack.
     pub resolver: Option<Arc<Resolver>>,
     /// Takes batches to leaders in other zones. Without it, a zone in a client id changes no route.
@@ -95,6 +98,7 @@ impl Default for Settings {
             quorum: None,
             loggers: None,
             legal_names_for: Vec::new(),
+            principal_mapping: PrincipalMapping::default(),
             resolver: None,
             staging: None,
             staging_linger: Duration::ZERO,

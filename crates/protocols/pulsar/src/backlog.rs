@@ -14,7 +14,7 @@ pub(crate) const SIZE_QUOTA: &str = "backlogQuotaMap/destination_storage";
 pub(crate) const AGE_QUOTA: &str = "backlogQuotaMap/message_age";
 
 /// The first message that is within both limits. Blocks.
-fn first_within(stream: &Stream, limits: Retention) -> Result<Offset, Refused> {
+pub(crate) fn first_within(stream: &Stream, limits: Retention) -> Result<Offset, Refused> {
     // Before the search, so that a message that arrives meanwhile does not count as old.
     let (start, end) = (stream.trim_offset(), stream.committed_end());
     let young = limits.age_ms.map(|ms| stream.times().first_within_age(ms)).transpose()?;
@@ -73,11 +73,6 @@ pub(crate) fn expiry(policies: &Policies) -> Retention {
         age_ms: least(all.age_ms, it.age_ms),
         bytes: least(all.bytes, it.bytes),
     })
-}
-
-/// The first message that neither the time to live nor a quota drops. Blocks.
-pub(crate) fn first_kept(stream: &Stream, policies: &Policies) -> Result<Offset, Refused> {
-    first_within(stream, expiry(policies))
 }
 
 /// Which of them may have dropped a message, for operators.

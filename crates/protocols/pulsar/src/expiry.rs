@@ -67,6 +67,9 @@ pub(crate) fn expire_subscriptions(
         subscription_ms(policies).filter(|_| !partition.context.topics.may_have_released_leaders());
     // The subscriptions of a copy are used at its source.
     let after_ms = after_ms.filter(|_| partition.check_not_copy("expired").is_ok());
+    // Without its subscriptions, retention would delete their backlog.
+    let topic = partition.context.topics.catalog.get(&partition.topic);
+    let after_ms = after_ms.filter(|_| topic.is_some_and(|it| !it.config().is_protected));
     let Some(after_ms) = after_ms else { return Ok(()) };
     for name in partition.durable_names() {
         Handle::current().block_on(expire_subscription(partition, &name, after_ms))?;

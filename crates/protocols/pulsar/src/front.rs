@@ -23,6 +23,9 @@ use crate::shared_schemas::SharedSchemas;
 use crate::topics::Topics;
 use crate::transactions::Transactions;
 
+/// Reads of remote storage for commands that a node runs at once. Each takes a thread for as long as the storage hangs.
+const PREFETCHES_MAX: usize = 32;
+
 /// The Pulsar front of one node.
 pub struct Front {
     pub(crate) catalog: Arc<Catalog>,
@@ -96,7 +99,7 @@ impl Front {
                 clients,
             }),
             inflow: Arc::new(Inflow::new(topics.clone(), partitions.clone())),
-            prefetches: Arc::new(tokio::sync::Semaphore::new(crate::session::prefetch::READS_MAX)),
+            prefetches: Arc::new(tokio::sync::Semaphore::new(PREFETCHES_MAX)),
             catalog,
             settings,
             topics,

@@ -25,7 +25,7 @@ mod policies;
 pub(crate) mod rights;
 mod schemas;
 mod spaces;
-mod state;
+pub(crate) mod state;
 mod stats;
 mod topics;
 mod unload;

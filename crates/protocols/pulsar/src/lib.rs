@@ -129,6 +129,7 @@ mod websocket;
 pub mod wire;
 
 pub use front::Front;
+pub use http::state::{check_name, check_policy};
 pub use http::{serve_http, serve_nodes};
 pub use runtime::{Executor, Task, set_executor};
 pub use session::{serve, serve_connection};

@@ -8,7 +8,7 @@ mod deferred;
 mod input;
 mod lookups;
 mod metered;
-pub(crate) mod prefetch;
+mod prefetch;
 mod produce;
 mod requests;
 mod responses;

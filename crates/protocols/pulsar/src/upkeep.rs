@@ -114,7 +114,9 @@ pub(crate) fn enforce_backlog(
     {
         return Ok(());
     }
-    let first = backlog::first_kept(&partition.stream, policies)?;
+    let Some(topic) = front.catalog.get(&partition.topic) else { return Ok(()) };
+    let limits = front.catalog.trimmer.backlog_limits(&topic, backlog::expiry(policies))?;
+    let first = backlog::first_within(&partition.stream, limits)?;
     // SUBTLE: the policies may have been old when `first` was computed, by any time. They count only if they still hold.
     if partition.needed_from().is_some_and(|needed| needed < first)
         && front.policies.applied(&partition.name)? == *policies

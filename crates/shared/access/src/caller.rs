@@ -275,7 +275,9 @@ impl Caller {
     /// The subject of a sentence about a right that it lacks.
     pub(crate) fn who(&self) -> String {
         let note = match self.groups().are_incomplete {
-            true => " (whose groups are not all known, so every group's DENY applies)",
+            true => {
+                " (whose groups are not all known, so every group's DENY applies; use a token that lists them, or see access.token_omits_empty_groups)"
+            }
             false => "",
         };
         let proxy = self.proxy.as_ref().map(|it| format!(" or its proxy {}", it.holders.principal));

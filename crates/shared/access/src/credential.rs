@@ -84,7 +84,8 @@ impl Credential {
     }
 
     /// A slow hash of a password that needs no stored salt.
-    pub(crate) fn mark_of(user: &str, password: &str) -> Vec<u8> {
+    #[must_use]
+    pub fn mark_of(user: &str, password: &str) -> Vec<u8> {
         let iterations = NonZeroU32::new(ITERATIONS_DEFAULT).expect("it is not zero");
         Mechanism::Sha512.salted(password, format!("thetis session {user}").as_bytes(), iterations)
     }

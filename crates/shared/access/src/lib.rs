@@ -51,10 +51,11 @@ pub use login::{Login, PasswordError};
 pub use quota::{Entity, Limit, Meter, Quotas, Who};
 pub use record::Change;
 pub use rules::{
-    ANY_NAME, ANY_USER, CLUSTER, Operation, Operations, Pattern, Permission, Resource, Rule, Rules,
-    canonical_host,
+    ANY_NAME, ANY_USER, CLUSTER, Operation, Operations, Pattern, Permission, RESCUED_SUFFIX,
+    Resource, Rule, Rules, canonical_host,
 };
 pub use state::{NAME_BYTES_MAX, State, Users};
+pub use subject::as_java_spells;
 pub use token::{Bearer, Issuer, KeySet, Mapping, TokenError, TokenSecret};
 
 /// The longest time between two looks for changes of other nodes; a change wakes earlier.

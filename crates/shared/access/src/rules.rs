@@ -10,8 +10,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{GROUP_PREFIX, group_in};
-pub use index::Rules;
 pub(crate) use index::{Holders, Verdict};
+pub use index::{RESCUED_SUFFIX, Rules};
 
 /// The name in a rule that is about all resources of its kind, and the host in one that is about all hosts.
 pub const ANY_NAME: &str = "*";

@@ -116,6 +116,13 @@ impl Change {
             Change::SetQuota(_, limit, rate) if !(rate.is_finite() && *rate > 0.0) => {
                 Err(format!("{} must be above 0, not {rate}", limit.name()))
             }
+            Change::SetQuota(Entity { user: Some(Who::Named(user)), .. }, ..)
+                if crate::group_in(user).is_some() =>
+            {
+                Err(format!(
+                    "a quota cannot be for {user:.100}; name a user, or set the default quota"
+                ))
+            }
             Change::SetQuota(Entity { user, client_id }, ..) => {
                 [user, client_id].into_iter().try_for_each(|who| match who {
                     Some(Who::Named(name)) => check_name(name),

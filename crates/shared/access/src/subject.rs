@@ -26,6 +26,12 @@ pub(crate) fn canonical(name: &str) -> Cow<'_, str> {
     }
 }
 
+/// The subject of a certificate as Apache Kafka's mapping rules get it.
+#[must_use]
+pub fn as_java_spells(subject: &str) -> Cow<'_, str> {
+    canonical(subject)
+}
+
 /// Whether a user's name could be that of a certificate.
 pub(crate) fn is_subject(user: &str) -> bool {
     user.contains('=') && respelled(user).is_some()

@@ -174,6 +174,35 @@ fn rules_mean_what_they_mean_to_apache_kafka() {
 }
 
 #[test]
+fn rescued_records_keep_the_restrictions_of_their_topic() {
+    let rules = [
+        "allow User:denied read literal *",
+        "deny User:denied read literal pay",
+        "allow User:denied read literal pay.rescued",
+        "allow User:prefix read prefixed pay.",
+        "allow User:named read literal pay.rescued",
+        "allow User:both read prefixed pay",
+    ];
+    for allows_without_rules in [false, true] {
+        let access = ruled(&rules, Settings { allows_without_rules, ..Settings::default() });
+        let may = |user: &&str| {
+            let caller = Caller::new(&access, user, String::new());
+            caller.may(Operation::Read, Resource::Topic, "pay.rescued")
+        };
+        let users = ["denied", "prefix", "named", "both", "other"];
+        assert_eq!(Vec::from_iter(users.into_iter().filter(may)), ["named", "both"]);
+    }
+}
+
+#[test]
+fn a_quota_for_a_group_is_refused() {
+    let entity = Entity { user: Some(Who::Named("Group:staff".into())), client_id: None };
+    let change = Change::SetQuota(entity, Limit::Produced, 1.0);
+    let error = ruled(&[], Settings::default()).change(vec![change]).unwrap_err();
+    assert!(error.to_string().contains("name a user"), "{error}");
+}
+
+#[test]
 fn what_no_rule_is_about_is_for_everybody_or_nobody() {
     let rules = ["allow User:a read literal t"];
     for allows_without_rules in [false, true] {

@@ -99,6 +99,9 @@ impl Compactor {
         protocols.0.extend(self.protocols.lock().iter().filter_map(Weak::upgrade));
         let mut compacted = 0;
         for topic in topics.iter().filter(|it| it.is_internal() || it.config().cleanup.compacts) {
+            if topic.here().any(is_chosen) && !self.catalog.trimmer.allows_compaction(topic) {
+                continue;
+            }
             for stream in topic.here().filter(|it| is_chosen(it)) {
                 if !goes_on() {
                     return compacted;
@@ -300,8 +303,9 @@ impl Compactor {
             .and_then(|()| self.catalog.look(&topic.name))
             .ok()
             .flatten();
-        Ok(now.is_some_and(|now| settings(&now) == settings(topic))
-            && round.protocol.needed_from(round.stream)? >= written.until())
+        Ok(now.is_some_and(|now| {
+            settings(&now) == settings(topic) && self.catalog.trimmer.allows_compaction(&now)
+        }) && round.protocol.needed_from(round.stream)? >= written.until())
     }
 
     fn known_view(&self, partition: &Stream) -> Option<Arc<View>> {

@@ -11,6 +11,7 @@
 //! DFA, a name costs one lookup in a table for each byte.
 
 mod finder;
+mod replacer;
 mod syntax;
 
 use std::collections::HashMap;
@@ -24,6 +25,7 @@ use regex_syntax::hir::{Hir, Look};
 use thetis_net::Clients;
 
 pub use finder::Finder;
+pub use replacer::Replacer;
 
 /// Bytes of a pattern: an alternation of a thousand long names.
 pub const PATTERN_BYTES_MAX: usize = 64 << 10;

@@ -15,7 +15,25 @@ pub trait Spaces: Send + Sync {
     /// All of them, with the policies that could be set again.
     fn all(&self) -> Result<BTreeMap<String, SpacePolicies>, Failure>;
 
-    /// The policies that [`Spaces::all`] leaves out, such as those of topics, in words.
+    /// Those of each topic that has some which could be set again, and are not among its settings.
+    fn topic_policies(&self) -> Result<BTreeMap<String, SpacePolicies>, Failure>;
+
+    /// What a topic would store for this value of a policy.
+    fn check_topic_policy(
+        &self,
+        topic: &str,
+        name: &str,
+        value: &Value,
+    ) -> Result<SpacePolicies, Failure>;
+
+    /// Sets or removes checked policies of a topic.
+    fn change_topic(
+        &self,
+        topic: &str,
+        policies: &[(String, Option<Value>)],
+    ) -> Result<(), Failure>;
+
+    /// The policies that [`Spaces::all`] and [`Spaces::topic_policies`] leave out, in words.
     fn other_policies(&self) -> Result<Vec<String>, Failure>;
 
     /// The topics whose own retention spares their backlog.

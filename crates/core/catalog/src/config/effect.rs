@@ -56,7 +56,7 @@ impl Configs {
 
     /// Refuses a setting that would promise what does not happen. A value that `topic` has already stays: tools write back all
     /// that they have read.
-    pub(crate) fn check_effect(&self, topic: Option<&Topic>) -> Result<(), CatalogError> {
+    pub fn check_effect(&self, topic: Option<&Topic>) -> Result<(), CatalogError> {
         let is_new = |key| topic.is_none_or(|it| it.configs().get(key) != self.get(key));
         let refuse = |key, fault: String| Err(CatalogError::bad_value(key, self.get(key), &fault));
         if is_new(TIERED) && self.get(TIERED) == "true" && !self.profile().needs_objects() {

@@ -60,7 +60,17 @@ impl Policies<'_> {
         let table = trimmer.tables.offset(topic, stream).map(|it| (it, table_bytes));
         let link =
             self.link_hold(trimmer, topic, stream)?.map(|it| (it.0, topic.link_hold_bytes()));
+        let policy = self.known.as_ref().map(|it| it.of(topic)).unwrap_or_default();
         let mut end = start;
+        // A protected copy follows its source only as far as its own retention goes.
+        if topic.config().is_protected {
+            end = match self.retention_of(topic, &policy) {
+                Retention::FOREVER => Offset(0),
+                retention => {
+                    cut_of(stream, Limits::now(retention, stream), start)?.unwrap_or_default()
+                }
+            };
+        }
         for (needed, hold_bytes) in table.into_iter().chain(link).filter(|it| it.0 < start) {
             let bytes = Some(stream.bytes_between(start, stream.committed_end())?);
             let kept = Limits::now(Retention { age_ms: None, bytes }, stream);
@@ -69,9 +79,7 @@ impl Policies<'_> {
         let acknowledged = self.acknowledged_end(stream)?.max(passed.until);
         let mut forced = Offset(0);
         if acknowledged < end {
-            let policy = self.known.as_ref().map(|it| it.of(topic)).unwrap_or_default();
-            let expiry = self.known.as_ref().map(|it| it.expiry(topic));
-            for retention in expiry.into_iter().chain([topic.backlog_retention(&policy)]) {
+            for retention in [self.expiry_of(topic), topic.backlog_retention(&policy)] {
                 let cut = cut_of(stream, Limits::now(retention, stream), end)?;
                 forced = forced.max(cut.unwrap_or_default());
             }

@@ -123,7 +123,7 @@ impl Outlook<'_> {
             let is_reached = retention != Retention::FOREVER && limits.reach(stream, from)?;
             Ok(if is_reached { limits.boundary(stream)?.0 } else { 0 })
         };
-        let expiry = self.policies.known.as_ref().map_or(Retention::FOREVER, |it| it.expiry(topic));
+        let expiry = self.policies.expiry_of(topic);
         let expired = soon(expiry)?;
         let Some(rule) = self.policies.rule(topic) else {
             return Ok(Threat { backlog: expired, others: 0 });

@@ -75,6 +75,11 @@ macro_rules! rows {
             key: "access.token_groups_claim", flag: "access-token-groups-claim", default: "groups",
         }
 
+        /// Whether the provider omits that claim only for a user without groups. Otherwise every group's DENY applies to a token without it.
+        access_token_omits_empty_groups: bool {
+            key: "access.token_omits_empty_groups", flag: "access-token-omits-empty-groups", default: "false",
+        }
+
         /// Values that tokens must have, separated by commas, such as hd=example.com. Repeat a claim to allow several values.
         access_token_required_claims: String {
             key: "access.token_required_claims", flag: "access-token-required-claims", default: "",

@@ -36,6 +36,12 @@ macro_rules! rows {
             key: "kafka.tls_client_ca_file", flag: "kafka-tls-client-ca-file", default: "",
         }
 
+        /// Which user the subject of such a certificate is, on all Kafka listeners (`ssl.principal.mapping.rules`), such as
+        /// RULE:^CN=(.*?),.*$/$1/L,DEFAULT. A client whose subject matches no rule is refused.
+        kafka_tls_principal_mapping_rules: String {
+            key: "kafka.tls_principal_mapping_rules", flag: "kafka-tls-principal-mapping-rules", default: "",
+        }
+
         /// Further addresses for Kafka clients, each with its own security, separated by spaces:
         /// NAME=SECURITY://HOST:PORT?advertised=HOST:PORT. SECURITY is PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL.
         /// The certificate is that of kafka.tls_certificate_file unless certificate=FILE&key=FILE says otherwise;

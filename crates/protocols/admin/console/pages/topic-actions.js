@@ -2,7 +2,7 @@
 
 import { get, send } from "../api.js";
 import { ApiError } from "../error.js";
-import { bytes, command, count, plain, plural, quote } from "../format.js";
+import { bytes, command, count, plain, plural, quote, time } from "../format.js";
 import { href } from "../route.js";
 import { action } from "../ui/dialog.js";
 import { h } from "../ui/dom.js";
@@ -52,9 +52,10 @@ export function createTopic() {
 export function deleteTopic(topic) {
   const loss = once(
     () => send("delete", "/topics/{topic}", { topic, dry_run: true }),
-    ({ size, unavailable_partitions }) => {
+    ({ size, unavailable_partitions, restorable_until_ms: until }) => {
       const amount = `${unavailable_partitions > 0 ? "at least " : ""}${plural(size.records, "record")}`;
-      return notice("warn", `This deletes ${amount} (${bytes(size.bytes)}). It cannot be undone.`);
+      const undo = until == null ? "It cannot be undone." : `It can be restored until ${time(until)}.`;
+      return notice("warn", `This deletes ${amount} (${bytes(size.bytes)}). ${undo}`);
     },
   );
   action({

@@ -7,6 +7,7 @@ import { timeChart } from "../ui/chart.js";
 import { h } from "../ui/dom.js";
 import { badge, button, card, heading, row, topicLink } from "../ui/parts.js";
 import { filter, list, listCard, searchBox } from "../ui/table.js";
+import { deletedTopics } from "./deleted.js";
 import { createTopic } from "./topic-actions.js";
 
 /** @import { Schemas } from "../api.js" */
@@ -72,5 +73,6 @@ export function topicsPage() {
       button("Create topic", createTopic, "primary"),
     ),
     listCard(topics, searchBox("Find a topic")),
+    deletedTopics(),
   ];
 }

@@ -4,19 +4,26 @@
 //! adds its steps to one `Plan`. A dry run returns the plan; a real run executes the same plan, unless it has a problem.
 
 mod access;
+mod defaults;
+mod file;
 mod plan;
+mod policies;
 mod spaces;
 mod topics;
 mod types;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use thetis_access::{Attempt, Caller, Operation};
+use thetis_access::{Attempt, Operation};
 
 use super::{Error, NoParams, Request, Routes};
-use crate::{Backend, Phase};
+use crate::Backend;
+pub use file::{FileOutcome, OfflineSpaces};
 use plan::{Plan, Problems};
 pub use types::*;
+
+/// Bytes of a state as JSON.
+pub const STATE_BYTES_MAX: usize = 16 << 20;
 
 operations! {
     /// Export topics, users, ACLs, quotas and namespaces
@@ -51,6 +58,8 @@ fn export(request: &Request, _: NoParams) -> Result<StateExport, Error> {
     let mut export = StateExport::default();
     spaces::export(&request.backend, &mut export)?;
     topics::export(&request.backend, request.attempt(), &mut export)?;
+    policies::export(&request.backend, &mut export)?;
+    defaults::export(&request.backend, &mut export)?;
     access::export(&request.backend, &mut export)?;
     Ok(export)
 }
@@ -79,6 +88,8 @@ fn apply(
     let mut plan = Plan::new(backend, attempt, prune);
     let used = topics::plan(&mut plan, state)?;
     spaces::plan(&mut plan, state, used)?;
+    policies::plan(&mut plan, state)?;
+    defaults::plan(&mut plan, state)?;
     access::plan(&mut plan, state)?;
     Ok(plan.finish(is_dry_run))
 }
@@ -90,16 +101,8 @@ impl State {
         let mut problems = Problems::default();
         spaces::check(self, &mut problems);
         topics::check(self, &mut problems);
+        defaults::check(self, &mut problems);
         access::check(self, &mut problems);
         problems.0
-    }
-
-    /// Applies it as the node itself, which needs no login. Deletes nothing. Blocks.
-    ///
-    /// # Errors
-    /// The node does not run, or metadata cannot be read. Nothing was changed.
-    pub fn apply_on(&self, node: &Phase) -> Result<StateApplied, Error> {
-        let backend = node.backend().ok_or_else(|| Error::unavailable("the node is stopping"))?;
-        apply(&backend, Caller::free(&backend.access).attempt(APPLY_STATE.row), self, &[], false)
     }
 }

@@ -40,7 +40,10 @@ pub struct Ready {
 
 const RUNNING: Ready = Ready { ready: true, status: "running", waits_for: None };
 
-fn ready(_: &Backend, _: &Request<Bytes>) -> Result<Response, Error> {
+fn ready(backend: &Backend, _: &Request<Bytes>) -> Result<Response, Error> {
+    if backend.catalog.creation_hold.is_pending() {
+        return Ok(not_ready("starting", None));
+    }
     Ok(Json(RUNNING).into_response())
 }
 
@@ -84,6 +87,9 @@ impl Unready {
 /// Once it has succeeded, it does so until the node stops. Replicas are out of sync for a moment whenever their leader
 /// changes, and the loss of one node must not make the others unready.
 fn caught_up(backend: &Backend, _: &Request<Bytes>) -> Result<Response, Error> {
+    if backend.catalog.creation_hold.is_pending() {
+        return Ok(not_ready("starting", Some("apply.file to be applied".to_owned())));
+    }
     if !backend.has_caught_up.load(Ordering::Relaxed) {
         let waits_for =
             backend.member.as_ref().and_then(|it| it.cluster().health.catch_up_waits_for());

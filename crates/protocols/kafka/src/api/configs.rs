@@ -9,6 +9,7 @@ pub(super) mod status;
 use std::collections::BTreeMap;
 
 use thetis_catalog::config::{ConfigKey, ConfigType, KEYS};
+use thetis_catalog::safeguards;
 use thetis_catalog::{CatalogError, Inherited, Topic};
 
 pub(super) use self::defaults::Layers;
@@ -276,6 +277,7 @@ pub(super) fn list_resources(
 
 pub(super) fn alter(
     broker: &Broker,
+    client: &Client,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     let validate_only = request.validate_only;
@@ -290,6 +292,10 @@ pub(super) fn alter(
             resource_type::BROKER_LOGGER => {
                 loggers::change(broker, &resource_name, validate_only, &configs)
             }
+            resource_type::TOPIC => {
+                check_removals(broker, client, &resource_name, validate_only, &configs, &changed)
+                    .and_then(|()| change_topic(broker, &resource_name, validate_only, changed))
+            }
             _ => change(broker, (resource_type, &resource_name), validate_only, changed),
         };
         AlterConfigsResourceResponse { resource_type, resource_name, ..outcome(result) }
@@ -297,15 +303,50 @@ pub(super) fn alter(
     IncrementalAlterConfigsResponse { responses: responses.collect(), ..Default::default() }
 }
 
+/// Reconcilers remove each setting that their specification lacks, which must not weaken a safeguard. The rest of such a request
+/// takes effect; if it has nothing else, it is refused. `thetis topic alter --unset` means what it says.
+fn check_removals(
+    broker: &Broker,
+    client: &Client,
+    name: &str,
+    validate_only: bool,
+    configs: &[AlterableConfig],
+    to: &dyn Fn(BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Fault>,
+) -> Result<(), Fault> {
+    let Some(topic) = broker.catalog.look(name).map_err(catalog_fault)? else { return Ok(()) };
+    let set = topic.configs().set();
+    if client.is_command() {
+        return match validate_only {
+            true => Ok(()),
+            false => safeguards::lower_to_defaults(&broker.catalog, &topic, &to(set.clone())?)
+                .map_err(catalog_fault),
+        };
+    }
+    let weakening = configs.iter().map(|it| {
+        let default = safeguards::weaker_default(&it.name, set, &broker.catalog.defaults());
+        default
+            .filter(|_| it.config_operation == operation::DELETE)
+            .map(|value| format!("{}={value}", it.name))
+    });
+    match weakening.collect::<Option<Vec<_>>>().filter(|it| !it.is_empty()) {
+        Some(values) => {
+            let why = format!(
+                "removing a safeguard of {name} would weaken it, so nothing was changed; if you mean that, set {}",
+                values.join(", ")
+            );
+            Err((ErrorCode::PolicyViolation, why))
+        }
+        None => Ok(()),
+    }
+}
+
 pub(super) fn replace(broker: &Broker, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let validate_only = request.validate_only;
     let responses = request.resources.into_iter().map(|resource| {
         let ReplacedConfigsResource { resource_type, resource_name, configs } = resource;
         let replaced = |before: BTreeMap<String, String>| {
-            // Tools write back only what is shown as set, and an omission must not lift a protection.
-            let kept = before
-                .into_iter()
-                .filter(|(name, _)| is_noted(name) || name == thetis_catalog::config::PROTECTED);
+            // Tools write back only what is shown as set.
+            let kept = before.into_iter().filter(|(name, _)| is_noted(name));
             let set = configs.iter().map(|config| match &config.value {
                 Some(value) => Ok((config.name.clone(), value.clone())),
                 None => Err(invalid_request(format!("{} has no value", config.name))),

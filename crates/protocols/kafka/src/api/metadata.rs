@@ -205,6 +205,7 @@ fn one(
         Err(failed @ (CatalogError::PartitionsTotal { .. } | CatalogError::Memory(_))) => {
             missing(error_codes::of_catalog(&failed))
         }
+        Err(CatalogError::AwaitsStateFile { .. }) => missing(ErrorCode::LeaderNotAvailable),
         Err(failed) => {
             tracing::warn!(topic = name, error = %failed, "could not create a topic on demand");
             missing(error_codes::of_catalog(&failed))

@@ -82,7 +82,7 @@ impl Nodes<'_> {
         let (leader_id, leader_epoch) = match self.unelected_epoch(partition) {
             Some(epoch) => (self.me(), epoch),
             // It waits for BookKeeper. With the epoch of a term, clients would ignore this node's later ones.
-            None if !self.cluster.catalog.is_clustered() => (NOBODY, epochs::NO_EPOCH),
+            None if !self.cluster.catalog.leadership.has_elections() => (NOBODY, epochs::NO_EPOCH),
             None => {
                 let (leader, epoch) = self.view.leader(place.shard());
                 let epoch = epochs::of_term(place.leader_epoch(epoch));

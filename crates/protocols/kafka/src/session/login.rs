@@ -71,12 +71,15 @@ pub(crate) struct Login {
 
 impl Login {
     /// A connection to `listener` from the address `host`. `subject` is the name in the client's certificate.
+    ///
+    /// # Errors
+    /// That is no user's.
     pub(crate) fn new(
         broker: &Broker,
         listener: &Listener,
         subject: Option<String>,
         host: IpAddr,
-    ) -> Login {
+    ) -> Result<Login, String> {
         let host = host.to_canonical().to_string();
         let mut login = Login {
             access: Arc::clone(&broker.access),
@@ -94,17 +97,22 @@ impl Login {
         };
         if !listener.authenticates {
             login.step = Step::Done;
-            if let Some(subject) = subject.as_ref().filter(|_| !listener.is_for_nodes) {
-                login.audited().succeeded(subject);
-            }
             let caller = match subject {
                 _ if listener.is_for_nodes => Caller::free(&broker.access),
-                Some(subject) => Caller::new(&broker.access, &subject, login.host.clone()),
+                Some(subject) => {
+                    let Some(user) = broker.settings.principal_mapping.user_of(&subject) else {
+                        let why = "no rule of kafka.tls_principal_mapping_rules gives its certificate a user";
+                        login.audited().failed(&subject, why);
+                        return Err(why.to_owned());
+                    };
+                    login.audited().succeeded(&user);
+                    Caller::new(&broker.access, &user, login.host.clone())
+                }
                 None => Caller::new(&broker.access, ANONYMOUS, login.host.clone()),
             };
             login.caller = Some(Arc::new(caller));
         }
-        login
+        Ok(login)
     }
 
     fn audited(&self) -> thetis_access::Login<'_> {

@@ -78,15 +78,26 @@ pub(super) fn checked(
     key: Option<&str>,
     said: &Value,
 ) -> Result<Vec<(String, Value)>, Failure> {
+    let said = if policy.lists_clusters() { &renamed(front, said.clone(), CLUSTER) } else { said };
+    let all = parts(kind, policy, key, said)?;
+    let is_available = |(name, value): &(String, Value)| {
+        check_available(&front.catalog, &front.settings, name, value)
+    };
+    all.iter().try_for_each(is_available).map_err(invalid)?;
+    Ok(all)
+}
+
+/// The same, whatever this server can give effect to.
+pub(super) fn parts(
+    kind: Kind,
+    policy: &Policy,
+    key: Option<&str>,
+    said: &Value,
+) -> Result<Vec<(String, Value)>, Failure> {
     let one = |key: Option<&str>, said: &Value| {
-        let (name, value) = (policy.stored_name(kind, key), policy.check(kind, key, said)?);
-        check_available(&front.catalog, &front.settings, &name, &value)?;
-        Ok((name, value))
+        Ok((policy.stored_name(kind, key), policy.check(kind, key, said)?))
     };
     let all: Result<Vec<_>, String> = match (policy.is_map && key.is_none(), said) {
-        _ if policy.lists_clusters() => {
-            one(key, &renamed(front, said.clone(), CLUSTER)).map(|it| vec![it])
-        }
         (false, _) => one(key, said).map(|it| vec![it]),
         (true, Value::Object(all)) => all.iter().map(|(key, it)| one(Some(key), it)).collect(),
         (true, _) => {

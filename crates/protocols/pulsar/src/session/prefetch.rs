@@ -19,9 +19,6 @@ use crate::partition::Partition;
 use crate::runtime;
 use crate::wire::{AckResponse, Command, Frame, ServerError, Subscribe};
 
-/// Such reads that a node runs at once. Each takes a thread for as long as the storage hangs.
-pub(crate) const READS_MAX: usize = 32;
-
 /// Bytes of the commands that may wait on one connection. With more, it is not read.
 const WAITING_BYTES_MAX: usize = 256 << 10;
 

@@ -9,6 +9,9 @@ use super::{
 use crate::subject::canonical;
 use crate::{GROUP_PREFIX, Groups, group_in};
 
+/// Ends the name of the topic into which a link rescues the records of another.
+pub const RESCUED_SUFFIX: &str = ".rescued";
+
 /// Whom a rule is about: a principal and a host, in their canonical spellings.
 type Holder = (String, String);
 
@@ -186,6 +189,16 @@ impl Rules {
 
     /// What a client may do with one resource.
     pub(crate) fn verdict(&self, holders: &Holders, resource: Resource, name: &str) -> Verdict {
+        let own = self.verdict_by_name(holders, resource, name);
+        let origin = name.strip_suffix(RESCUED_SUFFIX).filter(|_| resource == Resource::Topic);
+        let Some(origin) = origin.map(|it| self.verdict(holders, resource, it)) else { return own };
+        // Rescued records keep the restrictions of their topic. Only an ALLOW for exactly this name adds to its rights.
+        let named = combined(self.get(resource, Pattern::Literal, name).into_iter(), holders);
+        let allowed = origin.allowed.0 | (named.allowed.0 & !origin.denied.0);
+        own.and(Verdict { allowed: Operations(allowed), denied: origin.denied })
+    }
+
+    fn verdict_by_name(&self, holders: &Holders, resource: Resource, name: &str) -> Verdict {
         let mut about = self.matching(resource, name).peekable();
         if about.peek().is_none() && self.allows_without {
             return Verdict::FREE;

@@ -25,11 +25,13 @@ pub struct Mapping {
     pub user_prefix: String,
     /// The claims that have groups.
     pub group_claims: Vec<String>,
+    /// Whether a token without such a claim is in none of its groups.
+    pub omits_empty_groups: bool,
     /// Claims that must have one of these values.
     pub required: BTreeMap<String, Vec<String>>,
     /// Principals that a token may name although they would be refused.
     pub trusted: BTreeSet<String>,
-    /// Whether Pulsar's certificates or own tokens prove names too. The node has no list of those.
+    /// Whether certificates with short names, or Pulsar's own tokens, prove names too. The node has no list of those.
     pub has_other_roles: bool,
 }
 
@@ -41,6 +43,11 @@ fn is_service(claims: &Claims, claim: &str) -> bool {
     text("sub").is_none_or(|it| it == name || it.strip_suffix("@clients") == Some(name) || text("oid") == Some(it))
 // Keycloak.
 || text("preferred_username").and_then(|it| it.strip_prefix("service-account-")) == Some(name)
+}
+
+fn has_scope(claims: &Claims, scope: &str) -> bool {
+    let lists = ["scope", "scp"].into_iter().flat_map(|it| claims.values(it));
+    lists.filter_map(Value::as_str).flat_map(|it| it.split(' ')).any(|it| it == scope)
 }
 
 impl Mapping {
@@ -99,7 +106,7 @@ impl Mapping {
             "oid" => return Ok(user),
             "email" if claims.get("email_verified").is_some() => return Ok(user),
             _ if self.has_other_roles && user == name && access.has_own_rights(&user) => {
-                "a name that has rights, and may be the role of a Pulsar certificate or token"
+                "a name that has rights, and may be that of a certificate or a Pulsar token"
             }
             _ => return Ok(user),
         };
@@ -109,6 +116,10 @@ impl Mapping {
     pub(super) fn groups(&self, claims: &Claims) -> Groups {
         let mut groups = Groups { are_from_token: true, ..Groups::default() };
         for claim in &self.group_claims {
+            // Some providers send the claim only if the client asks for it, by the scope of that name.
+            groups.are_incomplete |= claims.get(claim).is_none()
+                && !self.omits_empty_groups
+                && !has_scope(claims, claim);
             // How Entra ID says that the groups did not fit into the token.
             groups.are_incomplete |= claims.get(&format!("_claim_names.{claim}")).is_some()
                 || (claim == "groups" && claims.get("hasgroups").is_some_and(|it| it != false));

@@ -160,6 +160,24 @@ fn check_rights(request: &Request, topic: Option<&str>) -> Result<(), Error> {
     })
 }
 
+/// Opening braces and brackets in a body beyond the usual size. A parsed object takes a hundred times the room of its shortest text.
+const CONTAINERS_MAX: usize = 250_000;
+/// Commas in such a body, which stand for its values.
+const COMMAS_MAX: usize = 1_000_000;
+
+/// Bounds the memory that parsing takes.
+fn check_extent(body: &[u8]) -> Result<(), Error> {
+    let count = |signs: &[u8]| body.iter().filter(|it| signs.contains(it)).count();
+    let (containers, commas) = (count(b"{["), count(b","));
+    if containers > CONTAINERS_MAX || commas > COMMAS_MAX {
+        return Err(Error::malformed(format!(
+            "the body has {containers} objects and lists with {commas} commas, and the limits are \
+             {CONTAINERS_MAX} and {COMMAS_MAX}; send it in parts"
+        )));
+    }
+    Ok(())
+}
+
 /// A form on a foreign web page cannot send this media type.
 fn read_body(schema: &Value, headers: &HeaderMap, body: &[u8]) -> Result<Value, Error> {
     let content_type = headers.get(CONTENT_TYPE).and_then(|it| it.to_str().ok());
@@ -168,6 +186,9 @@ fn read_body(schema: &Value, headers: &HeaderMap, body: &[u8]) -> Result<Value, 
         let why =
             format!("the body is of the type {media_type:?}; send Content-Type: application/json");
         return Err(Error::new(Code::UnsupportedMediaType, why));
+    }
+    if body.len() > thetis_net::http::BODY_BYTES_MAX {
+        check_extent(body)?;
     }
     // Some editors begin a file with a byte order mark.
     let body = serde_json::from_slice(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body));

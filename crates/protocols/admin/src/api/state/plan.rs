@@ -9,7 +9,7 @@ use thetis_access::{Attempt, Change};
 use thetis_catalog::{Topic, TopicSpec};
 use thetis_types::{ColdSort, set_of};
 
-use super::{Pruned, StateApplied, StateChange, StateProblem, topics};
+use super::{Pruned, StateApplied, StateChange, StateProblem, defaults, topics};
 use crate::Backend;
 use crate::api::Error;
 
@@ -51,6 +51,8 @@ pub(super) enum Work {
     CreateTopic(TopicSpec),
     Configure(Arc<Topic>, Edits<String>),
     KeepBacklog,
+    TopicPolicies(Edits<Value>),
+    Defaults(Edits<String>),
     Grow(u32),
     DeleteTopic,
     Space(Edits<Value>),
@@ -283,6 +285,10 @@ impl<'a> Plan<'a> {
                     outcomes.push(of_catalog(catalog.change_configs(topic.id, &edits)));
                 }
                 Work::KeepBacklog => outcomes.push(spaces.keep_backlog(name).map_err(Error::from)),
+                Work::TopicPolicies(edits) => {
+                    outcomes.push(spaces.change_topic(name, edits).map_err(Error::from))
+                }
+                Work::Defaults(edits) => outcomes.push(defaults::change(self.backend, edits)),
                 Work::Grow(total) => {
                     outcomes.push(of_catalog(catalog.add_partitions(name, *total)))
                 }

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use thetis_access::Operation;
-use thetis_report::SpacePolicies;
+use thetis_report::{Failure, SpacePolicies};
 use thetis_types::{map_of, set_of};
 
 use super::plan::{Plan, Problems, Refusal, Stage, Work};
+use super::topics::namespace_of;
 use super::{NamespaceEntry, Pruned, State, StateExport, TenantEntry, check_cluster};
 use crate::Backend;
 use crate::api::Error;
@@ -16,12 +17,15 @@ use crate::api::framework::input::make_whole;
 /// Every cluster has these.
 const BUILT_IN: [&str; 2] = ["public", "public/default"];
 
+/// The policies that remove messages.
+const REMOVING: [&str; 3] = ["retention", "messageTTL", "backlogQuotaMap"];
+
 fn tenant_of(space: &str) -> Option<&str> {
     space.split_once('/').map(|(tenant, _)| tenant)
 }
 
 /// One spelling for equal values. It has no null, which TOML lacks.
-fn canonical(mut value: Value) -> Value {
+pub(super) fn canonical(mut value: Value) -> Value {
     make_whole(&mut value);
     if let Value::Object(fields) = &mut value {
         fields.retain(|_, it| !it.is_null());
@@ -113,22 +117,53 @@ fn plan_space(
     if present.is_none() {
         spaces.check_name(name).map_err(|why| Refusal("name".into(), why.into()))?;
     }
-    let mut wanted = SpacePolicies::new();
-    for (policy, value) in policies {
-        let field = format!("policies.{policy}");
-        let checked = spaces.check_policy(policy, value);
-        for (stored, value) in checked.map_err(|why| Refusal(field.clone(), why.into()))? {
-            if wanted.insert(stored.clone(), value).is_some() {
-                return Err(Refusal::twice(&field, stored));
-            }
-        }
-    }
-    let shown = |_: &str, value: &Value| canonical(value.clone()).to_string();
+    let wanted = checked(policies, &|name, value| spaces.check_policy(name, value))?;
     let (edits, details) = plan.compare(name, present.unwrap_or(&BTreeMap::new()), &wanted, shown);
+    if edits.iter().any(|(policy, _)| REMOVING.iter().any(|it| policy.starts_with(it))) {
+        note_protected(plan, name);
+    }
     if present.is_none() || !edits.is_empty() {
         check_cluster(plan.attempt, Operation::Alter)?;
         let action = if present.is_some() { "update" } else { "create" };
         plan.add(Stage::Space, action, name, details, Work::Space(edits));
     }
     Ok(())
+}
+
+/// Policies by the names and with the values that are stored.
+pub(super) fn checked(
+    policies: &SpacePolicies,
+    check: &dyn Fn(&str, &Value) -> Result<SpacePolicies, Failure>,
+) -> Result<SpacePolicies, Refusal> {
+    let mut wanted = SpacePolicies::new();
+    for (policy, value) in policies {
+        let field = format!("policies.{policy}");
+        for (stored, value) in
+            check(policy, value).map_err(|why| Refusal(field.clone(), why.into()))?
+        {
+            if wanted.insert(stored.clone(), value).is_some() {
+                return Err(Refusal::twice(&field, stored));
+            }
+        }
+    }
+    Ok(wanted)
+}
+
+pub(super) fn shown(_policy: &str, value: &Value) -> String {
+    canonical(value.clone()).to_string()
+}
+
+fn note_protected(plan: &mut Plan<'_>, namespace: &str) {
+    let catalog = &plan.backend.catalog;
+    let is_in_it = |name: &str| namespace_of(catalog, name).is_some_and(|it| it == namespace);
+    let count =
+        catalog.list().iter().filter(|it| it.config().is_protected && is_in_it(&it.name)).count();
+    if count > 0 {
+        plan.keep(
+            namespace,
+            &format!(
+                "the limits of its protected topics ({count}), where the new ones would keep less"
+            ),
+        );
+    }
 }

@@ -8,7 +8,7 @@ use thetis_access::rights::Right;
 use thetis_access::{ANY_NAME, Attempt, Operation, Resource};
 use thetis_catalog::config::{
     ConfigType, DURABILITY, PARTITIONED, PROFILE, PROTECTED, REPLICAS, RETENTION_BYTES,
-    RETENTION_MS, SEGMENT_RECORDS,
+    RETENTION_MS, SEGMENT_RECORDS, UNDO_MS,
 };
 use thetis_catalog::{
     Catalog, CatalogError, ConfigKey, Format, PARTITIONS_MAX, Topic, TopicSpec, is_internal,
@@ -43,7 +43,7 @@ pub(super) fn with_unit(number: i64, units: &[(&str, i64)]) -> String {
 }
 
 /// One spelling for equal values, which is also the one for people.
-fn shown(name: &str, value: &str) -> String {
+pub(super) fn shown(name: &str, value: &str) -> String {
     let Some(key) = ConfigKey::find(name) else { return value.to_owned() };
     let spelled = match key.kind {
         ConfigType::Int | ConfigType::Long => value.parse().ok().map(|number| {
@@ -84,7 +84,7 @@ impl From<CatalogError> for Refusal {
 }
 
 impl TopicEntry {
-    fn format(&self) -> Format {
+    pub(super) fn format(&self) -> Format {
         match self.protocol {
             Some(TopicProtocol::Text) => Format::Plain,
             Some(TopicProtocol::Pulsar) => Format::Pulsar,
@@ -94,20 +94,23 @@ impl TopicEntry {
     }
 
     /// Its settings in the form that is stored.
-    fn stored_settings(&self) -> Result<Settings, Refusal> {
-        let stored = |(name, value): (&String, &Value)| {
-            let refuse = |why: String| Refusal::of(format!("settings.{name}"), why);
-            if name == REPLICAS {
-                return Err(refuse(format!("write {FACTOR} in place of {name}")));
-            }
-            let key = find_setting(name).map_err(|why| refuse(why.to_string()))?;
-            let value = key.kafka_form(&typed(value));
-            let value = value.map_err(|why| refuse(format!("{name}: {why}")))?;
-            key.check(&value)?;
-            Ok((name.clone(), value))
-        };
+    pub(super) fn stored_settings(&self) -> Result<Settings, Refusal> {
+        let stored =
+            |(name, value): (&String, &Value)| Ok((name.clone(), stored_value(name, value)?));
         self.settings.iter().map(stored).collect()
     }
+}
+
+/// The value of a setting in the form that is stored.
+pub(super) fn stored_value(name: &str, value: &Value) -> Result<String, Refusal> {
+    let refuse = |why: String| Refusal::of(format!("settings.{name}"), why);
+    if name == REPLICAS {
+        return Err(refuse(format!("write {FACTOR} in place of {name}")));
+    }
+    let key = find_setting(name).map_err(|why| refuse(why.to_string()))?;
+    let value = key.kafka_form(&typed(value)).map_err(|why| refuse(format!("{name}: {why}")))?;
+    key.check(&value)?;
+    Ok(value)
 }
 
 /// Whether these settings imply `retention.bytes=-1`. Without that, the catalog lets the namespace's retention win.
@@ -147,12 +150,13 @@ fn replicas_setting(catalog: &Catalog, factor: u32) -> Result<Option<String>, Re
     Ok(((factor as usize) < max).then(|| factor.to_string()))
 }
 
-fn namespace_of(catalog: &Catalog, topic: &str) -> Option<String> {
+pub(super) fn namespace_of(catalog: &Catalog, topic: &str) -> Option<String> {
     catalog.hooks.site_state()?.namespace_of(topic)
 }
 
 fn refresh(catalog: &Catalog) -> Result<(), Error> {
-    catalog.refresh_all().map_err(Error::unavailable)
+    catalog.refresh_all().map_err(Error::unavailable)?;
+    Ok(catalog.refresh_kept()?)
 }
 
 /// All topics but the server's own. Refuses a caller from whom some are hidden, and names none of those.
@@ -182,9 +186,6 @@ pub(super) fn export(
         into.state.namespace.iter().filter(|it| it.policies.contains_key("persistence"));
     let with_class = set_of(with_class.map(|it| &it.name));
     let keeping_backlog = spaces.topics_keeping_backlog()?;
-    into.omitted.extend(
-        catalog.cluster_defaults().keys().map(|it| format!("the cluster's default for {it}")),
-    );
     for topic in topics {
         if let Some(origin) = topic.origin() {
             into.omitted.push(format!("topic {}, a copy of link {}", topic.name, origin.link));
@@ -202,6 +203,7 @@ pub(super) fn export(
             replication_factor: factor
                 .filter(|it| (*it as usize) < catalog.leadership.replicas_max()),
             protocol: None,
+            policies: BTreeMap::new(),
             keeps_backlog: keeping_backlog.contains(&topic.name),
             settings: map_of(settings.iter().map(|(key, it)| (key.clone(), shown(key, it).into()))),
         };
@@ -277,13 +279,7 @@ pub(super) fn plan(plan: &mut Plan<'_>, state: &State) -> Result<BTreeSet<String
             return plan_update(plan, entry, &present[at]);
         }
         // The catalog would find a clash between two new topics only after it has created one.
-        let whole = split_partition_name(name).filter(|(of, index)| listed.get(of) > Some(index));
-        let alike = (entry.format() == Format::Kafka)
-            .then(|| spellings.insert(name.replace('.', "_"), name.to_owned()));
-        if let Some(other) = alike.flatten().or(whole.map(|(of, _)| format!("a partition of {of}")))
-        {
-            return Err(Refusal::of("name", format!("{name} collides with {other}; rename one")));
-        }
+        check_no_clash(entry, &listed, &mut spellings)?;
         let has_namespace = namespace_of(catalog, name).is_some_and(|it| namespaces.contains(&it));
         plan_creation(plan, entry, count(entry), has_namespace)
     });
@@ -304,7 +300,25 @@ pub(super) fn plan(plan: &mut Plan<'_>, state: &State) -> Result<BTreeSet<String
     Ok(set_of(staying.chain(listed.into_keys()).filter_map(|it| namespace_of(catalog, it))))
 }
 
-fn allow(plan: &Plan<'_>, operation: Operation, topic: &str) -> Result<(), Error> {
+/// `listed` has the partitions of all topics of a state, and `spellings` the topics that were checked before.
+pub(super) fn check_no_clash(
+    entry: &TopicEntry,
+    listed: &BTreeMap<&str, u32>,
+    spellings: &mut BTreeMap<String, String>,
+) -> Result<(), Refusal> {
+    let name = stored_name(&entry.name);
+    let whole = split_partition_name(name).filter(|(of, index)| listed.get(of) > Some(index));
+    let alike = (entry.format() == Format::Kafka)
+        .then(|| spellings.insert(name.replace('.', "_"), name.to_owned()));
+    match alike.flatten().or(whole.map(|(of, _)| format!("a partition of {of}"))) {
+        Some(other) => {
+            Err(Refusal::of("name", format!("{name} collides with {other}; rename one")))
+        }
+        None => Ok(()),
+    }
+}
+
+pub(super) fn allow(plan: &Plan<'_>, operation: Operation, topic: &str) -> Result<(), Error> {
     Ok(plan.attempt.require(Right(operation, Resource::Topic), topic)?)
 }
 
@@ -352,6 +366,9 @@ fn plan_creation(
     if keeps_for_ever(format, &configs) {
         configs.entry(RETENTION_BYTES.to_owned()).or_insert_with(|| "-1".to_owned());
     }
+    if catalog.kept_as(name).iter().any(|it| it.until_ms > 0) {
+        plan.keep(name, "a deleted topic of this name, which is created anew; `thetis topic restore --replace` brings it back");
+    }
     let spec = TopicSpec { name: name.to_owned(), partitions, format, configs };
     catalog.check(&spec)?;
     plan.add(Stage::CreateTopic, "create", name, details, Work::CreateTopic(spec));
@@ -361,12 +378,12 @@ fn plan_creation(
 /// Returns an outcome for each topic. Pulsar's are created one by one, since each counts against its namespace's limit.
 pub(super) fn create(backend: &Backend, specs: Vec<TopicSpec>) -> Vec<Result<(), Error>> {
     let others = specs.iter().filter(|it| it.format != Format::Pulsar).cloned();
-    let mut created = backend.catalog.create_all(others.collect()).into_iter();
+    let mut created = backend.catalog.create_declared(others.collect()).into_iter();
     let outcome = |spec: TopicSpec| {
         if spec.format == Format::Pulsar {
             let mut whole = (backend.topic_in_namespace)(&spec.name, spec.partitions)?;
             whole.configs.extend(spec.configs);
-            backend.catalog.create(whole)?;
+            backend.catalog.create_declared(vec![whole]).pop().transpose()?;
         } else {
             created.next().transpose()?;
         }
@@ -405,6 +422,7 @@ fn plan_update(plan: &mut Plan<'_>, entry: &TopicEntry, topic: &Arc<Topic>) -> R
     present.extend(NEVER_PRUNED.map(|key| (key.to_owned(), topic.configs().get(key).to_owned())));
     present.retain(|key, _| match key.as_str() {
         _ if wanted.contains_key(key) => true,
+        UNDO_MS => false,
         RETENTION_BYTES if !keeps_for_ever(topic.format, &wanted) => true,
         key => described.contains_key(key) && !NEVER_PRUNED.contains(&key),
     });

@@ -13,6 +13,9 @@ use crate::api::Error;
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct State {
+    /// The cluster's defaults for the settings of topics.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub default: Vec<DefaultEntry>,
     /// Pulsar's tenants.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tenant: Vec<TenantEntry>,
@@ -31,6 +34,16 @@ pub struct State {
     /// The quotas.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub quota: Vec<QuotaEntry>,
+}
+
+/// A default of the cluster.
+#[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DefaultEntry {
+    /// The name of the topics' setting.
+    pub name: String,
+    /// It may have a unit, such as `7d`.
+    pub value: Value,
 }
 
 /// A tenant. Its administrators are ACLs.
@@ -73,6 +86,9 @@ pub struct TopicEntry {
     /// Values may have units, such as `7d` or `10GiB`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, Value>,
+    /// Pulsar's policies of this topic, as in its admin API.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub policies: BTreeMap<String, Value>,
 }
 
 /// The protocol through which a topic was created.

@@ -145,6 +145,8 @@ fn configure(
     if dry_run {
         catalog.check_configs(&topic, &changes.apply(topic.configs().set().clone()))?;
     } else {
+        let wanted = changes.apply(topic.configs().set().clone());
+        thetis_catalog::safeguards::lower_to_defaults(catalog, &topic, &wanted)?;
         catalog.update_configs::<Error>(topic.id, |set| Ok(changes.apply(set)))??;
     }
     Ok(TopicChanged { name, partitions: topic.partition_count(), dry_run })
@@ -178,5 +180,7 @@ fn delete(
     let summary = ClusterUsage::gather(backend, Some(&topic)).summary(&topic);
     let deleted = if dry_run { None } else { backend.catalog.delete_with_warnings(&[&name]).pop() };
     let warning = deleted.transpose()?.and_then(|(_, warning)| warning);
-    Ok(TopicDeleted { summary, dry_run, warning })
+    let undo_ms = Some(backend.catalog.grace_periods.period_ms(&topic)).filter(|ms| *ms > 0);
+    let restorable_until_ms = undo_ms.map(|ms| backend.catalog.stamp_ms().saturating_add(ms));
+    Ok(TopicDeleted { summary, dry_run, warning, restorable_until_ms })
 }

@@ -13,7 +13,7 @@ use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 use thetis_types::{Offset, StreamId};
 
 use super::trim::{after_steps, by_leader, stream_of};
-use super::{ChangeTopic, TopicRef};
+use super::{ChangeTopic, TopicRef, stored_name};
 use crate::Backend;
 use crate::api::{Call, Error, Listed, Page, Paging, Request, Routes, Unanswered};
 
@@ -230,7 +230,7 @@ fn restore(
     ChangeTopic { topic: name, dry_run }: ChangeTopic,
     asked: RestoreOptions,
 ) -> Result<DeletedChanged, Error> {
-    let backend = &request.backend;
+    let (backend, name) = (&request.backend, stored_name(&name).to_owned());
     request.audit(Resource::Topic, &name, serde_json::json!(asked));
     let TopicsOfName { mut kept, live } = TopicsOfName::find(backend, &name, asked.id.as_ref())?;
     // Beside a topic that was restored, the deleted ones are those that it has replaced.
@@ -296,7 +296,7 @@ fn purge(
     request: &Request,
     PurgeDeleted { topic: name, id, dry_run }: PurgeDeleted,
 ) -> Result<DeletedChanged, Error> {
-    let backend = &request.backend;
+    let (backend, name) = (&request.backend, stored_name(&name).to_owned());
     request.audit(Resource::Topic, &name, serde_json::json!({ "id": id }));
     let TopicsOfName { kept, live } = TopicsOfName::find(backend, &name, id.as_ref())?;
     let records = live.map(|it| change_records(backend, &it, None, None, dry_run)).transpose()?;

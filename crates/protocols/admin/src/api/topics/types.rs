@@ -120,6 +120,8 @@ pub struct TopicDeleted {
     pub dry_run: bool,
     /// How many records its table lacks, if it could not take them all first.
     pub warning: Option<String>,
+    /// Until when it can be restored; null if it cannot.
+    pub restorable_until_ms: Option<i64>,
 }
 
 /// One partition of a topic.

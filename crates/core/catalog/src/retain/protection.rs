@@ -1,0 +1,210 @@
+//! The limits of protected topics. Whatever changes around a protected topic, its records stay at least as long as they would
+//! have at any time since it was protected. Owns the record of those limits (docs/formats/topics.md).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use thetis_meta::{Key, MetaStore, Table, keyspace};
+use thetis_types::jobs;
+
+use super::Policies;
+use crate::retention::combine;
+use crate::{
+    CatalogError, Configs, Format, HookError, Retention, RetentionPolicy, Topic, TopicId, Trimmer,
+};
+
+const LIMITS: Table<RemovalLimits, CatalogError> = Table::json(&keyspace::PROTECTED_LIMITS);
+
+/// What decides when the records of a topic go. A larger number keeps more, and [`u64::MAX`] is no limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct RemovalLimits {
+    /// Milliseconds and bytes.
+    retention: [u64; 2],
+    /// The same for messages that a Pulsar subscription has not acknowledged.
+    backlog: [u64; 2],
+    compaction: [u64; 5],
+}
+
+fn numbers(Retention { age_ms, bytes }: Retention) -> [u64; 2] {
+    [age_ms, bytes].map(|limit| limit.unwrap_or(u64::MAX))
+}
+
+fn retention([age_ms, bytes]: [u64; 2]) -> Retention {
+    let limit = |number: u64| (number < u64::MAX).then_some(number);
+    Retention { age_ms: limit(age_ms), bytes: limit(bytes) }
+}
+
+fn larger<const N: usize>(a: [u64; N], b: [u64; N]) -> [u64; N] {
+    std::array::from_fn(|index| a[index].max(b[index]))
+}
+
+fn of_compaction(configs: &Configs) -> [u64; 5] {
+    let it = configs.typed();
+    // The bits of positive numbers have the order of their values.
+    let dirty = it.min_cleanable_dirty_ratio.abs().to_bits().cast_signed();
+    let spared_ms = it.segment_ms.min(it.max_compaction_lag_ms);
+    [it.min_compaction_lag_ms, spared_ms, it.segment_bytes, it.delete_retention_ms, dirty]
+        .map(|limit| if it.cleanup.compacts { limit.unsigned_abs() } else { u64::MAX })
+}
+
+impl RemovalLimits {
+    pub(crate) fn of(
+        format: Format,
+        configs: &Configs,
+        policy: &RetentionPolicy,
+        backlog: Retention,
+    ) -> RemovalLimits {
+        RemovalLimits {
+            retention: numbers(combine(format, configs, policy)),
+            backlog: numbers(backlog),
+            compaction: of_compaction(configs),
+        }
+    }
+
+    /// Keeps all that one of the two keeps.
+    pub(crate) fn or(self, other: RemovalLimits) -> RemovalLimits {
+        RemovalLimits {
+            retention: larger(self.retention, other.retention),
+            backlog: larger(self.backlog, other.backlog),
+            compaction: larger(self.compaction, other.compaction),
+        }
+    }
+}
+
+fn key(topic: TopicId) -> Key {
+    LIMITS.key().text(&topic.to_string())
+}
+
+/// The recorded limits of all protected topics.
+pub(super) type Recorded = BTreeMap<Key, RemovalLimits>;
+
+fn read_all(meta: &dyn MetaStore) -> Result<Recorded, CatalogError> {
+    LIMITS.scan(meta, LIMITS.key()).map(|row| row.map(|it| (it.key, it.record))).collect()
+}
+
+impl Policies<'_> {
+    fn recorded(&self, topic: &Topic) -> Result<Option<RemovalLimits>, CatalogError> {
+        let all = self.protected.get_or_init(|| read_all(&*self.meta));
+        Ok(all.as_ref().map_err(CatalogError::clone)?.get(&key(topic.id)).copied())
+    }
+
+    /// The limits that a topic's settings and policies give it now. None if they cannot be known here.
+    fn present(&self, topic: &Topic) -> Option<RemovalLimits> {
+        let policy = match topic.origin() {
+            Some(_) => self.known.as_ref().map(|it| it.of(topic)).unwrap_or_default(),
+            None => self.of(topic)?,
+        };
+        let backlog = self.known.as_ref().map_or(Retention::FOREVER, |it| it.expiry(topic));
+        Some(RemovalLimits::of(topic.format, topic.configs(), &policy, backlog))
+    }
+
+    /// `present`, raised to a recorded limit if the topic is protected. In doubt, everything stays.
+    fn raised(
+        &self,
+        topic: &Topic,
+        present: Retention,
+        limit: fn(RemovalLimits) -> [u64; 2],
+    ) -> Retention {
+        match topic.config().is_protected.then(|| self.recorded(topic)) {
+            None | Some(Ok(None)) => present,
+            Some(Ok(Some(recorded))) => retention(larger(numbers(present), limit(recorded))),
+            Some(Err(error)) => {
+                jobs::failed("the limits of protected topics", error);
+                Retention::FOREVER
+            }
+        }
+    }
+
+    /// The retention by which a topic is trimmed.
+    pub(crate) fn retention_of(&self, topic: &Topic, policy: &RetentionPolicy) -> Retention {
+        self.raised(topic, topic.retention(policy), |it| it.retention)
+    }
+
+    /// The limits beyond which a protocol drops the unacknowledged records of a topic.
+    pub(super) fn expiry_of(&self, topic: &Topic) -> Retention {
+        let present = self.known.as_ref().map_or(Retention::FOREVER, |it| it.expiry(topic));
+        self.raised(topic, present, |it| it.backlog)
+    }
+}
+
+impl Trimmer {
+    /// The limits beyond which unacknowledged messages of `topic` may be dropped, if its policies have `present`. Blocks.
+    ///
+    /// # Errors
+    /// Metadata failed.
+    pub fn backlog_limits(
+        &self,
+        topic: &Topic,
+        present: Retention,
+    ) -> Result<Retention, CatalogError> {
+        let recorded = self.recorded_limits(topic)?;
+        Ok(recorded.map_or(present, |it| retention(larger(numbers(present), it.backlog))))
+    }
+
+    /// Whether `topic` may be compacted by its present settings. Blocks if it is protected.
+    #[must_use]
+    pub fn allows_compaction(&self, topic: &Topic) -> bool {
+        let present = of_compaction(topic.configs());
+        let keeps_as_much = |it: RemovalLimits| larger(present, it.compaction) == present;
+        self.recorded_limits(topic).is_ok_and(|recorded| recorded.is_none_or(keeps_as_much))
+    }
+
+    fn recorded_limits(&self, topic: &Topic) -> Result<Option<RemovalLimits>, CatalogError> {
+        match topic.config().is_protected {
+            true => LIMITS.get(&*self.registry.environment().meta, &key(topic.id)),
+            false => Ok(None),
+        }
+    }
+
+    /// Raises the recorded limits of the protected ones among `topics`, and removes those of the others. What fails is
+    /// repeated by the next round of retention. Blocks.
+    pub(crate) fn record_limits(&self, topics: &[Arc<Topic>]) {
+        if let Err(error) = self.try_record_limits(topics) {
+            jobs::delayed("the limits of protected topics", error);
+        }
+    }
+
+    fn try_record_limits(&self, topics: &[Arc<Topic>]) -> Result<(), HookError> {
+        let (hooks, environment) = (self.hooks.all(), self.registry.environment());
+        let policies = self.policies(&hooks)?;
+        let mut writes = Vec::new();
+        for topic in topics {
+            let recorded = policies.recorded(topic)?;
+            let wanted = match topic.config().is_protected {
+                true => {
+                    recorded.into_iter().chain(policies.present(topic)).reduce(RemovalLimits::or)
+                }
+                false => None,
+            };
+            if wanted != recorded {
+                // The guard stops a node that has not heard of a change of the protection.
+                writes.push(
+                    LIMITS.put_or_delete(key(topic.id), wanted.as_ref()).guarded_by(topic.guard()),
+                );
+            }
+        }
+        // A refused guard only means that the topic has changed, and whoever changed it records its limits.
+        environment.write_all(writes).into_iter().try_for_each(|written| written.map(drop))?;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_example_of_the_format_is_read_and_written() {
+        let text = include_str!("../../golden/protected-limits-v1.json").trim_end();
+        let policy = RetentionPolicy::default();
+        let limits = RemovalLimits::of(
+            Format::Kafka,
+            &Configs::default(),
+            &policy,
+            Retention::of(1_000, -1),
+        );
+        assert_eq!(serde_json::to_string(&limits).unwrap(), text);
+        assert_eq!(serde_json::from_str::<RemovalLimits>(text).unwrap(), limits);
+    }
+}

@@ -1,0 +1,198 @@
+//! A state that a node applies from its own file. Owns the record by which the cluster applies each version once
+//! (docs/formats/topics.md), and the checks that need no cluster.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use thetis_access::{Caller, Credential};
+use thetis_catalog::{
+    CatalogError, Configs, Defaults, Format, REPLICAS_MAX, StateFileProgress, is_kafka_name,
+};
+use thetis_meta::{Table, keyspace};
+use thetis_report::{Failure, SpacePolicies};
+use thetis_types::{map_of, set_of};
+
+use super::plan::{Problems, Refusal};
+use super::{APPLY_STATE, State, StateApplied, StateProblem, TopicEntry, apply, spaces, topics};
+use crate::Phase;
+use crate::api::Error;
+use crate::api::topics::stored_name;
+
+const APPLIED: Table<AppliedVersions, CatalogError> = Table::json(&keyspace::APPLIED_FILES);
+
+/// Versions that are remembered.
+const VERSIONS_MAX: usize = 1_000;
+
+/// The versions of the state file that the cluster has applied.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+struct AppliedVersions {
+    /// The last is the latest.
+    versions: Vec<String>,
+    /// The version with which each node has last started.
+    nodes: BTreeMap<String, String>,
+}
+
+impl AppliedVersions {
+    /// A known version is applied again only if the node's file went back to it, as in a rollback.
+    fn is_due(&self, node: &str, version: &str) -> bool {
+        let place = |wanted: &str| self.versions.iter().position(|it| it == wanted);
+        place(version).is_none_or(|at| self.nodes.get(node).and_then(|it| place(it)) > Some(at))
+    }
+
+    fn note(&mut self, node: &str, version: &str, was_applied: bool) {
+        if was_applied {
+            self.versions.retain(|it| it != version);
+            self.versions.push(version.to_owned());
+            self.versions.drain(..self.versions.len().saturating_sub(VERSIONS_MAX));
+        }
+        self.nodes.insert(node.to_owned(), version.to_owned());
+    }
+}
+
+/// What became of a node's state file.
+pub enum FileOutcome {
+    /// The cluster has applied this version before.
+    Known,
+    /// It has not, and nothing was tried.
+    Untried,
+    /// It is applied, unless this has problems.
+    Tried(StateApplied),
+}
+
+/// The checks of [`thetis_report::Spaces`] that need no cluster.
+pub struct OfflineSpaces {
+    /// For the name of a tenant, of a namespace, or of a topic in one.
+    pub check_name: fn(&str) -> Result<(), Failure>,
+    /// For a policy of a topic, if the flag is set, or else of a namespace.
+    pub check_policy: fn(bool, &str, &Value) -> Result<SpacePolicies, Failure>,
+}
+
+impl State {
+    /// What a new cluster would refuse, besides [`State::problems`].
+    #[must_use]
+    pub fn problems_on_new_cluster(&self, pulsar: &OfflineSpaces) -> Vec<StateProblem> {
+        let mut problems = Problems::default();
+        let check_name = |name: &str| {
+            (pulsar.check_name)(name).map_err(|why| Refusal("name".into(), why.into()))
+        };
+        let check_policies = |is_topic, all: &SpacePolicies| {
+            spaces::checked(all, &|name, value| (pulsar.check_policy)(is_topic, name, value))
+                .map(drop)
+        };
+        problems.each("tenant", &self.tenant, |it| check_name(&it.name));
+        problems.each("namespace", &self.namespace, |it| {
+            check_name(&it.name).and_then(|()| check_policies(false, &it.policies))
+        });
+        let listed =
+            map_of(self.topic.iter().map(|it| (stored_name(&it.name), it.partitions.unwrap_or(1))));
+        let mut spellings = BTreeMap::new();
+        problems.each("topic", &self.topic, |entry| {
+            if entry.format() == Format::Pulsar && stored_name(&entry.name).contains('/') {
+                check_name(stored_name(&entry.name))?;
+            }
+            check_new_topic(entry)?;
+            topics::check_no_clash(entry, &listed, &mut spellings)?;
+            check_policies(true, &entry.policies)
+        });
+        problems.0
+    }
+
+    /// It has the passwords, so it is as slow to guess as a credential.
+    fn version(&self) -> String {
+        let text = serde_json::to_string(self).expect("it is plain data");
+        STANDARD_NO_PAD.encode(&Credential::mark_of("apply.file", &text)[..18])
+    }
+
+    /// Applies it as the node itself, which needs no login, unless the cluster has done so. Deletes nothing. Blocks.
+    ///
+    /// # Errors
+    /// The node does not run, or metadata failed. Call again.
+    pub fn apply_once(&self, node: &Phase, may_try: bool) -> Result<FileOutcome, Error> {
+        let backend = node.backend().ok_or_else(|| Error::unavailable("the node is stopping"))?;
+        let (meta, key) = (&*backend.catalog.environment().meta, APPLIED.key().word("file"));
+        let (me, version) = (backend.node_id().to_string(), self.version());
+        let known = APPLIED.get(meta, &key)?.unwrap_or_default();
+        let outcome = match known.is_due(&me, &version) {
+            false => FileOutcome::Known,
+            true if !may_try => return Ok(FileOutcome::Untried),
+            true => {
+                let attempt = Caller::free(&backend.access);
+                let applied = apply(&backend, attempt.attempt(APPLY_STATE.row), self, &[], false)?;
+                if !applied.problems.is_empty() {
+                    return Ok(FileOutcome::Tried(applied));
+                }
+                FileOutcome::Tried(applied)
+            }
+        };
+        let was_applied = matches!(outcome, FileOutcome::Tried(_));
+        if was_applied || known.nodes.get(&me) != Some(&version) {
+            APPLIED.update(meta, &key, &|record| {
+                record.get_or_insert_default().note(&me, &version, was_applied);
+                Ok(())
+            })?;
+        }
+        // Another node may have created the topics a moment ago.
+        backend.catalog.refresh_all().map_err(Error::unavailable)?;
+        backend.catalog.creation_hold.set(StateFileProgress::Applied);
+        Ok(outcome)
+    }
+
+    /// Has the node report that it is not applied, and serve all the same. False if the node does not run any more.
+    #[must_use]
+    pub fn report_refusal(&self, node: &Phase, why: String) -> bool {
+        let topics = set_of(self.topic.iter().map(|it| stored_name(&it.name).to_owned()));
+        let report = |backend: std::sync::Arc<crate::Backend>| {
+            backend.catalog.creation_hold.set(StateFileProgress::Refused { topics, why })
+        };
+        node.backend().map(report).is_some()
+    }
+}
+
+fn check_new_topic(entry: &TopicEntry) -> Result<(), Refusal> {
+    let name = stored_name(&entry.name);
+    if entry.format() == Format::Kafka && !is_kafka_name(name) {
+        let why = format!(
+            "{name:?} is not a topic name; use a-z, A-Z, 0-9, '.', '_' and '-', or name its protocol"
+        );
+        return Err(Refusal::of("name", why));
+    }
+    if let Some(factor) =
+        entry.replication_factor.filter(|it| !(1..=REPLICAS_MAX).contains(&(*it as usize)))
+    {
+        let why = format!("replication_factor cannot be {factor}; write 1 to {REPLICAS_MAX}");
+        return Err(Refusal::of("replication_factor", why));
+    }
+    Ok(Configs::parse(&entry.stored_settings()?, &Defaults::default())?.check_effect(None)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_version_is_applied_once_unless_a_node_goes_back_to_it() {
+        let mut known = AppliedVersions::default();
+        let starts = [
+            ("1", "a", true),
+            ("2", "a", false),
+            ("1", "b", true),
+            // A node that the change has not reached, and a new one with the old file.
+            ("2", "a", false),
+            ("3", "a", false),
+            ("1", "c", true),
+            ("2", "b", false),
+            // A rollback.
+            ("1", "a", true),
+            ("2", "a", false),
+        ];
+        for (node, version, is_due) in starts {
+            assert_eq!(known.is_due(node, version), is_due, "{version} on node {node}");
+            known.note(node, version, is_due);
+        }
+        let example = r#"{"versions":["b","c","a"],"nodes":{"1":"a","2":"a","3":"a"}}"#;
+        assert_eq!(serde_json::to_string(&known).unwrap(), example);
+    }
+}
