@@ -10,6 +10,7 @@ mod connection;
 mod consumer;
 mod error;
 mod groups;
+mod login_pacer;
 mod member;
 mod producer;
 pub(crate) mod requests;
@@ -36,6 +37,7 @@ pub use connection::{SaslToken, TokenSource};
 pub use consumer::{Consumer, ConsumerOptions, Fetched, Position, Start};
 pub use error::ClientError;
 pub use groups::{Group, Member, Offsets};
+pub use login_pacer::LoginPacer;
 pub use member::Membership;
 pub use producer::{Producer, ProducerOptions, Written};
 pub use topics::{NewTopic, Partition, SettingChange, Topic};
@@ -66,6 +68,8 @@ pub struct Target {
     pub tokens: Option<Arc<dyn TokenSource>>,
     /// With one, it logs in again before the server ends a session.
     pub clock: Option<Arc<dyn Clock>>,
+    /// With one, it backs off from a broker that refuses its login.
+    pub login_pacer: Option<Arc<LoginPacer>>,
     /// What the client calls itself.
     pub client_id: String,
     /// How long a server may take to answer, beyond the time a request itself allows it to wait.
@@ -99,6 +103,7 @@ impl Target {
             mechanism: None,
             tokens: None,
             clock: None,
+            login_pacer: None,
             client_id: "thetis-cli".to_owned(),
             answer_wait,
             entropy,

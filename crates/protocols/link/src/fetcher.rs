@@ -23,6 +23,7 @@ use crate::here::Cluster as _;
 use crate::legacy;
 use crate::link::{Run, TICK};
 use crate::partition::CopiedPartition;
+use crate::side::Side;
 use crate::source::Source;
 use crate::state::site;
 
@@ -348,6 +349,7 @@ impl Fetcher {
             responses.iter().rfind(|(_, it)| it.records.len_bytes() > 0).map(|it| it.0);
         self.cover_schemas(&responses)?;
         self.note_gaps(&responses)?;
+        self.find_vanished(&responses)?;
         self.take(responses)?;
         self.run.copied_bytes.fetch_add(bytes, Ordering::Relaxed);
         if sent_at >= self.swept_at + SWEEP_INTERVAL || request.session_epoch == 0 {
@@ -390,6 +392,26 @@ impl Fetcher {
             (!is_known).then(|| (partition.stream.id(), response.high_watermark))
         });
         Ok(here.records.add_gaps(&self.run.link.name, &Vec::from_iter(new))?)
+    }
+
+    /// Tells the followers which of their open transactions may have lost their markers in a gap.
+    fn find_vanished(
+        &mut self,
+        responses: &[(usize, FetchPartitionResponse)],
+    ) -> Result<(), Fault> {
+        for (seat, response) in responses {
+            let seat = &self.seats[*seat];
+            if !seat.has_gap(&self.run, self.is_site, response) {
+                continue;
+            }
+            let partition = &seat.member.partition;
+            let open = partition.follower.lock().open_transactions().map_err(|it| it.message)?;
+            let side = Side { leader: BROKER, is_site: self.is_site, is_compacted: true };
+            let name = (partition.source_topic.clone(), partition.index);
+            let vanished = side.vanished(&mut self.source, &name, open, partition.end())?;
+            partition.follower.lock().vanished = vanished;
+        }
+        Ok(())
     }
 
     /// Returns when the schemas are here that the records of these responses may name.
@@ -530,6 +552,7 @@ fn note_response(partition: &CopiedPartition, response: &FetchPartitionResponse)
     let mut progress = partition.progress();
     progress.obstacle.take_if(|(it, _)| it.stop.is_none());
     progress.source_start = response.log_start_offset;
+    progress.knows_start = true;
     progress.source_end = Some(response.high_watermark);
     progress.last_record_ms = last_ms.or(progress.last_record_ms);
     response.high_watermark

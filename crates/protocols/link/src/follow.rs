@@ -88,6 +88,8 @@ struct Place {
     unchecked: Option<Fingerprint>,
     /// The rest of the present response is left to the next fetch.
     fetches_again: bool,
+    /// The present response has skipped offsets, which may have had markers.
+    has_skipped: bool,
 }
 
 impl Place {
@@ -108,6 +110,9 @@ pub struct Follower {
     pub is_compacted: bool,
     /// Whether the next records that the source has deleted are given up.
     pub skips_trimmed: bool,
+    /// The producers of open transactions whose records the source no longer has, so that their markers may be gone too.
+    /// Holds for the next response.
+    pub(crate) vanished: Vec<i64>,
     has_had_response: bool,
     place: Option<Place>,
     last_append: Option<Appending>,
@@ -123,6 +128,7 @@ impl Follower {
             tail,
             is_compacted: false,
             skips_trimmed: false,
+            vanished: Vec::new(),
             has_had_response: false,
             place: None,
             last_append: None,
@@ -188,6 +194,7 @@ impl Follower {
             last_epoch: NO_EPOCH,
             unchecked: None,
             fetches_again: false,
+            has_skipped: false,
         };
         let Some(last) = last.filter(|_| floor <= place.end) else { return Ok(place) };
         if last.format == EntryFormat::KafkaBatch {
@@ -249,10 +256,6 @@ impl Follower {
         if self.has_had_response || self.tail.is_some() || self.stream().trim_offset() > Offset(0) {
             return Ok(false);
         }
-        let is_gap = |entry: &StoredEntry| {
-            entry.format == EntryFormat::KafkaBatch
-                && BatchHeader::read(&entry.payload).is_ok_and(|it| it.record_count == 0)
-        };
         let mut at = Offset(0);
         loop {
             let entries = self.read(at, GAP_BYTES_MAX)?;
@@ -277,6 +280,7 @@ impl Follower {
         self.settle()?;
         let Some(mut place) = self.place.take_if(|it| it.wanted() == asked) else { return Ok(()) };
         let taken = self.take_at(&mut place, response, now_ms);
+        self.vanished.clear();
         self.last_append.iter_mut().for_each(Appending::start);
         taken?;
         // Until then a crash or an error has to find the start again.
@@ -301,7 +305,7 @@ impl Follower {
             let why = format!("the source ends at offset {theirs}, before the copy's end {ours}");
             return Err(Obstacle::passing(why));
         }
-        place.fetches_again = false;
+        (place.fetches_again, place.has_skipped) = (false, false);
         for batch in response.records.parts.iter().flat_map(|it| Batches::new(it.clone())) {
             match batch {
                 Ok(batch) => self.take_batch(place, batch, now_ms)?,
@@ -354,6 +358,10 @@ impl Follower {
             place.floor = end;
             return Ok(());
         }
+        self.abort_vanished(place, &batch.header, now_ms)?;
+        if end <= place.end && place.has_skipped {
+            return Ok(());
+        }
         // The source has joined batches since, as compaction does with empty ones.
         if let Ok(skipped @ 1..) = i32::try_from(place.end - base_offset)
             && end > place.end
@@ -368,6 +376,49 @@ impl Follower {
             self.append_gap(place, batch.header.base_offset, now_ms)?;
         }
         self.append(place, entry, now_ms)
+    }
+
+    /// Aborts the vanished transactions at offsets that the source skips before or with `next`. Otherwise a later marker of their
+    /// producers would commit them. The source shows none of their records, whether it has aborted or replaced them.
+    fn abort_vanished(
+        &mut self,
+        place: &mut Place,
+        next: &BatchHeader,
+        now_ms: i64,
+    ) -> Result<(), Obstacle> {
+        if self.vanished.is_empty() {
+            return Ok(());
+        }
+        let is_filler = next.record_count == 0 && next.producer_id < 0;
+        let skipped_until =
+            if is_filler { next.last_offset().saturating_add(1) } else { next.base_offset };
+        place.has_skipped |= place.end < skipped_until;
+        // If the offsets are too few for all, the producer that goes on comes first.
+        self.vanished.sort_by_key(|it| *it == next.producer_id);
+        while place.end < skipped_until
+            && let Some(producer_id) = self.vanished.pop()
+        {
+            self.abort_of(producer_id, now_ms)?;
+            self.settle()?;
+            place.end = self.stream().committed_end().0.cast_signed();
+        }
+        if self.vanished.pop_if(|it| *it == next.producer_id).is_some() && place.has_skipped {
+            return Err(diverged(format!(
+                "it has removed the end of a transaction of the producer {}",
+                next.producer_id
+            )));
+        }
+        Ok(())
+    }
+
+    /// The transactions that are open at the end of the copy: their producers and first offsets.
+    pub(crate) fn open_transactions(&mut self) -> Result<Vec<(i64, i64)>, Obstacle> {
+        self.settle()?;
+        let open = self.partition.writers().map_err(Obstacle::passing)?.open;
+        Ok(open
+            .into_iter()
+            .map(|(producer_id, first)| (producer_id, first.0.cast_signed()))
+            .collect())
     }
 
     /// The gap gets the epoch of the batch after it, so that the source can check it if a crash leaves it at the end.
@@ -430,21 +481,28 @@ impl Follower {
     fn abort(&mut self, count_max: usize, now_ms: i64) -> Result<(), Obstacle> {
         let open = self.partition.writers().map_err(Obstacle::passing)?.open;
         for (producer_id, _) in open.into_iter().take(count_max) {
-            let end = self.partition.abortion_of(producer_id).map_err(Obstacle::passing)?;
-            let mut backoff = AppendBackoff::default();
-            self.last_append = loop {
-                match self
-                    .partition
-                    .try_end(end, &mut backoff, now_ms)
-                    .map_err(Obstacle::passing)?
-                {
-                    None => thread::sleep(backoff.pause()),
-                    placed => break placed,
-                }
-            };
+            self.abort_of(producer_id, now_ms)?;
         }
         self.settle()
     }
+
+    fn abort_of(&mut self, producer_id: i64, now_ms: i64) -> Result<(), Obstacle> {
+        let end = self.partition.abortion_of(producer_id).map_err(Obstacle::passing)?;
+        let mut backoff = AppendBackoff::default();
+        self.last_append = loop {
+            match self.partition.try_end(end, &mut backoff, now_ms).map_err(Obstacle::passing)? {
+                None => thread::sleep(backoff.pause()),
+                placed => break placed,
+            }
+        };
+        Ok(())
+    }
+}
+
+/// Whether an entry only stands for offsets without records.
+pub(crate) fn is_gap(entry: &StoredEntry) -> bool {
+    entry.format == EntryFormat::KafkaBatch
+        && BatchHeader::read(&entry.payload).is_ok_and(|it| it.record_count == 0)
 }
 
 fn offsets(start: i64, end: i64) -> OffsetRange {

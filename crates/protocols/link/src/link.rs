@@ -9,10 +9,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use thetis_catalog::{Cut, Topic};
 use thetis_meta::{MetaError, Version};
+use thetis_stream::Read;
 use thetis_types::jobs::{self, Jobs};
 use thetis_types::{ColdSort, Offset, StreamId};
 
 use crate::fault::Fault;
+use crate::follow;
 use crate::here::{Here, PartitionName};
 use crate::identity::Foreign;
 use crate::partition::CopiedPartition;
@@ -109,6 +111,7 @@ impl Link {
 
     /// Deletes what the source has deleted of these partitions, once they have come that far. Blocks.
     pub(crate) fn trim(&self, partitions: &[Arc<CopiedPartition>]) -> Result<(), Fault> {
+        partitions.iter().try_for_each(|it| self.restore(it))?;
         let due = Vec::from_iter(partitions.iter().filter_map(|it| {
             let start = it.fixed_start.unwrap_or_else(|| it.progress().source_start);
             let start = Offset(u64::try_from(start).ok()?);
@@ -123,6 +126,20 @@ impl Link {
             (Cut { topic, stream: &it.stream, before: *before }, it.progress().passed.clone())
         });
         self.here.catalog.trimmer.trim_copies(&Vec::from_iter(cuts))
+    }
+
+    /// Brings back the records that the source has restored, if the copy's grace period still has all of them.
+    fn restore(&self, partition: &CopiedPartition) -> Result<(), Fault> {
+        let stream = &partition.stream;
+        let Some(from) = partition.restored_from().filter(|it| stream.kept_from() <= *it) else {
+            return Ok(());
+        };
+        // A copy that began later has only a gap there.
+        let Read::Entries(first) = stream.with_hidden().scan(from, 1)? else { return Ok(()) };
+        if !first.first().is_some_and(follow::is_gap) {
+            self.here.catalog.undo.restore_records(stream, from)?;
+        }
+        Ok(())
     }
 
     /// Notes how a part of the work has ended.

@@ -7,11 +7,13 @@ use parking_lot::{Mutex, MutexGuard};
 use thetis_catalog::Topic;
 use thetis_report::links::{LinkLag, LinkPartition, LinkStop};
 use thetis_stream::Stream;
+use thetis_types::Offset;
 
 use crate::follow::{Follower, Obstacle, Tail};
 use crate::here::Here;
 use crate::keys::KeyComparison;
 use crate::records::{Gap, Stored, Switches};
+use crate::source;
 
 /// The pause after an obstacle is half of how long that has lasted, within these bounds.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -23,6 +25,8 @@ pub(crate) struct Progress {
     /// Nothing is appended any more: a switch has begun, or the topic is no copy of this link.
     pub(crate) is_held: bool,
     pub(crate) source_start: i64,
+    /// Whether a response has told `source_start`.
+    pub(crate) knows_start: bool,
     pub(crate) source_end: Option<i64>,
     pub(crate) passed: thetis_catalog::Passed,
     /// An end that the source had at a time, and that the copy had not reached.
@@ -105,6 +109,24 @@ impl CopiedPartition {
 
     pub(crate) fn end(&self) -> i64 {
         self.stream.committed_end().0.cast_signed()
+    }
+
+    /// Where its source begins, if that has restored records which the copy has deleted. A new leader of Apache Kafka may
+    /// begin earlier too, but restores nothing.
+    pub(crate) fn restored_from(&self) -> Option<Offset> {
+        let progress = self.progress();
+        let is_told =
+            progress.knows_start && self.fixed_start.is_none() && source::is_site(&self.source_id);
+        let start = Offset(u64::try_from(progress.source_start).ok()?);
+        (is_told && start < self.stream.trim_offset()).then_some(start)
+    }
+
+    /// What the copy lacks then, and the remedy.
+    pub(crate) fn lack_of_restored(&self) -> Option<Obstacle> {
+        let (from, until) = (self.restored_from()?.0, self.stream.trim_offset().0 - 1);
+        let why =
+            format!("the source has restored the offsets {from} to {until}, which are not here");
+        Some(Obstacle::stopping(LinkStop::Diverged, why))
     }
 
     /// As it is now.
@@ -207,6 +229,7 @@ impl CopiedPartition {
         let (end, gap) = (self.end(), self.gap(here).map(|it| it.0));
         let harm =
             gap.as_ref().and_then(|it| it.difference.as_deref()).map(|it| self.gap_with_remedy(it));
+        let lack = self.lack_of_restored().map(|it| self.with_remedy(&it));
         let progress = self.progress();
         let known_ms = progress.complete_at.map(|at| millis(here.now().saturating_sub(at)));
         let age_ms = progress
@@ -222,7 +245,9 @@ impl CopiedPartition {
             lag: LinkLag { lag_records: records, lag_ms: known_ms.or(age_ms) },
             stopped: progress.stop(),
             is_unchecked: gap.is_some() && harm.is_none(),
-            fault: harm.or_else(|| progress.obstacle.as_ref().map(|(it, _)| self.with_remedy(it))),
+            fault: harm
+                .or(lack)
+                .or_else(|| progress.obstacle.as_ref().map(|(it, _)| self.with_remedy(it))),
         }
     }
 }

@@ -23,7 +23,7 @@ const IDENTITY: Table<Identity> = Table::json(&keyspace::LINK_SOURCES);
 const GAP: Table<Gap> = Table::json(&keyspace::LINK_GAPS);
 
 /// What is added to the name of a topic for the records that are rescued from its source.
-pub(crate) const RESCUED: &str = ".rescued";
+pub(crate) const RESCUED: &str = thetis_access::RESCUED_SUFFIX;
 
 /// A link, without its secrets. An empty text is none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -68,6 +68,7 @@ impl Remote {
         };
         let clock = here.catalog.environment().clock.clone();
         target.clock = Some(clock.clone());
+        target.login_pacer = Some(Arc::new(crate::client::LoginPacer::new(clock.clone())));
         let login = Login { user: definition.user.clone(), password: secrets.password.clone() };
         if let Some(oauth) = &definition.oauth {
             target.tokens = Some(Arc::new(Oauth::new(oauth, login, clock)?));

@@ -2,8 +2,8 @@
 
 use thetis_kafka::AS_STORED;
 use thetis_kafka::wire::{ErrorCode, FetchRequest};
-use thetis_records::kafka::{BatchError, Batches, copied};
-use thetis_types::Entry;
+use thetis_records::kafka::{BatchError, BatchHeader, Batches, copied};
+use thetis_types::{Entry, EntryFormat};
 
 use crate::client::{ClientError, requests};
 use crate::fault::Fault;
@@ -42,6 +42,35 @@ impl Side {
         let first =
             entries.iter().find(|(base, it)| base + i64::from(it.record_count) > record.offset);
         Ok(first.map_or(self.is_compacted, |(base, it)| record.fits(*base, it, self.is_compacted)))
+    }
+
+    /// The producers of those transactions of which the source has no record below `end`. Each of `open` is a producer and its
+    /// first offset.
+    pub(crate) fn vanished(
+        &self,
+        source: &mut Source,
+        name: &PartitionName,
+        mut open: Vec<(i64, i64)>,
+        end: i64,
+    ) -> Result<Vec<i64>, Fault> {
+        let mut next = 0;
+        while let Some(first) = open.iter().map(|it| it.1).min()
+            && next.max(first) < end
+        {
+            next = next.max(first);
+            let Some(entries) = self.fetch(source, name, &mut next)? else { continue };
+            let (base, last) = entries.last().ok_or("the source sends no records")?;
+            next = base.saturating_add(last.record_count.into()).max(next + 1);
+            for (base, entry) in
+                entries.iter().filter(|it| it.0 < end && it.1.format == EntryFormat::KafkaBatch)
+            {
+                let header = BatchHeader::read(&entry.payload)?;
+                open.retain(|(id, first)| {
+                    header.record_count == 0 || *id != header.producer_id || base < first
+                });
+            }
+        }
+        Ok(open.into_iter().map(|(producer_id, _)| producer_id).collect())
     }
 
     /// `None` if the source begins later. Then `next` is its start.

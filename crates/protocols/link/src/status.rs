@@ -191,6 +191,7 @@ pub(crate) fn warnings(run: &Run) -> Vec<String> {
             .or_else(|| {
                 Some(partition.warning_of_gap(partition.gap(run.here())?.0.difference.as_ref()?))
             })
+            .or_else(|| Some(partition.warning_of_gap(&partition.lack_of_restored()?.message)))
             .or_else(|| tombstone_risk(run, partition));
         if let Some(warning) = warning {
             by_topic.entry(partition.topic.clone()).or_insert(warning);

@@ -1,12 +1,13 @@
 """A source without holds compacts during an outage. The link reports exactly the copies that have become wrong."""
 
+from programs.kafka import Kafka
 from programs.waiting import PATIENCE_S, eventually, same
 
 from . import records
 from .changes import TIGHT
 
 COMPACT = {"cleanup.policy": "compact"}
-TOPICS = ["overwritten", "deleted", "aborted", "became"]
+TOPICS = ["overwritten", "aborted", "deleted", "became"]
 
 
 def run(sites):
@@ -35,11 +36,13 @@ def run(sites):
 
     west.await_copy("up", records.ends(kafka, *TOPICS))
     for _ in ["before a restart", "after it"]:
-        eventually("they are reported", lambda: [it for it in TOPICS if f"copy of {it}/0" in west.health()], TOPICS[1:])
+        eventually("they are reported", lambda: [it for it in TOPICS if f"copy of {it}/0" in west.health()], TOPICS[2:])
         west.order("kill")
         west.order("start")
+    # The later marker of the same producer must not commit the aborted tombstone.
+    same([it for it in Kafka(west.bootstrap).read("aborted") if it[0] == "key"], [("key", "old")])
     west.refuses("deleted/0", "link", "verify", "up")
     west.refuses("copy it again", "link", "promote", "up")
-    for topic in TOPICS[1:]:
+    for topic in TOPICS[2:]:
         west.thetis("topic", "delete", topic)
     same(west.link("promote", "up", "--wait", "120s")["state"], "finished")

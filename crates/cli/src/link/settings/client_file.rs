@@ -14,7 +14,7 @@ const KERBEROS: &str = "a link cannot log in with Kerberos; use a listener of th
     client certificates";
 
 /// The beginnings of keys about security that change nothing about whom a link trusts, or as whom it logs in.
-const HARMLESS: [&str; 16] = [
+const HARMLESS: [&str; 18] = [
     "sasl.kerberos.",
     "sasl.login.connect.",
     "sasl.login.read.",
@@ -30,6 +30,8 @@ const HARMLESS: [&str; 16] = [
     "ssl.truststore.type",
     "JAAS option ssl.truststore.type",
     "JAAS option awsDebugCreds",
+    "JAAS option awsMaxRetries",
+    "JAAS option awsMaxBackOffTimeMs",
     "JAAS option serviceName",
 ];
 

@@ -19,6 +19,7 @@ use thetis_net::Socket;
 use thetis_types::{map_of, set_of};
 
 use super::error::ClientError;
+use super::login_pacer::is_throttled;
 use super::{Sasl, Target};
 
 /// Bytes that are reserved for a response before they have come.
@@ -46,6 +47,9 @@ pub trait TokenSource: Send + Sync {
 
     /// Event: a broker has refused the token.
     fn note_refusal(&self) {}
+
+    /// Event: a broker has accepted it.
+    fn note_success(&self) {}
 }
 
 /// A message of a login.
@@ -69,8 +73,18 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Connects, as the user if there is one. Not every user has a credential for each SCRAM.
+    /// Connects, as the user if there is one.
     pub(super) fn open(address: &Address, target: &Target) -> Result<Connection, ClientError> {
+        match &target.login_pacer {
+            Some(pacer) => {
+                pacer.pace(address, &*target.entropy, || Connection::open_now(address, target))
+            }
+            None => Connection::open_now(address, target),
+        }
+    }
+
+    /// Not every user has a credential for each SCRAM.
+    fn open_now(address: &Address, target: &Target) -> Result<Connection, ClientError> {
         let open = |mechanism| {
             let mut connection =
                 Connection::connect(address, Target { mechanism, ..target.clone() })?;
@@ -152,7 +166,12 @@ impl Connection {
                 true => Ok(()),
                 false => Err(refused(&what, reason(&response, &token.secret))),
             });
-        shown.inspect_err(|_| tokens.note_refusal())
+        match &shown {
+            Ok(()) => tokens.note_success(),
+            Err(error) if is_throttled(error) => {}
+            Err(_) => tokens.note_refusal(),
+        }
+        shown
     }
 
     fn prove_password(&mut self, login: &Login, mechanism: Sasl) -> Result<(), ClientError> {

@@ -72,14 +72,10 @@ pub(super) fn differences(
 
 /// Names the topics whose source has restored records that this node's copies have deleted.
 pub(super) fn restored(partitions: &[Arc<CopiedPartition>]) -> Vec<String> {
-    let lacks_some = |it: &&Arc<CopiedPartition>| {
-        let (start, progress) = (it.stream.trim_offset().0.cast_signed(), it.progress());
-        it.fixed_start.is_none()
-            && progress.source_end.is_some()
-            && (0..start).contains(&progress.source_start)
-    };
     let mut differences = Remarks::default();
-    for topic in set_of(partitions.iter().filter(lacks_some).map(|it| &it.topic)) {
+    for topic in
+        set_of(partitions.iter().filter(|it| it.restored_from().is_some()).map(|it| &it.topic))
+    {
         differences.add(topic, "the source has restored records that are deleted here; delete the copy to copy it again");
     }
     differences.sentences("topic")
