@@ -1,5 +1,6 @@
 //! The service that keeps the tables of topics: gives their steps threads, and ends them.
 
+mod calendar;
 mod place;
 
 use std::sync::Arc;

@@ -39,6 +39,15 @@ pub struct Change {
     pub is_rewrite: bool,
     /// Takes out all files so far, and keeps their snapshot under a tag of this name.
     pub archive: Option<String>,
+    /// Puts the files of the snapshot with this tag in place of all files so far.
+    pub revived: Option<String>,
+}
+
+impl Change {
+    /// Whether it takes out the files of the manifests that it begins with.
+    pub(crate) fn empties(&self) -> bool {
+        self.archive.is_some() && self.revived.is_none()
+    }
 }
 
 /// What became of a commit.
@@ -81,7 +90,11 @@ impl Table {
             let why = format!("{} waited too long, and may be deleted as an orphan", file.path);
             return Ok(Outcome::Stale(why));
         }
-        let manifests = self.current_manifests()?;
+        let manifests = match change.revived.as_deref().map(|tag| self.tagged(tag)) {
+            None => self.current_manifests()?,
+            Some(Some(snapshot)) => self.manifests(snapshot)?,
+            Some(None) => return Ok(Outcome::Stale("a tag was removed meanwhile".to_owned())),
+        };
         let removal = match self.check_inputs(change, &manifests)? {
             Ok(removal) => removal,
             Err(why) => return Ok(Outcome::Stale(why)),
@@ -199,8 +212,11 @@ impl Table {
             Some(totals) => totals,
             None => Totals::of_files(self.files()?.iter().map(|live| &live.file)),
         };
-        let added = Totals::of_files(&change.added);
-        let removed = match change.archive {
+        let revived = change.revived.as_deref().and_then(|tag| self.tagged(tag));
+        let added = revived
+            .and_then(Totals::of_snapshot)
+            .unwrap_or_else(|| Totals::of_files(&change.added));
+        let removed = match change.archive.as_ref().or(change.revived.as_ref()) {
             Some(_) => before,
             None => Totals::of_files(removal.files.iter().map(|live| &live.file)),
         };

@@ -43,7 +43,7 @@ impl Draft<'_> {
         let mut classes = BTreeMap::<_, Vec<&Manifest>>::new();
         for manifest in before.iter().filter(|manifest| manifest.live_files() > 0) {
             let files = manifest.live_files();
-            let is_touched = self.change.archive.is_some() || touched.contains(&manifest.path);
+            let is_touched = self.change.empties() || touched.contains(&manifest.path);
             if files < full {
                 let size = (!is_touched).then(|| files.ilog(MERGED_MANIFESTS.into()));
                 classes
@@ -96,8 +96,7 @@ impl Draft<'_> {
         let mut entries = Vec::new();
         for source in sources {
             for entry in self.table.entries(source)? {
-                let is_removed =
-                    self.change.archive.is_some() || removed.contains(&entry.file.path);
+                let is_removed = self.change.empties() || removed.contains(&entry.file.path);
                 entries.push(match is_removed {
                     true => Entry { status: Status::Deleted, snapshot_id, ..entry },
                     false => Entry { status: Status::Existing, ..entry },

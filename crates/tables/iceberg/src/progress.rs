@@ -6,11 +6,12 @@
 
 use std::io::Read as _;
 
+use serde::Deserialize as _;
 use thetis_types::{map_of, set_of};
 
 use crate::metadata::{Metadata, Snapshot};
 use crate::storage::METADATA_BYTES_MAX;
-use crate::{Error, Properties, Table};
+use crate::{Error, Properties, Schema, Table};
 
 /// Earlier metadata files that are searched.
 const SEARCHED_VERSIONS_MAX: usize = 100;
@@ -25,6 +26,16 @@ pub enum Ancestry {
     CherryPick(i64),
     /// None has it. With whether a snapshot that has it is newer than the oldest of them, which proves a rollback.
     Unknown(bool),
+}
+
+/// A snapshot that [`Change::archive`](crate::Change::archive) has kept.
+pub struct Archive {
+    /// Its tag.
+    pub tag: String,
+    /// Its columns.
+    pub schema: Schema,
+    /// What it has committed as [`Change::progress`](crate::Change::progress).
+    pub progress: Properties,
 }
 
 impl Metadata {
@@ -103,6 +114,30 @@ impl Table {
             bytes = std::io::read_to_string(plain).unwrap_or_default().into();
         }
         Ok(serde_json::from_slice(&bytes).ok())
+    }
+
+    pub(crate) fn tagged(&self, tag: &str) -> Option<&Snapshot> {
+        self.state.metadata.snapshot(self.state.metadata.refs.get(tag)?["snapshot-id"].as_i64()?)
+    }
+
+    /// The snapshots whose tags begin with `prefix`, and that we have committed; the newest first.
+    #[must_use]
+    pub fn archives(&self, prefix: &str) -> Vec<Archive> {
+        let metadata = &self.state.metadata;
+        let archive = |tag: &String| {
+            let snapshot = self.tagged(tag).filter(|it| self.stamp(&it.manifest_list).is_some())?;
+            let schema = metadata
+                .schemas
+                .iter()
+                .find(|it| it["schema-id"].as_i64() == snapshot.schema_id)?;
+            let mut progress = snapshot.summary.clone();
+            progress.retain(|key, _| metadata.properties.contains_key(key));
+            let schema = Schema::deserialize(schema).ok()?;
+            Some((snapshot.sequence_number, Archive { tag: tag.clone(), schema, progress }))
+        };
+        let all =
+            map_of(metadata.refs.keys().filter(|it| it.starts_with(prefix)).filter_map(archive));
+        all.into_values().rev().collect()
     }
 
     /// All values of [`Table::progress`].

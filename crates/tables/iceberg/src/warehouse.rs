@@ -51,18 +51,20 @@ impl Warehouse {
         Warehouse::new(Box::new(catalog), table_name, clock, entropy)
     }
 
-    /// With a foreign catalog, which chooses where tables are. Sends nothing yet.
+    /// With a foreign catalog, which chooses where tables are. Sends nothing yet. `calendar` dates and expires snapshots, and
+    /// `clock` is for requests and their credentials.
     ///
     /// # Errors
     /// An address, the file of authorities or the credentials for signatures cannot be used.
     pub fn rest(
         options: RestOptions,
         clock: Arc<dyn Clock>,
+        calendar: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
     ) -> Result<Warehouse, Error> {
         let table_name = options.table_names();
-        let catalog = Rest::new(options, clock.clone(), entropy.clone())?;
-        Ok(Warehouse::new(Box::new(catalog), table_name, clock, entropy))
+        let catalog = Rest::new(options, clock, entropy.clone())?;
+        Ok(Warehouse::new(Box::new(catalog), table_name, calendar, entropy))
     }
 
     fn new(

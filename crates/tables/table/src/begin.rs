@@ -1,11 +1,14 @@
 //! Creating a table, beginning it again, and committing its columns.
 
 use thetis_columns::{Columns, PROPERTY, TIMESTAMP_ID};
-use thetis_iceberg::{Change, NewTable, PartitionField, Table, Transform};
+use thetis_iceberg::{Archive, Change, NewTable, PartitionField, Table, Transform};
 
 use crate::draft::Draft;
-use crate::progress::Progress;
+use crate::progress::{KEY, Progress};
 use crate::{Context, Error, Position, Source};
+
+/// Begins the tags of the rows from before the table began again.
+const TAG_PREFIX: &str = "thetis-until-";
 
 pub(crate) fn partition_fields() -> Vec<PartitionField> {
     vec![PartitionField {
@@ -42,7 +45,11 @@ pub(crate) fn with_columns(columns: &Columns) -> Change {
 
 /// The progress of `table`, unless it has to begin again.
 pub(crate) fn continued(table: &Table, source: &dyn Source) -> Result<Option<Progress>, Error> {
-    let Some(progress) = Progress::of(table)?.filter(|it| it.origin == source.origin()) else {
+    continuing(Progress::of(table)?, source)
+}
+
+fn continuing(progress: Option<Progress>, source: &dyn Source) -> Result<Option<Progress>, Error> {
+    let Some(progress) = progress.filter(|it| it.origin == source.origin()) else {
         return Ok(None);
     };
     for (partition, _) in source.led().into_iter().filter(|_| progress.origin.is_keyed) {
@@ -64,7 +71,25 @@ pub(crate) fn misses_tombstones(
     Ok(source.tombstones_kept_from(partition)? > position.next.max(position.compacted))
 }
 
-/// Makes the table an empty one for `source`. Its rows stay under a tag. Does nothing if another node was first, or if
+/// The property that keeps the mapping of the columns under a tag.
+fn mapping_key(tag: &str) -> String {
+    format!("{PROPERTY}.{tag}")
+}
+
+/// The change that brings back the rows of a topic that was deleted and restored, while another topic had its table.
+fn revival(table: &Table, source: &dyn Source) -> Result<Option<Change>, Error> {
+    for Archive { tag, schema, progress } in table.archives(TAG_PREFIX) {
+        let theirs = progress.get(KEY).and_then(|it| Progress::decode(it).ok());
+        if continuing(theirs, source)?.is_some() {
+            let columns =
+                Columns::load(&schema, table.last_column_id(), table.property(&mapping_key(&tag)))?;
+            return Ok(Some(Change { progress, revived: Some(tag), ..with_columns(&columns) }));
+        }
+    }
+    Ok(None)
+}
+
+/// Makes the table an empty one for `source`, unless a tag has its rows. The present rows stay under a tag. Does nothing if another node was first, or if
 /// `source` is out of date.
 pub(crate) fn begin(draft: &mut Draft<'_>, source: &dyn Source) -> Result<(), Error> {
     let mut tag = None;
@@ -80,11 +105,24 @@ pub(crate) fn begin(draft: &mut Draft<'_>, source: &dyn Source) -> Result<(), Er
             return Err(Error::Foreign("another program has made a table of this name".to_owned()));
         }
         let origin = source.origin();
+        tag = has_rows.then(|| format!("{TAG_PREFIX}{}", table.sequence()));
+        let mapping = tag.as_deref().zip(table.property(PROPERTY));
+        let kept = mapping.map(|(tag, mapping)| (mapping_key(tag), mapping.to_owned()));
+        if before.as_ref().is_some_and(|it| it.origin.topic_id != origin.topic_id)
+            && let Some(mut change) = revival(table, source)?
+        {
+            change.properties.extend(kept);
+            tracing::info!(
+                table = table.location(),
+                from = change.revived,
+                "the table of a restored topic gets its rows back"
+            );
+            return Ok(Some(Change { archive: tag.take(), ..change }));
+        }
         let mut columns = Columns::load(Columns::new().schema(), table.last_column_id(), None)?;
         if origin.is_raw {
             columns.evolve(None);
         }
-        tag = has_rows.then(|| format!("thetis-until-{}", table.sequence()));
         let mut progress = Progress::new(origin, table.sequence());
         let before = before.filter(|it| it.origin == progress.origin);
         for (partition, start) in source.led() {
@@ -96,8 +134,9 @@ pub(crate) fn begin(draft: &mut Draft<'_>, source: &dyn Source) -> Result<(), Er
                 progress.partitions.insert(partition, position);
             }
         }
-        let progress = progress.encode();
-        Ok(Some(Change { progress, archive: tag.clone(), ..with_columns(&columns) }))
+        let mut change = with_columns(&columns);
+        change.properties.extend(kept);
+        Ok(Some(Change { progress: progress.encode(), archive: tag.clone(), ..change }))
     })?;
     if let Some(tag) = tag.filter(|_| is_done) {
         let table = draft.table.location();

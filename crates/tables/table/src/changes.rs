@@ -59,6 +59,8 @@ pub(crate) struct Event {
     pub(crate) other_key: Option<String>,
     /// The fields whose values it leaves out.
     pub(crate) omitted: Vec<usize>,
+    /// Whether such a value may be null, as in SQL Server. PostgreSQL sends a null as it is.
+    pub(crate) may_omit_null: bool,
     /// The fields that are null, but may have been left out.
     pub(crate) doubtful: Vec<usize>,
     /// Whether it changes a document without containing it.
@@ -190,6 +192,7 @@ impl Envelope {
             _ if matches!(event.operation, Operation::Delete | Operation::Truncate) => {}
             Value::Struct(row) => {
                 event.omitted = omitted(row, placeholders);
+                event.may_omit_null = of_source("connector").is_none_or(|it| it != "postgresql");
                 // With REPLICA IDENTITY FULL, an update has the previous row and omits nothing.
                 let is_partial = event.operation == Operation::Update
                     && self.before.is_none_or(|it| fields[it] == Value::Null);

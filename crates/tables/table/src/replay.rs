@@ -21,6 +21,8 @@ use crate::index::Digest;
 use crate::{Batch, Error, Position};
 pub(crate) use stored::StoredRows;
 
+const LEFT_OUT: &str = "the database has left out its large value, which has not changed";
+
 /// Bytes of a row from which on PostgreSQL stores its largest values elsewhere, and may omit them.
 const LARGE_BYTES: usize = 2_000;
 /// Bytes that PostgreSQL adds to the elements of an array.
@@ -374,12 +376,11 @@ impl Replay<'_> {
                 .is_some_and(|it| self.splitter.copy(plan, field, bytes_min, &it.cells, &mut cells))
         };
         let shape = self.forms[place].shape();
-        for field in event.omitted.iter().filter(|it| !(is_current && copy(**it, 1))) {
-            error = Some(omission(
-                shape,
-                *field,
-                "the database has left out its large value, which has not changed",
-            ));
+        // The null of a row with an error may stand for a value that was lost.
+        let takes_null = event.may_omit_null && donor.is_some_and(|it| it.error.is_none());
+        let bytes_min = usize::from(!takes_null);
+        for field in event.omitted.iter().filter(|it| !(is_current && copy(**it, bytes_min))) {
+            error = Some(omission(shape, *field, LEFT_OUT));
         }
         let bytes_min = || donor.map_or(LARGE_BYTES, Image::omitted_bytes_min);
         for field in event.doubtful.iter().filter(|it| copy(**it, bytes_min())) {

@@ -322,6 +322,27 @@ fn a_table_begins_again_for_another_topic_or_after_unseen_compaction_but_not_for
 }
 
 #[test]
+fn a_restored_topic_gets_the_rows_back_that_its_log_no_longer_has() {
+    let (lake, mut old, mut new) = (Lake::new(0), Log::default(), Log::default());
+    (0..10).for_each(|key| old.push(key, true, 0));
+    (0..4).for_each(|key| new.push(key, true, 0));
+    new.origin.topic_id = "new".to_owned();
+    for log in [&old, &new] {
+        catch_up(&mut lake.appender(), log);
+        lake.check(log);
+    }
+    // Neither is read again.
+    for log in [&mut old, &mut new] {
+        log.was_read = Some(Cell::new(false));
+        catch_up(&mut lake.appender(), log);
+        assert_eq!(log.was_read, Some(Cell::new(false)));
+        log.push(10, true, 0);
+        catch_up(&mut lake.appender(), log);
+        lake.check(log);
+    }
+}
+
+#[test]
 fn files_snapshots_and_rewritten_bytes_stay_bounded() {
     let (lake, mut log) = (Lake::new(0), Log::default());
     let (mut appender, mut keeper, mut appended) = (lake.appender(), lake.keeper(), 0);

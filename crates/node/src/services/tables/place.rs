@@ -10,6 +10,7 @@ use thetis_iceberg::{RestOptions, Storage, Warehouse, table_name};
 use thetis_table::Place;
 use thetis_types::clock::Clock;
 
+use super::calendar::TableCalendar;
 use crate::config::settings::Settings;
 use crate::config::table_location::TableLocation;
 use crate::{Error, table_catalog};
@@ -51,7 +52,9 @@ pub(super) fn open(
     let environment = catalog.environment().clone();
     let names = foreign.as_ref().map_or(table_name as fn(&str) -> String, RestOptions::table_names);
     let foreign = foreign.filter(|_| has_place);
-    let open = move || warehouse(location.as_ref(), foreign.clone(), &environment);
+    let calendar: Arc<dyn Clock> = Arc::new(TableCalendar::new(catalog));
+    let open =
+        move || warehouse(location.as_ref(), foreign.clone(), &environment, calendar.clone());
     Ok(Place::new(settings.table_catalog_namespace.clone(), directory, open)
         .with_table_names(names))
 }
@@ -60,13 +63,16 @@ fn warehouse(
     location: Option<&TableLocation>,
     foreign: Option<RestOptions>,
     environment: &Environment,
+    calendar: Arc<dyn Clock>,
 ) -> Result<Warehouse, String> {
     let Environment { meta, clock, entropy, .. } = environment.clone();
     match foreign {
-        Some(options) => Warehouse::rest(options, clock, entropy).map_err(|it| it.to_string()),
+        Some(options) => {
+            Warehouse::rest(options, clock, calendar, entropy).map_err(|it| it.to_string())
+        }
         None => {
             let storage = storage(location.ok_or(NO_PLACE)?, &clock)?;
-            Ok(Warehouse::built_in(meta, storage, clock, entropy))
+            Ok(Warehouse::built_in(meta, storage, calendar, entropy))
         }
     }
 }

@@ -199,6 +199,17 @@ fn an_unchanged_value_is_restored_or_reported_until_a_snapshot() {
 }
 
 #[test]
+fn a_placeholder_stands_for_null_unless_the_database_would_have_sent_that() {
+    for (connector, is_reported) in [("sqlserver", false), ("postgresql", true)] {
+        let (lake, mut changes) = (Lake::new(0), Changes::new());
+        changes.more = json!({ "source": { "connector": connector }, "after": { "text": null } });
+        changes.push(0, "c", 1, "");
+        changes.push(0, "u", 1, PLACEHOLDER);
+        assert_eq!(!lake.report(&changes.log).is_empty(), is_reported, "{connector}");
+    }
+}
+
+#[test]
 fn each_form_of_the_placeholder_leaves_the_value() {
     let parse =
         |format, text: String| Parsed::parse(format, &text, &[]).unwrap().codec(&[]).unwrap();

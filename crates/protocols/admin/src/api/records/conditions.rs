@@ -330,6 +330,7 @@ mod tests {
             ("value.customer.zip = '1067'", false),
             ("value.customer.zip contains 010", true),
             ("value.customer contains York", true),
+            ("value contains größe", true),
             ("value.'a.b' = 1", true),
             ("value.a.b = 1", false),
             (r#"value.größe = "a \"b\"""#, true),

@@ -93,7 +93,7 @@ impl Test {
     fn fits(&self, value: &str, is_text: bool, refusal: &OnceCell<String>) -> bool {
         let Some(literal @ Literal { text, .. }) = &self.literal else { return true };
         if self.operator == Operator::Contains {
-            return value.contains(text.as_str());
+            return value.contains(text.as_str()) || has_escaped(value, text);
         }
         let order = literal.compare(value, is_text).unwrap_or_else(|remedy| {
             refusal.get_or_init(|| {
@@ -111,6 +111,23 @@ impl Test {
             Operator::AtLeast => Ordering::is_ge,
         })
     }
+}
+
+/// Whether a string of `json` has `text` in another spelling, such as `\u00fc` for `ü`.
+fn has_escaped(json: &str, text: &str) -> bool {
+    if !json.contains('\\') {
+        return false;
+    }
+    let mut rest = json;
+    while let Some(start) = rest.find('"') {
+        let mut strings = serde_json::Deserializer::from_str(&rest[start..]).into_iter::<String>();
+        match strings.next() {
+            Some(Ok(string)) if string.contains(text) => return true,
+            Some(Ok(_)) => rest = &rest[start + strings.byte_offset()..],
+            _ => return false,
+        }
+    }
+    false
 }
 
 /// Reads one JSON value, and returns whether a value at `path` below it fits the test.
