@@ -209,6 +209,9 @@ async function lifeOfATopic(page) {
   await act(page, "Change retention.ms", { Value: "2h" });
   await shows(page, ["7200000"]);
 
+  await act(page, "Change thetis.undo.ms", { Value: "1d" });
+  await shows(page, ["86400000"]);
+
   await visit(page, "#/topics/fresh/records");
   await press(page, "Live tail");
   await shows(page, ["Waiting for records"]);
@@ -221,7 +224,9 @@ async function lifeOfATopic(page) {
   await shows(page, ["No records"], "tbody tr");
   await act(page, "Delete topic", { "Type the topic's name to confirm": "fresh" });
   await visit(page, "#/topics?search=fresh");
-  await shows(page, ["No matches"]);
+  await shows(page, ["No matches", "Deleted, and still kept"]);
+  await act(page, "Restore fresh");
+  await shows(page, ["only records"]);
 }
 
 /** @param {Page} page */

@@ -29,6 +29,10 @@ name = "persistent://public/default/for-ever"
 partitions = 2
 settings.retention.ms = "forever"
 keeps_backlog = true
+policies.maxProducers = 3
+[[default]]
+name = "segment.ms"
+value = "1d"
 [[topic]]
 name = "non-persistent://shop/eu/passing"
 [[topic]]
@@ -125,7 +129,9 @@ fn an_export_rebuilds_its_cluster_and_a_second_apply_changes_nothing() {
     let session = node.api().bearer(session["token"].as_str().unwrap());
     let export = files.export(&node);
     assert!(!export.contains("first") && export.contains("\"retention.ms\" = \"7d\""), "{export}");
-    assert!(export.contains("keeps_backlog = true"), "{export}");
+    for line in ["keeps_backlog = true", "maxProducers = 3", "[[default]]"] {
+        assert!(export.contains(line), "{export}");
+    }
     let windows =
         format!("\u{feff}{}", state.replace('\n', "\r\n").replace("\"30d\"", "2592000000"));
     let windows = Vec::from_iter(windows.encode_utf16().flat_map(u16::to_le_bytes));
@@ -152,6 +158,58 @@ fn an_export_rebuilds_its_cluster_and_a_second_apply_changes_nothing() {
     node.restart(Stop::Kill);
     node.await_log("state.toml:3: topic orders cannot shrink");
     assert_eq!(files.export(&node), export);
+}
+
+#[test]
+fn a_restart_undoes_no_later_change_and_a_refused_file_is_a_fault() {
+    let files = Files::new();
+    let start = "[[topic]]\nname = 'log'\npartitions = 2\nsettings.retention.ms = '1h'\n\
+                 [[user]]\nname = 'alice'\npassword_file = 'alice.password'\n[[user]]\nname = 'bob'\n";
+    files.write("start.toml", start);
+    let mut node =
+        files.node().flags([format!("--apply-file={}", files.path("start.toml"))]).start();
+    node.api().ok("PATCH", "/topics/log", Some(&json!({ "settings": { "retention.ms": "30d" } })));
+    node.api().ok("PUT", "/users/alice", Some(&json!({ "password": "second" })));
+    node.api().ok("DELETE", "/users/bob", None);
+    let export = files.export(&node);
+    files.write("start.toml", format!("# A comment makes no new version.\n{start}"));
+    node.restart(Stop::Kill);
+    assert_eq!(files.export(&node), export);
+    node.api().login("alice", "second").get("/session");
+
+    let has_fault =
+        |node: &Server| node.api().get("/health").to_string().contains("apply_file_refused");
+    files.write("start.toml", "[[topic]]\nname = 'log'\npartitions = 1");
+    node.restart(Stop::Kill);
+    eventually("the refusal is a fault", || has_fault(&node));
+    files.write("start.toml", "[[topic]]\nname = 'log'\npartitions = 3");
+    eventually("the corrected file is applied", || !has_fault(&node));
+    assert!(files.export(&node).contains("partitions = 3"));
+}
+
+#[test]
+fn config_check_finds_what_a_new_cluster_would_refuse() {
+    let files = Files::new();
+    let check = |state: &str| {
+        files.write("start.toml", state);
+        let flag = format!("--apply-file={}", files.path("start.toml"));
+        let output = run("config").args(["check", &flag]).output().unwrap();
+        (
+            output.status.success(),
+            String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),
+        )
+    };
+    assert!(check(&(example() + MORE)).0);
+    for bad in [
+        "[[topic]]\nname = 'a b'",
+        "[[topic]]\nname = 'a'\nreplication_factor = 0",
+        "[[topic]]\nname = 'a.b'\n[[topic]]\nname = 'a_b'",
+        "[[namespace]]\nname = 'public/a'\npolicies.messageTTL = -1",
+        "[[default]]\nname = 'retention.ms'\nvalue = 'soon'",
+    ] {
+        let (is_valid, text) = check(bad);
+        assert!(!is_valid && text.contains("start.toml:"), "{bad}\n{text}");
+    }
 }
 
 #[test]

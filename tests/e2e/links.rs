@@ -80,6 +80,17 @@ impl Sites {
 
     fn obey(&mut self, order: &[&str], directory: &Path) {
         let [act, site, indexes @ ..] = order else { panic!("unknown order {order:?}") };
+        if *act == "restart" {
+            // Its words are flags to add, or after a `!` to remove.
+            let node = &mut self.thetis.get_mut(*site).expect("the case has this site")[0];
+            for word in indexes {
+                match word.strip_prefix('!') {
+                    Some(flag) => node.remove_flag(flag),
+                    None => node.add_flags([word]),
+                }
+            }
+            return node.restart(Stop::Kill);
+        }
         let indexes =
             Vec::from_iter(indexes.iter().map(|it| it.parse::<usize>().expect("an index")));
         if *site == "apache" {

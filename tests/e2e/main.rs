@@ -89,6 +89,7 @@ mod reload;
 mod replica_counts;
 mod restored;
 mod rotation;
+mod safeguards;
 mod schemas;
 mod security;
 mod sight;

@@ -50,6 +50,11 @@ fn groups_hold_through_every_protocol_at_every_node() {
 }
 
 #[test]
+fn a_token_without_the_groups_claim_escapes_no_denial() {
+    run("missing_claim");
+}
+
+#[test]
 fn a_chosen_name_is_nobody_elses() {
     run("names");
 }

@@ -23,6 +23,13 @@ fn mistakes_are_refused_or_undone() {
 }
 
 #[test]
+fn a_restore_reaches_the_copy_at_a_second_site() {
+    let nodes = ["east", "west"].map(|site| (site, vec![with_undo().start()]));
+    let directory = tempfile::tempdir().expect("a directory can be made");
+    Sites::of(nodes).run("undo.second_site", directory.path());
+}
+
+#[test]
 #[ignore = "ci: slow"]
 fn readers_go_on_after_a_deletion_a_kill_and_a_restore() {
     run("undo.under_load", three(with_undo()));

@@ -123,7 +123,8 @@ def allowed(node, bearer):
 
 def groups():
     claims = "groups,realm_access.roles,https://a.example/teams"
-    nodes = start(3, "--pulsar-proxy-roles=User:proxy", token_groups_claim=claims, super_users="Group:operators")
+    access = {"token_groups_claim": claims, "token_omits_empty_groups": "true", "super_users": "Group:operators"}
+    nodes = start(3, "--pulsar-proxy-roles=User:proxy", **access)
     node = nodes[0]
     change(node, "/topics", {"name": TOPIC, "partitions": 2})
     for permission, principals in [
@@ -159,6 +160,16 @@ def groups():
     same([get(node, "/metrics", it)[0] for it in (operator, staff)], [200, 403])
     in_pulsar(node, operator)
     renewals(node, staff, contractor)
+
+
+def missing_claim():
+    """A token without the claim may be that of a denied group."""
+    [node] = start(1)
+    change(node, "/topics", {"name": TOPIC})
+    acl(node, "allow", "User:ann")
+    acl(node, "deny", "Group:contractors")
+    for claims, status in [({}, 403), ({"groups": []}, 200), ({"scope": "openid groups"}, 200)]:
+        same((get(node, f"/api/v1/topics/{TOPIC}", token(sub="ann", **claims))[0], claims), (status, claims))
 
 
 def in_pulsar(node, operator):
@@ -252,4 +263,4 @@ def links():
         eventually("the ACLs are copied", found, set(copied))
 
 
-{"groups": groups, "names": names, "links": links}[sys.argv[1]]()
+{"groups": groups, "names": names, "links": links, "missing_claim": missing_claim}[sys.argv[1]]()

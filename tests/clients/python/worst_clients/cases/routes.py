@@ -64,6 +64,11 @@ def case_state(node: Node) -> None:
     expect((problems(user=users[1:]), problems(user=users)), (0, 1), "the problems of the most users, and of more")
     expect(problems(topic=[{"name": f"t{it}"} for it in range(MIB // 20)]), 0, "the problems of the most topics")
     expect(problems(topic=[{"name": "t"}] * (MIB // 20)), 100, "the problems of repeated topics")
+    large = [{"name": f"t{it}", "partitions": 1, "settings": {"retention.ms": "30d"}} for it in range(50_000)]
+    expect(problems(topic=large), 0, "the problems of a large state")
+    for body in [b'{"state":[' + b'{"":0},' * (2 * MIB) + b"0]}", b'{"state":[' + b'{"":0},' * 249_000 + b"0]}"]:
+        statuses = at_once(lambda it: call(*it)[0], [(node, "admin", "POST", "/api/v1/state", body)] * 4)
+        expect(set(statuses), {400}, "the statuses of the costliest bodies")
 
 
 def case_registry(node: Node) -> None:

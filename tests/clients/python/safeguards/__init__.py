@@ -1,0 +1,1 @@
+"""Cases of safeguards, run by `e2e/safeguards.rs`."""

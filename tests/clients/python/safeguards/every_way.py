@@ -1,0 +1,139 @@
+"""Tries each of the `ways` on a protected topic, and as a user who is denied it. An ordinary topic beside them shows that the
+ways do remove records. Each way has its own topics, in its own namespaces."""
+
+import re
+from urllib.parse import quote
+
+from confluent_kafka.admin import AlterConfigOpType, ConfigResource
+
+from links.sites import http, order
+from programs.waiting import PATIENCE_S, eventually, same
+
+from . import ways
+
+SAFEGUARDS = {"thetis.protected": "true", "thetis.undo.ms": "86400000"}
+REMOVE_RECORDS = {
+    *["DeleteTopics", "DeleteRecords", "AlterConfigs", "IncrementalAlterConfigs", "TRIM", "DROP", "set retention.ms"],
+    *["DELETE TOPIC", "DELETE TOPIC/truncate", "POST TOPIC/retention", "POST NAMESPACE/retention"],
+    *["DELETE /api/v1/topics/{topic}", "PATCH /api/v1/topics/{topic}", "POST /api/v1/topics/{topic}/trim"],
+    *["POST /api/v1/state", "thetis topic alter", "thetis topic trim", "thetis topic delete", "thetis apply"],
+}
+# These may acknowledge a backlog, which is all that keeps the records of a topic without retention.
+END_BACKLOG = re.compile("messageTTL|backlogQuota|subscriptionExpirationTime|inactiveTopicPolicies")
+NODE_DEFAULTS = {"retention": "1ms", "retention_bytes": "1B", "undo": "0ms", "profile": "WAL_ONLY"}
+HARMLESS_DEFAULTS = {"partitions", "partitions_total_max", "auto_create", "message_bytes_max", "min_insync_replicas"}
+
+
+def api(site, method, topic, path="", body=None):
+    return http(method, f"http://{site.all('admin')}/api/v1/topics/{quote(topic, safe='')}{path}", body)
+
+
+def pulsar(site, method, path, body=None):
+    status, response = http(method, f"http://{site.all('http')}/admin/v2/{path}", body)
+    assert status < 300, (method, path, response)
+
+
+def create(site, name, way, settings):
+    """A topic with three records."""
+    topic = name if way in ways.TEXT or way == "kafka" else f"public/{name}/t"
+    if way in ways.TEXT:
+        same(ways.text(site, f"REGISTER {topic}"), "OK")
+    elif way == "kafka":
+        site.kafka.create(topic, 1, 1)
+    else:
+        pulsar(site, "PUT", f"namespaces/public/{name}")
+        pulsar(site, "PUT", f"persistent/{topic}")
+    if END_BACKLOG.search(way):
+        pulsar(site, "PUT", f"persistent/{topic}/subscription/held")
+        pulsar(site, "POST", f"namespaces/public/{name}/retention", ways.NOTHING)
+    record = {"value": "v"} | ({} if way in ways.TEXT else {"key": "k"})
+    same(api(site, "POST", topic, "/records", {"records": [record] * 3})[0], 200)
+    if settings:
+        same(api(site, "PATCH", topic, "", {"settings": settings})[0], 200)
+    assert is_whole(site, topic), way
+    return topic
+
+
+def is_whole(site, topic):
+    status, response = api(site, "GET", topic, "/records")
+    return status == 200 and len(response["items"]) == 3
+
+
+def harmed(site, topics):
+    return {way for way, topic in topics.items() if not is_whole(site, topic)}
+
+
+def try_all(site, all_ways, topics):
+    for way, topic in topics.items():
+        all_ways[way](site, topic)
+
+
+def create_all(site, prefix, names, settings):
+    return {way: create(site, f"{prefix}{number}", way, settings) for number, way in enumerate(names)}
+
+
+def lower_defaults(site, settings, protected, restart):
+    """Those of the cluster, and then those of the node."""
+    shared = {name: create(site, f"shared-{name}", name, SAFEGUARDS) for name in ["kafka", "TRIM", "pulsar"]}
+    ordinary = {"kafka": create(site, "ordinary", "kafka", {})}
+    for name in settings:
+        for value in ways.VALUES:
+            for spelling in [name, f"log.{name}"]:
+                change = {spelling: value}
+                default = ways.kafka(
+                    lambda admin, _, it=change: ways.alter(admin, "broker", "", AlterConfigOpType.SET, it)
+                )
+                default(site, None)
+    eventually("the cluster's default applies", lambda: harmed(site, ordinary), {"kafka"})
+    same(harmed(site, shared | protected), set())
+
+    listed = set(re.findall(r"^\| `topic\.(\w+)`", ways.page("reference/settings.md"), re.MULTILINE))
+    same(listed, {*NODE_DEFAULTS, *HARMLESS_DEFAULTS})
+    restart(*(f"--topic-{name.replace('_', '-')}={value}" for name, value in NODE_DEFAULTS.items()))
+    site.thetis("gc")
+    same(harmed(site, shared | protected), set())
+
+
+def protection(site, all_ways, settings):
+    # A value is the explicit act that weakens a safeguard.
+    tried = [it for it in all_ways if it.removeprefix("set ") not in SAFEGUARDS]
+    protected = create_all(site, "protected", tried, SAFEGUARDS)
+    expected = REMOVE_RECORDS | {f"POST {of}/{it}" for of in ["TOPIC", "NAMESPACE"] for it in ["messageTTL"]}
+    ordinary = create_all(site, "ordinary", expected, {})
+    try_all(site, all_ways, protected)
+    try_all(site, all_ways, ordinary)
+    eventually("the ordinary topics have lost their records", lambda: harmed(site, ordinary), expected)
+    same(harmed(site, protected), set())
+    lower_defaults(site, settings, protected, lambda *flags: order("restart", site.name, *flags))
+    for way, topic in protected.items():
+        found = api(site, "GET", topic)[1]["settings"]
+        same((way, {it["name"]: it["value"] for it in found if it["name"] in SAFEGUARDS}), (way, SAFEGUARDS))
+
+
+def denial(site, all_ways):
+    denied = create_all(site, "denied", all_ways, {})
+    site.thetis("user", "add", "ann", "--password-file", site.directory / "password")
+    changes = [f"--operation={it}" for it in ["create", "alter", "alter-configs"]]
+    for rule in [
+        ["--topic", "*", "--operation", "all"],
+        ["--cluster", "--operation", "all"],
+        ["--deny", "--topic", "*", *changes, "--operation=write", "--operation=delete"],
+        ["--deny", "--cluster", *changes, "--operation=cluster-action"],
+    ]:
+        site.thetis("acl", "add", "--principal", "ANONYMOUS", *rule)
+    order("restart", site.name, "!--access-super-users=User:ANONYMOUS")
+    before = site.thetis("export")
+    try_all(site, all_ways, denied)
+    same((harmed(site, denied), site.thetis("export")), (set(), before))
+
+
+def run(sites):
+    (sites.directory / "password").write_text("secret")
+    sites.east.directory = sites.west.directory = sites.directory
+    sites.west.kafka.create("described", 1, 1)
+    (described,) = sites.west.kafka.admin.describe_configs([ConfigResource("topic", "described")]).values()
+    settings = sorted({*described.result(PATIENCE_S), *SAFEGUARDS})
+    all_ways = ways.all_ways(settings)
+    print(f"{len(all_ways)} ways")
+    protection(sites.west, all_ways, settings)
+    denial(sites.east, all_ways)

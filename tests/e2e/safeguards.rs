@@ -1,0 +1,21 @@
+//! Protected topics and denials, at every entrance. The cases are in `clients/python/safeguards`.
+
+use crate::links::{Sites, node};
+
+fn run<const N: usize>(case: &str, sites: [&'static str; N]) {
+    let flags = ["--access-enforce-acls=true", "--access-super-users=User:ANONYMOUS"];
+    let nodes = sites.map(|site| (site, vec![node().flags(flags).start()]));
+    let directory = tempfile::tempdir().expect("a directory can be made");
+    Sites::of(nodes).run(&format!("safeguards.{case}"), directory.path());
+}
+
+#[test]
+#[ignore = "ci: slow"]
+fn no_way_leads_past_a_protection_or_a_denial() {
+    run("every_way", ["east", "west"]);
+}
+
+#[test]
+fn mapping_rules_name_the_users_of_certificates() {
+    run("certificate_names", ["west"]);
+}
