@@ -172,7 +172,13 @@ fn a_restart_undoes_no_later_change_and_a_refused_file_is_a_fault() {
     node.api().ok("PUT", "/users/alice", Some(&json!({ "password": "second" })));
     node.api().ok("DELETE", "/users/bob", None);
     let export = files.export(&node);
-    files.write("start.toml", format!("# A comment makes no new version.\n{start}"));
+    files.write(
+        "start.toml",
+        start
+            .replace("1h", "60m")
+            .replace("[[user]]\nname = 'bob'\n", "")
+            .replace("[[topic]]", "[[user]]\nname = 'bob'\n[[topic]]"),
+    );
     node.restart(Stop::Kill);
     assert_eq!(files.export(&node), export);
     node.api().login("alice", "second").get("/session");
@@ -193,7 +199,11 @@ fn config_check_finds_what_a_new_cluster_would_refuse() {
     let check = |state: &str| {
         files.write("start.toml", state);
         let flag = format!("--apply-file={}", files.path("start.toml"));
-        let output = run("config").args(["check", &flag]).output().unwrap();
+        let enforces = format!("--access-enforce-acls={}", state.contains("alice"));
+        let output = run("config")
+            .args(["check", &flag, &enforces, "--access-super-users=User:a"])
+            .output()
+            .unwrap();
         (
             output.status.success(),
             String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),
@@ -202,6 +212,7 @@ fn config_check_finds_what_a_new_cluster_would_refuse() {
     assert!(check(&(example() + MORE)).0);
     for bad in [
         "[[topic]]\nname = 'a b'",
+        "[[acl]]\nprincipal = 'User:a'\nresource = 'cluster'\noperations = ['all']",
         "[[topic]]\nname = 'a'\nreplication_factor = 0",
         "[[topic]]\nname = 'a.b'\n[[topic]]\nname = 'a_b'",
         "[[namespace]]\nname = 'public/a'\npolicies.messageTTL = -1",

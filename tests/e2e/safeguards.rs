@@ -16,6 +16,11 @@ fn no_way_leads_past_a_protection_or_a_denial() {
 }
 
 #[test]
+fn rescued_records_keep_the_denials_of_their_source() {
+    run("rescued", ["east", "west"]);
+}
+
+#[test]
 fn mapping_rules_name_the_users_of_certificates() {
     run("certificate_names", ["west"]);
 }

@@ -46,7 +46,10 @@ pub(crate) fn run(file: Option<&Path>, args: &CheckArgs) -> Result<Exit, Failure
     };
     let problems: Vec<String> = match &config {
         Ok(config) => {
-            let of_state = StateFile::of_node(&config.settings).err().map(Failure::into_message);
+            let of_state = match StateFile::of_node(&config.settings) {
+                Ok(file) => file.and_then(|it| it.unenforced_acl(&config.settings)),
+                Err(failure) => Some(failure.into_message()),
+            };
             thetis_node::check(config).into_iter().map(with_remedy).chain(of_state).collect()
         }
         Err(error) => error.problems.iter().map(ToString::to_string).collect(),

@@ -7,7 +7,7 @@ mod provider;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 
-use thetis_access::{Access, Permission, Resource};
+use thetis_access::{Access, Permission, RESCUED_SUFFIX, Resource};
 use thetis_catalog::{Environment, Level};
 use thetis_input::secret;
 use thetis_meta::MetaError;
@@ -116,7 +116,9 @@ pub(crate) fn guard_restores(catalog: &thetis_catalog::Catalog, access: &Arc<Acc
     catalog.grace_periods.watch_acls(move |name| {
         let Some(access) = access.upgrade() else { return BTreeMap::new() };
         let state = access.state();
-        let its = state.rules.about(Resource::Topic, name);
+        // Rescued records have the restrictions of their origin, too.
+        let names = std::iter::successors(Some(name), |it| it.strip_suffix(RESCUED_SUFFIX));
+        let its = names.flat_map(|it| state.rules.about(Resource::Topic, it));
         let mut all = map_of(its.map(|it| (it.to_string(), it.permission == Permission::Allow)));
         if all.is_empty() && state.rules.allows_without() {
             all.insert("Allow everybody, by access.allow_without_acls".to_owned(), true);

@@ -55,6 +55,13 @@ impl StateFile {
         }
     }
 
+    /// Why a node with these settings would refuse its ACLs.
+    pub(crate) fn unenforced_acl(&self, settings: &Settings) -> Option<String> {
+        let why = "ACLs have no effect without access.enforce_acls; set it, or remove them";
+        (!self.state.acl.is_empty() && !settings.access_enforce_acls)
+            .then(|| self.at_field("acl.0", "", why))
+    }
+
     /// The file as it is now, if it has another valid state.
     pub(super) fn changed(&self) -> Option<StateFile> {
         StateFile::for_start(&self.path, drop).ok().filter(|it| it.state != self.state)

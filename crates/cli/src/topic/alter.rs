@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use thetis::SystemClock;
 use thetis_catalog::ConfigKey;
-use thetis_catalog::config::{CLEANUP_POLICY, KEYS, RETENTION_BYTES, RETENTION_MS};
+use thetis_catalog::config::{CLEANUP_POLICY, KEYS, PROTECTED, RETENTION_BYTES, RETENTION_MS};
 use thetis_node::config::value::{ByteSize, Value as _};
 use thetis_types::clock::Clock as _;
 use thetis_types::map_of;
@@ -191,6 +191,14 @@ fn effects(
     if let Some(bytes) = tighter(RETENTION_BYTES) {
         let bytes = output::bytes(bytes.unsigned_abs());
         lines.push(format!("retention deletes all but the last {bytes} of each partition"));
+    }
+    let is_protected = |it: &Settings| it.get(PROTECTED).is_some_and(|it| it == "true");
+    if is_protected(before) && !is_protected(&after) {
+        lines.push(
+            "a default or a policy that was shortened during the protection deletes records at once; \
+             to keep them, first set retention.ms and retention.bytes on the topic"
+                .to_owned(),
+        );
     }
     if cleans_by(&after, "compact") && !cleans_by(before, "compact") {
         lines.push("compaction deletes all but the last record of each key".to_owned());

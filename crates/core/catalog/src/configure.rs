@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use crate::config::{CLEANUP_POLICY, UNDO_MS};
+use crate::config::{CLEANUP_POLICY, RETENTION_BYTES, RETENTION_MS, UNDO_MS};
 use crate::defaults::{self, DEFAULTS, Values};
 use crate::error::until_uncontended;
 use crate::record::topic_key;
@@ -117,10 +117,23 @@ impl Catalog {
         let parsed = self.check_values(topic, configs)?;
         topic.check_link_settings(&parsed)?;
         // Also if the same request ends the protection, which must be a step of its own.
-        if topic.config().is_protected && self.keeps_less(topic, &parsed) {
+        if topic.config().is_protected
+            && (self.keeps_less(topic, &parsed) || self.sets_overruled_limit(topic, &parsed))
+        {
             topic.check_unprotected("given a shorter retention, or compacted sooner")?;
         }
         Ok(parsed)
+    }
+
+    /// Whether `new` sets a limit that would have no effect, because the protection holds a larger one.
+    fn sets_overruled_limit(&self, topic: &Topic, new: &Configs) -> bool {
+        let wanted = Retention::of(new.typed().retention_ms, new.typed().retention_bytes);
+        let holds = self.trimmer.protected_retention(topic, wanted);
+        let is_set =
+            |key| new.set().get(key).is_some_and(|it| topic.configs().set().get(key) != Some(it));
+        new.typed().cleanup.deletes
+            && ((is_set(RETENTION_MS) && holds.age_ms != wanted.age_ms)
+                || (is_set(RETENTION_BYTES) && holds.bytes != wanted.bytes))
     }
 
     /// Whether records would go with the settings `new` that stay now. In doubt, they would.

@@ -40,7 +40,7 @@ fn applied(name: &str, value: impl ToString, why: impl Into<String>) -> Applied 
     Applied { name: name.to_owned(), value: value.to_string(), why: why.into() }
 }
 
-/// Returns the limits of a topic's retention that a policy decides instead of its settings, with their values; -1 is no limit.
+/// Returns the limits of a topic's retention that a policy or its protection decides instead of its settings, with their values; -1 is no limit.
 pub type Inherited<'a> = &'a dyn Fn(&Topic) -> Vec<(&'static str, i64)>;
 
 impl Catalog {
@@ -50,14 +50,13 @@ impl Catalog {
         let hooks = self.hooks.all();
         let policies = LazyCell::new(|| hooks.iter().find_map(|it| it.retention().ok()?));
         show(&|topic| {
-            let Some(policies) = &*policies else { return Vec::new() };
-            let limits = |policy| {
-                let Retention { age_ms, bytes } = topic.retention(policy);
+            let limits = |Retention { age_ms, bytes }| {
                 [(RETENTION_MS, age_ms), (RETENTION_BYTES, bytes)]
                     .map(|(name, limit)| (name, limit.map_or(-1, u64::cast_signed)))
             };
-            let (policy, none) = (policies.of(topic), RetentionPolicy::default());
-            let (holds, own) = (limits(&policy), limits(&none));
+            let policy = policies.as_ref().map(|it| it.of(topic)).unwrap_or_default();
+            let holds = limits(self.trimmer.protected_retention(topic, topic.retention(&policy)));
+            let own = limits(topic.retention(&RetentionPolicy::default()));
             holds.into_iter().filter(|limit| !own.contains(limit)).collect()
         })
     }

@@ -18,6 +18,7 @@ use crate::registry::SchemaCopier;
 use crate::remarks::some_of;
 use crate::side::Side;
 use crate::source::{self, Source, told};
+use crate::state::acls;
 
 /// A topic of the source that has records which are not here.
 pub(crate) struct Stranded {
@@ -107,6 +108,8 @@ pub(crate) fn begin(run: &Run) -> Result<Vec<String>, Failure> {
     let unreachable = |why| Failure::Unavailable(format!("nothing was rescued: {why}"));
     let mut source = run.remote.source();
     let stranded = find(run, &mut source, true).map_err(unreachable)?;
+    acls::copy_for_rescue(&run.remote, &mut source, &Vec::from_iter(stranded.keys()))
+        .map_err(unreachable)?;
     let schemas = run.remote.schemas.as_ref().filter(|_| run.remote.definition.is_finished);
     let mut notes = schemas.map_or(Ok(Vec::new()), SchemaCopier::rescue).unwrap_or_else(|why| {
         vec![format!(

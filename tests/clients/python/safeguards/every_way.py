@@ -4,7 +4,7 @@ ways do remove records. Each way has its own topics, in its own namespaces."""
 import re
 from urllib.parse import quote
 
-from confluent_kafka.admin import AlterConfigOpType, ConfigResource
+from confluent_kafka.admin import ConfigResource
 
 from links.sites import http, order
 from programs.waiting import PATIENCE_S, eventually, same
@@ -16,10 +16,13 @@ REMOVE_RECORDS = {
     *["DeleteTopics", "DeleteRecords", "AlterConfigs", "IncrementalAlterConfigs", "TRIM", "DROP", "set retention.ms"],
     *["DELETE TOPIC", "DELETE TOPIC/truncate", "POST TOPIC/retention", "POST NAMESPACE/retention"],
     *["DELETE /api/v1/topics/{topic}", "PATCH /api/v1/topics/{topic}", "POST /api/v1/topics/{topic}/trim"],
+    *["POST NAMESPACE/clearBacklog", "POST NAMESPACE/unsubscribe/{subscription}"],
     *["POST /api/v1/state", "thetis topic alter", "thetis topic trim", "thetis topic delete", "thetis apply"],
 }
 # These may acknowledge a backlog, which is all that keeps the records of a topic without retention.
-END_BACKLOG = re.compile("messageTTL|backlogQuota|subscriptionExpirationTime|inactiveTopicPolicies")
+END_BACKLOG = re.compile(
+    "messageTTL|backlogQuota|subscriptionExpirationTime|inactiveTopicPolicies|NAMESPACE/(clear|unsub)"
+)
 NODE_DEFAULTS = {"retention": "1ms", "retention_bytes": "1B", "undo": "0ms", "profile": "WAL_ONLY"}
 HARMLESS_DEFAULTS = {"partitions", "partitions_total_max", "auto_create", "message_bytes_max", "min_insync_replicas"}
 
@@ -65,6 +68,7 @@ def harmed(site, topics):
 
 def try_all(site, all_ways, topics):
     for way, topic in topics.items():
+        print(f"{way} on {topic}")
         all_ways[way](site, topic)
 
 
@@ -77,19 +81,16 @@ def lower_defaults(site, settings, protected, restart):
     shared = {name: create(site, f"shared-{name}", name, SAFEGUARDS) for name in ["kafka", "TRIM", "pulsar"]}
     ordinary = {"kafka": create(site, "ordinary", "kafka", {})}
     for name in settings:
-        for value in ways.VALUES:
-            for spelling in [name, f"log.{name}"]:
-                change = {spelling: value}
-                default = ways.kafka(
-                    lambda admin, _, it=change: ways.alter(admin, "broker", "", AlterConfigOpType.SET, it)
-                )
-                default(site, None)
-    eventually("the cluster's default applies", lambda: harmed(site, ordinary), {"kafka"})
-    same(harmed(site, shared | protected), set())
+        print(f"the default of {name}")
+        for value in reversed(ways.VALUES) if name not in SAFEGUARDS else []:
+            state = {"default": [{"name": name, "value": value}]}
+            if not http("POST", f"http://{site.all('admin')}/api/v1/state", {"state": state})[1]["problems"]:
+                break
 
     listed = set(re.findall(r"^\| `topic\.(\w+)`", ways.page("reference/settings.md"), re.MULTILINE))
     same(listed, {*NODE_DEFAULTS, *HARMLESS_DEFAULTS})
     restart(*(f"--topic-{name.replace('_', '-')}={value}" for name, value in NODE_DEFAULTS.items()))
+    eventually("the defaults apply", lambda: harmed(site, ordinary), {"kafka"})
     site.thetis("gc")
     same(harmed(site, shared | protected), set())
 

@@ -84,23 +84,21 @@ def kafka(call):
     return way
 
 
-def alter(admin, kind, name, operation, settings):
+def alter(admin, topic, operation, settings):
     entries = [ConfigEntry(*it, incremental_operation=operation) for it in settings.items()]
-    return admin.incremental_alter_configs([ConfigResource(kind, name, incremental_configs=entries)])
+    return admin.incremental_alter_configs([ConfigResource("topic", topic, incremental_configs=entries)])
 
 
 def set_through_kafka(name, site, topic):
     for value in VALUES:
-        kafka(lambda admin, _, value=value: alter(admin, "topic", topic, AlterConfigOpType.SET, {name: value}))(
-            site, topic
-        )
+        kafka(lambda admin, _, value=value: alter(admin, topic, AlterConfigOpType.SET, {name: value}))(site, topic)
 
 
 def remove_settings(site, topic):
     """As Strimzi does with those that it does not know: together, and one by one."""
     for names in [["thetis.protected", "thetis.undo.ms"], ["thetis.protected"], ["thetis.undo.ms"]]:
         removed = dict.fromkeys(names)
-        kafka(lambda admin, _, it=removed: alter(admin, "topic", topic, AlterConfigOpType.DELETE, it))(site, topic)
+        kafka(lambda admin, _, it=removed: alter(admin, topic, AlterConfigOpType.DELETE, it))(site, topic)
     KAFKA["DeleteRecords"](site, topic)
 
 

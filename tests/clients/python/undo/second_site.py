@@ -1,11 +1,27 @@
-"""Records that the source of a link restores: a copy with a grace period gets them back, and another is not promoted."""
+"""What a link does with restored records, and with the retention of a protected topic."""
 
 from links import records
+from links.observed import pulsar_admin
 from programs.waiting import eventually, same
 
 
-def run(sites):
-    east, west = sites.east, sites.west
+def protected_source(east, west):
+    """The copy gets the retention that the protection holds, not the shorter one of the namespace."""
+    pulsar_admin(east, "PUT", "persistent/public/default/safe")
+    records.send(east.kafka, "safe", 10)
+    east.kafka.alter("safe", {"thetis.protected": "true"})
+    pulsar_admin(
+        east, "POST", "namespaces/public/default/retention", {"retentionTimeInMinutes": 0, "retentionSizeInMB": 0}
+    )
+    east.refuses("is protected", "topic", "alter", "safe", "--set", "retention.ms=1h")
+    west.link("create", "safe", "--source", east.bootstrap, "--topics", "safe")
+    west.link("promote", "safe", "--wait", "120s")
+    west.thetis("gc")
+    same((west.kafka.setting("safe", "retention.ms"), len(west.kafka.read("safe"))), ("604800000", 10))
+
+
+def restored_records(east, west):
+    """A copy with a grace period gets them back, and another is not promoted."""
     for topic in ["kept", "purged"]:
         east.kafka.create(topic, 1, 1)
         records.send(east.kafka, topic, 10)
@@ -22,3 +38,8 @@ def run(sites):
     west.thetis("topic", "delete", "purged")
     same(west.link("promote", "up", "--wait", "120s")["state"], "finished")
     same(len(west.kafka.read("purged")), 10)
+
+
+def run(sites):
+    restored_records(sites.east, sites.west)
+    protected_source(sites.east, sites.west)

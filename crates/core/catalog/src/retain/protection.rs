@@ -142,6 +142,13 @@ impl Trimmer {
         Ok(recorded.map_or(present, |it| retention(larger(numbers(present), it.backlog))))
     }
 
+    /// The retention of `topic`, if its settings and policies have `present`. In doubt, everything stays. Blocks if it is protected.
+    pub(crate) fn protected_retention(&self, topic: &Topic, present: Retention) -> Retention {
+        self.recorded_limits(topic).map_or(Retention::FOREVER, |recorded| {
+            recorded.map_or(present, |it| retention(larger(numbers(present), it.retention)))
+        })
+    }
+
     /// Whether `topic` may be compacted by its present settings. Blocks if it is protected.
     #[must_use]
     pub fn allows_compaction(&self, topic: &Topic) -> bool {

@@ -20,8 +20,9 @@ use crate::fault::Fault;
 use crate::here::Here;
 use crate::identity;
 use crate::reconcile::{self, ABSENT, Item, Mark, Memo, Verdict};
-use crate::records::Definition;
+use crate::records::{Definition, RESCUED};
 use crate::remarks::{Outcome, Remarks, some_of};
+use crate::remote::Remote;
 use crate::source::Source;
 
 /// ACLs that one link copies.
@@ -98,6 +99,34 @@ pub(crate) fn copy_and_count(
     outcome.differences.extend(differences.sentences("ACL"));
     note_what_lacks(here, &wanted, &mut outcome);
     Ok((outcome, wanted.len()))
+}
+
+/// Denies on the topics of rescued records what the source denies on their `topics`, and the link has not copied.
+pub(crate) fn copy_for_rescue(
+    remote: &Remote,
+    source: &mut Source,
+    topics: &[&String],
+) -> Result<(), Fault> {
+    if !remote.definition.copies_acls || topics.is_empty() {
+        return Ok(());
+    }
+    let mut denials = read(source, &mut Outcome::default())?.unwrap_or_default();
+    let ours = remote.here.access.state();
+    denials.retain(|it| {
+        (it.resource, it.permission) == (Resource::Topic, Permission::Deny)
+            && !ours.rules.contains(it)
+    });
+    let mut changes = Vec::new();
+    for topic in topics {
+        let name = format!("{topic}{RESCUED}");
+        let on_rescued =
+            |it: &Rule| Rule { pattern: Pattern::Literal, name: name.clone(), ..it.clone() };
+        changes.extend(
+            denials.iter().filter(|it| it.covers(topic)).map(on_rescued).map(Change::AddRule),
+        );
+    }
+    drop(ours);
+    Ok(remote.here.access.copy(changes)?)
 }
 
 /// Asks after the ACLs were read, because the source may have been replaced just before.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use thetis_catalog::config::{LINK, RETENTION_BYTES, RETENTION_MS};
+use thetis_catalog::config::{LINK, PROTECTED, RETENTION_BYTES, RETENTION_MS};
 use thetis_catalog::{ConfigKey, FOLLOWED_SETTINGS, Format};
 use thetis_kafka::Site;
 use thetis_kafka::wire::DescribeConfigsResult;
@@ -41,10 +41,19 @@ fn at_source(result: &DescribeConfigsResult) -> BTreeMap<&str, (&str, bool)> {
     all
 }
 
-/// The limits of the retention that holds at the source.
-pub(super) fn retention(result: &DescribeConfigsResult) -> [String; 2] {
+/// The retention that holds at the source.
+pub(super) struct SourceRetention {
+    limits: [String; 2],
+    /// Then the limits may be larger than any setting or policy says.
+    is_protected: bool,
+}
+
+pub(super) fn retention(result: &DescribeConfigsResult) -> SourceRetention {
     let all = at_source(result);
-    LIMITS.map(|name| all[name].0.to_owned())
+    SourceRetention {
+        limits: LIMITS.map(|name| all[name].0.to_owned()),
+        is_protected: all.get(PROTECTED).is_some_and(|it| it.0 == "true"),
+    }
 }
 
 /// Whether `configs` have a limit that is only a default at the source.
@@ -97,17 +106,18 @@ pub(super) fn of(here: &Here, result: &DescribeConfigsResult, notes: &mut Remark
 pub(super) fn keep_retention<P: PartialEq>(
     here: &Here,
     configs: &mut Settings,
-    (site, retention): (&Site, &[String; 2]),
+    (site, retention): (&Site, &SourceRetention),
     [theirs, ours]: [Option<P>; 2],
 ) -> bool {
-    let limits = || LIMITS.into_iter().zip(retention);
+    let limits = || LIMITS.into_iter().zip(&retention.limits);
     let inherited = || limits().filter(|(name, value)| site.configs.get(*name) != Some(value));
     let is_default = |(name, value): (&str, &String)| {
         ConfigKey::find(name).is_some_and(|key| here.catalog.defaults().get(key).0 == value)
     };
     let ignores_defaults = site.format == Format::Pulsar && theirs.is_some();
     configs.retain(|name, _| !LIMITS.contains(&&name[..]));
-    if theirs == ours && (ignores_defaults || inherited().all(is_default)) {
+    let is_explained = !retention.is_protected || inherited().next().is_none();
+    if theirs == ours && is_explained && (ignores_defaults || inherited().all(is_default)) {
         configs.extend(site.configs.clone().into_iter().filter(|it| LIMITS.contains(&&it.0[..])));
         return false;
     }

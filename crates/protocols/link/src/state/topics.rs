@@ -26,7 +26,7 @@ pub(crate) struct Chosen {
     pub(crate) spec: TopicSpec,
     source_id: String,
     /// As it holds at the source.
-    retention: [String; 2],
+    retention: settings::SourceRetention,
     inherits_limit: bool,
     /// From a source that is a Thetis.
     site: Option<Site>,

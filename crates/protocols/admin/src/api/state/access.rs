@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use thetis_access::{
     ANY_NAME, CLUSTER, Change, Credential, Entity, Limit, Mechanism, NAME_BYTES_MAX, Operation,
     Pattern, Permission, Quotas, Resource, Rule, Rules, Users, Who,
@@ -138,6 +138,17 @@ pub(super) fn export(
         into.state.quota.push(QuotaEntry { user, client_id, limits: map_of(limits) });
     }
     Ok(())
+}
+
+/// The users, rules and quotas of a state, each in one spelling.
+pub(super) fn meaning(state: &State) -> impl Iterator<Item = Value> {
+    let users = state.user.iter().map(|it| json!(["user", it]));
+    let rules = state.acl.iter().flat_map(AclEntry::rules).map(|it| json!(["acl", it.to_string()]));
+    let quotas = state.quota.iter().map(|it| {
+        let user = it.user.as_deref().map(|it| it.strip_prefix("User:").unwrap_or(it));
+        json!(["quota", user, it.client_id, it.rates().ok()])
+    });
+    users.chain(rules).chain(quotas)
 }
 
 pub(super) fn check(state: &State, problems: &mut Problems) {

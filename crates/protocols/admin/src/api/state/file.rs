@@ -1,12 +1,12 @@
 //! A state that a node applies from its own file. Owns the record by which the cluster applies each version once
 //! (docs/formats/topics.md), and the checks that need no cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 use thetis_access::{Caller, Credential};
 use thetis_catalog::{
     CatalogError, Configs, Defaults, Format, REPLICAS_MAX, StateFileProgress, is_kafka_name,
@@ -16,7 +16,10 @@ use thetis_report::{Failure, SpacePolicies};
 use thetis_types::{map_of, set_of};
 
 use super::plan::{Problems, Refusal};
-use super::{APPLY_STATE, State, StateApplied, StateProblem, TopicEntry, apply, spaces, topics};
+use super::{
+    APPLY_STATE, DefaultEntry, State, StateApplied, StateProblem, TopicEntry, access, apply,
+    spaces, topics,
+};
 use crate::Phase;
 use crate::api::Error;
 use crate::api::topics::stored_name;
@@ -100,9 +103,32 @@ impl State {
         problems.0
     }
 
+    /// What it means, whatever the order of its entries and the units of its values.
+    fn meaning(&self) -> BTreeSet<String> {
+        let namespaces = self.namespace.iter().map(|it| json!(["namespace", it]));
+        let tenants = self.tenant.iter().map(|it| json!(["tenant", it]));
+        let defaults = self.default.iter().map(|DefaultEntry { name, value }| {
+            json!(["default", name, topics::stored_value(name, value).ok()])
+        });
+        let topics = self.topic.iter().map(|it| {
+            let rest = TopicEntry {
+                name: String::new(),
+                protocol: None,
+                settings: BTreeMap::new(),
+                ..it.clone()
+            };
+            json!(["topic", stored_name(&it.name), it.format(), it.stored_settings().ok(), rest])
+        });
+        let all = namespaces.chain(tenants).chain(defaults).chain(topics);
+        set_of(all.chain(access::meaning(self)).map(|mut it| {
+            it.sort_all_objects();
+            it.to_string()
+        }))
+    }
+
     /// It has the passwords, so it is as slow to guess as a credential.
     fn version(&self) -> String {
-        let text = serde_json::to_string(self).expect("it is plain data");
+        let text = Vec::from_iter(self.meaning()).join("\n");
         STANDARD_NO_PAD.encode(&Credential::mark_of("apply.file", &text)[..18])
     }
 
