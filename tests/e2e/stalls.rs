@@ -116,10 +116,20 @@ fn sequence_numbers_in_a_bucket_hold_up_no_other_producer() {
 #[test]
 #[ignore = "ci: s3"]
 fn a_seek_in_a_bucket_holds_up_no_other_topic() {
+    seek_in_a_stalled_bucket(&[]);
+}
+
+#[test]
+#[ignore = "ci: s3, nightly"]
+fn a_seek_that_the_node_gives_up_fails_in_the_client() {
+    seek_in_a_stalled_bucket(&["long"]);
+}
+
+fn seek_in_a_stalled_bucket(words: &[&str]) {
     let objects = S3Server::start();
     let mut node = Server::builder().listen(&[Pulsar]).objects(&objects).start();
     node.connect().create_topic("archive", 1, &[("thetis.profile", IN_BUCKET)]);
-    let mut client = Driver::python("stalled_backlog.py", &[node.pulsar()]);
+    let mut client = Driver::python("stalled_backlog.py", &[&[node.pulsar()], words].concat());
     client.await_word("written");
     // Empties the caches.
     node.restart(Stop::Term);
@@ -167,6 +177,7 @@ fn bookies_hold_up_no_start_of_a_lone_node() {
             ["WAL_ONLY", IN_LEDGERS].map(|it| Writer::start(node.bootstrap(), it));
         remote.await_progress(&[&node], 3);
         set_stalled(true);
+        node.add_flags([format!("--topic-profile={IN_LEDGERS}")]);
         // An orderly stop would report the appends that it could not flush.
         node.restart(Stop::Kill);
         local.await_progress(&[&node], 3);

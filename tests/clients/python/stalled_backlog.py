@@ -1,4 +1,4 @@
-"""Seeks in a backlog whose bucket hangs, beside a local topic on the same connection: stalled_backlog.py PULSAR."""
+"""Seeks in a backlog whose bucket hangs, beside a local topic on the same connection: stalled_backlog.py PULSAR [long]."""
 
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -52,6 +52,12 @@ with ThreadPoolExecutor(4) as pool:
     for _ in range(200):
         orders.send(b"local")
     expect([it.done() for it in waiting], [False] * 4, "what needs the bucket is done")
-    print("served")
-    expect([it.result() for it in waiting], [b"2", b"0", b"3", 4], "the archive")
+    if sys.argv[2:]:
+        # The node gives up, and the client must not take that for a success.
+        errors = [type(waiting[it].exception(WAIT_S)) for it in (0, 1, 3)]
+        expect(errors, [pulsar.BrokerPersistenceError] * 3, "the errors")
+        print("served")
+    else:
+        print("served")
+        expect([it.result() for it in waiting], [b"2", b"0", b"3", 4], "the archive")
 client.close()

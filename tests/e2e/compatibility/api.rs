@@ -85,6 +85,8 @@ fn newly_required<'a>(found: &'a BTreeSet<String>, released: &BTreeSet<String>) 
     let is_missed = |item: &&String| {
         let Some((path, kind)) = item.split_once(' ') else { return false };
         let is_in_request = match path.rsplit_once('.') {
+            // The items of a new list are as optional as the list.
+            _ if path.ends_with("[]") => false,
             None | Some(("query", _)) => true,
             Some((parent, _)) => is_released(parent),
         };

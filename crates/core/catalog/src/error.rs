@@ -88,6 +88,9 @@ pub enum CatalogError {
         /// What was asked for.
         act: String,
     },
+    /// The profile needs BookKeeper, and the store was opened without it.
+    #[error("BookKeeper does not respond, so nothing was changed; try again when it is back")]
+    AwaitsBookKeeper,
     /// The node's state file has to come first.
     #[error(
         "{name} was not created, because apply.file is not applied yet; try again, or see `thetis health`"
@@ -262,6 +265,7 @@ impl CatalogError {
             | CatalogError::NotMoved { is_retryable: false, .. }
             | CatalogError::ConfigValue { .. } => ErrorKind::Invalid,
             CatalogError::Deleting { .. }
+            | CatalogError::AwaitsBookKeeper
             | CatalogError::AwaitsStateFile { .. }
             | CatalogError::Unconfirmed { .. }
             | CatalogError::NotMoved { is_retryable: true, .. }

@@ -54,7 +54,10 @@ pub struct Registry {
 impl Registry {
     /// Reads the cluster's defaults and the kept topics, but no topic yet.
     pub(crate) fn new(shards: Shards, defaults: Defaults) -> Result<Registry, CatalogError> {
-        admit(&shards, &Configs::parse(&BTreeMap::new(), &defaults)?)?;
+        match admit(&shards, &Configs::parse(&BTreeMap::new(), &defaults)?) {
+            Ok(()) | Err(CatalogError::AwaitsBookKeeper) => {}
+            Err(error) => return Err(error),
+        }
         let meta = &shards.environment.meta;
         let registry = Registry {
             defaults: Layers::new(defaults, meta.clone()),

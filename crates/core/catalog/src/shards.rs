@@ -146,6 +146,11 @@ impl Shards {
         self.stores.read().values().next().map_or(Ok(()), |store| store.admit(profile))
     }
 
+    /// Whether a store was opened while BookKeeper was unavailable.
+    pub(crate) fn awaits_bookkeeper(&self) -> bool {
+        self.stores.read().values().any(|store| thetis_stream::awaits_bookkeeper(store))
+    }
+
     /// Gives shards time to confirm after a start, so that the first topics are neither refused nor all in one shard. The
     /// caller must not hold the catalog's lock, which a shard needs to open.
     pub(crate) fn await_confirmation(&self) {

@@ -1,5 +1,6 @@
 //! Applies a topic's settings to its streams.
 
+use thetis_stream::error::Refusal;
 use thetis_stream::{Stream, StreamError};
 use thetis_types::Profile;
 
@@ -9,9 +10,12 @@ use crate::{CatalogError, Configs, Topic};
 
 /// Whether the store has what the profile of `configs` needs.
 pub(crate) fn admit(shards: &Shards, configs: &Configs) -> Result<(), CatalogError> {
-    shards
-        .admit(configs.profile())
-        .map_err(|why| CatalogError::bad_value(PROFILE, configs.get(PROFILE), &why.to_string()))
+    shards.admit(configs.profile()).map_err(|why| match why {
+        Refusal::NoBookKeeper { .. } if shards.awaits_bookkeeper() => {
+            CatalogError::AwaitsBookKeeper
+        }
+        why => CatalogError::bad_value(PROFILE, configs.get(PROFILE), &why.to_string()),
+    })
 }
 
 /// The streams of `topic` take `profile`, those that have another.

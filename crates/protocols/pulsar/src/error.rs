@@ -57,6 +57,14 @@ impl Refused {
         Refused::not_ready(ELSEWHERE)
     }
 
+    /// For a seek or a request for the last id. The C++ client reports success for `ServiceNotReady`, without having either.
+    pub(crate) fn into_final(self) -> Refused {
+        match self.error == ServerError::ServiceNotReady && self.is_own_failure() {
+            true => Refused { error: ServerError::PersistenceError, ..self },
+            false => self,
+        }
+    }
+
     /// Whether the node is to blame, and not the client or a change of leader.
     pub(crate) fn is_own_failure(&self) -> bool {
         use ServerError::{PersistenceError, ServiceNotReady, UnknownError};

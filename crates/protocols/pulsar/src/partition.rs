@@ -95,6 +95,9 @@ impl Producers {
 /// Bytes of memory for a [`Partition`].
 const PARTITION_BYTES: usize = 2 << 10;
 
+/// Reads of remote storage for its commands that run at once, so that one partition cannot take all of the node's.
+const PREFETCHES_MAX: usize = 4;
+
 /// What all partitions of the node use.
 pub(crate) struct PartitionContext {
     pub(crate) topics: Topics,
@@ -135,6 +138,8 @@ pub(crate) struct Partition {
     pub(crate) oldest_in_backlog: parking_lot::Mutex<Option<(Offset, i64)>>,
     pub(crate) throttle: Throttle,
     pub(crate) has_runs: HasRuns,
+    /// Its share of the node's reads of remote storage for commands.
+    pub(crate) prefetches: Arc<tokio::sync::Semaphore>,
     producers: Mutex<Producers>,
     _charge: Charge,
     subscriptions: Mutex<BTreeMap<String, Arc<Subscription>>>,
@@ -175,6 +180,7 @@ impl Partition {
             oldest_in_backlog: parking_lot::Mutex::default(),
             throttle: Throttle::new(context.usage.clone()),
             has_runs: Mutex::default(),
+            prefetches: Arc::new(tokio::sync::Semaphore::new(PREFETCHES_MAX)),
             producers: Mutex::default(),
             _charge: context.clients.account.count(Purpose::Topics, PARTITION_BYTES),
             subscriptions: Mutex::default(),

@@ -296,9 +296,10 @@ pub(super) fn seek_cursor(
     let source = source.unwrap_or_else(|| partition.whole());
     match (&seek.message_id, seek.message_publish_time) {
         (Some(id), _) => partition.cursor_at(&source, id, &subscription.cuts()),
-        (None, Some(ms)) => Ok(Cursor::at(partition.offset_at(&source, ms)?)),
+        (None, Some(ms)) => partition.offset_at(&source, ms).map(Cursor::at),
         (None, None) => Err(Refused::not_allowed("a seek needs the id of a message or a time")),
     }
+    .map_err(Refused::into_final)
 }
 
 /// The last message of a consumer's topic, and the last entry that its subscription has finished. Blocks.
@@ -310,9 +311,10 @@ pub(super) fn last_ids(
     let source = subscription.show(consumer, |link, _, _| link.source.clone());
     let mark = subscription.with_cursor(Cursor::mark);
     // In the middle of an entry: it is not finished.
-    let begun = acks::entry_at(&partition.stream, mark)?.start.min(mark);
+    let begun =
+        acks::entry_at(&partition.stream, mark).map_err(Refused::into_final)?.start.min(mark);
     // Clients compare the two entries, so the end of the last batch must not seem to lie behind it.
-    let last = subscription.last_id(source.as_ref())?;
+    let last = subscription.last_id(source.as_ref()).map_err(Refused::into_final)?;
     let entry = begun.0.checked_sub(1).map_or(u64::MAX, |it| it.min(last.entry));
     Ok((last, partition.id_of(Offset(entry))))
 }

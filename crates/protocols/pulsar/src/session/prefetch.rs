@@ -119,15 +119,21 @@ fn prefetch_for(session: &Session, consumer: u64, frame: &Frame) -> Option<Prefe
     match command {
         Command::Ack(ack) if subscription.needs_remote_read(ack) => {
             let (subscription, ack) = (subscription.clone(), ack.clone());
-            Some(read_aside(front, move || subscription.read_named(&ack)))
+            Some(read_aside(front, subscription.partition().ok()?, move |_| {
+                subscription.read_named(&ack)
+            }))
         }
         Command::Seek(seek) => {
             let (partition, id, it, seek) = (remote()?, *id, subscription.clone(), seek.clone());
-            Some(read_aside(front, move || seek_cursor(&partition, &it, id, &seek).map(drop)))
+            Some(read_aside(front, partition, move |partition| {
+                seek_cursor(partition, &it, id, &seek).map(drop)
+            }))
         }
         Command::GetLastMessageId(_) => {
             let (partition, id, it) = (remote()?, *id, subscription.clone());
-            Some(read_aside(front, move || last_ids(&partition, &it, id).map(drop)))
+            Some(read_aside(front, partition, move |partition| {
+                last_ids(partition, &it, id).map(drop)
+            }))
         }
         _ => None,
     }
@@ -144,8 +150,8 @@ fn prefetch_start(
     let name = caller.may(Operation::Read, Resource::Topic, &name.stored()).then_some(name)?;
     let partition = front.partitions.open(&name, false).ok().filter(|it| is_remote(it))?;
     let subscribe = subscribe.clone();
-    Some(read_aside(front, move || {
-        first_offset(&partition, &partition.whole(), &subscribe, now_ms).map(drop)
+    Some(read_aside(front, partition, move |partition| {
+        first_offset(partition, &partition.whole(), &subscribe, now_ms).map(drop)
     }))
 }
 
@@ -155,14 +161,16 @@ fn is_remote(partition: &Partition) -> bool {
 
 fn read_aside(
     front: &Front,
-    read: impl FnOnce() -> Result<(), Refused> + Send + 'static,
+    partition: Arc<Partition>,
+    read: impl FnOnce(&Partition) -> Result<(), Refused> + Send + 'static,
 ) -> Prefetch {
     let turns = Arc::clone(&front.prefetches);
     Box::pin(async move {
-        let turn = turns.acquire_owned().await;
+        let own = Arc::clone(&partition.prefetches).acquire_owned().await;
+        let turns = (own, turns.acquire_owned().await);
         let reading = runtime::spawn_blocking(move || {
-            let _turn = turn;
-            read()
+            let _turns = turns;
+            read(&partition)
         });
         reading.join().await.unwrap_or(Ok(()))
     })
