@@ -17,6 +17,7 @@ mod produce;
 mod quorum;
 mod quotas;
 mod reassignments;
+mod repeated_lookups;
 mod share_groups;
 mod topic_ids;
 mod topics;
@@ -158,6 +159,7 @@ pub(crate) struct Consumer {
     pipes: zones::produce::Pipes,
     /// By what it has said in ApiVersions.
     is_librdkafka: Arc<AtomicBool>,
+    lookups: Arc<parking_lot::Mutex<repeated_lookups::RepeatedLookups>>,
 }
 
 impl Consumer {
@@ -239,7 +241,7 @@ pub(crate) async fn respond(
             configs::list_resources(broker, &request, version, &client).into()
         }
         Request::FindCoordinator(request) => {
-            blocking(|| metadata::find_coordinator(broker, request, version)).into()
+            blocking(|| metadata::find_coordinator(broker, request, version, &client)).into()
         }
         Request::CreateTopics(request) => blocking(|| topics::create(broker, request)).into(),
         Request::DeleteTopics(request) => blocking(|| topics::delete(broker, request)).into(),

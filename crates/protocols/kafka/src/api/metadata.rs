@@ -330,10 +330,24 @@ pub(super) fn find_coordinator(
     broker: &Broker,
     request: FindCoordinatorRequest,
     version: i16,
+    client: &Client,
 ) -> FindCoordinatorResponse {
     let nodes = Nodes::of(&broker.cluster);
     let since = broker.catalog.confirmations.now();
+    let may_be_stuck = client.consumer.is_librdkafka() && request.key_type == COORDINATOR_GROUP;
+    let now = broker.catalog.environment().clock.monotonic();
     let find = |key: String| match coordinator(broker, &nodes, request.key_type, &key, since) {
+        Ok(node)
+            if may_be_stuck && client.consumer.lookups.lock().note(&key, node.node_id, now) =>
+        {
+            let why = "the coordinator may have a new address; retry".to_owned();
+            Coordinator {
+                key,
+                node_id: NOBODY,
+                port: -1,
+                ..(ErrorCode::CoordinatorNotAvailable, why).into()
+            }
+        }
         Ok(node) => {
             let MetadataBroker { node_id, host, port, .. } = node;
             Coordinator { key, node_id, host, port, ..Coordinator::default() }
