@@ -16,6 +16,8 @@ use thetis_e2e::wait::{eventually, such_that};
 use thetis_e2e::wire::requests::FetchLimits;
 use thetis_e2e::wire::{Connection, code};
 
+use crate::links::{self, Sites, three};
+
 use crate::cluster::Writer;
 
 #[test]
@@ -130,4 +132,11 @@ fn a_node_that_others_cannot_use_loses_its_work() {
             stubborn.request(12, &MetadataRequest::default()).is_err()
         });
     });
+}
+
+#[test]
+#[ignore = "ci: nightly"]
+fn librdkafka_follows_its_coordinator_to_another_address() {
+    let directory = tempfile::tempdir().expect("a directory can be made");
+    Sites::of([("west", three(links::node()))]).run("programs.moved_coordinator", directory.path());
 }

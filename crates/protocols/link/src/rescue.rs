@@ -103,6 +103,20 @@ pub(crate) fn warning(run: &Run) -> Option<String> {
     ))
 }
 
+/// Keeps the restrictions of rescued records up with the source, from which more may come. Blocks.
+pub(crate) fn follow_acls(run: &Run, source: &mut Source) -> Result<(), Fault> {
+    let switches = run.here().records.switches(&run.link.name);
+    let is_rescued = |name: &&String| {
+        let rescued = format!("{name}{RESCUED}");
+        switches.rescued_in(&rescued).is_some() && run.here().catalog.get(&rescued).is_some()
+    };
+    acls::copy_for_rescue(
+        &run.remote,
+        source,
+        &Vec::from_iter(switches.0.keys().filter(is_rescued)),
+    )
+}
+
 /// Creates or grows a topic for each stranded one. The link fills it. Returns notes for the operator. Blocks.
 pub(crate) fn begin(run: &Run) -> Result<Vec<String>, Failure> {
     let unreachable = |why| Failure::Unavailable(format!("nothing was rescued: {why}"));

@@ -55,7 +55,8 @@ pub(crate) fn step(run: Arc<Run>, parts: &'static [Part]) -> impl FnMut() -> Nex
             };
             // A source that is gone is no fault here: that may be why its topics were switched.
             if is_ours && part.0 == TOPICS.0 {
-                let _ = rescue::find(&run, &mut source, false);
+                let _ = rescue::find(&run, &mut source, false)
+                    .and_then(|_| rescue::follow_acls(&run, &mut source));
             }
             // A failure has mostly waited.
             let took = if is_done { here.now().saturating_sub(began) } else { Duration::ZERO };

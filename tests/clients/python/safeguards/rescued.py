@@ -3,6 +3,7 @@
 import json
 
 from links import records
+from programs.waiting import eventually
 
 
 def run(sites):
@@ -16,3 +17,5 @@ def run(sites):
     west.link("rescue", "up")
     acl = json.loads(west.thetis("acl", "list", "--json"))
     assert (acl["name"], acl["principal"], acl["permission"]) == ("pay.rescued", "User:ann", "deny"), acl
+    east.thetis("acl", "add", "--user", "bob", "--topic", "pay", "--operation", "read", "--deny")
+    eventually("a later DENY follows", lambda: "bob" in west.thetis("acl", "list", "--topic", "pay.rescued"))

@@ -101,7 +101,7 @@ pub(crate) fn copy_and_count(
     Ok((outcome, wanted.len()))
 }
 
-/// Denies on the topics of rescued records what the source denies on their `topics`, and the link has not copied.
+/// Gives the topics of rescued records those restrictions of their `topics` that the link has not copied.
 pub(crate) fn copy_for_rescue(
     remote: &Remote,
     source: &mut Source,
@@ -110,23 +110,34 @@ pub(crate) fn copy_for_rescue(
     if !remote.definition.copies_acls || topics.is_empty() {
         return Ok(());
     }
-    let mut denials = read(source, &mut Outcome::default())?.unwrap_or_default();
-    let ours = remote.here.access.state();
-    denials.retain(|it| {
-        (it.resource, it.permission) == (Resource::Topic, Permission::Deny)
-            && !ours.rules.contains(it)
-    });
-    let mut changes = Vec::new();
+    let mut theirs = read(source, &mut Outcome::default())?.unwrap_or_default();
+    let state = remote.here.access.state();
+    let ours = &state.rules;
+    theirs.retain(|it| it.resource == Resource::Topic && !ours.contains(it));
+    let mut lacking = BTreeSet::new();
     for topic in topics {
-        let name = format!("{topic}{RESCUED}");
-        let on_rescued =
-            |it: &Rule| Rule { pattern: Pattern::Literal, name: name.clone(), ..it.clone() };
-        changes.extend(
-            denials.iter().filter(|it| it.covers(topic)).map(on_rescued).map(Change::AddRule),
-        );
+        let is_open = ours.allows_without() && ours.about(Resource::Topic, topic).next().is_none();
+        for rule in theirs.iter().filter(|it| it.covers(topic)) {
+            let principal = match rule.permission {
+                Permission::Deny => rule.principal.clone(),
+                Permission::Allow if is_open => nobody_like(&rule.principal),
+                Permission::Allow => continue,
+            };
+            let name = format!("{topic}{RESCUED}");
+            lacking.insert(Rule { pattern: Pattern::Literal, name, principal, ..rule.clone() });
+        }
     }
-    drop(ours);
-    Ok(remote.here.access.copy(changes)?)
+    lacking.retain(|it| !ours.contains(it));
+    drop(state);
+    match lacking.is_empty() {
+        true => Ok(()),
+        false => Ok(remote.here.access.copy(lacking.into_iter().map(Change::AddRule).collect())?),
+    }
+}
+
+/// A principal that is no client.
+fn nobody_like(principal: &str) -> String {
+    format!("AtSource:{principal}")
 }
 
 /// Asks after the ACLs were read, because the source may have been replaced just before.
@@ -265,7 +276,7 @@ impl<'a> Reach<'a> {
 
     /// With `allows_without`, leaving an ALLOW out could open its resource to everybody. This one applies to no client.
     fn placeholder(&self, rule: &Rule, ours: &Rules) -> Vec<Rule> {
-        let idle = Rule { principal: format!("AtSource:{}", rule.principal), ..rule.clone() };
+        let idle = Rule { principal: nobody_like(&rule.principal), ..rule.clone() };
         match ours.allows_without() {
             false => Vec::new(),
             true if !ours.contains(&idle) && self.is_exceeded_by(&idle) => {

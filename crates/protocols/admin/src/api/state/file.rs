@@ -12,13 +12,12 @@ use thetis_catalog::{
     CatalogError, Configs, Defaults, Format, REPLICAS_MAX, StateFileProgress, is_kafka_name,
 };
 use thetis_meta::{Table, keyspace};
-use thetis_report::{Failure, SpacePolicies};
+use thetis_report::{Failure, SpacePolicies, Spaces};
 use thetis_types::{map_of, set_of};
 
 use super::plan::{Problems, Refusal};
 use super::{
-    APPLY_STATE, DefaultEntry, State, StateApplied, StateProblem, TopicEntry, access, apply,
-    spaces, topics,
+    APPLY_STATE, State, StateApplied, StateProblem, TopicEntry, access, apply, spaces, topics,
 };
 use crate::Phase;
 use crate::api::Error;
@@ -104,20 +103,25 @@ impl State {
     }
 
     /// What it means, whatever the order of its entries and the units of its values.
-    fn meaning(&self) -> BTreeSet<String> {
-        let namespaces = self.namespace.iter().map(|it| json!(["namespace", it]));
+    fn meaning(&self, known: &dyn Spaces) -> BTreeSet<String> {
         let tenants = self.tenant.iter().map(|it| json!(["tenant", it]));
-        let defaults = self.default.iter().map(|DefaultEntry { name, value }| {
-            json!(["default", name, topics::stored_value(name, value).ok()])
+        let namespaces = self.namespace.iter().map(|it| {
+            let policies = spaces::checked(&it.policies, &|name, it| known.check_policy(name, it));
+            json!(["namespace", it.name, policies.unwrap_or_else(|_| it.policies.clone())])
         });
+        let setting = |name: &str, value: &Value| {
+            json!([name, topics::stored_value(name, value).ok().map(|it| topics::shown(name, &it))])
+        };
+        let defaults =
+            self.default.iter().map(|it| json!(["default", setting(&it.name, &it.value)]));
         let topics = self.topic.iter().map(|it| {
-            let rest = TopicEntry {
-                name: String::new(),
-                protocol: None,
-                settings: BTreeMap::new(),
-                ..it.clone()
-            };
-            json!(["topic", stored_name(&it.name), it.format(), it.stored_settings().ok(), rest])
+            let name = stored_name(&it.name);
+            let settings = Vec::from_iter(it.settings.iter().map(|(name, it)| setting(name, it)));
+            let policies =
+                spaces::checked(&it.policies, &|key, it| known.check_topic_policy(name, key, it));
+            let policies = policies.unwrap_or_else(|_| it.policies.clone());
+            let counts = [it.partitions, it.replication_factor];
+            json!(["topic", name, it.format(), counts, it.keeps_backlog, settings, policies])
         });
         let all = namespaces.chain(tenants).chain(defaults).chain(topics);
         set_of(all.chain(access::meaning(self)).map(|mut it| {
@@ -127,8 +131,8 @@ impl State {
     }
 
     /// It has the passwords, so it is as slow to guess as a credential.
-    fn version(&self) -> String {
-        let text = Vec::from_iter(self.meaning()).join("\n");
+    fn version(&self, spaces: &dyn Spaces) -> String {
+        let text = Vec::from_iter(self.meaning(spaces)).join("\n");
         STANDARD_NO_PAD.encode(&Credential::mark_of("apply.file", &text)[..18])
     }
 
@@ -139,7 +143,7 @@ impl State {
     pub fn apply_once(&self, node: &Phase, may_try: bool) -> Result<FileOutcome, Error> {
         let backend = node.backend().ok_or_else(|| Error::unavailable("the node is stopping"))?;
         let (meta, key) = (&*backend.catalog.environment().meta, APPLIED.key().word("file"));
-        let (me, version) = (backend.node_id().to_string(), self.version());
+        let (me, version) = (backend.node_id().to_string(), self.version(&*backend.spaces));
         let known = APPLIED.get(meta, &key)?.unwrap_or_default();
         let outcome = match known.is_due(&me, &version) {
             false => FileOutcome::Known,
