@@ -1,6 +1,7 @@
 //! Changing the settings of a topic, and with them those of its streams. Owns the order of these writes. A change
 //! returns once all nodes obey it.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use crate::config::{CLEANUP_POLICY, RETENTION_BYTES, RETENTION_MS, UNDO_MS};
 use crate::defaults::{self, DEFAULTS, Values};
 use crate::error::until_uncontended;
 use crate::record::topic_key;
+use crate::retain::Policies;
 use crate::retain::protection::RemovalLimits;
 use crate::retention::{Retention, mark_as_chosen};
 use crate::safeguards;
@@ -33,6 +35,15 @@ fn changed(
         };
     }
     configs
+}
+
+/// Whether records would go with the settings `new` that stay now. Without the policies, they might.
+fn keeps_less(topic: &Topic, new: &Configs, policies: Option<&Policies<'_>>) -> bool {
+    let Some(policies) = policies else { return true };
+    let policy = policies.of(topic).unwrap_or_default();
+    let [old, new] = [topic.configs(), new]
+        .map(|it| RemovalLimits::of(topic.format, it, &policy, Retention::FOREVER));
+    new.or(old) != new
 }
 
 impl Catalog {
@@ -117,10 +128,14 @@ impl Catalog {
         let parsed = self.check_values(topic, configs)?;
         topic.check_link_settings(&parsed)?;
         // Also if the same request ends the protection, which must be a step of its own.
-        if topic.config().is_protected
-            && (self.keeps_less(topic, &parsed) || self.sets_overruled_limit(topic, &parsed))
-        {
-            topic.check_unprotected("given a shorter retention, or compacted sooner")?;
+        if topic.config().is_protected {
+            let hooks = self.hooks.all();
+            let policies = self.trimmer.policies(&hooks).ok();
+            if keeps_less(topic, &parsed, policies.as_ref())
+                || self.sets_overruled_limit(topic, &parsed)
+            {
+                topic.check_unprotected("given a shorter retention, or compacted sooner")?;
+            }
         }
         Ok(parsed)
     }
@@ -134,16 +149,6 @@ impl Catalog {
         new.typed().cleanup.deletes
             && ((is_set(RETENTION_MS) && holds.age_ms != wanted.age_ms)
                 || (is_set(RETENTION_BYTES) && holds.bytes != wanted.bytes))
-    }
-
-    /// Whether records would go with the settings `new` that stay now. In doubt, they would.
-    pub(crate) fn keeps_less(&self, topic: &Topic, new: &Configs) -> bool {
-        let hooks = self.hooks.all();
-        let Ok(policies) = self.trimmer.policies(&hooks) else { return true };
-        let policy = policies.of(topic).unwrap_or_default();
-        let [old, new] = [topic.configs(), new]
-            .map(|it| RemovalLimits::of(topic.format, it, &policy, Retention::FOREVER));
-        new.or(old) != new
     }
 
     pub(crate) fn check_values(
@@ -239,11 +244,13 @@ impl Catalog {
             return Err(CatalogError::bad_value(key, value, fault));
         }
         let defaults = self.node_defaults().with(values)?;
+        let hooks = self.hooks.all();
+        let policies = LazyCell::new(|| self.trimmer.policies(&hooks).ok());
         for topic in
             self.list().iter().filter(|it| it.config().is_protected || it.origin().is_some())
         {
             let new = Configs::parse(topic.configs().set(), &defaults)?;
-            if topic.config().is_protected && self.keeps_less(topic, &new) {
+            if topic.config().is_protected && keeps_less(topic, &new, policies.as_ref()) {
                 topic.check_unprotected("given a shorter retention by a default")?;
             }
             // The link would set the source's value again, but compaction may run first.

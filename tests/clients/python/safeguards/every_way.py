@@ -23,7 +23,7 @@ REMOVE_RECORDS = {
 END_BACKLOG = re.compile(
     "messageTTL|backlogQuota|subscriptionExpirationTime|inactiveTopicPolicies|NAMESPACE/(clear|unsub)"
 )
-NODE_DEFAULTS = {"retention": "1ms", "retention_bytes": "1B", "undo": "0ms", "profile": "WAL_ONLY"}
+NODE_DEFAULTS = {"retention": "1s", "retention_bytes": "1B", "undo": "0ms", "profile": "WAL_ONLY"}
 HARMLESS_DEFAULTS = {"partitions", "partitions_total_max", "auto_create", "message_bytes_max", "min_insync_replicas"}
 
 
