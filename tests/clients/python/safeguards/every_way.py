@@ -108,7 +108,7 @@ def protection(site, all_ways, settings):
     lower_defaults(site, settings, protected, lambda *flags: order("restart", site.name, *flags))
     for way, topic in protected.items():
         found = api(site, "GET", topic)[1]["settings"]
-        same((way, {it["name"]: it["value"] for it in found if it["name"] in SAFEGUARDS}), (way, SAFEGUARDS))
+        same((way, {it["key"]: it["value"] for it in found if it["key"] in SAFEGUARDS}), (way, SAFEGUARDS))
 
 
 def denial(site, all_ways):
