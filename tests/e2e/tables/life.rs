@@ -177,7 +177,7 @@ fn a_table_follows_its_topic() {
 fn beginnings(directory: &Path) -> usize {
     let version = fs::read_to_string(directory.join("metadata/version-hint.text")).expect("a hint");
     let metadata = fs::read_to_string(directory.join(format!("metadata/v{version}.metadata.json")));
-    metadata.expect("its file").matches("thetis-until-").count()
+    metadata.expect("its file").matches("\"thetis-until-").count()
 }
 
 #[test]

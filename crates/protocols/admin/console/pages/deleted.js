@@ -23,7 +23,12 @@ function restore({ topic, id, records, deleted_ms }) {
     command: ({ replace, accept }) =>
       command("topic restore", [topic], { id, replace: Boolean(replace), "accept-acls": Boolean(accept) }),
     run: ({ replace, accept }) =>
-      send("post", "/deleted/{topic}/restore", { topic }, { id, replace: Boolean(replace), accept_acls: Boolean(accept) }),
+      send(
+        "post",
+        "/deleted/{topic}/restore",
+        { topic },
+        { id, replace: Boolean(replace), accept_acls: Boolean(accept) },
+      ),
     done: "It was restored.",
   });
 }
