@@ -275,7 +275,7 @@ fn the_journal_keeps_the_records_of_a_missing_object_until_they_are_uploaded_aga
     let thetis = Thetis::open_with(&dir, options.clone()).unwrap().0;
     thetis.catalog().store().reread();
 
-    // After a restart, the journal gives back all that was uploaded.
+    // After a restart, the journal frees all that was uploaded.
     thetis.close().unwrap();
     let thetis = Thetis::open_with(&dir, options).unwrap().0;
     let read = thetis.stream("copied").unwrap().read(Offset(0)).unwrap();

@@ -19,7 +19,7 @@ const START_PAUSE: Duration = Duration::from_secs(1);
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Why a file is not applied.
-struct Refusal {
+struct FileRefusal {
     problems: Vec<String>,
     /// Whether an outage is the cause.
     may_pass: bool,
@@ -44,7 +44,7 @@ pub(crate) async fn apply(file: Arc<StateFile>, node: Phase, is_clustered: bool)
 
 /// Ends when the file is applied, or the node stops. An unchanged file is tried again only after an outage: what stood in its
 /// way may have been a protection, and lifting that must not apply it.
-async fn follow(mut file: Arc<StateFile>, node: Phase, mut refusal: Refusal) {
+async fn follow(mut file: Arc<StateFile>, node: Phase, mut refusal: FileRefusal) {
     while file.state.report_refusal(&node, refusal.problems[0].clone()) {
         tokio::time::sleep(LOOK_INTERVAL).await;
         let known = Arc::clone(&file);
@@ -64,28 +64,33 @@ async fn follow(mut file: Arc<StateFile>, node: Phase, mut refusal: Refusal) {
     }
 }
 
-fn log(refusal: &Refusal) {
+fn log(refusal: &FileRefusal) {
     for problem in &refusal.problems {
         tracing::error!(problem, "apply.file is not applied; correct it");
     }
 }
 
-async fn try_once(file: &Arc<StateFile>, node: &Phase, may_try: bool) -> Result<(), Refusal> {
+async fn try_once(file: &Arc<StateFile>, node: &Phase, may_try: bool) -> Result<(), FileRefusal> {
     let (file, node) = (Arc::clone(file), node.clone());
     let tried = spawn_blocking(move || apply_here(&file, &node, may_try)).await;
-    tried
-        .unwrap_or_else(|error| Err(Refusal { problems: vec![error.to_string()], may_pass: false }))
+    tried.unwrap_or_else(|error| {
+        Err(FileRefusal { problems: vec![error.to_string()], may_pass: false })
+    })
 }
 
-fn apply_here(file: &StateFile, node: &Phase, may_try: bool) -> Result<(), Refusal> {
+fn apply_here(file: &StateFile, node: &Phase, may_try: bool) -> Result<(), FileRefusal> {
     let applied = match file.state.apply_once(node, may_try) {
         Ok(FileOutcome::Tried(applied)) => applied,
         Ok(FileOutcome::Known) => {
             tracing::info!("apply.file is applied already, and is not applied again");
             return Ok(());
         }
-        Ok(FileOutcome::Untried) => return Err(Refusal { problems: Vec::new(), may_pass: false }),
-        Err(error) => return Err(Refusal { problems: vec![error.to_string()], may_pass: true }),
+        Ok(FileOutcome::Untried) => {
+            return Err(FileRefusal { problems: Vec::new(), may_pass: false });
+        }
+        Err(error) => {
+            return Err(FileRefusal { problems: vec![error.to_string()], may_pass: true });
+        }
     };
     for change in &applied.changes {
         let StateChange { action, kind, name, .. } = change;
@@ -97,7 +102,7 @@ fn apply_here(file: &StateFile, node: &Phase, may_try: bool) -> Result<(), Refus
         return Ok(());
     }
     let is_outage = |it: &Error| it.code == Code::Unavailable || it.outcome != Outcome::NotDone;
-    Err(Refusal {
+    Err(FileRefusal {
         problems: applied.problems.iter().map(|it| file.locate(it)).collect(),
         may_pass: applied.problems.iter().all(|it| is_outage(&it.error)),
     })

@@ -410,7 +410,12 @@ impl Policies<'_> {
             Format::Plain if topic.sets_retention() => false,
             _ => self.are_unread,
         };
-        (!is_unknown).then(|| self.known.as_ref().map(|it| it.of(topic)).unwrap_or_default())
+        (!is_unknown).then(|| self.known_of(topic))
+    }
+
+    /// The policies of a topic as far as this node knows them, also of a copy.
+    fn known_of(&self, topic: &Topic) -> RetentionPolicy {
+        self.known.as_ref().map(|it| it.of(topic)).unwrap_or_default()
     }
 
     /// None if the topic keeps everything, or may.

@@ -30,7 +30,7 @@ impl Retention {
     }
 
     /// Keeps all that one of the two keeps.
-    fn or(self, other: Retention) -> Retention {
+    pub(crate) fn or(self, other: Retention) -> Retention {
         let larger = |a: Option<u64>, b: Option<u64>| Some(a?.max(b?));
         Retention {
             age_ms: larger(self.age_ms, other.age_ms),

@@ -30,8 +30,8 @@ pub(crate) fn keep(before: &Settings, wanted: &mut Settings, defaults: &Defaults
     }
 }
 
-/// For a person who has asked for the settings `wanted`, and means the removals: gives the safeguards that `wanted` lacks their
-/// defaults as values. The change to `wanted` has to follow.
+/// Sets each safeguard that `wanted` lacks to its default, for a request that removes it on purpose. The caller then changes
+/// the settings to `wanted`.
 ///
 /// # Errors
 /// As [`Catalog::set_configs`].

@@ -7,10 +7,10 @@ use thetis_pattern::Replacer;
 
 /// The rules, in order. Without any, the subject is the user.
 #[derive(Clone, Debug, Default)]
-pub struct PrincipalMapping(Vec<Rule>);
+pub struct PrincipalMapping(Vec<MappingRule>);
 
 #[derive(Clone, Debug)]
-enum Rule {
+enum MappingRule {
     Default,
     /// With what changes the case of the result.
     Replace(Box<Replacer>, fn(&str) -> String),
@@ -27,10 +27,10 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
 }
 
 /// The first rule of `text`, and what follows it.
-fn first_rule(text: &str) -> Result<(Rule, &str), String> {
+fn first_rule(text: &str) -> Result<(MappingRule, &str), String> {
     const FORM: &str = "write RULE:PATTERN/REPLACEMENT/ with an optional L or U, or DEFAULT";
     if let Some(rest) = text.strip_prefix("DEFAULT") {
-        return Ok((Rule::Default, rest));
+        return Ok((MappingRule::Default, rest));
     }
     let (pattern, rest) = text.strip_prefix("RULE:").and_then(split_at_slash).ok_or(FORM)?;
     let (replacement, rest) = split_at_slash(rest).ok_or(FORM)?;
@@ -39,7 +39,7 @@ fn first_rule(text: &str) -> Result<(Rule, &str), String> {
         Some(("U", rest)) => (str::to_uppercase, rest),
         _ => (str::to_owned, rest),
     };
-    Ok((Rule::Replace(Box::new(Replacer::new(pattern, replacement)?), case), rest))
+    Ok((MappingRule::Replace(Box::new(Replacer::new(pattern, replacement)?), case), rest))
 }
 
 impl FromStr for PrincipalMapping {
@@ -67,8 +67,8 @@ impl PrincipalMapping {
         }
         let spelled = as_java_spells(subject);
         let user = self.0.iter().find_map(|rule| match rule {
-            Rule::Default => Some(subject.to_owned()),
-            Rule::Replace(replacer, case) => replacer.replace(&spelled).map(|it| case(&it)),
+            MappingRule::Default => Some(subject.to_owned()),
+            MappingRule::Replace(replacer, case) => replacer.replace(&spelled).map(|it| case(&it)),
         })?;
         let is_reserved =
             ["", ANY_NAME, ANONYMOUS].contains(&&user[..]) || group_in(&user).is_some();

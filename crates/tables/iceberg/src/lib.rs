@@ -42,7 +42,7 @@ pub use file::{
 };
 pub use metadata::Properties;
 pub use names::{NAMESPACE, table_name};
-pub use progress::{Ancestry, Archive};
+pub use progress::{Ancestry, TaggedSnapshot};
 pub use schema::{Field, PartitionField, Schema, Transform, Type};
 pub use storage::Storage;
 pub use summary::Totals;

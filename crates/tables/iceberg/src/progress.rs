@@ -29,7 +29,7 @@ pub enum Ancestry {
 }
 
 /// A snapshot that [`Change::archive`](crate::Change::archive) has kept.
-pub struct Archive {
+pub struct TaggedSnapshot {
     /// Its tag.
     pub tag: String,
     /// Its columns.
@@ -122,7 +122,7 @@ impl Table {
 
     /// The snapshots whose tags begin with `prefix`, and that we have committed; the newest first.
     #[must_use]
-    pub fn archives(&self, prefix: &str) -> Vec<Archive> {
+    pub fn archives(&self, prefix: &str) -> Vec<TaggedSnapshot> {
         let metadata = &self.state.metadata;
         let archive = |tag: &String| {
             let snapshot = self.tagged(tag).filter(|it| self.stamp(&it.manifest_list).is_some())?;
@@ -133,7 +133,7 @@ impl Table {
             let mut progress = snapshot.summary.clone();
             progress.retain(|key, _| metadata.properties.contains_key(key));
             let schema = Schema::deserialize(schema).ok()?;
-            Some((snapshot.sequence_number, Archive { tag: tag.clone(), schema, progress }))
+            Some((snapshot.sequence_number, TaggedSnapshot { tag: tag.clone(), schema, progress }))
         };
         let all =
             map_of(metadata.refs.keys().filter(|it| it.starts_with(prefix)).filter_map(archive));

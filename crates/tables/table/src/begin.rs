@@ -1,7 +1,7 @@
 //! Creating a table, beginning it again, and committing its columns.
 
 use thetis_columns::{Columns, PROPERTY, TIMESTAMP_ID};
-use thetis_iceberg::{Archive, Change, NewTable, PartitionField, Table, Transform};
+use thetis_iceberg::{Change, NewTable, PartitionField, Table, TaggedSnapshot, Transform};
 
 use crate::draft::Draft;
 use crate::progress::{KEY, Progress};
@@ -78,7 +78,7 @@ fn mapping_key(tag: &str) -> String {
 
 /// The change that brings back the rows of a topic that was deleted and restored, while another topic had its table.
 fn revival(table: &Table, source: &dyn Source) -> Result<Option<Change>, Error> {
-    for Archive { tag, schema, progress } in table.archives(TAG_PREFIX) {
+    for TaggedSnapshot { tag, schema, progress } in table.archives(TAG_PREFIX) {
         let theirs = progress.get(KEY).and_then(|it| Progress::decode(it).ok());
         if continuing(theirs, source)?.is_some() {
             let columns =

@@ -60,7 +60,7 @@ impl Policies<'_> {
         let table = trimmer.tables.offset(topic, stream).map(|it| (it, table_bytes));
         let link =
             self.link_hold(trimmer, topic, stream)?.map(|it| (it.0, topic.link_hold_bytes()));
-        let policy = self.known.as_ref().map(|it| it.of(topic)).unwrap_or_default();
+        let policy = self.known_of(topic);
         let mut end = start;
         // A protected copy follows its source only as far as its own retention goes.
         if topic.config().is_protected {

@@ -92,11 +92,14 @@ impl Policies<'_> {
     /// The limits that a topic's settings and policies give it now. None if they cannot be known here.
     fn present(&self, topic: &Topic) -> Option<RemovalLimits> {
         let policy = match topic.origin() {
-            Some(_) => self.known.as_ref().map(|it| it.of(topic)).unwrap_or_default(),
+            Some(_) => self.known_of(topic),
             None => self.of(topic)?,
         };
-        let backlog = self.known.as_ref().map_or(Retention::FOREVER, |it| it.expiry(topic));
-        Some(RemovalLimits::of(topic.format, topic.configs(), &policy, backlog))
+        Some(RemovalLimits::of(topic.format, topic.configs(), &policy, self.present_expiry(topic)))
+    }
+
+    fn present_expiry(&self, topic: &Topic) -> Retention {
+        self.known.as_ref().map_or(Retention::FOREVER, |it| it.expiry(topic))
     }
 
     /// `present`, raised to a recorded limit if the topic is protected. In doubt, everything stays.
@@ -108,7 +111,7 @@ impl Policies<'_> {
     ) -> Retention {
         match topic.config().is_protected.then(|| self.recorded(topic)) {
             None | Some(Ok(None)) => present,
-            Some(Ok(Some(recorded))) => retention(larger(numbers(present), limit(recorded))),
+            Some(Ok(Some(recorded))) => present.or(retention(limit(recorded))),
             Some(Err(error)) => {
                 jobs::failed("the limits of protected topics", error);
                 Retention::FOREVER
@@ -123,8 +126,7 @@ impl Policies<'_> {
 
     /// The limits beyond which a protocol drops the unacknowledged records of a topic.
     pub(super) fn expiry_of(&self, topic: &Topic) -> Retention {
-        let present = self.known.as_ref().map_or(Retention::FOREVER, |it| it.expiry(topic));
-        self.raised(topic, present, |it| it.backlog)
+        self.raised(topic, self.present_expiry(topic), |it| it.backlog)
     }
 }
 
@@ -139,13 +141,13 @@ impl Trimmer {
         present: Retention,
     ) -> Result<Retention, CatalogError> {
         let recorded = self.recorded_limits(topic)?;
-        Ok(recorded.map_or(present, |it| retention(larger(numbers(present), it.backlog))))
+        Ok(recorded.map_or(present, |it| present.or(retention(it.backlog))))
     }
 
     /// The retention of `topic`, if its settings and policies have `present`. In doubt, everything stays. Blocks if it is protected.
     pub(crate) fn protected_retention(&self, topic: &Topic, present: Retention) -> Retention {
         self.recorded_limits(topic).map_or(Retention::FOREVER, |recorded| {
-            recorded.map_or(present, |it| retention(larger(numbers(present), it.retention)))
+            recorded.map_or(present, |it| present.or(retention(it.retention)))
         })
     }
 
@@ -191,7 +193,7 @@ impl Trimmer {
                 );
             }
         }
-        // A refused guard only means that the topic has changed, and whoever changed it records its limits.
+        // A refused guard only means that the topic has changed, and the node that changed it records its limits.
         environment.write_all(writes).into_iter().try_for_each(|written| written.map(drop))?;
         Ok(())
     }

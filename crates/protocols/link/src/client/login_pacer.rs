@@ -28,7 +28,7 @@ pub(super) fn is_throttled(error: &ClientError) -> bool {
 }
 
 /// The last refusal by one broker.
-struct Refusal {
+struct RefusedLogin {
     what: String,
     code: ErrorCode,
     message: Option<String>,
@@ -40,7 +40,7 @@ struct Refusal {
 /// Shared by all connections of a link on one node.
 pub struct LoginPacer {
     clock: Arc<dyn Clock>,
-    refusals: Mutex<BTreeMap<Address, Refusal>>,
+    refusals: Mutex<BTreeMap<Address, RefusedLogin>>,
 }
 
 impl LoginPacer {
@@ -55,7 +55,8 @@ impl LoginPacer {
         entropy: &dyn Entropy,
         log_in: impl Fn() -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        if let Some(Refusal { what, code, message, until, .. }) = self.refusals.lock().get(broker)
+        if let Some(RefusedLogin { what, code, message, until, .. }) =
+            self.refusals.lock().get(broker)
             && self.clock.monotonic() < *until
         {
             return Err(ClientError::Refused {
@@ -83,7 +84,7 @@ impl LoginPacer {
                 let (what, code, message) = (what.clone(), *code, message.clone());
                 refusals.insert(
                     broker.clone(),
-                    Refusal { what, code, message, pause, until: now + pause },
+                    RefusedLogin { what, code, message, pause, until: now + pause },
                 );
             }
             (Err(_), _) => {}
