@@ -53,6 +53,7 @@ impl Sites {
                 "http": it.pulsar_http(),
                 "registry": it.address(Registry),
                 "text": it.text(),
+                "data": it.data(),
             })
         };
         let sites = self

@@ -92,6 +92,9 @@ def lower_defaults(site, settings, protected, restart):
     restart(*(f"--topic-{name.replace('_', '-')}={value}" for name, value in NODE_DEFAULTS.items()))
     eventually("the defaults apply", lambda: harmed(site, ordinary), {"kafka"})
     site.thetis("gc")
+    site.order("kill")
+    site.thetis("gc", "--data", site.nodes[0]["data"])
+    site.order("start")
     same(harmed(site, shared | protected), set())
 
 
@@ -109,6 +112,20 @@ def protection(site, all_ways, settings):
     for way, topic in protected.items():
         found = api(site, "GET", topic)[1]["settings"]
         same((way, {it["key"]: it["value"] for it in found if it["key"] in SAFEGUARDS}), (way, SAFEGUARDS))
+
+
+def through_a_link(source, site):
+    """A link trims its copies as their source does."""
+    copies = {name: create(source, name, "kafka", {}) for name in ["protected-copy", "ordinary-copy"]}
+    site.link("create", "up", "--source", source.bootstrap, "--topics", "*-copy", "--acls", "off")
+    eventually("both are copied", lambda: harmed(site, copies), set())
+    site.kafka.alter("protected-copy", SAFEGUARDS)
+    for topic in copies:
+        source.thetis("topic", "trim", topic, "--before", "end")
+    eventually("the ordinary copy follows", lambda: "ordinary-copy" in harmed(site, copies))
+    site.link("promote", "up", "--wait", "120s")
+    same(harmed(site, copies), {"ordinary-copy"})
+    site.link("delete", "up")
 
 
 def denial(site, all_ways):
@@ -136,5 +153,6 @@ def run(sites):
     settings = sorted({*described.result(PATIENCE_S), *SAFEGUARDS})
     all_ways = ways.all_ways(settings)
     print(f"{len(all_ways)} ways")
+    through_a_link(sites.west, sites.east)
     protection(sites.west, all_ways, settings)
     denial(sites.east, all_ways)

@@ -52,7 +52,7 @@ top, explain, cluster, cost, inspect, verify, config, profile, version, completi
 COMMANDS_ELSEWHERE = {
     "repl": __name__,
     "serve": "safeguards.every_way",
-    "link": "links.changes",
+    "link": "safeguards.every_way",
     "recover": "it writes only to an empty directory",
 }
 
