@@ -1,5 +1,6 @@
 //! What nodes say to each other: the messages of the Raft library, and calls for the leader. Owns no connection.
 
+use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, TransferLeaderRequest, VoteRequest};
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, VoteOf};
 use serde::{Deserialize, Serialize};
@@ -32,6 +33,8 @@ pub(crate) enum Request {
     Follow,
     /// [`MemberLocation`]. A member before 0.6.0 closes the connection.
     Locate(MemberId),
+    /// The same bytes. A member before 0.6.0 closes the connection.
+    Echo(Bytes),
 }
 
 /// What a member knows of addresses.

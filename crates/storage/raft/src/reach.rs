@@ -2,7 +2,8 @@
 //! majority; a node also has to call the leader. Owns three rules, none of which safety rests on:
 //!
 //! 1. A follower that cannot call the leader, and can call a majority without it, *shuns* it: it refuses its entries and
-//!    its candidacy until it can call it again. A leader that most followers shun is replaced.
+//!    its candidacy until it can call it again. A leader that most followers shun is replaced. The calls must also work
+//!    with large messages: with a wrong MTU, a leader's heartbeats arrive and its entries do not.
 //! 2. A leader without a majority pauses its messages now and then. They would keep the followers that it still reaches
 //!    from voting for another one.
 //! 3. A member that no leader calls keeps no lease. It hears of no change, so the others must take it for lost.

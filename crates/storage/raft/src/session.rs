@@ -121,6 +121,7 @@ impl Host {
                 seen_at: run.links.addresses.of(member),
                 own: self.address.to_string(),
             }),
+            Request::Echo(bytes) => encode(&bytes),
             Request::Follow => return Err(io::ErrorKind::Unsupported.into()),
         })
     }

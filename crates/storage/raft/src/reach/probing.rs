@@ -1,13 +1,16 @@
 //! The task that probes the other members, and decides whom this member shuns and when it pauses.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use thetis_types::set_of;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
+use crate::message::Request;
 use crate::peers::probe;
 use crate::run::Run;
 use crate::types::MemberId;
@@ -17,23 +20,38 @@ const TRY_SILENCES: u32 = 2;
 
 const PAUSE_SILENCES: u32 = 3;
 
+/// More than a jumbo frame.
+static LARGE_MESSAGE: [u8; 10 << 10] = [0; 10 << 10];
+
+/// Silences between two large messages to a leader that responds.
+const LARGE_EVERY_SILENCES: u32 = 2;
+
 /// Applies [rules 1 and 2](super), for ever.
 pub(crate) async fn watch(run: &Run) {
     let mut due = interval(run.silence / 3);
     due.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // The leaders, present and past, that cannot be called, and since when.
     let mut failing = BTreeMap::new();
+    let mut large_due = Instant::now();
     loop {
-        due.tick().await;
+        let now = due.tick().await;
         pause_without_majority(run).await;
         let others = run.other_voters();
         let mut suspects: BTreeSet<MemberId> = set_of(failing.keys().copied());
         suspects.extend(run.other_leader());
         suspects.retain(|suspect| others.contains(suspect));
         failing.retain(|member, _| suspects.contains(member));
-        let probes = suspects.iter().map(|it| probe(&run.links, *it, run.timeout() * 3 / 4));
-        for (suspect, response) in suspects.iter().zip(join_all(probes).await) {
-            if response.is_ok() {
+        // Only voters shun, so the leader of many nodes gets few large messages.
+        let is_large = (now >= large_due || !failing.is_empty()) && is_voter(run);
+        if is_large {
+            large_due = now + run.silence * LARGE_EVERY_SILENCES;
+        }
+        let probes = suspects.iter().map(|it| async move {
+            probe(&run.links, *it, run.timeout() * 3 / 4).await.is_ok()
+                && !(is_large && loses_large_messages(run, *it).await)
+        });
+        for (suspect, responds) in suspects.iter().zip(join_all(probes).await) {
+            if responds {
                 failing.remove(suspect);
             } else {
                 failing.entry(*suspect).or_insert_with(Instant::now);
@@ -52,13 +70,26 @@ pub(crate) async fn watch(run: &Run) {
     }
 }
 
+fn is_voter(run: &Run) -> bool {
+    run.members().voter_ids().any(|it| it == run.member.0)
+}
+
+/// Only silence counts: an older member closes the connection.
+async fn loses_large_messages(run: &Run, member: MemberId) -> bool {
+    let request = Request::Echo(Bytes::from_static(&LARGE_MESSAGE));
+    let echo = run.links.ask::<Bytes>(member, &request, run.timeout() * 3 / 4).await;
+    echo.is_err_and(|it| it.kind() == io::ErrorKind::TimedOut)
+}
+
 async fn reaches_majority(run: &Run, others: &[MemberId], without: &BTreeSet<MemberId>) -> bool {
     let voters = run.members().voter_ids().count();
     let rest = others.iter().filter(|other| !without.contains(other));
-    let responses = join_all(rest.map(|it| probe(&run.links, *it, run.timeout() * 3 / 4))).await;
-    let reached = responses.iter().filter(|response| matches!(response, Ok(Ok(_)))).count();
-    let is_voter = voters > others.len();
-    is_voter && (reached + 1) * 2 > voters
+    let probes = rest.map(|it| async move {
+        matches!(probe(&run.links, *it, run.timeout() * 3 / 4).await, Ok(Ok(_)))
+            && !loses_large_messages(run, *it).await
+    });
+    let reached = join_all(probes).await.into_iter().filter(|responds| *responds).count();
+    is_voter(run) && (reached + 1) * 2 > voters
 }
 
 async fn pause_without_majority(run: &Run) {

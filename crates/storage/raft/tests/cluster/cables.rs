@@ -12,6 +12,8 @@ use thetis_raft::{Dialing, Network, Stream, Tcp};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
+const PACKET_BYTES_MAX: usize = 1500;
+
 /// The cables between all nodes.
 #[derive(Clone, Default)]
 pub(crate) struct Cables {
@@ -19,6 +21,8 @@ pub(crate) struct Cables {
     silent: Arc<Mutex<HashSet<String>>>,
     /// Caller and callee.
     blocked: Arc<Mutex<HashSet<[String; 2]>>>,
+    /// Nodes with a wrong MTU.
+    narrow: Arc<Mutex<HashSet<String>>>,
     delay: Arc<Mutex<Duration>>,
 }
 
@@ -36,6 +40,11 @@ impl Cables {
     /// Drops all that is sent on connections which one node opens to another, as a firewall does.
     pub(crate) fn block(&self, from: impl ToString, to: impl ToString) {
         self.blocked.lock().unwrap().insert([from.to_string(), to.to_string()]);
+    }
+
+    /// Every connection from or to a node hangs from its first large request on.
+    pub(crate) fn lose_large_packets(&self, address: impl ToString) {
+        self.narrow.lock().unwrap().insert(address.to_string());
     }
 
     /// Every response takes at least so long from now on.
@@ -78,7 +87,8 @@ impl Network for Socket {
                 return std::future::pending().await;
             }
             let stream = Tcp::default().dial(&ends[1], to).await?;
-            Ok(Box::new(Cable { stream, cables, ends, response: None }) as Box<dyn Stream>)
+            Ok(Box::new(Cable { stream, cables, ends, response: None, hangs: false })
+                as Box<dyn Stream>)
         })
     }
 }
@@ -88,6 +98,7 @@ struct Cable {
     cables: Cables,
     ends: [String; 2],
     response: Option<Pin<Box<Sleep>>>,
+    hangs: bool,
 }
 
 impl AsyncRead for Cable {
@@ -117,7 +128,9 @@ impl AsyncWrite for Cable {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         self.cables.check(&self.ends)?;
-        if self.cables.is_silent(&self.ends) {
+        let is_narrow = self.ends.iter().any(|it| self.cables.narrow.lock().unwrap().contains(it));
+        self.hangs |= is_narrow && bytes.len() > PACKET_BYTES_MAX;
+        if self.hangs || self.cables.is_silent(&self.ends) {
             return Poll::Ready(Ok(bytes.len()));
         }
         let delay = *self.cables.delay.lock().unwrap();

@@ -40,6 +40,21 @@ fn a_leader_that_cannot_be_called_is_replaced_and_keeps_no_lease() {
 }
 
 #[test]
+fn a_member_that_loses_large_packets_does_not_stop_writes() {
+    for steps_after_leader in [0, 1] {
+        let world = World::default();
+        let mut nodes = cluster(3, &world);
+        let faulty = (leader(&nodes) + steps_after_leader) % 3;
+        nodes.rotate_left(faulty);
+        world.cables.lose_large_packets(nodes[0].address);
+        let large = || Write::put(key("large"), vec![1; 4096]);
+        drop(nodes[0].member().write(large()));
+        let _ = eventually("a large write", || nodes[1].member().write(large()).ok());
+        assert_ne!(nodes[1].member().status().leader, Some(nodes[0].id()));
+    }
+}
+
+#[test]
 fn a_leader_that_only_one_follower_can_call_goes_on_with_that_one() {
     let world = World::default();
     let mut nodes = cluster(3, &world);
