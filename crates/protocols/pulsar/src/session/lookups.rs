@@ -2,6 +2,8 @@
 //!
 //! A client doubles its backoff after each failed attempt, up to a minute. If lookups at once named a leader that is dead
 //! or still recovering, a failover would cost several attempts, and the client would sleep long after its end.
+//!
+//! A node that gets no confirmation may be the one whose knowledge is stale, so it redirects the client to another node, once.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,13 +24,15 @@ use crate::names::TopicName;
 use crate::node_calls::is_served_by;
 use crate::outbox::Outbox;
 use crate::runtime;
-use crate::settings::Urls;
-use crate::wire::{Command, LookupTopic, LookupTopicResponse};
+use crate::settings::{Urls, urls_of};
+use crate::wire::{Command, LookupTopic, LookupTopicResponse, ServerError};
 
 /// How long a lookup waits at most: about one failover. This node may be the one that is cut off.
 const WAIT_MAX: Duration = Duration::from_secs(4);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
+/// The response that says where to ask again.
+const REDIRECT: i32 = 0;
 /// The response that says where to connect.
 const CONNECT: i32 = 1;
 /// The response that says why not.
@@ -40,8 +44,14 @@ pub(super) struct Lookups {
     task: runtime::Spawned<()>,
 }
 
-struct Waiting {
+#[derive(Clone, Copy)]
+struct Asked {
     request_id: u64,
+    is_redirected: bool,
+}
+
+struct Waiting {
+    asked: Asked,
     name: TopicName,
     stream: StreamId,
     /// On the monotonic clock.
@@ -68,11 +78,14 @@ impl Session {
     /// Tells the client where to connect for a topic.
     pub(super) async fn look_up(&mut self, request: &LookupTopic, caller: &Caller) {
         let Session { front, outbox, lookups, .. } = self;
-        let request_id = request.request_id;
+        let asked = Asked {
+            request_id: request.request_id,
+            is_redirected: request.authoritative == Some(true),
+        };
         let urls = match block_in_place(|| find(front, request, caller)) {
             Ok((name, Some(Partition::Elsewhere(stream)))) => {
                 let lookups = lookups.get_or_insert_with(|| Lookups::start(front, outbox));
-                let waiting = Waiting { request_id, name, stream, arrived: now(front) };
+                let waiting = Waiting { asked, name, stream, arrived: now(front) };
                 // The task ends with the session.
                 let _ = lookups.queue.send(waiting).await;
                 return;
@@ -80,7 +93,7 @@ impl Session {
             Ok((name, place)) => block_in_place(|| lookup::urls_at(front, &name, place.as_ref())),
             Err(refused) => Err(refused),
         };
-        outbox.send(&response(front, request_id, urls));
+        outbox.send(&response(front, asked, urls, true));
     }
 }
 
@@ -103,7 +116,7 @@ async fn respond_to_all(
 ) {
     // A confirmation also counts for the lookups that have arrived before it, so many partitions share one.
     let mut confirmed: HashMap<ShardId, Duration> = HashMap::new();
-    while let Some(Waiting { request_id, name, stream, arrived }) = queue.recv().await {
+    while let Some(Waiting { asked, name, stream, arrived }) = queue.recv().await {
         let shard = front.catalog.view().place(stream).shard();
         if confirmed.get(&shard).is_none_or(|at| *at <= arrived)
             && let Some(left) = (arrived + WAIT_MAX).checked_sub(now(&front))
@@ -115,7 +128,8 @@ async fn respond_to_all(
         let urls = block_in_place(|| {
             lookup::urls_at(&front, &name, front.topics.place_of(&name)?.as_ref())
         });
-        outbox.send(&response(&front, request_id, urls));
+        let is_confirmed = confirmed.get(&shard).is_some_and(|at| *at >= arrived);
+        outbox.send(&response(&front, asked, urls, is_confirmed));
     }
 }
 
@@ -136,15 +150,44 @@ fn now(front: &Front) -> Duration {
     front.catalog.environment().clock.monotonic()
 }
 
-fn response(front: &Front, request_id: u64, urls: Result<Urls, Refused>) -> Command {
-    let (urls, error, message) = response_fields(urls);
+/// A node that may know better than this one: not the unconfirmed leader, which may be dead.
+fn adviser(front: &Front, asked: Asked, leader: Option<&Urls>) -> Option<Urls> {
+    // Through a load balancer, the client could not choose a node.
+    if asked.is_redirected || front.settings.keeps_service_url {
+        return None;
+    }
+    let (view, own) = (front.catalog.view(), front.settings.service_urls());
+    let has_listeners =
+        |it: &Urls| (it.0.is_some(), it.1.is_some()) == (own.0.is_some(), own.1.is_some());
+    let others = view.nodes.values().map(urls_of);
+    let others =
+        Vec::from_iter(others.filter(|it| *it != own && Some(it) != leader && has_listeners(it)));
+    let turn = usize::try_from(asked.request_id).unwrap_or(0);
+    others.get(turn.checked_rem(others.len())?).cloned()
+}
+
+fn response(
+    front: &Front,
+    asked: Asked,
+    urls: Result<Urls, Refused>,
+    is_confirmed: bool,
+) -> Command {
+    let adviser = match &urls {
+        Ok(leader) if !is_confirmed => adviser(front, asked, Some(leader)),
+        Err(refused) if refused.error == ServerError::ServiceNotReady => {
+            adviser(front, asked, None)
+        }
+        _ => None,
+    };
+    let kind = if adviser.is_some() { REDIRECT } else { CONNECT };
+    let (urls, error, message) = response_fields(adviser.map_or(urls, Ok));
     let is_found = urls.is_some();
     let (plain, tls) = urls.unwrap_or_default();
     Command::LookupTopicResponse(LookupTopicResponse {
         broker_service_url: plain,
         broker_service_url_tls: tls,
-        response: Some(if is_found { CONNECT } else { FAILED }),
-        request_id,
+        response: Some(if is_found { kind } else { FAILED }),
+        request_id: asked.request_id,
         authoritative: is_found.then_some(true),
         error,
         message,

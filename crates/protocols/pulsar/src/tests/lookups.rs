@@ -1,5 +1,7 @@
 //! Where clients are sent.
 
+use thetis_catalog::View;
+
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -59,4 +61,24 @@ async fn a_lookup_names_a_leader_that_this_node_cannot_reach_in_the_end() {
     let response = cluster.client(1).await.ask(look_up("t")).await;
     let Command::LookupTopicResponse(response) = response else { panic!("no lookup") };
     assert_eq!(response.broker_service_url, cluster.fronts[0].settings.service_urls().0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_knows_no_leader_redirects_once() {
+    let mut cluster = Cluster::new().await;
+    cluster.partition(0);
+    let stale = View::clone(&cluster.fronts[0].catalog.view()).abandoned_by(0).unwrap();
+    cluster.shards.serve(0, 1);
+    cluster.fronts[0].catalog.set_view(stale);
+    let mut client = cluster.client(0).await;
+    let mut found = Vec::new();
+    for authoritative in [None, Some(true)] {
+        let lookup = wire::LookupTopic { topic: "t".into(), authoritative, ..Default::default() };
+        let Command::LookupTopicResponse(it) = client.ask(Command::LookupTopic(lookup)).await
+        else {
+            panic!("no lookup")
+        };
+        found.push((it.response, it.broker_service_url));
+    }
+    assert_eq!(found, [(Some(0), cluster.fronts[1].settings.service_urls().0), (Some(2), None)]);
 }

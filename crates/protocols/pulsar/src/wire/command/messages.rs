@@ -102,6 +102,7 @@ thetis_types::protobuf_messages! {
     LookupTopic {
         required string topic = 1;
         required uint64 request_id = 2;
+        optional bool authoritative = 3;
         optional string advertised_listener_name = 7;
     }
 
