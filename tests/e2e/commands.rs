@@ -9,7 +9,7 @@ use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
 use thetis_e2e::wire::code;
 
 /// Runs `thetis` against the server: its exit code, the lines of JSON it prints, and its messages.
-fn thetis(server: &Server, words: &[&str]) -> (Option<i32>, Vec<Value>, String) {
+pub(crate) fn thetis(server: &Server, words: &[&str]) -> (Option<i32>, Vec<Value>, String) {
     let mut command = run(words[0]);
     command.args(&words[1..]).args(["--json", "--server", server.bootstrap()]);
     let output = command.output().expect("the program can be run");

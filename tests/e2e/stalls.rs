@@ -4,6 +4,7 @@
 use std::net::TcpListener;
 use std::time::Duration;
 
+use kafka_protocol::messages::ListGroupsRequest;
 use rustix::process::Signal;
 use serde_json::json;
 use thetis_e2e::bookies::Bookies;
@@ -17,6 +18,7 @@ use thetis_e2e::server::{Server, Stop};
 use thetis_e2e::wait::eventually;
 
 use crate::cluster::Writer;
+use crate::commands::thetis;
 
 const FOR_EVER: Duration = Duration::from_secs(3_600);
 const IN_BUCKET: &str = "OBJECT_WAL_SYNC_OBJECT";
@@ -183,6 +185,26 @@ fn bookies_hold_up_no_start_of_a_lone_node() {
         local.await_progress(&[&node], 3);
         set_stalled(false);
         [local, remote].map(Writer::finish).iter().for_each(|it| it.check(&node));
+    });
+}
+
+#[test]
+#[ignore = "ci: bookkeeper, nightly"]
+fn groups_in_bookies_hold_up_no_start_of_a_lone_node() {
+    with_bookies(|node, set_stalled| {
+        let mut node = node.clone().flags([format!("--topic-profile={IN_LEDGERS}")]).start();
+        let local = Writer::start(node.bootstrap(), "WAL_ONLY");
+        local.await_progress(&[&node], 3);
+        let reset = ["group", "reset", "kept", "--topic", &local.topic, "--to", "end"];
+        assert_eq!(thetis(&node, &reset).0, Some(0));
+        set_stalled(true);
+        node.restart(Stop::Kill);
+        local.await_progress(&[&node], 3);
+        let listed = node.connect().request(0, &ListGroupsRequest::default()).unwrap();
+        assert_ne!(listed.error_code, 0, "the groups are unknown, not absent");
+        set_stalled(false);
+        eventually("the group is back", || thetis(&node, &["group", "list"]).1.pop());
+        local.finish().check(&node);
     });
 }
 

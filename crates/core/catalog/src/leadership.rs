@@ -94,12 +94,6 @@ impl Leadership {
         (!self.registry.is_clustered()).then(|| stream.epoch())
     }
 
-    /// Whether leaders are elected, so that their epochs are terms.
-    #[must_use]
-    pub fn has_elections(&self) -> bool {
-        self.registry.is_clustered()
-    }
-
     /// The highest replication factor that a partition can get.
     #[must_use]
     pub fn replicas_max(&self) -> usize {

@@ -18,7 +18,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use thetis_catalog::{Catalog, CatalogError, Format, Moment, NotLeader, Topic, TopicSpec};
-use thetis_stream::Stream;
+use thetis_stream::error::Refusal;
+use thetis_stream::{Stream, StreamError};
 use thetis_types::{StreamId, map_of, thread};
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
@@ -84,6 +85,8 @@ pub(crate) struct Coordinators<M: Machine> {
     settings: M::Settings,
     /// Partitions of the topic, when it is created.
     partition_count: u32,
+    /// The node runs alone, and the topic waits for BookKeeper. The node reopens everything when that is back.
+    is_withheld: bool,
     /// By partition of the topic.
     slots: Mutex<HashMap<usize, Arc<Slot<M>>>>,
     creating: Mutex<()>,
@@ -133,7 +136,13 @@ impl<M: Machine> Coordinators<M> {
         tasks: UnboundedSender<Task<M>>,
         memory: Arc<CoordinatorMemory>,
     ) -> Result<Coordinators<M>, CatalogError> {
+        // From now on it is known here.
+        let is_withheld = match catalog.find(M::TOPIC) {
+            Err(CatalogError::Stream(StreamError::Refused { why: Refusal::Withheld, .. })) => true,
+            found => found.map(|_| false)?,
+        };
         let coordinators = Coordinators {
+            is_withheld,
             catalog: catalog.clone(),
             settings,
             partition_count,
@@ -142,8 +151,6 @@ impl<M: Machine> Coordinators<M> {
             tasks,
             memory,
         };
-        // From now on it is known here.
-        catalog.find(M::TOPIC)?;
         let loaded = load_each::<M, _>(catalog, |index, stream| {
             let running = OnceCell::new_with(Some(coordinators.load(stream)?));
             Ok((index, Arc::new(Slot { stream: stream.clone(), running })))
@@ -216,6 +223,7 @@ impl<M: Machine> Coordinators<M> {
         &self,
         request: &M::Request,
     ) -> Result<Vec<M::Response>, Unreachable> {
+        self.check_loaded()?;
         let since = self.catalog.confirmations.now();
         let mut responses = Vec::new();
         for (index, stream) in here::<M>(&self.catalog) {
@@ -226,6 +234,11 @@ impl<M: Machine> Coordinators<M> {
             }
         }
         Ok(responses)
+    }
+
+    /// So that a withheld topic is not taken for an empty one.
+    fn check_loaded(&self) -> Result<(), Unreachable> {
+        if self.is_withheld { Err(Unreachable::NotAvailable) } else { Ok(()) }
     }
 
     /// The response of a machine that had no successor at `since`. After an error the request may still take effect.
@@ -296,6 +309,7 @@ impl<M: Machine> Coordinators<M> {
 
     /// Waits until the machines of all partitions that this node serves are loaded.
     pub(crate) async fn load_all(&self) -> Result<(), Unreachable> {
+        self.check_loaded()?;
         for (index, stream) in here::<M>(&self.catalog) {
             self.running(index, &stream).await?;
         }

@@ -81,8 +81,8 @@ impl Nodes<'_> {
         let place = self.view.place(partition.id());
         let (leader_id, leader_epoch) = match self.unelected_epoch(partition) {
             Some(epoch) => (self.me(), epoch),
-            // It waits for BookKeeper. With the epoch of a term, clients would ignore this node's later ones.
-            None if !self.cluster.catalog.leadership.has_elections() => (NOBODY, epochs::NO_EPOCH),
+            // It waits for BookKeeper, and there are no terms. After a term's epoch, clients would ignore this node's later ones.
+            None if self.view.shards.is_empty() => (NOBODY, epochs::NO_EPOCH),
             None => {
                 let (leader, epoch) = self.view.leader(place.shard());
                 let epoch = epochs::of_term(place.leader_epoch(epoch));
