@@ -149,12 +149,12 @@ impl Connection {
     }
 
     /// On the same connection: with a new one, the caller would not notice that the server has restarted.
-    fn renew_session(&mut self, api: ApiKey) -> Result<(), ClientError> {
+    fn renew_session(&mut self) -> Result<(), ClientError> {
         let Some(clock) = &self.target.clock else { return Ok(()) };
         if self.renew_at.take_if(|at| *at <= clock.monotonic()).is_none() {
             return Ok(());
         }
-        self.log_in().map_err(|error| self.lost(api, io::Error::other(error)))
+        self.log_in().map_err(|error| ClientError::NotRenewed(Box::new(error)))
     }
 
     fn show_token(&mut self, tokens: &dyn TokenSource) -> Result<(), ClientError> {
@@ -232,7 +232,7 @@ impl Connection {
         version_max: i16,
         wait: Duration,
     ) -> Result<R::Response, ClientError> {
-        self.renew_session(R::API)?;
+        self.renew_session()?;
         self.send(request, version_max, wait)
     }
 

@@ -39,6 +39,9 @@ pub enum ClientError {
         /// What the system says.
         error: io::Error,
     },
+    /// The session has expired and the new login has failed, which ends the connection.
+    #[error("{0}")]
+    NotRenewed(Box<ClientError>),
     /// The response cannot be decoded, or belongs to another request.
     #[error("{0}")]
     InvalidResponse(String),
@@ -167,7 +170,8 @@ impl ClientError {
 
     /// Whether the connection cannot be used after this.
     pub(super) fn ends_connection(&self) -> bool {
-        matches!(self, ClientError::Lost { .. } | ClientError::InvalidResponse(_))
+        use ClientError::{InvalidResponse, Lost, NotRenewed};
+        matches!(self, Lost { .. } | NotRenewed(_) | InvalidResponse(_))
     }
 
     /// Whether no server was reached, so that no request was sent.
@@ -180,6 +184,7 @@ impl ClientError {
         match self {
             // A node has answered before, so this one is probably restarting.
             ClientError::Lost { .. } | ClientError::Unreachable { .. } => true,
+            ClientError::NotRenewed(_) => true,
             ClientError::NotKafka { is_silent, .. } => *is_silent,
             // The one code that clients may retry and this one had better not: bytes that were
             // damaged on the way once are damaged on every way.
@@ -193,7 +198,9 @@ impl ClientError {
     /// What to do about it.
     pub fn kind(&self) -> ErrorKind {
         match self {
-            ClientError::Unreachable { .. } | ClientError::Lost { .. } => ErrorKind::Unavailable,
+            ClientError::Unreachable { .. }
+            | ClientError::Lost { .. }
+            | ClientError::NotRenewed(_) => ErrorKind::Unavailable,
             ClientError::NotKafka { .. }
             | ClientError::Version(_)
             | ClientError::Encode(_)
