@@ -28,13 +28,14 @@ impl TableCalendar {
     }
 }
 
+fn date_ms(now_ms: i64, trusted_ms: Option<i64>) -> i64 {
+    // A store that knows no time yet has 0.
+    trusted_ms.filter(|it| *it > 0 && now_ms.saturating_sub(*it) > AHEAD_MS_MAX).unwrap_or(now_ms)
+}
+
 impl Clock for TableCalendar {
     fn wall_ms(&self) -> i64 {
-        let now_ms = self.clock.wall_ms();
-        // A store that knows no time yet has 0.
-        self.trusted_ms()
-            .filter(|it| *it > 0 && now_ms.saturating_sub(*it) > AHEAD_MS_MAX)
-            .unwrap_or(now_ms)
+        date_ms(self.clock.wall_ms(), self.trusted_ms())
     }
 
     fn monotonic(&self) -> Duration {
@@ -47,5 +48,17 @@ impl Clock for TableCalendar {
 
     fn expiry_ms(&self) -> i64 {
         self.clock.expiry_ms().min(self.trusted_ms().unwrap_or(0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_clock_that_is_far_ahead_of_a_known_time_is_ignored() {
+        let (near, far) = (5 + AHEAD_MS_MAX, 6 + AHEAD_MS_MAX);
+        assert_eq!([near, far].map(|it| date_ms(it, Some(5))), [near, 5]);
+        assert_eq!([Some(0), None].map(|it| date_ms(far, it)), [far, far]);
     }
 }
