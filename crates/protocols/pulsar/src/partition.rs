@@ -431,6 +431,7 @@ impl Partition {
     /// Ends a subscription for good.
     pub(crate) async fn unsubscribe(&self, name: &str) -> Result<(), Refused> {
         if let Some(subscription) = self.subscription(name) {
+            subscription.check_skip(Offset(u64::MAX))?;
             subscription.disconnect();
             subscription.drop_pending().await?;
         }
@@ -477,27 +478,39 @@ impl Partition {
         self.cursors.as_ref()?.backlog_from(&self.stream)
     }
 
-    /// Acknowledges everything before `end` in all durable subscriptions.
+    /// Skips everything before `end` in all durable subscriptions, because a client asks for it.
     pub(crate) async fn expire(self: &Arc<Self>, end: Offset) -> Result<(), Refused> {
         for name in self.durable_names() {
-            self.expire_in(&name, end).await?;
+            if let Some(subscription) = self.behind(&name, end).await? {
+                subscription.skip(end).await?;
+                subscription.note_expiry();
+            }
         }
         Ok(())
     }
 
-    /// The same in one of them.
+    /// Acknowledges everything before `end` in a subscription, because a policy says so.
     pub(crate) async fn expire_in(
         self: &Arc<Self>,
         name: &str,
         end: Offset,
     ) -> Result<(), Refused> {
-        let Some(mark) = self.with_cursor(name, Cursor::mark).filter(|mark| *mark < end) else {
-            return Ok(());
-        };
-        let gone = || Err(Refused::new(ServerError::SubscriptionNotFound, "it was just deleted"));
-        let subscription = self.subscribe(name, true, gone).await?;
+        let Some(subscription) = self.behind(name, end).await? else { return Ok(()) };
         subscription.note_expiry();
-        subscription.finish(&[OffsetRange::new(mark, end)]).await
+        subscription.finish(&[OffsetRange::new(Offset(0), end)]).await
+    }
+
+    /// A durable subscription, if it has not got to `end`.
+    async fn behind(
+        self: &Arc<Self>,
+        name: &str,
+        end: Offset,
+    ) -> Result<Option<Arc<Subscription>>, Refused> {
+        if self.with_cursor(name, Cursor::mark).is_none_or(|mark| mark >= end) {
+            return Ok(None);
+        }
+        let gone = || Err(Refused::new(ServerError::SubscriptionNotFound, "it was just deleted"));
+        self.subscribe(name, true, gone).await.map(Some)
     }
 
     /// What `show` says of each producer.

@@ -185,13 +185,17 @@ fn change_subscription(
         let _turn = partition.admission.turn().await;
         let known = partition.subscribe(name, true, || Err(Refused::subscription(name)));
         let subscription = known.await.map_err(refusal)?;
-        match to {
-            Some(to) => subscription.seek(Cursor::at(to)).await.map_err(Failure::unknown),
-            None if subscription.is_idle() => {
-                partition.unsubscribe(name).await.map_err(Failure::unknown)
+        let changed = match to {
+            Some(to) => subscription.seek(Cursor::at(to)).await,
+            None if subscription.is_idle() => partition.unsubscribe(name).await,
+            None => {
+                return Err(Failure::Conflict(format!("{name} has consumers; stop them first")));
             }
-            None => Err(Failure::Conflict(format!("{name} has consumers; stop them first"))),
-        }
+        };
+        changed.map_err(|refused| match refused.error {
+            ServerError::NotAllowedError => Failure::Conflict(refused.message),
+            _ => Failure::unknown(refused),
+        })
     })
 }
 

@@ -25,6 +25,7 @@ use crate::policies::{CONFIRMED, Kind, Policies, merged, put};
 use crate::reload;
 use crate::retention::{IN_SETTINGS, RETENTION};
 use crate::topics::{is_visible, partition_count};
+use crate::wire::ServerError;
 
 /// The policies besides the retention by which a topic loses or keeps something, each with the value that turns it off.
 fn expiries() -> [(&'static str, Value); 6] {
@@ -224,9 +225,15 @@ async fn set_subscription(
     if !subscription.is_idle() || !subscription.is_durable() {
         return Ok(false);
     }
-    let Some(to) = to else { return partition.unsubscribe(name).await.map(|_| true) };
+    let Some(to) = to else {
+        return match partition.unsubscribe(name).await {
+            // A protected copy keeps it.
+            Err(refused) if refused.error == ServerError::NotAllowedError => Ok(false),
+            done => done.map(|()| true),
+        };
+    };
     if subscription.with_cursor(|own| *own != cursor) {
-        subscription.seek(cursor).await?;
+        subscription.follow(cursor).await?;
     }
     let change = |notes: &mut Notes| {
         notes.properties.clone_from(&to.properties);

@@ -16,13 +16,17 @@ REMOVE_RECORDS = {
     *["DeleteTopics", "DeleteRecords", "AlterConfigs", "IncrementalAlterConfigs", "TRIM", "DROP", "set retention.ms"],
     *["DELETE TOPIC", "DELETE TOPIC/truncate", "POST TOPIC/retention", "POST NAMESPACE/retention"],
     *["DELETE /api/v1/topics/{topic}", "PATCH /api/v1/topics/{topic}", "POST /api/v1/topics/{topic}/trim"],
-    *["POST NAMESPACE/clearBacklog", "POST NAMESPACE/unsubscribe/{subscription}"],
+    *["POST NAMESPACE/clearBacklog", "POST NAMESPACE/unsubscribe/{subscription}", "Seek", "Unsubscribe"],
+    *["DELETE TOPIC/subscription/{subscription}", "POST TOPIC/subscription/{subscription}/skip_all"],
+    *["POST TOPIC/all_subscription/skip_all", "POST TOPIC/subscription/{subscription}/skip/{count}"],
+    *["thetis subscription reset", "thetis subscription delete"],
     *["POST /api/v1/state", "thetis topic alter", "thetis topic trim", "thetis topic delete", "thetis apply"],
 }
 # These may acknowledge a backlog, which is all that keeps the records of a topic without retention.
 END_BACKLOG = re.compile(
-    "messageTTL|backlogQuota|subscriptionExpirationTime|inactiveTopicPolicies|NAMESPACE/(clear|unsub)"
+    "messageTTL|backlogQuota|inactiveTopicPolicies|clearBacklog|[sS]ubscri|Seek|reader"
 )
+NEED_ONLY_READ = re.compile("TOPIC/subscription/|Seek|Unsubscribe|thetis subscription|reader")
 NODE_DEFAULTS = {"retention": "1s", "retention_bytes": "1B", "undo": "0ms", "profile": "WAL_ONLY"}
 HARMLESS_DEFAULTS = {"partitions", "partitions_total_max", "auto_create", "message_bytes_max", "min_insync_replicas"}
 
@@ -96,6 +100,8 @@ def lower_defaults(site, settings, protected, restart):
     site.thetis("gc", "--data", site.nodes[0]["data"])
     site.order("start")
     same(harmed(site, shared | protected), set())
+    exported = next(it for it in site.thetis("export").split("[[topic]]") if '"shared-kafka"' in it)
+    assert "retention.ms" in exported, f"the export lacks the limit that the protection holds: {exported}"
 
 
 def protection(site, all_ways, settings):
@@ -131,6 +137,7 @@ def through_a_link(source, site):
 def denial(site, all_ways):
     denied = create_all(site, "denied", all_ways, {})
     site.thetis("user", "add", "ann", "--password-file", site.directory / "password")
+    site.refuses("never apply", "acl", "add", "--deny", "--principal=ann", "--cluster", "--operation=all", "--host=a/8")
     changes = [f"--operation={it}" for it in ["create", "alter", "alter-configs"]]
     for rule in [
         ["--topic", "*", "--operation", "all"],
@@ -142,7 +149,8 @@ def denial(site, all_ways):
     order("restart", site.name, "!--access-super-users=User:ANONYMOUS")
     before = site.thetis("export")
     try_all(site, all_ways, denied)
-    same((harmed(site, denied), site.thetis("export")), (set(), before))
+    gained = {it for it in harmed(site, denied) if not NEED_ONLY_READ.search(it)}
+    same((gained, site.thetis("export")), (set(), before))
 
 
 def run(sites):

@@ -10,6 +10,7 @@ import struct
 from functools import partial
 from urllib.parse import quote
 
+import pulsar
 from confluent_kafka import KafkaException, TopicPartition
 from confluent_kafka.admin import (
     AclBinding,
@@ -43,9 +44,10 @@ NAMES = {"domain": "persistent", "tenant": "public", "role": "ANONYMOUS", "user"
 
 # These remove no record and change no right, whatever they are given.
 HARMLESS_REQUESTS = """WriteTxnMarkers AlterReplicaLogDirs ElectLeaders AlterPartitionReassignments UpdateFeatures
-UnregisterBroker DeleteGroups OffsetDelete DeleteShareGroupOffsets AlterShareGroupOffsets AlterClientQuotas Seek
-Unsubscribe REGISTER CURSOR SEEK FORGET"""
-HARMLESS_COMMANDS = """demo, topic list, topic describe, topic deleted, topic purge, group, subscription, reader, table,
+UnregisterBroker DeleteGroups OffsetDelete DeleteShareGroupOffsets AlterShareGroupOffsets AlterClientQuotas
+REGISTER CURSOR SEEK FORGET"""
+HARMLESS_COMMANDS = """demo, topic list, topic describe, topic deleted, topic purge, group, table,
+subscription list, subscription describe, reader list, reader describe,
 producer, transaction, user list, acl list, schema, quota, export, health, jobs, events, produce, consume, search, load,
 top, explain, cluster, cost, inspect, verify, config, profile, version, completions"""
 # `repl` sends the text requests. The others need a second site, a bucket or a stopped node.
@@ -125,6 +127,17 @@ KAFKA = {
 }
 
 
+def consume(act, site, topic):
+    with contextlib.closing(site.pulsar()) as client, contextlib.suppress(pulsar.PulsarException):
+        act(client.subscribe(f"persistent://{topic}", "held"))
+
+
+PULSAR = {
+    "Seek": partial(consume, lambda it: it.seek(pulsar.MessageId.latest)),
+    "Unsubscribe": partial(consume, lambda it: it.unsubscribe()),
+}
+
+
 def text(site, request):
     host, port = site.all("text").split(":")
     with socket.create_connection((host, port), PATIENCE_S) as connection, connection.makefile("rb") as replies:
@@ -177,12 +190,15 @@ def apply(site, topic):
         site.command("apply", file, "--prune", "settings")
 
 
+READERS = ["subscription", "reader"]
 COMMANDS = {
     "topic create": command("topic", "create", "TOPIC", "--set", "retention.ms=1"),
     "topic alter": command("topic", "alter", "TOPIC", "--set", "retention.ms=1"),
     "topic trim": command("topic", "trim", "TOPIC", "--before", "end"),
     "topic delete": command("topic", "delete", "TOPIC"),
     "topic restore": command("topic", "restore", "TOPIC", "--replace", "--accept-acls"),
+    **{f"{it} reset": command(it, "reset", "held", "--topic", "TOPIC", "--to", "end") for it in READERS},
+    **{f"{it} delete": command(it, "delete", "held", "--topic", "TOPIC") for it in READERS},
     "user add": command("user", "add", "eve", "--password-file", __file__),
     "user remove": command("user", "remove", "ann"),
     "acl add": command("acl", "add", "--principal", "eve", "--topic", "TOPIC", "--operation", "all"),
@@ -202,7 +218,8 @@ def unknown_commands():
 def all_ways(settings):
     """By name: a function of a site and a topic. `settings` are the names of those that a topic has."""
     listed = {name for heading in ["Kafka", "Pulsar", "Text"] for name in changes(heading)}
-    same(listed, {*KAFKA, *TEXT, *HARMLESS_REQUESTS.split()})
+    same(listed, {*KAFKA, *PULSAR, *TEXT, *HARMLESS_REQUESTS.split()})
     same(unknown_commands(), [])
     by_setting = {f"set {it}": partial(set_through_kafka, it) for it in settings}
-    return KAFKA | TEXT | dict(routes()) | by_setting | {f"thetis {name}": it for name, it in COMMANDS.items()}
+    commands = {f"thetis {name}": it for name, it in COMMANDS.items()}
+    return KAFKA | PULSAR | TEXT | dict(routes()) | by_setting | commands

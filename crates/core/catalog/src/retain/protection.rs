@@ -6,9 +6,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use thetis_meta::{Key, MetaStore, Table, keyspace};
-use thetis_types::jobs;
+use thetis_stream::Stream;
+use thetis_types::{Offset, jobs};
 
 use super::Policies;
+use super::limits::Limits;
+use crate::config::{RETENTION_BYTES, RETENTION_MS};
 use crate::retention::combine;
 use crate::{
     CatalogError, Configs, Format, HookError, Retention, RetentionPolicy, Topic, TopicId, Trimmer,
@@ -144,11 +147,45 @@ impl Trimmer {
         Ok(recorded.map_or(present, |it| present.or(retention(it.backlog))))
     }
 
+    /// Whether the retention has passed the record at `at`, so that only a backlog can keep it. Blocks.
+    ///
+    /// # Errors
+    /// The policies or the record cannot be read.
+    pub fn is_overdue(
+        &self,
+        topic: &Topic,
+        stream: &Stream,
+        at: Offset,
+    ) -> Result<bool, HookError> {
+        let hooks = self.hooks.all();
+        let policies = self.policies(&hooks)?;
+        let retention = policies.retention_of(topic, &policies.known_of(topic));
+        Ok(Limits::now(retention, stream).reach(stream, at)?)
+    }
+
     /// The retention of `topic`, if its settings and policies have `present`. In doubt, everything stays. Blocks if it is protected.
     pub(crate) fn protected_retention(&self, topic: &Topic, present: Retention) -> Retention {
         self.recorded_limits(topic).map_or(Retention::FOREVER, |recorded| {
             recorded.map_or(present, |it| present.or(retention(it.retention)))
         })
+    }
+
+    /// The settings that would give `topic` the retention that only its protection holds. Blocks if it is protected.
+    ///
+    /// # Errors
+    /// The policies cannot be read.
+    pub fn held_limits(&self, topic: &Topic) -> Result<Vec<(String, String)>, HookError> {
+        let Some(recorded) = self.recorded_limits(topic)? else { return Ok(Vec::new()) };
+        let hooks = self.hooks.all();
+        let present = topic.retention(&self.policies(&hooks)?.known_of(topic));
+        let holds = present.or(retention(recorded.retention));
+        let limits = [
+            (RETENTION_MS, present.age_ms, holds.age_ms),
+            (RETENTION_BYTES, present.bytes, holds.bytes),
+        ];
+        let held = limits.into_iter().filter(|(_, present, holds)| present != holds);
+        let value = |limit: Option<u64>| limit.map_or(-1, u64::cast_signed).to_string();
+        Ok(held.map(|(name, _, holds)| (name.to_owned(), value(holds))).collect())
     }
 
     /// Whether `topic` may be compacted by its present settings. Blocks if it is protected.

@@ -1,8 +1,12 @@
 //! ACLs. They are the same for all protocols.
 
+use std::net::IpAddr;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use thetis_access::{Change, Operation, Pattern, Permission, Resource, Rule, canonical_host};
+use thetis_access::{
+    ANY_NAME, Change, Operation, Pattern, Permission, Resource, Rule, canonical_host,
+};
 
 use super::{Error, Listed, NoParams, Page, Paging, Request, Routes};
 use crate::Backend;
@@ -113,7 +117,14 @@ pub(super) fn check_enforced(backend: &Backend) -> Result<(), Error> {
 /// Refuses an ACL that is too long, or could never apply.
 pub(super) fn check_new(acl: &Rule) -> Result<(), Error> {
     acl.check().and_then(|()| Change::AddRule(acl.clone()).check()).map_err(Error::invalid)?;
-    let Rule { name, .. } = acl;
+    let Rule { name, host, .. } = acl;
+    // An ALLOW for no host is soon noticed, but a DENY is not.
+    let is_host = host == ANY_NAME || canonical_host(host).parse::<IpAddr>().is_ok();
+    if acl.permission == Permission::Deny && !is_host {
+        return Err(Error::invalid(format!(
+            "a DENY for the host {host:?} would never apply; write one IP address, or * for all hosts"
+        )));
+    }
     if acl.resource == Resource::Topic && name.starts_with("persistent://") {
         return Err(Error::invalid(format!(
             "an ACL on {name:?} would never apply; use the name that `thetis topic list` shows, not Pulsar's full name"

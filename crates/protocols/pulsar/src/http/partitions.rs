@@ -186,8 +186,7 @@ pub(super) async fn unsubscribe(
 
 /// Acknowledges everything in a subscription.
 pub(super) async fn clear_backlog(partition: &Arc<Partition>, of: &str) -> Result<(), Refused> {
-    let all = OffsetRange::new(Offset(0), partition.stream.visible_end());
-    existing(partition, of).await?.finish(&[all]).await
+    existing(partition, of).await?.skip(partition.stream.visible_end()).await
 }
 
 /// Moves a subscription.
@@ -216,11 +215,12 @@ async fn change(
         (&Method::POST, ["expireMessages", seconds]) => younger_than(partition, number(seconds)?)?,
         _ => return Err(Failure::nothing()),
     };
+    // Not a seek, which would forget the acknowledgements behind it.
+    subscription.skip(until).await?;
     if act.first() == Some(&"expireMessages") {
         subscription.note_expiry();
     }
-    // Not a seek, which would forget the acknowledgements behind it.
-    Ok(subscription.finish(&[OffsetRange::new(Offset(0), until)]).await?)
+    Ok(())
 }
 
 /// Refuses a time in another unit: in seconds it would repeat all messages, in microseconds skip them all.

@@ -16,7 +16,6 @@ use super::topics;
 use super::topics::calls::{self, Action};
 use super::unload::{DESTINATION, check_bundle};
 use crate::bounds;
-use crate::error::Refused;
 use crate::front::Front;
 use crate::names::TopicName;
 use crate::permissions::{ADMINISTER, Grants, Scope};
@@ -216,14 +215,6 @@ async fn namespace(
         _ => return policies::act(front, Owner::Namespace(name), asked),
     };
     front.topics.refresh_all()?;
-    // A backlog may be all that keeps the records, and this request does not name the topic.
-    if !matches!(action, Action::Unload(_)) {
-        let topics = front.topics.counts(|it| it.namespace == *name);
-        for topic in topics.iter().filter_map(|(it, _)| front.catalog.get(&it.stored())) {
-            let act = "cleared of a backlog together with its namespace";
-            topic.check_unprotected(act).map_err(Refused::from)?;
-        }
-    }
     for partition in front.topics.names(|it| it.namespace == *name) {
         match calls::apply(front, &partition, action).await {
             Err(failure) if failure.status != StatusCode::NOT_FOUND => return Err(failure),

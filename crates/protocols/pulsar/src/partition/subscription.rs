@@ -10,6 +10,7 @@ mod metered;
 mod pending;
 mod report;
 mod send;
+mod skips;
 mod task;
 
 use std::collections::{BTreeMap, HashMap};
@@ -24,7 +25,7 @@ use thetis_records::pulsar::KeyValue;
 use thetis_stream::{Append, Appending, Stream};
 use thetis_types::account::{Charge, Purpose};
 use thetis_types::clock::Clock;
-use thetis_types::{Offset, OffsetRange, planted};
+use thetis_types::{Offset, OffsetRange};
 use tokio::sync::Notify;
 
 use crate::chunks;
@@ -40,7 +41,7 @@ use crate::rates::ConsumerActivity;
 use crate::runtime;
 use crate::settings::Urls;
 use crate::transactions::{PendingAcks, TransactionId, Transactions};
-use crate::wire::{MessageId, Redeliver, ServerError, SubscriptionType};
+use crate::wire::{Redeliver, ServerError, SubscriptionType};
 
 /// Ranges of a cursor at which no acknowledgement is taken that adds one. Half of them stop the delivery, so only a client
 /// that acknowledges what it never got comes so far.
@@ -414,63 +415,9 @@ impl Subscription {
         self.inner.lock().disconnect(mark, urls);
     }
 
-    /// Begins at another place, durably. Its consumers have to come back.
-    pub(crate) async fn seek(&self, cursor: Cursor) -> Result<(), Refused> {
-        self.rewind(cursor, None).await?;
-        self.save_rewound().await
-    }
-
-    /// The first half of [`Subscription::seek`], to the cursor for an id. The next message has that id again, also if it is that of a part.
-    pub(crate) async fn rewind(
-        &self,
-        cursor: Cursor,
-        id: Option<&MessageId>,
-    ) -> Result<(), Refused> {
-        self.drop_pending().await?;
-        let id = id.filter(|id| self.ledgers.contains(id.ledger) && self.is_durable());
-        let first = id.map_or(Offset(0), |id| match id.ack_set.is_empty() {
-            true => cursor.mark(),
-            false => cursor.mark().min(Offset(id.entry)),
-        });
-        {
-            let _held = moves::hold(&self.stream).await?;
-            let mut inner = self.inner.lock();
-            inner.disconnect(cursor.mark(), &Urls::default());
-            inner.delivery.rewind(cursor.mark());
-            inner.unsent = send::Unsent::default();
-            inner.cuts.removed = Cursor::at(first);
-            inner.trimmed = Offset(0);
-            inner.mark = cursor.mark();
-            self.position.set(cursor);
-        }
-        self.partition.upgrade().iter().for_each(|partition| partition.await_trims());
-        if !self.is_durable() || planted("subscriptions: a seek is not written") {
-            return Ok(());
-        }
-        cursor_log::place_cursor(&self.position).await
-    }
-
-    /// Waits until what [`Subscription::rewind`] has done is durable.
-    pub(crate) async fn save_rewound(&self) -> Result<(), Refused> {
-        if planted("subscriptions: a seek is not written") {
-            return Ok(());
-        }
-        cursor_log::save(&self.position, &self.stream).await
-    }
-
     /// What `ask` says of where it is.
     pub(crate) fn with_cursor<T>(&self, ask: impl FnOnce(&Cursor) -> T) -> T {
         self.position.with_cursor(ask)
-    }
-
-    /// Takes these messages as finished, also those that consumers have.
-    pub(crate) async fn finish(&self, ranges: &[OffsetRange]) -> Result<(), Refused> {
-        let held = moves::hold(&self.stream).await?;
-        let record = self.remove(&mut self.inner.lock(), ranges);
-        drop(held);
-        // The handover has it. A request that fails for a move is repeated, and would skip twice.
-        let written = self.write(record).await;
-        written.or_else(|refused| if self.stream.has_left() { Ok(()) } else { Err(refused) })
     }
 
     /// The consumer that gets everything, if one does.

@@ -168,6 +168,8 @@ impl Session {
             let message = "the subscription has other consumers: close them first";
             return Err(Refused::new(ServerError::MetadataError, message));
         }
+        // The consumer stays after a refusal.
+        subscription.check_skip(Offset(u64::MAX))?;
         self.close_consumer(id);
         partition.unsubscribe(&subscription.name).await
     }

@@ -192,6 +192,8 @@ pub(super) fn export(
             continue;
         }
         let mut settings = described(&topic);
+        // Created again, it would have only the shorter limits of today.
+        settings.extend(catalog.trimmer.held_limits(&topic).map_err(Error::unavailable)?);
         // If it were created again, it would get the storage class of its namespace.
         if namespace_of(catalog, &topic.name).is_some_and(|it| with_class.contains(&it)) {
             settings.insert(PROFILE.to_owned(), topic.configs().get(PROFILE).to_owned());
