@@ -392,6 +392,7 @@ async fn open_storage(
                 _ => error,
             }
         })?;
+        local::remove_unused_cache(&settings);
         Ok((storage, port, awaited_bookies))
     })
     .await

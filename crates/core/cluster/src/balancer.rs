@@ -35,6 +35,9 @@ use crate::shards::{change_shard, close_shard};
 use rounds::Rounds;
 use upkeep::Upkeep;
 
+/// Long enough for a restarted node to get its shards back.
+const CACHES_EVERY: Duration = Duration::from_secs(600);
+
 /// Intervals for which a partition that has moved is left where it is.
 const REST_INTERVALS: u32 = 60;
 
@@ -46,6 +49,7 @@ const STATE_AGE_MAX: Duration = Duration::from_secs(2);
 
 struct Balancer {
     next_round: Duration,
+    caches_due: Duration,
     /// A failure of each of the last two rounds. Some work is tried only in rounds, and stays due between them.
     round_failures: [Option<String>; 2],
     server: Arc<ShardServer>,
@@ -79,6 +83,7 @@ pub(crate) fn start(
     moves.note_moves(settings.interval);
     let mut balancer = Balancer {
         next_round: Duration::ZERO,
+        caches_due: server.local.now() + CACHES_EVERY,
         round_failures: [None, None],
         server,
         moves,
@@ -114,6 +119,7 @@ impl Balancer {
             self.measure(now);
         }
         self.server.all_served().iter().for_each(|it| it.check_placing(now));
+        self.empty_caches(now);
         if state.check_level().is_err() || now.saturating_sub(seen_at) > STATE_AGE_MAX {
             return;
         }
@@ -126,6 +132,18 @@ impl Balancer {
         }
         if let [Some(_), Some(failure)] = &self.round_failures {
             jobs::delayed("its last round", failure);
+        }
+    }
+
+    /// Only its leader learns which objects of a shard are deleted.
+    fn empty_caches(&mut self, now: Duration) {
+        if now < self.caches_due {
+            return;
+        }
+        self.caches_due = now + CACHES_EVERY;
+        let served = Vec::from_iter(self.server.all_served().iter().map(|it| it.shard));
+        if let Err(error) = self.host.empty_caches(&served) {
+            jobs::failed("the disk caches of other nodes' shards", error);
         }
     }
 

@@ -58,6 +58,14 @@ pub trait BalancerHost: Send + Sync {
         Ok(())
     }
 
+    /// Empties the disk caches of all shards but those that are `served`.
+    ///
+    /// # Errors
+    /// Of the disk.
+    fn empty_caches(&self, _served: &[ShardId]) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Deletes the ledgers of the shard with this metadata.
     ///
     /// # Errors

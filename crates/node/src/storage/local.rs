@@ -141,6 +141,17 @@ fn objects(settings: &Settings, clock: &Arc<dyn Clock>) -> Result<Option<Objects
 /// The directory of cached objects, in the data directory. In a cluster it has one for each shard.
 pub(super) const CACHE: &str = "cache";
 
+/// Removes a cache that is turned off: nothing would take deleted records out of it.
+pub(crate) fn remove_unused_cache(settings: &Settings) {
+    let cache = settings.data_dir.join(CACHE);
+    if settings.objects_disk_cache.0 == 0
+        && cache.exists()
+        && let Err(error) = std::fs::remove_dir_all(&cache)
+    {
+        tracing::warn!(%error, directory = %cache.display(), "an unused cache cannot be removed");
+    }
+}
+
 /// How objects are written and read.
 pub(crate) fn object_options(settings: &Settings) -> thetis_wal::object::Options {
     let disk_cache = (settings.objects_disk_cache.0 > 0).then(|| DiskCache {

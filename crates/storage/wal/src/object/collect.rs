@@ -128,6 +128,7 @@ impl Shared {
         self.checkpoint()?;
         if !collector.has_looked {
             collector.erasure.look_for_unfinished(self)?;
+            self.uncache_deleted()?;
             collector.has_looked = true;
         }
         let now = self.clock.wall_ms();

@@ -97,6 +97,16 @@ impl Fetcher {
         self.store.cache.clear();
     }
 
+    /// The objects of which the disk cache has something.
+    pub(crate) fn objects_on_disk(&self) -> Vec<ObjectId> {
+        self.store.disk.iter().flat_map(disk::Disk::objects).collect()
+    }
+
+    /// Removes an object from the disk cache, which must not outlast it.
+    pub(crate) fn remove_from_disk(&self, object: ObjectId) {
+        self.store.disk.iter().for_each(|disk| disk.forget_object(object));
+    }
+
     /// [`Fetcher::new`] with an optional disk cache below the memory cache, and a `ledger` that
     /// counts reads for each log.
     pub(crate) fn with(

@@ -28,6 +28,8 @@ const FAILURES_MAX: usize = 8;
 
 const DELETIONS_AT_ONCE: usize = 8;
 
+const CACHED_OBJECTS_AT_ONCE: usize = 100;
+
 impl Shared {
     /// Visits the records under `prefix`, each with the last two numbers of its key.
     fn scan(
@@ -81,6 +83,7 @@ impl Shared {
         if record.state == ObjectState::Named {
             return Ok(None);
         }
+        self.fetcher.remove_from_disk(object);
         objects.delete(&object.key()).map_err(refused)?;
         let is_last = record.state == ObjectState::Going
             || self.clock.expiry_ms() >= record.since_ms.saturating_add(wait);
@@ -145,6 +148,18 @@ impl Shared {
         let Some(stored) = stored else { return Ok(None) };
         let record = ObjectRecord::decode(&stored.value).map_err(refused)?;
         Ok(Some((record, stored.version)))
+    }
+
+    /// Removes from the disk cache the objects that another leader has deleted.
+    pub(crate) fn uncache_deleted(&self) -> Result<(), AppendError> {
+        for objects in self.fetcher.objects_on_disk().chunks(CACHED_OBJECTS_AT_ONCE) {
+            jobs::advance();
+            let keys = Vec::from_iter(objects.iter().map(|it| record::object_key(*it)));
+            let records = self.meta.get_all(&keys).map_err(refused)?;
+            let deleted = objects.iter().zip(records).filter(|(_, record)| record.is_none());
+            deleted.for_each(|(object, _)| self.fetcher.remove_from_disk(*object));
+        }
+        Ok(())
     }
 
     /// Replaces an object's metadata record. Returns `None` if another writer changed it first.

@@ -6,7 +6,7 @@
 //! gives the range (docs/formats/object.md). A full or failing disk only disables the cache until
 //! the next start.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind::NotFound, ErrorKind::StorageFull, ErrorKind::UnexpectedEof};
 use std::ops::Range;
@@ -18,6 +18,7 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use thetis_types::measure::Samples;
+use thetis_types::set_of;
 use thetis_types::sync::Mutex;
 
 use crate::object::piece::ObjectId;
@@ -164,9 +165,23 @@ impl Disk {
 
     /// Forgets every cached range that holds the byte `at` of an object.
     pub(super) fn forget(&self, (object, at): Place) {
+        self.forget_between(object, at, at);
+    }
+
+    /// Forgets all of an object.
+    pub(super) fn forget_object(&self, object: ObjectId) {
+        self.forget_between(object, 0, u64::MAX);
+    }
+
+    /// The objects of which something is cached.
+    pub(super) fn objects(&self) -> BTreeSet<ObjectId> {
+        set_of(self.state.lock().parts.keys().map(|(object, _)| *object))
+    }
+
+    fn forget_between(&self, object: ObjectId, at: u64, last: u64) {
         let parts: Vec<(Place, u64)> = {
             let mut state = self.state.lock();
-            let parts = state.parts.range((object, 0)..=(object, at));
+            let parts = state.parts.range((object, 0)..=(object, last));
             let parts = parts.map(|(place, part)| (*place, part.end));
             let parts: Vec<_> = parts.filter(|(_, end)| *end > at).collect();
             for (place, _) in &parts {

@@ -154,3 +154,29 @@ fn who_shares_an_object_shares_its_cost() {
     assert_eq!(of(&much, Purpose::Collect) + of(&little, Purpose::Collect), 1_000_000);
     assert_eq!((much.stored_bytes, little.stored_bytes), (0, 0));
 }
+
+#[test]
+fn the_disk_cache_does_not_outlast_an_object() {
+    for is_deleted_by_another_leader in [false, true] {
+        let (world, directory) = (World::new(1), tempfile::tempdir().unwrap());
+        let cache = DiskCache { directory: directory.path().into(), bytes_max: 1 << 20 };
+        let cached = || world.lead_with(Options { disk_cache: Some(cache.clone()), ..at_once() });
+        let files = || std::fs::read_dir(directory.path()).unwrap().count();
+        let first = world.open();
+        let mut owner = Owner::new(&first, 1, 0);
+        (0..2).for_each(|_| owner.put_safely(1));
+        first.close().unwrap();
+        let mut wal = cached().unwrap();
+        Owner::new(&wal, 1, 1).check(0);
+        assert_eq!(files(), 2);
+        if is_deleted_by_another_leader {
+            wal = world.lead();
+        }
+        Owner::new(&wal, 1, 1).log.trim(Offset(1));
+        assert_eq!(wal.reclaim().unwrap().files, 1);
+        if is_deleted_by_another_leader {
+            cached().unwrap().reclaim().unwrap();
+        }
+        assert_eq!(files(), 1);
+    }
+}
