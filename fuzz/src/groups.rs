@@ -66,6 +66,10 @@ fn read_alone(record: &Record) {
 struct NoTopics;
 
 impl Topics for NoTopics {
+    fn commits_to_bucket(&self, _: &str) -> bool {
+        false
+    }
+
     fn changes(&self) -> u64 {
         0
     }

@@ -1,6 +1,7 @@
 //! Committing, deleting and expiring offsets.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 use thetis_types::set_of;
@@ -13,6 +14,11 @@ use super::settings::Settings;
 use super::share_groups::{SHARE_LEADER, SHARE_TOOL};
 use super::state::{Group, Turn};
 use crate::wire::{ErrorCode, OffsetCommitTopic};
+
+/// How long repeated commits go without a record, at most and as a part of the offsets' retention. After a change of the
+/// coordinator, an offset may expire that much sooner.
+const REPEATED_FOR_MAX: Duration = Duration::from_secs(3_600);
+const REPEATED_FOR_PARTS: u32 = 64;
 
 impl Group {
     pub(super) fn commit(&mut self, turn: &mut Turn<'_>, to: ReplyTo, commit: &Commit) {
@@ -50,6 +56,9 @@ impl Group {
                     commit_timestamp_ms: turn.now.wall_ms,
                     expire_timestamp_ms,
                 };
+                if commit.transaction.is_none() && repeat(self, turn, (topic, partition), &value) {
+                    continue;
+                }
                 let key = match commit.transaction {
                     None => record::offset_key(&self.id, topic, partition),
                     Some(InTransaction { producer_id, .. }) => {
@@ -248,6 +257,18 @@ impl Group {
             .take(count_max)
             .collect()
     }
+}
+
+/// Takes a commit that changes nothing without a record, where that would cost a request. Elsewhere it is written, because
+/// monitors of the offsets topic take silence for a stopped consumer.
+fn repeat(group: &mut Group, turn: &Turn<'_>, name: (&str, i32), value: &OffsetValue) -> bool {
+    let age_max = REPEATED_FOR_MAX.min(turn.settings.offsets_retention / REPEATED_FOR_PARTS);
+    let age_ms_max = u64::try_from(age_max.as_millis()).unwrap_or(0);
+    // It would have to supersede the offset of an open transaction.
+    group.in_transactions.is_empty()
+        && !group.is_settling
+        && turn.topics.commits_to_bucket(name.0)
+        && group.offsets.repeat(name, value, age_ms_max)
 }
 
 /// The same code for every partition of a commit.

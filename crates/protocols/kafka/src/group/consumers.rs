@@ -45,6 +45,8 @@ pub trait Topics: Send + Sync {
     fn changes(&self) -> u64;
     /// The id of a topic and the number of its partitions.
     fn find(&self, name: &str) -> Option<(TopicId, i32)>;
+    /// Whether an offset of this topic costs a request to a bucket.
+    fn commits_to_bucket(&self, name: &str) -> bool;
 }
 
 /// A member.

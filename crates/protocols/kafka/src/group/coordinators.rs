@@ -109,6 +109,12 @@ impl Topics for Catalog {
         let topic = self.get(name)?;
         Some((topic.id, i32::try_from(topic.partition_count()).unwrap_or(i32::MAX)))
     }
+
+    fn commits_to_bucket(&self, name: &str) -> bool {
+        let profile = |name| self.get(name).map(|it| it.config().profile);
+        profile(name).is_some_and(|it| it.awaits_objects())
+            || profile(OFFSETS_TOPIC).is_some_and(|it| it.needs_objects())
+    }
 }
 
 /// All groups of this node: those whose partitions of the offsets topic it serves.

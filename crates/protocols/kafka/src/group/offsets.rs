@@ -24,6 +24,8 @@ pub(super) struct Slot {
     pub(super) in_flight: u32,
     /// When a commit last changed the offset. Clients also commit the same one again.
     pub(super) moved_ms: i64,
+    /// The time in its last record. A repeated commit may leave a later one in `committed`.
+    written_ms: i64,
 }
 
 /// Offsets by topic and partition. No inner map is empty.
@@ -112,6 +114,27 @@ impl OffsetTable {
         }
     }
 
+    /// Takes the time of `value` without a record, if nothing else in it is new and the last record is younger than `age_ms_max`.
+    pub(super) fn repeat(
+        &mut self,
+        (topic, partition): (&str, i32),
+        value: &OffsetValue,
+        age_ms_max: u64,
+    ) -> bool {
+        let slot = self.topics.get_mut(topic).and_then(|it| it.get_mut(&partition));
+        let Some(Slot { committed: Some(known), in_flight: 0, written_ms, .. }) = slot else {
+            return false;
+        };
+        let is_repeat = (known.offset, known.leader_epoch, &known.metadata)
+            == (value.offset, value.leader_epoch, &value.metadata)
+            && known.expire_timestamp_ms.or(value.expire_timestamp_ms).is_none()
+            && value.commit_timestamp_ms.abs_diff(*written_ms) < age_ms_max;
+        if is_repeat {
+            known.commit_timestamp_ms = value.commit_timestamp_ms;
+        }
+        is_repeat
+    }
+
     /// Sets what the log says.
     pub(super) fn set(&mut self, topic: &str, partition: i32, value: Option<OffsetValue>) {
         if value.is_some() || self.contains(topic, partition) {
@@ -121,6 +144,7 @@ impl OffsetTable {
             if let Some(moved) = value.as_ref().filter(|it| Some(it.offset) != offset) {
                 slot.moved_ms = moved.commit_timestamp_ms;
             }
+            slot.written_ms = value.as_ref().map_or(0, |it| it.commit_timestamp_ms);
             let before = std::mem::replace(&mut slot.committed, value);
             self.metadata_bytes -= before.map_or(0, |it| it.metadata.len());
             self.prune(topic, partition);

@@ -409,3 +409,18 @@ fn offsets_expire_by_steps() {
     assert_eq!(s.pass(7 * DAY_MS + 600_000).matches("log: ").count(), 3, "two for g, one for h");
     assert_eq!(s.ask("?", Request::List), "?: groups \n");
 }
+
+#[test]
+fn a_repeated_commit_reaches_a_bucket_once_an_hour() {
+    let mut s = Scene::new();
+    let is_written = |s: &mut Scene, at| ask_commit(s, own(0, at)).contains("log: ");
+    assert_eq!([5, 5].map(|at| is_written(&mut s, at)), [true, true]);
+    s.topics.are_in_bucket.store(true, std::sync::atomic::Ordering::Relaxed);
+    assert_eq!(ask_commit(&mut s, own(0, 5)), "c: commit t-0:None\n");
+    for expected in [false, true, false] {
+        s.pass(35 * 60_000);
+        assert_eq!(is_written(&mut s, 5), expected);
+    }
+    s.log = Log::Holds;
+    assert_eq!([6, 5].map(|at| is_written(&mut s, at)), [true, true], "the first is under way");
+}

@@ -33,6 +33,7 @@ impl Entropy for Counting {
 #[derive(Default)]
 pub(super) struct TopicTable {
     changes: AtomicU64,
+    pub(super) are_in_bucket: std::sync::atomic::AtomicBool,
     topics: Mutex<BTreeMap<String, (TopicId, i32)>>,
 }
 
@@ -57,6 +58,10 @@ impl Topics for TopicTable {
 
     fn find(&self, name: &str) -> Option<(TopicId, i32)> {
         self.topics.lock().get(name).copied()
+    }
+
+    fn commits_to_bucket(&self, _: &str) -> bool {
+        self.are_in_bucket.load(Ordering::Relaxed)
     }
 }
 
