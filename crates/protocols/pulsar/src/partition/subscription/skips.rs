@@ -6,10 +6,11 @@ use thetis_types::{Offset, OffsetRange, planted};
 use tokio::task::block_in_place;
 
 use super::{Subscription, send};
+use crate::cursor_log;
 use crate::error::Refused;
+use crate::moves;
 use crate::settings::Urls;
 use crate::wire::{MessageId, ServerError};
-use crate::{cursor_log, moves};
 
 impl Subscription {
     /// Refuses to give up the backlog before `until` if the topic is protected, and retention would then delete from it.
