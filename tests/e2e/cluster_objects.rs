@@ -197,3 +197,17 @@ fn files_under(path: &Path) -> usize {
     let entries = std::fs::read_dir(path);
     entries.map_or(1, |it| it.flatten().map(|entry| files_under(&entry.path())).sum())
 }
+
+#[test]
+#[ignore = "ci: s3"]
+fn idempotent_producers_of_librdkafka_get_aliases_and_keep_their_order() {
+    let objects = S3Server::start();
+    let mut nodes = Server::builder().objects(&objects).flags(["--objects-linger=20ms"]).cluster(3);
+    nodes.await_balance();
+    nodes[0].connect().request_topic("wide", 60, &[("thetis.profile", PROFILE)]);
+    let mut client = Driver::python("aliases.py", &[&nodes.bootstrap()]);
+    client.await_word("ready");
+    nodes[1].stop(Stop::Kill);
+    client.send("killed");
+    client.finish();
+}

@@ -92,6 +92,7 @@ impl Sockets {
             peers: context.peers.clone(),
             quorum: storage.clustered().and_then(quorum::of),
             loggers: process.loggers.clone(),
+            aliases_max: settings.kafka_aliases_max as usize,
             legal_names_for: settings
                 .kafka_legal_names_for
                 .split_whitespace()

@@ -2,6 +2,7 @@
 //! knows only which request belongs where. [`authorize`] has checked a request before it gets here.
 
 mod acls;
+mod aliases;
 pub(crate) mod authorize;
 mod by_partition;
 mod configs;
@@ -26,14 +27,15 @@ mod users;
 mod zones;
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use thetis_access::{Caller, Change, ChangeError, Limit, Operation, Resource};
 use thetis_catalog::Topic;
 use thetis_net::memory::Held;
 
 pub use acls::acl_of;
+pub(crate) use aliases::to_alias;
 pub use configs::site::{SITE, SITE_SPACES, Site};
 pub use configs::status::DEV_BUILD;
 pub use produce::Unacknowledged;
@@ -50,7 +52,9 @@ use crate::charge::Current;
 use crate::error_codes::Fault;
 use crate::fetch;
 use crate::share;
-use crate::wire::{ApiKey, ApiVersionsResponse, Call, ErrorCode, Request, Response};
+use crate::wire::{
+    ApiKey, ApiVersionsResponse, Call, ErrorCode, ProduceRequest, Request, Response,
+};
 use crate::zones::zone_in;
 
 /// The client at the other end of a connection.
@@ -160,11 +164,27 @@ pub(crate) struct Consumer {
     /// By what it has said in ApiVersions.
     is_librdkafka: Arc<AtomicBool>,
     lookups: Arc<parking_lot::Mutex<repeated_lookups::RepeatedLookups>>,
+    /// Only of a client that can use them.
+    aliases: Arc<OnceLock<parking_lot::Mutex<aliases::Aliases>>>,
 }
 
 impl Consumer {
     pub(crate) fn is_librdkafka(&self) -> bool {
         self.is_librdkafka.load(Ordering::Relaxed)
+    }
+
+    /// Whether a request is to be refused, so that its client learns of [aliases].
+    pub(crate) fn needs_aliases(
+        &self,
+        broker: &Broker,
+        request: &ProduceRequest,
+        version: i16,
+    ) -> bool {
+        self.aliases.get().is_some_and(|it| it.lock().note(broker, request, version))
+    }
+
+    fn alias_count(&self) -> usize {
+        self.aliases.get().map_or(0, |it| it.lock().count())
     }
 
     pub(crate) fn charge(&self) -> &Current {

@@ -440,6 +440,13 @@ impl Requests<'_> {
                 let reply = completed(reply, amend);
                 self.respond_later(Outstanding { asked, reply, blocks: false }).await
             }
+            (Request::Produce(produce), None)
+                if self.consumer.needs_aliases(broker, &produce, version) =>
+            {
+                let reply = Box::pin(async { Ok(Some(api::to_alias(produce).into())) });
+                let reply = completed(reply, amend);
+                self.respond_later(Outstanding { asked, reply, blocks: false }).await
+            }
             (Request::Produce(produce), None) => {
                 // Boxed: a connection that sends nothing need not hold the room for this.
                 let placing = api::place_produce(broker, produce, version, &self.consumer.behind);

@@ -56,6 +56,8 @@ pub struct Settings {
     pub loggers: Option<Arc<dyn Loggers>>,
     /// Clients whose id contains one of these words get only legal Kafka names in lists of topics; `*` matches all.
     pub legal_names_for: Vec<String>,
+    /// As how many brokers this node shows itself, at most, to an idempotent producer of librdkafka.
+    pub aliases_max: usize,
     /// Which user a client certificate is.
     pub principal_mapping: PrincipalMapping,
     /// Reads the records of partitions that other nodes lead. Without it, clients use the leaders in any rack.
@@ -98,6 +100,7 @@ impl Default for Settings {
             quorum: None,
             loggers: None,
             legal_names_for: Vec::new(),
+            aliases_max: 32,
             principal_mapping: PrincipalMapping::default(),
             resolver: None,
             staging: None,

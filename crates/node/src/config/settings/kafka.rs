@@ -93,6 +93,12 @@ macro_rules! rows {
             key: "kafka.legal_names_for", flag: "kafka-legal-names-for", default: "kafka-configs -source-admin",
         }
 
+        /// As how many brokers a node shows itself, at most, to an idempotent producer of librdkafka that writes to a bucket. Each
+        /// takes a connection; 1 turns this off. Give all nodes the same.
+        kafka_aliases_max: u32 {
+            key: "kafka.aliases_max", flag: "kafka-aliases-max", default: "32", within: (1, 96),
+        }
+
         /// Connections of each Kafka listener at a time (`max.connections`).
         kafka_connections_max: u32 {
             key: "kafka.connections_max", flag: "kafka-connections-max", default: "10000", within: (1, 1_000_000),

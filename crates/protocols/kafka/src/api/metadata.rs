@@ -10,7 +10,7 @@ use thetis_types::set_of;
 
 use super::authorize::row_of;
 use super::topics::is_legal_name;
-use super::{Client, quorum};
+use super::{Client, aliases, quorum};
 use crate::broker::Broker;
 use crate::cluster::all_topics::KEPT_FROM_PARTITIONS;
 use crate::cluster::nodes::{NOBODY, Nodes};
@@ -70,6 +70,9 @@ pub(super) fn api_versions(
     // Its bindings give their own name, and that of the library in their version.
     let is_librdkafka = names.iter().any(|name| name.contains("rdkafka"));
     client.consumer.is_librdkafka.store(is_librdkafka, Ordering::Relaxed);
+    if aliases::are_understood(names[0], names[1]) {
+        client.consumer.aliases.get_or_init(Default::default);
+    }
     ApiVersionsResponse {
         api_keys: ApiKey::advertised(),
         supported_features: quorum::supported_features(version),
@@ -112,8 +115,11 @@ pub(super) fn metadata(
     // Its producers name their topics. Its admin client names none before it calls every broker.
     let keeps_absent =
         client.consumer.is_librdkafka() && asked.as_ref().is_some_and(|topics| !topics.is_empty());
+    let alias_count = client.consumer.alias_count();
     let mut topics: Array<MetadataTopic> = match asked {
-        None if !with_operations && is_shared(broker, client) => shared(broker, client, version),
+        None if !with_operations && alias_count == 0 && is_shared(broker, client) => {
+            shared(broker, client, version)
+        }
         None => client.listed_topics(broker).map(|it| found(&nodes, &it)).collect(),
         Some(asked) => asked.into_iter().map(|topic| one(broker, &nodes, topic, create)).collect(),
     };
@@ -130,6 +136,9 @@ pub(super) fn metadata(
     };
     if request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = operations::CLUSTER;
+    }
+    if alias_count > 0 {
+        aliases::show(broker, alias_count, &mut response);
     }
     response
 }

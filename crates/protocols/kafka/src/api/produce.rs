@@ -226,7 +226,11 @@ pub(crate) async fn place(
 }
 
 /// The topic of a request. Metadata is not asked for a name that this node does not know.
-fn known_topic(broker: &Broker, asked: &ProduceTopic, version: i16) -> Option<Arc<Topic>> {
+pub(super) fn known_topic(
+    broker: &Broker,
+    asked: &ProduceTopic,
+    version: i16,
+) -> Option<Arc<Topic>> {
     match version < IDS_VERSION_MIN {
         true => broker.catalog.get(&asked.name),
         false => broker.cluster.topic_by_id(asked.topic_id),

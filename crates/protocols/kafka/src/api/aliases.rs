@@ -1,0 +1,203 @@
+//! Shows a node as several brokers to an idempotent producer of librdkafka that writes to a bucket
+//! (docs/clients/high-rates.md#aliases). Owns which connections get such *aliases*, and which partition belongs to which.
+//!
+//! The client has five requests in flight to a broker, each for one partition, and each waits for an upload.
+//!
+//! 1. Its first Metadata request looks like that of an admin tool, and gets the true nodes.
+//! 2. When one connection carries the batches of two aliases, a batch gets NOT_LEADER_OR_FOLLOWER.
+//! 3. The client asks again, on a connection that it has just used. One that has carried such a batch gets the aliases.
+//!
+//! A client that asks on another connection is back at step 1. That is safe: it changes a partition's broker only when no batch
+//! is in flight.
+
+use std::time::Duration;
+
+use thetis_catalog::Topic;
+use thetis_types::StreamId;
+
+use super::produce::{known_topic, refuse};
+use crate::broker::Broker;
+use crate::records::BatchHeader;
+use crate::wire::{ErrorCode, MetadataBroker, MetadataResponse, ProduceRequest, ProduceResponse};
+
+/// The first version of librdkafka that tells brokers at one address apart.
+const VERSION_MIN: (u32, u32) = (2, 10);
+/// Aliases of all nodes together. Each is a thread in the client.
+const TOTAL_MAX: usize = 96;
+/// Partitions that one alias can serve without delay.
+const PARTITIONS_PER_ALIAS: usize = 4;
+/// Alias `n` of a node has its id plus `n` times this. Alias 0 is the node itself.
+const ID_STEP: i32 = 1_000_000;
+/// Requests that can be in flight behind a refused one.
+const BEHIND_MAX: u8 = 4;
+/// The pause between two refusals doubles from the first to the second.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// Whether a client that names itself so in ApiVersions can use aliases. Python's gives the library's version last; the other
+/// bindings of Confluent have the library's version as their own.
+pub(super) fn are_understood(name: &str, version: &str) -> bool {
+    let version = match version.split_once("rdkafka-") {
+        Some((_, of_library)) => of_library,
+        None if name == "librdkafka" || name.starts_with("confluent-kafka-") => version,
+        None => return false,
+    };
+    let mut numbers = version.trim_start_matches('v').split('.').map(|it| it.parse().ok());
+    numbers.next().flatten().zip(numbers.next().flatten()).is_some_and(|it| it >= VERSION_MIN)
+}
+
+/// How the partitions of a topic are spread over the aliases of their leaders. All nodes compute the same, also while one is down.
+#[derive(Clone, Copy)]
+struct Spread {
+    shards: usize,
+    aliases: usize,
+}
+
+impl Spread {
+    /// None if the topic needs no alias.
+    fn of(broker: &Broker, topic: &Topic) -> Option<Spread> {
+        if !topic.config().profile.awaits_objects() {
+            return None;
+        }
+        let shards = broker.catalog.view().shards.len().max(1);
+        let wanted = topic.partitions.len().div_ceil(shards * PARTITIONS_PER_ALIAS);
+        let aliases = wanted.min(TOTAL_MAX / shards).min(broker.settings.aliases_max);
+        (aliases > 1).then_some(Spread { shards, aliases })
+    }
+
+    fn alias_of(self, partition: i32) -> usize {
+        // New partitions go to the shards in turn.
+        usize::try_from(partition).unwrap_or(0) / self.shards % self.aliases
+    }
+}
+
+/// A refused batch. Those of its partition that are behind it are refused too: they would leave a gap in their producer's sequence.
+#[derive(Debug)]
+struct RefusedBatch {
+    stream: StreamId,
+    base_sequence: i32,
+    behind_left: u8,
+}
+
+/// What the batches on one connection have shown.
+#[derive(Debug, Default)]
+pub(crate) struct Aliases {
+    /// The most aliases that one of their topics has.
+    count: usize,
+    last_alias: Option<usize>,
+    refused: Option<RefusedBatch>,
+    pause: Duration,
+    pause_ends: Duration,
+}
+
+impl Aliases {
+    /// Notes a request. Returns whether it is to be refused, so that its client asks for the leaders.
+    pub(super) fn note(&mut self, broker: &Broker, request: &ProduceRequest, version: i16) -> bool {
+        let mut note = || {
+            let [asked] = &request.topic_data[..] else { return None };
+            let [batch] = &asked.partition_data[..] else { return None };
+            let topic = known_topic(broker, asked, version)?;
+            let spread = Spread::of(broker, &topic)?;
+            let header = BatchHeader::read(batch.records.as_ref()?).ok()?;
+            let stream = topic.place(batch.index).filter(|_| header.producer_id >= 0)?.id();
+            self.count = self.count.max(spread.aliases);
+            let now = broker.catalog.environment().clock.monotonic();
+            Some(self.note_batch((stream, header.base_sequence), spread.alias_of(batch.index), now))
+        };
+        request.acks != 0 && note() == Some(true)
+    }
+
+    fn note_batch(
+        &mut self,
+        (stream, base_sequence): (StreamId, i32),
+        alias: usize,
+        now: Duration,
+    ) -> bool {
+        let may_be_behind = |it: &RefusedBatch| {
+            it.behind_left > 0 && (it.stream, it.base_sequence) != (stream, base_sequence)
+        };
+        self.refused = self.refused.take().filter(may_be_behind);
+        if let Some(refused) = &mut self.refused {
+            refused.behind_left -= 1;
+            return refused.stream == stream;
+        }
+        let is_shared = self.last_alias.replace(alias).is_some_and(|it| it != alias);
+        if !is_shared || now < self.pause_ends {
+            return false;
+        }
+        self.pause = (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
+        (self.pause_ends, self.last_alias) = (now + self.pause, None);
+        self.refused = Some(RefusedBatch { stream, base_sequence, behind_left: BEHIND_MAX });
+        true
+    }
+
+    /// How many aliases Metadata must list on this connection; 0 if it gets none.
+    pub(super) fn count(&self) -> usize {
+        self.count
+    }
+}
+
+/// The refusal of step 2.
+pub(crate) fn to_alias(request: ProduceRequest) -> ProduceResponse {
+    let why = "an alias of this broker leads the partition; refresh the metadata";
+    let responses = refuse(request.topic_data, ErrorCode::NotLeaderOrFollower, why);
+    ProduceResponse { responses, ..ProduceResponse::default() }
+}
+
+/// Adds at least `count` aliases for each broker, whatever topics the response has: the client drops a broker that is left out.
+pub(super) fn show(broker: &Broker, mut count: usize, response: &mut MetadataResponse) {
+    if response.brokers.iter().any(|it| it.node_id >= ID_STEP) {
+        return;
+    }
+    let id_of = |node: i32, alias: usize| node + ID_STEP * i32::try_from(alias).unwrap_or(0);
+    for topic in &mut response.topics {
+        let found = topic.name.as_ref().and_then(|name| broker.catalog.get(name));
+        let Some(spread) = found.and_then(|it| Spread::of(broker, &it)) else { continue };
+        count = count.max(spread.aliases);
+        for partition in topic.partitions.iter_mut().filter(|it| it.leader_id >= 0) {
+            let alias = spread.alias_of(partition.partition_index);
+            partition.leader_id = id_of(partition.leader_id, alias);
+        }
+    }
+    let nodes = response.brokers.clone();
+    for alias in 1..count {
+        let of = |it: &MetadataBroker| MetadataBroker {
+            node_id: id_of(it.node_id, alias),
+            ..it.clone()
+        };
+        response.brokers.extend(nodes.iter().map(of));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_versions_that_tell_brokers_at_one_address_apart_get_aliases() {
+        for (name, version, expected) in [
+            ("confluent-kafka-python", "2.16.0-rdkafka-2.16.0", true),
+            ("confluent-kafka-python", "2.12.0-rdkafka-2.8.0", false),
+            ("confluent-kafka-go", "2.10.1", true),
+            ("librdkafka", "v2.9.0", false),
+            ("librdkafka", "3.0.0-RC1", true),
+            ("apache-kafka-java", "4.1.0", false),
+        ] {
+            assert_eq!(are_understood(name, version), expected, "{name} {version}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_includes_the_batches_behind_it_and_is_followed_by_a_pause() {
+        let mut aliases = Aliases::default();
+        let mut is_refused = |stream: u64, sequence, ms| {
+            let alias = usize::try_from(stream).unwrap();
+            aliases.note_batch((StreamId(stream), sequence), alias, Duration::from_millis(ms))
+        };
+        assert!(!is_refused(0, 0, 0) && !is_refused(0, 1, 0));
+        assert!(is_refused(1, 7, 0) && !is_refused(2, 0, 0) && is_refused(1, 8, 0));
+        assert!(!is_refused(1, 7, 100) && !is_refused(1, 8, 100) && !is_refused(3, 0, 499));
+        assert!(is_refused(4, 0, 500) && !is_refused(4, 0, 600));
+        assert!(!is_refused(5, 0, 1_499) && is_refused(6, 0, 1_500));
+    }
+}
