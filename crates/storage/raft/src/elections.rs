@@ -24,7 +24,7 @@ use crate::run::Run;
 use crate::types::{MemberId, Types};
 
 /// Heartbeats in one [`crate::Options::silence`].
-const HEARTBEATS: u32 = 5;
+pub(crate) const HEARTBEATS: u32 = 5;
 /// Each election that yields no leader doubles the wait for the next one, at most so many times.
 const DOUBLINGS_MAX: u64 = 3;
 /// Timeouts for which a pre-vote is repeated, and stays valid once it is granted.
@@ -53,6 +53,7 @@ pub(crate) async fn send_heartbeats(run: &Run) -> Result<(), Fatal<Types>> {
         let due = Instant::now() + interval;
         sleep(interval).await;
         if run.leads() {
+            run.learners.follow(&run.members());
             match successor(run, &mut handover) {
                 Some(successor) => raft.trigger().transfer_leader(successor).await?,
                 None => raft.trigger().heartbeat().await?,

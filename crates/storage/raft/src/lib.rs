@@ -29,6 +29,7 @@ mod frame;
 #[doc(hidden)]
 pub mod fuzz;
 mod leader;
+mod learners;
 mod link;
 mod log;
 mod machine;

@@ -18,6 +18,7 @@ use serde::de::DeserializeOwned;
 use tokio::task::block_in_place;
 use tokio::time::timeout;
 
+use crate::learners::Learners;
 use crate::link::{Link, Links};
 use crate::machine::SnapshotRows;
 use crate::message::{Appended, Broken, Request};
@@ -37,6 +38,7 @@ pub(crate) struct Peers {
     pub(crate) links: Arc<Links>,
     pub(crate) reach: Arc<Reach>,
     pub(crate) responses: Arc<Responses>,
+    pub(crate) learners: Arc<Learners>,
 }
 
 /// One member, over a connection of its own.
@@ -47,14 +49,25 @@ pub(crate) struct Peer {
     address: String,
     /// Taken out while something is asked, so that an answer that nobody waits for is never taken for another's.
     link: Option<Link>,
+    /// The last message, if it had no entries.
+    heartbeat: Option<Heartbeat>,
 }
+
+/// The entry before, and the last committed one.
+type Heartbeat = [Option<LogIdOf<Types>>; 2];
 
 impl RaftNetworkFactory<Types> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> Peer {
         let address = node.addr.clone();
-        Peer { shared: self.clone(), member: MemberId(target), address, link: None }
+        Peer {
+            shared: self.clone(),
+            member: MemberId(target),
+            address,
+            link: None,
+            heartbeat: None,
+        }
     }
 }
 
@@ -116,9 +129,14 @@ impl RaftNetworkV2<Types> for Peer {
         // No further heartbeat is sent while one waits on a dead connection.
         let at_most = if rpc.entries.is_empty() { links.response_max() } else { ANSWER_MAX };
         let committed = rpc.leader_commit;
+        let heartbeat = rpc.entries.is_empty().then_some([rpc.prev_log_id, committed]);
         let answer: Appended = self.ask(&Request::Append(rpc), at_most).await?;
         let has_caught_up = answer.as_ref().is_ok_and(|last| *last >= committed);
         self.shared.responses.note(self.member, has_caught_up);
+        let before = std::mem::replace(&mut self.heartbeat, heartbeat);
+        if heartbeat.is_some() && heartbeat == before && answer.is_ok() {
+            self.shared.learners.pause(self.member).await;
+        }
         Ok(answer.into())
     }
 

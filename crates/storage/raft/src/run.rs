@@ -13,8 +13,10 @@ use parking_lot::Mutex;
 use thetis_meta::{AdaptiveTimeout, MetaError};
 use thetis_types::clock::Clock;
 
+use crate::elections::HEARTBEATS;
 use crate::files::Files;
 use crate::leader::Leader;
+use crate::learners::Learners;
 use crate::link::Links;
 use crate::log::Log;
 use crate::machine::{Applied, Machine};
@@ -32,6 +34,7 @@ pub(crate) struct Run {
     pub(crate) voting: Voting,
     pub(crate) reach: Arc<Reach>,
     pub(crate) responses: Arc<Responses>,
+    pub(crate) learners: Arc<Learners>,
     /// As [`crate::Options::silence`].
     pub(crate) silence: Duration,
     /// See [`crate::Member::set_unfit`].
@@ -56,7 +59,9 @@ impl Run {
         let applied = Applied::new(replica, clock).map_err(unavailable)?;
         let machine = Machine::new(applied.clone()).map_err(unavailable)?;
         let reach = Arc::new(Reach::new(Arc::clone(&links.timeout)));
+        let learners = Arc::new(Learners::new(silence / HEARTBEATS));
         let peers = Peers {
+            learners: Arc::clone(&learners),
             links: Arc::clone(&links),
             reach: Arc::clone(&reach),
             responses: Arc::clone(&responses),
@@ -82,6 +87,7 @@ impl Run {
             voting: Voting::new(gap),
             reach,
             responses,
+            learners,
             silence,
             is_unfit: AtomicBool::new(false),
             divergence: Mutex::new(None),

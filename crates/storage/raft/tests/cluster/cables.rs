@@ -1,7 +1,7 @@
 //! Connections that can be cut: a node that is cut off reaches nobody and is reached by nobody. The others are told so, or
 //! hear nothing.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -24,6 +24,8 @@ pub(crate) struct Cables {
     /// Nodes with a wrong MTU.
     narrow: Arc<Mutex<HashSet<String>>>,
     delay: Arc<Mutex<Duration>>,
+    /// By callee.
+    requests: Arc<Mutex<HashMap<String, u32>>>,
 }
 
 impl Cables {
@@ -50,6 +52,11 @@ impl Cables {
     /// Every response takes at least so long from now on.
     pub(crate) fn delay(&self, delay: Duration) {
         *self.delay.lock().unwrap() = delay;
+    }
+
+    /// The requests that a node has got since the last call.
+    pub(crate) fn take_requests(&self, address: impl ToString) -> u32 {
+        self.requests.lock().unwrap().remove(&address.to_string()).unwrap_or(0)
     }
 
     fn is_silent(&self, ends: &[String; 2]) -> bool {
@@ -139,6 +146,7 @@ impl AsyncWrite for Cable {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        *self.cables.requests.lock().unwrap().entry(self.ends[1].clone()).or_default() += 1;
         Pin::new(&mut self.stream).poll_flush(context)
     }
 

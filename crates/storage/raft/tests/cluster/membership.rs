@@ -235,3 +235,19 @@ fn a_leader_that_falls_silent_holds_up_nobody() {
     let found = nodes[(first + 1) % 3].member().get(&key(1)).unwrap();
     assert_eq!(found.map(|stored| stored.value), Some(Bytes::from("before")));
 }
+
+#[test]
+fn reads_send_no_heartbeats_to_a_member_without_a_vote() {
+    let world = World::default();
+    let mut nodes = cluster(3, &world);
+    let first = leader(&nodes);
+    nodes.rotate_left(first);
+    nodes[0].member().demote(nodes[2].id()).unwrap();
+    eventually("the learner gets far fewer requests than there are reads", || {
+        world.cables.take_requests(nodes[2].address);
+        (0..200).try_for_each(|_| nodes[0].member().get(&key(1)).map(drop)).ok()?;
+        (world.cables.take_requests(nodes[2].address) < 50).then_some(())
+    });
+    put(nodes[0].member(), 1, "still arrives");
+    assert_eq!(get(nodes[2].member(), 1), Some(Bytes::from("still arrives")));
+}
