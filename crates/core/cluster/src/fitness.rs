@@ -28,6 +28,8 @@ const CUT_OFF_MIN: Duration = Duration::from_secs(7);
 
 /// How often a leader tries to connect to the leaders that it has no connection to, and how long it waits for each.
 const PROBE_EVERY: Duration = Duration::from_secs(3);
+/// Leaders that it tries at a time. It takes them in turn, so its calls do not grow with the cluster.
+const PROBED_MAX: usize = 3;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// So many failed terms of one shard within this time count as a disk that fails. Nothing shows that it works again, so
@@ -141,14 +143,15 @@ impl FitnessWatch {
     pub(crate) fn run(&self) {
         let mut hindrance: Option<Hindrance> = None;
         let (mut since, mut cut_off_since) = (None, None);
-        let mut next_probe = Duration::ZERO;
+        let (mut next_probe, mut next_probed) = (Duration::ZERO, 0);
         while !self.local.is_over() {
             let state = self.local.state();
             let now = self.local.now();
             let mut network = self.network_hindrance(&state);
             if network.is_none() && hindrance.is_none() && (since.is_some() || now >= next_probe) {
                 next_probe = now + PROBE_EVERY;
-                network = self.uncallable_leader(&state).map(|it| Hindrance::CannotCall(vec![it]));
+                let uncallable = self.uncallable_leader(&state, &mut next_probed);
+                network = uncallable.map(|it| Hindrance::CannotCall(vec![it]));
             }
             let network = network.filter(|_| !planted("cluster: the network is no hindrance"));
             // If all disks stall, all replicas fall silent, and that says nothing about the network.
@@ -237,19 +240,26 @@ impl FitnessWatch {
     }
 
     /// A leader that this one cannot call, though others can. Both may have their quorum, but a transaction with a
-    /// coordinator here and a partition there would never end.
-    fn uncallable_leader(&self, state: &State) -> Option<u32> {
+    /// coordinator here and a partition there would never end. The probes begin at the node `next`.
+    fn uncallable_leader(&self, state: &State, next: &mut u32) -> Option<u32> {
         let served = self.server.all_served();
         if served.is_empty() {
             return None;
         }
         let connected: BTreeSet<u32> = set_of(served.iter().flat_map(|it| it.in_sync()));
         let leaders: BTreeSet<u32> = set_of(state.terms.keys().filter_map(|it| state.leader(*it)));
-        leaders
-            .into_iter()
+        let in_turn = leaders.range(*next..).chain(leaders.range(..*next)).copied();
+        let probed = in_turn
             .filter(|node| *node != self.local.me && !connected.contains(node))
-            .filter(|node| follows_another(*node, self.local.me, state))
-            .find(|node| !self.can_call(*node, state))
+            .filter(|node| follows_another(*node, self.local.me, state));
+        for node in Vec::from_iter(probed.take(PROBED_MAX)) {
+            *next = node;
+            if !self.can_call(node, state) {
+                return Some(node);
+            }
+            *next = node.saturating_add(1);
+        }
+        None
     }
 
     fn can_call(&self, node: u32, state: &State) -> bool {

@@ -21,8 +21,9 @@ use crate::calls::{self, TimeResponse};
 use crate::local::{LOOK_EVERY, LocalNode};
 use crate::records::State;
 
-/// The longest time between two comparisons.
+/// The longest time between two comparisons, for every so many nodes: a node's calls do not grow with the cluster.
 const COMPARE_EVERY: Duration = Duration::from_secs(5);
+const COMPARED_NODES: usize = 5;
 
 /// How long a comparison waits for responses. This also limits the error of a reading.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -55,9 +56,12 @@ impl TimeKeeper {
         while !self.local.is_over() {
             let state = self.local.state();
             let system = self.clock.own_reading().system;
-            let due = self.clock.monotonic() + COMPARE_EVERY;
+            let began = self.clock.monotonic();
             self.compare_clocks(&state, |_| false);
             let faults = self.clock_faults();
+            let is_calm = faults.is_empty() && self.clock.agreement() == Agreement::Majority;
+            let intervals = if is_calm { state.alive.len() / COMPARED_NODES } else { 1 };
+            let due = began + COMPARE_EVERY * u32::try_from(intervals.max(1)).unwrap_or(1);
             log_changes(&logged, &faults);
             logged = faults;
             while !self.local.is_over() {
