@@ -115,6 +115,7 @@ pub use restored::checksums::{
 pub use restored::generations::advance_first_generation;
 pub use restored::lost::{HighWaterMarks, accept_lost_changes, end_sessions, first_schema_id};
 pub use restored::{confirm_restore, observe_changes, restored_shards};
+pub use retain::protection::{HELD_LIMITS, HeldLimits};
 pub use retain::{Held, HeldRecords, Holder, Outlook, Passed, Threat, Trimmer, start_of_last};
 pub use retention::{Retention, RetentionPolicies, RetentionPolicy};
 pub use schemas::{InvalidRecord, RecordSchemas, ValidationError};

@@ -431,7 +431,7 @@ impl Partition {
     /// Ends a subscription for good.
     pub(crate) async fn unsubscribe(&self, name: &str) -> Result<(), Refused> {
         if let Some(subscription) = self.subscription(name) {
-            subscription.check_skip(Offset(u64::MAX))?;
+            subscription.check_deletion()?;
             subscription.disconnect();
             subscription.drop_pending().await?;
         }

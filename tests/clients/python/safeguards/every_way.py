@@ -66,6 +66,10 @@ def is_whole(site, topic):
     return status == 200 and len(response["items"]) == 3
 
 
+def settings_of(site, topic):
+    return {it["key"]: it["value"] for it in api(site, "GET", topic)[1]["settings"]}
+
+
 def harmed(site, topics):
     return {way for way, topic in topics.items() if not is_whole(site, topic)}
 
@@ -100,8 +104,6 @@ def lower_defaults(site, settings, protected, restart):
     site.thetis("gc", "--data", site.nodes[0]["data"])
     site.order("start")
     same(harmed(site, shared | protected), set())
-    exported = next(it for it in site.thetis("export").split("[[topic]]") if '"shared-kafka"' in it)
-    assert "retention.ms" in exported, f"the export lacks the limit that the protection holds: {exported}"
 
 
 def protection(site, all_ways, settings):
@@ -116,16 +118,20 @@ def protection(site, all_ways, settings):
     same(harmed(site, protected), set())
     lower_defaults(site, settings, protected, lambda *flags: order("restart", site.name, *flags))
     for way, topic in protected.items():
-        found = api(site, "GET", topic)[1]["settings"]
-        same((way, {it["key"]: it["value"] for it in found if it["key"] in SAFEGUARDS}), (way, SAFEGUARDS))
+        found = settings_of(site, topic)
+        same((way, {key: found.get(key) for key in SAFEGUARDS}), (way, SAFEGUARDS))
 
 
 def through_a_link(source, site):
     """A link trims its copies as their source does."""
-    copies = {name: create(source, name, "kafka", {}) for name in ["protected-copy", "ordinary-copy"]}
+    copies = {name: create(source, name, "kafka", {}) for name in ["protected-copy", "brief-copy", "ordinary-copy"]}
     site.link("create", "up", "--source", source.bootstrap, "--topics", "*-copy", "--acls", "off")
     eventually("both are copied", lambda: harmed(site, copies), set())
-    site.kafka.alter("protected-copy", SAFEGUARDS)
+    pulsar(source, "PUT", "persistent/public/default/brief-copy-partition-0/subscription/held", "earliest")
+    pulsar(source, "POST", "persistent/public/default/brief-copy/retention", ways.NOTHING)
+    eventually("the copy has the retention", lambda: settings_of(site, "brief-copy").get("retention.ms"), "0")
+    for topic in ["protected-copy", "brief-copy"]:
+        site.kafka.alter(topic, SAFEGUARDS)
     for topic in copies:
         source.thetis("topic", "trim", topic, "--before", "end")
     eventually("the ordinary copy follows", lambda: "ordinary-copy" in harmed(site, copies))
@@ -134,10 +140,29 @@ def through_a_link(source, site):
     site.link("delete", "up")
 
 
+def through_an_export(source, site):
+    """A TTL that came after the protection, and a subscription without a backlog, are as safe on the other cluster."""
+    topics = {name: create(source, name, "messageTTL", it) for name, it in [("safe", SAFEGUARDS), ("unsafe", {})]}
+    pulsar(source, "POST", "namespaces/public/safe/messageTTL", 1)
+    pulsar(source, "POST", "namespaces/public/unsafe/messageTTL", 1)
+    exported = source.directory / "exported.toml"
+    exported.write_text(source.thetis("export"))
+    site.thetis("apply", exported)
+    same(site.thetis("export"), exported.read_text())
+    for topic in topics.values():
+        pulsar(site, "PUT", f"persistent/{topic}/subscription/held")
+    site.refuses("protected", "subscription", "delete", "held", "--topic", topics["safe"])
+    for topic in topics.values():
+        same(api(site, "POST", topic, "/records", {"records": [{"value": "v"}] * 3})[0], 200)
+    eventually("the TTL applies", lambda: harmed(site, topics), {"unsafe"})
+
+
 def denial(site, all_ways):
     denied = create_all(site, "denied", all_ways, {})
     site.thetis("user", "add", "ann", "--password-file", site.directory / "password")
     site.refuses("never apply", "acl", "add", "--deny", "--principal=ann", "--cluster", "--operation=all", "--host=a/8")
+    for name in ["public/default/t", f"{denied['DeleteTopics']}-partition-0"]:
+        site.refuses(name, "acl", "add", "--deny", "--principal=ann", f"--topic={name}", "--operation=all")
     changes = [f"--operation={it}" for it in ["create", "alter", "alter-configs"]]
     for rule in [
         ["--topic", "*", "--operation", "all"],
@@ -156,6 +181,7 @@ def denial(site, all_ways):
 def run(sites):
     (sites.directory / "password").write_text("secret")
     sites.east.directory = sites.west.directory = sites.directory
+    through_an_export(sites.west, sites.east)
     sites.west.kafka.create("described", 1, 1)
     (described,) = sites.west.kafka.admin.describe_configs([ConfigResource("topic", "described")]).values()
     settings = sorted({*described.result(PATIENCE_S), *SAFEGUARDS})

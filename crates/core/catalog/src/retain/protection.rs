@@ -7,11 +7,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use thetis_meta::{Key, MetaStore, Table, keyspace};
 use thetis_stream::Stream;
-use thetis_types::{Offset, jobs};
+use thetis_types::{Offset, jobs, map_of};
 
 use super::Policies;
 use super::limits::Limits;
-use crate::config::{RETENTION_BYTES, RETENTION_MS};
 use crate::retention::combine;
 use crate::{
     CatalogError, Configs, Format, HookError, Retention, RetentionPolicy, Topic, TopicId, Trimmer,
@@ -19,8 +18,27 @@ use crate::{
 
 const LIMITS: Table<RemovalLimits, CatalogError> = Table::json(&keyspace::PROTECTED_LIMITS);
 
+/// The names of the numbers in the record of a protected topic, in its order.
+pub const HELD_LIMITS: [&str; 9] = [
+    "retention_ms",
+    "retention_bytes",
+    "backlog_ms",
+    "backlog_bytes",
+    "min_compaction_lag_ms",
+    "segment_ms",
+    "segment_bytes",
+    "delete_retention_ms",
+    "dirty_ratio_bits",
+];
+
+/// Some of the [`HELD_LIMITS`]; -1 is no limit.
+pub type HeldLimits = BTreeMap<String, i64>;
+
+/// What a protected copy keeps if its retention keeps nothing. Its subscriptions follow its source's, also when those skip.
+const COPY_AGE_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
+
 /// What decides when the records of a topic go. A larger number keeps more, and [`u64::MAX`] is no limit.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct RemovalLimits {
     /// Milliseconds and bytes.
     retention: [u64; 2],
@@ -65,6 +83,17 @@ impl RemovalLimits {
         }
     }
 
+    fn all(self) -> impl Iterator<Item = u64> {
+        self.retention.into_iter().chain(self.backlog).chain(self.compaction)
+    }
+
+    /// Those that are not named keep nothing.
+    fn named(limits: &HeldLimits) -> RemovalLimits {
+        let [age, bytes, backlog_age, backlog_bytes, compaction @ ..] =
+            HELD_LIMITS.map(|name| limits.get(name).map_or(0, |it| it.cast_unsigned()));
+        RemovalLimits { retention: [age, bytes], backlog: [backlog_age, backlog_bytes], compaction }
+    }
+
     /// Keeps all that one of the two keeps.
     pub(crate) fn or(self, other: RemovalLimits) -> RemovalLimits {
         RemovalLimits {
@@ -86,6 +115,18 @@ fn read_all(meta: &dyn MetaStore) -> Result<Recorded, CatalogError> {
     LIMITS.scan(meta, LIMITS.key()).map(|row| row.map(|it| (it.key, it.record))).collect()
 }
 
+fn keeps_nothing(Retention { age_ms, bytes }: Retention) -> bool {
+    age_ms == Some(0) || bytes == Some(0)
+}
+
+fn present_retention(topic: &Topic, policy: &RetentionPolicy) -> Retention {
+    let retention = topic.retention(policy);
+    match topic.config().is_protected && topic.origin().is_some() && keeps_nothing(retention) {
+        true => Retention { age_ms: Some(COPY_AGE_MS), bytes: None },
+        false => retention,
+    }
+}
+
 impl Policies<'_> {
     fn recorded(&self, topic: &Topic) -> Result<Option<RemovalLimits>, CatalogError> {
         let all = self.protected.get_or_init(|| read_all(&*self.meta));
@@ -98,7 +139,9 @@ impl Policies<'_> {
             Some(_) => self.known_of(topic),
             None => self.of(topic)?,
         };
-        Some(RemovalLimits::of(topic.format, topic.configs(), &policy, self.present_expiry(topic)))
+        let limits =
+            RemovalLimits::of(topic.format, topic.configs(), &policy, self.present_expiry(topic));
+        Some(RemovalLimits { retention: numbers(present_retention(topic, &policy)), ..limits })
     }
 
     fn present_expiry(&self, topic: &Topic) -> Retention {
@@ -124,7 +167,7 @@ impl Policies<'_> {
 
     /// The retention by which a topic is trimmed.
     pub(crate) fn retention_of(&self, topic: &Topic, policy: &RetentionPolicy) -> Retention {
-        self.raised(topic, topic.retention(policy), |it| it.retention)
+        self.raised(topic, present_retention(topic, policy), |it| it.retention)
     }
 
     /// The limits beyond which a protocol drops the unacknowledged records of a topic.
@@ -147,7 +190,8 @@ impl Trimmer {
         Ok(recorded.map_or(present, |it| present.or(retention(it.backlog))))
     }
 
-    /// Whether the retention has passed the record at `at`, so that only a backlog can keep it. Blocks.
+    /// Whether only a backlog can keep the record at `at`, because the retention has passed it. Without `at`, whether that holds
+    /// for any record that may come. Blocks.
     ///
     /// # Errors
     /// The policies or the record cannot be read.
@@ -155,12 +199,15 @@ impl Trimmer {
         &self,
         topic: &Topic,
         stream: &Stream,
-        at: Offset,
+        at: Option<Offset>,
     ) -> Result<bool, HookError> {
         let hooks = self.hooks.all();
         let policies = self.policies(&hooks)?;
         let retention = policies.retention_of(topic, &policies.known_of(topic));
-        Ok(Limits::now(retention, stream).reach(stream, at)?)
+        match at {
+            Some(at) => Ok(Limits::now(retention, stream).reach(stream, at)?),
+            None => Ok(keeps_nothing(retention)),
+        }
     }
 
     /// The retention of `topic`, if its settings and policies have `present`. In doubt, everything stays. Blocks if it is protected.
@@ -170,22 +217,39 @@ impl Trimmer {
         })
     }
 
-    /// The settings that would give `topic` the retention that only its protection holds. Blocks if it is protected.
+    /// The limits of `topic` that only its protection holds. Blocks if it is protected.
     ///
     /// # Errors
     /// The policies cannot be read.
-    pub fn held_limits(&self, topic: &Topic) -> Result<Vec<(String, String)>, HookError> {
-        let Some(recorded) = self.recorded_limits(topic)? else { return Ok(Vec::new()) };
+    pub fn held_limits(&self, topic: &Topic) -> Result<HeldLimits, HookError> {
+        let Some(recorded) = self.recorded_limits(topic)? else { return Ok(HeldLimits::new()) };
         let hooks = self.hooks.all();
-        let present = topic.retention(&self.policies(&hooks)?.known_of(topic));
-        let holds = present.or(retention(recorded.retention));
-        let limits = [
-            (RETENTION_MS, present.age_ms, holds.age_ms),
-            (RETENTION_BYTES, present.bytes, holds.bytes),
-        ];
-        let held = limits.into_iter().filter(|(_, present, holds)| present != holds);
-        let value = |limit: Option<u64>| limit.map_or(-1, u64::cast_signed).to_string();
-        Ok(held.map(|(name, _, holds)| (name.to_owned(), value(holds))).collect())
+        let present = self.policies(&hooks)?.present(topic).unwrap_or_default();
+        let limits = HELD_LIMITS.into_iter().zip(recorded.all()).zip(present.all());
+        let held = limits.filter(|((_, recorded), present)| recorded > present);
+        Ok(map_of(held.map(|((name, limit), _)| (name.to_owned(), limit.cast_signed()))))
+    }
+
+    /// Whether the protection of `topic` holds at least these limits. Blocks.
+    ///
+    /// # Errors
+    /// Metadata failed.
+    pub fn holds_limits(&self, topic: &Topic, limits: &HeldLimits) -> Result<bool, CatalogError> {
+        Ok(self.recorded_limits(topic)?.is_some_and(|it| it.or(RemovalLimits::named(limits)) == it))
+    }
+
+    /// Has the protection of the topic of this name hold at least these limits. Blocks.
+    ///
+    /// # Errors
+    /// Metadata failed, or the topic has changed meanwhile.
+    pub fn hold_limits(&self, name: &str, limits: &HeldLimits) -> Result<(), HookError> {
+        let topic = self.registry.look(name)?.filter(|it| it.config().is_protected);
+        let topic = topic.ok_or("the topic is not protected")?;
+        let raised =
+            self.recorded_limits(&topic)?.unwrap_or_default().or(RemovalLimits::named(limits));
+        let write = LIMITS.put(key(topic.id), &raised).guarded_by(topic.guard());
+        let outcome = self.registry.environment().meta.write(write)?;
+        Ok(outcome.done().map(drop).ok_or("the topic has changed meanwhile; try again")?)
     }
 
     /// Whether `topic` may be compacted by its present settings. Blocks if it is protected.

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use thetis_access::{
     ANY_NAME, Change, Operation, Pattern, Permission, Resource, Rule, canonical_host,
 };
+use thetis_catalog::split_partition_name;
 
 use super::{Error, Listed, NoParams, Page, Paging, Request, Routes};
 use crate::Backend;
@@ -133,6 +134,25 @@ pub(super) fn check_new(acl: &Rule) -> Result<(), Error> {
     Ok(())
 }
 
+/// Refuses a name that no request is checked against: the long name of a topic in the default namespace, and in a DENY, that of
+/// a partition.
+pub(super) fn check_spelling(Backend { catalog, .. }: &Backend, acl: &Rule) -> Result<(), Error> {
+    let Rule { resource, name, .. } = acl;
+    if *resource != Resource::Topic || catalog.get(name).is_some() {
+        return Ok(());
+    }
+    let is_exact_deny = (acl.permission, acl.pattern) == (Permission::Deny, Pattern::Literal);
+    let whole = split_partition_name(name).map(|(topic, _)| topic);
+    let why = match (name.strip_prefix("public/default/").filter(|it| !it.is_empty()), whole) {
+        (Some(meant), _) => format!("{name} means {meant}; use that name"),
+        (_, Some(topic)) if is_exact_deny && catalog.get(topic).is_some() => {
+            format!("{name} is a partition, and has the ACLs of its topic; name {topic}")
+        }
+        _ => return Ok(()),
+    };
+    Err(Error::invalid(why))
+}
+
 fn add(request: &Request, _: NoParams, added: Acls) -> Result<Acls, Error> {
     check_enforced(&request.backend)?;
     if added.acls.len() > ADDED_MAX {
@@ -142,6 +162,8 @@ fn add(request: &Request, _: NoParams, added: Acls) -> Result<Acls, Error> {
         )));
     }
     added.acls.iter().try_for_each(check_new)?;
+    let mut denials = added.acls.iter().filter(|it| it.permission == Permission::Deny);
+    denials.try_for_each(|it| check_spelling(&request.backend, it))?;
     request.change_access(added.acls.iter().cloned().map(Change::AddRule).collect())?;
     Ok(added)
 }

@@ -169,7 +169,7 @@ impl Session {
             return Err(Refused::new(ServerError::MetadataError, message));
         }
         // The consumer stays after a refusal.
-        subscription.check_skip(Offset(u64::MAX))?;
+        subscription.check_deletion()?;
         self.close_consumer(id);
         partition.unsubscribe(&subscription.name).await
     }

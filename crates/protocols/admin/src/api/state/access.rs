@@ -122,7 +122,7 @@ pub(super) fn export(
         // A cluster like this one would refuse the others.
         if access.obeys_rules()
             && acls::check_new(rule).is_ok()
-            && check_spelling(backend, rule).is_ok()
+            && acls::check_spelling(backend, rule).is_ok()
             && rule.meant_group().is_none()
         {
             acls.entry(AclEntry::without_operation(rule.clone())).or_default().push(rule.operation);
@@ -253,17 +253,6 @@ fn plan_users(plan: &mut Plan<'_>, entries: &[UserEntry], present: &Users) {
     });
 }
 
-/// Refuses the long name of a topic in the default namespace, which no request is checked against.
-fn check_spelling(backend: &Backend, rule: &Rule) -> Result<(), Refusal> {
-    let Rule { resource, name, .. } = rule;
-    match name.strip_prefix("public/default/").filter(|it| !it.is_empty()) {
-        Some(meant) if *resource == Resource::Topic && backend.catalog.get(name).is_none() => {
-            Err(Refusal::of("name", format!("{name} means {meant}; use that name")))
-        }
-        _ => Ok(()),
-    }
-}
-
 fn plan_acls(plan: &mut Plan<'_>, entries: &[AclEntry], present: &Rules) {
     plan.each("acl", entries, |plan, entry| {
         check_cluster(plan.attempt, Operation::Describe)?;
@@ -274,7 +263,7 @@ fn plan_acls(plan: &mut Plan<'_>, entries: &[AclEntry], present: &Rules) {
                 continue;
             }
             check_cluster(plan.attempt, Operation::Alter)?;
-            check_spelling(plan.backend, &rule)?;
+            acls::check_spelling(plan.backend, &rule).map_err(|it| Refusal("name".into(), it))?;
             plan.backend.access.check_enforceable(&rule).map_err(Error::from)?;
             let denies = rule.permission == Permission::Deny;
             let stage = if denies { Stage::AddDeny } else { Stage::AddAllow };

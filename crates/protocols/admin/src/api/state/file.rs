@@ -121,7 +121,8 @@ impl State {
                 spaces::checked(&it.policies, &|key, it| known.check_topic_policy(name, key, it));
             let policies = policies.unwrap_or_else(|_| it.policies.clone());
             let counts = [it.partitions, it.replication_factor];
-            json!(["topic", name, it.format(), counts, it.keeps_backlog, settings, policies])
+            let held = (it.keeps_backlog, &it.protected_limits);
+            json!(["topic", name, it.format(), counts, held, settings, policies])
         });
         let all = namespaces.chain(tenants).chain(defaults).chain(topics);
         set_of(all.chain(access::meaning(self)).map(|mut it| {

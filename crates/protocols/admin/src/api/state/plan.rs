@@ -51,6 +51,7 @@ pub(super) enum Work {
     CreateTopic(TopicSpec),
     Configure(Arc<Topic>, Edits<String>),
     KeepBacklog,
+    HoldLimits(thetis_catalog::HeldLimits),
     TopicPolicies(Edits<Value>),
     Defaults(Edits<String>),
     Grow(u32),
@@ -285,6 +286,8 @@ impl<'a> Plan<'a> {
                     outcomes.push(of_catalog(catalog.change_configs(topic.id, &edits)));
                 }
                 Work::KeepBacklog => outcomes.push(spaces.keep_backlog(name).map_err(Error::from)),
+                Work::HoldLimits(limits) => outcomes
+                    .push(catalog.trimmer.hold_limits(name, limits).map_err(Error::unavailable)),
                 Work::TopicPolicies(edits) => {
                     outcomes.push(spaces.change_topic(name, edits).map_err(Error::from))
                 }

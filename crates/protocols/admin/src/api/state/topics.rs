@@ -11,8 +11,8 @@ use thetis_catalog::config::{
     RETENTION_MS, SEGMENT_RECORDS, UNDO_MS,
 };
 use thetis_catalog::{
-    Catalog, CatalogError, ConfigKey, Format, PARTITIONS_MAX, Topic, TopicSpec, is_internal,
-    split_partition_name,
+    Catalog, CatalogError, ConfigKey, Format, HELD_LIMITS, PARTITIONS_MAX, Topic, TopicSpec,
+    is_internal, split_partition_name,
 };
 use thetis_types::{map_of, set_of};
 
@@ -192,8 +192,10 @@ pub(super) fn export(
             continue;
         }
         let mut settings = described(&topic);
-        // Created again, it would have only the shorter limits of today.
-        settings.extend(catalog.trimmer.held_limits(&topic).map_err(Error::unavailable)?);
+        let protected_limits = catalog.trimmer.held_limits(&topic).map_err(Error::unavailable)?;
+        if !protected_limits.is_empty() {
+            settings.insert(PROTECTED.to_owned(), "true".to_owned());
+        }
         // If it were created again, it would get the storage class of its namespace.
         if namespace_of(catalog, &topic.name).is_some_and(|it| with_class.contains(&it)) {
             settings.insert(PROFILE.to_owned(), topic.configs().get(PROFILE).to_owned());
@@ -206,6 +208,7 @@ pub(super) fn export(
                 .filter(|it| (*it as usize) < catalog.leadership.replicas_max()),
             protocol: None,
             policies: BTreeMap::new(),
+            protected_limits,
             keeps_backlog: keeping_backlog.contains(&topic.name),
             settings: map_of(settings.iter().map(|(key, it)| (key.clone(), shown(key, it).into()))),
         };
@@ -233,8 +236,46 @@ pub(super) fn check(state: &State, problems: &mut Problems) {
             let why = format!("a topic has 1 to {PARTITIONS_MAX} partitions, not {count}");
             return Err(Refusal::of("partitions", why));
         }
-        entry.stored_settings().map(drop)
+        check_protected_limits(entry, &entry.stored_settings()?)
     });
+}
+
+fn check_protected_limits(entry: &TopicEntry, settings: &Settings) -> Result<(), Refusal> {
+    let is_wrong =
+        |(name, limit): &(&String, &i64)| !HELD_LIMITS.contains(&&name[..]) || **limit < -1;
+    let why = if let Some((name, limit)) = entry.protected_limits.iter().find(is_wrong) {
+        format!(
+            "{name} = {limit} is no limit; give -1 or more for one of {}",
+            HELD_LIMITS.join(", ")
+        )
+    } else if entry.protected_limits.is_empty()
+        || settings.get(PROTECTED).is_some_and(|it| it == "true")
+    {
+        return Ok(());
+    } else {
+        format!("these limits need {PROTECTED} = true; set that, or leave them out")
+    };
+    Err(Refusal::of("protected_limits", why))
+}
+
+fn plan_protected_limits(
+    plan: &mut Plan<'_>,
+    entry: &TopicEntry,
+    topic: Option<&Topic>,
+) -> Result<(), Refusal> {
+    let (trimmer, limits) = (&plan.backend.catalog.trimmer, &entry.protected_limits);
+    let is_settled = |it: &Topic| {
+        Ok::<_, CatalogError>(it.origin().is_some() || trimmer.holds_limits(it, limits)?)
+    };
+    if limits.is_empty() || topic.map_or(Ok(false), is_settled)? {
+        return Ok(());
+    }
+    let name = stored_name(&entry.name);
+    allow(plan, Operation::AlterConfigs, name)?;
+    let details =
+        limits.iter().map(|(name, it)| format!("protected_limits.{name}: {it}")).collect();
+    plan.add(Stage::ConfigureNew, "update", name, details, Work::HoldLimits(limits.clone()));
+    Ok(())
 }
 
 /// Returns the namespaces that will have topics, if namespaces are pruned.
@@ -277,6 +318,7 @@ pub(super) fn plan(plan: &mut Plan<'_>, state: &State) -> Result<BTreeSet<String
                 Work::KeepBacklog,
             );
         }
+        plan_protected_limits(plan, entry, found.ok().map(|at| &*present[at]))?;
         if let Ok(at) = found {
             return plan_update(plan, entry, &present[at]);
         }

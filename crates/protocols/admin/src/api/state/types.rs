@@ -83,6 +83,9 @@ pub struct TopicEntry {
     /// Whether its retention spares what Pulsar's subscriptions have not acknowledged. This is never taken back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_backlog: bool,
+    /// Limits that its protection holds beyond its settings and policies; -1 is none. They are never lowered.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub protected_limits: BTreeMap<String, i64>,
     /// Values may have units, such as `7d` or `10GiB`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, Value>,

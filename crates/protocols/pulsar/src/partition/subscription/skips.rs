@@ -13,24 +13,40 @@ use crate::settings::Urls;
 use crate::wire::{MessageId, ServerError};
 
 impl Subscription {
+    /// Refuses to delete it if the topic is protected, and would lose records by that. Without retention that includes those
+    /// still to come, so the partitions of a topic decide alike.
+    pub(crate) fn check_deletion(&self) -> Result<(), Refused> {
+        self.check_kept(None)?;
+        self.check_skip(Offset(u64::MAX))
+    }
+
     /// Refuses to give up the backlog before `until` if the topic is protected, and retention would then delete from it.
-    pub(crate) fn check_skip(&self, until: Offset) -> Result<(), Refused> {
-        let partition = self.partition.upgrade().ok_or_else(Refused::elsewhere)?;
-        let (stream, Ok(topic)) = (&self.stream, partition.current_topic()) else { return Ok(()) };
-        if !self.is_durable() || !topic.config().is_protected {
-            return Ok(());
-        }
-        let first = self.with_cursor(|it| it.first_unfinished(stream.trim_offset()));
+    fn check_skip(&self, until: Offset) -> Result<(), Refused> {
+        let first = self.with_cursor(|it| it.first_unfinished(self.stream.trim_offset()));
         // Markers and aborted messages are no loss.
-        let first = self.transactions.committed.peek(stream, first).offset;
-        let trimmer = &partition.context.topics.catalog.trimmer;
-        let is_loss = first < until.min(stream.committed_end())
-            && block_in_place(|| trimmer.is_overdue(&topic, stream, first))
-                .map_err(|why| Refused::new(ServerError::ServiceNotReady, why.to_string()))?;
-        if is_loss {
-            topic.check_unprotected("cleared of a backlog that its retention does not keep")?;
+        let first = self.transactions.committed.peek(&self.stream, first).offset;
+        match first < until.min(self.stream.committed_end()) {
+            true => self.check_kept(Some(first)),
+            false => Ok(()),
         }
-        Ok(())
+    }
+
+    fn check_kept(&self, at: Option<Offset>) -> Result<(), Refused> {
+        let partition = self.partition.upgrade().ok_or_else(Refused::elsewhere)?;
+        let topic = partition.current_topic().ok();
+        let Some(topic) = topic.filter(|it| it.config().is_protected && self.is_durable()) else {
+            return Ok(());
+        };
+        let trimmer = &partition.context.topics.catalog.trimmer;
+        let is_overdue = block_in_place(|| trimmer.is_overdue(&topic, &self.stream, at))
+            .map_err(|why| Refused::new(ServerError::ServiceNotReady, why.to_string()))?;
+        let act = match topic.partition_count() {
+            1 => "cleared of a backlog that its retention does not keep",
+            _ => {
+                "cleared of a backlog that its retention does not keep (other partitions may have been changed)"
+            }
+        };
+        if is_overdue { Ok(topic.check_unprotected(act)?) } else { Ok(()) }
     }
 
     /// Begins at another place, durably. Its consumers have to come back.
