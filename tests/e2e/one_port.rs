@@ -99,7 +99,7 @@ fn a_port_without_secret_or_certificates_is_warned_of() {
     assert!(health["warnings"][0].as_str().unwrap().contains("cluster.secret_file"), "{health}");
 
     // A new cluster has nothing to catch up on.
-    assert_eq!(node.status()["level"], 3);
+    assert_eq!(node.status()["level"], 4);
     let (is_done, said) = node.command("cluster upgrade");
-    assert!(is_done && said.contains("level 3"), "{said}");
+    assert!(is_done && said.contains("level 4"), "{said}");
 }

@@ -21,7 +21,7 @@ use crate::text_writer::TextWriter;
 /// The variable that names the binary of the release.
 const RELEASED_BINARY: &str = "THETIS_E2E_RELEASED_BINARY";
 /// The highest level of this release.
-const LEVEL: u64 = 3;
+const LEVEL: u64 = 4;
 /// The topics of `upgrade.py`. The first has a table.
 const TOPICS: [&str; 4] = ["plain", "decided", "orders", "moves"];
 
@@ -176,9 +176,7 @@ fn nothing_is_lost_doubled_or_wrongly_visible() {
     upgrade.restart(0);
     upgrade.restart(1);
     let early = upgrade.raise_level();
-    // A cluster of 0.5.0 has the level already.
-    let code = i32::from(level < LEVEL);
-    assert_eq!(early.status.code(), Some(code), "one node is still old: {early:?}");
+    assert_eq!(early.status.code(), Some(1), "one node is still old: {early:?}");
     assert_eq!(upgrade.nodes[0].status()["level"], level);
     upgrade.restart(2);
 

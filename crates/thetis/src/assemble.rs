@@ -189,7 +189,7 @@ fn open_objects(
     *meta = backup;
     let wal = ObjectWal::open_owned(records, bucket, meta.clone(), clock.clone(), objects.options)?;
     // This process has the directory, and its metadata, for itself.
-    Ok((wal.with_commit_records(|| true), store))
+    Ok((wal.with_commit_records(|| true).with_packed_records(|| true), store))
 }
 
 /// Refuses a directory that is a cluster's.

@@ -100,12 +100,13 @@ impl Bucket {
         }
         let wal = ObjectWal::open_owned(store, bucket, Arc::clone(meta), clock, options);
         // The term guards `meta`, so the engine is its only writer.
-        let catalog = Arc::downgrade(catalog);
-        let is_understood = move || {
-            catalog.upgrade().is_some_and(|it| it.view().level >= keyspace::OBJECT_COMMITS.level)
+        let has_level = |level| {
+            let catalog = Arc::downgrade(catalog);
+            move || catalog.upgrade().is_some_and(|it| it.view().level >= level)
         };
         let wal = wal.map_err(io::Error::other)?.with_closing_wait(HANDOVER_WAIT_MAX);
-        Ok(Arc::new(wal.with_commit_records(is_understood)))
+        let wal = wal.with_commit_records(has_level(keyspace::OBJECT_COMMITS.level));
+        Ok(Arc::new(wal.with_packed_records(has_level(thetis_catalog::Level::PACKED_INDEX))))
     }
 
     /// Deletes the objects of a retired shard, and their records in `meta`.

@@ -151,10 +151,10 @@ declare! {
 
     // The log in objects. A commit record is a newer schema of the index head, and sorts before the first head. So an older
     // release refuses to open, instead of overlooking acknowledged records.
-    INDEX_HEADS = table(&["object-log", "head"], 0x0701, Never);
-    OBJECT_COMMITS = table(&["commit"], 0x0701, Never).under(&INDEX_HEADS).schema(2).level(Level::ONE_PORT);
-    INDEX_RECORDS = table(&["object-log", "record"], 0x0702, Never);
-    OBJECTS = table(&["object-log", "object"], 0x0703, Never).schema(2);
+    INDEX_HEADS = table(&["object-log", "head"], 0x0701, Never).schema(3);
+    OBJECT_COMMITS = table(&["commit"], 0x0701, Never).under(&INDEX_HEADS).schema(4).level(Level::ONE_PORT);
+    INDEX_RECORDS = table(&["object-log", "record"], 0x0702, Never).schema(2);
+    OBJECTS = table(&["object-log", "object"], 0x0703, Never).schema(3);
     OBJECT_RUNS = table(&["object-log", "run"], 0x0704, Never);
     GONE_LOGS = table(&["object-log", "gone"], 0x0705, Never);
     BUCKET_MARKER = table(&["object-log", "store"], 0x0706, Never);

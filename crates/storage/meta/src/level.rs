@@ -14,6 +14,8 @@ impl Level {
     pub const NEW_SETTINGS: Level = Level(2);
     /// One record of the cursor log may have the acknowledgements of many subscriptions.
     pub const SHARED_ACKS: Level = Level(3);
+    /// The index of objects has packed records.
+    pub const PACKED_INDEX: Level = Level(4);
     /// The highest level that this binary knows.
-    pub const NEWEST: Level = Level::SHARED_ACKS;
+    pub const NEWEST: Level = Level::PACKED_INDEX;
 }

@@ -167,6 +167,8 @@ pub(crate) struct Shared {
     publishing: Mutex<()>,
     /// Set by [`ObjectWal::with_commit_records`].
     may_write_commit_records: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
+    /// Set by [`ObjectWal::with_packed_records`].
+    may_pack_records: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     /// The commit records in metadata, oldest first.
     commit_records: Mutex<Vec<Key>>,
     /// Held during a checkpoint.

@@ -84,7 +84,7 @@ impl Shared {
         slices: &[(Arc<LogState>, Arc<Piece>)],
         last: Position,
     ) -> Option<Vec<Share>> {
-        let values = record::commit::encode(slices.iter().map(|(_, piece)| &**piece));
+        let values = record::commit::encode(slices.iter().map(|(_, piece)| &**piece), self.form());
         let mut keys = Vec::new();
         let mut writes = Vec::new();
         for value in values {
@@ -203,12 +203,15 @@ impl Shared {
     /// The conditional write that changes a log's index head from `before` to `after`.
     pub(crate) fn head_write(&self, log: LogId, before: &Index, after: &IndexHead) -> Write {
         let condition = before.version.map_or(Condition::Absent, Condition::Version);
-        self.with_token(Write::put(record::head_key(log), after.encode()).only_if(condition))
+        self.with_token(
+            Write::put(record::head_key(log), after.encode(self.form())).only_if(condition),
+        )
     }
 
     /// The write that creates an index record of `log`.
     pub(crate) fn index_record_write(&self, log: LogId, filed: &Filed) -> Write {
-        let put = Write::put(record::record_key(log, filed.number), filed.record.encode());
+        let put =
+            Write::put(record::record_key(log, filed.number), filed.record.encode(self.form()));
         self.with_token(put.only_if(Condition::Absent))
     }
 

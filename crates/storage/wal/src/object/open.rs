@@ -154,6 +154,7 @@ impl ObjectWal {
             held_bytes: AtomicU64::new(0),
             publishing: Mutex::new(()),
             may_write_commit_records: OnceLock::new(),
+            may_pack_records: OnceLock::new(),
             commit_records: Mutex::new(commit_records),
             checkpointing: Mutex::new(()),
             settled: Mutex::default(),
@@ -189,6 +190,25 @@ impl ObjectWal {
     ) -> ObjectWal {
         self.shared.may_write_commit_records.get_or_init(|| Box::new(is_understood));
         self
+    }
+
+    /// Writes packed records to metadata whenever `is_understood` says that every process that may open these logs can read them.
+    #[must_use]
+    pub fn with_packed_records(
+        self,
+        is_understood: impl Fn() -> bool + Send + Sync + 'static,
+    ) -> ObjectWal {
+        self.shared.may_pack_records.get_or_init(|| Box::new(is_understood));
+        self
+    }
+}
+
+impl Shared {
+    pub(crate) fn form(&self) -> record::Form {
+        match self.may_pack_records.get().is_some_and(|may| may()) {
+            true => record::Form::Packed,
+            false => record::Form::Plain,
+        }
     }
 }
 

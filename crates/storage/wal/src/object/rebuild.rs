@@ -19,7 +19,7 @@ use super::backlog::LEVELS;
 use super::format::Flaw;
 use super::format::directory::{Directory, Listed};
 use super::piece::{ObjectId, Piece};
-use super::record::{self, IndexHead, IndexRecord, ObjectRecord, ObjectState, Share};
+use super::record::{self, Form, IndexHead, IndexRecord, ObjectRecord, ObjectState, Share};
 use super::trims::{self, Of, Trim, Trims};
 use super::uploads;
 use crate::LogId;
@@ -297,7 +297,7 @@ impl Survey {
                 bytes: *bytes,
                 logs: logs.unwrap_or_else(|| slices.clone()),
             };
-            writes.push(Write::put(record::object_key(*object), record.encode()));
+            writes.push(Write::put(record::object_key(*object), record.encode(Form::Plain)));
         }
         write_all(meta, writes)
     }
@@ -343,10 +343,13 @@ impl Surveyed {
             let generation = level(&pieces[0]);
             let pieces = pieces.iter().cloned().map(Arc::new).collect();
             let record = IndexRecord { generation, since_ms: now, pieces };
-            writes.push(Write::put(record::record_key(log, entropy.next_u64()), record.encode()));
+            writes.push(Write::put(
+                record::record_key(log, entropy.next_u64()),
+                record.encode(Form::Plain),
+            ));
         }
         let head =
             IndexHead { start: self.start, head: self.head, ..IndexHead::empty(self.stream) };
-        writes.push(Write::put(record::head_key(log), head.encode()));
+        writes.push(Write::put(record::head_key(log), head.encode(Form::Plain)));
     }
 }

@@ -3,16 +3,20 @@
 //! write them.
 
 pub(crate) mod commit;
+mod packed;
+mod plain;
 
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 pub(crate) use thetis_meta::record::DecodeError as RecordError;
-use thetis_meta::record::damaged;
-use thetis_meta::{Key, keyspace};
+use thetis_meta::record::{RecordKind, damaged};
+use thetis_meta::{Declaration, Key, keyspace};
 use thetis_types::limits::OFFSET_MAX;
 use thetis_types::{Epoch, Head, HeadVersion, Offset, OffsetRange, StreamId};
 
+use self::plain::{PIECE_BYTES, put_shares, take_shares};
+pub(crate) use self::plain::{put_pieces, take_pieces};
 use super::format::{MAGIC, directory};
 use super::piece::{ObjectId, Piece};
 use crate::LogId;
@@ -22,8 +26,49 @@ pub(crate) const GONE_LOGS: u64 = GONE_BYTES as u64 * 8;
 /// Bytes of the bitmap in a `gone` record.
 const GONE_BYTES: usize = 512;
 
-/// Bytes of a piece without its epochs.
-const PIECE_BYTES: usize = 104;
+/// How the lists in a record are written. Both forms are read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Form {
+    /// As every release reads them.
+    Plain,
+    /// In about a fifth of the bytes.
+    Packed,
+}
+
+impl Form {
+    /// The form of a record of `table` in `schema`. The newest schema is the packed one.
+    fn of(table: &Declaration, schema: u16) -> Form {
+        if schema == table.envelope.schema { Form::Packed } else { Form::Plain }
+    }
+
+    fn seal(self, table: &Declaration, plain_schema: u16, payload: &[u8]) -> Bytes {
+        match self {
+            Form::Plain => RecordKind { schema: plain_schema, ..table.envelope }.seal(payload),
+            Form::Packed => table.envelope.seal(payload),
+        }
+    }
+
+    fn put_pieces(self, out: &mut BytesMut, pieces: &[Arc<Piece>]) {
+        match self {
+            Form::Plain => put_pieces(out, pieces),
+            Form::Packed => packed::put_pieces(out, pieces.iter().map(|it| &**it)),
+        }
+    }
+
+    fn take_pieces(self, bytes: &mut &[u8], log: LogId) -> Result<Vec<Arc<Piece>>, RecordError> {
+        if self == Form::Plain {
+            return take_pieces(bytes, log);
+        }
+        let pieces = packed::take_pieces(bytes)?;
+        if pieces.iter().any(|it| it.log != log) {
+            return Err(damaged("has a piece of another log"));
+        }
+        if pieces.windows(2).any(|it| it[0].range.end > it[1].range.start) {
+            return Err(damaged("has pieces out of order"));
+        }
+        Ok(pieces.into_iter().map(Arc::new).collect())
+    }
+}
 
 /// A log's main metadata record: its head, and its newest pieces.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -196,7 +241,7 @@ impl IndexHead {
         }
     }
 
-    pub(crate) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self, form: Form) -> Bytes {
         let mut out = BytesMut::with_capacity(128 + self.pieces.len() * (PIECE_BYTES + 16));
         out.put_u64_le(self.stream.0);
         out.put_u64_le(self.start.0);
@@ -206,12 +251,15 @@ impl IndexHead {
         for object in &self.left {
             put_object(&mut out, *object);
         }
-        put_pieces(&mut out, &self.pieces);
-        keyspace::INDEX_HEADS.envelope.seal(&out)
+        form.put_pieces(&mut out, &self.pieces);
+        form.seal(&keyspace::INDEX_HEADS, 1, &out)
     }
 
     pub(crate) fn decode(value: &Bytes, log: LogId) -> Result<IndexHead, RecordError> {
-        let (_, payload) = keyspace::INDEX_HEADS.envelope.open(value)?;
+        let (schema, payload) = keyspace::INDEX_HEADS.envelope.open(value)?;
+        if schema == commit::PLAIN_SCHEMA {
+            return Err(damaged("is a commit record"));
+        }
         let mut bytes = &payload[..];
         let stream = StreamId(bytes.try_get_u64_le()?);
         let start = Offset(bytes.try_get_u64_le()?);
@@ -219,7 +267,7 @@ impl IndexHead {
         let discarded_ms = bytes.try_get_i64_le()?;
         let left = (0..take_count(&mut bytes, 16)?).map(|_| take_object(&mut bytes));
         let left = left.collect::<Result<Vec<_>, _>>()?;
-        let pieces = take_pieces(&mut bytes, log)?;
+        let pieces = Form::of(&keyspace::INDEX_HEADS, schema).take_pieces(&mut bytes, log)?;
         check_end(bytes)?;
         if pieces.last().is_some_and(|last| last.range.end > head.end) {
             return Err(damaged("names pieces beyond its head"));
@@ -229,20 +277,20 @@ impl IndexHead {
 }
 
 impl IndexRecord {
-    pub(crate) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self, form: Form) -> Bytes {
         let mut out = BytesMut::with_capacity(16 + self.pieces.len() * (PIECE_BYTES + 16));
         out.put_u32_le(self.generation);
         out.put_i64_le(self.since_ms);
-        put_pieces(&mut out, &self.pieces);
-        keyspace::INDEX_RECORDS.envelope.seal(&out)
+        form.put_pieces(&mut out, &self.pieces);
+        form.seal(&keyspace::INDEX_RECORDS, 1, &out)
     }
 
     pub(crate) fn decode(value: &Bytes, log: LogId) -> Result<IndexRecord, RecordError> {
-        let (_, payload) = keyspace::INDEX_RECORDS.envelope.open(value)?;
+        let (schema, payload) = keyspace::INDEX_RECORDS.envelope.open(value)?;
         let mut bytes = &payload[..];
         let generation = bytes.try_get_u32_le()?;
         let since_ms = bytes.try_get_i64_le()?;
-        let pieces = take_pieces(&mut bytes, log)?;
+        let pieces = Form::of(&keyspace::INDEX_RECORDS, schema).take_pieces(&mut bytes, log)?;
         if pieces.is_empty() || !bytes.is_empty() {
             return Err(damaged("has no pieces, or has bytes after its end"));
         }
@@ -287,19 +335,17 @@ impl ObjectRecord {
         }
     }
 
-    pub(crate) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self, form: Form) -> Bytes {
         let mut out = BytesMut::with_capacity(24 + self.logs.len() * 24);
         out.put_u8(self.state as u8);
         out.put_u8(u8::from(self.may_come_late));
         out.put_i64_le(self.since_ms);
         out.put_u64_le(self.bytes);
-        put_count(&mut out, self.logs.len());
-        for share in &self.logs {
-            out.put_u64_le(share.log.0);
-            out.put_u64_le(share.from.0);
-            out.put_u64_le(share.bytes);
+        match form {
+            Form::Plain => put_shares(&mut out, &self.logs),
+            Form::Packed => packed::put_shares(&mut out, &self.logs),
         }
-        keyspace::OBJECTS.envelope.seal(&out)
+        form.seal(&keyspace::OBJECTS, 2, &out)
     }
 
     pub(crate) fn decode(value: &Bytes) -> Result<ObjectRecord, RecordError> {
@@ -319,14 +365,11 @@ impl ObjectRecord {
         };
         let since_ms = bytes.try_get_i64_le()?;
         let size = bytes.try_get_u64_le()?;
-        let has_bytes = schema > 1;
-        let mut logs = Vec::new();
-        for _ in 0..take_count(&mut bytes, if has_bytes { 24 } else { 16 })? {
-            let (log, from) = (LogId(bytes.try_get_u64_le()?), Offset(bytes.try_get_u64_le()?));
+        let logs = match Form::of(&keyspace::OBJECTS, schema) {
             // Schema 1 has no slice sizes, so attribute the whole object to each log.
-            let bytes = if has_bytes { bytes.try_get_u64_le()? } else { size };
-            logs.push(Share { log, from, bytes });
-        }
+            Form::Plain => take_shares(&mut bytes, (schema == 1).then_some(size))?,
+            Form::Packed => packed::take_shares(&mut bytes)?,
+        };
         check_end(bytes)?;
         Ok(ObjectRecord { state, may_come_late, since_ms, bytes: size, logs })
     }
@@ -427,27 +470,6 @@ pub(crate) fn put_head(out: &mut BytesMut, head: &Head) {
     out.put_u64_le(head.bytes);
 }
 
-pub(crate) fn put_pieces(out: &mut BytesMut, pieces: &[Arc<Piece>]) {
-    put_count(out, pieces.len());
-    for piece in pieces {
-        put_object(out, piece.object);
-        out.put_u64_le(piece.range.start.0);
-        out.put_u64_le(piece.at);
-        out.put_u64_le(piece.frames_bytes);
-        out.put_u32_le(piece.index_bytes);
-        out.put_u32_le(piece.index_crc);
-        out.put_u64_le(piece.payload_bytes);
-        put_head(out, &piece.head);
-        out.put_i64_le(piece.max_time.0);
-        out.put_u64_le(piece.max_time.1.0);
-        put_count(out, piece.epochs.len());
-        for (epoch, first) in &piece.epochs {
-            out.put_u32_le(epoch.0);
-            out.put_u64_le(first.0);
-        }
-    }
-}
-
 fn check_end(rest: &[u8]) -> Result<(), RecordError> {
     if rest.is_empty() { Ok(()) } else { Err(damaged("has bytes after its end")) }
 }
@@ -478,51 +500,6 @@ pub(crate) fn take_head(bytes: &mut &[u8]) -> Result<Head, RecordError> {
         return Err(damaged("has a head beyond what a stream reaches"));
     }
     Ok(head)
-}
-
-pub(crate) fn take_pieces(bytes: &mut &[u8], log: LogId) -> Result<Vec<Arc<Piece>>, RecordError> {
-    let mut pieces: Vec<Arc<Piece>> = Vec::new();
-    for _ in 0..take_count(bytes, PIECE_BYTES)? {
-        let piece = take_piece(bytes, log)?;
-        if pieces.last().is_some_and(|last| last.range.end > piece.range.start) {
-            return Err(damaged("has pieces out of order"));
-        }
-        pieces.push(Arc::new(piece));
-    }
-    Ok(pieces)
-}
-
-fn take_piece(bytes: &mut &[u8], log: LogId) -> Result<Piece, RecordError> {
-    let object = take_object(bytes)?;
-    let start = Offset(bytes.try_get_u64_le()?);
-    let at = bytes.try_get_u64_le()?;
-    let frames_bytes = bytes.try_get_u64_le()?;
-    let index_bytes = bytes.try_get_u32_le()?;
-    let index_crc = bytes.try_get_u32_le()?;
-    let payload_bytes = bytes.try_get_u64_le()?;
-    let head = take_head(bytes)?;
-    let max_time = (bytes.try_get_i64_le()?, Offset(bytes.try_get_u64_le()?));
-    let mut epochs = Vec::new();
-    for _ in 0..take_count(bytes, 12)? {
-        let epoch = Epoch(bytes.try_get_u32_le()?);
-        epochs.push((epoch, Offset(bytes.try_get_u64_le()?)));
-    }
-    if start >= head.end || epochs.is_empty() {
-        return Err(damaged("has an empty piece"));
-    }
-    Ok(Piece {
-        log,
-        object,
-        range: OffsetRange::new(start, head.end),
-        at,
-        frames_bytes,
-        index_bytes,
-        index_crc,
-        payload_bytes,
-        head,
-        max_time,
-        epochs,
-    })
 }
 
 #[cfg(test)]

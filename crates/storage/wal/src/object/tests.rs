@@ -85,9 +85,12 @@ impl World {
         ObjectWal::open(objects, meta, self.clock.clone(), self.entropy.clone(), options)
     }
 
-    /// Opens in a new term, with commit records.
+    /// Opens in a new term, with commit records and packed ones.
     fn lead(&self) -> ObjectWal {
-        self.lead_with(at_once()).expect("no faults yet").with_commit_records(|| true)
+        self.lead_with(at_once())
+            .expect("no faults yet")
+            .with_commit_records(|| true)
+            .with_packed_records(|| true)
     }
 
     /// Checks that metadata names every committed entry, and that each is in its object.

@@ -158,7 +158,7 @@ impl Shared {
         record: &ObjectRecord,
     ) -> Option<Option<Version>> {
         let mut writes = std::mem::take(&mut *self.settled.lock());
-        let new = Write::put(record::object_key(object), record.encode());
+        let new = Write::put(record::object_key(object), record.encode(self.form()));
         writes.push(self.with_token(new.only_if(Condition::Absent)));
         let sequence = self.prepared_up_to(object);
         let run = RunRecord { sequence, since_ms: self.clock.wall_ms() };
@@ -236,7 +236,7 @@ impl Shared {
         version: Version,
         record: &ObjectRecord,
     ) -> Write {
-        let put = Write::put(record::object_key(object), record.encode());
+        let put = Write::put(record::object_key(object), record.encode(self.form()));
         self.with_token(put.only_if(Condition::Version(version)))
     }
 

@@ -64,7 +64,7 @@ impl World {
             bytes: 0,
             logs: vec![],
         };
-        let named = Write::put(record::object_key(object), record.encode());
+        let named = Write::put(record::object_key(object), record.encode(record::Form::Plain));
         write_all(&*self.meta, vec![named]).unwrap();
         let objects = LocalObjects::open(self.root(), &clock()).unwrap();
         objects.create(&object.key(), &[]).unwrap();

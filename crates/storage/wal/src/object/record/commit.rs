@@ -6,13 +6,19 @@ use thetis_meta::{VALUE_BYTES_MAX, keyspace};
 use thetis_types::limits::OFFSET_MAX;
 use thetis_types::{Epoch, Head, HeadVersion, Offset, OffsetRange};
 
-use super::{RecordError, check_end, damaged, put_count, put_object, take_count, take_object};
+use super::packed::{self, Packer};
+use super::{
+    Form, RecordError, check_end, damaged, put_count, put_object, take_count, take_object,
+};
 use crate::LogId;
 use crate::object::format::varint;
 use crate::object::piece::{ObjectId, Piece};
 
 /// Bytes of pieces after which a record ends and another one begins: some 20 000 logs.
 const PIECES_BYTES_MAX: usize = VALUE_BYTES_MAX / 4 * 3;
+
+/// The schema of a record that is not packed.
+pub(super) const PLAIN_SCHEMA: u16 = 2;
 
 /// Bytes of the smallest piece.
 const PIECE_BYTES_MIN: usize = 19;
@@ -25,35 +31,44 @@ struct Previous {
 }
 
 /// The commit records for the pieces of one object; empty if there are no pieces.
-pub(crate) fn encode<'a>(pieces: impl Iterator<Item = &'a Piece>) -> Vec<Bytes> {
+pub(crate) fn encode<'a>(pieces: impl Iterator<Item = &'a Piece>, form: Form) -> Vec<Bytes> {
     let mut pieces = pieces.peekable();
     let mut records = Vec::new();
     while let Some(object) = pieces.peek().map(|piece| piece.object) {
         let mut list = BytesMut::new();
         let mut count = 0;
-        let mut previous = Previous::default();
+        let (mut previous, mut packer) = (Previous::default(), Packer::default());
         while list.len() < PIECES_BYTES_MAX
             && let Some(piece) = pieces.next()
         {
             assert_eq!(piece.object, object, "a commit record is about one object");
-            put_piece(&mut list, piece, &mut previous);
+            match form {
+                Form::Plain => put_piece(&mut list, piece, &mut previous),
+                Form::Packed => packer.put(&mut list, piece),
+            }
             count += 1;
         }
         let mut out = BytesMut::with_capacity(20 + list.len());
-        put_object(&mut out, object);
+        if form == Form::Plain {
+            put_object(&mut out, object);
+        }
         put_count(&mut out, count);
         out.put_slice(&list);
-        records.push(keyspace::OBJECT_COMMITS.envelope.seal(&out));
+        records.push(form.seal(&keyspace::OBJECT_COMMITS, PLAIN_SCHEMA, &out));
     }
     records
 }
 
 pub(crate) fn decode(value: &Bytes) -> Result<Vec<Piece>, RecordError> {
     let (schema, payload) = keyspace::OBJECT_COMMITS.envelope.open(value)?;
-    if schema < keyspace::OBJECT_COMMITS.envelope.schema {
+    let mut bytes = &payload[..];
+    if Form::of(&keyspace::OBJECT_COMMITS, schema) == Form::Packed {
+        let pieces = packed::take_pieces(&mut bytes)?;
+        return check_end(bytes).map(|()| pieces);
+    }
+    if schema != PLAIN_SCHEMA {
         return Err(damaged("is an index head"));
     }
-    let mut bytes = &payload[..];
     let object = take_object(&mut bytes)?;
     let mut previous = Previous::default();
     let mut pieces = Vec::new();

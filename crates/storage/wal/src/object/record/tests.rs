@@ -77,13 +77,16 @@ fn bytes_of(text: &str) -> Bytes {
 #[test]
 fn golden_bytes_read_back() {
     let (head, record, object) = (head(), record(), object());
-    let written = [hex("index head", &head.encode()), hex("index record", &record.encode())];
+    let written = [
+        hex("index head", &head.encode(Form::Plain)),
+        hex("index record", &record.encode(Form::Plain)),
+    ];
     let (same, old) = include_str!("../../../golden/object-index-v1.txt")
         .split_once("object record\n")
         .expect("three of them");
     assert_eq!(written.concat(), same);
     let written = [
-        hex("object record", &object.encode()),
+        hex("object record", &object.encode(Form::Plain)),
         hex("run record", &run().encode()),
         hex("gone logs", &gone().encode()),
     ];
@@ -96,9 +99,9 @@ fn golden_bytes_read_back() {
     assert_eq!(RunRecord::decode(&run().encode()), Ok(run()));
     assert_eq!(GoneLogs::decode(&gone().encode()), Ok(gone()));
     assert!(gone().has(LogId(3)) && gone().has(LogId(4095)) && !gone().has(LogId(4)));
-    assert_eq!(IndexHead::decode(&head.encode(), LOG), Ok(head));
-    assert_eq!(IndexRecord::decode(&record.encode(), LOG), Ok(record));
-    assert_eq!(ObjectRecord::decode(&object.encode()), Ok(object));
+    assert_eq!(IndexHead::decode(&head.encode(Form::Plain), LOG), Ok(head));
+    assert_eq!(IndexRecord::decode(&record.encode(Form::Plain), LOG), Ok(record));
+    assert_eq!(ObjectRecord::decode(&object.encode(Form::Plain)), Ok(object));
 }
 
 fn committed() -> Vec<Piece> {
@@ -121,18 +124,20 @@ fn the_golden_list_of_damaged_slices_reads_back() {
 
 #[test]
 fn the_golden_commit_record_reads_back() {
-    let [written] = &commit::encode(committed().iter())[..] else { panic!("one record") };
+    let [written] = &commit::encode(committed().iter(), Form::Plain)[..] else {
+        panic!("one record")
+    };
     let golden = include_str!("../../../golden/object-commit-v2.txt");
     assert_eq!(hex("commit record", written), golden);
     assert_eq!(commit::decode(written), Ok(committed()));
-    assert!(commit::decode(&head().encode()).is_err());
+    assert!(commit::decode(&head().encode(Form::Plain)).is_err());
 }
 
 #[test]
 fn the_pieces_of_the_fullest_object_go_into_records_that_metadata_takes() {
     let far = |number: u64| Piece { log: LogId(number << 40), ..plain(1 << 62, (1 << 62) + 2) };
     let pieces: Vec<Piece> = (0..crate::object::gather::SLICES_MAX as u64).map(far).collect();
-    let records = commit::encode(pieces.iter());
+    let records = commit::encode(pieces.iter(), Form::Plain);
     assert_eq!(records.len(), 2);
     assert!(records.iter().all(|record| record.len() <= thetis_meta::VALUE_BYTES_MAX));
     assert!(records.iter().flat_map(|record| commit::decode(record).unwrap()).eq(pieces));
@@ -141,13 +146,21 @@ fn the_pieces_of_the_fullest_object_go_into_records_that_metadata_takes() {
 #[test]
 fn what_is_cut_or_goes_on_is_refused() {
     type Decodes = fn(&Bytes) -> bool;
-    let cases: [(Bytes, Decodes); 6] = [
-        (commit::encode(committed().iter()).remove(0), |bytes| commit::decode(bytes).is_ok()),
+    let cases: [(Bytes, Decodes); 10] = [
+        (commit::encode(committed().iter(), Form::Packed).remove(0), |bytes| {
+            commit::decode(bytes).is_ok()
+        }),
+        (head().encode(Form::Packed), |bytes| IndexHead::decode(bytes, LOG).is_ok()),
+        (record().encode(Form::Packed), |bytes| IndexRecord::decode(bytes, LOG).is_ok()),
+        (object().encode(Form::Packed), |bytes| ObjectRecord::decode(bytes).is_ok()),
+        (commit::encode(committed().iter(), Form::Plain).remove(0), |bytes| {
+            commit::decode(bytes).is_ok()
+        }),
         (run().encode(), |bytes| RunRecord::decode(bytes).is_ok()),
         (gone().encode(), |bytes| GoneLogs::decode(bytes).is_ok()),
-        (head().encode(), |bytes| IndexHead::decode(bytes, LOG).is_ok()),
-        (record().encode(), |bytes| IndexRecord::decode(bytes, LOG).is_ok()),
-        (object().encode(), |bytes| ObjectRecord::decode(bytes).is_ok()),
+        (head().encode(Form::Plain), |bytes| IndexHead::decode(bytes, LOG).is_ok()),
+        (record().encode(Form::Plain), |bytes| IndexRecord::decode(bytes, LOG).is_ok()),
+        (object().encode(Form::Plain), |bytes| ObjectRecord::decode(bytes).is_ok()),
     ];
     for (whole, decodes) in cases {
         assert!(decodes(&whole));
@@ -160,7 +173,7 @@ fn what_is_cut_or_goes_on_is_refused() {
 
 #[test]
 fn a_count_beyond_the_bytes_allocates_nothing() {
-    let mut bytes = object().encode().to_vec();
+    let mut bytes = object().encode(Form::Plain).to_vec();
     bytes[22..26].fill(0xff);
     assert_eq!(ObjectRecord::decode(&bytes.into()), Err(damaged("counts more than it holds")));
 }
@@ -171,4 +184,57 @@ fn records_of_a_log_lie_under_its_key_alone() {
     assert!(key.is_under(&records_of(LogId(5))) && !key.is_under(&records_of(LogId(6))));
     assert_eq!(numbers_in(&key), Ok((5, 77)));
     assert_eq!(numbers_in(&object_key(ObjectId { run: 1, sequence: 2 })), Ok((1, 2)));
+}
+
+#[test]
+fn golden_packed_bytes_read_back() {
+    let [head_bytes, record_bytes, object_bytes, commit_bytes] = [
+        head().encode(Form::Packed),
+        record().encode(Form::Packed),
+        object().encode(Form::Packed),
+        commit::encode(committed().iter(), Form::Packed).remove(0),
+    ];
+    let written = [
+        hex("index head", &head_bytes),
+        hex("index record", &record_bytes),
+        hex("object record", &object_bytes),
+        hex("commit record", &commit_bytes),
+    ];
+    assert_eq!(written.concat(), include_str!("../../../golden/object-packed-v1.txt"));
+    assert_eq!(IndexHead::decode(&head_bytes, LOG), Ok(head()));
+    assert_eq!(IndexRecord::decode(&record_bytes, LOG), Ok(record()));
+    assert_eq!(ObjectRecord::decode(&object_bytes), Ok(object()));
+    assert_eq!(commit::decode(&commit_bytes), Ok(committed()));
+    assert!(commit::decode(&head_bytes).is_err() && IndexHead::decode(&commit_bytes, LOG).is_err());
+    assert!(IndexRecord::decode(&record_bytes, LogId(4)).is_err());
+}
+
+#[test]
+fn packed_pieces_keep_numbers_of_any_size() {
+    let entropy = thetis_types::clock::SeededEntropy::new(1);
+    let any = || {
+        use thetis_types::clock::Entropy as _;
+        entropy.next_u64().checked_shr(u32::try_from(entropy.next_u64() % 80).unwrap()).unwrap_or(0)
+    };
+    let small = || u32::try_from(any() >> 32).unwrap();
+    let random = |_| {
+        let (start, epoch) = (Offset(any() >> 2), Epoch(small()));
+        let end = start.plus(1 + (any() >> 3));
+        Piece {
+            log: LogId(any()),
+            range: OffsetRange::new(start, end),
+            at: any(),
+            frames_bytes: any(),
+            index_bytes: small(),
+            payload_bytes: any(),
+            head: Head { version: HeadVersion(any() >> 1), epoch, end, bytes: any() >> 1 },
+            max_time: (any().cast_signed(), Offset(any())),
+            epochs: vec![(Epoch(small()), start); 1 + usize::from(any() > 9)],
+            ..plain(0, 1)
+        }
+    };
+    let pieces: Vec<Piece> = (0..30_000).map(random).collect();
+    let records = commit::encode(pieces.iter(), Form::Packed);
+    assert!(records.len() > 1 && records.iter().all(|it| it.len() <= thetis_meta::VALUE_BYTES_MAX));
+    assert!(records.iter().flat_map(|record| commit::decode(record).unwrap()).eq(pieces));
 }

@@ -92,7 +92,9 @@ fn none_is_written_until_it_is_understood_and_none_is_left_by_a_close() {
     assert_eq!(records.len(), 5);
     // A release without commit records reads everything under this key as a head.
     assert!(records[0].key.is_under(&keyspace::INDEX_HEADS.key()));
-    let refused = IndexHead::decode(&records[0].stored.value, LogId(1)).unwrap_err();
+    let known_then =
+        thetis_meta::record::RecordKind { schema: 1, ..keyspace::INDEX_HEADS.envelope };
+    let refused = known_then.open(&records[0].stored.value).unwrap_err();
     assert!(refused.to_string().contains("use a newer release"), "{refused}");
     wal.close().unwrap();
     assert_eq!(world.commit_records(), []);
