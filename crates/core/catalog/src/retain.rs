@@ -183,10 +183,11 @@ impl Trimmer {
     ) -> usize {
         let mut topics = self.registry.list();
         topics.retain(|topic| applies(topic));
-        if medium.is_none_or(|it| it == Medium::Disk)
-            && topics.iter().any(|it| it.config().is_protected)
-        {
-            self.record_limits(&topics);
+        // Not the others: one may have its limits just before it is protected.
+        let protected =
+            Vec::from_iter(topics.iter().filter(|it| it.config().is_protected).cloned());
+        if medium.is_none_or(|it| it == Medium::Disk) && !protected.is_empty() {
+            self.record_limits(&protected);
         }
         let trimmed = self.trim_all(&topics, medium).unwrap_or_else(|error| {
             jobs::failed("retention policies", error);

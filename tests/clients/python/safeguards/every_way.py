@@ -157,6 +157,18 @@ def through_an_export(source, site):
     eventually("the TTL applies", lambda: harmed(site, topics), {"unsafe"})
 
 
+def through_a_file(site):
+    """A round of retention may come between two steps, so the limits must be held before the retention is shortened."""
+    topic = create(site, "later", "kafka", {})
+    file = site.directory / "later.toml"
+    settings = '{ "thetis.protected" = true, "retention.ms" = 1 }'
+    file.write_text(f'[[topic]]\nname = "{topic}"\nsettings = {settings}\nprotected_limits.retention_ms = -1\n')
+    steps = site.thetis("apply", file)
+    assert steps.index("protected_limits") < steps.index("retention.ms"), steps
+    site.thetis("gc")
+    assert is_whole(site, topic)
+
+
 def denial(site, all_ways):
     denied = create_all(site, "denied", all_ways, {})
     site.thetis("user", "add", "ann", "--password-file", site.directory / "password")
@@ -182,6 +194,7 @@ def run(sites):
     (sites.directory / "password").write_text("secret")
     sites.east.directory = sites.west.directory = sites.directory
     through_an_export(sites.west, sites.east)
+    through_a_file(sites.west)
     sites.west.kafka.create("described", 1, 1)
     (described,) = sites.west.kafka.admin.describe_configs([ConfigResource("topic", "described")]).values()
     settings = sorted({*described.result(PATIENCE_S), *SAFEGUARDS})

@@ -238,15 +238,14 @@ impl Trimmer {
         Ok(self.recorded_limits(topic)?.is_some_and(|it| it.or(RemovalLimits::named(limits)) == it))
     }
 
-    /// Has the protection of the topic of this name hold at least these limits. Blocks.
+    /// Has the protection of the topic of this name hold at least these limits, also if it is only about to be protected. Blocks.
     ///
     /// # Errors
     /// Metadata failed, or the topic has changed meanwhile.
     pub fn hold_limits(&self, name: &str, limits: &HeldLimits) -> Result<(), HookError> {
-        let topic = self.registry.look(name)?.filter(|it| it.config().is_protected);
-        let topic = topic.ok_or("the topic is not protected")?;
-        let raised =
-            self.recorded_limits(&topic)?.unwrap_or_default().or(RemovalLimits::named(limits));
+        let topic = self.registry.look(name)?.ok_or("the topic was deleted meanwhile")?;
+        let recorded = LIMITS.get(&*self.registry.environment().meta, &key(topic.id))?;
+        let raised = recorded.unwrap_or_default().or(RemovalLimits::named(limits));
         let write = LIMITS.put(key(topic.id), &raised).guarded_by(topic.guard());
         let outcome = self.registry.environment().meta.write(write)?;
         Ok(outcome.done().map(drop).ok_or("the topic has changed meanwhile; try again")?)
@@ -267,8 +266,8 @@ impl Trimmer {
         }
     }
 
-    /// Raises the recorded limits of the protected ones among `topics`, and removes those of the others. What fails is
-    /// repeated by the next round of retention. Blocks.
+    /// Raises the recorded limits of the protected ones among `topics`, and removes those of the others. The next round of
+    /// retention repeats a raise that fails; a record that is left over only keeps more after the next protection. Blocks.
     pub(crate) fn record_limits(&self, topics: &[Arc<Topic>]) {
         if let Err(error) = self.try_record_limits(topics) {
             jobs::delayed("the limits of protected topics", error);

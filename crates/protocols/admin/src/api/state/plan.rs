@@ -26,6 +26,8 @@ pub(super) enum Stage {
     DeleteUser,
     ChangePassword,
     DeleteTopic,
+    /// Before the settings that they outlast.
+    HoldLimits,
     /// Before namespaces, so that a topic has its own retention before it could inherit a shorter one.
     Configure,
     Space,

@@ -274,7 +274,8 @@ fn plan_protected_limits(
     allow(plan, Operation::AlterConfigs, name)?;
     let details =
         limits.iter().map(|(name, it)| format!("protected_limits.{name}: {it}")).collect();
-    plan.add(Stage::ConfigureNew, "update", name, details, Work::HoldLimits(limits.clone()));
+    let stage = if topic.is_some() { Stage::HoldLimits } else { Stage::ConfigureNew };
+    plan.add(stage, "update", name, details, Work::HoldLimits(limits.clone()));
     Ok(())
 }
 
