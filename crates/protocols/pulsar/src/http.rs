@@ -192,7 +192,7 @@ async fn act(front: &Arc<Front>, caller: Caller, request: Request<Bytes>) -> Adm
 fn look_up(front: &Front, caller: &Caller, topic: &[&str]) -> AdminResult {
     let name = topic_name(topic)?;
     let place = lookup::place_for(front, caller, &name)?;
-    let (plain, encrypted) = lookup::urls_at(front, &name, place.as_ref())?;
+    let (plain, encrypted) = lookup::urls_or_guess(front, &name, place.as_ref())?;
     Ok(AdminResponse::Is(json!({
         "brokerUrl": plain, "brokerUrlTls": encrypted, "nativeUrl": plain, "httpUrl": null, "httpUrlTls": null,
     })))

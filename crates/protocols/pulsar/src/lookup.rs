@@ -83,6 +83,30 @@ pub(crate) fn urls_at(
     }
 }
 
+/// [`urls_at`] for a client that cannot be redirected. A node that has lost the metadata will hear of no leader, so it guesses:
+/// a node that does not lead has the client ask again.
+pub(crate) fn urls_or_guess(
+    front: &Front,
+    name: &TopicName,
+    place: Option<&Partition>,
+) -> Result<Urls, Refused> {
+    urls_at(front, name, place).or_else(|refused| {
+        let turn = front.catalog.environment().entropy.next_u64();
+        other_node(front, None, turn).filter(|_| front.catalog.view().is_abandoned).ok_or(refused)
+    })
+}
+
+/// Another node with the same listeners, but not `except`. Each `turn` takes the next.
+pub(crate) fn other_node(front: &Front, except: Option<&Urls>, turn: u64) -> Option<Urls> {
+    let (view, own) = (front.catalog.view(), front.settings.service_urls());
+    let has_listeners =
+        |it: &Urls| (it.0.is_some(), it.1.is_some()) == (own.0.is_some(), own.1.is_some());
+    let others = view.nodes.values().map(urls_of);
+    let others =
+        Vec::from_iter(others.filter(|it| *it != own && Some(it) != except && has_listeners(it)));
+    others.get(usize::try_from(turn.checked_rem(others.len() as u64)?).ok()?).cloned()
+}
+
 /// The node that is to create a topic at its first use, and then serves it. None if that is this one.
 fn creator_of(front: &Front, name: &TopicName) -> Option<Node> {
     let Settings { advertised, advertised_tls, .. } = &front.settings;

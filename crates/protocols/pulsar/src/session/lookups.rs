@@ -24,7 +24,7 @@ use crate::names::TopicName;
 use crate::node_calls::is_served_by;
 use crate::outbox::Outbox;
 use crate::runtime;
-use crate::settings::{Urls, urls_of};
+use crate::settings::Urls;
 use crate::wire::{Command, LookupTopic, LookupTopicResponse, ServerError};
 
 /// How long a lookup waits at most: about one failover. This node may be the one that is cut off.
@@ -156,14 +156,7 @@ fn adviser(front: &Front, asked: Asked, leader: Option<&Urls>) -> Option<Urls> {
     if asked.is_redirected || front.settings.keeps_service_url {
         return None;
     }
-    let (view, own) = (front.catalog.view(), front.settings.service_urls());
-    let has_listeners =
-        |it: &Urls| (it.0.is_some(), it.1.is_some()) == (own.0.is_some(), own.1.is_some());
-    let others = view.nodes.values().map(urls_of);
-    let others =
-        Vec::from_iter(others.filter(|it| *it != own && Some(it) != leader && has_listeners(it)));
-    let turn = usize::try_from(asked.request_id).unwrap_or(0);
-    others.get(turn.checked_rem(others.len())?).cloned()
+    lookup::other_node(front, leader, asked.request_id)
 }
 
 fn response(

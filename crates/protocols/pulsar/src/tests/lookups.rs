@@ -81,4 +81,7 @@ async fn a_node_that_knows_no_leader_redirects_once() {
         found.push((it.response, it.broker_service_url));
     }
     assert_eq!(found, [(Some(0), cluster.fronts[1].settings.service_urls().0), (Some(2), None)]);
+    let place = cluster.fronts[0].topics.place_of(&name("t")).unwrap();
+    let over_http = crate::lookup::urls_or_guess(&cluster.fronts[0], &name("t"), place.as_ref());
+    assert_eq!(over_http.unwrap(), cluster.fronts[1].settings.service_urls());
 }
