@@ -200,6 +200,21 @@ fn files_under(path: &Path) -> usize {
 
 #[test]
 #[ignore = "ci: s3"]
+fn aliases_need_spare_connections() {
+    for (connections_max, expected) in [(20, "none"), (1_000, "some")] {
+        let objects = S3Server::start();
+        let flags = [
+            "--objects-linger=20ms".to_owned(),
+            format!("--kafka-connections-max={connections_max}"),
+        ];
+        let node = Server::builder().objects(&objects).flags(flags).start();
+        node.connect().create_topic("wide", 100, &[("thetis.profile", PROFILE)]);
+        Driver::python("aliases_alone.py", &[node.bootstrap(), expected]).finish();
+    }
+}
+
+#[test]
+#[ignore = "ci: s3"]
 fn idempotent_producers_of_librdkafka_get_aliases_and_keep_their_order() {
     let objects = S3Server::start();
     let mut nodes = Server::builder().objects(&objects).flags(["--objects-linger=20ms"]).cluster(3);

@@ -129,6 +129,12 @@ impl Clients {
         }
     }
 
+    /// How many there are, of all protocols.
+    #[must_use]
+    pub fn open(&self) -> usize {
+        self.shared.open.load(Ordering::Relaxed)
+    }
+
     /// How many there may be at a time.
     #[must_use]
     pub fn max(&self) -> usize {

@@ -30,6 +30,8 @@ component! {
     } state {
         /// Confirmations that have begun.
         begun: AtomicU64,
+        /// The last of them that has failed.
+        failed: AtomicU64,
         /// Locked while a confirmation is under way.
         shards: Mutex<HashMap<ShardId, Arc<tokio::sync::Mutex<LastConfirmation>>>>,
     }
@@ -49,6 +51,11 @@ impl Confirmations {
         Moment(self.begun.load(Ordering::SeqCst))
     }
 
+    /// Whether a confirmation of any shard has begun after `since`, and failed.
+    pub(crate) fn has_failed_since(&self, since: Moment) -> bool {
+        self.failed.load(Ordering::Relaxed) > since.0
+    }
+
     pub(crate) async fn confirm(&self, shard: ShardId, since: Moment) -> Result<(), NotLeader> {
         let last = self.shards.lock().entry(shard).or_default().clone();
         let mut last = last.lock().await;
@@ -57,6 +64,9 @@ impl Confirmations {
             let leadership = self.leadership.clone();
             let confirmed = spawn_blocking(move || leadership.confirm_shard(shard)).await;
             *last = LastConfirmation { began, has_succeeded: matches!(confirmed, Ok(Ok(()))) };
+            if !last.has_succeeded {
+                self.failed.fetch_max(began.0, Ordering::Relaxed);
+            }
         }
         last.has_succeeded.then_some(()).ok_or(NotLeader)
     }

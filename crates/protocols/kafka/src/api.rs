@@ -35,7 +35,7 @@ use thetis_catalog::Topic;
 use thetis_net::memory::Held;
 
 pub use acls::acl_of;
-pub(crate) use aliases::to_alias;
+pub(crate) use aliases::refusal as send_to_alias;
 pub use configs::site::{SITE, SITE_SPACES, Site};
 pub use configs::status::DEV_BUILD;
 pub use produce::Unacknowledged;
@@ -52,9 +52,7 @@ use crate::charge::Current;
 use crate::error_codes::Fault;
 use crate::fetch;
 use crate::share;
-use crate::wire::{
-    ApiKey, ApiVersionsResponse, Call, ErrorCode, ProduceRequest, Request, Response,
-};
+use crate::wire::{ApiKey, ApiVersionsResponse, Call, ErrorCode, Request, Response};
 use crate::zones::zone_in;
 
 /// The client at the other end of a connection.
@@ -173,18 +171,8 @@ impl Consumer {
         self.is_librdkafka.load(Ordering::Relaxed)
     }
 
-    /// Whether a request is to be refused, so that its client learns of [aliases].
-    pub(crate) fn needs_aliases(
-        &self,
-        broker: &Broker,
-        request: &ProduceRequest,
-        version: i16,
-    ) -> bool {
-        self.aliases.get().is_some_and(|it| it.lock().note(broker, request, version))
-    }
-
-    fn alias_count(&self) -> usize {
-        self.aliases.get().map_or(0, |it| it.lock().count())
+    fn alias_count(&self, broker: &Broker) -> usize {
+        self.aliases.get().map_or(0, |it| it.lock().count(broker))
     }
 
     pub(crate) fn charge(&self) -> &Current {

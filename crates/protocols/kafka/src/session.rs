@@ -440,14 +440,12 @@ impl Requests<'_> {
                 let reply = completed(reply, amend);
                 self.respond_later(Outstanding { asked, reply, blocks: false }).await
             }
-            (Request::Produce(produce), None)
-                if self.consumer.needs_aliases(broker, &produce, version) =>
-            {
-                let reply = Box::pin(async { Ok(Some(api::to_alias(produce).into())) });
-                let reply = completed(reply, amend);
-                self.respond_later(Outstanding { asked, reply, blocks: false }).await
-            }
             (Request::Produce(produce), None) => {
+                if let Some(refusal) = api::send_to_alias(broker, &produce, version, &self.consumer)
+                {
+                    let reply = completed(Box::pin(async { Ok(Some(refusal.into())) }), amend);
+                    return self.respond_later(Outstanding { asked, reply, blocks: false }).await;
+                }
                 // Boxed: a connection that sends nothing need not hold the room for this.
                 let placing = api::place_produce(broker, produce, version, &self.consumer.behind);
                 let mut placed = asked.metered.timed_async(Box::pin(placing)).await;

@@ -23,9 +23,7 @@ REMOVE_RECORDS = {
     *["POST /api/v1/state", "thetis topic alter", "thetis topic trim", "thetis topic delete", "thetis apply"],
 }
 # These may acknowledge a backlog, which is all that keeps the records of a topic without retention.
-END_BACKLOG = re.compile(
-    "messageTTL|backlogQuota|inactiveTopicPolicies|clearBacklog|[sS]ubscri|Seek|reader"
-)
+END_BACKLOG = re.compile("messageTTL|backlogQuota|inactiveTopicPolicies|clearBacklog|[sS]ubscri|Seek|reader")
 NEED_ONLY_READ = re.compile("TOPIC/subscription/|Seek|Unsubscribe|thetis subscription|reader")
 NODE_DEFAULTS = {"retention": "1s", "retention_bytes": "1B", "undo": "0ms", "profile": "WAL_ONLY"}
 HARMLESS_DEFAULTS = {"partitions", "partitions_total_max", "auto_create", "message_bytes_max", "min_insync_replicas"}

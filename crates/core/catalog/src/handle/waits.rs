@@ -58,7 +58,25 @@ impl PartitionHandle<'_> {
     /// # Errors
     /// A confirmation has failed first. `work` may still take effect.
     pub async fn while_leading<T>(self, work: impl Future<Output = T>) -> Result<T, NotLeader> {
+        self.while_leading_since(self.catalog.confirmations.now(), work).await
+    }
+
+    /// The same for a request that arrived at `arrived`, and has waited behind others. It shares the confirmation that failed
+    /// for them: one after the other, five requests would wait five times as long.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn while_leading_since<T>(
+        self,
+        arrived: Moment,
+        work: impl Future<Output = T>,
+    ) -> Result<T, NotLeader> {
         let deposed = async {
+            if self.catalog.confirmations.has_failed_since(arrived)
+                && let Err(error) = Box::pin(self.confirm_since(arrived)).await
+            {
+                return error;
+            }
             loop {
                 let since = self.catalog.confirmations.now();
                 sleep(CONFIRM_EVERY).await;

@@ -13,11 +13,12 @@
 use std::time::Duration;
 
 use thetis_catalog::Topic;
-use thetis_types::StreamId;
 
+use super::Consumer;
 use super::produce::{known_topic, refuse};
 use crate::broker::Broker;
 use crate::records::BatchHeader;
+use crate::settings::Settings;
 use crate::wire::{ErrorCode, MetadataBroker, MetadataResponse, ProduceRequest, ProduceResponse};
 
 /// The first version of librdkafka that tells brokers at one address apart.
@@ -28,8 +29,9 @@ const TOTAL_MAX: usize = 96;
 const PARTITIONS_PER_ALIAS: usize = 4;
 /// Alias `n` of a node has its id plus `n` times this. Alias 0 is the node itself.
 const ID_STEP: i32 = 1_000_000;
-/// Requests that can be in flight behind a refused one.
-const BEHIND_MAX: u8 = 4;
+/// The share of a node's connections up to which a producer is sent to aliases, and up to which it keeps them.
+const OFFERED_UP_TO_PERCENT: usize = 50;
+const KEPT_UP_TO_PERCENT: usize = 75;
 /// The pause between two refusals doubles from the first to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -59,7 +61,8 @@ impl Spread {
         if !topic.config().profile.awaits_objects() {
             return None;
         }
-        let shards = broker.catalog.view().shards.len().max(1);
+        let shards =
+            broker.catalog.view().shards.values().filter(|it| !it.is_closed).count().max(1);
         let wanted = topic.partitions.len().div_ceil(shards * PARTITIONS_PER_ALIAS);
         let aliases = wanted.min(TOTAL_MAX / shards).min(broker.settings.aliases_max);
         (aliases > 1).then_some(Spread { shards, aliases })
@@ -71,77 +74,75 @@ impl Spread {
     }
 }
 
-/// A refused batch. Those of its partition that are behind it are refused too: they would leave a gap in their producer's sequence.
-#[derive(Debug)]
-struct RefusedBatch {
-    stream: StreamId,
-    base_sequence: i32,
-    behind_left: u8,
-}
-
 /// What the batches on one connection have shown.
 #[derive(Debug, Default)]
 pub(crate) struct Aliases {
     /// The most aliases that one of their topics has.
     count: usize,
     last_alias: Option<usize>,
-    refused: Option<RefusedBatch>,
     pause: Duration,
     pause_ends: Duration,
 }
 
 impl Aliases {
-    /// Notes a request. Returns whether it is to be refused, so that its client asks for the leaders.
-    pub(super) fn note(&mut self, broker: &Broker, request: &ProduceRequest, version: i16) -> bool {
-        let mut note = || {
-            let [asked] = &request.topic_data[..] else { return None };
-            let [batch] = &asked.partition_data[..] else { return None };
-            let topic = known_topic(broker, asked, version)?;
-            let spread = Spread::of(broker, &topic)?;
-            let header = BatchHeader::read(batch.records.as_ref()?).ok()?;
-            let stream = topic.place(batch.index).filter(|_| header.producer_id >= 0)?.id();
-            self.count = self.count.max(spread.aliases);
-            let now = broker.catalog.environment().clock.monotonic();
-            Some(self.note_batch((stream, header.base_sequence), spread.alias_of(batch.index), now))
-        };
-        request.acks != 0 && note() == Some(true)
-    }
-
-    fn note_batch(
-        &mut self,
-        (stream, base_sequence): (StreamId, i32),
-        alias: usize,
-        now: Duration,
-    ) -> bool {
-        let may_be_behind = |it: &RefusedBatch| {
-            it.behind_left > 0 && (it.stream, it.base_sequence) != (stream, base_sequence)
-        };
-        self.refused = self.refused.take().filter(may_be_behind);
-        if let Some(refused) = &mut self.refused {
-            refused.behind_left -= 1;
-            return refused.stream == stream;
-        }
+    /// Notes the alias of a batch. Returns whether its client should ask for the leaders.
+    fn note(&mut self, alias: usize, now: Duration) -> bool {
         let is_shared = self.last_alias.replace(alias).is_some_and(|it| it != alias);
         if !is_shared || now < self.pause_ends {
             return false;
         }
         self.pause = (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
         (self.pause_ends, self.last_alias) = (now + self.pause, None);
-        self.refused = Some(RefusedBatch { stream, base_sequence, behind_left: BEHIND_MAX });
         true
     }
 
     /// How many aliases Metadata must list on this connection; 0 if it gets none.
-    pub(super) fn count(&self) -> usize {
-        self.count
+    pub(super) fn count(&self, broker: &Broker) -> usize {
+        if self.count > 0 && has_room(broker, self.count, KEPT_UP_TO_PERCENT) {
+            self.count
+        } else {
+            0
+        }
     }
 }
 
-/// The refusal of step 2.
-pub(crate) fn to_alias(request: ProduceRequest) -> ProduceResponse {
+/// Whether so many more connections stay within `percent` of those that are allowed.
+fn has_room(broker: &Broker, more: usize, percent: usize) -> bool {
+    let Settings { clients, connections_max, .. } = &broker.settings;
+    let open = clients.open() + more;
+    open * 100 <= clients.max().min(*connections_max) * percent
+}
+
+/// The refusal of step 2, if `request` is to get it.
+pub(crate) fn refusal(
+    broker: &Broker,
+    request: &ProduceRequest,
+    version: i16,
+    connection: &Consumer,
+) -> Option<ProduceResponse> {
+    let aliases = connection.aliases.get().filter(|_| request.acks != 0)?;
+    let [asked] = &request.topic_data[..] else { return None };
+    let [batch] = &asked.partition_data[..] else { return None };
+    let topic = known_topic(broker, asked, version)?;
+    let spread = Spread::of(broker, &topic)?;
+    let header =
+        BatchHeader::read(batch.records.as_ref()?).ok().filter(|it| it.producer_id >= 0)?;
+    let stream = topic.partition(batch.index)?;
+    let should_ask = {
+        let mut aliases = aliases.lock();
+        aliases.count = aliases.count.max(spread.aliases);
+        aliases.note(spread.alias_of(batch.index), broker.catalog.environment().clock.monotonic())
+    };
+    if !should_ask || !has_room(broker, spread.aliases, OFFERED_UP_TO_PERCENT) {
+        return None;
+    }
+    // The batches that are in flight behind it must not be stored first, and must get an error that is retried.
+    broker.partitions.of(stream).note_refused(&header).ok()?;
+    let mut code = ErrorCode::NotLeaderOrFollower;
+    connection.behind.note(stream.id(), &mut code, &mut None);
     let why = "an alias of this broker leads the partition; refresh the metadata";
-    let responses = refuse(request.topic_data, ErrorCode::NotLeaderOrFollower, why);
-    ProduceResponse { responses, ..ProduceResponse::default() }
+    let responses = refuse(request.topic_data.clone(), code, why);
+    Some(ProduceResponse { responses, ..ProduceResponse::default() })
 }
 
 /// Adds at least `count` aliases for each broker, whatever topics the response has: the client drops a broker that is left out.
@@ -188,16 +189,11 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_includes_the_batches_behind_it_and_is_followed_by_a_pause() {
+    fn a_client_is_sent_to_ask_ever_more_rarely() {
         let mut aliases = Aliases::default();
-        let mut is_refused = |stream: u64, sequence, ms| {
-            let alias = usize::try_from(stream).unwrap();
-            aliases.note_batch((StreamId(stream), sequence), alias, Duration::from_millis(ms))
-        };
-        assert!(!is_refused(0, 0, 0) && !is_refused(0, 1, 0));
-        assert!(is_refused(1, 7, 0) && !is_refused(2, 0, 0) && is_refused(1, 8, 0));
-        assert!(!is_refused(1, 7, 100) && !is_refused(1, 8, 100) && !is_refused(3, 0, 499));
-        assert!(is_refused(4, 0, 500) && !is_refused(4, 0, 600));
-        assert!(!is_refused(5, 0, 1_499) && is_refused(6, 0, 1_500));
+        let mut asks = |alias, ms| aliases.note(alias, Duration::from_millis(ms));
+        assert!(!asks(0, 0) && !asks(0, 0) && asks(1, 0));
+        assert!(!asks(2, 0) && !asks(3, 499) && asks(4, 500));
+        assert!(!asks(5, 600) && !asks(6, 1_499) && asks(7, 1_500));
     }
 }

@@ -115,7 +115,7 @@ pub(super) fn metadata(
     // Its producers name their topics. Its admin client names none before it calls every broker.
     let keeps_absent =
         client.consumer.is_librdkafka() && asked.as_ref().is_some_and(|topics| !topics.is_empty());
-    let alias_count = client.consumer.alias_count();
+    let alias_count = client.consumer.alias_count(broker);
     let mut topics: Array<MetadataTopic> = match asked {
         None if !with_operations && alias_count == 0 && is_shared(broker, client) => {
             shared(broker, client, version)

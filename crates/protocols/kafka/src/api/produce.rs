@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_catalog::{
-    AdmittedAppend, AppendRefusal, AppendSource, CheckedAppend, MinInSync, NotLeader, REPLICAS_MAX,
-    ReplicaError, Topic,
+    AdmittedAppend, AppendRefusal, AppendSource, CheckedAppend, MinInSync, Moment, NotLeader,
+    REPLICAS_MAX, ReplicaError, Topic,
 };
 use thetis_stream::{Append, AppendBackoff, Appending, Stream};
 use thetis_types::{Entry, ErrorKind, OffsetRange, Outcome, StreamId};
@@ -94,6 +94,7 @@ pub(crate) struct PlacedProduce {
     expanded_bytes: usize,
     /// When the request was taken, in milliseconds since 1970.
     clock_ms: i64,
+    arrived: Moment,
 }
 
 struct PlacedPartition {
@@ -181,8 +182,15 @@ pub(crate) async fn place(
     }
     let topics = Vec::with_capacity(request.topic_data.len());
     let clock_ms = broker.catalog.environment().clock.wall_ms();
-    let mut placed =
-        PlacedProduce { broker: broker.clone(), acks, topics, expanded_bytes: 0, clock_ms };
+    let arrived = broker.catalog.confirmations.now();
+    let mut placed = PlacedProduce {
+        broker: broker.clone(),
+        acks,
+        topics,
+        expanded_bytes: 0,
+        clock_ms,
+        arrived,
+    };
     let mut record_errors_left = RECORD_ERRORS_MAX;
     for topic in request.topic_data {
         let (found, unknown) = match version < IDS_VERSION_MIN {
@@ -218,8 +226,7 @@ pub(crate) async fn place(
             partitions.push(PlacedPartition { index, stream_id, outcome, log_start_offset });
         }
     }
-    // A transactional producer aborts instead of sending anything under a new epoch.
-    if transactional_id.is_none() && broker.catalog.leadership.may_have_other_leaders() {
+    if broker.catalog.leadership.may_have_other_leaders() || !behind.is_empty() {
         behind.make_retriable(&mut placed);
     }
     placed
@@ -455,7 +462,7 @@ impl PlacedProduce {
                 // Also with acks=0: nobody waits for the response, but a request that comes later on
                 // the same connection sees what this one stored.
                 let settled = match &mut partition.outcome {
-                    Ok(placed) => placed.settle(&self.broker, self.acks != 0).await,
+                    Ok(placed) => placed.settle(&self.broker, self.acks != 0, self.arrived).await,
                     Err(refused) => Err(std::mem::take(refused)),
                 };
                 let mut response = respond(partition.index, settled, partition.log_start_offset);
@@ -483,14 +490,20 @@ impl PlacedBatch {
     /// First offset and time of the append, once the producer may be told. One whose batch is committed is not told to send
     /// it again, which without idempotence would store it twice, unless it has fewer replicas than the topic asks for. Nor
     /// is it told that the batch is safe before it is as safe as its topic's profile promises.
-    async fn settle(&mut self, broker: &Broker, is_awaited: bool) -> Result<(i64, i64), Refused> {
+    async fn settle(
+        &mut self,
+        broker: &Broker,
+        is_awaited: bool,
+        arrived: Moment,
+    ) -> Result<(i64, i64), Refused> {
         let stream = self.partition.stream();
         let id = stream.id();
         let is_published = match self.appending.take() {
             Some(appending) => {
                 let settled = if self.is_idempotent || self.replicas_min > 1 {
                     let handle = broker.catalog.partition(stream);
-                    let settled = handle.while_leading(pin!(appending.committed())).await;
+                    let settled =
+                        handle.while_leading_since(arrived, pin!(appending.committed())).await;
                     settled.map_err(|error| {
                         let enough =
                             broker.catalog.leadership.check_replicas(id, self.replicas_min);

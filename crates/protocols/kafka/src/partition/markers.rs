@@ -218,6 +218,15 @@ impl Partition {
         Ok(matches!(verdict, Verdict::Duplicate { .. } | Verdict::Wait { .. }))
     }
 
+    /// Notes a batch that is refused before it comes here, so that no later one of its producer is stored first.
+    pub(crate) fn note_refused(&self, header: &BatchHeader) -> Result<(), Refused> {
+        self.with_state(|state| {
+            if state.producers.epoch(header.producer_id).is_none() {
+                state.first_batches.see(&facts(header, -1));
+            }
+        })
+    }
+
     /// Who writes here.
     pub(crate) fn active_producers(&self) -> Result<Vec<ActiveProducer>, Refused> {
         self.with_state(|state| {

@@ -16,7 +16,6 @@ use thetis_object::ObjectStore;
 use thetis_object::metered::Purpose;
 use thetis_types::ErrorKind;
 
-use super::record::IndexHead;
 use super::*;
 use crate::{Append, CopyState, ReadError};
 

@@ -4,6 +4,8 @@
 //! 1. A shard is about to open, and the first batch gets NOT_LEADER_OR_FOLLOWER. It opens, and the second has a gap.
 //! 2. librdkafka takes that error for lost records, and begins a new epoch in all partitions.
 //! 3. A batch of another partition, whose response was lost, is sent again under the new epoch and stored twice.
+//!
+//! In a transaction, it would abort.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,6 +26,10 @@ const PARTITIONS_MAX: usize = 16_384;
 pub(crate) struct Behind(Arc<Mutex<HashMap<StreamId, u8>>>);
 
 impl Behind {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
     /// Gives such batches of a request an error after which every client only sends them again.
     pub(super) fn make_retriable(&self, placed: &mut PlacedProduce) {
         for partition in placed.topics.iter_mut().flat_map(|(_, partitions)| partitions) {

@@ -44,7 +44,7 @@ impl Broker {
         let mut results = Vec::new();
         for partition in placed.topics.into_iter().flat_map(|(_, partitions)| partitions) {
             results.push(match partition.outcome {
-                Ok(mut batch) => match batch.settle(self, true).await {
+                Ok(mut batch) => match batch.settle(self, true, placed.arrived).await {
                     Ok((first, _)) => Ok(Offset(first.cast_unsigned())),
                     Err(refused) => Err(unacknowledged(refused, Outcome::MayHaveCommitted)),
                 },

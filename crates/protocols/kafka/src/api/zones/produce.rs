@@ -86,7 +86,6 @@ pub(crate) async fn place(
         let response = pipes.forward(broker, leader, &part, &request, version).await;
         awaited.push((leader, part.shards, part.topics, response));
     }
-    let is_transactional = request.transactional_id.is_some();
     let mut placed = produce::place(broker, request, version, &connection.behind).await;
     placed.start();
     let broker = Arc::clone(broker);
@@ -102,7 +101,7 @@ pub(crate) async fn place(
             }
         }
         merge(&mut response.responses);
-        amend(&broker, response, version, Some(&pipes.behind).filter(|_| !is_transactional));
+        amend(&broker, response, version, &pipes.behind);
         let mut partitions = response.responses.iter().flat_map(|it| &it.partition_responses);
         match is_silent {
             true if partitions.all(|it| it.error_code == ErrorCode::None) => Ok(None),
@@ -187,13 +186,13 @@ fn merge(topics: &mut Vec<ProduceTopicResponse>) {
 }
 
 /// Has the response name no leader in place of the zone's node, and report no gap that a refusal has left.
-fn amend(broker: &Broker, response: &mut ProduceResponse, version: i16, behind: Option<&Behind>) {
+fn amend(broker: &Broker, response: &mut ProduceResponse, version: i16, behind: &Behind) {
     for answered in &mut response.responses {
         let topic = topic_of(broker, &answered.name, answered.topic_id, version);
         let Some(topic) = topic.filter(|topic| broker.zones.is_zoned(topic)) else { continue };
         for partition in &mut answered.partition_responses {
             partition.current_leader = LeaderIdAndEpoch::default();
-            if let Some((behind, place)) = behind.zip(topic.place(partition.index)) {
+            if let Some(place) = topic.place(partition.index) {
                 behind.note(place.id(), &mut partition.error_code, &mut partition.error_message);
             }
         }

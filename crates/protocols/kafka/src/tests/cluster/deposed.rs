@@ -252,3 +252,21 @@ async fn the_coordinator_reports_the_lag_in_the_partitions_of_all_nodes() {
     cluster.shards.leave(1 - at);
     assert_eq!(lags(9, 2).len(), 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_that_wait_behind_each_other_share_a_failed_confirmation() {
+    let cluster = Cluster::new();
+    let index = cluster.partition_in(0).await;
+    let node = &cluster.nodes[0];
+    let followers = Followers::of(node, 0);
+    followers.depose(node);
+    let stream = node.catalog.get(TOPIC).unwrap().partition(index).unwrap().clone();
+    let arrived = node.catalog.confirmations.now();
+    for _ in 0..5 {
+        let commit = std::future::pending::<()>();
+        assert!(
+            node.catalog.partition(&stream).while_leading_since(arrived, commit).await.is_err()
+        );
+    }
+    assert_eq!(followers.confirmations.load(Ordering::SeqCst), 1);
+}
