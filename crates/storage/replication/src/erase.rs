@@ -42,6 +42,7 @@ impl ReplicaService {
         if !replica.close_if(usage) {
             return Ok(false);
         }
+        replica.inventory().close();
         let disk = replica.disk();
         let erased = disk.list().and_then(|mut names| {
             // CRASH: remove the identity files first. A directory that has lost files must not count as the same replica.

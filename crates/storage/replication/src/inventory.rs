@@ -58,6 +58,8 @@ struct State {
     files: BTreeMap<u64, SealedFile>,
     /// The stored list may still name a file that was taken out of `files`.
     is_stale: bool,
+    /// The replica is being deleted, so a missing file is no damage.
+    is_closed: bool,
 }
 
 impl Inventory {
@@ -205,7 +207,7 @@ impl Inventory {
             integrity = Integrity::Broken("another file has its name".to_owned());
         }
         let state = self.state.lock();
-        if state.files.get(&file.sequence) != Some(file) {
+        if !state.has(file) {
             return Ok(Integrity::Sound);
         }
         let damaged = &mut self.damage.lock().sealed;
@@ -225,6 +227,12 @@ impl Inventory {
         Ok(integrity)
     }
 
+    /// Ends all repairs, before the replica is deleted. A file that came back into the emptied directory would look like
+    /// another store's journal, and the node would not start.
+    pub(crate) fn close(&self) {
+        self.state.lock().is_closed = true;
+    }
+
     /// Renames the verified file `from` to `to`, which is the name of `file` or of its spare. Does nothing if `file`
     /// has left the inventory, or if `to` exists and `replaces` is false.
     pub(crate) fn restore(
@@ -237,7 +245,7 @@ impl Inventory {
         // Under the lock: a file leaves the inventory before it is removed or replaced.
         let state = self.state.lock();
         let is_free = || self.disk.open(to).is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
-        if state.files.get(&file.sequence) == Some(file) && (replaces || is_free()) {
+        if state.has(file) && (replaces || is_free()) {
             self.disk.rename(from, to)?;
             self.disk.sync_dir()?;
         }
@@ -395,6 +403,10 @@ impl Inventory {
 }
 
 impl State {
+    fn has(&self, file: &SealedFile) -> bool {
+        !self.is_closed && self.files.get(&file.sequence) == Some(file)
+    }
+
     fn rows(&self) -> Vec<Row> {
         self.files.values().map(|file| (file.sequence, file.id, file.crc, file.end.0)).collect()
     }
@@ -420,6 +432,21 @@ mod tests {
         inventory.remove(&file.name()).unwrap();
         inventory.rename(1, "late", &file.spare_name()).unwrap();
         assert_eq!(inventory.files(), []);
+    }
+
+    #[test]
+    fn a_repair_brings_no_file_back_into_a_replica_that_is_deleted() {
+        let disk = Arc::new(SimDisk::new(1));
+        let (journal, _) = Journal::open(disk.clone(), Options::default()).unwrap();
+        append_next(&journal.log(StreamId(1)), |_| vec![7].into()).unwrap();
+        journal.close().unwrap();
+        let inventory = Inventory::open(ShardId(1), disk.clone()).unwrap();
+        let file = inventory.newest().unwrap();
+        inventory.close();
+        disk.rename(&file.name(), "fetched").unwrap();
+        assert_eq!(inventory.check(&file, Depth::Footer).unwrap(), Integrity::Sound);
+        inventory.restore(&file, "fetched", &file.name(), true).unwrap();
+        assert!(!disk.list().unwrap().contains(&file.name()));
     }
 
     #[test]
