@@ -51,7 +51,12 @@ async fn a_deposed_leader_gives_no_response_from_memory() {
         }),
         Command::Unsubscribe(wire::OfConsumer { consumer_id: 7, ..Default::default() }),
         Command::Producer(Box::new(producer("p"))),
-        look_up("t"),
+        // Any other is redirected.
+        Command::LookupTopic(wire::LookupTopic {
+            topic: "t".into(),
+            authoritative: Some(true),
+            ..Default::default()
+        }),
         subscribe("t"),
     ];
     for (index, request) in requests.into_iter().enumerate() {
