@@ -14,6 +14,7 @@ mod methods;
 mod order;
 mod shape;
 mod source;
+mod statics;
 mod words;
 
 use std::fs;
@@ -62,6 +63,7 @@ pub(crate) fn run(repository: &Path) -> Result<bool> {
     for file in files.iter().filter(|file| file.is_rust()) {
         findings.extend(shape::check(file));
         findings.extend(entrances::check(file));
+        findings.extend(statics::check(file));
         findings.extend(words::check_names(file));
     }
     findings.extend(shape::stale_exceptions(&files));

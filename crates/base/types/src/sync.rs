@@ -13,6 +13,10 @@ pub use parking_lot::{
 #[cfg(not(all(feature = "scheduled", debug_assertions)))]
 pub use std::sync::mpsc;
 
+/// The lock for a `static`, which simulations that run side by side would share. A scheduler wakes only the threads of its own
+/// simulation, so this one is always real. Never hold it across a wait.
+pub use parking_lot::Mutex as StaticMutex;
+
 /// Locks that are taken often, and seldom held across a wait. A simulation changes threads at them only if they are held.
 pub mod quiet {
     #[cfg(not(all(feature = "scheduled", debug_assertions)))]

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use thetis_os::PerProcess;
-use thetis_types::sync::{Mutex, MutexGuard};
+use thetis_types::sync::{Mutex, MutexGuard, StaticMutex};
 
 /// How long after a flush another one is expected.
 const FLUSHING: Duration = Duration::from_millis(50);
@@ -16,7 +16,8 @@ const FLUSHING: Duration = Duration::from_millis(50);
 type DeviceList = Vec<(u64, Weak<Device>)>;
 
 /// All devices in use.
-pub(super) static DEVICES: PerProcess<Mutex<DeviceList>> = PerProcess::new(Mutex::default);
+pub(super) static DEVICES: PerProcess<StaticMutex<DeviceList>> =
+    PerProcess::new(StaticMutex::default);
 
 /// One device.
 #[derive(Default)]

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use rustix::fs::{FlockOperation, OFlags};
 use thetis_os::{Directory, FileId, PerProcess, ProcessLocal};
-use thetis_types::sync::Mutex;
+use thetis_types::sync::StaticMutex;
 
 /// Name of the file the lock is taken on.
 const LOCK: &str = "lock";
 
 /// The directories that this process has locked. When locking fails, the system does not say which process holds the
 /// lock.
-static HELD: PerProcess<Mutex<Vec<FileId>>> = PerProcess::new(Mutex::default);
+static HELD: PerProcess<StaticMutex<Vec<FileId>>> = PerProcess::new(StaticMutex::default);
 
 /// The lock on a directory. Every release locks the file. The directory is locked too, because an operator may take the
 /// file for a leftover and delete it.

@@ -9,13 +9,13 @@ use std::time::UNIX_EPOCH;
 
 use thetis_meta::MetaStore;
 use thetis_os::{PerProcess, system};
-use thetis_types::sync::quiet::Mutex;
+use thetis_types::sync::StaticMutex;
 
 use super::claim::ClaimRecord;
 use super::{Claim, OwnershipError, hash};
 
 /// The openings that exist in this process.
-static OPEN: PerProcess<Mutex<Vec<u64>>> = PerProcess::new(|| Mutex::new(Vec::new()));
+static OPEN: PerProcess<StaticMutex<Vec<u64>>> = PerProcess::new(StaticMutex::default);
 
 pub(super) fn note_open(opening: u64) {
     OPEN.get().lock().push(opening);
