@@ -1,4 +1,4 @@
-//! A link between two nodes is down and stays down, while both reach the third one and all clients.
+//! Links between nodes are down and stay down, while all nodes reach the clients.
 
 use thetis_e2e::builder::Listener::Peer;
 use thetis_e2e::driver::Driver;
@@ -14,6 +14,30 @@ fn transactions_end_although_one_node_cannot_call_another() {
         Ok(network) => break_a_link(&network),
         Err(why) => skip(&format!("needs root, to make a network: {why}")),
     });
+}
+
+#[test]
+#[ignore = "ci: root"]
+fn transactional_producers_leave_a_node_that_is_cut_off_from_the_others() {
+    Network::run_in(|network| match network {
+        Ok(network) => cut_off_a_node(&network),
+        Err(why) => skip(&format!("needs root, to make a network: {why}")),
+    });
+}
+
+fn cut_off_a_node(network: &Network) {
+    let hosts = [0, 1, 2].map(|number| network.host(number));
+    let nodes = Server::builder().cluster_with(3, |index, node| node.host(&hosts[index]));
+    let mut producers = Driver::python("broken_links.py", &[&nodes.bootstrap()]);
+    producers.await_word("committed");
+
+    for other in [0, 1] {
+        network.block(&hosts[other], nodes[2].address(Peer));
+        network.block(&hosts[2], nodes[other].address(Peer));
+    }
+    producers.send("again");
+    producers.await_word("committed");
+    producers.finish();
 }
 
 fn break_a_link(network: &Network) {

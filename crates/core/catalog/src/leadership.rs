@@ -32,6 +32,11 @@ pub trait ShardReplicas: Send + Sync {
         false
     }
 
+    /// Whether both have, so that no confirmation can succeed. Does not block.
+    fn is_cut_off(&self) -> bool {
+        false
+    }
+
     /// What holds in metadata for as long as the leader's term does.
     fn guard(&self) -> Option<Guard> {
         None
@@ -149,6 +154,12 @@ impl Leadership {
     pub fn doubtful_shards(&self) -> Vec<ShardId> {
         let replicas = self.replicas.read();
         replicas.iter().filter(|(_, it)| it.may_be_cut_off()).map(|(shard, _)| *shard).collect()
+    }
+
+    /// Whether this node has lost touch with the cluster, and so cannot tell clients who leads what it has led. Does not block.
+    #[must_use]
+    pub fn is_cut_off(&self) -> bool {
+        self.registry.view().is_abandoned || self.replicas.read().values().any(|it| it.is_cut_off())
     }
 
     /// The guard for a write about the stream outside its shard's part of metadata: it holds until the term ends in which

@@ -91,6 +91,10 @@ impl ShardReplicas for OfShard {
         !self.disk.reaches_quorum() || self.local.recent_state().is_none()
     }
 
+    fn is_cut_off(&self) -> bool {
+        !self.disk.reaches_quorum() && self.local.recent_state().is_none()
+    }
+
     fn guard(&self) -> Option<Guard> {
         self.term.guard()
     }

@@ -30,7 +30,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use thetis_access::{Caller, Change, ChangeError, Limit, Operation, Resource};
+use thetis_access::{Caller, Change, Limit, Operation, Resource};
 use thetis_catalog::Topic;
 use thetis_net::memory::Held;
 
@@ -107,10 +107,7 @@ impl Client {
             Some(caller) => caller.attempt(authorize::row_of(api)).change_access(changes),
             None => broker.access.change(changes),
         });
-        changed.map_err(|failed| match failed {
-            ChangeError::Limit(why) => (ErrorCode::PolicyViolation, why),
-            ChangeError::Meta(it) => (crate::error_codes::of_kind(it.kind()), it.to_string()),
-        })
+        changed.map_err(crate::error_codes::of_access)
     }
 
     /// Bytes of records that its quota allows in a response now.
@@ -157,7 +154,6 @@ impl<R: Into<Response>> From<R> for Reply {
 pub(crate) struct Consumer {
     fetches: fetch::Consumer,
     share_session: share::Attached,
-    pub(crate) behind: produce::Behind,
     pipes: zones::produce::Pipes,
     /// By what it has said in ApiVersions.
     is_librdkafka: Arc<AtomicBool>,
@@ -211,7 +207,7 @@ pub(crate) async fn respond(
     let broker = &broker;
     let response: Response = match request {
         Request::Produce(request) => {
-            let placed = produce::place(broker, request, version, &client.consumer.behind).await;
+            let placed = produce::place(broker, request, version).await;
             return placed.reply().await;
         }
         Request::Fetch(it) if holds::is_hold(&it) => blocking(|| holds::hold(broker, &it)).into(),

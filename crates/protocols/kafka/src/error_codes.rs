@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use thetis_access::ChangeError;
 use thetis_catalog::{CatalogError, Topic};
 use thetis_stream::{AppendError, Stream, StreamError};
 use thetis_types::ErrorKind;
@@ -36,6 +37,14 @@ pub(crate) fn stream_of(topic: Option<&Arc<Topic>>, index: i32) -> Result<&Strea
         .ok_or(ErrorCode::UnknownTopicOrPartition)?
         .here()
         .ok_or(ErrorCode::NotLeaderOrFollower)
+}
+
+/// Why users, ACLs or quotas were not changed.
+pub(crate) fn of_access(error: ChangeError) -> Fault {
+    match error {
+        ChangeError::Limit(why) => (ErrorCode::PolicyViolation, why),
+        ChangeError::Meta(it) => (of_kind(it.kind()), it.to_string()),
+    }
 }
 
 /// What a client is to be told about an error of this kind, where nothing more is known.

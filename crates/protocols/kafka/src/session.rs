@@ -12,6 +12,7 @@
 
 mod arrivals;
 mod decode;
+mod gaps;
 mod login;
 mod misdirected;
 mod oversized;
@@ -103,8 +104,7 @@ pub(crate) enum SessionError {
     },
     /// The client had better ask another node who leads.
     #[error(
-        "for {:?}, the client has asked only for partitions that this node does not lead",
-        misdirected::MISDIRECTED_MAX
+        "the client asks only for what this node does not lead, or cannot confirm that it leads"
     )]
     Misdirected,
     /// Nothing was heard for the idle limit.
@@ -184,6 +184,7 @@ pub(crate) async fn run(
     let responses = Responses {
         broker,
         listener,
+        consumer: consumer.clone(),
         waiting: AtomicUsize::new(0),
         behind: AtomicUsize::new(0),
         unblocked: Notify::new(),
@@ -447,7 +448,7 @@ impl Requests<'_> {
                     return self.respond_later(Outstanding { asked, reply, blocks: false }).await;
                 }
                 // Boxed: a connection that sends nothing need not hold the room for this.
-                let placing = api::place_produce(broker, produce, version, &self.consumer.behind);
+                let placing = api::place_produce(broker, produce, version);
                 let mut placed = asked.metered.timed_async(Box::pin(placing)).await;
                 placed.start();
                 let reply = completed(placed.reply(), amend);

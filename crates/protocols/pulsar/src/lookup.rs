@@ -83,7 +83,7 @@ pub(crate) fn urls_at(
     }
 }
 
-/// [`urls_at`] for a client that cannot be redirected. A node that has lost the metadata will hear of no leader, so it guesses:
+/// [`urls_at`] for a client that cannot be redirected. A node that is cut off will hear of no leader, so it guesses:
 /// a node that does not lead has the client ask again.
 pub(crate) fn urls_or_guess(
     front: &Front,
@@ -92,29 +92,30 @@ pub(crate) fn urls_or_guess(
 ) -> Result<Urls, Refused> {
     urls_at(front, name, place).or_else(|refused| {
         let turn = front.catalog.environment().entropy.next_u64();
-        other_node(front, None, turn).filter(|_| front.catalog.view().is_abandoned).ok_or(refused)
+        other_node(front, None, turn)
+            .filter(|_| front.catalog.leadership.is_cut_off())
+            .ok_or(refused)
     })
 }
 
-/// Another node with the same listeners, but not `except`. Each `turn` takes the next.
+/// Another node with the listeners of this one, but not `except`. Each `turn` takes the next.
 pub(crate) fn other_node(front: &Front, except: Option<&Urls>, turn: u64) -> Option<Urls> {
     let (view, own) = (front.catalog.view(), front.settings.service_urls());
-    let has_listeners =
-        |it: &Urls| (it.0.is_some(), it.1.is_some()) == (own.0.is_some(), own.1.is_some());
-    let others = view.nodes.values().map(urls_of);
-    let others =
-        Vec::from_iter(others.filter(|it| *it != own && Some(it) != except && has_listeners(it)));
+    let others = view.nodes.values().filter(|it| has_own_listeners(front, it)).map(urls_of);
+    let others = Vec::from_iter(others.filter(|it| *it != own && Some(it) != except));
     others.get(usize::try_from(turn.checked_rem(others.len() as u64)?).ok()?).cloned()
 }
 
 /// The node that is to create a topic at its first use, and then serves it. None if that is this one.
 fn creator_of(front: &Front, name: &TopicName) -> Option<Node> {
-    let Settings { advertised, advertised_tls, .. } = &front.settings;
-    let has_listeners = |node: &Node| {
-        let schemes = [(PLAIN, advertised), (ENCRYPTED, advertised_tls)];
-        schemes.iter().all(|(scheme, own)| own.is_none() || node.listeners.contains_key(*scheme))
-    };
     // A node of 0.2.0 would create it anywhere.
     let view = Some(front.catalog.view()).filter(|_| !front.topics.may_have_released_leaders())?;
-    view.node_for(&name.stored(), has_listeners).cloned()
+    view.node_for(&name.stored(), |it| has_own_listeners(front, it)).cloned()
+}
+
+/// Whether every client of this node can also connect to `node`.
+fn has_own_listeners(front: &Front, node: &Node) -> bool {
+    let Settings { advertised, advertised_tls, .. } = &front.settings;
+    let schemes = [(PLAIN, advertised), (ENCRYPTED, advertised_tls)];
+    schemes.iter().all(|(scheme, own)| own.is_none() || node.listeners.contains_key(*scheme))
 }

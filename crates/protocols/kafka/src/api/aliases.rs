@@ -7,8 +7,8 @@
 //! 2. When one connection carries the batches of two aliases, a batch gets NOT_LEADER_OR_FOLLOWER.
 //! 3. The client asks again, on a connection that it has just used. One that has carried such a batch gets the aliases.
 //!
-//! A client that asks on another connection is back at step 1. That is safe: it changes a partition's broker only when no batch
-//! is in flight.
+//! A client that asks on another connection is back at step 1. When it changes a partition's broker, a batch may overtake a refused one;
+//! `session/gaps.rs` has it send both again.
 
 use std::time::Duration;
 
@@ -50,14 +50,14 @@ pub(super) fn are_understood(name: &str, version: &str) -> bool {
 
 /// How the partitions of a topic are spread over the aliases of their leaders. All nodes compute the same, also while one is down.
 #[derive(Clone, Copy)]
-struct Spread {
+struct AliasLayout {
     shards: usize,
     aliases: usize,
 }
 
-impl Spread {
+impl AliasLayout {
     /// None if the topic needs no alias.
-    fn of(broker: &Broker, topic: &Topic) -> Option<Spread> {
+    fn of(broker: &Broker, topic: &Topic) -> Option<AliasLayout> {
         if !topic.config().profile.awaits_objects() {
             return None;
         }
@@ -65,7 +65,7 @@ impl Spread {
             broker.catalog.view().shards.values().filter(|it| !it.is_closed).count().max(1);
         let wanted = topic.partitions.len().div_ceil(shards * PARTITIONS_PER_ALIAS);
         let aliases = wanted.min(TOTAL_MAX / shards).min(broker.settings.aliases_max);
-        (aliases > 1).then_some(Spread { shards, aliases })
+        (aliases > 1).then_some(AliasLayout { shards, aliases })
     }
 
     fn alias_of(self, partition: i32) -> usize {
@@ -124,24 +124,22 @@ pub(crate) fn refusal(
     let [asked] = &request.topic_data[..] else { return None };
     let [batch] = &asked.partition_data[..] else { return None };
     let topic = known_topic(broker, asked, version)?;
-    let spread = Spread::of(broker, &topic)?;
+    let layout = AliasLayout::of(broker, &topic)?;
     let header =
         BatchHeader::read(batch.records.as_ref()?).ok().filter(|it| it.producer_id >= 0)?;
     let stream = topic.partition(batch.index)?;
     let should_ask = {
         let mut aliases = aliases.lock();
-        aliases.count = aliases.count.max(spread.aliases);
-        aliases.note(spread.alias_of(batch.index), broker.catalog.environment().clock.monotonic())
+        aliases.count = aliases.count.max(layout.aliases);
+        aliases.note(layout.alias_of(batch.index), broker.catalog.environment().clock.monotonic())
     };
-    if !should_ask || !has_room(broker, spread.aliases, OFFERED_UP_TO_PERCENT) {
+    if !should_ask || !has_room(broker, layout.aliases, OFFERED_UP_TO_PERCENT) {
         return None;
     }
-    // The batches that are in flight behind it must not be stored first, and must get an error that is retried.
+    // The batches that are in flight behind it must not be stored first.
     broker.partitions.of(stream).note_refused(&header).ok()?;
-    let mut code = ErrorCode::NotLeaderOrFollower;
-    connection.behind.note(stream.id(), &mut code, &mut None);
     let why = "an alias of this broker leads the partition; refresh the metadata";
-    let responses = refuse(request.topic_data.clone(), code, why);
+    let responses = refuse(request.topic_data.clone(), ErrorCode::NotLeaderOrFollower, why);
     Some(ProduceResponse { responses, ..ProduceResponse::default() })
 }
 
@@ -153,10 +151,10 @@ pub(super) fn show(broker: &Broker, mut count: usize, response: &mut MetadataRes
     let id_of = |node: i32, alias: usize| node + ID_STEP * i32::try_from(alias).unwrap_or(0);
     for topic in &mut response.topics {
         let found = topic.name.as_ref().and_then(|name| broker.catalog.get(name));
-        let Some(spread) = found.and_then(|it| Spread::of(broker, &it)) else { continue };
-        count = count.max(spread.aliases);
+        let Some(layout) = found.and_then(|it| AliasLayout::of(broker, &it)) else { continue };
+        count = count.max(layout.aliases);
         for partition in topic.partitions.iter_mut().filter(|it| it.leader_id >= 0) {
-            let alias = spread.alias_of(partition.partition_index);
+            let alias = layout.alias_of(partition.partition_index);
             partition.leader_id = id_of(partition.leader_id, alias);
         }
     }

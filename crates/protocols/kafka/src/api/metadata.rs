@@ -70,7 +70,7 @@ pub(super) fn api_versions(
     // Its bindings give their own name, and that of the library in their version.
     let is_librdkafka = names.iter().any(|name| name.contains("rdkafka"));
     client.consumer.is_librdkafka.store(is_librdkafka, Ordering::Relaxed);
-    if aliases::are_understood(names[0], names[1]) {
+    if broker.settings.aliases_max > 1 && aliases::are_understood(names[0], names[1]) {
         client.consumer.aliases.get_or_init(Default::default);
     }
     ApiVersionsResponse {
@@ -387,7 +387,10 @@ fn coordinator(
     let topic = topic.map_err(|error| (ErrorCode::CoordinatorNotAvailable, error.to_string()))?;
     let partition = &topic.partitions[partition_of(key, topic.partitions.len())];
     // A node that is cut off would send the client to itself again and again.
-    let leads = |stream| broker.catalog.partition(stream).confirm_since_blocking(since).is_ok();
+    let leads = |stream| {
+        !broker.catalog.leadership.is_cut_off()
+            && broker.catalog.partition(stream).confirm_since_blocking(since).is_ok()
+    };
     let is_current = |node: &MetadataBroker| {
         node.node_id != broker.cluster.node_id || partition.here().is_none_or(leads)
     };

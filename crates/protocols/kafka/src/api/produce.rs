@@ -2,7 +2,6 @@
 //! wrong and what the topic's own configuration changes.
 
 mod batch;
-mod behind;
 mod direct;
 mod joining;
 mod schemas;
@@ -19,7 +18,6 @@ use thetis_stream::{Append, AppendBackoff, Appending, Stream};
 use thetis_types::{Entry, ErrorKind, OffsetRange, Outcome, StreamId};
 
 use self::batch::{RECORD_ERRORS_MAX, entry_of};
-pub(crate) use self::behind::Behind;
 pub use self::direct::Unacknowledged;
 use super::{Reply, SilentFailure, blocking};
 use crate::broker::Broker;
@@ -166,7 +164,6 @@ pub(crate) async fn place(
     broker: &Arc<Broker>,
     request: ProduceRequest,
     version: i16,
-    behind: &Behind,
 ) -> PlacedProduce {
     let asked = || {
         request.topic_data.iter().map(|topic| {
@@ -225,9 +222,6 @@ pub(crate) async fn place(
             let (_, partitions) = placed.topics.last_mut().expect("pushed above");
             partitions.push(PlacedPartition { index, stream_id, outcome, log_start_offset });
         }
-    }
-    if broker.catalog.leadership.may_have_other_leaders() || !behind.is_empty() {
-        behind.make_retriable(&mut placed);
     }
     placed
 }
@@ -466,6 +460,12 @@ impl PlacedProduce {
                     Err(refused) => Err(std::mem::take(refused)),
                 };
                 let mut response = respond(partition.index, settled, partition.log_start_offset);
+                // After that error, librdkafka retries here without asking who leads.
+                if response.error_code == ErrorCode::NotEnoughReplicas
+                    && self.broker.catalog.leadership.is_cut_off()
+                {
+                    response.error_code = ErrorCode::NotLeaderOrFollower;
+                }
                 if let Some(id) = partition.stream_id {
                     response.current_leader = leaders.name(id);
                 }

@@ -2,21 +2,27 @@
 //!
 //! Java's client and kafka-python ask for metadata over a connection that they have. A node that is cut off then names itself
 //! as the leader again and again. They also keep a connection to a node whose advertised address has since been corrected.
+//! A transactional producer of librdkafka asks such a node for its coordinator for ever, if that is its only connection.
 
 use std::time::Duration;
 
-use crate::wire::{ErrorCode, Response};
+use crate::wire::{ErrorCode, FindCoordinatorResponse, Response};
 
 /// Longer than a usual failover.
-pub(super) const MISDIRECTED_MAX: Duration = Duration::from_secs(5);
+const MISDIRECTED_MAX: Duration = Duration::from_secs(5);
 
 /// Since when all partitions that a connection has asked for were refused as another node's.
 #[derive(Default)]
 pub(super) struct Misdirected(Option<Duration>);
 
 impl Misdirected {
-    /// Notes a response. Returns whether the connection is to be closed instead.
-    pub(super) fn note(&mut self, response: &Response, now: Duration) -> bool {
+    /// Notes a response. Returns whether the connection is to be closed instead. `is_cut_off` tells whether this node is.
+    pub(super) fn note(
+        &mut self,
+        response: &Response,
+        now: Duration,
+        is_cut_off: impl Fn() -> bool,
+    ) -> bool {
         let is_refused = match response {
             Response::Produce(it) => are_all_elsewhere(
                 it.responses.iter().flat_map(|it| &it.partition_responses).map(|it| it.error_code),
@@ -31,7 +37,10 @@ impl Misdirected {
             Response::OffsetForLeaderEpoch(it) => are_all_elsewhere(
                 it.topics.iter().flat_map(|it| &it.partitions).map(|it| it.error_code),
             ),
-            Response::Metadata(_) => return self.0.is_some_and(|it| now >= it + MISDIRECTED_MAX),
+            Response::Metadata(_) => {
+                return self.0.is_some_and(|it| now >= it + MISDIRECTED_MAX || is_cut_off());
+            }
+            Response::FindCoordinator(it) => return lacks_coordinator(it) && is_cut_off(),
             _ => return false,
         };
         self.0 = is_refused.then(|| self.0.unwrap_or(now));
@@ -42,4 +51,10 @@ impl Misdirected {
 fn are_all_elsewhere(codes: impl Iterator<Item = ErrorCode>) -> bool {
     let mut codes = codes.peekable();
     codes.peek().is_some() && codes.all(|it| it == ErrorCode::NotLeaderOrFollower)
+}
+
+fn lacks_coordinator(response: &FindCoordinatorResponse) -> bool {
+    let mut codes =
+        response.coordinators.iter().map(|it| it.error_code).chain([response.error_code]);
+    codes.any(|it| it == ErrorCode::CoordinatorNotAvailable)
 }

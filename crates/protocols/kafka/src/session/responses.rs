@@ -14,11 +14,12 @@ use thetis_net::window::Slot;
 use tokio::io::{AsyncWrite, AsyncWriteExt, WriteHalf};
 use tokio::sync::{Notify, mpsc, watch};
 
+use super::gaps::Gaps;
 use super::login::UNFRAMED;
 use super::misdirected::Misdirected;
 use super::throttle::Mute;
 use super::{Outstanding, RequestContext, SessionError};
-use crate::api::Reply;
+use crate::api::{Consumer, Reply};
 use crate::broker::Broker;
 use crate::charge::{Current, Load};
 use crate::listener::Listener;
@@ -28,6 +29,7 @@ use crate::wire::{ApiKey, ErrorCode, Outcome, Outgoing, Response, SaslAuthentica
 pub(super) struct Responses {
     pub(super) broker: Arc<Broker>,
     pub(super) listener: Arc<Listener>,
+    pub(super) consumer: Consumer,
     /// Requests whose responses are not written.
     pub(super) waiting: AtomicUsize,
     /// Those of them behind which no other request is taken.
@@ -64,9 +66,9 @@ impl Responses {
         mut outstanding: mpsc::Receiver<(Outstanding, Slot)>,
         mut writer: WriteHalf<Connection>,
     ) -> Result<(), SessionError> {
-        let mut misdirected = Misdirected::default();
+        let (mut misdirected, mut gaps) = (Misdirected::default(), Gaps::default());
         while let Some((request, _slot)) = outstanding.recv().await {
-            self.write(request, &mut writer, &mut misdirected).await?;
+            self.write(request, &mut writer, &mut misdirected, &mut gaps).await?;
             self.waiting.fetch_sub(1, Ordering::AcqRel);
         }
         Ok(())
@@ -78,6 +80,7 @@ impl Responses {
         outstanding: Outstanding,
         writer: &mut WriteHalf<Connection>,
         misdirected: &mut Misdirected,
+        gaps: &mut Gaps,
     ) -> Result<(), SessionError> {
         let Outstanding { asked, reply, blocks } = outstanding;
         let RequestContext { api, arrived, version, correlation_id, mut metered, charge, .. } =
@@ -96,8 +99,15 @@ impl Responses {
         let wait = metered.finish(reply.as_mut().map(|reply| &mut reply.response), now);
         self.mute.extend(&self.broker, wait, now);
         if let Some(Reply { mut response, memory: held }) = reply {
-            if !self.listener.is_for_nodes && misdirected.note(&response, now) {
+            let is_cut_off = || self.broker.catalog.leadership.is_cut_off();
+            if !self.listener.is_for_nodes && misdirected.note(&response, now, is_cut_off) {
                 return Err(SessionError::Misdirected);
+            }
+            if let Response::Produce(response) = &mut response {
+                let is_librdkafka = self.consumer.is_librdkafka();
+                if is_librdkafka || self.broker.catalog.leadership.may_have_other_leaders() {
+                    gaps.make_retriable(response, is_librdkafka);
+                }
             }
             if let Some(other) = &self.listener.other {
                 other.readdress(&self.broker.cluster, &mut response);

@@ -125,7 +125,7 @@ impl Node {
         };
         let topic_data = vec![topic];
         let request = ProduceRequest { acks: -1, topic_data, ..ProduceRequest::default() };
-        let mut placed = api::place_produce(&self.broker, request, 9, &Default::default()).await;
+        let mut placed = api::place_produce(&self.broker, request, 9).await;
         placed.start();
         Box::pin(async move {
             match placed.reply().await.unwrap().map(|reply| reply.response) {

@@ -45,13 +45,13 @@ pub(super) struct Lookups {
 }
 
 #[derive(Clone, Copy)]
-struct Asked {
+struct LookupRequest {
     request_id: u64,
     is_redirected: bool,
 }
 
 struct Waiting {
-    asked: Asked,
+    asked: LookupRequest,
     name: TopicName,
     stream: StreamId,
     /// On the monotonic clock.
@@ -78,7 +78,7 @@ impl Session {
     /// Tells the client where to connect for a topic.
     pub(super) async fn look_up(&mut self, request: &LookupTopic, caller: &Caller) {
         let Session { front, outbox, lookups, .. } = self;
-        let asked = Asked {
+        let asked = LookupRequest {
             request_id: request.request_id,
             is_redirected: request.authoritative == Some(true),
         };
@@ -151,7 +151,7 @@ fn now(front: &Front) -> Duration {
 }
 
 /// A node that may know better than this one: not the unconfirmed leader, which may be dead.
-fn adviser(front: &Front, asked: Asked, leader: Option<&Urls>) -> Option<Urls> {
+fn adviser(front: &Front, asked: LookupRequest, leader: Option<&Urls>) -> Option<Urls> {
     // Through a load balancer, the client could not choose a node.
     if asked.is_redirected || front.settings.keeps_service_url {
         return None;
@@ -161,7 +161,7 @@ fn adviser(front: &Front, asked: Asked, leader: Option<&Urls>) -> Option<Urls> {
 
 fn response(
     front: &Front,
-    asked: Asked,
+    asked: LookupRequest,
     urls: Result<Urls, Refused>,
     is_confirmed: bool,
 ) -> Command {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use thetis_types::{ErrorKind, Offset, Outcome};
 
-use super::{ACKS_ALL, Behind, Refused, ZSTD_VERSION_MIN, place};
+use super::{ACKS_ALL, Refused, ZSTD_VERSION_MIN, place};
 use crate::broker::Broker;
 use crate::wire::{ErrorCode, ProducePartition, ProduceRequest, ProduceTopic};
 
@@ -39,7 +39,7 @@ impl Broker {
             ProduceTopic { name: topic.to_owned(), partition_data, ..ProduceTopic::default() };
         let request =
             ProduceRequest { acks: ACKS_ALL, topic_data: vec![topic], ..ProduceRequest::default() };
-        let mut placed = place(self, request, ZSTD_VERSION_MIN, &Behind::default()).await;
+        let mut placed = place(self, request, ZSTD_VERSION_MIN).await;
         placed.start();
         let mut results = Vec::new();
         for partition in placed.topics.into_iter().flat_map(|(_, partitions)| partitions) {

@@ -10,7 +10,7 @@ use thetis_net::{Connection, told_to_stop};
 use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::{Notify, mpsc, watch};
 
-use crate::api::produce::{self, Behind, PlacedProduce};
+use crate::api::produce::{self, PlacedProduce};
 use crate::broker::Broker;
 use crate::fetch::{self, Fetcher, Reader};
 use crate::relay::{self, FETCH_VERSION, Frame, Frames, Kind, StagedProduce, from_wire};
@@ -123,9 +123,8 @@ async fn produces(
         Ok(())
     };
     let place = async move {
-        let behind = Behind::default();
         while let Some((version, message, section)) = to_place.recv().await {
-            let outcome = place_staged(broker, message, section, version, &behind).await;
+            let outcome = place_staged(broker, message, section, version).await;
             let _ = placed.send((version, outcome)).await;
         }
         Ok(())
@@ -149,7 +148,6 @@ async fn place_staged(
     StagedProduce { mut request, lengths, place }: StagedProduce,
     section: Arc<Section>,
     version: i16,
-    behind: &Behind,
 ) -> Result<PlacedProduce, ProduceResponse> {
     let batches = section.batches(&place).await;
     if batches.and_then(|batches| fill(&mut request, &lengths, batches)).is_none() {
@@ -157,7 +155,7 @@ async fn place_staged(
         let responses = produce::refuse(request.topic_data, ErrorCode::KafkaStorageError, why);
         return Err(ProduceResponse { responses, ..ProduceResponse::default() });
     }
-    let mut placed = produce::place(broker, request, version, behind).await;
+    let mut placed = produce::place(broker, request, version).await;
     placed.start();
     Ok(placed)
 }

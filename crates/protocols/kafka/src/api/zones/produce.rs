@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::unconstrained;
 use tokio::time::timeout;
 
-use crate::api::produce::{self, Behind, IDS_VERSION_MIN, PUBLISHED_WAIT_MAX};
+use crate::api::produce::{self, IDS_VERSION_MIN, PUBLISHED_WAIT_MAX};
 use crate::api::{Consumer, Reply, SilentFailure};
 use crate::broker::Broker;
 use crate::peers::Peers;
@@ -39,8 +39,6 @@ const LAST_RESPONSE_WAIT_MAX: Duration = Duration::from_secs(2);
 pub(crate) struct Pipes {
     /// Each is bounded by the requests that a connection may have outstanding.
     by_leader: Arc<Mutex<HashMap<u32, mpsc::UnboundedSender<Forward>>>>,
-    /// A leader does not know of the batches that were refused on their way to it.
-    behind: Behind,
 }
 
 /// A request on its way to a leader.
@@ -86,7 +84,7 @@ pub(crate) async fn place(
         let response = pipes.forward(broker, leader, &part, &request, version).await;
         awaited.push((leader, part.shards, part.topics, response));
     }
-    let mut placed = produce::place(broker, request, version, &connection.behind).await;
+    let mut placed = produce::place(broker, request, version).await;
     placed.start();
     let broker = Arc::clone(broker);
     async move {
@@ -101,7 +99,7 @@ pub(crate) async fn place(
             }
         }
         merge(&mut response.responses);
-        amend(&broker, response, version, &pipes.behind);
+        amend(&broker, response, version);
         let mut partitions = response.responses.iter().flat_map(|it| &it.partition_responses);
         match is_silent {
             true if partitions.all(|it| it.error_code == ErrorCode::None) => Ok(None),
@@ -185,15 +183,13 @@ fn merge(topics: &mut Vec<ProduceTopicResponse>) {
     }
 }
 
-/// Has the response name no leader in place of the zone's node, and report no gap that a refusal has left.
-fn amend(broker: &Broker, response: &mut ProduceResponse, version: i16, behind: &Behind) {
+/// Has the response name no leader in place of the zone's node.
+fn amend(broker: &Broker, response: &mut ProduceResponse, version: i16) {
     for answered in &mut response.responses {
         let topic = topic_of(broker, &answered.name, answered.topic_id, version);
-        let Some(topic) = topic.filter(|topic| broker.zones.is_zoned(topic)) else { continue };
-        for partition in &mut answered.partition_responses {
-            partition.current_leader = LeaderIdAndEpoch::default();
-            if let Some(place) = topic.place(partition.index) {
-                behind.note(place.id(), &mut partition.error_code, &mut partition.error_message);
+        if topic.is_some_and(|topic| broker.zones.is_zoned(&topic)) {
+            for partition in &mut answered.partition_responses {
+                partition.current_leader = LeaderIdAndEpoch::default();
             }
         }
     }

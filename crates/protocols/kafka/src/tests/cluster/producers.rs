@@ -26,29 +26,6 @@ async fn a_second_batch_is_not_stored_while_the_first_is_with_a_lost_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn batches_behind_a_refused_one_get_a_retriable_error_on_the_same_connection() {
-    let cluster = Cluster::new();
-    let index = cluster.partition_in(0).await;
-    let connection = Default::default();
-    let send = async |sequence| {
-        let request = super::produce_request(index, sequence);
-        let mut placed =
-            crate::api::place_produce(&cluster.nodes[0], request, 10, &connection).await;
-        placed.start();
-        match placed.reply().await.unwrap().unwrap().response {
-            Response::Produce(response) => response.responses[0].partition_responses[0].error_code,
-            other => panic!("{other:?}"),
-        }
-    };
-    for sequence in 1..=5 {
-        assert_eq!(send(sequence).await, ErrorCode::NotEnoughReplicas, "{sequence}");
-    }
-    assert_eq!(send(6).await, ErrorCode::OutOfOrderSequenceNumber, "no client has six in flight");
-    assert_eq!(send(0).await, ErrorCode::None);
-    assert_eq!(send(2).await, ErrorCode::OutOfOrderSequenceNumber, "this gap is real");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_producer_that_was_forgotten_goes_on_with_its_retry() {
     let cluster = Cluster::new();
     let index = cluster.partition_in(0).await;
