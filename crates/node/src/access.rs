@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 
 use thetis_access::{Access, Permission, RESCUED_SUFFIX, Resource};
-use thetis_catalog::{Environment, Level};
+use thetis_catalog::{Environment, Level, split_partition_name};
 use thetis_input::secret;
 use thetis_meta::MetaError;
 use thetis_types::map_of;
@@ -38,6 +38,12 @@ pub(crate) fn open(
     let viewed = Arc::downgrade(catalog);
     let has_old_nodes =
         move || viewed.upgrade().is_some_and(|it| it.view().level < Level::SHARED_ACKS);
+    let named = Arc::downgrade(catalog);
+    let topic_of = move |name: &str| {
+        let catalog = named.upgrade()?;
+        let topic = catalog.get(name).or_else(|| catalog.get(split_partition_name(name)?.0))?;
+        Some(topic.name.clone())
+    };
     let open = || {
         Access::open(
             meta.clone(),
@@ -51,6 +57,7 @@ pub(crate) fn open(
                 allows_without_rules: settings.access_allow_without_acls,
                 links_share_groups: settings.access_links_share_groups,
                 has_old_nodes: Some(Arc::new(has_old_nodes.clone())),
+                topic_of: Some(Arc::new(topic_of.clone())),
             },
         )
     };

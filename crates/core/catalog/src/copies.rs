@@ -10,8 +10,8 @@ use crate::config::{
     CLEANUP_POLICY, LINK, PARTITIONED, RETENTION_BYTES, RETENTION_MS, SCHEMA_SHARED,
     SCHEMA_VALIDATION,
 };
+use crate::create::CreateOptions;
 use crate::record::topic_key;
-use crate::shards::Placement;
 use crate::{Catalog, CatalogError, Configs, Topic, TopicSpec};
 
 /// The settings that a copy takes from its source. All others are its own.
@@ -96,7 +96,7 @@ impl Topic {
 impl Catalog {
     /// [`Catalog::create_all`] for topics with an [`Origin::setting`].
     pub fn create_copies(&self, specs: Vec<TopicSpec>) -> Vec<Result<Arc<Topic>, CatalogError>> {
-        self.create_placed(specs, Placement::Spread)
+        self.create_placed(specs, CreateOptions::SPREAD)
     }
 
     /// Gives a copy these of the [`FOLLOWED_SETTINGS`], and the defaults of the others.

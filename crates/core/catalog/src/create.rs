@@ -1,6 +1,6 @@
 //! Creating topics. Owns the checks of a new topic, and binding its name to its streams.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use thetis_meta::{Condition, MetaError, Write};
@@ -15,11 +15,24 @@ use crate::shards::Placement;
 use crate::streams::admit;
 use crate::topics::bytes_of;
 use crate::{
-    Catalog, CatalogError, Configs, Format, PARTITIONS_MAX, Topic, TopicId, TopicRecord, TopicSpec,
-    is_internal, segments,
+    Catalog, CatalogError, Configs, Format, HeldLimits, PARTITIONS_MAX, Topic, TopicId,
+    TopicRecord, TopicSpec, is_internal, segments,
 };
 
 type Created = Result<Arc<Topic>, CatalogError>;
+
+/// What topics are created with, besides their specs.
+#[derive(Clone, Copy)]
+pub(crate) struct CreateOptions<'a> {
+    placement: Placement,
+    /// By the name of the topic: what its protection holds from its first record on.
+    limits: Option<&'a BTreeMap<String, HeldLimits>>,
+}
+
+impl CreateOptions<'_> {
+    pub(crate) const SPREAD: Self = CreateOptions { placement: Placement::Spread, limits: None };
+    const LOCAL: Self = CreateOptions { placement: Placement::Local, limits: None };
+}
 
 impl TopicSpec {
     fn bytes(&self) -> usize {
@@ -78,28 +91,39 @@ impl Catalog {
     pub fn create_here(&self, spec: TopicSpec) -> Result<Arc<Topic>, CatalogError> {
         check_no_link(&spec)?;
         self.creation_hold.check(&spec.name)?;
-        self.create_placed(vec![spec], Placement::Local).pop().expect("one outcome for each spec")
+        self.create_placed(vec![spec], CreateOptions::LOCAL)
+            .pop()
+            .expect("one outcome for each spec")
     }
 
     /// Creates many topics with few flushes, each with its own outcome, in order.
     pub fn create_all(&self, specs: Vec<TopicSpec>) -> Vec<Result<Arc<Topic>, CatalogError>> {
-        self.create_allowed(specs, &|spec| self.creation_hold.check(&spec.name))
+        self.create_allowed(specs, CreateOptions::SPREAD, &|spec| {
+            self.creation_hold.check(&spec.name)
+        })
     }
 
-    /// [`Catalog::create_all`] for the topics of a state file, which no [`crate::CreationHold`] keeps back.
-    pub fn create_declared(&self, specs: Vec<TopicSpec>) -> Vec<Result<Arc<Topic>, CatalogError>> {
-        self.create_allowed(specs, &|_| Ok(()))
+    /// [`Catalog::create_all`] for the topics of a state file, which no [`crate::CreationHold`] keeps back. `limits` has, by
+    /// name, what the protection of some of them is to hold.
+    pub fn create_declared(
+        &self,
+        specs: Vec<TopicSpec>,
+        limits: &BTreeMap<String, HeldLimits>,
+    ) -> Vec<Result<Arc<Topic>, CatalogError>> {
+        let options = CreateOptions { limits: Some(limits), ..CreateOptions::SPREAD };
+        self.create_allowed(specs, options, &|_| Ok(()))
     }
 
     fn create_allowed(
         &self,
         specs: Vec<TopicSpec>,
+        options: CreateOptions<'_>,
         check: &dyn Fn(&TopicSpec) -> Result<(), CatalogError>,
     ) -> Vec<Created> {
         let checks =
             Vec::from_iter(specs.iter().map(|it| check_no_link(it).and_then(|()| check(it))));
         let allowed = specs.into_iter().zip(&checks).filter(|it| it.1.is_ok()).map(|it| it.0);
-        let mut made = self.create_placed(allowed.collect(), Placement::Spread).into_iter();
+        let mut made = self.create_placed(allowed.collect(), options).into_iter();
         let outcome =
             |check: Result<(), _>| check.and_then(|()| made.next().expect("one for each"));
         checks.into_iter().map(outcome).collect()
@@ -108,7 +132,7 @@ impl Catalog {
     pub(crate) fn create_placed(
         &self,
         mut specs: Vec<TopicSpec>,
-        placement: Placement,
+        options: CreateOptions<'_>,
     ) -> Vec<Result<Arc<Topic>, CatalogError>> {
         if let Err(error) = self.hooks.all().iter().try_for_each(|hooks| hooks.creating(&mut specs))
         {
@@ -127,7 +151,7 @@ impl Catalog {
             Ok(locked) => locked,
             Err(error) => return vec![Err(error); specs.len()],
         };
-        let mut outcomes = self.create_claimed(&specs, &deleting, placement);
+        let mut outcomes = self.create_claimed(&specs, &deleting, options);
         for _ in 1..CHANGE_TRIES_MAX {
             let is_contended = |it: &Created| matches!(it, Err(CatalogError::Contended { .. }));
             let again = specs.iter().zip(&mut outcomes).filter(|(_, it)| is_contended(it));
@@ -135,7 +159,7 @@ impl Catalog {
             if again.is_empty() {
                 break;
             }
-            let repeated = self.create_claimed(&again, &deleting, placement);
+            let repeated = self.create_claimed(&again, &deleting, options);
             places.into_iter().zip(repeated).for_each(|(place, outcome)| *place = outcome);
         }
         let protected = outcomes.iter().flatten().filter(|it| it.config().is_protected);
@@ -151,13 +175,13 @@ impl Catalog {
         &self,
         specs: &[TopicSpec],
         deleting: &BTreeSet<String>,
-        placement: Placement,
+        options: CreateOptions<'_>,
     ) -> Vec<Created> {
         let claims = match self.claim_spellings(specs) {
             Ok(claims) => claims,
             Err(error) => return vec![Err(error); specs.len()],
         };
-        let outcomes = self.create_checked(specs, deleting, placement, &claims);
+        let outcomes = self.create_checked(specs, deleting, options, &claims);
         self.release_spellings(claims);
         outcomes
     }
@@ -166,7 +190,7 @@ impl Catalog {
         &self,
         specs: &[TopicSpec],
         deleting: &BTreeSet<String>,
-        placement: Placement,
+        options: CreateOptions<'_>,
         claims: &Claims,
     ) -> Vec<Created> {
         let reserved = ReservedNames::read(&*self.environment().meta);
@@ -197,7 +221,7 @@ impl Catalog {
             })
             .collect();
         let good: Vec<&TopicSpec> = checked.iter().flatten().copied().collect();
-        let mut made = match self.bind(&good, placement, claims) {
+        let mut made = match self.bind(&good, options, claims) {
             Ok(made) => made.into_iter(),
             Err(error) => {
                 return checked.into_iter().map(|spec| spec.and(Err(error.clone()))).collect();
@@ -211,7 +235,7 @@ impl Catalog {
     fn bind(
         &self,
         specs: &[&TopicSpec],
-        placement: Placement,
+        options: CreateOptions<'_>,
         claims: &Claims,
     ) -> Result<Vec<Created>, CatalogError> {
         let is_level_one = !self.may_have_released_leaders();
@@ -223,7 +247,11 @@ impl Catalog {
             let configs = Configs::parse(&spec.configs, &self.defaults())?;
             streams.extend((0..spec.partitions).map(|index| stream_spec(*id, index, &configs)));
         }
-        let streams = self.shards.plan(&streams, placement)?;
+        let streams = self.shards.plan(&streams, options.placement)?;
+        let limits_of =
+            |(spec, id): (&&TopicSpec, &TopicId)| Some((*id, options.limits?.get(&spec.name)?));
+        self.trimmer
+            .hold_limits_of_new(&Vec::from_iter(specs.iter().zip(&ids).filter_map(limits_of)))?;
         let mut numbers = streams.iter().map(|stream| stream.id().0);
         let record = |(spec, id): (&&TopicSpec, TopicId)| TopicRecord {
             name: spec.name.clone(),
@@ -242,6 +270,9 @@ impl Catalog {
         let written = self.write_with_streams(streams, puts);
         let bound = records.into_iter().zip(written).map(|(record, written)| {
             let Some(version) = written? else {
+                if options.limits.is_some_and(|it| it.contains_key(&record.name)) {
+                    self.trimmer.drop_limits_of_new(record.id);
+                }
                 return Err(match self.reread(&record.name)? {
                     None if !claims.is_empty() => CatalogError::Contended { name: record.name },
                     _ => CatalogError::Exists { name: record.name },

@@ -100,6 +100,23 @@ fn a_protected_topic_is_not_compacted_sooner_and_spares_its_backlog() {
 }
 
 #[test]
+fn a_declared_topic_has_its_protected_limits_from_its_first_record() {
+    let rig = Rig::new();
+    let catalog = rig.open();
+    let configs = configs(&[("thetis.protected", "true"), ("retention.ms", "1")]);
+    let specs =
+        ["orders", "brief"].map(|name| TopicSpec { configs: configs.clone(), ..spec(name, 1) });
+    let limits = [("orders".to_owned(), [("retention_ms".to_owned(), -1)].into())];
+    let made = catalog.create_declared(specs.into(), &limits.into());
+    let streams =
+        Vec::from_iter(made.into_iter().map(|it| it.unwrap().partition(0).unwrap().clone()));
+    streams.iter().for_each(|it| _ = append(it, ManualClock::START_MS, 0));
+    rig.clock.advance(Duration::from_secs(60));
+    catalog.retain();
+    assert_eq!(Vec::from_iter(streams.iter().map(Stream::trim_offset)), [Offset(0), Offset(1)]);
+}
+
+#[test]
 fn a_protected_topic_keeps_its_records() {
     let catalog = Rig::new().open();
     create(&catalog, &[("thetis.protected", "true")]);

@@ -86,7 +86,12 @@ pub struct Settings {
     pub links_share_groups: bool,
     /// Tells whether the cluster may have nodes of 0.4.0 or earlier, which know no groups.
     pub has_old_nodes: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
+    /// Tells which topic a name belongs to.
+    pub topic_of: Option<TopicOf>,
 }
+
+/// Returns the existing topic that has this name, or a partition of this name.
+pub type TopicOf = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
 /// Why users, rules or quotas were not changed.
 #[derive(Debug, thiserror::Error)]
@@ -307,19 +312,22 @@ impl Access {
     /// # Errors
     /// [`ChangeError::Limit`].
     pub fn check_enforceable(&self, rule: &Rule) -> Result<(), ChangeError> {
-        if let Some(name) = rule.meant_group()
-            && !self.state.read().rules.contains(rule)
-        {
+        if self.state.read().rules.contains(rule) {
+            return Ok(());
+        }
+        if rule.permission == Permission::Deny {
+            rule.check_effect()
+                .and_then(|()| self.check_spelling(rule))
+                .map_err(ChangeError::Limit)?;
+        }
+        if let Some(name) = rule.meant_group() {
             let why = format!(
                 "{:?} names nobody, so no ACL was changed; write Group:{name}",
                 rule.principal
             );
             return Err(ChangeError::Limit(why));
         }
-        if group_in(&rule.principal).is_some()
-            && self.has_old_nodes()
-            && !self.state.read().rules.contains(rule)
-        {
+        if group_in(&rule.principal).is_some() && self.has_old_nodes() {
             return Err(ChangeError::Limit(format!(
                 "nodes before 0.5.0 would ignore an ACL for {}, so no ACL was changed; upgrade all nodes, and run `thetis cluster upgrade`",
                 rule.principal
@@ -328,7 +336,28 @@ impl Access {
         Ok(())
     }
 
-    /// The same for a link, which also stores rules that not all nodes enforce, and does not rely on them.
+    /// Refuses a name that no request is checked against: the long name of a topic in the default namespace, and in a DENY, that of
+    /// a partition.
+    ///
+    /// # Errors
+    /// The reason, in words for the client.
+    pub fn check_spelling(&self, rule: &Rule) -> Result<(), String> {
+        let Rule { resource, name, .. } = rule;
+        let topic = self.settings.topic_of.as_ref().and_then(|of| of(name));
+        if *resource != Resource::Topic || topic.as_ref() == Some(name) {
+            return Ok(());
+        }
+        let is_exact_deny = (rule.permission, rule.pattern) == (Permission::Deny, Pattern::Literal);
+        match (name.strip_prefix("public/default/").filter(|it| !it.is_empty()), topic) {
+            (Some(meant), _) => Err(format!("{name} means {meant}; use that name")),
+            (_, Some(topic)) if is_exact_deny => {
+                Err(format!("{name} is a partition, and has the ACLs of its topic; name {topic}"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// [`Access::change`] for a link, which also stores rules that not all nodes enforce, and does not rely on them.
     ///
     /// # Errors
     /// See [`ChangeError`].

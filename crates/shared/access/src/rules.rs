@@ -197,6 +197,27 @@ impl Rule {
         }
         Ok(())
     }
+
+    /// Refuses a rule whose host or name no request has. Apache Kafka accepts these, so a link copies them.
+    ///
+    /// # Errors
+    /// The reason, in words for the client.
+    pub fn check_effect(&self) -> Result<(), String> {
+        let Rule { name, host, .. } = self;
+        // An ALLOW for no host is soon noticed, but a DENY is not.
+        let is_host = host == ANY_NAME || canonical_host(host).parse::<IpAddr>().is_ok();
+        if self.permission == Permission::Deny && !is_host {
+            return Err(format!(
+                "a DENY for the host {host:?} would never apply; write one IP address, or * for all hosts"
+            ));
+        }
+        if self.resource == Resource::Topic && name.starts_with("persistent://") {
+            return Err(format!(
+                "an ACL on {name:?} would never apply; use the name that `thetis topic list` shows, not Pulsar's full name"
+            ));
+        }
+        Ok(())
+    }
 }
 
 impl fmt::Display for Rule {

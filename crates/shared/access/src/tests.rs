@@ -61,6 +61,20 @@ fn a_rule_for_a_group_is_refused_while_old_nodes_would_ignore_it() {
     }
 }
 
+#[test]
+fn a_denial_that_would_never_apply_is_not_stored() {
+    let topic_of = |name: &str| name.starts_with('t').then(|| "t".to_owned());
+    let access = ruled(&[], Settings { topic_of: Some(Arc::new(topic_of)), ..Settings::default() });
+    let deny = |name: &str| rule(&format!("deny User:a read literal {name}"));
+    let names = ["t-partition-0", "public/default/t", "persistent://public/default/t"];
+    let elsewhere = Rule { host: "10.0.0.0/8".to_owned(), ..deny("t") };
+    for wrong in names.map(deny).into_iter().chain([elsewhere]) {
+        assert!(access.change(vec![Change::AddRule(wrong.clone())]).is_err(), "{wrong}");
+    }
+    assert_eq!(access.state().rules.iter().len(), 0);
+    access.change(["t", "u-partition-0"].map(deny).map(Change::AddRule).into()).unwrap();
+}
+
 /// The example of RFC 7677, section 3.
 #[test]
 fn both_sides_say_what_the_standard_has_them_say() {

@@ -4,7 +4,7 @@ ways do remove records. Each way has its own topics, in its own namespaces."""
 import re
 from urllib.parse import quote
 
-from confluent_kafka.admin import ConfigResource
+from confluent_kafka.admin import AclBinding, ConfigResource
 
 from links.sites import http, order
 from programs.waiting import PATIENCE_S, eventually, same
@@ -167,12 +167,40 @@ def through_a_file(site):
     assert is_whole(site, topic)
 
 
+def through_one_partition(site):
+    """Only partition 0 has a backlog. If the other lost its subscription, its next records would go unread."""
+    site.kafka.create("halves", 2, 1)
+    pulsar(site, "PUT", "persistent/public/default/halves/subscription/held")
+    pulsar(
+        site,
+        "POST",
+        "persistent/public/default/halves/retention",
+        {"retentionTimeInMinutes": 1, "retentionSizeInMB": -1},
+    )
+    site.kafka.alter("halves", SAFEGUARDS)
+    same(api(site, "POST", "halves", "/records", {"records": [{"value": "v", "partition": 0}]})[0], 200)
+    path = "admin/v2/persistent/public/default/halves-partition-1/subscription/held"
+    status, response = http("DELETE", f"http://{site.all('http')}/{path}")
+    assert status >= 400 and "protected" in str(response), (status, response)
+
+
+def denials_through_kafka(site, topic):
+    """Each has its own outcome."""
+    wrong = [(topic, "a/8"), (f"{topic}-partition-0", "*"), (f"public/default/{topic}", "*")]
+    acls = [
+        AclBinding("topic", name, "literal", "User:ann", host, "all", "deny") for name, host in [*wrong, (topic, "*")]
+    ]
+    outcomes = site.kafka.admin.create_acls(acls)
+    same([outcomes[it].exception(PATIENCE_S) is None for it in acls], [False, False, False, True])
+
+
 def denial(site, all_ways):
     denied = create_all(site, "denied", all_ways, {})
     site.thetis("user", "add", "ann", "--password-file", site.directory / "password")
     site.refuses("never apply", "acl", "add", "--deny", "--principal=ann", "--cluster", "--operation=all", "--host=a/8")
     for name in ["public/default/t", f"{denied['DeleteTopics']}-partition-0"]:
         site.refuses(name, "acl", "add", "--deny", "--principal=ann", f"--topic={name}", "--operation=all")
+    denials_through_kafka(site, denied["DeleteTopics"])
     changes = [f"--operation={it}" for it in ["create", "alter", "alter-configs"]]
     for rule in [
         ["--topic", "*", "--operation", "all"],
@@ -193,6 +221,7 @@ def run(sites):
     sites.east.directory = sites.west.directory = sites.directory
     through_an_export(sites.west, sites.east)
     through_a_file(sites.west)
+    through_one_partition(sites.west)
     sites.west.kafka.create("described", 1, 1)
     (described,) = sites.west.kafka.admin.describe_configs([ConfigResource("topic", "described")]).values()
     settings = sorted({*described.result(PATIENCE_S), *SAFEGUARDS})

@@ -37,6 +37,10 @@ pub type HeldLimits = BTreeMap<String, i64>;
 /// What a protected copy keeps if its retention keeps nothing. Its subscriptions follow its source's, also when those skip.
 const COPY_AGE_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
 
+/// Under one of these limits, records may be gone before anybody notices that their subscription is.
+const BRIEF_AGE_MS: u64 = 24 * 60 * 60 * 1_000;
+const BRIEF_BYTES: u64 = 1 << 30;
+
 /// What decides when the records of a topic go. A larger number keeps more, and [`u64::MAX`] is no limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct RemovalLimits {
@@ -119,6 +123,10 @@ fn keeps_nothing(Retention { age_ms, bytes }: Retention) -> bool {
     age_ms == Some(0) || bytes == Some(0)
 }
 
+fn is_brief(Retention { age_ms, bytes }: Retention) -> bool {
+    age_ms.is_some_and(|it| it < BRIEF_AGE_MS) || bytes.is_some_and(|it| it < BRIEF_BYTES)
+}
+
 fn present_retention(topic: &Topic, policy: &RetentionPolicy) -> Retention {
     let retention = topic.retention(policy);
     match topic.config().is_protected && topic.origin().is_some() && keeps_nothing(retention) {
@@ -165,6 +173,15 @@ impl Policies<'_> {
         }
     }
 
+    fn held_limits(&self, topic: &Topic) -> Result<HeldLimits, CatalogError> {
+        let recorded = topic.config().is_protected.then(|| self.recorded(topic)).transpose()?;
+        let Some(recorded) = recorded.flatten() else { return Ok(HeldLimits::new()) };
+        let present = self.present(topic).unwrap_or_default();
+        let limits = HELD_LIMITS.into_iter().zip(recorded.all()).zip(present.all());
+        let held = limits.filter(|((_, recorded), present)| recorded > present);
+        Ok(map_of(held.map(|((name, limit), _)| (name.to_owned(), limit.cast_signed()))))
+    }
+
     /// The retention by which a topic is trimmed.
     pub(crate) fn retention_of(&self, topic: &Topic, policy: &RetentionPolicy) -> Retention {
         self.raised(topic, present_retention(topic, policy), |it| it.retention)
@@ -191,7 +208,7 @@ impl Trimmer {
     }
 
     /// Whether only a backlog can keep the record at `at`, because the retention has passed it. Without `at`, whether that holds
-    /// for any record that may come. Blocks.
+    /// for any record that may come, or soon will in a topic with several partitions. Blocks.
     ///
     /// # Errors
     /// The policies or the record cannot be read.
@@ -206,7 +223,8 @@ impl Trimmer {
         let retention = policies.retention_of(topic, &policies.known_of(topic));
         match at {
             Some(at) => Ok(Limits::now(retention, stream).reach(stream, at)?),
-            None => Ok(keeps_nothing(retention)),
+            None if topic.partition_count() == 1 => Ok(keeps_nothing(retention)),
+            None => Ok(is_brief(retention)),
         }
     }
 
@@ -217,17 +235,14 @@ impl Trimmer {
         })
     }
 
-    /// The limits of `topic` that only its protection holds. Blocks if it is protected.
+    /// For each of `topics`, the limits that only its protection holds. Blocks.
     ///
     /// # Errors
     /// The policies cannot be read.
-    pub fn held_limits(&self, topic: &Topic) -> Result<HeldLimits, HookError> {
-        let Some(recorded) = self.recorded_limits(topic)? else { return Ok(HeldLimits::new()) };
+    pub fn held_limits(&self, topics: &[Arc<Topic>]) -> Result<Vec<HeldLimits>, HookError> {
         let hooks = self.hooks.all();
-        let present = self.policies(&hooks)?.present(topic).unwrap_or_default();
-        let limits = HELD_LIMITS.into_iter().zip(recorded.all()).zip(present.all());
-        let held = limits.filter(|((_, recorded), present)| recorded > present);
-        Ok(map_of(held.map(|((name, limit), _)| (name.to_owned(), limit.cast_signed()))))
+        let policies = self.policies(&hooks)?;
+        topics.iter().map(|topic| Ok(policies.held_limits(topic)?)).collect()
     }
 
     /// Whether the protection of `topic` holds at least these limits. Blocks.
@@ -249,6 +264,23 @@ impl Trimmer {
         let write = LIMITS.put(key(topic.id), &raised).guarded_by(topic.guard());
         let outcome = self.registry.environment().meta.write(write)?;
         Ok(outcome.done().map(drop).ok_or("the topic has changed meanwhile; try again")?)
+    }
+
+    /// [`Trimmer::hold_limits`] for topics that are about to be created, so that no record comes before its limits. Blocks.
+    pub(crate) fn hold_limits_of_new(
+        &self,
+        topics: &[(TopicId, &HeldLimits)],
+    ) -> Result<(), CatalogError> {
+        let put = |(id, limits): &(TopicId, &HeldLimits)| {
+            LIMITS.put(key(*id), &RemovalLimits::named(limits))
+        };
+        let written = self.registry.environment().write_all(topics.iter().map(put).collect());
+        Ok(written.into_iter().try_for_each(|it| it.map(drop))?)
+    }
+
+    /// Takes that back for a topic that was not created. A record that stays has no effect, since no id is used twice. Blocks.
+    pub(crate) fn drop_limits_of_new(&self, topic: TopicId) {
+        self.registry.environment().write_all(vec![LIMITS.put_or_delete(key(topic), None)]);
     }
 
     /// Whether `topic` may be compacted by its present settings. Blocks if it is protected.

@@ -1,13 +1,8 @@
 //! ACLs. They are the same for all protocols.
 
-use std::net::IpAddr;
-
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use thetis_access::{
-    ANY_NAME, Change, Operation, Pattern, Permission, Resource, Rule, canonical_host,
-};
-use thetis_catalog::split_partition_name;
+use thetis_access::{Change, Operation, Pattern, Permission, Resource, Rule, canonical_host};
 
 use super::{Error, Listed, NoParams, Page, Paging, Request, Routes};
 use crate::Backend;
@@ -118,39 +113,7 @@ pub(super) fn check_enforced(backend: &Backend) -> Result<(), Error> {
 /// Refuses an ACL that is too long, or could never apply.
 pub(super) fn check_new(acl: &Rule) -> Result<(), Error> {
     acl.check().and_then(|()| Change::AddRule(acl.clone()).check()).map_err(Error::invalid)?;
-    let Rule { name, host, .. } = acl;
-    // An ALLOW for no host is soon noticed, but a DENY is not.
-    let is_host = host == ANY_NAME || canonical_host(host).parse::<IpAddr>().is_ok();
-    if acl.permission == Permission::Deny && !is_host {
-        return Err(Error::invalid(format!(
-            "a DENY for the host {host:?} would never apply; write one IP address, or * for all hosts"
-        )));
-    }
-    if acl.resource == Resource::Topic && name.starts_with("persistent://") {
-        return Err(Error::invalid(format!(
-            "an ACL on {name:?} would never apply; use the name that `thetis topic list` shows, not Pulsar's full name"
-        )));
-    }
-    Ok(())
-}
-
-/// Refuses a name that no request is checked against: the long name of a topic in the default namespace, and in a DENY, that of
-/// a partition.
-pub(super) fn check_spelling(Backend { catalog, .. }: &Backend, acl: &Rule) -> Result<(), Error> {
-    let Rule { resource, name, .. } = acl;
-    if *resource != Resource::Topic || catalog.get(name).is_some() {
-        return Ok(());
-    }
-    let is_exact_deny = (acl.permission, acl.pattern) == (Permission::Deny, Pattern::Literal);
-    let whole = split_partition_name(name).map(|(topic, _)| topic);
-    let why = match (name.strip_prefix("public/default/").filter(|it| !it.is_empty()), whole) {
-        (Some(meant), _) => format!("{name} means {meant}; use that name"),
-        (_, Some(topic)) if is_exact_deny && catalog.get(topic).is_some() => {
-            format!("{name} is a partition, and has the ACLs of its topic; name {topic}")
-        }
-        _ => return Ok(()),
-    };
-    Err(Error::invalid(why))
+    acl.check_effect().map_err(Error::invalid)
 }
 
 fn add(request: &Request, _: NoParams, added: Acls) -> Result<Acls, Error> {
@@ -162,8 +125,6 @@ fn add(request: &Request, _: NoParams, added: Acls) -> Result<Acls, Error> {
         )));
     }
     added.acls.iter().try_for_each(check_new)?;
-    let mut denials = added.acls.iter().filter(|it| it.permission == Permission::Deny);
-    denials.try_for_each(|it| check_spelling(&request.backend, it))?;
     request.change_access(added.acls.iter().cloned().map(Change::AddRule).collect())?;
     Ok(added)
 }

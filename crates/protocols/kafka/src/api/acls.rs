@@ -6,7 +6,7 @@ use thetis_access::{
 
 use super::{Client, blocking};
 use crate::broker::Broker;
-use crate::error_codes::{Fault, invalid_request, outcome};
+use crate::error_codes::{self, Fault, invalid_request, outcome};
 use crate::wire::{
     AclCreation, AclDescription, AclFilter, ApiKey, CreateAclsRequest, CreateAclsResponse,
     DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest, DeleteAclsResponse,
@@ -80,7 +80,12 @@ pub(super) fn create(
     request: CreateAclsRequest,
     client: &Client,
 ) -> CreateAclsResponse {
-    let check = |wish| check_enforced(broker).and_then(|()| acl_of(wish));
+    // Each has its own outcome, so one that the store would refuse must not go with the others.
+    let check = |wish| {
+        let acl = check_enforced(broker).and_then(|()| acl_of(wish))?;
+        broker.access.check_enforceable(&acl).map_err(error_codes::of_access)?;
+        Ok(acl)
+    };
     let checked: Vec<Result<Rule, Fault>> = request.creations.into_iter().map(check).collect();
     let changes = checked.iter().flatten().cloned().map(Change::AddRule);
     let written = client.change_access(broker, ApiKey::CreateAcls, changes.collect());

@@ -109,7 +109,7 @@ fn quota_name(entity: &Entity) -> String {
 }
 
 pub(super) fn export(
-    backend @ Backend { access, .. }: &Backend,
+    Backend { access, .. }: &Backend,
     into: &mut StateExport,
 ) -> Result<(), Error> {
     access.read().map_err(Error::unavailable)?;
@@ -122,7 +122,7 @@ pub(super) fn export(
         // A cluster like this one would refuse the others.
         if access.obeys_rules()
             && acls::check_new(rule).is_ok()
-            && acls::check_spelling(backend, rule).is_ok()
+            && access.check_spelling(rule).is_ok()
             && rule.meant_group().is_none()
         {
             acls.entry(AclEntry::without_operation(rule.clone())).or_default().push(rule.operation);
@@ -263,7 +263,7 @@ fn plan_acls(plan: &mut Plan<'_>, entries: &[AclEntry], present: &Rules) {
                 continue;
             }
             check_cluster(plan.attempt, Operation::Alter)?;
-            acls::check_spelling(plan.backend, &rule).map_err(|it| Refusal("name".into(), it))?;
+            plan.backend.access.check_spelling(&rule).map_err(|why| Refusal::of("name", why))?;
             plan.backend.access.check_enforceable(&rule).map_err(Error::from)?;
             let denies = rule.permission == Permission::Deny;
             let stage = if denies { Stage::AddDeny } else { Stage::AddAllow };

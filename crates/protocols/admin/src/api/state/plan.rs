@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use thetis_access::{Attempt, Change};
-use thetis_catalog::{Topic, TopicSpec};
+use thetis_catalog::{HeldLimits, Topic, TopicSpec};
 use thetis_types::{ColdSort, set_of};
 
 use super::{Pruned, StateApplied, StateChange, StateProblem, defaults, topics};
@@ -50,10 +50,10 @@ pub(super) type Edits<T> = Vec<(String, Option<T>)>;
 
 pub(super) enum Work {
     Access(Vec<Change>),
-    CreateTopic(TopicSpec),
+    CreateTopic(TopicSpec, HeldLimits),
     Configure(Arc<Topic>, Edits<String>),
     KeepBacklog,
-    HoldLimits(thetis_catalog::HeldLimits),
+    HoldLimits(HeldLimits),
     TopicPolicies(Edits<Value>),
     Defaults(Edits<String>),
     Grow(u32),
@@ -252,7 +252,7 @@ impl<'a> Plan<'a> {
         self.steps.cold_sort_by_key(|step| step.stage);
         let go_together = |a: &Step, b: &Step| {
             a.stage == b.stage
-                && matches!(a.work, Work::Access(_) | Work::CreateTopic(_) | Work::DeleteTopic)
+                && matches!(a.work, Work::Access(_) | Work::CreateTopic(..) | Work::DeleteTopic)
         };
         let mut outcomes = Vec::new();
         for batch in self.steps.chunk_by(go_together).flat_map(|it| it.chunks(BATCH_STEPS_MAX)) {
@@ -277,12 +277,15 @@ impl<'a> Plan<'a> {
     fn execute(&self, batch: &[Step]) -> Vec<Result<(), Error>> {
         let Backend { catalog, spaces, .. } = self.backend;
         let (mut access, mut specs, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
-        let mut outcomes = Vec::new();
+        let (mut outcomes, mut held) = (Vec::new(), BTreeMap::new());
         let of_catalog = |outcome: Result<_, _>| outcome.map(drop).map_err(Error::from);
         for Step { change: StateChange { name, .. }, work, .. } in batch {
             match work {
                 Work::Access(changes) => access.extend_from_slice(changes),
-                Work::CreateTopic(spec) => specs.push(spec.clone()),
+                Work::CreateTopic(spec, limits) => {
+                    specs.push(spec.clone());
+                    held.extend((!limits.is_empty()).then(|| (spec.name.clone(), limits.clone())));
+                }
                 Work::Configure(topic, edits) => {
                     let edits = topics::borrowed(edits);
                     outcomes.push(of_catalog(catalog.change_configs(topic.id, &edits)));
@@ -309,7 +312,7 @@ impl<'a> Plan<'a> {
             return vec![self.attempt.change_access(access).map_err(Error::from); batch.len()];
         }
         if !specs.is_empty() {
-            outcomes = topics::create(self.backend, specs);
+            outcomes = topics::create(self.backend, specs, &held);
         } else if !deleted.is_empty() {
             outcomes = catalog.delete_all(&deleted).into_iter().map(of_catalog).collect();
         }

@@ -11,8 +11,8 @@ use thetis_catalog::config::{
     RETENTION_MS, SEGMENT_RECORDS, UNDO_MS,
 };
 use thetis_catalog::{
-    Catalog, CatalogError, ConfigKey, Format, HELD_LIMITS, PARTITIONS_MAX, Topic, TopicSpec,
-    is_internal, split_partition_name,
+    Catalog, CatalogError, ConfigKey, Format, HELD_LIMITS, HeldLimits, PARTITIONS_MAX, Topic,
+    TopicSpec, is_internal, split_partition_name,
 };
 use thetis_types::{map_of, set_of};
 
@@ -186,13 +186,13 @@ pub(super) fn export(
         into.state.namespace.iter().filter(|it| it.policies.contains_key("persistence"));
     let with_class = set_of(with_class.map(|it| &it.name));
     let keeping_backlog = spaces.topics_keeping_backlog()?;
-    for topic in topics {
+    let held_limits = catalog.trimmer.held_limits(&topics).map_err(Error::unavailable)?;
+    for (topic, protected_limits) in topics.into_iter().zip(held_limits) {
         if let Some(origin) = topic.origin() {
             into.omitted.push(format!("topic {}, a copy of link {}", topic.name, origin.link));
             continue;
         }
         let mut settings = described(&topic);
-        let protected_limits = catalog.trimmer.held_limits(&topic).map_err(Error::unavailable)?;
         if !protected_limits.is_empty() {
             settings.insert(PROTECTED.to_owned(), "true".to_owned());
         }
@@ -261,22 +261,26 @@ fn check_protected_limits(entry: &TopicEntry, settings: &Settings) -> Result<(),
 fn plan_protected_limits(
     plan: &mut Plan<'_>,
     entry: &TopicEntry,
-    topic: Option<&Topic>,
+    topic: &Topic,
 ) -> Result<(), Refusal> {
     let (trimmer, limits) = (&plan.backend.catalog.trimmer, &entry.protected_limits);
-    let is_settled = |it: &Topic| {
-        Ok::<_, CatalogError>(it.origin().is_some() || trimmer.holds_limits(it, limits)?)
-    };
-    if limits.is_empty() || topic.map_or(Ok(false), is_settled)? {
+    if limits.is_empty() || topic.origin().is_some() || trimmer.holds_limits(topic, limits)? {
         return Ok(());
     }
     let name = stored_name(&entry.name);
     allow(plan, Operation::AlterConfigs, name)?;
-    let details =
-        limits.iter().map(|(name, it)| format!("protected_limits.{name}: {it}")).collect();
-    let stage = if topic.is_some() { Stage::HoldLimits } else { Stage::ConfigureNew };
-    plan.add(stage, "update", name, details, Work::HoldLimits(limits.clone()));
+    plan.add(
+        Stage::HoldLimits,
+        "update",
+        name,
+        shown_limits(limits),
+        Work::HoldLimits(limits.clone()),
+    );
     Ok(())
+}
+
+fn shown_limits(limits: &HeldLimits) -> Vec<String> {
+    limits.iter().map(|(name, it)| format!("protected_limits.{name}: {it}")).collect()
 }
 
 /// Returns the namespaces that will have topics, if namespaces are pruned.
@@ -319,8 +323,8 @@ pub(super) fn plan(plan: &mut Plan<'_>, state: &State) -> Result<BTreeSet<String
                 Work::KeepBacklog,
             );
         }
-        plan_protected_limits(plan, entry, found.ok().map(|at| &*present[at]))?;
         if let Ok(at) = found {
+            plan_protected_limits(plan, entry, &present[at])?;
             return plan_update(plan, entry, &present[at]);
         }
         // The catalog would find a clash between two new topics only after it has created one.
@@ -416,19 +420,25 @@ fn plan_creation(
     }
     let spec = TopicSpec { name: name.to_owned(), partitions, format, configs };
     catalog.check(&spec)?;
-    plan.add(Stage::CreateTopic, "create", name, details, Work::CreateTopic(spec));
+    let limits = entry.protected_limits.clone();
+    details.extend(shown_limits(&limits));
+    plan.add(Stage::CreateTopic, "create", name, details, Work::CreateTopic(spec, limits));
     Ok(())
 }
 
 /// Returns an outcome for each topic. Pulsar's are created one by one, since each counts against its namespace's limit.
-pub(super) fn create(backend: &Backend, specs: Vec<TopicSpec>) -> Vec<Result<(), Error>> {
+pub(super) fn create(
+    backend: &Backend,
+    specs: Vec<TopicSpec>,
+    limits: &BTreeMap<String, HeldLimits>,
+) -> Vec<Result<(), Error>> {
     let others = specs.iter().filter(|it| it.format != Format::Pulsar).cloned();
-    let mut created = backend.catalog.create_declared(others.collect()).into_iter();
+    let mut created = backend.catalog.create_declared(others.collect(), limits).into_iter();
     let outcome = |spec: TopicSpec| {
         if spec.format == Format::Pulsar {
             let mut whole = (backend.topic_in_namespace)(&spec.name, spec.partitions)?;
             whole.configs.extend(spec.configs);
-            backend.catalog.create_declared(vec![whole]).pop().transpose()?;
+            backend.catalog.create_declared(vec![whole], limits).pop().transpose()?;
         } else {
             created.next().transpose()?;
         }
