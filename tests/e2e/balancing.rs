@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use thetis_e2e::builder::Builder;
 use thetis_e2e::builder::Listener::Peer;
 use thetis_e2e::cluster::{Cluster, list};
+use thetis_e2e::s3::S3Server;
 use thetis_e2e::say;
 use thetis_e2e::server::{Server, Stop, run};
 use thetis_e2e::wait::{eventually, such_that};
@@ -185,6 +186,37 @@ fn a_new_node_takes_load_and_a_decommissioned_one_leaves_nothing() {
     let written = writer.finish();
     nodes[0].restart(Stop::Kill);
     written.check(&nodes[0]);
+}
+
+#[test]
+#[ignore = "ci: s3"]
+fn records_in_a_bucket_stay_there_when_their_node_is_removed() {
+    let objects = S3Server::start();
+    let node =
+        node(&["--cluster-balance-interval=500ms", "--objects-linger=20ms"]).objects(&objects);
+    let mut nodes = start(&node);
+    add(&mut nodes, node);
+    await_whole(&nodes);
+    let written = ["OBJECT_WAL_SYNC_OBJECT", "WAL_ONLY"].map(|profile| {
+        let writer = Writer::start(&nodes.bootstrap(), profile);
+        writer.await_progress(&Vec::from_iter(nodes.iter()), 3);
+        writer.finish()
+    });
+    let leaving = leaders(&nodes, &written[0].topic)[0];
+    let number = u32::try_from(leaving).unwrap();
+    let index = nodes.iter().position(|it| it.status()["node"] == leaving).unwrap();
+    decommission(&mut nodes, index, number);
+    eventually("its shard only keeps old records", || {
+        list(&nodes[0].status()["shards"]).iter().any(|it| it["purpose"] == "full")
+    });
+    nodes.iter_mut().for_each(|node| node.restart(Stop::Kill));
+    written.iter().for_each(|it| it.check(&nodes[0]));
+
+    eventually("the topic is deleted", || {
+        let words = ["delete", &written[0].topic, "--if-exists", "--server", nodes[0].bootstrap()];
+        run("topic").args(words).output().unwrap().status.success()
+    });
+    await_whole(&nodes);
 }
 
 #[test]

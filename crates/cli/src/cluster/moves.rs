@@ -278,6 +278,9 @@ pub(super) fn under_way(cluster: &Cluster) -> String {
         let mut notes = Vec::from_iter(match it.purpose {
             Purpose::Open => None,
             Purpose::Assigned => Some("is kept for reassigned partitions".to_owned()),
+            Purpose::Full if it.home.is_none() => {
+                Some("keeps old records, and is retired when they have expired".to_owned())
+            }
             Purpose::Full => {
                 Some("is full, and is retired when its records have expired".to_owned())
             }

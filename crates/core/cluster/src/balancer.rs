@@ -192,7 +192,7 @@ impl Balancer {
         true
     }
 
-    /// Of the shards that this node leads, marks those that are full, and closes those that no reassignment uses.
+    /// Of the shards that this node leads, marks those that are full or only keep old records, and closes those that no reassignment uses.
     fn close_own(&mut self, state: &State) -> Result<(), Error> {
         let (server, now) = (&self.server, self.server.local.now());
         let unassigned = std::mem::take(&mut self.unassigned);
@@ -207,6 +207,13 @@ impl Balancer {
                             record.purpose = Purpose::Full;
                         }
                     })?;
+                }
+                Purpose::Closed
+                    if server.catalog.earlier_parts.stay_in(shard)
+                        && !server.catalog.named_shards()?.contains(&shard) =>
+                {
+                    tracing::info!(%shard, "a closed shard keeps its records in the bucket until they expire");
+                    change_shard(server.local.meta(), shard, |it| it.purpose = Purpose::Full)?;
                 }
                 Purpose::Assigned if !server.catalog.named_shards()?.contains(&shard) => {
                     let is_awaited =

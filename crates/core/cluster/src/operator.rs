@@ -93,7 +93,7 @@ impl OperatorActions {
     }
 
     /// Forgets a node whose place this one has taken. With shared storage, this node becomes the home of its shard and
-    /// closes its own new one, because closing the old shard would copy all of its records.
+    /// closes its own new one, because closing the old shard would move all of its partitions.
     ///
     /// # Errors
     /// As [`Self::forget`].

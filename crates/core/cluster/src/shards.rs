@@ -83,7 +83,7 @@ pub(crate) fn change_shard(
     })
 }
 
-/// Has a shard give up its partitions and their records, for ever.
+/// Has a shard give up its partitions for ever, and those of their records that are not in a bucket.
 pub(crate) fn close_shard(meta: &dyn MetaStore, shard: ShardId) -> Result<(), Error> {
     change_shard(meta, shard, |record| {
         record.purpose = Purpose::Closed;

@@ -11,7 +11,7 @@ use thetis_types::{ErrorKind, Offset, ShardId, StreamId, jobs, planted, thread, 
 use super::places::Known;
 use super::record::place_key;
 use crate::moves::Arrivals;
-use crate::{CatalogError, Hooks, Leadership, Registry, View, invariants};
+use crate::{CatalogError, Hooks, Leadership, Registry, Shard, View, invariants};
 
 /// What one node drains, unless it is told otherwise.
 pub const DRAIN_BYTES_PER_SECOND: u64 = 64 << 20;
@@ -202,9 +202,37 @@ impl EarlierParts {
         let drains = |known: &Known| {
             store
                 .get(known.place.part)
-                .is_some_and(|it| is_due(known, &it.draining().earlier(), &view))
+                .is_some_and(|it| self.is_due(known, &it.draining().earlier(), &view))
         };
         known.filter(drains).count()
+    }
+
+    /// Whether a closed shard that this node serves has parts that were left, and none of them is to be drained.
+    #[must_use]
+    pub fn stay_in(&self, shard: ShardId) -> bool {
+        let (view, places) = (self.registry.view(), &self.registry.shards.places);
+        let left = self.arrivals.left.lock().clone();
+        let mut left = left.values().filter(|it| it.part().shard() == shard).peekable();
+        left.peek().is_some()
+            && left.all(|it| places.known(it.id()).is_some_and(|it| self.may_stay(&it, &view)))
+    }
+
+    /// Whether the records of a partition may stay in a closed shard: any node can read them in the bucket. Such a shard costs
+    /// threads and replicas until they expire, so there are no more of them than nodes. Coordinators must load quickly.
+    fn may_stay(&self, known: &Known, view: &View) -> bool {
+        let is_former = |it: &&Shard| it.is_closed || (it.is_reserved && it.home.is_none());
+        let topic = self.registry.get_by_id(known.topic);
+        topic.is_some_and(|it| it.config().profile.needs_objects() && !it.is_internal())
+            && view.shards.values().filter(is_former).count() <= view.nodes.len()
+    }
+
+    /// Whether a stream with these earlier parts is to be drained.
+    fn is_due(&self, known: &Known, earlier: &[Earlier], view: &View) -> bool {
+        let must_leave =
+            earlier.iter().any(|it| is_closed(view, it.part)) && !self.may_stay(known, view);
+        // In a closed shard the copy would have to be copied again.
+        let is_useful = !earlier.is_empty() && !is_closed(view, known.place.part);
+        ((known.place.drains || must_leave) && is_useful) || earlier.len() > EARLIER_KEPT_MAX
     }
 
     /// Limits what this node drains.
@@ -252,7 +280,7 @@ impl EarlierParts {
             stream.settle()?;
             let earlier = stream.draining().earlier();
             let rate = || self.drain_rate(&known, &partition, queue).filter(|_| goes_on());
-            if is_due(&known, &earlier, &cluster) && rate().is_some() {
+            if self.is_due(&known, &earlier, &cluster) && rate().is_some() {
                 let mut pace = |bytes| pace(bytes, &rate);
                 stream
                     .draining()
@@ -294,14 +322,6 @@ fn pace(bytes: usize, rate: &dyn Fn() -> Option<u64>) -> bool {
         left -= now;
     }
     false
-}
-
-/// Whether a stream with these earlier parts is to be drained.
-fn is_due(known: &Known, earlier: &[Earlier], view: &View) -> bool {
-    let is_wanted = known.place.drains || earlier.iter().any(|it| is_closed(view, it.part));
-    // In a closed shard the copy would have to be copied again.
-    let is_useful = !earlier.is_empty() && !is_closed(view, known.place.part);
-    (is_wanted && is_useful) || earlier.len() > EARLIER_KEPT_MAX
 }
 
 fn is_closed(view: &View, part: StreamId) -> bool {
