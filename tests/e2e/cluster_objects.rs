@@ -198,8 +198,6 @@ fn files_under(path: &Path) -> usize {
     entries.map_or(1, |it| it.flatten().map(|entry| files_under(&entry.path())).sum())
 }
 
-const ALIASES: &str = "--kafka-aliases-max=32";
-
 #[test]
 #[ignore = "ci: s3"]
 fn aliases_need_spare_connections() {
@@ -209,7 +207,7 @@ fn aliases_need_spare_connections() {
             "--objects-linger=20ms".to_owned(),
             format!("--kafka-connections-max={connections_max}"),
         ];
-        let node = Server::builder().objects(&objects).flags(flags).flags([ALIASES]).start();
+        let node = Server::builder().objects(&objects).flags(flags).start();
         node.connect().create_topic("wide", 100, &[("thetis.profile", PROFILE)]);
         Driver::python("aliases_alone.py", &[node.bootstrap(), expected]).finish();
     }
@@ -219,8 +217,7 @@ fn aliases_need_spare_connections() {
 #[ignore = "ci: s3"]
 fn idempotent_producers_of_librdkafka_get_aliases_and_keep_their_order() {
     let objects = S3Server::start();
-    let mut nodes =
-        Server::builder().objects(&objects).flags(["--objects-linger=20ms", ALIASES]).cluster(3);
+    let mut nodes = Server::builder().objects(&objects).flags(["--objects-linger=20ms"]).cluster(3);
     nodes.await_balance();
     nodes[0].connect().request_topic("wide", 60, &[("thetis.profile", PROFILE)]);
     let mut client = Driver::python("aliases.py", &[&nodes.bootstrap()]);

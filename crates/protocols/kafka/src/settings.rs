@@ -100,7 +100,7 @@ impl Default for Settings {
             quorum: None,
             loggers: None,
             legal_names_for: Vec::new(),
-            aliases_max: 1,
+            aliases_max: 32,
             principal_mapping: PrincipalMapping::default(),
             resolver: None,
             staging: None,

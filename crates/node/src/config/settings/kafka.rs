@@ -96,7 +96,7 @@ macro_rules! rows {
         /// As how many brokers a node shows itself, at most, to an idempotent producer of librdkafka that writes to a bucket. Each
         /// takes a connection; 1 turns this off. Give all nodes the same.
         kafka_aliases_max: u32 {
-            key: "kafka.aliases_max", flag: "kafka-aliases-max", default: "1", within: (1, 96),
+            key: "kafka.aliases_max", flag: "kafka-aliases-max", default: "32", within: (1, 96),
         }
 
         /// Connections of each Kafka listener at a time (`max.connections`).
