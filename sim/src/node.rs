@@ -64,6 +64,7 @@ fn journal_options() -> thetis_journal::Options {
 fn object_options() -> thetis_wal::object::Options {
     thetis_wal::object::Options {
         linger: time_below(Duration::from_millis(50)),
+        linger_max: Duration::ZERO,
         object_bytes: one_of(&[1 << 10, 16 << 10, 1 << 20]),
         object_bytes_max: 1 << 20,
         creates_in_flight_max: one_of(&[1, 2, 4]),

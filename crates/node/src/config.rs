@@ -264,9 +264,13 @@ fn check_group_times(settings: &Settings, chosen: &[Chosen], problems: &mut Vec<
     );
 }
 
-/// Checks what no single setting can know.
-fn check_relations(settings: &Settings, chosen: &[Chosen], problems: &mut Vec<Problem>) {
-    check_group_times(settings, chosen, problems);
+fn check_object_times(settings: &Settings, chosen: &[Chosen], problems: &mut Vec<Problem>) {
+    let (linger, linger_max) = (settings.objects_linger, settings.objects_linger_max);
+    if linger > linger_max {
+        let low = format!("objects.linger {linger:?}");
+        let high = format!("objects.linger_max {linger_max:?}");
+        problems.push(Problem::order(origin_of(chosen, "objects.linger_max"), &low, &high));
+    }
     let (erase_within, interval) = (settings.objects_erase_within, settings.maintenance_interval);
     let origin = origin_of(chosen, "objects.erase_within");
     // Erasing takes several rounds of maintenance.
@@ -275,6 +279,12 @@ fn check_relations(settings: &Settings, chosen: &[Chosen], problems: &mut Vec<Pr
         let high = format!("objects.erase_within {erase_within:?}");
         problems.push(Problem::order(origin, &low, &high));
     }
+}
+
+/// Checks what no single setting can know.
+fn check_relations(settings: &Settings, chosen: &[Chosen], problems: &mut Vec<Problem>) {
+    check_group_times(settings, chosen, problems);
+    check_object_times(settings, chosen, problems);
     let mut refuse = |key, what: &str| problems.push(Problem::at(origin_of(chosen, key), what));
     let listen = &settings.kafka_listen;
     match &settings.kafka_advertised {

@@ -114,6 +114,10 @@ impl Layers {
             settings.clients_memory =
                 settings.clients_memory.min(settings.node_memory.for_requests());
         }
+        let is_set = |key| *origin_of(&self.chosen, key) != Origin::Default;
+        if is_set("objects.linger") && !is_set("objects.linger_max") {
+            settings.objects_linger_max = settings.objects_linger;
+        }
         check_relations(&settings, &self.chosen, &mut self.problems);
         if self.problems.is_empty() {
             Ok(Config { settings, chosen: self.chosen, file: None })

@@ -32,6 +32,16 @@ fn unknown(env: &[(&str, &str)]) -> Vec<String> {
 }
 
 #[test]
+fn a_linger_that_is_set_is_exceeded_only_on_request() {
+    let longest =
+        |flags| config("", &[], flags).ok().map(|it| it.settings.objects_linger_max.as_millis());
+    assert_eq!(longest(&[]), Some(750));
+    assert_eq!(longest(&[("objects.linger", "20ms")]), Some(20));
+    assert_eq!(longest(&[("objects.linger", "20ms"), ("objects.linger_max", "1s")]), Some(1_000));
+    assert_eq!(longest(&[("objects.linger_max", "100ms")]), None);
+}
+
+#[test]
 fn the_packaged_files_are_valid() {
     for name in ["thetis.toml", "production.toml"] {
         let file = std::fs::read_to_string(Path::new("../../packaging").join(name)).unwrap();

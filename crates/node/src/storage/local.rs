@@ -160,6 +160,7 @@ pub(crate) fn object_options(settings: &Settings) -> thetis_wal::object::Options
     });
     thetis_wal::object::Options {
         linger: settings.objects_linger,
+        linger_max: settings.objects_linger_max,
         object_bytes: settings.objects_bytes.0,
         object_bytes_max: settings.objects_bytes_max.0,
         creates_in_flight_max: settings.objects_uploads_max as usize,

@@ -62,6 +62,13 @@ macro_rules! rows {
             within: (Duration::ZERO, Duration::from_secs(60)),
         }
 
+        /// How long it waits at most, while the object has less than a quarter of objects.bytes and records keep arriving. This
+        /// saves requests at low rates. If only objects.linger is set, this has the same value.
+        objects_linger_max: Duration {
+            key: "objects.linger_max", flag: "objects-linger-max", default: "750ms",
+            within: (Duration::ZERO, Duration::from_secs(60)),
+        }
+
         /// Bytes after which an object waits for no more records.
         objects_bytes: ByteSize {
             key: "objects.bytes", flag: "objects-bytes", default: "4MiB",

@@ -20,11 +20,16 @@ pub(crate) const SLICES_MAX: usize = thetis_meta::VALUE_BYTES_MAX / 32;
 /// An object that need not linger still waits this long after an append, for the rest of its request.
 const QUIET: Duration = Duration::from_millis(1);
 
+/// An object is small below this fraction of the size that ends its wait.
+const SMALL_DIVISOR: u64 = 4;
+
 /// The conditions under which an object is due.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Due {
     /// How long the first entry waits for more appends.
     pub(crate) linger: Duration,
+    /// How long it waits at most, while the object is small and appends keep arriving.
+    pub(crate) linger_max: Duration,
     /// The size that ends the wait early.
     pub(crate) bytes: u64,
     /// Whether an earlier object is not committed yet.
@@ -167,7 +172,7 @@ impl Waiting {
     /// When the open object is due, unless it fills up before.
     pub(crate) fn closes_at(&self, due: Due) -> Duration {
         let open = &self.open.arrivals;
-        let lingered_at = open.first_at.saturating_add(due.linger);
+        let lingered_at = open.first_at.saturating_add(linger_of(open, due));
         match !due.is_uploading && self.pace.may_close(open, due.linger) {
             true => lingered_at.min(open.last_at + QUIET),
             false => lingered_at,
@@ -177,6 +182,16 @@ impl Waiting {
     fn make(&mut self, gather: Gather, due: Due, now: Duration) -> Next {
         self.pace.closed(&gather.arrivals, gather.is_full, due.linger, now);
         Next::Make(gather)
+    }
+}
+
+/// How long an object waits after its first append. Senders that have stopped may be waiting for it, so only those that go on
+/// make it wait longer.
+fn linger_of(open: &Arrivals, due: Due) -> Duration {
+    let until_pause = open.last_at.saturating_sub(open.first_at) + due.linger / 2;
+    match open.bytes < due.bytes / SMALL_DIVISOR {
+        true => until_pause.min(due.linger_max).max(due.linger),
+        false => due.linger,
     }
 }
 

@@ -10,6 +10,9 @@ pub struct Options {
     /// How long the first entry of an object waits for more appends. Each object costs a request.
     /// If the linger is 250 ms or less, rare and blocked writers do not wait for it.
     pub linger: Duration,
+    /// How long it waits at most, while the object has less than a quarter of `object_bytes` and appends keep arriving. Has no
+    /// effect unless it is above `linger`.
+    pub linger_max: Duration,
     /// The object size that ends the wait early. A single append may be larger.
     pub object_bytes: u64,
     /// The size up to which objects may grow while many objects are waiting or being created.
@@ -58,6 +61,7 @@ impl Default for Options {
     fn default() -> Options {
         Options {
             linger: Duration::from_millis(250),
+            linger_max: Duration::ZERO,
             object_bytes: 4 << 20,
             object_bytes_max: 16 << 20,
             creates_in_flight_max: 16,

@@ -66,8 +66,10 @@ impl Pace {
             _ => (it.bytes / 4 * 3..=it.bytes * 2).contains(&object.bytes),
         });
         let is_free = is_repeated && !has_lingered && self.lingered.is_none();
-        // A little less than a linger, so that steady lingering pays off what was borrowed.
-        let cost = if is_free { Duration::ZERO } else { linger - linger / 64 };
+        // An object that has waited longer must not save up requests for the next ones.
+        let waited = object.last_at.saturating_sub(object.first_at).max(linger);
+        // A little less, so that steady lingering pays off what was borrowed.
+        let cost = if is_free { Duration::ZERO } else { waited - linger / 64 };
         let owed_max =
             linger.saturating_mul(SAVED_MAX + if is_full { 1 } else { BORROWED_MAX + 2 });
         self.owed = self.owed(object.first_at).saturating_add(cost).min(owed_max);

@@ -62,7 +62,8 @@ impl Shared {
     pub(crate) fn due(&self, queue: &Queue) -> Due {
         let outstanding = queue.in_flight() + queue.waiting.full();
         let bytes = object_bytes(&self.options, outstanding);
-        Due { linger: self.options.linger, bytes, is_uploading: queue.in_flight() > 0 }
+        let Options { linger, linger_max, .. } = self.options;
+        Due { linger, linger_max, bytes, is_uploading: queue.in_flight() > 0 }
     }
 
     /// Starts another worker if all are busy, unless the cause is an unavailable store.

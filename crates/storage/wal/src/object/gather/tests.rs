@@ -5,7 +5,12 @@ use thetis_types::{AttemptId, EntryFormat, Epoch, HeadVersion, Offset};
 
 use super::*;
 
-const DUE: Due = Due { linger: Duration::from_millis(250), bytes: 10_000, is_uploading: true };
+const DUE: Due = Due {
+    linger: Duration::from_millis(250),
+    linger_max: Duration::ZERO,
+    bytes: 10_000,
+    is_uploading: true,
+};
 
 fn slice(bytes: usize) -> Gathered {
     let entry = StoredEntry {
@@ -75,7 +80,7 @@ fn a_slice_has_no_gap_and_an_object_no_more_slices_than_its_record_names() {
 /// Plays `writers` logs for ten seconds, with a store that takes 20 ms. Each appends `bytes` every `pace_ms`, while fewer than
 /// `in_flight_max` of its appends wait. Returns the number of objects and the longest wait in milliseconds.
 fn play(
-    linger_ms: u64,
+    (linger_ms, linger_max_ms): (u64, u64),
     writers: u64,
     (bytes, pace_ms, in_flight_max): (usize, u64, usize),
 ) -> (usize, u64) {
@@ -89,7 +94,12 @@ fn play(
                 longest = longest.max(now - began);
             }
         }
-        let due = Due { linger: ms(linger_ms), bytes: 4 << 20, is_uploading: !uploads.is_empty() };
+        let due = Due {
+            linger: ms(linger_ms),
+            linger_max: ms(linger_max_ms),
+            bytes: 4 << 20,
+            is_uploading: !uploads.is_empty(),
+        };
         for log in (0..writers).filter(|log| (now + log) % pace_ms == 0) {
             if appends.iter().filter(|it| it.1 == log).count() < in_flight_max {
                 appends.push_back((
@@ -109,8 +119,8 @@ fn play(
 
 #[test]
 fn a_rare_writer_never_lingers_unless_the_linger_is_long() {
-    assert_eq!(play(250, 1, (1_000, 300, 1)).1, 21);
-    assert_eq!(play(300, 1, (1_000, 700, 1)).1, 320);
+    assert_eq!(play((250, 750), 1, (1_000, 300, 1)).1, 21);
+    assert_eq!(play((300, 0), 1, (1_000, 700, 1)).1, 320);
 }
 
 #[test]
@@ -118,7 +128,7 @@ fn blocked_writers_linger_only_until_that_is_seen() {
     for (writers, load) in
         [(1, (100, 1, 1)), (1, (1 << 20, 1, 1)), (1, (16 << 10, 1, 5)), (8, (1_000, 1, 1))]
     {
-        let (objects, _) = play(250, writers, load);
+        let (objects, _) = play((250, 750), writers, load);
         assert!(objects >= 300, "{objects} objects of {writers} writers with {load:?}");
     }
 }
@@ -127,11 +137,21 @@ fn blocked_writers_linger_only_until_that_is_seen() {
 fn writers_that_do_not_wait_get_an_object_for_each_linger() {
     for writers in [1, 2, 16] {
         for pace_ms in [2, 10, 21, 25, 40, 100, 150] {
-            let (objects, _) = play(250, writers, (100, pace_ms, usize::MAX));
+            let (objects, _) = play((250, 0), writers, (100, pace_ms, usize::MAX));
             // Eight requests were saved up before.
             assert!(objects <= 50, "{objects} objects of {writers} writers, every {pace_ms} ms");
         }
     }
+}
+
+#[test]
+fn a_small_object_waits_longer_while_appends_keep_arriving() {
+    for pace_ms in [2, 10, 40] {
+        let (objects, longest) = play((250, 750), 2, (100, pace_ms, usize::MAX));
+        assert!(objects <= 26 && longest <= 770, "{objects}, {longest} ms, every {pace_ms} ms");
+    }
+    assert!(play((250, 750), 1, (5_000, 1, usize::MAX)).1 <= 270, "large ones do not");
+    assert!(play((250, 750), 1, (100, 20, 5)).1 <= 270, "nor do those whose writers stop");
 }
 
 #[test]
