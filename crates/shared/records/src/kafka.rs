@@ -407,7 +407,7 @@ pub fn set_max_timestamp(batch: &mut [u8], time_ms: i64) -> Result<(), BatchErro
 }
 
 fn set_crc(batch: &mut [u8]) {
-    let crc = crc32c::crc32c(&batch[ATTRIBUTES_AT..]);
+    let crc = thetis_types::crc::crc32c(&batch[ATTRIBUTES_AT..]);
     batch[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
 }
 
@@ -454,7 +454,8 @@ impl Batch {
     /// # Errors
     /// [`BatchError::Crc`].
     pub fn verify(&self) -> Result<(), BatchError> {
-        let (stored, computed) = (self.header.crc, crc32c::crc32c(&self.bytes[ATTRIBUTES_AT..]));
+        let (stored, computed) =
+            (self.header.crc, thetis_types::crc::crc32c(&self.bytes[ATTRIBUTES_AT..]));
         if stored == computed { Ok(()) } else { Err(BatchError::Crc { stored, computed }) }
     }
 }

@@ -4,11 +4,11 @@ use std::io::{self, BufReader, IoSlice, Read, Write};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use crc32c::{crc32c, crc32c_append};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thetis_journal::Seal;
 use thetis_journal::disk::{Promise, ReadBuffer};
+use thetis_types::crc::{crc32c, crc32c_append};
 use thetis_types::resize_zeroed;
 
 use crate::ids::{Reach, ReplicaId};

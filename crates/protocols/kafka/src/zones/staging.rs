@@ -146,7 +146,7 @@ impl Section {
         let section = self.bytes.clone().wait_for(Option::is_some).await.ok()?.clone()?;
         let at = from_wire(place.at);
         let batches = section.slice_ref(section.get(at..at + from_wire(place.bytes))?);
-        (crc32c::crc32c(&batches).cast_signed() == place.checksum).then_some(batches)
+        (thetis_types::crc::crc32c(&batches).cast_signed() == place.checksum).then_some(batches)
     }
 }
 
@@ -209,7 +209,7 @@ fn store(staging: Arc<Staging>, all: Vec<Waiting>) {
                 section_bytes,
                 at: to_wire(at),
                 bytes: to_wire(batches.len()),
-                checksum: crc32c::crc32c(&batches).cast_signed(),
+                checksum: thetis_types::crc::crc32c(&batches).cast_signed(),
             };
             // Its client may be gone.
             let _ = stored.send(Staged { place, _object: Arc::clone(&object) });

@@ -39,7 +39,7 @@ impl Key {
     fn of(stream: StreamId, entry: &StoredEntry) -> Option<Key> {
         let StoredEntry { base_offset, max_timestamp, ref payload, .. } = *entry;
         (WORK_BYTES_MIN..=USUAL_BYTES_MAX).contains(&work_bytes(entry)).then(|| {
-            let (bytes, checksum) = (payload.len(), crc32c::crc32c(payload));
+            let (bytes, checksum) = (payload.len(), thetis_types::crc::crc32c(payload));
             Key { stream, base_offset, max_timestamp, bytes, checksum }
         })
     }

@@ -295,6 +295,6 @@ fn length(bytes: usize) -> u32 {
 /// A message with its checksum.
 pub(crate) fn join(metadata: &[u8], payload: &[u8]) -> Bytes {
     let length = length(metadata.len()).to_be_bytes();
-    let sum = [&length, metadata, payload].into_iter().fold(0, crc32c::crc32c_append);
+    let sum = [&length, metadata, payload].into_iter().fold(0, thetis_types::crc::crc32c_append);
     [&CHECKSUM_MAGIC[..], &sum.to_be_bytes(), &length, metadata, payload].concat().into()
 }

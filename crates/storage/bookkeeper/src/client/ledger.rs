@@ -262,7 +262,10 @@ impl Ledger {
         let mut body = Vec::with_capacity(ENTRY_HEADER_BYTES + 4 + entry.data.len());
         [self.id, entry.id, entry.confirmed].into_iter().for_each(|number| body.put_i64(number));
         body.put_u64(entry.length);
-        body.put_u32(crc32c::crc32c_append(crc32c::crc32c(&body), &entry.data));
+        body.put_u32(thetis_types::crc::crc32c_append(
+            thetis_types::crc::crc32c(&body),
+            &entry.data,
+        ));
         body.put_slice(&entry.data);
         body.into()
     }
@@ -270,10 +273,10 @@ impl Ledger {
     /// The entry that a bookie has sent, unless it is damaged or of another ledger.
     #[must_use]
     pub fn verify(&self, mut body: Bytes) -> Option<Entry> {
-        let header = crc32c::crc32c(body.get(..ENTRY_HEADER_BYTES)?);
+        let header = thetis_types::crc::crc32c(body.get(..ENTRY_HEADER_BYTES)?);
         let (ledger, id, confirmed, length) =
             (body.get_i64(), body.get_i64(), body.get_i64(), body.get_u64());
-        let is_whole = body.try_get_u32().ok()? == crc32c::crc32c_append(header, &body);
+        let is_whole = body.try_get_u32().ok()? == thetis_types::crc::crc32c_append(header, &body);
         (is_whole && ledger == self.id).then_some(Entry { id, confirmed, length, data: body })
     }
 }

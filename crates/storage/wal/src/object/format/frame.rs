@@ -49,7 +49,7 @@ impl Place {
         out.put_i64_le(self.time);
         out.put_u32_le(self.epoch.0);
         out.put_slice(header);
-        crc32c::crc32c(&covered.0[..PLACE + header.len()])
+        thetis_types::crc::crc32c(&covered.0[..PLACE + header.len()])
     }
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn encode(
     let StoredEntry { base_offset: offset, version, epoch, .. } = *entry;
     let start = out.len();
     out.put_u32_le(0);
-    out.put_u32_le(crc32c::crc32c(&entry.payload));
+    out.put_u32_le(thetis_types::crc::crc32c(&entry.payload));
     let has_count = entry.record_count != 1;
     let has_attempt = entry.attempt != AttemptId::NONE;
     let flag = |is_set, flag| if is_set { flag } else { 0 };
@@ -111,7 +111,7 @@ impl Frame {
         let header = &self.header;
         let end = self.payload_in_block + header.payload_bytes as usize;
         let payload = block.slice(self.payload_in_block..end);
-        if crc32c::crc32c(&payload) != self.payload_crc {
+        if thetis_types::crc::crc32c(&payload) != self.payload_crc {
             return corrupt(self.payload_at, "payload checksum of an entry differs");
         }
         Ok(StoredEntry {
