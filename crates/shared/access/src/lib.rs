@@ -336,25 +336,12 @@ impl Access {
         Ok(())
     }
 
-    /// Refuses a name that no request is checked against: the long name of a topic in the default namespace, and in a DENY, that of
-    /// a partition.
+    /// [`Rule::check_spelling`] against the topics that exist.
     ///
     /// # Errors
     /// The reason, in words for the client.
     pub fn check_spelling(&self, rule: &Rule) -> Result<(), String> {
-        let Rule { resource, name, .. } = rule;
-        let topic = self.settings.topic_of.as_ref().and_then(|of| of(name));
-        if *resource != Resource::Topic || topic.as_ref() == Some(name) {
-            return Ok(());
-        }
-        let is_exact_deny = (rule.permission, rule.pattern) == (Permission::Deny, Pattern::Literal);
-        match (name.strip_prefix("public/default/").filter(|it| !it.is_empty()), topic) {
-            (Some(meant), _) => Err(format!("{name} means {meant}; use that name")),
-            (_, Some(topic)) if is_exact_deny => {
-                Err(format!("{name} is a partition, and has the ACLs of its topic; name {topic}"))
-            }
-            _ => Ok(()),
-        }
+        rule.check_spelling(&|name| self.settings.topic_of.as_ref()?(name))
     }
 
     /// [`Access::change`] for a link, which also stores rules that not all nodes enforce, and does not rely on them.

@@ -198,17 +198,24 @@ impl Rule {
         Ok(())
     }
 
-    /// Refuses a rule whose host or name no request has. Apache Kafka accepts these, so a link copies them.
+    /// Refuses a rule whose principal, host or name no request has. Apache Kafka accepts these, so a link copies them.
     ///
     /// # Errors
     /// The reason, in words for the client.
     pub fn check_effect(&self) -> Result<(), String> {
-        let Rule { name, host, .. } = self;
+        let Rule { name, host, principal, .. } = self;
         // An ALLOW for no host is soon noticed, but a DENY is not.
-        let is_host = host == ANY_NAME || canonical_host(host).parse::<IpAddr>().is_ok();
+        let address = canonical_host(host).parse::<IpAddr>();
+        let is_host = host == ANY_NAME || address.is_ok_and(|it| !it.is_unspecified());
         if self.permission == Permission::Deny && !is_host {
             return Err(format!(
                 "a DENY for the host {host:?} would never apply; write one IP address, or * for all hosts"
+            ));
+        }
+        let is_known = principal.starts_with("User:") || principal.starts_with(GROUP_PREFIX);
+        if self.permission == Permission::Deny && !is_known && self.meant_group().is_none() {
+            return Err(format!(
+                "a DENY for {principal:?} would never apply; write User:NAME or Group:NAME"
             ));
         }
         if self.resource == Resource::Topic && name.starts_with("persistent://") {
@@ -217,6 +224,28 @@ impl Rule {
             ));
         }
         Ok(())
+    }
+
+    /// Refuses a name that no request is checked against: the long name of a topic in the default namespace, and in a DENY, that of
+    /// partitions. `topic_of` is a [`crate::TopicOf`].
+    ///
+    /// # Errors
+    /// The reason, in words for the client.
+    pub fn check_spelling(&self, topic_of: &dyn Fn(&str) -> Option<String>) -> Result<(), String> {
+        let Rule { resource, name, .. } = self;
+        let is_open_ended = self.pattern == Pattern::Prefixed && name.ends_with("-partition-");
+        let first = if is_open_ended { format!("{name}0") } else { name.clone() };
+        let topic = topic_of(&first);
+        if *resource != Resource::Topic || topic.as_ref() == Some(&first) {
+            return Ok(());
+        }
+        match (name.strip_prefix("public/default/").filter(|it| !it.is_empty()), topic) {
+            (Some(meant), _) => Err(format!("{name} means {meant}; use that name")),
+            (_, Some(topic)) if self.permission == Permission::Deny => {
+                Err(format!("{first} is a partition, and has the ACLs of its topic; name {topic}"))
+            }
+            _ => Ok(()),
+        }
     }
 }
 

@@ -143,6 +143,9 @@ def through_an_export(source, site):
     topics = {name: create(source, name, "messageTTL", it) for name, it in [("safe", SAFEGUARDS), ("unsafe", {})]}
     pulsar(source, "POST", "namespaces/public/safe/messageTTL", 1)
     pulsar(source, "POST", "namespaces/public/unsafe/messageTTL", 1)
+    own = create(source, "own-ttl", "pulsar", {})
+    pulsar(source, "POST", f"persistent/{own}/messageTTL?messageTTL=3600")
+    same(api(source, "PATCH", own, "", {"settings": SAFEGUARDS})[0], 200)
     exported = source.directory / "exported.toml"
     exported.write_text(source.thetis("export"))
     site.thetis("apply", exported)
@@ -168,7 +171,7 @@ def through_a_file(site):
 
 
 def through_one_partition(site):
-    """Only partition 0 has a backlog. If the other lost its subscription, its next records would go unread."""
+    """With a brief retention, no partition waits for an overdue backlog before it refuses: another may have one."""
     site.kafka.create("halves", 2, 1)
     pulsar(site, "PUT", "persistent/public/default/halves/subscription/held")
     pulsar(
@@ -179,9 +182,14 @@ def through_one_partition(site):
     )
     site.kafka.alter("halves", SAFEGUARDS)
     same(api(site, "POST", "halves", "/records", {"records": [{"value": "v", "partition": 0}]})[0], 200)
-    path = "admin/v2/persistent/public/default/halves-partition-1/subscription/held"
-    status, response = http("DELETE", f"http://{site.all('http')}/{path}")
-    assert status >= 400 and "protected" in str(response), (status, response)
+    for method, index, act in [("DELETE", 1, ""), ("POST", 0, "/skip_all")]:
+        path = f"admin/v2/persistent/public/default/halves-partition-{index}/subscription/held{act}"
+        status, response = http(method, f"http://{site.all('http')}/{path}")
+        assert status >= 400 and "raise it to a day" in str(response), (status, response)
+    site.refuses("protected", "subscription", "delete", "held", "--topic=halves", "--dry-run")
+    site.refuses("protected", "subscription", "reset", "held", "--topic=halves", "--to=end", "--dry-run")
+    site.kafka.alter("halves", {"retention.ms": "86400000"})
+    site.thetis("subscription", "delete", "held", "--topic=halves")
 
 
 def denials_through_kafka(site, topic):
@@ -200,6 +208,10 @@ def denial(site, all_ways):
     site.refuses("never apply", "acl", "add", "--deny", "--principal=ann", "--cluster", "--operation=all", "--host=a/8")
     for name in ["public/default/t", f"{denied['DeleteTopics']}-partition-0"]:
         site.refuses(name, "acl", "add", "--deny", "--principal=ann", f"--topic={name}", "--operation=all")
+    file = site.directory / "partition.toml"
+    acl = 'principal = "User:ann", resource = "topic", name = "new-partition-0", operations = ["all"], permission = "deny"'
+    file.write_text(f'topic = [{{ name = "new" }}]\nacl = [{{ {acl} }}]\n')
+    site.refuses("is a partition", "apply", file)
     denials_through_kafka(site, denied["DeleteTopics"])
     changes = [f"--operation={it}" for it in ["create", "alter", "alter-configs"]]
     for rule in [

@@ -207,25 +207,39 @@ impl Trimmer {
         Ok(recorded.map_or(present, |it| present.or(retention(it.backlog))))
     }
 
-    /// Whether only a backlog can keep the record at `at`, because the retention has passed it. Without `at`, whether that holds
-    /// for any record that may come, or soon will in a topic with several partitions. Blocks.
+    /// Why a subscription of `topic` must not be deleted, or give up its `backlog`, which begins at an offset; none if it may.
+    /// Clients change partition by partition. So with a brief retention, all partitions refuse whatever their backlog. Blocks.
     ///
     /// # Errors
     /// The policies or the record cannot be read.
-    pub fn is_overdue(
+    pub fn why_subscription_stays(
         &self,
         topic: &Topic,
-        stream: &Stream,
-        at: Option<Offset>,
-    ) -> Result<bool, HookError> {
+        backlog: Option<(&Stream, Offset)>,
+    ) -> Result<Option<String>, HookError> {
+        if !topic.config().is_protected {
+            return Ok(None);
+        }
         let hooks = self.hooks.all();
         let policies = self.policies(&hooks)?;
         let retention = policies.retention_of(topic, &policies.known_of(topic));
-        match at {
-            Some(at) => Ok(Limits::now(retention, stream).reach(stream, at)?),
-            None if topic.partition_count() == 1 => Ok(keeps_nothing(retention)),
-            None => Ok(is_brief(retention)),
-        }
+        let is_overdue = |(stream, at)| Limits::now(retention, stream).reach(stream, at);
+        let is_partitioned = topic.partition_count() > 1;
+        let why = if is_partitioned && is_brief(retention) {
+            "is too short to do without it; first raise it to a day and 1 GiB"
+        } else if keeps_nothing(retention) {
+            "keeps nothing without it; first raise the retention"
+        } else if !backlog.map_or(Ok(false), is_overdue)? {
+            return Ok(None);
+        } else if is_partitioned {
+            "does not keep that backlog; consume it, or first raise the retention (other partitions may have been changed)"
+        } else {
+            "does not keep that backlog; consume it, or first raise the retention"
+        };
+        Ok(Some(format!(
+            "the subscription cannot skip records or be deleted: {} is protected, and its retention {why}",
+            topic.name
+        )))
     }
 
     /// The retention of `topic`, if its settings and policies have `present`. In doubt, everything stays. Blocks if it is protected.
@@ -260,10 +274,7 @@ impl Trimmer {
     pub fn hold_limits(&self, name: &str, limits: &HeldLimits) -> Result<(), HookError> {
         let topic = self.registry.look(name)?.ok_or("the topic was deleted meanwhile")?;
         let recorded = LIMITS.get(&*self.registry.environment().meta, &key(topic.id))?;
-        let raised = recorded.unwrap_or_default().or(RemovalLimits::named(limits));
-        let write = LIMITS.put(key(topic.id), &raised).guarded_by(topic.guard());
-        let outcome = self.registry.environment().meta.write(write)?;
-        Ok(outcome.done().map(drop).ok_or("the topic has changed meanwhile; try again")?)
+        self.put_limits(&topic, recorded.unwrap_or_default().or(RemovalLimits::named(limits)))
     }
 
     /// [`Trimmer::hold_limits`] for topics that are about to be created, so that no record comes before its limits. Blocks.
@@ -278,7 +289,27 @@ impl Trimmer {
         Ok(written.into_iter().try_for_each(|it| it.map(drop))?)
     }
 
-    /// Takes that back for a topic that was not created. A record that stays has no effect, since no id is used twice. Blocks.
+    /// Has the protection of a topic that was just created hold only these limits and its present ones. It has got its policies
+    /// after its creation, and would hold those of its namespace for ever. Blocks.
+    ///
+    /// # Errors
+    /// Metadata failed, or the topic has changed meanwhile.
+    pub fn settle_limits_of_new(&self, name: &str, limits: &HeldLimits) -> Result<(), HookError> {
+        let topic = self.registry.look(name)?.ok_or("the topic was deleted meanwhile")?;
+        let hooks = self.hooks.all();
+        match self.policies(&hooks)?.present(&topic).filter(|_| topic.config().is_protected) {
+            Some(present) => self.put_limits(&topic, present.or(RemovalLimits::named(limits))),
+            None => Ok(()),
+        }
+    }
+
+    fn put_limits(&self, topic: &Topic, limits: RemovalLimits) -> Result<(), HookError> {
+        let write = LIMITS.put(key(topic.id), &limits).guarded_by(topic.guard());
+        let outcome = self.registry.environment().meta.write(write)?;
+        Ok(outcome.done().map(drop).ok_or("the topic has changed meanwhile; try again")?)
+    }
+
+    /// Takes [`Trimmer::hold_limits_of_new`] back for a topic that was not created. A record that stays has no effect, since no id is used twice. Blocks.
     pub(crate) fn drop_limits_of_new(&self, topic: TopicId) {
         self.registry.environment().write_all(vec![LIMITS.put_or_delete(key(topic), None)]);
     }

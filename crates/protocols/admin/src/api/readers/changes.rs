@@ -93,6 +93,10 @@ fn reset(
         partitions.push(changed(position, Some(offset)));
     }
     let change = |offsets| Change::Reset { kind: named.kind, name: named.name.clone(), offsets };
+    let is_forward = |it: &PositionChanged| it.to > it.from;
+    if dry_run && partitions.iter().any(is_forward) {
+        foresee_protection(request, found)?;
+    }
     if !dry_run && named.kind.is_group() {
         apply(
             &request.backend,
@@ -130,8 +134,9 @@ fn delete(
         let bounds = bounds_of(request, &survey, named.kind, positions, None)?;
         places.zip(bounds).map(|(place, it)| (it.node, change(Some(vec![place])))).collect()
     };
-    if !dry_run {
-        apply(&request.backend, changes)?;
+    match dry_run {
+        true => foresee_protection(request, found)?,
+        false => apply(&request.backend, changes)?,
     }
     let partitions = positions.iter().map(|it| changed(it, None)).collect();
     Ok(ReaderChanged { id: found.id.clone(), partitions, dry_run })
@@ -146,6 +151,16 @@ fn authorize(request: &Request, Found { id, .. }: &Found, what: &str) -> Result<
     request.audit(Resource::Topic, topic, format_args!("{id}: {what}"));
     request.check(Resource::Topic, topic)?;
     Ok(request.backend.sources.of(id.kind).authorize(request.attempt(), topic, &id.name)?)
+}
+
+/// Refuses a dry run if every partition of a protected topic would refuse to give up a subscription's backlog.
+fn foresee_protection(request: &Request, Found { id, .. }: &Found) -> Result<(), Error> {
+    let Some(topic) = id.topic.as_ref().filter(|_| id.kind == ReaderKind::Subscription) else {
+        return Ok(());
+    };
+    let (backend, topic) = (&request.backend, request.backend.topic(topic)?);
+    let why = backend.catalog.trimmer.why_subscription_stays(&topic, None);
+    why.map_err(Error::unavailable)?.map_or(Ok(()), |why| Err(Error::conflict(why)))
 }
 
 fn check_unused(Found { id, reader, .. }: &Found) -> Result<(), Error> {

@@ -7,6 +7,7 @@ use thetis_access::{
     ANY_NAME, CLUSTER, Change, Credential, Entity, Limit, Mechanism, NAME_BYTES_MAX, Operation,
     Pattern, Permission, Quotas, Resource, Rule, Rules, Users, Who,
 };
+use thetis_catalog::split_partition_name;
 use thetis_types::{map_of, quantity, set_of};
 
 use super::plan::{Plan, Problems, Refusal, Stage, Work};
@@ -196,7 +197,7 @@ pub(super) fn plan(plan: &mut Plan<'_>, state: &State) -> Result<(), Error> {
     }
     let present = access.state();
     plan_users(plan, &state.user, &present.users);
-    plan_acls(plan, &state.acl, &present.rules);
+    plan_acls(plan, state, &present.rules);
     plan_quotas(plan, &state.quota, &present.quotas);
     Ok(())
 }
@@ -253,7 +254,15 @@ fn plan_users(plan: &mut Plan<'_>, entries: &[UserEntry], present: &Users) {
     });
 }
 
-fn plan_acls(plan: &mut Plan<'_>, entries: &[AclEntry], present: &Rules) {
+fn plan_acls(plan: &mut Plan<'_>, state: &State, present: &Rules) {
+    let (entries, catalog) = (&state.acl, &plan.backend.catalog);
+    let listed = set_of(state.topic.iter().map(|it| stored_name(&it.name)));
+    // The topics of the state count too, though they are created later.
+    let topic_of = |name: &str| {
+        let mut names =
+            [Some(name), split_partition_name(name).map(|it| it.0)].into_iter().flatten();
+        names.find(|it| listed.contains(it) || catalog.get(it).is_some()).map(str::to_owned)
+    };
     plan.each("acl", entries, |plan, entry| {
         check_cluster(plan.attempt, Operation::Describe)?;
         acls::check_enforced(plan.backend)?;
@@ -263,7 +272,7 @@ fn plan_acls(plan: &mut Plan<'_>, entries: &[AclEntry], present: &Rules) {
                 continue;
             }
             check_cluster(plan.attempt, Operation::Alter)?;
-            plan.backend.access.check_spelling(&rule).map_err(|why| Refusal::of("name", why))?;
+            rule.check_spelling(&topic_of).map_err(|why| Refusal::of("name", why))?;
             plan.backend.access.check_enforceable(&rule).map_err(Error::from)?;
             let denies = rule.permission == Permission::Deny;
             let stage = if denies { Stage::AddDeny } else { Stage::AddAllow };

@@ -9,7 +9,7 @@ use thetis_access::{Attempt, Change};
 use thetis_catalog::{HeldLimits, Topic, TopicSpec};
 use thetis_types::{ColdSort, set_of};
 
-use super::{Pruned, StateApplied, StateChange, StateProblem, defaults, topics};
+use super::{Pruned, StateApplied, StateChange, StateProblem, defaults, policies, topics};
 use crate::Backend;
 use crate::api::Error;
 
@@ -54,7 +54,8 @@ pub(super) enum Work {
     Configure(Arc<Topic>, Edits<String>),
     KeepBacklog,
     HoldLimits(HeldLimits),
-    TopicPolicies(Edits<Value>),
+    /// With the protected limits of a topic that is new.
+    TopicPolicies(Edits<Value>, Option<HeldLimits>),
     Defaults(Edits<String>),
     Grow(u32),
     DeleteTopic,
@@ -293,8 +294,8 @@ impl<'a> Plan<'a> {
                 Work::KeepBacklog => outcomes.push(spaces.keep_backlog(name).map_err(Error::from)),
                 Work::HoldLimits(limits) => outcomes
                     .push(catalog.trimmer.hold_limits(name, limits).map_err(Error::unavailable)),
-                Work::TopicPolicies(edits) => {
-                    outcomes.push(spaces.change_topic(name, edits).map_err(Error::from))
+                Work::TopicPolicies(edits, limits) => {
+                    outcomes.push(policies::change(self.backend, name, edits, limits.as_ref()))
                 }
                 Work::Defaults(edits) => outcomes.push(defaults::change(self.backend, edits)),
                 Work::Grow(total) => {

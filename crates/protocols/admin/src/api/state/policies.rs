@@ -1,9 +1,11 @@
 //! Pulsar's policies on the topics of a state. A topic whose entry lists none keeps its own, even if settings are pruned.
 
+use serde_json::Value;
 use thetis_access::Operation;
+use thetis_catalog::HeldLimits;
 use thetis_types::map_of;
 
-use super::plan::{Plan, Stage, Work};
+use super::plan::{Edits, Plan, Stage, Work};
 use super::spaces::{canonical, checked, shown};
 use super::topics::allow;
 use super::{State, StateExport};
@@ -46,9 +48,22 @@ pub(super) fn plan(plan: &mut Plan<'_>, state: &State) -> Result<(), Error> {
         if !edits.is_empty() {
             allow(plan, Operation::Alter, name)?;
             let stage = if topic.is_some() { Stage::Configure } else { Stage::ConfigureNew };
-            plan.add(stage, "update", name, details, Work::TopicPolicies(edits));
+            let limits = topic.is_none().then(|| entry.protected_limits.clone());
+            plan.add(stage, "update", name, details, Work::TopicPolicies(edits, limits));
         }
         Ok(())
     });
     Ok(())
+}
+
+/// `limits` are the protected ones of a topic that this run has created.
+pub(super) fn change(
+    Backend { catalog, spaces, .. }: &Backend,
+    topic: &str,
+    edits: &Edits<Value>,
+    limits: Option<&HeldLimits>,
+) -> Result<(), Error> {
+    spaces.change_topic(topic, edits)?;
+    let settled = limits.map(|it| catalog.trimmer.settle_limits_of_new(topic, it));
+    settled.unwrap_or(Ok(())).map_err(Error::unavailable)
 }

@@ -1,9 +1,6 @@
 //! Moves a subscription other than by its consumers' acknowledgements: seeks, skips and expiry. Owns the rule that these do
 //! not end the last hold on the records of a protected topic.
 
-use std::sync::Arc;
-
-use thetis_catalog::Topic;
 use thetis_cursor::Cursor;
 use thetis_types::{Offset, OffsetRange, planted};
 use tokio::task::block_in_place;
@@ -12,57 +9,39 @@ use super::{Subscription, send};
 use crate::cursor_log;
 use crate::error::Refused;
 use crate::moves;
-use crate::partition::Partition;
 use crate::settings::Urls;
 use crate::wire::{MessageId, ServerError};
 
 impl Subscription {
-    /// Refuses to delete it if the topic is protected, and would lose records by that. Clients delete partition by partition, so
-    /// with a brief retention that includes the records still to come: the partitions then decide alike.
+    /// Refuses to delete it if the topic is protected, and would lose records by that.
     pub(crate) fn check_deletion(&self) -> Result<(), Refused> {
-        if let Some((partition, topic)) = self.protected_topic()? {
-            self.check_kept(&partition, &topic, None)?;
-        }
-        self.check_skip(Offset(u64::MAX))
+        self.check_release(None)
     }
 
-    /// Refuses to give up the backlog before `until` if the topic is protected, and retention would then delete from it.
+    /// The same for giving up the backlog before `until`.
     fn check_skip(&self, until: Offset) -> Result<(), Refused> {
-        let Some((partition, topic)) = self.protected_topic()? else { return Ok(()) };
+        self.check_release(Some(until))
+    }
+
+    fn check_release(&self, until: Option<Offset>) -> Result<(), Refused> {
+        let partition = self.partition.upgrade().ok_or_else(Refused::elsewhere)?;
+        let topic = partition.current_topic().ok();
+        let Some(topic) = topic.filter(|it| it.config().is_protected && self.is_durable()) else {
+            return Ok(());
+        };
         let first = self.with_cursor(|it| it.first_unfinished(self.stream.trim_offset()));
         // Markers and aborted messages are no loss.
         let first = self.transactions.committed.peek(&self.stream, first).offset;
-        match first < until.min(self.stream.committed_end()) {
-            true => self.check_kept(&partition, &topic, Some(first)),
-            false => Ok(()),
+        let end = self.stream.committed_end();
+        let backlog =
+            (first < until.map_or(end, |it| it.min(end))).then_some((&self.stream, first));
+        if backlog.is_none() && until.is_some() {
+            return Ok(());
         }
-    }
-
-    /// None if the topic is not protected, or this subscription keeps no records.
-    fn protected_topic(&self) -> Result<Option<(Arc<Partition>, Arc<Topic>)>, Refused> {
-        let partition = self.partition.upgrade().ok_or_else(Refused::elsewhere)?;
-        let topic = partition.current_topic().ok();
-        let topic = topic.filter(|it| it.config().is_protected && self.is_durable());
-        Ok(topic.map(|topic| (partition, topic)))
-    }
-
-    fn check_kept(
-        &self,
-        partition: &Partition,
-        topic: &Topic,
-        at: Option<Offset>,
-    ) -> Result<(), Refused> {
         let trimmer = &partition.context.topics.catalog.trimmer;
-        let is_overdue = block_in_place(|| trimmer.is_overdue(topic, &self.stream, at))
+        let why = block_in_place(|| trimmer.why_subscription_stays(&topic, backlog))
             .map_err(|why| Refused::new(ServerError::ServiceNotReady, why.to_string()))?;
-        let act = match (at, topic.partition_count()) {
-            (None, _) => "left without a subscription while its retention is so short",
-            (_, 1) => "cleared of a backlog that its retention does not keep",
-            _ => {
-                "cleared of a backlog that its retention does not keep (other partitions may have been changed)"
-            }
-        };
-        if is_overdue { Ok(topic.check_unprotected(act)?) } else { Ok(()) }
+        why.map_or(Ok(()), |why| Err(Refused::not_allowed(why)))
     }
 
     /// Begins at another place, durably. Its consumers have to come back.
