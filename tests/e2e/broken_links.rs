@@ -1,5 +1,7 @@
 //! Links between nodes are down and stay down, while all nodes reach the clients.
 
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::{MetadataRequest, TopicName};
 use thetis_e2e::builder::Listener::Peer;
 use thetis_e2e::driver::Driver;
 use thetis_e2e::network::Network;
@@ -38,6 +40,13 @@ fn cut_off_a_node(network: &Network) {
     producers.send("again");
     producers.await_word("committed");
     producers.finish();
+
+    let metadata = || nodes[2].connect().request(12, &MetadataRequest::default());
+    eventually("it names another controller", || metadata().is_ok_and(|it| it.controller_id != 3));
+    let mut client = nodes[2].connect();
+    let unknown = MetadataRequestTopic::default().with_name(Some(TopicName("new".into())));
+    let request = MetadataRequest::default().with_topics(Some(vec![unknown]));
+    assert!(client.request(12, &request).is_err(), "it cannot know that there is no such topic");
 }
 
 fn break_a_link(network: &Network) {

@@ -2,6 +2,8 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::fs::{self};
+use std::io::Read as _;
+use std::net::TcpStream;
 
 use serde_json::Value;
 use thetis_e2e::api::{Api, get};
@@ -161,6 +163,16 @@ fn a_second_cluster_on_a_lost_disk_stops_when_the_first_one_calls() {
     serve(&mut old, &join);
     await_field(&founder.api(), "warnings", "another cluster");
     await_voters(&founder, &[1, 2]);
+}
+
+#[test]
+fn a_node_that_waits_for_its_cluster_keeps_no_client_waiting() {
+    let (mut node, text) = (node(), free_address());
+    serve(&mut node, &["--join", &free_address(), "--text", &text]);
+    let mut client = eventually("it listens", || TcpStream::connect(&text).ok());
+    client.set_nonblocking(true).unwrap();
+    eventually("it closes the connection", || client.read(&mut [0]).is_ok_and(|it| it == 0));
+    assert!(!node.has_ended());
 }
 
 #[test]

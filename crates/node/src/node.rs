@@ -121,8 +121,13 @@ impl Node {
             admin.iter().for_each(|admin| admin.publish(&mut published));
             port.publish(&mut published, text.as_ref().map(|it| it.bound), pulsar.has_listeners());
         }
-        let (storage, port, awaited_bookies) =
-            open_storage(settings.clone(), published, port, startup.clone()).await?;
+        let single = text.iter().map(|it| &it.socket).chain(registry.iter().map(|it| &it.socket));
+        let listeners = Vec::from_iter(kafka.listeners().chain(pulsar.listeners()).chain(single));
+        let has_peers = port.is_some();
+        let (storage, port, awaited_bookies) = tokio::select! {
+            opened = open_storage(settings.clone(), published, port, startup.clone()) => opened?,
+            never = crate::socket::turn_away(&listeners), if has_peers => match never {},
+        };
         if is_clustered_by_settings {
             // Other nodes may join now, so a start without these settings has to be refused. Mostly there is no such file.
             let _ = std::fs::remove_file(settings.data_dir.join(RECOVERED_CLUSTER_FILE));

@@ -1,16 +1,25 @@
 //! Binds listeners, chooses the hosts that they advertise and reads their certificates, with errors that name the setting to change.
 
+use std::convert::Infallible;
+use std::future::poll_fn;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::task::Poll;
+use std::time::Duration;
 
 use thetis::SystemClock;
 use thetis_net::tls::Tls;
 use thetis_types::clock::Clock as _;
 use tokio::net::TcpListener;
+use tokio::time::sleep;
 
 use crate::Error;
 use crate::config::value::{Address, Listen, OptionalFile};
 use crate::reload::Reloads;
+
+/// How long clients wait for a node that starts, and then for it to close their connections.
+const START_AWAITED_MAX: Duration = Duration::from_secs(3);
+const TURN_AWAY_EVERY: Duration = Duration::from_millis(50);
 
 /// Binds a listener if it has an address.
 pub(crate) async fn bind_if(
@@ -39,6 +48,21 @@ pub(crate) async fn bind(listen: &Address, flag: &str) -> Result<(TcpListener, S
             _ => format!("choose an address of this machine with --{flag} HOST:PORT"),
         })
     })
+}
+
+/// Closes the connections of `listeners` once a start has taken some seconds. A client that is kept waiting tries no other node.
+pub(crate) async fn turn_away(listeners: &[&TcpListener]) -> Infallible {
+    sleep(START_AWAITED_MAX).await;
+    loop {
+        poll_fn(|context| {
+            for listener in listeners {
+                while let Poll::Ready(Ok(_closed)) = listener.poll_accept(context) {}
+            }
+            Poll::Ready(())
+        })
+        .await;
+        sleep(TURN_AWAY_EVERY).await;
+    }
 }
 
 /// The host at which clients reach a listener. For one on all interfaces, that is the host of `kafka.advertised`.

@@ -1,47 +1,17 @@
 //! What protocols may ask about the replicas of a stream that this node serves: whether the node still leads, and whether
 //! enough replicas keep up. The cluster answers, through [`ShardReplicas`].
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use thetis_meta::{Guard, Key, MetaStore, ScopedStore};
 use thetis_stream::Stream;
-use thetis_types::sync::RwLock;
 use thetis_types::{Epoch, ErrorKind, Home, ShardId, StreamId, planted};
 
-use crate::Registry;
 use crate::held::HeldMeta;
+use crate::{Registry, ShardReplicas};
 
 /// Replicas of each shard, where there are so many nodes.
 pub const REPLICAS_MAX: usize = 3;
-
-/// The replicas of one shard, as its leader sees them. Every count includes the leader's.
-pub trait ShardReplicas: Send + Sync {
-    /// How many get each record at once. Does not block.
-    fn in_sync(&self) -> usize;
-
-    /// Waits for some seconds at most until `wanted` have all that is acknowledged now; returns how many do.
-    fn wait_for(&self, wanted: usize) -> usize;
-
-    /// Whether it is certain that no later leader had served the shard when the call began. Blocks for a round trip, or
-    /// for some seconds.
-    fn confirm(&self) -> bool;
-
-    /// Whether the replicas or the metadata have been silent for some seconds. Does not block.
-    fn may_be_cut_off(&self) -> bool {
-        false
-    }
-
-    /// Whether both have, so that no confirmation can succeed. Does not block.
-    fn is_cut_off(&self) -> bool {
-        false
-    }
-
-    /// What holds in metadata for as long as the leader's term does.
-    fn guard(&self) -> Option<Guard> {
-        None
-    }
-}
 
 /// Why this node cannot stand for a stream's replicas at the moment.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -79,8 +49,6 @@ component! {
     /// Whether this node still leads a partition, and how many replicas are in sync.
     pub struct Leadership {
         pub(crate) registry: Arc<Registry>,
-    } state {
-        replicas: RwLock<BTreeMap<ShardId, Arc<dyn ShardReplicas>>>,
     }
 }
 
@@ -107,7 +75,7 @@ impl Leadership {
 
     /// These are the replicas of a shard from before it is served until it has left.
     pub fn set_replicas(&self, shard: ShardId, replicas: Option<Arc<dyn ShardReplicas>>) {
-        let mut all = self.replicas.write();
+        let mut all = self.registry.replicas.write();
         match replicas {
             Some(replicas) => all.insert(shard, replicas),
             None => all.remove(&shard),
@@ -152,14 +120,14 @@ impl Leadership {
     /// The shards that another node may have taken over unnoticed, because this one hears nothing of the others. Does not block.
     #[must_use]
     pub fn doubtful_shards(&self) -> Vec<ShardId> {
-        let replicas = self.replicas.read();
+        let replicas = self.registry.replicas.read();
         replicas.iter().filter(|(_, it)| it.may_be_cut_off()).map(|(shard, _)| *shard).collect()
     }
 
     /// Whether this node has lost touch with the cluster, and so cannot tell clients who leads what it has led. Does not block.
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
-        self.registry.view().is_abandoned || self.replicas.read().values().any(|it| it.is_cut_off())
+        self.registry.is_cut_off()
     }
 
     /// The guard for a write about the stream outside its shard's part of metadata: it holds until the term ends in which
@@ -232,7 +200,7 @@ impl Leadership {
     /// `None` for a shard that is served here and has no replicas elsewhere.
     fn replicas_of(&self, shard: ShardId) -> Result<Option<Arc<dyn ShardReplicas>>, ReplicaError> {
         // In this order: the replicas are taken away only after the store.
-        let replicas = self.replicas.read().get(&shard).cloned();
+        let replicas = self.registry.replicas.read().get(&shard).cloned();
         match self.registry.shards.store(shard) {
             Some(_) => Ok(replicas),
             None => Err(ReplicaError::NotLeader { shard }),

@@ -31,6 +31,10 @@ pub(crate) struct Sockets {
 }
 
 impl Sockets {
+    pub(crate) fn listeners(&self) -> impl Iterator<Item = &TcpListener> {
+        self.all.iter().map(|it| &it.1)
+    }
+
     pub(crate) async fn bind(settings: &Settings, reloads: &Reloads) -> Result<Sockets, Error> {
         let (socket, bound) = bind(&settings.kafka_listen, "kafka").await?;
         let mut advertised = match &settings.kafka_advertised {

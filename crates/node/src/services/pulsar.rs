@@ -64,6 +64,10 @@ pub(crate) struct Sockets {
 }
 
 impl Sockets {
+    pub(crate) fn listeners(&self) -> impl Iterator<Item = &TcpListener> {
+        self.all.iter().map(|it| &it.1)
+    }
+
     pub(crate) async fn bind(
         settings: &Settings,
         kafka: &Address,

@@ -19,7 +19,7 @@ use crate::{Error, Process};
 
 /// The bound listener.
 pub(crate) struct Sockets {
-    socket: TcpListener,
+    pub(crate) socket: TcpListener,
     bound: SocketAddr,
     options: Options,
 }

@@ -19,7 +19,7 @@ use crate::supervisor::Tasks;
 
 /// The listener, bound.
 pub(crate) struct Sockets {
-    socket: TcpListener,
+    pub(crate) socket: TcpListener,
     pub(crate) bound: SocketAddr,
     tls: Option<Tls>,
     token: Option<String>,

@@ -129,7 +129,7 @@ impl Broker {
             cleanup: cleanup(&markers, &shares, &settings),
             cluster_id: cluster_id(&catalog)?,
             access: access(&environment, &settings)?,
-            producer_ids: ProducerIds::new(environment),
+            producer_ids: ProducerIds::new(catalog.clone()),
             has_current_profiles: AtomicBool::new(false),
             request_times: RequestTimes::default(),
             catalog,

@@ -216,7 +216,8 @@ pub(super) async fn end(
 fn unused_id(broker: &Broker) -> Result<i64, ErrorCode> {
     blocking(|| broker.producer_ids.next()).map_err(|failed| {
         tracing::warn!(error = %failed, "no producer id could be reserved");
-        ErrorCode::CoordinatorNotAvailable
+        // As Apache Kafka. After COORDINATOR_NOT_AVAILABLE, Java's producer looks for one also without a transactional id, and fails.
+        ErrorCode::CoordinatorLoadInProgress
     })
 }
 

@@ -53,8 +53,12 @@ impl Nodes<'_> {
         all
     }
 
-    /// The node that clients ask to change topics. Any can do it, and this one is known to be alive.
+    /// The node that clients ask to change topics. Any can do it, and this one is known to be alive, unless it is cut off.
     pub(crate) fn controller(&self) -> i32 {
+        let other = || self.view.nodes.keys().copied().map(wire_id).find(|it| *it != self.me());
+        if let Some(other) = self.cluster.catalog.leadership.is_cut_off().then(other).flatten() {
+            return other;
+        }
         let stays =
             self.view.nodes.values().any(|it| wire_id(it.id) == self.me() && !it.is_draining);
         if stays { self.me() } else { self.first() }

@@ -2,11 +2,10 @@
 //!
 //! Java's client and kafka-python ask for metadata over a connection that they have. A node that is cut off then names itself
 //! as the leader again and again. They also keep a connection to a node whose advertised address has since been corrected.
-//! A transactional producer of librdkafka asks such a node for its coordinator for ever, if that is its only connection.
 
 use std::time::Duration;
 
-use crate::wire::{ErrorCode, FindCoordinatorResponse, Response};
+use crate::wire::{ErrorCode, Response};
 
 /// Longer than a usual failover.
 const MISDIRECTED_MAX: Duration = Duration::from_secs(5);
@@ -37,10 +36,12 @@ impl Misdirected {
             Response::OffsetForLeaderEpoch(it) => are_all_elsewhere(
                 it.topics.iter().flat_map(|it| &it.partitions).map(|it| it.error_code),
             ),
-            Response::Metadata(_) => {
-                return self.0.is_some_and(|it| now >= it + MISDIRECTED_MAX || is_cut_off());
+            Response::Metadata(it) => {
+                // Such a node knows no new topic either.
+                let lacks_topic = || it.topics.iter().any(|it| it.error_code != ErrorCode::None);
+                return self.0.is_some_and(|it| now >= it + MISDIRECTED_MAX)
+                    || (is_cut_off() && (self.0.is_some() || lacks_topic()));
             }
-            Response::FindCoordinator(it) => return lacks_coordinator(it) && is_cut_off(),
             _ => return false,
         };
         self.0 = is_refused.then(|| self.0.unwrap_or(now));
@@ -51,10 +52,4 @@ impl Misdirected {
 fn are_all_elsewhere(codes: impl Iterator<Item = ErrorCode>) -> bool {
     let mut codes = codes.peekable();
     codes.peek().is_some() && codes.all(|it| it == ErrorCode::NotLeaderOrFollower)
-}
-
-fn lacks_coordinator(response: &FindCoordinatorResponse) -> bool {
-    let mut codes =
-        response.coordinators.iter().map(|it| it.error_code).chain([response.error_code]);
-    codes.any(|it| it == ErrorCode::CoordinatorNotAvailable)
 }

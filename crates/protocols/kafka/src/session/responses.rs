@@ -100,6 +100,7 @@ impl Responses {
         self.mute.extend(&self.broker, wait, now);
         if let Some(Reply { mut response, memory: held }) = reply {
             let is_cut_off = || self.broker.catalog.leadership.is_cut_off();
+            let mut has_failed = false;
             if !self.listener.is_for_nodes && misdirected.note(&response, now, is_cut_off) {
                 return Err(SessionError::Misdirected);
             }
@@ -118,6 +119,7 @@ impl Responses {
                 response => {
                     let (frame, outcome) = response.encode_with_outcome(version, correlation_id)?;
                     self.note(api, outcome);
+                    has_failed = matches!(outcome, Outcome::Failed(_));
                     frame.into()
                 }
             };
@@ -128,6 +130,10 @@ impl Responses {
             self.current.release();
             write_frame(writer, outgoing, |stalled| self.is_in_the_way(stalled)).await?;
             drop(held);
+            // Clients repeat such a request on the connection that they have, for as long as they have it.
+            if has_failed && !self.listener.is_for_nodes && is_cut_off() {
+                return Err(SessionError::Misdirected);
+            }
         }
         self.current.release();
         Ok(())

@@ -1,9 +1,10 @@
 //! Hands out producer ids. A node reserves them in blocks, in metadata.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
-use thetis_catalog::Environment;
+use thetis_catalog::Catalog;
 use thetis_meta::{MetaError, Table, keyspace};
 
 /// The smallest producer id never given to a producer.
@@ -17,14 +18,14 @@ const REACHABLE_ID_MAX: i64 = i64::MAX / 4 * 3;
 
 /// The producer ids of this node.
 pub(crate) struct ProducerIds {
-    environment: Environment,
+    catalog: Arc<Catalog>,
     /// What is left of the last block.
     reserved: Mutex<Range<i64>>,
 }
 
 impl ProducerIds {
-    pub(crate) fn new(environment: Environment) -> ProducerIds {
-        ProducerIds { environment, reserved: Mutex::new(0..0) }
+    pub(crate) fn new(catalog: Arc<Catalog>) -> ProducerIds {
+        ProducerIds { catalog, reserved: Mutex::new(0..0) }
     }
 
     /// A producer id that nobody had before, across restarts too.
@@ -50,7 +51,8 @@ impl ProducerIds {
     /// A lost response costs a block of ids, of which there are enough: the next try reads what is
     /// there and goes on behind it.
     fn reserve(&self, least: i64) -> Result<Range<i64>, MetaError> {
-        NEXT_PRODUCER.update(&*self.environment.meta, &NEXT_PRODUCER.key(), &|value| {
+        self.catalog.check_in_touch()?;
+        NEXT_PRODUCER.update(&*self.catalog.environment().meta, &NEXT_PRODUCER.key(), &|value| {
             let next = value.unwrap_or(0).max(self.first()).max(least);
             let end = next + PRODUCER_IDS_PER_BLOCK;
             *value = Some(end);
@@ -62,6 +64,6 @@ impl ProducerIds {
     /// put back: no producer may meet another with its id, whose batches would be taken for repeats. Nobody gives out
     /// 65 536 ids a millisecond.
     fn first(&self) -> i64 {
-        self.environment.clock.wall_ms().clamp(0, i64::MAX >> 17) << 16
+        self.catalog.environment().clock.wall_ms().clamp(0, i64::MAX >> 17) << 16
     }
 }
