@@ -31,6 +31,7 @@ mod empty_nodes;
 mod full_disks;
 mod health;
 mod identity;
+mod idle;
 mod incidents;
 mod machine;
 mod metadata;
@@ -157,6 +158,12 @@ pub(crate) fn play_regrouping(setting: Setting) -> Outcome {
 #[must_use]
 pub fn play_racks(setting: Setting, nodes: u32) -> Outcome {
     play_steps(setting, move |site| racks::play(site, nodes))
+}
+
+/// Plays so many nodes that are idle and then lose one. Prints what a node costs.
+#[must_use]
+pub fn play_idle(setting: Setting, nodes: u32) -> Outcome {
+    play_steps(setting, move |site| idle::play(site, nodes))
 }
 
 /// Plays `steps`, ends all faults, and checks that every shard is served with all that was promised.

@@ -200,6 +200,14 @@ fn nodes_form_balance_and_lose_a_rack() {
 }
 
 #[test]
+fn an_idle_node_reads_no_more_in_a_larger_cluster() {
+    let nodes: u32 = number("THETIS_SIM_NODES").unwrap_or(12);
+    let steps_max = Some(30_000 * u64::from(nodes).pow(2).max(100));
+    let outcome = cluster::play_idle(Setting { seed: 1, steps_max, ..Setting::default() }, nodes);
+    assert_eq!(outcome.failure, None);
+}
+
+#[test]
 fn a_seed_gives_the_same_history_twice() {
     for (seed, (play, _)) in
         (1..).zip([NODE, NODE, NODE, NODE, NODE, CLUSTER, CLUSTER, COORDINATORS])

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -37,11 +38,24 @@ pub(super) struct Uplink {
     store: Arc<MemoryStore>,
     access: Mutex<Access>,
     late: Mutex<Vec<Vec<Write>>>,
+    requests: AtomicU64,
+    keys_read: AtomicU64,
 }
 
 impl Uplink {
     pub(super) fn new(store: Arc<MemoryStore>) -> Uplink {
-        Uplink { store, access: Mutex::default(), late: Mutex::default() }
+        Uplink {
+            store,
+            access: Mutex::default(),
+            late: Mutex::default(),
+            requests: 0.into(),
+            keys_read: 0.into(),
+        }
+    }
+
+    /// The requests so far, and the keys that they have read.
+    pub(super) fn counts(&self) -> (u64, u64) {
+        (self.requests.load(Ordering::Relaxed), self.keys_read.load(Ordering::Relaxed))
     }
 
     pub(super) fn set(&self, access: Access) {
@@ -65,6 +79,7 @@ impl Uplink {
     }
 
     fn store(&self) -> Result<&MemoryStore, MetaError> {
+        self.requests.fetch_add(1, Ordering::Relaxed);
         if *self.access.lock() == Access::Cut {
             return Err(unavailable());
         }
@@ -96,11 +111,14 @@ fn no_response() -> MetaError {
 
 impl MetaStore for Uplink {
     fn get(&self, key: &Key) -> Result<Option<Versioned>, MetaError> {
+        self.keys_read.fetch_add(1, Ordering::Relaxed);
         self.respond(key, self.store()?.get(key)?)
     }
 
     fn range(&self, range: &KeyRange, limit: usize) -> Result<Page, MetaError> {
-        self.respond(range.prefix(), self.store()?.range(range, limit)?)
+        let page = self.store()?.range(range, limit)?;
+        self.keys_read.fetch_add(page.items.len() as u64, Ordering::Relaxed);
+        self.respond(range.prefix(), page)
     }
 
     fn batch(&self, writes: Vec<Write>) -> Result<Vec<WriteOutcome>, MetaError> {

@@ -45,6 +45,7 @@ pub(super) struct Net {
     starting: parking_lot::Mutex<BTreeSet<u32>>,
     /// Nodes that do not give their number, like those before 0.5.0.
     pub(super) anonymous: parking_lot::Mutex<BTreeSet<u32>>,
+    packets: parking_lot::Mutex<u64>,
 }
 
 /// A process, and what answers there.
@@ -113,7 +114,13 @@ impl Net {
         self.way(ends) != Way::Cut
     }
 
+    /// How many were sent so far.
+    pub(super) fn packets(&self) -> u64 {
+        *self.packets.lock()
+    }
+
     fn travel(&self, ends: (u32, u32)) -> Duration {
+        *self.packets.lock() += 1;
         match self.way(ends) {
             Way::Slow(time) => time,
             Way::Open | Way::Cut => time_below(TRAVEL),

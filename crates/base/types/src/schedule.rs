@@ -154,6 +154,15 @@ pub fn elapsed() -> Duration {
     inside().world.state.lock().now
 }
 
+/// The steps of all threads since the simulation began.
+///
+/// # Panics
+/// Outside of a simulation.
+#[must_use]
+pub fn steps() -> u64 {
+    inside().world.state.lock().steps
+}
+
 /// A random number of the simulation.
 ///
 /// # Panics

@@ -98,6 +98,7 @@ mod served;
 mod server;
 mod shards;
 mod slow_disk;
+mod state_watch;
 mod status;
 mod storage;
 mod takeover;

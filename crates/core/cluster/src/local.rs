@@ -17,7 +17,7 @@ use crate::records::{self, NodeRecord, REPLICAS, ReplicaRecord, State, TERMS, Te
 /// The longest time between two looks at the state of the cluster; a change wakes earlier.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// How long after it began a read of the cluster's state shows that no shard was taken over without its replicas.
+/// How long after it began a read of the cluster's state shows that no shard of this node was taken over without its replicas.
 pub(crate) const STATE_TRUSTED_FOR: Duration = Duration::from_secs(4);
 
 /// This node's number, its way to the other nodes, and what it last read about them.
@@ -76,6 +76,27 @@ impl LocalNode {
         let (before, _) = std::mem::replace(&mut *self.seen.lock(), seen);
         *self.asked_at.lock() = Some(asked_at);
         Ok((before, state))
+    }
+
+    /// Has the state that was seen last count as recent, if metadata responds and the terms of this node are unchanged. Returns
+    /// whether they are.
+    pub(crate) fn confirm_state(&self) -> Result<bool, Error> {
+        let asked_at = (self.now(), self.environment.clock.wall_ms());
+        let state = self.state();
+        let own = state.terms.iter().filter(|(_, (term, _))| term.owner == Some(self.me));
+        let own = Vec::from_iter(own.map(|(shard, (_, version))| (*shard, *version)));
+        for (shard, version) in &own {
+            if self.meta().get(&records::term_key(*shard))?.is_none_or(|it| it.version != *version)
+            {
+                return Ok(false);
+            }
+        }
+        if own.is_empty() {
+            self.meta().get(&records::alive_key(self.me))?;
+        }
+        self.seen.lock().1 = self.now();
+        *self.asked_at.lock() = Some(asked_at);
+        Ok(true)
     }
 
     /// [`LocalNode::state`], if that is at most [`STATE_TRUSTED_FOR`] old.

@@ -6,17 +6,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use thetis_catalog::View;
-use thetis_meta::keyspace;
-use thetis_types::thread;
 
 use crate::confirmed::Confirmed;
 use crate::fitness::FitnessWatch;
 use crate::health::ShardOpenings;
-use crate::local::{LOOK_EVERY, LocalNode};
+use crate::local::LocalNode;
 use crate::presence::miss_others;
 use crate::records::State;
 use crate::served::Served;
 use crate::server::ShardServer;
+use crate::state_watch::StateWatch;
 use crate::takeover::TakeoverRunner;
 use crate::time::TimeKeeper;
 use crate::twin::TwinWatch;
@@ -37,11 +36,10 @@ pub(crate) struct ShardReconciler {
 impl ShardReconciler {
     /// Runs until the node leaves.
     pub(crate) fn run(self: &Arc<Self>) {
-        let mut watch = None;
+        let mut watch = StateWatch::default();
         let mut missed = BTreeSet::new();
         while !self.local.is_over() {
-            watch = watch.or_else(|| self.local.meta().watch(&keyspace::CLUSTER.key()).ok());
-            match self.local.renew_state() {
+            match watch.renew(&self.local) {
                 Ok((before, state)) => {
                     self.twin_watch.note_twin(&state);
                     self.act(&state);
@@ -54,11 +52,7 @@ impl ShardReconciler {
                     self.let_go_of_fenced();
                 }
             }
-            // Replicas are brought up, and nodes are missed for a while, without a change in metadata.
-            match &watch {
-                Some(watch) => _ = watch.wait(LOOK_EVERY),
-                None => thread::sleep(LOOK_EVERY),
-            }
+            watch.wait(&self.local);
         }
     }
 
