@@ -46,7 +46,7 @@ pub(crate) struct Complaint {
 impl State {
     /// What is wrong with `node`, if all its probers agree that something is.
     pub(crate) fn complaint_about(&self, node: u32) -> Option<&Complaint> {
-        let generation = self.nodes.get(&node)?.generation?;
+        let generation = self.nodes.get(self.suspected.get(&node)?)?.generation?;
         let is_about = |it: &&Complaint| (it.node, it.generation) == (node, generation);
         self.live_others(node).filter_map(|it| it.complaints.iter().find(is_about)).nth(PROBERS - 1)
     }

@@ -290,6 +290,8 @@ pub(crate) struct State {
     /// The versions of their records. A node writes its record at each start.
     pub(crate) node_versions: Vec<Version>,
     pub(crate) alive: BTreeSet<u32>,
+    /// The nodes that any record complains about. Without this, finding the fit nodes would take the square of their number.
+    pub(crate) suspected: BTreeSet<u32>,
     /// The nodes that are decommissioned.
     pub(crate) leaving: BTreeSet<u32>,
     /// Of the shards that are not retired.
@@ -406,7 +408,9 @@ impl State {
             let shard = ShardId(number);
             match what.as_str() {
                 "node" => {
-                    state.nodes.insert(number, open_node(key, &stored.value)?);
+                    let record = open_node(key, &stored.value)?;
+                    state.suspected.extend(record.complaints.iter().map(|it| it.node));
+                    state.nodes.insert(number, record);
                     state.node_versions.push(stored.version);
                 }
                 "alive" => drop(state.alive.insert(number)),
