@@ -43,8 +43,11 @@ where
         let Some(prefix) = self.prefix.strip_suffix('/') else { return Some(whole) };
         Some(match whole {
             Place::Directory(directory) => Place::Directory(directory.join(prefix)),
-            Place::Bucket(address) => {
-                Place::Bucket(format!("{}/{prefix}", address.trim_end_matches('/')))
+            Place::Bucket(place) => {
+                // As a bucket that is opened at this prefix spells it, with its endpoint last.
+                let (address, endpoint) =
+                    place.split_at(place.rfind(" at http").unwrap_or(place.len()));
+                Place::Bucket(format!("{}/{prefix}{endpoint}", address.trim_end_matches('/')))
             }
         })
     }

@@ -314,3 +314,14 @@ fn it_works_and_ends_on_the_threads_of_another_runtime() {
         ask(store);
     });
 }
+
+#[test]
+fn the_objects_of_a_shard_have_the_place_of_a_bucket_that_is_opened_at_their_prefix() {
+    let open = || at("http://127.0.0.1:1");
+    let whole = open();
+    let own = BucketObjects { prefix: format!("{}shard-1/", whole.prefix), ..open() };
+    assert_eq!(
+        crate::shard::ShardObjects::new(&whole, thetis_types::ShardId(1)).place(),
+        own.place()
+    );
+}
