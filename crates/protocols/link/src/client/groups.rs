@@ -164,20 +164,20 @@ impl Client {
         })
     }
 
-    /// The groups by the node that coordinates them.
+    /// The groups by the node that coordinates them. After a failure all nodes are asked again: groups may have moved to one
+    /// that has responded before.
     fn listed(&mut self) -> Result<Vec<(i32, Vec<ListedGroup>)>, ClientError> {
-        self.retrying(|client| client.metadata(None))?;
-        let nodes: Vec<i32> = self.nodes.keys().copied().collect();
-        let list = |node| {
-            let request = ListGroupsRequest::default();
-            let groups = self.retrying(|client| {
+        self.retrying(|client| {
+            client.metadata(None)?;
+            let nodes: Vec<i32> = client.nodes.keys().copied().collect();
+            let list = |node| {
+                let request = ListGroupsRequest::default();
                 let answer = client.ask_node(node, &request, i16::MAX, Duration::ZERO)?;
                 ClientError::check(answer.error_code, None, || "list the groups".to_owned())?;
-                Ok(answer.groups)
-            })?;
-            Ok((node, groups))
-        };
-        nodes.into_iter().map(list).collect()
+                Ok((node, answer.groups))
+            };
+            nodes.into_iter().map(list).collect()
+        })
     }
 
     fn describe(&mut self, node: i32, groups: &[ListedGroup]) -> Result<Vec<Group>, ClientError> {

@@ -7,11 +7,12 @@ use std::thread::JoinHandle;
 use bytes::Bytes;
 use thetis_kafka::records::Codec;
 use thetis_kafka::wire::{
-    ApiKey, ApiVersion, ApiVersionsResponse, CreateTopicsResponse, ErrorCode,
-    FetchPartitionResponse, FetchResponse, FetchTopicResponse, InitProducerIdResponse,
-    ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse, MetadataBroker,
-    MetadataPartition, MetadataResponse, MetadataTopic, ProducePartitionResponse, ProduceRequest,
-    ProduceResponse, ProduceTopicResponse, Request, RequestHeader, Response,
+    ApiKey, ApiVersion, ApiVersionsResponse, CreateTopicsResponse, DescribeGroupsResponse,
+    ErrorCode, FetchPartitionResponse, FetchResponse, FetchTopicResponse, InitProducerIdResponse,
+    ListGroupsResponse, ListOffsetsPartitionResponse, ListOffsetsResponse,
+    ListOffsetsTopicResponse, ListedGroup, MetadataBroker, MetadataPartition, MetadataResponse,
+    MetadataTopic, ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopicResponse,
+    Request, RequestHeader, Response,
 };
 use thetis_types::Outcome;
 
@@ -82,6 +83,20 @@ fn serve(
     script: &mut impl Iterator<Item = Act>,
     batches: &mut Vec<Bytes>,
 ) -> bool {
+    respond(stream, |request| match request {
+        Request::Produce(request) => {
+            batches.push(batch_of(&request));
+            match script.next().expect("an act for each batch") {
+                Act::HangUp => None,
+                Act::Answer(code) => Some(produced(code)),
+            }
+        }
+        other => Some(answer(&other, port, traits)),
+    })
+}
+
+/// Responds until the client hangs up, or until there is no response: then it returns true.
+fn respond(stream: &mut TcpStream, mut to: impl FnMut(Request) -> Option<Response>) -> bool {
     loop {
         let mut length = [0; 4];
         if stream.read_exact(&mut length).is_err() {
@@ -93,16 +108,7 @@ fn serve(
         let (header, body) = RequestHeader::decode(frame.into()).expect("a request");
         let api = header.api().expect("a known api");
         let request = Request::decode(api, header.api_version, body).expect("a request");
-        let response = match request {
-            Request::Produce(request) => {
-                batches.push(batch_of(&request));
-                match script.next().expect("an act for each batch") {
-                    Act::HangUp => return true,
-                    Act::Answer(code) => produced(code),
-                }
-            }
-            other => answer(&other, port, traits),
-        };
+        let Some(response) = to(request) else { return true };
         let segments = response.encode(header.api_version, header.correlation_id);
         for segment in segments.expect("an answer that can be written") {
             stream.write_all(&segment).expect("a client that listens");
@@ -318,4 +324,43 @@ fn a_misspelt_topic_names_the_one_that_is_there() {
     };
     assert_eq!(nearest.as_deref(), Some(TOPIC));
     server.end(client);
+}
+
+#[test]
+fn a_group_that_moves_to_a_node_that_was_asked_before_is_listed() {
+    let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let ports = listeners.each_ref().map(|it| it.local_addr().unwrap().port());
+    let group = ListedGroup { group_id: "moved".to_owned(), ..ListedGroup::default() };
+    let with_group = ListGroupsResponse { groups: vec![group], ..ListGroupsResponse::default() };
+    let none = ListGroupsResponse::default;
+    let scripts = [[none(), with_group], [ErrorCode::CoordinatorNotAvailable.into(), none()]];
+    for (listener, script) in listeners.into_iter().zip(scripts) {
+        let script = Arc::new(std::sync::Mutex::new(script.into_iter()));
+        let to = move |request| match request {
+            Request::ListGroups(_) => script.lock().unwrap().next().map(Response::from),
+            Request::DescribeGroups(_) => Some(DescribeGroupsResponse::default().into()),
+            Request::Metadata(_) => {
+                let node = |(node_id, port): (i32, u16)| MetadataBroker {
+                    node_id,
+                    host: "127.0.0.1".to_owned(),
+                    port: port.into(),
+                    rack: None,
+                };
+                let brokers = (1..).zip(ports).map(node).collect();
+                Some(MetadataResponse { brokers, ..MetadataResponse::default() }.into())
+            }
+            other => Some(answer(&other, 0, Traits::default())),
+        };
+        std::thread::spawn(move || {
+            for mut stream in listener.incoming().flatten() {
+                let to = to.clone();
+                std::thread::spawn(move || respond(&mut stream, to));
+            }
+        });
+    }
+    let address = Address { host: "127.0.0.1".to_owned(), port: ports[0] };
+    let entropy = Arc::new(thetis_types::clock::SeededEntropy::new(1));
+    let target = Target::new(vec![address], Duration::from_secs(30), entropy);
+    let groups = Client::connect(target, |_, _| ()).unwrap().groups().unwrap();
+    assert_eq!(Vec::from_iter(groups.iter().map(|it| &it.name)), ["moved"]);
 }
