@@ -239,11 +239,17 @@ impl Rule {
         if *resource != Resource::Topic || topic.as_ref() == Some(&first) {
             return Ok(());
         }
+        let is_index = |text: &str| text.parse::<u32>().is_ok_and(|it| it.to_string() == text);
+        // Also before its topic exists.
+        let whole = name
+            .rsplit_once("-partition-")
+            .filter(|it| self.pattern == Pattern::Literal && is_index(it.1));
+        let topic = topic.or(whole.map(|it| it.0.to_owned()));
         match (name.strip_prefix("public/default/").filter(|it| !it.is_empty()), topic) {
             (Some(meant), _) => Err(format!("{name} means {meant}; use that name")),
-            (_, Some(topic)) if self.permission == Permission::Deny => {
-                Err(format!("{first} is a partition, and has the ACLs of its topic; name {topic}"))
-            }
+            (_, Some(topic)) if self.permission == Permission::Deny => Err(format!(
+                "{first} is a partition, and has the ACLs of its topic; name {topic}, or first create a topic of exactly this name"
+            )),
             _ => Ok(()),
         }
     }

@@ -66,14 +66,15 @@ fn a_denial_that_would_never_apply_is_not_stored() {
     let topic_of = |name: &str| name.starts_with('t').then(|| "t".to_owned());
     let access = ruled(&[], Settings { topic_of: Some(Arc::new(topic_of)), ..Settings::default() });
     let deny = |name: &str| rule(&format!("deny User:a read literal {name}"));
-    let names = ["t-partition-0", "public/default/t", "persistent://public/default/t"];
+    let names =
+        ["t-partition-0", "later-partition-0", "public/default/t", "persistent://public/default/t"];
     let hosts = ["10.0.0.0/8", "0.0.0.0"].map(|it| Rule { host: it.to_owned(), ..deny("t") });
     let others = ["deny user:a read literal t", "deny User:a read prefixed t-partition-"].map(rule);
     for wrong in names.map(deny).into_iter().chain(hosts).chain(others) {
         assert!(access.change(vec![Change::AddRule(wrong.clone())]).is_err(), "{wrong}");
     }
     assert_eq!(access.state().rules.iter().len(), 0);
-    access.change(["t", "u-partition-0"].map(deny).map(Change::AddRule).into()).unwrap();
+    access.change(["t", "u-partition-keys"].map(deny).map(Change::AddRule).into()).unwrap();
 }
 
 /// The example of RFC 7677, section 3.

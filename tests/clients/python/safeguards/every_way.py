@@ -185,7 +185,7 @@ def through_one_partition(site):
     for method, index, act in [("DELETE", 1, ""), ("POST", 0, "/skip_all")]:
         path = f"admin/v2/persistent/public/default/halves-partition-{index}/subscription/held{act}"
         status, response = http(method, f"http://{site.all('http')}/{path}")
-        assert status >= 400 and "raise it to a day" in str(response), (status, response)
+        assert status >= 400 and "at least a day" in str(response), (status, response)
     site.refuses("protected", "subscription", "delete", "held", "--topic=halves", "--dry-run")
     site.refuses("protected", "subscription", "reset", "held", "--topic=halves", "--to=end", "--dry-run")
     site.kafka.alter("halves", {"retention.ms": "86400000"})

@@ -226,13 +226,13 @@ impl Trimmer {
         let is_overdue = |(stream, at)| Limits::now(retention, stream).reach(stream, at);
         let is_partitioned = topic.partition_count() > 1;
         let why = if is_partitioned && is_brief(retention) {
-            "is too short to do without it; first raise it to a day and 1 GiB"
+            "is too short to do without it; first raise it to at least a day, and any size limit to at least 1 GiB"
         } else if keeps_nothing(retention) {
             "keeps nothing without it; first raise the retention"
         } else if !backlog.map_or(Ok(false), is_overdue)? {
             return Ok(None);
         } else if is_partitioned {
-            "does not keep that backlog; consume it, or first raise the retention (other partitions may have been changed)"
+            "does not keep that backlog; consume it, or first raise the retention (each partition decides for itself)"
         } else {
             "does not keep that backlog; consume it, or first raise the retention"
         };

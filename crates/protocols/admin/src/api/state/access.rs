@@ -169,12 +169,18 @@ pub(super) fn check(state: &State, problems: &mut Problems) {
         };
         Err(Refusal::of("name", why))
     });
+    let listed = listed_topics(state);
     problems.each("acl", &state.acl, |entry| {
         if entry.operations.is_empty() {
             return Err(Refusal::of("operations", "an ACL needs at least one operation"));
         }
         entry.rules().try_for_each(|rule| {
             acls::check_new(&rule)?;
+            if rule.permission == Permission::Deny {
+                let spelled =
+                    rule.check_spelling(&|name| topic_of(name, &|it| listed.contains(it)));
+                spelled.map_err(|why| Refusal::of("name", why))?;
+            }
             rules.replace(rule).map_or(Ok(()), |it| Err(Refusal::twice("", format!("ACL {it}"))))
         })
     });
@@ -254,15 +260,22 @@ fn plan_users(plan: &mut Plan<'_>, entries: &[UserEntry], present: &Users) {
     });
 }
 
+fn listed_topics(state: &State) -> BTreeSet<&str> {
+    set_of(state.topic.iter().map(|it| stored_name(&it.name)))
+}
+
+/// A [`thetis_access::TopicOf`], given which topics exist.
+fn topic_of(name: &str, exists: &dyn Fn(&str) -> bool) -> Option<String> {
+    let mut names = [Some(name), split_partition_name(name).map(|it| it.0)].into_iter().flatten();
+    names.find(|it| exists(it)).map(str::to_owned)
+}
+
 fn plan_acls(plan: &mut Plan<'_>, state: &State, present: &Rules) {
     let (entries, catalog) = (&state.acl, &plan.backend.catalog);
-    let listed = set_of(state.topic.iter().map(|it| stored_name(&it.name)));
+    let listed = listed_topics(state);
     // The topics of the state count too, though they are created later.
-    let topic_of = |name: &str| {
-        let mut names =
-            [Some(name), split_partition_name(name).map(|it| it.0)].into_iter().flatten();
-        names.find(|it| listed.contains(it) || catalog.get(it).is_some()).map(str::to_owned)
-    };
+    let topic_of =
+        |name: &str| topic_of(name, &|it| listed.contains(it) || catalog.get(it).is_some());
     plan.each("acl", entries, |plan, entry| {
         check_cluster(plan.attempt, Operation::Describe)?;
         acls::check_enforced(plan.backend)?;
