@@ -1,10 +1,13 @@
 //! Links between nodes are down and stay down, while all nodes reach the clients.
 
+use std::io::ErrorKind;
+
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{MetadataRequest, TopicName};
 use thetis_e2e::builder::Listener::Peer;
+use thetis_e2e::cluster::Cluster;
 use thetis_e2e::driver::Driver;
-use thetis_e2e::network::Network;
+use thetis_e2e::network::{Host, Network};
 use thetis_e2e::server::Server;
 use thetis_e2e::skip;
 use thetis_e2e::wait::eventually;
@@ -14,6 +17,15 @@ use thetis_e2e::wait::eventually;
 fn transactions_end_although_one_node_cannot_call_another() {
     Network::run_in(|network| match network {
         Ok(network) => break_a_link(&network),
+        Err(why) => skip(&format!("needs root, to make a network: {why}")),
+    });
+}
+
+#[test]
+#[ignore = "ci: root"]
+fn a_drained_node_that_is_cut_off_keeps_no_client() {
+    Network::run_in(|network| match network {
+        Ok(network) => cut_off_a_drained_node(&network),
         Err(why) => skip(&format!("needs root, to make a network: {why}")),
     });
 }
@@ -33,20 +45,32 @@ fn cut_off_a_node(network: &Network) {
     let mut producers = Driver::python("broken_links.py", &[&nodes.bootstrap()]);
     producers.await_word("committed");
 
+    cut_off_the_last(network, &hosts, &nodes);
+    producers.send("again");
+    producers.await_word("committed");
+    producers.finish();
+}
+
+fn cut_off_a_drained_node(network: &Network) {
+    let hosts = [0, 1, 2].map(|number| network.host(number));
+    let nodes = Server::builder().cluster_with(3, |index, node| node.host(&hosts[index]));
+    nodes[0].await_command("cluster drain 3");
+    cut_off_the_last(network, &hosts, &nodes);
+    let unknown = MetadataRequestTopic::default().with_name(Some(TopicName("new".into())));
+    let request = MetadataRequest::default().with_topics(Some(vec![unknown]));
+    let known = || nodes[2].connect().request(12, &MetadataRequest::default());
+    eventually("it closes the connection: it cannot know that there is no such topic", || {
+        let closed = nodes[2].connect().request(12, &request).err();
+        closed.is_some_and(|it| it.kind() == ErrorKind::UnexpectedEof)
+    });
+    assert_ne!(known().expect("it tells what it knows").controller_id, 3);
+}
+
+fn cut_off_the_last(network: &Network, hosts: &[Host; 3], nodes: &Cluster) {
     for other in [0, 1] {
         network.block(&hosts[other], nodes[2].address(Peer));
         network.block(&hosts[2], nodes[other].address(Peer));
     }
-    producers.send("again");
-    producers.await_word("committed");
-    producers.finish();
-
-    let metadata = || nodes[2].connect().request(12, &MetadataRequest::default());
-    eventually("it names another controller", || metadata().is_ok_and(|it| it.controller_id != 3));
-    let mut client = nodes[2].connect();
-    let unknown = MetadataRequestTopic::default().with_name(Some(TopicName("new".into())));
-    let request = MetadataRequest::default().with_topics(Some(vec![unknown]));
-    assert!(client.request(12, &request).is_err(), "it cannot know that there is no such topic");
 }
 
 fn break_a_link(network: &Network) {

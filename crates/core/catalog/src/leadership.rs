@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use thetis_meta::{Guard, Key, MetaStore, ScopedStore};
+use thetis_meta::{Guard, Key, MetaError, MetaStore, ScopedStore};
 use thetis_stream::Stream;
 use thetis_types::{Epoch, ErrorKind, Home, ShardId, StreamId, planted};
 
@@ -75,7 +75,7 @@ impl Leadership {
 
     /// These are the replicas of a shard from before it is served until it has left.
     pub fn set_replicas(&self, shard: ShardId, replicas: Option<Arc<dyn ShardReplicas>>) {
-        let mut all = self.registry.replicas.write();
+        let mut all = self.registry.shards.replicas.write();
         match replicas {
             Some(replicas) => all.insert(shard, replicas),
             None => all.remove(&shard),
@@ -120,14 +120,33 @@ impl Leadership {
     /// The shards that another node may have taken over unnoticed, because this one hears nothing of the others. Does not block.
     #[must_use]
     pub fn doubtful_shards(&self) -> Vec<ShardId> {
-        let replicas = self.registry.replicas.read();
+        let replicas = self.registry.shards.replicas.read();
         replicas.iter().filter(|(_, it)| it.may_be_cut_off()).map(|(shard, _)| *shard).collect()
     }
 
-    /// Whether this node has lost touch with the cluster, and so cannot tell clients who leads what it has led. Does not block.
+    /// Has `is_silent` answer [`Leadership::lacks_metadata`]. It must not block.
+    pub fn watch_metadata(&self, is_silent: Box<dyn Fn() -> bool + Send + Sync>) {
+        self.registry.shards.is_metadata_silent.get_or_init(|| is_silent);
+    }
+
+    /// Whether the cluster's metadata has not responded for some seconds, so that this node may name outdated leaders.
+    #[must_use]
+    pub fn lacks_metadata(&self) -> bool {
+        self.registry.shards.lacks_metadata()
+    }
+
+    /// Whether, besides, no shard that this node leads has a quorum. It is of no use to any client then. Does not block.
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
-        self.registry.is_cut_off()
+        self.registry.shards.is_cut_off()
+    }
+
+    /// Spares a client the wait for metadata on a node that is cut off. Blocks briefly there.
+    ///
+    /// # Errors
+    /// This node is cut off.
+    pub fn check_in_touch(&self) -> Result<(), MetaError> {
+        self.registry.shards.check_in_touch()
     }
 
     /// The guard for a write about the stream outside its shard's part of metadata: it holds until the term ends in which
@@ -200,7 +219,7 @@ impl Leadership {
     /// `None` for a shard that is served here and has no replicas elsewhere.
     fn replicas_of(&self, shard: ShardId) -> Result<Option<Arc<dyn ShardReplicas>>, ReplicaError> {
         // In this order: the replicas are taken away only after the store.
-        let replicas = self.registry.replicas.read().get(&shard).cloned();
+        let replicas = self.registry.shards.replicas.read().get(&shard).cloned();
         match self.registry.shards.store(shard) {
             Some(_) => Ok(replicas),
             None => Err(ReplicaError::NotLeader { shard }),

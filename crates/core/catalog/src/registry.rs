@@ -8,14 +8,12 @@ mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
-use thetis_meta::{Feed, MetaError, Refusal, keyspace};
+use thetis_meta::{Feed, keyspace};
 use thetis_stream::{Store, Stream, StreamError};
+use thetis_types::StreamId;
 use thetis_types::account::{Account, Purpose};
-use thetis_types::retry::poll_until;
 use thetis_types::sync::{Mutex, RwLock};
-use thetis_types::{ShardId, StreamId};
 
 use crate::bucket::Bucket;
 use crate::change::ChangeListener;
@@ -26,18 +24,12 @@ use crate::shards::Shards;
 use crate::streams::admit;
 use crate::topics::Topics;
 use crate::{
-    CatalogError, Change, Configs, Defaults, Environment, Level, ShardReplicas, Topic, TopicId,
-    View, is_internal,
+    CatalogError, Change, Configs, Defaults, Environment, Level, Topic, TopicId, View, is_internal,
 };
-
-/// How long a node that was paused may take to hear of the others again.
-const RESUMPTION_MAX: Duration = Duration::from_secs(1);
 
 /// All topics of a node, or of its cluster.
 pub struct Registry {
     pub(crate) shards: Shards,
-    /// Those of the shards that this node leads.
-    pub(crate) replicas: RwLock<BTreeMap<ShardId, Arc<dyn ShardReplicas>>>,
     pub(crate) topics: RwLock<Topics>,
     /// What other nodes change about them.
     feed: Feed,
@@ -72,7 +64,6 @@ impl Registry {
             kept: kept::KeptTopics::new(meta.clone()),
             feed: Feed::new(meta.clone(), keyspace::TOPICS.key()),
             shards,
-            replicas: RwLock::default(),
             topics: RwLock::default(),
             loading: LoadProgress::default(),
             acts: Mutex::default(),
@@ -142,29 +133,13 @@ impl Registry {
     /// Metadata failed or cannot be understood.
     pub fn find(&self, name: &str) -> Result<Option<Arc<Topic>>, CatalogError> {
         match self.get(name) {
-            None => {
-                self.check_in_touch().map_err(CatalogError::from).and_then(|()| self.look(name))
-            }
+            None => self
+                .shards
+                .check_in_touch()
+                .map_err(CatalogError::from)
+                .and_then(|()| self.look(name)),
             known => Ok(known),
         }
-    }
-
-    /// See [`crate::Leadership::is_cut_off`].
-    pub(crate) fn is_cut_off(&self) -> bool {
-        self.view().is_abandoned || self.replicas.read().values().any(|it| it.is_cut_off())
-    }
-
-    /// Spares a client the wait for metadata on a node that is cut off. Blocks briefly there.
-    ///
-    /// # Errors
-    /// This node is cut off.
-    pub fn check_in_touch(&self) -> Result<(), MetaError> {
-        let (clock, is_in_touch) = (&*self.environment().clock, || !self.is_cut_off());
-        if is_in_touch() || poll_until(clock, RESUMPTION_MAX, RESUMPTION_MAX / 20, &is_in_touch) {
-            return Ok(());
-        }
-        let why = "this node reaches neither the metadata nor its replicas; ask another node";
-        Err(Refusal::Unavailable { cause: Arc::new(std::io::Error::other(why)) }.into())
     }
 
     /// The topic of this name as it is now, whatever other nodes have done. Blocks if there are any.

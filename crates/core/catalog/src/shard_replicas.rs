@@ -19,8 +19,8 @@ pub trait ShardReplicas: Send + Sync {
         false
     }
 
-    /// Whether both have, so that no confirmation can succeed. Does not block.
-    fn is_cut_off(&self) -> bool {
+    /// Whether too few replicas have responded for some seconds, or the shard uses none. Does not block.
+    fn lacks_quorum(&self) -> bool {
         false
     }
 

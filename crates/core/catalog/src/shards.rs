@@ -2,18 +2,19 @@
 //! the other nodes. Owns which shards new partitions go to; which node serves a shard is decided above.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use thetis_meta::{MetaError, Write};
+use thetis_meta::{MetaError, Refusal, Write};
 use thetis_stream::{NewStream, Store, StreamError, StreamSpec, plan_elsewhere};
+use thetis_types::retry::poll_until;
 use thetis_types::sync::RwLock;
 use thetis_types::{Profile, ShardId, StreamId, planted, thread};
 
 use crate::partition::Partition;
 use crate::view::{Shard, View};
-use crate::{Environment, Places};
+use crate::{Environment, Places, ShardReplicas};
 
 /// For how long after the node's start new partitions wait until all shards are confirmed.
 const WAIT_FOR_ALL: Duration = Duration::from_secs(10);
@@ -21,12 +22,18 @@ const WAIT_FOR_ALL: Duration = Duration::from_secs(10);
 const WAIT_FOR_ANY: Duration = Duration::from_secs(20);
 const CONFIRMATION_POLL: Duration = Duration::from_millis(50);
 
+/// How long a node that was paused may take to hear of the others again.
+const RESUMPTION_MAX: Duration = Duration::from_secs(1);
+
 pub(crate) struct Shards {
     pub(crate) environment: Environment,
     pub(crate) places: Places,
     /// The only store of a node that runs alone.
     alone: Option<Arc<Store>>,
     stores: RwLock<BTreeMap<ShardId, Arc<Store>>>,
+    /// Those of the shards that this node leads.
+    pub(crate) replicas: RwLock<BTreeMap<ShardId, Arc<dyn ShardReplicas>>>,
+    pub(crate) is_metadata_silent: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     view: RwLock<Arc<View>>,
     /// Counts new partitions, to spread them.
     turn: AtomicUsize,
@@ -80,6 +87,8 @@ impl Shards {
             places: view.places.clone(),
             alone: None,
             stores: RwLock::default(),
+            replicas: RwLock::default(),
+            is_metadata_silent: OnceLock::new(),
             view: RwLock::new(Arc::new(view)),
             turn: AtomicUsize::new(0),
         }
@@ -88,6 +97,27 @@ impl Shards {
     #[inline]
     pub(crate) fn only(&self) -> Option<&Arc<Store>> {
         self.alone.as_ref()
+    }
+
+    /// See [`crate::Leadership::is_cut_off`].
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.view().is_abandoned
+            || (self.lacks_metadata() && self.replicas.read().values().all(|it| it.lacks_quorum()))
+    }
+
+    /// See [`crate::Leadership::lacks_metadata`].
+    pub(crate) fn lacks_metadata(&self) -> bool {
+        self.is_metadata_silent.get().is_some_and(|is_so| is_so())
+    }
+
+    /// See [`crate::Leadership::check_in_touch`].
+    pub(crate) fn check_in_touch(&self) -> Result<(), MetaError> {
+        let (clock, is_in_touch) = (&*self.environment.clock, || !self.is_cut_off());
+        if is_in_touch() || poll_until(clock, RESUMPTION_MAX, RESUMPTION_MAX / 20, &is_in_touch) {
+            return Ok(());
+        }
+        let why = "this node reaches neither the metadata nor its replicas; ask another node";
+        Err(Refusal::Unavailable { cause: Arc::new(std::io::Error::other(why)) }.into())
     }
 
     pub(crate) fn view(&self) -> Arc<View> {

@@ -248,6 +248,10 @@ impl Cluster {
         let local = Arc::new(LocalNode::new(me, &environment, &replica_service, state));
         let time_keeper = Arc::new(time::TimeKeeper::new(local.clone(), clock));
         objects.iter().for_each(|it| it.check.watch(&local));
+        let watched = Arc::downgrade(&local);
+        catalog.leadership.watch_metadata(Box::new(move || {
+            watched.upgrade().is_some_and(|it| it.lacks_metadata())
+        }));
         let storage = Arc::new(ShardStorage {
             local,
             catalog,

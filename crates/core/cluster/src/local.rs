@@ -106,6 +106,12 @@ impl LocalNode {
         (self.now().saturating_sub(at).max(by_wall) < STATE_TRUSTED_FOR).then(|| self.state())
     }
 
+    /// Whether metadata has not responded for [`STATE_TRUSTED_FOR`].
+    pub(crate) fn lacks_metadata(&self) -> bool {
+        let asked_at = *self.asked_at.lock();
+        asked_at.is_some_and(|(at, _)| self.now().saturating_sub(at) >= STATE_TRUSTED_FOR)
+    }
+
     /// Tells the node's threads to end.
     pub(crate) fn end(&self) {
         self.is_over.store(true, Ordering::Release);

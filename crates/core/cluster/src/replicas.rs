@@ -91,8 +91,8 @@ impl ShardReplicas for OfShard {
         !self.disk.reaches_quorum() || self.local.recent_state().is_none()
     }
 
-    fn is_cut_off(&self) -> bool {
-        !self.disk.reaches_quorum() && self.local.recent_state().is_none()
+    fn lacks_quorum(&self) -> bool {
+        !self.disk.reaches_quorum()
     }
 
     fn guard(&self) -> Option<Guard> {
@@ -107,6 +107,10 @@ impl ShardReplicas for TermOnly {
 
     fn wait_for(&self, _: usize) -> usize {
         0
+    }
+
+    fn lacks_quorum(&self) -> bool {
+        true
     }
 
     fn confirm(&self) -> bool {

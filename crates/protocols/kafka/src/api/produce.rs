@@ -273,6 +273,8 @@ async fn place_one(
         let placed = match kept.try_append(&header, append, verified, &mut backoff, now_ms) {
             Ok(Tried::Placed(placed)) => Ok(Ok(placed)),
             Err(refused) => Ok(Err(refused)),
+            // Otherwise each of the requests in flight would wait for a confirmation of its own.
+            Ok(_) if broker.catalog.leadership.is_cut_off() => Err(NotLeader),
             Ok(tried) => {
                 // It may have to wait for an earlier batch of this request.
                 before.start();

@@ -53,15 +53,23 @@ impl Nodes<'_> {
         all
     }
 
-    /// The node that clients ask to change topics. Any can do it, and this one is known to be alive, unless it is cut off.
+    /// The node that clients ask to change topics. Any can do it, and this one is known to be alive, unless it lacks the metadata.
     pub(crate) fn controller(&self) -> i32 {
-        let other = || self.view.nodes.keys().copied().map(wire_id).find(|it| *it != self.me());
-        if let Some(other) = self.cluster.catalog.leadership.is_cut_off().then(other).flatten() {
+        if self.cluster.catalog.leadership.lacks_metadata()
+            && let Some(other) = self.any_other()
+        {
             return other;
         }
         let stays =
             self.view.nodes.values().any(|it| wire_id(it.id) == self.me() && !it.is_draining);
         if stays { self.me() } else { self.first() }
+    }
+
+    /// At random: some of them may be cut off too.
+    fn any_other(&self) -> Option<i32> {
+        let others = || self.view.nodes.keys().copied().map(wire_id).filter(|it| *it != self.me());
+        let turn = self.cluster.catalog.environment().entropy.next_u64();
+        others().nth(usize::try_from(turn.checked_rem(others().count() as u64)?).ok()?)
     }
 
     /// The node that all nodes name if a client expects them to agree.

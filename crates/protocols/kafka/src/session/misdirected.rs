@@ -10,11 +10,29 @@ use crate::wire::{ErrorCode, Response};
 /// Longer than a usual failover.
 const MISDIRECTED_MAX: Duration = Duration::from_secs(5);
 
-/// Since when all partitions that a connection has asked for were refused as another node's.
+/// A client that asks for metadata so often within [`MISDIRECTED_MAX`] does not find its leaders.
+const LOOKUPS_MAX: u8 = 3;
+
 #[derive(Default)]
-pub(super) struct Misdirected(Option<Duration>);
+pub(super) struct Misdirected {
+    /// Since when all partitions that the connection has asked for were refused as another node's.
+    refused_since: Option<Duration>,
+    /// The last Metadata requests: when the first came, and how many.
+    lookups: (Duration, u8),
+}
 
 impl Misdirected {
+    /// Notes a Metadata request. Returns whether the client keeps sending them.
+    pub(super) fn keeps_looking_up(&mut self, now: Duration) -> bool {
+        self.lookups = match self.lookups {
+            (first, count @ 1..) if now < first + MISDIRECTED_MAX => {
+                (first, count.saturating_add(1))
+            }
+            _ => (now, 1),
+        };
+        self.lookups.1 >= LOOKUPS_MAX
+    }
+
     /// Notes a response. Returns whether the connection is to be closed instead. `is_cut_off` tells whether this node is.
     pub(super) fn note(
         &mut self,
@@ -39,12 +57,12 @@ impl Misdirected {
             Response::Metadata(it) => {
                 // Such a node knows no new topic either.
                 let lacks_topic = || it.topics.iter().any(|it| it.error_code != ErrorCode::None);
-                return self.0.is_some_and(|it| now >= it + MISDIRECTED_MAX)
-                    || (is_cut_off() && (self.0.is_some() || lacks_topic()));
+                return self.refused_since.is_some_and(|it| now >= it + MISDIRECTED_MAX)
+                    || (is_cut_off() && (self.refused_since.is_some() || lacks_topic()));
             }
             _ => return false,
         };
-        self.0 = is_refused.then(|| self.0.unwrap_or(now));
+        self.refused_since = is_refused.then(|| self.refused_since.unwrap_or(now));
         false
     }
 }
@@ -52,4 +70,16 @@ impl Misdirected {
 fn are_all_elsewhere(codes: impl Iterator<Item = ErrorCode>) -> bool {
     let mut codes = codes.peekable();
     codes.peek().is_some() && codes.all(|it| it == ErrorCode::NotLeaderOrFollower)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_lookups_in_quick_succession_count() {
+        let mut connection = Misdirected::default();
+        let found = [0, 1, 6, 7, 8].map(|at| connection.keeps_looking_up(Duration::from_secs(at)));
+        assert_eq!(found, [false, false, false, false, true]);
+    }
 }

@@ -100,7 +100,7 @@ impl Responses {
         self.mute.extend(&self.broker, wait, now);
         if let Some(Reply { mut response, memory: held }) = reply {
             let is_cut_off = || self.broker.catalog.leadership.is_cut_off();
-            let mut has_failed = false;
+            let mut is_in_vain = api == ApiKey::Metadata && misdirected.keeps_looking_up(now);
             if !self.listener.is_for_nodes && misdirected.note(&response, now, is_cut_off) {
                 return Err(SessionError::Misdirected);
             }
@@ -119,7 +119,7 @@ impl Responses {
                 response => {
                     let (frame, outcome) = response.encode_with_outcome(version, correlation_id)?;
                     self.note(api, outcome);
-                    has_failed = matches!(outcome, Outcome::Failed(_));
+                    is_in_vain |= matches!(outcome, Outcome::Failed(_));
                     frame.into()
                 }
             };
@@ -131,12 +131,20 @@ impl Responses {
             write_frame(writer, outgoing, |stalled| self.is_in_the_way(stalled)).await?;
             drop(held);
             // Clients repeat such a request on the connection that they have, for as long as they have it.
-            if has_failed && !self.listener.is_for_nodes && is_cut_off() {
+            if is_in_vain && self.is_better_closed() {
                 return Err(SessionError::Misdirected);
             }
         }
         self.current.release();
         Ok(())
+    }
+
+    /// Whether another node may serve the client better, and closing loses no response that this one could still give.
+    fn is_better_closed(&self) -> bool {
+        let leadership = &self.broker.catalog.leadership;
+        let is_last = self.waiting.load(Ordering::Acquire) == 1;
+        !self.listener.is_for_nodes
+            && ((is_last && leadership.lacks_metadata()) || leadership.is_cut_off())
     }
 
     /// A request of another node is counted there, with its client's.

@@ -51,7 +51,7 @@ impl ProducerIds {
     /// A lost response costs a block of ids, of which there are enough: the next try reads what is
     /// there and goes on behind it.
     fn reserve(&self, least: i64) -> Result<Range<i64>, MetaError> {
-        self.catalog.check_in_touch()?;
+        self.catalog.leadership.check_in_touch()?;
         NEXT_PRODUCER.update(&*self.catalog.environment().meta, &NEXT_PRODUCER.key(), &|value| {
             let next = value.unwrap_or(0).max(self.first()).max(least);
             let end = next + PRODUCER_IDS_PER_BLOCK;
