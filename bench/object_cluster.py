@@ -117,7 +117,7 @@ class Sender:
     def __init__(self, stack: contextlib.ExitStack, cluster: Cluster, client: str, *arguments: object) -> None:
         jars = f"{TOOLS}/pulsar-client/*:{TOOLS}/kafka/*"
         java = ["java", "-XX:+UseSerialGC", "-cp", jars, BENCH / "object/Sender.java"]
-        program = [sys.executable, "-B", BENCH / "object_sender.py"] if client == "librdkafka" else java
+        program = [sys.executable, "-B", BENCH / "object_sender.py"] if client in ["librdkafka", "idempotent"] else java
         address = cluster.addresses("pulsar" if client == "pulsar" else "kafka")
         command = list(map(str, [*program, client, address, *arguments]))
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)

@@ -1,4 +1,4 @@
-"""The librdkafka producer of `bench object`, with its defaults. Arguments and output are those of object/Sender.java."""
+"""The librdkafka producer of `bench object`, with its defaults or with idempotence. Arguments and output are those of object/Sender.java."""
 
 import collections
 import json
@@ -15,9 +15,11 @@ FAILED = -1
 
 
 def main() -> None:
-    address, topic = sys.argv[2:4]
+    client, address, topic = sys.argv[1:4]
     rate, record_bytes, is_keyed = map(int, sys.argv[4:])
-    producer = confluent_kafka.Producer({"bootstrap.servers": address, "log_level": 3})
+    producer = confluent_kafka.Producer(
+        {"bootstrap.servers": address, "log_level": 3, "enable.idempotence": client == "idempotent"}
+    )
     producer.list_topics(topic)
     waits_ms: collections.Counter[int] = collections.Counter()
 

@@ -27,7 +27,7 @@ from object_store import Request
 # The first of each is that of the targets.
 AXES: dict[str, list[Any]] = {
     "profiles": ["OBJECT_WAL_SYNC_OBJECT", "WAL_ASYNC_OBJECT"],
-    "clients": ["librdkafka", "java", "pulsar"],
+    "clients": ["librdkafka", "idempotent", "java", "pulsar"],
     "partitions": [1000, 100, 10000],
     "rates": ["10000", "idle", "100", "full"],
 }
