@@ -49,6 +49,16 @@ fn moves_wrong_clocks_and_full_disks_lose_nothing() {
     }
 }
 
+/// In some seeds, the first shard opens before the nodes have agreed on the time.
+#[test]
+fn a_new_shard_saves_the_time_as_soon_as_there_is_one() {
+    let behind = WRONG_CLOCKS.iter().find(|it| it.rule == "all nodes start a year behind").unwrap();
+    let play = |seed, planted| behind.play(Setting { seed, planted, ..Setting::default() }).failure;
+    let seed =
+        (1..=SEEDS_MAX).find(|seed| play(*seed, "time: the first time is not saved").is_some());
+    assert_eq!(play(seed.expect("the fault is found"), ""), None);
+}
+
 #[test]
 fn a_planted_fault_is_found_for_each_rule() {
     assert_found(&SCENARIOS, SEEDS_MAX);

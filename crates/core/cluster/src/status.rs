@@ -129,6 +129,11 @@ impl Served {
             {
                 tracing::debug!(shard = %self.shard, %error, "other nodes see an older state of the replicas");
             }
+            if let Some(store) =
+                self.store().filter(|_| !planted("time: the first time is not saved"))
+            {
+                store.save_first_time();
+            }
             thread::sleep(LOOK_EVERY);
         }
     }

@@ -308,9 +308,22 @@ impl TrustedTime {
                 SavedTime { believed_ms, clock_ms: believed_ms, differs_since_ms: believed_ms };
             self.calendar.lock().resume(known, clock);
         }
+        self.save_if_due(meta)
+    }
+
+    /// See [`crate::Store::save_first_time`].
+    pub(crate) fn save_first(&self, meta: &dyn MetaStore) {
+        let is_unsaved = self.calendar.lock().written.is_none();
+        if is_unsaved {
+            self.save_if_due(meta);
+        }
+    }
+
+    /// Returns the trusted time.
+    fn save_if_due(&self, meta: &dyn MetaStore) -> i64 {
         let (now, write) = {
             let mut calendar = self.calendar.lock();
-            (self.read_calendar(&mut calendar), calendar.due_write(clock))
+            (self.read_calendar(&mut calendar), calendar.due_write(&*self.clock))
         };
         if let Some(Err(error)) = write.map(|write| meta.write(write)) {
             tracing::warn!(%error, "could not record the time; retrying in an hour");

@@ -32,6 +32,12 @@ impl Store {
         now
     }
 
+    /// Saves the trusted time if there is one and none is saved yet. A store that was created before the nodes agreed on the time
+    /// has none, so a restart with a clock that is behind would stamp records as expired. Reads no record.
+    pub fn save_first_time(&self) {
+        self.shared.time.save_first(&*self.shared.meta);
+    }
+
     /// The timestamp of the newest record, or of the first one found that is recent enough to make
     /// `now` plausible.
     fn newest_record_ms(&self, now: i64) -> Option<i64> {
