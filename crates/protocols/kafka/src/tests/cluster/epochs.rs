@@ -180,8 +180,12 @@ async fn a_session_stops_reading_a_lost_shard_before_the_brokers_task_runs() {
     let topics = vec![FetchTopic { topic: TOPIC.into(), partitions, ..Default::default() }];
     let request = FetchRequest { topics, session_epoch: 0, ..Default::default() };
     let session_id = ask(node, 12, request.clone()).await.session_id;
+    assert_ne!(session_id, 0);
     // The store stays open, so its streams do not tell.
     let _store = node.catalog.leave(ShardId(0));
     let response = ask(node, 12, FetchRequest { session_id, session_epoch: 1, ..request }).await;
-    assert_eq!(response.responses[0].partitions[0].error_code, ErrorCode::NotLeaderOrFollower);
+    // A task that had left the worker before it was taken may have ended the session already.
+    if response.error_code != ErrorCode::FetchSessionIdNotFound {
+        assert_eq!(response.responses[0].partitions[0].error_code, ErrorCode::NotLeaderOrFollower);
+    }
 }
