@@ -116,7 +116,7 @@ impl Catalog {
     }
 
     fn retain_apart(self: &Arc<Catalog>, how: Maintenance, reclaiming: &Waker) {
-        self.stores().iter().for_each(|store| _ = store.keep_calendar());
+        self.stores().iter().for_each(|store| _ = store.timekeeper().keep());
         jobs::each(self.media().into_iter().map(|medium| {
             let (catalog, reclaiming) = (Arc::clone(self), reclaiming.clone());
             let retain = move || {
@@ -217,7 +217,7 @@ impl Catalog {
 
     fn retain_where(&self, applies: impl Fn(&Topic) -> bool) -> usize {
         self.clean_up();
-        self.stores().iter().for_each(|store| _ = store.keep_calendar());
+        self.stores().iter().for_each(|store| _ = store.timekeeper().keep());
         self.trimmer.retain_in(None, applies)
     }
 

@@ -132,7 +132,7 @@ impl Served {
             if let Some(store) =
                 self.store().filter(|_| !planted("time: the first time is not saved"))
             {
-                store.save_first_time();
+                store.timekeeper().save_first();
             }
             thread::sleep(LOOK_EVERY);
         }

@@ -78,8 +78,8 @@ pub use replay::replay_entries;
 pub use signal::{Listener, Signal};
 pub use state::Session;
 pub use store::{
-    NewStream, NextPart, OpenReport, Store, StreamSpec, awaits_bookkeeper, earlier_parts,
-    erase_streams, has_streams, is_journal_unused, measure_lag_records, part_record,
+    NewStream, NextPart, OpenReport, Store, StreamSpec, Timekeeper, awaits_bookkeeper,
+    earlier_parts, erase_streams, has_streams, is_journal_unused, measure_lag_records, part_record,
     plan_elsewhere, reserve_parts, was_opened, withhold_bookkeeper_streams,
 };
 pub use thetis_wal::ownership::{NAMES_MAX, NameBinding, Note, hash};

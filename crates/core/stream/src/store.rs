@@ -44,6 +44,7 @@ pub use create::{NewStream, StreamSpec, plan_elsewhere};
 pub use erase::{erase_streams, has_streams};
 pub use metrics::measure_lag_records;
 pub use parts::{NextPart, earlier_parts, part_record, reserve_parts};
+pub use time::Timekeeper;
 pub use without_bookkeeper::{awaits_bookkeeper, withhold_bookkeeper_streams};
 pub use without_journal::is_journal_unused;
 

@@ -311,7 +311,7 @@ impl TrustedTime {
         self.save_if_due(meta)
     }
 
-    /// See [`crate::Store::save_first_time`].
+    /// See [`crate::Timekeeper::save_first`].
     pub(crate) fn save_first(&self, meta: &dyn MetaStore) {
         let is_unsaved = self.calendar.lock().written.is_none();
         if is_unsaved {

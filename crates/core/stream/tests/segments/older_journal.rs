@@ -61,7 +61,7 @@ fn a_replica_may_miss_any_number_of_rewrites_and_days() {
             rounds(stream, 12);
             place.journal.reclaim().unwrap();
             place.clock.advance(Duration::from_hours(24));
-            store.keep_calendar();
+            store.timekeeper().keep();
         }
     });
     append(&stream, 1);

@@ -42,7 +42,7 @@ fn the_list_of_rewritten_logs_keeps_one_or_two_months_through_restarts() {
         node.kafka(&["a=1"]);
         node.compact();
         node.clock.advance(DAY);
-        node.catalog.stores()[0].keep_calendar();
+        node.catalog.stores()[0].timekeeper().keep();
         node = node.restart();
         bytes.push(node.meta.get(&key).unwrap().unwrap().value.len());
     }
@@ -62,7 +62,7 @@ fn a_forced_election_keeps_the_records_of_a_replica_that_missed_weeks_of_compact
         leader.kafka(&["a=3"]);
         leader.compact();
         leader.clock.advance(DAY);
-        leader.catalog.stores()[0].keep_calendar();
+        leader.catalog.stores()[0].timekeeper().keep();
         leader = leader.restart().restart();
     }
     let Node { meta, clock, .. } = leader;
