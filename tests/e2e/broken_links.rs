@@ -15,26 +15,24 @@ use thetis_e2e::wait::eventually;
 #[test]
 #[ignore = "ci: root"]
 fn transactions_end_although_one_node_cannot_call_another() {
-    Network::run_in(|network| match network {
-        Ok(network) => break_a_link(&network),
-        Err(why) => skip(&format!("needs root, to make a network: {why}")),
-    });
+    in_a_network(break_a_link);
 }
 
 #[test]
 #[ignore = "ci: root"]
 fn a_drained_node_that_is_cut_off_keeps_no_client() {
-    Network::run_in(|network| match network {
-        Ok(network) => cut_off_a_drained_node(&network),
-        Err(why) => skip(&format!("needs root, to make a network: {why}")),
-    });
+    in_a_network(cut_off_a_drained_node);
 }
 
 #[test]
 #[ignore = "ci: root"]
 fn transactional_producers_leave_a_node_that_is_cut_off_from_the_others() {
+    in_a_network(cut_off_a_node);
+}
+
+fn in_a_network(test: fn(&Network)) {
     Network::run_in(|network| match network {
-        Ok(network) => cut_off_a_node(&network),
+        Ok(network) => test(&network),
         Err(why) => skip(&format!("needs root, to make a network: {why}")),
     });
 }

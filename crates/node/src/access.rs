@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 
 use thetis_access::{Access, Permission, RESCUED_SUFFIX, Resource};
-use thetis_catalog::{Environment, Level, split_partition_name};
+use thetis_catalog::{Environment, Level, topic_of_name};
 use thetis_input::secret;
 use thetis_meta::MetaError;
 use thetis_types::map_of;
@@ -41,8 +41,7 @@ pub(crate) fn open(
     let named = Arc::downgrade(catalog);
     let topic_of = move |name: &str| {
         let catalog = named.upgrade()?;
-        let topic = catalog.get(name).or_else(|| catalog.get(split_partition_name(name)?.0))?;
-        Some(topic.name.clone())
+        topic_of_name(name, |it| catalog.get(it).is_some())
     };
     let open = || {
         Access::open(

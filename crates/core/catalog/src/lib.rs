@@ -106,7 +106,9 @@ pub use moves::{
     DRAIN_BYTES_PER_SECOND, Drains, EarlierParts, Handovers, MoveRequest, Moves, Place, Places,
     Settled, StoredPlace, move_requests_key, places_key,
 };
-pub use names::{Named, indexes_with_keys, is_kafka_name, partition_name, split_partition_name};
+pub use names::{
+    Named, indexes_with_keys, is_kafka_name, partition_name, split_partition_name, topic_of_name,
+};
 pub use partition::{Partition, Partitions, Segments};
 pub use record::{Format, TopicId, TopicRecord, TopicSegment};
 pub use registry::Registry;

@@ -40,6 +40,12 @@ pub fn split_partition_name(name: &str) -> Option<(&str, u32)> {
     (!topic.is_empty() && index.to_string() == digits).then_some((topic, index))
 }
 
+/// The topic that has this name, or else a partition of this name, given which topics exist.
+pub fn topic_of_name(name: &str, exists: impl Fn(&str) -> bool) -> Option<String> {
+    let mut names = [Some(name), split_partition_name(name).map(|it| it.0)].into_iter().flatten();
+    names.find(|it| exists(it)).map(str::to_owned)
+}
+
 /// What a name means.
 #[derive(Clone, Debug)]
 pub struct Named {

@@ -7,7 +7,7 @@ use thetis_access::{
     ANY_NAME, CLUSTER, Change, Credential, Entity, Limit, Mechanism, NAME_BYTES_MAX, Operation,
     Pattern, Permission, Quotas, Resource, Rule, Rules, Users, Who,
 };
-use thetis_catalog::split_partition_name;
+use thetis_catalog::topic_of_name;
 use thetis_types::{map_of, quantity, set_of};
 
 use super::plan::{Plan, Problems, Refusal, Stage, Work};
@@ -178,7 +178,7 @@ pub(super) fn check(state: &State, problems: &mut Problems) {
             acls::check_new(&rule)?;
             if rule.permission == Permission::Deny {
                 let spelled =
-                    rule.check_spelling(&|name| topic_of(name, &|it| listed.contains(it)));
+                    rule.check_spelling(&|name| topic_of_name(name, |it| listed.contains(it)));
                 spelled.map_err(|why| Refusal::of("name", why))?;
             }
             rules.replace(rule).map_or(Ok(()), |it| Err(Refusal::twice("", format!("ACL {it}"))))
@@ -264,18 +264,12 @@ fn listed_topics(state: &State) -> BTreeSet<&str> {
     set_of(state.topic.iter().map(|it| stored_name(&it.name)))
 }
 
-/// A [`thetis_access::TopicOf`], given which topics exist.
-fn topic_of(name: &str, exists: &dyn Fn(&str) -> bool) -> Option<String> {
-    let mut names = [Some(name), split_partition_name(name).map(|it| it.0)].into_iter().flatten();
-    names.find(|it| exists(it)).map(str::to_owned)
-}
-
 fn plan_acls(plan: &mut Plan<'_>, state: &State, present: &Rules) {
     let (entries, catalog) = (&state.acl, &plan.backend.catalog);
     let listed = listed_topics(state);
     // The topics of the state count too, though they are created later.
     let topic_of =
-        |name: &str| topic_of(name, &|it| listed.contains(it) || catalog.get(it).is_some());
+        |name: &str| topic_of_name(name, |it| listed.contains(it) || catalog.get(it).is_some());
     plan.each("acl", entries, |plan, entry| {
         check_cluster(plan.attempt, Operation::Describe)?;
         acls::check_enforced(plan.backend)?;
