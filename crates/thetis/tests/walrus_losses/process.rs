@@ -58,7 +58,12 @@ fn a_dropped_instance_leaves_no_thread_and_no_file() {
         // The first leaves what a process has once.
         before = before.or_else(threads_and_files);
     }
-    assert_eq!(threads_and_files(), before, "threads and open files");
+    let Some(before) = before else { return };
+    // A joined thread is still listed for a moment, so either count may include one.
+    eventually("no thread and no file is left", || {
+        let after = threads_and_files().unwrap();
+        if after.0 <= before.0 && after.1 <= before.1 { Ok(()) } else { Err((before, after)) }
+    });
 }
 
 /// `chanmem`: many appends with a flush every hour.
