@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use thetis_types::clock::Clock as _;
 use thetis_types::{schedule, thread};
 
 use super::clients::served;
+use super::clocks::HOUR_MS;
 use super::scenarios::SECOND;
 use super::site::Site;
 
@@ -12,6 +14,8 @@ use super::site::Site;
 const IDLE_SECONDS: u32 = 30;
 /// For one node in a second, whatever the size of the cluster.
 const KEYS_MAX: u64 = 80;
+/// Each makes five nodes connect to all others, and a simulated connection is a thread.
+const WRONG_CLOCKS_MAX: usize = 4;
 const FAILOVER_MAX: Duration = Duration::from_secs(10);
 
 pub(super) fn play(site: &mut Site, nodes: u32) {
@@ -48,6 +52,23 @@ pub(super) fn play(site: &mut Site, nodes: u32) {
         "all partitions are served {:?} after a node was cut off",
         schedule::elapsed() - ended
     );
+    check_wrong_clocks_are_outvoted(site, nodes);
+}
+
+/// A node reads only some clocks. Several jump together, and no node may follow them.
+fn check_wrong_clocks_are_outvoted(site: &Site, nodes: u32) {
+    let wrong = (1..=nodes).step_by(3).take(WRONG_CLOCKS_MAX);
+    wrong.clone().for_each(|node| site.set_clock(node, HOUR_MS));
+    thread::sleep(10 * SECOND);
+    for node in site.running() {
+        let ahead_ms = node.catalog().store().clock().wall_ms() - site.shared.time.wall_ms();
+        assert!(ahead_ms.abs() < 2_000, "node {} is {ahead_ms} ms ahead", node.node());
+        let is_named = format!("{:?}", node.health.faults()).contains("the clock of node");
+        assert!(
+            is_named || wrong.clone().all(|it| it != node.node()),
+            "a wrong clock is not named"
+        );
+    }
 }
 
 fn totals(site: &Site) -> [u64; 4] {

@@ -19,11 +19,13 @@ pub(crate) use self::clock::ClusterClock;
 use self::vote::{Reading, Readings, SKEW_MS_MAX};
 use crate::calls::{self, TimeResponse};
 use crate::local::{LOOK_EVERY, LocalNode};
-use crate::records::State;
+use crate::records::{NodeRecord, State};
 
-/// The longest time between two comparisons, for every so many nodes: a node's calls do not grow with the cluster.
+/// The longest time between two comparisons.
 const COMPARE_EVERY: Duration = Duration::from_secs(5);
-const COMPARED_NODES: usize = 5;
+
+/// A comparison first asks this many nodes, or up to twice as many. So a node's connections do not grow with the cluster.
+const SAMPLE_NODES: usize = 4;
 
 /// How long a comparison waits for responses. This also limits the error of a reading.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -56,12 +58,9 @@ impl TimeKeeper {
         while !self.local.is_over() {
             let state = self.local.state();
             let system = self.clock.own_reading().system;
-            let began = self.clock.monotonic();
+            let due = self.clock.monotonic() + COMPARE_EVERY;
             self.compare_clocks(&state, |_| false);
             let faults = self.clock_faults();
-            let is_calm = faults.is_empty() && self.clock.agreement() == Agreement::Majority;
-            let intervals = if is_calm { state.alive.len() / COMPARED_NODES } else { 1 };
-            let due = began + COMPARE_EVERY * u32::try_from(intervals.max(1)).unwrap_or(1);
             log_changes(&logged, &faults);
             logged = faults;
             while !self.local.is_over() {
@@ -86,15 +85,38 @@ impl TimeKeeper {
         }
     }
 
-    /// Reads the clocks of the live nodes, until all have responded or the readings `suffice`.
+    /// Reads the clocks of a sample of the live nodes, and those of all unless the sample confirms the agreed time.
+    fn compare_clocks(&self, state: &State, suffice: impl Fn(&Readings) -> bool) {
+        let me = self.local.me;
+        let mut others =
+            Vec::from_iter(state.live_others(me).filter(|it| it.level >= Level::ONE_PORT));
+        // Each node begins after itself, so that each is in a few samples.
+        let lower = others.partition_point(|it| it.node.id < me);
+        others.rotate_left(lower);
+        let step = (others.len() / SAMPLE_NODES).max(1);
+        let sample = Vec::from_iter(others.iter().copied().step_by(step));
+        if sample.len() < others.len() {
+            let readings = self.read_clocks(&sample, &|it| {
+                // A silent node must not delay a shard that waits for the time.
+                self.clock.lacks_agreement() && vote::confirms(it, me)
+            });
+            if vote::confirms(&readings, me) {
+                let nodes = readings.len();
+                return self.clock.set(readings, me, nodes);
+            }
+        }
+        self.clock.set(self.read_clocks(&others, &suffice), me, state.nodes.len());
+    }
+
+    /// Reads this node's clock and those of `nodes`, until all have responded or the readings `suffice`.
     ///
     /// SUBTLE: no reading is kept for the next round. A clock that was wrong a moment ago and another that is wrong now
     /// would make a majority.
-    fn compare_clocks(&self, state: &State, suffice: impl Fn(&Readings) -> bool) {
+    fn read_clocks(&self, nodes: &[&NodeRecord], suffice: &dyn Fn(&Readings) -> bool) -> Readings {
         let until = self.clock.monotonic() + RESPONSE_WAIT_MAX;
         let system = self.clock.own_reading().system;
         let mut readings = map_of([(self.local.me, Reading { system, agreed: None })]);
-        let responses = self.ask_for_time(state);
+        let responses = self.ask_for_time(nodes);
         while !suffice(&readings)
             && let Some(left) = until.checked_sub(self.clock.monotonic())
             && let Ok((node, reading)) = responses.recv_timeout(left)
@@ -103,13 +125,12 @@ impl TimeKeeper {
         }
         // Only now, because another thread may have found a majority meanwhile.
         readings.insert(self.local.me, Reading { system, agreed: self.clock.own_reading().agreed });
-        self.clock.set(readings, self.local.me, state.nodes.len());
+        readings
     }
 
-    fn ask_for_time(&self, state: &State) -> mpsc::Receiver<(u32, Reading)> {
-        let others = state.live_others(self.local.me).filter(|it| it.level >= Level::ONE_PORT);
+    fn ask_for_time(&self, nodes: &[&NodeRecord]) -> mpsc::Receiver<(u32, Reading)> {
         let clock = Arc::clone(&self.clock);
-        self.local.ask_each("cluster-time", others, move |service, peer| {
+        self.local.ask_each("cluster-time", nodes.iter().copied(), move |service, peer| {
             let sent_ms = clock.monotonic_ms();
             let TimeResponse { system_ms, agreed_ms } = calls::TIME.send(service, peer, ())?;
             let origin = |ms| clock.origin_of(ms, sent_ms);

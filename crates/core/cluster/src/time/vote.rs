@@ -62,6 +62,13 @@ pub(super) fn remembered(readings: &Readings, me: u32) -> Option<Origin> {
     (is_common && !planted("time: an agreement is forgotten")).then_some(origin)
 }
 
+/// Whether the readings of a few nodes make those of all needless: they remember the time of a majority, and at least
+/// three clocks, which are all that were read, still show it.
+pub(super) fn confirms(readings: &Readings, me: u32) -> bool {
+    let is_shown = |origin| readings.values().all(|it| it.system.agrees_with(origin));
+    readings.len() >= 3 && remembered(readings, me).is_some_and(is_shown)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -86,6 +93,20 @@ mod tests {
         assert_eq!(time(&[0, 0], 4), None);
         assert_eq!(time(&[-HOUR, 0, HOUR], 3), None);
         assert_eq!(time(&[0, 0, HOUR, HOUR], 4), None);
+    }
+
+    #[test]
+    fn a_sample_confirms_only_the_time_of_an_earlier_majority() {
+        let confirmed = |clocks: &[i64], agreed: Option<i64>| {
+            let mut readings = readings(clocks);
+            readings.get_mut(&2).unwrap().agreed = agreed.map(exactly);
+            confirms(&readings, 1)
+        };
+        assert!(confirmed(&[0, 0, 0], Some(0)));
+        assert!(!confirmed(&[0, 0, 0], None));
+        assert!(!confirmed(&[HOUR, HOUR, HOUR], Some(0)), "a rack whose clocks jumped together");
+        assert!(!confirmed(&[0, 0, HOUR], Some(0)));
+        assert!(!confirmed(&[0, 0], Some(0)));
     }
 
     #[test]
