@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use thetis_types::planted;
 
+use crate::bundle::Bundle;
 use crate::ids::{Member, ReplicaId, quorum};
 use crate::network::Socket;
 use crate::peer::ReplicaSet;
@@ -72,7 +73,7 @@ pub(crate) struct Link {
     pub(crate) acked: u64,
     /// Changes that the replica has not acknowledged, if it `follows`.
     pub(crate) queue: VecDeque<Arc<Numbered>>,
-    queue_bytes: u64,
+    pub(crate) queue_bytes: u64,
     /// Whether new changes are queued for the replica.
     pub(crate) follows: bool,
     /// The number of the change at which the replica switches to the files staged over this connection; 0 if there is none.
@@ -86,6 +87,7 @@ pub(crate) struct Link {
     pub(crate) files_left: usize,
     pub(crate) socket: Option<Arc<dyn Socket>>,
     pub(crate) sender: Sender,
+    pub(crate) bundle: Bundle,
     /// The free space that it last reported.
     pub(crate) space: Option<Report>,
     /// When it last responded.
@@ -125,6 +127,8 @@ pub(crate) struct Order {
     /// quorum of this set yet, because they must not wait for the catch-up.
     joining: Option<(Vec<ReplicaId>, u64)>,
     pub(crate) links: BTreeMap<ReplicaId, Link>,
+    /// Until then, writers wait for more than a quorum, and no change is held back.
+    pub(crate) all_needed_until: Duration,
     pub(crate) ended: Option<Ended>,
 }
 
@@ -147,7 +151,7 @@ impl Numbered {
         Outgoing::new(&Request::Change { number: *number, change: change.clone() }, data)
     }
 
-    fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         CHANGE_BYTES + self.data.len() as u64
     }
 }
@@ -394,7 +398,9 @@ impl Order {
 
     /// A replica has everything up to `number`.
     pub(crate) fn acked(&mut self, replica: ReplicaId, number: u64) {
+        let is_trailing = self.counts(number);
         let Some(link) = self.links.get_mut(&replica) else { return };
+        link.bundle.is_trailing = is_trailing;
         link.acked = link.acked.max(number);
         while let Some(first) = link.queue.front().filter(|first| first.number <= number) {
             link.queue_bytes -= first.bytes();

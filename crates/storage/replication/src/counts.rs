@@ -11,6 +11,9 @@ use crate::wire::{Change, Data};
 /// How long a follower may be silent and still count as in sync. It is pinged every second.
 const QUIET_MAX: Duration = Duration::from_secs(5);
 
+/// A writer that has waited for more than a quorum is expected to do so again within this time.
+const ALL_NEEDED_FOR: Duration = Duration::from_secs(5);
+
 impl Link {
     /// Whether the follower is connected and not catching up, but does not respond. Its connection times out only much
     /// later.
@@ -42,7 +45,7 @@ impl Order {
 }
 
 impl ReplicatedDisk {
-    /// The number of in-sync replicas, which get each change immediately. Includes this node's.
+    /// The number of in-sync replicas, which get each change within milliseconds. Includes this node's.
     #[must_use]
     pub fn in_sync(&self) -> usize {
         let now = self.replicator.local.elapsed();
@@ -82,6 +85,8 @@ impl ReplicatedDisk {
         if wanted <= certain {
             return certain;
         }
+        let until = self.replicator.local.elapsed() + ALL_NEEDED_FOR;
+        self.replicator.order.lock().all_needed_until = until;
         let having = |order: &Order| order.least(|link| link.acked >= last);
         self.replicator.wait_until(timeout, |order| having(order) >= wanted);
         having(&self.replicator.order.lock()).max(certain)

@@ -27,6 +27,9 @@ use crate::state_file::found;
 use crate::wire::{Change, Refusal};
 use crate::{regroup, repair};
 
+/// How long a handover waits for the followers that do not take over.
+const LEVEL_WAIT_MAX: Duration = Duration::from_millis(20);
+
 /// The state of a follower.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FollowerState {
@@ -209,6 +212,9 @@ impl ReplicatedDisk {
     /// the replicas that are equal to it.
     #[must_use]
     pub fn end_with(&self, node: u64, timeout: Duration) -> Option<Vec<ReplicaId>> {
+        // A trailing follower gets the last changes a little later. The next leader need not compare files with an equal one.
+        let is_level = |link: &Link| !link.keeps_up() || link.queue.is_empty();
+        self.replicator.wait_until(LEVEL_WAIT_MAX, |order| order.links.values().all(is_level));
         self.replicator.wait_until(timeout, |order| order.is_whole(node));
         self.stop();
         let order = self.replicator.order.lock();

@@ -24,6 +24,7 @@
 //! `docs/design/replication.md` describes the messages, and `docs/formats/shard-copy.md` the state files in a replica's
 //! directory.
 
+mod bundle;
 mod calls;
 mod catch_up;
 mod change_order;

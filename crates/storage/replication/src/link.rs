@@ -190,18 +190,26 @@ fn resumes(replicator: &Replicator, replica: ReplicaId, applied: u64) -> bool {
 /// PERF: waking a link's thread costs as much as sending the change.
 pub(crate) fn send_at_once(replicator: &Replicator, number: u64) {
     let (mut taken, mut is_any_left) = (Vec::new(), false);
-    for (replica, link) in &mut replicator.order.lock().links {
+    let now = replicator.local.elapsed();
+    let mut order = replicator.order.lock();
+    let all_needed_until = order.all_needed_until;
+    for (replica, link) in &mut order.links {
+        if link.held_for(now, all_needed_until).is_some() {
+            is_any_left |= !link.bundle.is_timed;
+            continue;
+        }
         let is_free = matches!(link.sender, Sender::Free(sent) if sent + 1 == number);
         let change =
             link.next(number - 1).filter(|it| is_free && it.data.len() <= AT_ONCE_BYTES_MAX);
         match (change.and_then(|it| it.outgoing().ok()), link.socket.clone()) {
             (Some(message), Some(socket)) => {
-                link.sender = Sender::Writer;
+                (link.sender, link.bundle.sent_at) = (Sender::Writer, now);
                 taken.push((*replica, socket, message));
             }
             (_, socket) => is_any_left |= socket.is_some(),
         }
     }
+    drop(order);
     for (replica, socket, message) in taken {
         let rest = message.try_send(&*socket);
         let mut order = replicator.order.lock();
@@ -228,6 +236,7 @@ fn send_changes(
 ) -> io::Result<()> {
     let (mut order, mut is_ping_due) = (replicator.order.lock(), false);
     loop {
+        let (now, all_needed_until) = (replicator.local.elapsed(), order.all_needed_until);
         let link = live(&mut order, replica)?;
         if !link.follows && !link.is_switching() {
             return Err(io::Error::other("it was too slow; it catches up by copying files"));
@@ -238,19 +247,23 @@ fn send_changes(
         if let Sender::Free(number) = link.sender {
             (sent, link.sender) = (number, Sender::Own);
         }
+        let held = link.held_for(now, all_needed_until);
+        link.bundle.is_timed = held.is_some();
         let message = match (std::mem::take(&mut link.sender), link.next(sent)) {
             (Sender::Unfinished(number, rest), _) => {
                 sent = number;
                 rest
             }
-            (Sender::Own, Some(next)) => {
-                sent = next.number;
-                next.outgoing()?
+            (Sender::Own, Some(_)) if held.is_none() => {
+                let (messages, last) = link.take_bundle(sent)?;
+                (sent, link.bundle.sent_at) = (last, now);
+                messages
             }
             (Sender::Own, None) if is_ping_due => Outgoing::new(&Request::Ping, &Data::default())?,
             (sender, _) => {
                 link.sender = if let Sender::Own = sender { Sender::Free(sent) } else { sender };
-                is_ping_due = replicator.work.wait_for(&mut order, PING_EVERY).timed_out();
+                let waited = replicator.work.wait_for(&mut order, held.unwrap_or(PING_EVERY));
+                is_ping_due = waited.timed_out() && held.is_none();
                 continue;
             }
         };

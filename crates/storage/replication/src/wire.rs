@@ -248,8 +248,8 @@ pub(crate) fn send(out: &mut impl Write, message: &impl Serialize, data: &Data) 
     Outgoing::new(message, data)?.send(out)
 }
 
-/// A message on its way out.
-#[derive(Debug)]
+/// Messages on their way out.
+#[derive(Debug, Default)]
 pub(crate) struct Outgoing {
     head: Vec<u8>,
     parts: Vec<Bytes>,
@@ -269,6 +269,16 @@ impl Outgoing {
         let words = [length(fields.len())?, crc32c(fields), length(data.len())?, data.crc];
         head[..HEAD].copy_from_slice(words.map(u32::to_le_bytes).as_flattened());
         Ok(Outgoing { head, parts: data.parts.clone(), sent: 0 })
+    }
+
+    /// Adds a message of which nothing was sent.
+    pub(crate) fn append(&mut self, next: Outgoing) {
+        if self.head.is_empty() {
+            *self = next;
+        } else {
+            self.parts.push(next.head.into());
+            self.parts.extend(next.parts);
+        }
     }
 
     fn slices(&self) -> Vec<IoSlice<'_>> {
