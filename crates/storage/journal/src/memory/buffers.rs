@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use thetis_types::sync::Mutex;
+use thetis_types::sync::{Mutex, MutexGuard};
 use thetis_types::turn;
 
 use crate::disk::{File, ReadBuffer};
@@ -24,6 +24,8 @@ const MEDIUM_READ_BYTES_MIN: u64 = 32 << 10;
 pub(crate) const BUFFERS_MAX: usize = 32;
 /// Buffers kept when the pool is shrunk.
 const SPARE_BUFFERS_MAX: usize = 4;
+/// Large reads of a journal at once. A prime, so that places at equal distances use all locks.
+const READS_MAX: usize = 61;
 
 /// The buffers.
 pub(crate) struct Buffers {
@@ -32,11 +34,21 @@ pub(crate) struct Buffers {
     all: Mutex<Vec<Buffer>>,
     /// Held during a read whose result will be cached, so that the data is read only once.
     keeping: Mutex<()>,
+    /// One is held during a large read, chosen by its place, so that readers in step read it once.
+    reading: [Mutex<()>; READS_MAX],
+    /// For how many more reads offered frames count as cached, because a reader has found some.
+    shared_reads: AtomicUsize,
 }
 
 impl Default for Buffers {
     fn default() -> Buffers {
-        Buffers { count_max: BUFFERS_MAX.into(), all: Mutex::default(), keeping: Mutex::default() }
+        Buffers {
+            count_max: BUFFERS_MAX.into(),
+            all: Mutex::default(),
+            keeping: Mutex::default(),
+            reading: std::array::from_fn(|_| Mutex::default()),
+            shared_reads: AtomicUsize::new(0),
+        }
     }
 }
 
@@ -44,6 +56,16 @@ struct Buffer {
     memory: Arc<ReadBuffer>,
     /// The journal position of the cached bytes, and their range in the buffer.
     kept: Option<(u64, Range<usize>)>,
+    frames: Option<Frames>,
+}
+
+/// The whole frames that a read has left in a buffer. They delay its reuse only while readers share frames: a single
+/// reader is faster with the few buffers that are in the CPU cache.
+struct Frames {
+    /// The id of their file.
+    file: u64,
+    /// Where each begins in the file and in the buffer, in order.
+    starts: Vec<(u64, usize)>,
 }
 
 impl Buffer {
@@ -61,7 +83,20 @@ impl AsRef<[u8]> for Held {
     }
 }
 
+fn lock_for_read(lock: &Mutex<()>) -> MutexGuard<'_, ()> {
+    lock.try_lock().unwrap_or_else(|| {
+        turn::end_if(|| true);
+        lock.lock()
+    })
+}
+
 impl Buffers {
+    /// Waits for another read of `bytes` from byte `at` of a file, if that is large enough to be offered.
+    pub(crate) fn begin_read(&self, at: u64, bytes: u64) -> Option<MutexGuard<'_, ()>> {
+        let lock = &self.reading[mem(at % READS_MAX as u64)];
+        (bytes >= LARGE_READ_BYTES_MIN).then(|| lock_for_read(lock))
+    }
+
     /// `bytes` bytes of `file` from byte `at`.
     pub(crate) fn read(&self, file: &dyn File, at: u64, bytes: usize) -> io::Result<Bytes> {
         match self.take_for(bytes) {
@@ -91,7 +126,7 @@ impl Buffers {
         let mut all = self.all.lock();
         let index = all.iter().position(|buffer| buffer.begins_in(&(position..position + 1)))?;
         all[index..].rotate_left(1);
-        let Buffer { memory, kept } = all.last()?;
+        let Buffer { memory, kept, .. } = all.last()?;
         Some(Bytes::from_owner(Held(Arc::clone(memory))).slice(kept.as_ref()?.1.clone()))
     }
 
@@ -105,10 +140,7 @@ impl Buffers {
         range: Range<u64>,
         was_read: impl FnOnce(),
     ) -> Option<Bytes> {
-        let _keeping = self.keeping.try_lock().unwrap_or_else(|| {
-            turn::end_if(|| true);
-            self.keeping.lock()
-        });
+        let _keeping = lock_for_read(&self.keeping);
         let position = base + range.start;
         self.find(position).or_else(|| {
             let read = self.read_into(self.take()?, file, range, Some(position));
@@ -117,10 +149,47 @@ impl Buffers {
         })
     }
 
-    /// Drops the cached data at these journal `positions`.
-    pub(crate) fn forget(&self, positions: &Range<u64>) {
+    /// Lets other readers find the frames of `file` in `bytes`, if those are in a buffer. `starts` says where each frame
+    /// begins in the file and in `bytes`.
+    pub(crate) fn offer(
+        &self,
+        file: u64,
+        bytes: &[u8],
+        starts: impl Iterator<Item = (u64, usize)>,
+    ) {
         let mut all = self.all.lock();
-        all.iter_mut().filter(|it| it.begins_in(positions)).for_each(|it| it.kept = None);
+        let holds = |it: &&mut Buffer| it.memory.as_ptr_range().contains(&bytes.as_ptr());
+        let Some(buffer) = all.iter_mut().find(holds) else { return };
+        let shift = bytes.as_ptr().addr() - buffer.memory.as_ptr().addr();
+        let starts = starts.map(|(at, place)| (at, shift + place)).collect();
+        buffer.frames = Some(Frames { file, starts });
+    }
+
+    /// A buffer with the first of the `wanted` frames of `file`, and where those that it has in a row begin in it.
+    pub(crate) fn find_frames(
+        &self,
+        file: u64,
+        wanted: impl Iterator<Item = u64> + Clone,
+    ) -> Option<(Bytes, Vec<usize>)> {
+        let first = wanted.clone().next()?;
+        self.all.lock().iter().rev().find_map(|buffer| {
+            let starts = &buffer.frames.as_ref().filter(|it| it.file == file)?.starts;
+            let from = starts.binary_search_by_key(&first, |(at, _)| *at).ok()?;
+            self.shared_reads.store(8 * BUFFERS_MAX, Ordering::Relaxed);
+            let same = starts[from..].iter().zip(wanted.clone());
+            let places = same.map_while(|((at, place), wanted)| (*at == wanted).then_some(*place));
+            Some((Bytes::from_owner(Held(Arc::clone(&buffer.memory))), places.collect()))
+        })
+    }
+
+    /// Drops the cached data at these journal `positions`, and all offered frames.
+    pub(crate) fn forget(&self, positions: &Range<u64>) {
+        for buffer in self.all.lock().iter_mut() {
+            buffer.frames = None;
+            if buffer.begins_in(positions) {
+                buffer.kept = None;
+            }
+        }
     }
 
     /// Frees the unused buffers, except for the most recently used ones.
@@ -226,10 +295,16 @@ impl Buffers {
         let mut all = self.all.lock();
         let count_max = self.count_max.load(Ordering::Relaxed);
         let is_full = all.len() >= count_max;
-        let keeps_much = all.iter().filter(|it| it.kept.is_some()).count() >= count_max / 2;
+        let count_down = |left: usize| left.checked_sub(1);
+        let is_shared = self
+            .shared_reads
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_down)
+            .is_ok();
+        let is_cached = |it: &Buffer| it.kept.is_some() || (is_shared && it.frames.is_some());
+        let keeps_much = all.iter().filter(|it| is_cached(it)).count() >= count_max / 2;
         let mut free = |may_keep: bool| {
             all.iter_mut().position(|buffer| {
-                (may_keep || buffer.kept.is_none()) && Arc::get_mut(&mut buffer.memory).is_some()
+                (may_keep || !is_cached(buffer)) && Arc::get_mut(&mut buffer.memory).is_some()
             })
         };
         match free(false).or_else(|| (is_full || keeps_much).then(|| free(true))?) {
@@ -243,7 +318,7 @@ impl Buffers {
         let mut all = self.all.lock();
         // Several reads may have made a new buffer at the same time.
         if all.len() < self.count_max.load(Ordering::Relaxed) {
-            all.push(Buffer { memory: Arc::clone(memory), kept });
+            all.push(Buffer { memory: Arc::clone(memory), kept, frames: None });
         }
     }
 }
@@ -253,6 +328,28 @@ mod tests {
     use super::*;
     use crate::disk::Disk as _;
     use crate::sim::SimDisk;
+
+    #[test]
+    fn a_second_reader_finds_frames_until_their_buffer_is_used_again() {
+        let disk = SimDisk::new(1);
+        let file = disk.create("file", 2 << 20).unwrap();
+        file.write_at(&[io::IoSlice::new(&[7; 3])], 5_000, crate::disk::Promise::Handed).unwrap();
+        let buffers = Buffers::default();
+        let find = |file, wanted: &[u64]| {
+            let (bytes, places) = buffers.find_frames(file, wanted.iter().copied())?;
+            Some(places.iter().map(|at| bytes[*at]).collect::<Vec<_>>())
+        };
+        let read = buffers.read(&*file, 100, 600_000).unwrap();
+        buffers.offer(1, &read, [(100, 0), (5_000, 4_900), (9_000, 8_900)].into_iter());
+        drop(read);
+        assert_eq!(find(1, &[5_000, 9_000, 700_000]), Some(vec![7, 0]));
+        assert_eq!(find(1, &[100, 9_000]), Some(vec![0]));
+        assert_eq!((find(2, &[100]), find(1, &[101])), (None, None));
+        drop(buffers.read(&*file, 1 << 20, 600_000));
+        assert!(find(1, &[100]).is_some(), "another buffer is used while readers share");
+        (0..=8 * BUFFERS_MAX).for_each(|_| drop(buffers.read(&*file, 1 << 20, 600_000)));
+        assert_eq!(find(1, &[100]), None);
+    }
 
     #[test]
     fn memory_is_used_again_only_when_nobody_holds_it() {

@@ -83,8 +83,23 @@ impl Shared {
         if let Some((bytes, trust)) = file.cached(range, &self.handles.buffers) {
             return Ok(Fetched::together(bytes, near, trust));
         }
-        let shared = (part == Part::Whole).then(|| self.fetch_from_section(file, rows)).flatten();
-        shared.map_or_else(|| self.fetch_from_file(file, rows, part), Ok)
+        if part == Part::Header {
+            return self.fetch_from_file(file, rows, part);
+        }
+        self.fetch_from_section(file, rows).map_or_else(|| self.fetch_shared(file, rows), Ok)
+    }
+
+    /// Takes whole frames from the buffer of another reader of the stream, or else reads them and offers them to others.
+    fn fetch_shared(&self, file: &Arc<JournalFile>, rows: &[Row]) -> io::Result<Fetched> {
+        let (buffers, starts) = (&self.handles.buffers, rows.iter().map(|row| row.at));
+        let bytes: u64 = rows.iter().map(|row| Part::Whole.len(row)).sum();
+        let _reading = buffers.begin_read(rows[0].at, bytes);
+        if let Some((bytes, places)) = buffers.find_frames(file.header.id, starts.clone()) {
+            return Ok(Fetched { bytes, places, trust: Trust::Disk });
+        }
+        let fetched = self.fetch_from_file(file, rows, Part::Whole)?;
+        buffers.offer(file.header.id, &fetched.bytes, starts.zip(fetched.places.iter().copied()));
+        Ok(fetched)
     }
 
     /// The offset in `file` at which a read that begins with `row` should end, so that it shares sections with the
