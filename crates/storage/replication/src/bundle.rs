@@ -16,9 +16,10 @@ const BYTES_MAX: u64 = 128 << 10;
 /// What a leader notes of a follower, to decide that.
 #[derive(Debug, Default)]
 pub(crate) struct Bundle {
-    /// Its last acknowledgement was of a change that was committed already.
+    /// The last change that it has acknowledged was committed already.
     pub(crate) is_trailing: bool,
-    pub(crate) sent_at: Duration,
+    /// When it last got changes. A wait for the interval clears this, because the disk's clock may stand still.
+    pub(crate) sent_at: Option<Duration>,
     /// The link's thread wakes when the held changes are due.
     pub(crate) is_timed: bool,
 }
@@ -26,7 +27,7 @@ pub(crate) struct Bundle {
 impl Link {
     /// How much longer the unsent changes are held back; `None` if they are due.
     pub(crate) fn held_for(&self, now: Duration, all_needed_until: Duration) -> Option<Duration> {
-        let left = (self.bundle.sent_at + INTERVAL).checked_sub(now).filter(|it| !it.is_zero());
+        let left = (self.bundle.sent_at? + INTERVAL).checked_sub(now).filter(|it| !it.is_zero());
         let may_wait = self.bundle.is_trailing && self.queue_bytes < BYTES_MAX;
         left.filter(|_| may_wait && now >= all_needed_until)
     }
@@ -59,7 +60,8 @@ mod tests {
         let mut order = Order::behind(0, u64::MAX);
         (order.own, order.sets) = (Some(ReplicaId(1)), vec![vec![ReplicaId(1), FAST, SLOW]]);
         for replica in [FAST, SLOW] {
-            order.links.entry(replica).or_default().follows = true;
+            let link = order.links.entry(replica).or_default();
+            (link.follows, link.bundle.sent_at) = (true, Some(Duration::ZERO));
         }
         for file in 1..=3 {
             order.begin_everywhere(file, plain(Change::Sync { file })).unwrap();
@@ -76,6 +78,8 @@ mod tests {
         order.acked(FAST, 1);
         order.acked(SLOW, 1);
         assert_eq!(held(&order, NOW, Duration::ZERO), [false, true]);
+        order.acked(FAST, 1);
+        assert_eq!(held(&order, NOW, Duration::ZERO), [false, true], "the response to a ping");
         assert_eq!(held(&order, INTERVAL, Duration::ZERO), [false, false]);
         assert_eq!(held(&order, NOW, INTERVAL), [false, false], "min.insync.replicas=3");
         order.acked(SLOW, 2);

@@ -400,7 +400,9 @@ impl Order {
     pub(crate) fn acked(&mut self, replica: ReplicaId, number: u64) {
         let is_trailing = self.counts(number);
         let Some(link) = self.links.get_mut(&replica) else { return };
-        link.bundle.is_trailing = is_trailing;
+        if number > link.acked {
+            link.bundle.is_trailing = is_trailing;
+        }
         link.acked = link.acked.max(number);
         while let Some(first) = link.queue.front().filter(|first| first.number <= number) {
             link.queue_bytes -= first.bytes();

@@ -203,7 +203,7 @@ pub(crate) fn send_at_once(replicator: &Replicator, number: u64) {
             link.next(number - 1).filter(|it| is_free && it.data.len() <= AT_ONCE_BYTES_MAX);
         match (change.and_then(|it| it.outgoing().ok()), link.socket.clone()) {
             (Some(message), Some(socket)) => {
-                (link.sender, link.bundle.sent_at) = (Sender::Writer, now);
+                (link.sender, link.bundle.sent_at) = (Sender::Writer, Some(now));
                 taken.push((*replica, socket, message));
             }
             (_, socket) => is_any_left |= socket.is_some(),
@@ -256,7 +256,7 @@ fn send_changes(
             }
             (Sender::Own, Some(_)) if held.is_none() => {
                 let (messages, last) = link.take_bundle(sent)?;
-                (sent, link.bundle.sent_at) = (last, now);
+                (sent, link.bundle.sent_at) = (last, Some(now));
                 messages
             }
             (Sender::Own, None) if is_ping_due => Outgoing::new(&Request::Ping, &Data::default())?,
@@ -264,6 +264,9 @@ fn send_changes(
                 link.sender = if let Sender::Own = sender { Sender::Free(sent) } else { sender };
                 let waited = replicator.work.wait_for(&mut order, held.unwrap_or(PING_EVERY));
                 is_ping_due = waited.timed_out() && held.is_none();
+                if waited.timed_out() {
+                    live(&mut order, replica)?.bundle.sent_at = None;
+                }
                 continue;
             }
         };

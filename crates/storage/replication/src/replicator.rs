@@ -141,10 +141,9 @@ impl Replicator {
         let mut order = self.order.lock();
         while !is_so(&order) && order.ended.is_none() {
             let left = until.saturating_sub(self.local.elapsed());
-            if left.is_zero() {
+            if left.is_zero() || self.progressed.wait_for(&mut order, left).timed_out() {
                 return;
             }
-            self.progressed.wait_for(&mut order, left);
         }
     }
 

@@ -1,4 +1,4 @@
-//! A directory on a device with a sector that cannot be read, or with little room.
+//! A directory on a device with a sector that cannot be read, with little room, or without a clock.
 
 use std::any::Any;
 use std::io::{self, IoSlice};
@@ -19,6 +19,7 @@ pub(crate) struct Device {
     pub(crate) bad: BadSector,
     /// While set, it reports no free bytes, and still takes writes.
     pub(crate) lacks_room: Arc<AtomicBool>,
+    pub(crate) is_clock_stopped: Arc<AtomicBool>,
 }
 
 struct DeviceFile {
@@ -71,7 +72,11 @@ impl Disk for Device {
     }
 
     fn elapsed(&self) -> Duration {
-        self.disk.elapsed()
+        if self.is_clock_stopped.load(Ordering::Relaxed) {
+            Duration::ZERO
+        } else {
+            self.disk.elapsed()
+        }
     }
 }
 

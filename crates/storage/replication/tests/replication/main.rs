@@ -9,3 +9,4 @@ mod open_files;
 mod regroup;
 mod rules;
 mod takeover;
+mod trailing;

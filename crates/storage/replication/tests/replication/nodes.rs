@@ -100,6 +100,7 @@ pub(crate) struct Node {
     pub(crate) gate: Gate,
     pub(crate) bad_sector: BadSector,
     pub(crate) lacks_room: Arc<AtomicBool>,
+    pub(crate) is_clock_stopped: Arc<AtomicBool>,
     peers: Peers,
     running: Option<(Arc<ReplicaService>, Serving)>,
 }
@@ -113,6 +114,7 @@ impl Node {
             gate: Gate::new(),
             bad_sector: BadSector::default(),
             lacks_room: Arc::default(),
+            is_clock_stopped: Arc::default(),
             peers,
             running: None,
         };
@@ -124,6 +126,7 @@ impl Node {
         let path = self.path.clone();
         let bad = Arc::clone(&self.bad_sector);
         let lacks_room = Arc::clone(&self.lacks_room);
+        let is_clock_stopped = Arc::clone(&self.is_clock_stopped);
         let replicas = ReplicaService::new(
             move |shard| {
                 let disk = OsDisk::of_replica(path.join(shard.0.to_string()))?;
@@ -131,6 +134,7 @@ impl Node {
                     disk,
                     bad: Arc::clone(&bad),
                     lacks_room: Arc::clone(&lacks_room),
+                    is_clock_stopped: Arc::clone(&is_clock_stopped),
                 }) as Arc<dyn Disk>)
             },
             Arc::new(Tcp::default()),
