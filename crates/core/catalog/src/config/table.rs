@@ -1,6 +1,6 @@
-//! All settings of a topic. A new setting is one row here: it is then checked, stored and described, and if the row names a
-//! field, [`TopicConfig`] has it. Names, types and defaults are Apache Kafka's (2.0 to 4.4), because tools read, change and write
-//! back all of them; ours begin with `thetis.`.
+//! All settings of a topic. A setting with a row here is checked, stored and described, and if the row names a field,
+//! [`TopicConfig`] has it. A new one also needs its cluster level in `support.rs`. Names, types and defaults are Apache Kafka's
+//! (2.0 to 4.4), because tools read, change and write back all of them; ours begin with `thetis.`.
 
 use thetis_types::{Durability, Profile};
 

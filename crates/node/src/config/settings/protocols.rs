@@ -90,7 +90,7 @@ macro_rules! rows {
         }
 
         /// PEM file with authorities. A Pulsar client that shows a certificate signed by one of them is the user
-        /// that it names, such as User:CN=alice.
+        /// of its common name, such as User:alice.
         pulsar_tls_client_ca_file: OptionalFile {
             key: "pulsar.tls_client_ca_file", flag: "pulsar-tls-client-ca-file", default: "",
         }
