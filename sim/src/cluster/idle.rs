@@ -61,7 +61,7 @@ fn check_wrong_clocks_are_outvoted(site: &Site, nodes: u32) {
     wrong.clone().for_each(|node| site.set_clock(node, HOUR_MS));
     thread::sleep(10 * SECOND);
     for node in site.running() {
-        let ahead_ms = node.catalog().store().clock().wall_ms() - site.shared.time.wall_ms();
+        let ahead_ms = node.catalog().environment().clock.wall_ms() - site.shared.time.wall_ms();
         assert!(ahead_ms.abs() < 2_000, "node {} is {ahead_ms} ms ahead", node.node());
         let is_named = format!("{:?}", node.health.faults()).contains("the clock of node");
         assert!(
