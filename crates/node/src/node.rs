@@ -35,7 +35,7 @@ use crate::startup::Startup;
 use crate::storage::bookies::Bookies;
 use crate::storage::clustered::{Clustered, describe, is_clustered};
 use crate::storage::stopping::Watchdog;
-use crate::storage::{Storage, local};
+use crate::storage::{Storage, cache, local};
 use crate::supervisor::{Tasks, blocking};
 use crate::{Error, Process, access, memory};
 
@@ -397,7 +397,11 @@ async fn open_storage(
                 _ => error,
             }
         })?;
-        local::remove_unused_cache(&settings);
+        if settings.objects_disk_cache.0 == 0
+            && let Err(error) = cache::empty_others(&settings.data_dir, &[])
+        {
+            tracing::warn!(%error, "the unused cache of objects cannot be emptied");
+        }
         Ok((storage, port, awaited_bookies))
     })
     .await

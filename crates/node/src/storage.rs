@@ -1,6 +1,7 @@
 //! What a node stores, whether it runs alone or in a cluster: the services need not know which.
 
 pub(crate) mod bookies;
+pub(crate) mod cache;
 pub(crate) mod clustered;
 mod external;
 mod forming;

@@ -1,8 +1,7 @@
 //! What the balancing of a cluster gets from its node: the settings, the data directory, BookKeeper and the votes.
 
-use std::fs::{DirEntry, remove_file};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use thetis_cluster::{BalancerHost, BalancerSettings, DiskUse};
@@ -11,9 +10,8 @@ use thetis_types::ShardId;
 use thetis_wal::ownership::Identity;
 
 use super::bookies::Bookies;
-use super::local::CACHE;
 use super::metadata::Metadata;
-use super::{journal_of, journals_in};
+use super::{cache, journal_of, journals_in};
 use crate::config::settings::Settings;
 
 pub(super) fn balancing(settings: &Settings) -> BalancerSettings {
@@ -24,10 +22,6 @@ pub(super) fn balancing(settings: &Settings) -> BalancerSettings {
         shard_bytes_max: settings.cluster_shard_bytes.0,
         drain_bytes_per_second: settings.cluster_drain_rate.0,
     }
-}
-
-fn entries(directory: &Path) -> impl Iterator<Item = DirEntry> + use<> {
-    std::fs::read_dir(directory).into_iter().flatten().flatten()
 }
 
 pub(super) struct NodeHost {
@@ -50,23 +44,12 @@ impl BalancerHost for NodeHost {
     }
 
     fn remove_directory(&self, shard: ShardId) -> io::Result<()> {
-        // Only a node that has led the shard with `objects.disk_cache` has one.
-        let _ = std::fs::remove_dir_all(self.data.join(CACHE).join(shard.to_string()));
+        cache::remove(&self.data, shard);
         std::fs::remove_dir(self.data.join(journal_of(shard)))
     }
 
-    /// The directories stay, because a shard may be opening.
     fn empty_caches(&self, served: &[ShardId]) -> io::Result<()> {
-        let is_served =
-            |it: &DirEntry| served.iter().any(|shard| it.file_name() == *shard.to_string());
-        for cache in entries(&self.data.join(CACHE)).filter(|it| !is_served(it)) {
-            match cache.file_type()?.is_dir() {
-                true => entries(&cache.path()).try_for_each(|it| remove_file(it.path()))?,
-                // From when the node ran alone.
-                false => remove_file(cache.path())?,
-            }
-        }
-        Ok(())
+        cache::empty_others(&self.data, served)
     }
 
     fn erase_ledgers(&self, meta: &Arc<dyn MetaStore>, identity: &Arc<Identity>) -> io::Result<()> {

@@ -14,6 +14,7 @@ use thetis_types::map_of;
 use thetis_wal::object::DiskCache;
 
 use super::bookies::Bookies;
+use super::cache::CACHE;
 use crate::Error;
 use crate::config::settings::Settings;
 use crate::config::value::{OptionalUrl, Retention};
@@ -136,20 +137,6 @@ fn objects(settings: &Settings, clock: &Arc<dyn Clock>) -> Result<Option<Objects
         .map_err(|error| Error::failed(format!("objects.url: {error}")))?;
     let (options, materializing) = (object_options(settings), materializing(settings));
     Ok(Some(Objects { store, options, materializing }))
-}
-
-/// The directory of cached objects, in the data directory. In a cluster it has one for each shard.
-pub(super) const CACHE: &str = "cache";
-
-/// Removes a cache that is turned off: nothing would take deleted records out of it.
-pub(crate) fn remove_unused_cache(settings: &Settings) {
-    let cache = settings.data_dir.join(CACHE);
-    if settings.objects_disk_cache.0 == 0
-        && cache.exists()
-        && let Err(error) = std::fs::remove_dir_all(&cache)
-    {
-        tracing::warn!(%error, directory = %cache.display(), "an unused cache cannot be removed");
-    }
 }
 
 /// How objects are written and read.

@@ -98,8 +98,8 @@ use crate::{
 use access::ObjectLog;
 pub(crate) use by_reference::PieceReader;
 use collect::Collector;
-pub use fetch::DiskCache;
 use fetch::Fetcher;
+pub use fetch::{DiskCache, empty_disk_cache};
 pub(crate) use format::varint;
 use gather::Waiting;
 use log::LogState;

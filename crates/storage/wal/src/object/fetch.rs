@@ -25,7 +25,7 @@ use thetis_types::measure::Samples;
 use thetis_types::{Offset, StoredEntry};
 
 use self::ahead::{Ahead, Read};
-pub use self::disk::DiskCache;
+pub use self::disk::{DiskCache, empty_disk_cache};
 pub(crate) use self::download::Download;
 use self::store::{Store, Walk};
 use super::format::Flaw;

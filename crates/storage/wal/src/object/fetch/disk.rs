@@ -11,7 +11,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind::NotFound, ErrorKind::StorageFull, ErrorKind::UnexpectedEof};
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::SystemTime;
@@ -273,6 +273,23 @@ impl State {
         self.order.insert(part.read, *place);
         Some((*place, part.end))
     }
+}
+
+/// Deletes the cached ranges in the directory of a [`DiskCache`] that is not in use. Other files stay.
+///
+/// # Errors
+/// The directory exists and cannot be read, or a file cannot be deleted.
+pub fn empty_disk_cache(directory: &Path) -> io::Result<()> {
+    if !directory.is_dir() {
+        return Ok(());
+    }
+    for file in fs::read_dir(directory)? {
+        let file = file?;
+        if file.file_name().to_str().and_then(parse).is_some() {
+            remove(file.path())?;
+        }
+    }
+    Ok(())
 }
 
 /// Parses a file name into the start and the end of its cached range.
