@@ -52,6 +52,7 @@ pub struct Broker {
     pub(crate) partitions: Arc<Registry>,
     /// The producers that may hang in sending offsets (`session/stuck_offsets.rs`).
     pub(crate) stuck_producers: parking_lot::Mutex<std::collections::HashSet<i64>>,
+    pub(crate) promised_connections: parking_lot::Mutex<crate::api::PromisedConnections>,
     pub(crate) groups: Arc<Groups>,
     pub(crate) group_configs: Arc<GroupConfigs>,
     pub(crate) transactions: Transactions,
@@ -140,6 +141,7 @@ impl Broker {
             zones: fetcher.zones.clone(),
             partitions,
             stuck_producers: parking_lot::Mutex::default(),
+            promised_connections: parking_lot::Mutex::default(),
             groups,
             group_configs,
             transactions,

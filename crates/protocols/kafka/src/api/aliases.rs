@@ -32,6 +32,8 @@ const ID_STEP: i32 = 1_000_000;
 /// The share of a node's connections up to which a producer is sent to aliases, and up to which it keeps them.
 const OFFERED_UP_TO_PERCENT: usize = 50;
 const KEPT_UP_TO_PERCENT: usize = 75;
+/// How long a producer that was sent to aliases may need to connect to them.
+const PROMISED_FOR: Duration = Duration::from_secs(10);
 /// The pause between two refusals doubles from the first to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -82,6 +84,8 @@ pub(crate) struct Aliases {
     last_alias: Option<usize>,
     pause: Duration,
     pause_ends: Duration,
+    /// Its client has needed aliases when the node had no room for them.
+    is_denied: bool,
 }
 
 impl Aliases {
@@ -98,19 +102,34 @@ impl Aliases {
 
     /// How many aliases Metadata must list on this connection; 0 if it gets none.
     pub(super) fn count(&self, broker: &Broker) -> usize {
-        if self.count > 0 && has_room(broker, self.count, KEPT_UP_TO_PERCENT) {
-            self.count
-        } else {
-            0
-        }
+        let has_room = self.count <= room(broker, KEPT_UP_TO_PERCENT);
+        if has_room && !self.is_denied { self.count } else { 0 }
     }
 }
 
-/// Whether so many more connections stay within `percent` of those that are allowed.
-fn has_room(broker: &Broker, more: usize, percent: usize) -> bool {
+/// The connections that producers were just sent to open. Many producers may start together.
+#[derive(Debug, Default)]
+pub(crate) struct PromisedConnections {
+    count: usize,
+    until: Duration,
+}
+
+impl PromisedConnections {
+    /// Adds `more`, if they fit into `room` beside the earlier ones.
+    fn add(&mut self, more: usize, room: usize, now: Duration) -> bool {
+        let count = more + if now < self.until { self.count } else { 0 };
+        if count <= room {
+            *self = PromisedConnections { count, until: now + PROMISED_FOR };
+        }
+        count <= room
+    }
+}
+
+/// How many more connections stay within `percent` of those that are allowed.
+fn room(broker: &Broker, percent: usize) -> usize {
     let Settings { clients, connections_max, .. } = &broker.settings;
-    let open = clients.open() + more;
-    open * 100 <= clients.max().min(*connections_max) * percent
+    let allowed = clients.max().min(*connections_max).saturating_mul(percent) / 100;
+    allowed.saturating_sub(clients.open())
 }
 
 /// The refusal of step 2, if `request` is to get it.
@@ -128,14 +147,18 @@ pub(crate) fn refusal(
     let header =
         BatchHeader::read(batch.records.as_ref()?).ok().filter(|it| it.producer_id >= 0)?;
     let stream = topic.partition(batch.index)?;
-    let should_ask = {
-        let mut aliases = aliases.lock();
-        aliases.count = aliases.count.max(layout.aliases);
-        aliases.note(layout.alias_of(batch.index), broker.catalog.environment().clock.monotonic())
-    };
-    if !should_ask || !has_room(broker, layout.aliases, OFFERED_UP_TO_PERCENT) {
+    let now = broker.catalog.environment().clock.monotonic();
+    let mut aliases = aliases.lock();
+    aliases.count = aliases.count.max(layout.aliases);
+    if !aliases.note(layout.alias_of(batch.index), now) {
         return None;
     }
+    let room = room(broker, OFFERED_UP_TO_PERCENT);
+    aliases.is_denied = !broker.promised_connections.lock().add(layout.aliases, room, now);
+    if aliases.is_denied {
+        return None;
+    }
+    drop(aliases);
     // The batches that are in flight behind it must not be stored first.
     broker.partitions.of(stream).note_refused(&header).ok()?;
     let why = "an alias of this broker leads the partition; refresh the metadata";
@@ -184,6 +207,14 @@ mod tests {
         ] {
             assert_eq!(are_understood(name, version), expected, "{name} {version}");
         }
+    }
+
+    #[test]
+    fn producers_that_start_together_share_the_room() {
+        let mut promised = PromisedConnections::default();
+        let mut adds = |now| promised.add(32, 70, now);
+        assert!(adds(Duration::ZERO) && adds(Duration::ZERO) && !adds(Duration::ZERO));
+        assert!(adds(PROMISED_FOR));
     }
 
     #[test]
