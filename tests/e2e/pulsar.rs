@@ -89,6 +89,29 @@ fn kills_under_load_keep_acknowledgements_and_order() {
 }
 
 #[test]
+fn a_subscription_waits_at_damage_unless_told_to_skip() {
+    let mut node = node().start();
+    node.lead_everything();
+    let mut is_damaged = false;
+    start_case(&node, "damage").finish_with_kills(|| {
+        if is_damaged {
+            node.await_log("a subscription waits at damaged records");
+        }
+        node.stop(Stop::Term);
+        let journal = fs::read_dir(node.data().unwrap().join("journal")).unwrap();
+        for path in journal.map(|it| it.unwrap().path()) {
+            let mut bytes = fs::read(&path).unwrap();
+            if let Some(at) = bytes.windows(6).position(|it| it == b"ragile") {
+                bytes[at - 1] ^= 1;
+                fs::write(path, bytes).unwrap();
+            }
+        }
+        is_damaged = !is_damaged;
+        node.start_again();
+    });
+}
+
+#[test]
 fn policies_limit_backlogs() {
     let mut node = node().start();
     run(&mut node, "limits");

@@ -412,6 +412,21 @@ def skipping():
     same(admin("PUT", "skip/offload", {})[0], 404)
 
 
+def damage():
+    """Each kill damages or restores the second message."""
+    reader, writer = consumer("damage"), producer("damage")
+    for value in ("a", "fragile", "c"):
+        writer.send(value)
+    kill()
+    reader = consumer("damage")
+    same(reader.values(1), ["a"])
+    kill()
+    same(consumer("damage").values(3), ["a", "fragile", "c"])
+    kill()
+    done("POST", "/brokers/configuration/autoSkipNonRecoverableData/true")
+    same(consumer("damage").values(2), ["a", "c"])
+
+
 def send_all(client, topic, values, batches, **named):
     writer = client.create_producer(topic, batching_enabled=batches, batching_max_publish_delay_ms=60_000)
     for value in values:

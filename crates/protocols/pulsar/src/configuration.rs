@@ -20,6 +20,9 @@ pub(crate) const RECORD: &str = "configuration";
 /// The setting that deletes inactive topics. Earlier releases ignored it, so it counts only if this release set it.
 pub(crate) const DELETES_INACTIVE: &str = "brokerDeleteInactiveTopicsEnabled";
 
+/// The setting with which consumers pass damaged records.
+pub(crate) const SKIPS_DAMAGE: &str = "autoSkipNonRecoverableData";
+
 /// The dynamic settings about rates, with their defaults.
 pub(crate) const RATE_SETTINGS: [(&str, &str); 15] = [
     ("brokerPublisherThrottlingMaxByteRate", "0"),
@@ -160,6 +163,7 @@ impl Configurations {
             ("allowAutoSubscriptionCreation", "true"),
             ("allowAutoTopicCreation", &self.auto_create_topics.to_string()),
             ("allowAutoTopicCreationType", "non-partitioned"),
+            (SKIPS_DAMAGE, "false"),
             (DELETES_INACTIVE, "false"),
             ("brokerDeleteInactiveTopicsMaxInactiveDurationSeconds", "60"),
             ("brokerDeleteInactiveTopicsMode", DELETE_MODES[0]),

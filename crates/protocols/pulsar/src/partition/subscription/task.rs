@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use super::Subscription;
 use super::ahead::Reader;
 use super::send::{RETRY_DELAY, Stop};
+use crate::configuration::SKIPS_DAMAGE;
 use crate::error::Refused;
 use crate::partition::Partition;
 use crate::runtime;
@@ -23,6 +24,9 @@ const VIEW_READ_BYTES: usize = 256 << 10;
 
 /// How often a subscription that begins behind a message of an open transaction looks whether that has ended.
 const BEHIND_OPEN_DELAY: Duration = Duration::from_millis(200);
+
+/// How often a subscription that has stopped at damaged records reads them again.
+const DAMAGE_DELAY: Duration = Duration::from_secs(2);
 
 /// What the task does next. A wait also ends after its duration, or when the task is woken.
 enum Step {
@@ -195,6 +199,15 @@ impl Subscription {
             }
             Err(error) => {
                 let Some(behind) = error.behind() else { return Err(error.into()) };
+                // The records may yet be restored, and a cumulative acknowledgement behind them would lose them.
+                let configurations = &partition.context.configurations;
+                if !tokio::task::block_in_place(|| configurations.of_cluster())?
+                    .get::<bool>(SKIPS_DAMAGE)
+                {
+                    let (topic, name) = (&partition.name, &self.name);
+                    tracing::warn!(%topic, name, %error, "a subscription waits at damaged records; restore them, or reset it to offset {behind}");
+                    return Ok(Step::Wait(due.into_iter().chain([DAMAGE_DELAY]).min()));
+                }
                 tracing::warn!(topic = %self.stream.id(), %error, "a lost message is skipped");
                 self.inner.lock().delivery.pass(OffsetRange::new(at, behind));
             }
