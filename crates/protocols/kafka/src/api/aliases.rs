@@ -4,7 +4,8 @@
 //! The client has five requests in flight to a broker, each for one partition, and each waits for an upload.
 //!
 //! 1. Its first Metadata request looks like that of an admin tool, and gets the true nodes.
-//! 2. When one connection carries the batches of two aliases, a batch gets NOT_LEADER_OR_FOLLOWER.
+//! 2. When one connection carries the batches of two aliases, a batch gets NOT_LEADER_OR_FOLLOWER. A transactional producer is left to
+//!    its periodic refresh.
 //! 3. The client asks again, on a connection that it has just used. One that has carried such a batch gets the aliases.
 //!
 //! A client that asks on another connection is back at step 1. When it changes a partition's broker, a batch may overtake a refused one;
@@ -155,7 +156,8 @@ pub(crate) fn refusal(
     }
     let room = room(broker, OFFERED_UP_TO_PERCENT);
     aliases.is_denied = !broker.promised_connections.lock().add(layout.aliases, room, now);
-    if aliases.is_denied {
+    // If its transaction is being aborted, the client neither retries nor drops a refused batch, and hangs.
+    if aliases.is_denied || header.attributes.is_transactional() {
         return None;
     }
     drop(aliases);
