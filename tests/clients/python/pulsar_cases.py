@@ -425,6 +425,7 @@ def damage():
     kill()
     done("POST", "/brokers/configuration/autoSkipNonRecoverableData/true")
     same(consumer("damage").values(2), ["a", "c"])
+    eventually(lambda: backlog("damage") == 2)
 
 
 def send_all(client, topic, values, batches, **named):

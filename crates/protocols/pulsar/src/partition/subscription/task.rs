@@ -205,11 +205,13 @@ impl Subscription {
                     .get::<bool>(SKIPS_DAMAGE)
                 {
                     let (topic, name) = (&partition.name, &self.name);
-                    tracing::warn!(%topic, name, %error, "a subscription waits at damaged records; restore them, or reset it to offset {behind}");
+                    tracing::warn!(%topic, name, %error, "a subscription waits at damaged records; restore them, or reset it to offset {}", behind.0);
                     return Ok(Step::Wait(due.into_iter().chain([DAMAGE_DELAY]).min()));
                 }
                 tracing::warn!(topic = %self.stream.id(), %error, "a lost message is skipped");
-                self.inner.lock().delivery.pass(OffsetRange::new(at, behind));
+                let lost = OffsetRange::new(at, behind);
+                self.inner.lock().delivery.pass(lost);
+                self.finish(&[lost]).await?;
             }
         }
         Ok(Step::Again)
