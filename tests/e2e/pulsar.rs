@@ -97,18 +97,34 @@ fn a_subscription_waits_at_damage_unless_told_to_skip() {
         if is_damaged {
             node.await_log("a subscription waits at damaged records");
         }
-        node.stop(Stop::Term);
-        let journal = fs::read_dir(node.data().unwrap().join("journal")).unwrap();
-        for path in journal.map(|it| it.unwrap().path()) {
-            let mut bytes = fs::read(&path).unwrap();
-            if let Some(at) = bytes.windows(6).position(|it| it == b"ragile") {
-                bytes[at - 1] ^= 1;
-                fs::write(path, bytes).unwrap();
-            }
-        }
+        damage_or_restore(&mut node);
         is_damaged = !is_damaged;
-        node.start_again();
     });
+}
+
+#[test]
+fn readers_whose_positions_are_damaged_do_not_skip_their_backlog() {
+    let mut node = node().start();
+    node.lead_everything();
+    node.connect().create_topic("orders", 1, &[]);
+    let url = format!("pulsar://{}", node.pulsar());
+    Driver::python("lost_positions.py", &[node.bootstrap(), &url])
+        .finish_with_kills(|| damage_or_restore(&mut node));
+}
+
+/// Restarts the node, with one bit changed wherever its journal has the word "fragile", or had it.
+fn damage_or_restore(node: &mut Server) {
+    node.stop(Stop::Term);
+    let journal = fs::read_dir(node.data().expect("it has a directory").join("journal"));
+    for path in journal.expect("it has a journal").flatten().map(|it| it.path()) {
+        let mut bytes = fs::read(&path).expect("the node is stopped");
+        let found = bytes.windows(6).enumerate().filter(|(_, it)| it == b"ragile");
+        for at in Vec::from_iter(found.map(|(at, _)| at)) {
+            bytes[at - 1] ^= 1;
+        }
+        fs::write(path, bytes).expect("it can be written");
+    }
+    node.start_again();
 }
 
 #[test]

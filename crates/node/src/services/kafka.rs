@@ -154,6 +154,7 @@ fn limits(settings: &Settings) -> thetis_kafka::Settings {
             session_timeout_ms_max: millis(settings.group_session_timeout_max),
             group_size_max: settings.group_size_max as usize,
             offsets_retention,
+            skips_lost_offsets: settings.group_skip_lost_offsets,
             retention_check_interval: defaults
                 .retention_check_interval
                 .min(offsets_retention / CHECKS_PER_RETENTION_MIN),

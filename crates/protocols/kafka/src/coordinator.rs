@@ -55,6 +55,8 @@ pub(crate) trait Machine: Sized + Send + 'static {
     fn load(settings: &Self::Settings, catalog: &Arc<Catalog>) -> Self::Loading;
     /// Takes the next record of the log; says why if it cannot be read, and goes on without it.
     fn replay(loading: &mut Self::Loading, record: &Record) -> Result<(), String>;
+    /// The log has lost records, which were written before this time.
+    fn note_loss(_loading: &mut Self::Loading, _before_ms: i64) {}
     fn start(loading: Self::Loading, now: Now) -> Self;
     fn apply(
         &mut self,

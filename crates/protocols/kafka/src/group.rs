@@ -106,6 +106,8 @@ pub struct Coordinator {
     retention_due: Duration,
     /// The group at which the look goes on; `None`: from the first.
     retention_cursor: Option<String>,
+    /// See [`Loading::note_loss`].
+    lacks_offsets_until_ms: i64,
     /// About the memory of all groups, and what the node has.
     bytes: usize,
     room: Room,
@@ -141,6 +143,7 @@ impl Coordinator {
             timers: BTreeSet::new(),
             retention_due: Duration::ZERO,
             retention_cursor: None,
+            lacks_offsets_until_ms: i64::MIN,
             bytes: 0,
             room: Room::default(),
         }
@@ -280,8 +283,13 @@ impl Coordinator {
         if needs_name && group_id.is_empty() {
             return self.outbox.reply(to, refuse(request, ErrorCode::InvalidGroupId));
         }
+        let doubts_absent = now.wall_ms < self.lacks_offsets_until_ms
+            && matches!(request, Request::FetchOffsets { requires_stable: true, .. });
         if !self.groups.contains_key(&group_id) {
-            let response = refuse_without_group(request);
+            let mut response = refuse_without_group(request);
+            if doubts_absent && let Response::FetchOffsets(topics) = &mut response {
+                offsets::mark_absent_as_unstable(topics);
+            }
             self.outbox.reply(to, response);
             return;
         }
@@ -298,6 +306,9 @@ impl Coordinator {
                 let mut topics = group.offsets.fetch_topics(asked.topics);
                 if requires_stable {
                     group.hide_unstable(&mut topics);
+                }
+                if doubts_absent {
+                    offsets::mark_absent_as_unstable(&mut topics);
                 }
                 turn.outbox.reply(to, Response::FetchOffsets(topics));
             }

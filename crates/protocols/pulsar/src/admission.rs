@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use crate::bounds::{self, SUBSCRIPTIONS_MAX};
+use crate::configuration::SKIPS_DAMAGE;
 use crate::error::Refused;
 use crate::outbox::Outbox;
 use crate::partition::Partition;
@@ -27,6 +28,20 @@ pub(crate) fn check_subscription(partition: &Partition, name: &str) -> Result<()
         return Ok(());
     }
     Err(Refused::subscription(name))
+}
+
+/// Refuses to create a durable subscription behind the earliest position if an earlier one of that name may have been lost.
+pub(crate) fn check_not_lost(partition: &Partition, name: &str) -> Result<(), Refused> {
+    if !partition.may_lack_subscriptions()
+        || partition.with_cursor(name, |_| ()).is_some()
+        || partition.context.configurations.of_cluster()?.get(SKIPS_DAMAGE)
+    {
+        return Ok(());
+    }
+    Err(Refused::not_allowed(format!(
+        "the subscription {name:?} was not created: damage may have destroyed it, and it would lose its backlog. Restore the damaged \
+         records, begin at the earliest position, create it with the admin API, or set {SKIPS_DAMAGE}"
+    )))
 }
 
 /// Refuses a subscription that does not exist if there are enough others.

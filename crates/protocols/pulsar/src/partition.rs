@@ -440,6 +440,11 @@ impl Partition {
         cursor_log::delete(cursors, &self.stream, name).await
     }
 
+    /// Whether damage may have destroyed some of its durable subscriptions.
+    pub(crate) fn may_lack_subscriptions(&self) -> bool {
+        self.cursors.as_ref().is_some_and(|it| it.has_lost_changes())
+    }
+
     /// Whether it has at least so many subscriptions in memory, or so many durable ones.
     pub(crate) fn has_subscriptions(&self, count: usize) -> bool {
         let has_durable = |cursors: &Arc<Cursors>| cursors.has_at_least(self.stream.part(), count);

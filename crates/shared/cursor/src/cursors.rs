@@ -192,6 +192,7 @@ pub struct Cursors {
     rewritten: Mutex<Option<OffsetRange>>,
     /// See [`Cursors::back_up`], which holds this lock while it waits.
     backed_up_by: sync::Mutex<Option<Offset>>,
+    has_lost_changes: bool,
     account: Account,
     /// For all of them, without their ranges. Locked last.
     charge: Mutex<Charge>,
@@ -217,6 +218,12 @@ impl Cursors {
         Cursors::open_in(store, profile, &Account::default())
     }
 
+    /// Whether the log was damaged when it was read, so that cursors may be missing.
+    #[must_use]
+    pub fn has_lost_changes(&self) -> bool {
+        self.has_lost_changes
+    }
+
     /// [`Cursors::open`], with their memory counted in `account`. The caller checks for room before it adds to them.
     ///
     /// # Errors
@@ -234,7 +241,7 @@ impl Cursors {
             log.set_profile(profile)?;
         }
         let mut all = All::new();
-        let written = replay(&log, &mut all)?;
+        let (written, has_lost_changes) = replay(&log, &mut all)?;
         let mut exists = BTreeMap::new();
         all.retain(|(stream, _), _| {
             // One that cannot be read is not gone.
@@ -255,6 +262,7 @@ impl Cursors {
             written: AtomicU64::new(written),
             rewritten: Mutex::new(None),
             backed_up_by: sync::Mutex::new(None),
+            has_lost_changes,
             account: account.clone(),
             charge: Mutex::new(account.count(Purpose::Subscriptions, bytes)),
         };
@@ -512,11 +520,14 @@ fn entry_of(change: &Change<'_>) -> Append {
     Append::bookkeeping(Entry::of_record(sealed, -1))
 }
 
-/// Reads the log from its start; returns the number of changes. A record that is damaged for good is passed over: its cursor is
-/// as it was before, so that some records are given out again.
-fn replay(log: &Stream, all: &mut All) -> Result<u64, CursorsError> {
-    let warn =
-        |error: &ReadError| tracing::warn!(%error, "cursors are loaded without a lost record");
+/// Reads the log from its start; returns the number of changes, and whether any are lost. A record that is damaged for good is
+/// passed over: its cursor is as it was before, or is absent.
+fn replay(log: &Stream, all: &mut All) -> Result<(u64, bool), CursorsError> {
+    let has_lost = std::cell::Cell::new(false);
+    let warn = |error: &ReadError| {
+        has_lost.set(true);
+        tracing::warn!(%error, "cursors are loaded without a lost record");
+    };
     let mut count = 0;
     for entry in replay_entries(log, log.trim_offset(), None, LOAD_READ_BYTES, &warn) {
         let entry = entry?;
@@ -528,7 +539,7 @@ fn replay(log: &Stream, all: &mut All) -> Result<u64, CursorsError> {
         count += change.count();
         apply(all, change);
     }
-    Ok(count)
+    Ok((count, has_lost.get()))
 }
 
 fn apply(all: &mut All, change: Change<'_>) {

@@ -113,6 +113,11 @@ macro_rules! rows {
             within: (Duration::from_secs(1), Duration::from_secs(36_500 * 86_400)),
         }
 
+        /// Whether consumers without a committed offset may start although damage may have destroyed that offset. Otherwise they wait.
+        group_skip_lost_offsets: bool {
+            key: "group.skip_lost_offsets", flag: "group-skip-lost-offsets", default: "false",
+        }
+
         /// Largest text that can be committed with an offset (`offset.metadata.max.bytes`).
         group_offset_metadata_bytes_max: ByteSize {
             key: "group.offset_metadata_bytes_max", flag: "group-offset-metadata-bytes-max", default: "4KiB",

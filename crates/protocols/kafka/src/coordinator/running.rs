@@ -1,6 +1,7 @@
 //! One coordinator at work: performs its effects on the partition, keeps its timers, and brings each response to who
 //! asked. Decides nothing.
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -85,12 +86,15 @@ impl<M: Machine> Running<M> {
         memory: Arc<CoordinatorMemory>,
     ) -> Result<Arc<Running<M>>, CatalogError> {
         let mut backup_end = None;
-        replay::<M>(&stream, |record, end| {
+        let lost_before_ms = replay::<M>(&stream, |record, end| {
             if backup::is_needed::<M>(&catalog, &stream, std::slice::from_ref(record)) {
                 backup_end = Some(end);
             }
             M::replay(&mut loading, record)
         })?;
+        if let Some(before_ms) = lost_before_ms {
+            M::note_loss(&mut loading, before_ms);
+        }
         // After a move or a recovery, the next compaction would take the records out of the bucket.
         if backup_end.is_some() || backup::may_have_had_one(&catalog, &stream) {
             stream.uploads().back_up()?;
@@ -420,16 +424,19 @@ async fn keep_time<M: Machine>(running: Weak<Running<M>>, moved: Arc<Notify>) {
 }
 
 /// Reads a partition from its start. What is damaged for good is passed over: its keys
-/// are as they were before, all others are whole.
+/// are as they were before, all others are whole. Returns a time after the last such loss.
 fn replay<M: Machine>(
     stream: &Stream,
     mut take: impl FnMut(&Record, Offset) -> Result<(), String>,
-) -> Result<(), CatalogError> {
+) -> Result<Option<i64>, CatalogError> {
+    let lost_before_ms = Cell::new(None);
     let warn = |error: &ReadError| {
+        lost_before_ms.set(Some(i64::MAX));
         tracing::warn!(topic = M::TOPIC, stream = %stream.id(), %error, "loaded without a lost record");
     };
     for entry in replay_entries(stream, stream.trim_offset(), None, LOAD_READ_BYTES, &warn) {
         let entry = entry.map_err(StreamError::from)?;
+        lost_before_ms.update(|it| it.map(|ms| ms.min(entry.max_timestamp)));
         let at = entry.range().end;
         for record in records_of(entry.payload) {
             let replayed =
@@ -439,7 +446,7 @@ fn replay<M: Machine>(
             }
         }
     }
-    Ok(())
+    Ok(lost_before_ms.get())
 }
 
 fn records_of(payload: Bytes) -> Vec<Result<Record, BatchError>> {

@@ -47,6 +47,14 @@ impl Machine for Coordinator {
         loading.replay(record).map_err(|error| error.to_string())
     }
 
+    fn note_loss((loading, _): &mut Self::Loading, before_ms: i64) {
+        if loading.note_loss(before_ms) {
+            tracing::warn!(
+                "committed offsets may be lost, so some consumers without one wait; restore the damaged records, reset their groups, or set group.skip_lost_offsets"
+            );
+        }
+    }
+
     fn start((loading, configs): Self::Loading, now: Now) -> Coordinator {
         let config_of = configs.for_many();
         loading.start_with(now, |group_id, is_share| {

@@ -244,3 +244,11 @@ pub(super) fn fetched(partition: i32, value: Option<&OffsetValue>) -> OffsetFetc
         error_code: ErrorCode::None,
     }
 }
+
+/// Makes consumers ask again for the partitions without an offset, instead of choosing a position themselves.
+pub(super) fn mark_absent_as_unstable(topics: &mut [OffsetFetchTopicResponse]) {
+    let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+    for absent in partitions.filter(|it| it.committed_offset == -1) {
+        absent.error_code = ErrorCode::UnstableOffsetCommit;
+    }
+}

@@ -28,6 +28,18 @@ impl Loading {
         Loading { coordinator: Coordinator::empty(settings, entropy, topics) }
     }
 
+    /// The log has lost records from before this time. They may have held the only offset of a group, whose consumers would
+    /// then skip their backlog. So no absent offset counts as stable until such a one would have expired. Returns whether
+    /// the settings ask for that.
+    pub(super) fn note_loss(&mut self, before_ms: i64) -> bool {
+        let Settings { offsets_retention, skips_lost_offsets, .. } = self.coordinator.settings;
+        if !skips_lost_offsets {
+            let kept_ms = i64::try_from(offsets_retention.as_millis()).unwrap_or(i64::MAX);
+            self.coordinator.lacks_offsets_until_ms = before_ms.saturating_add(kept_ms);
+        }
+        !skips_lost_offsets
+    }
+
     /// Takes the next record of the log, from its beginning to its end, in order.
     ///
     /// # Errors

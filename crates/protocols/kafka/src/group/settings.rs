@@ -51,6 +51,8 @@ pub struct Settings {
     /// How long offsets live after their group became empty, or after the commit when the group
     /// never had members (`offsets.retention.minutes`).
     pub offsets_retention: Duration,
+    /// Whether an offset that the log may have lost counts as never committed.
+    pub skips_lost_offsets: bool,
     /// Time between two looks for expired offsets (`offsets.retention.check.interval.ms`).
     pub retention_check_interval: Duration,
     /// Bytes of the text committed with an offset (`offset.metadata.max.bytes`).
@@ -73,6 +75,7 @@ impl Default for Settings {
             session_timeout_ms_max: 1_800_000,
             group_size_max: 10_000,
             offsets_retention: Duration::from_secs(7 * 24 * 3_600),
+            skips_lost_offsets: false,
             retention_check_interval: Duration::from_secs(600),
             offset_metadata_bytes_max: 4_096,
             groups_max: 1_000_000,

@@ -62,6 +62,9 @@ impl Session {
         let is_durable = subscribe.durable.unwrap_or(true) && name.is_persistent;
         if is_durable {
             admission::check_subscription(&partition, &subscribe.subscription)?;
+            if subscribe.initial_position != Some(EARLIEST_POSITION) {
+                admission::check_not_lost(&partition, &subscribe.subscription)?;
+            }
         }
         let is_new = partition.with_cursor(&subscribe.subscription, |_| ()).is_none();
         let (now_ms, resumption) = (self.now_ms(), self.resumption(&partition, &subscribe)?);
