@@ -35,7 +35,7 @@ use thetis_catalog::Topic;
 use thetis_net::memory::Held;
 
 pub use acls::acl_of;
-pub(crate) use aliases::{PromisedConnections, refusal as send_to_alias};
+pub(crate) use aliases::refusal as send_to_alias;
 pub use configs::site::{SITE, SITE_SPACES, Site};
 pub use configs::status::DEV_BUILD;
 pub use produce::Unacknowledged;

@@ -3,6 +3,7 @@
 
 mod lag;
 mod metrics;
+mod promised;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,6 +18,7 @@ use tokio::sync::mpsc::unbounded_channel;
 pub use self::lag::GroupLag;
 pub(crate) use self::lag::ask_ends;
 use self::metrics::RequestTimes;
+use self::promised::PromisedConnections;
 use crate::cluster::absent::Absent;
 use crate::cluster::all_topics::AllTopics;
 use crate::cluster::epochs::Terms;
@@ -52,7 +54,7 @@ pub struct Broker {
     pub(crate) partitions: Arc<Registry>,
     /// The producers that may hang in sending offsets (`session/stuck_offsets.rs`).
     pub(crate) stuck_producers: parking_lot::Mutex<std::collections::HashSet<i64>>,
-    pub(crate) promised_connections: parking_lot::Mutex<crate::api::PromisedConnections>,
+    pub(crate) promised_connections: parking_lot::Mutex<PromisedConnections>,
     pub(crate) groups: Arc<Groups>,
     pub(crate) group_configs: Arc<GroupConfigs>,
     pub(crate) transactions: Transactions,

@@ -285,32 +285,21 @@ impl Coordinator {
         }
         let doubts_absent = now.wall_ms < self.lacks_offsets_until_ms
             && matches!(request, Request::FetchOffsets { requires_stable: true, .. });
-        if !self.groups.contains_key(&group_id) {
-            let mut response = refuse_without_group(request);
-            if doubts_absent && let Response::FetchOffsets(topics) = &mut response {
-                offsets::mark_absent_as_unstable(topics);
+        let checked = |response| match response {
+            Response::FetchOffsets(topics) if doubts_absent => {
+                Response::FetchOffsets(offsets::with_absent_as_unstable(topics))
             }
-            self.outbox.reply(to, response);
-            return;
+            other => other,
+        };
+        if !self.groups.contains_key(&group_id) {
+            return self.outbox.reply(to, checked(refuse_without_group(request)));
         }
         self.with_group(now, &group_id, |group, turn| match request {
             Request::Sync(sync) => group.sync(turn, to, sync),
             Request::Heartbeat(beat) => group.heartbeat(turn, to, &beat),
             Request::Leave(leave) => group.leave(turn, to, leave),
             Request::FetchOffsets { group: asked, requires_stable } => {
-                let consumers = group.present_consumers().zip(asked.member_id);
-                let checked = consumers.map(|(group, id)| group.check(&id, asked.member_epoch));
-                if let Some(Err(code)) = checked {
-                    return turn.outbox.reply(to, Response::NoOffsets(code));
-                }
-                let mut topics = group.offsets.fetch_topics(asked.topics);
-                if requires_stable {
-                    group.hide_unstable(&mut topics);
-                }
-                if doubts_absent {
-                    offsets::mark_absent_as_unstable(&mut topics);
-                }
-                turn.outbox.reply(to, Response::FetchOffsets(topics));
+                turn.outbox.reply(to, checked(group.fetch_offsets(asked, requires_stable)));
             }
             // A client asks again in the way of the consumer protocol.
             Request::Describe { .. } if group.present_consumers().is_some() => {

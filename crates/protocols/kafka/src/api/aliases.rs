@@ -33,8 +33,6 @@ const ID_STEP: i32 = 1_000_000;
 /// The share of a node's connections up to which a producer is sent to aliases, and up to which it keeps them.
 const OFFERED_UP_TO_PERCENT: usize = 50;
 const KEPT_UP_TO_PERCENT: usize = 75;
-/// How long a producer that was sent to aliases may need to connect to them.
-const PROMISED_FOR: Duration = Duration::from_secs(10);
 /// The pause between two refusals doubles from the first to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -105,24 +103,6 @@ impl Aliases {
     pub(super) fn count(&self, broker: &Broker) -> usize {
         let has_room = self.count <= room(broker, KEPT_UP_TO_PERCENT);
         if has_room && !self.is_denied { self.count } else { 0 }
-    }
-}
-
-/// The connections that producers were just sent to open. Many producers may start together.
-#[derive(Debug, Default)]
-pub(crate) struct PromisedConnections {
-    count: usize,
-    until: Duration,
-}
-
-impl PromisedConnections {
-    /// Adds `more`, if they fit into `room` beside the earlier ones.
-    fn add(&mut self, more: usize, room: usize, now: Duration) -> bool {
-        let count = more + if now < self.until { self.count } else { 0 };
-        if count <= room {
-            *self = PromisedConnections { count, until: now + PROMISED_FOR };
-        }
-        count <= room
     }
 }
 
@@ -209,14 +189,6 @@ mod tests {
         ] {
             assert_eq!(are_understood(name, version), expected, "{name} {version}");
         }
-    }
-
-    #[test]
-    fn producers_that_start_together_share_the_room() {
-        let mut promised = PromisedConnections::default();
-        let mut adds = |now| promised.add(32, 70, now);
-        assert!(adds(Duration::ZERO) && adds(Duration::ZERO) && !adds(Duration::ZERO));
-        assert!(adds(PROMISED_FOR));
     }
 
     #[test]

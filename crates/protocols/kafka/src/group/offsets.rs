@@ -246,9 +246,12 @@ pub(super) fn fetched(partition: i32, value: Option<&OffsetValue>) -> OffsetFetc
 }
 
 /// Makes consumers ask again for the partitions without an offset, instead of choosing a position themselves.
-pub(super) fn mark_absent_as_unstable(topics: &mut [OffsetFetchTopicResponse]) {
+pub(super) fn with_absent_as_unstable(
+    mut topics: Vec<OffsetFetchTopicResponse>,
+) -> Vec<OffsetFetchTopicResponse> {
     let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
     for absent in partitions.filter(|it| it.committed_offset == -1) {
         absent.error_code = ErrorCode::UnstableOffsetCommit;
     }
+    topics
 }

@@ -21,7 +21,7 @@ use super::settings::TOMBSTONES_PER_BATCH_MAX;
 use super::state::Group;
 use crate::partition::fence::{Fence, has_epoch};
 use crate::partition::{ActiveProducer, End, Producer};
-use crate::wire::{ErrorCode, OffsetFetchTopicResponse};
+use crate::wire::{ErrorCode, OffsetFetchGroup};
 
 /// How long a producer's fence is kept after it was written.
 const FENCE_KEPT_MS: i64 = 2 * FENCE_RENEWED_AFTER_MS;
@@ -62,9 +62,14 @@ impl Group {
         })
     }
 
-    /// Takes offsets out of a response that an open transaction may change.
-    pub(super) fn hide_unstable(&self, topics: &mut [OffsetFetchTopicResponse]) {
-        for topic in topics {
+    /// The committed offsets that a client asks for. With `requires_stable`, it gets none that an open transaction may change.
+    pub(super) fn fetch_offsets(&self, asked: OffsetFetchGroup, requires_stable: bool) -> Response {
+        let consumers = self.present_consumers().zip(asked.member_id);
+        if let Some(Err(code)) = consumers.map(|(group, id)| group.check(&id, asked.member_epoch)) {
+            return Response::NoOffsets(code);
+        }
+        let mut topics = self.offsets.fetch_topics(asked.topics);
+        for topic in topics.iter_mut().filter(|_| requires_stable) {
             for fetched in &mut topic.partitions {
                 let name = (topic.name.clone(), fetched.partition_index);
                 if self.in_transactions.values().any(|pending| pending.contains_key(&name)) {
@@ -73,6 +78,7 @@ impl Group {
                 }
             }
         }
+        Response::FetchOffsets(topics)
     }
 }
 

@@ -61,10 +61,7 @@ impl Session {
             self.admit_with_schema(caller, &partition, &subscribe).await?;
         let is_durable = subscribe.durable.unwrap_or(true) && name.is_persistent;
         if is_durable {
-            admission::check_subscription(&partition, &subscribe.subscription)?;
-            if subscribe.initial_position != Some(EARLIEST_POSITION) {
-                admission::check_not_lost(&partition, &subscribe.subscription)?;
-            }
+            check_durable(&partition, &subscribe)?;
         }
         let is_new = partition.with_cursor(&subscribe.subscription, |_| ()).is_none();
         let (now_ms, resumption) = (self.now_ms(), self.resumption(&partition, &subscribe)?);
@@ -351,6 +348,15 @@ pub(super) fn first_offset(
         (None, None) if subscribe.initial_position == Some(EARLIEST_POSITION) => Ok(source.start()),
         (None, None) => Ok(stream.visible_end()),
     }
+}
+
+/// Refuses a durable subscription that does not exist, and may not be created by its consumer.
+fn check_durable(partition: &Partition, subscribe: &Subscribe) -> Result<(), Refused> {
+    admission::check_subscription(partition, &subscribe.subscription)?;
+    if subscribe.initial_position != Some(EARLIEST_POSITION) {
+        admission::check_not_lost(partition, &subscribe.subscription)?;
+    }
+    Ok(())
 }
 
 fn unacked_max(front: &Front, name: &TopicName) -> Result<Option<usize>, Refused> {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use thetis_cursor::Cursor;
-use thetis_stream::{Follower, Lifecycle, Read};
+use thetis_stream::{Follower, Lifecycle, Read, ReadError};
 use thetis_types::{Offset, OffsetRange};
 use tokio::sync::Notify;
 
@@ -197,23 +197,32 @@ impl Subscription {
                 }
                 return Ok(Step::Follow(due));
             }
-            Err(error) => {
-                let Some(behind) = error.behind() else { return Err(error.into()) };
-                // The records may yet be restored, and a cumulative acknowledgement behind them would lose them.
-                let configurations = &partition.context.configurations;
-                if !tokio::task::block_in_place(|| configurations.of_cluster())?
-                    .get::<bool>(SKIPS_DAMAGE)
-                {
-                    let (topic, name) = (&partition.name, &self.name);
-                    tracing::warn!(%topic, name, %error, "a subscription waits at damaged records; restore them, or reset it to offset {}", behind.0);
-                    return Ok(Step::Wait(due.into_iter().chain([DAMAGE_DELAY]).min()));
-                }
-                tracing::warn!(topic = %self.stream.id(), %error, "a lost message is skipped");
-                let lost = OffsetRange::new(at, behind);
-                self.inner.lock().delivery.pass(lost);
-                self.finish(&[lost]).await?;
-            }
+            Err(error) => return self.wait_or_skip(partition, at, error, due).await,
         }
+        Ok(Step::Again)
+    }
+
+    /// The read at `at` has failed. Damaged records may yet be restored, and a cumulative acknowledgement behind them would lose
+    /// them. So they are skipped only on request.
+    async fn wait_or_skip(
+        &self,
+        partition: &Partition,
+        at: Offset,
+        error: ReadError,
+        due: Option<Duration>,
+    ) -> Result<Step, Refused> {
+        let Some(behind) = error.behind() else { return Err(error.into()) };
+        let configuration =
+            tokio::task::block_in_place(|| partition.context.configurations.of_cluster())?;
+        if !configuration.get::<bool>(SKIPS_DAMAGE) {
+            let (topic, name, next) = (&partition.name, &self.name, behind.0);
+            tracing::warn!(%topic, name, %error, "a subscription waits at damaged records; restore them, or reset it to offset {next}");
+            return Ok(Step::Wait(due.into_iter().chain([DAMAGE_DELAY]).min()));
+        }
+        tracing::warn!(topic = %self.stream.id(), %error, "a lost message is skipped");
+        let lost = OffsetRange::new(at, behind);
+        self.inner.lock().delivery.pass(lost);
+        self.finish(&[lost]).await?;
         Ok(Step::Again)
     }
 }
