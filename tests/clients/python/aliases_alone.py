@@ -17,7 +17,8 @@ same({(error, it.offset() - int(it.value())) for error, it in results}, {(None, 
 same("some" if len(producer.list_topics("wide", PATIENCE_S).brokers) > 1 else "none", sys.argv[2])
 
 # A refusal during an abort would make the client hang.
-log, lines = logging.Logger("client"), logging.handlers.BufferingHandler(sys.maxsize)
+log, lines = logging.getLogger("client"), logging.handlers.BufferingHandler(sys.maxsize)
+log.setLevel(logging.DEBUG)
 log.addHandler(lines)
 producer = Producer({"bootstrap.servers": sys.argv[1], "transactional.id": "wide", "debug": "msg"}, logger=log)
 producer.init_transactions(PATIENCE_S)

@@ -69,7 +69,13 @@ def settings_of(site, topic):
 
 
 def harmed(site, topics):
-    return {way for way, topic in topics.items() if not is_whole(site, topic)}
+    found = set()
+    for way, topic in topics.items():
+        # The harness ends a program that is silent for long, and there are hundreds of topics.
+        print(f"reading {topic}")
+        if not is_whole(site, topic):
+            found.add(way)
+    return found
 
 
 def try_all(site, all_ways, topics):
