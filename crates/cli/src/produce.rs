@@ -217,7 +217,7 @@ impl Producers<'_> {
             _ if failure.is_uncertain() => format!("at least {records} written"),
             _ if count == self.flushed_records => format!("{records} written, none from {next} on"),
             _ => format!(
-                "{records} written, {} of them from {next} on",
+                "{records} written: all before {next}, and {} of the later ones, not necessarily the first",
                 count - self.flushed_records
             ),
         };
@@ -299,6 +299,9 @@ fn send(
     };
     let mut input =
         RecordInput::new(source, split, if args.raw { LineEnd::Lf } else { LineEnd::LfOrCrLf });
+    if args.file.is_none() {
+        input = input.of_stdin();
+    }
     if let Some(topic) = args.topic().filter(|_| !args.from_json && !args.encode) {
         while add_until_waiting(&mut input, &options, &clock, producers.of(topic)?)? {
             producers.read = input.count();

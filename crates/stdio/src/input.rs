@@ -4,6 +4,7 @@
 use std::io::{BufRead, ErrorKind, Read};
 
 use bytes::Bytes;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 /// Bytes of one record; no server takes larger ones in one frame.
 const RECORD_BYTES_MAX: usize = 64 << 20;
@@ -55,6 +56,8 @@ pub struct RecordInput {
     /// Records, or lines, read so far, for messages.
     count: u64,
     ended: bool,
+    /// Whether the system has more bytes at once.
+    has_more: fn() -> bool,
 }
 
 /// A reader that knows whether what it has read from the system is used up.
@@ -67,7 +70,13 @@ impl RecordInput {
     /// The records of `source`.
     pub fn new(source: Box<dyn BufRead>, split: InputSplit, line_end: LineEnd) -> RecordInput {
         let source = TrackedReader { inner: source, buffered: 0 };
-        RecordInput { source, split, line_end, count: 0, ended: false }
+        RecordInput { source, split, line_end, count: 0, ended: false, has_more: || true }
+    }
+
+    /// For a source that reads stdin, whose writer may pause inside a record.
+    #[must_use]
+    pub fn of_stdin(self) -> RecordInput {
+        RecordInput { has_more: stdin_has_more, ..self }
     }
 
     /// The number of the last record or line, from one.
@@ -76,8 +85,21 @@ impl RecordInput {
     }
 
     /// Whether reading on means asking the system for more, which may wait.
-    pub fn would_wait(&self) -> bool {
-        self.source.buffered == 0
+    pub fn would_wait(&mut self) -> bool {
+        if self.source.buffered == 0 {
+            return true;
+        }
+        let Ok(rest) = self.source.fill_buf() else { return true };
+        let has_record = match self.split {
+            InputSplit::Lines => rest.contains(&b'\n'),
+            // Blank lines are skipped.
+            InputSplit::KeyedLines(_) => rest.trim_ascii_start().contains(&b'\n'),
+            InputSplit::LengthPrefixed => rest
+                .split_first_chunk()
+                .is_some_and(|(length, rest)| u32::from_be_bytes(*length) as usize <= rest.len()),
+            InputSplit::Whole => true,
+        };
+        !has_record && !(self.has_more)()
     }
 
     /// The next record; `None` at the end.
@@ -204,6 +226,12 @@ impl RecordInput {
     }
 }
 
+fn stdin_has_more() -> bool {
+    let stdin = std::io::stdin();
+    let mut polled = [PollFd::new(&stdin, PollFlags::IN)];
+    poll(&mut polled, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
+}
+
 impl Read for TrackedReader {
     fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
         let taken = self.fill_buf()?.read(buffer)?;
@@ -320,5 +348,22 @@ mod tests {
             waits.push(input.would_wait());
         }
         assert_eq!(waits, [false, true, true]);
+    }
+
+    #[test]
+    fn a_pause_inside_a_record_is_seen() {
+        let keyed = || InputSplit::KeyedLines(Bytes::from("="));
+        let waits = |bytes: &'static [u8], split, has_more| {
+            let input = RecordInput::new(Box::new(bytes), split, LineEnd::Lf);
+            let mut input = RecordInput { has_more, ..input };
+            input.read().unwrap();
+            input.would_wait()
+        };
+        assert!(waits(b"a\nb", InputSplit::Lines, || false));
+        assert!(!waits(b"a\nb", InputSplit::Lines, || true));
+        assert!(!waits(b"a\nb\n", InputSplit::Lines, || false));
+        assert!(waits(b"k=a\n\n", keyed(), || false));
+        assert!(waits(b"\0\0\0\x01a\0\0\0\x02b", InputSplit::LengthPrefixed, || false));
+        assert!(!waits(b"\0\0\0\x01a\0\0\0\x01b", InputSplit::LengthPrefixed, || false));
     }
 }
