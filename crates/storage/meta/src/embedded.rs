@@ -209,7 +209,9 @@ impl EmbeddedStore {
             match open_tables(&*self.medium, Arc::clone(&backend), &self.flush_failed) {
                 Ok(tables) => (tables, None),
                 Err(MetaError::Refused(
-                    why @ (Refusal::Full { .. } | Refusal::Unavailable { .. }),
+                    why @ (Refusal::Full { .. }
+                    | Refusal::Denied { .. }
+                    | Refusal::Unavailable { .. }),
                 )) => {
                     backend = self.medium.attach().map_err(refuse_io)?;
                     let overlay = Overlay::over(Arc::clone(&backend)).map_err(refuse_io)?;

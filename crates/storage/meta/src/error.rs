@@ -101,6 +101,15 @@ pub enum Refusal {
         #[source]
         cause: Cause,
     },
+    /// The operating system refuses access to the file or its directory.
+    #[error(
+        "the metadata file cannot be used ({cause}); give this user the right to read and write it and its directory"
+    )]
+    Denied {
+        /// What the system said.
+        #[source]
+        cause: Cause,
+    },
     /// A flush failed, so what is on the medium is no longer known (the operating system may have
     /// dropped the pages). Lasts until the store is opened again.
     #[error("a flush of the metadata store failed earlier; check the device, then restart")]
@@ -184,6 +193,7 @@ impl Refusal {
             }
             Refusal::Full { .. }
             | Refusal::Unavailable { .. }
+            | Refusal::Denied { .. }
             | Refusal::FlushFailed
             | Refusal::InUse { .. } => ErrorKind::Unavailable,
             Refusal::Fenced => ErrorKind::Fenced,

@@ -105,7 +105,10 @@ impl Fault {
 
     /// As an answer to a caller whose change certainly did not happen.
     pub(crate) fn into_refusal(self) -> Refusal {
-        use std::io::ErrorKind::{FileTooLarge, InvalidData, QuotaExceeded, StorageFull};
+        use std::io::ErrorKind::{
+            FileTooLarge, InvalidData, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem,
+            StorageFull,
+        };
         match self {
             Fault::Row(what) | Fault::Engine(redb::Error::Corrupted(what)) => {
                 Refusal::Corrupt { what }
@@ -117,6 +120,11 @@ impl Fault {
                 if matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge) =>
             {
                 Refusal::Full { cause: Arc::new(error) }
+            }
+            Fault::Engine(redb::Error::Io(error))
+                if matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem) =>
+            {
+                Refusal::Denied { cause: Arc::new(error) }
             }
             Fault::Engine(error) => Refusal::Unavailable { cause: Arc::new(error) },
             Fault::Format(found) => Refusal::UnsupportedFormat { found, supported: FORMAT_VERSION },

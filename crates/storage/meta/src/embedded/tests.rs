@@ -93,6 +93,12 @@ fn a_file_keeps_values_versions_and_leases() {
 }
 
 #[test]
+fn a_denied_file_names_the_remedy() {
+    let error = super::refuse_io(std::io::ErrorKind::PermissionDenied.into()).to_string();
+    assert!(error.contains("give this user the right") && !error.contains("retry"), "{error}");
+}
+
+#[test]
 fn a_second_opener_is_told_that_the_file_is_in_use() {
     let directory = tempfile::tempdir().unwrap();
     let store = EmbeddedStore::open(directory.path(), clock()).unwrap();
