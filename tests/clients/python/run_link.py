@@ -6,6 +6,7 @@ A case is a module of `links`, or the full name of one that uses the same server
 
 import importlib
 import json
+import os
 import sys
 
 from links.sites import Sites
@@ -13,3 +14,6 @@ from links.sites import Sites
 case, setup = sys.argv[1:]
 with Sites(json.loads(setup)) as sites:
     importlib.import_module(case if "." in case else f"links.{case}").run(sites)
+# The native clients' threads can crash while the interpreter is torn down.
+sys.stdout.flush()
+os._exit(0)
