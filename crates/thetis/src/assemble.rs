@@ -15,6 +15,7 @@ use std::time::Duration;
 use thetis_catalog::bucket::backup::Backup;
 use thetis_catalog::bucket::refresh::{RefreshOptions, refresh};
 use thetis_catalog::bucket::series::Scope;
+use thetis_catalog::config::RETENTION_MS;
 use thetis_catalog::{Catalog, Defaults};
 use thetis_journal::{Disk, OpenError, OsDisk, ProcessResources, Recovery};
 use thetis_meta::{EMBEDDED_FILE, EmbeddedStore, MetaError, MetaStore, Refusal};
@@ -87,7 +88,10 @@ pub(crate) fn assemble(
     opener: Opener<'_>,
     resources: Option<&'static ProcessResources>,
 ) -> Result<Assembled, Error> {
-    let defaults = Defaults::new(options.topic_defaults.clone())?;
+    let mut defaults = options.topic_defaults.clone();
+    // A program does not know a server's default, so a topic with only a size limit keeps records of any age.
+    defaults.entry(RETENTION_MS.to_owned()).or_insert_with(|| "-1".to_owned());
+    let defaults = Defaults::new(defaults)?;
     let directory = |source| Error::Directory { path: dir.display().to_string(), source };
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
     check_directory(dir, &options, opener)?;
@@ -150,6 +154,7 @@ pub(crate) fn assemble(
         store.accept_older_journal()?;
     }
     let catalog = Arc::new(Catalog::open_unloaded(Arc::new(store), defaults, bucket)?);
+    catalog.reset_lost_positions(thetis_types::ShardId(0))?;
     Ok(Assembled { catalog, wal, recovery })
 }
 

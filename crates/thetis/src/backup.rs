@@ -2,15 +2,18 @@
 //! files. `read_only` finds the state that is copied.
 
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
 
 use thetis_journal::JournalSnapshot;
-use thetis_meta::{EMBEDDED_FILE, MetaStore, keyspace};
+use thetis_meta::{EMBEDDED_FILE, MetaSnapshot, MetaStore, keyspace};
 
 use crate::assemble::JOURNAL;
+use crate::clock::SystemClock;
 use crate::directory_id::UNFINISHED_FILE;
 use crate::error::Error;
 use crate::open::{Options, Thetis};
@@ -20,10 +23,13 @@ use crate::read_only::StoreSnapshot;
 /// ones have copied.
 const SNAPSHOTS_MAX: usize = 100;
 
+/// The directory in a store that has one for each [`crate::walrus::WalIndex`].
+pub(crate) const INDEXES: &str = "index";
+
 impl Thetis {
     /// Copies the store into the directory `to`, which must be new or empty. Appends, trims and reclaiming go on meanwhile.
     ///
-    /// The backup has the streams, their settings, the saved positions of their readers, and every record that was acknowledged
+    /// The backup has the streams, their settings, the saved positions of their readers, each `WalIndex`, and every record that was acknowledged
     /// before the call and is not deleted. It is durable when the call returns, and [`Thetis::open`] or a server opens it as it is.
     ///
     /// A [read-only](Thetis::open_read_only) handle also copies the store as it is now, not as the handle shows it. It cannot
@@ -40,9 +46,12 @@ impl Thetis {
         if let Some(fault) = target.fault(&self.store.path).map_err(failed)? {
             return Err(Error::BackupTarget { path: to.display().to_string(), fault });
         }
+        // Before the log, so that no position lies past its end.
+        let indexes = snapshot_indexes(&self.store.path.join(INDEXES)).map_err(failed)?;
         let first = self.snapshot()?;
         target.begin().map_err(failed)?;
-        let copied = self.copy(first, &target.path, failed);
+        let copied = copy_indexes(&indexes, &target.path.join(INDEXES)).map_err(failed);
+        let copied = copied.and_then(|()| self.copy(first, &target.path, failed));
         if copied.is_err() {
             // The target may share a disk with the store, and have filled it.
             let _ = fs::remove_dir_all(target.path.join(JOURNAL));
@@ -95,6 +104,36 @@ impl Thetis {
         let path = self.store.path.display().to_string();
         Err(Error::KeptChanging { path, attempts: SNAPSHOTS_MAX })
     }
+}
+
+/// Each index with the name of its directory.
+fn snapshot_indexes(root: &Path) -> io::Result<Vec<(OsString, MetaSnapshot)>> {
+    let mut indexes = Vec::new();
+    if !root.is_dir() {
+        return Ok(indexes);
+    }
+    for entry in root.read_dir()? {
+        let (name, dir) = entry.map(|it| (it.file_name(), it.path()))?;
+        if dir.join(EMBEDDED_FILE).exists() {
+            let take = |_| MetaSnapshot::take(&dir, Arc::new(SystemClock::default())).transpose();
+            let taken = (0..SNAPSHOTS_MAX).find_map(take).ok_or(ErrorKind::ResourceBusy)?;
+            let snapshot = taken.map_err(io::Error::other)?;
+            snapshot.freeze();
+            indexes.push((name, snapshot));
+        }
+    }
+    Ok(indexes)
+}
+
+fn copy_indexes(indexes: &[(OsString, MetaSnapshot)], root: &Path) -> io::Result<()> {
+    for (name, snapshot) in indexes {
+        let dir = root.join(name);
+        fs::create_dir_all(&dir)?;
+        snapshot.copy_to(&dir.join(EMBEDDED_FILE))?;
+        File::open(&dir)?.sync_all()?;
+        File::open(root)?.sync_all()?;
+    }
+    Ok(())
 }
 
 struct BackupTarget {

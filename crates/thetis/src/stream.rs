@@ -186,8 +186,8 @@ impl Stream {
         self.inner.attempt()
     }
 
-    /// Returns the outcome of an append that failed with `MayHaveCommitted` or was interrupted by a crash. The
-    /// answer is final.
+    /// Returns the outcome of an append that failed with `MayHaveCommitted` or was interrupted by a crash. Once
+    /// that call has ended, the answer is final.
     ///
     /// # Errors
     /// Stored records cannot be read, or the journal has failed: open the directory again, then ask.
@@ -350,7 +350,8 @@ impl Stream {
     }
 
     /// Sets whether records are deleted once all named readers have read them. The setting is stored; it is off
-    /// by default. A stream without readers keeps everything.
+    /// by default. A stream without readers keeps everything. Only the library's readers count, not a server's
+    /// groups, subscriptions or text cursors.
     ///
     /// Up to 1 MiB of records that were read may remain; [`Stream::trim_read`] and
     /// [`Thetis::reclaim`](crate::Thetis::reclaim) delete these too.

@@ -278,13 +278,24 @@ impl Walrus {
     ) -> io::Result<Vec<Entry>> {
         let Some(topic) = self.found(name)? else { return Ok(Vec::new()) };
         let reader = topic.reader(self.consistency).map_err(to_io)?;
-        if !checkpoint {
-            let records = reader.peek_batch_of(bytes_max, entries_max).map_err(to_io)?;
-            return Ok(records.into_iter().map(entry).collect());
+        if checkpoint {
+            topic.prepare_consuming().map_err(to_io)?;
         }
-        let records = reader.read_batch_of(bytes_max, entries_max).map_err(to_io)?;
-        let entries: Vec<Entry> = records.into_iter().map(entry).collect();
-        self.consumed(entries.iter().map(|entry| entry.data.len() as u64).sum());
+        let read = || match checkpoint {
+            true => reader.read_batch_of(bytes_max, entries_max),
+            false => reader.peek_batch_of(bytes_max, entries_max),
+        };
+        let records = match read() {
+            // This API has no seek. The program has trimmed these entries, or set a retention.
+            Err(Error::Trimmed { start, .. }) => {
+                topic.pass_trimmed(&reader, start).and_then(|()| read())
+            }
+            records => records,
+        };
+        let entries: Vec<Entry> = records.map_err(to_io)?.into_iter().map(entry).collect();
+        if checkpoint {
+            self.consumed(entries.iter().map(|entry| entry.data.len() as u64).sum());
+        }
         Ok(entries)
     }
 
@@ -297,11 +308,21 @@ impl Walrus {
         }
     }
 
+    /// The topic, if this instance has used it and it still exists.
+    fn known(&self, name: &str) -> Option<Arc<Topic>> {
+        let topic = self.topics.read().get(name)?.clone();
+        if !topic.is_deleted() {
+            return Some(topic);
+        }
+        self.topics.write().retain(|_, it| !it.is_deleted());
+        None
+    }
+
     /// The topic, if it exists.
     fn found(&self, name: &str) -> io::Result<Option<Arc<Topic>>> {
         self.check_process()?;
-        if let Some(topic) = self.topics.read().get(name) {
-            return Ok(Some(topic.clone()));
+        if let Some(topic) = self.known(name) {
+            return Ok(Some(topic));
         }
         // Whoever polls a topic that does not exist must not hold up those that do.
         if self.thetis.find(name).map_err(to_io)?.is_none() {
@@ -319,8 +340,8 @@ impl Walrus {
     /// The topic, made if it does not exist.
     fn made(&self, name: &str) -> io::Result<Arc<Topic>> {
         self.check_process()?;
-        if let Some(topic) = self.topics.read().get(name) {
-            return Ok(topic.clone());
+        if let Some(topic) = self.known(name) {
+            return Ok(topic);
         }
         let mut topics = self.topics.write();
         let stream = self.thetis.stream(name).and_then(|it| it.only_plain(name)).map_err(to_io)?;

@@ -259,6 +259,50 @@ fn the_fate_of_an_attempt_is_known_after_reopening() {
     assert_eq!(stream.recover_append(made).unwrap(), Fate::Committed(range));
     assert_eq!(stream.recover_append(never).unwrap(), Fate::NotCommitted);
     assert_eq!(stream.recover_append(trimmed).unwrap(), Fate::Trimmed(Offset(1)));
+    // The late original and its repeat.
+    stream.append_with(["c"], None, None, never).unwrap();
+    let repeat = stream.append_with(["c"], None, None, never).unwrap_err();
+    assert_eq!((repeat.kind(), stream.end()), (thetis::ErrorKind::Conflict, Offset(4)));
+}
+
+#[test]
+fn a_size_limit_brings_no_age_limit_with_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let thetis = Thetis::open(dir.path()).unwrap();
+    thetis.stream("orders").unwrap();
+    let id = thetis.catalog().get("orders").unwrap().id;
+    thetis.catalog().change_configs(id, &[("retention.bytes", Some("1000000"))]).unwrap();
+    let retention = thetis.catalog().get("orders").unwrap().retention(&Default::default());
+    assert_eq!((retention.age_ms, retention.bytes), (None, Some(1_000_000)));
+}
+
+#[test]
+fn text_cursors_past_the_end_go_back_before_any_append() {
+    use thetis_meta::{Table, keyspace};
+    let cursors: Table<Offset> = Table::binary(&keyspace::TEXT_CURSORS);
+    let dir = tempfile::tempdir().unwrap();
+    let thetis = Thetis::open(dir.path()).unwrap();
+    let mut keys = Vec::new();
+    for (name, segment) in [("whole", None), ("segments", Some(("thetis.segment.records", "2")))] {
+        let configs = segment.iter().map(|(key, it)| (key.to_string(), it.to_string())).collect();
+        let format = thetis_catalog::Format::Plain;
+        let spec = thetis_catalog::TopicSpec { name: name.into(), partitions: 1, format, configs };
+        let first = thetis.catalog().create(spec).unwrap().partitions[0].here().unwrap().clone();
+        let entry = thetis_types::Entry::of_records(&["a", "b"], 0).unwrap();
+        first.append(&thetis_stream::Append::of(entry)).unwrap().wait().unwrap();
+        if segment.is_some() {
+            thetis.catalog().roll_over(name, &first).unwrap();
+        }
+        for (cursor, at) in [("ahead", 20), ("behind", 1)] {
+            let key = cursors.key().number(first.id().0).text(cursor);
+            cursors.store(&**thetis.catalog().store().meta(), key.clone(), &Offset(at)).unwrap();
+            keys.push(key);
+        }
+    }
+    thetis.close().unwrap();
+    let thetis = Thetis::open(dir.path()).unwrap();
+    let position = |key| cursors.get(&**thetis.catalog().store().meta(), key).unwrap().unwrap().0;
+    assert_eq!(Vec::from_iter(keys.iter().map(position)), [2, 1, 2, 1]);
 }
 
 #[test]

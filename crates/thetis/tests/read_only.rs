@@ -245,6 +245,24 @@ fn a_backup_has_all_that_was_acknowledged_and_only_bytes_in_use() {
 }
 
 #[test]
+fn a_backup_has_the_indexes_of_the_walrus_api() {
+    use thetis_meta::{EmbeddedStore, Key, MetaStore as _, Write};
+    let home = tempdir().unwrap();
+    let (dir, to) = (home.path().join("data"), home.path().join("backup"));
+    let thetis = Thetis::open(&dir).unwrap();
+    // `WalIndex` takes its directory from the environment.
+    let open = |dir: &Path| {
+        let clock = Arc::new(thetis::SystemClock::default());
+        EmbeddedStore::open(&dir.join("index/key-tail"), clock).unwrap()
+    };
+    fs::create_dir_all(dir.join("index/key-tail")).unwrap();
+    let index = open(&dir);
+    let _ = index.write(Write::put(Key::of("position"), "7")).unwrap();
+    thetis.backup(&to).unwrap();
+    assert_eq!(open(&to).get(&Key::of("position")).unwrap().unwrap().value, "7");
+}
+
+#[test]
 fn a_bad_target_and_a_replaced_store_are_refused() {
     let home = tempdir().unwrap();
     let (dir, to) = (home.path().join("data"), home.path().join("backup"));

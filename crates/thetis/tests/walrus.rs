@@ -291,3 +291,30 @@ fn a_topic_may_be_named_like_a_partition_of_another() {
         assert_eq!(wal.read_next(name, true).unwrap(), None);
     }
 }
+
+#[test]
+fn only_consuming_deletes_and_not_against_the_programs_choice() {
+    let dir = tempfile::tempdir().unwrap();
+    let wal = open(dir.path());
+    let stream = |name| wal.thetis().stream(name).unwrap();
+    ["kept", "peeked", "consumed"].iter().for_each(|it| wal.append_for_topic(it, b"x").unwrap());
+    stream("kept").trim_when_read(false).unwrap();
+    for (name, checkpoint) in [("kept", true), ("peeked", false), ("consumed", true)] {
+        wal.read_next(name, checkpoint).unwrap().unwrap();
+        assert_eq!(stream(name).is_trimmed_when_read(), name == "consumed", "{name}");
+    }
+}
+
+#[test]
+fn a_topic_goes_on_after_a_trim_or_a_deletion_through_the_store() {
+    let dir = tempfile::tempdir().unwrap();
+    let wal = open(dir.path());
+    [b"a", b"b", b"c"].iter().for_each(|it| wal.append_for_topic("t", *it).unwrap());
+    wal.read_next("t", false).unwrap();
+    wal.thetis().stream("t").unwrap().trim(thetis::Offset(2)).unwrap();
+    assert_eq!(drain(&wal, "t"), [b"c"]);
+    wal.thetis().delete("t").unwrap();
+    assert!(wal.read_next("t", true).unwrap().is_none());
+    wal.append_for_topic("t", b"new").unwrap();
+    assert_eq!(drain(&wal, "t"), [b"new"]);
+}

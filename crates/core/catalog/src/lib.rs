@@ -46,6 +46,7 @@ mod link_holds;
 mod loading;
 mod locate;
 mod losses;
+mod lost_positions;
 mod maintenance;
 mod min_in_sync;
 mod moves;

@@ -91,7 +91,8 @@ impl Catalog {
         self.earlier_parts.share_calls(&store);
         self.shards.add(shard, store.clone());
         let served = self
-            .place_anew(shard)
+            .reset_lost_positions(shard)
+            .and_then(|()| self.place_anew(shard))
             .and_then(|()| restored::examine(self, &store))
             .and_then(|()| self.join(&store));
         if served.is_err() {

@@ -34,6 +34,7 @@ pub(crate) mod calendar;
 pub(crate) mod ids;
 pub(crate) mod log_list;
 pub(crate) mod outcomes;
+pub(crate) mod resolved;
 pub(crate) mod restore_hold;
 mod rewritten;
 pub(crate) mod waits;
@@ -89,6 +90,7 @@ pub(crate) struct StoreContext {
     /// When the materializer copies each lagging stream to objects.
     pub(crate) agenda: Arc<Agenda>,
     pub(crate) outcomes: AppendOutcomes,
+    pub(crate) resolved: resolved::ResolvedAttempts,
     pub(crate) waits: waits::ClientWaits,
     pub(crate) backed_up: backed_up::BackedUp,
     pub(crate) restore_hold: RestoreHold,

@@ -98,7 +98,7 @@ pub(crate) enum Error {
         /// The cursor.
         name: String,
     },
-    /// An acknowledgement of what does not exist.
+    /// An acknowledgement or a trim of what does not exist.
     #[error("offset {} is past the end {} of the topic", .at.0, .end.0)]
     PastEnd {
         /// What was asked.
@@ -114,6 +114,9 @@ pub(crate) enum Error {
         /// Where reading can go on.
         start: Offset,
     },
+    /// The records have their place, and wait for replicas, a disk or a bucket.
+    #[error("the records were not confirmed in time, and may still be stored; see /health")]
+    Overdue,
     /// The records are committed, on fewer replicas than their topic asks for.
     #[error("the records are stored, but not acknowledged: {0}")]
     Underreplicated(ReplicaError),
@@ -159,6 +162,7 @@ impl Error {
             | Error::Unreached { .. }
             | Error::Replicas(_)
             | Error::Underreplicated(_)
+            | Error::Overdue
             // Another node leads the topic. To clients, `fenced` is about their session.
             | Error::Meta(MetaError::Refused(Refusal::Fenced))
             | Error::Unanswered { .. } => ErrorKind::Unavailable,
@@ -181,7 +185,9 @@ impl Error {
     pub(crate) fn outcome(&self) -> Outcome {
         match self {
             Error::Append(error) => error.outcome(),
-            Error::Unanswered { is_repeatable: false, .. } => Outcome::MayHaveCommitted,
+            Error::Overdue | Error::Unanswered { is_repeatable: false, .. } => {
+                Outcome::MayHaveCommitted
+            }
             Error::Underreplicated(_) | Error::Catalog(CatalogError::Unconfirmed { .. }) => {
                 Outcome::Committed
             }

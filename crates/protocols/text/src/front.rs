@@ -59,6 +59,8 @@ pub struct Settings {
     pub clients: Clients,
     /// How long a connection may say nothing, unless it follows a topic.
     pub connection_idle_max: Duration,
+    /// How long an append may wait for its commit. Less than a node waits for a forwarded request.
+    pub commit_wait_max: Duration,
     /// Records after which a topic begins another segment if REGISTER does not say; 0 for never.
     pub segment_records: u64,
 }
@@ -77,6 +79,7 @@ impl Default for Settings {
             connections_max: 10_000,
             clients: Clients::default(),
             connection_idle_max: Duration::from_secs(3_600),
+            commit_wait_max: Duration::from_secs(100),
             segment_records: 0,
         }
     }

@@ -15,10 +15,10 @@ use thetis_catalog::{AppendSource, CatalogError, Format, MinInSync, TopicSpec};
 use thetis_cursor::bookmark::Bookmark;
 use thetis_net::peer::CallError;
 use thetis_net::told_to_stop;
-use thetis_stream::{AppendBackoff, Appending, Fate};
+use thetis_stream::{AppendBackoff, Appending, Fate, StreamError};
 use thetis_types::{Durability, Entry, Offset, Receipt, map_of};
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout_at};
 
 pub(crate) use self::reading::{Reader, get, read};
 use self::reading::{check_within, place_of};
@@ -44,6 +44,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 pub(crate) struct Placed {
     appending: Result<(Appending, Option<MinInSync>), Error>,
     pub(crate) is_put: bool,
+    /// When the client is told that the outcome is unknown.
+    deadline: Instant,
 }
 
 impl Placed {
@@ -55,7 +57,8 @@ impl Placed {
         is_put: bool,
         before: &mut [Placed],
     ) -> Placed {
-        Placed { appending: place(front, append, before).await, is_put }
+        let deadline = Instant::now() + front.settings.commit_wait_max;
+        Placed { appending: place(front, append, before).await, is_put, deadline }
     }
 
     /// The reply, if it was refused a place.
@@ -81,7 +84,8 @@ impl Placed {
     /// Cancel safety: the records are appended whether this is waited for or not.
     pub(crate) async fn receipt(self) -> Result<Receipt, Error> {
         let (appending, replicas) = self.appending?;
-        let receipt = appending.committed().await?;
+        let committed = timeout_at(self.deadline, appending.committed()).await;
+        let receipt = committed.map_err(|_elapsed| Error::Overdue)??;
         if let Some(replicas) = replicas {
             let waited = match replicas.may_block() {
                 true => tokio::task::block_in_place(|| replicas.wait()),
@@ -201,7 +205,12 @@ pub(crate) fn act(front: &Front, command: Command) -> Result<Reply, Error> {
         Command::Trim { topic, before } => {
             let whole = front.plain(names::topic_of(&topic))?;
             let stream = front.confirmed(&topic)?;
-            Ok(Reply::ok_with(front.catalog.partition(&stream).delete_records(&whole, before)?.0))
+            match front.catalog.partition(&stream).delete_records(&whole, before) {
+                Err(CatalogError::Stream(StreamError::TrimPastEnd { at, end, .. })) => {
+                    Err(Error::PastEnd { at, end })
+                }
+                start => Ok(Reply::ok_with(start?.0)),
+            }
         }
         Command::Drop { topic } => {
             front.plain(&topic)?;

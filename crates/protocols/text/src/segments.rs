@@ -8,15 +8,16 @@
 //!
 //! Positions (GET's queue and cursors) are kept with the first segment. Its node does the commands for them.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
-use thetis_catalog::{Partition, Topic};
+use thetis_catalog::{Partition, Topic, TopicId};
 use thetis_net::memory::{Held, Pace};
 use thetis_stream::error::Refusal;
 use thetis_stream::{AppendError, Lifecycle, Stream};
-use thetis_types::{AttemptId, ErrorKind, Offset};
+use thetis_types::{AttemptId, Durability, ErrorKind, Offset};
 use tokio::sync::watch;
 use tokio::task::block_in_place;
 
@@ -40,15 +41,45 @@ pub(crate) struct Segments<'a> {
     front: &'a Front,
     pace: &'a Pace,
     stop: watch::Receiver<bool>,
+    /// The topic that the request began with. Another one may take its name.
+    topic: OnceLock<TopicId>,
 }
 
 impl<'a> Segments<'a> {
     pub(crate) fn new(front: &'a Front, pace: &'a Pace, stop: &watch::Receiver<bool>) -> Self {
-        Segments { front, pace, stop: stop.clone() }
+        Segments { front, pace, stop: stop.clone(), topic: OnceLock::new() }
+    }
+
+    /// Returns `found` if it has segments, and is the topic that the request began with.
+    fn checked(&self, found: Result<Arc<Topic>, Error>) -> Result<Arc<Topic>, Error> {
+        let topic = found?;
+        match topic.segments().is_some() && *self.topic.get_or_init(|| topic.id) == topic.id {
+            true => Ok(topic),
+            false => Err(Error::UnknownTopic { name: topic.name.clone() }),
+        }
+    }
+
+    /// The id of the topic that the request is about.
+    pub(crate) fn topic_id(&self, name: &str) -> Result<TopicId, Error> {
+        Ok(self.checked(self.front.plain(name))?.id)
+    }
+
+    /// Fails until the open segment is served, if a crash can take its last records: its shard resets the positions as it opens.
+    async fn check_positions(&self, name: &str) -> Result<(), Reply> {
+        let chosen = self.checked(self.front.plain(name))?.configs().durability();
+        if chosen.unwrap_or(self.front.catalog.environment().durability) != Durability::Disk {
+            self.end(name).await?;
+        }
+        Ok(())
     }
 
     /// Does any command for a topic but GET and FOLLOW.
     pub(crate) async fn act(&self, command: &Command) -> HeldReply {
+        if let Some(name) = command.topic().filter(|_| command.is_for_first_segment())
+            && let Err(refused) = self.check_positions(name).await
+        {
+            return (refused, None);
+        }
         let done = match command {
             Command::Put { topic, value } => {
                 let append = Append::put(topic.clone(), value.clone());
@@ -180,12 +211,12 @@ impl<'a> Segments<'a> {
 
     /// Has the node of the open segment do a command.
     async fn ask_open(&self, name: &str, word: &str, rest: &[u8]) -> Result<Reply, Reply> {
-        let mut topic = self.front.plain(name)?;
+        let mut topic = self.checked(self.front.plain(name))?;
         for _ in 0..TRIES_MAX {
             let open = topic.partitions.len() - 1;
             let (reply, _) = self.ask(&topic, open, word, rest).await;
             match reply.error_word() {
-                Some("sealed") => topic = self.front.look(name)?,
+                Some("sealed") => topic = self.checked(self.front.look(name))?,
                 Some(_) => return Err(reply),
                 None => return Ok(reply),
             }
@@ -194,7 +225,8 @@ impl<'a> Segments<'a> {
     }
 
     /// What a topic has from `at` on, as soon as there is something.
-    pub(crate) async fn read_next(&self, read: &Read, at: Offset) -> HeldReply {
+    pub(crate) async fn read_next(&self, topic: TopicId, read: &Read, at: Offset) -> HeldReply {
+        self.topic.get_or_init(|| topic);
         self.read_exactly_at(&Read { wait: READ_WAIT_MAX, ..read.clone() }, at).await
     }
 
@@ -212,7 +244,7 @@ impl<'a> Segments<'a> {
 
     /// What a topic has from `at` on; if `skips`, from the first record on that is not trimmed.
     async fn read_at(&self, read: &Read, mut at: Offset, skips: bool) -> HeldReply {
-        let mut topic = match self.front.plain(&read.topic) {
+        let mut topic = match self.checked(self.front.plain(&read.topic)) {
             Ok(topic) => topic,
             Err(error) => return (error.reply(), None),
         };
@@ -231,10 +263,12 @@ impl<'a> Segments<'a> {
             let rest = format!(" {} records={records_max} bytes={bytes_max} wait={wait}", at.0);
             let answer = self.ask(&topic, index, "READ", rest.as_bytes()).await;
             match (answer.0.error_word(), segment.end) {
-                (Some("sealed"), None) if looks < TRIES_MAX => match self.front.look(&read.topic) {
-                    Ok(now) => (topic, looks) = (now, looks + 1),
-                    Err(error) => return (error.reply(), None),
-                },
+                (Some("sealed"), None) if looks < TRIES_MAX => {
+                    match self.checked(self.front.look(&read.topic)) {
+                        Ok(now) => (topic, looks) = (now, looks + 1),
+                        Err(error) => return (error.reply(), None),
+                    }
+                }
                 // Its last records were damaged.
                 (Some("sealed"), Some(end)) => at = Offset(end),
                 (Some("trimmed"), _) if skips => match answer.0.first_left() {
@@ -268,7 +302,8 @@ impl<'a> Segments<'a> {
             From::End => self.end(name).await,
             From::At(at) => self.check_within(name, *at).await.map(|()| *at),
             From::Cursor(cursor) => {
-                let topic = self.front.plain(name)?;
+                self.check_positions(name).await?;
+                let topic = self.checked(self.front.plain(name))?;
                 // Moves nothing, since a cursor is not acknowledged backwards.
                 let rest = format!(" {cursor} 0 relaxed");
                 let (reply, _) = self.ask(&topic, 0, "ACK", rest.as_bytes()).await;
@@ -278,7 +313,7 @@ impl<'a> Segments<'a> {
     }
 
     async fn check_within(&self, name: &str, at: Offset) -> Result<(), Reply> {
-        let topic = self.front.plain(name)?;
+        let topic = self.checked(self.front.plain(name))?;
         let open = topic.segments().and_then(|segments| segments.all().last());
         if open.is_some_and(|open| at.0 <= open.start) {
             return Ok(());
@@ -298,6 +333,7 @@ impl<'a> Segments<'a> {
 
     /// What GET answers; with a record, the record to be told of once the reply is written.
     pub(crate) async fn get(&self, name: &str) -> Result<(Reply, Option<Handed>), Reply> {
+        self.check_positions(name).await?;
         let first = self.first(name)?;
         let queue = self.front.queue(&first, Offset(u64::MAX))?;
         self.front.check_queue(&queue, &first)?;
@@ -325,7 +361,7 @@ impl<'a> Segments<'a> {
     }
 
     async fn trim(&self, name: &str, before: Offset) -> Result<Reply, Reply> {
-        let topic = self.front.look(name)?;
+        let topic = self.checked(self.front.look(name))?;
         let segments = topic.segments().expect("it has segments").all();
         // The open one first, which knows whether there is such an offset.
         let concerned = segments.iter().enumerate().rev().filter(|(_, it)| it.start < before.0);
@@ -365,7 +401,7 @@ impl<'a> Segments<'a> {
     }
 
     async fn state(&self, name: &str) -> Result<Reply, Reply> {
-        let topic = self.front.look(name)?;
+        let topic = self.checked(self.front.look(name))?;
         let all = topic.segments().expect("it has segments");
         let reply = self.ask_open(name, "STATE", b"").await?;
         let mut state: Value = serde_json::from_slice(reply.body()).map_err(|_| reply)?;

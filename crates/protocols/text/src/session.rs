@@ -299,8 +299,8 @@ impl Session {
             match source {
                 FollowSource::Local(reader) => Woken::Ready(reader.ready().await),
                 FollowSource::Relayed(relay) => Woken::Relayed(relay.next().await),
-                FollowSource::Segments(read, at) => {
-                    Woken::Read(segments.read_next(read, *at).await)
+                FollowSource::Segments(topic, read, at) => {
+                    Woken::Read(segments.read_next(*topic, read, *at).await)
                 }
             }
         };

@@ -35,9 +35,15 @@ pub(crate) struct ReaderSet {
 #[derive(Default)]
 struct Members {
     by_name: BTreeMap<String, Arc<Cursor>>,
-    /// Whether what all of them have passed is trimmed.
-    trims: bool,
+    /// Whether what all of them have passed is trimmed; none until the program says.
+    trims: Option<bool>,
     is_deleted: bool,
+}
+
+impl Members {
+    fn trims(&self) -> bool {
+        self.trims == Some(true)
+    }
 }
 
 impl ReaderSet {
@@ -107,16 +113,21 @@ impl ReaderSet {
 
     pub(crate) fn set_trims(&self, trims: bool) -> Result<(), Error> {
         let mut members = self.members.lock();
-        if members.trims != trims {
+        if members.trims != Some(trims) {
             let key = record::policy_key(self.stream.id());
             bookmarks(&self.source.store).write(Write::put(key, record::POLICY.encode(&trims)))?;
-            members.trims = trims;
+            members.trims = Some(trims);
         }
         Ok(())
     }
 
     pub(crate) fn trims(&self) -> bool {
-        self.members.lock().trims
+        self.members.lock().trims()
+    }
+
+    /// Whether [`ReaderSet::set_trims`] was ever called.
+    pub(crate) fn has_policy(&self) -> bool {
+        self.members.lock().trims.is_some()
     }
 
     /// Trims what every reader has durably passed, if the stream is to be trimmed when read. No
@@ -125,7 +136,9 @@ impl ReaderSet {
         let members = self.members.lock();
         let passed = members.by_name.values().map(|cursor| cursor.saved()).min();
         match passed.filter(|it| *it > self.stream.trim_offset()) {
-            Some(passed) if members.trims && !members.is_deleted && self.stream.allows_expiry() => {
+            Some(passed)
+                if members.trims() && !members.is_deleted && self.stream.allows_expiry() =>
+            {
                 trim(catalog, topic, &self.stream, passed, TrimCause::Consumed)
             }
             _ => Ok(self.stream.trim_offset()),
@@ -137,7 +150,7 @@ impl ReaderSet {
         let members = self.members.lock();
         let start = self.stream.trim_offset();
         match members.by_name.values().map(|cursor| cursor.saved()).min() {
-            Some(passed) if members.trims && passed > start => {
+            Some(passed) if members.trims() && passed > start => {
                 Ok(self.stream.bytes_between(start, passed)?
                     + RECORD_OVERHEAD_BYTES * passed.since(start))
             }
@@ -205,7 +218,7 @@ impl Registry {
             match named {
                 Named::Policy(_) => {
                     found.entry(id).or_default().trims =
-                        record::POLICY.decode_at(&item.key, value)?;
+                        Some(record::POLICY.decode_at(&item.key, value)?);
                 }
                 Named::Position(_, name) => {
                     let bookmark =

@@ -13,6 +13,7 @@ use thetis_meta::{
 
 use super::settings::WalrusBuilder;
 use super::to_io;
+use crate::backup::INDEXES;
 use crate::clock::SystemClock;
 use crate::error::Error;
 use crate::keyed::keyed_dir;
@@ -48,7 +49,7 @@ impl WalIndex {
     /// The directory cannot be used, the index is open elsewhere, or its data is damaged.
     pub fn new(file_name: &str) -> io::Result<WalIndex> {
         let instance = WalrusBuilder::default().directory(|name| std::env::var_os(name));
-        let root = instance.map_err(to_io)?.join("index");
+        let root = instance.map_err(to_io)?.join(INDEXES);
         let dir = keyed_dir(root, file_name).map_err(to_io)?;
         std::fs::create_dir_all(&dir)?;
         let store = EmbeddedStore::open(&dir, Arc::new(SystemClock::default()));

@@ -355,12 +355,13 @@ impl Stream {
         })
     }
 
-    /// The definite outcome of `attempt`. Waits for the appends in flight, then searches from the
-    /// attempt's lower bound.
+    /// The outcome of `attempt`. Waits for the appends in flight, then searches from the attempt's lower
+    /// bound. Of the appends with this attempt that arrive later, only the first is taken.
     ///
     /// # Errors
     /// The stored bytes cannot be read, or the WAL has failed: ask again after reopening.
     pub fn recover_append(&self, attempt: AttemptId) -> Result<Fate, StreamError> {
+        self.lane.shared.resolved.remember(self.lane.id, attempt);
         self.lane.await_in_flight()?;
         let View { trim, end, .. } = self.view();
         let mut from = attempt.since.max(trim);

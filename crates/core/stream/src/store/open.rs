@@ -17,6 +17,7 @@ use crate::context::arrivals::ArrivalMarks;
 use crate::context::backed_up::BackedUp;
 use crate::context::calendar::TrustedTime;
 use crate::context::outcomes::AppendOutcomes;
+use crate::context::resolved::ResolvedAttempts;
 use crate::context::restore_hold::RestoreHold;
 use crate::context::waits::ClientWaits;
 use crate::context::{Limits, StoreContext};
@@ -75,6 +76,7 @@ impl Store {
             arrivals: ArrivalMarks::default(),
             waiting: OnceLock::new(),
             awaits_bookkeeper: AtomicBool::new(false),
+            resolved: ResolvedAttempts::default(),
             has_stale_replica: OnceLock::new(),
             incarnation: 0,
             free_ids: Mutex::default(),

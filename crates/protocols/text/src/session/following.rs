@@ -3,6 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
+use thetis_catalog::TopicId;
 use thetis_types::Offset;
 
 use super::{Session, SessionError};
@@ -22,7 +23,7 @@ pub(super) enum FollowSource {
     /// A topic on another node.
     Relayed(Box<Relay>),
     /// A topic of several segments, and where it goes on.
-    Segments(Read, Offset),
+    Segments(TopicId, Read, Offset),
 }
 
 impl Session {
@@ -59,7 +60,8 @@ impl Session {
             CommandTarget::Segments => {
                 let segments = Segments::new(&self.front, &self.pace, &self.stop);
                 let at = segments.place(&read.topic, &read.from).await?;
-                self.following = Some(FollowSource::Segments(read.clone(), at));
+                let topic = segments.topic_id(&read.topic)?;
+                self.following = Some(FollowSource::Segments(topic, read.clone(), at));
                 Ok(at)
             }
             CommandTarget::Segment => Err(Error::UnknownTopic { name: read.topic.clone() }.reply()),
@@ -107,7 +109,7 @@ impl Session {
         match &self.following {
             Some(FollowSource::Local(reader)) => reader.at(),
             Some(FollowSource::Relayed(relay)) => Offset(relay.at()),
-            Some(FollowSource::Segments(_, at)) => *at,
+            Some(FollowSource::Segments(.., at)) => *at,
             None => Offset(0),
         }
     }
@@ -173,7 +175,7 @@ impl Session {
         &mut self,
         (reply, _held): HeldReply,
     ) -> Result<(), SessionError> {
-        let Some(FollowSource::Segments(_, at)) = &mut self.following else { return Ok(()) };
+        let Some(FollowSource::Segments(.., at)) = &mut self.following else { return Ok(()) };
         if let Some(records) = records(reply.body()) {
             *at = records.end();
             return self.write(&reply).await;

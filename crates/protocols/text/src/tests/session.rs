@@ -294,7 +294,7 @@ async fn trimmed_records_are_told_and_dropped_topics_are_gone() {
     client.ask("APPEND t 1 1 1\nabc").await;
     client.ask("CURSOR t c").await;
     assert_eq!(client.ask("TRIM t 2").await, "OK 2");
-    assert!(client.ask("TRIM t 9").await.starts_with("ERR invalid "));
+    assert!(client.ask("TRIM t 9").await.starts_with("ERR invalid offset 9 is past the end "));
     assert_eq!(
         client.ask("READ t 1").await,
         "ERR trimmed offset 1 is trimmed; the topic begins at 2"
@@ -584,4 +584,25 @@ async fn the_first_frame_of_a_client_without_tls_is_answered() {
     socket.read_exact(&mut reply).await.unwrap();
     assert_eq!(reply, frame(b"OK")[..]);
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn following_segments_ends_when_another_topic_has_the_name() {
+    let node = Node::start(Settings::default()).await;
+    let mut client = node.client().await;
+    let (pace, (_stop, stopped)) = (Default::default(), watch::channel(false));
+    let segments = || crate::segments::Segments::new(&node.front, &pace, &stopped);
+    let Ok(crate::command::Command::Follow(read)) = crate::command::parse(&"FOLLOW t 0".into())
+    else {
+        panic!("it is a FOLLOW")
+    };
+    assert_eq!(client.ask("REGISTER t segment=2").await, "OK");
+    let followed = segments().topic_id("t").unwrap();
+    for successor in ["REGISTER t segment=2", "REGISTER t"] {
+        for command in ["DROP t", successor, "PUT t new"] {
+            assert_eq!(client.ask(command).await, "OK");
+        }
+        let (reply, _) = segments().read_next(followed, &read, Offset(0)).await;
+        assert_eq!(reply.body(), "ERR unknown topic t");
+    }
 }
