@@ -6,7 +6,7 @@ use std::fs;
 use serde_json::json;
 use tempfile::TempDir;
 use thetis_e2e::builder::Builder;
-use thetis_e2e::builder::Listener::{Admin, Peer};
+use thetis_e2e::builder::Listener::{Admin, Peer, Pulsar};
 use thetis_e2e::cluster::Cluster;
 use thetis_e2e::repository;
 use thetis_e2e::server::{Server, Stop, run};
@@ -346,4 +346,36 @@ fn three_nodes_apply_one_file_at_their_start() {
     files.write("start.toml", "[[topic]]\nname = 'a'\nsettings.retention.ms = 'soon'");
     assert!(nodes[0].try_start_again().is_err());
     nodes[0].await_log("start.toml:3");
+}
+
+#[test]
+fn a_topic_has_its_own_retention_before_the_default_falls() {
+    let files = Files::new();
+    let node = files.node().start();
+    let topic = "[[topic]]\nname = 'pay'\nsettings.";
+    files.converge(&node, "root", &format!("{topic}max.message.bytes = 500000"), &[]);
+    let state =
+        format!("[[default]]\nname = 'retention.ms'\nvalue = '1h'\n{topic}retention.ms = '30d'");
+    let done = files.converge(&node, "root", &state, &["--prune=settings"]);
+    let places = ["retention.ms: 30", "default", "not set"].map(|it| done.find(it).expect(&done));
+    assert!(places.is_sorted(), "{done}");
+}
+
+#[test]
+fn a_restore_brings_back_no_permission_that_was_revoked_meanwhile() {
+    let files = Files::new();
+    let node = files.node().flags(["--topic-undo=1h"]).listen(&[Pulsar]).start();
+    let acl = |user| {
+        format!(
+            "[[acl]]\nprincipal = 'User:{user}'\noperations = ['read']\nresource = 'topic'\nname = 'ev'\n"
+        )
+    };
+    let state = format!("[[topic]]\nname = 'ev'\nprotocol = 'pulsar'\n{}{}", acl("al"), acl("bob"));
+    files.converge(&node, "root", &state, &[]);
+    let run = |line: &str| files.command(&node, "root", &Vec::from_iter(line.split(' '))).unwrap();
+    run(&format!("topic delete ev --bootstrap {}", node.bootstrap()));
+    run("acl delete --user al");
+    run("topic restore ev");
+    let acls = run("acl list");
+    assert!(acls.contains("User:bob") && !acls.contains("User:al"), "{acls}");
 }

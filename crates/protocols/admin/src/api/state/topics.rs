@@ -7,8 +7,8 @@ use serde_json::Value;
 use thetis_access::rights::Right;
 use thetis_access::{ANY_NAME, Attempt, Operation, Resource};
 use thetis_catalog::config::{
-    ConfigType, DURABILITY, PARTITIONED, PROFILE, PROTECTED, REPLICAS, RETENTION_BYTES,
-    RETENTION_MS, SEGMENT_RECORDS, UNDO_MS,
+    CLEANUP_POLICY, ConfigType, DURABILITY, PARTITIONED, PROFILE, PROTECTED, REPLICAS,
+    RETENTION_BYTES, RETENTION_MS, SEGMENT_RECORDS, UNDO_MS,
 };
 use thetis_catalog::{
     Catalog, CatalogError, ConfigKey, Format, HELD_LIMITS, HeldLimits, PARTITIONS_MAX, Topic,
@@ -495,9 +495,27 @@ fn plan_update(plan: &mut Plan<'_>, entry: &TopicEntry, topic: &Arc<Topic>) -> R
     if !edits.is_empty() {
         allow(plan, Operation::AlterConfigs, name)?;
         catalog.check_changes(topic, &borrowed(&edits))?;
-        let removes = edits.iter().any(|(_, value)| value.is_none());
-        let stage = if removes { Stage::Reset } else { Stage::Configure };
-        plan.add(stage, "update", name, details, Work::Configure(topic.clone(), edits));
+        plan_edits(plan, topic, edits.into_iter().zip(details).collect());
     }
     Ok(())
+}
+
+/// Adds the steps for edits of settings, each given with its description.
+fn plan_edits(
+    plan: &mut Plan<'_>,
+    topic: &Arc<Topic>,
+    edits: Vec<((String, Option<String>), String)>,
+) {
+    let removes = edits.iter().any(|((_, value), _)| value.is_none());
+    // A removal waits for the new defaults, but a retention that the topic has inherited so far must be its own before them.
+    let (early, late): (Vec<_>, Vec<_>) = edits.into_iter().partition(|((key, _), _)| {
+        let is_retention = [RETENTION_MS, RETENTION_BYTES, CLEANUP_POLICY].contains(&key.as_str());
+        !removes || (is_retention && !topic.configs().set().contains_key(key))
+    });
+    for (stage, edits) in [(Stage::Configure, early), (Stage::Reset, late)] {
+        let (edits, details): (Vec<_>, _) = edits.into_iter().unzip();
+        if !edits.is_empty() {
+            plan.add(stage, "update", &topic.name, details, Work::Configure(topic.clone(), edits));
+        }
+    }
 }
