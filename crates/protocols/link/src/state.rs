@@ -4,6 +4,7 @@ pub(crate) mod acls;
 mod group_requests;
 pub(crate) mod groups;
 pub(crate) mod holds;
+mod orphans;
 pub(crate) mod outputs;
 mod policies;
 mod positions;

@@ -58,6 +58,17 @@ def run(sites):
     allow("alice", "read", "--topic", "orders", act="delete")
     eventually("the revoked ACL is gone", acls, ["billing"])
 
+    # A successor's ACLs do not open the copy of its predecessor.
+    allow("alice", "write", "--topic", "orders", "--deny")
+    eventually("the DENY is copied", acls, ["billing", "orders"])
+    east.thetis("topic", "delete", "orders", *over_tls)
+    east.thetis("topic", "create", "orders", *over_tls)
+    allow("alice", "write", "--topic", "orders", "--deny", act="delete")
+    allow("alice", "read,describe", "--topic", "orders")
+    allow("alice", "read", "--group", "later")
+    eventually("later ACLs are copied", lambda: "later" in acls(), True)
+    same(acls(), ["billing", "later", "orders"])
+
     # The stored password goes to no other server.
     said += west.refuses("no password", "link", "alter", "up", "--source", west.bootstrap, *admin)
     api = f"http://{west.nodes[0]['admin']}/api/v1"

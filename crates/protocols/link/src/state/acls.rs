@@ -12,6 +12,7 @@ use thetis_kafka::wire::{
 use thetis_meta::keyspace;
 use thetis_types::{map_of, set_of};
 
+use super::orphans::Orphans;
 use super::{Purpose, Round};
 use crate::baseline::{Baseline, Named, Written};
 use crate::choice;
@@ -23,7 +24,7 @@ use crate::reconcile::{self, ABSENT, Item, Mark, Memo, Verdict};
 use crate::records::{Definition, RESCUED};
 use crate::remarks::{Outcome, Remarks, some_of};
 use crate::remote::Remote;
-use crate::source::Source;
+use crate::source::{Listing, Source};
 
 /// ACLs that one link copies.
 const ACLS_MAX: usize = 40_000;
@@ -55,7 +56,9 @@ pub(crate) fn copy_and_count(
         outcome.notes.extend(here.access.obeys_rules().then(|| note.to_owned()));
         return Ok((outcome, 0));
     };
-    let reach = Reach::of(round, source)?;
+    // After the ACLs: Pulsar's permissions go with their topic.
+    let listing = source.list(None)?;
+    let (reach, orphans) = (Reach::of(round, &listing), Orphans::of(here, link, &listing));
     if may_be_emptied(round, source, &baseline, &theirs)? {
         let why = "the source has neither the switched topics nor the copied ACLs, and may have lost its disks; ACLs are no longer copied";
         outcome.differences.push(why.to_owned());
@@ -64,7 +67,8 @@ pub(crate) fn copy_and_count(
     let _writing = round.lock()?;
     catch_up(here, &baseline)?;
     let (state, mut differences) = (here.access.state(), Remarks::default());
-    let wanted = reach.select(&theirs, &state.rules, &mut outcome, &mut differences);
+    let mut wanted = reach.select(&theirs, &state.rules, &mut outcome, &mut differences);
+    orphans.keep_closed(&mut wanted, &state.rules, &reach.topics);
     if wanted.len() > ACLS_MAX {
         return Err(format!(
             "the source has more than {ACLS_MAX} ACLs for this link; use --acls off"
@@ -73,7 +77,9 @@ pub(crate) fn copy_and_count(
     }
     let all = map_of(wanted.iter().chain(state.rules.iter()).map(|it| (checksum(it), it)));
     baseline.retain(|_, name| name.parse().is_ok_and(|it| all.contains_key(&it)));
-    let items = Vec::from_iter(all.into_iter().map(|(checksum, rule)| {
+    let is_compared = |rule: &Rule| wanted.contains(rule) || !orphans.keeps(rule, &state.rules);
+    let compared = all.into_iter().filter(|it| is_compared(it.1));
+    let items = Vec::from_iter(compared.map(|(checksum, rule)| {
         let (is_wanted, is_here) = (wanted.contains(rule), state.rules.contains(rule));
         let (scope, name) = ((checksum % SCOPES).to_string(), checksum.to_string());
         if is_here && old.as_ref().is_some_and(|it| it.contains(&checksum)) {
@@ -261,9 +267,9 @@ struct Reach<'a> {
 }
 
 impl<'a> Reach<'a> {
-    fn of(round: &Round<'a>, source: &mut Source) -> Result<Reach<'a>, Fault> {
+    fn of(round: &Round<'a>, source: &Listing) -> Reach<'a> {
         let (here, name) = (round.here(), &round.link.name);
-        let mut topics = set_of(source.list(None)?.topics.into_keys());
+        let mut topics = set_of(source.topics.keys().cloned());
         topics.retain(|it| round.remote.chooses(it) && here.catalog.get(it).is_none());
         topics.extend(here.copies(name).iter().map(|it| it.name.clone()));
         topics.extend(here.records.switches(name).0.into_keys());
@@ -271,7 +277,7 @@ impl<'a> Reach<'a> {
         let own = all.iter().filter(|it| !it.is_internal() && !topics.contains(&it.name));
         let own = own.map(|it| it.name.clone()).collect();
         let shares_groups = here.access.shares_groups_with_links();
-        Ok(Reach { link: &round.remote.definition, topics, own, shares_groups })
+        Reach { link: &round.remote.definition, topics, own, shares_groups }
     }
 
     /// With `allows_without`, leaving an ALLOW out could open its resource to everybody. This one applies to no client.
