@@ -48,7 +48,7 @@ pub(crate) struct AclArgs {
     #[arg(long, value_name = "NAME")]
     #[arg(value_parser = crate::values::topic)]
     topic: Vec<String>,
-    /// A consumer group or a subscription; '*' is all of them. May be repeated.
+    /// A Kafka group; '*' is all of them. May be repeated.
     #[arg(long, value_name = "NAME")]
     group: Vec<String>,
     /// A transactional id; '*' is all of them. May be repeated.

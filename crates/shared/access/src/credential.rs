@@ -71,6 +71,13 @@ pub struct Credential {
     pub(crate) stored_key: Vec<u8>,
     #[serde(with = "text")]
     pub(crate) server_key: Vec<u8>,
+    /// Above that of the user's other credential if this one was set after it.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) serial: u32,
+}
+
+fn is_zero(serial: &u32) -> bool {
+    *serial == 0
 }
 
 impl Credential {
@@ -101,7 +108,17 @@ impl Credential {
         let client_key = mechanism.hmac(salted, b"Client Key");
         let stored_key = mechanism.digest(client_key.as_ref()).as_ref().to_vec();
         let server_key = mechanism.hmac(salted, b"Server Key").as_ref().to_vec();
-        Credential { mechanism, salt, iterations, stored_key, server_key }
+        Credential { mechanism, salt, iterations, stored_key, server_key, serial: 0 }
+    }
+
+    /// Marks it as newer than the credentials that its user has.
+    #[must_use]
+    pub fn newer_than<'a>(self, present: impl Iterator<Item = &'a Credential>) -> Credential {
+        let others = present.filter(|it| it.mechanism != self.mechanism);
+        Credential {
+            serial: others.map(|it| it.serial.saturating_add(1)).max().unwrap_or(0),
+            ..self
+        }
     }
 
     /// How it was hashed.

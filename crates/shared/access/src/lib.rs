@@ -49,7 +49,7 @@ pub use credential::{Credential, ITERATIONS_DEFAULT, ITERATIONS_MAX, ITERATIONS_
 pub use groups::{GROUP_PREFIX, Groups, group_in};
 pub use login::{Login, PasswordError};
 pub use quota::{Entity, Limit, Meter, Quotas, Who};
-pub use record::Change;
+pub use record::{Change, rule_in};
 pub use rules::{
     ANY_NAME, ANY_USER, CLUSTER, Operation, Operations, Pattern, Permission, RESCUED_SUFFIX,
     Resource, Rule, Rules, canonical_host,

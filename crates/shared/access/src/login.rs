@@ -78,7 +78,9 @@ impl Login<'_> {
         if user.len() + password.len() > PASSWORD_BYTES_MAX {
             return Err(PasswordError::TooLong);
         }
-        let found = Mechanism::ALL.iter().find_map(|it| self.access.credential(user, *it));
+        // Kafka's tools change one mechanism at a time, and the other keeps the old password.
+        let all = Mechanism::ALL.iter().filter_map(|it| self.access.credential(user, *it));
+        let found = all.min_by_key(|it| std::cmp::Reverse(it.serial));
         Ok(Claim {
             user: user.to_owned(),
             host: self.host.to_owned(),

@@ -121,6 +121,18 @@ pub(crate) fn read_rules(
     Ok(rules)
 }
 
+/// The ACL that is stored under `key`, if it is the key of one.
+#[must_use]
+pub fn rule_in(key: &Key) -> Option<Rule> {
+    match change_of(key, None)
+        .ok()
+        .filter(|_| key.as_bytes().starts_with(RULES.key().as_bytes()))?
+    {
+        Some(Change::RemoveRule(rule)) => Some(rule),
+        _ => None,
+    }
+}
+
 /// The change after which `key` has this value, or none. `None` for a record of a later release.
 fn change_of(key: &Key, value: Option<&Bytes>) -> Result<Option<Change>, MetaError> {
     Ok(match &key.components()[..] {

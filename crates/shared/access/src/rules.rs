@@ -239,6 +239,9 @@ impl Rule {
         if *resource != Resource::Topic || topic.as_ref() == Some(&first) {
             return Ok(());
         }
+        if let Some(space) = name.strip_suffix("/*") {
+            return Err(format!("* is no wildcard in {name}; use the prefix {space}/"));
+        }
         let is_index = |text: &str| text.parse::<u32>().is_ok_and(|it| it.to_string() == text);
         // Also before its topic exists.
         let whole = name

@@ -77,6 +77,29 @@ fn a_denial_that_would_never_apply_is_not_stored() {
     access.change(["t", "u-partition-keys"].map(deny).map(Change::AddRule).into()).unwrap();
 }
 
+#[test]
+fn a_star_behind_a_namespace_is_refused() {
+    let access = ruled(&[], Settings { topic_of: Some(Arc::new(|_| None)), ..Settings::default() });
+    let wrong = Change::AddRule(rule("allow User:a read literal shop/eu/*"));
+    assert!(access.change(vec![wrong]).unwrap_err().to_string().contains("the prefix shop/eu/"));
+}
+
+#[test]
+fn a_password_is_checked_against_the_credential_that_was_set_last() {
+    let access = open(&store(), Settings::default());
+    let login = Login { access: &access, protocol: rights::Protocol::Text, host: "", method: "" };
+    let mut passwords = ["first", "second", "third", "fourth"].into_iter();
+    for mechanism in [Mechanism::ALL, Mechanism::ALL].concat() {
+        let (password, present) =
+            (passwords.next().unwrap(), access.state().users.get("a").cloned());
+        let new = Credential::new(mechanism, password, &SeededEntropy::new(1));
+        let new = new.newer_than(present.iter().flat_map(|it| it.values()));
+        access.change(vec![Change::AddCredential("a".into(), new)]).unwrap();
+        assert!(login.by_password("a", password), "{password}");
+    }
+    assert!(!login.by_password("a", "third"));
+}
+
 /// The example of RFC 7677, section 3.
 #[test]
 fn both_sides_say_what_the_standard_has_them_say() {

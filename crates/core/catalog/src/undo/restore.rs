@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thetis_meta::{
-    Component, Condition, Guard, Item, Key, Write, delete_under, keyspace, write_all,
+    Component, Condition, Guard, Item, Key, Write, delete_under, items, keyspace, write_all,
 };
 use thetis_types::retry::retry_while;
 
@@ -187,6 +187,25 @@ impl Undo {
             }
             None => written.and(Err(CatalogError::Contended { name: name.clone() })),
         }
+    }
+
+    /// Drops the saved records of deleted topics whose key `is_revoked`, so that no restore puts them back. Blocks.
+    ///
+    /// # Errors
+    /// Metadata failed; call again.
+    pub fn drop_saved(&self, is_revoked: &dyn Fn(&Key) -> bool) -> Result<(), CatalogError> {
+        let meta = &*self.registry.environment().meta;
+        let mut revoked = Vec::new();
+        for item in items(meta, keyspace::KEPT_STATE.key()) {
+            let item = item?;
+            if let [.., Component::Word(word), Component::Bytes(key)] = &item.key.components()[..]
+                && word == "keys"
+                && Key::decode(key).is_ok_and(|it| is_revoked(&it))
+            {
+                revoked.push(Write::delete(item.key));
+            }
+        }
+        Ok(write_all(meta, revoked)?)
     }
 
     fn saved_keys(&self, kept: &KeptTopic) -> Result<Vec<(Key, bytes::Bytes)>, CatalogError> {

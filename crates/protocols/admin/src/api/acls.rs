@@ -142,6 +142,8 @@ fn delete(request: &Request, DeleteAcls { filter, dry_run }: DeleteAcls) -> Resu
     acls.sort_unstable();
     if !dry_run {
         request.change_access(acls.iter().cloned().map(Change::RemoveRule).collect())?;
+        let is_revoked = |key: &_| thetis_access::rule_in(key).is_some_and(|it| filter.fits(&it));
+        request.backend.catalog.undo.drop_saved(&is_revoked)?;
     }
     Ok(Acls { acls })
 }

@@ -31,7 +31,10 @@ pub use types::*;
 #[must_use]
 pub fn stored_name(name: &str) -> &str {
     let path = name.strip_prefix("persistent://").filter(|it| it.matches('/').count() >= 2);
-    path.map_or(name, |path| path.strip_prefix("public/default/").unwrap_or(path))
+    // In an ACL, `*` would be all topics of all namespaces.
+    path.map_or(name, |path| {
+        path.strip_prefix("public/default/").filter(|it| *it != "*").unwrap_or(path)
+    })
 }
 
 operations! {

@@ -120,6 +120,7 @@ pub(super) fn delete(
     let found: Vec<_> = request.filters.iter().map(|filter| matching(broker, filter)).collect();
     let changes = found.iter().flatten().flatten().cloned().map(Change::RemoveRule);
     let written = client.change_access(broker, ApiKey::DeleteAcls, changes.collect());
+    let written = written.and_then(|()| revoke_from_deleted_topics(broker, &request.filters));
     let results =
         found.into_iter().map(|found| match found.and_then(|acls| written.clone().and(Ok(acls))) {
             Ok(acls) => DeleteAclsFilterResult {
@@ -129,6 +130,18 @@ pub(super) fn delete(
             Err(fault) => fault.into(),
         });
     DeleteAclsResponse { filter_results: results.collect(), ..DeleteAclsResponse::default() }
+}
+
+fn revoke_from_deleted_topics(broker: &Broker, filters: &[AclFilter]) -> Result<(), Fault> {
+    let tests = Vec::from_iter(filters.iter().filter_map(|it| test_of(it).ok()));
+    let is_revoked =
+        |key: &_| thetis_access::rule_in(key).is_some_and(|acl| tests.iter().any(|it| it(&acl)));
+    blocking(|| broker.catalog.undo.drop_saved(&is_revoked)).map_err(|error| {
+        let why = format!(
+            "the ACLs are deleted, but a restored topic may bring them back: {error}; try again"
+        );
+        (ErrorCode::UnknownServerError, why)
+    })
 }
 
 fn deleted(acl: Rule) -> DeleteAclsMatchingAcl {
@@ -146,13 +159,24 @@ fn deleted(acl: Rule) -> DeleteAclsMatchingAcl {
 }
 
 fn matching(broker: &Broker, filter: &AclFilter) -> Result<Vec<Rule>, Fault> {
+    check_enforced(broker)?;
+    let test = test_of(filter)?;
+    let is_meant = |acl: &&Rule| test(acl);
+    let rules = &broker.access.state().rules;
+    Ok(match filter.resource_name_filter.as_ref().filter(|_| filter.pattern_type_filter != MATCH) {
+        Some(name) => rules.named(name).filter(is_meant).cloned().collect(),
+        None => blocking(|| rules.iter().filter(is_meant).cloned().collect()),
+    })
+}
+
+/// Whether an ACL fits the filter.
+fn test_of(filter: &AclFilter) -> Result<impl Fn(&Rule) -> bool, Fault> {
     fn unless_any<T>(
         number: i8,
         read: impl Fn(i8) -> Result<T, Fault>,
     ) -> Result<Option<T>, Fault> {
         if number == ANY { Ok(None) } else { read(number).map(Some) }
     }
-    check_enforced(broker)?;
     let kind =
         unless_any(filter.resource_type_filter, |it| meaning(&RESOURCES, it, "resource type"))?;
     let pattern = match filter.pattern_type_filter {
@@ -162,7 +186,7 @@ fn matching(broker: &Broker, filter: &AclFilter) -> Result<Vec<Rule>, Fault> {
     let operation = unless_any(filter.operation, operation)?;
     let permission =
         unless_any(filter.permission_type, |it| meaning(&PERMISSIONS, it, "permission type"))?;
-    let is_named = |acl: &Rule| match &filter.resource_name_filter {
+    let is_named = move |acl: &Rule| match &filter.resource_name_filter {
         None => true,
         Some(name) if filter.pattern_type_filter != MATCH => acl.name == *name,
         Some(name) => match acl.pattern {
@@ -171,7 +195,7 @@ fn matching(broker: &Broker, filter: &AclFilter) -> Result<Vec<Rule>, Fault> {
         },
     };
     let host = filter.host_filter.as_deref().map(canonical_host);
-    let is_meant = |acl: &&Rule| {
+    Ok(move |acl: &Rule| {
         kind.is_none_or(|kind| acl.resource == kind)
             && pattern.is_none_or(|pattern| acl.pattern == pattern)
             && operation.is_none_or(|operation| acl.operation == operation)
@@ -179,10 +203,5 @@ fn matching(broker: &Broker, filter: &AclFilter) -> Result<Vec<Rule>, Fault> {
             && filter.principal_filter.as_ref().is_none_or(|it| *it == acl.principal)
             && host.as_ref().is_none_or(|it| *it == canonical_host(&acl.host))
             && is_named(acl)
-    };
-    let rules = &broker.access.state().rules;
-    Ok(match filter.resource_name_filter.as_ref().filter(|_| filter.pattern_type_filter != MATCH) {
-        Some(name) => rules.named(name).filter(is_meant).cloned().collect(),
-        None => blocking(|| rules.iter().filter(is_meant).cloned().collect()),
     })
 }

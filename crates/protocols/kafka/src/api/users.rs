@@ -81,7 +81,9 @@ pub(super) fn alter(
         (deletion.name, deletion.mechanism, of)
     });
     let upsertions = request.upsertions.into_iter().map(|upsertion| {
-        let change = credential(&upsertion);
+        let state = broker.access.state();
+        let present = state.users.get(&upsertion.name).into_iter().flat_map(|it| it.values());
+        let change = credential(&upsertion).map(|it| it.newer_than(present));
         let change = change.map(|it| Change::AddCredential(upsertion.name.clone(), it));
         let change = change.and_then(|it| match it.check() {
             Ok(()) => Ok(it),
