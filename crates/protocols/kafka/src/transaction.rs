@@ -91,6 +91,8 @@ struct Slot {
     waiting: VecDeque<(Duration, ReplyTo, Request)>,
     /// When its transaction takes too long, on the monotonic clock; present while there is one.
     ends: Option<Duration>,
+    /// This producer has asked to begin its next transaction, which is not open yet.
+    beginning: Option<Producer>,
     /// The log refused a record; timers do not write another before this time.
     retries: Duration,
     /// When the coordinator looks at the id again.
@@ -217,6 +219,11 @@ impl Coordinator {
             }
         }
         let slot = self.slots.entry(id.clone()).or_default();
+        if let Request::Add { producer, .. } = &request
+            && slot.durable.as_ref().is_some_and(|it| it.state != State::Ongoing)
+        {
+            slot.beginning = Some(*producer);
+        }
         if slot.waiting.len() >= WAITING_MAX {
             return self.reply(to, refused(&request, ErrorCode::ConcurrentTransactions));
         }
@@ -298,6 +305,8 @@ impl Coordinator {
                     // It asks again because the response was lost.
                     (Ok(()), State::CompleteCommit, true)
                     | (Ok(()), State::CompleteAbort, false) => ErrorCode::None,
+                    // It gives up a transaction whose partitions were refused. An error would be fatal for librdkafka.
+                    (Ok(()), _, false) if slot.beginning == Some(producer) => ErrorCode::None,
                     _ => ErrorCode::InvalidTxnState,
                 };
                 self.reply(to, Response::Done(code));
@@ -439,6 +448,7 @@ impl Coordinator {
                 .as_ref()
                 .filter(|next| next.state == State::Ongoing)
                 .map(|next| slot.ends.unwrap_or_else(|| after(now, next.timeout_ms.into())));
+            slot.beginning = slot.beginning.filter(|_| slot.ends.is_none());
             slot.durable = next;
         } else {
             slot.retries = now.monotonic + RETRY_DELAY;

@@ -413,6 +413,25 @@ fn who_waits_too_long_is_told_to_try_again() {
 }
 
 #[test]
+fn a_transaction_whose_partitions_were_refused_can_be_aborted() {
+    let mut scene = Scene::new();
+    let producer = scene.begin(None).unwrap();
+    for is_refused in [false, true, false] {
+        assert_eq!(scene.done(add(producer, 1)), ErrorCode::None);
+        assert_eq!(scene.done(end(producer, true)), ErrorCode::None);
+        if is_refused {
+            let asked = scene.ask_later(add(producer, 2));
+            scene.pass(WAIT_MAX);
+            assert_eq!(scene.responses[&asked], Response::Done(ErrorCode::ConcurrentTransactions));
+        }
+        assert!(scene.mark().commits);
+        // Otherwise the abort means the transaction that is committed.
+        let expected = if is_refused { ErrorCode::None } else { ErrorCode::InvalidTxnState };
+        assert_eq!(scene.done(end(producer, false)), expected);
+    }
+}
+
+#[test]
 fn unused_ids_are_forgotten_and_a_snapshot_is_all_there_is() {
     let mut scene = Scene::new();
     let producer = scene.begin(None).unwrap();
