@@ -130,6 +130,8 @@ def cluster():
     act("start", dead)
     for node in NODES:
         same(settings(node, BROKER, ""), defaults)
+        # An admin client on a producer's handle may name an alias of the node.
+        same(settings(node, BROKER, str(2_000_000 + node))["node.id"], str(node))
         same(settings(node, TOPIC, "pairs", OF_CLUSTER), {"retention.ms": "1000", "thetis.undo.ms": "0"})
     eventually("the default retention applies", lambda: kafka.read("pairs"), [])
 

@@ -148,6 +148,13 @@ pub(crate) fn refusal(
     Some(ProduceResponse { responses, ..ProduceResponse::default() })
 }
 
+/// Whether `name` is the id of this node or of one of its aliases. An admin client may share the handle of a producer.
+pub(super) fn names_this_node(broker: &Broker, name: &str) -> bool {
+    let me = broker.settings.node_id;
+    let is_mine = |id: i32| id == me || id % ID_STEP == me;
+    name.parse().is_ok_and(|id: i32| is_mine(id) && id.to_string() == name)
+}
+
 /// Adds at least `count` aliases for each broker, whatever topics the response has: the client drops a broker that is left out.
 pub(super) fn show(broker: &Broker, mut count: usize, response: &mut MetadataResponse) {
     if response.brokers.iter().any(|it| it.node_id >= ID_STEP) {

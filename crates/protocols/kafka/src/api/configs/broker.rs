@@ -8,6 +8,7 @@ use thetis_types::ColdSort;
 
 use super::defaults::{self, Layers, is_of_broker};
 use super::{BROKER, Shown, is_asked, source, synonym, wire_type};
+use crate::api::aliases::names_this_node;
 use crate::broker::Broker;
 use crate::cluster::nodes::Nodes;
 use crate::configs::ALL_BROKERS;
@@ -24,7 +25,7 @@ pub(super) fn describe(
     let settings = &broker.settings;
     let me = settings.node_id.to_string();
     let is_default = resource.resource_name.is_empty();
-    if !is_default && resource.resource_name != me {
+    if !is_default && !names_this_node(broker, &resource.resource_name) {
         let why = format!("this is broker {me}, not {}", resource.resource_name);
         return Err(invalid_request(why));
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use tracing::level_filters::LevelFilter;
 
 use super::{is_asked, operation, source};
+use crate::api::aliases::names_this_node;
 use crate::broker::Broker;
 use crate::error_codes::{Fault, invalid_request};
 use crate::host::ROOT_LOGGER;
@@ -12,7 +13,7 @@ use crate::wire::{AlterableConfig, DescribeConfigsResource, DescribedConfig, Err
 
 fn check_node(broker: &Broker, id: &str) -> Result<(), Fault> {
     let me = broker.settings.node_id.to_string();
-    match id == me {
+    match names_this_node(broker, id) {
         true => Ok(()),
         false => {
             Err(invalid_request(format!("this is broker {me}, not {id:?}; send the request there")))
