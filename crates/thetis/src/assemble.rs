@@ -88,10 +88,7 @@ pub(crate) fn assemble(
     opener: Opener<'_>,
     resources: Option<&'static ProcessResources>,
 ) -> Result<Assembled, Error> {
-    let mut defaults = options.topic_defaults.clone();
-    // A program does not know a server's default, so a topic with only a size limit keeps records of any age.
-    defaults.entry(RETENTION_MS.to_owned()).or_insert_with(|| "-1".to_owned());
-    let defaults = Defaults::new(defaults)?;
+    let defaults = topic_defaults(&options)?;
     let directory = |source| Error::Directory { path: dir.display().to_string(), source };
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
     check_directory(dir, &options, opener)?;
@@ -156,6 +153,13 @@ pub(crate) fn assemble(
     let catalog = Arc::new(Catalog::open_unloaded(Arc::new(store), defaults, bucket)?);
     catalog.reset_lost_positions(thetis_types::ShardId(0))?;
     Ok(Assembled { catalog, wal, recovery })
+}
+
+fn topic_defaults(options: &Options) -> Result<Defaults, Error> {
+    let mut defaults = options.topic_defaults.clone();
+    // A program does not know a server's default, so a topic with only a size limit keeps records of any age.
+    defaults.entry(RETENTION_MS.to_owned()).or_insert_with(|| "-1".to_owned());
+    Ok(Defaults::new(defaults)?)
 }
 
 /// The object engine, and the store for topics.

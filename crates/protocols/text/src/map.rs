@@ -202,16 +202,7 @@ pub(crate) fn act(front: &Front, command: Command) -> Result<Reply, Error> {
                 }
             }
         }
-        Command::Trim { topic, before } => {
-            let whole = front.plain(names::topic_of(&topic))?;
-            let stream = front.confirmed(&topic)?;
-            match front.catalog.partition(&stream).delete_records(&whole, before) {
-                Err(CatalogError::Stream(StreamError::TrimPastEnd { at, end, .. })) => {
-                    Err(Error::PastEnd { at, end })
-                }
-                start => Ok(Reply::ok_with(start?.0)),
-            }
-        }
+        Command::Trim { topic, before } => trim(front, &topic, before),
         Command::Drop { topic } => {
             front.plain(&topic)?;
             front.catalog.delete(&topic)?;
@@ -219,6 +210,17 @@ pub(crate) fn act(front: &Front, command: Command) -> Result<Reply, Error> {
         }
         Command::Limits => Ok(limits(front)),
         command => exclusive(front, command),
+    }
+}
+
+fn trim(front: &Front, topic: &str, before: Offset) -> Result<Reply, Error> {
+    let whole = front.plain(names::topic_of(topic))?;
+    let stream = front.confirmed(topic)?;
+    match front.catalog.partition(&stream).delete_records(&whole, before) {
+        Err(CatalogError::Stream(StreamError::TrimPastEnd { at, end, .. })) => {
+            Err(Error::PastEnd { at, end })
+        }
+        start => Ok(Reply::ok_with(start?.0)),
     }
 }
 

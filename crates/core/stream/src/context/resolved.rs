@@ -37,12 +37,19 @@ impl ResolvedAttempts {
     }
 
     /// Where the attempt was placed since it was asked about.
+    #[inline]
     pub(crate) fn place_of(&self, stream: StreamId, attempt: AttemptId) -> Option<Offset> {
+        if attempt == AttemptId::NONE {
+            return None;
+        }
         *self.state.lock().places.get(&(stream, attempt))?
     }
 
+    #[inline]
     pub(crate) fn note_place(&self, stream: StreamId, attempt: AttemptId, at: Offset) {
-        if let Some(place) = self.state.lock().places.get_mut(&(stream, attempt)) {
+        if attempt != AttemptId::NONE
+            && let Some(place) = self.state.lock().places.get_mut(&(stream, attempt))
+        {
             *place = Some(at);
         }
     }

@@ -135,10 +135,8 @@ impl Stream {
             true => lane.shared.clock.monotonic(),
             false => Duration::ZERO,
         };
-        let resolved = (append.attempt != AttemptId::NONE).then_some(&lane.shared.resolved);
         // A repeat is refused like an append that expects the offset of the first.
-        let expected = resolved.and_then(|it| it.place_of(lane.id, append.attempt));
-        let expected = expected.or(append.expected);
+        let expected = lane.shared.resolved.place_of(lane.id, append.attempt).or(append.expected);
         let placement = match state.place(&append.entry, expected, append.session, now) {
             Ok(placement) => placement,
             Err(Refused { why, after }) => {
@@ -176,7 +174,7 @@ impl Stream {
                 return not_taken.map_err(|source| AppendError::Wal { stream: lane.id, source });
             }
         };
-        resolved.inspect(|it| it.note_place(lane.id, append.attempt, placement.base_offset));
+        lane.shared.resolved.note_place(lane.id, append.attempt, placement.base_offset);
         let level = state.placed(placement, at, asked);
         if !log.reached(at, level) {
             let target = FlushTarget { log: log.clone(), at, level };

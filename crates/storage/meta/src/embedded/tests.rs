@@ -427,7 +427,7 @@ fn errors_of_a_full_medium_are_recognised() {
         let error = refuse_io(io::Error::from(kind));
         assert!(matches!(error, MetaError::Refused(Refusal::Full { .. })), "{kind:?}");
     }
-    let error = refuse_io(io::Error::from(IoKind::PermissionDenied));
+    let error = refuse_io(io::Error::from(IoKind::TimedOut));
     assert!(matches!(error, MetaError::Refused(Refusal::Unavailable { .. })));
 }
 
