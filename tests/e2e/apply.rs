@@ -372,8 +372,10 @@ fn a_restore_brings_back_no_permission_that_was_revoked_meanwhile() {
     };
     let state = format!("[[topic]]\nname = 'ev'\nprotocol = 'pulsar'\n{}{}", acl("al"), acl("bob"));
     files.converge(&node, "root", &state, &[]);
+    let mut delete = run("topic");
+    delete.args(["delete", "ev", "-s", node.bootstrap(), "--login", &files.path("root")]);
+    assert!(delete.status().unwrap().success());
     let run = |line: &str| files.command(&node, "root", &Vec::from_iter(line.split(' '))).unwrap();
-    run(&format!("topic delete ev --bootstrap {}", node.bootstrap()));
     run("acl delete --user al");
     run("topic restore ev");
     let acls = run("acl list");

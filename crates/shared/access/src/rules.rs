@@ -218,6 +218,9 @@ impl Rule {
                 "a DENY for {principal:?} would never apply; write User:NAME or Group:NAME"
             ));
         }
+        if self.resource == Resource::Topic && name == "public/default/*" {
+            return Err(format!("* is no wildcard in {name}; use the prefix public/default/"));
+        }
         if self.resource == Resource::Topic && name.starts_with("persistent://") {
             return Err(format!(
                 "an ACL on {name:?} would never apply; use the name that `thetis topic list` shows, not Pulsar's full name"

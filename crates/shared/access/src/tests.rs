@@ -80,8 +80,9 @@ fn a_denial_that_would_never_apply_is_not_stored() {
 #[test]
 fn a_star_behind_a_namespace_is_refused() {
     let access = ruled(&[], Settings { topic_of: Some(Arc::new(|_| None)), ..Settings::default() });
-    let wrong = Change::AddRule(rule("allow User:a read literal shop/eu/*"));
+    let wrong = Change::AddRule(rule("deny User:a read literal shop/eu/*"));
     assert!(access.change(vec![wrong]).unwrap_err().to_string().contains("the prefix shop/eu/"));
+    assert!(rule("allow User:a read literal public/default/*").check_effect().is_err());
 }
 
 #[test]

@@ -189,23 +189,32 @@ impl Undo {
         }
     }
 
-    /// Drops the saved records of deleted topics whose key `is_revoked`, so that no restore puts them back. Blocks.
+    /// Drops the saved records of deleted topics whose key `is_revoked`, so that no restore puts them back. Returns those
+    /// keys. Blocks.
     ///
     /// # Errors
     /// Metadata failed; call again.
-    pub fn drop_saved(&self, is_revoked: &dyn Fn(&Key) -> bool) -> Result<(), CatalogError> {
+    pub fn drop_saved(
+        &self,
+        is_revoked: &dyn Fn(&Key) -> bool,
+        dry_run: bool,
+    ) -> Result<Vec<Key>, CatalogError> {
         let meta = &*self.registry.environment().meta;
-        let mut revoked = Vec::new();
+        let (mut revoked, mut writes) = (Vec::new(), Vec::new());
         for item in items(meta, keyspace::KEPT_STATE.key()) {
             let item = item?;
             if let [.., Component::Word(word), Component::Bytes(key)] = &item.key.components()[..]
                 && word == "keys"
-                && Key::decode(key).is_ok_and(|it| is_revoked(&it))
+                && let Some(key) = Key::decode(key).ok().filter(is_revoked)
             {
-                revoked.push(Write::delete(item.key));
+                revoked.push(key);
+                writes.push(Write::delete(item.key));
             }
         }
-        Ok(write_all(meta, revoked)?)
+        if !dry_run {
+            write_all(meta, writes)?;
+        }
+        Ok(revoked)
     }
 
     fn saved_keys(&self, kept: &KeptTopic) -> Result<Vec<(Key, bytes::Bytes)>, CatalogError> {

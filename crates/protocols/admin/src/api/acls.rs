@@ -139,11 +139,13 @@ fn delete(request: &Request, DeleteAcls { filter, dry_run }: DeleteAcls) -> Resu
     access.read().map_err(Error::unavailable)?;
     let mut acls =
         Vec::from_iter(access.state().rules.iter().filter(|it| filter.fits(it)).cloned());
-    acls.sort_unstable();
     if !dry_run {
         request.change_access(acls.iter().cloned().map(Change::RemoveRule).collect())?;
-        let is_revoked = |key: &_| thetis_access::rule_in(key).is_some_and(|it| filter.fits(&it));
-        request.backend.catalog.undo.drop_saved(&is_revoked)?;
     }
+    let is_revoked = |key: &_| thetis_access::rule_in(key).is_some_and(|it| filter.fits(&it));
+    let saved = request.backend.catalog.undo.drop_saved(&is_revoked, dry_run)?;
+    acls.extend(saved.iter().filter_map(thetis_access::rule_in));
+    acls.sort_unstable();
+    acls.dedup();
     Ok(Acls { acls })
 }

@@ -136,7 +136,7 @@ fn revoke_from_deleted_topics(broker: &Broker, filters: &[AclFilter]) -> Result<
     let tests = Vec::from_iter(filters.iter().filter_map(|it| test_of(it).ok()));
     let is_revoked =
         |key: &_| thetis_access::rule_in(key).is_some_and(|acl| tests.iter().any(|it| it(&acl)));
-    blocking(|| broker.catalog.undo.drop_saved(&is_revoked)).map_err(|error| {
+    blocking(|| broker.catalog.undo.drop_saved(&is_revoked, false)).map(drop).map_err(|error| {
         let why = format!(
             "the ACLs are deleted, but a restored topic may bring them back: {error}; try again"
         );
