@@ -22,6 +22,7 @@ use thetis_input::secret::Login;
 use thetis_meta::{
     Change, Condition, Item, Key, LeaseId, Renewal, Version, Versioned, Write, WriteOutcome,
 };
+use tokio::time::Instant;
 
 use crate::error::code;
 use crate::grpc::{Call, Channel, ResponseStream};
@@ -42,12 +43,17 @@ const LAYOUT: u8 = 1;
 /// No revision and no lease has this number. Zero would mean "absent" and "without a lease".
 const NEVER: i64 = -1;
 
+/// How long a wrong password is not sent again. Each check costs etcd about 50 ms of CPU.
+const LOGIN_PAUSE: Duration = Duration::from_secs(5);
+
 pub(crate) struct Etcd {
     channel: Channel,
     keys: Keys,
     timeout: Duration,
     login: Option<PathBuf>,
     token: Mutex<Token>,
+    /// The last login that etcd has refused: its message, the refusal, and when it may be tried again.
+    refused: Mutex<Option<(Vec<u8>, Trouble, Instant)>>,
 }
 
 /// What the last login gave.
@@ -69,6 +75,7 @@ impl Etcd {
             timeout: url.timeout,
             login: url.secret.clone(),
             token: Mutex::default(),
+            refused: Mutex::default(),
         }
     }
 
@@ -90,13 +97,24 @@ impl Etcd {
             is_stream: false,
         };
         let message = login.encode_to_vec();
+        if let Some((refused, trouble, until)) = &*self.refused.lock()
+            && (*refused == message && Instant::now() < *until)
+        {
+            return Err(trouble.clone());
+        }
         let answer = async { self.channel.send(call, &message).await?.only().await }.await;
         let token = match answer {
             Ok(wire::Token { token }) => Some(token),
             Err(Trouble::Status { message, .. }) if message.contains(wire::AUTHENTICATION_OFF) => {
                 None
             }
-            Err(trouble) => return Err(trouble),
+            Err(trouble) => {
+                if trouble.to_string().contains(wire::WRONG_PASSWORD) {
+                    let until = Instant::now() + LOGIN_PAUSE;
+                    *self.refused.lock() = Some((message, trouble.clone(), until));
+                }
+                return Err(trouble);
+            }
         };
         *self.token.lock() = token.clone().map_or(Token::Needless, Token::Granted);
         Ok(token)

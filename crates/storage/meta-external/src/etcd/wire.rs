@@ -19,6 +19,8 @@ pub(crate) const STALE_TOKEN: [&str; 2] =
 
 /// How etcd refuses a login while its authentication is off, and a request without a token while it is on.
 pub(crate) const AUTHENTICATION_OFF: &str = "authentication is not enabled";
+/// In the refusal of a login.
+pub(super) const WRONG_PASSWORD: &str = "authentication failed";
 pub(crate) const NO_TOKEN: &str = "user name is empty";
 
 /// The status codes that etcd gives with these messages. Its proxy passes on only the message.

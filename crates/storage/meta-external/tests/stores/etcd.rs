@@ -199,6 +199,10 @@ fn a_user_needs_only_its_prefix_and_logs_in_again() {
         etcd.control(&Vec::from_iter(command.split(' ').chain(["--user=root:root"])));
     }
     assert!(matches!(store.get(&key(1)), Err(MetaError::Refused(_))));
+    // The refusal is remembered, so that etcd does not check the password for each request.
+    let before = etcd.requests();
+    (0..100).for_each(|_| assert!(store.get(&key(1)).is_err()));
+    assert!(etcd.requests() - before < 50);
     std::fs::write(&file, "node:new\n").unwrap();
     assert!(insist(|| store.get(&key(1))).is_some());
 }
