@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde_json::json;
 use thetis::SystemClock;
-use thetis_bookkeeper::client::Client;
+use thetis_bookkeeper::client::{Client, Purpose};
 use thetis_e2e::bookies::Bookies;
 use thetis_e2e::builder::Listener::Admin;
 use thetis_e2e::server::{Server, Stop};
@@ -27,6 +27,7 @@ fn only_the_current_store_uses_its_ledgers() {
     a_copy_of_a_store_without_a_claim_is_refused(&client);
     only_the_owner_erases(&bookies, &client);
     ids_that_bookkeeper_has_forgotten_are_skipped(&client);
+    entries_under_a_forgotten_id_stay_apart(&connect(&url));
     copies_are_refused_unless_they_replace_the_original(&url, &client);
     let (mut node, offsets) = older_metadata_catches_up(&url, &client);
     assert_kept(&node, "kept", &offsets);
@@ -89,6 +90,20 @@ fn ids_that_bookkeeper_has_forgotten_are_skipped(client: &Arc<Client>) {
     let last = client.new_id().expect("there are ids");
     (1..=5).for_each(|ahead| record_ledger(&meta, last + ahead, &json!({"planned": i64::MAX / 2})));
     append(&*take_over(client, &meta), 0, "first").expect("it has a ledger");
+}
+
+/// As after a restore of ZooKeeper, or on a bookie of another cluster.
+fn entries_under_a_forgotten_id_stay_apart(client: &Arc<Client>) {
+    let id = client.new_id().expect("there are ids") + 1;
+    let write = || {
+        let mut writer = client.create(id, Purpose::Begin, &[]).expect("there is a bookie");
+        let written = writer.add(&["entry".into()], &|_| false);
+        client.delete(id).expect("metadata is there");
+        written
+    };
+    write().expect("the id is unused");
+    assert_eq!(client.new_id().expect("there are ids"), id + 1);
+    write().expect_err("the bookie has another ledger with that id");
 }
 
 fn copy_files(from: &Path, to: &Path) {

@@ -12,7 +12,8 @@ public class Ledgers {
         try {
             ClientConfiguration configuration = new ClientConfiguration().setAddEntryTimeout(60).setReadEntryTimeout(60);
             BookKeeper client = new BookKeeper(configuration.setMetadataServiceUri(arguments[0]));
-            LedgerHandle from = client.openLedger(Long.parseLong(arguments[1]), DigestType.CRC32C, new byte[0]);
+            long id = Long.parseLong(arguments[1]);
+            LedgerHandle from = client.openLedger(id, DigestType.CRC32C, client.getLedgerMetadata(id).get().getPassword());
             LedgerHandle to = client.createLedger(3, 2, 2, DigestType.CRC32C, "secret".getBytes(StandardCharsets.UTF_8));
             for (LedgerEntry entry : Collections.list(from.readEntries(0, from.getLastAddConfirmed()))) {
                 to.addEntry(entry.getEntry());

@@ -46,6 +46,9 @@ pub use write::Writer;
 /// How often a change of metadata is tried while other clients come first.
 const CONFLICTS_MAX: usize = 100;
 
+/// Ids that one call skips because bookies have entries under them.
+const SKIPPED_IDS_MAX: usize = 1_000;
+
 /// Why BookKeeper did not do something.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
@@ -169,12 +172,26 @@ impl Client {
         !self.bookies.is_cut_off()
     }
 
-    /// An id that no ledger has had, larger than those before it.
+    /// The id of the cluster.
+    #[must_use]
+    pub fn instance(&self) -> &str {
+        &self.registry.instance
+    }
+
+    /// An id that no ledger has, larger than those before it. Metadata from a backup gives out ids of which bookies still
+    /// have entries.
     ///
     /// # Errors
     /// Metadata is away.
     pub fn new_id(&self) -> Result<i64, Error> {
-        self.registry.new_id()
+        for _ in 0..SKIPPED_IDS_MAX {
+            let id = self.registry.new_id()?;
+            if !self.bookies.have_entries_of(id) {
+                return Ok(id);
+            }
+            tracing::warn!(ledger = id, "a bookie has entries under a new id, which is skipped");
+        }
+        Err(Error::Away("the bookies have entries under all new ids of ledgers so far".into()))
     }
 
     /// Creates a ledger. Where there are fewer bookies than the ensemble should have, it takes those that are there, down
@@ -196,7 +213,8 @@ impl Client {
                 "too few bookies for the write quorum"
             );
         }
-        let mut ledger = Ledger::new(id, ensemble, &self.url, labels, self.clock.wall_ms());
+        let (now_ms, password) = (self.clock.wall_ms(), self.entropy.next_u64());
+        let mut ledger = Ledger::new(id, ensemble, &self.url, labels, now_ms, password);
         let watch = watch::Watch::new(self);
         match self.registry.save(&mut ledger)? {
             true => Ok(Writer::new(self, ledger, 0).watched(watch)),
@@ -209,7 +227,7 @@ impl Client {
     pub(crate) fn has_reserve(self: &Arc<Client>) -> bool {
         let probe = || {
             let ensemble = self.bookies.new_ensemble(Purpose::Finish)?;
-            let ledger = Ledger::new(self.new_id()?, ensemble, &self.url, &[], 0);
+            let ledger = Ledger::new(self.new_id()?, ensemble, &self.url, &[], 0, 0);
             let entry = ledger::Entry { id: 0, confirmed: -1, length: 1, data: "?".into() };
             let body = ledger.wrap(&entry);
             Writer::new(self, ledger, 0).send(0, &[body], &|_| false)

@@ -173,6 +173,10 @@ impl Bookie {
         self.incident().is_some() && self.has_responded_within(time)
     }
 
+    pub(super) fn has_failed_within(&self, time: Duration) -> bool {
+        self.line.condition.lock().failed_at.is_some_and(|at| self.line.now() <= at + time)
+    }
+
     pub(super) fn was_asked_within(&self, time: Duration) -> bool {
         self.line.now() <= self.line.condition.lock().asked_at + time
     }
@@ -203,7 +207,10 @@ impl Line {
 
     /// It serves no request.
     fn fail(&self, why: &str) -> String {
-        self.note(why, |condition, what, now| condition.failure.replace((what, now)).is_none())
+        self.note(why, |condition, what, now| {
+            condition.failed_at = Some(now);
+            condition.failure.replace((what, now)).is_none()
+        })
     }
 
     /// It takes no entries.

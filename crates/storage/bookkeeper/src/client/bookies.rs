@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::bookie::{Bookie, Dialer};
+use super::bookie::{Bookie, Dialer, SLOW_ADD};
 use super::condition::Standing;
 use super::placement::Racks;
 use super::url::host_and_port;
@@ -23,6 +23,9 @@ const RACK_LOOKS: u32 = 40;
 const SILENCE_MAX: Duration = Duration::from_secs(6);
 /// The connection to a bookie that is not registered is given up when it has been unused for this long.
 const UNUSED_MAX: Duration = Duration::from_secs(120);
+
+/// The longest time for which a bookie that has ended is taken to stay registered.
+const SESSION_MAX: Duration = Duration::from_secs(60);
 
 /// What metadata said at one time.
 #[derive(Default)]
@@ -105,9 +108,11 @@ impl Bookies {
         let mut unlisted =
             if writable.len() < url.ensemble { self.list().writable.clone() } else { Vec::new() };
         unlisted.retain(|name| {
+            // After a failure, a bookie of another cluster may respond at its address.
             !writable.contains(name)
                 && !read_only.contains(name)
                 && self.get(name).is_responding(SILENCE_MAX)
+                && !self.get(name).has_failed_within(SESSION_MAX)
         });
         writable.extend_from_slice(&unlisted);
         let (count, ack_quorum) = (writable.len(), url.ack_quorum);
@@ -125,6 +130,12 @@ impl Bookies {
             listed_at: clock.monotonic(),
         });
         let before = std::mem::replace(&mut *self.list.lock(), Arc::clone(&list));
+        for name in before.registered().filter(|name| !list.registered().any(|it| it == *name)) {
+            // The next connection is made only once it is registered again.
+            if self.standing(name) != Standing::Failed {
+                self.connected.lock().remove(name);
+            }
+        }
         let writable_again = before.read_only.iter().filter(|it| list.writable.contains(it));
         writable_again.for_each(|name| self.get(name).forget_refusal());
         Ok(())
@@ -162,6 +173,17 @@ impl Bookies {
         let ack_quorum = self.dialer.url.ack_quorum;
         let well = responses.iter().filter(|it| it.outcome.is_ok()).take(ack_quorum).count();
         if well < ack_quorum { Err(self.too_few(well)) } else { Ok(()) }
+    }
+
+    /// Whether a bookie that responds in time has an entry of a ledger with this id.
+    pub(super) fn have_entries_of(&self, id: i64) -> bool {
+        let (reply, responses) = std::sync::mpsc::channel();
+        for name in self.list().registered().filter(|it| self.standing(it) != Standing::Failed) {
+            self.get(name).ask(wire::Request::read_last(id), 0, &reply);
+        }
+        drop(reply);
+        std::iter::from_fn(|| responses.recv_timeout(SLOW_ADD).ok())
+            .any(|it| it.outcome.is_ok_and(|it| it.status == wire::OK))
     }
 
     /// Why no ledger is begun, if the bookies were full when they were last listed.

@@ -24,6 +24,8 @@ pub(super) enum Standing {
 #[derive(Default)]
 pub(super) struct BookieCondition {
     pub(super) failure: Option<(String, Duration)>,
+    /// The last failure, also after it has responded again.
+    pub(super) failed_at: Option<Duration>,
     pub(super) refusal: Option<(String, Duration)>,
     /// How often it has got another try, and refused again.
     relapses: u32,

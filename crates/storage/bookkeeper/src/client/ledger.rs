@@ -55,6 +55,7 @@ impl Ledger {
         url: &Url,
         labels: &[(&str, &str)],
         now_ms: i64,
+        password: u64,
     ) -> Ledger {
         let metadata = Metadata {
             ensemble_size: bookies.len() as u64,
@@ -64,6 +65,8 @@ impl Ledger {
             state: OPEN,
             fragments: vec![Fragment { bookies, first: 0 }],
             digest: CRC32C,
+            // So a bookie takes no entry for another ledger with the same id.
+            password: password.to_string().into(),
             created_ms: Some(now_ms),
             labels: labels
                 .iter()
@@ -287,7 +290,7 @@ mod tests {
 
     fn ledger() -> Ledger {
         let url = "zk://a:1/l?write_quorum=2".parse().unwrap();
-        Ledger::new(7, ["a", "b", "c"].map(String::from).into(), &url, &[], 0)
+        Ledger::new(7, ["a", "b", "c"].map(String::from).into(), &url, &[], 0, 0)
     }
 
     #[test]

@@ -29,20 +29,27 @@ const SHORT_IDS: i64 = i32::MAX as i64;
 /// looks for ledgers, and deletes them with the cluster.
 const OWN_NODE: &str = "ID-thetis";
 
+/// BookKeeper's own ids of clusters have 36.
+const INSTANCE_CHARS_MAX: usize = 64;
+
 pub(crate) struct Registry {
     tree: Box<dyn Tree>,
     root: String,
+    /// The id of the cluster.
+    pub(super) instance: String,
     /// Whether small ids have long paths, too.
     is_long: bool,
 }
 
 impl Registry {
     pub(super) fn open(tree: Box<dyn Tree>, root: &str) -> Result<Registry, Error> {
-        if tree.get(&format!("{root}/INSTANCEID"))?.is_none() {
+        let Some((instance, _)) = tree.get(&format!("{root}/INSTANCEID"))? else {
             return Err(Error::Invalid(format!(
                 "there is no BookKeeper cluster under {root}; take the address from metadataServiceUri of a bookie. A chroot is part of the path: /CHROOT/ledgers"
             )));
-        }
+        };
+        let instance =
+            String::from_utf8_lossy(&instance).chars().take(INSTANCE_CHARS_MAX).collect();
         // Pulsar's driver writes none.
         let (layout, _) =
             tree.get(&format!("{root}/LAYOUT"))?.unwrap_or(("Hierarchical".into(), 0));
@@ -52,7 +59,8 @@ impl Registry {
                 "the cluster has the layout {layout:?}; only hierarchical ones are supported"
             )));
         }
-        Ok(Registry { tree, root: root.to_owned(), is_long: layout.contains("LongHierarchical") })
+        let is_long = layout.contains("LongHierarchical");
+        Ok(Registry { tree, root: root.to_owned(), instance, is_long })
     }
 
     /// The names of the writable bookies.
@@ -75,15 +83,19 @@ impl Registry {
 
     /// Where a bookie listens. Most are named by that, but one that has moved keeps its name.
     pub(super) fn address(&self, name: &str) -> Result<(String, u16), Error> {
+        let mut may_be_registered = false;
         let registered = ["available", "available/readonly"].into_iter().find_map(|list| {
-            let (value, _) = self.tree.get(&format!("{}/{list}/{name}", self.root)).ok()??;
+            let found = self.tree.get(&format!("{}/{list}/{name}", self.root));
+            may_be_registered |= !matches!(found, Ok(None));
+            let (value, _) = found.ok()??;
             let value = Some(&*value).filter(|it| it.len() <= RECORD_BYTES_MAX)?;
             let mut endpoints = Registration::decode(value).ok()?.endpoints.into_iter();
             let endpoint = endpoints.find(|endpoint| endpoint.protocol == "bookie-rpc")?;
             Some((endpoint.host, endpoint.port.try_into().ok()?))
         });
+        // A bookie of another cluster may have the address of one that is gone.
         registered
-            .or_else(|| host_and_port(name))
+            .or_else(|| host_and_port(name).filter(|_| may_be_registered))
             .ok_or_else(|| Error::Away("it is not registered".into()))
     }
 

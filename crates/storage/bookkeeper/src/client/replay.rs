@@ -42,7 +42,7 @@ fn url() -> Url {
 }
 
 fn ledger() -> Ledger {
-    Ledger::new(0, ["a", "b", "c"].map(String::from).into(), &url(), &[], 0)
+    Ledger::new(0, ["a", "b", "c"].map(String::from).into(), &url(), &[], 0, 0)
 }
 
 /// Opens a cluster in a ZooKeeper that sends `frames`, and makes the one call that `call` chooses.

@@ -89,6 +89,12 @@ impl Request {
         Request { read: Some(Entry::of(ledger, entry, None)), ..Request::of(1) }
     }
 
+    /// Reads the last entry that a bookie has under an id, of whichever ledger.
+    pub(super) fn read_last(ledger: i64) -> Request {
+        let entry = Entry { ledger, entry: LAST_ENTRY, ..Entry::default() };
+        Request { read: Some(entry), ..Request::of(1) }
+    }
+
     pub(super) fn add(ledger: &Ledger, entry: i64, body: Bytes) -> Request {
         Request { add: Some(Entry::of(ledger, entry, Some(body))), ..Request::of(2) }
     }
