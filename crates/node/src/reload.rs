@@ -33,6 +33,8 @@ pub struct Reloads {
     items: Arc<Mutex<Vec<Arc<Mutex<Item>>>>>,
     /// The certificates of the listeners, by file.
     certificates: Arc<Mutex<BTreeMap<String, Vec<Tls>>>>,
+    /// Certificates, each with a host that clients are sent to.
+    hosts: Arc<Mutex<Vec<(Tls, String)>>>,
 }
 
 /// Files that are read together.
@@ -132,6 +134,11 @@ impl Reloads {
         self.certificates.lock().entry(file.display().to_string()).or_default().push(tls);
     }
 
+    /// Has [`Reloads::certificate_faults`] check that a listener's certificate names the host that it advertises.
+    pub(crate) fn note_host(&self, tls: Option<&Tls>, host: &str) {
+        self.hosts.lock().extend(tls.map(|it| (it.clone(), host.to_owned())));
+    }
+
     /// For each file, when the first certificate expires that is in use from it, in seconds since 1970.
     pub(crate) fn expiries(&self) -> Vec<(String, u64)> {
         let first = |(file, in_use): (&String, &Vec<Tls>)| {
@@ -147,7 +154,7 @@ impl Reloads {
         all.into_iter().collect()
     }
 
-    /// The chains in use that have expired or soon will, by the system's clock, as for TLS itself.
+    /// The chains in use that have expired or soon will, by the system's clock, as for TLS itself, and those for another host.
     pub(crate) fn certificate_faults(&self) -> Vec<Fault> {
         let now = u64::try_from(SystemClock::default().wall_ms() / 1000).unwrap_or(0);
         let fault = |(file, expiry): (String, u64)| {
@@ -162,7 +169,16 @@ impl Reloads {
                 format!("the certificate {file}, or an authority in its chain, {state}; renew it");
             Some(Fault::new(code, file, what))
         };
-        self.expiries().into_iter().filter_map(fault).collect()
+        let mut faults = Vec::from_iter(self.expiries().into_iter().filter_map(fault));
+        for (_, host) in self.hosts.lock().iter().filter(|(tls, host)| !tls.names(host)) {
+            let what = format!(
+                "clients are sent to {host}, which the listener's certificate does not name, so they refuse it; replace the \
+                 certificate, or advertise a name that it has"
+            );
+            faults.push(Fault::new(FaultCode::UnsafeSetting, host, what));
+        }
+        faults.dedup_by(|a, b| a.what == b.what);
+        faults
     }
 
     /// Reads everything again, and logs the outcome for each part. Blocks.

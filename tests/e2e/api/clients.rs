@@ -74,6 +74,17 @@ fn clients_of_all_protocols_are_counted_also_after_they_have_left() {
 }
 
 #[test]
+fn a_certificate_for_another_host_is_reported() {
+    let files = Files::naming(&["elsewhere"]);
+    let flags = [
+        format!("--kafka-tls-certificate-file={}", files.path("certificate.pem")),
+        format!("--kafka-tls-key-file={}", files.path("key.pem")),
+    ];
+    let server = Server::builder().listen(&[Admin]).flags(flags).start();
+    server.await_health("certificate does not name");
+}
+
+#[test]
 fn metrics_tell_the_free_space_and_follow_a_renewed_certificate() {
     let files = Files::naming(&["127.0.0.1"]);
     let (certificate, key) = (files.path("certificate.pem"), files.path("key.pem"));

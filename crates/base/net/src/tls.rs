@@ -247,6 +247,15 @@ impl Tls {
         }
     }
 
+    /// Whether the listener's certificate names `host`.
+    #[must_use]
+    pub fn names(&self, host: &str) -> bool {
+        let served = self.served.read();
+        let own = served.chain.first().and_then(|it| ParsedCertificate::try_from(it).ok());
+        let name = ServerName::try_from(host.trim_matches(['[', ']'])).ok();
+        own.zip(name).is_some_and(|(own, name)| verify_server_name(&own, &name).is_ok())
+    }
+
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
         self.served.read().config.clone().into()
     }

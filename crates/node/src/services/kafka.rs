@@ -53,6 +53,10 @@ impl Sockets {
             };
             all.push((further_listener(settings, further, &advertised, reloads)?, socket, bound));
         }
+        for (listener, ..) in &all {
+            let host = listener.other.as_ref().map_or(&advertised.host, |it| &it.advertised.0);
+            reloads.note_host(listener.tls.as_ref(), host);
+        }
         Ok(Sockets { advertised, all })
     }
 

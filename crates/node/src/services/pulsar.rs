@@ -87,7 +87,11 @@ impl Sockets {
             }
         }
         let tls = certificate(settings, reloads)?;
-        Ok(Sockets { all, kafka_host: kafka.host.clone(), tls, sites: sites(settings) })
+        let sockets = Sockets { all, kafka_host: kafka.host.clone(), tls, sites: sites(settings) };
+        if let Some((host, _)) = sockets.advertised(settings, Scheme::Tls) {
+            reloads.note_host(sockets.tls.as_ref(), &host);
+        }
+        Ok(sockets)
     }
 
     pub(crate) fn has_listeners(&self) -> bool {
