@@ -7,6 +7,7 @@ use std::process::Command;
 use kafka_protocol::messages::MetadataRequest;
 use rustix::fs::OFlags;
 use serde_json::Value;
+use thetis_e2e::api::Api;
 use thetis_e2e::builder::Listener::{Admin, Peer};
 use thetis_e2e::cluster::list;
 use thetis_e2e::network::Network;
@@ -82,6 +83,42 @@ fn a_node_that_advertises_the_address_of_another_is_named_and_leads_nothing() {
     nodes[2].add_flags(["--kafka-advertised", &address]);
     nodes[2].start_again();
     await_verdict(&nodes[0], "another node responds");
+}
+
+#[test]
+#[ignore = "ci: slow"]
+fn a_node_that_restarts_with_other_settings_is_named_and_does_no_harm() {
+    let bucket = tempfile::tempdir().unwrap();
+    let objects = format!("--objects=file://{}", bucket.path().display());
+    let before = [&objects, "--topic-retention=forever"];
+    let mut nodes = Server::builder().flags(before).cluster(3);
+    nodes.await_balance();
+    nodes[0].connect().request_topic("local", 3, &[]);
+    let written = Writer::start(&nodes.bootstrap(), "OBJECT_WAL_ASYNC_OBJECT").finish();
+    let mut restart = |node: usize, flags: &[&str]| {
+        nodes[node].stop(Stop::Term);
+        before.into_iter().for_each(|it| nodes[node].remove_flag(it));
+        nodes[node].add_flags(flags);
+        nodes[node].start_again();
+        nodes[node].api()
+    };
+    let await_retention = |api: &Api, expected: &str| {
+        eventually("the longest retention applies", || {
+            let settings = api.get("/topics/local");
+            let mut settings = list(&settings["settings"]).iter();
+            let retention = settings.find(|it| it["key"] == "retention.ms").expect("it is listed");
+            such_that(retention.clone(), |it| it["value"] == expected)
+        })
+    };
+    let third = restart(2, &["--topic-retention=1h"]);
+    await_retention(&third, "-1");
+    for node in 0..2 {
+        restart(node, &[&objects, "--topic-retention=2h"]);
+    }
+    await_retention(&third, "7200000");
+    await_verdict(&nodes[0], "it has no objects.url");
+    nodes[0].await_health("topic.retention is 1h on the nodes [3], but 2h");
+    written.check(&nodes[0]);
 }
 
 #[test]

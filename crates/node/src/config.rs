@@ -11,6 +11,7 @@ pub mod price;
 mod reference;
 pub mod seeds;
 pub mod settings;
+pub(crate) mod shared;
 pub mod sites;
 pub mod syntax;
 pub mod table_location;

@@ -19,6 +19,7 @@ use tokio::task::block_in_place;
 
 use crate::check::storage_access;
 use crate::config::settings::Settings;
+use crate::config::shared::shared_settings;
 use crate::config::value::{Address, Listen};
 use crate::port::NodePort;
 use crate::reload::Reloads;
@@ -123,9 +124,10 @@ impl Node {
         }
         let single = text.iter().map(|it| &it.socket).chain(registry.iter().map(|it| &it.socket));
         let listeners = Vec::from_iter(kafka.listeners().chain(pulsar.listeners()).chain(single));
-        let has_peers = port.is_some();
+        let (has_peers, shared) =
+            (port.is_some(), shared_settings(settings, &process.omitted_guards));
         let (storage, port, awaited_bookies) = tokio::select! {
-            opened = open_storage(settings.clone(), published, port, startup.clone()) => opened?,
+            opened = open_storage(settings.clone(), (published, shared), port, startup.clone()) => opened?,
             never = crate::socket::turn_away(&listeners), if has_peers => match never {},
         };
         if is_clustered_by_settings {
@@ -380,7 +382,7 @@ async fn resolve(settings: &Settings, startup: &Startup, listeners: &[Listen]) {
 /// Opens the data directory, and joins the cluster if there is a port for one.
 async fn open_storage(
     settings: Settings,
-    published: thetis_catalog::Node,
+    published: (thetis_catalog::Node, thetis_cluster::SharedSettings),
     port: Option<NodePort>,
     startup: Startup,
 ) -> Result<(Storage, Option<NodePort>, Option<Arc<Bookies>>), Error> {

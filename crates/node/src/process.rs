@@ -7,6 +7,7 @@ use thetis_admin::api::settings::NodeSetting;
 use thetis_kafka::{Loggers, ROOT_LOGGER};
 use thetis_types::Fault;
 
+use crate::config::shared::omitted_guards;
 use crate::config::{Chosen, Config, Origin, find_chosen};
 
 /// `THETIS_KAFKA_LISTEN` in the container image.
@@ -30,6 +31,8 @@ pub struct Process {
     pub(crate) log_output: Option<Arc<dyn LogOutput>>,
     /// Whether the program applies `apply.file`, for which clients and `/ready` have to wait.
     pub(crate) applies_state_file: bool,
+    /// See [`omitted_guards`].
+    pub(crate) omitted_guards: Vec<&'static str>,
     /// Whether the admin listener may take its default address.
     pub(crate) has_default_admin: bool,
     /// The same for the schema registry.
@@ -50,6 +53,7 @@ impl Process {
         let takes_port =
             |it: &Chosen| it.setting.name.key.contains("listen") && it.text.contains(":9600");
         Process {
+            omitted_guards: omitted_guards(config),
             settings: Arc::new(Mutex::new(config.chosen.iter().map(shown).collect())),
             events,
             loggers: None,

@@ -197,6 +197,7 @@ impl Machine {
         let replica_service = ReplicaService::new(device, Arc::new(port.clone()));
         let clock = MachineClock { time: shared.time.clone(), skew_ms: self.skew_ms.clone() };
         let joined = Cluster::join(Options {
+            shared_settings: Default::default(),
             environment: Environment {
                 meta: Arc::new(records),
                 clock: Arc::new(clock),

@@ -189,6 +189,35 @@ impl Defaults {
         Defaults::new(map_of(self.0.set.clone().into_iter().chain(values.clone())))
     }
 
+    /// The defaults that say how long records stay, by key. A negative number means no limit.
+    #[must_use]
+    pub fn retention(&self) -> BTreeMap<String, i64> {
+        let TopicConfig { retention_ms, retention_bytes, undo_ms, .. } = *self.typed();
+        let all =
+            [(RETENTION_MS, retention_ms), (RETENTION_BYTES, retention_bytes), (UNDO_MS, undo_ms)];
+        map_of(all.map(|(key, value)| (key.to_owned(), value)))
+    }
+
+    /// The [retention](Defaults::retention) that keeps all that one of these keeps.
+    pub fn longest(all: &mut dyn Iterator<Item = &BTreeMap<String, i64>>) -> BTreeMap<String, i64> {
+        let mut longest = BTreeMap::<String, i64>::new();
+        for (key, value) in all.flatten() {
+            match longest.get_mut(key) {
+                Some(known) if known.cast_unsigned() < value.cast_unsigned() => *known = *value,
+                Some(_) => {}
+                None => _ = longest.insert(key.clone(), *value),
+            }
+        }
+        longest
+    }
+
+    /// These defaults with at least this retention.
+    pub(crate) fn keeping(&self, other: &BTreeMap<String, i64>) -> Result<Defaults, CatalogError> {
+        let longest = Defaults::longest(&mut [&self.retention(), other].into_iter());
+        let known = longest.into_iter().filter(|(key, _)| ConfigKey::find(key).is_some());
+        self.with(&map_of(known.map(|(key, value)| (key, value.to_string()))))
+    }
+
     /// The settings of a topic that sets nothing.
     #[must_use]
     pub fn typed(&self) -> &TopicConfig {

@@ -65,6 +65,8 @@ pub struct View {
     pub shards: BTreeMap<ShardId, Shard>,
     /// What the nodes may use.
     pub level: Level,
+    /// The [longest](crate::Defaults::longest) retention of all nodes, also of those that are away.
+    pub retention: BTreeMap<String, i64>,
     /// Whether this node has lost the metadata and its shards, so that clients must ask the others.
     pub is_abandoned: bool,
     /// Where partitions have moved to. The catalog fills this in, and keeps it up to date.

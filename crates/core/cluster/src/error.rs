@@ -54,6 +54,25 @@ pub enum Error {
         /// One that is free.
         free: u32,
     },
+    /// A node lacks a setting that keeps clients out on the others.
+    #[error(
+        "{key} is true on node {node} but not set here, so this node has not joined; set it to true, or to false if its clients \
+         are to get the wider rights"
+    )]
+    OmittedGuard {
+        /// The setting.
+        key: &'static str,
+        /// One of the others.
+        node: u32,
+    },
+    /// A node names another BookKeeper than the others.
+    #[error(
+        "bookkeeper.url names another BookKeeper than that of node {node}, so this node has not joined; give all nodes the same"
+    )]
+    OtherBookKeeper {
+        /// One of the others.
+        node: u32,
+    },
     /// A node asks for another number than it has.
     #[error("the data directory is that of node {node}, not of node {wanted}")]
     OtherNumber {

@@ -12,6 +12,7 @@ use thetis_replication::ReplicatedDisk;
 use thetis_types::sync::Mutex;
 use thetis_types::{ShardId, planted, set_of, thread};
 
+use crate::drift;
 use crate::local::{LOOK_EVERY, LocalNode};
 use crate::reboot::settle_reboot;
 use crate::records::{Follower, NodeRecord, State, change_node};
@@ -47,6 +48,8 @@ enum Hindrance {
     CannotBeCalled,
     NoBookKeeper,
     OtherBucket,
+    /// See [`drift::lack`].
+    Lack(&'static str),
 }
 
 /// A term that ended on this node though metadata still named it.
@@ -69,6 +72,7 @@ impl Hindrance {
                 "its replicas are unavailable to all other nodes; check its disk and the network"
             }
             Hindrance::OtherBucket => OTHER_BUCKET,
+            Hindrance::Lack(what) => what,
             Hindrance::NoBookKeeper => {
                 "it cannot reach BookKeeper, although other nodes can; check its network and its bookkeeper.url"
             }
@@ -163,6 +167,7 @@ impl FitnessWatch {
             hindrance = hindrance
                 .filter(|hindrance| self.lasts(hindrance, &state))
                 .or_else(|| self.has_other_bucket().then_some(Hindrance::OtherBucket))
+                .or_else(|| self.lack(&state).map(Hindrance::Lack))
                 .or_else(|| self.disk_hindrance())
                 .or_else(|| self.disk_watch.is_slow().then_some(Hindrance::SlowDisk))
                 .or(network.filter(|_| has_lasted))
@@ -196,6 +201,10 @@ impl FitnessWatch {
                 tracing::debug!(%error, "the record of this node is not changed yet")
             }
         }
+    }
+
+    fn lack(&self, state: &State) -> Option<&'static str> {
+        drift::lack(self.local.me, state, &self.server.catalog)
     }
 
     fn has_other_bucket(&self) -> bool {
@@ -275,6 +284,7 @@ impl FitnessWatch {
             Hindrance::Failures => self.fails_repeatedly(),
             Hindrance::SlowDisk => self.disk_watch.is_slow(),
             Hindrance::OtherBucket => self.has_other_bucket(),
+            Hindrance::Lack(what) => self.lack(state) == Some(what),
             Hindrance::NoBookKeeper => self.is_cut_off_alone(state),
             Hindrance::CannotCall(nodes) => {
                 nodes.iter().any(|node| state.alive.contains(node) && !self.can_call(*node, state))

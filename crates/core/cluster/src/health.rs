@@ -230,6 +230,12 @@ impl ClusterHealth {
             .collect()
     }
 
+    /// The settings in which nodes differ.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<Fault> {
+        crate::drift::warnings(&self.local.state())
+    }
+
     /// Adds the same as metrics.
     pub fn measure(&self, into: &mut Samples) {
         let health = self.health();

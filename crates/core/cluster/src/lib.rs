@@ -25,6 +25,7 @@
 //! | `presence` | the lease by which others see that a node is there |
 //! | `level` | which records and messages the nodes may use, and raising that |
 //! | `registration` | the number and the record of a starting node |
+//! | `drift` | nodes whose settings differ from those of the others |
 //! | `twin` | another process that runs as this node |
 //! | `directories` | whether the journals that a starting node finds belong to its cluster |
 //! | `invariants` | what must hold before a term changes or a shard ends |
@@ -64,6 +65,7 @@ mod confirmed;
 mod copies;
 mod damage;
 mod directories;
+mod drift;
 mod error;
 mod fitness;
 mod forced;
@@ -113,6 +115,7 @@ use std::time::Duration;
 pub use copies::CopyCheck;
 pub use damage::ReplicaScrubber;
 pub use directories::Directories;
+pub use drift::SharedSettings;
 pub use error::Error;
 pub use forced::{Election, Loss, Survival, keep_only, survival};
 pub use health::ClusterHealth;
@@ -155,6 +158,8 @@ pub struct Options {
     pub environment: Environment,
     /// What topics take where they set nothing.
     pub defaults: Defaults,
+    /// The settings that should be the same on all nodes.
+    pub shared_settings: SharedSettings,
     /// Names the node for ever: the same at each start over the same directory.
     pub name: u64,
     /// Whether it has founded the cluster. Others wait until that node is known: the first shard has what it stored
@@ -229,11 +234,19 @@ impl Cluster {
         environment.clock = clock.clone();
         let meta = Arc::clone(&environment.meta);
         let (boot, reboot_wait) = options.boot.map(|it| (it.id, it.wait)).unzip();
-        let record =
-            NodeRecord::new(node, name, address).at_start(boot, directory, clock.wall_ms());
+        let record = NodeRecord {
+            settings: options.shared_settings.values,
+            retention: defaults.retention(),
+            has_bucket: objects.is_some(),
+            bookkeeper: options.bookkeeper.as_ref().and_then(|it| it.instance.clone()),
+            reaches_bookkeeper: options.bookkeeper.as_ref().map(|it| (it.is_reachable)()),
+            ..NodeRecord::new(node, name, address).at_start(boot, directory, clock.wall_ms())
+        };
         retry(keep_waiting, || identity::refuse_clone(&*meta, name, &replica_service))?;
         let read_state = || retry(keep_waiting, || State::read(&*meta));
-        let at_start = options.has_external_metadata.then(read_state).transpose()?;
+        let at_start = read_state()?;
+        drift::check_guards(name, &options.shared_settings.omitted_guards, &at_start)?;
+        let at_start = options.has_external_metadata.then_some(at_start);
         let record = retry(keep_waiting, || register(&*meta, record.clone(), options.is_founder))?;
         let me = record.node.id;
         replica_service.network().identify(me);

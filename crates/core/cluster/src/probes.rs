@@ -150,11 +150,9 @@ fn ways(me: u32, state: &State) -> Vec<(Way, &NodeRecord)> {
         let further = node.listeners.iter().map(|(name, address)| (&name[..], address));
         let all =
             [("Kafka", &node.kafka)].into_iter().chain(node.text.iter().map(|it| ("text", it)));
-        let peer_host = record.copies.rsplit_once(':').map_or("", |(host, _)| host);
         for (name, address) in all.chain(further) {
             // On another machine, such an address would lead to the prober itself.
-            let is_local = LOCALHOST.contains(&&address.0[..]) && !is_loopback(peer_host);
-            if !is_local && !NOT_FOR_CLIENTS.contains(&name) {
+            if !is_local(record, address) && !NOT_FOR_CLIENTS.contains(&name) {
                 let (listener, address) = (Some(name.to_owned()), address.clone());
                 ways.push((Way { listener, node: node.id, address }, record));
             }
@@ -164,18 +162,34 @@ fn ways(me: u32, state: &State) -> Vec<(Way, &NodeRecord)> {
     ways
 }
 
+/// Whether other nodes reach a node from other machines, but not at this address.
+fn is_local(record: &NodeRecord, (host, _): &(String, u16)) -> bool {
+    let peer_host = record.copies.rsplit_once(':').map_or("", |(host, _)| host);
+    LOCALHOST.contains(&&host[..]) && !is_loopback(peer_host)
+}
+
+pub(crate) fn has_local_kafka_address(record: &NodeRecord) -> bool {
+    is_local(record, &record.node.kafka)
+}
+
 fn is_loopback(host: &str) -> bool {
     let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
     host == "localhost" || ip.is_ok_and(|it| it.to_canonical().is_loopback())
 }
 
-/// The first broken way to each node. A way counts only if the same one to another node works: otherwise the prober may be at fault.
-fn complaints(histories: &BTreeMap<Way, History>, probed: &[Way]) -> Vec<Complaint> {
+/// The first broken way to each node. A way counts only if the same one to another node works, or if it `is_reported` already:
+/// otherwise the prober may be at fault.
+fn complaints(
+    histories: &BTreeMap<Way, History>,
+    probed: &[Way],
+    is_reported: &dyn Fn(&Way) -> bool,
+) -> Vec<Complaint> {
     let all = || probed.iter().filter_map(|way| histories.get_key_value(way));
     let works = |it: &History| it.failures == 0 && it.reached.is_some();
     let mut found = BTreeMap::new();
     for (way, history) in all().filter(|(way, it)| it.is_broken(way)) {
-        if all().any(|(other, it)| other.listener == way.listener && works(it)) {
+        if is_reported(way) || all().any(|(other, it)| other.listener == way.listener && works(it))
+        {
             let History { generation, why, .. } = history;
             let (node, is_cut_off) = (way.node, way.listener.is_none());
             let complaint =
@@ -229,7 +243,7 @@ impl Prober {
                 }
             }
             let probed = Vec::from_iter(ways.into_iter().map(|(way, _)| way));
-            self.publish(&complaints(&histories, &probed), &state);
+            self.publish(&complaints(&histories, &probed, &|it| state.is_reported(it)), &state);
             thread::sleep(LOOK_EVERY);
         }
     }
@@ -275,13 +289,20 @@ mod tests {
 
     /// The nodes about which a prober complains after these results for the Kafka addresses of nodes 2 and 3.
     fn blamed(results: [&[Found]; 2]) -> Vec<u32> {
+        blamed_beside(&[], results)
+    }
+
+    fn blamed_beside(reported: &[u32], results: [&[Found]; 2]) -> Vec<u32> {
         let way = |node| Way { listener: Some("Kafka".into()), node, address: Default::default() };
         let mut histories = BTreeMap::<Way, History>::new();
         for (node, results) in (2..).zip(results) {
             let history = histories.entry(way(node)).or_default();
             results.iter().for_each(|it| history.note(&way(node), it.clone(), Duration::ZERO));
         }
-        complaints(&histories, &[way(2), way(3)]).iter().map(|it| it.node).collect()
+        complaints(&histories, &[way(2), way(3)], &|it| reported.contains(&it.node))
+            .iter()
+            .map(|it| it.node)
+            .collect()
     }
 
     #[test]
@@ -295,5 +316,6 @@ mod tests {
             assert!(blamed([&[Found::Reached], harmless]).is_empty());
         }
         assert!(blamed([&no_longer, &no_longer]).is_empty(), "the prober is cut off");
+        assert_eq!(blamed_beside(&[2, 3], [&no_longer, &no_longer]), [2, 3]);
     }
 }

@@ -6,7 +6,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use thetis_catalog::{Level, Node, Shard, View};
+use thetis_catalog::{Defaults, Level, Node, Shard, View};
 use thetis_meta::record::RecordKind;
 use thetis_meta::{
     Component, Condition, Item, Key, MetaStore, Table, UPDATE_ATTEMPTS_MAX, Version, Versioned,
@@ -94,6 +94,18 @@ pub(crate) struct NodeRecord {
     /// Whether BookKeeper responds to it. Absent without BookKeeper, and before 0.6.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reaches_bookkeeper: Option<bool>,
+    /// The id of the BookKeeper that it has last used.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) bookkeeper: Option<String>,
+    /// Whether it has an object store.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_bucket: bool,
+    /// See [`crate::SharedSettings::values`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) settings: BTreeMap<String, String>,
+    /// See [`thetis_catalog::Defaults::retention`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) retention: BTreeMap<String, i64>,
     /// What its probes have found wrong with other nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) complaints: Vec<crate::probes::Complaint>,
@@ -130,6 +142,10 @@ impl NodeRecord {
             level: Level::NEWEST,
             hindrance: None,
             reaches_bookkeeper: None,
+            bookkeeper: None,
+            has_bucket: false,
+            settings: BTreeMap::new(),
+            retention: BTreeMap::new(),
             complaints: Vec::new(),
             boot: None,
             joined_ms: None,
@@ -483,6 +499,7 @@ impl State {
             nodes: map_of(alive.map(node)),
             shards: map_of(self.terms.iter().map(shard)),
             level: self.level,
+            retention: Defaults::longest(&mut self.nodes.values().map(|it| &it.retention)),
             ..View::default()
         }
     }

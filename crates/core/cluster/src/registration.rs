@@ -6,7 +6,7 @@ use thetis_types::retry::retry_while;
 
 use crate::local::LOOK_EVERY;
 use crate::records::{self, NodeRecord, State};
-use crate::{Error, level, recovered, shards};
+use crate::{Error, drift, level, recovered, shards};
 
 impl NodeRecord {
     /// This record for a process that starts at `now_ms`. [`register`] compares it with that of the last start.
@@ -45,7 +45,9 @@ pub(crate) fn register(
         }
         record.bars_released = state.level >= keyspace::NODES.level;
         let known = state.nodes.iter().find(|(_, known)| known.name == record.name);
+        drift::check_bookkeeper(&record, &state)?;
         if let Some((_, before)) = known {
+            record.bookkeeper = record.bookkeeper.or_else(|| before.bookkeeper.clone());
             record.note_reboot(before);
             record.was_copied = before.was_copied
                 || before.directory.is_some_and(|it| Some(it) != record.directory);

@@ -25,6 +25,8 @@ const FIRST_FILE_BYTES: u64 = 256 << 10;
 pub struct BookKeeper {
     /// Opens the journal that a shard has there.
     pub open: thetis_wal::OpenWal,
+    /// The id of BookKeeper's cluster, if that has responded by now.
+    pub instance: Option<String>,
     /// Whether enough bookies have responded lately. Does no I/O.
     pub is_reachable: Box<dyn Fn() -> bool + Send + Sync>,
 }

@@ -78,6 +78,14 @@ impl Bookies {
         }
     }
 
+    pub(crate) fn for_cluster(self: Arc<Self>, settings: &Settings) -> thetis_cluster::BookKeeper {
+        thetis_cluster::BookKeeper {
+            open: self.ledgers(settings),
+            instance: self.client.get().map(|it| it.instance().to_owned()),
+            is_reachable: Box::new(move || self.is_reachable()),
+        }
+    }
+
     /// Opens journals there. The error is of the kind `NotConnected` if the cause is that BookKeeper is unavailable.
     pub(crate) fn ledgers(self: &Arc<Self>, settings: &Settings) -> OpenWal {
         let (bookies, options) = (Arc::clone(self), journal_options(settings));

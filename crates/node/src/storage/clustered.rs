@@ -10,7 +10,8 @@ use thetis::{SystemClock, SystemEntropy};
 use thetis_admin::{ClusterMember, Verified};
 use thetis_catalog::{Defaults, Environment, Node};
 use thetis_cluster::{
-    Claimant, Cluster, DiskState, Objects, Options, ReplicaService, Serving, Tcp, Tenure,
+    Claimant, Cluster, DiskState, Objects, Options, ReplicaService, Serving, SharedSettings, Tcp,
+    Tenure,
 };
 use thetis_journal::{Disk, OsDisk};
 use thetis_meta::MetaError;
@@ -70,7 +71,7 @@ impl Clustered {
     /// Founds a cluster, joins one, or comes back, as the settings and the data directory say. Blocks.
     pub(crate) fn start(
         settings: &Settings,
-        node: Node,
+        (node, shared_settings): (Node, SharedSettings),
         port: &NodePort,
         startup: &Startup,
     ) -> Result<Clustered, Error> {
@@ -105,6 +106,7 @@ impl Clustered {
                 durability: settings.durability,
             },
             defaults: defaults.map_err(failed)?,
+            shared_settings,
             name: metadata.name(),
             is_founder,
             has_external_metadata: settings.metadata_url.is_some(),
@@ -115,10 +117,7 @@ impl Clustered {
             replica_service: Arc::clone(&replica_service),
             journal: journal_options(settings),
             objects,
-            bookkeeper: bookies.clone().map(|bookies| thetis_cluster::BookKeeper {
-                open: bookies.ledgers(settings),
-                is_reachable: Box::new(move || bookies.is_reachable()),
-            }),
+            bookkeeper: bookies.clone().map(|it| it.for_cluster(settings)),
         };
         let cluster = join(options, &metadata, &settings.data_dir, startup)?;
         let clock = &cluster.catalog().environment().clock;
@@ -246,6 +245,7 @@ impl ClusterMember for Clustered {
             setting.chain(changes.map(|(key, what)| fault(FaultCode::UnsafeSetting, key)(what)));
         let names =
             Names::default().troubles().into_iter().map(fault(FaultCode::DnsFailing, "dns"));
+        let setting = setting.chain(self.cluster.health.warnings());
         setting.chain(call.map(fault(FaultCode::ForeignNode, "cluster"))).chain(names).collect()
     }
 

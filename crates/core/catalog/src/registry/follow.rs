@@ -73,23 +73,27 @@ impl Registry {
                 .get(&*self.environment().meta, &defaults::key())
                 .map(Option::unwrap_or_default)
         };
-        if read()? == self.cluster_defaults() {
+        if read()? == self.cluster_defaults() && self.defaults.follows(&self.shards.view()) {
             return Ok(());
         }
         let _act = self.acts.lock();
-        let values = read()?;
-        let defaults = self.node_defaults().with(&values)?;
+        let (values, retention) = (read()?, self.shards.view().retention.clone());
+        let defaults = self.node_defaults().keeping(&retention)?.with(&values)?;
         let known = Vec::from_iter(self.topics.read().iter().cloned());
-        for topic in known {
+        for topic in known.iter().filter(|it| *it.configs().defaults() != defaults) {
             let topic = Topic::new(topic.record(), topic.version, &self.shards, &defaults)?;
             self.topics.write().insert(Arc::new(topic));
         }
         *self.defaults.current.write() = (values, defaults);
+        *self.defaults.retention.write() = retention;
         Ok(())
     }
 
     /// The same if this node has heard of a change, for the case that it has missed the announcement.
     pub(crate) fn follow_defaults(&self) -> Result<(), CatalogError> {
+        if !self.defaults.follows(&self.shards.view()) {
+            self.refresh_defaults()?;
+        }
         self.defaults.feed.read(Vec::new, |_, _| self.refresh_defaults())
     }
 

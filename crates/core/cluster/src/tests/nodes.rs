@@ -120,6 +120,7 @@ impl Place {
         let cluster = Cluster::join(Options {
             environment: self.environment.clone(),
             defaults: Defaults::default(),
+            shared_settings: Default::default(),
             name,
             is_founder: true,
             has_external_metadata: self.has_external_metadata,

@@ -1,0 +1,141 @@
+//! Nodes whose settings differ from those of the others (docs/operations/cluster.md#settings-that-differ). Owns what follows
+//! from each kind of difference, as the node records show it.
+
+use std::collections::BTreeMap;
+
+use thetis_catalog::{Catalog, Format, Topic};
+use thetis_types::{Fault, FaultCode, Home, set_of};
+
+use crate::Error;
+use crate::probes::has_local_kafka_address;
+use crate::records::{NodeRecord, State};
+
+/// What a node tells the others of the settings that should be the same on all nodes.
+#[derive(Clone, Debug, Default)]
+pub struct SharedSettings {
+    /// By key, without those that have their defaults.
+    pub values: BTreeMap<String, String>,
+    /// The keys of the settings that keep clients out when they are `true`, and that nobody has set.
+    pub omitted_guards: Vec<&'static str>,
+}
+
+/// Refuses a node that would let clients in whom the others keep out, unless its operator has said so. A node that has never
+/// had the guard may come back, so that a cluster can get it node by node.
+pub(crate) fn check_guards(
+    name: u64,
+    omitted: &[&'static str],
+    state: &State,
+) -> Result<(), Error> {
+    let (own, others): (Vec<_>, Vec<_>) = state.nodes.values().partition(|it| it.name == name);
+    for &key in omitted {
+        let has = |it: &&NodeRecord| it.settings.contains_key(key);
+        let is_expected = own.first().map_or_else(|| others.iter().all(has), has);
+        if let Some(other) = others.iter().copied().find(has).filter(|_| is_expected) {
+            return Err(Error::OmittedGuard { key, node: other.node.id });
+        }
+    }
+    Ok(())
+}
+
+/// Why `me` should lead no shard: it lacks something that clients need, and that another node has.
+pub(crate) fn lack(me: u32, state: &State, catalog: &Catalog) -> Option<&'static str> {
+    let own = state.nodes.get(&me)?;
+    let lacks = |has: fn(&NodeRecord) -> bool| !has(own) && state.live_others(me).any(has);
+    let is_needed = |needs: fn(&Topic) -> bool| catalog.list().iter().any(|it| needs(it));
+    if lacks(|it| it.has_bucket) && is_needed(|it| it.config().profile.needs_objects()) {
+        return Some("it has no objects.url, and topics need the bucket; set it");
+    }
+    if lacks(|it| it.reaches_bookkeeper.is_some())
+        && is_needed(|it| it.config().profile.home() == Home::BookKeeper)
+    {
+        return Some("it has no bookkeeper.url, and topics need BookKeeper; set it");
+    }
+    if lacks(serves_pulsar) && is_needed(|it| it.format == Format::Pulsar) {
+        return Some("it has no listener for Pulsar's clients, unlike others; set pulsar.listen");
+    }
+    let mut others = state.live_others(me).peekable();
+    let is_alone = others.peek().is_some() && !others.any(has_local_kafka_address);
+    (has_local_kafka_address(own) && is_alone)
+        .then_some("only its own machine reaches its Kafka address; set kafka.listen")
+}
+
+fn serves_pulsar(record: &NodeRecord) -> bool {
+    ["pulsar://", "pulsar+ssl://"].iter().any(|it| record.node.listeners.contains_key(*it))
+}
+
+/// A warning for each setting in which a live node differs from most.
+pub(crate) fn warnings(state: &State) -> Vec<Fault> {
+    // Releases before 0.6.0 have no generation, and tell no settings.
+    let live = state.alive.iter().filter_map(|it| state.nodes.get(it));
+    let records = Vec::from_iter(live.filter(|it| it.generation.is_some()));
+    let mut warnings = Vec::new();
+    for key in set_of(records.iter().flat_map(|it| it.settings.keys())) {
+        let mut nodes_by_value = BTreeMap::<&str, Vec<u32>>::new();
+        for record in &records {
+            let value = record.settings.get(key).map_or("the default", String::as_str);
+            nodes_by_value.entry(value).or_default().push(record.node.id);
+        }
+        let Some((usual, most)) = nodes_by_value.iter().max_by_key(|it| it.1.len()) else {
+            continue;
+        };
+        for (value, nodes) in nodes_by_value.iter().filter(|it| it.0 != usual) {
+            let what = format!(
+                "{key} is {value} on the nodes {nodes:?}, but {usual} on node {}; give all nodes the same",
+                most[0]
+            );
+            warnings.push(Fault::new(FaultCode::UnsafeSetting, key, what));
+        }
+    }
+    warnings
+}
+
+/// Refuses a node that begins to use another BookKeeper than the others: they would not find its ledgers. One that has used
+/// BookKeeper before may change it, because the claims of its shards then decide.
+pub(crate) fn check_bookkeeper(record: &NodeRecord, state: &State) -> Result<(), Error> {
+    let users = || state.nodes.values().filter(|it| it.bookkeeper.is_some());
+    let is_accepted = record.bookkeeper.is_none()
+        || users().any(|it| it.name == record.name || it.bookkeeper == record.bookkeeper);
+    match users().next() {
+        Some(other) if !is_accepted => Err(Error::OtherBookKeeper { node: other.node.id }),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use thetis_catalog::Node;
+
+    use super::*;
+
+    fn record(id: u32, bookkeeper: &str) -> NodeRecord {
+        let record = NodeRecord::new(Node { id, ..Node::default() }, id.into(), String::new());
+        NodeRecord { bookkeeper: Some(bookkeeper.into()), ..record }
+    }
+
+    #[test]
+    fn a_guard_is_not_lost_by_omission() {
+        // Whether nodes 1 and 2 have it, and whether node 2 and a new one may start without.
+        for (have, may_start) in [
+            ([true, true], [false, false]),
+            ([true, false], [true, true]),
+            ([false, true], [true, true]),
+        ] {
+            let mut state = State::default();
+            for (id, has) in (1..).zip(have) {
+                let settings = has.then(|| ("guard".into(), "true".into())).into_iter().collect();
+                state.nodes.insert(id, NodeRecord { settings, ..record(id, "") });
+            }
+            assert_eq!([2, 3].map(|it| check_guards(it, &["guard"], &state).is_ok()), may_start);
+        }
+    }
+
+    #[test]
+    fn only_a_node_that_has_used_bookkeeper_may_name_another() {
+        let mut state = State::default();
+        assert!(check_bookkeeper(&record(1, "a"), &state).is_ok());
+        state.nodes.insert(1, record(1, "a"));
+        for (id, bookkeeper, is_accepted) in [(2, "a", true), (2, "b", false), (1, "b", true)] {
+            assert_eq!(check_bookkeeper(&record(id, bookkeeper), &state).is_ok(), is_accepted);
+        }
+    }
+}
