@@ -107,7 +107,7 @@ fn a_node_that_restarts_with_other_settings_is_named_and_does_no_harm() {
             let settings = api.get("/topics/local");
             let mut settings = list(&settings["settings"]).iter();
             let retention = settings.find(|it| it["key"] == "retention.ms").expect("it is listed");
-            such_that(retention.clone(), |it| it["value"] == expected)
+            such_that(retention.clone(), |it| it["default"] == expected)
         })
     };
     let third = restart(2, &["--topic-retention=1h"]);
