@@ -288,7 +288,7 @@ fn text_cursors_past_the_end_go_back_before_any_append() {
         let format = thetis_catalog::Format::Plain;
         let spec = thetis_catalog::TopicSpec { name: name.into(), partitions: 1, format, configs };
         let first = thetis.catalog().create(spec).unwrap().partitions[0].here().unwrap().clone();
-        let entry = thetis_types::Entry::of_records(&["a", "b"], 0).unwrap();
+        let entry = thetis_types::Entry::of_records(["a", "b"], 0).unwrap();
         first.append(&thetis_stream::Append::of(entry)).unwrap().wait().unwrap();
         if segment.is_some() {
             thetis.catalog().roll_over(name, &first).unwrap();
