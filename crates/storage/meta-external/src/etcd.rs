@@ -97,10 +97,14 @@ impl Etcd {
             is_stream: false,
         };
         let message = login.encode_to_vec();
-        if let Some((refused, trouble, until)) = &*self.refused.lock()
-            && (*refused == message && Instant::now() < *until)
+        if let Some((refused, trouble, until)) = &mut *self.refused.lock()
+            && *refused == message
         {
-            return Err(trouble.clone());
+            if Instant::now() < *until {
+                return Err(trouble.clone());
+            }
+            // Only this caller tries it again.
+            *until = Instant::now() + LOGIN_PAUSE;
         }
         let answer = async { self.channel.send(call, &message).await?.only().await }.await;
         let token = match answer {
@@ -116,6 +120,7 @@ impl Etcd {
                 return Err(trouble);
             }
         };
+        *self.refused.lock() = None;
         *self.token.lock() = token.clone().map_or(Token::Needless, Token::Granted);
         Ok(token)
     }
