@@ -218,6 +218,10 @@ impl Rule {
                 "a DENY for {principal:?} would never apply; write User:NAME or Group:NAME"
             ));
         }
+        let has_blank = principal.split_once(':').is_some_and(|it| it.1.starts_with(' '));
+        if self.permission == Permission::Deny && has_blank {
+            return Err(format!("a DENY for {principal:?} would never apply; remove the blank"));
+        }
         if self.resource == Resource::Topic && name == "public/default/*" {
             return Err(format!("* is no wildcard in {name}; use the prefix public/default/"));
         }
@@ -244,6 +248,12 @@ impl Rule {
         }
         if let Some(space) = name.strip_suffix("/*") {
             return Err(format!("* is no wildcard in {name}; use the prefix {space}/"));
+        }
+        let is_wildcard = self.pattern == Pattern::Literal && name == ANY_NAME;
+        if self.permission == Permission::Deny && name.ends_with('*') && !is_wildcard {
+            return Err(format!(
+                "a DENY on {name} would never apply; * is a wildcard only as a whole name, and a prefix needs none"
+            ));
         }
         let is_index = |text: &str| text.parse::<u32>().is_ok_and(|it| it.to_string() == text);
         // Also before its topic exists.

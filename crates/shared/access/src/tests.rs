@@ -83,6 +83,11 @@ fn a_star_behind_a_namespace_is_refused() {
     let wrong = Change::AddRule(rule("deny User:a read literal shop/eu/*"));
     assert!(access.change(vec![wrong]).unwrap_err().to_string().contains("the prefix shop/eu/"));
     assert!(rule("allow User:a read literal public/default/*").check_effect().is_err());
+    let spaced = Rule { principal: "User: a".into(), ..rule("deny User:a read literal pay") };
+    for idle in [rule("deny User:a read literal pay*"), rule("deny User:a read prefixed *"), spaced]
+    {
+        assert!(access.change(vec![Change::AddRule(idle)]).is_err());
+    }
 }
 
 #[test]
