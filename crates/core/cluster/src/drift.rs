@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use thetis_catalog::{Catalog, Format, Topic};
-use thetis_types::{Fault, FaultCode, Home, set_of};
+use thetis_catalog::{Catalog, Format};
+use thetis_types::{Fault, FaultCode, Home, Profile, set_of};
 
 use crate::Error;
 use crate::probes::has_local_kafka_address;
@@ -15,7 +15,7 @@ use crate::records::{NodeRecord, State};
 pub struct SharedSettings {
     /// By key, without those that have their defaults.
     pub values: BTreeMap<String, String>,
-    /// The keys of the settings that keep clients out when they are `true`, and that nobody has set.
+    /// The keys of the settings that keep clients out unless they have their defaults, and that nobody has set.
     pub omitted_guards: Vec<&'static str>,
 }
 
@@ -41,21 +41,34 @@ pub(crate) fn check_guards(
 pub(crate) fn lack(me: u32, state: &State, catalog: &Catalog) -> Option<&'static str> {
     let own = state.nodes.get(&me)?;
     let lacks = |has: fn(&NodeRecord) -> bool| !has(own) && state.live_others(me).any(has);
-    let is_needed = |needs: fn(&Topic) -> bool| catalog.list().iter().any(|it| needs(it));
-    if lacks(|it| it.has_bucket) && is_needed(|it| it.config().profile.needs_objects()) {
+    // A topic without a profile of its own has that of the node that has created it.
+    let is_in_use = |needs: fn(Profile) -> bool| {
+        let mut of_others = state.live_others(me).filter_map(|it| it.settings.get("topic.profile"));
+        of_others.any(|it| it.parse().is_ok_and(needs))
+            || catalog.list().iter().any(|it| needs(it.config().profile))
+    };
+    let all_others = |has: &dyn Fn(&NodeRecord) -> bool| {
+        state.live_others(me).next().is_some() && state.live_others(me).all(has)
+    };
+    if lacks(|it| it.has_bucket) && is_in_use(Profile::needs_objects) {
         return Some("it has no objects.url, and topics need the bucket; set it");
     }
-    if lacks(|it| it.reaches_bookkeeper.is_some())
-        && is_needed(|it| it.config().profile.home() == Home::BookKeeper)
+    if lacks(|it| it.reaches_bookkeeper.is_some()) && is_in_use(|it| it.home() == Home::BookKeeper)
     {
         return Some("it has no bookkeeper.url, and topics need BookKeeper; set it");
     }
-    if lacks(serves_pulsar) && is_needed(|it| it.format == Format::Pulsar) {
+    let has_pulsar_topic = || catalog.list().iter().any(|it| it.format == Format::Pulsar);
+    if lacks(serves_pulsar) && (all_others(&serves_pulsar) || has_pulsar_topic()) {
         return Some("it has no listener for Pulsar's clients, unlike others; set pulsar.listen");
     }
-    let mut others = state.live_others(me).peekable();
-    let is_alone = others.peek().is_some() && !others.any(has_local_kafka_address);
-    (has_local_kafka_address(own) && is_alone)
+    // Only the names of Kafka's further listeners are no schemes.
+    let of_next = state.live_others(me).take(1).flat_map(|it| it.node.listeners.keys());
+    let mut missing =
+        of_next.filter(|it| !it.contains(':') && !own.node.listeners.contains_key(*it));
+    if missing.any(|name| all_others(&|it| it.node.listeners.contains_key(name))) {
+        return Some("it lacks a Kafka listener that all other nodes have; set kafka.listeners");
+    }
+    (has_local_kafka_address(own) && all_others(&|it| !has_local_kafka_address(it)))
         .then_some("only its own machine reaches its Kafka address; set kafka.listen")
 }
 

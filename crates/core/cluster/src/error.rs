@@ -56,8 +56,8 @@ pub enum Error {
     },
     /// A node lacks a setting that keeps clients out on the others.
     #[error(
-        "{key} is true on node {node} but not set here, so this node has not joined; set it to true, or to false if its clients \
-         are to get the wider rights"
+        "{key} is set on node {node} but not here, so this node has not joined; set it too, or to \"false\" or \"\" if this \
+         node is to do without it"
     )]
     OmittedGuard {
         /// The setting.

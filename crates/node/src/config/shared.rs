@@ -4,20 +4,24 @@ use thetis_cluster::SharedSettings;
 use thetis_types::map_of;
 
 use super::settings::{Setting, Settings};
-use super::value::{Listen, Value as _};
+use super::value::{Listen, OptionalFile, Value as _};
 use super::{Config, Origin, origin_of};
 
 /// The keys of the settings that would keep clients out of this node, and that nobody has set.
 pub(crate) fn omitted_guards(Config { settings, chosen, .. }: &Config) -> Vec<&'static str> {
     let is_on = |listener: &Listen| *listener != Listen::Off;
+    let pulsar_tls = [&settings.pulsar_tls_listen, &settings.pulsar_https_listen].map(is_on);
+    let pulsar = [&settings.pulsar_listen, &settings.pulsar_http_listen].map(is_on);
     let guards = [
         ("access.enforce_acls", true),
         ("kafka.authenticate", true),
-        (
-            "pulsar.authenticate",
-            is_on(&settings.pulsar_listen) || is_on(&settings.pulsar_tls_listen),
-        ),
+        ("kafka.tls_certificate_file", true),
+        ("kafka.tls_client_ca_file", true),
+        ("pulsar.authenticate", pulsar.contains(&true) || pulsar_tls.contains(&true)),
+        ("pulsar.tls_client_ca_file", pulsar_tls.contains(&true)),
         ("text.authenticate", is_on(&settings.text_listen)),
+        ("text.token_file", is_on(&settings.text_listen)),
+        ("registry.authenticate", is_on(&settings.registry_listen)),
     ];
     let is_omitted = |key| *origin_of(chosen, key) == Origin::Default;
     guards.into_iter().filter(|(key, matters)| *matters && is_omitted(key)).map(|it| it.0).collect()
@@ -28,12 +32,20 @@ pub(crate) fn shared_settings(
     settings: &Settings,
     omitted_guards: &[&'static str],
 ) -> SharedSettings {
+    // Each node may have the file elsewhere.
+    let file = |it: &OptionalFile| if it.0.is_some() { "set".to_owned() } else { String::new() };
     let all = [
         ("access.enforce_acls", settings.access_enforce_acls.show()),
         ("access.allow_without_acls", settings.access_allow_without_acls.show()),
         ("kafka.authenticate", settings.kafka_authenticate.show()),
         ("pulsar.authenticate", settings.pulsar_authenticate.show()),
         ("text.authenticate", settings.text_authenticate.show()),
+        ("registry.authenticate", settings.registry_authenticate.show()),
+        ("access.super_users", settings.access_super_users.show()),
+        ("kafka.tls_certificate_file", file(&settings.kafka_tls_certificate_file)),
+        ("kafka.tls_client_ca_file", file(&settings.kafka_tls_client_ca_file)),
+        ("pulsar.tls_client_ca_file", file(&settings.pulsar_tls_client_ca_file)),
+        ("text.token_file", file(&settings.text_token_file)),
         ("durability", settings.durability.show()),
         ("group.offsets_retention", settings.group_offsets_retention.show()),
         ("topic.min_insync_replicas", settings.topic_min_insync_replicas.show()),
