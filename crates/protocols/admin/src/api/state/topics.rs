@@ -11,8 +11,8 @@ use thetis_catalog::config::{
     RETENTION_BYTES, RETENTION_MS, SEGMENT_RECORDS, UNDO_MS,
 };
 use thetis_catalog::{
-    Catalog, CatalogError, ConfigKey, Format, HELD_LIMITS, HeldLimits, PARTITIONS_MAX, Topic,
-    TopicSpec, is_internal, split_partition_name,
+    Catalog, CatalogError, ConfigKey, FOLLOWED_SETTINGS, Format, HELD_LIMITS, HeldLimits,
+    PARTITIONS_MAX, Topic, TopicSpec, is_internal, split_partition_name,
 };
 use thetis_types::{map_of, set_of};
 
@@ -450,8 +450,7 @@ pub(super) fn create(
 fn plan_update(plan: &mut Plan<'_>, entry: &TopicEntry, topic: &Arc<Topic>) -> Result<(), Refusal> {
     let (catalog, name, have) = (&plan.backend.catalog, &topic.name, topic.partition_count());
     if topic.origin().is_some() {
-        plan.keep(name, "a link manages it");
-        return Ok(());
+        return plan_update_of_copy(plan, entry, topic);
     }
     if entry.protocol.is_some() && entry.format() != topic.format {
         let why = format!("topic {name} was created through another protocol; leave this out");
@@ -492,6 +491,29 @@ fn plan_update(plan: &mut Plan<'_>, entry: &TopicEntry, topic: &Arc<Topic>) -> R
         let old = old.map_or("mixed".to_owned(), |it| it.to_string());
         details.push(format!("{FACTOR}: {old} -> {new}"));
     }
+    if !edits.is_empty() {
+        allow(plan, Operation::AlterConfigs, name)?;
+        catalog.check_changes(topic, &borrowed(&edits))?;
+        plan_edits(plan, topic, edits.into_iter().zip(details).collect());
+    }
+    Ok(())
+}
+
+/// A copy follows its source, but has some settings of its own, such as its protection. None is pruned.
+fn plan_update_of_copy(
+    plan: &mut Plan<'_>,
+    entry: &TopicEntry,
+    topic: &Arc<Topic>,
+) -> Result<(), Refusal> {
+    let (catalog, name) = (&plan.backend.catalog, &topic.name);
+    plan.keep(name, "a link manages it");
+    let mut wanted = entry.stored_settings()?;
+    catalog.setting_support.drop_unreadable_defaults(&mut wanted);
+    wanted.retain(|key, _| !FOLLOWED_SETTINGS.contains(&&key[..]));
+    let mut present = topic.configs().set().clone();
+    present.extend(NEVER_PRUNED.map(|key| (key.to_owned(), topic.configs().get(key).to_owned())));
+    present.retain(|key, _| wanted.contains_key(key));
+    let (edits, details) = plan.compare(name, &present, &wanted, |key, it| shown(key, it));
     if !edits.is_empty() {
         allow(plan, Operation::AlterConfigs, name)?;
         catalog.check_changes(topic, &borrowed(&edits))?;
