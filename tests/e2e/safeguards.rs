@@ -3,8 +3,12 @@
 use crate::links::{Sites, node};
 
 fn run<const N: usize>(case: &str, sites: [&'static str; N]) {
+    run_with(case, sites, &[]);
+}
+
+fn run_with<const N: usize>(case: &str, sites: [&'static str; N], further: &[&str]) {
     let flags = ["--access-enforce-acls=true", "--access-super-users=User:ANONYMOUS"];
-    let nodes = sites.map(|site| (site, vec![node().flags(flags).start()]));
+    let nodes = sites.map(|site| (site, vec![node().flags(flags).flags(further).start()]));
     let directory = tempfile::tempdir().expect("a directory can be made");
     Sites::of(nodes).run(&format!("safeguards.{case}"), directory.path());
 }
@@ -17,7 +21,7 @@ fn no_way_leads_past_a_protection_or_a_denial() {
 
 #[test]
 fn rescued_records_keep_the_denials_of_their_source() {
-    run("rescued", ["east", "west"]);
+    run_with("rescued", ["east", "west"], &["--access-allow-without-acls=true"]);
 }
 
 #[test]

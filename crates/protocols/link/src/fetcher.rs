@@ -553,6 +553,9 @@ fn note_response(partition: &CopiedPartition, response: &FetchPartitionResponse)
     progress.obstacle.take_if(|(it, _)| it.stop.is_none());
     progress.source_start = response.log_start_offset;
     progress.knows_start = true;
+    if batches(response).next().is_some() || partition.end() > 0 {
+        progress.began_from.get_or_insert(response.log_start_offset.max(0));
+    }
     progress.source_end = Some(response.high_watermark);
     progress.last_record_ms = last_ms.or(progress.last_record_ms);
     response.high_watermark

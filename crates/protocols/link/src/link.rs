@@ -113,7 +113,11 @@ impl Link {
     pub(crate) fn trim(&self, partitions: &[Arc<CopiedPartition>]) -> Result<(), Fault> {
         partitions.iter().try_for_each(|it| self.restore(it))?;
         let due = Vec::from_iter(partitions.iter().filter_map(|it| {
-            let start = it.fixed_start.unwrap_or_else(|| it.progress().source_start);
+            let start = it.fixed_start.unwrap_or_else(|| {
+                // Once the gap is trimmed, a restart still knows that it had no records.
+                let progress = it.progress();
+                progress.source_start.max(progress.began_from.unwrap_or(0))
+            });
             let start = Offset(u64::try_from(start).ok()?);
             let is_due = it.stream.trim_offset() < start && start <= it.stream.committed_end();
             (is_due && !it.stream.is_leaving()).then_some((

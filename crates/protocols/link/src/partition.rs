@@ -27,6 +27,8 @@ pub(crate) struct Progress {
     pub(crate) source_start: i64,
     /// Whether a response has told `source_start`.
     pub(crate) knows_start: bool,
+    /// Where the source began when it gave an empty copy its first offsets. Before that, the copy has only a gap.
+    pub(crate) began_from: Option<i64>,
     pub(crate) source_end: Option<i64>,
     pub(crate) passed: thetis_catalog::Passed,
     /// An end that the source had at a time, and that the copy had not reached.
@@ -103,7 +105,10 @@ impl CopiedPartition {
             began_at: here.now(),
             follower: Mutex::new(follower),
             keys: Mutex::default(),
-            progress: Mutex::default(),
+            progress: Mutex::new(Progress {
+                began_from: (stream.committed_end() > Offset(0)).then_some(0),
+                ..Progress::default()
+            }),
         }))
     }
 
@@ -118,12 +123,18 @@ impl CopiedPartition {
         let is_told =
             progress.knows_start && self.fixed_start.is_none() && source::is_site(&self.source_id);
         let start = Offset(u64::try_from(progress.source_start).ok()?);
-        (is_told && start < self.stream.trim_offset()).then_some(start)
+        (is_told && start < self.start(&progress)).then_some(start)
+    }
+
+    /// The first offset that may have a record.
+    fn start(&self, progress: &Progress) -> Offset {
+        self.stream.trim_offset().max(Offset(progress.began_from.unwrap_or(0).unsigned_abs()))
     }
 
     /// What the copy lacks then, and the remedy.
     pub(crate) fn lack_of_restored(&self) -> Option<Obstacle> {
-        let (from, until) = (self.restored_from()?.0, self.stream.trim_offset().0 - 1);
+        let from = self.restored_from()?.0;
+        let until = self.start(&self.progress()).0 - 1;
         let why =
             format!("the source has restored the offsets {from} to {until}, which are not here");
         Some(Obstacle::stopping(LinkStop::Diverged, why))

@@ -122,6 +122,13 @@ pub(crate) fn begin(run: &Run) -> Result<Vec<String>, Failure> {
     let unreachable = |why| Failure::Unavailable(format!("nothing was rescued: {why}"));
     let mut source = run.remote.source();
     let stranded = find(run, &mut source, true).map_err(unreachable)?;
+    let is_taken =
+        |name: &String| run.here().catalog.get(name).is_some_and(|it| it.origin().is_none());
+    if let Some(taken) = stranded.keys().map(|it| format!("{it}{RESCUED}")).find(is_taken) {
+        return Err(Failure::Conflict(format!(
+            "{taken} exists already, perhaps from an earlier rescue; copy what you need of it, delete it, and repeat the command"
+        )));
+    }
     acls::copy_for_rescue(&run.remote, &mut source, &Vec::from_iter(stranded.keys()))
         .map_err(unreachable)?;
     let schemas = run.remote.schemas.as_ref().filter(|_| run.remote.definition.is_finished);

@@ -142,8 +142,12 @@ pub(crate) fn forget_name(
         || own.as_ref().is_some_and(|policies| policies.contains_key(HAS_PERMISSIONS));
     let mut keys = Vec::new();
     if has_permissions && let Ok(scope) = Scope::topic(&name) {
-        let none: Grants =
-            map_of(front.permissions.grants(&scope)?.into_keys().map(|role| (role, Vec::new())));
+        let grants = front.permissions.grants(&scope)?;
+        let rescued = format!("{}{}", topic.name, thetis_access::RESCUED_SUFFIX);
+        if front.catalog.get(&rescued).is_some() {
+            front.permissions.keep_closed(rescued, &grants)?;
+        }
+        let none: Grants = map_of(grants.into_keys().map(|role| (role, Vec::new())));
         keys.extend(scope.changes(&none)?.into_iter().map(|change| change.into_write().key));
     }
     let revoked = Scope::topic(&name).ok().filter(|_| !keys.is_empty());

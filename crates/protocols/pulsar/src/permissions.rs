@@ -155,7 +155,17 @@ impl Permissions {
         Ok(())
     }
 
-    /// The same, and revokes the permissions of all other roles.
+    /// Passes the permissions on a deleted topic on to its rescued records, if everybody could use those otherwise.
+    pub(crate) fn keep_closed(&self, rescued: String, grants: &Grants) -> Result<(), Refused> {
+        let state = self.access.state();
+        let is_open = state.rules.allows_without()
+            && state.rules.about(Resource::Topic, &rescued).next().is_none();
+        drop(state);
+        let scope = Scope { pattern: Pattern::Literal, name: rescued, actions: Scope::USE };
+        if is_open { self.grant(&scope, grants) } else { Ok(()) }
+    }
+
+    /// [`Permissions::grant`] that revokes the permissions of all other roles.
     pub(crate) fn grant_only(&self, scope: &Scope, mut grants: Grants) -> Result<(), Refused> {
         for role in self.grants(scope)?.into_keys() {
             grants.entry(role).or_default();

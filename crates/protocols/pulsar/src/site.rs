@@ -13,7 +13,7 @@ use thetis_schema_records::unlisted_id;
 use thetis_stream::Lifecycle;
 use thetis_types::set_of;
 
-use crate::backlog::{AGE_QUOTA, SIZE_QUOTA, TIME_TO_LIVE};
+use crate::backlog::{self, AGE_QUOTA, SIZE_QUOTA, TIME_TO_LIVE};
 use crate::error::Refused;
 use crate::front::Front;
 use crate::ledgers::{COPIED_LEDGERS, Numbering};
@@ -41,6 +41,34 @@ fn expiries() -> [(&'static str, Value); 6] {
     ]
 }
 
+/// Overrides in a topic's `own` policies those that its protection keeps from taking effect. A copy is not protected.
+fn spell_out_protection(
+    front: &Front,
+    topic: &Topic,
+    own: &mut Policies,
+    namespace: Option<Policies>,
+) -> Result<(), HookError> {
+    if !topic.config().is_protected {
+        return Ok(());
+    }
+    let all = merged(Some(own.clone()), namespace);
+    let present = backlog::expiry(&all);
+    let held = front.catalog.trimmer.backlog_limits(topic, present)?;
+    for (policy, off) in expiries().into_iter().filter(|it| all.contains_key(it.0)) {
+        let value = match policy {
+            TIME_TO_LIVE if held.age_ms != present.age_ms => {
+                json!(held.age_ms.map_or(0, |ms| ms.div_ceil(1_000)))
+            }
+            SIZE_QUOTA if held.bytes != present.bytes => off,
+            AGE_QUOTA if held.age_ms != present.age_ms => off,
+            SUBSCRIPTION_EXPIRY | INACTIVE_TOPICS => off,
+            _ => continue,
+        };
+        put(own, policy, Some(value));
+    }
+    Ok(())
+}
+
 #[derive(Serialize, Deserialize)]
 struct SiteSchemas {
     listed: Exported,
@@ -62,9 +90,11 @@ impl SiteState for Front {
                     self.policies.get(Kind::Topic, &name.to_string())?.unwrap_or_default();
                 let ledgers = serde_json::to_value(Numbering::of(&self.policies, topic)?)?;
                 own.insert(COPIED_LEDGERS.to_owned(), ledgers);
+                let namespace = self.policies.get(Kind::Namespace, &name.namespace)?;
+                spell_out_protection(self, topic, &mut own, namespace.clone())?;
                 serde_json::to_value(SitePolicies {
                     tenant: self.policies.get(Kind::Tenant, name.tenant())?,
-                    namespace: self.policies.get(Kind::Namespace, &name.namespace)?,
+                    namespace,
                     topic: own,
                 })?
             }

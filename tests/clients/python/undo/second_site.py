@@ -5,7 +5,7 @@ from links.observed import pulsar_admin
 from programs.waiting import eventually, same
 
 
-def protected_source(east, west):
+def protected_source(east, west, directory):
     """The copy gets the retention that the protection holds, not the shorter one of the namespace."""
     pulsar_admin(east, "PUT", "persistent/public/default/safe")
     records.send(east.kafka, "safe", 10)
@@ -13,9 +13,16 @@ def protected_source(east, west):
     pulsar_admin(
         east, "POST", "namespaces/public/default/retention", {"retentionTimeInMinutes": 0, "retentionSizeInMB": 0}
     )
+    pulsar_admin(east, "POST", "namespaces/public/default/messageTTL", 1)
     east.refuses("is protected", "topic", "alter", "safe", "--set", "retention.ms=1h")
     west.link("create", "safe", "--source", east.bootstrap, "--topics", "safe")
+    state = directory / "west.toml"
+    state.write_text("[[topic]]\nname = 'safe'\nprotocol = 'pulsar'\nsettings.thetis.undo.ms = '2h'\n")
+    west.await_copy("safe", {"safe": [10]})
+    west.thetis("apply", state)
+    same(west.kafka.setting("safe", "thetis.undo.ms"), "7200000")
     west.link("promote", "safe", "--wait", "120s")
+    same(pulsar_admin(west, "GET", "persistent/public/default/safe/messageTTL"), 0)
     west.thetis("gc")
     same((west.kafka.setting("safe", "retention.ms"), len(west.kafka.read("safe"))), ("604800000", 10))
 
@@ -40,6 +47,19 @@ def restored_records(east, west):
     same(len(west.kafka.read("purged")), 10)
 
 
+def restored_before_the_copy(east, west):
+    """The copy has only a gap there, also if it has not trimmed that yet."""
+    east.kafka.create("late", 1, 1)
+    records.send(east.kafka, "late", 10)
+    east.thetis("topic", "trim", "late", "--before", 9)
+    west.link("create", "late", "--source", east.bootstrap, "--topics", "late")
+    west.await_copy("late", {"late": [10]})
+    east.thetis("topic", "restore", "late")
+    eventually("the lack is a fault", lambda: "restored the offsets 0 to 8" in west.health())
+    west.refuses("restored the offsets", "link", "promote", "late")
+
+
 def run(sites):
     restored_records(sites.east, sites.west)
-    protected_source(sites.east, sites.west)
+    protected_source(sites.east, sites.west, sites.directory)
+    restored_before_the_copy(sites.east, sites.west)

@@ -123,15 +123,9 @@ pub(crate) fn copy_for_rescue(
     let mut lacking = BTreeSet::new();
     for topic in topics {
         let is_open = ours.allows_without() && ours.about(Resource::Topic, topic).next().is_none();
-        for rule in theirs.iter().filter(|it| it.covers(topic)) {
-            let principal = match rule.permission {
-                Permission::Deny => rule.principal.clone(),
-                Permission::Allow if is_open => nobody_like(&rule.principal),
-                Permission::Allow => continue,
-            };
-            let name = format!("{topic}{RESCUED}");
-            lacking.insert(Rule { pattern: Pattern::Literal, name, principal, ..rule.clone() });
-        }
+        let (its, name) =
+            (theirs.iter().filter(|it| it.covers(topic)), format!("{topic}{RESCUED}"));
+        lacking.extend(its.filter_map(|it| restriction(it, &name, is_open)));
     }
     lacking.retain(|it| !ours.contains(it));
     drop(state);
@@ -139,6 +133,20 @@ pub(crate) fn copy_for_rescue(
         true => Ok(()),
         false => Ok(remote.here.access.copy(lacking.into_iter().map(Change::AddRule).collect())?),
     }
+}
+
+/// What keeps the topic `rescued` as closed as `rule` keeps its origin. An ALLOW closes a topic that otherwise `is_open`.
+fn restriction(rule: &Rule, rescued: &str, is_open: bool) -> Option<Rule> {
+    let principal = match rule.permission {
+        Permission::Deny => rule.principal.clone(),
+        Permission::Allow => is_open.then(|| nobody_like(&rule.principal))?,
+    };
+    Some(Rule { pattern: Pattern::Literal, name: rescued.to_owned(), principal, ..rule.clone() })
+}
+
+/// The topics whose rescued records a topic of this name has.
+fn origins(name: &str) -> impl Iterator<Item = &str> {
+    std::iter::successors(name.strip_suffix(RESCUED), |it| it.strip_suffix(RESCUED))
 }
 
 /// A principal that is no client.
@@ -341,7 +349,9 @@ impl<'a> Reach<'a> {
         let mut parts = Vec::from_iter(prefixes.map(|it| part(Pattern::Prefixed, it)));
         parts.retain(|it| ours.contains(it) || !self.is_exceeded_by(it));
         let is_left = |name: &&String| {
-            *name != ANY_NAME && rule.covers(name) && !parts.iter().any(|it| it.covers(name))
+            // An ALLOW for exactly the name of rescued records would need no right on their origin.
+            let covers = rule.covers(name) && origins(name).all(|it| rule.covers(it));
+            *name != ANY_NAME && covers && !parts.iter().any(|it| it.covers(name))
         };
         let literals =
             Vec::from_iter(self.topics.iter().filter(is_left).map(|it| part(Pattern::Literal, it)));
@@ -401,9 +411,24 @@ impl<'a> Reach<'a> {
             }
         }
         wanted.extend(self.needed(&denying, ours, &wanted));
+        wanted.extend(self.of_origins(theirs, ours));
         outcome.notes.extend(notes.sentences("ACL"));
         outcome.notes.extend(some_of(left_out).map(|it| format!("ACLs are not copied for {it}")));
         wanted
+    }
+
+    /// The restrictions that topics of rescued records have from origins that the link does not copy.
+    fn of_origins(&self, theirs: &BTreeSet<Rule>, ours: &Rules) -> Vec<Rule> {
+        let mut restrictions = Vec::new();
+        for name in &self.topics {
+            for origin in origins(name).filter(|it| !self.topics.contains(*it)) {
+                let is_about = |it: &&Rule| it.resource == Resource::Topic && it.covers(origin);
+                let all = theirs.iter().filter(is_about);
+                restrictions
+                    .extend(all.filter_map(|it| restriction(it, name, ours.allows_without())));
+            }
+        }
+        restrictions
     }
 
     /// The source's DENYs that belong with the ALLOWs that are `wanted`.
