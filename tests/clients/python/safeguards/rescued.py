@@ -32,4 +32,6 @@ def run(sites):
         pulsar_admin(west, "PUT", f"persistent/public/default/{topic}")
     pulsar_admin(west, "POST", "persistent/public/default/wage/permissions/hr", ["consume"])
     west.thetis("topic", "delete", "wage")
-    eventually("the permission is passed on", lambda: "User:hr" in west.thetis("acl", "list", "--topic", "wage.rescued"))
+    eventually(
+        "the permission is passed on", lambda: "User:hr" in west.thetis("acl", "list", "--topic", "wage.rescued")
+    )

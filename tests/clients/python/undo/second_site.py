@@ -22,7 +22,7 @@ def protected_source(east, west, directory):
     west.thetis("apply", state)
     same(west.kafka.setting("safe", "thetis.undo.ms"), "7200000")
     west.link("promote", "safe", "--wait", "120s")
-    same(pulsar_admin(west, "GET", "persistent/public/default/safe/messageTTL"), 0)
+    same(pulsar_admin(west, "GET", "persistent/public/default/safe/messageTTL"), "0")
     west.thetis("gc")
     same((west.kafka.setting("safe", "retention.ms"), len(west.kafka.read("safe"))), ("604800000", 10))
 
