@@ -8,7 +8,7 @@ use kafka_protocol::messages::MetadataRequest;
 use rustix::fs::OFlags;
 use serde_json::Value;
 use thetis_e2e::api::Api;
-use thetis_e2e::builder::Listener::{Admin, Peer};
+use thetis_e2e::builder::Listener::{Admin, Peer, Pulsar};
 use thetis_e2e::cluster::list;
 use thetis_e2e::network::Network;
 use thetis_e2e::say;
@@ -119,6 +119,20 @@ fn a_node_that_restarts_with_other_settings_is_named_and_does_no_harm() {
     await_verdict(&nodes[0], "it has no objects.url");
     nodes[0].await_health("topic.retention is 1h on the nodes [3], but 2h");
     written.check(&nodes[0]);
+}
+
+#[test]
+#[ignore = "ci: slow"]
+fn a_new_node_that_lacks_a_listener_gets_replicas_and_harms_no_other() {
+    let nodes = Server::builder().listen(&[Pulsar]).cluster(2);
+    let mut third = Server::builder().listen(&[Admin]).join(&nodes[0]).build();
+    third.start_again();
+    await_verdict(&nodes[0], "set pulsar.listen");
+    eventually("each shard has three replicas", || {
+        such_that(problems(&nodes[0]), |it| {
+            it.iter().all(|it| it["severity"] == "warning" || it["subject"] == "node 3")
+        })
+    });
 }
 
 #[test]

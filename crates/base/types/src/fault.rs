@@ -98,7 +98,7 @@ codes! {
     NodeUnavailable "node_unavailable" Transient
         "Start the node, or check its disk and its network."
     NodeUnfit "node_unfit" Transient
-        "Check the node's disk and its network. It returns by itself."
+        "Repair what the message names, or else check the node's disk and its network. It then returns by itself."
     ShardUnserved "shard_unserved" Transient
         "Start the nodes that have its replicas."
     ShardWithoutQuorum "shard_without_quorum" Transient

@@ -12,7 +12,7 @@ pub(crate) fn missing_replica(shard: ShardId, me: u32, state: &State) -> Option<
     let is_predecessor = |node: u32| node != me && address(node) == address(me);
     let exists = |node: &u32| state.nodes.contains_key(node) && !is_predecessor(*node);
     let count = state.replica_nodes(shard).into_iter().filter(exists).count();
-    let candidates = state.nodes.keys().filter(|node| **node == me || state.may_lead(**node));
+    let candidates = state.nodes.keys().filter(|node| **node == me || state.may_follow(**node));
     let wanted = candidates.count().min(REPLICAS_MAX);
     (count < wanted).then(|| format!("another replica of {shard}, which has {count} of {wanted}"))
 }

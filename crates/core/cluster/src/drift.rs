@@ -17,6 +17,8 @@ pub struct SharedSettings {
     pub values: BTreeMap<String, String>,
     /// The keys of the settings that keep clients out unless they have their defaults, and that nobody has set.
     pub omitted_guards: Vec<&'static str>,
+    /// Further times for which it keeps something, which count as those of [`thetis_catalog::Defaults::retention`] do.
+    pub retention: BTreeMap<String, i64>,
 }
 
 /// Refuses a node that would let clients in whom the others keep out, unless its operator has said so. A node that has never
@@ -29,7 +31,7 @@ pub(crate) fn check_guards(
     let (own, others): (Vec<_>, Vec<_>) = state.nodes.values().partition(|it| it.name == name);
     for &key in omitted {
         let has = |it: &&NodeRecord| it.settings.contains_key(key);
-        let is_expected = own.first().map_or_else(|| others.iter().all(has), has);
+        let is_expected = own.first().is_none_or(has);
         if let Some(other) = others.iter().copied().find(has).filter(|_| is_expected) {
             return Err(Error::OmittedGuard { key, node: other.node.id });
         }
@@ -130,8 +132,8 @@ mod tests {
         // Whether nodes 1 and 2 have it, and whether node 2 and a new one may start without.
         for (have, may_start) in [
             ([true, true], [false, false]),
-            ([true, false], [true, true]),
-            ([false, true], [true, true]),
+            ([true, false], [true, false]),
+            ([false, true], [true, false]),
         ] {
             let mut state = State::default();
             for (id, has) in (1..).zip(have) {

@@ -173,7 +173,7 @@ impl FitnessWatch {
                 .or(network.filter(|_| has_lasted))
                 .or(is_cut_off.then_some(Hindrance::NoBookKeeper));
             if !self.disk_watch.presence.is_displaced.load(Ordering::Relaxed) {
-                self.publish(hindrance.as_ref().map(Hindrance::text), &state);
+                self.publish(hindrance.as_ref(), &state);
                 settle_reboot(&self.server, self.reboot_wait_ends, &state);
             }
             let is_missed =
@@ -183,7 +183,9 @@ impl FitnessWatch {
         }
     }
 
-    fn publish(&self, hindrance: Option<&str>, state: &State) {
+    fn publish(&self, hindrance: Option<&Hindrance>, state: &State) {
+        let can_follow = matches!(hindrance, Some(Hindrance::Lack(_) | Hindrance::OtherBucket));
+        let hindrance = hindrance.map(Hindrance::text);
         let Some(known) = state.nodes.get(&self.local.me) else { return };
         let (reaches, is_same) =
             (self.reaches_bookkeeper(), known.hindrance.as_deref() == hindrance);
@@ -192,6 +194,7 @@ impl FitnessWatch {
         }
         let change = |record: &mut NodeRecord| {
             (record.hindrance, record.reaches_bookkeeper) = (hindrance.map(str::to_owned), reaches);
+            record.can_follow = can_follow;
         };
         match (change_node(self.local.meta(), self.local.me, change), hindrance) {
             (Ok(_), _) if is_same => {}

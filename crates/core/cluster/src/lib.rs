@@ -141,6 +141,7 @@ pub use thetis_replication::{
 };
 use thetis_types::clock::Clock as _;
 use thetis_types::jobs::Jobs;
+use thetis_types::map_of;
 use thetis_types::sync::Mutex;
 use thetis_types::thread::{self, JoinHandle};
 pub use thetis_wal::ownership::Claimant;
@@ -236,7 +237,9 @@ impl Cluster {
         let (boot, reboot_wait) = options.boot.map(|it| (it.id, it.wait)).unzip();
         let record = NodeRecord {
             settings: options.shared_settings.values,
-            retention: defaults.retention(),
+            retention: map_of(
+                defaults.retention().into_iter().chain(options.shared_settings.retention),
+            ),
             has_bucket: objects.is_some(),
             bookkeeper: options.bookkeeper.as_ref().and_then(|it| it.instance.clone()),
             reaches_bookkeeper: options.bookkeeper.as_ref().map(|it| (it.is_reachable)()),

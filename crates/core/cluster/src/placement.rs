@@ -81,7 +81,7 @@ pub(crate) fn first_nodes(leader: u32, wanted: &[u32], state: &State) -> Vec<u32
 /// with few. A decommissioned node keeps its replica only while no other can take it.
 fn choose(leader: u32, kept: &[u32], wanted: &[u32], state: &State) -> Vec<u32> {
     let stays = |node: &u32| !state.leaving.contains(node);
-    let is_usable = |node: &u32| stays(node) && (kept.contains(node) || state.may_lead(*node));
+    let is_usable = |node: &u32| stays(node) && (kept.contains(node) || state.may_follow(*node));
     let fill = |nodes: &mut Vec<u32>, more: &mut dyn Iterator<Item = u32>| {
         for node in more {
             if nodes.len() < REPLICAS_MAX && !nodes.contains(&node) {
@@ -96,7 +96,7 @@ fn choose(leader: u32, kept: &[u32], wanted: &[u32], state: &State) -> Vec<u32> 
     let mut nodes = fixed.clone();
     fill(&mut nodes, &mut kept.iter().copied().filter(stays));
     nodes.cold_sort_by_key(rank);
-    let others = set_of(state.alive.iter().copied().filter(|it| state.may_lead(*it)));
+    let others = set_of(state.alive.iter().copied().filter(|it| state.may_follow(*it)));
     let mut nodes = spread(nodes, &fixed, others, state);
     fill(&mut nodes, &mut kept.iter().copied());
     nodes.cold_sort_by_key(rank);

@@ -91,6 +91,9 @@ pub(crate) struct NodeRecord {
     /// Why it should lead no shard, as a phrase for operators.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) hindrance: Option<String>,
+    /// Whether that hindrance is only in its settings, so that it can have replicas.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) can_follow: bool,
     /// Whether BookKeeper responds to it. Absent without BookKeeper, and before 0.6.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reaches_bookkeeper: Option<bool>,
@@ -141,6 +144,7 @@ impl NodeRecord {
             copies,
             level: Level::NEWEST,
             hindrance: None,
+            can_follow: false,
             reaches_bookkeeper: None,
             bookkeeper: None,
             has_bucket: false,
@@ -407,9 +411,16 @@ impl State {
 
     /// Whether it is fit, and not about to leave.
     pub(crate) fn may_lead(&self, node: u32) -> bool {
-        self.is_fit(node)
+        self.is_fit(node) && self.may_follow(node)
+    }
+
+    /// Whether it may get new replicas: it may lead, or only its settings keep it from that.
+    pub(crate) fn may_follow(&self, node: u32) -> bool {
+        let is_able = |it: &NodeRecord| it.hindrance.is_none() || it.can_follow;
+        self.alive.contains(&node)
             && !self.leaving.contains(&node)
-            && self.nodes.get(&node).is_some_and(|it| !it.node.is_draining)
+            && self.complaint_about(node).is_none()
+            && self.nodes.get(&node).is_some_and(|it| is_able(it) && !it.node.is_draining)
     }
 
     pub(crate) fn read(meta: &dyn MetaStore) -> Result<State, Error> {

@@ -151,7 +151,10 @@ impl Served {
 
     /// The node that should serve the shard instead of `me`, if one could.
     pub(crate) fn better_leader(&self, me: u32, state: &State) -> Option<u32> {
-        better_leader(self.shard, me, &self.in_sync(), state)
+        // A new follower is in sync before metadata names it, and could not open the shard.
+        let (mut whole, named) = (self.in_sync(), state.replica_nodes(self.shard));
+        whole.retain(|it| named.contains(it));
+        better_leader(self.shard, me, &whole, state)
     }
 
     /// The same, once it has been so for a while; at once where this node is to leave, or an operator asks.

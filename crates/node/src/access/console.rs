@@ -12,8 +12,8 @@ use thetis_net::http::ANY_SITE;
 use super::provider::Endpoint;
 use crate::Error;
 use crate::config::settings::Settings;
+use crate::config::shared::authenticates_anywhere;
 use crate::config::sites::origin;
-use crate::services::admin::authenticates_anywhere;
 
 const SCOPES_DEFAULT: &str = "openid profile email";
 

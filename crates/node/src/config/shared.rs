@@ -7,11 +7,40 @@ use super::settings::{Setting, Settings};
 use super::value::{Listen, OptionalFile, Value as _};
 use super::{Config, Origin, origin_of};
 
+const ADMIN_LOGIN: &str = "admin.authenticate";
+
+/// The key of `group.offsets_retention` among the retentions of the nodes.
+pub(crate) const OFFSETS_RETENTION_MS: &str = "offsets.retention.ms";
+
+/// The API reads records and changes users, so it must be no way around the login of another listener.
+pub(crate) fn authenticates_anywhere(settings: &Settings) -> bool {
+    let proofs = [
+        &settings.kafka_tls_client_ca_file,
+        &settings.text_token_file,
+        &settings.pulsar_tls_client_ca_file,
+        &settings.pulsar_token_secret_file,
+        &settings.pulsar_token_public_key_file,
+    ];
+    settings.admin_authenticate
+        || settings.kafka_authenticate
+        || settings.text_authenticate
+        || settings.pulsar_authenticate
+        || settings.registry_authenticate
+        || proofs.iter().any(|file| file.0.is_some())
+        || settings.kafka_listeners.0.iter().any(|it| it.authenticates || it.client_ca.is_some())
+}
+
 /// The keys of the settings that would keep clients out of this node, and that nobody has set.
 pub(crate) fn omitted_guards(Config { settings, chosen, .. }: &Config) -> Vec<&'static str> {
     let is_on = |listener: &Listen| *listener != Listen::Off;
     let pulsar_tls = [&settings.pulsar_tls_listen, &settings.pulsar_https_listen].map(is_on);
     let pulsar = [&settings.pulsar_listen, &settings.pulsar_http_listen].map(is_on);
+    let is_omitted = |key| *origin_of(chosen, key) == Origin::Default;
+    // The API asks for a login as long as any listener does.
+    let is_open_by_omission = !authenticates_anywhere(settings)
+        && ["kafka.authenticate", "pulsar.authenticate", "text.authenticate"]
+            .into_iter()
+            .all(is_omitted);
     let guards = [
         ("access.enforce_acls", true),
         ("kafka.authenticate", true),
@@ -22,8 +51,8 @@ pub(crate) fn omitted_guards(Config { settings, chosen, .. }: &Config) -> Vec<&'
         ("text.authenticate", is_on(&settings.text_listen)),
         ("text.token_file", is_on(&settings.text_listen)),
         ("registry.authenticate", is_on(&settings.registry_listen)),
+        (ADMIN_LOGIN, is_on(&settings.admin_listen) && is_open_by_omission),
     ];
-    let is_omitted = |key| *origin_of(chosen, key) == Origin::Default;
     guards.into_iter().filter(|(key, matters)| *matters && is_omitted(key)).map(|it| it.0).collect()
 }
 
@@ -41,6 +70,7 @@ pub(crate) fn shared_settings(
         ("pulsar.authenticate", settings.pulsar_authenticate.show()),
         ("text.authenticate", settings.text_authenticate.show()),
         ("registry.authenticate", settings.registry_authenticate.show()),
+        (ADMIN_LOGIN, authenticates_anywhere(settings).show()),
         ("access.super_users", settings.access_super_users.show()),
         ("kafka.tls_certificate_file", file(&settings.kafka_tls_certificate_file)),
         ("kafka.tls_client_ca_file", file(&settings.kafka_tls_client_ca_file)),
@@ -58,5 +88,7 @@ pub(crate) fn shared_settings(
         Setting::by_key(key).expect("it is a setting").0.default != value
     };
     let values = map_of(all.into_iter().filter(is_set).map(|(key, value)| (key.to_owned(), value)));
-    SharedSettings { values, omitted_guards: omitted_guards.to_vec() }
+    let kept_ms = i64::try_from(settings.group_offsets_retention.as_millis()).unwrap_or(i64::MAX);
+    let retention = map_of([(OFFSETS_RETENTION_MS.to_owned(), kept_ms)]);
+    SharedSettings { values, omitted_guards: omitted_guards.to_vec(), retention }
 }

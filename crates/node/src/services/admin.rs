@@ -20,6 +20,7 @@ use tokio::net::TcpListener;
 use super::disk::DiskHealth;
 use super::producer::BrokerProducer;
 use crate::config::settings::Settings;
+use crate::config::shared::authenticates_anywhere;
 use crate::config::sites::sites;
 use crate::config::value::Listen;
 use crate::reload::Reloads;
@@ -185,24 +186,6 @@ pub(super) async fn bind_default(
         );
     });
     socket.and_then(|socket| socket.local_addr().map(|bound| (socket, bound))).ok()
-}
-
-/// The API reads records and changes users, so it must be no way around the login of another listener.
-pub(crate) fn authenticates_anywhere(settings: &Settings) -> bool {
-    let proofs = [
-        &settings.kafka_tls_client_ca_file,
-        &settings.text_token_file,
-        &settings.pulsar_tls_client_ca_file,
-        &settings.pulsar_token_secret_file,
-        &settings.pulsar_token_public_key_file,
-    ];
-    settings.admin_authenticate
-        || settings.kafka_authenticate
-        || settings.text_authenticate
-        || settings.pulsar_authenticate
-        || settings.registry_authenticate
-        || proofs.iter().any(|file| file.0.is_some())
-        || settings.kafka_listeners.0.iter().any(|it| it.authenticates || it.client_ca.is_some())
 }
 
 /// Whether passwords may cross a network unencrypted.

@@ -4,13 +4,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_catalog::{CatalogError, Node};
+use thetis_catalog::{CatalogError, Node, View};
 use thetis_kafka::{Broker, ConsumerTimes, Listener, Other, group, transaction};
 use thetis_types::measure::Samples;
 use tokio::net::TcpListener;
 
 use crate::config::listeners::KafkaListener;
 use crate::config::settings::Settings;
+use crate::config::shared::OFFSETS_RETENTION_MS;
 use crate::config::value::{Address, Advertised, ByteSize, OptionalFile};
 use crate::reload::Reloads;
 use crate::service::{Context, Listening, Protocol, Service};
@@ -111,7 +112,7 @@ impl Sockets {
             staging_linger: settings.objects_linger,
             access: Some(context.access.clone()),
             committed: Some(context.committed.clone()),
-            ..limits(settings)
+            ..limits(settings, &storage.catalog().view())
         }
     }
 }
@@ -132,11 +133,12 @@ pub(crate) fn principal_mapping(
 }
 
 /// The broker's limits and times.
-fn limits(settings: &Settings) -> thetis_kafka::Settings {
+fn limits(settings: &Settings, view: &View) -> thetis_kafka::Settings {
     let millis = |time: Duration| i32::try_from(time.as_millis()).unwrap_or(i32::MAX);
     let bytes = |size: ByteSize| usize::try_from(size.0).unwrap_or(usize::MAX);
     let defaults = group::Settings::default();
-    let offsets_retention = settings.group_offsets_retention;
+    let of_nodes = view.retention.get(OFFSETS_RETENTION_MS).map_or(0, |it| it.unsigned_abs());
+    let offsets_retention = settings.group_offsets_retention.max(Duration::from_millis(of_nodes));
     thetis_kafka::Settings {
         offsets_partitions: settings.kafka_internal_partitions,
         producer_expiration: settings.kafka_producer_id_expiration,

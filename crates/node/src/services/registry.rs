@@ -8,8 +8,9 @@ use thetis_registry::{DEFAULT_ADDRESS, Options, Server};
 use thetis_types::measure::Samples;
 use tokio::net::TcpListener;
 
-use super::admin::{authenticates_anywhere, bind_default, exposes_passwords};
+use super::admin::{bind_default, exposes_passwords};
 use crate::config::settings::Settings;
+use crate::config::shared::authenticates_anywhere;
 use crate::config::sites::sites;
 use crate::reload::Reloads;
 use crate::service::{Context, Listening, Protocol, Service};
