@@ -362,6 +362,19 @@ fn a_topic_has_its_own_retention_before_the_default_falls() {
 }
 
 #[test]
+fn a_prefix_of_the_default_namespace_allows_nothing_in_other_tenants() {
+    let (files, prefix) = (Files::new(), "persistent://public/default/s");
+    let node = files.node().start();
+    let state = format!(
+        "[[acl]]\nprincipal = 'User:al'\noperations = ['read']\nresource = 'topic'\npattern = 'prefixed'\nname = '{prefix}'"
+    );
+    let add = ["acl", "add", "--user=al", "--operation=read", "--prefixed", "--topic", prefix];
+    for refused in [files.apply(&node, "root", state, &[]), files.command(&node, "root", &add)] {
+        assert!(refused.unwrap_err().contains("tenants that begin with s"));
+    }
+}
+
+#[test]
 fn a_restore_brings_back_no_permission_that_was_revoked_meanwhile() {
     let files = Files::new();
     let node = files.node().flags(["--topic-undo=1h"]).listen(&[Pulsar]).start();

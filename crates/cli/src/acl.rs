@@ -6,6 +6,7 @@ use thetis_access::{
 };
 use thetis_admin::api::NoParams;
 use thetis_admin::api::acls::{self, AclFilter, Acls, DeleteAcls, ListAcls};
+use thetis_admin::api::topics::stored_name;
 
 use crate::exit::Failure;
 use crate::output::{self, word};
@@ -46,7 +47,7 @@ pub(crate) struct AclArgs {
     user: Option<String>,
     /// A topic; '*' is all of them. May be repeated.
     #[arg(long, value_name = "NAME")]
-    #[arg(value_parser = crate::values::topic)]
+    #[arg(value_parser = |it: &str| crate::values::topic(it).map(|_| it.to_owned()))]
     topic: Vec<String>,
     /// A Kafka group; '*' is all of them. May be repeated.
     #[arg(long, value_name = "NAME")]
@@ -105,9 +106,11 @@ impl AclArgs {
             (Resource::Group, &self.group),
             (Resource::TransactionalId, &self.transactional_id),
         ];
-        let named = named
-            .into_iter()
-            .flat_map(|(kind, names)| names.iter().map(move |it| (kind, it.as_str())));
+        let named = named.into_iter().flat_map(|(kind, names)| {
+            names
+                .iter()
+                .map(move |it| (kind, if kind == Resource::Topic { stored_name(it) } else { it }))
+        });
         named.chain(self.cluster.then_some((Resource::Cluster, CLUSTER))).collect()
     }
 
@@ -157,6 +160,12 @@ fn each_or_any<T>(named: Vec<T>) -> Vec<Option<T>> {
 pub(crate) fn run(command: &AclCommand) -> Result<(), Failure> {
     match command {
         AclCommand::Add(args) => {
+            if args.prefixed && !args.deny {
+                let mut topics = args.topic.iter();
+                topics
+                    .try_for_each(|it| acls::check_allowed_prefix(it))
+                    .map_err(Failure::failed)?;
+            }
             let new = Acls { acls: args.new_acls() };
             let added = args.request.node()?.call_with(acls::ADD_ACLS, &NoParams {}, &new)?;
             print(added.acls, args.request.json)?;

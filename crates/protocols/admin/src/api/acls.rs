@@ -116,6 +116,19 @@ pub(super) fn check_new(acl: &Rule) -> Result<(), Error> {
     acl.check_effect().map_err(Error::invalid)
 }
 
+/// Refuses the full name of Pulsar's default namespace in the prefix of an ALLOW. Its topics are stored without it.
+///
+/// # Errors
+/// The reason, in words for the user.
+pub fn check_allowed_prefix(written: &str) -> Result<(), String> {
+    match written.strip_prefix("persistent://public/default/").filter(|it| !it.is_empty()) {
+        None => Ok(()),
+        Some(rest) => Err(format!(
+            "the prefix {written} would also cover the tenants that begin with {rest}; write {rest} if that is meant"
+        )),
+    }
+}
+
 fn add(request: &Request, _: NoParams, added: Acls) -> Result<Acls, Error> {
     check_enforced(&request.backend)?;
     if added.acls.len() > ADDED_MAX {

@@ -176,6 +176,10 @@ pub(super) fn check(state: &State, problems: &mut Problems) {
         }
         entry.rules().try_for_each(|rule| {
             acls::check_new(&rule)?;
+            if (rule.pattern, rule.permission) == (Pattern::Prefixed, Permission::Allow) {
+                let written = entry.name.as_deref().unwrap_or_default();
+                acls::check_allowed_prefix(written).map_err(|why| Refusal::of("name", why))?;
+            }
             if rule.permission == Permission::Deny {
                 let spelled =
                     rule.check_spelling(&|name| topic_of_name(name, |it| listed.contains(it)));
