@@ -15,7 +15,7 @@ use crate::records::{NodeRecord, State};
 pub struct SharedSettings {
     /// By key, without those that have their defaults.
     pub values: BTreeMap<String, String>,
-    /// The keys of the settings that keep clients out unless they have their defaults, and that nobody has set.
+    /// The keys of the access settings, such as `kafka.authenticate`, that this node's configuration leaves out.
     pub omitted_guards: Vec<&'static str>,
     /// Further times for which it keeps something, which count as those of [`thetis_catalog::Defaults::retention`] do.
     pub retention: BTreeMap<String, i64>,

@@ -30,7 +30,7 @@ pub(crate) fn authenticates_anywhere(settings: &Settings) -> bool {
         || settings.kafka_listeners.0.iter().any(|it| it.authenticates || it.client_ca.is_some())
 }
 
-/// The keys of the settings that would keep clients out of this node, and that nobody has set.
+/// The keys of the access settings that this node's listeners could use, and that its configuration leaves out.
 pub(crate) fn omitted_guards(Config { settings, chosen, .. }: &Config) -> Vec<&'static str> {
     let is_on = |listener: &Listen| *listener != Listen::Off;
     let pulsar_tls = [&settings.pulsar_tls_listen, &settings.pulsar_https_listen].map(is_on);

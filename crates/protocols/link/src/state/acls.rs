@@ -12,7 +12,7 @@ use thetis_kafka::wire::{
 use thetis_meta::keyspace;
 use thetis_types::{map_of, set_of};
 
-use super::orphans::Orphans;
+use super::orphans::OrphanedTopics;
 use super::{Purpose, Round};
 use crate::baseline::{Baseline, Named, Written};
 use crate::choice;
@@ -58,7 +58,7 @@ pub(crate) fn copy_and_count(
     };
     // After the ACLs: Pulsar's permissions go with their topic.
     let listing = source.list(None)?;
-    let (reach, orphans) = (Reach::of(round, &listing), Orphans::of(here, link, &listing));
+    let (reach, orphans) = (Reach::of(round, &listing), OrphanedTopics::of(here, link, &listing));
     if may_be_emptied(round, source, &baseline, &theirs)? {
         let why = "the source has neither the switched topics nor the copied ACLs, and may have lost its disks; ACLs are no longer copied";
         outcome.differences.push(why.to_owned());

@@ -8,13 +8,13 @@ use thetis_access::{Pattern, Permission, Resource, Rule, Rules};
 use crate::here::Here;
 use crate::source::Listing;
 
-pub(super) struct Orphans {
+pub(super) struct OrphanedTopics {
     /// Each name, and whether its topic was switched, so that its users are this cluster's.
     topics: Vec<(String, bool)>,
 }
 
-impl Orphans {
-    pub(super) fn of(here: &Here, link: &str, source: &Listing) -> Orphans {
+impl OrphanedTopics {
+    pub(super) fn of(here: &Here, link: &str, source: &Listing) -> OrphanedTopics {
         let copies = here.copies(link);
         let copies = copies.iter().filter(|it| source.source_of(it).is_none());
         let mut topics = Vec::from_iter(copies.map(|it| (it.name.clone(), false)));
@@ -24,7 +24,7 @@ impl Orphans {
                 topics.push((name.to_owned(), true));
             }
         }
-        Orphans { topics }
+        OrphanedTopics { topics }
     }
 
     fn covered_by(&self, rule: &Rule) -> impl Iterator<Item = &(String, bool)> {

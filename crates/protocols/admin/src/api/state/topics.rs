@@ -491,12 +491,7 @@ fn plan_update(plan: &mut Plan<'_>, entry: &TopicEntry, topic: &Arc<Topic>) -> R
         let old = old.map_or("mixed".to_owned(), |it| it.to_string());
         details.push(format!("{FACTOR}: {old} -> {new}"));
     }
-    if !edits.is_empty() {
-        allow(plan, Operation::AlterConfigs, name)?;
-        catalog.check_changes(topic, &borrowed(&edits))?;
-        plan_edits(plan, topic, edits.into_iter().zip(details).collect());
-    }
-    Ok(())
+    plan_edits(plan, topic, edits, details)
 }
 
 /// A copy follows its source, but has some settings of its own, such as its protection. None is pruned.
@@ -514,30 +509,34 @@ fn plan_update_of_copy(
     present.extend(NEVER_PRUNED.map(|key| (key.to_owned(), topic.configs().get(key).to_owned())));
     present.retain(|key, _| wanted.contains_key(key));
     let (edits, details) = plan.compare(name, &present, &wanted, |key, it| shown(key, it));
-    if !edits.is_empty() {
-        allow(plan, Operation::AlterConfigs, name)?;
-        catalog.check_changes(topic, &borrowed(&edits))?;
-        plan_edits(plan, topic, edits.into_iter().zip(details).collect());
-    }
-    Ok(())
+    plan_edits(plan, topic, edits, details)
 }
 
-/// Adds the steps for edits of settings, each given with its description.
+/// Checks edits of settings, and adds their steps. `details` describes each edit.
 fn plan_edits(
     plan: &mut Plan<'_>,
     topic: &Arc<Topic>,
-    edits: Vec<((String, Option<String>), String)>,
-) {
-    let removes = edits.iter().any(|((_, value), _)| value.is_none());
+    edits: Vec<(String, Option<String>)>,
+    details: Vec<String>,
+) -> Result<(), Refusal> {
+    if edits.is_empty() {
+        return Ok(());
+    }
+    allow(plan, Operation::AlterConfigs, &topic.name)?;
+    plan.backend.catalog.check_changes(topic, &borrowed(&edits))?;
+    let removes = edits.iter().any(|(_, value)| value.is_none());
     // A removal waits for the new defaults, but a retention that the topic has inherited so far must be its own before them.
-    let (early, late): (Vec<_>, Vec<_>) = edits.into_iter().partition(|((key, _), _)| {
-        let is_retention = [RETENTION_MS, RETENTION_BYTES, CLEANUP_POLICY].contains(&key.as_str());
-        !removes || (is_retention && !topic.configs().set().contains_key(key))
-    });
+    let (early, late): (Vec<_>, Vec<_>) =
+        edits.into_iter().zip(details).partition(|((key, _), _)| {
+            let is_retention =
+                [RETENTION_MS, RETENTION_BYTES, CLEANUP_POLICY].contains(&key.as_str());
+            !removes || (is_retention && !topic.configs().set().contains_key(key))
+        });
     for (stage, edits) in [(Stage::Configure, early), (Stage::Reset, late)] {
         let (edits, details): (Vec<_>, _) = edits.into_iter().unzip();
         if !edits.is_empty() {
             plan.add(stage, "update", &topic.name, details, Work::Configure(topic.clone(), edits));
         }
     }
+    Ok(())
 }
