@@ -229,7 +229,7 @@ impl Stager<'_> {
         if let Some(io) = self.open(file)? {
             self.stage(file, &*io, range)?;
         }
-        live(&mut self.replicator.order.lock(), self.replica)?.files_left -= 1;
+        live(&mut self.replicator.order.lock(), self.replica)?.count_staged_file();
         Ok(())
     }
 
@@ -270,7 +270,7 @@ impl Stager<'_> {
             match self.fetching.remove(&file) {
                 Some(len) if is_sound => {
                     link.bytes_left = link.bytes_left.saturating_sub(len);
-                    link.files_left -= 1;
+                    link.count_staged_file();
                 }
                 Some(_) => self.unfetched.push(file),
                 None => {}

@@ -5,7 +5,7 @@
 //!          queue of each replica -> sent -> applied there -> acked -+-> counts when a quorum has it
 //! ```
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use thetis_types::planted;
 use crate::bundle::Bundle;
 use crate::ids::{Member, ReplicaId, quorum};
 use crate::network::Socket;
-use crate::peer::ReplicaSet;
+use crate::peer::{Peer, ReplicaSet};
 use crate::space::Report;
 use crate::wire::{Change, Data, Outgoing, Request};
 
@@ -127,6 +127,9 @@ pub(crate) struct Order {
     /// quorum of this set yet, because they must not wait for the catch-up.
     joining: Option<(Vec<ReplicaId>, u64)>,
     pub(crate) links: BTreeMap<ReplicaId, Link>,
+    /// The replicas whose link has a thread. The thread outlives the link by up to a backoff, and takes up a new link to
+    /// the same replica. A second thread would take the ranges of `Link::touched` away from the first.
+    threads: BTreeSet<ReplicaId>,
     /// Until then, writers wait for more than a quorum, and no change is held back.
     pub(crate) all_needed_until: Duration,
     pub(crate) ended: Option<Ended>,
@@ -182,18 +185,19 @@ impl Order {
     }
 
     /// Gives the shard a new replica set. Changes need a quorum of the new set too, once [`Order::may_settle`] finds
-    /// that such a quorum has caught up. Returns the replicas that had no link yet.
+    /// that such a quorum has caught up. Returns the replicas whose links need a thread.
     pub(crate) fn replace(&mut self, replicas: &ReplicaSet, now: Duration) -> Vec<ReplicaId> {
         let mut new = Vec::new();
         for Member { node, id: replica, address } in
             replicas.iter().filter(|it| Some(it.id) != self.own)
         {
-            let link = self.links.entry(*replica).or_insert_with(|| {
+            let is_new = !self.links.contains_key(replica);
+            let link = self.links.entry(*replica).or_default();
+            if self.threads.insert(*replica) {
                 new.push(*replica);
-                Link::default()
-            });
+            }
             // Also for a replica that was named for the wrong node: its absence there says nothing about this node.
-            if new.contains(replica) || link.node != *node {
+            if is_new || link.node != *node {
                 link.away = Some((now, "not reached yet".to_owned()));
                 link.acked = 0;
                 link.hang_up();
@@ -208,6 +212,20 @@ impl Order {
             Some(_) => self.joining = Some((set, self.last)),
         }
         new
+    }
+
+    /// Where the thread of a link connects next. `None` tells it to end: the term has ended, or the replica has left.
+    pub(crate) fn next_attempt(&mut self, replica: ReplicaId) -> Option<Peer> {
+        let peer = self.links.get(&replica).filter(|_| self.ended.is_none()).map(Link::peer);
+        if peer.is_none() {
+            self.end_thread(replica);
+        }
+        peer
+    }
+
+    /// Records that a link has no thread.
+    pub(crate) fn end_thread(&mut self, replica: ReplicaId) {
+        self.threads.remove(&replica);
     }
 
     fn add(&mut self, set: Vec<ReplicaId>) {
@@ -418,6 +436,11 @@ impl Order {
 }
 
 impl Link {
+    /// Counts a file of a catch-up as done. The link may be newer than the catch-up, whose connection has then ended.
+    pub(crate) fn count_staged_file(&mut self) {
+        self.files_left = self.files_left.saturating_sub(1);
+    }
+
     /// Whether it is reached, has caught up and gets each change.
     pub(crate) fn keeps_up(&self) -> bool {
         self.follows && self.touched.is_none() && self.away.is_none()

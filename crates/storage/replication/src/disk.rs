@@ -141,7 +141,9 @@ impl ReplicatedDisk {
         let now = self.replicator.local.elapsed();
         let new = self.replicator.order.lock().replace(&ReplicaSet::new(replicas)?, now);
         self.replicator.progressed.notify_all();
-        new.into_iter().try_for_each(|replica| link::start(&self.replicator, replica))
+        // Try all of them: one that fails gets its thread at the next call.
+        let started = new.into_iter().map(|replica| link::start(&self.replicator, replica));
+        Vec::from_iter(started).into_iter().collect()
     }
 
     /// The replicas on `node` are at `address` from now on.

@@ -32,9 +32,9 @@ const AT_ONCE_BYTES_MAX: usize = 256 << 10;
 
 /// Starts the thread that replicates to one follower.
 pub(crate) fn start(replicator: &Arc<Replicator>, replica: ReplicaId) -> io::Result<()> {
-    let replicator = Arc::clone(replicator);
-    let keep = move || keep(&replicator, replica);
-    thread::Builder::new().name("mirror".into()).spawn(keep).map(drop)
+    let kept = Arc::clone(replicator);
+    let started = thread::Builder::new().name("mirror".into()).spawn(move || keep(&kept, replica));
+    started.map(drop).inspect_err(|_| replicator.order.lock().end_thread(replica))
 }
 
 /// Replicates to one follower until it no longer belongs to the shard, or the leader stops.
@@ -43,10 +43,7 @@ fn keep(replicator: &Replicator, replica: ReplicaId) {
     // The shortest pause is only for a replica that was reached before.
     backoff.next_pause();
     loop {
-        let peer = match live(&mut replicator.order.lock(), replica) {
-            Ok(link) => link.peer(),
-            Err(_) => return,
-        };
+        let Some(peer) = replicator.order.lock().next_attempt(replica) else { return };
         let outcome = follow(replicator, replica, &peer);
         let was_silent = outcome.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::TimedOut);
         let why = outcome
@@ -54,7 +51,7 @@ fn keep(replicator: &Replicator, replica: ReplicaId) {
             .map_or_else(|| "it closed the connection".to_owned(), |it| it.to_string());
         let now = replicator.local.elapsed();
         let mut order = replicator.order.lock();
-        let Ok(link) = live(&mut order, replica) else { return };
+        let Ok(link) = live(&mut order, replica) else { continue };
         link.socket = None;
         link.sender = Sender::Own;
         if link.away.is_none() {

@@ -73,6 +73,25 @@ fn while_replicas_are_replaced_both_sets_have_a_say() {
     assert!(run(Setting { planted, ..Setting::default() }, steps).failure.is_some());
 }
 
+#[test]
+fn a_replica_that_leaves_and_returns_at_once_has_one_thread() {
+    let mut order = leader(&[1, 2, 3]);
+    let give = |order: &mut Order, replicas: &[u64]| {
+        let new = order.replace(&members(replicas), Duration::ZERO);
+        order.acked(ReplicaId(2), order.last);
+        assert!(order.may_settle());
+        order.settle();
+        new
+    };
+    give(&mut order, &[1, 2]);
+    assert_eq!(give(&mut order, &[1, 2, 3]), [], "its thread has not noticed that it was gone");
+    assert!(order.next_attempt(ReplicaId(3)).is_some());
+
+    give(&mut order, &[1, 2]);
+    assert!(order.next_attempt(ReplicaId(3)).is_none());
+    assert_eq!(give(&mut order, &[1, 2, 3]), [ReplicaId(3)]);
+}
+
 /// A node that ran alone gets a second one, which has to fetch all that it stored.
 #[test]
 fn nobody_waits_until_a_new_replica_is_brought_up() {
