@@ -88,6 +88,7 @@ mod released;
 mod reload;
 mod replica_counts;
 mod restored;
+mod revoked;
 mod rotation;
 mod safeguards;
 mod schemas;

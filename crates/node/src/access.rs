@@ -43,6 +43,7 @@ pub(crate) fn open(
         let catalog = named.upgrade()?;
         topic_of_name(name, |it| catalog.get(it).is_some())
     };
+    let standing = storage.clustered().map(|it| it.cluster().standing.clone());
     let open = || {
         Access::open(
             meta.clone(),
@@ -56,6 +57,7 @@ pub(crate) fn open(
                 allows_without_rules: settings.access_allow_without_acls,
                 links_share_groups: settings.access_links_share_groups,
                 has_old_nodes: Some(Arc::new(has_old_nodes.clone())),
+                is_informed: standing.clone().map(|it| Arc::new(move || it.is_informed()) as _),
                 topic_of: Some(Arc::new(topic_of.clone())),
             },
         )
@@ -72,8 +74,10 @@ pub(crate) fn open(
     if authenticates.contains(&true) && !access.has_users() {
         tracing::warn!("no client can log in, since there is no user: set access.admin_file");
     }
-    if storage.clustered().is_some() {
+    if let Some(standing) = standing {
         access.follow();
+        let missing = Arc::downgrade(&access);
+        standing.catch_up_with(move || missing.upgrade().map_or(Ok(()), |it| it.read()));
         let (here, follower) = (Arc::downgrade(catalog), Arc::downgrade(&access));
         let prefix = access.announce_with(move |keys| {
             here.upgrade().iter().for_each(|it| it.announcements.send(keys))

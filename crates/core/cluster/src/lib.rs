@@ -100,6 +100,7 @@ mod served;
 mod server;
 mod shards;
 mod slow_disk;
+mod standing;
 mod state_watch;
 mod status;
 mod storage;
@@ -133,6 +134,7 @@ pub use relocate::{MovePlanner, NodeLoad, Rebalancing};
 pub use replaced::AbsenceTracker;
 pub use server::ShardServer;
 pub use slow_disk::{DiskState, DiskWatch};
+pub use standing::Standing;
 pub use storage::{BookKeeper, ShardStorage};
 use thetis_catalog::{Catalog, Defaults, Environment, Node, View};
 use thetis_meta::MetaStore;
@@ -200,6 +202,7 @@ pub struct Cluster {
     pub operator: Arc<OperatorActions>,
     pub moves: Arc<MovePlanner>,
     pub health: ClusterHealth,
+    pub standing: Arc<Standing>,
     reconciler: Arc<ShardReconciler>,
     threads: Mutex<Vec<JoinHandle<()>>>,
     jobs: Jobs,
@@ -336,6 +339,7 @@ impl Cluster {
             health,
             reconciler,
             threads: Mutex::default(),
+            standing: presence.standing.clone(),
             presence: Mutex::new(Some(presence)),
         }
     }

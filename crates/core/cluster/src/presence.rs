@@ -19,6 +19,7 @@ use crate::Error;
 use crate::local::LocalNode;
 use crate::records::{State, alive_key, read_node};
 use crate::served::Served;
+use crate::standing::Standing;
 
 /// How long a node that fell silent counts as there. Most of the time that its partitions pause. A node whose renewals are
 /// slow takes a longer lease.
@@ -31,6 +32,7 @@ const RETRY: Duration = Duration::from_millis(100);
 
 pub(crate) struct Presence {
     pub(crate) control: Arc<Control>,
+    pub(crate) standing: Arc<Standing>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -79,13 +81,21 @@ impl Presence {
     /// Shows `node` to others until this is dropped.
     pub(crate) fn begin(environment: &Environment, node: u32) -> Result<Presence, MetaError> {
         let Environment { meta, clock, .. } = environment.clone();
+        let standing = Arc::new(Standing::new(clock.clone(), TTL));
         let lease = Mutex::new(Some(appear(&*meta, node, TTL)?));
         let control = Arc::new(Control { lease, ..Control::default() });
-        let renewer = Renewer { meta, node, control: Arc::clone(&control), ttl: TTL };
+        let renewer = Renewer {
+            meta,
+            node,
+            control: Arc::clone(&control),
+            standing: Arc::clone(&standing),
+            ttl: TTL,
+            was_absent: false,
+        };
         let work = move || renewer.run(&*clock);
         let thread = thread::Builder::new().name("cluster-lease".into()).spawn(work);
         let thread = thread.map_err(|error| MetaError::Unknown { cause: Arc::new(error) })?;
-        Ok(Presence { control, thread: Some(thread) })
+        Ok(Presence { control, standing, thread: Some(thread) })
     }
 }
 
@@ -159,8 +169,11 @@ struct Renewer {
     meta: Arc<dyn MetaStore>,
     node: u32,
     control: Arc<Control>,
+    standing: Arc<Standing>,
     /// Of the present lease.
     ttl: Duration,
+    /// The node has been without its key since it last caught up.
+    was_absent: bool,
 }
 
 impl Renewer {
@@ -175,8 +188,11 @@ impl Renewer {
             if self.control.is_withdrawn.load(Ordering::Relaxed)
                 || self.control.is_displaced.load(Ordering::Relaxed)
             {
+                self.was_absent = true;
+                self.standing.note_failure();
                 continue;
             }
+            let asked_at = self.standing.now();
             let renewed = self.renew(needed.get());
             match &renewed {
                 Ok(()) if planted("cluster: a lease does not grow") => {}
@@ -185,6 +201,10 @@ impl Renewer {
                 Err(error) => {
                     tracing::warn!(%error, "could not report to the cluster that this node is alive");
                 }
+            }
+            match renewed.is_ok() && self.catch_up() {
+                true => self.standing.note_renewal(asked_at, self.ttl),
+                false => self.standing.note_failure(),
             }
             let left = self.control.unsteady_for.load(Ordering::Relaxed).saturating_sub(1);
             self.control
@@ -198,6 +218,13 @@ impl Renewer {
         }
     }
 
+    /// Returns whether the node has missed no announcement, or has made up for those that it has.
+    fn catch_up(&mut self) -> bool {
+        self.was_absent =
+            self.was_absent && self.while_renewing(|| self.standing.catch_up()).is_err();
+        !self.was_absent
+    }
+
     /// Renews the lease. Takes another if it has lapsed, or does not suit the time to live that is `needed`.
     fn renew(&mut self, needed: Duration) -> Result<(), MetaError> {
         if let Some(lease) = self.control.lease() {
@@ -205,8 +232,9 @@ impl Renewer {
                 needed <= self.ttl && self.ttl <= if needed > TTL { needed * 3 } else { TTL };
             match self.meta.renew_lease(lease)? {
                 Renewal::Renewed if suits && !self.has_lost_key()? => return Ok(()),
-                Renewal::Renewed => {}
+                Renewal::Renewed => self.was_absent |= suits,
                 Renewal::Lapsed => {
+                    self.was_absent = true;
                     tracing::warn!("the cluster considered this node lost; the node is rejoining");
                     *self.control.lease.lock() = None;
                     self.control.unsteady_for.store(STEADY_RENEWALS, Ordering::Relaxed);
@@ -235,7 +263,7 @@ impl Renewer {
             && self.meta.get(&alive_key(self.node))?.is_none())
     }
 
-    /// Keeps the present lease, if there is one, during writes that may take longer than it lasts.
+    /// Keeps the present lease, if there is one, during work that may take longer than it lasts.
     fn while_renewing<T>(&self, write: impl FnOnce() -> T) -> T {
         let Some(lease) = self.control.lease() else { return write() };
         let (written, writing) = mpsc::sync_channel::<()>(1);

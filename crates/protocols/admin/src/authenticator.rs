@@ -204,8 +204,13 @@ pub(crate) fn authorize(
     };
     let attempt = caller.attempt(row);
     if !row.needs.is_empty() {
-        let checked = attempt.check_cluster();
-        checked.map_err(|denied| error_response(StatusCode::FORBIDDEN, &denied.to_string()))?;
+        attempt.check_cluster().map_err(|denied| {
+            let status = match denied.is_passing {
+                true => StatusCode::SERVICE_UNAVAILABLE,
+                false => StatusCode::FORBIDDEN,
+            };
+            error_response(status, &denied.to_string())
+        })?;
     }
     let entry =
         || attempt.change(Resource::Cluster, CLUSTER).detail(uri.query().unwrap_or_default());

@@ -143,6 +143,9 @@ pub(crate) enum SessionError {
     /// The client did not prove who it is.
     #[error("the client did not authenticate: {0}")]
     Denied(String),
+    /// This node cannot tell whether the client may make a change.
+    #[error(transparent)]
+    Uninformed(#[from] thetis_access::Denied),
     /// A Produce request with acks=0 failed.
     #[error(transparent)]
     SilentProduce(#[from] SilentFailure),
@@ -409,6 +412,8 @@ impl Requests<'_> {
         let asked =
             RequestContext { api, arrived, version, correlation_id, bytes, metered, charge };
         let has_response = !matches!(&request, Request::Produce(produce) if produce.acks == 0);
+        // Clients give up after a denial. After a closed connection, they try another node.
+        api::authorize::check_informed(&caller, api)?;
         let verdict = self.gate.admit(broker, &caller, request, version);
         let (request, amend) = match verdict {
             Verdict::Granted(request) => (request, None),

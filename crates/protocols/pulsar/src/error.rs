@@ -114,7 +114,10 @@ refused!(AppendRefusal, CatalogError, MetaError, ReadError => |it| of_kind(it.ki
 refused!(ReplicaError, StreamError, ValidationError => |it| of_kind(it.kind()));
 refused!(CommittedError, CompactionError, CursorsError => |_| ServerError::ServiceNotReady);
 refused!(Full => |_| ServerError::NotAllowedError);
-refused!(thetis_access::Denied => |_| ServerError::AuthorizationError);
+refused!(thetis_access::Denied => |it| match it.is_passing {
+    true => ServerError::ServiceNotReady,
+    false => ServerError::AuthorizationError,
+});
 
 impl From<UnreadableRecord> for Refused {
     fn from(error: UnreadableRecord) -> Refused {

@@ -47,6 +47,7 @@ impl Refusal {
     fn code(&self) -> u16 {
         match self {
             Refusal::Registry(error) => code_of(error),
+            Refusal::Denied(it) if it.is_passing => StatusCode::SERVICE_UNAVAILABLE.as_u16(),
             Refusal::Denied(_) => DENIED,
             Refusal::Coded(code, _) => *code,
             Refusal::Worded(_, own) => own.code(),

@@ -154,7 +154,7 @@ impl LastRequest {
 }
 
 fn refusal(denied: &Denied) -> String {
-    format!("denied {denied}")
+    format!("{} {denied}", if denied.is_passing { "unavailable" } else { "denied" })
 }
 
 /// What the audit trail says of a change besides its topic.

@@ -4,13 +4,17 @@
 use std::fmt;
 
 use crate::audit::{self, Class, Entry};
-use crate::rights::{Instead, Right, Row};
+use crate::rights::{Effect, Instead, Right, Row};
 use crate::{CLUSTER, Caller, Change, ChangeError, Resource, Who};
 
 /// A client lacks a right. The text is for the client.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct Denied(String);
+#[error("{message}")]
+pub struct Denied {
+    message: String,
+    /// The node cannot tell whether the client has the right. Another node can, or this one later.
+    pub is_passing: bool,
+}
 
 /// A client and the operation that it asks for.
 #[derive(Clone, Copy)]
@@ -29,11 +33,26 @@ impl Attempt<'_> {
             || matches!(self.row.instead, Some(Instead::Cluster(it)) if self.caller.may_all(it))
     }
 
-    /// The same, and records a denial.
+    /// Refuses a change while this node may have missed that the client has lost its right. The change would otherwise be made
+    /// as soon as metadata is back. [`Attempt::check`] calls this.
+    ///
+    /// # Errors
+    /// A passing one.
+    pub fn check_informed(self) -> Result<(), Denied> {
+        let caller = self.caller;
+        if self.row.effect != Effect::Changes || caller.is_free() || caller.access().is_informed() {
+            return Ok(());
+        }
+        let message = "nothing was changed: this node has lost contact with the cluster, and may not know the current ACLs; try again, or use another node";
+        Err(Denied { message: message.to_owned(), is_passing: true })
+    }
+
+    /// [`Attempt::may`], and records a denial.
     ///
     /// # Errors
     /// It lacks the right.
     pub fn check(self, resource: Resource, name: &str) -> Result<(), Denied> {
+        self.check_informed()?;
         match self.may(resource, name) {
             true => Ok(()),
             false => Err(self.lacks(Right(self.row.operation(resource), resource), name)),
@@ -79,7 +98,7 @@ impl Attempt<'_> {
     pub fn deny(self, resource: Resource, name: &str, why: impl fmt::Display) -> Denied {
         let message = format!("{} {why}", self.caller.who());
         self.record(Class::Denial, describe(resource, name), "denied").detail(&message).write();
-        Denied(message)
+        Denied { message, is_passing: false }
     }
 
     /// Begins to record a change of this resource.

@@ -175,6 +175,9 @@ impl Caller {
     /// Changes whenever what the client may do can have changed, also by a new login with other groups.
     #[must_use]
     pub fn generation(&self) -> u64 {
+        if self.trust == Trust::Rules {
+            self.access.await_informed();
+        }
         self.access.generation() ^ self.groups_hash
     }
 
@@ -226,6 +229,7 @@ impl Caller {
     #[must_use]
     pub fn may_with_any(&self, operation: Operation, resource: Resource) -> bool {
         self.restricted()
+            .inspect(|_| self.access.await_informed())
             .all(|it| self.access.state.read().rules.may_with_any(&it.holders, resource, operation))
     }
 

@@ -86,6 +86,8 @@ pub struct Settings {
     pub links_share_groups: bool,
     /// Tells whether the cluster may have nodes of 0.4.0 or earlier, which know no groups.
     pub has_old_nodes: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
+    /// Tells whether this node has heard of all changes on the others. May block for a moment, to make sure.
+    pub is_informed: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
     /// Tells which topic a name belongs to.
     pub topic_of: Option<TopicOf>,
 }
@@ -217,6 +219,16 @@ impl Access {
         self.issuer().is_some_and(|it| !it.mapping.group_claims.is_empty())
     }
 
+    fn is_informed(&self) -> bool {
+        self.settings.is_informed.as_ref().is_none_or(|is| is())
+    }
+
+    /// A node that stays uninformed goes on with what it knows, so that clients outlast the metadata. It makes no
+    /// [changes](Attempt::check_informed), and loses its shards if others have metadata.
+    fn await_informed(&self) {
+        let _ = self.is_informed();
+    }
+
     fn has_old_nodes(&self) -> bool {
         self.settings.has_old_nodes.as_ref().is_some_and(|has| has())
     }
@@ -284,7 +296,10 @@ impl Access {
     pub fn credential(&self, user: &str, mechanism: Mechanism) -> Option<Credential> {
         let of = |users: &Users| Some(users.get(user)?.get(&mechanism).cloned());
         let of_admin = of(&self.admin.read());
-        of_admin.or_else(|| of(&self.state.read().users))?
+        of_admin.or_else(|| {
+            self.await_informed();
+            of(&self.state.read().users)
+        })?
     }
 
     /// A text that nobody can guess.

@@ -41,6 +41,12 @@ pub(crate) fn row_of(api: ApiKey) -> &'static Row {
     Protocol::Kafka.row(api.name()).expect("a test finds the row of every API")
 }
 
+/// See [`thetis_access::Attempt::check_informed`].
+pub(crate) fn check_informed(caller: &Caller, api: ApiKey) -> Result<(), thetis_access::Denied> {
+    // PERF: finding the row takes longer than this test.
+    if caller.is_free() { Ok(()) } else { caller.attempt(row_of(api)).check_informed() }
+}
+
 /// A client, and the row of the API that it asks for.
 struct Asker {
     caller: Arc<Caller>,

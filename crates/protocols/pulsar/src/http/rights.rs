@@ -123,6 +123,7 @@ pub(super) fn admit(
     };
     let caller = client.caller();
     let attempt = caller.attempt(route.row);
+    attempt.check_informed().map_err(Refused::from)?;
     let topic = names.topic()?;
     if !caller.is_free() && !route.row.needs.is_empty() && route.row.effect != Effect::Lists {
         match topic.as_ref().filter(|_| route.row.instead.is_none()) {

@@ -178,6 +178,6 @@ impl From<thetis_types::Outcome> for Outcome {
 
 impl From<Denied> for Error {
     fn from(denied: Denied) -> Error {
-        Error::new(Code::Forbidden, denied)
+        Error::new(if denied.is_passing { Code::Unavailable } else { Code::Forbidden }, denied)
     }
 }

@@ -1,0 +1,94 @@
+//! A right that was revoked while a node was away does not hold on that node when it is back.
+
+use std::io::Read as _;
+
+use thetis_e2e::api::Api;
+use thetis_e2e::builder::Builder;
+use thetis_e2e::builder::Listener::Peer;
+use thetis_e2e::cluster::Cluster;
+use thetis_e2e::network::Network;
+use thetis_e2e::server::Server;
+use thetis_e2e::skip;
+use thetis_e2e::wait::{eventually, such_that};
+
+/// Three nodes on which anonymous clients may delete the topic `orders`.
+struct Site {
+    nodes: Cluster,
+    files: tempfile::TempDir,
+}
+
+impl Site {
+    fn new(place: impl Fn(usize, Builder) -> Builder) -> Site {
+        let files = tempfile::tempdir().expect("there is room");
+        let login = files.path().join("root");
+        std::fs::write(&login, "root:secret").expect("there is room");
+        let node = Server::builder().login("root", "secret").flags([
+            &format!("--access-admin-file={}", login.display()),
+            "--access-enforce-acls=true",
+        ]);
+        let site = Site { nodes: node.cluster_with(3, place), files };
+        let topic = serde_json::json!({ "name": "orders" });
+        site.nodes[0].api().ok("POST", "/topics", Some(&topic));
+        site.change_right("add");
+        site
+    }
+
+    fn change_right(&self, act: &str) {
+        let login = self.files.path().join("root");
+        let acl = "--user ANONYMOUS --topic orders --operation delete";
+        self.nodes[0].await_command(&format!("acl {act} {acl} --login {}", login.display()));
+    }
+
+    fn await_absence_of_the_last(&self) {
+        eventually("node 3 is missed", || {
+            let said = self.nodes[0].api().try_outside("GET", "/health");
+            such_that(said, |it| it.as_ref().is_ok_and(|it| it.1.contains("node 3 is unavailable")))
+        });
+    }
+
+    fn anonymous(&self) -> Api {
+        Api::new(self.nodes[2].admin())
+    }
+}
+
+#[test]
+fn a_request_that_has_waited_at_a_paused_node_is_judged_by_the_new_acls() {
+    let site = Site::new(|_, node| node);
+    site.nodes[2].signal("STOP");
+    site.await_absence_of_the_last();
+    site.change_right("delete");
+    let mut waiting = site.anonymous().open("DELETE", "/topics/orders", None);
+    site.nodes[2].signal("CONT");
+    let mut response = String::new();
+    waiting.read_to_string(&mut response).expect("the node responds");
+    assert!(
+        response.contains("lacks the right") || response.contains("lost contact"),
+        "{response}"
+    );
+    site.nodes[0].api().ok("GET", "/topics/orders", None);
+}
+
+#[test]
+#[ignore = "ci: root"]
+fn a_node_that_is_cut_off_begins_no_change() {
+    Network::run_in(|network| {
+        let network = match network {
+            Ok(network) => network,
+            Err(why) => return skip(&format!("needs root, to make a network: {why}")),
+        };
+        let hosts = [0, 1, 2].map(|number| network.host(number));
+        let site = Site::new(|index, node| node.host(&hosts[index]));
+        for other in [0, 1] {
+            network.block(&hosts[other], site.nodes[2].address(Peer));
+            network.block(&hosts[2], site.nodes[other].address(Peer));
+        }
+        site.await_absence_of_the_last();
+        site.change_right("delete");
+        let delete = || site.anonymous().send("DELETE", "/topics/orders", None);
+        let (status, body) = delete();
+        assert!(status == 503 && body.to_string().contains("lost contact"), "{status}: {body}");
+        network.reconnect();
+        eventually("it knows the new ACLs", || such_that(delete().0, |status| *status == 403));
+        site.nodes[0].api().ok("GET", "/topics/orders", None);
+    });
+}
