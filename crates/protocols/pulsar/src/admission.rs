@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::bounds::{self, SUBSCRIPTIONS_MAX};
-use crate::configuration::SKIPS_DAMAGE;
+use crate::configuration::{LOST_SUBSCRIPTIONS, SKIPS_DAMAGE};
 use crate::error::Refused;
 use crate::outbox::Outbox;
 use crate::partition::Partition;
@@ -32,15 +32,24 @@ pub(crate) fn check_subscription(partition: &Partition, name: &str) -> Result<()
 
 /// Refuses to create a durable subscription behind the earliest position if an earlier one of that name may have been lost.
 pub(crate) fn check_not_lost(partition: &Partition, name: &str) -> Result<(), Refused> {
-    if !partition.may_lack_subscriptions()
-        || partition.with_cursor(name, |_| ()).is_some()
-        || partition.context.configurations.of_cluster()?.get(SKIPS_DAMAGE)
-    {
+    let configurations = &partition.context.configurations;
+    let has_records = partition.stream.trim_offset() < partition.stream.committed_end();
+    if !has_records || partition.with_cursor(name, |_| ()).is_some() {
+        return Ok(());
+    }
+    let remedy = if partition.may_lack_subscriptions() {
+        "restore the damaged records"
+    } else if configurations.has_lost_subscriptions()? {
+        &format!("delete the dynamic setting {LOST_SUBSCRIPTIONS} once all subscriptions are back")
+    } else {
+        return Ok(());
+    };
+    if configurations.of_cluster()?.get(SKIPS_DAMAGE) {
         return Ok(());
     }
     Err(Refused::not_allowed(format!(
-        "the subscription {name:?} was not created: damage may have destroyed it, and it would lose its backlog. Restore the damaged \
-         records, begin at the earliest position, create it with the admin API, or set {SKIPS_DAMAGE}"
+        "the subscription {name:?} was not created: damage may have destroyed it, and it would lose its backlog. Begin at the \
+         earliest position, create it with the admin API, {remedy}, or set {SKIPS_DAMAGE}"
     )))
 }
 

@@ -23,6 +23,9 @@ pub(crate) const DELETES_INACTIVE: &str = "brokerDeleteInactiveTopicsEnabled";
 /// The setting with which consumers pass damaged records.
 pub(crate) const SKIPS_DAMAGE: &str = "autoSkipNonRecoverableData";
 
+/// Set by a node when damage that may have destroyed subscriptions can no longer be seen in its cursor log. Deleted by the operator.
+pub(crate) const LOST_SUBSCRIPTIONS: &str = "thetisSubscriptionsMayBeLost";
+
 /// The dynamic settings about rates, with their defaults.
 pub(crate) const RATE_SETTINGS: [(&str, &str); 15] = [
     ("brokerPublisherThrottlingMaxByteRate", "0"),
@@ -187,6 +190,22 @@ impl Configurations {
             }
         }
         Ok(all)
+    }
+
+    /// Sets [`LOST_SUBSCRIPTIONS`], unless the operator accepts such losses. Blocks.
+    pub(crate) fn note_lost_subscriptions(&self) -> Result<(), Refused> {
+        if self.of_cluster()?.get(SKIPS_DAMAGE) {
+            return Ok(());
+        }
+        self.policies.change(Kind::Broker, RECORD, |all| {
+            all.insert(LOST_SUBSCRIPTIONS.to_owned(), "true".into());
+        })
+    }
+
+    /// Whether [`LOST_SUBSCRIPTIONS`] is set. Blocks.
+    pub(crate) fn has_lost_subscriptions(&self) -> Result<bool, Refused> {
+        let stored = self.policies.get(Kind::Broker, RECORD)?;
+        Ok(stored.is_some_and(|it| it.contains_key(LOST_SUBSCRIPTIONS)))
     }
 
     /// The same under the policies of a topic and its namespace. Blocks.

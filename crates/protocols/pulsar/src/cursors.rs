@@ -12,6 +12,7 @@ use thetis_types::sync::Mutex;
 use thetis_types::{ShardId, StreamId};
 use tokio::task::block_in_place;
 
+use crate::configuration::Configurations;
 use crate::error::Refused;
 use crate::moves::PROTOCOL;
 use crate::topics::Topics;
@@ -19,6 +20,7 @@ use crate::topics::Topics;
 /// The cursors of each shard that has been asked for them.
 pub(crate) struct CursorLogs {
     topics: Topics,
+    configurations: Configurations,
     account: Account,
     /// Bytes of all durable subscriptions.
     bytes_max: usize,
@@ -26,8 +28,13 @@ pub(crate) struct CursorLogs {
 }
 
 impl CursorLogs {
-    pub(crate) fn new(topics: Topics, account: Account, bytes_max: usize) -> CursorLogs {
-        CursorLogs { topics, account, bytes_max, by_shard: Mutex::default() }
+    pub(crate) fn new(
+        topics: Topics,
+        configurations: Configurations,
+        account: Account,
+        bytes_max: usize,
+    ) -> CursorLogs {
+        CursorLogs { topics, configurations, account, bytes_max, by_shard: Mutex::default() }
     }
 
     /// Those that are loaded, of the shards that this node leads.
@@ -100,7 +107,22 @@ impl CursorLogs {
         if !self.topics.store_of(stream)?.has_own("cursors")? {
             return Ok(None);
         }
-        Ok(self.of_shard(stream)?.handover(stream))
+        let cursors = self.of_shard(stream)?;
+        if cursors.has_lost_changes() {
+            self.configurations.note_lost_subscriptions()?;
+        }
+        Ok(cursors.handover(stream))
+    }
+
+    /// Rewrites a log if it is long or old. Blocks.
+    pub(crate) fn shorten(&self, cursors: &Cursors) -> Result<(), Refused> {
+        cursors.shorten()?;
+        if cursors.is_held_by_loss() {
+            self.configurations.note_lost_subscriptions()?;
+            cursors.forget_lost_changes();
+            cursors.shorten()?;
+        }
+        Ok(())
     }
 
     /// Takes the subscriptions of those of `streams` that have come here, while their clients are on their way. Blocks.

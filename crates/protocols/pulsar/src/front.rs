@@ -73,7 +73,9 @@ impl Front {
             configurations: configurations.clone(),
         };
         let bytes_max = allowances.subscription_bytes_max;
-        let cursors = Arc::new(CursorLogs::new(topics.clone(), clients.account.clone(), bytes_max));
+        let account = clients.account.clone();
+        let cursors =
+            Arc::new(CursorLogs::new(topics.clone(), configurations.clone(), account, bytes_max));
         let shared = Arc::new(SharedSchemas { topics: topics.clone(), resolver: OnceLock::new() });
         let context = PartitionContext {
             topics: topics.clone(),

@@ -33,11 +33,11 @@
 //! | `resumption` | where readers go on after a move |
 //! | `topics` | the catalog by Pulsar's names |
 //! | `cursor_log` | writing to a log of cursors |
-//! | `cursors` | the cursors of each shard, and their handover |
 //! | `transactions` | the transaction coordinator |
 //! | `policies` | policies: their forms and their records |
 //! | `ledgers` | the ledger numbers in message ids |
 //! | `configuration` | the dynamic broker configuration |
+//! | `cursors` | the cursors of each shard, and their handover |
 //! | `permissions` | permissions as ACLs |
 //! | `creation` | creating topics |
 //! | `limits` | limits on rates |

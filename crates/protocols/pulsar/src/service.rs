@@ -86,8 +86,8 @@ impl Front {
     /// Rewrites the cursor logs that are long or old. Blocks for as long as their storage is away.
     pub fn shorten_cursor_logs(&self) {
         for cursors in self.cursors.loaded().into_values() {
-            if let Err(error) = cursors.shorten() {
-                jobs::failed("the log of cursors", error);
+            if let Err(refused) = self.cursors.shorten(&cursors) {
+                jobs::failed("the log of cursors", refused.message);
             }
         }
     }

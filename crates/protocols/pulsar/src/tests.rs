@@ -28,6 +28,7 @@ mod dispatch;
 mod expiry;
 mod fencing;
 mod lookups;
+mod lost_cursors;
 mod many_deleted;
 mod memory;
 mod moves;

@@ -15,7 +15,7 @@ mod position;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 use thetis_meta::record::RecordKind;
@@ -192,7 +192,7 @@ pub struct Cursors {
     rewritten: Mutex<Option<OffsetRange>>,
     /// See [`Cursors::back_up`], which holds this lock while it waits.
     backed_up_by: sync::Mutex<Option<Offset>>,
-    has_lost_changes: bool,
+    has_lost_changes: AtomicBool,
     account: Account,
     /// For all of them, without their ranges. Locked last.
     charge: Mutex<Charge>,
@@ -221,7 +221,18 @@ impl Cursors {
     /// Whether the log was damaged when it was read, so that cursors may be missing.
     #[must_use]
     pub fn has_lost_changes(&self) -> bool {
-        self.has_lost_changes
+        self.has_lost_changes.load(Ordering::Acquire)
+    }
+
+    /// Whether [`Cursors::shorten`] waits for [`Cursors::forget_lost_changes`]: its trim would remove the only sign of the loss.
+    #[must_use]
+    pub fn is_held_by_loss(&self) -> bool {
+        self.has_lost_changes() && self.rewritten.lock().is_some()
+    }
+
+    /// To be called once the loss is recorded elsewhere.
+    pub fn forget_lost_changes(&self) {
+        self.has_lost_changes.store(false, Ordering::Release);
     }
 
     /// [`Cursors::open`], with their memory counted in `account`. The caller checks for room before it adds to them.
@@ -262,7 +273,7 @@ impl Cursors {
             written: AtomicU64::new(written),
             rewritten: Mutex::new(None),
             backed_up_by: sync::Mutex::new(None),
-            has_lost_changes,
+            has_lost_changes: has_lost_changes.into(),
             account: account.clone(),
             charge: Mutex::new(account.count(Purpose::Subscriptions, bytes)),
         };
@@ -466,7 +477,9 @@ impl Cursors {
     /// trim, a recovery from the bucket would find neither them nor the older records.
     fn trim_rewritten(&self) -> Result<bool, CursorsError> {
         let Some(range) = *self.rewritten.lock() else { return Ok(true) };
-        if self.log.uploads().lag().is_some() && self.log.uploads().materialized() < Some(range.end)
+        let uploads = self.log.uploads();
+        if self.has_lost_changes()
+            || (uploads.lag().is_some() && uploads.materialized() < Some(range.end))
         {
             return Ok(false);
         }

@@ -17,7 +17,7 @@ use thetis_wal::memory::MemoryWal;
 
 pub(crate) struct Nodes {
     environment: Environment,
-    wals: [MemoryWal; 2],
+    pub(crate) wals: [MemoryWal; 2],
     /// Those of node 0 and node 1, and how the nodes present themselves.
     pub(crate) catalogs: [Arc<Catalog>; 2],
     peers: [Node; 2],

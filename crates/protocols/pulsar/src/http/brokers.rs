@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::message::{AdminRequest, AdminResponse, AdminResult, Failure};
 use super::policies::is_this_cluster;
-use crate::configuration::{DELETES_INACTIVE, RECORD, check, names};
+use crate::configuration::{DELETES_INACTIVE, LOST_SUBSCRIPTIONS, RECORD, check, names};
 use crate::front::Front;
 use crate::policies::{CONFIRMED, Kind};
 use crate::settings::{ENCRYPTED, PLAIN, Settings};
@@ -49,7 +49,7 @@ fn change(front: &Front, name: &str, value: Option<&str>) -> AdminResult {
     let checked = match value {
         Some(value) => check(name, value),
         // Also one that cannot be set: an earlier release may have stored it.
-        None if names().any(|it| it == name) => Ok(()),
+        None if name == LOST_SUBSCRIPTIONS || names().any(|it| it == name) => Ok(()),
         None => Err(format!("{name} is not a dynamic setting")),
     };
     checked.map_err(|reason| Failure::new(StatusCode::PRECONDITION_FAILED, reason))?;
