@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use thetis_kafka::AS_STORED;
 use thetis_kafka::wire::{
     ApiKey, EARLIEST_TIMESTAMP, ErrorCode, FetchPartition, FetchPartitionResponse, FetchRequest,
-    FetchResponse, FetchTopic, Uuid,
+    FetchResponse, FetchTopic, LATEST_TIMESTAMP, Uuid,
 };
 use thetis_net::Address;
 use thetis_records::kafka::{Batches, copied};
@@ -19,7 +19,7 @@ use thetis_types::{EntryFormat, jobs, map_of, set_of};
 use crate::fault::Fault;
 use crate::follow::{Follower, Obstacle, Wanted};
 use crate::gaps;
-use crate::here::Cluster as _;
+use crate::here::{Cluster as _, PartitionName};
 use crate::legacy;
 use crate::link::{Run, TICK};
 use crate::partition::CopiedPartition;
@@ -132,6 +132,10 @@ struct Seat {
 }
 
 impl Seat {
+    fn source_name(&self) -> PartitionName {
+        (self.member.partition.source_topic.clone(), self.member.partition.index)
+    }
+
     /// Whether the source may have removed a tombstone or a marker from what a response covers.
     fn has_gap(&self, run: &Run, is_site: bool, response: &FetchPartitionResponse) -> bool {
         let Member { partition, topic_id, is_compacted, .. } = &self.member;
@@ -192,6 +196,8 @@ pub(crate) struct Fetcher {
     /// The id and the next epoch of the fetch session. With the epoch 0, a request has all partitions.
     session: (i32, i32),
     swept_at: Duration,
+    /// When the limit on the rate allows the next fetch.
+    due_at: Duration,
 }
 
 impl Fetcher {
@@ -214,6 +220,7 @@ impl Fetcher {
             has_ids: false,
             session: (0, 0),
             swept_at: Duration::ZERO,
+            due_at: Duration::ZERO,
         }
     }
 
@@ -225,7 +232,7 @@ impl Fetcher {
             }
             if self.seats.is_empty() {
                 std::thread::sleep(TICK);
-            } else if let Err(fault) = self.fetch() {
+            } else if let Err(fault) = self.step() {
                 (0..self.seats.len()).for_each(|seat| self.fail(seat, Obstacle::passing(&fault)));
             }
             self.return_failed();
@@ -320,6 +327,24 @@ impl Fetcher {
         })
     }
 
+    /// Fetches, or waits for the rate and meanwhile keeps the lag true.
+    fn step(&mut self) -> Result<(), Fault> {
+        self.run.sleep_until(self.due_at.min(self.run.here().now() + WAIT));
+        let now = self.run.here().now();
+        if self.due_at <= now {
+            return self.fetch();
+        }
+        let names = Vec::from_iter(self.seats.iter().map(Seat::source_name));
+        let ends = self.source.offsets_on(BROKER, &names, LATEST_TIMESTAMP, false)?;
+        for (seat, name) in self.seats.iter_mut().zip(&names) {
+            if let Some((known, end)) = seat.source_end.as_mut().zip(ends.get(name)) {
+                *known = *end;
+                seat.member.partition.saw_source_end(*end, now);
+            }
+        }
+        Ok(())
+    }
+
     fn fetch(&mut self) -> Result<(), Fault> {
         let request = self.request()?;
         let version = if self.has_ids { VERSION_BY_ID } else { VERSION_BY_NAME };
@@ -363,7 +388,7 @@ impl Fetcher {
         {
             self.seats.rotate_left(last + 1);
         }
-        self.run.sleep_until(self.throttle.pay(bytes, sent_at));
+        self.due_at = self.throttle.pay(bytes, sent_at);
         Ok(())
     }
 
@@ -407,7 +432,7 @@ impl Fetcher {
             let partition = &seat.member.partition;
             let open = partition.follower.lock().open_transactions().map_err(|it| it.message)?;
             let side = Side { leader: BROKER, is_site: self.is_site, is_compacted: true };
-            let name = (partition.source_topic.clone(), partition.index);
+            let name = seat.source_name();
             let vanished = side.vanished(&mut self.source, &name, open, partition.end())?;
             partition.follower.lock().vanished = vanished;
         }
@@ -468,6 +493,10 @@ impl Fetcher {
         for (seat, mut response) in responses {
             match response.error_code {
                 ErrorCode::None => self.follow(seat, |follower, partition, asked| {
+                    if partition.end() > 0 && partition.progress().began_from.is_none() {
+                        let began_from = follower.began_from()?;
+                        partition.progress().began_from = Some(began_from);
+                    }
                     let converted = legacy::convert(&mut response.records);
                     follower.take(asked, &response, now_ms)?;
                     converted?;
@@ -485,11 +514,7 @@ impl Fetcher {
                 }
             }
         }
-        let name = |seat: &usize| {
-            let partition = &self.seats[*seat].member.partition;
-            (partition.source_topic.clone(), partition.index)
-        };
-        let names = Vec::from_iter(out_of_range.iter().map(name));
+        let names = Vec::from_iter(out_of_range.iter().map(|it| self.seats[*it].source_name()));
         let starts = self.source.offsets_on(BROKER, &names, EARLIEST_TIMESTAMP, false)?;
         for (seat, name) in out_of_range.into_iter().zip(&names) {
             self.follow(seat, |follower, partition, asked| {

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use thetis_catalog::{AdmittedAppend, AppendSource, Catalog, TopicId};
 use thetis_kafka::partition::Partition;
 use thetis_kafka::wire::FetchPartitionResponse;
-use thetis_records::kafka::{Batch, BatchError, BatchHeader, Batches, copied, gap};
+use thetis_records::kafka::{
+    Batch, BatchError, BatchHeader, Batches, copied, gap, gap_before_start,
+};
 use thetis_report::links::LinkStop;
 use thetis_stream::{Append, AppendBackoff, Appending, Read, Stream};
 use thetis_types::{Entry, EntryFormat, Offset, OffsetRange, StoredEntry, planted, thread};
@@ -83,6 +85,8 @@ struct Place {
     end: i64,
     /// Nothing below this offset is wanted.
     floor: i64,
+    /// Where the source began when the copy was empty. Zero if that is of no concern any more.
+    source_start: i64,
     last_epoch: i32,
     /// The last record, until the source has shown that it still has it.
     unchecked: Option<Fingerprint>,
@@ -191,6 +195,7 @@ impl Follower {
         let mut place = Place {
             end: end.0.cast_signed(),
             floor,
+            source_start: 0,
             last_epoch: NO_EPOCH,
             unchecked: None,
             fetches_again: false,
@@ -246,6 +251,7 @@ impl Follower {
         }
         if next < start {
             (place.floor, place.last_epoch) = (start, NO_EPOCH);
+            place.source_start = if is_empty { start } else { 0 };
         }
         self.place = Some(place);
         Ok(lost.filter(|_| !planted("link: trimmed records are skipped")))
@@ -265,6 +271,18 @@ impl Follower {
             }
             at = last.range().end;
         }
+    }
+
+    /// Where the source began when it gave the copy its first offsets. Zero once a trim has taken that role.
+    pub(crate) fn began_from(&self) -> Result<i64, Obstacle> {
+        let is_before_start = |entry: &StoredEntry| {
+            is_gap(entry) && BatchHeader::read(&entry.payload).is_ok_and(|it| it.is_before_start())
+        };
+        let mut at = Offset(0);
+        while let Some(entry) = self.read(at, 1)?.into_iter().next().filter(is_before_start) {
+            at = entry.range().end;
+        }
+        Ok(at.0.cast_signed())
     }
 
     /// Event: the source has responded to `asked` without an error. Its batches are placed, and commit by themselves.
@@ -427,7 +445,9 @@ impl Follower {
         if missing.count() > GAP_OFFSETS_MAX {
             return Err(unsupported(format!("they skip more than {GAP_OFFSETS_MAX} offsets")));
         }
-        for (_, mut entry) in gap(missing) {
+        let start = Offset(place.source_start.cast_unsigned()).clamp(missing.start, missing.end);
+        let before_start = gap_before_start(OffsetRange::new(missing.start, start));
+        for (_, mut entry) in before_start.chain(gap(OffsetRange::new(start, missing.end))) {
             let prefix = BatchHeader::read(&entry.payload)
                 .map_err(unsupported)?
                 .patched_prefix(0, place.last_epoch);

@@ -105,10 +105,7 @@ impl CopiedPartition {
             began_at: here.now(),
             follower: Mutex::new(follower),
             keys: Mutex::default(),
-            progress: Mutex::new(Progress {
-                began_from: (stream.committed_end() > Offset(0)).then_some(0),
-                ..Progress::default()
-            }),
+            progress: Mutex::default(),
         }))
     }
 

@@ -283,13 +283,9 @@ fn left_behind(run: &Run, nodes: AllNodes<'_>) -> Option<String> {
     let topics = status::gather(run, nodes).topics;
     let has_rescue =
         |name: &str| topics.iter().any(|it| it.topic.strip_suffix(RESCUED) == Some(name));
-    // A link that waits for its rate does not see the source's end move.
-    let is_limited = run.remote.definition.bytes_per_second > 0;
-    let may_lag =
-        |it: &LinkTopic| it.lag.lag_records > Some(0) || (is_limited && it.lag.lag_ms > Some(0));
     let lacks = |it: &&LinkTopic| match it.switched_ms {
         // A source that responds has just been asked.
-        Some(_) => found.is_err() && may_lag(it) && !has_rescue(&it.topic),
+        Some(_) => found.is_err() && it.lag.lag_records > Some(0) && !has_rescue(&it.topic),
         None => it.lag.lag_records != Some(0),
     };
     let topic = &topics.iter().find(lacks)?.topic;

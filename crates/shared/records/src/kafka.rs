@@ -36,7 +36,7 @@ use crate::limits::{EXPANDED_BYTES_MAX, HEADERS_MAX, Large, USUAL_BYTES_MAX};
 
 pub use build::{BatchBuilder, recompress};
 pub use compression::decompress;
-pub use control::{empty, end_marker, gap};
+pub use control::{empty, end_marker, gap, gap_before_start};
 pub use partitioner::partition_of;
 pub use read::{Header, RawHeaders, RawRecord, Record, RecordReader};
 pub use thetis_types::varint::write_varint;

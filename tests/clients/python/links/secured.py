@@ -58,6 +58,16 @@ def run(sites):
     allow("alice", "read", "--topic", "orders", act="delete")
     eventually("the revoked ACL is gone", acls, ["billing"])
 
+    # The offsets of a group that the link no longer sees may be stale.
+    allow("copier", "describe", "--group", "readers")
+    east.thetis("group", "reset", "readers", "--topic", "orders", "--to", "end", *over_tls)
+    west.link("sync", "up", *admin)
+    west.link("alter", "up", "--acls", "off", *admin)
+    allow("copier", "describe", "--group", "readers", "--cluster", act="delete")
+    west.refuses("may no longer describe it", "link", "promote", "up", "--dry-run", *admin)
+    allow("copier", "describe", "--group", "readers", "--cluster")
+    west.link("alter", "up", "--acls", "on", *admin)
+
     # A successor's ACLs do not open the copy of its predecessor.
     allow("alice", "write", "--topic", "orders", "--deny")
     eventually("the DENY is copied", acls, ["billing", "orders"])

@@ -48,13 +48,17 @@ def restored_records(east, west):
 
 
 def restored_before_the_copy(east, west):
-    """The copy has only a gap there, also if it has not trimmed that yet."""
+    """The copy has only a gap there, also if it is killed before it has trimmed that."""
     east.kafka.create("late", 1, 1)
-    records.send(east.kafka, "late", 10)
+    # Two batches, or the copy would get all records with the last.
+    records.send(east.kafka, "late", 9)
+    records.send(east.kafka, "late", 1)
     east.thetis("topic", "trim", "late", "--before", 9)
     west.link("create", "late", "--source", east.bootstrap, "--topics", "late")
     west.await_copy("late", {"late": [10]})
+    west.order("kill")
     east.thetis("topic", "restore", "late")
+    west.order("start")
     eventually("the lack is a fault", lambda: "restored the offsets 0 to 8" in west.health())
     west.refuses("restored the offsets", "link", "promote", "late")
 

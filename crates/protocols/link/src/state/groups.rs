@@ -21,6 +21,7 @@ use crate::remarks::{Outcome, Remarks, some_of};
 use crate::source::{Source, lacks};
 
 const KIND: &str = "groups";
+const HIDDEN: &str = "the link's user may no longer describe it; grant that, or delete it here";
 
 /// By the name of the group, and whether it is a share group.
 type Remembered = BTreeMap<(String, bool), BTreeMap<PartitionName, Memo>>;
@@ -124,11 +125,10 @@ fn read(
                 let hidden = [Group { name, is_share, ..Group::default() }];
                 if requests::read_here(round.here(), &hidden)?.iter().all(|it| it.2.is_empty()) {
                     groups.extend(hidden);
+                } else if round.must_finish() {
+                    return Err(format!("group {}: {HIDDEN}", hidden[0].name).into());
                 } else {
-                    differences.add(
-                        &hidden[0].name,
-                        "the link's user may no longer describe it; grant that, or delete it here",
-                    );
+                    differences.add(&hidden[0].name, HIDDEN);
                 }
                 continue;
             }
