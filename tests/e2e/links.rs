@@ -249,6 +249,12 @@ fn commands_say_what_a_lagging_copy_lacks() {
 
 #[test]
 #[ignore = "ci: slow"]
+fn a_link_that_waits_for_its_rate_leaves_nothing_behind_unasked() {
+    run("left_behind", two_nodes());
+}
+
+#[test]
+#[ignore = "ci: slow"]
 fn a_subscription_that_has_moved_stays_in_all_partitions() {
     run("moved_readers", Sites::of([("east", vec![node().start()]), ("west", three(node()))]));
 }

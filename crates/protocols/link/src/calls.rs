@@ -18,7 +18,7 @@ use crate::remarks::Outcome;
 use crate::rescue;
 use crate::source;
 use crate::state::{Purpose, Round, subscriptions};
-use crate::sync;
+use crate::sync::{self, ACLS, GROUPS, Part, TOPICS};
 use crate::verify;
 
 #[derive(Serialize, Deserialize)]
@@ -62,6 +62,9 @@ pub(crate) struct Report {
     pub(crate) faults: Vec<String>,
     pub(crate) notes: Vec<String>,
     pub(crate) groups_lag_ms: Option<u64>,
+    /// The same for the oldest of positions, ACLs and settings.
+    #[serde(default)]
+    pub(crate) state_lag_ms: Option<u64>,
     pub(crate) source_ends: Vec<(PartitionName, i64)>,
 }
 
@@ -74,6 +77,9 @@ pub(crate) struct Halted {
     pub(crate) open: Vec<(i64, i64)>,
     pub(crate) producer_id_max: Option<i64>,
     pub(crate) last: Option<Fingerprint>,
+    /// The first offset that may have a record.
+    #[serde(default)]
+    pub(crate) start: Option<i64>,
 }
 
 /// The subscriptions of the streams that a node has led all the while.
@@ -211,10 +217,15 @@ fn report(run: &Run) -> Report {
     let stranded = rescue::warning(run).filter(|_| here.is_coordinator());
     let findings = run.link.findings.lock();
     let faults = findings.faults.iter().map(|(part, (why, _))| part_fault(part, why));
+    let lag_ms =
+        |(part, _): Part| Some(millis(here.now().saturating_sub(*findings.copied_at.get(part)?)));
     Report {
         faults: faults.chain(stranded).collect(),
         notes: findings.notes.values().flatten().cloned().collect(),
-        groups_lag_ms: findings.groups_at.map(|at| millis(here.now().saturating_sub(at))),
+        groups_lag_ms: lag_ms(GROUPS),
+        state_lag_ms: [ACLS, TOPICS, GROUPS]
+            .into_iter()
+            .try_fold(0, |max, it| Some(lag_ms(it)?.max(max))),
         source_ends: findings.source_ends.clone().into_iter().collect(),
         ..report
     }
@@ -238,12 +249,14 @@ fn halt(run: &Run, topics: &BTreeSet<String>, aborts: bool) -> Result<Vec<Halted
         // Clients may not have asked for durability, but what a switch records must stay true.
         partition.stream.flush()?;
         let writers = here.broker.partition(&partition.stream).writers()?;
+        let trimmed = partition.stream.trim_offset().0.cast_signed();
         Ok(Halted {
             topic: partition.topic.clone(),
             state: partition.report(here),
             open: writers.open.iter().map(|(id, first)| (*id, first.0.cast_signed())).collect(),
             producer_id_max: writers.producer_id_max,
             last: follower.last_record().map_err(|it| it.message)?,
+            start: Some(trimmed.max(follower.began_from().map_err(|it| it.message)?)),
         })
     };
     let halted = partitions.iter().map(|it| halt(it)).collect::<Result<Vec<_>, _>>()?;

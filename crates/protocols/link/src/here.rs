@@ -123,19 +123,26 @@ impl Here {
 
     /// The ends of the partitions of `topics`. One whose leader does not respond is left out.
     pub(crate) fn ends(&self, topics: &[Arc<Topic>]) -> Offsets {
-        self.offsets(topics, LATEST_TIMESTAMP, Stream::committed_end)
+        self.offsets(topics, (LATEST_TIMESTAMP, false), &|it| Some(it.committed_end()))
+    }
+
+    /// The same before their first open transactions.
+    pub(crate) fn stable_ends(&self, topics: &[Arc<Topic>]) -> Offsets {
+        self.offsets(topics, (LATEST_TIMESTAMP, true), &|it| {
+            self.broker.partition(it).stable_end().ok()
+        })
     }
 
     /// The same for their starts.
     pub(crate) fn starts(&self, topics: &[Arc<Topic>]) -> Offsets {
-        self.offsets(topics, EARLIEST_TIMESTAMP, Stream::trim_offset)
+        self.offsets(topics, (EARLIEST_TIMESTAMP, false), &|it| Some(it.trim_offset()))
     }
 
     fn offsets(
         mut self: &Here,
         topics: &[Arc<Topic>],
-        timestamp: i64,
-        of_local: fn(&Stream) -> Offset,
+        (timestamp, is_committed): (i64, bool),
+        of_local: &dyn Fn(&Stream) -> Option<Offset>,
     ) -> Offsets {
         let (mut all, mut remote) = (BTreeMap::new(), BTreeMap::<i32, Vec<_>>::new());
         for topic in topics {
@@ -143,7 +150,7 @@ impl Here {
                 let name = (topic.name.clone(), index);
                 match self.catalog.locate(partition) {
                     Location::Local(it) => {
-                        all.insert(name, of_local(&it).0.cast_signed());
+                        all.extend(of_local(&it).map(|it| (name, it.0.cast_signed())));
                     }
                     Location::Remote(node) => {
                         remote.entry(node.id.cast_signed()).or_default().push(name)
@@ -153,7 +160,8 @@ impl Here {
             }
         }
         for (leader, partitions) in remote {
-            all.extend(self.offsets_on(leader, &partitions, timestamp, false).unwrap_or_default());
+            let told = self.offsets_on(leader, &partitions, timestamp, is_committed);
+            all.extend(told.unwrap_or_default());
         }
         all
     }

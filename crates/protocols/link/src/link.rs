@@ -32,8 +32,8 @@ pub(crate) struct Findings {
     /// With the monotonic time from which on the failure is a warning.
     pub(crate) faults: BTreeMap<&'static str, (String, Duration)>,
     pub(crate) notes: BTreeMap<&'static str, Vec<String>>,
-    /// When the last complete copy of the groups' offsets began.
-    pub(crate) groups_at: Option<Duration>,
+    /// When the last complete copy of each part began.
+    pub(crate) copied_at: BTreeMap<&'static str, Duration>,
     /// The ends that the source has in topics that were switched.
     pub(crate) source_ends: BTreeMap<PartitionName, i64>,
     /// The topics of which the source has records beyond a switch, with their partitions there.

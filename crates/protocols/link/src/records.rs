@@ -79,6 +79,9 @@ pub(crate) struct Switch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cut {
     pub(crate) end: i64,
+    /// Where its records began. Releases before 0.6.0 do not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) start: Option<i64>,
     /// As last seen.
     pub(crate) source_end: Option<i64>,
     pub(crate) lag_ms: Option<u64>,
@@ -398,7 +401,13 @@ mod tests {
             source_id: "02".repeat(16),
             is_failover: true,
             at_ms: 1_000,
-            cuts: Some(vec![Cut { end: 40, source_end: Some(45), lag_ms: Some(300), last }]),
+            cuts: Some(vec![Cut {
+                end: 40,
+                start: None,
+                source_end: Some(45),
+                lag_ms: Some(300),
+                last,
+            }]),
             aborted: vec![AbortedAtFailover { partition: 0, producer_id: 7, first_offset: 38 }],
             rescue: Some(vec![40]),
         };

@@ -42,10 +42,12 @@ pub(crate) fn find(run: &Run, source: &mut Source, compares: bool) -> Result<All
     listing.topics.retain(|name, topic| {
         let is_copy = || run.here().catalog.get(name).is_some_and(|it| it.origin().is_some());
         let is_new = || is_finished && run.remote.chooses(name) && !is_copy();
-        topic.error_code == ErrorCode::None
-            && !topic.is_internal
-            && (switches.is_decided(name) || is_new())
+        !topic.is_internal && (switches.is_decided(name) || is_new())
     });
+    if let Some((name, topic)) = listing.topics.iter().find(|it| it.1.error_code != ErrorCode::None)
+    {
+        return Err(format!("the source does not describe {name}: {}", topic.error_code).into());
+    }
     let starts = source.offsets(&listing, EARLIEST_TIMESTAMP, false)?;
     let ends = source.offsets(&listing, LATEST_TIMESTAMP, false)?;
     let (mut stranded, mut seen) = (AllStranded::new(), BTreeMap::<PartitionName, i64>::new());
@@ -59,7 +61,9 @@ pub(crate) fn find(run: &Run, source: &mut Source, compares: bool) -> Result<All
             let untold = || format!("the source reports no end of {name}/{place}");
             let (start, end) = starts.get(&at).zip(ends.get(&at)).ok_or_else(untold)?;
             let mut from = *start;
-            if let Some((switch, Cut { end: cut, last, .. })) = switch.zip(switched.get(place)) {
+            if let Some((switch, Cut { end: cut, start: copied_from, last, .. })) =
+                switch.zip(switched.get(place))
+            {
                 let copy = run.here().catalog.get(name);
                 let how = Side {
                     leader: partition.leader_id,
@@ -67,7 +71,12 @@ pub(crate) fn find(run: &Run, source: &mut Source, compares: bool) -> Result<All
                     is_compacted: copy.is_some_and(|it| it.config().cleanup.compacts),
                 };
                 let last = last.filter(|it| compares && it.offset >= *start);
-                if end >= cut && last.map_or(Ok(true), |it| how.still_has(source, &at, it))? {
+                // A new leader of Apache Kafka may begin earlier too, but restores nothing.
+                let has_restored = how.is_site && *start < copied_from.unwrap_or(0);
+                if end >= cut
+                    && !has_restored
+                    && last.map_or(Ok(true), |it| how.still_has(source, &at, it))?
+                {
                     from = *cut;
                 }
                 seen.insert(at, *end);

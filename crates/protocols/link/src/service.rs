@@ -22,7 +22,7 @@ use crate::gaps;
 use crate::here::Here;
 use crate::link::{Link, Run, TICK};
 use crate::plan;
-use crate::records::{Definition, RESCUED, Secrets};
+use crate::records::{Definition, Secrets};
 use crate::registry::{self, SchemaCopier};
 use crate::remarks::Outcome;
 use crate::remote::{self, Remote};
@@ -280,14 +280,17 @@ fn left_behind(run: &Run, nodes: AllNodes<'_>) -> Option<String> {
     if let Some(warning) = rescue::warning(run) {
         return Some(warning);
     }
+    // Only the source knows what it took after the last fetch.
+    let switches = run.here().records.switches(&run.link.name);
+    if let Err(why) = found
+        && switches.0.values().any(|it| it.0.is_failover)
+    {
+        return Some(format!(
+            "the source may have records that the failover has left there, and cannot be asked ({why}); bring it back"
+        ));
+    }
     let topics = status::gather(run, nodes).topics;
-    let has_rescue =
-        |name: &str| topics.iter().any(|it| it.topic.strip_suffix(RESCUED) == Some(name));
-    let lacks = |it: &&LinkTopic| match it.switched_ms {
-        // A source that responds has just been asked.
-        Some(_) => found.is_err() && it.lag.lag_records > Some(0) && !has_rescue(&it.topic),
-        None => it.lag.lag_records != Some(0),
-    };
+    let lacks = |it: &&LinkTopic| it.switched_ms.is_none() && it.lag.lag_records != Some(0);
     let topic = &topics.iter().find(lacks)?.topic;
     Some(format!(
         "{topic} lacks records of the source; wait until `thetis link rescue` has copied them"

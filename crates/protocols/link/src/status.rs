@@ -32,11 +32,17 @@ fn reports(nodes: AllNodes<'_>, name: &str) -> (Report, Offsets) {
         all.faults.extend(report.faults);
         all.notes.extend(report.notes);
         all.groups_lag_ms = all.groups_lag_ms.into_iter().chain(report.groups_lag_ms).min();
+        all.state_lag_ms = all.state_lag_ms.into_iter().chain(report.state_lag_ms).min();
         for (partition, end) in report.source_ends {
             ends.entry(partition).and_modify(|it| *it = end.max(*it)).or_insert(end);
         }
     }
     (all, ends)
+}
+
+/// The age of the oldest of the copied positions, ACLs and settings. Blocks.
+pub(crate) fn state_lag_ms(run: &Run, nodes: AllNodes<'_>) -> Option<u64> {
+    reports(nodes, &run.link.name).0.state_lag_ms
 }
 
 /// The link with all its topics. Blocks.

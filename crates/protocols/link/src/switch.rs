@@ -133,8 +133,7 @@ impl Switching<'_> {
                 remarks.add(&topic.topic, CopiedPartition::without_remedy(fault));
             }
         }
-        let age = status
-            .groups_lag_ms
+        let age = status::state_lag_ms(self.run, self.nodes)
             .map_or("before the last restart".to_owned(), |ms| format!("{} s ago", ms / 1_000));
         let mut notes = remarks.sentences("topic");
         notes.extend(
@@ -403,7 +402,7 @@ impl Switching<'_> {
                     true => (it.state.source_end, it.state.lag.lag_ms),
                     false => (Some(end), Some(0)),
                 };
-                Cut { end, source_end, lag_ms, last: it.last }
+                Cut { end, start: it.start, source_end, lag_ms, last: it.last }
             };
             let aborted = its.iter().flat_map(|it| {
                 let partition = it.state.partition;

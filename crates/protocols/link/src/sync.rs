@@ -19,9 +19,25 @@ use crate::state::{Purpose, Round, acls, groups, holds, site, subscriptions, top
 const INTERVAL_MIN: Duration = Duration::from_secs(2);
 /// That time as a multiple of how long the copy took, so that a large source is not kept busy.
 const INTERVAL_FACTOR: u32 = 10;
-const INTERVAL_MAX: Duration = Duration::from_secs(300);
+const INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// Times that a part is begun while other nodes overtake it.
 const ATTEMPTS_MAX: usize = 5;
+
+/// When a part is copied next.
+#[derive(Clone, Copy, Default)]
+struct Schedule {
+    due: Duration,
+    /// How long its last copies took. The shortest counts, because a stall of the source says nothing of its size.
+    took: [Duration; 3],
+}
+
+impl Schedule {
+    fn note(&mut self, now: Duration, took: Duration) {
+        self.took = [took, self.took[0], self.took[1]];
+        let usual = self.took.into_iter().min().unwrap_or_default();
+        self.due = now + (INTERVAL_FACTOR * usual).clamp(INTERVAL_MIN, INTERVAL_MAX);
+    }
+}
 
 /// With the name that operators see.
 pub(crate) type Part = (&'static str, fn(&Round<'_>, &mut Source) -> Result<Outcome, Fault>);
@@ -29,7 +45,7 @@ pub(crate) type Part = (&'static str, fn(&Round<'_>, &mut Source) -> Result<Outc
 pub(crate) const ACLS: Part = ("ACLs", acls::copy);
 pub(crate) const TOPICS: Part = ("topics", topics::copy);
 pub(crate) const SCHEMAS: Part = ("schemas", copy_schemas);
-pub(crate) const GROUPS: Part = ("the offsets of groups", copy_groups);
+pub(crate) const GROUPS: Part = ("the offsets of groups", groups::copy);
 pub(crate) const SUBSCRIPTIONS: Part = ("subscriptions", subscriptions::copy);
 const HOLDS: Part = ("its position to the source", holds::renew);
 
@@ -39,12 +55,12 @@ pub(crate) const OF_CLUSTER: &[Part] = &[ACLS, TOPICS, HOLDS, SCHEMAS, GROUPS];
 pub(crate) const QUICK: &[Part] = &[ACLS, TOPICS, HOLDS, GROUPS, SUBSCRIPTIONS];
 
 pub(crate) fn step(run: Arc<Run>, parts: &'static [Part]) -> impl FnMut() -> Next {
-    let (mut source, mut due) = (run.remote.source(), vec![Duration::ZERO; parts.len()]);
+    let (mut source, mut schedules) = (run.remote.source(), vec![Schedule::default(); parts.len()]);
     move || {
         let (here, link) = (run.here(), &run.remote.definition);
-        for (part, due) in parts.iter().zip(&mut due) {
+        for (part, schedule) in parts.iter().zip(&mut schedules) {
             let began = here.now();
-            if *due > began || run.is_stopped() {
+            if schedule.due > began || run.is_stopped() {
                 continue;
             }
             jobs::work_on(format_args!("the link {}", run.link.name));
@@ -60,9 +76,10 @@ pub(crate) fn step(run: Arc<Run>, parts: &'static [Part]) -> impl FnMut() -> Nex
             }
             // A failure has mostly waited.
             let took = if is_done { here.now().saturating_sub(began) } else { Duration::ZERO };
-            *due = here.now() + (INTERVAL_FACTOR * took).clamp(INTERVAL_MIN, INTERVAL_MAX);
+            schedule.note(here.now(), took);
         }
-        Next::After(due.iter().copied().min().unwrap_or_default().saturating_sub(here.now()))
+        let due = schedules.iter().map(|it| it.due).min().unwrap_or_default();
+        Next::After(due.saturating_sub(here.now()))
     }
 }
 
@@ -85,6 +102,7 @@ pub(crate) fn copy_now(
 }
 
 fn copy(round: &Round<'_>, source: &mut Source, (name, step): Part) -> Result<Outcome, Fault> {
+    let began = round.here().now();
     let mut outcome = identity::check(round.remote, source).and_then(|()| step(round, source));
     for _ in 1..ATTEMPTS_MAX {
         if outcome.as_ref().is_err_and(|it| it.is::<Overtaken>()) {
@@ -94,7 +112,9 @@ fn copy(round: &Round<'_>, source: &mut Source, (name, step): Part) -> Result<Ou
     if round.writes() && round.only.is_none() && round.is_current() {
         round.link.note(name, outcome.as_ref().err());
         let notes = outcome.as_ref().map(|it| (name, it.clone().sentences()));
-        round.link.findings.lock().notes.extend(notes);
+        let mut findings = round.link.findings.lock();
+        findings.notes.extend(notes);
+        findings.copied_at.extend(outcome.is_ok().then_some((name, began)));
     }
     outcome
 }
@@ -117,11 +137,17 @@ fn copy_schemas(round: &Round<'_>, source: &mut Source) -> Result<Outcome, Fault
     Ok(outcome)
 }
 
-fn copy_groups(round: &Round<'_>, source: &mut Source) -> Result<Outcome, Fault> {
-    let began = round.here().now();
-    let outcome = groups::copy(round, source)?;
-    if round.writes() && round.only.is_none() {
-        round.link.findings.lock().groups_at = Some(began);
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_copies_that_keep_taking_long_become_rarer() {
+        let mut schedule = Schedule::default();
+        let pauses = [10, 10, 1, 1].map(|took| {
+            schedule.note(Duration::ZERO, Duration::from_secs(took));
+            schedule.due.as_secs()
+        });
+        assert_eq!(pauses, [2, 2, 10, 10]);
     }
-    Ok(outcome)
 }

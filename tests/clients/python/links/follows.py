@@ -88,13 +88,6 @@ def keeps_to_its_rate(east, west):
     west.link("resume", "up")
     west.await_copy("up", records.ends(east.kafka, "single"))
     assert time.monotonic() - began > 1.5, "200 kB came faster than 100 kB a second allow"
-
-    # This record uses up the rate for minutes.
-    west.link("alter", "up", "--rate", "1kB")
-    east.kafka.send("single", [("k", "x" * 500_000)])
-    west.await_copy("up", records.ends(east.kafka, "single"))
-    records.send(east.kafka, "single", 3)
-    eventually("the lag is shown while the link waits", lambda: west.link("status", "up")["lag_records"], 3)
     west.link("alter", "up", "--rate", "0")
 
 

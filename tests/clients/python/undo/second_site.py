@@ -61,6 +61,11 @@ def restored_before_the_copy(east, west):
     west.order("start")
     eventually("the lack is a fault", lambda: "restored the offsets 0 to 8" in west.health())
     west.refuses("restored the offsets", "link", "promote", "late")
+    west.link("failover", "late")
+    west.refuses("link rescue", "link", "delete", "late")
+    west.link("rescue", "late")
+    west.await_copy("late", {"late.rescued": [10]})
+    same(len(west.kafka.read("late.rescued")), 10)
 
 
 def run(sites):

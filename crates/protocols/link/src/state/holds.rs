@@ -27,7 +27,8 @@ pub(crate) fn renew(round: &Round<'_>, source: &mut Source) -> Result<Outcome, F
     let mut topics = round.link.followed(false);
     topics
         .retain(|it| round.writes() && it.origin().is_some_and(|it| source::is_site(it.source_id)));
-    let (ends, now) = (here.ends(&topics), here.now());
+    // A failover aborts open transactions, and a rescue then needs their records.
+    let (ends, now) = (here.stable_ends(&topics), here.now());
     // A topic that has failed over stays held, for a rescue.
     let gone = told.keys().filter(|it| here.catalog.get(it).is_none());
     let mut due = Vec::from_iter(gone.map(|it| (it.clone(), Vec::new())));
