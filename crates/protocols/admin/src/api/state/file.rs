@@ -35,20 +35,48 @@ struct AppliedVersions {
     versions: Vec<String>,
     /// The version with which each node has last started.
     nodes: BTreeMap<String, String>,
+    /// Those of `versions` that were refused, and are not applied yet.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    refused: BTreeSet<String>,
 }
 
 impl AppliedVersions {
-    /// A known version is applied again only if the node's file went back to it, as in a rollback.
+    /// A known version is applied again only if the node's file went back to it, as in a rollback. A refused one is tried
+    /// until a later one is applied.
     fn is_due(&self, node: &str, version: &str) -> bool {
         let place = |wanted: &str| self.versions.iter().position(|it| it == wanted);
-        place(version).is_none_or(|at| self.nodes.get(node).and_then(|it| place(it)) > Some(at))
+        self.is_pending(version)
+            || place(version)
+                .is_none_or(|at| self.nodes.get(node).and_then(|it| place(it)) > Some(at))
+    }
+
+    /// Whether a new node completes a rollback that replaces nodes instead of restarting them. `others` are the live ones.
+    fn is_return_to(&self, node: &str, version: &str, others: &[String]) -> bool {
+        !self.nodes.contains_key(node)
+            && self.versions.last().is_some_and(|it| it != version)
+            && others.iter().all(|it| self.nodes.get(it).is_some_and(|it| it == version))
+    }
+
+    fn is_pending(&self, version: &str) -> bool {
+        let mut last = self.versions.iter().rev().take_while(|it| self.refused.contains(*it));
+        last.any(|it| it == version)
+    }
+
+    fn make_latest(&mut self, version: &str) {
+        self.versions.retain(|it| it != version);
+        self.versions.push(version.to_owned());
+        self.versions.drain(..self.versions.len().saturating_sub(VERSIONS_MAX));
+        self.refused.retain(|it| it != version && self.versions.contains(it));
+    }
+
+    fn note_refusal(&mut self, version: &str) {
+        self.make_latest(version);
+        self.refused.insert(version.to_owned());
     }
 
     fn note(&mut self, node: &str, version: &str, was_applied: bool) {
         if was_applied {
-            self.versions.retain(|it| it != version);
-            self.versions.push(version.to_owned());
-            self.versions.drain(..self.versions.len().saturating_sub(VERSIONS_MAX));
+            self.make_latest(version);
         }
         self.nodes.insert(node.to_owned(), version.to_owned());
     }
@@ -146,13 +174,24 @@ impl State {
         let (meta, key) = (&*backend.catalog.environment().meta, APPLIED.key().word("file"));
         let (me, version) = (backend.node_id().to_string(), self.version(&*backend.spaces));
         let known = APPLIED.get(meta, &key)?.unwrap_or_default();
-        let outcome = match known.is_due(&me, &version) {
+        let mut others = Vec::from_iter(backend.catalog.view().nodes.keys().map(u32::to_string));
+        others.retain(|it| *it != me);
+        let is_return = !others.is_empty() && known.is_return_to(&me, &version, &others);
+        let outcome = match is_return || known.is_due(&me, &version) {
             false => FileOutcome::Known,
             true if !may_try => return Ok(FileOutcome::Untried),
             true => {
                 let attempt = Caller::free(&backend.access);
                 let applied = apply(&backend, attempt.attempt(APPLY_STATE.row), self, &[], false)?;
                 if !applied.problems.is_empty() {
+                    APPLIED.update(meta, &key, &|record| {
+                        let record = record.get_or_insert_default();
+                        // Another node may have applied this version, or a later one, meanwhile.
+                        if record.is_due(&me, &version) && !record.is_pending(&version) {
+                            record.note_refusal(&version);
+                        }
+                        Ok(())
+                    })?;
                     return Ok(FileOutcome::Tried(applied));
                 }
                 FileOutcome::Tried(applied)
@@ -225,5 +264,27 @@ mod tests {
         }
         let example = r#"{"versions":["b","c","a"],"nodes":{"1":"a","2":"a","3":"a"}}"#;
         assert_eq!(serde_json::to_string(&known).unwrap(), example);
+    }
+
+    #[test]
+    fn a_rollback_by_new_nodes_applies_with_the_last() {
+        let mut known = AppliedVersions::default();
+        known.note("1", "a", true);
+        known.note("2", "b", true);
+        assert!(!known.is_return_to("3", "a", &["1".into(), "2".into()]));
+        assert!(known.is_return_to("3", "a", &["1".into()]));
+        assert!(!known.is_return_to("3", "b", &["2".into()]));
+    }
+
+    #[test]
+    fn a_refused_version_is_tried_until_a_later_one_is_applied() {
+        let mut known = AppliedVersions::default();
+        known.note("1", "a", true);
+        known.note_refusal("b");
+        known.note_refusal("c");
+        assert!(known.is_due("1", "b") && !known.is_due("1", "a"));
+        known.note("2", "d", true);
+        assert!(!known.is_due("1", "b"));
+        assert!(known.is_due("2", "b"), "a rollback");
     }
 }
