@@ -41,11 +41,21 @@ pub(crate) fn omitted_guards(Config { settings, chosen, .. }: &Config) -> Vec<&'
         && ["kafka.authenticate", "pulsar.authenticate", "text.authenticate"]
             .into_iter()
             .all(is_omitted);
+    let has_tokens =
+        settings.access_token_keys_file.0.is_some() || !settings.access_token_keys_url.is_empty();
     let guards = [
         ("access.enforce_acls", true),
         ("kafka.authenticate", true),
         ("kafka.tls_certificate_file", true),
         ("kafka.tls_client_ca_file", true),
+        // Without these, a client has another name or no groups, and escapes its DENYs.
+        ("kafka.tls_principal_mapping_rules", true),
+        ("access.token_user_claim", has_tokens),
+        ("access.token_user_prefix", has_tokens),
+        ("access.token_fallback_claim", has_tokens),
+        ("access.token_groups_claim", has_tokens),
+        ("access.token_required_claims", has_tokens),
+        ("access.token_audience", has_tokens),
         ("pulsar.authenticate", pulsar.contains(&true) || pulsar_tls.contains(&true)),
         ("pulsar.tls_client_ca_file", pulsar_tls.contains(&true)),
         ("text.authenticate", is_on(&settings.text_listen)),
@@ -72,6 +82,13 @@ pub(crate) fn shared_settings(
         ("registry.authenticate", settings.registry_authenticate.show()),
         (ADMIN_LOGIN, authenticates_anywhere(settings).show()),
         ("access.super_users", settings.access_super_users.show()),
+        ("kafka.tls_principal_mapping_rules", settings.kafka_tls_principal_mapping_rules.show()),
+        ("access.token_user_claim", settings.access_token_user_claim.show()),
+        ("access.token_user_prefix", settings.access_token_user_prefix.show()),
+        ("access.token_fallback_claim", settings.access_token_fallback_claim.show()),
+        ("access.token_groups_claim", settings.access_token_groups_claim.show()),
+        ("access.token_required_claims", settings.access_token_required_claims.show()),
+        ("access.token_audience", settings.access_token_audience.show()),
         ("kafka.tls_certificate_file", file(&settings.kafka_tls_certificate_file)),
         ("kafka.tls_client_ca_file", file(&settings.kafka_tls_client_ca_file)),
         ("pulsar.tls_client_ca_file", file(&settings.pulsar_tls_client_ca_file)),

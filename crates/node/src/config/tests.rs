@@ -327,3 +327,11 @@ fn a_file_that_is_not_toml_is_refused_by_its_cause() {
         assert!(found[0].starts_with("thetis.toml:") && found[0].contains(cause), "{found:?}");
     }
 }
+
+#[test]
+fn the_settings_that_name_a_client_are_guards() {
+    let key = "kafka.tls_principal_mapping_rules";
+    let omitted = |flags| super::shared::omitted_guards(&config("", &[], flags).ok().unwrap());
+    assert!(omitted(&[]).contains(&key));
+    assert!(!omitted(&[("kafka.tls_principal_mapping_rules", "")]).contains(&key));
+}

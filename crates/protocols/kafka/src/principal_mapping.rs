@@ -95,6 +95,8 @@ mod tests {
         ] {
             assert_eq!(mapping.user_of(subject).as_deref(), user, "{subject}");
         }
+        let ascii: PrincipalMapping = r"RULE:CN=(\w+).*/$1/".parse().unwrap();
+        assert_eq!(ascii.user_of("CN=Jörg").as_deref(), Some("J"), "as in Java");
         let with_default: PrincipalMapping = format!("{rules},DEFAULT").parse().unwrap();
         assert_eq!(with_default.user_of("CN=ada").as_deref(), Some("CN=ada"));
         for wrong in ["RULE:a/b", "RULE:(a)/$2/", "RULE:(?=a)/b/", "RULE:a/b/l", "DEFAULT DEFAULT"]

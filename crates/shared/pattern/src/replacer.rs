@@ -1,5 +1,6 @@
 //! Rewrites names by a pattern of the operator's, as Java's `matches` and `replaceAll` do. The time is linear in the name.
 
+use regex_automata::nfa::thompson::NFA;
 use regex_automata::nfa::thompson::pikevm::PikeVM;
 
 /// A pattern, and what replaces it.
@@ -23,7 +24,9 @@ impl Replacer {
     /// What is wrong with one of the two.
     pub fn new(pattern: &str, replacement: &str) -> Result<Replacer, String> {
         let compile = |pattern: &str| {
-            PikeVM::new(pattern).map_err(|_| {
+            let tree = crate::syntax::read(pattern, false).ok();
+            let automaton = tree.and_then(|it| NFA::compiler().build_from_hir(&it).ok());
+            automaton.and_then(|it| PikeVM::new_from_nfa(it).ok()).ok_or_else(|| {
                 "it is not a regular expression without look-around and backreferences".to_owned()
             })
         };
