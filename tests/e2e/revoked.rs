@@ -6,12 +6,12 @@ use thetis_e2e::api::Api;
 use thetis_e2e::builder::Builder;
 use thetis_e2e::builder::Listener::Peer;
 use thetis_e2e::cluster::Cluster;
-use thetis_e2e::network::Network;
+use thetis_e2e::network::{Host, Network};
 use thetis_e2e::server::Server;
 use thetis_e2e::skip;
 use thetis_e2e::wait::{eventually, such_that};
 
-/// Three nodes on which anonymous clients may delete the topic `orders`.
+/// Three nodes on which anonymous clients may read and delete the topic `orders`.
 struct Site {
     nodes: Cluster,
     files: tempfile::TempDir,
@@ -35,14 +35,14 @@ impl Site {
 
     fn change_right(&self, act: &str) {
         let login = self.files.path().join("root");
-        let acl = "--user ANONYMOUS --topic orders --operation delete";
+        let acl = "--user ANONYMOUS --topic orders --operation read,delete";
         self.nodes[0].await_command(&format!("acl {act} {acl} --login {}", login.display()));
     }
 
     fn await_absence_of_the_last(&self) {
         eventually("node 3 is missed", || {
             let said = self.nodes[0].api().try_outside("GET", "/health");
-            such_that(said, |it| it.as_ref().is_ok_and(|it| it.1.contains("node 3 is unavailable")))
+            said.is_ok_and(|it| it.1.contains("node 3 is unavailable"))
         });
     }
 
@@ -68,16 +68,35 @@ fn a_request_that_has_waited_at_a_paused_node_is_judged_by_the_new_acls() {
     site.nodes[0].api().ok("GET", "/topics/orders", None);
 }
 
+fn in_a_network(test: fn(&Network, &[Host; 3], &Site)) {
+    Network::run_in(|network| match network {
+        Ok(network) => {
+            let hosts = [0, 1, 2].map(|number| network.host(number));
+            test(&network, &hosts, &Site::new(|index, node| node.host(&hosts[index])));
+        }
+        Err(why) => skip(&format!("needs root, to make a network: {why}")),
+    });
+}
+
+#[test]
+#[ignore = "ci: root"]
+fn a_node_that_nobody_can_call_forwards_nothing_by_its_old_acls() {
+    in_a_network(|network, hosts, site| {
+        let read = || site.anonymous().send("GET", "/topics/orders/records", None);
+        assert_eq!(read().0, 200);
+        for other in [0, 1] {
+            network.block(&hosts[other], site.nodes[2].address(Peer));
+        }
+        site.change_right("delete");
+        let (status, body) = read();
+        assert!(status == 403 || body.to_string().contains("lost contact"), "{status}: {body}");
+    });
+}
+
 #[test]
 #[ignore = "ci: root"]
 fn a_node_that_is_cut_off_begins_no_change() {
-    Network::run_in(|network| {
-        let network = match network {
-            Ok(network) => network,
-            Err(why) => return skip(&format!("needs root, to make a network: {why}")),
-        };
-        let hosts = [0, 1, 2].map(|number| network.host(number));
-        let site = Site::new(|index, node| node.host(&hosts[index]));
+    in_a_network(|network, hosts, site| {
         for other in [0, 1] {
             network.block(&hosts[other], site.nodes[2].address(Peer));
             network.block(&hosts[2], site.nodes[other].address(Peer));
@@ -87,6 +106,9 @@ fn a_node_that_is_cut_off_begins_no_change() {
         let delete = || site.anonymous().send("DELETE", "/topics/orders", None);
         let (status, body) = delete();
         assert!(status == 503 && body.to_string().contains("lost contact"), "{status}: {body}");
+        let login = site.files.path().join("root");
+        let listed = site.nodes[2].command(&format!("acl list --login {}", login.display()));
+        assert!(!listed.1.contains("ANONYMOUS"), "{listed:?}");
         network.reconnect();
         eventually("it knows the new ACLs", || such_that(delete().0, |status| *status == 403));
         site.nodes[0].api().ok("GET", "/topics/orders", None);

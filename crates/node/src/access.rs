@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use thetis_access::{Access, Permission, RESCUED_SUFFIX, Resource};
 use thetis_catalog::{Environment, Level, topic_of_name};
+use thetis_cluster::Cluster;
 use thetis_input::secret;
 use thetis_meta::MetaError;
 use thetis_types::map_of;
@@ -57,7 +58,7 @@ pub(crate) fn open(
                 allows_without_rules: settings.access_allow_without_acls,
                 links_share_groups: settings.access_links_share_groups,
                 has_old_nodes: Some(Arc::new(has_old_nodes.clone())),
-                is_informed: standing.clone().map(|it| Arc::new(move || it.is_informed()) as _),
+                currency: standing.clone().map(|it| Arc::new(move || it.currency()) as _),
                 topic_of: Some(Arc::new(topic_of.clone())),
             },
         )
@@ -74,19 +75,31 @@ pub(crate) fn open(
     if authenticates.contains(&true) && !access.has_users() {
         tracing::warn!("no client can log in, since there is no user: set access.admin_file");
     }
-    if let Some(standing) = standing {
-        access.follow();
-        let missing = Arc::downgrade(&access);
-        standing.catch_up_with(move || missing.upgrade().map_or(Ok(()), |it| it.read()));
-        let (here, follower) = (Arc::downgrade(catalog), Arc::downgrade(&access));
-        let prefix = access.announce_with(move |keys| {
-            here.upgrade().iter().for_each(|it| it.announcements.send(keys))
-        });
-        catalog.announcements.follow(prefix, move |keys| {
-            Ok(follower.upgrade().iter().try_for_each(|access| access.take_over(keys))?)
-        });
+    if let Some(clustered) = storage.clustered() {
+        follow_other_nodes(&access, clustered.cluster())?;
     }
     Ok(access)
+}
+
+fn follow_other_nodes(access: &Arc<Access>, cluster: &Cluster) -> Result<(), Error> {
+    let (catalog, standing) = (cluster.catalog(), cluster.standing.clone());
+    access.follow();
+    cluster.start_watching_outages().map_err(|it| Error::failed(it.to_string()))?;
+    let missing = Arc::downgrade(access);
+    standing.catch_up_with(move || missing.upgrade().map_or(Ok(()), |it| it.read()));
+    let (here, follower) = (Arc::downgrade(catalog), Arc::downgrade(access));
+    let prefix = access.announce_with(move |keys| {
+        here.upgrade().iter().for_each(|it| it.announcements.send(keys))
+    });
+    catalog.announcements.follow(prefix, move |keys| {
+        if let Some(access) = follower.upgrade()
+            && !standing.hear(|| access.take_over(keys))
+        {
+            access.announce();
+        }
+        Ok(())
+    });
+    Ok(())
 }
 
 /// Reads the files that [`open`] would. Blocks.

@@ -15,6 +15,7 @@ pub mod account;
 pub mod causes;
 pub mod clock;
 pub mod crc;
+mod currency;
 mod durability;
 mod entry;
 mod error;
@@ -52,6 +53,7 @@ pub mod thread;
 pub mod turn;
 pub mod varint;
 
+pub use currency::Currency;
 pub use durability::Durability;
 pub use entry::{Entry, EntryFormat, StoredEntry};
 pub use error::{ErrorKind, Outcome};

@@ -24,6 +24,8 @@ pub(crate) const TIME: PeerCall<(), TimeResponse> = PeerCall(4, PhantomData);
 pub(crate) const DISK_DELAY: PeerCall<Option<DiskReport>, DiskReport> = PeerCall(5, PhantomData);
 /// Returns the request, to test whether large messages pass.
 pub(crate) const ECHO: PeerCall<Vec<u8>, Vec<u8>> = PeerCall(6, PhantomData);
+/// How long ago the node has renewed its lease.
+pub(crate) const LEASE_AGE: PeerCall<(), LeaseAge> = PeerCall(7, PhantomData);
 
 /// A kind of call. The numbers are sent on the wire, so they are never reused; zero is reserved. A call may arrive
 /// twice, so it must change nothing.
@@ -164,6 +166,13 @@ pub(crate) struct DiskReport {
     pub(crate) withdrawn: Option<LeaseId>,
 }
 
+/// The response of [`LEASE_AGE`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct LeaseAge {
+    pub(crate) age_ms: u64,
+}
+
+impl JsonMessage for LeaseAge {}
 impl JsonMessage for LoadReport {}
 impl JsonMessage for TimeResponse {}
 impl JsonMessage for DiskReport {}

@@ -23,6 +23,7 @@
 //! | `local` | this node, and what it last read of the others |
 //! | `calls` | the calls between nodes, with their requests and responses |
 //! | `presence` | the lease by which others see that a node is there |
+//! | `standing`, `outage`, `announce` | whether this node knows the current rights; telling others of changes |
 //! | `level` | which records and messages the nodes may use, and raising that |
 //! | `registration` | the number and the record of a starting node |
 //! | `drift` | nodes whose settings differ from those of the others |
@@ -80,6 +81,7 @@ mod local;
 mod moving;
 mod objects;
 mod operator;
+mod outage;
 mod overview;
 mod placement;
 mod planner;
@@ -312,6 +314,7 @@ impl Cluster {
             fitness: fitness::FitnessWatch::new(local, &server, &disk_watch, reboot_wait),
             time_keeper: time_keeper.clone(),
             openings: Arc::default(),
+            standing: presence.standing.clone(),
             confirmed: at_start.map(confirmed::Confirmed::since),
         });
         let health = ClusterHealth {
@@ -394,6 +397,16 @@ impl Cluster {
         let prober =
             probes::Prober { local: self.local.clone(), server: self.server.clone(), probe };
         self.spawn("cluster-probes", &Arc::new(prober), |it| it.run())
+    }
+
+    /// Begins to ask other nodes whenever this one lacks metadata. [`Standing::currency`] needs that. Call it once.
+    ///
+    /// # Errors
+    /// No thread can be started.
+    pub fn start_watching_outages(&self) -> Result<(), Error> {
+        let watch =
+            outage::OutageWatch { local: self.local.clone(), standing: self.standing.clone() };
+        self.spawn("cluster-outage", &Arc::new(watch), |it| it.run())
     }
 
     /// Its background jobs.

@@ -220,8 +220,8 @@ impl Renewer {
 
     /// Returns whether the node has missed no announcement, or has made up for those that it has.
     fn catch_up(&mut self) -> bool {
-        self.was_absent =
-            self.was_absent && self.while_renewing(|| self.standing.catch_up()).is_err();
+        self.was_absent = (self.was_absent || self.standing.has_missed())
+            && self.while_renewing(|| self.standing.catch_up()).is_err();
         !self.was_absent
     }
 

@@ -15,6 +15,7 @@ use crate::presence::miss_others;
 use crate::records::State;
 use crate::served::Served;
 use crate::server::ShardServer;
+use crate::standing::Standing;
 use crate::state_watch::StateWatch;
 use crate::takeover::TakeoverRunner;
 use crate::time::TimeKeeper;
@@ -29,6 +30,7 @@ pub(crate) struct ShardReconciler {
     pub(crate) fitness: Arc<FitnessWatch>,
     pub(crate) time_keeper: Arc<TimeKeeper>,
     pub(crate) openings: Arc<ShardOpenings>,
+    pub(crate) standing: Arc<Standing>,
     /// Only with external metadata.
     pub(crate) confirmed: Option<Confirmed>,
 }
@@ -41,6 +43,7 @@ impl ShardReconciler {
         while !self.local.is_over() {
             match watch.renew(&self.local) {
                 Ok((before, state)) => {
+                    self.standing.note_read();
                     self.twin_watch.note_twin(&state);
                     self.act(&state);
                     self.twin_watch.settle_twin(&state);

@@ -143,7 +143,7 @@ pub(crate) enum SessionError {
     /// The client did not prove who it is.
     #[error("the client did not authenticate: {0}")]
     Denied(String),
-    /// This node cannot tell whether the client may make a change.
+    /// This node cannot tell whether the client still has its rights.
     #[error(transparent)]
     Uninformed(#[from] thetis_access::Denied),
     /// A Produce request with acks=0 failed.
@@ -510,6 +510,11 @@ impl Requests<'_> {
             self.newcomer.name_user(caller.user());
         }
         let why = response.error_message.clone().unwrap_or_default();
+        // The user may be new. Clients give up after a refusal, but try another node after a closed connection.
+        if !is_open && self.responses.broker.access.currency() != thetis_types::Currency::Current {
+            tokio::time::sleep(DENIAL_DELAY).await;
+            return Err(SessionError::Denied(why));
+        }
         let delay = if is_open { Duration::ZERO } else { DENIAL_DELAY };
         self.respond_now(response.into(), version, correlation_id, delay).await?;
         if is_open { Ok(true) } else { Err(SessionError::Denied(why)) }

@@ -345,7 +345,12 @@ impl Session {
     ) -> Result<(Identity, i64, Identity), Refused> {
         let settings = &self.front.settings;
         let (user, expires) = self.offer(method, data).check(settings).await.ok_or_else(|| {
-            Refused::new(ServerError::AuthenticationError, "the client did not authenticate")
+            // A node that is not current may not know a new user, and clients give up after an error of authentication.
+            let code = match settings.access.currency() {
+                thetis_types::Currency::Current => ServerError::AuthenticationError,
+                _ => ServerError::ServiceNotReady,
+            };
+            Refused::new(code, "the client did not authenticate")
         })?;
         Ok((user.clone(), expires, user.acting_for(original, &settings.access, Protocol::Pulsar)?))
     }

@@ -102,10 +102,13 @@ impl LastRequest {
         *self = LastRequest::default();
         let (row, topic) = row_of(command);
         self.name = row.name;
-        if row.needs.is_empty() || row.effect == Effect::Lists {
+        if row.needs.is_empty() {
             return Ok(());
         }
         let attempt = caller.attempt(row);
+        if row.effect == Effect::Lists {
+            return attempt.check_informed().map_err(|it| refusal(&it));
+        }
         let Some(topic) = topic else { return attempt.check_cluster().map_err(|it| refusal(&it)) };
         attempt.check(Resource::Topic, topic).map_err(|it| refusal(&it))?;
         if matches!(command, Command::Read(_) | Command::Follow(_)) {

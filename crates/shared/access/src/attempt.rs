@@ -29,21 +29,25 @@ impl Attempt<'_> {
     /// Whether the client has what the row needs on this resource. Records nothing, as for an entry of a list.
     #[must_use]
     pub fn may(self, resource: Resource, name: &str) -> bool {
+        // Callers would turn a passing refusal of a change into a denial. They ask `check_informed` first.
+        let is_outdated = self.row.effect != Effect::Changes && self.check_informed().is_err();
+        self.has_right(resource, name) && !is_outdated
+    }
+
+    fn has_right(self, resource: Resource, name: &str) -> bool {
         self.caller.may(self.row.operation(resource), resource, name)
             || matches!(self.row.instead, Some(Instead::Cluster(it)) if self.caller.may_all(it))
     }
 
-    /// Refuses a change while this node may have missed that the client has lost its right. The change would otherwise be made
-    /// as soon as metadata is back. [`Attempt::check`] calls this.
+    /// Refuses the operation if the client's rights [may be outdated](Caller::may_be_outdated). [`Attempt::check`] calls this.
     ///
     /// # Errors
     /// A passing one.
     pub fn check_informed(self) -> Result<(), Denied> {
-        let caller = self.caller;
-        if self.row.effect != Effect::Changes || caller.is_free() || caller.access().is_informed() {
+        if !self.caller.may_be_outdated(|| self.row) {
             return Ok(());
         }
-        let message = "nothing was changed: this node has lost contact with the cluster, and may not know the current ACLs; try again, or use another node";
+        let message = "nothing was done: this node has lost contact with the cluster, and may not know the current ACLs; try again, or use another node";
         Err(Denied { message: message.to_owned(), is_passing: true })
     }
 
@@ -53,7 +57,7 @@ impl Attempt<'_> {
     /// It lacks the right.
     pub fn check(self, resource: Resource, name: &str) -> Result<(), Denied> {
         self.check_informed()?;
-        match self.may(resource, name) {
+        match self.has_right(resource, name) {
             true => Ok(()),
             false => Err(self.lacks(Right(self.row.operation(resource), resource), name)),
         }

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
+use thetis_types::Currency;
 
 use crate::audit::{Class, Entry, Event, cut};
-use crate::rights::Row;
+use crate::rights::{Effect, Right, Row};
 use crate::rules::{CLUSTER, Holders, Verdict};
 use crate::subject::canonical;
 use crate::{
@@ -170,6 +171,33 @@ impl Caller {
     #[must_use]
     pub fn is_free(&self) -> bool {
         self.trust != Trust::Rules || self.parties().all(|it| it.is_free(&self.access))
+    }
+
+    /// Whether the node may have missed that the client has lost its password, or the right to an operation. A request that
+    /// waits for the metadata or for another node would be carried out as soon as that is back.
+    #[must_use]
+    pub fn may_be_outdated(&self, operation: impl FnOnce() -> &'static Row) -> bool {
+        let user = &self.own.user;
+        let depends_on_metadata = !self.is_free()
+            || (self.trust != Trust::Node
+                && self.access.state.read().users.contains_key(user)
+                && !self.access.is_admin(user));
+        if !depends_on_metadata {
+            return false;
+        }
+        let is_about_records = |Right(it, resource): &Right| {
+            *resource == Resource::Topic && matches!(it, Operation::Read | Operation::Write)
+        };
+        match self.access.currency() {
+            Currency::Current => false,
+            // Clients that need no metadata must outlast it.
+            Currency::Unsure => operation().effect == Effect::Changes,
+            Currency::CutOff => {
+                let row = operation();
+                row.effect == Effect::Changes || row.needs.iter().any(is_about_records)
+            }
+            Currency::Behind => !operation().needs.is_empty(),
+        }
     }
 
     /// Changes whenever what the client may do can have changed, also by a new login with other groups.

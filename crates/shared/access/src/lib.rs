@@ -41,7 +41,7 @@ use passwords::Passwords;
 use quota::Meters;
 use thetis_meta::{Key, MetaError, MetaStore, Wake, Watch, write_all};
 use thetis_types::clock::Entropy;
-use thetis_types::{map_of, set_of, thread};
+use thetis_types::{Currency, map_of, set_of, thread};
 
 pub use attempt::{Attempt, Denied};
 pub use caller::{Caller, principal_of};
@@ -86,8 +86,8 @@ pub struct Settings {
     pub links_share_groups: bool,
     /// Tells whether the cluster may have nodes of 0.4.0 or earlier, which know no groups.
     pub has_old_nodes: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
-    /// Tells whether this node has heard of all changes on the others. May block for a moment, to make sure.
-    pub is_informed: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
+    /// Tells whether this node has the changes of the others. May block for a moment, to make sure.
+    pub currency: Option<Arc<dyn Fn() -> Currency + Send + Sync>>,
     /// Tells which topic a name belongs to.
     pub topic_of: Option<TopicOf>,
 }
@@ -219,14 +219,15 @@ impl Access {
         self.issuer().is_some_and(|it| !it.mapping.group_claims.is_empty())
     }
 
-    fn is_informed(&self) -> bool {
-        self.settings.is_informed.as_ref().is_none_or(|is| is())
+    /// Whether [`Access::state`] has the changes of other nodes. May block for a moment, to make sure.
+    #[must_use]
+    pub fn currency(&self) -> Currency {
+        self.settings.currency.as_ref().map_or(Currency::Current, |currency| currency())
     }
 
-    /// A node that stays uninformed goes on with what it knows, so that clients outlast the metadata. It makes no
-    /// [changes](Attempt::check_informed), and loses its shards if others have metadata.
+    /// Lets a node that was paused catch up. [`Attempt::check_informed`] decides what one does that has not.
     fn await_informed(&self) {
-        let _ = self.is_informed();
+        let _ = self.currency();
     }
 
     fn has_old_nodes(&self) -> bool {
@@ -468,7 +469,7 @@ impl Access {
     }
 
     /// Has connections look at their rights again.
-    fn announce(&self) {
+    pub fn announce(&self) {
         self.generation.fetch_add(1, Ordering::Release);
         self.changed.notify(usize::MAX);
     }
@@ -487,8 +488,13 @@ fn nonce(entropy: &dyn Entropy) -> String {
 
 /// Reads what has changed in metadata, until the node is done with it.
 fn follow(access: &Weak<Access>) {
-    let mut watch = None;
+    let (mut watch, mut was_behind) = (None, false);
     while let Some(access) = access.upgrade() {
+        let is_behind = access.currency() == Currency::Behind;
+        if is_behind && !was_behind {
+            access.announce();
+        }
+        was_behind = is_behind;
         // A new watch does not know what has changed, so everything is read.
         let open = watch.take().map_or_else(|| access.meta.watch(&record::all()), Ok);
         let caught_up = match open {

@@ -44,7 +44,10 @@ pub(crate) fn row_of(api: ApiKey) -> &'static Row {
 /// See [`thetis_access::Attempt::check_informed`].
 pub(crate) fn check_informed(caller: &Caller, api: ApiKey) -> Result<(), thetis_access::Denied> {
     // PERF: finding the row takes longer than this test.
-    if caller.is_free() { Ok(()) } else { caller.attempt(row_of(api)).check_informed() }
+    match caller.may_be_outdated(|| row_of(api)) {
+        true => caller.attempt(row_of(api)).check_informed(),
+        false => Ok(()),
+    }
 }
 
 /// A client, and the row of the API that it asks for.

@@ -150,10 +150,12 @@ impl Route {
 }
 
 fn check_rights(request: &Request, topic: Option<&str>) -> Result<(), Error> {
+    if !request.row.needs.is_empty() {
+        request.attempt().check_informed()?;
+    }
     if request.row.effect == Effect::Lists {
         return Ok(());
     }
-    request.attempt().check_informed()?;
     request.row.needs.iter().try_for_each(|Right(_, resource)| match (resource, topic) {
         (Resource::Cluster, _) => request.check(Resource::Cluster, CLUSTER),
         (Resource::Topic, Some(topic)) => request.check(Resource::Topic, topic),
