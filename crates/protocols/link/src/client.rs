@@ -196,8 +196,21 @@ impl Client {
         let answer = self.connection(address)?.call(request, version_max, wait);
         if answer.as_ref().is_err_and(ClientError::ends_connection) {
             self.connections.remove(address);
+            if *address == self.bootstrap {
+                self.prefer_another();
+            }
         }
         answer
+    }
+
+    /// Has the next known node asked when any will do. One that has lost contact with its cluster still takes connections.
+    pub(crate) fn prefer_another(&mut self) {
+        let mut known = Vec::from_iter(self.target.addresses.iter().chain(self.nodes.values()));
+        known.sort_unstable();
+        let next = known.iter().find(|it| ***it > self.bootstrap).or(known.first());
+        if let Some(next) = next {
+            self.bootstrap = (*next).clone();
+        }
     }
 
     /// Whether the node `id` knows this version of a request.

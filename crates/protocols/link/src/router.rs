@@ -73,6 +73,13 @@ impl Router {
         let (mut assigned, mut idle) =
             (BTreeMap::<FetcherKey, Vec<Member>>::new(), BTreeMap::<i32, Vec<_>>::new());
         if !names.is_empty() {
+            // The node that was asked may know only former leaders.
+            if partitions
+                .iter()
+                .any(|it| it.progress().obstacle.as_ref().is_some_and(|it| it.0.stop.is_none()))
+            {
+                self.source.client.prefer_another();
+            }
             let listing = self.source.list(Some(names.into_iter().collect()))?;
             let now = run.here().now();
             // Records are rescued from whichever cluster has got them.

@@ -109,6 +109,9 @@ fn copy(round: &Round<'_>, source: &mut Source, (name, step): Part) -> Result<Ou
             outcome = step(round, source);
         }
     }
+    if outcome.is_err() {
+        source.client.prefer_another();
+    }
     if round.writes() && round.only.is_none() && round.is_current() {
         round.link.note(name, outcome.as_ref().err());
         let notes = outcome.as_ref().map(|it| (name, it.clone().sentences()));

@@ -223,7 +223,7 @@ fn write(round: &Round<'_>, due: &[&(&Rule, bool)]) -> Result<Vec<Written>, Faul
 
 /// `None` if the source has no authorizer.
 fn read(source: &mut Source, outcome: &mut Outcome) -> Result<Option<BTreeSet<Rule>>, Fault> {
-    let response = source.client.ask(&DescribeAclsRequest {
+    let request = DescribeAclsRequest {
         resource_type_filter: ANY,
         resource_name_filter: None,
         pattern_type_filter: ANY,
@@ -231,7 +231,12 @@ fn read(source: &mut Source, outcome: &mut Outcome) -> Result<Option<BTreeSet<Ru
         host_filter: None,
         operation: ANY,
         permission_type: ANY,
-    })?;
+    };
+    let mut response = source.client.ask(&request)?;
+    if response.error_code == ErrorCode::KafkaStorageError {
+        source.client.prefer_another();
+        response = source.client.ask(&request)?;
+    }
     match response.error_code {
         ErrorCode::SecurityDisabled => return Ok(None),
         ErrorCode::ClusterAuthorizationFailed => {
