@@ -394,3 +394,29 @@ fn a_restore_brings_back_no_permission_that_was_revoked_meanwhile() {
     let acls = run("acl list");
     assert!(acls.contains("User:bob") && !acls.contains("User:al"), "{acls}");
 }
+
+#[test]
+fn two_states_at_once_leave_the_acls_of_one() {
+    let files = Files::new();
+    let node = files.node().start();
+    let acl = |name: &str, permission: &str| {
+        format!(
+            "[[acl]]\nprincipal = 'User:eve'\nresource = 'topic'\nname = '{name}'\noperations = ['read']\npermission = '{permission}'\n"
+        )
+    };
+    files.write("denied.toml", acl("pay", "deny"));
+    files.write("wide.toml", acl("*", "allow") + &acl("pay", "deny"));
+    files.write("narrow.toml", acl("public", "allow"));
+    let apply = |name: &str| {
+        files.command(&node, "root", &["apply", &files.path(name), "--prune", "acls"]).unwrap()
+    };
+    for _ in 0..10 {
+        apply("denied.toml");
+        std::thread::scope(|scope| {
+            scope.spawn(|| apply("wide.toml"));
+            apply("narrow.toml");
+        });
+        let listed = files.command(&node, "root", &["acl", "list"]).unwrap();
+        assert_ne!(listed.contains("deny"), listed.contains("public"), "{listed}");
+    }
+}

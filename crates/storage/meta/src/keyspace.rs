@@ -53,6 +53,7 @@ declare! {
     TOPIC_DEFAULTS = table(&["topic-defaults"], 0x0209, WritesWait).level(Level::SHARED_ACKS);
     PROTECTED_LIMITS = table(&["protected"], 0x020a, WritesWait);
     APPLIED_FILES = table(&["applied"], 0x020b, WritesWait);
+    APPLY_TURN = prefix(&["apply-turn"], Never);
     TOPIC_HOOKS = table(&["topic-hooks"], 0x0203, Background).scope(NotRefreshed);
     CLOSING_TOPICS = table(&["closing-topic"], 0x0204, Never).level(Level::ONE_PORT);
     TOPIC_SPELLINGS = table(&["topic-spelling"], 0x0206, Never);

@@ -10,6 +10,7 @@ mod plan;
 mod policies;
 mod spaces;
 mod topics;
+mod turn;
 mod types;
 
 use schemars::JsonSchema;
@@ -85,13 +86,20 @@ fn apply(
     if !problems.is_empty() {
         return Ok(StateApplied { problems, ..StateApplied::default() });
     }
-    let mut plan = Plan::new(backend, attempt, prune);
-    let used = topics::plan(&mut plan, state)?;
-    spaces::plan(&mut plan, state, used)?;
-    policies::plan(&mut plan, state)?;
-    defaults::plan(&mut plan, state)?;
-    access::plan(&mut plan, state)?;
-    Ok(plan.finish(is_dry_run))
+    let run = || {
+        let mut plan = Plan::new(backend, attempt, prune);
+        let used = topics::plan(&mut plan, state)?;
+        spaces::plan(&mut plan, state, used)?;
+        policies::plan(&mut plan, state)?;
+        defaults::plan(&mut plan, state)?;
+        access::plan(&mut plan, state)?;
+        Ok(plan.finish(is_dry_run))
+    };
+    let prunes_acls = prune.iter().any(|it| matches!(it, Pruned::Acls | Pruned::All));
+    match !is_dry_run && (prunes_acls || !state.acl.is_empty()) {
+        true => turn::in_turn(&*backend.catalog.environment().meta, run),
+        false => run(),
+    }
 }
 
 impl State {
