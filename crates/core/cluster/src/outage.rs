@@ -8,10 +8,11 @@ use thetis_types::thread;
 
 use crate::calls::{self, LeaseAge};
 use crate::local::LocalNode;
+use crate::presence::TTL;
 use crate::standing::{Others, Standing};
 
 const PAUSE: Duration = Duration::from_millis(250);
-/// More than two renewals, and much less than a lease. Ages that differ by less are those of one outage.
+/// More than two renewals, and much less than a lease.
 const OVERDUE: Duration = Duration::from_millis(1_200);
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(1);
 const ASKED_NODES_MAX: usize = 8;
@@ -55,7 +56,9 @@ impl OutageWatch {
         while let Some(left) = until.checked_sub(self.local.now())
             && let Ok((_, LeaseAge { age_ms })) = responses.recv_timeout(left)
         {
-            if Duration::from_millis(age_ms).saturating_add(OVERDUE) < own_age {
+            // It has metadata now, or had it when this node's lease ran out.
+            let age = Duration::from_millis(age_ms);
+            if (age < OVERDUE && age + OVERDUE < own_age) || age.saturating_add(TTL) < own_age {
                 return Some(Others::GoOn);
             }
             agreeing += 1;

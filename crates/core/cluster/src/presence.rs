@@ -23,7 +23,7 @@ use crate::standing::Standing;
 
 /// How long a node that fell silent counts as there. Most of the time that its partitions pause. A node whose renewals are
 /// slow takes a longer lease.
-const TTL: Duration = Duration::from_secs(3);
+pub(crate) const TTL: Duration = Duration::from_secs(3);
 const RENEW_EVERY: Duration = Duration::from_millis(500);
 /// After so many renewals in a row, nodes that lost their leases together with this one have had time to return.
 const STEADY_RENEWALS: u32 = 4;

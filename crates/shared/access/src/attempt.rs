@@ -4,7 +4,7 @@
 use std::fmt;
 
 use crate::audit::{self, Class, Entry};
-use crate::rights::{Effect, Instead, Right, Row};
+use crate::rights::{Instead, Right, Row};
 use crate::{CLUSTER, Caller, Change, ChangeError, Resource, Who};
 
 /// A client lacks a right. The text is for the client.
@@ -29,12 +29,6 @@ impl Attempt<'_> {
     /// Whether the client has what the row needs on this resource. Records nothing, as for an entry of a list.
     #[must_use]
     pub fn may(self, resource: Resource, name: &str) -> bool {
-        // Callers would turn a passing refusal of a change into a denial. They ask `check_informed` first.
-        let is_outdated = self.row.effect != Effect::Changes && self.check_informed().is_err();
-        self.has_right(resource, name) && !is_outdated
-    }
-
-    fn has_right(self, resource: Resource, name: &str) -> bool {
         self.caller.may(self.row.operation(resource), resource, name)
             || matches!(self.row.instead, Some(Instead::Cluster(it)) if self.caller.may_all(it))
     }
@@ -47,7 +41,7 @@ impl Attempt<'_> {
         if !self.caller.may_be_outdated(|| self.row) {
             return Ok(());
         }
-        let message = "nothing was done: this node has lost contact with the cluster, and may not know the current ACLs; try again, or use another node";
+        let message = "nothing was done: this node has lost contact with the cluster, and may not know the current ACLs; connect again, or use another node";
         Err(Denied { message: message.to_owned(), is_passing: true })
     }
 
@@ -57,7 +51,7 @@ impl Attempt<'_> {
     /// It lacks the right.
     pub fn check(self, resource: Resource, name: &str) -> Result<(), Denied> {
         self.check_informed()?;
-        match self.has_right(resource, name) {
+        match self.may(resource, name) {
             true => Ok(()),
             false => Err(self.lacks(Right(self.row.operation(resource), resource), name)),
         }

@@ -72,6 +72,8 @@ pub struct Caller {
     host: String,
     trust: Trust,
     groups_hash: u64,
+    /// The mark of the password with which it has logged in, if the node could not tell that this was the current one.
+    unconfirmed_password: Option<Vec<u8>>,
     known: Mutex<Known>,
 }
 
@@ -95,8 +97,11 @@ impl Caller {
     pub fn in_groups(access: &Arc<Access>, user: &str, groups: Groups, host: String) -> Caller {
         let mut hasher = DefaultHasher::new();
         groups.hash(&mut hasher);
+        let has_password = !groups.are_from_token && access.has_stored_password(user);
+        let is_unconfirmed = has_password && access.currency() != Currency::Current;
         Caller {
             access: Arc::clone(access),
+            unconfirmed_password: is_unconfirmed.then(|| access.password_mark(user)).flatten(),
             groups_hash: if groups.are_absent() { 0 } else { hasher.finish() },
             own: Party::new(access, user, groups, &host),
             proxy: None,
@@ -179,16 +184,20 @@ impl Caller {
     pub fn may_be_outdated(&self, operation: impl FnOnce() -> &'static Row) -> bool {
         let user = &self.own.user;
         let depends_on_metadata = !self.is_free()
-            || (self.trust != Trust::Node
-                && self.access.state.read().users.contains_key(user)
-                && !self.access.is_admin(user));
+            || self.unconfirmed_password.is_some()
+            || (self.trust != Trust::Node && self.access.has_stored_password(user));
         if !depends_on_metadata {
             return false;
         }
+        let is_replaced = || {
+            self.unconfirmed_password.is_some()
+                && self.unconfirmed_password != self.access.password_mark(user)
+        };
         let is_about_records = |Right(it, resource): &Right| {
             *resource == Resource::Topic && matches!(it, Operation::Read | Operation::Write)
         };
         match self.access.currency() {
+            _ if is_replaced() => true,
             Currency::Current => false,
             // Clients that need no metadata must outlast it.
             Currency::Unsure => operation().effect == Effect::Changes,

@@ -198,6 +198,10 @@ impl Access {
         self.is_admin(user) || self.state.read().users.contains_key(user)
     }
 
+    fn has_stored_password(&self, user: &str) -> bool {
+        self.state.read().users.contains_key(user) && !self.is_admin(user)
+    }
+
     /// Whether it is a super user, or an ALLOW names it.
     fn has_own_rights(&self, user: &str) -> bool {
         let principal = principal_of(user);

@@ -382,3 +382,27 @@ fn records_are_as_documented() {
     let start = r#"\x01\t\x01\x00{\"mechanism\":\"SCRAM-SHA-256\",\"salt\":\"c2FsdA==\",\"iterations\":4096,\"stored_key\":\""#;
     assert!(value.starts_with(start), "{value}");
 }
+
+#[test]
+fn a_login_that_a_node_could_not_confirm_ends_if_the_password_was_replaced() {
+    let currency = Arc::new(Mutex::new(Currency::Behind));
+    let told = currency.clone();
+    let settings =
+        Settings { currency: Some(Arc::new(move || *told.lock())), ..Settings::default() };
+    let access = ruled(&["allow User:* write literal t"], settings);
+    let set = |user: &str, password| {
+        let credential = Credential::new(Mechanism::Sha512, password, &*access.entropy);
+        access.change(vec![Change::AddCredential(user.to_owned(), credential)]).unwrap();
+    };
+    let [kept, leaked] = ["kept", "leaked"].map(|user| {
+        set(user, "old");
+        Caller::new(&access, user, "::1".to_owned())
+    });
+    let put = |caller: &Caller| caller.attempt(rights::text::PUT).check(Resource::Topic, "t");
+    assert!(put(&kept).unwrap_err().is_passing);
+    assert!(kept.attempt(rights::text::PUT).may(Resource::Topic, "t"), "lists and leases keep it");
+
+    set("leaked", "new");
+    *currency.lock() = Currency::Current;
+    assert!(put(&kept).is_ok() && put(&leaked).is_err());
+}

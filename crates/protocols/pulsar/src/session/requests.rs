@@ -5,6 +5,7 @@ use std::sync::Arc;
 use thetis_access::audit::Entry;
 use thetis_access::rights::{Row, pulsar};
 use thetis_access::{Caller, Resource};
+use thetis_types::Currency;
 use tokio::task::block_in_place;
 
 use super::rights::row_of;
@@ -123,6 +124,11 @@ impl Session {
     }
 
     async fn send_topics(&self, of: &GetTopics, caller: &Caller) -> Result<(), Refused> {
+        // The consumer of a pattern deletes its subscription of a topic that the list lacks.
+        if matches!(self.front.settings.access.currency(), Currency::CutOff | Currency::Behind) {
+            let why = "this node has lost contact with the cluster, and may not know all topics";
+            return Err(Refused::new(ServerError::ServiceNotReady, why));
+        }
         let list = || {
             self.outbox.send_list(&Command::GetTopicsResponse(topics_of(&self.front, of, caller)))
         };
