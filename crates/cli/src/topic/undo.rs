@@ -94,8 +94,11 @@ fn for_each(
 fn show(
     verb: &str,
     args: &NamedArgs,
-    DeletedChanged { items, dry_run }: DeletedChanged,
+    DeletedChanged { items, dry_run, unanswered }: DeletedChanged,
 ) -> Result<(), Failure> {
+    for it in unanswered {
+        output::warn(format!("node {} did not respond, so its records are not counted", it.node));
+    }
     if args.request.json {
         return Ok(output::json(items)?);
     }

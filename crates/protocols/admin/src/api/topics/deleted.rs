@@ -59,6 +59,9 @@ pub struct DeletedChanged {
     pub items: Vec<Deleted>,
     /// Whether the request was only checked.
     pub dry_run: bool,
+    /// The nodes whose records are not counted.
+    #[serde(default)]
+    pub unanswered: Vec<Unanswered>,
 }
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
@@ -194,23 +197,18 @@ fn list(request: &Request, paging: Paging) -> Result<Page<Deleted>, Error> {
 struct TopicsOfName {
     kept: Vec<(Arc<KeptTopic>, Deleted)>,
     live: Option<Arc<Topic>>,
+    unanswered: Vec<Unanswered>,
 }
 
 impl TopicsOfName {
-    /// A dry run is refused rather than count too few records.
-    fn find(
-        backend: &Backend,
-        name: &str,
-        id: Option<&String>,
-        dry_run: bool,
-    ) -> Result<TopicsOfName, Error> {
+    fn find(backend: &Backend, name: &str, id: Option<&String>) -> Result<TopicsOfName, Error> {
         if name.len() > TOPIC_NAME_BYTES_MAX {
             return Err(nothing(name));
         }
         let live =
             backend.catalog.look(name)?.filter(|it| id.is_none_or(|id| *id == it.id.to_string()));
         backend.catalog.refresh_kept()?;
-        let (listed, silent) = gather(backend, Some(name.to_owned()));
+        let (listed, unanswered) = gather(backend, Some(name.to_owned()));
         let kept =
             backend.catalog.kept_topics().into_iter().filter(|it| it.topic.name == name).map(
                 |kept| {
@@ -218,19 +216,11 @@ impl TopicsOfName {
                     (kept, listed.iter().find(|it| it.id == here.id).cloned().unwrap_or(here))
                 },
             );
-        let kept = Vec::from_iter(kept.filter(|it| id.is_none_or(|id| *id == it.1.id)));
-        let view = backend.catalog.view();
-        let is_counted = |partition: &u64| {
-            let shard = view.shards.get(&view.place(StreamId(*partition)).part.shard());
-            shard.and_then(|it| it.owner).is_some_and(|it| silent.iter().all(|no| no.node != it))
-        };
-        let are_counted = || kept.iter().flat_map(|it| &it.0.topic.partitions).all(is_counted);
-        if dry_run && !silent.is_empty() && !are_counted() {
-            return Err(Error::unavailable(format!(
-                "the records of {name:?} cannot be counted while a leader is unavailable; try again"
-            )));
-        }
-        Ok(TopicsOfName { kept, live })
+        Ok(TopicsOfName {
+            kept: kept.filter(|it| id.is_none_or(|id| *id == it.1.id)).collect(),
+            live,
+            unanswered,
+        })
     }
 }
 
@@ -247,8 +237,8 @@ fn restore(
 ) -> Result<DeletedChanged, Error> {
     let (backend, name) = (&request.backend, stored_name(&name).to_owned());
     request.audit(Resource::Topic, &name, serde_json::json!(asked));
-    let TopicsOfName { mut kept, live } =
-        TopicsOfName::find(backend, &name, asked.id.as_ref(), dry_run)?;
+    let TopicsOfName { mut kept, live, unanswered } =
+        TopicsOfName::find(backend, &name, asked.id.as_ref())?;
     // Beside a topic that was restored, the deleted ones are those that it has replaced.
     let is_restored =
         live.as_ref().is_some_and(|it| backend.catalog.kept_topic(&name, it.id).is_some());
@@ -292,7 +282,7 @@ fn restore(
             )));
         }
     };
-    Ok(DeletedChanged { items: vec![restored], dry_run })
+    Ok(DeletedChanged { items: vec![restored], dry_run, unanswered })
 }
 
 fn check_records(topic: &Topic, asked: &RestoreOptions) -> Result<(), Error> {
@@ -314,7 +304,7 @@ fn purge(
 ) -> Result<DeletedChanged, Error> {
     let (backend, name) = (&request.backend, stored_name(&name).to_owned());
     request.audit(Resource::Topic, &name, serde_json::json!({ "id": id }));
-    let TopicsOfName { kept, live } = TopicsOfName::find(backend, &name, id.as_ref(), dry_run)?;
+    let TopicsOfName { kept, live, unanswered } = TopicsOfName::find(backend, &name, id.as_ref())?;
     let records = live.map(|it| change_records(backend, &it, None, None, dry_run)).transpose()?;
     let mut items = Vec::from_iter(records.flatten());
     for (kept, listed) in kept {
@@ -327,7 +317,11 @@ fn purge(
         }
         items.push(listed);
     }
-    if items.is_empty() { Err(nothing(&name)) } else { Ok(DeletedChanged { items, dry_run }) }
+    if items.is_empty() {
+        Err(nothing(&name))
+    } else {
+        Ok(DeletedChanged { items, dry_run, unanswered })
+    }
 }
 
 /// None if there are no such records.
