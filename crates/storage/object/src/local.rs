@@ -166,7 +166,7 @@ impl LocalObjects {
     ) -> io::Result<()> {
         let mut tries = 1..NAMING_TRIES_MAX;
         loop {
-            let made = path.parent().map_or(Ok(()), fs::create_dir_all);
+            let made = self.make_parents(path);
             let Err(failure) = rename(file) else { return Ok(()) };
             if failure.error.kind() != io::ErrorKind::NotFound {
                 return Err(failure.error);
@@ -177,6 +177,18 @@ impl LocalObjects {
             }
             self.must_be_there()?;
             file = failure.file;
+        }
+    }
+
+    /// Never makes the root: one that has just been moved away or unmounted must be able to come back.
+    fn make_parents(&self, path: &Path) -> io::Result<()> {
+        let Some(parent) = path.parent().filter(|it| *it != self.root && !it.is_dir()) else {
+            return Ok(());
+        };
+        self.make_parents(parent)?;
+        match fs::create_dir(parent) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+            made => made,
         }
     }
 
@@ -467,6 +479,18 @@ mod tests {
         fs::remove_dir(home.path().join(UNFINISHED)).unwrap();
         assert_eq!(store.head(&key("log/b")), Ok(None));
         store.create(&key("log/b"), &[]).unwrap();
+    }
+
+    #[test]
+    fn a_directory_that_goes_during_a_creation_is_not_made_again() {
+        let home = tempfile::tempdir().unwrap();
+        let root = home.path().join("objects");
+        let store = open(&root);
+        let file = store.prepare(&[]).unwrap();
+        fs::rename(&root, home.path().join("away")).unwrap();
+        let path = root.join("log/a");
+        assert!(store.name(file, &path, |it| it.persist(&path)).is_err());
+        assert!(!root.exists());
     }
 
     /// Where a file system was to be mounted, objects would lie beneath it, and be gone once it is.
