@@ -26,8 +26,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::Either;
-use thetis_access::rights::Protocol;
-use thetis_access::{Caller, Operation, Resource};
+use thetis_access::rights::{Protocol, pulsar};
+use thetis_access::{Caller, Resource};
 use thetis_cursor::ConsumerId;
 use thetis_net::memory::{STALL_MAX, TooSlow};
 use thetis_net::tls::Tls;
@@ -390,15 +390,17 @@ impl Session {
         Ok(())
     }
 
-    /// Closes producers and consumers whose right was revoked. The client hears why when it opens them again.
+    /// Closes producers and consumers whose right was revoked, or may have been. The client hears why when it opens them again.
     fn check_rights(&mut self) {
         let Some(caller) = self.caller.as_ref().filter(|it| !it.is_free()) else { return };
         let generation = caller.generation();
         if std::mem::replace(&mut self.rules_checked, generation) == generation {
             return;
         }
+        let sending = caller.attempt(pulsar::SEND);
         for (id, Writer { partition, name, .. }) in &self.producers {
-            if !caller.may(Operation::Write, Resource::Topic, &partition.topic) {
+            if sending.check_informed().is_err() || !sending.may(Resource::Topic, &partition.topic)
+            {
                 partition.leave(&self.outbox, *id, name);
                 self.outbox.send(&Command::CloseProducer(Close::unasked(*id)));
             }

@@ -3,6 +3,8 @@
 
 use std::fmt;
 
+use thetis_meta::Guard;
+
 use crate::audit::{self, Class, Entry};
 use crate::rights::{Instead, Right, Row};
 use crate::{CLUSTER, Caller, Change, ChangeError, Resource, Who};
@@ -45,19 +47,27 @@ impl Attempt<'_> {
         Err(Denied { message: message.to_owned(), is_passing: true })
     }
 
+    /// [`Attempt::check_informed`] and [`Attempt::check_right`].
+    ///
+    /// # Errors
+    /// Theirs.
+    pub fn check(self, resource: Resource, name: &str) -> Result<(), Denied> {
+        self.check_informed()?;
+        self.check_right(resource, name)
+    }
+
     /// [`Attempt::may`], and records a denial.
     ///
     /// # Errors
     /// It lacks the right.
-    pub fn check(self, resource: Resource, name: &str) -> Result<(), Denied> {
-        self.check_informed()?;
+    pub fn check_right(self, resource: Resource, name: &str) -> Result<(), Denied> {
         match self.may(resource, name) {
             true => Ok(()),
             false => Err(self.lacks(Right(self.row.operation(resource), resource), name)),
         }
     }
 
-    /// The same for the cluster as a whole.
+    /// [`Attempt::check`] for the cluster as a whole.
     ///
     /// # Errors
     /// It lacks the right.
@@ -114,12 +124,24 @@ impl Attempt<'_> {
     /// # Errors
     /// As [`crate::Access::change`].
     pub fn change_access(self, changes: Vec<Change>) -> Result<(), ChangeError> {
+        self.change_access_while(None, changes)
+    }
+
+    /// The same, but only while a guard holds.
+    ///
+    /// # Errors
+    /// As [`crate::Access::change`].
+    pub fn change_access_while(
+        self,
+        guard: Option<&Guard>,
+        changes: Vec<Change>,
+    ) -> Result<(), ChangeError> {
         let entries = changes.iter().map(|change| {
             let (resource, detail) = describe_change(change);
             self.record(Class::AccessChange, resource, "unknown").detail(detail)
         });
         let entries: Vec<Entry> = entries.collect();
-        let changed = self.caller.access().change(changes);
+        let changed = self.caller.access().change_while(guard, changes);
         entries.into_iter().for_each(|entry| entry.end(changed.as_ref().err()));
         changed
     }

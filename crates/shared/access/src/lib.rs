@@ -30,7 +30,7 @@ mod token;
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ use event_listener::Event;
 use parking_lot::{Mutex, RwLock};
 use passwords::Passwords;
 use quota::Meters;
-use thetis_meta::{Key, MetaError, MetaStore, Wake, Watch, write_all};
+use thetis_meta::{Guard, Key, MetaError, MetaStore, Wake, Watch, Write, WriteOutcome, batches};
 use thetis_types::clock::Entropy;
 use thetis_types::{Currency, map_of, set_of, thread};
 
@@ -101,6 +101,9 @@ pub enum ChangeError {
     /// A limit forbids it; nothing was changed.
     #[error("{0}")]
     Limit(String),
+    /// The guard of the changes no longer holds; some of them may have been made before.
+    #[error("a later change of the ACLs has overtaken this one, which was stopped; try again")]
+    Overtaken,
     /// Metadata failed; some of the changes may have been made. They can be repeated.
     #[error(transparent)]
     Meta(#[from] MetaError),
@@ -125,7 +128,9 @@ pub struct Access {
     state: RwLock<Arc<State>>,
     meters: Meters,
     has_quotas: AtomicBool,
-    /// Rises with each change of rules or quotas.
+    /// The last result of [`Access::currency`].
+    seen_currency: AtomicU8,
+    /// Rises with each change of rules, quotas or that result.
     generation: AtomicU64,
     /// Tells of that.
     changed: Event,
@@ -160,6 +165,7 @@ impl Access {
             state: RwLock::default(),
             meters: Meters::default(),
             has_quotas: AtomicBool::new(false),
+            seen_currency: AtomicU8::new(Currency::Current as u8),
             generation: AtomicU64::new(0),
             changed: Event::new(),
             reading: Mutex::default(),
@@ -226,7 +232,26 @@ impl Access {
     /// Whether [`Access::state`] has the changes of other nodes. May block for a moment, to make sure.
     #[must_use]
     pub fn currency(&self) -> Currency {
-        self.settings.currency.as_ref().map_or(Currency::Current, |currency| currency())
+        let currency = self.settings.currency.as_ref().map_or(Currency::Current, |ask| ask());
+        // Producers, consumers and waiting reads are judged again only when the generation rises.
+        if self.seen_currency.load(Ordering::Acquire) != currency as u8 {
+            self.announce();
+            self.seen_currency.store(currency as u8, Ordering::Release);
+        }
+        currency
+    }
+
+    /// Refuses to list rules that may be outdated. A link or a reconciler would take an old list for a change.
+    ///
+    /// # Errors
+    /// The reason, in words for the client, who can retry.
+    pub fn check_listable(&self) -> Result<(), &'static str> {
+        match self.currency() {
+            Currency::Current => Ok(()),
+            _ => Err(
+                "this node has lost contact with the cluster, and may not know the current ACLs",
+            ),
+        }
     }
 
     /// Lets a node that was paused catch up. [`Attempt::check_informed`] decides what one does that has not.
@@ -259,7 +284,7 @@ impl Access {
         Arc::clone(&self.state.read())
     }
 
-    /// Rises whenever rules or quotas can have changed.
+    /// Rises whenever rules, quotas or the [currency](Access::currency) can have changed.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
@@ -319,12 +344,16 @@ impl Access {
     /// # Errors
     /// See [`ChangeError`].
     pub fn change(&self, changes: Vec<Change>) -> Result<(), ChangeError> {
+        self.change_while(None, changes)
+    }
+
+    fn change_while(&self, guard: Option<&Guard>, changes: Vec<Change>) -> Result<(), ChangeError> {
         for change in &changes {
             if let Change::AddRule(rule) = change {
                 self.check_enforceable(rule)?;
             }
         }
-        self.copy(changes)
+        self.store(guard, changes)
     }
 
     /// Refuses a new rule that some or all nodes would ignore.
@@ -369,15 +398,27 @@ impl Access {
     /// # Errors
     /// See [`ChangeError`].
     pub fn copy(&self, changes: Vec<Change>) -> Result<(), ChangeError> {
+        self.store(None, changes)
+    }
+
+    fn store(&self, guard: Option<&Guard>, changes: Vec<Change>) -> Result<(), ChangeError> {
         let reading = self.reading.lock();
         self.state.read().check_room(&changes).map_err(ChangeError::Limit)?;
-        let writes = Vec::from_iter(changes.iter().cloned().map(Change::into_write));
+        let write =
+            |change: &Change| Write { guard: guard.cloned(), ..change.clone().into_write() };
+        let writes = Vec::from_iter(changes.iter().map(write));
         let keys = Vec::from_iter(writes.iter().map(|it| it.key.clone()));
-        if let Err(error) = write_all(&*self.meta, writes) {
+        let written = batches(writes).into_iter().try_for_each(|batch| {
+            match self.meta.batch(batch)?.contains(&WriteOutcome::Fenced) {
+                true => Err(ChangeError::Overtaken),
+                false => Ok(()),
+            }
+        });
+        if let Err(error) = written {
             drop(reading);
             // Only metadata knows which of them were made. If it cannot tell, the first error says why.
             let _ = self.read();
-            return Err(error.into());
+            return Err(error);
         }
         self.apply(changes);
         drop(reading);

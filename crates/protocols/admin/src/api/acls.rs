@@ -89,10 +89,7 @@ fn list(
     request: &Request,
     ListAcls { search, filter, paging }: ListAcls,
 ) -> Result<Page<Rule>, Error> {
-    if request.backend.access.currency() != thetis_types::Currency::Current {
-        let why = "this node has lost contact with the cluster, and may not know the current ACLs";
-        return Err(Error::unavailable(why));
-    }
+    request.backend.access.check_listable().map_err(Error::unavailable)?;
     let has_text = |acl: &Rule| acl.principal.contains(&search) || acl.name.contains(&search);
     paging.page_of(request, |needed| {
         let state = request.backend.access.state();

@@ -53,13 +53,9 @@ fn check_enforced(broker: &Broker) -> Result<(), Fault> {
 }
 
 pub(super) fn describe(broker: &Broker, filter: AclFilter) -> Result<DescribeAclsResponse, Fault> {
-    // A link or a reconciler would take an old list for a change.
-    let currency = broker.access.currency();
+    let listable = broker.access.check_listable();
     let mut acls = matching(broker, &filter)?;
-    if currency != thetis_types::Currency::Current {
-        let why = "this node has lost contact with the cluster, and may not know the current ACLs";
-        return Err((ErrorCode::KafkaStorageError, why.to_owned()));
-    }
+    listable.map_err(|why| (ErrorCode::KafkaStorageError, why.to_owned()))?;
     blocking(|| acls.sort());
     let about =
         |a: &Rule, b: &Rule| (a.resource, a.pattern, &a.name) == (b.resource, b.pattern, &b.name);

@@ -57,9 +57,10 @@ struct Asker {
 }
 
 impl Asker {
-    /// Whether it has the row's right to a resource that it has named. Records a denial.
+    /// Whether it has the row's right to a resource that it has named. Records a denial, which clients take as final. So
+    /// [`check_informed`] comes before the gate.
     fn is_allowed(&self, resource: Resource, name: &str) -> bool {
-        self.attempt(self.row).check(resource, name).is_ok()
+        self.attempt(self.row).check_right(resource, name).is_ok()
     }
 
     /// The same for a topic, which later versions name by its id. An id that no topic has hides nothing.
@@ -77,7 +78,9 @@ impl Asker {
     }
 
     fn require_cluster(&self) -> Result<(), ErrorCode> {
-        self.attempt(self.row).check_cluster().map_err(|_denied| CLUSTER_DENIED)
+        self.is_allowed(Resource::Cluster, thetis_access::CLUSTER)
+            .then_some(())
+            .ok_or(CLUSTER_DENIED)
     }
 
     /// Stops at the first denial.

@@ -3,13 +3,14 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
 use thetis_access::rights::{Effect, Instead, Protocol, Right, Row};
 use thetis_access::{
     ANY_NAME, Access, CLUSTER, Caller, Change, Operation, Pattern, Permission, Resource, Rule,
 };
+use thetis_types::Currency;
 
 use super::fetch::{broker, create};
 use super::shares::append;
@@ -63,10 +64,14 @@ fn rule(user: &str, permission: Permission, Right(operation, resource): Right) -
 
 impl Scene {
     fn new() -> Scene {
+        Scene::with(thetis_access::Settings::default())
+    }
+
+    fn with(settings: thetis_access::Settings) -> Scene {
         let broker = broker();
         create(&broker, NAME);
         let environment = broker.catalog.environment().clone();
-        let settings = thetis_access::Settings { obeys_rules: true, ..Default::default() };
+        let settings = thetis_access::Settings { obeys_rules: true, ..settings };
         let access = Access::open(environment.meta, environment.entropy, settings).unwrap();
         Scene { broker, access }
     }
@@ -251,4 +256,30 @@ async fn a_fetch_that_waits_while_its_right_is_revoked_gets_nothing() {
             assert_eq!(fetched.responses[0].partitions[0].records.len_bytes(), 0);
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fetch_that_waits_while_its_node_falls_behind_gets_nothing_and_can_be_retried() {
+    let currency = Arc::new(Mutex::new(Currency::Current));
+    let told = currency.clone();
+    let ask = Arc::new(move || *told.lock().unwrap());
+    let scene = Scene::with(thetis_access::Settings { currency: Some(ask), ..Default::default() });
+    let partitions = vec![FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() }];
+    let topics = vec![FetchTopic { topic: NAME.into(), partitions, ..Default::default() }];
+    let request = FetchRequest { topics, ..Default::default() }.into();
+    let caller = scene.user(&[Right(Operation::Read, Resource::Topic)], &[]);
+    let Verdict::Partly(request, amend) =
+        Gate::default().admit(&scene.broker, &caller, request, 11)
+    else {
+        panic!("nothing looks at the response")
+    };
+    *currency.lock().unwrap() = Currency::Behind;
+    append(&scene.broker, 0, 1);
+    let reply = api::respond(scene.broker.clone(), request, 11, client()).await;
+    let mut response = reply.unwrap().unwrap().response;
+    amend(&mut response);
+    let Response::Fetch(fetched) = response else { panic!("{response:?}") };
+    let partition = &fetched.responses[0].partitions[0];
+    assert_eq!(partition.records.len_bytes(), 0);
+    assert_eq!(partition.error_code, ErrorCode::NotLeaderOrFollower);
 }

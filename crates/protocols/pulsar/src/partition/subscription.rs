@@ -17,7 +17,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use thetis_access::{Caller, Operation, Resource};
+use thetis_access::rights::pulsar;
+use thetis_access::{Caller, Resource};
 use thetis_compaction::Source;
 use thetis_cursor::{Consumer, ConsumerId, Cursor, Delivery, Mode, Position, RANGES_MAX};
 use thetis_meta::MetaStore;
@@ -77,7 +78,8 @@ pub(crate) struct Link {
 
 impl Link {
     pub(crate) fn may_read(&self) -> bool {
-        self.caller.may(Operation::Read, Resource::Topic, &self.topic)
+        let attempt = self.caller.attempt(pulsar::FLOW);
+        attempt.check_informed().is_ok() && attempt.may(Resource::Topic, &self.topic)
     }
 }
 

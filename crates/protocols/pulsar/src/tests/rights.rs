@@ -9,6 +9,7 @@ use thetis_access::{
     ANY_NAME, CLUSTER, Change, Credential, Mechanism, Operation, Pattern, Permission, Resource,
     Rule,
 };
+use thetis_types::Currency;
 
 use super::*;
 use crate::policies::Kind;
@@ -361,4 +362,46 @@ async fn the_client_of_a_proxy_has_the_rights_that_both_have() {
         assert_eq!(error_of(&response), Some(ServerError::AuthorizationError));
         assert_eq!(cluster.request(user, original, "GET", stats).await.0, 403);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_may_have_missed_a_revocation_serves_no_open_producer_or_consumer() {
+    let currency = Arc::new(std::sync::Mutex::new(Currency::Current));
+    let told = currency.clone();
+    let settings = thetis_access::Settings {
+        obeys_rules: true,
+        currency: Some(Arc::new(move || *told.lock().unwrap())),
+        ..Default::default()
+    };
+    let cluster = Cluster::with(settings).await;
+    cluster.partition(0);
+    let mut writer = cluster.user("writer", &[WRITE], &[]).await;
+    let mut reader = cluster.user("reader", &[READ], &[]).await;
+    writer.ask(Command::Producer(Box::new(producer("first")))).await;
+    let subscribe = || Command::Subscribe(Box::new(shared("s")));
+    assert!(matches!(reader.ask(subscribe()).await, Command::Success(_)));
+
+    *currency.lock().unwrap() = Currency::Unsure;
+    writer.send(0).await;
+    assert!(matches!(writer.receive().await, Command::SendReceipt(_)), "no ACL can have changed");
+
+    *currency.lock().unwrap() = Currency::Behind;
+    writer.send(1).await;
+    assert!(matches!(writer.receive().await, Command::CloseProducer(_)));
+    assert_eq!(cluster.partition(0).stream.committed_end().0, 1);
+    assert!(matches!(reader.receive().await, Command::CloseConsumer(_)));
+
+    // Clients would give up after a denial, and unsubscribe from the topics that a list lacks.
+    let list = wire::GetTopics { namespace: "public/default".into(), ..Default::default() };
+    for command in [Command::GetTopics(list), subscribe()] {
+        let response = format!("{:?}", reader.ask(command).await);
+        assert!(response.contains("lost contact"), "{response}");
+    }
+    assert!(matches!(reader.receive().await, Command::CloseConsumer(_)));
+    let (_, response) = cluster.connect("new", None).await;
+    let retry = i32::from(wire::ServerError::ServiceNotReady);
+    assert!(matches!(&response, Command::Error(it) if it.error == retry), "{response:?}");
+
+    *currency.lock().unwrap() = Currency::Current;
+    assert!(matches!(reader.ask(subscribe()).await, Command::Success(_)));
 }

@@ -73,7 +73,9 @@ impl From<ChangeError> for Error {
     fn from(error: ChangeError) -> Error {
         match error {
             ChangeError::Limit(why) => Error::conflict(why),
-            ChangeError::Meta(error) => Error::unavailable(error).with_outcome(Outcome::Unknown),
+            ChangeError::Overtaken | ChangeError::Meta(_) => {
+                Error::unavailable(error).with_outcome(Outcome::Unknown)
+            }
         }
     }
 }

@@ -40,6 +40,11 @@ pub(super) fn fetch(broker: &Broker, caller: Asker, request: ShareFetchRequest) 
         // The right may have been revoked while the request waited. Others get its records when their locks end.
         if !caller.is_allowed(Resource::Group, &group) {
             *response = DENIED.into();
+        } else if caller.attempt(caller.row).check_informed().is_err() {
+            for partition in response.responses.iter_mut().flat_map(|it| &mut it.partitions) {
+                partition.error_code = ErrorCode::NotLeaderOrFollower;
+                (partition.records, partition.acquired_records) = Default::default();
+            }
         }
         for topic in &response.responses {
             let codes = topic.partitions.iter();

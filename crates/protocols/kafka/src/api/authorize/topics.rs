@@ -68,22 +68,23 @@ pub(super) fn fetch(
         response.responses.extend(refused.into_iter().map(|topic| FetchTopicResponse {
             topic: topic.topic,
             topic_id: topic.topic_id,
-            partitions: topic.partitions.iter().map(|it| unread(it.partition)).collect(),
+            partitions: topic.partitions.iter().map(|it| unread(it.partition, DENIED)).collect(),
         }));
     })
 }
 
-/// Takes out what was read of a topic if the right to it was revoked while the request waited.
+/// Takes out what was read of a topic if the right to it was revoked while the request waited, or may have been.
 fn withhold(catalog: &Catalog, caller: &Asker, topic: &mut FetchTopicResponse) {
     let by_id = catalog.get_by_id(TopicId::from_bytes(topic.topic_id.0));
     let name = by_id.as_ref().map_or(&topic.topic, |it| &it.name);
-    if !caller.is_allowed(Resource::Topic, name) {
-        topic.partitions.iter_mut().for_each(|it| *it = unread(it.partition_index));
+    if let Err(denied) = caller.attempt(caller.row).check(Resource::Topic, name) {
+        let code = if denied.is_passing { ErrorCode::NotLeaderOrFollower } else { DENIED };
+        topic.partitions.iter_mut().for_each(|it| *it = unread(it.partition_index, code));
     }
 }
 
-fn unread(partition_index: i32) -> FetchPartitionResponse {
-    FetchPartitionResponse { partition_index, high_watermark: -1, ..DENIED.into() }
+fn unread(partition_index: i32, code: ErrorCode) -> FetchPartitionResponse {
+    FetchPartitionResponse { partition_index, high_watermark: -1, ..code.into() }
 }
 
 pub(super) fn metadata(
