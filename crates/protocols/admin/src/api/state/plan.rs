@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde_json::Value;
 use thetis_access::{Attempt, Change};
 use thetis_catalog::{HeldLimits, Topic, TopicSpec};
+use thetis_meta::Guard;
 use thetis_types::{ColdSort, set_of};
 
 use super::{Pruned, StateApplied, StateChange, StateProblem, defaults, policies, topics};
@@ -245,8 +246,8 @@ impl<'a> Plan<'a> {
         edits.into_iter().unzip()
     }
 
-    /// Executes the steps until one fails; none if there is a problem already.
-    pub(super) fn finish(mut self, is_dry_run: bool) -> StateApplied {
+    /// Executes the steps until one fails; none if there is a problem already. `turn` guards those of users, ACLs and quotas.
+    pub(super) fn finish(mut self, is_dry_run: bool, turn: Option<&Guard>) -> StateApplied {
         if !self.problems.0.is_empty() {
             return StateApplied { problems: self.problems.0, ..StateApplied::default() };
         }
@@ -257,7 +258,8 @@ impl<'a> Plan<'a> {
         };
         let mut outcomes = Vec::new();
         for batch in self.steps.chunk_by(go_together).flat_map(|it| it.chunks(BATCH_STEPS_MAX)) {
-            let done = if is_dry_run { vec![Ok(()); batch.len()] } else { self.execute(batch) };
+            let done =
+                if is_dry_run { vec![Ok(()); batch.len()] } else { self.execute(batch, turn) };
             let has_failed = done.iter().any(Result::is_err);
             outcomes.extend(done);
             if has_failed {
@@ -275,7 +277,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Returns an outcome for each step.
-    fn execute(&self, batch: &[Step]) -> Vec<Result<(), Error>> {
+    fn execute(&self, batch: &[Step], turn: Option<&Guard>) -> Vec<Result<(), Error>> {
         let Backend { catalog, spaces, .. } = self.backend;
         let (mut access, mut specs, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
         let (mut outcomes, mut held) = (Vec::new(), BTreeMap::new());
@@ -310,7 +312,8 @@ impl<'a> Plan<'a> {
         }
         if !access.is_empty() {
             // It writes the audit trail itself.
-            return vec![self.attempt.change_access(access).map_err(Error::from); batch.len()];
+            let changed = self.attempt.change_access_while(turn, access);
+            return vec![changed.map_err(Error::from); batch.len()];
         }
         if !specs.is_empty() {
             outcomes = topics::create(self.backend, specs, &held);
