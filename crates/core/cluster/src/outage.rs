@@ -35,7 +35,7 @@ impl OutageWatch {
             if age > OVERDUE {
                 self.ask(age).into_iter().for_each(|it| self.standing.note_others(it));
             }
-            thread::sleep(PAUSE);
+            thread::sleep(OVERDUE.saturating_sub(age).max(PAUSE));
         }
     }
 
