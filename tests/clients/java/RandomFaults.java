@@ -2,6 +2,7 @@ import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -128,6 +129,19 @@ public final class RandomFaults {
         return consumer.poll(Duration.ofMillis(POLL_EVERY_MS));
     }
 
+    /**
+     * For a role that is seconds away between its calls. One poll reads 64 KiB of a socket, and returns if any node had records. So a
+     * large response would not be complete before its request times out, and its partition would starve.
+     */
+    static List<ConsumerRecord<String, String>> collect(KafkaConsumer<String, String> consumer) {
+        List<ConsumerRecord<String, String>> records = new ArrayList<>();
+        Instant until = Instant.now().plusMillis(POLL_EVERY_MS);
+        while (records.isEmpty() || Instant.now().isBefore(until)) {
+            consumer.poll(Duration.ofMillis(POLL_EVERY_MS)).forEach(records::add);
+        }
+        return records;
+    }
+
     static long number(ConsumerRecord<String, String> record) {
         return Long.parseLong(record.value().split(" ")[0]);
     }
@@ -192,7 +206,7 @@ public final class RandomFaults {
     }
 
     /** Copies the input to the output exactly once. A producer that fails is replaced, as a restart would. */
-    static void copy() throws InterruptedException {
+    static void copy() {
         var consumer = consumer("transactions");
         consumer.assign(all(INPUT));
         while (true) {
@@ -206,13 +220,11 @@ public final class RandomFaults {
         }
     }
 
-    static void copyWith(KafkaProducer<String, String> producer, KafkaConsumer<String, String> consumer)
-            throws InterruptedException {
+    static void copyWith(KafkaProducer<String, String> producer, KafkaConsumer<String, String> consumer) {
         producer.initTransactions();
         fetchOffsets("transactions", consumer).forEach(consumer::seek);
         for (long transaction = 1; ; transaction++) {
-            var records = poll(consumer);
-            while (records.isEmpty()) records = poll(consumer);
+            var records = collect(consumer);
             boolean aborts = transaction % ABORT_EVERY == 0;
             Map<TopicPartition, OffsetAndMetadata> offsets = new HashMap<>();
             producer.beginTransaction();
