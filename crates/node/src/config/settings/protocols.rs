@@ -106,7 +106,7 @@ macro_rules! rows {
             key: "pulsar.tls_key_file", flag: "pulsar-tls-key-file", default: "",
         }
 
-        /// State file that the node applies at each start, as `thetis apply` does; empty for none. Nothing is deleted.
+        /// State file for a starting node to apply, as `thetis apply` does; empty for none. Each version is applied once. Nothing is deleted.
         apply_file: OptionalFile { key: "apply.file", flag: "apply-file", default: "" }
 
         /// Address of the console, the HTTP API, health and metrics; empty for none. Port 0 lets the kernel choose. If neither
