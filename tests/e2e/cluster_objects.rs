@@ -7,8 +7,9 @@ use std::process::{Command, Output};
 use thetis_e2e::builder::Listener::{Admin, Pulsar, PulsarHttp, Text};
 use thetis_e2e::cluster::Cluster;
 use thetis_e2e::driver::Driver;
+use thetis_e2e::proxy::Proxy;
 use thetis_e2e::repository;
-use thetis_e2e::s3::S3Server;
+use thetis_e2e::s3::{CREDENTIALS, S3Server};
 use thetis_e2e::server::{Server, Stop, free_address, run};
 
 use crate::cluster::{Writer, three};
@@ -191,6 +192,27 @@ fn a_node_with_another_bucket_uploads_nothing_and_leads_no_shard() {
     std::os::unix::fs::symlink(&right, &link).unwrap();
     nodes[0].await_health("\"ok\"");
     written.check(&fourth);
+}
+
+#[test]
+#[ignore = "ci: s3"]
+fn a_node_that_alone_lacks_the_bucket_hands_its_shards_over() {
+    let objects = S3Server::start();
+    let way = Proxy::start(objects.address());
+    let node = Server::builder().variables(&CREDENTIALS).flags(["--objects-linger=20ms"]);
+    let nodes = node.cluster_with(3, |index, node| {
+        let address = if index == 2 { way.address() } else { objects.address() };
+        node.flags(["--objects", &objects.url("e2e").replace(objects.address(), address)])
+    });
+    nodes.await_balance();
+    let writer = Writer::start(&nodes.bootstrap(), PROFILE);
+    way.set_away(true);
+    nodes[0].await_health("cannot use the object store, although other nodes can");
+    let written = writer.finish();
+
+    way.set_away(false);
+    nodes.await_balance();
+    written.check(&nodes[2]);
 }
 
 fn files_under(path: &Path) -> usize {

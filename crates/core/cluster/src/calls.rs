@@ -26,6 +26,8 @@ pub(crate) const DISK_DELAY: PeerCall<Option<DiskReport>, DiskReport> = PeerCall
 pub(crate) const ECHO: PeerCall<Vec<u8>, Vec<u8>> = PeerCall(6, PhantomData);
 /// How long ago the node has renewed its lease.
 pub(crate) const LEASE_AGE: PeerCall<(), LeaseAge> = PeerCall(7, PhantomData);
+/// How often the node's backup of the metadata has reached the bucket.
+pub(crate) const BACKUP_ROUNDS: PeerCall<(), BackupRounds> = PeerCall(8, PhantomData);
 
 /// A kind of call. The numbers are sent on the wire, so they are never reused; zero is reserved. A call may arrive
 /// twice, so it must change nothing.
@@ -172,6 +174,13 @@ pub(crate) struct LeaseAge {
     pub(crate) age_ms: u64,
 }
 
+/// The response of [`BACKUP_ROUNDS`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct BackupRounds {
+    pub(crate) rounds: u64,
+}
+
+impl JsonMessage for BackupRounds {}
 impl JsonMessage for LeaseAge {}
 impl JsonMessage for LoadReport {}
 impl JsonMessage for TimeResponse {}

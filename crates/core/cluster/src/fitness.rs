@@ -12,6 +12,7 @@ use thetis_replication::ReplicatedDisk;
 use thetis_types::sync::Mutex;
 use thetis_types::{ShardId, planted, set_of, thread};
 
+use crate::bucket_reach::BucketReach;
 use crate::drift;
 use crate::local::{LOOK_EVERY, LocalNode};
 use crate::reboot::settle_reboot;
@@ -47,6 +48,7 @@ enum Hindrance {
     CannotCall(Vec<u32>),
     CannotBeCalled,
     NoBookKeeper,
+    NoBucket,
     OtherBucket,
     /// See [`drift::lack`].
     Lack(&'static str),
@@ -70,6 +72,9 @@ impl Hindrance {
             Hindrance::CannotCall(_) => "it cannot call other nodes; check the network",
             Hindrance::CannotBeCalled => {
                 "its replicas are unavailable to all other nodes; check its disk and the network"
+            }
+            Hindrance::NoBucket => {
+                "it cannot use the object store, although other nodes can; check its network, its credentials and its clock"
             }
             Hindrance::OtherBucket => OTHER_BUCKET,
             Hindrance::Lack(what) => what,
@@ -148,6 +153,8 @@ impl FitnessWatch {
         let mut hindrance: Option<Hindrance> = None;
         let (mut since, mut cut_off_since) = (None, None);
         let (mut next_probe, mut next_probed) = (Duration::ZERO, 0);
+        let bucket = self.server.storage.objects.as_ref();
+        let mut bucket = bucket.map(|it| BucketReach::new(&self.local, &it.backup));
         while !self.local.is_over() {
             let state = self.local.state();
             let now = self.local.now();
@@ -164,6 +171,8 @@ impl FitnessWatch {
             let has_lasted = since.is_some_and(|it| now.saturating_sub(it) >= NETWORK_FAULT_MIN);
             cut_off_since = self.is_cut_off_alone(&state).then(|| cut_off_since.unwrap_or(now));
             let is_cut_off = cut_off_since.is_some_and(|it| now >= it + CUT_OFF_MIN);
+            let lacks_bucket = bucket.as_mut().is_some_and(|it| it.is_shut_out(&state))
+                && self.server.catalog.list().iter().any(|it| it.config().profile.needs_objects());
             hindrance = hindrance
                 .filter(|hindrance| self.lasts(hindrance, &state))
                 .or_else(|| self.has_other_bucket().then_some(Hindrance::OtherBucket))
@@ -171,7 +180,8 @@ impl FitnessWatch {
                 .or_else(|| self.disk_hindrance())
                 .or_else(|| self.disk_watch.is_slow().then_some(Hindrance::SlowDisk))
                 .or(network.filter(|_| has_lasted))
-                .or(is_cut_off.then_some(Hindrance::NoBookKeeper));
+                .or(is_cut_off.then_some(Hindrance::NoBookKeeper))
+                .or(lacks_bucket.then_some(Hindrance::NoBucket));
             if !self.disk_watch.presence.is_displaced.load(Ordering::Relaxed) {
                 self.publish(hindrance.as_ref(), &state);
                 settle_reboot(&self.server, self.reboot_wait_ends, &state);
@@ -184,7 +194,10 @@ impl FitnessWatch {
     }
 
     fn publish(&self, hindrance: Option<&Hindrance>, state: &State) {
-        let can_follow = matches!(hindrance, Some(Hindrance::Lack(_) | Hindrance::OtherBucket));
+        let can_follow = matches!(
+            hindrance,
+            Some(Hindrance::Lack(_) | Hindrance::OtherBucket | Hindrance::NoBucket)
+        );
         let hindrance = hindrance.map(Hindrance::text);
         let Some(known) = state.nodes.get(&self.local.me) else { return };
         let (reaches, is_same) =
@@ -289,6 +302,8 @@ impl FitnessWatch {
             Hindrance::OtherBucket => self.has_other_bucket(),
             Hindrance::Lack(what) => self.lack(state) == Some(what),
             Hindrance::NoBookKeeper => self.is_cut_off_alone(state),
+            // It is found again in each round.
+            Hindrance::NoBucket => false,
             Hindrance::CannotCall(nodes) => {
                 nodes.iter().any(|node| state.alive.contains(node) && !self.can_call(*node, state))
             }

@@ -48,7 +48,7 @@
 //! | `balance` | which node should serve a shard that is served |
 //! | `shards`, `retire`, `assign` | what a shard is for; founding and ending one; shards for reassignments |
 //! | `load`, `planner`, `balancer` | measuring load; deciding what should move; the thread that does both |
-//! | `fitness` | whether this node should lead, given its disk and its network |
+//! | `fitness`, `bucket_reach` | whether this node should lead, given its disk and its network; whether only it lacks the bucket |
 //! | `time` | the time that a majority of the nodes agrees on |
 //! | `slow_disk` | whether its disk hangs, or is much slower than the others |
 //! | `damage` | scrubbing this node's replicas, and reporting their damage |
@@ -60,6 +60,7 @@ mod announce;
 mod assign;
 mod balance;
 mod balancer;
+mod bucket_reach;
 mod calls;
 mod caught_up;
 mod confirmed;

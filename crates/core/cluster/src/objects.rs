@@ -39,7 +39,7 @@ pub struct Objects {
 /// The object store of a running node.
 pub(crate) struct Bucket {
     pub(crate) objects: Arc<Objects>,
-    backup: Arc<Backup>,
+    pub(crate) backup: Arc<Backup>,
     pub(crate) fence: Arc<Fence>,
     pub(crate) check: Arc<BucketCheck>,
 }

@@ -91,7 +91,7 @@ pub(crate) struct NodeRecord {
     /// Why it should lead no shard, as a phrase for operators.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) hindrance: Option<String>,
-    /// Whether that hindrance is only in its settings, so that it can have replicas.
+    /// Whether that hindrance is only in its settings or its object store, so that it can have replicas.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) can_follow: bool,
     /// Whether BookKeeper responds to it. Absent without BookKeeper, and before 0.6.0.

@@ -77,6 +77,8 @@ struct State {
     /// Counts requests, and those of them that the bucket has.
     requests: u64,
     written: u64,
+    /// Attempts that succeeded.
+    rounds: u64,
     /// Attempts that failed in a row, and why the last one did.
     failures: u32,
     failure: Option<Failure>,
@@ -198,6 +200,20 @@ impl Backup {
         Arc::new(Gate { objects, backup: Arc::clone(&self.shared), catalog })
     }
 
+    /// How often it has reached the bucket. In a cluster this rises also while nothing changes.
+    #[must_use]
+    pub fn rounds(&self) -> u64 {
+        self.shared.state.lock().rounds
+    }
+
+    /// Whether the bucket keeps refusing this node, or does not respond.
+    #[must_use]
+    pub fn is_shut_out(&self) -> bool {
+        let state = self.shared.state.lock();
+        let cause = state.failure.as_ref().filter(|_| state.failures > 0).map(|it| it.cause);
+        state.is_slow || matches!(cause, Some(Cause::Unreachable | Cause::Denied | Cause::Expired))
+    }
+
     /// For a store that has changed to this bucket. If it returns to an earlier one, that backup will not replace its metadata.
     pub fn outdate_other_buckets(&self) {
         missed::note(self);
@@ -303,6 +319,7 @@ impl Shared {
             match outcome {
                 Ok(()) => {
                     state.written = requests;
+                    state.rounds += 1;
                     state.failures = 0;
                     state.is_slow = false;
                 }
