@@ -122,6 +122,9 @@ pub trait Authenticator: Send + Sync + 'static {
 
     /// The response to a refused request for `path`.
     fn unauthorized(&self, path: &str) -> Response;
+
+    /// Why a refused password may be right after all, if it may. The client is then told to retry. May block.
+    fn doubt(&self) -> Option<&'static str>;
 }
 
 /// Serves the requests that `authenticator` accepts with `handler`, until told to stop. A response that is under way
@@ -382,14 +385,22 @@ where
         let has_tried = credentials.authorization.is_some();
         let server = self.clone();
         let uri = head.uri.clone();
-        let decide = move || server.authenticator.authenticate(uri.path(), &credentials);
+        let decide = move || {
+            let has_password =
+                matches!(credentials.authorization, Some(Authorization::Basic { .. }));
+            let caller = server.authenticator.authenticate(uri.path(), &credentials);
+            caller.ok_or_else(|| has_password.then(|| server.authenticator.doubt()).flatten())
+        };
         match tokio::task::spawn_blocking(decide).await {
-            Ok(Some(caller)) => Ok(caller),
-            Ok(None) => {
+            Ok(Ok(caller)) => Ok(caller),
+            Ok(Err(doubt)) => {
                 if has_tried {
                     tokio::time::sleep(DENIAL_DELAY).await;
                 }
-                Err(self.authenticator.unauthorized(head.uri.path()))
+                Err(match doubt {
+                    Some(doubt) => (self.options.error)(StatusCode::SERVICE_UNAVAILABLE, doubt),
+                    None => self.authenticator.unauthorized(head.uri.path()),
+                })
             }
             Err(error) => {
                 tracing::error!(%error, "the authentication of a request failed unexpectedly");

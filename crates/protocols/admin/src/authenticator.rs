@@ -110,6 +110,11 @@ impl Authenticator for Passwords {
         }
     }
 
+    fn doubt(&self) -> Option<&'static str> {
+        let Current::Running(backend) = self.phase.current() else { return None };
+        backend.access.doubt_about_logins()
+    }
+
     fn unauthorized(&self, path: &str) -> Response {
         #[cfg(feature = "tables")]
         if path.starts_with(iceberg::PREFIX) {

@@ -511,7 +511,7 @@ impl Requests<'_> {
         }
         let why = response.error_message.clone().unwrap_or_default();
         // The user may be new. Clients give up after a refusal, but try another node after a closed connection.
-        if !is_open && self.responses.broker.access.currency() != thetis_types::Currency::Current {
+        if !is_open && self.responses.broker.access.doubt_about_logins().is_some() {
             tokio::time::sleep(DENIAL_DELAY).await;
             return Err(SessionError::Denied(why));
         }

@@ -115,6 +115,10 @@ impl Authenticator for Logins {
         websocket::token_in(uri)
     }
 
+    fn doubt(&self) -> Option<&'static str> {
+        self.0.settings.access.doubt_about_logins()
+    }
+
     fn unauthorized(&self, _: &str) -> Response {
         let reason = "say who you are, by basic authentication or a token";
         error_response(StatusCode::UNAUTHORIZED, reason)

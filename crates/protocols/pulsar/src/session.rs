@@ -345,12 +345,13 @@ impl Session {
     ) -> Result<(Identity, i64, Identity), Refused> {
         let settings = &self.front.settings;
         let (user, expires) = self.offer(method, data).check(settings).await.ok_or_else(|| {
-            // A node that is not current may not know a new user, and clients give up after an error of authentication.
-            let code = match settings.access.currency() {
-                thetis_types::Currency::Current => ServerError::AuthenticationError,
-                _ => ServerError::ServiceNotReady,
-            };
-            Refused::new(code, "the client did not authenticate")
+            match settings.access.doubt_about_logins() {
+                Some(doubt) => Refused::new(ServerError::ServiceNotReady, doubt),
+                None => Refused::new(
+                    ServerError::AuthenticationError,
+                    "the client did not authenticate",
+                ),
+            }
         })?;
         Ok((user.clone(), expires, user.acting_for(original, &settings.access, Protocol::Pulsar)?))
     }

@@ -40,6 +40,10 @@ impl Authenticator for Logins {
         Some(caller.user())
     }
 
+    fn doubt(&self) -> Option<&'static str> {
+        self.access.doubt_about_logins()
+    }
+
     fn unauthorized(&self, _path: &str) -> Response {
         let why = "log in with a user and the right password, or with a token that is still valid";
         let how = [(WWW_AUTHENTICATE, "Basic realm=\"thetis\", charset=\"UTF-8\"")];

@@ -455,7 +455,10 @@ impl Session {
                     None => {
                         tokio::time::sleep(DENIAL_DELAY).await;
                         let what = secret.user.map_or("the token is", |_| "user or password are");
-                        Reply::error(format_args!("unauthenticated {what} wrong"))
+                        match self.front.access.doubt_about_logins() {
+                            Some(doubt) => Reply::error(format_args!("unavailable {doubt}")),
+                            None => Reply::error(format_args!("unauthenticated {what} wrong")),
+                        }
                     }
                 };
                 self.offer(reply).await

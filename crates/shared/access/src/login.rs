@@ -3,6 +3,8 @@
 
 use std::fmt::Display;
 
+use thetis_types::Currency;
+
 use crate::audit::{Class, Event, cut};
 use crate::passwords::{Claim, PASSWORD_BYTES_MAX};
 use crate::rights::Protocol;
@@ -20,6 +22,16 @@ pub enum PasswordError {
     /// It was not checked.
     #[error("too many passwords wait to be checked; try again")]
     Busy,
+}
+
+impl Access {
+    /// Why a refused login may succeed later or at another node, if it may. Clients give up after a plain refusal.
+    #[must_use]
+    pub fn doubt_about_logins(&self) -> Option<&'static str> {
+        matches!(self.currency(), Currency::CutOff | Currency::Behind).then_some(
+            "the login failed, but this node has lost contact with the cluster, and may not know a new user or password; try again, or use another node",
+        )
+    }
 }
 
 /// Where and how a client logs in.

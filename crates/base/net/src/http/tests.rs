@@ -40,6 +40,10 @@ impl Authenticator for Users {
         }
     }
 
+    fn doubt(&self) -> Option<&'static str> {
+        None
+    }
+
     fn unauthorized(&self, _: &str) -> Response {
         StatusCode::UNAUTHORIZED.into_response()
     }
