@@ -26,8 +26,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::Either;
-use thetis_access::rights::{Protocol, pulsar};
-use thetis_access::{Caller, Resource};
+use thetis_access::Caller;
+use thetis_access::rights::Protocol;
 use thetis_cursor::ConsumerId;
 use thetis_net::memory::{STALL_MAX, TooSlow};
 use thetis_net::tls::Tls;
@@ -179,6 +179,7 @@ async fn run(
         host,
         caller: None,
         rules_checked: 0,
+        outdated_since: None,
         namespaces_checked: 0,
         subject,
         version: String::new(),
@@ -254,7 +255,9 @@ struct Session {
     caller: Option<Arc<Caller>>,
     /// The generation of the rules under which its producers and consumers were last checked.
     rules_checked: u64,
-    /// The same for the policies of namespaces.
+    /// Since when the node may have missed a change of the client's rights.
+    outdated_since: Option<Duration>,
+    /// The generation of the policies of namespaces under which they were last checked.
     namespaces_checked: u64,
     /// The name in its certificate.
     subject: Option<String>,
@@ -279,6 +282,9 @@ impl Session {
         self.newcomer.count_request();
         // A frame may have waited long since it arrived.
         self.check_rights();
+        if self.outdated_since.is_some() {
+            Box::pin(self.await_current_rights()).await;
+        }
         self.check_subscriptions();
         match (command, &self.caller) {
             (Some(Command::Connect(connect)), None) => self.connect(connect).await,
@@ -389,36 +395,6 @@ impl Session {
         };
         self.outbox.send(&Command::AuthChallenge(AuthChallenge { challenge: Some(challenge) }));
         Ok(())
-    }
-
-    /// Closes producers and consumers whose right was revoked, or may have been. The client hears why when it opens them again.
-    fn check_rights(&mut self) {
-        let Some(caller) = self.caller.as_ref().filter(|it| !it.is_free()) else { return };
-        let generation = caller.generation();
-        if std::mem::replace(&mut self.rules_checked, generation) == generation {
-            return;
-        }
-        let sending = caller.attempt(pulsar::SEND);
-        for (id, Writer { partition, name, .. }) in &self.producers {
-            if sending.check_informed().is_err() || !sending.may(Resource::Topic, &partition.topic)
-            {
-                partition.leave(&self.outbox, *id, name);
-                self.outbox.send(&Command::CloseProducer(Close::unasked(*id)));
-            }
-        }
-        self.consumers.retain(|id, (consumer, subscription, _)| {
-            let may_read = subscription.show(*consumer, |link, _, _| link.may_read());
-            match may_read {
-                // It may have been without the right for a while.
-                Some(true) => subscription.permit(*consumer, 0),
-                Some(false) => {
-                    subscription.leave(*consumer);
-                    self.outbox.send(&Command::CloseConsumer(Close::unasked(*id)));
-                }
-                None => {}
-            }
-            may_read == Some(true)
-        });
     }
 
     /// Takes a new token of the same user. If its groups differ the session ends, and the client connects with its new rights.

@@ -4,19 +4,26 @@
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use thetis_access::audit::Entry;
 use thetis_access::rights::{Effect, Right, Row, pulsar};
 use thetis_access::{Attempt, Caller, Operation, Resource};
 use thetis_types::Offset;
 
-use super::Session;
+use super::{Session, Writer};
 use crate::error::Refused;
 use crate::names::TopicName;
 use crate::partition::Partition;
-use crate::partition::subscription::Subscription;
+use crate::partition::subscription::{Link, Subscription};
 use crate::policies::{Kind, Policies};
+use crate::runtime;
 use crate::wire::{Close, Command, Producer, ServerError};
+
+/// How long commands wait for a node that may have missed a change of rights. It often finds out within a second or two that all
+/// nodes lack the metadata, and a client that was closed could not come back until that returns.
+const OUTDATED_WAIT_MAX: Duration = Duration::from_secs(5);
+const OUTDATED_LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The row of a command in the table of rights; none for those that only the server sends.
 pub(crate) fn row_of(command: &Command) -> Option<&'static Row> {
@@ -131,6 +138,63 @@ impl Session {
         Some(entry.detail(format_args!("subscription {}", subscription.name)))
     }
 
+    /// Closes producers and consumers whose right was revoked. The client hears why when it opens them again.
+    pub(super) fn check_rights(&mut self) {
+        let Some(caller) = self.caller.as_ref().filter(|it| !it.is_free()) else { return };
+        let generation = caller.generation();
+        if std::mem::replace(&mut self.rules_checked, generation) == generation {
+            return;
+        }
+        let caller = caller.clone();
+        let since = self.outdated_since.unwrap_or_else(|| self.now());
+        self.outdated_since = caller.may_be_outdated(|| pulsar::SEND).then_some(since);
+        self.close_unless(
+            |topic| caller.may(Operation::Write, Resource::Topic, topic),
+            |_, link| caller.may(Operation::Read, Resource::Topic, &link.topic),
+        );
+    }
+
+    /// Holds a command back while rights may be outdated, and closes what could change records if that lasts. Readers stay,
+    /// and get nothing meanwhile: one that has had no message yet would begin again at the end.
+    pub(super) async fn await_current_rights(&mut self) {
+        while let Some(since) = self.outdated_since
+            && (!self.producers.is_empty() || self.consumers.values().any(|it| it.1.is_durable()))
+        {
+            if self.now() >= since + OUTDATED_WAIT_MAX {
+                return self.close_unless(|_| false, |subscription, _| !subscription.is_durable());
+            }
+            self.submit().await;
+            runtime::sleep(OUTDATED_LOOK_EVERY).await;
+            self.check_rights();
+        }
+    }
+
+    fn close_unless(
+        &mut self,
+        may_write: impl Fn(&str) -> bool,
+        may_read: impl Fn(&Subscription, &Link) -> bool,
+    ) {
+        for (id, Writer { partition, name, .. }) in &self.producers {
+            if !may_write(&partition.topic) && partition.receipts_of(&self.outbox, name).is_some() {
+                partition.leave(&self.outbox, *id, name);
+                self.outbox.send(&Command::CloseProducer(Close::unasked(*id)));
+            }
+        }
+        self.consumers.retain(|id, (consumer, subscription, _)| {
+            let stays = subscription.show(*consumer, |link, _, _| may_read(subscription, link));
+            match stays {
+                // It may have been held back for a while.
+                Some(true) => subscription.permit(*consumer, 0),
+                Some(false) => {
+                    subscription.leave(*consumer);
+                    self.outbox.send(&Command::CloseConsumer(Close::unasked(*id)));
+                }
+                None => {}
+            }
+            stays == Some(true)
+        });
+    }
+
     /// Closes producers and consumers as soon as their rights are revoked: an idle one may keep others out. Cancel safe.
     pub(super) async fn watch_rights(&mut self) -> Infallible {
         let Some(caller) = self.caller.clone().filter(|it| !it.is_free()) else {
@@ -145,6 +209,8 @@ impl Session {
                 biased;
                 () = caller.changed(generation) => {}
                 _ = namespaces.changed() => {}
+                // Nothing tells when the node is current again, unless somebody asks.
+                () = runtime::sleep(OUTDATED_LOOK_EVERY), if self.outdated_since.is_some() => {}
             }
         }
     }

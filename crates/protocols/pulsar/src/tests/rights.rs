@@ -376,32 +376,53 @@ async fn a_node_that_may_have_missed_a_revocation_serves_no_open_producer_or_con
     let cluster = Cluster::with(settings).await;
     cluster.partition(0);
     let mut writer = cluster.user("writer", &[WRITE], &[]).await;
+    let mut consumer = cluster.user("consumer", &[READ], &[]).await;
     let mut reader = cluster.user("reader", &[READ], &[]).await;
     writer.ask(Command::Producer(Box::new(producer("first")))).await;
     let subscribe = || Command::Subscribe(Box::new(shared("s")));
-    assert!(matches!(reader.ask(subscribe()).await, Command::Success(_)));
+    assert!(matches!(consumer.ask(subscribe()).await, Command::Success(_)));
+    let read = wire::Subscribe { durable: Some(false), ..shared("r") };
+    assert!(matches!(reader.ask(Command::Subscribe(Box::new(read))).await, Command::Success(_)));
+    let ping = || Command::Ping(wire::Nothing {});
 
-    *currency.lock().unwrap() = Currency::Unsure;
+    // The node loses the metadata a moment before the others. Its clock stands still meanwhile.
+    *currency.lock().unwrap() = Currency::Behind;
     writer.send(0).await;
+    assert!(matches!(reader.ask(ping()).await, Command::Pong(_)));
+    assert_eq!(cluster.partition(0).stream.committed_end().0, 0);
+    *currency.lock().unwrap() = Currency::Unsure;
     assert!(matches!(writer.receive().await, Command::SendReceipt(_)), "no ACL can have changed");
 
     *currency.lock().unwrap() = Currency::Behind;
+    let clock = cluster.clock.clone();
+    let time = tokio::spawn(async move {
+        loop {
+            clock.advance(Duration::from_secs(1));
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    });
+    let flow = Command::Flow(wire::Flow { consumer_id: 7, permits: 10 });
+    reader.socket.write_all(&flow.frame(0)).await.unwrap();
     writer.send(1).await;
     assert!(matches!(writer.receive().await, Command::CloseProducer(_)));
     assert_eq!(cluster.partition(0).stream.committed_end().0, 1);
-    assert!(matches!(reader.receive().await, Command::CloseConsumer(_)));
+    assert!(matches!(consumer.ask(ping()).await, Command::CloseConsumer(_)));
+    assert!(matches!(consumer.receive().await, Command::Pong(_)));
+    assert!(matches!(reader.ask(ping()).await, Command::Pong(_)), "it stays, and gets nothing");
+    time.abort();
 
     // Clients would give up after a denial, and unsubscribe from the topics that a list lacks.
     let list = wire::GetTopics { namespace: "public/default".into(), ..Default::default() };
     for command in [Command::GetTopics(list), subscribe()] {
-        let response = format!("{:?}", reader.ask(command).await);
+        let response = format!("{:?}", consumer.ask(command).await);
         assert!(response.contains("lost contact"), "{response}");
     }
-    assert!(matches!(reader.receive().await, Command::CloseConsumer(_)));
+    assert!(matches!(consumer.receive().await, Command::CloseConsumer(_)));
     let (_, response) = cluster.connect("new", None).await;
     let retry = i32::from(wire::ServerError::ServiceNotReady);
     assert!(matches!(&response, Command::Error(it) if it.error == retry), "{response:?}");
 
     *currency.lock().unwrap() = Currency::Current;
-    assert!(matches!(reader.ask(subscribe()).await, Command::Success(_)));
+    assert!(matches!(reader.receive().await, Command::Message(_)));
+    assert!(matches!(consumer.ask(subscribe()).await, Command::Success(_)));
 }
