@@ -97,7 +97,7 @@ fn show(
     DeletedChanged { items, dry_run, unanswered }: DeletedChanged,
 ) -> Result<(), Failure> {
     for it in unanswered {
-        output::warn(format!("node {} did not respond, so its records are not counted", it.node));
+        output::warn(format!("node {} did not respond, so the count may be too low", it.node));
     }
     if args.request.json {
         return Ok(output::json(items)?);

@@ -24,7 +24,9 @@ const USUAL_SETTINGS_BYTES: usize = 512;
 /// Bytes of one default of the cluster.
 const DEFAULT_BYTES_MAX: usize = 100;
 
-fn changed(
+/// `configs` with some keys set, or removed with `None`.
+#[must_use]
+pub fn with_changes(
     mut configs: BTreeMap<String, String>,
     changes: &[(&str, Option<&str>)],
 ) -> BTreeMap<String, String> {
@@ -100,7 +102,7 @@ impl Catalog {
         changes: &[(&str, Option<&str>)],
     ) -> Result<Arc<Topic>, CatalogError> {
         let Ok(topic) =
-            self.update_configs::<Infallible>(id, |configs| Ok(changed(configs, changes)))?;
+            self.update_configs::<Infallible>(id, |configs| Ok(with_changes(configs, changes)))?;
         Ok(topic)
     }
 
@@ -113,7 +115,7 @@ impl Catalog {
         topic: &Topic,
         changes: &[(&str, Option<&str>)],
     ) -> Result<(), CatalogError> {
-        self.check_configs(topic, &changed(topic.configs().set().clone(), changes)).map(drop)
+        self.check_configs(topic, &with_changes(topic.configs().set().clone(), changes)).map(drop)
     }
 
     /// Whether [`Catalog::set_configs`] would take `configs` for `topic`.

@@ -84,6 +84,7 @@ pub use change::Change;
 pub use closing::{Closings, FOLLOWED_WITHIN};
 pub use components::Components;
 pub use config::{ConfigKey, Configs, Defaults, TopicConfig};
+pub use configure::with_changes;
 #[cfg(feature = "tokio")]
 pub use confirmations::{Confirmations, Moment, NotLeader};
 pub use copies::{FOLLOWED_SETTINGS, Origin};

@@ -102,7 +102,9 @@ pub enum ChangeError {
     #[error("{0}")]
     Limit(String),
     /// The guard of the changes no longer holds; some of them may have been made before.
-    #[error("a later change of the ACLs has overtaken this one, which was stopped; try again")]
+    #[error(
+        "this node was held up, and another state has been applied since; check which one is meant, and apply that again"
+    )]
     Overtaken,
     /// Metadata failed; some of the changes may have been made. They can be repeated.
     #[error(transparent)]

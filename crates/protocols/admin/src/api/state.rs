@@ -16,7 +16,6 @@ mod types;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thetis_access::{Attempt, Operation};
-use thetis_meta::Guard;
 
 use super::{Error, NoParams, Request, Routes};
 use crate::Backend;
@@ -87,7 +86,7 @@ fn apply(
     if !problems.is_empty() {
         return Ok(StateApplied { problems, ..StateApplied::default() });
     }
-    let run = |turn: Option<&Guard>| {
+    let run = |turn: Option<&turn::Turn<'_>>| {
         let mut plan = Plan::new(backend, attempt, prune);
         let used = topics::plan(&mut plan, state)?;
         spaces::plan(&mut plan, state, used)?;
@@ -96,8 +95,7 @@ fn apply(
         access::plan(&mut plan, state)?;
         Ok(plan.finish(is_dry_run, turn))
     };
-    let prunes_acls = prune.iter().any(|it| matches!(it, Pruned::Acls | Pruned::All));
-    match !is_dry_run && (prunes_acls || !state.acl.is_empty()) {
+    match !is_dry_run && !(prune.is_empty() && state.acl.is_empty()) {
         true => turn::in_turn(&*backend.catalog.environment().meta, |turn| run(Some(turn))),
         false => run(None),
     }

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use serde_json::Value;
 use thetis_access::{Attempt, Change};
 use thetis_catalog::{HeldLimits, Topic, TopicSpec};
-use thetis_meta::Guard;
 use thetis_types::{ColdSort, set_of};
 
+use super::turn::Turn;
 use super::{Pruned, StateApplied, StateChange, StateProblem, defaults, policies, topics};
 use crate::Backend;
 use crate::api::Error;
@@ -246,8 +246,8 @@ impl<'a> Plan<'a> {
         edits.into_iter().unzip()
     }
 
-    /// Executes the steps until one fails; none if there is a problem already. `turn` guards those of users, ACLs and quotas.
-    pub(super) fn finish(mut self, is_dry_run: bool, turn: Option<&Guard>) -> StateApplied {
+    /// Executes the steps until one fails; none if there is a problem already. They also end with `turn`.
+    pub(super) fn finish(mut self, is_dry_run: bool, turn: Option<&Turn<'_>>) -> StateApplied {
         if !self.problems.0.is_empty() {
             return StateApplied { problems: self.problems.0, ..StateApplied::default() };
         }
@@ -277,7 +277,11 @@ impl<'a> Plan<'a> {
     }
 
     /// Returns an outcome for each step.
-    fn execute(&self, batch: &[Step], turn: Option<&Guard>) -> Vec<Result<(), Error>> {
+    fn execute(&self, batch: &[Step], turn: Option<&Turn<'_>>) -> Vec<Result<(), Error>> {
+        let check_turn = || turn.map_or(Ok(()), Turn::check);
+        if let Err(overtaken) = check_turn() {
+            return vec![Err(overtaken); batch.len()];
+        }
         let Backend { catalog, spaces, .. } = self.backend;
         let (mut access, mut specs, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
         let (mut outcomes, mut held) = (Vec::new(), BTreeMap::new());
@@ -291,7 +295,12 @@ impl<'a> Plan<'a> {
                 }
                 Work::Configure(topic, edits) => {
                     let edits = topics::borrowed(edits);
-                    outcomes.push(of_catalog(catalog.change_configs(topic.id, &edits)));
+                    // The write fails if the next turn has changed the topic since this check, and is then prepared again.
+                    let edit = |configs| {
+                        check_turn().map(|()| thetis_catalog::with_changes(configs, &edits))
+                    };
+                    let updated = catalog.update_configs(topic.id, edit).map_err(Error::from);
+                    outcomes.push(updated.and_then(|it| it.map(drop)));
                 }
                 Work::KeepBacklog => outcomes.push(spaces.keep_backlog(name).map_err(Error::from)),
                 Work::HoldLimits(limits) => outcomes
@@ -312,7 +321,7 @@ impl<'a> Plan<'a> {
         }
         if !access.is_empty() {
             // It writes the audit trail itself.
-            let changed = self.attempt.change_access_while(turn, access);
+            let changed = self.attempt.change_access_while(turn.map(|it| &it.guard), access);
             return vec![changed.map_err(Error::from); batch.len()];
         }
         if !specs.is_empty() {
