@@ -420,3 +420,29 @@ fn two_states_at_once_leave_the_acls_of_one() {
         assert_ne!(listed.contains("deny"), listed.contains("public"), "{listed}");
     }
 }
+
+#[test]
+#[ignore = "ci: slow"]
+fn a_run_that_was_paused_undoes_nothing_of_a_later_one() {
+    let files = Files::new();
+    let nodes = files.node().cluster(3);
+    let state = |days: u32| -> String {
+        let topic = |number| {
+            format!("[[topic]]\nname = 't{number:03}'\nsettings.retention.ms = '{days}d'\n")
+        };
+        (0..100).map(topic).collect()
+    };
+    [7, 1, 30].into_iter().for_each(|days| files.write(&format!("{days}.toml"), state(days)));
+    let apply = |node: &Server, name: &str| {
+        files.command(node, "root", &["apply", &files.path(name), "--prune", "settings"])
+    };
+    apply(&nodes[0], "7.toml").unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| apply(&nodes[2], "1.toml"));
+        eventually("it has begun", || nodes[2].log().contains("7d -> 1d"));
+        nodes[2].signal("STOP");
+        eventually("it has lost its turn", || apply(&nodes[0], "30.toml"));
+        nodes[2].signal("CONT");
+    });
+    assert_eq!(eventually("a node responds", || apply(&nodes[0], "30.toml")), UNCHANGED);
+}
