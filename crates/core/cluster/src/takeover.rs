@@ -40,9 +40,12 @@ const LATE_MAX: Duration = Duration::from_millis(200);
 /// back.
 const RETURN_MAX: Duration = Duration::from_secs(3);
 
-/// How long the live node with the lowest number has a takeover to itself. It may not reach the replicas, so then all
-/// try.
+/// How long the live node with the lowest number has a takeover to itself. It may not reach the replicas, so then
+/// [others](joins_takeover) try.
 const LEFT_TO_FIRST: Duration = RETURN_MAX;
+/// Nodes that try besides those of the replicas. Each try reads the whole state, so all nodes of a large cluster would overload
+/// the metadata, and lose their leases.
+const HELPERS_MAX: usize = 5;
 
 /// How long an unfit leader may take to hand its shard over before it is deposed.
 const HANDOVER_MAX: Duration = Duration::from_secs(5);
@@ -261,7 +264,11 @@ impl TakeoverRunner {
             && term.owner.is_some()
             && !self.presence.is_steady();
         let is_first = state.alive.iter().find(|node| state.is_fit(**node)) == Some(&self.local.me);
-        (is_first && !may_be_back) || waited >= LEFT_TO_FIRST
+        let joins = || {
+            let replicas = state.replica_nodes(shard);
+            joins_takeover(self.local.me, &replicas, &state.alive, |it| state.may_lead(it))
+        };
+        (is_first && !may_be_back) || (waited >= LEFT_TO_FIRST && joins())
     }
 
     /// How long a leader that other nodes have found unfit gets to hand over by itself. `None` if it keeps the shard.
@@ -280,6 +287,20 @@ impl TakeoverRunner {
             term.owner.is_some() && *epoch == term.epoch && now.saturating_sub(*at) < RETURN_MAX
         })
     }
+}
+
+/// Whether `me` has a replica, or is among the first live nodes. Those that may lead come first: one of them serves a shard
+/// whose replicas are all lost.
+fn joins_takeover(
+    me: u32,
+    replicas: &[u32],
+    alive: &BTreeSet<u32>,
+    may_lead: impl Fn(u32) -> bool,
+) -> bool {
+    let rank = |node: u32| (!may_lead(node), node);
+    let own = rank(me);
+    replicas.contains(&me)
+        || alive.iter().filter(|it| rank(**it) < own).nth(HELPERS_MAX - 1).is_none()
 }
 
 /// Ends the term that `state` shows. Returns the epoch without a leader and the version of its record; `None` if the
@@ -437,4 +458,20 @@ fn choose(
         )
     });
     best.map(|(replica, _)| replica.node)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn few_nodes_of_a_large_cluster_join_a_takeover() {
+        let joining = |nodes: u32, replicas: &[u32]| {
+            let alive = set_of(2..=nodes);
+            let may_lead = |node| node > 2;
+            Vec::from_iter((1..=nodes).filter(|it| joins_takeover(*it, replicas, &alive, may_lead)))
+        };
+        assert_eq!(joining(5, &[3]), [1, 2, 3, 4, 5]);
+        assert_eq!(joining(300, &[2, 100, 200]), [2, 3, 4, 5, 6, 7, 100, 200]);
+    }
 }
