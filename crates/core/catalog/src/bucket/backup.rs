@@ -128,11 +128,13 @@ impl Pending {
 pub(super) struct Failure {
     pub(super) cause: Cause,
     pub(super) detail: String,
+    /// Whether a request to the bucket has failed, as opposed to the metadata or a race with other nodes.
+    is_of_request: bool,
 }
 
 impl Failure {
     fn new(cause: Cause, detail: &str) -> Failure {
-        Failure { cause, detail: detail.to_owned() }
+        Failure { cause, detail: detail.to_owned(), is_of_request: false }
     }
 
     fn replaced() -> Failure {
@@ -146,7 +148,9 @@ impl From<ObjectError> for Failure {
     fn from(error: ObjectError) -> Failure {
         match error {
             ObjectError::Refused { cause, detail, .. }
-            | ObjectError::Unknown { cause, detail, .. } => Failure { cause, detail },
+            | ObjectError::Unknown { cause, detail, .. } => {
+                Failure { cause, detail, is_of_request: true }
+            }
             other => Failure::new(Cause::Internal, &other.to_string()),
         }
     }
@@ -210,8 +214,8 @@ impl Backup {
     #[must_use]
     pub fn is_shut_out(&self) -> bool {
         let state = self.shared.state.lock();
-        let cause = state.failure.as_ref().filter(|_| state.failures > 0).map(|it| it.cause);
-        state.is_slow || matches!(cause, Some(Cause::Unreachable | Cause::Denied | Cause::Expired))
+        let is_refused = state.failure.as_ref().is_some_and(|it| it.is_of_request);
+        state.is_slow || (state.failures > 0 && is_refused)
     }
 
     /// For a store that has changed to this bucket. If it returns to an earlier one, that backup will not replace its metadata.
