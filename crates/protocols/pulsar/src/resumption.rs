@@ -50,17 +50,19 @@ pub(crate) fn put(stream: StreamId, subscription: &str, offset: Offset, now_ms: 
     READERS.put(key(stream, subscription), &Record { offset: offset.0, left_ms: now_ms })
 }
 
-/// Makes the writes of [`put`], and waits for them for a moment.
-pub(crate) async fn save(meta: Arc<dyn MetaStore>, writes: Vec<Write>) {
+/// Makes the writes of [`put`], and waits for them for a moment. Returns whether they are done.
+pub(crate) async fn save(meta: Arc<dyn MetaStore>, writes: Vec<Write>) -> bool {
     if writes.is_empty() {
-        return;
+        return true;
     }
     let saving = runtime::spawn_blocking(move || {
-        if let Err(error) = write_all(&*meta, writes) {
+        let written = write_all(&*meta, writes);
+        if let Err(error) = &written {
             tracing::warn!(%error, "readers that have got no message yet may miss the next ones");
         }
+        written.is_ok()
     });
-    let _ = runtime::timeout(SAVE_WAIT_MAX, saving.join()).await;
+    matches!(runtime::timeout(SAVE_WAIT_MAX, saving.join()).await, Ok(Some(true)))
 }
 
 /// Forgets the positions whose clients have not come back. Blocks.

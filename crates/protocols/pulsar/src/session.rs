@@ -47,7 +47,7 @@ use crate::partition::Peer;
 use crate::partition::subscription::Subscription;
 use crate::runtime;
 use crate::wire::{
-    AuthChallenge, AuthData, Close, Command, Connect, Connected, FeatureFlags, Frame, FrameError,
+    AuthChallenge, AuthData, Command, Connect, Connected, FeatureFlags, Frame, FrameError,
     ServerError,
 };
 use produce::Writer;
