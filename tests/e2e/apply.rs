@@ -5,8 +5,9 @@ use std::fs;
 
 use serde_json::json;
 use tempfile::TempDir;
+use thetis_e2e::api::Api;
 use thetis_e2e::builder::Builder;
-use thetis_e2e::builder::Listener::{Admin, Peer, Pulsar};
+use thetis_e2e::builder::Listener::{Admin, Peer, Pulsar, PulsarHttp};
 use thetis_e2e::cluster::Cluster;
 use thetis_e2e::repository;
 use thetis_e2e::server::{Server, Stop, run};
@@ -377,22 +378,29 @@ fn a_prefix_of_the_default_namespace_allows_nothing_in_other_tenants() {
 #[test]
 fn a_restore_brings_back_no_permission_that_was_revoked_meanwhile() {
     let files = Files::new();
-    let node = files.node().flags(["--topic-undo=1h"]).listen(&[Pulsar]).start();
+    let node = files.node().flags(["--topic-undo=1h"]).listen(&[Pulsar, PulsarHttp]).start();
     let acl = |user| {
         format!(
             "[[acl]]\nprincipal = 'User:{user}'\noperations = ['read']\nresource = 'topic'\nname = 'ev'\n"
         )
     };
-    let state = format!("[[topic]]\nname = 'ev'\nprotocol = 'pulsar'\n{}{}", acl("al"), acl("bob"));
+    let acls = ["al", "bob", "eve", "mal"].map(acl).concat();
+    let state = format!("[[topic]]\nname = 'ev'\nprotocol = 'pulsar'\n{acls}");
     files.converge(&node, "root", &state, &[]);
     let mut delete = run("topic");
     delete.args(["delete", "ev", "-s", node.bootstrap(), "--login", &files.path("root")]);
     assert!(delete.status().unwrap().success());
     let run = |line: &str| files.command(&node, "root", &Vec::from_iter(line.split(' '))).unwrap();
     run("acl delete --user al");
-    run("topic restore ev");
+    let pulsar = Api::new(node.address(PulsarHttp)).login("root", "secret");
+    let topic = "/admin/v2/persistent/public/default/ev";
+    assert_eq!(pulsar.try_outside("PUT", topic).unwrap().0, 204);
+    assert_eq!(pulsar.try_outside("DELETE", &format!("{topic}/permissions/mal")).unwrap().0, 204);
+    let pruned = files.converge(&node, "root", &acl("bob"), &["--prune=acls"]);
+    assert!(pruned.contains("User:eve") && pruned.ends_with("deleted 1\n"), "{pruned}");
+    run("topic restore ev --replace --accept-acls");
     let acls = run("acl list");
-    assert!(acls.contains("User:bob") && !acls.contains("User:al"), "{acls}");
+    assert!(acls.contains("User:bob") && acls.matches("User:").count() == 1, "{acls}");
 }
 
 #[test]

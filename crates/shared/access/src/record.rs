@@ -38,6 +38,12 @@ pub enum Change {
 }
 
 impl Change {
+    /// The rule that it removes, if it does.
+    #[must_use]
+    pub fn removed_rule(&self) -> Option<&Rule> {
+        if let Change::RemoveRule(rule) = self { Some(rule) } else { None }
+    }
+
     /// The write to metadata that makes it.
     #[must_use]
     pub fn into_write(self) -> Write {

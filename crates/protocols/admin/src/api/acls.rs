@@ -156,10 +156,19 @@ fn delete(request: &Request, DeleteAcls { filter, dry_run }: DeleteAcls) -> Resu
     if !dry_run {
         request.change_access(acls.iter().cloned().map(Change::RemoveRule).collect())?;
     }
-    let is_revoked = |key: &_| thetis_access::rule_in(key).is_some_and(|it| filter.fits(&it));
-    let saved = request.backend.catalog.undo.drop_saved(&is_revoked, dry_run)?;
-    acls.extend(saved.iter().filter_map(thetis_access::rule_in));
+    acls.extend(revoke_saved(&request.backend, &|it| filter.fits(it), dry_run)?);
     acls.sort_unstable();
     acls.dedup();
     Ok(Acls { acls })
+}
+
+/// Revokes permissions of deleted topics, which a restore would bring back. Returns them.
+pub(super) fn revoke_saved(
+    backend: &Backend,
+    is_revoked: &dyn Fn(&Rule) -> bool,
+    dry_run: bool,
+) -> Result<Vec<Rule>, Error> {
+    let is_revoked = |key: &_| thetis_access::rule_in(key).is_some_and(|it| is_revoked(&it));
+    let saved = backend.catalog.undo.drop_saved(&is_revoked, dry_run)?;
+    Ok(saved.iter().filter_map(thetis_access::rule_in).collect())
 }

@@ -2,9 +2,12 @@
 
 use axum::http::{Method, StatusCode};
 use serde_json::json;
+use thetis_access::{Change, rule_in};
 use thetis_types::map_of;
+use tokio::task::block_in_place;
 
 use super::message::{AdminRequest, AdminResponse, AdminResult, Failure};
+use crate::error::Refused;
 use crate::front::Front;
 use crate::permissions::Scope;
 
@@ -35,6 +38,12 @@ pub(super) fn act(
         (&Method::DELETE, [role]) => (role, Vec::new()),
         _ => return Err(Failure::nothing()),
     };
-    front.permissions.grant(scope, &map_of([((*role).to_owned(), actions)]))?;
+    let grants = map_of([((*role).to_owned(), actions)]);
+    // A deleted topic of the same name would bring them back if it is restored.
+    let changes = scope.changes(&grants)?;
+    let revoked = Vec::from_iter(changes.iter().filter_map(Change::removed_rule));
+    let is_revoked = |key: &_| rule_in(key).is_some_and(|it| revoked.contains(&&it));
+    block_in_place(|| front.catalog.undo.drop_saved(&is_revoked, false)).map_err(Refused::from)?;
+    front.permissions.grant(scope, &grants)?;
     Ok(AdminResponse::Done)
 }

@@ -296,7 +296,8 @@ fn plan_acls(plan: &mut Plan<'_>, state: &State, present: &Rules) {
         check_cluster(plan.attempt, Operation::Describe)?;
         let listed = set_of(entries.iter().flat_map(AclEntry::rules));
         let caller = plan.attempt.caller;
-        let unlisted = || present.iter().filter(|it| !listed.contains(it));
+        let saved = set_of(acls::revoke_saved(plan.backend, &|it| !present.contains(it), true)?);
+        let unlisted = || present.iter().chain(&saved).filter(|it| !listed.contains(it));
         let is_own = |it: &&Rule| {
             it.permission == Permission::Allow && !caller.is_free() && caller.is(&it.principal)
         };

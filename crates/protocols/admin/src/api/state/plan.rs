@@ -12,7 +12,7 @@ use thetis_types::{ColdSort, set_of};
 use super::turn::Turn;
 use super::{Pruned, StateApplied, StateChange, StateProblem, defaults, policies, topics};
 use crate::Backend;
-use crate::api::Error;
+use crate::api::{Error, acls};
 
 /// Problems in a response.
 const PROBLEMS_MAX: usize = 100;
@@ -276,6 +276,14 @@ impl<'a> Plan<'a> {
         StateApplied { changes, kept: self.kept, problems: self.problems.0 }
     }
 
+    fn change_access(&self, changes: Vec<Change>, turn: Option<&Turn<'_>>) -> Result<(), Error> {
+        let removed = set_of(changes.iter().filter_map(Change::removed_rule).cloned());
+        if !removed.is_empty() {
+            acls::revoke_saved(self.backend, &|it| removed.contains(it), false)?;
+        }
+        Ok(self.attempt.change_access_while(turn.map(|it| &it.guard), changes)?)
+    }
+
     /// Returns an outcome for each step.
     fn execute(&self, batch: &[Step], turn: Option<&Turn<'_>>) -> Vec<Result<(), Error>> {
         let check_turn = || turn.map_or(Ok(()), Turn::check);
@@ -321,8 +329,7 @@ impl<'a> Plan<'a> {
         }
         if !access.is_empty() {
             // It writes the audit trail itself.
-            let changed = self.attempt.change_access_while(turn.map(|it| &it.guard), access);
-            return vec![changed.map_err(Error::from); batch.len()];
+            return vec![self.change_access(access, turn); batch.len()];
         }
         if !specs.is_empty() {
             outcomes = topics::create(self.backend, specs, &held);
