@@ -148,7 +148,8 @@ impl Session {
         let caller = caller.clone();
         let since = self.outdated_since.unwrap_or_else(|| self.now());
         self.outdated_since = caller.may_be_outdated(|| pulsar::SEND).then_some(since);
-        self.close_unless(
+        close_unless(
+            self,
             |topic| caller.may(Operation::Write, Resource::Topic, topic),
             |_, link| caller.may(Operation::Read, Resource::Topic, &link.topic),
         );
@@ -161,38 +162,12 @@ impl Session {
             && (!self.producers.is_empty() || self.consumers.values().any(|it| it.1.is_durable()))
         {
             if self.now() >= since + OUTDATED_WAIT_MAX {
-                return self.close_unless(|_| false, |subscription, _| !subscription.is_durable());
+                return close_unless(self, |_| false, |subscription, _| !subscription.is_durable());
             }
             self.submit().await;
             runtime::sleep(OUTDATED_LOOK_EVERY).await;
             self.check_rights();
         }
-    }
-
-    fn close_unless(
-        &mut self,
-        may_write: impl Fn(&str) -> bool,
-        may_read: impl Fn(&Subscription, &Link) -> bool,
-    ) {
-        for (id, Writer { partition, name, .. }) in &self.producers {
-            if !may_write(&partition.topic) && partition.receipts_of(&self.outbox, name).is_some() {
-                partition.leave(&self.outbox, *id, name);
-                self.outbox.send(&Command::CloseProducer(Close::unasked(*id)));
-            }
-        }
-        self.consumers.retain(|id, (consumer, subscription, _)| {
-            let stays = subscription.show(*consumer, |link, _, _| may_read(subscription, link));
-            match stays {
-                // It may have been held back for a while.
-                Some(true) => subscription.permit(*consumer, 0),
-                Some(false) => {
-                    subscription.leave(*consumer);
-                    self.outbox.send(&Command::CloseConsumer(Close::unasked(*id)));
-                }
-                None => {}
-            }
-            stays == Some(true)
-        });
     }
 
     /// Closes producers and consumers as soon as their rights are revoked: an idle one may keep others out. Cancel safe.
@@ -258,4 +233,31 @@ impl Session {
             &subscription.name,
         )
     }
+}
+
+/// Closes the producers and consumers that fail these tests.
+fn close_unless(
+    Session { producers, consumers, outbox, .. }: &mut Session,
+    may_write: impl Fn(&str) -> bool,
+    may_read: impl Fn(&Subscription, &Link) -> bool,
+) {
+    for (id, Writer { partition, name, .. }) in producers.iter() {
+        if !may_write(&partition.topic) && partition.receipts_of(outbox, name).is_some() {
+            partition.leave(outbox, *id, name);
+            outbox.send(&Command::CloseProducer(Close::unasked(*id)));
+        }
+    }
+    consumers.retain(|id, (consumer, subscription, _)| {
+        let stays = subscription.show(*consumer, |link, _, _| may_read(subscription, link));
+        match stays {
+            // It may have been held back for a while.
+            Some(true) => subscription.permit(*consumer, 0),
+            Some(false) => {
+                subscription.leave(*consumer);
+                outbox.send(&Command::CloseConsumer(Close::unasked(*id)));
+            }
+            None => {}
+        }
+        stays == Some(true)
+    });
 }

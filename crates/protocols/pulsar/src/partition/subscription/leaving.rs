@@ -53,27 +53,6 @@ impl Subscription {
         let (stream, now_ms) = (self.stream.id(), self.clock.wall_ms());
         resumption::put(stream, &self.name, self.with_cursor(Cursor::mark), now_ms)
     }
-
-    /// Whether this node has kept even the first message from a consumer, because its rights may be outdated.
-    fn withholds_start(&self) -> bool {
-        let has_messages = self.with_cursor(Cursor::mark) < self.stream.committed_end();
-        let is_denied_start = |it: &Link| it.activity.sent_at.first_ms == 0 && !it.may_read();
-        has_messages && self.inner.lock().links.values().any(|it| is_denied_start(it))
-    }
-
-    /// Such a consumer would skip those messages. So it waits for the metadata, however long this node lacks that.
-    async fn send_away_once_saved(self: Arc<Self>, urls: Urls, meta: Arc<dyn MetaStore>) {
-        while !self.is_idle() {
-            // Otherwise each try would block a thread.
-            let may_succeed = self.inner.lock().links.values().all(|it| it.may_read());
-            if may_succeed && resumption::save(meta.clone(), vec![self.position_write()]).await {
-                break;
-            }
-            runtime::sleep(SAVE_RETRY_PAUSE).await;
-        }
-        self.send_to(&urls);
-        self.is_leaving.store(false, Ordering::Relaxed);
-    }
 }
 
 /// Sends the consumers of `all` to `urls`, each once its position is saved in `meta`.
@@ -84,8 +63,8 @@ pub(crate) fn send_away(all: Vec<Arc<Subscription>>, urls: Urls, meta: Arc<dyn M
             None => subscription.send_to(&urls),
             // A second write could come after its client is back.
             Some(_) if subscription.is_leaving.swap(true, Ordering::Relaxed) => {}
-            Some(_) if subscription.withholds_start() => {
-                runtime::spawn(subscription.send_away_once_saved(urls.clone(), meta.clone()));
+            Some(_) if withholds_start(&subscription) => {
+                runtime::spawn(send_away_once_saved(subscription, urls.clone(), meta.clone()));
             }
             Some(write) => {
                 writes.push(write);
@@ -102,4 +81,30 @@ pub(crate) fn send_away(all: Vec<Arc<Subscription>>, urls: Urls, meta: Arc<dyn M
             }
         });
     }
+}
+
+/// Whether this node has kept even the first message from a consumer, because its rights may be outdated.
+fn withholds_start(subscription: &Subscription) -> bool {
+    let has_messages = subscription.with_cursor(Cursor::mark) < subscription.stream.committed_end();
+    let is_denied_start = |it: &Link| it.activity.sent_at.first_ms == 0 && !it.may_read();
+    has_messages && subscription.inner.lock().links.values().any(|it| is_denied_start(it))
+}
+
+/// Such a consumer would skip those messages. So it waits for the metadata, however long this node lacks that.
+async fn send_away_once_saved(
+    subscription: Arc<Subscription>,
+    urls: Urls,
+    meta: Arc<dyn MetaStore>,
+) {
+    while !subscription.is_idle() {
+        // Otherwise each try would block a thread.
+        let may_succeed = subscription.inner.lock().links.values().all(|it| it.may_read());
+        if may_succeed && resumption::save(meta.clone(), vec![subscription.position_write()]).await
+        {
+            break;
+        }
+        runtime::sleep(SAVE_RETRY_PAUSE).await;
+    }
+    subscription.send_to(&urls);
+    subscription.is_leaving.store(false, Ordering::Relaxed);
 }
