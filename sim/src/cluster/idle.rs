@@ -16,6 +16,8 @@ const IDLE_SECONDS: u32 = 30;
 const KEYS_MAX: u64 = 80;
 /// Each makes five nodes connect to all others, and a simulated connection is a thread.
 const WRONG_CLOCKS_MAX: usize = 4;
+/// With more, those threads exceed what Linux allows by default.
+const WRONG_CLOCKS_NODES_MAX: u32 = 100;
 const FAILOVER_MAX: Duration = Duration::from_secs(10);
 
 pub(super) fn play(site: &mut Site, nodes: u32) {
@@ -52,7 +54,9 @@ pub(super) fn play(site: &mut Site, nodes: u32) {
         "all partitions are served {:?} after a node was cut off",
         schedule::elapsed() - ended
     );
-    check_wrong_clocks_are_outvoted(site, nodes);
+    if nodes <= WRONG_CLOCKS_NODES_MAX {
+        check_wrong_clocks_are_outvoted(site, nodes);
+    }
 }
 
 /// A node reads only some clocks. Several jump together, and no node may follow them.
