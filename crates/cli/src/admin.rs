@@ -254,7 +254,7 @@ impl Node {
         Ok(parsed.expect("a request succeeds only with a body"))
     }
 
-    /// Tries each address once. A change goes on to the next only if it certainly was not made.
+    /// Tries each address once. A change goes on to the next only if there was no connection, so it is never sent twice.
     fn send(
         &self,
         request: &ClientRequest,
@@ -276,10 +276,7 @@ impl Node {
             }
             let response = runtime.block_on(listener.exchange(&listener.client()?, request));
             let may_go_on = match &response {
-                Ok(it) => {
-                    it.status == StatusCode::SERVICE_UNAVAILABLE
-                        && (!is_change(request) || says_not_done(&it.body))
-                }
+                Ok(it) => it.status == StatusCode::SERVICE_UNAVAILABLE && !is_change(request),
                 Err(error) => error.is_connect() || !is_change(request),
             };
             let outcome = response
@@ -294,10 +291,6 @@ impl Node {
             }
         }
     }
-}
-
-fn says_not_done(body: &[u8]) -> bool {
-    serde_json::from_slice::<serde_json::Value>(body).is_ok_and(|it| it["outcome"] == "not_done")
 }
 
 /// Takes the body of a response. With a type parameter instead, the client would be compiled for each type of response.
