@@ -79,7 +79,9 @@ pub(crate) struct Link {
 impl Link {
     pub(crate) fn may_read(&self) -> bool {
         let attempt = self.caller.attempt(pulsar::FLOW);
-        attempt.check_informed().is_ok() && attempt.may(Resource::Topic, &self.topic)
+        // No session watches the rights of a free client, so nothing would let it go on.
+        self.caller.is_free()
+            || (attempt.check_informed().is_ok() && attempt.may(Resource::Topic, &self.topic))
     }
 }
 

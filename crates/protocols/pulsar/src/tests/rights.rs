@@ -370,6 +370,7 @@ async fn falling_behind() -> (Cluster, Arc<std::sync::Mutex<Currency>>) {
     let told = currency.clone();
     let settings = thetis_access::Settings {
         obeys_rules: true,
+        super_users: ["User:root".to_owned()].into(),
         currency: Some(Arc::new(move || *told.lock().unwrap())),
         ..Default::default()
     };
@@ -414,6 +415,9 @@ async fn a_node_that_may_have_missed_a_revocation_serves_no_open_producer_or_con
     assert!(matches!(consumer.ask(subscribe()).await, Command::Success(_)));
     let read = wire::Subscribe { durable: Some(false), ..shared("r") };
     assert!(matches!(reader.ask(Command::Subscribe(Box::new(read))).await, Command::Success(_)));
+    let mut root = cluster.user("root", &[], &[]).await;
+    let own = Command::Subscribe(Box::new(shared("own")));
+    assert!(matches!(root.ask(own).await, Command::Success(_)));
     let ping = || Command::Ping(wire::Nothing {});
 
     // The node loses the metadata a moment before the others. Its clock stands still meanwhile.
@@ -434,6 +438,7 @@ async fn a_node_that_may_have_missed_a_revocation_serves_no_open_producer_or_con
     });
     let flow = Command::Flow(wire::Flow { consumer_id: 7, permits: 10 });
     reader.socket.write_all(&flow.frame(0)).await.unwrap();
+    assert!(matches!(root.ask(flow).await, Command::Message(_)), "no ACL applies to it");
     writer.send(1).await;
     assert!(matches!(writer.receive().await, Command::CloseProducer(_)));
     assert_eq!(cluster.partition(0).stream.committed_end().0, 1);
