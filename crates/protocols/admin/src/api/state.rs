@@ -95,7 +95,8 @@ fn apply(
         access::plan(&mut plan, state)?;
         Ok(plan.finish(is_dry_run, turn))
     };
-    match !is_dry_run && !(prune.is_empty() && state.acl.is_empty()) {
+    let needs_turn = !prune.is_empty() || !state.acl.is_empty();
+    match needs_turn && !is_dry_run {
         true => turn::in_turn(&*backend.catalog.environment().meta, |turn| run(Some(turn))),
         false => run(None),
     }
