@@ -10,6 +10,7 @@ use thetis_e2e::builder::Listener;
 use thetis_e2e::builder::Listener::{Admin, Peer, Pulsar, PulsarHttp, Text};
 use thetis_e2e::driver::Driver;
 use thetis_e2e::server::{Server, Stop};
+use thetis_e2e::wait::{eventually, such_that};
 use thetis_text::client::Client;
 
 use crate::cluster_tls::refused;
@@ -74,10 +75,14 @@ fn all_protocols_share_one_port_behind_a_secret() {
 
     let between_nodes = BTreeSet::from_iter(nodes.iter().map(|node| port_of(node.address(Peer))));
     for node in nodes.iter() {
-        let [listening, connected] = ports(node);
+        let [listening, _] = ports(node);
         let named = LISTENERS.map(|it| node.address(it)).into_iter().chain([node.bootstrap()]);
         assert_eq!(listening, BTreeSet::from_iter(named.map(port_of)));
-        assert!(!connected.is_empty() && connected.is_subset(&between_nodes), "{connected:?}");
+        // A probe of another node's ports for clients may be in progress.
+        eventually("it is connected only to the ports between nodes", || {
+            let [_, connected] = ports(node);
+            such_that(connected, |it| !it.is_empty() && it.is_subset(&between_nodes))
+        });
         assert_eq!(health(node)["warnings"], Value::Null);
     }
 
