@@ -60,6 +60,23 @@ fn a_deleted_topic_outlasts_a_restart_and_a_successor_but_not_its_time() {
 }
 
 #[test]
+fn a_restore_stops_if_only_the_replaced_topic_has_closed_its_name() {
+    let catalog = std::sync::Arc::new(Rig::new().open());
+    let topics = std::sync::Arc::downgrade(&catalog);
+    catalog.grace_periods.watch_acls(move |name| {
+        let reader = topics.upgrade().unwrap().get(name).map_or("everybody", |_| "ann");
+        [(reader.to_owned(), true)].into()
+    });
+    create(&catalog, &[UNDO]);
+    catalog.delete("orders").unwrap();
+    create(&catalog, &[]);
+    let kept = catalog.kept_topics().remove(0);
+    let restored = catalog.undo.restore(&kept, Restoring { replaces: true, accepts_acls: false });
+    assert!(restored.is_err_and(|it| it.to_string().contains("(everybody) was added")));
+    assert!(catalog.get("orders").is_none());
+}
+
+#[test]
 fn each_trim_can_be_undone_for_its_own_time() {
     let rig = Rig::new();
     let catalog = rig.open();

@@ -71,14 +71,7 @@ impl Undo {
                 self.registry.check_total(&name, partitions.len(), bytes)?;
             }
         }
-        let now = self.grace_periods.acls(&name);
-        let added = now.iter().filter(|(acl, allows)| **allows && !kept.acls.contains_key(*acl));
-        let removed = kept.acls.iter().filter(|(acl, allows)| !**allows && !now.contains_key(*acl));
-        let mut changes =
-            added.map(|it| (it.0, "added")).chain(removed.map(|it| (it.0, "removed")));
-        if let Some((acl, change)) = changes.next().filter(|_| !how.accepts_acls) {
-            return Err(kept.refusal(format_args!("the ACL ({acl}) was {change} since the deletion, and that would open the old records; undo it, or add --accept-acls")));
-        }
+        self.check_acls(kept, how)?;
         let hooks = self.hooks.all();
         if hooks.iter().all(|it| it.name() != "kafka")
             && !self.registry.environment().read_under(kept.state_key("kafka"))?.is_empty()
@@ -99,6 +92,18 @@ impl Undo {
         colliding
             .or_else(|| hooks.iter().find_map(|it| it.objection_to_restore(kept)))
             .map_or(Ok(()), |why| Err(kept.refusal(why)))
+    }
+
+    fn check_acls(&self, kept: &KeptTopic, how: Restoring) -> Result<(), CatalogError> {
+        let now = self.grace_periods.acls(&kept.topic.name);
+        let added = now.iter().filter(|(acl, allows)| **allows && !kept.acls.contains_key(*acl));
+        let removed = kept.acls.iter().filter(|(acl, allows)| !**allows && !now.contains_key(*acl));
+        let mut changes =
+            added.map(|it| (it.0, "added")).chain(removed.map(|it| (it.0, "removed")));
+        if let Some((acl, change)) = changes.next().filter(|_| !how.accepts_acls) {
+            return Err(kept.refusal(format_args!("the ACL ({acl}) was {change} since the deletion, and that would open the old records; undo it, or add --accept-acls")));
+        }
+        Ok(())
     }
 
     /// Brings a deleted topic back, with its id, records, settings and readers. Blocks.
@@ -160,6 +165,8 @@ impl Undo {
                 hooks.restoring(kept).map_err(|why| kept.refusal(format_args!("{why}; try again")))
             })?;
         }
+        // The permissions of a replaced topic are gone, and may have been all that closed the name.
+        self.check_acls(kept, how)?;
         let mut record = kept.topic.clone();
         // Only its link could make a copy writable (docs/formats/links.md).
         if let Some((link, _)) = record.configs.get(LINK).and_then(|it| it.split_once('/'))
