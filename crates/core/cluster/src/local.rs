@@ -20,6 +20,18 @@ pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How long after it began a read of the cluster's state shows that no shard of this node was taken over without its replicas.
 pub(crate) const STATE_TRUSTED_FOR: Duration = Duration::from_secs(4);
 
+const SAMPLE_NODES_MAX: usize = 8;
+const SAMPLE_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// A few of `nodes`, evenly spread, so that asking them costs no more in a large cluster.
+pub(crate) fn sample<'a>(
+    nodes: impl Iterator<Item = &'a NodeRecord>,
+) -> impl Iterator<Item = &'a NodeRecord> {
+    let nodes = Vec::from_iter(nodes);
+    let step = nodes.len().div_ceil(SAMPLE_NODES_MAX).max(1);
+    nodes.into_iter().step_by(step)
+}
+
 /// This node's number, its way to the other nodes, and what it last read about them.
 pub(crate) struct LocalNode {
     pub(crate) me: u32,
@@ -149,6 +161,12 @@ impl LocalNode {
             }
         }
         responses
+    }
+
+    /// The responses of [`LocalNode::ask_each`] that arrive within [`SAMPLE_WAIT_MAX`].
+    pub(crate) fn timely<T>(&self, responses: mpsc::Receiver<T>) -> impl Iterator<Item = T> {
+        let until = self.now() + SAMPLE_WAIT_MAX;
+        std::iter::from_fn(move || responses.recv_timeout(until.checked_sub(self.now())?).ok())
     }
 
     /// Gives a shard without a term its first one, with this node as its leader and only replica.

@@ -7,15 +7,13 @@ use std::time::Duration;
 use thetis_types::thread;
 
 use crate::calls::{self, LeaseAge};
-use crate::local::LocalNode;
+use crate::local::{LocalNode, sample};
 use crate::presence::TTL;
 use crate::standing::{Others, Standing};
 
 const PAUSE: Duration = Duration::from_millis(250);
 /// More than two renewals, and much less than a lease.
 const OVERDUE: Duration = Duration::from_millis(1_200);
-const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(1);
-const ASKED_NODES_MAX: usize = 8;
 
 pub(crate) struct OutageWatch {
     pub(crate) local: Arc<LocalNode>,
@@ -42,20 +40,15 @@ impl OutageWatch {
     /// `None` unless a majority responds.
     fn ask(&self, own_age: Duration) -> Option<Others> {
         let state = self.local.state();
-        let others = Vec::from_iter(state.nodes.values().filter(|it| it.node.id != self.local.me));
-        let step = others.len().div_ceil(ASKED_NODES_MAX).max(1);
+        let others = sample(state.nodes.values().filter(|it| it.node.id != self.local.me));
         // Releases before 0.6.0 have no generation, and cannot say.
-        let (asked, older): (Vec<_>, Vec<_>) =
-            others.into_iter().step_by(step).partition(|it| it.generation.is_some());
+        let (asked, older): (Vec<_>, Vec<_>) = others.partition(|it| it.generation.is_some());
         let (all, mut agreeing) = (1 + asked.len() + older.len(), 1 + older.len());
         let responses =
             self.local.ask_each("cluster-outage", asked.into_iter(), |service, peer| {
                 calls::LEASE_AGE.send(service, peer, ())
             });
-        let until = self.local.now() + RESPONSE_WAIT_MAX;
-        while let Some(left) = until.checked_sub(self.local.now())
-            && let Ok((_, LeaseAge { age_ms })) = responses.recv_timeout(left)
-        {
+        for (_, LeaseAge { age_ms }) in self.local.timely(responses) {
             // It has metadata now, or had it when this node's lease ran out.
             let age = Duration::from_millis(age_ms);
             if (age < OVERDUE && age + OVERDUE < own_age) || age.saturating_add(TTL) < own_age {
