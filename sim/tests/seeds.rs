@@ -203,8 +203,7 @@ fn nodes_form_balance_and_lose_a_rack() {
 fn an_idle_node_reads_no_more_in_a_larger_cluster() {
     let nodes: u32 = number("THETIS_SIM_NODES").unwrap_or(12);
     let steps_max = Some(30_000 * u64::from(nodes).pow(2).max(100));
-    // Seed 2, for measurements, holds up no thread. One that is held up with the lock of the metadata stalls all nodes.
-    let seed = if std::env::var_os("THETIS_SIM_NODES").is_some() { 2 } else { 1 };
+    let seed = number("THETIS_SIM_SEED").unwrap_or(1);
     let outcome = cluster::play_idle(Setting { seed, steps_max, ..Setting::default() }, nodes);
     assert_eq!(outcome.failure, None);
 }

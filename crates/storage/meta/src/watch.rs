@@ -49,15 +49,18 @@ impl WatchState {
 
     /// Notes the keys that are under the prefix; returns whether there are any.
     fn note<'a>(&self, changed: impl Iterator<Item = &'a Key>) -> bool {
+        let mut its = changed.filter_map(|key| key.strip(&self.prefix)).peekable();
+        // Without the lock: each write asks every watch, and most are not concerned.
+        if its.peek().is_none() {
+            return false;
+        }
         let mut keys = self.keys.lock();
-        let mut is_concerned = false;
-        for key in changed.filter_map(|key| key.strip(&self.prefix)) {
-            is_concerned = true;
+        for key in its {
             let Some(known) = &mut *keys else { break };
             known.insert(key);
             keys.take_if(|known| known.len() > WATCH_KEYS_MAX);
         }
-        is_concerned
+        true
     }
 
     fn take(pending: &mut Option<Wake>) -> Option<Wake> {
