@@ -14,7 +14,7 @@ use crate::CatalogError;
 /// What a node has besides its shards.
 #[derive(Clone)]
 pub struct Environment {
-    /// Metadata of the whole cluster.
+    /// Metadata of the whole cluster. That of a catalog obeys [`thetis_meta::Guard::over`].
     pub meta: Arc<dyn MetaStore>,
     /// The clock.
     pub clock: Arc<dyn Clock>,

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use thetis_meta::{MetaError, Refusal, Write};
+use thetis_meta::{GuardedStore, MetaError, Refusal, Write};
 use thetis_stream::{NewStream, Store, StreamError, StreamSpec, plan_elsewhere};
 use thetis_types::retry::poll_until;
 use thetis_types::sync::RwLock;
@@ -80,7 +80,8 @@ impl Shards {
     }
 
     /// Those of a node in a cluster that serves none yet.
-    pub(crate) fn none(environment: Environment, view: View) -> Shards {
+    pub(crate) fn none(mut environment: Environment, view: View) -> Shards {
+        environment.meta = Arc::new(GuardedStore::new(environment.meta));
         Shards {
             started: environment.clock.monotonic(),
             environment,

@@ -43,7 +43,6 @@ pub(crate) fn stream_of(topic: Option<&Arc<Topic>>, index: i32) -> Result<&Strea
 pub(crate) fn of_access(error: ChangeError) -> Fault {
     match error {
         ChangeError::Limit(why) => (ErrorCode::PolicyViolation, why),
-        ChangeError::Overtaken => (ErrorCode::KafkaStorageError, error.to_string()),
         ChangeError::Meta(it) => (of_kind(it.kind()), it.to_string()),
     }
 }

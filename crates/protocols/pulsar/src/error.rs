@@ -143,9 +143,6 @@ impl From<thetis_access::ChangeError> for Refused {
     fn from(error: thetis_access::ChangeError) -> Refused {
         match error {
             thetis_access::ChangeError::Limit(why) => Refused::not_allowed(why),
-            thetis_access::ChangeError::Overtaken => {
-                Refused::new(ServerError::ServiceNotReady, error.to_string())
-            }
             thetis_access::ChangeError::Meta(error) => error.into(),
         }
     }

@@ -3,8 +3,6 @@
 
 use std::fmt;
 
-use thetis_meta::Guard;
-
 use crate::audit::{self, Class, Entry};
 use crate::rights::{Instead, Right, Row};
 use crate::{CLUSTER, Caller, Change, ChangeError, Resource, Who};
@@ -124,24 +122,12 @@ impl Attempt<'_> {
     /// # Errors
     /// As [`crate::Access::change`].
     pub fn change_access(self, changes: Vec<Change>) -> Result<(), ChangeError> {
-        self.change_access_while(None, changes)
-    }
-
-    /// The same, but only while a guard holds.
-    ///
-    /// # Errors
-    /// As [`crate::Access::change`].
-    pub fn change_access_while(
-        self,
-        guard: Option<&Guard>,
-        changes: Vec<Change>,
-    ) -> Result<(), ChangeError> {
         let entries = changes.iter().map(|change| {
             let (resource, detail) = describe_change(change);
             self.record(Class::AccessChange, resource, "unknown").detail(detail)
         });
         let entries: Vec<Entry> = entries.collect();
-        let changed = self.caller.access().change_while(guard, changes);
+        let changed = self.caller.access().change(changes);
         entries.into_iter().for_each(|entry| entry.end(changed.as_ref().err()));
         changed
     }

@@ -39,7 +39,7 @@ use event_listener::Event;
 use parking_lot::{Mutex, RwLock};
 use passwords::Passwords;
 use quota::Meters;
-use thetis_meta::{Guard, Key, MetaError, MetaStore, Wake, Watch, Write, WriteOutcome, batches};
+use thetis_meta::{Key, MetaError, MetaStore, Wake, Watch, write_all};
 use thetis_types::clock::Entropy;
 use thetis_types::{Currency, map_of, set_of, thread};
 
@@ -101,11 +101,6 @@ pub enum ChangeError {
     /// A limit forbids it; nothing was changed.
     #[error("{0}")]
     Limit(String),
-    /// The guard of the changes no longer holds; some of them may have been made before.
-    #[error(
-        "this node was held up, and another state has been applied since; check which one is meant, and apply that again"
-    )]
-    Overtaken,
     /// Metadata failed; some of the changes may have been made. They can be repeated.
     #[error(transparent)]
     Meta(#[from] MetaError),
@@ -346,16 +341,12 @@ impl Access {
     /// # Errors
     /// See [`ChangeError`].
     pub fn change(&self, changes: Vec<Change>) -> Result<(), ChangeError> {
-        self.change_while(None, changes)
-    }
-
-    fn change_while(&self, guard: Option<&Guard>, changes: Vec<Change>) -> Result<(), ChangeError> {
         for change in &changes {
             if let Change::AddRule(rule) = change {
                 self.check_enforceable(rule)?;
             }
         }
-        self.store(guard, changes)
+        self.copy(changes)
     }
 
     /// Refuses a new rule that some or all nodes would ignore.
@@ -400,27 +391,15 @@ impl Access {
     /// # Errors
     /// See [`ChangeError`].
     pub fn copy(&self, changes: Vec<Change>) -> Result<(), ChangeError> {
-        self.store(None, changes)
-    }
-
-    fn store(&self, guard: Option<&Guard>, changes: Vec<Change>) -> Result<(), ChangeError> {
         let reading = self.reading.lock();
         self.state.read().check_room(&changes).map_err(ChangeError::Limit)?;
-        let write =
-            |change: &Change| Write { guard: guard.cloned(), ..change.clone().into_write() };
-        let writes = Vec::from_iter(changes.iter().map(write));
+        let writes = Vec::from_iter(changes.iter().cloned().map(Change::into_write));
         let keys = Vec::from_iter(writes.iter().map(|it| it.key.clone()));
-        let written = batches(writes).into_iter().try_for_each(|batch| {
-            match self.meta.batch(batch)?.contains(&WriteOutcome::Fenced) {
-                true => Err(ChangeError::Overtaken),
-                false => Ok(()),
-            }
-        });
-        if let Err(error) = written {
+        if let Err(error) = write_all(&*self.meta, writes) {
             drop(reading);
             // Only metadata knows which of them were made. If it cannot tell, the first error says why.
             let _ = self.read();
-            return Err(error);
+            return Err(error.into());
         }
         self.apply(changes);
         drop(reading);

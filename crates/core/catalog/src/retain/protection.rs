@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use thetis_meta::{Key, MetaStore, Table, keyspace};
+use thetis_meta::{Key, MetaStore, Table, Write, keyspace};
 use thetis_stream::Stream;
 use thetis_types::{Offset, jobs, map_of};
 
@@ -273,8 +273,11 @@ impl Trimmer {
     /// Metadata failed, or the topic has changed meanwhile.
     pub fn hold_limits(&self, name: &str, limits: &HeldLimits) -> Result<(), HookError> {
         let topic = self.registry.look(name)?.ok_or("the topic was deleted meanwhile")?;
-        let recorded = LIMITS.get(&*self.registry.environment().meta, &key(topic.id))?;
-        self.put_limits(&topic, recorded.unwrap_or_default().or(RemovalLimits::named(limits)))
+        let (recorded, version) =
+            LIMITS.get_versioned(&*self.registry.environment().meta, &key(topic.id))?.unzip();
+        let held = recorded.unwrap_or_default().or(RemovalLimits::named(limits));
+        let put = LIMITS.put(key(topic.id), &held).guarded_by(topic.guard());
+        self.write_limits(put.if_unchanged(version))
     }
 
     /// [`Trimmer::hold_limits`] for topics that are about to be created, so that no record comes before its limits. Blocks.
@@ -296,15 +299,16 @@ impl Trimmer {
     /// Metadata failed, or the topic has changed meanwhile.
     pub fn settle_limits_of_new(&self, name: &str, limits: &HeldLimits) -> Result<(), HookError> {
         let topic = self.registry.look(name)?.ok_or("the topic was deleted meanwhile")?;
+        let version = self.registry.environment().meta.get(&key(topic.id))?.map(|it| it.version);
         let hooks = self.hooks.all();
-        match self.policies(&hooks)?.present(&topic).filter(|_| topic.config().is_protected) {
-            Some(present) => self.put_limits(&topic, present.or(RemovalLimits::named(limits))),
-            None => Ok(()),
-        }
+        let present = self.policies(&hooks)?.present(&topic);
+        let Some(present) = present.filter(|_| topic.config().is_protected) else { return Ok(()) };
+        // This lowers limits, so the topic's guard must not take the place of the caller's.
+        let put = LIMITS.put(key(topic.id), &present.or(RemovalLimits::named(limits)));
+        self.write_limits(put.if_unchanged(version))
     }
 
-    fn put_limits(&self, topic: &Topic, limits: RemovalLimits) -> Result<(), HookError> {
-        let write = LIMITS.put(key(topic.id), &limits).guarded_by(topic.guard());
+    fn write_limits(&self, write: Write) -> Result<(), HookError> {
         let outcome = self.registry.environment().meta.write(write)?;
         Ok(outcome.done().map(drop).ok_or("the topic has changed meanwhile; try again")?)
     }

@@ -21,6 +21,7 @@ use super::{Error, NoParams, Request, Routes};
 use crate::Backend;
 pub use file::{FileOutcome, OfflineSpaces};
 use plan::{Plan, Problems};
+use turn::{ApplyTurn, in_turn};
 pub use types::*;
 
 /// Bytes of a state as JSON.
@@ -86,19 +87,18 @@ fn apply(
     if !problems.is_empty() {
         return Ok(StateApplied { problems, ..StateApplied::default() });
     }
-    let run = |turn: Option<&turn::Turn<'_>>| {
+    let run = |turn: Option<&ApplyTurn<'_>>| {
         let mut plan = Plan::new(backend, attempt, prune);
         let used = topics::plan(&mut plan, state)?;
         spaces::plan(&mut plan, state, used)?;
         policies::plan(&mut plan, state)?;
         defaults::plan(&mut plan, state)?;
         access::plan(&mut plan, state)?;
-        Ok(plan.finish(is_dry_run, turn))
+        Ok(plan.finish(turn))
     };
-    let needs_turn = !prune.is_empty() || !state.acl.is_empty();
-    match needs_turn && !is_dry_run {
-        true => turn::in_turn(&*backend.catalog.environment().meta, |turn| run(Some(turn))),
-        false => run(None),
+    match is_dry_run {
+        true => run(None),
+        false => in_turn(&*backend.catalog.environment().meta, |turn| run(Some(turn))),
     }
 }
 

@@ -73,9 +73,7 @@ impl From<ChangeError> for Error {
     fn from(error: ChangeError) -> Error {
         match error {
             ChangeError::Limit(why) => Error::conflict(why),
-            ChangeError::Overtaken | ChangeError::Meta(_) => {
-                Error::unavailable(error).with_outcome(Outcome::Unknown)
-            }
+            ChangeError::Meta(_) => Error::unavailable(error).with_outcome(Outcome::Unknown),
         }
     }
 }

@@ -9,7 +9,7 @@ use thetis_access::{Attempt, Change};
 use thetis_catalog::{HeldLimits, Topic, TopicSpec};
 use thetis_types::{ColdSort, set_of};
 
-use super::turn::Turn;
+use super::turn::ApplyTurn;
 use super::{Pruned, StateApplied, StateChange, StateProblem, defaults, policies, topics};
 use crate::Backend;
 use crate::api::{Error, acls};
@@ -246,8 +246,8 @@ impl<'a> Plan<'a> {
         edits.into_iter().unzip()
     }
 
-    /// Executes the steps until one fails; none if there is a problem already. They also end with `turn`.
-    pub(super) fn finish(mut self, is_dry_run: bool, turn: Option<&Turn<'_>>) -> StateApplied {
+    /// Executes the steps until one fails; none if there is a problem already. A dry run has no turn.
+    pub(super) fn finish(mut self, turn: Option<&ApplyTurn<'_>>) -> StateApplied {
         if !self.problems.0.is_empty() {
             return StateApplied { problems: self.problems.0, ..StateApplied::default() };
         }
@@ -258,8 +258,10 @@ impl<'a> Plan<'a> {
         };
         let mut outcomes = Vec::new();
         for batch in self.steps.chunk_by(go_together).flat_map(|it| it.chunks(BATCH_STEPS_MAX)) {
-            let done =
-                if is_dry_run { vec![Ok(()); batch.len()] } else { self.execute(batch, turn) };
+            let done = match turn {
+                Some(turn) => turn.guard(|| self.execute(batch)),
+                None => vec![Ok(()); batch.len()],
+            };
             let has_failed = done.iter().any(Result::is_err);
             outcomes.extend(done);
             if has_failed {
@@ -276,20 +278,16 @@ impl<'a> Plan<'a> {
         StateApplied { changes, kept: self.kept, problems: self.problems.0 }
     }
 
-    fn change_access(&self, changes: Vec<Change>, turn: Option<&Turn<'_>>) -> Result<(), Error> {
+    fn change_access(&self, changes: Vec<Change>) -> Result<(), Error> {
         let removed = set_of(changes.iter().filter_map(Change::removed_rule).cloned());
         if !removed.is_empty() {
             acls::revoke_saved(self.backend, &|it| removed.contains(it), false)?;
         }
-        Ok(self.attempt.change_access_while(turn.map(|it| &it.guard), changes)?)
+        Ok(self.attempt.change_access(changes)?)
     }
 
     /// Returns an outcome for each step.
-    fn execute(&self, batch: &[Step], turn: Option<&Turn<'_>>) -> Vec<Result<(), Error>> {
-        let check_turn = || turn.map_or(Ok(()), Turn::check);
-        if let Err(overtaken) = check_turn() {
-            return vec![Err(overtaken); batch.len()];
-        }
+    fn execute(&self, batch: &[Step]) -> Vec<Result<(), Error>> {
         let Backend { catalog, spaces, .. } = self.backend;
         let (mut access, mut specs, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
         let (mut outcomes, mut held) = (Vec::new(), BTreeMap::new());
@@ -302,13 +300,8 @@ impl<'a> Plan<'a> {
                     held.extend((!limits.is_empty()).then(|| (spec.name.clone(), limits.clone())));
                 }
                 Work::Configure(topic, edits) => {
-                    let edits = topics::borrowed(edits);
-                    // The write fails if the next turn has changed the topic since this check, and is then prepared again.
-                    let edit = |configs| {
-                        check_turn().map(|()| thetis_catalog::with_changes(configs, &edits))
-                    };
-                    let updated = catalog.update_configs(topic.id, edit).map_err(Error::from);
-                    outcomes.push(updated.and_then(|it| it.map(drop)));
+                    let changed = catalog.change_configs(topic.id, &topics::borrowed(edits));
+                    outcomes.push(of_catalog(changed));
                 }
                 Work::KeepBacklog => outcomes.push(spaces.keep_backlog(name).map_err(Error::from)),
                 Work::HoldLimits(limits) => outcomes
@@ -329,7 +322,7 @@ impl<'a> Plan<'a> {
         }
         if !access.is_empty() {
             // It writes the audit trail itself.
-            return vec![self.change_access(access, turn); batch.len()];
+            return vec![self.change_access(access); batch.len()];
         }
         if !specs.is_empty() {
             outcomes = topics::create(self.backend, specs, &held);

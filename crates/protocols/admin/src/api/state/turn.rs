@@ -1,13 +1,12 @@
-//! Lets one state at a time prune, or change the ACLs of a cluster (docs/formats/topics.md). Two at once could leave one's ALLOW
+//! Lets one state at a time change a cluster (docs/formats/topics.md). Two at once could leave one's ALLOW
 //! without the DENY that the other has pruned, or delete what the other lists.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use thetis_access::ChangeError;
 use thetis_meta::{Condition, Guard, LeaseId, MetaError, MetaStore, Write, keyspace};
 
-use crate::api::Error;
+use crate::api::{Error, Outcome};
 
 /// How long the others wait for a node that has died in its turn.
 const TTL: Duration = Duration::from_secs(10);
@@ -15,27 +14,39 @@ const RENEW_EVERY: Duration = Duration::from_secs(2);
 const TRY_PAUSE: Duration = Duration::from_millis(100);
 const TRIES_MAX: usize = 600;
 
+const OVERTAKEN: &str = "this node was held up, and another state has been applied since; check which one is meant, and apply that again";
+
 /// The right to apply a state. It ends if the node is paused for so long that another turn begins.
-pub(super) struct Turn<'a> {
+pub(super) struct ApplyTurn<'a> {
     meta: &'a dyn MetaStore,
-    pub(super) guard: Guard,
+    fence: Guard,
 }
 
-impl Turn<'_> {
-    /// For writes that cannot have the guard.
-    pub(super) fn check(&self) -> Result<(), Error> {
-        let stored = self.meta.get(&self.guard.key).map_err(Error::unavailable)?;
-        match stored.is_some_and(|it| it.version == self.guard.version) {
-            true => Ok(()),
-            false => Err(Error::unavailable(ChangeError::Overtaken)),
+impl ApplyTurn<'_> {
+    /// Runs `steps`, whose writes the metadata store refuses once the turn has ended. Their errors then say so.
+    pub(super) fn guard(
+        &self,
+        steps: impl FnOnce() -> Vec<Result<(), Error>>,
+    ) -> Vec<Result<(), Error>> {
+        let mut outcomes = self.fence.clone().over(steps);
+        if outcomes.iter().any(Result::is_err) && self.has_ended() {
+            for error in outcomes.iter_mut().filter_map(|it| it.as_mut().err()) {
+                *error = Error::unavailable(OVERTAKEN).with_outcome(Outcome::Unknown);
+            }
         }
+        outcomes
+    }
+
+    fn has_ended(&self) -> bool {
+        let stored = self.meta.get(&self.fence.key);
+        stored.is_ok_and(|it| it.is_none_or(|it| it.version != self.fence.version))
     }
 }
 
 /// Runs `work` while no other call does, on any node. Blocks.
 pub(super) fn in_turn<T>(
     meta: &dyn MetaStore,
-    work: impl FnOnce(&Turn<'_>) -> Result<T, Error>,
+    work: impl FnOnce(&ApplyTurn<'_>) -> Result<T, Error>,
 ) -> Result<T, Error> {
     let lease = meta.grant_lease(TTL).map_err(not_begun)?;
     let (done, working) = mpsc::channel::<()>();
@@ -46,7 +57,7 @@ pub(super) fn in_turn<T>(
             }
         });
         let _done = done;
-        take(meta, lease).and_then(|()| work(&Turn { meta, guard: fence(meta)? }))
+        take(meta, lease).and_then(|()| work(&ApplyTurn { meta, fence: fence(meta)? }))
     });
     // If this fails, the lease lapses.
     let _ = meta.revoke_lease(lease);
@@ -80,46 +91,68 @@ fn fence(meta: &dyn MetaStore) -> Result<Guard, Error> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
     use std::sync::Arc;
 
-    use thetis_access::rights::text;
-    use thetis_access::{
-        Access, Caller, Change, Operation, Pattern, Permission, Resource, Rule, Settings,
-    };
+    use thetis_access::{Access, Change, Operation, Pattern, Permission, Resource, Rule, Settings};
+    use thetis_catalog::{Catalog, Defaults, Format, TopicSpec};
     use thetis_meta::MemoryStore;
+    use thetis_stream::{Engines, Limits, Store};
     use thetis_types::clock::{ManualClock, SeededEntropy};
+    use thetis_wal::memory::MemoryWal;
 
     use super::*;
 
+    fn spec(name: &str) -> TopicSpec {
+        TopicSpec {
+            name: name.into(),
+            partitions: 1,
+            format: Format::Kafka,
+            configs: BTreeMap::new(),
+        }
+    }
+
     #[test]
-    fn a_node_that_has_lost_its_turn_changes_no_acl() {
-        let meta = Arc::new(MemoryStore::new(Arc::new(ManualClock::default())));
-        let entropy = Arc::new(SeededEntropy::new(1));
+    fn a_node_that_loses_its_turn_in_a_step_changes_nothing() {
+        let (clock, entropy) = (Arc::new(ManualClock::default()), Arc::new(SeededEntropy::new(1)));
+        let engines = Engines::new(Arc::new(MemoryWal::default()), None);
+        let meta = Arc::new(MemoryStore::new(clock.clone()));
+        let store =
+            Store::open(engines, meta, clock, entropy.clone(), Limits::default()).unwrap().0;
+        let catalog = Catalog::open(Arc::new(store), Defaults::default()).unwrap();
+        let meta = &catalog.environment().meta;
         let access = Access::open(meta.clone(), entropy, Settings::default()).unwrap();
-        let caller = Caller::new(&access, "root", "127.0.0.1".into());
-        let allow = |turn: &Turn<'_>, name: &str| {
-            let rule = Rule {
-                resource: Resource::Topic,
-                pattern: Pattern::Literal,
-                name: name.into(),
-                principal: "User:eve".into(),
-                host: "*".into(),
-                operation: Operation::Read,
-                permission: Permission::Allow,
-            };
-            caller
-                .attempt(text::PUT)
-                .change_access_while(Some(&turn.guard), vec![Change::AddRule(rule)])
+        let topic = catalog.create(spec("kept")).unwrap();
+        let rule = Rule {
+            resource: Resource::Topic,
+            pattern: Pattern::Literal,
+            name: "*".into(),
+            principal: "User:eve".into(),
+            host: "*".into(),
+            operation: Operation::Read,
+            permission: Permission::Allow,
         };
-        let late = in_turn(&*meta, |paused| {
-            assert!(paused.check().is_ok());
+        let steps = || {
             // As the end of its lease would.
             let _ = meta.write(Write::delete(keyspace::APPLY_TURN.key())).unwrap();
-            in_turn(&*meta, |next| Ok(allow(next, "public")?))?;
-            assert!(paused.check().is_err());
-            Ok(allow(paused, "*"))
-        });
-        assert!(matches!(late, Ok(Err(ChangeError::Overtaken))));
-        assert_eq!(Vec::from_iter(access.state().rules.iter().map(|it| &*it.name)), ["public"]);
+            std::thread::scope(|it| drop(it.spawn(|| in_turn(&**meta, |_| Ok(())).ok().unwrap())));
+            let shorter = |_| Ok::<_, ()>([("retention.ms".into(), "1".into())].into());
+            let outcomes = [
+                catalog.delete_all(&["kept"]).remove(0).map(drop),
+                catalog.change_configs(topic.id, &[("retention.ms", Some("1"))]).map(drop),
+                catalog.update_defaults(&shorter).map(drop),
+                catalog.create(spec("new")).map(drop),
+            ];
+            let mut outcomes = Vec::from(outcomes.map(|it| Ok(it?)));
+            outcomes.push(access.change(vec![Change::AddRule(rule)]).map_err(Error::from));
+            outcomes
+        };
+        for outcome in in_turn(&**meta, |turn| Ok(turn.guard(steps))).ok().unwrap() {
+            assert!(outcome.is_err_and(|it| it.to_string().contains("held up")));
+        }
+        assert!(catalog.get("kept").unwrap().configs().set().is_empty());
+        assert!(catalog.get("new").is_none() && catalog.cluster_defaults().is_empty());
+        assert!(access.state().rules.iter().next().is_none());
+        catalog.create(spec("new")).unwrap();
     }
 }
