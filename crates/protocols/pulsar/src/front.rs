@@ -16,6 +16,7 @@ use crate::partition::PartitionContext;
 use crate::partitions::Partitions;
 use crate::permissions::Permissions;
 use crate::policies::PolicyStore;
+use crate::resumption::Resumptions;
 use crate::runtime::Runtime;
 use crate::schemas::TopicSchemas;
 use crate::settings::Settings;
@@ -82,6 +83,7 @@ impl Front {
             policies: policies.clone(),
             configurations: configurations.clone(),
             cursors: cursors.clone(),
+            resumptions: Arc::new(Resumptions::new(catalog.environment().meta.clone())),
             shared_schemas: shared.clone(),
             transactions: transactions.clone(),
             clock: catalog.environment().clock.clone(),

@@ -37,6 +37,7 @@ use crate::names::TopicName;
 use crate::outbox::Outbox;
 use crate::policies::{PolicyStore, store};
 use crate::rates::Meter;
+use crate::resumption::Resumptions;
 use crate::rules::Admission;
 use crate::runtime;
 use crate::shared_schemas::{HasRuns, SharedSchemas, Sharing};
@@ -104,6 +105,7 @@ pub(crate) struct PartitionContext {
     pub(crate) policies: Arc<PolicyStore>,
     pub(crate) configurations: Configurations,
     pub(crate) cursors: Arc<CursorLogs>,
+    pub(crate) resumptions: Arc<Resumptions>,
     pub(crate) shared_schemas: Arc<SharedSchemas>,
     pub(crate) transactions: Arc<Transactions>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -425,6 +427,9 @@ impl Partition {
         let mut subscriptions = self.subscriptions.lock();
         if !subscription.is_durable() && subscription.is_idle() {
             subscriptions.remove(&subscription.name);
+            if let Some(start) = subscription.saved_start.lock().take() {
+                self.context.resumptions.end(start);
+            }
         }
     }
 
@@ -434,6 +439,7 @@ impl Partition {
             subscription.check_deletion()?;
             subscription.disconnect();
             subscription.drop_pending().await?;
+            self.release(&subscription);
         }
         self.subscriptions.lock().remove(name);
         let Some(cursors) = &self.cursors else { return Ok(()) };
@@ -551,8 +557,8 @@ impl Partition {
                 .for_each(|it| it.receipts.then_close(moves::close_for(it.id, urls.clone()))),
             None => self.disconnect_producers(),
         }
-        let meta = self.context.topics.catalog.environment().meta.clone();
-        send_away(self.open_subscriptions(), urls.unwrap_or_default(), meta);
+        let resumptions = self.context.resumptions.clone();
+        send_away(self.open_subscriptions(), urls.unwrap_or_default(), resumptions);
     }
 
     pub(crate) fn disconnect_producers(&self) {

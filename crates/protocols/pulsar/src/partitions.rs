@@ -25,7 +25,7 @@ const FAILURES_MAX: usize = 2;
 /// The open partitions of this node.
 pub(crate) struct Partitions {
     creator: Creator,
-    context: Arc<PartitionContext>,
+    pub(crate) context: Arc<PartitionContext>,
     by_stream: Mutex<BTreeMap<StreamId, Arc<Partition>>>,
     /// When their sequence numbers are saved.
     pub(crate) checkpoints: parking_lot::Mutex<Checkpoints>,

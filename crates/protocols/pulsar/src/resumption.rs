@@ -1,15 +1,20 @@
-//! Where a subscription that is not durable goes on after this node has sent its consumers away (docs/formats/pulsar.md).
-//! Its client comes back with the last message that it got. Without one it asks for "the end" again, which has moved meanwhile.
+//! Where a subscription that is not durable goes on at its next leader (docs/formats/pulsar.md). Its client comes back with the
+//! last message that it got. Without one it asks for "the end" again, which has moved meanwhile.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use thetis_meta::{Condition, Key, MetaStore, Table, Version, Write, keyspace, write_all};
+use thetis_meta::{
+    Component, Condition, Key, MetaError, MetaStore, Refusal, Table, TableRow, Version, Write,
+    keyspace, write_all,
+};
 use thetis_types::{Offset, StreamId};
 use tokio::task::block_in_place;
 
-use crate::blocking_table::BlockingTable;
 use crate::error::Refused;
 use crate::runtime;
 
@@ -21,6 +26,12 @@ const KEPT_MS: u64 = 300_000;
 /// How long consumers wait for the write before they are sent away all the same.
 const SAVE_WAIT_MAX: Duration = Duration::from_secs(2);
 
+/// Positions that may wait for their clients, before a lost connection ends one.
+const WAITING_MAX: usize = 10_000;
+
+/// In `left_ms`: the position was saved when its client subscribed, and no leader has missed that client yet.
+const NOT_LEFT: i64 = 0;
+
 #[derive(Serialize, Deserialize)]
 struct Record {
     offset: u64,
@@ -28,8 +39,8 @@ struct Record {
 }
 
 impl Record {
-    fn is_recent(&self, now_ms: i64) -> bool {
-        now_ms.abs_diff(self.left_ms) < KEPT_MS
+    fn is_valid(&self, now_ms: i64) -> bool {
+        self.left_ms == NOT_LEFT || now_ms.abs_diff(self.left_ms) < KEPT_MS
     }
 }
 
@@ -41,64 +52,150 @@ pub(crate) struct Resumption {
     version: Version,
 }
 
+/// What a node knows of the client whose start is saved.
+pub(crate) enum Reader {
+    /// It would not know where to go on, or another node leads its partition.
+    MayNeedStart,
+    /// It has received a message, which it can name.
+    HasBegun,
+    Missing,
+}
+
 fn key(stream: StreamId, subscription: &str) -> Key {
     READERS.key().number(stream.0).text(subscription)
 }
 
-/// The write that keeps a position.
+/// The write that keeps the position of consumers that are sent away.
 pub(crate) fn put(stream: StreamId, subscription: &str, offset: Offset, now_ms: i64) -> Write {
     READERS.put(key(stream, subscription), &Record { offset: offset.0, left_ms: now_ms })
 }
 
-/// Makes the writes of [`put`], and waits for them for a moment. Returns whether they are done.
-pub(crate) async fn save(meta: Arc<dyn MetaStore>, writes: Vec<Write>) -> bool {
-    if writes.is_empty() {
-        return true;
+/// The saved positions, as one node reads and writes them.
+pub(crate) struct Resumptions {
+    meta: Arc<dyn MetaStore>,
+    /// Those that count no more, until they are deleted.
+    ended: Mutex<BTreeMap<Key, Version>>,
+    /// Those that waited for their clients at the last sweep, and that this node has added since.
+    waiting_count: AtomicUsize,
+}
+
+impl Resumptions {
+    pub(crate) fn new(meta: Arc<dyn MetaStore>) -> Resumptions {
+        Resumptions { meta, ended: Mutex::default(), waiting_count: AtomicUsize::new(0) }
     }
-    let saving = runtime::spawn_blocking(move || {
-        let written = write_all(&*meta, writes);
-        if let Err(error) = &written {
-            tracing::warn!(%error, "readers that have got no message yet may miss the next ones");
-        }
-        written.is_ok()
-    });
-    matches!(runtime::timeout(SAVE_WAIT_MAX, saving.join()).await, Ok(Some(true)))
-}
 
-/// Forgets the positions whose clients have not come back. Blocks.
-pub(crate) fn sweep(meta: &dyn MetaStore, now_ms: i64) -> Result<(), Refused> {
-    let records = BlockingTable(meta, READERS);
-    records.each(READERS.key(), |key, seen: Record| match seen.is_recent(now_ms) {
-        true => Ok(()),
-        false => records.change(key, |record: &mut Option<Record>| {
-            record.take_if(|it| !it.is_recent(now_ms));
-            Ok(())
-        }),
-    })
-}
-
-impl Resumption {
     /// Blocks.
     pub(crate) fn find(
-        meta: &dyn MetaStore,
+        &self,
         stream: StreamId,
         subscription: &str,
         now_ms: i64,
     ) -> Result<Option<Resumption>, Refused> {
         let key = key(stream, subscription);
-        let found = block_in_place(|| READERS.get_versioned(meta, &key))?;
-        let Some((record, version)) = found else { return Ok(None) };
-        let offset = Offset(record.offset);
-        Ok(record.is_recent(now_ms).then_some(Resumption { offset, key, version }))
+        // Before the read, because the deletion may end during it.
+        let ended = self.ended.lock().get(&key).copied();
+        let found = block_in_place(|| READERS.get_versioned(&*self.meta, &key))?;
+        let found = found.filter(|(it, version)| it.is_valid(now_ms) && Some(*version) != ended);
+        Ok(found.map(|(it, version)| Resumption { offset: Offset(it.offset), key, version }))
     }
 
-    /// Its client is back, so a later subscription of this name is a new one. Blocks.
-    pub(crate) fn end(self, meta: &dyn MetaStore) {
-        // The partition may have left again, and saved a newer one.
-        let delete = Write::delete(self.key).only_if(Condition::Version(self.version));
-        if let Err(error) = block_in_place(|| meta.write(delete)) {
-            tracing::debug!(%error, "the position of a reader stays until it expires");
+    /// Saves where a client begins, in case this node cannot say so later. None if the metadata takes no writes until an
+    /// operator helps, since reading must go on then. Blocks.
+    pub(crate) fn save_start(
+        &self,
+        stream: StreamId,
+        subscription: &str,
+        offset: Offset,
+    ) -> Result<Option<Resumption>, Refused> {
+        let key = key(stream, subscription);
+        match block_in_place(|| self.meta.write(put(stream, subscription, offset, NOT_LEFT))) {
+            Ok(written) => Ok(written.done().map(|version| Resumption { offset, key, version })),
+            Err(MetaError::Refused(
+                Refusal::Full { .. } | Refusal::Denied { .. } | Refusal::FlushFailed,
+            )) => Ok(None),
+            Err(error) => Err(error.into()),
         }
+    }
+
+    /// Makes the writes of [`put`], and waits for them for a moment.
+    pub(crate) async fn save(&self, writes: Vec<Write>) {
+        if writes.is_empty() {
+            return;
+        }
+        let meta = self.meta.clone();
+        let saving = runtime::spawn_blocking(move || {
+            if let Err(error) = write_all(&*meta, writes) {
+                tracing::warn!(%error, "the positions of readers were not saved");
+            }
+        });
+        let _ = runtime::timeout(SAVE_WAIT_MAX, saving.join()).await;
+    }
+
+    /// Counts another position that is to wait for its client. False if too many do.
+    pub(crate) fn count_waiting(&self) -> bool {
+        self.waiting_count.fetch_add(1, Ordering::Relaxed) < WAITING_MAX
+    }
+
+    /// Its client is back or has closed it, so a later subscription of this name is a new one.
+    pub(crate) fn end(self: &Arc<Self>, Resumption { key, version, .. }: Resumption) {
+        let mut ended = self.ended.lock();
+        let is_deleting = !ended.is_empty();
+        ended.insert(key, version);
+        if !is_deleting {
+            let this = self.clone();
+            runtime::spawn_blocking(move || this.delete_ended());
+        }
+    }
+
+    fn delete_ended(&self) {
+        let mut due = self.ended.lock().clone();
+        while !due.is_empty() {
+            // The partition may have left, and saved a newer one.
+            let delete = |(key, version): (&Key, &Version)| {
+                Write::delete(key.clone()).only_if(Condition::Version(*version))
+            };
+            if let Err(error) = write_all(&*self.meta, due.iter().map(delete).collect()) {
+                tracing::debug!(%error, "the positions of readers stay until they expire");
+            }
+            let mut ended = self.ended.lock();
+            ended.retain(|key, version| due.get(key) != Some(version));
+            due.clone_from(&ended);
+        }
+    }
+
+    /// Forgets the positions that no client needs, and starts the time of those whose clients are missing. Blocks.
+    pub(crate) fn sweep(
+        &self,
+        now_ms: i64,
+        reader: impl Fn(StreamId, &str, Offset) -> Reader,
+    ) -> Result<(), Refused> {
+        let (mut writes, mut waiting_count) = (Vec::new(), 0);
+        for row in READERS.scan(&*self.meta, READERS.key()) {
+            let TableRow { key, record, version, .. } = row?;
+            let offset = Offset(record.offset);
+            let write = match &key.components()[..] {
+                _ if !record.is_valid(now_ms) => Write::delete(key),
+                [.., Component::Number(stream), Component::Text(name)]
+                    if record.left_ms == NOT_LEFT =>
+                {
+                    match reader(StreamId(*stream), name, offset) {
+                        Reader::MayNeedStart => continue,
+                        Reader::HasBegun => Write::delete(key),
+                        Reader::Missing => {
+                            waiting_count += 1;
+                            put(StreamId(*stream), name, offset, now_ms)
+                        }
+                    }
+                }
+                _ => {
+                    waiting_count += 1;
+                    continue;
+                }
+            };
+            writes.push(write.only_if(Condition::Version(version)));
+        }
+        self.waiting_count.store(waiting_count, Ordering::Relaxed);
+        Ok(write_all(&*self.meta, writes)?)
     }
 }
 

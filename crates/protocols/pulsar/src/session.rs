@@ -45,6 +45,7 @@ use crate::login::{self, Identity, Offer};
 use crate::outbox::Outbox;
 use crate::partition::Peer;
 use crate::partition::subscription::Subscription;
+use crate::partition::subscription::leaving::keep_start;
 use crate::runtime;
 use crate::wire::{
     AuthChallenge, AuthData, Command, Connect, Connected, FeatureFlags, Frame, FrameError,
@@ -431,6 +432,7 @@ impl Session {
             writer.partition.leave(&self.outbox, id, &writer.name);
         }
         for (_, (id, subscription, _)) in std::mem::take(&mut self.consumers) {
+            keep_start(&subscription, &self.front.partitions.context.resumptions);
             subscription.leave(id);
         }
     }

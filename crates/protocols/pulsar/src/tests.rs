@@ -37,6 +37,7 @@ mod nodes;
 mod objects;
 mod parts;
 mod rates;
+mod readers;
 mod rights;
 
 struct Cluster {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use thetis_catalog::{Cut, Loss, Partition as CatalogPartition, Topic};
 use thetis_report::{ReaderKind, Source as _};
 use thetis_types::clock::Agreement;
-use thetis_types::{Offset, OffsetRange, jobs};
+use thetis_types::{Offset, OffsetRange, StreamId, jobs};
 use tokio::runtime::Handle;
 
 use crate::backlog;
@@ -16,8 +16,9 @@ use crate::front::Front;
 use crate::names::TopicName;
 use crate::non_persistent;
 use crate::partition::Partition;
+use crate::partition::subscription::leaving::reader_of;
 use crate::policies::{Kind, Policies, merged};
-use crate::resumption;
+use crate::resumption::Reader;
 use crate::topics::{is_visible, partition_count};
 use crate::transactions::Part;
 
@@ -33,12 +34,21 @@ pub(crate) fn keep_up(front: &Front) {
     if let Err(refused) = front.transactions.sweep(|part| place_of_part(front, part)) {
         jobs::failed("aborted transactions", &refused.message);
     }
-    let environment = front.catalog.environment();
+    let (environment, resumptions) =
+        (front.catalog.environment(), &front.partitions.context.resumptions);
+    let reader = |stream, name: &str, start| reader(front, stream, name, start);
     if !matches!(environment.clock.agreement(), Agreement::Missing { .. })
-        && let Err(refused) = resumption::sweep(&*environment.meta, environment.clock.wall_ms())
+        && let Err(refused) = resumptions.sweep(environment.clock.wall_ms(), reader)
     {
         jobs::delayed("old positions of readers", &refused.message);
     }
+}
+
+/// What became of the client of a subscription that began at `start`. Only the leader can miss it.
+fn reader(front: &Front, stream: StreamId, subscription: &str, start: Offset) -> Reader {
+    let Some(stream) = front.catalog.stream(stream) else { return Reader::MayNeedStart };
+    let subscription = front.partitions.of(&stream).and_then(|it| it.subscription(subscription));
+    subscription.map_or(Reader::Missing, |it| reader_of(&it, start))
 }
 
 /// Where the partition is that a part of a transaction names.

@@ -4,7 +4,7 @@ mod acknowledge;
 mod ahead;
 mod consumers;
 mod ids;
-pub(super) mod leaving;
+pub(crate) mod leaving;
 pub(crate) mod memory;
 mod metered;
 mod pending;
@@ -39,6 +39,7 @@ use crate::outbox::Outbox;
 use crate::partition::{Partition, Peer};
 use crate::parts::Cuts;
 use crate::rates::ConsumerActivity;
+use crate::resumption::Resumption;
 use crate::runtime;
 use crate::settings::Urls;
 use crate::transactions::{PendingAcks, TransactionId, Transactions};
@@ -138,6 +139,8 @@ pub(crate) struct Subscription {
     is_held_back: AtomicBool,
     /// Whether its position is being saved, before its consumers are sent away.
     is_leaving: AtomicBool,
+    /// The start that ends with it.
+    pub(crate) saved_start: parking_lot::Mutex<Option<Resumption>>,
 }
 
 impl Drop for Subscription {
@@ -190,6 +193,7 @@ impl Subscription {
             pending_turn: tokio::sync::Mutex::default(),
             is_held_back: AtomicBool::new(false),
             is_leaving: AtomicBool::new(false),
+            saved_start: parking_lot::Mutex::default(),
         });
         subscription.restore(pending);
         let reader =

@@ -64,7 +64,9 @@ impl Session {
             check_durable(&partition, &subscribe)?;
         }
         let is_new = partition.with_cursor(&subscribe.subscription, |_| ()).is_none();
-        let (now_ms, resumption) = (self.now_ms(), self.resumption(&partition, &subscribe)?);
+        let now_ms = self.now_ms();
+        let resumption = resumption(&partition, &subscribe, now_ms)?;
+        let saves_start = !is_durable && name.is_persistent && is_start_relative(&subscribe);
         let start = || {
             let asked = first_offset(&partition, &source, &subscribe, now_ms)?;
             let Some(saved) = resumption.as_ref().map(|it| it.offset) else { return Ok(asked) };
@@ -97,27 +99,10 @@ impl Session {
             source,
         };
         subscription.join(id, kind, consumer, link, partition.index.unwrap_or(0))?;
-        // Otherwise it has missed being sent on with the other consumers.
-        if !self.front.catalog.serves(&partition.stream) {
-            subscription.leave(id);
-            return Err(Refused::elsewhere());
-        }
-        resumption.into_iter().for_each(|it| it.end(&*self.front.catalog.environment().meta));
+        confirm_start(&partition, &subscription, resumption, saves_start)
+            .inspect_err(|_| subscription.leave(id))?;
         self.consumers.insert(subscribe.consumer_id, (id, subscription, charge));
         Ok(())
-    }
-
-    /// Where an earlier leader has left a subscription that is not durable.
-    fn resumption(
-        &self,
-        partition: &Partition,
-        subscribe: &Subscribe,
-    ) -> Result<Option<Resumption>, Refused> {
-        if subscribe.durable.unwrap_or(true) || !partition.name.is_persistent {
-            return Ok(None);
-        }
-        let meta = &*self.front.catalog.environment().meta;
-        Resumption::find(meta, partition.stream.id(), &subscribe.subscription, self.now_ms())
     }
 
     /// Refuses a consumer that exceeds a limit of its own, of the connection or of the node.
@@ -136,7 +121,7 @@ impl Session {
     /// Keeps the positions of the subscriptions that are not durable, because the node stops.
     pub(super) async fn save_readers(&self) {
         let writes = self.consumers.values().filter_map(|(_, it, _)| it.resumption()).collect();
-        crate::resumption::save(self.front.catalog.environment().meta.clone(), writes).await;
+        self.front.partitions.context.resumptions.save(writes).await;
     }
 
     pub(super) fn close_consumer(&mut self, id: u64) {
@@ -255,6 +240,55 @@ impl Session {
         let gone = || Refused::new(ServerError::ConsumerNotFound, "the consumer was disconnected");
         shown.map(Box::new).map(Command::ConsumerStatsResponse).ok_or_else(gone)
     }
+}
+
+/// Where an earlier leader has left a subscription that is not durable. Blocks.
+fn resumption(
+    partition: &Partition,
+    subscribe: &Subscribe,
+    now_ms: i64,
+) -> Result<Option<Resumption>, Refused> {
+    if subscribe.durable.unwrap_or(true) || !partition.name.is_persistent {
+        return Ok(None);
+    }
+    partition.context.resumptions.find(partition.stream.id(), &subscribe.subscription, now_ms)
+}
+
+/// Whether the same request would begin elsewhere later.
+fn is_start_relative(subscribe: &Subscribe) -> bool {
+    let is_latest = match &subscribe.start_message_id {
+        Some(id) => id.entry == i64::MAX.cast_unsigned(),
+        None => subscribe.initial_position != Some(EARLIEST_POSITION),
+    };
+    is_latest || subscribe.start_message_rollback_duration_sec.is_some_and(|seconds| seconds > 0)
+}
+
+/// For a consumer that has joined: replaces the position that waited for it by its own start, or ends it. Blocks.
+fn confirm_start(
+    partition: &Partition,
+    subscription: &Subscription,
+    resumption: Option<Resumption>,
+    saves_start: bool,
+) -> Result<(), Refused> {
+    let (resumptions, stream) = (&partition.context.resumptions, &partition.stream);
+    let is_first = subscription.consumer_count() == 1;
+    let start = match is_first && saves_start {
+        true => {
+            let mark = subscription.with_cursor(Cursor::mark);
+            resumptions.save_start(stream.id(), &subscription.name, mark)?
+        }
+        false => None,
+    };
+    // Otherwise it has missed being sent on with the other consumers.
+    if !partition.context.topics.catalog.serves(stream) {
+        return Err(Refused::elsewhere());
+    }
+    match (start, resumption) {
+        (Some(start), _) => *subscription.saved_start.lock() = Some(start),
+        (None, Some(resumption)) if is_first => resumptions.end(resumption),
+        (None, _) => {}
+    }
+    Ok(())
 }
 
 /// Refuses a consumer that asks for the compacted view where there is none.

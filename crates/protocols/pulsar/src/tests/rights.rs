@@ -380,31 +380,6 @@ async fn falling_behind() -> (Cluster, Arc<std::sync::Mutex<Currency>>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reader_that_was_kept_from_its_first_message_stays_until_its_position_is_saved() {
-    let (cluster, currency) = falling_behind().await;
-    let mut reader = cluster.user("reader", &[READ], &[]).await;
-    let latest = wire::Subscribe { durable: Some(false), initial_position: None, ..shared("r") };
-    let subscribe = || Command::Subscribe(Box::new(latest.clone()));
-    assert!(matches!(reader.ask(subscribe()).await, Command::Success(_)));
-    let mut writer = cluster.user("writer", &[WRITE], &[]).await;
-    writer.ask(Command::Producer(Box::new(producer("first")))).await;
-    writer.send(0).await;
-    assert!(matches!(writer.receive().await, Command::SendReceipt(_)));
-
-    *currency.lock().unwrap() = Currency::Behind;
-    cluster.partition(0).dismiss();
-    assert!(matches!(writer.receive().await, Command::CloseProducer(_)));
-    for _ in 0..100 {
-        assert!(matches!(reader.ask(Command::Ping(wire::Nothing {})).await, Command::Pong(_)));
-    }
-    *currency.lock().unwrap() = Currency::Current;
-    assert!(matches!(reader.receive().await, Command::CloseConsumer(_)));
-    assert!(matches!(reader.ask(subscribe()).await, Command::Success(_)));
-    let flow = Command::Flow(wire::Flow { consumer_id: 7, permits: 1 });
-    assert!(matches!(reader.ask(flow).await, Command::Message(_)));
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_may_have_missed_a_revocation_serves_no_open_producer_or_consumer() {
     let (cluster, currency) = falling_behind().await;
     let mut writer = cluster.user("writer", &[WRITE], &[]).await;

@@ -2,19 +2,20 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use thetis_catalog::Consumers;
 use thetis_cursor::Cursor;
-use thetis_meta::{MetaStore, Write};
+use thetis_meta::Write;
 use thetis_stream::Stream;
+use thetis_types::Offset;
 
 use super::{Link, Subscription};
-use crate::resumption;
+use crate::resumption::{self, Reader, Resumptions};
 use crate::runtime;
 use crate::settings::Urls;
 
-const SAVE_RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// A connection that has lost a message misses its pings within this time.
+const RECEIVED_WITHIN_MS: u64 = 120_000;
 
 impl Consumers for Subscription {
     fn stream(&self) -> &Stream {
@@ -43,29 +44,51 @@ impl Subscription {
         !inner.links.is_empty() && !inner.cuts.is_reader
     }
 
-    /// The write that keeps its position for a consumer that comes back, unless the cursor log does that.
+    /// The write that keeps its position for a consumer that comes back, unless the cursor log does that. Its saved start now
+    /// outlasts it, in case that write fails.
     pub(crate) fn resumption(&self) -> Option<Write> {
+        self.saved_start.lock().take();
         let is_lost = !self.is_durable() && self.partition.upgrade()?.name.is_persistent;
-        is_lost.then(|| self.position_write())
-    }
-
-    fn position_write(&self) -> Write {
         let (stream, now_ms) = (self.stream.id(), self.clock.wall_ms());
-        resumption::put(stream, &self.name, self.with_cursor(Cursor::mark), now_ms)
+        is_lost.then(|| resumption::put(stream, &self.name, self.with_cursor(Cursor::mark), now_ms))
     }
 }
 
-/// Sends the consumers of `all` to `urls`, each once its position is saved in `meta`.
-pub(crate) fn send_away(all: Vec<Arc<Subscription>>, urls: Urls, meta: Arc<dyn MetaStore>) {
+/// What became of the client of `subscription`, which began at `start`.
+pub(crate) fn reader_of(subscription: &Subscription, start: Offset) -> Reader {
+    let has_moved = subscription.with_cursor(Cursor::mark) > start;
+    let now_ms = subscription.clock.wall_ms();
+    let has_received = |link: &Link| match link.activity.sent_at.first_ms {
+        0 => false,
+        sent_ms => has_moved || now_ms.abs_diff(sent_ms) >= RECEIVED_WITHIN_MS,
+    };
+    let inner = subscription.inner.lock();
+    if inner.links.is_empty() {
+        Reader::Missing
+    } else if inner.links.values().any(|it| has_received(it)) {
+        Reader::HasBegun
+    } else {
+        Reader::MayNeedStart
+    }
+}
+
+/// Has the saved start outlast `subscription` if its only consumer has lost its connection, and needs that start to come back.
+pub(crate) fn keep_start(subscription: &Subscription, resumptions: &Resumptions) {
+    subscription.saved_start.lock().take_if(|start| {
+        subscription.consumer_count() == 1
+            && matches!(reader_of(subscription, start.offset), Reader::MayNeedStart)
+            && resumptions.count_waiting()
+    });
+}
+
+/// Sends the consumers of `all` to `urls`, each once its position is saved.
+pub(crate) fn send_away(all: Vec<Arc<Subscription>>, urls: Urls, resumptions: Arc<Resumptions>) {
     let (mut waiting, mut writes) = (Vec::new(), Vec::new());
     for subscription in all {
         match subscription.resumption().filter(|_| !subscription.is_idle()) {
             None => subscription.send_to(&urls),
             // A second write could come after its client is back.
             Some(_) if subscription.is_leaving.swap(true, Ordering::Relaxed) => {}
-            Some(_) if withholds_start(&subscription) => {
-                runtime::spawn(send_away_once_saved(subscription, urls.clone(), meta.clone()));
-            }
             Some(write) => {
                 writes.push(write);
                 waiting.push(subscription);
@@ -74,37 +97,11 @@ pub(crate) fn send_away(all: Vec<Arc<Subscription>>, urls: Urls, meta: Arc<dyn M
     }
     if !waiting.is_empty() {
         runtime::spawn(async move {
-            resumption::save(meta, writes).await;
+            resumptions.save(writes).await;
             for subscription in waiting {
                 subscription.send_to(&urls);
                 subscription.is_leaving.store(false, Ordering::Relaxed);
             }
         });
     }
-}
-
-/// Whether this node has kept even the first message from a consumer, because its rights may be outdated.
-fn withholds_start(subscription: &Subscription) -> bool {
-    let has_messages = subscription.with_cursor(Cursor::mark) < subscription.stream.committed_end();
-    let is_denied_start = |it: &Link| it.activity.sent_at.first_ms == 0 && !it.may_read();
-    has_messages && subscription.inner.lock().links.values().any(|it| is_denied_start(it))
-}
-
-/// Such a consumer would skip those messages. So it waits for the metadata, however long this node lacks that.
-async fn send_away_once_saved(
-    subscription: Arc<Subscription>,
-    urls: Urls,
-    meta: Arc<dyn MetaStore>,
-) {
-    while !subscription.is_idle() {
-        // Otherwise each try would block a thread.
-        let may_succeed = subscription.inner.lock().links.values().all(|it| it.may_read());
-        if may_succeed && resumption::save(meta.clone(), vec![subscription.position_write()]).await
-        {
-            break;
-        }
-        runtime::sleep(SAVE_RETRY_PAUSE).await;
-    }
-    subscription.send_to(&urls);
-    subscription.is_leaving.store(false, Ordering::Relaxed);
 }
