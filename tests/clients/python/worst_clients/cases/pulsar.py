@@ -150,6 +150,25 @@ def case_subscriptions(node: Node) -> None:
     raise AssertionError("subscriptions with large properties are not limited")
 
 
+def case_readers_that_lose_their_connections(node: Node) -> None:
+    """The start of each is saved, and that of the first 10 000 waits for them."""
+
+    def at_latest(topic: str, number: int) -> bytes:
+        return subscribe(topic, str(number).ljust(250, "r"), number, more=NOT_DURABLE + encode((13, 0)))
+
+    first = Client(node)
+    first.accepted(at_latest("t", 1))
+    writer(node).accepted(send(b"missed"), wire.SEND_RECEIPT)
+    first.socket.close()
+    for topic in range(12):
+        client = Client(node)
+        expect(client.until_refused([at_latest(f"u{topic}", it) for it in range(1000)]), 1000, "readers")
+        client.socket.close()
+    again = Client(node)
+    again.accepted(at_latest("t", 1))
+    again.accepted(flow(1, 1), wire.MESSAGE)
+
+
 def case_most_subscriptions(node: Node) -> None:
     """Durable ones, which stay when their consumers leave."""
     for topic in range(100):
