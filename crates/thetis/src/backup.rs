@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
@@ -31,6 +31,7 @@ impl Thetis {
     ///
     /// The backup has the streams, their settings, the saved positions of their readers, each `WalIndex`, and every record that was acknowledged
     /// before the call and is not deleted. It is durable when the call returns, and [`Thetis::open`] or a server opens it as it is.
+    /// Only its owner can read its records.
     ///
     /// A [read-only](Thetis::open_read_only) handle also copies the store as it is now, not as the handle shows it. It cannot
     /// flush the writer, so its backup may lack records that were acknowledged at `memory`.
@@ -180,7 +181,8 @@ impl BackupTarget {
         changed.try_for_each(sync_directory)?;
         // The caller may just have created it. One whose parent cannot be read is most likely older.
         let _ = self.existing.parent().map(sync_directory);
-        fs::create_dir(self.path.join(JOURNAL)).inspect_err(|error| {
+        // As the metadata. The store's directory may be all that keeps others from its records.
+        fs::DirBuilder::new().mode(0o700).create(self.path.join(JOURNAL)).inspect_err(|error| {
             if error.kind() == ErrorKind::AlreadyExists {
                 let _ = fs::remove_file(&marker);
             }

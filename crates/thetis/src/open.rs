@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use thetis_catalog::config::{RETENTION_BYTES, RETENTION_MS};
 use thetis_catalog::{Catalog, CatalogError, Format, Partition, Partitions, Topic, TopicSpec};
 use thetis_journal::{Journal, Recovery};
 use thetis_object::ObjectStore;
@@ -62,7 +63,8 @@ pub struct Objects {
 pub struct Options {
     /// Durability of streams that do not set their own; `disk` by default.
     pub durability: Durability,
-    /// Defaults of topic settings, by their names in the manual, such as `thetis.profile`.
+    /// Defaults of topic settings, by their names in the manual, such as `thetis.profile`. `retention.ms` and
+    /// `retention.bytes` become the own settings of streams that are created from now on.
     pub topic_defaults: BTreeMap<String, String>,
     /// Settings of the journal. Sizes that are left at their defaults start small, and stay within the
     /// [`memory_budget`](crate::memory_budget).
@@ -237,7 +239,7 @@ impl Thetis {
                     name: name.to_owned(),
                     partitions: 1,
                     format: Format::Plain,
-                    configs: BTreeMap::new(),
+                    configs: self.default_retention(),
                 };
                 match self.catalog.create(spec) {
                     Err(CatalogError::Exists { .. }) => return self.stream(name),
@@ -255,6 +257,15 @@ impl Thetis {
                 partitions: topic.partition_count(),
             }),
         }
+    }
+
+    /// The limits among the defaults. The library deletes only by a stream's own settings.
+    fn default_retention(&self) -> BTreeMap<String, String> {
+        let mut limits = self.catalog.node_defaults().retention();
+        limits.retain(|key, limit| {
+            [RETENTION_MS, RETENTION_BYTES].contains(&&key[..]) && *limit >= 0
+        });
+        limits.into_iter().map(|(key, limit)| (key, limit.to_string())).collect()
     }
 
     /// Returns the stream of this name if it exists.

@@ -122,6 +122,31 @@ fn a_worker_that_fails_leaves_its_record_unfinished_until_a_commit() {
 }
 
 #[test]
+fn a_close_does_not_pass_the_record_of_a_worker_that_has_panicked() {
+    let dir = tempdir().unwrap();
+    let thetis = open(&dir);
+    let reader = filled(&thetis, 10, 1).reader_with("r", EVERY_RECORD).unwrap();
+    let worker = std::thread::spawn(move || {
+        (0..3).for_each(|_| _ = reader.read_next().unwrap());
+        panic!("the third record fails");
+    });
+    assert!(worker.join().is_err());
+    thetis.close().unwrap();
+    assert_eq!(open(&dir).stream("orders").unwrap().reader("r").unwrap().position(), Offset(2));
+}
+
+#[test]
+fn a_default_retention_applies_to_new_streams() {
+    let dir = tempdir().unwrap();
+    let mut options = Options::default();
+    options.topic_defaults.insert("retention.bytes".into(), "300".into());
+    let thetis = Thetis::open_with(dir.path(), options).unwrap().0;
+    let stream = filled(&thetis, 10, 100);
+    thetis.reclaim().unwrap();
+    assert_eq!(stream.start(), Offset(7));
+}
+
+#[test]
 fn a_handle_or_a_thread_for_each_read_still_saves() {
     let dir = tempdir().unwrap();
     let thetis = open(&dir);

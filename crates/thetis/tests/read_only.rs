@@ -232,6 +232,7 @@ fn a_backup_has_all_that_was_acknowledged_and_only_bytes_in_use() {
     let files = contents(&to).into_keys().filter(|it| it.is_file());
     let files = Vec::from_iter(files.map(|it| it.metadata().unwrap()));
     assert!(files.iter().all(|it| it.nlink() == 1));
+    assert!(to.read_dir().unwrap().all(|it| it.unwrap().metadata().unwrap().mode() & 0o077 == 0));
     assert!(files.iter().map(|it| it.blocks() * 512).sum::<u64>() < 1 << 20);
 
     let (file, aside) = (journal_files(&to).pop().unwrap(), home.path().join("aside"));

@@ -246,13 +246,16 @@ impl Cursor {
         self.save_at(&mut state, next)
     }
 
-    /// The same at the close of the directory, unless the program commits itself.
+    /// The same at the close of the directory, unless the program commits itself, or a worker has panicked.
     pub(crate) fn save_at_close(&self) -> Result<(), Error> {
         let mut state = self.live()?;
         if state.manual_end > self.saved() {
             return Ok(());
         }
-        self.save_at(&mut state, self.bookmark.position())
+        match state.in_hand.first_failed() {
+            Some(failed) => self.save_behind(failed),
+            None => self.save_at(&mut state, self.bookmark.position()),
+        }
     }
 
     /// The token for a new manual handle. If it is the only one, the records that earlier ones have not committed come again.

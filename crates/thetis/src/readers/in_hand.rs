@@ -100,6 +100,13 @@ impl RecordsInHand {
         self.failed = self.failed.filter(|it| it.end > next);
     }
 
+    /// The first record whose handle was dropped in a panic.
+    pub(crate) fn first_failed(&self) -> Option<Offset> {
+        let failed =
+            self.batches.iter().filter(|it| it.handle.has_panicked.load(Ordering::Acquire));
+        failed.map(|it| it.range).chain(self.failed).map(|it| it.start).min()
+    }
+
     /// The first record that may be unfinished.
     pub(crate) fn first(&self) -> Option<Offset> {
         self.batches
