@@ -128,6 +128,21 @@ fn said(output: &Output) -> String {
 }
 
 #[test]
+fn lines_that_a_closed_output_leaves_unsent_are_a_failure() {
+    let server = Server::builder().listen(&[Text]).start();
+    for (lines, code) in [("topics\n", 0), ("register t\nput t one\n", 1)] {
+        let (input, mut typing) = std::io::pipe().unwrap();
+        typing.write_all(lines.as_bytes()).unwrap();
+        drop(typing);
+        // Its other end is closed.
+        let output = std::io::pipe().unwrap().1;
+        let mut repl = Command::new(program());
+        repl.args(["repl", "--addr", server.text()]).stdin(input).stdout(output);
+        assert_eq!(repl.status().unwrap().code(), Some(code));
+    }
+}
+
+#[test]
 fn the_prompt_can_be_piped() {
     let mut server = Server::builder().listen(&[Text]).start();
     let done =

@@ -50,7 +50,7 @@ impl From<Exit> for ExitCode {
 /// A command that did not do what it was asked.
 #[derive(Debug)]
 pub(crate) struct Failure {
-    exit: Exit,
+    pub(crate) exit: Exit,
     message: String,
     hint: Option<String>,
 }

@@ -182,12 +182,12 @@ fn configured(config: Option<&Path>) -> Result<Address, Failure> {
 
 /// One command a line until the lines end.
 fn lines_of(
-    lines: impl Iterator<Item = io::Result<String>>,
+    mut lines: impl Iterator<Item = io::Result<String>>,
     mut client: Client,
     args: &ReplArgs,
 ) -> Result<Exit, Failure> {
     let mut exit = Exit::Done;
-    for line in lines {
+    while let Some(line) = lines.next() {
         let line =
             line.map_err(|error| Failure::failed(format!("could not read stdin: {error}")))?;
         match line::read(&line) {
@@ -195,7 +195,14 @@ fn lines_of(
             Typed::Quit => break,
             Typed::Help => output::text(&line::help())?,
             Typed::Request(request) => {
-                if let Some(refusal) = answer(&mut client, &request, args)? {
+                let answered = answer(&mut client, &request, args);
+                let is_unread = answered.as_ref().is_err_and(|it| it.exit == Exit::Done);
+                if is_unread && lines.next().is_some() {
+                    return Err(Failure::failed(
+                        "stdout was closed, so the remaining lines were not sent",
+                    ));
+                }
+                if let Some(refusal) = answered? {
                     // Once something is uncertain, all is.
                     if exit != Exit::Uncertain {
                         exit = exit_of(refusal.outcome());
@@ -239,7 +246,9 @@ fn answer(
             return Ok(refusal);
         }
         client.set_wait(None)?;
-        reply = client.receive()?;
+        reply = client
+            .receive()
+            .map_err(|error| Failure::failed(format!("FOLLOW has ended: {error}")))?;
     }
 }
 

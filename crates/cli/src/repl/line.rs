@@ -87,9 +87,8 @@ fn append(rest: &str) -> Vec<u8> {
     const OPTIONS: [&str; 3] = ["expect=", "session=", "attempt="];
     let (topic, mut text) = rest.split_once(' ').unwrap_or((rest, ""));
     let mut header = format!("APPEND {topic}");
-    while let Some((option, after)) = text.split_once(' ')
-        && OPTIONS.iter().any(|name| option.starts_with(name))
-    {
+    while OPTIONS.iter().any(|name| text.starts_with(name)) {
+        let (option, after) = text.split_once(' ').unwrap_or((text, ""));
         header.push(' ');
         header.push_str(option);
         text = after;
@@ -126,6 +125,7 @@ mod tests {
     fn lines_are_requests_with_three_comforts() {
         assert_eq!(request("put t  a b "), "PUT t  a b");
         assert_eq!(request("nonsense x"), "nonsense x");
+        assert_eq!(request("append t expect=0"), "APPEND t expect=0 0\n");
         assert_eq!(request("append t a = b"), "APPEND t 5\na = b");
         assert_eq!(request("append t expect=3 é "), "APPEND t expect=3 3\né ");
         assert_eq!(request("read t 0 bytes=1KiB wait=5s"), "READ t 0 bytes=1024 wait=5000");
