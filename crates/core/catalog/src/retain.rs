@@ -152,7 +152,9 @@ impl Trimmer {
         let hooks = self.hooks.all();
         let retention =
             self.policies(&hooks)?.rule(topic).map_or(Retention::FOREVER, |it| it.retention);
+        let total_bytes = self.segment_bytes(topic, retention)?;
         for stream in streams {
+            let retention = retention.left_to(stream, total_bytes);
             // Retention leaves a compacted view alone.
             let view = self.registry.compacted_view(stream)?;
             if view.is_some_and(|it| !it.hidden_trims().list().is_empty()) {
@@ -478,7 +480,15 @@ impl Policies<'_> {
     ) -> Option<Plan<'t>> {
         let rule = self.rule(topic)?;
         jobs::work_on(format_args!("topic {:?}", topic.name));
-        let trim = |stream| or_report(topic, stream, self.trim(trimmer, topic, stream, rule))?;
+        let first = topic.here().next()?;
+        let total_bytes = trimmer.segment_bytes(topic, rule.retention);
+        let total_bytes = or_report(topic, first, total_bytes.map_err(HookError::from))?;
+        let trim = |stream| {
+            let [retention, of_backlog] =
+                [rule.retention, rule.of_backlog].map(|it| it.left_to(stream, total_bytes));
+            let rule = Rule { retention, of_backlog, ..rule };
+            or_report(topic, stream, self.trim(trimmer, topic, stream, rule))?
+        };
         let waits = |it: &Stream| {
             has_slack
                 && slack::can_wait(topic, it, rule.retention).unwrap_or(false)

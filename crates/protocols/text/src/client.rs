@@ -160,6 +160,8 @@ impl Refusal {
 pub struct Client {
     /// Nothing once it broke: a late answer must never be taken for the next request's.
     socket: Option<Socket>,
+    /// Whether the frames of a FOLLOW are still to come.
+    is_following: bool,
 }
 
 impl Client {
@@ -191,7 +193,7 @@ impl Client {
     ) -> Result<Client, Error> {
         let unreachable = |error| Error::Unreachable { host: host.to_owned(), port, error };
         let socket = Socket::connect(host, port, tls).map_err(unreachable)?;
-        let mut client = Client { socket: Some(socket) };
+        let mut client = Client { socket: Some(socket), is_following: false };
         client.set_wait(Some(wait))?;
         match Refusal::of(&client.ask(b"HELLO")?) {
             Some(refusal) if refusal.word() == "unauthenticated" => Err(Error::Refused(refusal)),
@@ -223,19 +225,20 @@ impl Client {
             );
             return Err(Error::Unsent { fault });
         }
-        self.on_socket(|socket| {
-            socket.write_all(&frame(body))?;
-            socket.flush()?;
-            receive(socket)
-        })
+        self.on_socket(|socket| socket.write_all(&frame(body)).and_then(|()| socket.flush()))?;
+        self.is_following |= body.starts_with(b"FOLLOW ");
+        self.receive()
     }
 
-    /// Waits for an answer without sending a request, for FOLLOW.
+    /// Waits for an answer without sending a request, for FOLLOW. Until its `END` or an error has been received, all calls
+    /// but this and [`Client::ask`] fail with [`Error::Unsent`].
     ///
     /// # Errors
     /// The connection broke.
     pub fn receive(&mut self) -> Result<Bytes, Error> {
-        self.on_socket(receive)
+        let answer = self.on_socket(receive)?;
+        self.is_following &= !answer.starts_with(b"END") && !answer.starts_with(b"ERR ");
+        Ok(answer)
     }
 
     /// Sends the token, if the server requires one.
@@ -395,6 +398,10 @@ impl Client {
 
     /// The answer to a request, if it is no refusal.
     fn answer(&mut self, request: &[u8]) -> Result<Bytes, Error> {
+        if self.is_following {
+            let fault = "FOLLOW is running; send STOP, and receive until END".to_owned();
+            return Err(Error::Unsent { fault });
+        }
         let answer = self.ask(request)?;
         match Refusal::of(&answer) {
             Some(refusal) => Err(Error::Refused(refusal)),

@@ -136,6 +136,16 @@ impl Reply {
         }
     }
 
+    /// This error, of a request of which earlier steps have been done.
+    pub(crate) fn to_uncertain(&self) -> Reply {
+        match self.0.strip_prefix(b"ERR ") {
+            Some(text) if !self.is_error(b"uncertain ") => {
+                Reply([b"ERR uncertain partly done: ", text].concat().into())
+            }
+            _ => self.clone(),
+        }
+    }
+
     /// The number of `OK <number>` or `EMPTY <number>`.
     pub(crate) fn number(&self) -> Option<Offset> {
         let text = std::str::from_utf8(&self.0).ok()?;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
-use thetis_catalog::{Partition, Topic, TopicId};
+use thetis_catalog::{Partition, Topic, TopicId, TopicSegment};
 use thetis_net::memory::{Held, Pace};
 use thetis_stream::error::Refusal;
 use thetis_stream::{AppendError, Lifecycle, Stream};
@@ -275,6 +275,11 @@ impl<'a> Segments<'a> {
                     Some(left) if left > at => at = left,
                     _ => return answer,
                 },
+                (Some("unavailable" | "not-found"), _) => match self.without(&read.topic, &segment)
+                {
+                    Some(now) => topic = now,
+                    None => return answer,
+                },
                 _ => return answer,
             }
         }
@@ -362,17 +367,25 @@ impl<'a> Segments<'a> {
 
     async fn trim(&self, name: &str, before: Offset) -> Result<Reply, Reply> {
         let topic = self.checked(self.front.look(name))?;
+        self.check_within(name, before).await?;
         let segments = topic.segments().expect("it has segments").all();
-        // The open one first, which knows whether there is such an offset.
-        let concerned = segments.iter().enumerate().rev().filter(|(_, it)| it.start < before.0);
-        for (index, segment) in concerned {
+        // Oldest first, so that a failure leaves no gap.
+        for (index, segment) in segments.iter().enumerate().filter(|(_, it)| it.start < before.0) {
             let before = segment.end.map_or(before.0, |end| end.min(before.0));
             let (reply, _) = self.ask(&topic, index, "TRIM", format!(" {before}").as_bytes()).await;
-            if reply.error_word().is_some() {
-                return Err(reply);
+            if reply.error_word().is_some() && self.without(name, segment).is_none() {
+                return Err(if index == 0 { reply } else { reply.to_uncertain() });
             }
         }
-        Ok(Reply::ok_with(self.first_from(name, Offset(0)).await?.0))
+        let start = self.first_from(name, Offset(0)).await;
+        start.map(|it| Reply::ok_with(it.0)).map_err(|refused| refused.to_uncertain())
+    }
+
+    /// The topic as it is now, if maintenance has removed `segment` from it, all of whose records were trimmed.
+    fn without(&self, name: &str, segment: &TopicSegment) -> Option<Arc<Topic>> {
+        segment.end?;
+        let now = self.checked(self.front.look(name)).ok()?;
+        now.segments()?.all().iter().all(|it| it.number != segment.number).then_some(now)
     }
 
     /// Commands for cursors; others are refused.

@@ -1,12 +1,40 @@
-//! Removes the segments of a topic whose records were all trimmed.
+//! Retention of a topic with segments: their common size limit, and the removal of those whose records were all trimmed.
 
 use std::sync::Arc;
 
+use thetis_stream::{Stream, part_record};
 use thetis_types::StreamId;
 
-use crate::{CatalogError, Partition, Topic, TopicSegment, Trimmer};
+use crate::{CatalogError, Partition, Retention, Topic, TopicSegment, Trimmer};
+
+impl Retention {
+    /// What it leaves to `stream`, in a topic that has `total_bytes` by [`Trimmer::segment_bytes`].
+    pub(super) fn left_to(self, stream: &Stream, total_bytes: u64) -> Retention {
+        let later_bytes = total_bytes.saturating_sub(stream.head().bytes);
+        Retention { bytes: self.bytes.map(|it| it.saturating_sub(later_bytes)), ..self }
+    }
+}
 
 impl Trimmer {
+    /// At most the bytes ever appended to the segments of `topic`, each of which goes on counting where the one before ends.
+    /// Another node's open segment counts as of its creation or last trim. 0 without segments, or without a size limit.
+    pub(super) fn segment_bytes(
+        &self,
+        topic: &Topic,
+        limit: Retention,
+    ) -> Result<u64, CatalogError> {
+        let open = topic.segments().and_then(|it| it.streams().last());
+        match open.filter(|_| limit.bytes.is_some()) {
+            None => Ok(0),
+            Some(Partition::Here(open)) => Ok(open.head().bytes),
+            Some(Partition::Elsewhere(open)) => {
+                let part = self.registry.shards.places.part_of(*open);
+                let record = part_record(&self.registry.environment().meta_of(part.shard()), part)?;
+                Ok(record.map_or(0, |it| it.checkpoint.bytes))
+            }
+        }
+    }
+
     /// Takes the segments out of `topic` whose records were all trimmed, if this node serves them. The first one stays:
     /// what is kept beside a topic is kept under its number.
     pub(crate) fn drop_trimmed(&self, topic: &Topic) -> Result<(), CatalogError> {

@@ -57,6 +57,10 @@ async fn calls_have_typed_answers() {
             ErrorKind::Invalid
         );
 
+        assert_eq!(client.ask(b"FOLLOW t end").unwrap(), "OK 3");
+        assert!(matches!(client.get("t"), Err(Error::Unsent { .. })));
+        assert_eq!(client.ask(b"STOP").unwrap(), "END 3");
+
         assert_eq!(client.cursor("t", "c").unwrap(), Offset(0));
         assert_eq!(client.acknowledge("t", "c", Offset(2)).unwrap(), Offset(2));
         assert_eq!(client.acknowledge("t", "c", Offset(1)).unwrap(), Offset(2));

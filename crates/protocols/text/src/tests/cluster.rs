@@ -274,15 +274,37 @@ async fn a_topic_goes_on_from_node_to_node() {
     for catalog in &cluster.shards.catalogs {
         catalog.retain();
     }
+    // Node 0 has not heard yet that the other one has removed segments.
+    assert_eq!(clients[0].ask("READ t start records=1").await, "OK 6 7 1\n6");
     let state: Value = serde_json::from_str(&clients[0].ask("STATE t").await).unwrap();
     assert_eq!(state["sealed_segments"], serde_json::json!({ "1": 2, "4": 3 }));
-    assert_eq!(clients[0].ask("READ t start records=1").await, "OK 6 7 1\n6");
     assert_eq!(
         clients[0].ask("REGISTER t segment=3").await,
         "ERR exists topic t exists with segment=2"
     );
     assert_eq!(clients[0].ask("DROP t").await, "OK");
     assert_eq!(clients[1].ask("GET t").await, "ERR unknown topic t");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_size_limit_is_for_all_segments_together() {
+    for (limit, start) in [("1", 8), ("4", 5)] {
+        let cluster = Cluster::new().await;
+        let mut client = cluster.client(0).await;
+        assert_eq!(client.ask("REGISTER t segment=3").await, "OK");
+        let catalogs = &cluster.shards.catalogs;
+        let id = catalogs[0].get("t").unwrap().id;
+        catalogs[0].change_configs(id, &[("retention.bytes", Some(limit))]).unwrap();
+        for record in 0..9 {
+            assert_eq!(client.ask(&format!("PUT t {record}")).await, "OK");
+        }
+        for catalog in catalogs {
+            catalog.look("t").unwrap();
+            catalog.retain();
+        }
+        let first = format!("OK {start} {} 1\n{start}", start + 1);
+        assert_eq!(client.ask("READ t start records=1").await, first);
+    }
 }
 
 /// A crash may come between the end of a segment and the next one. Segments are opened again where they began.
