@@ -7,8 +7,8 @@ mod provider;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 
-use thetis_access::{Access, Permission, RESCUED_SUFFIX, Resource};
-use thetis_catalog::{Environment, Level, topic_of_name};
+use thetis_access::{Access, Pattern, Permission, RESCUED_SUFFIX, Resource, Rule};
+use thetis_catalog::{Environment, Level, OPEN_TO_ALL, topic_of_name};
 use thetis_cluster::Cluster;
 use thetis_input::secret;
 use thetis_meta::MetaError;
@@ -135,7 +135,12 @@ fn is_like_list(principal: &str) -> bool {
 
 /// Has the restore of a deleted topic notice ACLs that its name has got or lost meanwhile.
 pub(crate) fn guard_restores(catalog: &thetis_catalog::Catalog, access: &Arc<Access>) {
-    let access = Arc::downgrade(access);
+    let (access, also) = (Arc::downgrade(access), Arc::downgrade(access));
+    catalog.grace_periods.watch_open_names(move |name| {
+        let Some(state) = also.upgrade().map(|it| it.state()) else { return false };
+        let is_own = |it: &Rule| it.pattern == Pattern::Literal && it.name == name;
+        state.rules.allows_without() && state.rules.about(Resource::Topic, name).all(is_own)
+    });
     catalog.grace_periods.watch_acls(move |name| {
         let Some(access) = access.upgrade() else { return BTreeMap::new() };
         let state = access.state();
@@ -144,7 +149,7 @@ pub(crate) fn guard_restores(catalog: &thetis_catalog::Catalog, access: &Arc<Acc
         let its = names.flat_map(|it| state.rules.about(Resource::Topic, it));
         let mut all = map_of(its.map(|it| (it.to_string(), it.permission == Permission::Allow)));
         if all.is_empty() && state.rules.allows_without() {
-            all.insert("Allow everybody, by access.allow_without_acls".to_owned(), true);
+            all.insert(OPEN_TO_ALL.to_owned(), true);
         }
         all
     });

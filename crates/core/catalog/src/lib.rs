@@ -132,7 +132,7 @@ pub use support::SettingSupport;
 pub use tables::{TableFlusher, TableProgress};
 pub use thetis_meta::Level;
 pub use topic::{PARTITIONS_MAX, Topic, TopicSpec, is_internal};
-pub use undo::grace::GracePeriods;
+pub use undo::grace::{GracePeriods, OPEN_TO_ALL};
 pub use undo::kept_topic::KeptTopic;
 pub use undo::{HiddenRecords, Restoring, Undo};
 pub use view::{Node, Shard, View};

@@ -77,6 +77,21 @@ fn a_restore_stops_if_only_the_replaced_topic_has_closed_its_name() {
 }
 
 #[test]
+fn a_pulsar_topic_whose_permissions_close_the_name_is_not_replaced() {
+    let catalog = Rig::new().open();
+    catalog.grace_periods.watch_open_names(|_| true);
+    create(&catalog, &[UNDO]);
+    catalog.delete("orders").unwrap();
+    catalog
+        .create(TopicSpec { format: thetis_catalog::Format::Pulsar, ..spec("orders", 1) })
+        .unwrap();
+    let kept = catalog.kept_topics().remove(0);
+    let restored = catalog.undo.restore(&kept, Restoring { replaces: true, accepts_acls: false });
+    assert!(restored.is_err_and(|it| it.to_string().contains(thetis_catalog::OPEN_TO_ALL)));
+    assert!(catalog.get("orders").is_some());
+}
+
+#[test]
 fn each_trim_can_be_undone_for_its_own_time() {
     let rig = Rig::new();
     let catalog = rig.open();

@@ -27,12 +27,18 @@ pub(crate) enum DeleteMode {
     KeptFor(i64),
 }
 
+/// Stands for the ACLs of a name that has none, where that allows everything.
+pub const OPEN_TO_ALL: &str = "Allow everybody, by access.allow_without_acls";
+
+type NameTest = Box<dyn Fn(&str) -> bool + Send + Sync>;
+
 component! {
     /// Decides for how long deleted topics and records are kept.
     pub struct GracePeriods {
         registry: Arc<Registry>,
     } state {
         acls_of: OnceLock<AclsOf>,
+        is_open_without_own: OnceLock<NameTest>,
     }
 }
 
@@ -40,6 +46,11 @@ impl GracePeriods {
     /// Has a restore compare the ACLs of a name with those at the deletion. `of` returns each with whether it allows, and must not block.
     pub fn watch_acls(&self, of: impl Fn(&str) -> Acls + Send + Sync + 'static) {
         self.acls_of.get_or_init(|| Box::new(of));
+    }
+
+    /// Tells a restore whether a name would be [`OPEN_TO_ALL`] without the ACLs for exactly that name. `is_so` must not block.
+    pub fn watch_open_names(&self, is_so: impl Fn(&str) -> bool + Send + Sync + 'static) {
+        self.is_open_without_own.get_or_init(|| Box::new(is_so));
     }
 
     /// How long a deletion of `topic` or of its records can be undone, in milliseconds.
@@ -127,6 +138,10 @@ impl GracePeriods {
         self.registry
             .kept_topic(&topic.name, topic.id)
             .map_or(Ok(()), |it| self.take_over(&it).map(drop))
+    }
+
+    pub(super) fn is_open_without_own(&self, name: &str) -> bool {
+        self.is_open_without_own.get().is_some_and(|is_so| is_so(name))
     }
 
     pub(super) fn acls(&self, name: &str) -> Acls {

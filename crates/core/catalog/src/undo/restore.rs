@@ -20,9 +20,9 @@ use crate::delete::Claim;
 use crate::deletion::{After, DELETIONS, DeletionRecord};
 use crate::record::topic_key;
 use crate::topics::bytes_of;
-use crate::undo::grace::DeleteMode;
+use crate::undo::grace::{DeleteMode, OPEN_TO_ALL};
 use crate::undo::kept_topic::states_key;
-use crate::{CatalogError, KeptTopic, Topic, TopicRecord, TopicSpec, Undo, collision};
+use crate::{CatalogError, Format, KeptTopic, Topic, TopicRecord, TopicSpec, Undo, collision};
 
 /// How often, and with what pause, a step is tried that needs leaders. One may be failing over.
 const TRIES_MAX: u32 = 100;
@@ -95,7 +95,17 @@ impl Undo {
     }
 
     fn check_acls(&self, kept: &KeptTopic, how: Restoring) -> Result<(), CatalogError> {
-        let now = self.grace_periods.acls(&kept.topic.name);
+        let name = &kept.topic.name;
+        let mut now = self.grace_periods.acls(name);
+        // The permissions of a Pulsar topic go with it, and come back with it.
+        let rules = keyspace::ACL_RULES.key();
+        if self.saved_keys(kept)?.iter().any(|(key, _)| key.is_under(&rules)) {
+            now.remove(OPEN_TO_ALL);
+        } else if self.registry.get(name).is_some_and(|it| it.format == Format::Pulsar)
+            && self.grace_periods.is_open_without_own(name)
+        {
+            now.insert(OPEN_TO_ALL.to_owned(), true);
+        }
         let added = now.iter().filter(|(acl, allows)| **allows && !kept.acls.contains_key(*acl));
         let removed = kept.acls.iter().filter(|(acl, allows)| !**allows && !now.contains_key(*acl));
         let mut changes =
@@ -165,7 +175,7 @@ impl Undo {
                 hooks.restoring(kept).map_err(|why| kept.refusal(format_args!("{why}; try again")))
             })?;
         }
-        // The permissions of a replaced topic are gone, and may have been all that closed the name.
+        // A replaced topic of another protocol may have had Pulsar's permissions too, and no others.
         self.check_acls(kept, how)?;
         let mut record = kept.topic.clone();
         // Only its link could make a copy writable (docs/formats/links.md).

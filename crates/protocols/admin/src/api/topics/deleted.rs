@@ -271,7 +271,10 @@ fn restore(
             let how = Restoring { replaces: asked.replace, accepts_acls: asked.accept_acls };
             match dry_run {
                 true => backend.catalog.undo.check_restore(kept, how)?,
-                false => drop(backend.catalog.undo.restore(kept, how)?),
+                false => drop(backend.catalog.undo.restore(kept, how).map_err(|error| {
+                    let is_replaced = live.is_some() && backend.catalog.get(&name).is_none();
+                    after_steps(is_replaced.into(), error.into())
+                })?),
             }
             listed.clone()
         }
