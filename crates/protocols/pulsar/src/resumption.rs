@@ -36,6 +36,9 @@ const NOT_LEFT: i64 = 0;
 struct Record {
     offset: u64,
     left_ms: i64,
+    /// Only in a start: the name of the consumer that it is for. Empty if it is for any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    start_of: Option<String>,
 }
 
 impl Record {
@@ -48,15 +51,26 @@ impl Record {
 pub(crate) struct Resumption {
     /// The first offset that the subscription had not finished.
     pub(crate) offset: Offset,
+    /// Whether an earlier connection may have been sent the message there.
+    pub(crate) is_repeat: bool,
+    start_of: Option<String>,
     key: Key,
     version: Version,
+}
+
+impl Resumption {
+    /// Whether it says where a consumer goes on. Another program may use the name of a subscription whose start is saved.
+    pub(crate) fn is_for(&self, consumer: &str, is_start_relative: bool) -> bool {
+        let is_named = |name: &String| name.is_empty() || name == consumer;
+        self.start_of.as_ref().is_none_or(|name| is_start_relative && is_named(name))
+    }
 }
 
 /// What a node knows of the client whose start is saved.
 pub(crate) enum Reader {
     /// It would not know where to go on, or another node leads its partition.
     MayNeedStart,
-    /// It has received a message, which it can name.
+    /// Each of its consumers has received a message, which it can name.
     HasBegun,
     Missing,
 }
@@ -67,7 +81,8 @@ fn key(stream: StreamId, subscription: &str) -> Key {
 
 /// The write that keeps the position of consumers that are sent away.
 pub(crate) fn put(stream: StreamId, subscription: &str, offset: Offset, now_ms: i64) -> Write {
-    READERS.put(key(stream, subscription), &Record { offset: offset.0, left_ms: now_ms })
+    let record = Record { offset: offset.0, left_ms: now_ms, start_of: None };
+    READERS.put(key(stream, subscription), &record)
 }
 
 /// The saved positions, as one node reads and writes them.
@@ -96,7 +111,13 @@ impl Resumptions {
         let ended = self.ended.lock().get(&key).copied();
         let found = block_in_place(|| READERS.get_versioned(&*self.meta, &key))?;
         let found = found.filter(|(it, version)| it.is_valid(now_ms) && Some(*version) != ended);
-        Ok(found.map(|(it, version)| Resumption { offset: Offset(it.offset), key, version }))
+        Ok(found.map(|(Record { offset, start_of, .. }, version)| Resumption {
+            offset: Offset(offset),
+            is_repeat: false,
+            start_of,
+            key,
+            version,
+        }))
     }
 
     /// Saves where a client begins, in case this node cannot say so later. None if the metadata takes no writes until an
@@ -105,11 +126,19 @@ impl Resumptions {
         &self,
         stream: StreamId,
         subscription: &str,
+        consumer: &str,
         offset: Offset,
     ) -> Result<Option<Resumption>, Refused> {
-        let key = key(stream, subscription);
-        match block_in_place(|| self.meta.write(put(stream, subscription, offset, NOT_LEFT))) {
-            Ok(written) => Ok(written.done().map(|version| Resumption { offset, key, version })),
+        let (key, start_of) = (key(stream, subscription), Some(consumer.to_owned()));
+        let record = Record { offset: offset.0, left_ms: NOT_LEFT, start_of: start_of.clone() };
+        match block_in_place(|| self.meta.write(READERS.put(key.clone(), &record))) {
+            Ok(written) => Ok(written.done().map(|version| Resumption {
+                offset,
+                is_repeat: false,
+                start_of,
+                key,
+                version,
+            })),
             Err(MetaError::Refused(
                 Refusal::Full { .. } | Refusal::Denied { .. } | Refusal::FlushFailed,
             )) => Ok(None),
@@ -183,7 +212,7 @@ impl Resumptions {
                         Reader::HasBegun => Write::delete(key),
                         Reader::Missing => {
                             waiting_count += 1;
-                            put(StreamId(*stream), name, offset, now_ms)
+                            READERS.put(key, &Record { left_ms: now_ms, ..record })
                         }
                     }
                 }
@@ -203,7 +232,7 @@ impl Resumptions {
 mod tests {
     #[test]
     fn the_record_is_the_golden_one() {
-        let record = super::Record { offset: 40, left_ms: 1_000 };
+        let record = super::Record { offset: 40, left_ms: 1_000, start_of: None };
         assert_eq!(super::READERS.encode(&record), &include_bytes!("../golden/reader-v1.bin")[..]);
     }
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use thetis_catalog::{Cut, Loss, Partition as CatalogPartition, Topic};
+use thetis_cursor::Cursor;
 use thetis_report::{ReaderKind, Source as _};
 use thetis_types::clock::Agreement;
 use thetis_types::{Offset, OffsetRange, StreamId, jobs};
@@ -16,7 +17,7 @@ use crate::front::Front;
 use crate::names::TopicName;
 use crate::non_persistent;
 use crate::partition::Partition;
-use crate::partition::subscription::leaving::reader_of;
+use crate::partition::subscription::leaving::{reader_of, save_start};
 use crate::policies::{Kind, Policies, merged};
 use crate::resumption::Reader;
 use crate::topics::{is_visible, partition_count};
@@ -48,7 +49,17 @@ pub(crate) fn keep_up(front: &Front) {
 fn reader(front: &Front, stream: StreamId, subscription: &str, start: Offset) -> Reader {
     let Some(stream) = front.catalog.stream(stream) else { return Reader::MayNeedStart };
     let subscription = front.partitions.of(&stream).and_then(|it| it.subscription(subscription));
-    subscription.map_or(Reader::Missing, |it| reader_of(&it, start))
+    let Some(subscription) = subscription else { return Reader::Missing };
+    let reader = reader_of(&subscription, start);
+    // Otherwise a consumer that stays idle would set the others back by ever more.
+    if matches!(reader, Reader::MayNeedStart)
+        && subscription.consumer_count() > 1
+        && subscription.with_cursor(Cursor::mark) > start
+        && let Err(refused) = save_start(&subscription, "", false)
+    {
+        jobs::delayed("positions of readers", &refused.message);
+    }
+    reader
 }
 
 /// Where the partition is that a part of a transaction names.

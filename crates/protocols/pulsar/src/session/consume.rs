@@ -21,6 +21,7 @@ use crate::front::Front;
 use crate::names::TopicName;
 use crate::notes;
 use crate::partition::Partition;
+use crate::partition::subscription::leaving::save_start;
 use crate::partition::subscription::{Link, Subscription};
 use crate::parts::Cuts;
 use crate::resumption::Resumption;
@@ -66,10 +67,12 @@ impl Session {
         let is_new = partition.with_cursor(&subscribe.subscription, |_| ()).is_none();
         let now_ms = self.now_ms();
         let resumption = resumption(&partition, &subscribe, now_ms)?;
-        let saves_start = !is_durable && name.is_persistent && is_start_relative(&subscribe);
+        let is_relative = is_start_relative(&subscribe);
+        let own_name = subscribe.consumer_name.clone().unwrap_or_default();
+        let saved = resumption.as_ref().filter(|it| it.is_for(&own_name, is_relative));
         let start = || {
             let asked = first_offset(&partition, &source, &subscribe, now_ms)?;
-            let Some(saved) = resumption.as_ref().map(|it| it.offset) else { return Ok(asked) };
+            let Some(saved) = saved.map(|it| it.offset) else { return Ok(asked) };
             match is_shared {
                 // One consumer of several does not know where the subscription is.
                 true => Ok(saved.min(partition.stream.committed_end())),
@@ -99,7 +102,8 @@ impl Session {
             source,
         };
         subscription.join(id, kind, consumer, link, partition.index.unwrap_or(0))?;
-        confirm_start(&partition, &subscription, resumption, saves_start)
+        let saves_start = !is_durable && name.is_persistent && is_relative;
+        confirm_start(&partition, &subscription, resumption, saves_start.then_some(&own_name))
             .inspect_err(|_| subscription.leave(id))?;
         self.consumers.insert(subscribe.consumer_id, (id, subscription, charge));
         Ok(())
@@ -263,30 +267,26 @@ fn is_start_relative(subscribe: &Subscribe) -> bool {
     is_latest || subscribe.start_message_rollback_duration_sec.is_some_and(|seconds| seconds > 0)
 }
 
-/// For a consumer that has joined: replaces the position that waited for it by its own start, or ends it. Blocks.
+/// For a consumer that has joined: saves its start if it has a `name` for that, or else ends the position that waited. Blocks.
 fn confirm_start(
     partition: &Partition,
-    subscription: &Subscription,
+    subscription: &Arc<Subscription>,
     resumption: Option<Resumption>,
-    saves_start: bool,
+    name: Option<&str>,
 ) -> Result<(), Refused> {
-    let (resumptions, stream) = (&partition.context.resumptions, &partition.stream);
     let is_first = subscription.consumer_count() == 1;
-    let start = match is_first && saves_start {
-        true => {
-            let mark = subscription.with_cursor(Cursor::mark);
-            resumptions.save_start(stream.id(), &subscription.name, mark)?
-        }
-        false => None,
-    };
-    // Otherwise it has missed being sent on with the other consumers.
-    if !partition.context.topics.catalog.serves(stream) {
+    let mark = subscription.with_cursor(Cursor::mark);
+    let is_repeat = resumption.as_ref().is_some_and(|it| it.offset == mark)
+        && mark < partition.stream.committed_end();
+    let save = |name| save_start(subscription, if is_first { name } else { "" }, is_repeat);
+    let is_saved = name.map_or(Ok(false), save)?;
+    // Otherwise it has missed being sent on with the other consumers, which leaves their start behind.
+    if !partition.context.topics.catalog.serves(&partition.stream) {
+        subscription.saved_start.lock().take();
         return Err(Refused::elsewhere());
     }
-    match (start, resumption) {
-        (Some(start), _) => *subscription.saved_start.lock() = Some(start),
-        (None, Some(resumption)) if is_first => resumptions.end(resumption),
-        (None, _) => {}
+    if let Some(resumption) = resumption.filter(|_| is_first && !is_saved) {
+        partition.context.resumptions.end(resumption);
     }
     Ok(())
 }

@@ -4,12 +4,34 @@ use thetis_types::Offset;
 
 use super::*;
 
-async fn reader(cluster: &Cluster, node: usize) -> Client {
-    let Command::Subscribe(mut latest) = subscribe("t") else { unreachable!() };
-    latest.durable = Some(false);
+fn latest(consumer: &str) -> wire::Subscribe {
+    let Command::Subscribe(durable) = subscribe("t") else { unreachable!() };
+    wire::Subscribe { durable: Some(false), consumer_name: Some(consumer.into()), ..*durable }
+}
+
+fn shared(consumer: &str) -> wire::Subscribe {
+    wire::Subscribe { sub_type: wire::SubscriptionType::Shared.into(), ..latest(consumer) }
+}
+
+async fn consumer(cluster: &Cluster, node: usize, request: wire::Subscribe) -> Client {
     let mut client = cluster.client(node).await;
-    assert!(matches!(client.ask(Command::Subscribe(latest)).await, Command::Success(_)));
+    assert!(matches!(client.ask(Command::Subscribe(Box::new(request))).await, Command::Success(_)));
     client
+}
+
+async fn reader(cluster: &Cluster, node: usize) -> Client {
+    consumer(cluster, node, latest("a")).await
+}
+
+async fn next_entry(client: &mut Client) -> u64 {
+    match client.ask(Command::Flow(wire::Flow { consumer_id: 7, permits: 1 })).await {
+        Command::Message(it) => it.message_id.entry,
+        _ => panic!("no message"),
+    }
+}
+
+fn mark(cluster: &Cluster, node: usize) -> Offset {
+    cluster.partition(node).with_cursor("s", thetis_cursor::Cursor::mark).unwrap()
 }
 
 async fn publish(cluster: &Cluster, node: usize) {
@@ -23,7 +45,7 @@ async fn publish(cluster: &Cluster, node: usize) {
 /// Where a reader of the same name begins.
 async fn start_of_next(cluster: &Cluster, node: usize) -> Offset {
     let _reader = reader(cluster, node).await;
-    cluster.partition(node).with_cursor("s", thetis_cursor::Cursor::mark).unwrap()
+    mark(cluster, node)
 }
 
 async fn maintain_after(cluster: &Cluster, seconds: u64, node: usize) {
@@ -91,9 +113,49 @@ async fn a_reader_that_has_closed_or_has_received_a_message_leaves_no_start() {
     assert!(matches!(first.ask(close).await, Command::Success(_)));
     let mut second = reader(&cluster, 0).await;
     publish(&cluster, 0).await;
-    let flow = Command::Flow(wire::Flow { consumer_id: 7, permits: 1 });
-    assert!(matches!(second.ask(flow).await, Command::Message(it) if it.message_id.entry == 1));
+    assert_eq!(next_entry(&mut second).await, 1);
     maintain_after(&cluster, 120, 0).await;
     fail_over(&mut cluster);
     assert_eq!(start_of_next(&cluster, 1).await, Offset(2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_message_comes_again_only_once() {
+    let (cluster, mut first) = waiting_reader().await;
+    assert_eq!(next_entry(&mut first).await, 0);
+    disconnect(&cluster, first).await;
+    let mut second = reader(&cluster, 0).await;
+    assert_eq!(next_entry(&mut second).await, 0);
+    disconnect(&cluster, second).await;
+    assert_eq!(start_of_next(&cluster, 0).await, Offset(1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_is_not_for_another_consumer_or_another_position() {
+    let (cluster, first) = waiting_reader().await;
+    disconnect(&cluster, first).await;
+    let other = consumer(&cluster, 0, shared("b")).await;
+    assert_eq!(mark(&cluster, 0), Offset(1));
+    disconnect(&cluster, other).await;
+    let earliest = wire::Subscribe { initial_position: Some(1), ..shared("b") };
+    let _other = consumer(&cluster, 0, earliest).await;
+    assert_eq!(mark(&cluster, 0), Offset(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_consumer_that_is_back_first_goes_on_where_the_others_were() {
+    let mut cluster = Cluster::new().await;
+    cluster.shards.serve(1, 0);
+    let mut busy = consumer(&cluster, 0, shared("busy")).await;
+    let _idle = consumer(&cluster, 0, shared("idle")).await;
+    publish(&cluster, 0).await;
+    assert_eq!(next_entry(&mut busy).await, 0);
+    let message_id = vec![cluster.partition(0).id_of(Offset(0))];
+    let ack = wire::Ack { consumer_id: 7, message_id, request_id: Some(1), ..Default::default() };
+    assert!(matches!(busy.ask(Command::Ack(ack)).await, Command::AckResponse(_)));
+    maintain_after(&cluster, 120, 0).await;
+    publish(&cluster, 0).await;
+    fail_over(&mut cluster);
+    let _back = consumer(&cluster, 1, shared("idle")).await;
+    assert_eq!(mark(&cluster, 1), Offset(1));
 }

@@ -10,6 +10,7 @@ use thetis_stream::Stream;
 use thetis_types::Offset;
 
 use super::{Link, Subscription};
+use crate::error::Refused;
 use crate::resumption::{self, Reader, Resumptions};
 use crate::runtime;
 use crate::settings::Urls;
@@ -65,17 +66,41 @@ pub(crate) fn reader_of(subscription: &Subscription, start: Offset) -> Reader {
     let inner = subscription.inner.lock();
     if inner.links.is_empty() {
         Reader::Missing
-    } else if inner.links.values().any(|it| has_received(it)) {
+    } else if inner.links.values().all(|it| has_received(it)) {
         Reader::HasBegun
     } else {
         Reader::MayNeedStart
     }
 }
 
+/// Saves the position of `subscription` as its start, for the consumer of this name, or for any if that is empty. Blocks.
+pub(crate) fn save_start(
+    subscription: &Arc<Subscription>,
+    consumer: &str,
+    is_repeat: bool,
+) -> Result<bool, Refused> {
+    let (partition, mark) = (subscription.partition()?, subscription.with_cursor(Cursor::mark));
+    let resumptions = &partition.context.resumptions;
+    let saved =
+        resumptions.save_start(partition.stream.id(), &subscription.name, consumer, mark)?;
+    let Some(mut start) = saved else { return Ok(false) };
+    start.is_repeat = is_repeat;
+    let mut saved_start = subscription.saved_start.lock();
+    // Its consumers may have left meanwhile.
+    match subscription.is_idle() {
+        true => resumptions.end(start),
+        false => *saved_start = Some(start),
+    }
+    Ok(true)
+}
+
 /// Has the saved start outlast `subscription` if its only consumer has lost its connection, and needs that start to come back.
 pub(crate) fn keep_start(subscription: &Subscription, resumptions: &Resumptions) {
+    let was_sent = subscription.inner.lock().activity.sent_at.first_ms != 0;
     subscription.saved_start.lock().take_if(|start| {
-        subscription.consumer_count() == 1
+        // A program that dies of its first message must not get it for ever.
+        !(start.is_repeat && was_sent)
+            && subscription.consumer_count() == 1
             && matches!(reader_of(subscription, start.offset), Reader::MayNeedStart)
             && resumptions.count_waiting()
     });
