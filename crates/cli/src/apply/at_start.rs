@@ -89,7 +89,10 @@ fn apply_here(file: &StateFile, node: &Phase, may_try: bool) -> Result<(), FileR
             return Err(FileRefusal { problems: Vec::new(), may_pass: false });
         }
         Err(error) => {
-            return Err(FileRefusal { problems: vec![error.to_string()], may_pass: true });
+            return Err(FileRefusal {
+                problems: vec![error.to_string()],
+                may_pass: error.code != Code::Conflict,
+            });
         }
     };
     for change in &applied.changes {
@@ -101,7 +104,11 @@ fn apply_here(file: &StateFile, node: &Phase, may_try: bool) -> Result<(), FileR
         tracing::info!("apply.file is applied");
         return Ok(());
     }
-    let is_outage = |it: &Error| it.code == Code::Unavailable || it.outcome != Outcome::NotDone;
+    // A conflict may be a correction that has overtaken this file.
+    let is_outage = |it: &Error| {
+        it.code == Code::Unavailable
+            || (it.outcome != Outcome::NotDone && it.code != Code::Conflict)
+    };
     Err(FileRefusal {
         problems: applied.problems.iter().map(|it| file.locate(it)).collect(),
         may_pass: applied.problems.iter().all(|it| is_outage(&it.error)),

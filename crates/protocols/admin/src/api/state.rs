@@ -68,38 +68,40 @@ fn export(request: &Request, _: NoParams) -> Result<StateExport, Error> {
 
 fn post(request: &Request, _: NoParams, asked: ApplyState) -> Result<StateApplied, Error> {
     request.skip_audit();
-    apply(&request.backend, request.attempt(), &asked.state, &asked.prune, asked.dry_run)
+    let ApplyState { state, prune, dry_run } = asked;
+    if !prune.is_empty() && state == State::default() {
+        return Err(Error::invalid(
+            "the state is empty, so pruning would delete everything; list what is to stay",
+        ));
+    }
+    let run = |turn: Option<&ApplyTurn<'_>>| {
+        apply(&request.backend, request.attempt(), &state, &prune, turn)
+    };
+    match dry_run {
+        true => run(None),
+        false => in_turn(&*request.backend.catalog.environment().meta, |turn| run(Some(turn))),
+    }
 }
 
+/// Without a turn, it is a dry run.
 fn apply(
     backend: &Backend,
     attempt: Attempt<'_>,
     state: &State,
     prune: &[Pruned],
-    is_dry_run: bool,
+    turn: Option<&ApplyTurn<'_>>,
 ) -> Result<StateApplied, Error> {
-    if !prune.is_empty() && *state == State::default() {
-        return Err(Error::invalid(
-            "the state is empty, so pruning would delete everything; list what is to stay",
-        ));
-    }
     let problems = state.problems();
     if !problems.is_empty() {
         return Ok(StateApplied { problems, ..StateApplied::default() });
     }
-    let run = |turn: Option<&ApplyTurn<'_>>| {
-        let mut plan = Plan::new(backend, attempt, prune);
-        let used = topics::plan(&mut plan, state)?;
-        spaces::plan(&mut plan, state, used)?;
-        policies::plan(&mut plan, state)?;
-        defaults::plan(&mut plan, state)?;
-        access::plan(&mut plan, state)?;
-        Ok(plan.finish(turn))
-    };
-    match is_dry_run {
-        true => run(None),
-        false => in_turn(&*backend.catalog.environment().meta, |turn| run(Some(turn))),
-    }
+    let mut plan = Plan::new(backend, attempt, prune);
+    let used = topics::plan(&mut plan, state)?;
+    spaces::plan(&mut plan, state, used)?;
+    policies::plan(&mut plan, state)?;
+    defaults::plan(&mut plan, state)?;
+    access::plan(&mut plan, state)?;
+    Ok(plan.finish(turn))
 }
 
 impl State {

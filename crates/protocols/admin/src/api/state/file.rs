@@ -16,12 +16,13 @@ use thetis_report::{Failure, SpacePolicies, Spaces};
 use thetis_types::{map_of, set_of};
 
 use super::plan::{Problems, Refusal};
+use super::turn::{ApplyTurn, in_turn};
 use super::{
     APPLY_STATE, State, StateApplied, StateProblem, TopicEntry, access, apply, spaces, topics,
 };
-use crate::Phase;
 use crate::api::Error;
 use crate::api::topics::stored_name;
+use crate::{Backend, Phase};
 
 const APPLIED: Table<AppliedVersions, CatalogError> = Table::json(&keyspace::APPLIED_FILES);
 
@@ -35,13 +36,13 @@ struct AppliedVersions {
     versions: Vec<String>,
     /// The version with which each node has last started.
     nodes: BTreeMap<String, String>,
-    /// Those of `versions` that were refused, and are not applied yet.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    refused: BTreeSet<String>,
+    /// Those of `versions` that are not applied yet.
+    #[serde(default, rename = "refused", skip_serializing_if = "BTreeSet::is_empty")]
+    pending: BTreeSet<String>,
 }
 
 impl AppliedVersions {
-    /// A known version is applied again only if the node's file went back to it, as in a rollback. A refused one is tried
+    /// A known version is applied again only if the node's file went back to it, as in a rollback. A pending one is tried
     /// until a later one is applied.
     fn is_due(&self, node: &str, version: &str) -> bool {
         let place = |wanted: &str| self.versions.iter().position(|it| it == wanted);
@@ -58,27 +59,17 @@ impl AppliedVersions {
     }
 
     fn is_pending(&self, version: &str) -> bool {
-        let mut last = self.versions.iter().rev().take_while(|it| self.refused.contains(*it));
+        let mut last = self.versions.iter().rev().take_while(|it| self.pending.contains(*it));
         last.any(|it| it == version)
     }
 
-    fn make_latest(&mut self, version: &str) {
+    /// Makes it the latest version.
+    fn note_pending(&mut self, version: &str) {
         self.versions.retain(|it| it != version);
         self.versions.push(version.to_owned());
         self.versions.drain(..self.versions.len().saturating_sub(VERSIONS_MAX));
-        self.refused.retain(|it| it != version && self.versions.contains(it));
-    }
-
-    fn note_refusal(&mut self, version: &str) {
-        self.make_latest(version);
-        self.refused.insert(version.to_owned());
-    }
-
-    fn note(&mut self, node: &str, version: &str, was_applied: bool) {
-        if was_applied {
-            self.make_latest(version);
-        }
-        self.nodes.insert(node.to_owned(), version.to_owned());
+        self.pending.retain(|it| self.versions.contains(it));
+        self.pending.insert(version.to_owned());
     }
 }
 
@@ -176,31 +167,31 @@ impl State {
         let known = APPLIED.get(meta, &key)?.unwrap_or_default();
         let mut others = Vec::from_iter(backend.catalog.view().nodes.keys().map(u32::to_string));
         others.retain(|it| *it != me);
-        let is_return = !others.is_empty() && known.is_return_to(&me, &version, &others);
-        let outcome = match is_return || known.is_due(&me, &version) {
+        let is_wanted = |known: &AppliedVersions| {
+            known.is_due(&me, &version)
+                || (!others.is_empty() && known.is_return_to(&me, &version, &others))
+        };
+        let outcome = match is_wanted(&known) {
             false => FileOutcome::Known,
             true if !may_try => return Ok(FileOutcome::Untried),
             true => {
-                let attempt = Caller::free(&backend.access);
-                let applied = apply(&backend, attempt.attempt(APPLY_STATE.row), self, &[], false)?;
-                if !applied.problems.is_empty() {
-                    APPLIED.update(meta, &key, &|record| {
-                        let record = record.get_or_insert_default();
-                        // Another node may have applied this version, or a later one, meanwhile.
-                        if record.is_due(&me, &version) && !record.is_pending(&version) {
-                            record.note_refusal(&version);
-                        }
-                        Ok(())
-                    })?;
-                    return Ok(FileOutcome::Tried(applied));
-                }
-                FileOutcome::Tried(applied)
+                // First, so that a version that another node applies from now on is a later one.
+                APPLIED.update(meta, &key, &|record| {
+                    let record = record.get_or_insert_default();
+                    if is_wanted(record) && !record.is_pending(&version) {
+                        record.note_pending(&version);
+                    }
+                    Ok(())
+                })?;
+                in_turn(meta, |turn| self.apply_if_pending(&backend, &version, turn))?
             }
         };
-        let was_applied = matches!(outcome, FileOutcome::Tried(_));
-        if was_applied || known.nodes.get(&me) != Some(&version) {
+        if matches!(&outcome, FileOutcome::Tried(it) if !it.problems.is_empty()) {
+            return Ok(outcome);
+        }
+        if known.nodes.get(&me) != Some(&version) {
             APPLIED.update(meta, &key, &|record| {
-                record.get_or_insert_default().note(&me, &version, was_applied);
+                record.get_or_insert_default().nodes.insert(me.clone(), version.clone());
                 Ok(())
             })?;
         }
@@ -210,11 +201,34 @@ impl State {
         Ok(outcome)
     }
 
+    fn apply_if_pending(
+        &self,
+        backend: &Backend,
+        version: &str,
+        turn: &ApplyTurn<'_>,
+    ) -> Result<FileOutcome, Error> {
+        let (meta, key) = (&*backend.catalog.environment().meta, APPLIED.key().word("file"));
+        if !APPLIED.get(meta, &key)?.is_some_and(|it| it.is_pending(version)) {
+            return Ok(FileOutcome::Known);
+        }
+        let caller = Caller::free(&backend.access);
+        let applied = apply(backend, caller.attempt(APPLY_STATE.row), self, &[], Some(turn))?;
+        if applied.problems.is_empty() {
+            let note = |record: &mut Option<AppliedVersions>| {
+                record.get_or_insert_default().pending.remove(version);
+                Ok(())
+            };
+            turn.guard(|| vec![APPLIED.update(meta, &key, &note).map_err(Error::from)])
+                .remove(0)?;
+        }
+        Ok(FileOutcome::Tried(applied))
+    }
+
     /// Has the node report that it is not applied, and serve all the same. False if the node does not run any more.
     #[must_use]
     pub fn report_refusal(&self, node: &Phase, why: String) -> bool {
         let topics = set_of(self.topic.iter().map(|it| stored_name(&it.name).to_owned()));
-        let report = |backend: std::sync::Arc<crate::Backend>| {
+        let report = |backend: std::sync::Arc<Backend>| {
             backend.catalog.creation_hold.set(StateFileProgress::Refused { topics, why })
         };
         node.backend().map(report).is_some()
@@ -241,6 +255,16 @@ fn check_new_topic(entry: &TopicEntry) -> Result<(), Refusal> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl AppliedVersions {
+        fn note(&mut self, node: &str, version: &str, was_applied: bool) {
+            if was_applied {
+                self.note_pending(version);
+                self.pending.remove(version);
+            }
+            self.nodes.insert(node.to_owned(), version.to_owned());
+        }
+    }
 
     #[test]
     fn a_version_is_applied_once_unless_a_node_goes_back_to_it() {
@@ -280,8 +304,8 @@ mod tests {
     fn a_refused_version_is_tried_until_a_later_one_is_applied() {
         let mut known = AppliedVersions::default();
         known.note("1", "a", true);
-        known.note_refusal("b");
-        known.note_refusal("c");
+        known.note_pending("b");
+        known.note_pending("c");
         assert!(known.is_due("1", "b") && !known.is_due("1", "a"));
         known.note("2", "d", true);
         assert!(!known.is_due("1", "b"));

@@ -1,20 +1,23 @@
 //! Lets one state at a time change a cluster (docs/formats/topics.md). Two at once could leave one's ALLOW
 //! without the DENY that the other has pruned, or delete what the other lists.
 
+use std::cmp::Reverse;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use thetis_meta::{Condition, Guard, LeaseId, MetaError, MetaStore, Write, keyspace};
+use thetis_meta::{Guard, Key, LeaseId, MetaError, MetaStore, Write, keyspace, read_under};
+use thetis_net::Presence;
+use thetis_types::ColdSort;
 
 use crate::api::{Error, Outcome};
 
 /// How long the others wait for a node that has died in its turn.
 const TTL: Duration = Duration::from_secs(10);
 const RENEW_EVERY: Duration = Duration::from_secs(2);
-const TRY_PAUSE: Duration = Duration::from_millis(100);
-const TRIES_MAX: usize = 600;
-
-const OVERTAKEN: &str = "this node was held up, and another state has been applied since; check which one is meant, and apply that again";
+const WAIT_MAX: Duration = Duration::from_secs(60);
+/// Between two looks at the queue, for each run ahead.
+const PAUSE_PER_RUN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// The right to apply a state. It ends if the node is paused for so long that another turn begins.
 pub(super) struct ApplyTurn<'a> {
@@ -31,7 +34,7 @@ impl ApplyTurn<'_> {
         let mut outcomes = self.fence.clone().over(steps);
         if outcomes.iter().any(Result::is_err) && self.has_ended() {
             for error in outcomes.iter_mut().filter_map(|it| it.as_mut().err()) {
-                *error = Error::unavailable(OVERTAKEN).with_outcome(Outcome::Unknown);
+                *error = held_up().with_outcome(Outcome::Unknown);
             }
         }
         outcomes
@@ -43,7 +46,7 @@ impl ApplyTurn<'_> {
     }
 }
 
-/// Runs `work` while no other call does, on any node. Blocks.
+/// Runs `work` while no other call does, on any node, and in the order of the calls. Blocks.
 pub(super) fn in_turn<T>(
     meta: &dyn MetaStore,
     work: impl FnOnce(&ApplyTurn<'_>) -> Result<T, Error>,
@@ -57,7 +60,13 @@ pub(super) fn in_turn<T>(
             }
         });
         let _done = done;
-        take(meta, lease).and_then(|()| work(&ApplyTurn { meta, fence: fence(meta)? }))
+        let place = queue_up(meta, lease)?;
+        // Without its place, later runs may have come first. The first check spares them the fence.
+        let check_place = || meta.get(&place).map_err(not_begun)?.ok_or_else(held_up);
+        check_place()?;
+        let turn = ApplyTurn { meta, fence: fence(meta)? };
+        check_place()?;
+        work(&turn)
     });
     // If this fails, the lease lapses.
     let _ = meta.revoke_lease(lease);
@@ -70,16 +79,42 @@ fn not_begun(error: MetaError) -> Error {
     Error::unavailable("the metadata is unavailable; try again")
 }
 
-fn take(meta: &dyn MetaStore, lease: LeaseId) -> Result<(), Error> {
-    let claim = Write::put(keyspace::APPLY_TURN.key(), "").with_lease(lease);
-    for _ in 0..TRIES_MAX {
-        let written = meta.write(claim.clone().only_if(Condition::Absent));
-        if written.map_err(not_begun)?.done().is_some() {
-            return Ok(());
+fn queue() -> Key {
+    keyspace::APPLY_TURN.key().word("queue")
+}
+
+/// Joins the queue, and waits until all earlier runs have left it. Returns its place.
+fn queue_up(meta: &dyn MetaStore, lease: LeaseId) -> Result<Key, Error> {
+    let place = queue().number(lease.0);
+    let written = meta.write(Write::put(place.clone(), "").with_lease(lease)).map_err(not_begun)?;
+    let joined = written.done().ok_or_else(held_up)?;
+    let mut earlier = read_under(meta, queue()).map_err(not_begun)?;
+    earlier.retain(|it| it.stored.version < joined);
+    earlier.cold_sort_by_key(|it| Reverse(it.stored.version));
+    let mut waited = Duration::ZERO;
+    // Its user may have given up, and sent another state since.
+    while Presence::current().is_connected() {
+        let Some(first) = earlier.last() else { return Ok(place) };
+        if meta.get(&first.key).map_err(not_begun)?.is_none() {
+            earlier.pop();
+        } else if waited < WAIT_MAX {
+            let pause = PAUSE_PER_RUN * u32::try_from(earlier.len()).unwrap_or(u32::MAX);
+            std::thread::sleep(pause.min(PAUSE_MAX));
+            waited += pause.min(PAUSE_MAX);
+        } else {
+            return Err(Error::unavailable(
+                "other states have been in progress for a minute; try again",
+            ));
         }
-        std::thread::sleep(TRY_PAUSE);
     }
-    Err(Error::unavailable("another state has been in progress for a minute; try again"))
+    Err(Error::unavailable("the client has left before its turn"))
+}
+
+/// A conflict, so that nobody repeats it unasked.
+fn held_up() -> Error {
+    Error::conflict(
+        "this node was held up, and another state may have been applied since; check which one is meant, and apply that again",
+    )
 }
 
 /// Stops the writes of all earlier turns. The key has no lease, because Oxia removes such a key without cancelling what it guards.
@@ -99,6 +134,7 @@ mod tests {
     use thetis_meta::MemoryStore;
     use thetis_stream::{Engines, Limits, Store};
     use thetis_types::clock::{ManualClock, SeededEntropy};
+    use thetis_types::testing::eventually;
     use thetis_wal::memory::MemoryWal;
 
     use super::*;
@@ -110,6 +146,29 @@ mod tests {
             format: Format::Kafka,
             configs: BTreeMap::new(),
         }
+    }
+
+    #[test]
+    fn waiting_runs_keep_their_order_and_one_that_has_lost_its_place_is_not_made() {
+        let meta = &MemoryStore::new(Arc::new(ManualClock::default()));
+        let made = &std::sync::Mutex::new(Vec::new());
+        let places = || read_under(meta, queue()).unwrap();
+        std::thread::scope(|scope| {
+            let queued = in_turn(meta, |_| {
+                for run in 1..=6 {
+                    let note = move |_: &ApplyTurn<'_>| {
+                        made.lock().unwrap().push(run);
+                        Ok(())
+                    };
+                    scope.spawn(move || in_turn(meta, note).is_ok());
+                    eventually("it waits", || places().len() == run + 1);
+                }
+                let _ = meta.write(places()[6].removal()).unwrap();
+                Ok(())
+            });
+            assert!(queued.is_ok());
+        });
+        assert_eq!(*made.lock().unwrap(), [1, 2, 3, 4, 5]);
     }
 
     #[test]
@@ -134,7 +193,7 @@ mod tests {
         };
         let steps = || {
             // As the end of its lease would.
-            let _ = meta.write(Write::delete(keyspace::APPLY_TURN.key())).unwrap();
+            thetis_meta::delete_under(&**meta, queue(), |_| true).unwrap();
             std::thread::scope(|it| drop(it.spawn(|| in_turn(&**meta, |_| Ok(())).ok().unwrap())));
             let shorter = |_| Ok::<_, ()>([("retention.ms".into(), "1".into())].into());
             let outcomes = [
