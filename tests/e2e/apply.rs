@@ -350,6 +350,38 @@ fn three_nodes_apply_one_file_at_their_start() {
 }
 
 #[test]
+#[ignore = "ci: slow"]
+fn the_file_of_a_paused_node_does_not_undo_its_correction() {
+    let files = Files::new();
+    let state = |days: u32| {
+        let topic =
+            |it| format!("[[topic]]\nname = 't{it:03}'\nsettings.retention.ms = '{days}d'\n");
+        String::from_iter((0..200).map(topic))
+    };
+    let mut nodes = Cluster::start(files.node().members(3, |_, it| it));
+    files.apply(&nodes[1], "root", state(7), &[]).unwrap();
+    files.write("start.toml", state(3));
+    nodes[0].stop(Stop::Term);
+    nodes[0].add_flags([format!("--apply-file={}", files.path("start.toml"))]);
+    nodes[0].spawn_again();
+    eventually("the file is begun", || {
+        let (_, settings) = nodes[1].api().send("GET", "/topics/t000", None);
+        settings.to_string().contains("259200000").then_some(()).ok_or(settings)
+    });
+    nodes[0].signal("STOP");
+    eventually("it is corrected", || files.apply(&nodes[1], "root", state(30), &[]));
+    nodes[0].signal("CONT");
+    eventually("it has gone on", || {
+        let log = nodes[0].latest_log();
+        (log.contains("apply.file is applied") || log.contains("held up")).then_some(()).ok_or(log)
+    });
+    assert_eq!(
+        files.apply(&nodes[1], "root", state(30), &["--dry-run"]).unwrap().lines().next(),
+        UNCHANGED.lines().next()
+    );
+}
+
+#[test]
 fn a_topic_has_its_own_retention_before_the_default_falls() {
     let files = Files::new();
     let node = files.node().start();

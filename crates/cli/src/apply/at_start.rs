@@ -23,6 +23,8 @@ struct FileRefusal {
     problems: Vec<String>,
     /// Whether an outage is the cause.
     may_pass: bool,
+    /// Whether a later run may have corrected the file.
+    is_overtaken: bool,
 }
 
 /// Returns when the file is applied, or reported as refused.
@@ -31,7 +33,7 @@ pub(crate) async fn apply(file: Arc<StateFile>, node: Phase, is_clustered: bool)
     let refusal = loop {
         let Err(refusal) = try_once(&file, &node, true).await else { return };
         tries_left -= 1;
-        if tries_left == 0 {
+        if tries_left == 0 || refusal.is_overtaken {
             break refusal;
         }
         tokio::time::sleep(START_PAUSE).await;
@@ -74,7 +76,7 @@ async fn try_once(file: &Arc<StateFile>, node: &Phase, may_try: bool) -> Result<
     let (file, node) = (Arc::clone(file), node.clone());
     let tried = spawn_blocking(move || apply_here(&file, &node, may_try)).await;
     tried.unwrap_or_else(|error| {
-        Err(FileRefusal { problems: vec![error.to_string()], may_pass: false })
+        Err(FileRefusal { problems: vec![error.to_string()], may_pass: false, is_overtaken: false })
     })
 }
 
@@ -86,12 +88,17 @@ fn apply_here(file: &StateFile, node: &Phase, may_try: bool) -> Result<(), FileR
             return Ok(());
         }
         Ok(FileOutcome::Untried) => {
-            return Err(FileRefusal { problems: Vec::new(), may_pass: false });
+            return Err(FileRefusal { problems: Vec::new(), may_pass: false, is_overtaken: false });
+        }
+        Ok(FileOutcome::Overtaken(error)) => {
+            let problems = vec![error.to_string()];
+            return Err(FileRefusal { problems, may_pass: false, is_overtaken: true });
         }
         Err(error) => {
             return Err(FileRefusal {
                 problems: vec![error.to_string()],
-                may_pass: error.code != Code::Conflict,
+                may_pass: true,
+                is_overtaken: false,
             });
         }
     };
@@ -104,13 +111,10 @@ fn apply_here(file: &StateFile, node: &Phase, may_try: bool) -> Result<(), FileR
         tracing::info!("apply.file is applied");
         return Ok(());
     }
-    // A conflict may be a correction that has overtaken this file.
-    let is_outage = |it: &Error| {
-        it.code == Code::Unavailable
-            || (it.outcome != Outcome::NotDone && it.code != Code::Conflict)
-    };
+    let is_outage = |it: &Error| it.code == Code::Unavailable || it.outcome != Outcome::NotDone;
     Err(FileRefusal {
         problems: applied.problems.iter().map(|it| file.locate(it)).collect(),
         may_pass: applied.problems.iter().all(|it| is_outage(&it.error)),
+        is_overtaken: false,
     })
 }

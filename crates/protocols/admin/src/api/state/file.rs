@@ -16,7 +16,7 @@ use thetis_report::{Failure, SpacePolicies, Spaces};
 use thetis_types::{map_of, set_of};
 
 use super::plan::{Problems, Refusal};
-use super::turn::{ApplyTurn, in_turn};
+use super::turn::{ApplyTurn, in_turn, is_held_up};
 use super::{
     APPLY_STATE, State, StateApplied, StateProblem, TopicEntry, access, apply, spaces, topics,
 };
@@ -81,6 +81,8 @@ pub enum FileOutcome {
     Untried,
     /// It is applied, unless this has problems.
     Tried(StateApplied),
+    /// It has lost its turn, perhaps to its correction. So it must not be tried again unasked.
+    Overtaken(Error),
 }
 
 /// The checks of [`thetis_report::Spaces`] that need no cluster.
@@ -183,7 +185,10 @@ impl State {
                     }
                     Ok(())
                 })?;
-                in_turn(meta, |turn| self.apply_if_pending(&backend, &version, turn))?
+                match in_turn(meta, |turn| self.apply_if_pending(&backend, &version, turn)) {
+                    Err(error) if is_held_up(&error) => return Ok(FileOutcome::Overtaken(error)),
+                    outcome => outcome?,
+                }
             }
         };
         if matches!(&outcome, FileOutcome::Tried(it) if !it.problems.is_empty()) {
@@ -213,6 +218,9 @@ impl State {
         }
         let caller = Caller::free(&backend.access);
         let applied = apply(backend, caller.attempt(APPLY_STATE.row), self, &[], Some(turn))?;
+        if let Some(problem) = applied.problems.iter().find(|it| is_held_up(&it.error)) {
+            return Err(problem.error.clone());
+        }
         if applied.problems.is_empty() {
             let note = |record: &mut Option<AppliedVersions>| {
                 record.get_or_insert_default().pending.remove(version);

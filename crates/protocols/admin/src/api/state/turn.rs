@@ -19,6 +19,8 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 const PAUSE_PER_RUN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
+const HELD_UP: &str = "this node was held up, and another state may have been applied since; check which one is meant, and apply that again";
+
 /// The right to apply a state. It ends if the node is paused for so long that another turn begins.
 pub(super) struct ApplyTurn<'a> {
     meta: &'a dyn MetaStore,
@@ -112,9 +114,12 @@ fn queue_up(meta: &dyn MetaStore, lease: LeaseId) -> Result<Key, Error> {
 
 /// A conflict, so that nobody repeats it unasked.
 fn held_up() -> Error {
-    Error::conflict(
-        "this node was held up, and another state may have been applied since; check which one is meant, and apply that again",
-    )
+    Error::conflict(HELD_UP)
+}
+
+/// Whether a run has ended with `error` because it has lost its turn.
+pub(super) fn is_held_up(error: &Error) -> bool {
+    error.error == HELD_UP
 }
 
 /// Stops the writes of all earlier turns. The key has no lease, because Oxia removes such a key without cancelling what it guards.
@@ -207,7 +212,7 @@ mod tests {
             outcomes
         };
         for outcome in in_turn(&**meta, |turn| Ok(turn.guard(steps))).ok().unwrap() {
-            assert!(outcome.is_err_and(|it| it.to_string().contains("held up")));
+            assert!(outcome.is_err_and(|it| is_held_up(&it)));
         }
         assert!(catalog.get("kept").unwrap().configs().set().is_empty());
         assert!(catalog.get("new").is_none() && catalog.cluster_defaults().is_empty());
