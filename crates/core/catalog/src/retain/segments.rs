@@ -24,7 +24,8 @@ impl Trimmer {
         limit: Retention,
     ) -> Result<u64, CatalogError> {
         let open = topic.segments().and_then(|it| it.streams().last());
-        match open.filter(|_| limit.bytes.is_some()) {
+        // Releases before 0.6.0 limit each segment alone, and an upgrade must take nothing from a protected topic.
+        match open.filter(|_| limit.bytes.is_some() && !topic.config().is_protected) {
             None => Ok(0),
             Some(Partition::Here(open)) => Ok(open.head().bytes),
             Some(Partition::Elsewhere(open)) => {

@@ -288,13 +288,14 @@ async fn a_topic_goes_on_from_node_to_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_size_limit_is_for_all_segments_together() {
-    for (limit, start) in [("1", 8), ("4", 5)] {
+    for (limit, is_protected, start) in [("1", "false", 8), ("4", "false", 5), ("4", "true", 0)] {
         let cluster = Cluster::new().await;
         let mut client = cluster.client(0).await;
         assert_eq!(client.ask("REGISTER t segment=3").await, "OK");
         let catalogs = &cluster.shards.catalogs;
         let id = catalogs[0].get("t").unwrap().id;
         catalogs[0].change_configs(id, &[("retention.bytes", Some(limit))]).unwrap();
+        catalogs[0].change_configs(id, &[("thetis.protected", Some(is_protected))]).unwrap();
         for record in 0..9 {
             assert_eq!(client.ask(&format!("PUT t {record}")).await, "OK");
         }
