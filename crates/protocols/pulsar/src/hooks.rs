@@ -138,7 +138,9 @@ pub(crate) fn forget_name(
     let Some(name) = TopicName::of_stored(&topic.name) else { return Ok(()) };
     let own = front.policies.get(Kind::Topic, &name.to_string())?;
     // The ACLs of a topic that is not administered through Pulsar outlive it, as in Apache Kafka.
-    let has_permissions = topic.format == Format::Pulsar
+    // Nor may an ACL that Pulsar has not granted go with its topic, where that would open the name to everybody.
+    let opens = front.settings.access.state().rules.allows_without();
+    let has_permissions = (topic.format == Format::Pulsar && !opens)
         || own.as_ref().is_some_and(|policies| policies.contains_key(HAS_PERMISSIONS));
     let mut keys = Vec::new();
     if has_permissions && let Ok(scope) = Scope::topic(&name) {

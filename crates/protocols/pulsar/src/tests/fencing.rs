@@ -276,6 +276,18 @@ async fn a_late_clean_up_revokes_no_permission_of_a_successor() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deletion_does_not_open_a_name_that_an_older_acl_has_closed() {
+    let settings = thetis_access::Settings { allows_without_rules: true, ..Default::default() };
+    let cluster = Cluster::with(settings).await;
+    let (front, scope) = (&cluster.fronts[0], Scope::topic(&name("t")).unwrap());
+    let grants: Grants = [("alice".to_owned(), vec!["produce".to_owned()])].into();
+    front.permissions.grant(&scope, &grants).unwrap();
+    front.creator.create(&name("t"), None).unwrap();
+    tokio::task::block_in_place(|| front.catalog.delete("t")).unwrap();
+    assert_eq!(front.permissions.grants(&scope).unwrap(), grants);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deleted_copy_gets_no_policies() {
     let cluster = Cluster::new().await;
     cluster.producer(0).await;
