@@ -39,6 +39,9 @@ struct Record {
     /// Only in a start: the name of the consumer that it is for. Empty if it is for any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     start_of: Option<String>,
+    /// Only in a start: how many earlier connections may have been sent the message there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    repeats: Option<u32>,
 }
 
 impl Record {
@@ -51,8 +54,8 @@ impl Record {
 pub(crate) struct Resumption {
     /// The first offset that the subscription had not finished.
     pub(crate) offset: Offset,
-    /// Whether an earlier connection may have been sent the message there.
-    pub(crate) is_repeat: bool,
+    /// How many earlier connections may have been sent the message there.
+    pub(crate) repeats: u32,
     start_of: Option<String>,
     key: Key,
     version: Version,
@@ -81,7 +84,7 @@ fn key(stream: StreamId, subscription: &str) -> Key {
 
 /// The write that keeps the position of consumers that are sent away.
 pub(crate) fn put(stream: StreamId, subscription: &str, offset: Offset, now_ms: i64) -> Write {
-    let record = Record { offset: offset.0, left_ms: now_ms, start_of: None };
+    let record = Record { offset: offset.0, left_ms: now_ms, start_of: None, repeats: None };
     READERS.put(key(stream, subscription), &record)
 }
 
@@ -111,9 +114,9 @@ impl Resumptions {
         let ended = self.ended.lock().get(&key).copied();
         let found = block_in_place(|| READERS.get_versioned(&*self.meta, &key))?;
         let found = found.filter(|(it, version)| it.is_valid(now_ms) && Some(*version) != ended);
-        Ok(found.map(|(Record { offset, start_of, .. }, version)| Resumption {
+        Ok(found.map(|(Record { offset, start_of, repeats, .. }, version)| Resumption {
             offset: Offset(offset),
-            is_repeat: false,
+            repeats: repeats.unwrap_or(0),
             start_of,
             key,
             version,
@@ -128,13 +131,19 @@ impl Resumptions {
         subscription: &str,
         consumer: &str,
         offset: Offset,
+        repeats: u32,
     ) -> Result<Option<Resumption>, Refused> {
         let (key, start_of) = (key(stream, subscription), Some(consumer.to_owned()));
-        let record = Record { offset: offset.0, left_ms: NOT_LEFT, start_of: start_of.clone() };
+        let record = Record {
+            offset: offset.0,
+            left_ms: NOT_LEFT,
+            start_of: start_of.clone(),
+            repeats: (repeats > 0).then_some(repeats),
+        };
         match block_in_place(|| self.meta.write(READERS.put(key.clone(), &record))) {
             Ok(written) => Ok(written.done().map(|version| Resumption {
                 offset,
-                is_repeat: false,
+                repeats,
                 start_of,
                 key,
                 version,
@@ -232,7 +241,7 @@ impl Resumptions {
 mod tests {
     #[test]
     fn the_record_is_the_golden_one() {
-        let record = super::Record { offset: 40, left_ms: 1_000, start_of: None };
+        let record = super::Record { offset: 40, left_ms: 1_000, start_of: None, repeats: None };
         assert_eq!(super::READERS.encode(&record), &include_bytes!("../golden/reader-v1.bin")[..]);
     }
 }

@@ -55,7 +55,7 @@ fn reader(front: &Front, stream: StreamId, subscription: &str, start: Offset) ->
     if matches!(reader, Reader::MayNeedStart)
         && subscription.consumer_count() > 1
         && subscription.with_cursor(Cursor::mark) > start
-        && let Err(refused) = save_start(&subscription, "", false)
+        && let Err(refused) = save_start(&subscription, "", 0)
     {
         jobs::delayed("positions of readers", &refused.message);
     }

@@ -276,9 +276,10 @@ fn confirm_start(
 ) -> Result<(), Refused> {
     let is_first = subscription.consumer_count() == 1;
     let mark = subscription.with_cursor(Cursor::mark);
-    let is_repeat = resumption.as_ref().is_some_and(|it| it.offset == mark)
-        && mark < partition.stream.committed_end();
-    let save = |name| save_start(subscription, if is_first { name } else { "" }, is_repeat);
+    let is_repeat = |it: &&Resumption| it.offset == mark && mark < partition.stream.committed_end();
+    let repeats =
+        resumption.as_ref().filter(is_repeat).map_or(0, |it| it.repeats.saturating_add(1));
+    let save = |name| save_start(subscription, if is_first { name } else { "" }, repeats);
     let is_saved = name.map_or(Ok(false), save)?;
     // Otherwise it has missed being sent on with the other consumers, which leaves their start behind.
     if !partition.context.topics.catalog.serves(&partition.stream) {

@@ -120,13 +120,15 @@ async fn a_reader_that_has_closed_or_has_received_a_message_leaves_no_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_first_message_comes_again_only_once() {
+async fn a_first_message_comes_again_but_not_for_ever() {
     let (cluster, mut first) = waiting_reader().await;
     assert_eq!(next_entry(&mut first).await, 0);
     disconnect(&cluster, first).await;
-    let mut second = reader(&cluster, 0).await;
-    assert_eq!(next_entry(&mut second).await, 0);
-    disconnect(&cluster, second).await;
+    for _ in 0..10 {
+        let mut again = reader(&cluster, 0).await;
+        assert_eq!(next_entry(&mut again).await, 0);
+        disconnect(&cluster, again).await;
+    }
     assert_eq!(start_of_next(&cluster, 0).await, Offset(1));
 }
 

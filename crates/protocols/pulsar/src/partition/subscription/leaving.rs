@@ -18,6 +18,9 @@ use crate::settings::Urls;
 /// A connection that has lost a message misses its pings within this time.
 const RECEIVED_WITHIN_MS: u64 = 120_000;
 
+/// How often a first message comes again because a connection has ended.
+const REPEATS_MAX: u32 = 10;
+
 impl Consumers for Subscription {
     fn stream(&self) -> &Stream {
         &self.stream
@@ -77,14 +80,18 @@ pub(crate) fn reader_of(subscription: &Subscription, start: Offset) -> Reader {
 pub(crate) fn save_start(
     subscription: &Arc<Subscription>,
     consumer: &str,
-    is_repeat: bool,
+    repeats: u32,
 ) -> Result<bool, Refused> {
     let (partition, mark) = (subscription.partition()?, subscription.with_cursor(Cursor::mark));
     let resumptions = &partition.context.resumptions;
-    let saved =
-        resumptions.save_start(partition.stream.id(), &subscription.name, consumer, mark)?;
-    let Some(mut start) = saved else { return Ok(false) };
-    start.is_repeat = is_repeat;
+    let saved = resumptions.save_start(
+        partition.stream.id(),
+        &subscription.name,
+        consumer,
+        mark,
+        repeats,
+    )?;
+    let Some(start) = saved else { return Ok(false) };
     let mut saved_start = subscription.saved_start.lock();
     // Its consumers may have left meanwhile.
     match subscription.is_idle() {
@@ -99,7 +106,7 @@ pub(crate) fn keep_start(subscription: &Subscription, resumptions: &Resumptions)
     let was_sent = subscription.inner.lock().activity.sent_at.first_ms != 0;
     subscription.saved_start.lock().take_if(|start| {
         // A program that dies of its first message must not get it for ever.
-        !(start.is_repeat && was_sent)
+        (start.repeats < REPEATS_MAX || !was_sent)
             && subscription.consumer_count() == 1
             && matches!(reader_of(subscription, start.offset), Reader::MayNeedStart)
             && resumptions.count_waiting()
