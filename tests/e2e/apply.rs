@@ -349,36 +349,66 @@ fn three_nodes_apply_one_file_at_their_start() {
     nodes[0].await_log("start.toml:3");
 }
 
+/// A state that takes a while to apply.
+fn many_topics(days: u32) -> String {
+    let topic = |it| format!("[[topic]]\nname = 't{it:03}'\nsettings.retention.ms = '{days}d'\n");
+    String::from_iter((0..200).map(topic))
+}
+
+/// Until the first of [`many_topics`] keeps three days.
+fn await_first_change(node: &Server) {
+    eventually("the file is begun", || {
+        let topic = node.api().try_outside("GET", "/api/v1/topics/t000");
+        topic.is_ok_and(|(_, it)| it.contains("259200000"))
+    });
+}
+
+fn await_end_of_file(node: &Server) {
+    eventually("it has gone on", || {
+        let log = node.latest_log();
+        (log.contains("apply.file is applied") || log.contains("held up")).then_some(()).ok_or(log)
+    });
+}
+
 #[test]
 #[ignore = "ci: slow"]
 fn the_file_of_a_paused_node_does_not_undo_its_correction() {
     let files = Files::new();
-    let state = |days: u32| {
-        let topic =
-            |it| format!("[[topic]]\nname = 't{it:03}'\nsettings.retention.ms = '{days}d'\n");
-        String::from_iter((0..200).map(topic))
-    };
     let mut nodes = Cluster::start(files.node().members(3, |_, it| it));
-    files.apply(&nodes[1], "root", state(7), &[]).unwrap();
-    files.write("start.toml", state(3));
+    files.apply(&nodes[1], "root", many_topics(7), &[]).unwrap();
+    files.write("start.toml", many_topics(3));
     nodes[0].stop(Stop::Term);
     nodes[0].add_flags([format!("--apply-file={}", files.path("start.toml"))]);
     nodes[0].spawn_again();
-    eventually("the file is begun", || {
-        let (_, settings) = nodes[1].api().send("GET", "/topics/t000", None);
-        settings.to_string().contains("259200000").then_some(()).ok_or(settings)
-    });
+    await_first_change(&nodes[1]);
     nodes[0].signal("STOP");
-    eventually("it is corrected", || files.apply(&nodes[1], "root", state(30), &[]));
+    eventually("it is corrected", || files.apply(&nodes[1], "root", many_topics(30), &[]));
     nodes[0].signal("CONT");
-    eventually("it has gone on", || {
-        let log = nodes[0].latest_log();
-        (log.contains("apply.file is applied") || log.contains("held up")).then_some(()).ok_or(log)
-    });
+    await_end_of_file(&nodes[0]);
+    nodes[0].restart(Stop::Term);
+    await_end_of_file(&nodes[0]);
     assert_eq!(
-        files.apply(&nodes[1], "root", state(30), &["--dry-run"]).unwrap().lines().next(),
+        files.apply(&nodes[1], "root", many_topics(30), &["--dry-run"]).unwrap().lines().next(),
         UNCHANGED.lines().next()
     );
+}
+
+#[test]
+fn a_file_that_was_applied_in_part_can_be_rolled_back() {
+    let files = Files::new();
+    files.write("start.toml", many_topics(7));
+    let mut node =
+        files.node().flags([format!("--apply-file={}", files.path("start.toml"))]).start();
+    node.await_log("apply.file is applied");
+    node.stop(Stop::Term);
+    files.write("start.toml", many_topics(3));
+    node.spawn_again();
+    await_first_change(&node);
+    node.stop(Stop::Kill);
+    files.write("start.toml", many_topics(7));
+    node.start_again();
+    await_end_of_file(&node);
+    assert_eq!(files.apply(&node, "root", many_topics(7), &[]).unwrap(), UNCHANGED);
 }
 
 #[test]

@@ -11,12 +11,12 @@ use thetis_access::{Caller, Credential};
 use thetis_catalog::{
     CatalogError, Configs, Defaults, Format, REPLICAS_MAX, StateFileProgress, is_kafka_name,
 };
-use thetis_meta::{Table, keyspace};
+use thetis_meta::{Table, Version, keyspace};
 use thetis_report::{Failure, SpacePolicies, Spaces};
 use thetis_types::{map_of, set_of};
 
 use super::plan::{Problems, Refusal};
-use super::turn::{ApplyTurn, in_turn, is_held_up};
+use super::turn::{ApplyTurn, held_up, in_turn, is_held_up};
 use super::{
     APPLY_STATE, State, StateApplied, StateProblem, TopicEntry, access, apply, spaces, topics,
 };
@@ -39,6 +39,9 @@ struct AppliedVersions {
     /// Those of `versions` that are not applied yet.
     #[serde(default, rename = "refused", skip_serializing_if = "BTreeSet::is_empty")]
     pending: BTreeSet<String>,
+    /// A version that is applied in part, and the last turn that it had.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    begun: Option<(String, Version)>,
 }
 
 impl AppliedVersions {
@@ -70,6 +73,7 @@ impl AppliedVersions {
         self.versions.drain(..self.versions.len().saturating_sub(VERSIONS_MAX));
         self.pending.retain(|it| self.versions.contains(it));
         self.pending.insert(version.to_owned());
+        self.begun.take_if(|(it, _)| it == version);
     }
 }
 
@@ -213,21 +217,46 @@ impl State {
         turn: &ApplyTurn<'_>,
     ) -> Result<FileOutcome, Error> {
         let (meta, key) = (&*backend.catalog.environment().meta, APPLIED.key().word("file"));
-        if !APPLIED.get(meta, &key)?.is_some_and(|it| it.is_pending(version)) {
+        let Some(known) = APPLIED.get(meta, &key)?.filter(|it| it.is_pending(version)) else {
             return Ok(FileOutcome::Known);
-        }
+        };
         let caller = Caller::free(&backend.access);
-        let applied = apply(backend, caller.attempt(APPLY_STATE.row), self, &[], Some(turn))?;
+        let run = |turn| apply(backend, caller.attempt(APPLY_STATE.row), self, &[], turn);
+        let note = |change: &dyn Fn(&mut AppliedVersions)| {
+            let noted = |record: &mut Option<AppliedVersions>| {
+                change(record.get_or_insert_default());
+                Ok(())
+            };
+            turn.guard(|| vec![APPLIED.update(meta, &key, &noted).map_err(Error::from)]).remove(0)
+        };
+        let begin = |it: &mut AppliedVersions| {
+            it.begun = Some((version.to_owned(), turn.id()));
+            // From now on, going back to the former file is a rollback.
+            it.nodes.insert(backend.node_id().to_string(), version.to_owned());
+        };
+        let last_turn = known.begun.filter(|(it, _)| it == version).map(|(_, turn)| turn);
+        let is_overtaken = last_turn.is_some() && last_turn != turn.previous;
+        if last_turn.is_some() && !is_overtaken {
+            // At once, or this turn would count as another state's.
+            note(&begin)?;
+        }
+        let planned = run(None)?;
+        if is_overtaken && !planned.changes.is_empty() {
+            return Err(held_up());
+        }
+        if !planned.problems.is_empty() {
+            return Ok(FileOutcome::Tried(planned));
+        }
+        note(&begin)?;
+        let applied = run(Some(turn))?;
         if let Some(problem) = applied.problems.iter().find(|it| is_held_up(&it.error)) {
             return Err(problem.error.clone());
         }
         if applied.problems.is_empty() {
-            let note = |record: &mut Option<AppliedVersions>| {
-                record.get_or_insert_default().pending.remove(version);
-                Ok(())
-            };
-            turn.guard(|| vec![APPLIED.update(meta, &key, &note).map_err(Error::from)])
-                .remove(0)?;
+            note(&|it| {
+                it.pending.remove(version);
+                it.begun = None;
+            })?;
         }
         Ok(FileOutcome::Tried(applied))
     }

@@ -5,7 +5,9 @@ use std::cmp::Reverse;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use thetis_meta::{Guard, Key, LeaseId, MetaError, MetaStore, Write, keyspace, read_under};
+use thetis_meta::{
+    Guard, Key, LeaseId, MetaError, MetaStore, Version, Write, keyspace, read_under,
+};
 use thetis_net::Presence;
 use thetis_types::ColdSort;
 
@@ -25,9 +27,15 @@ const HELD_UP: &str = "this node was held up, and another state may have been ap
 pub(super) struct ApplyTurn<'a> {
     meta: &'a dyn MetaStore,
     fence: Guard,
+    /// The [`ApplyTurn::id`] of the turn before it.
+    pub(super) previous: Option<Version>,
 }
 
 impl ApplyTurn<'_> {
+    pub(super) fn id(&self) -> Version {
+        self.fence.version
+    }
+
     /// Runs `steps`, whose writes the metadata store refuses once the turn has ended. Their errors then say so.
     pub(super) fn guard(
         &self,
@@ -66,7 +74,7 @@ pub(super) fn in_turn<T>(
         // Without its place, later runs may have come first. The first check spares them the fence.
         let check_place = || meta.get(&place).map_err(not_begun)?.ok_or_else(held_up);
         check_place()?;
-        let turn = ApplyTurn { meta, fence: fence(meta)? };
+        let turn = begin(meta)?;
         check_place()?;
         work(&turn)
     });
@@ -113,7 +121,7 @@ fn queue_up(meta: &dyn MetaStore, lease: LeaseId) -> Result<Key, Error> {
 }
 
 /// A conflict, so that nobody repeats it unasked.
-fn held_up() -> Error {
+pub(super) fn held_up() -> Error {
     Error::conflict(HELD_UP)
 }
 
@@ -123,10 +131,12 @@ pub(super) fn is_held_up(error: &Error) -> bool {
 }
 
 /// Stops the writes of all earlier turns. The key has no lease, because Oxia removes such a key without cancelling what it guards.
-fn fence(meta: &dyn MetaStore) -> Result<Guard, Error> {
+fn begin(meta: &dyn MetaStore) -> Result<ApplyTurn<'_>, Error> {
     let key = keyspace::APPLY_TURN.key().word("fence");
+    let previous = meta.get(&key).map_err(not_begun)?.map(|it| it.version);
     let written = meta.write(Write::put(key.clone(), "")).map_err(not_begun)?;
-    Ok(Guard { key, version: written.done().expect("the write has no condition") })
+    let fence = Guard { key, version: written.done().expect("the write has no condition") };
+    Ok(ApplyTurn { meta, fence, previous })
 }
 
 #[cfg(test)]
