@@ -37,6 +37,7 @@
 //! | `recovery::spare` | a second copy of a sealed file's index |
 //! | `recovery::examine` | what is found in a directory |
 //! | `recovery::classify` | which files are intact, torn or damaged |
+//! | `recovery::depth` | how much of a file a check reads, and how fast |
 //! | `recovery::doubt` | which tails no crash explains |
 //! | `verify` | reading everything and comparing it |
 //! | `inspect` | looking into files, for people |
@@ -123,10 +124,11 @@ pub use read::entries::{EntryHeader, EntryPlace};
 pub use read::locate::{FrameList, FramePlace};
 pub use read::lookup::EntrySummary;
 pub use recovery::check::Checked;
+pub use recovery::depth::Depth;
 pub use recovery::doubt::check_open;
 pub use recovery::examine::{CrashRow, Damage, RecoveredStream, Recovery, TornTail};
 pub use recovery::extent::{Extent, Seal, durable_extent, extent, is_blank, seal_of};
-pub use recovery::integrity::{Depth, Integrity, SealedFile, is_damage};
+pub use recovery::integrity::{Integrity, SealedFile, is_damage};
 pub use recovery::repair::{Repaired, repair_open};
 pub use recovery::snapshot::JournalSnapshot;
 pub use recovery::sources::LocalSource;

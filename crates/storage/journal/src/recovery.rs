@@ -2,6 +2,7 @@
 
 pub(crate) mod check;
 pub(crate) mod classify;
+pub(crate) mod depth;
 pub(crate) mod doubt;
 pub(crate) mod examine;
 pub(crate) mod extent;

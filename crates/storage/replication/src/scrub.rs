@@ -23,6 +23,10 @@ use crate::service::ReplicaService;
 pub const SCRUB_STEP: Duration = Duration::from_secs(1);
 /// Bytes that a node reads in a second unless [`ReplicaService::set_scrub_rate`] says otherwise: 5 TB in a week.
 const SCRUB_BYTES_PER_SECOND: u64 = 8 << 20;
+/// A file is read at this multiple of the rate, and at least at [`FILE_BYTES_PER_SECOND_MIN`]. Checks of names and repairs
+/// wait for it, so it cannot take all the time that the rate allows.
+const FILE_RATE_FACTOR: u64 = 8;
+const FILE_BYTES_PER_SECOND_MIN: u64 = 128 << 20;
 /// Steps between two checks of names and lengths. It is also the number of steps before the first pass.
 const CHECK_EVERY_STEPS: u64 = 3;
 /// Steps between the end of a pass and the next one.
@@ -170,10 +174,10 @@ impl ReplicaService {
             target.replica.scrub_state_files()?;
             inventory.add_without_spare()?;
             scrubbed.files += inventory.watch.files().len();
-            scrubbed.bytes += target.read(None)?;
+            scrubbed.bytes += target.read(None, Depth::Whole)?;
             for file in inventory.files() {
                 scrubbed.files += 1;
-                scrubbed.bytes += target.read(Some(&file))?;
+                scrubbed.bytes += target.read(Some(&file), Depth::Whole)?;
             }
             target.repair(&mut ShardProgress::default(), 0);
         }
@@ -225,14 +229,17 @@ impl Progress {
                 self.pass.rotate_left(usize::try_from(first).unwrap_or(0));
             }
         }
+        let bytes_per_second =
+            allowed_bytes.saturating_mul(FILE_RATE_FACTOR).max(FILE_BYTES_PER_SECOND_MIN);
+        let depth = Depth::Paced { bytes_per_second };
         let retry =
             self.step.is_multiple_of(RETRY_STEPS).then(|| self.failed.pop_front()).flatten();
-        let mut read = retry.map_or(0, |(shard, file, _)| self.read(targets, shard, file));
+        let mut read = retry.map_or(0, |(shard, file, _)| self.read(targets, shard, file, depth));
         while self.excess_bytes < allowed_bytes
             && let Some((shard, file)) = self.pass.pop_front()
         {
             self.next_pass_step = self.step + PAUSE_STEPS;
-            let bytes = self.read(targets, shard, file);
+            let bytes = self.read(targets, shard, file, depth);
             read += bytes;
             self.excess_bytes += bytes.max(FILE_BYTES_MIN);
         }
@@ -246,9 +253,10 @@ impl Progress {
         targets: &BTreeMap<ShardId, Target>,
         shard: ShardId,
         file: Option<SealedFile>,
+        depth: Depth,
     ) -> u64 {
         jobs::advance();
-        let outcome = targets.get(&shard).map_or(Ok(0), |target| target.read(file.as_ref()));
+        let outcome = targets.get(&shard).map_or(Ok(0), |target| target.read(file.as_ref(), depth));
         self.failed.retain(|it| (it.0, &it.1) != (shard, &file));
         outcome
             .inspect_err(|error| self.failed.push_back((shard, file, error.to_string())))
@@ -264,13 +272,13 @@ impl Target {
     }
 
     /// Checks every byte of a sealed file, or of the open files. Returns the number of bytes.
-    fn read(&self, file: Option<&SealedFile>) -> io::Result<u64> {
+    fn read(&self, file: Option<&SealedFile>, depth: Depth) -> io::Result<u64> {
         let inventory = self.replica.inventory();
         let Some(file) = file else {
-            inventory.watch.check(Depth::Whole)?;
+            inventory.watch.check(depth)?;
             return Ok(inventory.watch.files().iter().map(|it| it.written).sum());
         };
-        if inventory.check(file, Depth::Whole)? == Integrity::Sound {
+        if inventory.check(file, depth)? == Integrity::Sound {
             repair_spare(inventory, file)?;
         }
         Ok(inventory.length(&file.name()))
@@ -308,7 +316,7 @@ impl Target {
     fn repair(&self, progress: &mut ShardProgress, step: u64) {
         let inventory = self.replica.inventory();
         for name in inventory.take_suspects().iter().filter(|it| !inventory.is_damaged(it)) {
-            self.log(self.read(inventory.get(name).as_ref()));
+            self.log(self.read(inventory.get(name).as_ref(), Depth::Whole));
         }
         // Without another replica, keep the damaged open files: nothing could replace them.
         if self.remotes.peers.iter().any(|peer| !peer.address.is_empty()) {

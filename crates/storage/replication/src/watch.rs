@@ -65,7 +65,7 @@ impl Watched {
             }
             match depth {
                 Depth::Footer => Ok(None),
-                Depth::Whole => check_open(disk, self.sequence, self.written, &self.last_write),
+                _ => check_open(disk, self.sequence, self.written, &self.last_write, depth),
             }
         };
         look().or_else(|it| if is_damage(&it) { Ok(Some(it.to_string())) } else { Err(it) })

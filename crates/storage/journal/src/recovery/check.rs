@@ -9,8 +9,9 @@ use thetis_types::{Offset, StreamId, map_of};
 
 use crate::files::JournalFile;
 use crate::journal::{Journal, Log};
+use crate::recovery::depth::Depth;
 use crate::recovery::doubt::check_open;
-use crate::recovery::integrity::{Depth, Integrity, SealedFile, is_damage};
+use crate::recovery::integrity::{Integrity, SealedFile, is_damage};
 
 const READ_BYTES: usize = 1 << 20;
 
@@ -85,7 +86,7 @@ impl Journal {
         } else {
             let durable = self.shared.writer.lock().durable.saturating_sub(header.base);
             let written = durable.min(header.bytes);
-            check_open(disk, header.sequence, written, &(0..written))
+            check_open(disk, header.sequence, written, &(0..written), Depth::Whole)
         };
         found.or_else(
             |error| if is_damage(&error) { Ok(Some(error.to_string())) } else { Err(error) },

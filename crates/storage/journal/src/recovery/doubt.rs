@@ -9,6 +9,7 @@ use crate::disk::{Disk, File, read_vec};
 use crate::format::frame::HEADER;
 use crate::format::{BLOCK, all_zero, block_ceil, file};
 use crate::recovery::classify::{Verdict, data_end};
+use crate::recovery::depth::Depth;
 use crate::recovery::examine::read_header;
 use crate::recovery::scan::{Scan, ScanError, ScanFlaw, scan};
 use crate::recovery::sources::{SECTOR, parts};
@@ -44,6 +45,7 @@ fn is_rotten(io: &dyn File, flaw: &ScanFlaw, file_bytes: u64) -> io::Result<bool
 
 /// Looks for damage in the first `written` bytes of the file `sequence`. Appends to the file may continue meanwhile.
 /// Returns the location and the kind of the damage. The writes of the bytes `completed` have ended, so no frame there is torn.
+/// `depth` only sets the pace.
 ///
 /// # Errors
 /// The disk failed.
@@ -52,8 +54,9 @@ pub fn check_open(
     sequence: u64,
     written: u64,
     completed: &Range<u64>,
+    depth: Depth,
 ) -> io::Result<Option<String>> {
-    let io = disk.open(&file::name(sequence))?;
+    let io = depth.open(disk, &file::name(sequence))?;
     let header = match read_header(&*io, io.len()?, sequence)? {
         Ok((header, None)) => header,
         Ok((_, Some(flaw))) | Err(flaw) => return Ok(Some(format!("header: {flaw}"))),

@@ -10,6 +10,7 @@ use crate::files::JournalFile;
 use crate::format::file::{self, FileHeader};
 use crate::format::{BLOCK, Flaw};
 use crate::journal::Position;
+use crate::recovery::depth::Depth;
 use crate::recovery::examine::{Candidate, Content, read_footer, read_header};
 use crate::recovery::extent::last_word;
 use crate::recovery::spare;
@@ -29,15 +30,6 @@ pub struct SealedFile {
     pub crc: u32,
     /// The position after its last frame.
     pub end: Position,
-}
-
-/// How much of a file a check reads.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Depth {
-    /// The header and the footer's tables, as an open does.
-    Footer,
-    /// Every byte.
-    Whole,
 }
 
 /// The result of a check.
@@ -151,7 +143,7 @@ impl SealedFile {
     /// Disk errors that do not indicate damage to the file, such as a lack of descriptors.
     pub fn check(&self, disk: &dyn Disk, name: &str, depth: Depth) -> io::Result<Integrity> {
         let mut is_identified = false;
-        let outcome = disk.open(name).and_then(|io| {
+        let outcome = depth.open(disk, name).and_then(|io| {
             let candidate = match self.identify(io)? {
                 Ok(candidate) => candidate,
                 Err(integrity) => return Ok(integrity),

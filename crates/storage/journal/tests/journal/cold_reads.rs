@@ -6,6 +6,7 @@
 )]
 
 use std::io::{BufRead as _, BufReader};
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -13,7 +14,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rustix::fs::Advice;
 use thetis_journal::sim::append_next;
-use thetis_journal::{IoChoice, Journal, Options, OsDisk, Position};
+use thetis_journal::{
+    Depth, Disk as _, Integrity, IoChoice, Journal, Options, OsDisk, Position, SealedFile,
+};
 use thetis_types::{Durability, Offset, StreamId};
 
 use crate::payloads::counting;
@@ -105,6 +108,40 @@ fn scattered_entries_are_read_from_a_device() {
     }
 }
 
+#[test]
+fn a_paced_check_finds_damage_and_leaves_the_page_cache_to_readers() {
+    let dir = tempfile::tempdir().unwrap();
+    let journal = open(dir.path(), IoChoice::Auto);
+    let log = journal.log(StreamId(1));
+    // A first entry that no small file has room for, and more that straddle the steps of a check.
+    for bytes in [5_000_003, 70_001, 300_007, 1_100_009] {
+        let at = append_next(&log, |n| counting(0..=250, n, bytes)).unwrap();
+        journal.wait(at, Durability::Disk).unwrap();
+    }
+    journal.close().unwrap();
+    let disk = OsDisk::new(dir.path()).unwrap();
+    let is_direct = disk.choose_io(IoChoice::Auto).unwrap().direct;
+    let name =
+        disk.list().unwrap().into_iter().max_by_key(|it| disk.open(it).unwrap().len().unwrap());
+    let name = name.unwrap();
+    let sequence = SealedFile::sequence_of(&name).unwrap();
+    let sealed = SealedFile::from_footer(&disk, sequence).unwrap().unwrap();
+    let file =
+        std::fs::File::options().read(true).write(true).open(dir.path().join(&name)).unwrap();
+    let is_cached = || thetis_os::system::is_cached(&file, 2 << 20..3 << 20).unwrap_or(false);
+    let check = || sealed.check(&disk, &name, Depth::Paced { bytes_per_second: 1 << 30 }).unwrap();
+
+    forget(dir.path());
+    // A file system in memory forgets nothing, and an old kernel does not tell what it has cached.
+    let is_cold = is_direct && thetis_os::system::is_cached(&file, 0..4096).is_ok_and(|it| !it);
+    assert_eq!(check(), Integrity::Sound);
+    assert!(!(is_cold && is_cached()));
+
+    file.write_all_at(&[255], 2_500_000).unwrap();
+    forget(dir.path());
+    assert!(matches!(check(), Integrity::Corrupt(why) if why.contains("checksum")));
+}
+
 /// The kernel refuses as it does in most containers. It says so to this thread and those that it starts.
 #[test]
 #[cfg_attr(feature = "portable", ignore = "there is no io_uring to forbid")]
@@ -150,7 +187,7 @@ fn forbid(call: libc::c_long) {
 #[ignore = "a part of after_a_kill_all_that_was_answered_is_read, which runs it"]
 fn appends_until_killed() {
     let journal = open(std::env::var(DIR).unwrap().as_ref(), IoChoice::Auto);
-    for round in 1.. {
+    for round in 1..u64::MAX {
         let last = append_round(&journal);
         journal.wait(last, Durability::Disk).unwrap();
         println!("answered {round}");
