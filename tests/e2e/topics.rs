@@ -1,12 +1,16 @@
 //! Topics are administered; one that is deleted and made again under the same name is another topic.
 
+use serde_json::json;
+use thetis_e2e::builder::Listener::{Admin, Text};
 use thetis_e2e::driver::Driver;
 use thetis_e2e::seed::unique;
-use thetis_e2e::server::{Server, Stop};
+use thetis_e2e::server::{Server, Stop, run};
 use thetis_e2e::wait::eventually;
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
 use thetis_e2e::wire::requests::{EARLIEST, LATEST};
 use thetis_e2e::wire::{Connection, code};
+
+use crate::text::Client;
 
 /// New id, offsets from 0, nothing of the old one, and the group's commits for it are gone.
 /// <https://github.com/apache/kafka/pull/10952>
@@ -137,6 +141,41 @@ fn some_topics_are_not_cut() {
     }
     server.restart(Stop::Kill);
     assert_eq!(act("committed", &[])[0]["offset"], 1);
+}
+
+/// Commands see the segments as partitions, but a place in each of them would leave gaps.
+#[test]
+fn a_place_in_a_topic_with_segments_is_one_offset() {
+    let server = Server::builder().listen(&[Text, Admin]).start();
+    let mut text = Client::connect(&server);
+    assert_eq!(text.ask("REGISTER log segment=10"), "OK");
+    (0..32).for_each(|at| assert_eq!(text.ask(&format!("PUT log {at}")), "OK"));
+    let command = |line: &str| {
+        let (verb, rest) = line.split_once(' ').unwrap();
+        let at = if verb != "explain" {
+            ["--server", server.bootstrap()]
+        } else {
+            ["--admin", server.admin()]
+        };
+        let output = run(verb).args(rest.split(' ')).args(at).output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let records = |line: &str| {
+        let mut all = Vec::from_iter(command(line).lines().filter_map(|it| it.parse::<u32>().ok()));
+        all.sort_unstable();
+        all
+    };
+    assert_eq!(records("consume log --from end-3"), [29, 30, 31]);
+    assert_eq!(records("consume log --from 18 --until 22"), [18, 19, 20, 21]);
+    assert!(command("explain log@25").contains("25"));
+
+    server.api().ok("POST", "/topics/log/trim", Some(&json!({"before": {"offset": 12}})));
+    assert_eq!(records("consume log"), Vec::from_iter(12..32));
+    command("topic trim log --before 23");
+    assert_eq!(records("consume log"), Vec::from_iter(23..32));
+    command("topic trim log --before end-3");
+    assert_eq!(records("consume log"), [29, 30, 31]);
 }
 
 fn append(connection: &mut Connection, topic: &str, count: usize, value: &[u8]) {

@@ -162,7 +162,7 @@ fn locate(backend: &Backend, record: RecordName) -> Result<Result<RecordLocation
 pub(crate) fn part_with(backend: &Backend, record: &RecordName) -> Result<(u32, StreamId), Error> {
     let catalog = &backend.catalog;
     let topic = backend.topic(&record.topic)?;
-    let index = partition_of(&topic, record.partition)?;
+    let index = partition_of(&topic, record)?;
     let partition = topic.partitions[index as usize].id();
     let earlier = catalog.earlier_parts.of(partition).map_err(Error::unavailable)?;
     let earlier = earlier.into_iter().flatten().find(|it| it.range.contains(Offset(record.offset)));
@@ -180,9 +180,13 @@ fn elsewhere(backend: &Backend, shard: ShardId) -> Result<String, Error> {
     admin_origin(&leader.listeners).ok_or_else(|| Error::unavailable(why))
 }
 
-/// The partition that was named, or the only one.
-fn partition_of(topic: &Topic, named: Option<u32>) -> Result<u32, Error> {
-    let (name, count) = (&topic.name, topic.partition_count());
+/// The partition that was named, or the only one, or the segment that has the offset.
+fn partition_of(topic: &Topic, record: &RecordName) -> Result<u32, Error> {
+    let (name, count, named) = (&topic.name, topic.partition_count(), record.partition);
+    if let Some(segments) = topic.segments().filter(|_| named.is_none()) {
+        let begun = (0..).zip(segments.all()).filter(|(_, it)| it.start <= record.offset);
+        return Ok(begun.last().map_or(0, |(index, _)| index));
+    }
     if named.is_none() && count > 1 {
         let why =
             format!("topic {name:?} has {count} partitions; name one, such as {name}/0@OFFSET");

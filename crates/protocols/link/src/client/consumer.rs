@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use thetis_catalog::config::SEGMENT_RECORDS;
 use thetis_kafka::records::Record;
 use thetis_kafka::wire::{
     EARLIEST_TIMESTAMP, ErrorCode, FetchPartitionResponse, FetchRequest, FetchTopic,
@@ -102,7 +103,7 @@ struct Reading {
 }
 
 impl Client {
-    /// Where `place` is in each partition of `topic` that `wanted` names.
+    /// Where `place` is in each partition of `topic` that `wanted` names. The segments of a text topic count as one partition.
     ///
     /// # Errors
     /// [`ClientError::OffsetOutOfRange`] for an offset that a partition does not have.
@@ -118,11 +119,13 @@ impl Client {
             Start::Time(time) => self.offsets_at(topic, wanted, time)?,
             _ => BTreeMap::new(),
         };
+        let shared = self.offset_across_segments(topic, place, &starts, &ends);
         let mut positions = BTreeMap::new();
         for partition in wanted {
             let start = starts.get(partition).copied().unwrap_or(0);
             let end = ends.get(partition).copied().unwrap_or(0);
             let next = match place {
+                _ if let Some(offset) = shared => offset.min(end).max(start),
                 Start::Beginning => start,
                 Start::End => end,
                 Start::BeforeEnd(count) => end.saturating_sub(count).max(start),
@@ -143,6 +146,29 @@ impl Client {
             positions.insert(*partition, Position { next, start, end });
         }
         Ok(positions)
+    }
+
+    /// The offset that `place` means, if the partitions are the segments of a text topic, whose offsets continue each other.
+    fn offset_across_segments(
+        &mut self,
+        topic: &Topic,
+        place: Start,
+        starts: &BTreeMap<i32, i64>,
+        ends: &BTreeMap<i32, i64>,
+    ) -> Option<i64> {
+        let (first, end) = (*starts.values().next()?, *ends.values().last()?);
+        let offset = match place {
+            Start::BeforeEnd(count) => end.saturating_sub(count),
+            Start::Offset(offset) if (first..=end).contains(&offset) => offset,
+            _ => return None,
+        };
+        // This spares other topics the request for their settings.
+        let mut joints = ends.values().zip(starts.values().skip(1));
+        if starts.len() < 2 || end == 0 || joints.any(|(end, next_start)| end > next_start) {
+            return None;
+        }
+        let configs = self.topic_configs(&topic.name, false).ok()?;
+        configs.contains_key(SEGMENT_RECORDS).then_some(offset)
     }
 }
 

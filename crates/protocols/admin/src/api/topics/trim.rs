@@ -95,9 +95,11 @@ fn check(topic: &Topic, trim: &Trim) -> Result<(), Error> {
         return Err(Error::conflict(why));
     }
     match (trim.partition, trim.before) {
-        (None, Before::Offset(offset)) if count > 1 => Err(Error::invalid(format!(
-            "topic {name:?} has {count} partitions; name the partition of offset {offset}"
-        ))),
+        (None, Before::Offset(offset)) if count > 1 && topic.segments().is_none() => {
+            Err(Error::invalid(format!(
+                "topic {name:?} has {count} partitions; name the partition of offset {offset}"
+            )))
+        }
         (partition, _) => super::check_partition(topic, partition),
     }
 }
@@ -124,6 +126,10 @@ pub(super) fn stream_of(topic: &Topic, partition: u32) -> Result<&Stream, Error>
     topic.partition(partition.cast_signed()).ok_or_else(|| no_leader(partition))
 }
 
+fn is_closed_segment(topic: &Topic, partition: u32) -> bool {
+    topic.segments().is_some() && partition + 1 < topic.partition_count()
+}
+
 fn plan_here(backend: &Backend, wanted: Wanted) -> Result<Plan, Error> {
     let topic = wanted.topic.current(backend)?;
     let mut partitions = Vec::new();
@@ -134,6 +140,8 @@ fn plan_here(backend: &Backend, wanted: Wanted) -> Result<Plan, Error> {
         let (start, end) = (stream.trim_offset().0, stream.committed_end().0);
         let before = match wanted.before {
             Before::End => stream.visible_end().0,
+            // The offset is in a later segment.
+            Before::Offset(offset) if is_closed_segment(&topic, partition) => offset.min(end),
             Before::Offset(offset) if offset > end => {
                 let why = format!(
                     "partition {partition} ends before offset {offset}; give at most {end}"
