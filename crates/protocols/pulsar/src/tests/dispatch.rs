@@ -184,6 +184,28 @@ async fn the_last_acknowledgement_of_a_terminated_topic_brings_its_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_acknowledges_a_message_once_also_across_a_failover() {
+    for ack_type in [0, crate::acks::CUMULATIVE] {
+        let mut cluster = Cluster::new().await;
+        let _client = consumer_with(&cluster, 2).await;
+        let partition = cluster.partition(0);
+        let ack = |at| {
+            let message_id = vec![partition.id_of(Offset(at))];
+            wire::Ack { message_id, ack_type, ..Default::default() }
+        };
+        let id = cluster.fronts[0].transactions.begin("alice", None).unwrap();
+        let old = partition.subscription("s").unwrap();
+        old.acknowledge_in(id, &ack(0)).await.unwrap();
+        old.save_pending(id).await.unwrap();
+        cluster.shards.depose(0);
+        let new = cluster.partition(1).subscribe("s", true, || Ok(Offset(0))).await.unwrap();
+        let refused = new.acknowledge_in(id, &ack(0)).await.unwrap_err();
+        assert!(refused.message.contains("this transaction"), "{}", refused.message);
+        new.acknowledge_in(id, &ack(1)).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_writes_what_a_plain_acknowledgement_has_finished_in_memory_only() {
     let mut cluster = Cluster::new().await;
     let _client = consumer_with(&cluster, 1).await;

@@ -1,5 +1,5 @@
 //! Acknowledgements of open transactions. They are kept in metadata, and move to the cursor when their transaction commits.
-//! Meanwhile their messages are not sent again, and no other transaction can acknowledge them.
+//! Meanwhile their messages are not sent again, and no transaction can acknowledge them again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,6 +41,14 @@ impl Inner {
                 .any(|it| it.count() > 0 && pending.offsets.unfinished(*it).next() != Some(*it))
         });
         holding.map(|(id, _)| *id)
+    }
+
+    /// Whether the transaction `id` has acknowledged all of `ranges`. Some clients repeat the earlier messages of a batch
+    /// with each new one.
+    fn has_acknowledged(&self, id: TransactionId, ranges: &[OffsetRange]) -> bool {
+        self.pending
+            .get(&id)
+            .is_some_and(|own| ranges.iter().all(|it| own.offsets.is_finished(*it)))
     }
 }
 
@@ -106,6 +114,15 @@ impl Subscription {
         let is_done = |range: &OffsetRange| self.with_cursor(|cursor| cursor.is_finished(*range));
         if finished.iter().any(|it| it.ranges.iter().all(is_done)) {
             return conflict("the message is acknowledged already");
+        }
+        // A message was delivered again, as after a failover, and the transaction has the results of both deliveries.
+        let is_own = |ranges: &[OffsetRange]| self.inner.lock().has_acknowledged(id, ranges);
+        let is_repeated = match ack.ack_type {
+            CUMULATIVE => !finished.is_empty() && is_own(&ranges),
+            _ => finished.iter().any(|it| is_own(&it.ranges)),
+        };
+        if is_repeated {
+            return conflict("this transaction has acknowledged the message already");
         }
         let entries = finished.iter().map(|it| it.entry).filter(|_| ack.ack_type != CUMULATIVE);
         self.add_pending(id, ranges, entries.collect());
