@@ -114,6 +114,8 @@ async fn a_reader_that_has_closed_or_has_received_a_message_leaves_no_start() {
     let mut second = reader(&cluster, 0).await;
     publish(&cluster, 0).await;
     assert_eq!(next_entry(&mut second).await, 1);
+    // The message may arrive before its time is noted. This waits for the lock under which both happen.
+    maintain_after(&cluster, 0, 0).await;
     maintain_after(&cluster, 120, 0).await;
     fail_over(&mut cluster);
     assert_eq!(start_of_next(&cluster, 1).await, Offset(2));
