@@ -64,7 +64,10 @@ enum Token {
     Missing,
     /// The authentication of etcd is off. It may be switched on at any time.
     Needless,
-    Granted(String),
+    Granted {
+        token: String,
+        user: String,
+    },
 }
 
 impl Etcd {
@@ -86,7 +89,7 @@ impl Etcd {
         match known {
             Token::Missing => {}
             Token::Needless => return Ok(None),
-            Token::Granted(token) => return Ok(Some(token)),
+            Token::Granted { token, .. } => return Ok(Some(token)),
         }
         let Login { user: name, password } = &read_login(file)?;
         let login = wire::Login { name: name.to_owned(), password: password.to_owned() };
@@ -121,18 +124,29 @@ impl Etcd {
             }
         };
         *self.refused.lock() = None;
-        *self.token.lock() = token.clone().map_or(Token::Needless, Token::Granted);
+        let granted = |token| Token::Granted { token, user: login.name };
+        *self.token.lock() = token.clone().map_or(Token::Needless, granted);
         Ok(token)
     }
 
     /// Whether a new login may get past this refusal. The request had no effect then.
     fn needs_login(&self, code: u32, message: &str) -> bool {
-        // Without a token, etcd takes the name in a client certificate for the user.
-        let is_stranger = code == code::PERMISSION_DENIED && *self.token.lock() == Token::Needless;
+        let is_stranger = code == code::PERMISSION_DENIED && self.acts_as_another_user();
         // Tokens expire, and end with a restart or a change of users.
         let is_stale = code == code::UNAUTHENTICATED
             || wire::STALE_TOKEN.iter().any(|it| message.contains(it));
         is_stranger || is_stale || message.contains(wire::NO_TOKEN)
+    }
+
+    /// Whether etcd takes the requests for those of another user than the file names.
+    fn acts_as_another_user(&self) -> bool {
+        let Some(file) = &self.login else { return false };
+        let token = self.token.lock().clone();
+        match token {
+            // Without a token, etcd takes the name in a client certificate for the user.
+            Token::Needless | Token::Missing => true,
+            Token::Granted { user, .. } => read_login(file).is_ok_and(|it| it.user != user),
+        }
     }
 
     async fn send(
@@ -153,10 +167,17 @@ impl Etcd {
         path: &str,
         request: impl Message,
     ) -> Result<A, Trouble> {
-        let message = request.encode_to_vec();
+        self.call_encoded(path, &request.encode_to_vec()).await
+    }
+
+    async fn call_encoded<A: ResponseMessage>(
+        &self,
+        path: &str,
+        message: &[u8],
+    ) -> Result<A, Trouble> {
         let timeout =
             if path == wire::KEEP_ALIVE { self.timeout.min(RENEWAL_MAX) } else { self.timeout };
-        let send = || async { self.send(path, &message, timeout).await?.only().await };
+        let send = || async { self.send(path, message, timeout).await?.only().await };
         let ask = || async { send().await.map_err(with_its_code) };
         match ask().await {
             Err(Trouble::Status { code, message }) if self.needs_login(code, &message) => {
@@ -171,13 +192,38 @@ impl Etcd {
     async fn transact(&self, id: StoreId, success: Vec<Op>) -> Result<TxnResponse, Trouble> {
         let (compare, count) =
             (vec![Compare::holds(self.keys.marker(), id.marker())], success.len());
-        let answer: TxnResponse =
-            self.call(wire::TXN, Txn { compare, success, failure: Vec::new() }).await?;
-        match answer.succeeded {
-            true if answer.responses.len() == count => Ok(answer),
-            true => Err(Trouble::incomplete()),
-            false => Err(Trouble::Foreign),
+        let message = Txn { compare, success, failure: Vec::new() }.encode_to_vec();
+        // A member that has lost its disk may have come back as an empty cluster of its own.
+        for _ in 0..self.channel.endpoint_count() {
+            let leave = self.channel.exit(self.timeout).await?;
+            let answer: TxnResponse = self.call_encoded(wire::TXN, &message).await?;
+            match answer.succeeded {
+                true if answer.responses.len() == count => return Ok(answer),
+                true => return Err(Trouble::incomplete()),
+                false if self.channel.endpoint_count() > 1 => leave(),
+                false => {}
+            }
         }
+        Err(Trouble::Foreign)
+    }
+
+    /// The marker at the first endpoint that has one. Endpoints that cannot tell are passed over.
+    async fn find_marker(&self) -> Result<Option<Bytes>, Trouble> {
+        for _ in 0..self.channel.endpoint_count() {
+            let leave = self.channel.exit(self.timeout).await?;
+            let txn = Txn { success: vec![Op::get(self.keys.marker())], ..Txn::default() };
+            match self.call::<TxnResponse>(wire::TXN, txn).await {
+                Ok(mut answer) => {
+                    if let Some(row) = found(answer.responses.pop())?.rows.pop() {
+                        return Ok(Some(row.value));
+                    }
+                }
+                Err(trouble) if trouble.is_retryable() => {}
+                Err(trouble) => return Err(trouble),
+            }
+            leave();
+        }
+        Ok(None)
     }
 
     async fn read(&self, id: StoreId, read: Op) -> Result<wire::RangeResponse, Trouble> {
@@ -232,6 +278,12 @@ impl Etcd {
 #[async_trait]
 impl Engine for Etcd {
     async fn mark(&self, id: StoreId) -> Result<Bytes, Trouble> {
+        // Otherwise an emptied member would make this node found a second cluster.
+        if self.channel.endpoint_count() > 1
+            && let Some(marker) = self.find_marker().await?
+        {
+            return Ok(marker);
+        }
         let key = || self.keys.marker();
         let txn = Txn {
             compare: vec![Compare::changed_at(key(), 0)],

@@ -124,6 +124,16 @@ impl Channel {
         self.link(at_most).await.map(drop)
     }
 
+    pub(crate) fn endpoint_count(&self) -> usize {
+        self.endpoints.len()
+    }
+
+    /// Connects, and returns what makes later calls go to the next endpoint. If several calls use that, no endpoint is skipped.
+    pub(crate) async fn exit(&self, at_most: Duration) -> Result<impl FnOnce() + use<>, Trouble> {
+        let is_left = self.link(at_most).await?.is_left;
+        Ok(move || _ = is_left.send_replace(true))
+    }
+
     pub(crate) fn is_connected(&self) -> bool {
         self.current().is_some()
     }

@@ -67,7 +67,7 @@ impl ExternalStore {
     /// [`Trouble::Foreign`] if the store has none or other metadata; or it does not answer.
     pub fn open(url: &StoreUrl, id: StoreId) -> Result<ExternalStore, ExternalError> {
         let store = ExternalStore::new(url, id)?;
-        store.run(|engine, id| async move {
+        store.run_at_any(url, |engine, id| async move {
             engine.get(id, &unused_key()).await?;
             engine.check_setup().await
         })?;
@@ -80,10 +80,12 @@ impl ExternalStore {
     /// The store does not answer, or has a marker of a later release.
     pub fn open_or_create(url: &StoreUrl, new: StoreId) -> Result<ExternalStore, ExternalError> {
         let mut store = ExternalStore::new(url, new)?;
-        let unreadable = Trouble::Unreadable(store.keys.marker());
-        store.id = store.run(|engine, id| async move {
-            let found = StoreId::of_marker(&engine.mark(id).await?).ok_or(unreadable)?;
-            engine.check_setup().await.map(|()| found)
+        store.id = store.run_at_any(url, |engine, id| {
+            let unreadable = Trouble::Unreadable(store.keys.marker());
+            async move {
+                let found = StoreId::of_marker(&engine.mark(id).await?).ok_or(unreadable)?;
+                engine.check_setup().await.map(|()| found)
+            }
         })?;
         Ok(store)
     }
@@ -132,6 +134,26 @@ impl ExternalStore {
         work: impl FnOnce(Arc<dyn Engine>, StoreId) -> F,
     ) -> Result<T, ExternalError> {
         self.worker.run(work(Arc::clone(&self.engine), self.id))
+    }
+
+    /// Runs the first work at one endpoint after the other, until one serves it. The next open would begin with the first
+    /// again, which may be a learner, or cut off from the others.
+    fn run_at_any<T: Send + 'static, F: Future<Output = Result<T, Trouble>> + Send + 'static>(
+        &self,
+        url: &StoreUrl,
+        work: impl Fn(Arc<dyn Engine>, StoreId) -> F,
+    ) -> Result<T, ExternalError> {
+        for _ in 1..url.endpoints.len() {
+            match self.run(&work) {
+                // All were tried.
+                Err(error) if matches!(error.trouble, Trouble::Unreachable(_)) => {
+                    return Err(error);
+                }
+                Err(error) if error.trouble.is_retryable() => {}
+                outcome => return outcome,
+            }
+        }
+        self.run(work)
     }
 
     /// Reads once more if the connection broke: the next one may go to another server. Not so after a timeout, which

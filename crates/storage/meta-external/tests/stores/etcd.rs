@@ -2,10 +2,11 @@
 
 use thetis_e2e::etcd::Etcd;
 use thetis_meta::{Key, MetaError, MetaStore, Wake, Write};
+use thetis_meta_external::{ExternalStore, StoreId};
 use thetis_types::testing::eventually;
 
 use crate::checks::{self, done, insist, key};
-use crate::{open, refusal};
+use crate::{open, patient, refusal};
 
 fn server(etcd: &Etcd) -> String {
     format!("etcd://{}", etcd.address())
@@ -158,6 +159,45 @@ fn another_member_answers_when_one_is_lost() {
     let mut members = Etcd::start_members(3, &[]);
     let endpoints = Vec::from_iter(members.iter().map(Etcd::address)).join(",");
     checks::outlasts(&format!("etcd://{endpoints}"), || members[0].stop());
+}
+
+#[test]
+#[ignore = "ci: etcd"]
+fn a_member_that_came_back_empty_is_passed_over() {
+    let [empty, sound] = [(); 2].map(|()| Etcd::start());
+    let first = ExternalStore::open_or_create(&patient(&sound.url()), StoreId(9)).unwrap();
+    done(&first, Write::put(key(1), "kept"));
+    let url = format!("etcd://{},{}", empty.address(), sound.address());
+    for store in [ExternalStore::open(&patient(&url), first.id()).unwrap(), open(&url)] {
+        assert_eq!(store.get(&key(1)).unwrap().unwrap().value, "kept");
+    }
+    assert_eq!(empty.control(&["get", "--prefix", "/"]), "");
+}
+
+#[test]
+#[ignore = "ci: etcd"]
+fn a_store_opens_although_its_first_member_refuses() {
+    let mut pair = Etcd::start_members(2, &[]);
+    pair[1].stop();
+    let (alone, sound) = (pair[0].address(), Etcd::start());
+    eventually("it has no leader", || {
+        refusal(&format!("etcd://{alone}?timeout=1s")).contains("no leader").then_some(())
+    });
+    let url = format!("etcd://{alone},{}", sound.address());
+    ExternalStore::open(&patient(&url), open(&url).id()).unwrap();
+}
+
+#[test]
+#[ignore = "ci: etcd"]
+fn the_user_in_the_file_takes_over_from_one_that_has_lost_its_role() {
+    let etcd = Etcd::start_members(1, &["--bcrypt-cost=4".to_owned()]).remove(0);
+    let further = ["user add next:word", "user grant-role next nodes", "auth enable"];
+    USERS.into_iter().chain(further).for_each(|command| control(&etcd, command));
+    let (url, file) = with_login(&etcd);
+    let store = open(&url);
+    std::fs::write(&file, "next:word\n").unwrap();
+    control(&etcd, "user revoke-role node nodes --user=root:root");
+    done(&store, Write::put(key(1), ""));
 }
 
 #[test]
