@@ -161,7 +161,7 @@ impl Client {
             tried.push(address);
             let mut known = self.target.addresses.iter().chain(self.nodes.values());
             let next = known.find(|address| !tried.contains(*address));
-            let Some(next) = next.filter(|_| error.is_unconnected()) else { return Err(error) };
+            let Some(next) = next.filter(|_| error.is_of_one_node()) else { return Err(error) };
             on_skip(&error, next);
             self.bootstrap = next.clone();
         }

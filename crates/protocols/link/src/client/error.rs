@@ -174,9 +174,10 @@ impl ClientError {
         matches!(self, Lost { .. } | NotRenewed(_) | InvalidResponse(_))
     }
 
-    /// Whether no server was reached, so that no request was sent.
-    pub(super) fn is_unconnected(&self) -> bool {
-        matches!(self, ClientError::Unreachable { .. } | ClientError::NotKafka { .. })
+    /// Whether another node may accept the connection that has failed to open so. One that cannot check a login hangs up.
+    pub(super) fn is_of_one_node(&self) -> bool {
+        use ClientError::{Lost, NotKafka, Unreachable};
+        matches!(self, Unreachable { .. } | NotKafka { .. } | Lost { .. })
     }
 
     /// Whether the same request may succeed later. Repeating it must be safe.

@@ -314,6 +314,30 @@ fn an_offset_that_is_not_there_is_refused_with_those_that_are() {
 }
 
 #[test]
+fn a_node_that_hangs_up_at_the_login_is_skipped() {
+    let start = || {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let port = listener.local_addr().expect("a bound port").port();
+        std::thread::spawn(move || {
+            respond(&mut listener.accept().expect("a client").0, |request| {
+                let is_greeting = matches!(request, Request::ApiVersions(_));
+                is_greeting.then(|| answer(&request, port, Traits::default()))
+            })
+        });
+        Address { host: "127.0.0.1".to_owned(), port }
+    };
+    let addresses = vec![start(), start()];
+    let entropy = Arc::new(thetis_types::clock::SeededEntropy::new(1));
+    let login = Some(Login { user: "alice".to_owned(), password: "secret".to_owned() });
+    let target =
+        Target { login, ..Target::new(addresses.clone(), Duration::from_secs(30), entropy) };
+    let tried = std::cell::RefCell::new(Vec::new());
+    let outcome = Client::connect(target, |_, next| tried.borrow_mut().push(next.clone()));
+    assert!(matches!(outcome, Err(ClientError::Lost { .. })));
+    assert_eq!(tried.into_inner(), addresses[1..]);
+}
+
+#[test]
 fn a_misspelt_topic_names_the_one_that_is_there() {
     let server = Server::start(&[], Traits::default());
     let mut client = server.client();
