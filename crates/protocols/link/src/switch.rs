@@ -470,7 +470,7 @@ fn source_ends(source: &mut Source, topics: &[Arc<Topic>]) -> Result<Offsets, Fa
         let name = &topic.name;
         let gone = || {
             Stopped(format!(
-                "the source has lost {name}, or has another topic of that name; delete it here, or keep it with `thetis link failover LINK --topics {name}`"
+                "the source has lost {name}, has another topic of that name, or hides it from the link's user; grant that user the right, delete it here, or keep it with `thetis link failover LINK --topics {name}`"
             ))
         };
         if listing.source_of(topic).ok_or_else(gone)?.partitions.len() != topic.partitions.len() {
