@@ -154,6 +154,7 @@ fn after_a_restore_of_the_store_new_topics_are_empty() {
     let new = Writer::start(&nodes.bootstrap(), "WAL_ONLY").finish();
     nodes.iter_mut().for_each(|node| node.stop(Stop::Kill));
     nodes.iter_mut().for_each(Server::start_again);
+    nodes[0].await_command("cluster confirm-restore");
     nodes.iter().for_each(|node| node.await_health("\"ok\""));
     new.check(&nodes[0]);
     kept.check(&nodes[0]);

@@ -25,6 +25,15 @@ fn rescued_records_keep_the_denials_of_their_source() {
 }
 
 #[test]
+fn a_restore_opens_no_topic_whose_permissions_were_revoked() {
+    run_with(
+        "restored_permissions",
+        ["west"],
+        &["--access-allow-without-acls=true", "--topic-undo=1h"],
+    );
+}
+
+#[test]
 fn mapping_rules_name_the_users_of_certificates() {
     run("certificate_names", ["west"]);
 }
