@@ -209,7 +209,8 @@ impl Stream {
     }
 
     /// Returns the records from `from` on and waits for new ones. Ends only when the stream is sealed or
-    /// deleted, or the directory is closed ([`Thetis::close`](crate::Thetis::close)).
+    /// deleted, or the directory is closed ([`Thetis::close`](crate::Thetis::close)). If `from` is past [`Stream::end`], it waits for
+    /// that offset.
     ///
     /// # Errors
     /// As [`Stream::read`].
