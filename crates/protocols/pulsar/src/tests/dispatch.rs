@@ -21,10 +21,8 @@ fn ack(partition: &Partition, entry: u64) -> Bytes {
 async fn join(client: &mut Client, consumer_id: u64, kind: SubscriptionType) {
     let Command::Subscribe(base) = subscribe("t") else { unreachable!() };
     let subscribe = wire::Subscribe { consumer_id, sub_type: kind.into(), ..*base };
-    assert!(matches!(
-        client.ask(Command::Subscribe(Box::new(subscribe))).await,
-        Command::Success(_)
-    ));
+    let response = client.ask(Command::Subscribe(Box::new(subscribe))).await;
+    assert!(matches!(response, Command::Success(_)), "{response:?}");
 }
 
 /// The consumer and the entry id of the next message.
@@ -187,7 +185,13 @@ async fn the_last_acknowledgement_of_a_terminated_topic_brings_its_end() {
 async fn a_transaction_acknowledges_a_message_once_also_across_a_failover() {
     for ack_type in [0, crate::acks::CUMULATIVE] {
         let mut cluster = Cluster::new().await;
-        let _client = consumer_with(&cluster, 2).await;
+        let mut producer = cluster.producer(0).await;
+        for entry in 0..2 {
+            producer.send(entry).await;
+            assert!(matches!(producer.receive().await, Command::SendReceipt(_)));
+        }
+        let mut first = cluster.client(0).await;
+        join(&mut first, 0, SubscriptionType::Exclusive).await;
         let partition = cluster.partition(0);
         let ack = |at| {
             let message_id = vec![partition.id_of(Offset(at))];
@@ -197,8 +201,10 @@ async fn a_transaction_acknowledges_a_message_once_also_across_a_failover() {
         let old = partition.subscription("s").unwrap();
         old.acknowledge_in(id, &ack(0)).await.unwrap();
         old.save_pending(id).await.unwrap();
-        cluster.shards.depose(0);
-        let new = cluster.partition(1).subscribe("s", true, || Ok(Offset(0))).await.unwrap();
+        cluster.shards.serve(0, 1);
+        let mut second = cluster.client(1).await;
+        join(&mut second, 0, SubscriptionType::Exclusive).await;
+        let new = cluster.partition(1).subscription("s").unwrap();
         let refused = new.acknowledge_in(id, &ack(0)).await.unwrap_err();
         assert!(refused.message.contains("this transaction"), "{}", refused.message);
         new.acknowledge_in(id, &ack(1)).await.unwrap();
